@@ -385,4 +385,7 @@ coracle_raft::planted_bugs! {
     ValueVersionUnchecked "value-version-unchecked"
         "A record with the right key and length is taken for the value that the index means \
          (docs/internals/decisions/repair.md).";
+    ReplayUsesNewLimit "replay-uses-new-limit"
+        "Applying an entry has the limits of a large command, and executes what was refused \
+         (docs/internals/decisions/limits.md).";
 }

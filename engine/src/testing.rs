@@ -6,6 +6,7 @@ use crate::snapshot::section::{About, SectionDraft};
 use crate::store::{Collection, Item, Kind, LogClock, Pair, Value};
 use crate::{BucketId, ClusterMap, CoreAddr, CoreId, NodeInfo, Reply};
 
+pub use crate::command::step::{StepLimits, set_step_limits};
 pub use crate::core::inspect::{Content, Levels, Stored, View};
 pub use crate::store::collection::{TreeLimits, set_tree_limits};
 

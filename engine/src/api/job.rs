@@ -22,6 +22,12 @@ pub struct JobDone {
 }
 
 impl Job {
+    /// Whether it is a part of a large command. It may then take seconds, and should not hold up
+    /// other jobs.
+    pub const fn is_large(&self) -> bool {
+        self.workspace.room_bytes().is_some()
+    }
+
     /// Executes the commands; `run` gets each script in them.
     pub fn run(self, run: &mut ScriptRunner<'_>) -> JobDone {
         self.run_until(run, &mut || false)

@@ -2,11 +2,19 @@
 
 /// Longest key in bytes.
 pub const KEY_BYTES_MAX: usize = 64 * 1024;
-/// Longest value in bytes.
+/// Longest element in bytes, and the longest string that is stored as one value. Applying an entry
+/// refuses more, so this is a part of the log format.
 pub const VALUE_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// Largest encoded command in bytes: one value of the largest size, or many that together are
-/// hardly more, so that a command always fits in a peer frame.
+/// Largest command in a log entry, in bytes: one value of the largest size, or many that together
+/// are hardly more, so that it always fits in a peer frame. This is a part of the log format.
 pub const COMMAND_BYTES_MAX: usize = VALUE_BYTES_MAX + 1024 * 1024;
+/// Longest string in bytes.
+pub const STRING_BYTES_MAX: usize = 256 * 1024 * 1024;
+/// Largest encoded command or transaction of a client, in bytes. Beyond [`COMMAND_BYTES_MAX`] a
+/// coordinator executes it, and logs its changes in pieces.
+pub const REQUEST_BYTES_MAX: usize = STRING_BYTES_MAX + 1024 * 1024;
+/// Longest published message in bytes.
+pub const MESSAGE_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Bytes of a HyperLogLog in the dense encoding.
 pub(crate) const HYPERLOGLOG_BYTES: usize = 12_304;
 /// Longest value of Redis with its default settings.

@@ -36,6 +36,7 @@ mod shape;
 mod signature;
 pub(crate) mod span;
 mod spec;
+pub(crate) mod step;
 pub(crate) mod stream_id;
 pub(crate) mod table;
 mod tag;
@@ -60,7 +61,10 @@ pub use decode::{decode, decode_in, decode_once, decode_spec, unknown_command, w
 pub use double::format_double;
 pub use glob::matches as matches_pattern;
 pub(crate) use limits::HYPERLOGLOG_BYTES;
-pub use limits::{COMMAND_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
+pub use limits::{
+    COMMAND_BYTES_MAX, KEY_BYTES_MAX, MESSAGE_BYTES_MAX, REQUEST_BYTES_MAX, STRING_BYTES_MAX,
+    VALUE_BYTES_MAX,
+};
 pub use lookup::lookup;
 pub use once::Once;
 pub(crate) use once::already_acknowledged;
@@ -78,9 +82,9 @@ pub(crate) use unsupported::is_for_scripts_of_redis;
 pub use unsupported::is_of_redis;
 pub use wait::Wait;
 
-use crate::SlotId;
 use crate::command::encoding::{CommandView, Op};
 use crate::command::properties::Old;
+use crate::{FeatureLevel, SlotId};
 
 /// A validated, encoded command. The same bytes are forwarded between nodes, stored in the log and
 /// executed. They are validated once, when the `Command` is made.
@@ -139,6 +143,20 @@ impl Command {
     /// Whether it was made by [`transaction()`].
     pub const fn is_transaction(&self) -> bool {
         matches!(self.op, Op::Exec)
+    }
+
+    /// Gives a client's command the flags of all behaviour that every node knows at this level.
+    #[inline]
+    pub(crate) fn use_newest_forms(&mut self, level: FeatureLevel) {
+        if level >= FeatureLevel::V2 {
+            self.round_decimals();
+        }
+        if level >= FeatureLevel::V5 {
+            self.dump_any_type();
+        }
+        if level >= FeatureLevel::V6 {
+            self.allow_paging();
+        }
     }
 
     /// Whether the command has a session tag.

@@ -151,6 +151,7 @@ fn encoding(entry: Entry<'_>) -> &'static str {
     };
     match collection.kind() {
         Kind::Stream => "stream",
+        Kind::String => "raw",
         _ if collection.len() <= PACKED_ROWS_MAX => "listpack",
         Kind::Hash | Kind::Set => "hashtable",
         Kind::List => "quicklist",

@@ -33,7 +33,7 @@ pub(crate) mod transaction;
 pub(crate) mod two_phase;
 mod value;
 pub(crate) mod values;
-mod work_budget;
+pub(crate) mod work_budget;
 pub(crate) mod workspace;
 
 use crate::Reply;

@@ -1,54 +1,128 @@
-//! The limits on the work of one command, transaction or script, which protect the event loop.
+//! The limits on the work of one command, transaction or script.
 //!
-//! A short transaction could otherwise name one long value often enough to keep its core busy for
-//! minutes. A refusal is a result like any other, which all replicas must agree on. So the limits,
-//! and how work is counted, are a part of the format of the log.
+//! When an entry is applied, a refusal is a result like any other, which all replicas must agree
+//! on. So the limits of [`Allowance::Log`], and how work is counted, are a part of the format of
+//! the log: raised, they would execute on replay what was refused. The other allowances are not.
 
 use std::cell::Cell;
 
-use crate::Reply;
 use crate::command::error::CommandError;
+use crate::command::step::StepLimits;
 use crate::command::tiny_limits::effective;
 use crate::execute::REPLY_BYTES_MAX;
 use crate::planted::{Bug, planted};
 use crate::store::mix;
+use crate::{FeatureLevel, Reply};
 
-/// Bytes of strings that may be gone through.
-const STRING_BYTES_MAX: usize = 512 << 20;
-/// Elements that may be changed one by one.
+/// Bytes of strings that an entry may go through.
+const SCANNED_BYTES_MAX: usize = 512 << 20;
+/// Elements that an entry may change one by one.
 pub(super) const CHANGED_MAX: usize = 250_000;
-/// Elements that may be looked at or returned.
+/// Elements that an entry may look at or return.
 const SEARCHED_MAX: usize = 4_000_000;
 /// So many bytes of an element count as one more element.
 const ELEMENT_BYTES: usize = 128;
 
+/// Bytes of strings that a step may go through.
+const STEP_SCANNED_BYTES: usize = 64 << 20;
+/// What a large command may go through, in elements and in bytes of strings: more than any gets
+/// through in its minute. They only free the thread of one that has been given up.
+const LARGE_SEARCHED_MAX: usize = 2_000_000_000;
+const LARGE_SCANNED_BYTES_MAX: usize = 256 << 30;
+/// Memory of an element of a reply beside [`Reply::bytes`].
+const REPLY_OVERHEAD_BYTES: usize = 32;
+/// Memory that a change takes: its edit, and its share of the copied nodes of the tree.
+const CHANGE_BYTES: usize = 64;
+
 /// Changing an element takes about as long as looking at so many.
 const CHANGE_WEIGHT: usize = 16;
+
+/// How much a command may do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Allowance {
+    /// The frozen limits of a log entry. Below feature level 6 they hold everywhere.
+    Log,
+    /// One step. A command that needs more is executed again as a large one.
+    Step,
+    /// A large command, which may take so many bytes of memory.
+    Large(usize),
+}
+
+impl Allowance {
+    /// That of a read, or of a pass of an ordinary command.
+    #[inline]
+    pub(crate) fn at(level: FeatureLevel) -> Self {
+        if level >= FeatureLevel::V6 { Self::Step } else { Self::Log }
+    }
+}
 
 /// The work done so far, and the source of random choices.
 #[derive(Debug)]
 pub(super) struct WorkBudget {
+    allowance: Allowance,
+    changed_max: usize,
+    searched_max: usize,
     string_bytes: Cell<usize>,
     changed: Cell<usize>,
     searched: Cell<usize>,
     /// Bytes of the elements in the reply.
     reply_bytes: Cell<usize>,
+    /// For a large command: the memory that it holds beside those.
+    held_bytes: Cell<usize>,
     dice: Cell<u64>,
     has_met_limit: Cell<bool>,
+    is_exceeded: Cell<bool>,
 }
 
 impl WorkBudget {
-    /// For a log entry, `seed` must be the same on every replica.
+    /// The budget of a log entry. `seed` must be the same on every replica.
     #[inline]
-    pub(super) const fn new(seed: u64) -> Self {
+    pub(super) fn new(seed: u64) -> Self {
+        Self::of(Allowance::Log, seed)
+    }
+
+    #[inline]
+    pub(super) fn of(allowance: Allowance, seed: u64) -> Self {
+        let (changed_max, searched_max) = match allowance {
+            Allowance::Log if planted(Bug::ReplayUsesNewLimit) => (usize::MAX, usize::MAX),
+            Allowance::Log => (effective(CHANGED_MAX), effective(SEARCHED_MAX)),
+            Allowance::Step => (StepLimits::current().changed, StepLimits::current().searched),
+            Allowance::Large(_) => (usize::MAX, LARGE_SEARCHED_MAX),
+        };
         Self {
+            allowance,
+            changed_max,
+            searched_max,
             string_bytes: Cell::new(0),
             changed: Cell::new(0),
             searched: Cell::new(0),
             reply_bytes: Cell::new(0),
+            held_bytes: Cell::new(0),
             dice: Cell::new(seed),
             has_met_limit: Cell::new(false),
+            is_exceeded: Cell::new(false),
         }
+    }
+
+    pub(super) const fn allowance(&self) -> Allowance {
+        self.allowance
+    }
+
+    /// Whether a command on copies may make a string longer than one value.
+    pub(super) fn allows_long_strings(&self) -> bool {
+        self.allowance != Allowance::Log
+    }
+
+    /// Whether the command has failed because it is more than a step, or than its memory.
+    pub(super) const fn is_exceeded(&self) -> bool {
+        self.is_exceeded.get()
+    }
+
+    /// The error of a command that is more than a step. No client sees it.
+    #[cold]
+    pub(super) fn exceeds_step(&self) -> CommandError {
+        self.is_exceeded.set(true);
+        CommandError::limit("not executed: the command is too large for one turn of a core")
     }
 
     /// The work on collections so far, in elements that are looked at.
@@ -71,7 +145,8 @@ impl WorkBudget {
 
     /// Runs `work`, which counts only if it succeeds.
     pub(super) fn attempt<T, E>(&self, work: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
-        let counters = [&self.string_bytes, &self.changed, &self.searched, &self.reply_bytes];
+        let Self { string_bytes, changed, searched, reply_bytes, held_bytes, .. } = self;
+        let counters = [string_bytes, changed, searched, reply_bytes, held_bytes];
         let before = counters.map(Cell::get);
         work().inspect_err(|_| counters.iter().zip(before).for_each(|(it, old)| it.set(old)))
     }
@@ -81,13 +156,52 @@ impl WorkBudget {
         self.reply_bytes.set(used_bytes);
     }
 
+    /// Says how much memory the earlier calls of a large command have left in use.
+    pub(super) fn set_held(&self, bytes: usize) {
+        self.held_bytes.set(bytes);
+    }
+
+    /// Counts memory that the command is about to fill for a while. Only a large one can fail.
+    pub(super) fn hold(&self, bytes: usize) -> Result<(), CommandError> {
+        self.held_bytes.update(|before| before.saturating_add(bytes));
+        match self.allowance {
+            Allowance::Large(_) => self.check_reply(self.reply_bytes.get()),
+            Allowance::Log | Allowance::Step => Ok(()),
+        }
+    }
+
+    /// Counts bytes that are about to be copied into the reply or a result.
+    pub(super) fn allocate(&self, bytes: usize) -> Result<(), CommandError> {
+        self.reply_bytes.update(|before| before.saturating_add(bytes));
+        self.check_reply(self.reply_bytes.get())
+    }
+
+    /// Refuses a reply of so many bytes. It counts nothing.
+    #[inline]
+    pub(super) fn check_reply(&self, bytes: usize) -> Result<(), CommandError> {
+        match self.allowance {
+            Allowance::Large(room) => match bytes.saturating_add(self.held_bytes.get()) {
+                needed if needed > room => Err(self.out_of_memory(needed, room)),
+                _ => Ok(()),
+            },
+            _ if bytes <= effective(REPLY_BYTES_MAX) => Ok(()),
+            Allowance::Step => Err(self.exceeds_step()),
+            Allowance::Log => Err(reply_too_long()),
+        }
+    }
+
     /// Counts bytes of strings that a command is about to go through.
     pub(super) fn scan_strings(&self, bytes: usize) -> Result<(), CommandError> {
         self.string_bytes.update(|before| before + bytes);
-        if self.string_bytes.get() <= effective(STRING_BYTES_MAX) {
+        let max = match self.allowance {
+            Allowance::Log => SCANNED_BYTES_MAX,
+            Allowance::Step => STEP_SCANNED_BYTES,
+            Allowance::Large(_) => LARGE_SCANNED_BYTES_MAX,
+        };
+        if self.string_bytes.get() <= effective(max) {
             return Ok(());
         }
-        Err(exceeded(format_args!("go through {STRING_BYTES_MAX} bytes of values")))
+        Err(self.exceeded(format_args!("go through {max} bytes of values")))
     }
 
     /// Counts elements that are about to be changed one by one.
@@ -95,14 +209,14 @@ impl WorkBudget {
     pub(super) fn change(&self, count: usize) -> Result<(), CommandError> {
         self.check_change(count)?;
         self.changed.update(|before| before + count);
-        Ok(())
+        self.hold(count.saturating_mul(CHANGE_BYTES))
     }
 
     /// Refuses at once what would change at least so many elements. It counts nothing.
     #[inline]
     pub(super) fn check_change(&self, count: usize) -> Result<(), CommandError> {
-        if self.changed.get().saturating_add(count) > effective(CHANGED_MAX) {
-            return Err(exceeded(format_args!("change {CHANGED_MAX} elements")));
+        if self.changed.get().saturating_add(count) > self.changed_max {
+            return Err(self.exceeded(format_args!("change {CHANGED_MAX} elements")));
         }
         Ok(())
     }
@@ -123,21 +237,23 @@ impl WorkBudget {
     #[inline]
     pub(super) fn search_many(&self, count: usize, bytes: usize) -> Result<(), CommandError> {
         self.searched.update(|before| before + count + bytes / ELEMENT_BYTES);
-        if self.searched.get() <= effective(SEARCHED_MAX) {
+        if self.searched.get() <= self.searched_max {
             return Ok(());
         }
-        Err(exceeded(format_args!(
-            "go through {SEARCHED_MAX} elements, counting one more for each {ELEMENT_BYTES} bytes"
+        let max = self.searched_max.max(SEARCHED_MAX);
+        Err(self.exceeded(format_args!(
+            "go through {max} elements, counting one more for each {ELEMENT_BYTES} bytes"
         )))
     }
 
     /// Refuses at once a reply that cannot hold so many elements. It counts nothing.
     pub(super) fn check_elements(&self, count: usize) -> Result<(), CommandError> {
-        let bytes = count.saturating_mul(Reply::Null.bytes());
-        if bytes.saturating_add(self.reply_bytes.get()) > effective(REPLY_BYTES_MAX) {
-            return Err(reply_too_long());
-        }
-        Ok(())
+        let each = match self.allowance {
+            Allowance::Step if count > self.searched_max => return Err(self.exceeds_step()),
+            Allowance::Large(_) => Reply::Null.bytes() + REPLY_OVERHEAD_BYTES,
+            _ => Reply::Null.bytes(),
+        };
+        self.check_reply(count.saturating_mul(each).saturating_add(self.reply_bytes.get()))
     }
 
     /// Counts an element of the reply.
@@ -145,10 +261,12 @@ impl WorkBudget {
     pub(super) fn element(&self, element: Reply) -> Result<Reply, CommandError> {
         let bytes = element.bytes();
         self.reply_bytes.update(|before| before + bytes);
+        self.held_bytes.update(|before| before + REPLY_OVERHEAD_BYTES * leaf_count(&element));
         self.search_bytes(bytes)?;
-        let fits =
-            self.reply_bytes.get() <= effective(REPLY_BYTES_MAX) || planted(Bug::PopOutgrowsReply);
-        if fits { Ok(element) } else { Err(reply_too_long()) }
+        match self.check_reply(self.reply_bytes.get()) {
+            Err(refusal) if !planted(Bug::PopOutgrowsReply) => Err(refusal),
+            _ => Ok(element),
+        }
     }
 
     /// Makes bytes an element of the reply.
@@ -163,12 +281,36 @@ impl WorkBudget {
         let number = mix(self.dice.get(), self.dice.get() ^ 0xE703_7ED1_A0B4_28DB);
         ((u128::from(number) * bound as u128) >> 64) as usize
     }
+
+    #[cold]
+    fn exceeded(&self, limit: std::fmt::Arguments<'_>) -> CommandError {
+        if self.allowance == Allowance::Step {
+            return self.exceeds_step();
+        }
+        CommandError::limit(format!(
+            "not executed: one command, transaction or script may {limit}; split it"
+        ))
+    }
+
+    #[cold]
+    fn out_of_memory(&self, needed: usize, room: usize) -> CommandError {
+        self.is_exceeded.set(true);
+        out_of_memory(needed, room)
+    }
 }
 
-#[cold]
-fn exceeded(limit: std::fmt::Arguments<'_>) -> CommandError {
-    let text = format!("not executed: one command, transaction or script may {limit}; split it");
-    CommandError::limit(text)
+/// A large command needs more memory than it has room for.
+pub(super) fn out_of_memory(needed: usize, room: usize) -> CommandError {
+    CommandError::Limit(format!(
+        "OOM not executed: the command needs at least {needed} bytes of memory while it runs, and \
+         this node has {room} free; split it, or raise 'maxmemory'"
+    ))
+}
+
+/// An element is often a pair.
+#[inline]
+const fn leaf_count(element: &Reply) -> usize {
+    if let Reply::Array(parts) = element { 1 + parts.len() } else { 1 }
 }
 
 #[cold]

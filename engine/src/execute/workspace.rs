@@ -14,7 +14,7 @@ use crate::execute::executor::Executor;
 use crate::execute::fetch::{Found, Need};
 use crate::execute::passes::{Pass, Question};
 use crate::execute::script_calls::Running;
-use crate::execute::work_budget::WorkBudget;
+use crate::execute::work_budget::{Allowance, WorkBudget};
 use crate::{FeatureLevel, Reply};
 
 /// Keys of one command, or of one batch: a core goes through them in one turn.
@@ -56,6 +56,7 @@ pub(crate) struct Setting {
     pub(crate) level: FeatureLevel,
     /// Neither replies nor changes depend on what the keys hold, so nothing was fetched.
     pub(crate) is_blind: bool,
+    pub(crate) allowance: Allowance,
 }
 
 impl fmt::Debug for Workspace {
@@ -75,6 +76,24 @@ impl Workspace {
             budget: WorkBudget::new(0),
             script: Running::default(),
         }
+    }
+
+    /// In a large command, the bytes of memory that it may take.
+    pub const fn room_bytes(&self) -> Option<usize> {
+        match self.setting.allowance {
+            Allowance::Large(bytes) => Some(bytes),
+            Allowance::Log | Allowance::Step => None,
+        }
+    }
+
+    /// Has the command run again as a large one, whatever the running script returns. Returns false
+    /// if it is large already, or the cluster's feature level has no large commands.
+    pub fn exceed_step(&mut self) -> bool {
+        let is_step = self.setting.allowance == Allowance::Step;
+        if is_step {
+            self.refuse(self.budget.exceeds_step().into());
+        }
+        is_step
     }
 
     /// Executes one command that has no parts and is no script.

@@ -19,6 +19,7 @@ use crate::execute::REPLY_BYTES_MAX;
 use crate::execute::fetch::{Need, Probed, ShardState, too_large_to_send, too_long_to_fetch};
 use crate::execute::passes::{Evaluation, Listing, Member, Question};
 use crate::execute::probe;
+use crate::execute::work_budget::Allowance;
 use crate::execute::workspace::{KEYS_MAX, Known, Setting, Workspace, too_many_keys};
 use crate::planted::{Bug, planted};
 use crate::reply::ErrorKind;
@@ -198,6 +199,7 @@ impl Attempt {
             seed: self.txn_id.coordinator ^ self.txn_id.number,
             level: ctx.config.map.level(),
             is_blind: reading.is_blind,
+            allowance: Allowance::Log,
         };
         let workspace = Workspace::new(setting, mem::take(&mut reading.known));
         let batch: Vec<_> = (self.batch.iter())

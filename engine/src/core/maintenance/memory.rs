@@ -27,6 +27,11 @@ pub struct MemoryBudget {
     used_bytes: AtomicU64,
     reserved_bytes: AtomicU64,
     replaying_cores: AtomicU64,
+    /// See [`MemoryBudget::set_workspace_bytes`].
+    workspace_bytes: [AtomicU64; 2],
+    /// The cores take turns at large commands: the next ticket, and the one whose turn it is.
+    next_ticket: AtomicU64,
+    served_ticket: AtomicU64,
 }
 
 impl MemoryBudget {
@@ -37,6 +42,9 @@ impl MemoryBudget {
             used_bytes: AtomicU64::new(0),
             reserved_bytes: AtomicU64::new(0),
             replaying_cores: AtomicU64::new(0),
+            workspace_bytes: [const { AtomicU64::new(u64::MAX) }; 2],
+            next_ticket: AtomicU64::new(0),
+            served_ticket: AtomicU64::new(0),
         }
     }
 
@@ -53,6 +61,18 @@ impl MemoryBudget {
     /// The data of all cores, to within 16 KiB for each.
     pub fn used_bytes(&self) -> u64 {
         self.used_bytes.load(Relaxed)
+    }
+
+    /// Says how much memory a large command may take if it begins now, and how much it could if no
+    /// client held any. One runs at a time. Default: unlimited.
+    pub fn set_workspace_bytes(&self, free: u64, max: u64) {
+        self.workspace_bytes[0].store(free, Relaxed);
+        self.workspace_bytes[1].store(max, Relaxed);
+    }
+
+    /// Whether a core runs a large command, or is about to.
+    pub fn is_large_running(&self) -> bool {
+        self.next_ticket.load(Relaxed) != self.served_ticket.load(Relaxed)
     }
 }
 

@@ -20,11 +20,13 @@ pub(crate) enum Kind {
     Set = 3,
     SortedSet = 4,
     Stream = 5,
+    /// A string that is longer than one value. From feature level 6 on.
+    String = 6,
 }
 
 impl Kind {
-    pub(crate) const ALL: [Self; 5] =
-        [Self::Hash, Self::List, Self::Set, Self::SortedSet, Self::Stream];
+    pub(crate) const ALL: [Self; 6] =
+        [Self::Hash, Self::List, Self::Set, Self::SortedSet, Self::Stream, Self::String];
 
     pub(crate) fn from_code(code: u8) -> Option<Self> {
         Self::ALL.into_iter().find(|&kind| kind as u8 == code)
@@ -38,6 +40,7 @@ impl Kind {
             Self::Set => "set",
             Self::SortedSet => "zset",
             Self::Stream => "stream",
+            Self::String => "string",
         }
     }
 }
@@ -77,12 +80,13 @@ impl Collection {
 
     /// What a missing key stands for.
     pub(crate) fn empty(kind: Kind) -> &'static Self {
-        static EMPTY: [Collection; 5] = [
+        static EMPTY: [Collection; 6] = [
             Collection::new(Kind::Hash),
             Collection::new(Kind::List),
             Collection::new(Kind::Set),
             Collection::new(Kind::SortedSet),
             Collection::new(Kind::Stream),
+            Collection::new(Kind::String),
         ];
         &EMPTY[kind as usize - 1]
     }

@@ -54,15 +54,7 @@ impl Core {
     /// is known which of those behind it go with it.
     pub(in crate::core) fn request(&mut self, mut request: Request) {
         self.ctx.counters.commands += 1;
-        if self.ctx.config.map.level() >= FeatureLevel::V2 {
-            request.command.round_decimals();
-        }
-        if self.ctx.config.map.level() >= FeatureLevel::V5 {
-            request.command.dump_any_type();
-        }
-        if self.ctx.config.map.level() >= FeatureLevel::V6 {
-            request.command.allow_paging();
-        }
+        request.command.use_newest_forms(self.ctx.config.map.level());
         if request.command.slot() == SlotId::CONTROLLER {
             // It has no slot that a client could be redirected to.
             request.via = Via::Plain;
