@@ -35,6 +35,15 @@ pub fn encode_string(string: &[u8]) -> Vec<u8> {
     seal(out, 6)
 }
 
+/// As [`encode_string`], for a string of `len` bytes that is in several places.
+pub fn encode_chunks<'a>(len: usize, chunks: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
+    let mut out = Vec::with_capacity(len + STRING_OVERHEAD_BYTES);
+    out.push(kind::STRING);
+    encode::number(len as u64, &mut out);
+    chunks.for_each(|chunk| out.extend_from_slice(chunk));
+    seal(out, 6)
+}
+
 /// Appends a payload without version and checksum. Backups store these bytes.
 pub fn encode_body(value: &Value, out: &mut Vec<u8>) {
     out.push(encode::kind_of(value, kind::STREAM_3));
@@ -51,18 +60,42 @@ pub fn encode_body(value: &Value, out: &mut Vec<u8>) {
 /// [`Error::Checksum`], [`Error::Version`], [`Error::TooLarge`] and [`Error::Unsupported`]; all
 /// others mean bad data.
 pub fn decode(payload: &[u8], bytes_max: usize) -> Result<Value, Error> {
-    let (body, version) = payload
-        .split_last_chunk()
-        .filter(|(summed, sum)| CHECKSUM.checksum(summed) == u64::from_le_bytes(**sum))
-        .and_then(|(summed, _)| summed.split_last_chunk())
-        .ok_or(Error::Checksum)?;
-    let version = u16::from_le_bytes(*version);
-    match Dialect::of(version) {
-        Some(dialect) => decode_in(dialect, body, bytes_max),
-        // Strings are the same in all versions.
-        None if body.first() == Some(&kind::STRING) => decode_body(body, bytes_max),
-        None => Err(Error::Version(version)),
+    let (dialect, body) = unseal(payload)?;
+    decode_in(dialect, body, bytes_max)
+}
+
+/// As [`decode()`], for a value that may take much memory. It calls `admit` with the size of a
+/// string before it makes that, and with the size of each element, which may have about
+/// `element_bytes_max`. If `admit` returns false, the error is [`Error::TooLarge`].
+///
+/// # Errors
+/// As [`decode()`].
+pub fn decode_admitted(
+    payload: &[u8],
+    element_bytes_max: usize,
+    admit: &mut dyn FnMut(Part) -> bool,
+) -> Result<Value, Error> {
+    let (dialect, body) = unseal(payload)?;
+    let mut bytes_max = element_bytes_max;
+    if let Some(string) = body.strip_prefix(&[kind::STRING]) {
+        let len = Input::new(string, string.len() as u64, 0).string_len()?;
+        bytes_max = usize::try_from(len).map_err(|_| Error::TooLarge)?;
+        admit(Part::String(bytes_max)).then_some(()).ok_or(Error::TooLarge)?;
     }
+    let input = Input::new(body, body.len() as u64, bytes_max as u64);
+    decode_items(dialect, input, |input, bytes| {
+        input.renew(bytes_max as u64);
+        admit(Part::Element(bytes))
+    })
+}
+
+/// What [`decode_admitted`] asks about, with its size as [`decode()`] counts it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Part {
+    /// The whole value.
+    String(usize),
+    /// An element, a field with its value, or an entry or other part of a stream.
+    Element(usize),
 }
 
 /// The value that [`encode_body`] has written. The bytes may be any.
@@ -79,21 +112,48 @@ fn seal(mut body: Vec<u8>, version: u16) -> Vec<u8> {
     body
 }
 
+fn unseal(payload: &[u8]) -> Result<(Dialect, &[u8]), Error> {
+    let (body, version) = payload
+        .split_last_chunk()
+        .filter(|(summed, sum)| CHECKSUM.checksum(summed) == u64::from_le_bytes(**sum))
+        .and_then(|(summed, _)| summed.split_last_chunk())
+        .ok_or(Error::Checksum)?;
+    let version = u16::from_le_bytes(*version);
+    match Dialect::of(version) {
+        Some(dialect) => Ok((dialect, body)),
+        // Strings are the same in all versions.
+        None if body.first() == Some(&kind::STRING) => Ok((Dialect::Redis, body)),
+        None => Err(Error::Version(version)),
+    }
+}
+
 fn decode_in(dialect: Dialect, body: &[u8], bytes_max: usize) -> Result<Value, Error> {
-    let mut input = Input::new(body, body.len() as u64, bytes_max as u64);
+    let (input, mut room) = (Input::new(body, body.len() as u64, bytes_max as u64), bytes_max);
+    let fits = |_: &mut _, bytes| room.checked_sub(bytes).map(|rest| room = rest).is_some();
+    match decode_items(dialect, input, fits)? {
+        Value::String(string) if string.len() > bytes_max => Err(Error::TooLarge),
+        value => Ok(value),
+    }
+}
+
+/// `admit` gets the size of each item of a collection.
+fn decode_items<'a>(
+    dialect: Dialect,
+    mut input: Input<&'a [u8]>,
+    mut admit: impl FnMut(&mut Input<&'a [u8]>, usize) -> bool,
+) -> Result<Value, Error> {
     let kind = input.byte()?;
     if (dialect, kind) == (Dialect::Redis, opcode::KEY_METADATA) {
         pass_key_metadata(&mut input)?;
         return Err(Error::Unsupported(Unsupported::KeyMetadata));
     }
     let value = match Cursor::start(&mut input, dialect, kind, 0)? {
-        Start::String(string) if string.len() > bytes_max => return Err(Error::TooLarge),
         Start::String(string) => Value::String(string),
         Start::Unsupported(what) => return Err(Error::Unsupported(what)),
         Start::Collection(mut cursor) => {
-            let (mut value, mut room) = (cursor.empty_value(), bytes_max);
+            let mut value = cursor.empty_value();
             while let Some(item) = cursor.next(&mut input)? {
-                room = room.checked_sub(item.bytes()).ok_or(Error::TooLarge)?;
+                admit(&mut input, item.bytes()).then_some(()).ok_or(Error::TooLarge)?;
                 item.add_to(&mut value);
             }
             if let Some(what) = cursor.take_losses().pop_first() {

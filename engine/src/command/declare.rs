@@ -23,7 +23,7 @@ macro_rules! declare {
             $(
                 op($op:ident = $code:literal $(, $stored:tt)?) => $module:ident::$handler:ident
                 { access: $access:ident $(, $property:ident: $value:expr)* }
-            )?
+            )*
             $(subcommands { $(
                 $sub:literal [$($sub_mark:ident)*] $sub_args:tt $($sub_syntax:literal)?
                 => $sub_summary:literal;
@@ -55,7 +55,7 @@ macro_rules! declare {
         #[repr(u8)]
         pub(crate) enum Op {
             $( $(#[$doc])* $entry = $entry_code, )*
-            $($( #[doc = $summary] $op = $code, )?)*
+            $($( #[doc = $summary] $op = $code, )*)*
             $($( #[doc = $new_summary] $new_op = $new_code, )?)*
         }
 
@@ -64,7 +64,7 @@ macro_rules! declare {
             pub(super) const fn from_code(code: u8) -> Option<Self> {
                 match code {
                     $( $entry_code => Some(Self::$entry), )*
-                    $($( $code => Some(Self::$op), )?)*
+                    $($( $code => Some(Self::$op), )*)*
                     $($( $new_code => Some(Self::$new_op), )?)*
                     _ => None,
                 }
@@ -89,7 +89,7 @@ macro_rules! declare {
                 properties: Properties { access: $access $(, $property: $value)* },
                 signature: signature!($($stored)? $args),
                 level: FeatureLevel::$level,
-            }; )?)*
+            }; )*)*
             $($( all[$new_code] = Definition {
                 properties: Properties { access: $new_access $(, $new_property: $new_value)* },
                 signature: signature!($new_stored),
@@ -114,7 +114,7 @@ macro_rules! declare {
             syntax: first!($($syntax,)? syntax!($args)),
             tips: &[$($($tip),*)?],
             scope: first!($(Some(Scope::$scope),)? None),
-            op: first!($(Some(Op::$target),)? $(Some(Op::$op),)? None),
+            op: first!($(Some(Op::$target),)? $(Some(Op::$op),)* None),
             flags: first!($($($flags,)?)? 0),
         }, )* ];
 
@@ -181,7 +181,7 @@ macro_rules! declare {
         macro_rules! with_handlers {
             ($callback:ident) => {
                 $callback! {
-                    $($( $op $access $module::$handler [$($stored)? $args], )?)*
+                    $($( $op $access $module::$handler [$($stored)? $args], )*)*
                     $($( $new_op $new_access $new_module::$new_handler [$new_stored], )?)*
                 }
             };

@@ -2,15 +2,20 @@
 //! the command's parser.
 
 use crate::command::arguments::Arguments;
-use crate::command::encoding::{HEADER_BYTES, Header};
+use crate::command::encoding::{HEADER_BYTES, Header, Op};
 use crate::command::error::CommandError;
-use crate::command::limits::{COMMAND_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::command::row::Mark;
+use crate::command::limits::{
+    COMMAND_BYTES_MAX, KEY_BYTES_MAX, REQUEST_BYTES_MAX, STRING_BYTES_MAX, VALUE_BYTES_MAX,
+};
+use crate::command::row::{Family, Mark};
 use crate::command::selection::Selection;
 use crate::command::tag::{SessionTag, TAG_BYTES};
 use crate::command::tiny_limits::effective;
 use crate::command::{Command, CommandId, Once, Scope, Spec, lookup, parse};
 use crate::{Database, Reply, SlotId, WallMillis};
+
+/// Bytes of the arguments that make one row, such that a log entry has room for it and any key.
+pub(crate) const ROW_BYTES_MAX: usize = COMMAND_BYTES_MAX - 2 * KEY_BYTES_MAX;
 
 /// Decodes a command on keys. `args[0]` is its name; `at` is the time it arrived.
 ///
@@ -101,16 +106,18 @@ fn encode(
     tag: Option<SessionTag>,
 ) -> Result<Command, CommandError> {
     let row = spec.row();
+    check_sizes(spec, args, tag.map_or(0, |_| TAG_BYTES))?;
     let slot = if spec.scope == Scope::Keyspace {
         SlotId::new(0).expect("slot 0 exists")
     } else {
-        check_sizes(spec, args, tag.map_or(0, |_| TAG_BYTES))?;
         // `OBJECT HELP` and its kind have no key.
         SlotId::of_key(first_key(spec, args).unwrap_or_default())
     };
     let op = row.op.expect("a command that the engine executes has an operation");
     let header = Header { flags: row.flags, tag, ..Header::new(op, slot, at) };
     let command = parse::parse(Arguments::new(spec, selection, args), header)?;
+    // Encoded numbers can be longer than their text.
+    check_total(command.payload().len())?;
     // Only the parser knows where such a command has its keys.
     if row.marks.has(Mark::MovableKeys)
         && command.keys().any(|key| key.len() > effective(KEY_BYTES_MAX))
@@ -163,19 +170,49 @@ fn check_sizes(spec: &Spec, args: &[&[u8]], tag_bytes: usize) -> Result<(), Comm
     if total <= effective(KEY_BYTES_MAX) {
         return Ok(());
     }
-    let mut keys = spec.key_positions(args.len()).peekable();
-    // The parser checks the strings inside a payload.
-    let has_dump = spec.row().signature.has_dump;
+    let (row, mut keys) = (spec.row(), spec.key_positions(args.len()).peekable());
+    let (bytes_max, too_long) = match row.op {
+        // The parser checks the strings inside a payload.
+        _ if row.signature.has_dump => (usize::MAX, CommandError::ElementTooLong),
+        Some(Op::Set | Op::MSet | Op::MSetNx | Op::Append | Op::SetRange) => {
+            (STRING_BYTES_MAX, CommandError::StringTooLong)
+        }
+        _ => (VALUE_BYTES_MAX, CommandError::ElementTooLong),
+    };
     for (i, arg) in args.iter().enumerate().skip(1) {
         if keys.next_if_eq(&i).is_some() && arg.len() > effective(KEY_BYTES_MAX) {
             return Err(CommandError::KeyTooLong);
         }
-        if arg.len() > effective(VALUE_BYTES_MAX) && !has_dump {
-            return Err(CommandError::ValueTooLong);
+        if arg.len() > effective(bytes_max) {
+            return Err(too_long);
         }
     }
-    if total > effective(COMMAND_BYTES_MAX) {
-        Err(CommandError::CommandTooLong(total))
+    // No coordinator executes a command on the whole keyspace.
+    let is_indivisible = || spec.scope == Scope::Keyspace || has_long_row(spec, args);
+    if total > effective(COMMAND_BYTES_MAX) && is_indivisible() {
+        return Err(CommandError::ElementTooLong);
+    }
+    check_total(total)
+}
+
+/// Whether arguments that are stored in one row are too long together. No row is ever cut.
+fn has_long_row(spec: &Spec, args: &[&[u8]]) -> bool {
+    let is_long = |row: &[&[u8]]| {
+        row.iter().map(|arg| 4 + arg.len()).sum::<usize>() > effective(ROW_BYTES_MAX)
+    };
+    match spec.row().op {
+        Some(Op::HSet) => args[2..].chunks(2).any(is_long),
+        Some(Op::XAdd) => is_long(&args[2..]),
+        // The name of a consumer follows that of its group.
+        _ => matches!(spec.row().family, Family::Stream) && args.windows(2).any(is_long),
+    }
+}
+
+/// Refuses an encoded command of so many bytes, if that is too long.
+#[inline]
+pub(super) fn check_total(bytes: usize) -> Result<(), CommandError> {
+    if bytes > effective(REQUEST_BYTES_MAX) {
+        Err(CommandError::CommandTooLong(bytes))
     } else {
         Ok(())
     }

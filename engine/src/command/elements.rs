@@ -15,10 +15,13 @@ use std::iter::Take;
 
 use coracle_rdb::{Stream, Value};
 
-use crate::command::encoding::EncodedArgs;
+use crate::command::encoding::{EncodedArgs, Header};
+use crate::command::error::CommandError;
 use crate::command::flags::restore;
 use crate::command::span::Score;
 use crate::command::stream_id::StreamId;
+use crate::command::tiny_limits::effective;
+use crate::command::{Command, VALUE_BYTES_MAX};
 
 const HEAD: u8 = 0;
 const ENTRY: u8 = 1;
@@ -76,7 +79,7 @@ impl<'a> StreamPart<'a> {
 }
 
 /// The [kind](restore::KIND) and the arguments for a collection; the error has a string's bytes.
-pub(super) fn encode(value: Value) -> Result<(u8, Vec<Vec<u8>>), Vec<u8>> {
+pub(crate) fn encode(value: Value) -> Result<(u8, Vec<Vec<u8>>), Vec<u8>> {
     Ok(match value {
         Value::String(bytes) => return Err(bytes),
         Value::List(elements) => (restore::LIST, elements),
@@ -88,6 +91,19 @@ pub(super) fn encode(value: Value) -> Result<(u8, Vec<Vec<u8>>), Vec<u8>> {
         }
         Value::Stream(stream) => (restore::STREAM, encode_stream(stream)),
     })
+}
+
+/// The command with the arguments `first` and the elements.
+pub(crate) fn command(
+    header: Header,
+    first: &[&[u8]],
+    elements: &[Vec<u8>],
+) -> Result<Command, CommandError> {
+    if elements.iter().any(|element| element.len() > effective(VALUE_BYTES_MAX)) {
+        return Err(CommandError::ElementTooLong);
+    }
+    let args = Vec::from_iter(first.iter().copied().chain(elements.iter().map(Vec::as_slice)));
+    Ok(header.encode(&args))
 }
 
 fn encode_stream(Stream { entries, head, groups }: Stream) -> Vec<Vec<u8>> {

@@ -14,9 +14,9 @@ use coracle_raft::Payload;
 
 use crate::command::Command;
 use crate::command::field;
-use crate::command::flags::{ANY_TYPE, TAGGED, TIMED};
+use crate::command::flags::{ANY_TYPE, STAYS_SPARSE, TAGGED, TIMED};
 use crate::command::forward_tag::{FORWARD_TAG_BYTES, HAS_FORWARD_TAG};
-use crate::command::limits::VALUE_BYTES_MAX;
+use crate::command::limits::STRING_BYTES_MAX;
 use crate::command::signature::{Arg, Signature};
 pub(crate) use crate::command::table::Op;
 use crate::command::tag::{SessionTag, TAG_BYTES};
@@ -139,6 +139,11 @@ impl Command {
         self.set_flag(Op::Dump, ANY_TYPE);
     }
 
+    /// Sets [`STAYS_SPARSE`] in a `PFADD`, or in those of a transaction.
+    pub(crate) fn keep_sparse(&mut self) {
+        self.set_flag(Op::PfAdd, STAYS_SPARSE);
+    }
+
     /// Sets a flag if it has this operation, or in those parts of a transaction that have it.
     #[inline]
     pub(super) fn set_flag(&mut self, op: Op, flag: u8) {
@@ -206,7 +211,7 @@ fn has_formats(view: &CommandView<'_>) -> bool {
     let mut args = view.args();
     view.signature().args.iter().all(|kind| match kind {
         Arg::Integer => args.next().is_some_and(|arg| arg.len() == 8),
-        Arg::Fields => args.next().is_some_and(|arg| field::are_fields(arg, VALUE_BYTES_MAX)),
+        Arg::Fields => args.next().is_some_and(|arg| field::are_fields(arg, STRING_BYTES_MAX)),
         Arg::TransactionId => args.next().is_some_and(is_id),
         Arg::TransactionIdOrEmpty => args.next().is_some_and(|arg| arg.is_empty() || is_id(arg)),
         Arg::TransactionIds => args.all(is_id),

@@ -4,7 +4,9 @@ use std::borrow::Cow;
 use std::fmt;
 
 use crate::Reply;
-use crate::command::limits::{COMMAND_BYTES_MAX, KEY_BYTES_MAX};
+use crate::command::limits::{
+    COMMAND_BYTES_MAX, KEY_BYTES_MAX, REQUEST_BYTES_MAX, STRING_BYTES_MAX, VALUE_BYTES_MAX,
+};
 
 /// Why a command fails. It has changed nothing, and sending it again unchanged does not help.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,7 +22,10 @@ pub(crate) enum CommandError {
     Overflow,
     OffsetOutOfRange,
     KeyTooLong,
+    /// An entry would make or change a long string. The text is a part of the log format.
     ValueTooLong,
+    StringTooLong,
+    ElementTooLong,
     ValueTooLongForRedis,
     /// With the bytes of the encoded command.
     CommandTooLong(usize),
@@ -60,7 +65,12 @@ impl CommandError {
     pub(crate) const fn is_limit(&self) -> bool {
         matches!(
             self,
-            Self::KeyTooLong | Self::ValueTooLong | Self::CommandTooLong(_) | Self::Limit(_)
+            Self::KeyTooLong
+                | Self::ValueTooLong
+                | Self::StringTooLong
+                | Self::ElementTooLong
+                | Self::CommandTooLong(_)
+                | Self::Limit(_)
         )
     }
 
@@ -96,8 +106,16 @@ impl fmt::Display for CommandError {
             Self::ValueTooLong | Self::ValueTooLongForRedis => {
                 f.write_str("ERR string exceeds maximum allowed size (proto-max-bulk-len)")
             }
+            Self::StringTooLong => {
+                write!(f, "{}: a string may have {STRING_BYTES_MAX} bytes", Self::ValueTooLong)
+            }
+            Self::ElementTooLong => write!(
+                f,
+                "ERR argument exceeds maximum allowed size: an element, a field with its value, or \
+                 a stream entry may have {VALUE_BYTES_MAX} bytes"
+            ),
             Self::CommandTooLong(bytes) => {
-                write!(f, "ERR command of {bytes} bytes is larger than {COMMAND_BYTES_MAX} bytes")
+                write!(f, "ERR command of {bytes} bytes is larger than {REQUEST_BYTES_MAX} bytes")
             }
             Self::NoSuchKey => f.write_str("ERR no such key"),
             Self::BusyKey => f.write_str("BUSYKEY Target key name already exists."),
@@ -109,6 +127,24 @@ impl fmt::Display for CommandError {
             Self::Limit(text) => f.write_str(text),
             Self::Other(text) => write!(f, "ERR {text}"),
             Self::Help(lines) => f.write_str(&lines.join(" ")),
+        }
+    }
+}
+
+/// For the payload of `RESTORE` or `KV.APPEND`.
+impl From<coracle_rdb::Error> for CommandError {
+    fn from(error: coracle_rdb::Error) -> Self {
+        use coracle_rdb::Error;
+        match error {
+            Error::Checksum | Error::Version(_) => {
+                Self::other("DUMP payload version or checksum are wrong")
+            }
+            Error::TooLarge => Self::limit(format!(
+                "the value exceeds maximum allowed size: a payload may hold {COMMAND_BYTES_MAX} \
+                 bytes, counting 4 more for each string; use 'coracle import'"
+            )),
+            Error::Unsupported(_) => Self::limit(format!("Bad data format: {error}")),
+            _ => Self::BadPayload,
         }
     }
 }

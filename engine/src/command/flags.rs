@@ -162,6 +162,10 @@ pub(crate) const ROUNDS: u8 = 1;
 /// feature level 5. Each replica computes the reply that a session saves, so they must agree.
 pub(crate) const ANY_TYPE: u8 = 1;
 
+/// Flag of `Op::PfAdd`: the value stays sparse as long as in Redis. Without it, it is sparse only
+/// while it fits into the index, as on nodes below feature level 6.
+pub(crate) const STAYS_SPARSE: u8 = 1;
+
 /// Flag of `Op::BitField` and `Op::BitFieldRead`: reply with the only field, not with a list.
 pub(crate) const SINGLE: u8 = 1;
 

@@ -56,7 +56,7 @@ pub use controller::{
     parse_users, read_client_count, read_configuration, read_load_progress, read_users,
     store_last_backup, store_load_progress, store_users,
 };
-pub(crate) use decode::decode_call;
+pub(crate) use decode::{ROW_BYTES_MAX, decode_call};
 pub use decode::{decode, decode_in, decode_once, decode_spec, unknown_command, wrong_arity};
 pub use double::format_double;
 pub use glob::matches as matches_pattern;
@@ -156,6 +156,7 @@ impl Command {
         }
         if level >= FeatureLevel::V6 {
             self.allow_paging();
+            self.keep_sparse();
         }
     }
 

@@ -2,7 +2,7 @@
 
 use crate::command::encoding::CommandView;
 use crate::command::field::Fields;
-use crate::command::flags::{ANY_TYPE, ONE_DATABASE, TIMED, set, splice, stream};
+use crate::command::flags::{ANY_TYPE, ONE_DATABASE, STAYS_SPARSE, TIMED, set, splice, stream};
 use crate::command::limits::HYPERLOGLOG_BYTES;
 use crate::command::properties::{Access, Cost, Growth, Old, Properties, Role};
 use crate::command::table::Op;
@@ -86,7 +86,7 @@ impl CommandView<'_> {
 
     /// The feature level from which all nodes know it and its parts.
     pub(crate) fn level(&self) -> FeatureLevel {
-        if self.is_paged() {
+        if self.is_paged() || (self.op == Op::PfAdd && self.flags & STAYS_SPARSE != 0) {
             return FeatureLevel::V6;
         }
         if self.op == Op::Backup || self.dumps_any_type() {

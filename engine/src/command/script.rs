@@ -1,8 +1,9 @@
 //! A script with its keys and arguments. The engine does not know its language.
 
+use crate::command::decode::check_total;
 use crate::command::encoding::{CommandView, HEADER_BYTES, Header, Op};
 use crate::command::error::CommandError;
-use crate::command::{COMMAND_BYTES_MAX, Command, KEY_BYTES_MAX, Selection};
+use crate::command::{Command, KEY_BYTES_MAX, Selection};
 use crate::{Database, Reply, SlotId, WallMillis};
 
 const READ_ONLY: u8 = 1;
@@ -45,10 +46,7 @@ fn encode(
         return Err(CommandError::KeyTooLong.into());
     }
     let all = [&[body], keys, args].concat();
-    let total = HEADER_BYTES + all.iter().map(|arg| 4 + arg.len()).sum::<usize>();
-    if total > COMMAND_BYTES_MAX {
-        return Err(CommandError::CommandTooLong(total).into());
-    }
+    check_total(HEADER_BYTES + all.iter().map(|arg| 4 + arg.len()).sum::<usize>())?;
     let slot = SlotId::of_key(keys.first().copied().unwrap_or_default());
     let flags = (u8::from(is_read_only) * READ_ONLY) | (selection.code() << SELECTION_SHIFT);
     let header = Header::new(Op::Script, slot, at);

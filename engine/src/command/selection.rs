@@ -5,9 +5,9 @@ use std::borrow::Cow;
 
 use crate::command::Command;
 use crate::command::arguments::integer;
+use crate::command::decode::check_total;
 use crate::command::encoding::Header;
 use crate::command::error::CommandError;
-use crate::command::limits::COMMAND_BYTES_MAX;
 use crate::{Database, Reply};
 
 /// The database in which commands are executed.
@@ -95,10 +95,7 @@ fn with_prefixes(command: &Command, database: Database) -> Result<Command, Comma
     }
     let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
     let command = Header::of(&view).encode(&args).blocking(command.timeout());
-    match command.payload().len() {
-        ..=COMMAND_BYTES_MAX => Ok(command),
-        bytes => Err(CommandError::CommandTooLong(bytes)),
-    }
+    check_total(command.payload().len()).map(|()| command)
 }
 
 /// Redis reads the number of a database as a C `int`.

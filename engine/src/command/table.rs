@@ -17,7 +17,7 @@
 //! | `like(Op, flags)` | it is encoded as an operation that is defined elsewhere |
 //! | `op(Op = code) => module::function` | its own operation, with a handler in `execute/` |
 //! | `op(Op = code, (name: Kind, …))` | the same, if the handler takes other arguments |
-//! | `{ access: …, … }` | the [`Properties`] of that operation |
+//! | `{ access: …, … }` | the [`Properties`] of that operation; the parser may choose further ones |
 //! | `subcommands { … }` | name, further marks, arguments and summary of each |
 //!
 //! Arity, key positions, the flags of `COMMAND`, ACL categories and the validation of encoded
@@ -1115,7 +1115,8 @@ commands {
     // HyperLogLogs, in strings.
     PfAdd "pfadd" "2.8.9" V3 HyperLogLog Fast []
         "Adds elements to a HyperLogLog, and tells whether its registers have changed."
-        (key: Key, element: Rest) op(PfAdd = 190) => hyperloglog::add
+        (key: Key, element: Rest)
+        op(PfAdd = 190, (key: Key, flags: Flags, element: Rest)) => hyperloglog::add
         { access: Write, on: Shard, old: Bytes, growth: ToRegisters, cost: Constant, joins: false };
     PfCount "pfcount" "2.8.9" V3 HyperLogLog Slow []
         "Estimates the number of distinct elements in the union of HyperLogLogs."
@@ -1230,7 +1231,11 @@ commands {
         parse(restore::restore)
         op(Restore = 197, (key: Key, flags: Flags, expiry: Expiry, element: Rest))
         => restore::restore
-        { access: Write, on: Shard, old: Metadata, growth: Replaces, cost: Constant, joins: false };
+        { access: Write, on: Shard, old: Metadata, growth: Replaces, cost: Constant, joins: false }
+        op(RestoreLarge = 200, (key: Key, flags: Flags, expiry: Expiry, payload: Bytes))
+        => restore::restore_large
+        { access: Write, on: Coordinator, old: Metadata, growth: Replaces,
+          cost: Heavy, joins: false };
     KvAppend "kv.append" "0.1.0" V5 Generic Slow [NoScript]
         "Adds a further piece to a collection that RESTORE has begun."
         (key: Key, position: Integer, payload: Dump) parse(restore::append)

@@ -1,16 +1,22 @@
 //! Handlers of the commands on bits. Bit 0 is the highest of the first byte of a string, and all
 //! bits after its end are clear.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
+use std::slice;
 
 use crate::Reply;
 use crate::command::field::{Action, Field, Fields, Overflow};
 use crate::command::flags::{SINGLE, combine, search};
 use crate::execute::keys::Keys;
+use crate::execute::long_string;
 use crate::execute::operands::KeyList;
 use crate::execute::stop::{CommandResult, Stop};
 use crate::execute::value::{Bytes, StringValue};
 use crate::execute::values::unknown_here;
+
+/// Bytes that the widest field can touch.
+const WINDOW_BYTES: usize = 9;
 
 /// `GETBIT`, and a `BITFIELD` that only reads.
 pub(super) fn read_fields(
@@ -20,7 +26,11 @@ pub(super) fn read_fields(
     flags: u8,
 ) -> CommandResult {
     let value = keys.bytes(keys.string(key)?)?;
-    Ok(reply(flags, fields.map(|field| Reply::Integer(load(&value, &field)))))
+    let get = |field| {
+        let (start, field) = in_window(field);
+        Reply::Integer(load(&value.array::<WINDOW_BYTES>(start), &field))
+    };
+    Ok(reply(flags, fields.map(get)))
 }
 
 /// `SETBIT` and `BITFIELD`. The key gets a new version even if no bit changes: a replica that
@@ -36,8 +46,45 @@ pub(super) fn write_fields(
         return read_fields(keys, key, fields, flags);
     }
     let len = keys.string(key)?.map_or(0, StringValue::len).max(end);
+    if long_string::is_long(len) {
+        return write_long(keys, key, len, fields, flags);
+    }
     let edit = |value: &mut [u8]| reply(flags, fields.map(|field| step(value, &field)));
     Ok(keys.edit_string(key, len, edit).unwrap_or_else(unknown_here))
+}
+
+/// Collects the bytes that the fields change, so that each row is written once.
+fn write_long(
+    keys: &mut Keys<'_>,
+    key: &[u8],
+    len: usize,
+    fields: Fields<'_>,
+    flags: u8,
+) -> CommandResult {
+    long_string::check_len(keys, len)?;
+    keys.budget().change(fields.clone().count())?;
+    let (old, mut changed) = (keys.bytes(keys.string(key)?)?, BTreeMap::new());
+    let execute = |field| {
+        let (start, field) = in_window(field);
+        let mut window = old.array::<WINDOW_BYTES>(start);
+        for (at, byte) in changed.range(start..start + WINDOW_BYTES) {
+            window[at - start] = *byte;
+        }
+        let reply = step(&mut window, &field);
+        if field.action != Action::Get {
+            changed.extend((start..start + field.end_bytes()).zip(window));
+        }
+        reply
+    };
+    let reply = reply(flags, fields.map(execute));
+    let parts = changed.iter().map(|(at, byte)| (*at, slice::from_ref(byte)));
+    long_string::write(keys, key, len, parts)?;
+    Ok(reply)
+}
+
+/// The first byte of a field, and the field in a window that begins there.
+const fn in_window(field: Field) -> (usize, Field) {
+    (field.offset as usize / 8, Field { offset: field.offset % 8, ..field })
 }
 
 fn reply(flags: u8, replies: impl Iterator<Item = Reply>) -> Reply {
@@ -84,18 +131,28 @@ fn is_set(value: &[u8], bit: usize) -> bool {
     value.get(bit / 8).is_some_and(|byte| byte & 0x80 >> (bit % 8) != 0)
 }
 
+/// As [`is_set`], for any string.
+fn has_bit(value: &Bytes<'_>, bit: usize) -> bool {
+    is_set(&value.array::<1>(bit / 8), bit % 8)
+}
+
 /// `BITCOUNT`.
 pub(super) fn count(keys: &Keys<'_>, key: &[u8], start: i64, end: i64, flags: u8) -> CommandResult {
-    let value = &*keys.bytes(keys.string(key)?)?;
+    let value = &keys.bytes(keys.string(key)?)?;
     // Before they are cut to the value, which could make them equal.
     if start < 0 && start > end {
         return Ok(Reply::Integer(0));
     }
     let (head, bytes, tail) = split(range_of(value, start, end, flags));
-    let (words, rest) = value[bytes].as_chunks::<8>();
+    value.count_scan(bytes.len(), keys.budget())?;
+    let whole: usize = value.chunks(bytes).map(count_ones).sum();
+    Ok(Reply::count(whole + head.chain(tail).filter(|&bit| has_bit(value, bit)).count()))
+}
+
+fn count_ones(bytes: &[u8]) -> usize {
+    let (words, rest) = bytes.as_chunks::<8>();
     let words = words.iter().map(|word| u64::from_ne_bytes(*word).count_ones());
-    let whole: u32 = words.chain(rest.iter().map(|byte| byte.count_ones())).sum();
-    Ok(Reply::count(whole as usize + head.chain(tail).filter(|&bit| is_set(value, bit)).count()))
+    words.chain(rest.iter().map(|byte| byte.count_ones())).sum::<u32>() as usize
 }
 
 /// `BITPOS`.
@@ -108,21 +165,30 @@ pub(super) fn position(
 ) -> CommandResult {
     let wanted = flags & search::ONE != 0;
     let Some(value) = keys.string(key)? else { return Ok(Reply::Integer(-i64::from(wanted))) };
-    let value = &*keys.bytes(Some(value))?;
+    let value = &keys.bytes(Some(value))?;
     let range = range_of(value, start, end, flags);
     let (head, bytes, tail) = split(range.clone());
     let other = if wanted { 0 } else { u8::MAX };
-    let words = value[bytes.clone()].as_chunks::<8>().0;
-    let from = bytes.start + 8 * words.iter().take_while(|&&word| word == [other; 8]).count();
-    // The next word has the bit, or is the last one.
+    let mut from = bytes.start;
+    for chunk in value.chunks(bytes.clone()) {
+        value.count_scan(chunk.len(), keys.budget())?;
+        let words = chunk.as_chunks::<8>().0;
+        let skipped = 8 * words.iter().take_while(|&&word| word == [other; 8]).count();
+        let skipped = skipped + chunk[skipped..].iter().take_while(|&&it| it == other).count();
+        from += skipped;
+        if skipped < chunk.len() {
+            break;
+        }
+    }
+    // The next byte has the bit, if there is any.
     let within = 8 * from..8 * bytes.end;
-    let found = head.chain(within).chain(tail).find(|&bit| is_set(value, bit) == wanted);
+    let found = head.chain(within).chain(tail).find(|&bit| has_bit(value, bit) == wanted);
     let goes_on = !wanted && flags & search::HAS_END == 0 && !range.is_empty();
     Ok(found.or(goes_on.then_some(range.end)).map_or(Reply::Integer(-1), Reply::count))
 }
 
 /// The bits that a command searches. Both its ends are inclusive; negative ones count from the end.
-fn range_of(value: &[u8], start: i64, end: i64, flags: u8) -> Range<usize> {
+fn range_of(value: &Bytes<'_>, start: i64, end: i64, flags: u8) -> Range<usize> {
     let unit = if flags & search::IN_BITS != 0 { 1 } else { 8 };
     let len = value.len() * 8 / unit;
     let index = |n: i64| {
@@ -150,30 +216,44 @@ pub(super) fn combine(
     flags: u8,
 ) -> CommandResult {
     let sources = sources.map(|key| keys.bytes(keys.string(key)?));
-    let result = combined(flags, &sources.collect::<Result<Vec<_>, Stop>>()?);
-    let len = result.len();
-    keys.remove(destination);
-    if len > 0 {
-        keys.put_string(destination, result);
+    let sources = sources.collect::<Result<Vec<_>, Stop>>()?;
+    for source in &sources {
+        source.count_scan(source.len(), keys.budget())?;
+    }
+    // The result is as long as the longest source.
+    let len = sources.iter().map(Bytes::len).max().unwrap_or(0);
+    if long_string::is_long(len) {
+        keys.budget().allocate(len)?;
+        let result = combined(flags, &sources, len);
+        long_string::set(keys, destination, &result, 0)?;
+    } else {
+        let result = combined(flags, &sources, len);
+        keys.remove(destination);
+        if len > 0 {
+            keys.put_string(destination, result);
+        }
     }
     Ok(Reply::count(len))
 }
 
-/// The result is as long as the longest source.
-fn combined(flags: u8, sources: &[Bytes<'_>]) -> Vec<u8> {
-    let len = sources.iter().map(|source| source.len()).max().unwrap_or(0);
+fn combined(flags: u8, sources: &[Bytes<'_>], len: usize) -> Vec<u8> {
     let is_from_ones = flags & (combine::AND | combine::NOT) != 0;
     let mut result = vec![if is_from_ones { u8::MAX } else { 0 }; len];
     for source in sources {
-        let (shared, beyond) = result.split_at_mut(source.len());
-        let pairs = shared.iter_mut().zip(source.iter());
+        let mut rest = &mut result[..];
+        for chunk in source.chunks(0..source.len()) {
+            let shared = rest.split_off_mut(..chunk.len()).expect("no source is longer");
+            let pairs = shared.iter_mut().zip(chunk);
+            if flags & combine::AND != 0 {
+                pairs.for_each(|(byte, other)| *byte &= other);
+            } else if flags & combine::OR != 0 {
+                pairs.for_each(|(byte, other)| *byte |= other);
+            } else {
+                pairs.for_each(|(byte, other)| *byte ^= other);
+            }
+        }
         if flags & combine::AND != 0 {
-            pairs.for_each(|(byte, other)| *byte &= other);
-            beyond.fill(0);
-        } else if flags & combine::OR != 0 {
-            pairs.for_each(|(byte, other)| *byte |= other);
-        } else {
-            pairs.for_each(|(byte, other)| *byte ^= other);
+            rest.fill(0);
         }
     }
     result

@@ -116,10 +116,13 @@ pub(super) fn dump(keys: &Keys<'_>, key: &[u8], flags: u8) -> CommandResult {
         let name = collection.kind().name();
         Err(CommandError::limit(format!("DUMP of a {name} is not supported; only strings are")))?;
     }
-    match keys.string(key)? {
-        None => Ok(Reply::Null),
-        value => Ok(Reply::Bulk(payload::encode_string(&keys.bytes(value)?))),
+    let Some(value) = keys.string(key)? else { return Ok(Reply::Null) };
+    let (bytes, len) = (keys.bytes(Some(value))?, value.len());
+    if let Some(bytes) = bytes.contiguous() {
+        return Ok(Reply::Bulk(payload::encode_string(bytes)));
     }
+    keys.budget().allocate(len + payload::STRING_OVERHEAD_BYTES)?;
+    Ok(Reply::Bulk(payload::encode_chunks(len, bytes.chunks(0..len))))
 }
 
 /// `OBJECT` and `MEMORY USAGE`. Sessions save the reply, so it does not depend on where this

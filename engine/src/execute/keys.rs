@@ -12,6 +12,7 @@ use crate::command::encoding::CommandView;
 use crate::command::error::CommandError;
 use crate::execute::copies::Copies;
 use crate::execute::log_command::LogCommand;
+use crate::execute::long_string;
 use crate::execute::lookups::KeyLookups;
 use crate::execute::operands::{Argument, Expiry};
 use crate::execute::partial_reply::PartialReply;
@@ -132,6 +133,11 @@ impl<'a> Keys<'a> {
         self.budget
     }
 
+    /// Whether the command is a write on a bucket, whose results are a part of the log format.
+    pub(super) const fn is_applied(&self) -> bool {
+        matches!(self.items, Items::Bucket(_))
+    }
+
     /// A key as replies and errors show it.
     pub(super) fn name<'k>(&self, key: &'k [u8]) -> &'k [u8] {
         Database::split(key).1
@@ -171,14 +177,18 @@ impl<'a> Keys<'a> {
         // Once the budget is spent, later commands of a transaction must fail before they copy.
         self.budget.search_bytes(0)?;
         let Some(entry) = self.entry(key)? else { return Ok(Collection::empty(kind)) };
-        Ok(entry.collection().filter(|it| it.kind() == kind).ok_or(CommandError::WrongType)?)
+        Ok(entry.rows().filter(|it| it.kind() == kind).ok_or(CommandError::WrongType)?)
     }
 
-    /// A whole value as the reply, without a copy of a long one; null for `None`.
+    /// A whole value as the reply, without a copy of one in the log; null for `None`.
     ///
-    /// A read must return the result as it is. A write is never stopped by it.
+    /// A read must return the result as it is. A write is stopped only by a long string, and then
+    /// on all replicas.
     #[inline]
     pub(super) fn reply(&self, value: Option<StringValue<'_>>) -> CommandResult {
+        if let Some(long) = value.filter(|it| it.rows().is_some()) {
+            return Ok(self.bytes(value)?.reply(0..long.len(), self.budget)?);
+        }
         let Some(StringValue(item)) = value.filter(|_| self.needs_reply) else {
             return Ok(Reply::Null);
         };
@@ -193,13 +203,16 @@ impl<'a> Keys<'a> {
     pub(super) fn list_reply(&self, list: &[Option<StringValue<'_>>]) -> CommandResult {
         let (mut values, mut missing) = (self.values.borrow_mut(), Vec::new());
         let replies = list.iter().enumerate().map(|(at, value)| {
-            let reply = value.map_or(Ok(Reply::Null), |StringValue(item)| values.reply(item));
-            reply.unwrap_or_else(|wanted| {
+            let Some(value) = value else { return Ok(Reply::Null) };
+            if let Some(rows) = value.rows() {
+                return Bytes::Rows(rows).reply(0..rows.bytes(), self.budget);
+            }
+            Ok(values.reply(value.0).unwrap_or_else(|wanted| {
                 missing.push((at, wanted));
                 Reply::Null
-            })
+            }))
         });
-        let replies = replies.collect();
+        let replies = replies.collect::<Result<_, _>>()?;
         PartialReply::of_list(replies, missing).map_err(|partial| ReadBlocked::Cold(partial).into())
     }
 
@@ -214,7 +227,9 @@ impl<'a> Keys<'a> {
         let slice = match item.value() {
             ValueRef::Memory(bytes) => return Ok(Bytes::Borrowed(bytes)),
             ValueRef::Missing(_) => return Err(Stop::Reply(unknown_here())),
-            ValueRef::Collection(_) => unreachable!("it is a string"),
+            // The leader keeps such writes out of the log: they may take any time.
+            ValueRef::Collection(_) if self.is_applied() => Err(CommandError::ValueTooLong)?,
+            ValueRef::Collection(rows) => return Ok(Bytes::Rows(rows)),
             ValueRef::Log(located) => self.values.borrow_mut().slice(item, located),
         };
         match slice {
@@ -257,11 +272,20 @@ impl<'a> Keys<'a> {
 /// Writes. Their effect depends on the log alone: where a replica has the bytes of a value decides
 /// when a command is applied, never what it does.
 impl<'a> Keys<'a> {
-    /// Makes an argument the value of a key, whatever the key held. A long one stays in the log.
+    /// Makes an argument the value of a key, whatever the key held. Unless it is small, it stays in
+    /// the log. Only a coordinator's copies can refuse it.
     #[inline]
-    pub(super) fn set_string(&mut self, key: &[u8], value: Argument<'_>, expires_at: u64) {
+    pub(super) fn set_string(
+        &mut self,
+        key: &[u8],
+        value: Argument<'_>,
+        expires_at: u64,
+    ) -> Result<(), Stop> {
         let Origin { payload, location, index } = self.origin();
         let Argument { position, bytes } = value;
+        if long_string::is_long(bytes.len()) && !self.is_applied() {
+            return long_string::set(self, key, bytes, expires_at);
+        }
         let in_log =
             location.filter(|_| bytes.len() > SMALL_VALUE_BYTES && position <= Located::ARG_MAX);
         let pair = if let Some(location) = in_log {
@@ -277,9 +301,10 @@ impl<'a> Keys<'a> {
             (Some(new), Some(old)) => values.cache.replace(old.location, new, payload),
             _ => values.forget(old.as_ref()),
         }
+        Ok(())
     }
 
-    /// Makes computed bytes the value of a key. The key keeps its expiry.
+    /// Makes computed bytes the value of a key, which keeps its expiry. They are no long string.
     pub(super) fn put_string(&mut self, key: &[u8], bytes: Vec<u8>) {
         let Origin { payload, index, .. } = self.origin();
         let old = self.items.get(key, self.clock);
@@ -304,7 +329,8 @@ impl<'a> Keys<'a> {
         bytes
     }
 
-    /// Pads a string with zeros to `len` bytes, and changes it. It creates a missing key.
+    /// Pads a string with zeros to `len` bytes, and changes it. It creates a missing key. For a
+    /// long string there is [`long_string::write`].
     ///
     /// If this replica cannot read the old bytes, only the length changes and the result is `None`.
     /// So nothing may be changed afterwards. The row must say `old: Bytes`.

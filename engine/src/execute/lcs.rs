@@ -41,6 +41,12 @@ pub(super) fn lcs(
             second.len()
         )))?;
     }
+    let budget = keys.budget();
+    for value in [&first, &second] {
+        value.count_scan(first.len() * second.len(), budget)?;
+    }
+    let (first, second) =
+        (first.part(0..first.len(), budget)?, second.part(0..second.len(), budget)?);
     Ok(reply(&first, &second, match_bytes_min, flags))
 }
 

@@ -16,6 +16,7 @@ mod generic;
 mod keys;
 mod lcs;
 pub(crate) mod log_command;
+mod long_string;
 pub(crate) mod lookups;
 mod once;
 mod operands;

@@ -127,6 +127,9 @@ impl Workspace {
         if self.setting.level >= FeatureLevel::V5 {
             command.dump_any_type();
         }
+        if self.setting.level >= FeatureLevel::V6 {
+            command.keep_sparse();
+        }
         let view = command.view();
         if self.setting.level < FeatureLevel::NEWEST {
             self.check_level(view.level(), "this command works")?;

@@ -4,15 +4,16 @@ use std::ops::Range;
 
 use crate::Reply;
 use crate::command::decimal::{Decimal, sum_out_of_range};
+use crate::command::encoding::{CommandView, Op};
 use crate::command::error::CommandError;
 use crate::command::flags::{ROUNDS, TIMED, getex, set};
-use crate::command::tiny_limits::effective;
-use crate::command::{VALUE_BYTES_MAX, parse_integer};
-use crate::execute::REPLY_BYTES_MAX;
+use crate::command::parse_integer;
 use crate::execute::keys::Keys;
 use crate::execute::operands::{Argument, Expiry, KeyList, Pairs};
 use crate::execute::stop::CommandResult;
 use crate::execute::value::{Entry, StringValue};
+use crate::execute::work_budget::Allowance;
+use crate::execute::{REPLY_BYTES_MAX, long_string};
 
 #[inline]
 pub(super) fn get(keys: &Keys<'_>, key: &[u8]) -> CommandResult {
@@ -24,12 +25,14 @@ pub(super) fn mget(keys: &Keys<'_>, list: KeyList<'_>) -> CommandResult {
     for key in list {
         let value = keys.entry(key)?.and_then(Entry::string);
         bytes += value.map_or(0, StringValue::len);
-        if bytes > effective(REPLY_BYTES_MAX) {
-            Err(CommandError::limit(format!(
+        keys.budget().check_reply(bytes).map_err(|error| match keys.budget().allowance() {
+            // Sessions have saved this text.
+            Allowance::Log => CommandError::limit(format!(
                 "the values of these keys are too long for one reply, which holds \
                  {REPLY_BYTES_MAX} bytes of them; ask for fewer keys at once"
-            )))?;
-        }
+            )),
+            Allowance::Step | Allowance::Large(_) => error,
+        })?;
         values.push(value);
     }
     keys.list_reply(&values)
@@ -41,7 +44,7 @@ pub(super) fn len(keys: &Keys<'_>, key: &[u8]) -> CommandResult {
 
 pub(super) fn get_range(keys: &Keys<'_>, key: &[u8], start: i64, end: i64) -> CommandResult {
     let bytes = keys.bytes(keys.string(key)?)?;
-    Ok(bytes.reply(range_of(bytes.len(), start, end)))
+    Ok(bytes.reply(range_of(bytes.len(), start, end), keys.budget())?)
 }
 
 #[inline]
@@ -66,15 +69,15 @@ pub(super) fn set(
     };
     if !is_refused {
         match if expiry.unix_ms == 0 { Some(kept) } else { keys.deadline(expiry) } {
-            Some(expires_at) => keys.set_string(key, value, expires_at),
+            Some(expires_at) => keys.set_string(key, value, expires_at)?,
             None => drop(keys.remove(key)),
         }
     }
     Ok(reply)
 }
 
-pub(super) fn mset(keys: &mut Keys<'_>, pairs: Pairs<'_>) -> CommandResult {
-    pairs.for_each(|(key, value)| keys.set_string(key, value, 0));
+pub(super) fn mset(keys: &mut Keys<'_>, mut pairs: Pairs<'_>) -> CommandResult {
+    pairs.try_for_each(|(key, value)| keys.set_string(key, value, 0))?;
     Ok(Reply::OK)
 }
 
@@ -118,7 +121,7 @@ pub(super) fn get_ex(keys: &mut Keys<'_>, key: &[u8], flags: u8, expiry: Expiry)
 
 pub(super) fn append(keys: &mut Keys<'_>, key: &[u8], suffix: Argument<'_>) -> CommandResult {
     let Some(start) = keys.string(key)?.map(StringValue::len) else {
-        keys.set_string(key, suffix, 0);
+        keys.set_string(key, suffix, 0)?;
         return Ok(Reply::count(suffix.bytes.len()));
     };
     overwrite(keys, key, start, start, suffix.bytes)
@@ -147,11 +150,13 @@ fn overwrite(
     part: &[u8],
 ) -> CommandResult {
     let end = start.saturating_add(part.len());
-    if end > effective(VALUE_BYTES_MAX) {
-        Err(CommandError::ValueTooLong)?;
+    let len = len.max(end);
+    if long_string::is_long(len) {
+        long_string::write(keys, key, len, std::iter::once((start, part)))?;
+    } else {
+        keys.edit_string(key, len, |value| value[start..end].copy_from_slice(part));
     }
-    keys.edit_string(key, len.max(end), |value| value[start..end].copy_from_slice(part));
-    Ok(Reply::count(len.max(end)))
+    Ok(Reply::count(len))
 }
 
 pub(super) fn incr_by(keys: &mut Keys<'_>, key: &[u8], increment: i64) -> CommandResult {
@@ -173,6 +178,15 @@ pub(super) fn incr_by_float(
     let text = old.add(increment).ok_or_else(sum_out_of_range)?.to_text().into_bytes();
     keys.put_string(key, text.clone());
     Ok(Reply::Bulk(text))
+}
+
+/// The bytes that a command returns of a string that has `len`.
+pub(super) fn reply_len(view: &CommandView<'_>, len: usize) -> usize {
+    match view.op {
+        Op::GetRange => range_of(len, view.number(1), view.number(2)).len(),
+        _ if view.returns_values() => len,
+        _ => 0,
+    }
 }
 
 /// The range that `GETRANGE` returns: both ends are inclusive, negative ones count

@@ -1,11 +1,14 @@
 //! Keys and values as [`Keys`](super::keys::Keys) hands them to a handler.
 
-use std::ops::{Deref, Range};
+use std::borrow::Cow;
+use std::ops::Range;
 
 use crate::command::decimal::{Decimal, is_number_in_redis};
 use crate::command::error::CommandError;
 use crate::command::parse_integer;
-use crate::store::{Collection, Item, SMALL_VALUE_BYTES, Totals, ValueRef};
+use crate::execute::long_string;
+use crate::execute::work_budget::WorkBudget;
+use crate::store::{Collection, Item, Kind, SMALL_VALUE_BYTES, Totals, ValueRef};
 use crate::{Reply, Slice};
 
 /// An existing key of any type.
@@ -23,8 +26,15 @@ impl<'a> Entry<'a> {
         self.collection().is_none().then_some(StringValue(self.0))
     }
 
+    /// Its collection, unless it is a string for clients.
     #[inline]
     pub(super) fn collection(self) -> Option<&'a Collection> {
+        self.rows().filter(|it| it.kind() != Kind::String)
+    }
+
+    /// Its collection, or the rows of its long string.
+    #[inline]
+    pub(super) fn rows(self) -> Option<&'a Collection> {
         self.0.value().collection().map(|it| &**it)
     }
 
@@ -41,7 +51,7 @@ impl<'a> Entry<'a> {
     /// Its bytes in the index plus those of its value, wherever this replica has that.
     pub(super) fn bytes_used(self) -> usize {
         Totals::index_bytes(self.0)
-            + self.collection().map_or(self.0.value().len(), Collection::memory_bytes)
+            + self.rows().map_or(self.0.value().len(), Collection::memory_bytes)
     }
 }
 
@@ -51,7 +61,13 @@ pub(super) struct StringValue<'a>(pub(super) &'a Item);
 
 impl<'a> StringValue<'a> {
     pub(super) fn len(self) -> usize {
-        self.0.value().len()
+        self.0.value().string_len()
+    }
+
+    /// Its rows, if it is a long string.
+    #[inline]
+    pub(super) fn rows(self) -> Option<&'a Collection> {
+        self.0.value().long_string()
     }
 
     /// Its bytes, if it is so short that every replica keeps it in the index.
@@ -85,25 +101,73 @@ pub(super) enum Bytes<'a> {
     Borrowed(&'a [u8]),
     /// In a record of the log.
     Shared(Slice),
+    /// In the rows of a long string. They count against the budget as they are used; those of other
+    /// strings were counted before the command.
+    Rows(&'a Collection),
 }
 
 impl Bytes<'_> {
-    /// A range of them as a reply, without a copy of a long value.
-    pub(super) fn reply(&self, range: Range<usize>) -> Reply {
-        match self {
-            Self::Borrowed(bytes) => Reply::Bulk(bytes[range].to_vec()),
-            Self::Shared(slice) => Reply::Value(slice.part(range)),
-        }
+    pub(super) fn len(&self) -> usize {
+        self.whole().map_or_else(Collection::bytes, <[u8]>::len)
     }
-}
 
-impl Deref for Bytes<'_> {
-    type Target = [u8];
+    /// All of them, unless they are in rows.
+    pub(super) fn contiguous(&self) -> Option<&[u8]> {
+        self.whole().ok()
+    }
 
-    fn deref(&self) -> &[u8] {
+    /// A range of them, in one or more parts.
+    pub(super) fn chunks(&self, range: Range<usize>) -> impl Iterator<Item = &[u8]> {
+        let one = self.contiguous().map(|bytes| &bytes[range.clone()]);
+        let rows = self.whole().err().map(|rows| long_string::chunks(rows, range));
+        one.into_iter().chain(rows.into_iter().flatten())
+    }
+
+    /// The bytes from `start` on, with zeros behind the last.
+    pub(super) fn array<const N: usize>(&self, start: usize) -> [u8; N] {
+        let (mut array, len) = ([0; N], self.len());
+        let bytes = self.chunks(start.min(len)..(start + N).min(len)).flatten();
+        array.iter_mut().zip(bytes).for_each(|(to, from)| *to = *from);
+        array
+    }
+
+    /// A range of them in one part. Those of a long string are copied.
+    pub(super) fn part(
+        &self,
+        range: Range<usize>,
+        budget: &WorkBudget,
+    ) -> Result<Cow<'_, [u8]>, CommandError> {
+        if let Some(bytes) = self.contiguous() {
+            return Ok(Cow::Borrowed(&bytes[range]));
+        }
+        budget.allocate(range.len())?;
+        let mut copy = Vec::with_capacity(range.len());
+        self.chunks(range).for_each(|chunk| copy.extend_from_slice(chunk));
+        Ok(Cow::Owned(copy))
+    }
+
+    /// Counts so many of them that are about to be gone through.
+    pub(super) fn count_scan(&self, bytes: usize, budget: &WorkBudget) -> Result<(), CommandError> {
+        if matches!(self, Self::Rows(_)) { budget.scan_strings(bytes) } else { Ok(()) }
+    }
+
+    /// A range of them as a reply, without a copy of a value in the log.
+    pub(super) fn reply(
+        &self,
+        range: Range<usize>,
+        budget: &WorkBudget,
+    ) -> Result<Reply, CommandError> {
+        Ok(match self {
+            Self::Shared(slice) => Reply::Value(slice.part(range)),
+            _ => Reply::Bulk(self.part(range, budget)?.into_owned()),
+        })
+    }
+
+    fn whole(&self) -> Result<&[u8], &Collection> {
         match self {
-            Self::Borrowed(bytes) => bytes,
-            Self::Shared(slice) => slice.bytes(),
+            Self::Borrowed(bytes) => Ok(bytes),
+            Self::Shared(slice) => Ok(slice.bytes()),
+            Self::Rows(rows) => Err(rows),
         }
     }
 }

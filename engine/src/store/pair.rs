@@ -3,7 +3,7 @@
 use std::mem;
 use std::sync::Arc;
 
-use crate::store::collection::Collection;
+use crate::store::collection::{Collection, Kind};
 use crate::store::item::SMALL_VALUE_BYTES;
 use crate::values::located::Located;
 
@@ -36,7 +36,7 @@ pub(crate) enum ValueRef<'a> {
 }
 
 impl<'a> ValueRef<'a> {
-    /// The length of a string; 0 for a collection.
+    /// The length of a string that is one value; 0 for a collection, also for a long string.
     pub(crate) const fn len(self) -> usize {
         match self {
             Self::Memory(bytes) => bytes.len(),
@@ -58,6 +58,16 @@ impl<'a> ValueRef<'a> {
             Self::Collection(collection) => Some(collection),
             Self::Memory(_) | Self::Log(_) | Self::Missing(_) => None,
         }
+    }
+
+    /// The rows of a long string.
+    pub(crate) fn long_string(self) -> Option<&'a Collection> {
+        self.collection().filter(|it| it.kind() == Kind::String).map(|it| &**it)
+    }
+
+    /// The length of any string; 0 for any other type.
+    pub(crate) fn string_len(self) -> usize {
+        self.long_string().map_or(self.len(), Collection::bytes)
     }
 
     /// Whether its bytes are unknown to this replica.

@@ -9,6 +9,8 @@ use crate::format::{
 
 /// Three bytes of LZF stand for at most 264.
 const LZF_RATIO_MAX: u64 = 88;
+/// Of `i32::MIN`.
+const INTEGER_TEXT_BYTES_MAX: u64 = 11;
 
 /// Checks every length against the bytes that are left, before it allocates.
 #[derive(Debug)]
@@ -25,9 +27,16 @@ impl<R: Read> Input<R> {
     /// `len` bytes that may decode to about `bytes_max`. The caller counts finished items; the
     /// limits here bound what it takes to make one.
     pub(crate) const fn new(source: R, len: u64, bytes_max: u64) -> Self {
+        let mut input = Self { source, left_bytes: len, inflated_bytes_max: 0, fields_max: 0 };
+        input.renew(bytes_max);
+        input
+    }
+
+    /// Allows what follows to decode to about `bytes_max`.
+    pub(crate) const fn renew(&mut self, bytes_max: u64) {
         // Packed encodings have their own overhead, and streams keep deleted entries in them.
-        let inflated_bytes_max = bytes_max.saturating_mul(2).saturating_add(8192);
-        Self { source, left_bytes: len, inflated_bytes_max, fields_max: bytes_max / 8 + 4096 }
+        self.inflated_bytes_max = bytes_max.saturating_mul(2).saturating_add(8192);
+        self.fields_max = bytes_max / 8 + 4096;
     }
 
     /// Allows for the fields of a stream's node or entry. One takes two bytes of a listpack, which
@@ -96,6 +105,16 @@ impl<R: Read> Input<R> {
             first => return self.number_after(first).and_then(|len| self.bytes(len)),
         };
         Ok(integer.to_string().into_bytes())
+    }
+
+    /// The length of the string that follows. A length that its bytes cannot have is an error.
+    pub(crate) fn string_len(mut self) -> Result<u64, Error> {
+        let (stored, len) = match self.byte()? {
+            INTEGER_8 | INTEGER_16 | INTEGER_32 => return Ok(INTEGER_TEXT_BYTES_MAX),
+            COMPRESSED => (self.number()?, self.number()?),
+            first => self.number_after(first).map(|len| (len, len))?,
+        };
+        self.expect(stored.max(len / LZF_RATIO_MAX)).map(|()| len)
     }
 
     /// Passes a string without holding it in memory.

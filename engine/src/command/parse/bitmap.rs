@@ -7,7 +7,7 @@ use crate::command::encoding::Header;
 use crate::command::error::CommandError;
 use crate::command::field::{Action, Field, Overflow, is_width};
 use crate::command::flags::{combine, search};
-use crate::command::limits::VALUE_BYTES_MAX;
+use crate::command::limits::STRING_BYTES_MAX;
 use crate::command::parse::Parsed;
 use crate::command::table::Op;
 use crate::command::tiny_limits::effective;
@@ -114,8 +114,8 @@ pub(super) fn combine(mut args: Arguments<'_>, header: Header) -> Parsed {
 }
 
 fn encode_fields(key: &[u8], fields: &[Field], header: Header) -> Parsed {
-    if !fields.iter().all(|field| field.fits(effective(VALUE_BYTES_MAX))) {
-        return Err(CommandError::ValueTooLong);
+    if !fields.iter().all(|field| field.fits(effective(STRING_BYTES_MAX))) {
+        return Err(CommandError::StringTooLong);
     }
     let mut encoded = Vec::with_capacity(fields.len() * Field::BYTES);
     fields.iter().for_each(|field| field.encode(&mut encoded));

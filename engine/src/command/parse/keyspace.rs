@@ -8,7 +8,6 @@ use crate::command::cursor::Cursor;
 use crate::command::encoding::Header;
 use crate::command::error::CommandError;
 use crate::command::flags::scan;
-use crate::command::limits::VALUE_BYTES_MAX;
 use crate::command::parse::Parsed;
 
 /// Longest pattern in bytes.
@@ -32,9 +31,6 @@ pub(super) fn backup(mut args: Arguments<'_>, header: Header) -> Parsed {
     }
     let committed = if step == Step::Read { args.bytes()? } else { &[] };
     args.finish()?;
-    if committed.len() > VALUE_BYTES_MAX {
-        return Err(CommandError::ValueTooLong);
-    }
     let [first, second, page, since] = &numbers;
     let header = Header { slot, flags: step as u8, ..header };
     Ok(header.encode(&[first, second, page, since, committed]))

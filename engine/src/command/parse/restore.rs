@@ -9,9 +9,10 @@ use crate::command::encoding::{Header, Op};
 use crate::command::error::CommandError;
 use crate::command::flags::restore::REPLACE;
 use crate::command::flags::{IF_ABSENT, set};
-use crate::command::limits::{COMMAND_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::command::limits::COMMAND_BYTES_MAX;
 use crate::command::parse::Parsed;
 use crate::command::parse::expiry::Unit;
+use crate::command::tiny_limits::effective;
 
 /// `RESTORE key ttl payload [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]`.
 pub(super) fn restore(mut args: Arguments<'_>, mut header: Header) -> Parsed {
@@ -42,15 +43,23 @@ pub(super) fn restore(mut args: Arguments<'_>, mut header: Header) -> Parsed {
         0 => {}
         number => header = unit.apply(number, args.spec.name, header)?,
     }
-    match elements::encode(decode(payload)?) {
+    let replace = if replaces { REPLACE } else { 0 };
+    let value = match decode(payload) {
+        // However short it is, it may take long and much memory, so the handler decodes it.
+        Err(Error::TooLarge) => {
+            let header = Header { op: Op::RestoreLarge, ..header.with_flags(replace) };
+            return Ok(header.encode(&[key, payload]));
+        }
+        other => other?,
+    };
+    match elements::encode(value) {
         Ok((kind, elements)) => {
-            let flags = if replaces { kind | REPLACE } else { kind };
-            encode(header.with_flags(flags), &[key], &elements)
+            elements::command(header.with_flags(kind | replace), &[key], &elements)
         }
         // As a `SET` it needs no new feature level, and a long value stays in the log.
         Err(string) => {
             let flags = if replaces { 0 } else { set::NX | set::BUSY };
-            encode(Header { op: Op::Set, ..header.with_flags(flags) }, &[key], &[string])
+            Ok(Header { op: Op::Set, ..header.with_flags(flags) }.encode(&[key, &string]))
         }
     }
 }
@@ -66,7 +75,7 @@ pub(super) fn append(mut args: Arguments<'_>, header: Header) -> Parsed {
             "the payload is a string, which has no pieces; use RESTORE",
         ));
     };
-    encode(header.with_flags(kind), &[key, &position.to_le_bytes()], &elements)
+    elements::command(header.with_flags(kind), &[key, &position.to_le_bytes()], &elements)
 }
 
 /// `KV.RENAME key newkey [NX] [PXAT unix-time-milliseconds]`.
@@ -88,29 +97,12 @@ pub(super) fn rename(mut args: Arguments<'_>, mut header: Header) -> Parsed {
     Ok(header.with_flags(flags).encode(&[key, new_key]))
 }
 
-fn decode(payload: &[u8]) -> Result<Value, CommandError> {
-    payload::decode(payload, COMMAND_BYTES_MAX).map_err(|error| match error {
-        Error::Checksum | Error::Version(_) => {
-            CommandError::other("DUMP payload version or checksum are wrong")
-        }
-        Error::TooLarge => CommandError::limit(format!(
-            "the value exceeds maximum allowed size: a payload may hold {COMMAND_BYTES_MAX} bytes, \
-             counting 4 more for each string; use 'coracle import'"
-        )),
-        Error::Unsupported(_) => CommandError::limit(format!("Bad data format: {error}")),
-        _ => CommandError::BadPayload,
-    })
-}
-
-/// A payload may be compressed, so the limits of a command are checked again for its content.
-fn encode(header: Header, first: &[&[u8]], elements: &[Vec<u8>]) -> Parsed {
-    if elements.iter().any(|element| element.len() > VALUE_BYTES_MAX) {
-        return Err(CommandError::ValueTooLong);
-    }
-    let args = Vec::from_iter(first.iter().copied().chain(elements.iter().map(Vec::as_slice)));
-    let command = header.encode(&args);
-    match command.payload().len() {
-        bytes if bytes > COMMAND_BYTES_MAX => Err(CommandError::CommandTooLong(bytes)),
-        _ => Ok(command),
+/// Decodes a payload whose content fits a log entry.
+fn decode(payload: &[u8]) -> Result<Value, Error> {
+    let bytes_max = effective(COMMAND_BYTES_MAX);
+    if payload.len() > bytes_max {
+        Err(Error::TooLarge)
+    } else {
+        payload::decode(payload, bytes_max)
     }
 }

@@ -7,7 +7,6 @@ use crate::command::double::{parse_double, parse_double_leniently};
 use crate::command::encoding::Header;
 use crate::command::error::CommandError;
 use crate::command::flags::{zadd, zcombine, zset};
-use crate::command::limits::COMMAND_BYTES_MAX;
 use crate::command::parse::Parsed;
 use crate::command::parse::collection::{self, at_least, counted_keys, pop_count};
 use crate::command::span::{Cut, Score, Span};
@@ -52,16 +51,7 @@ pub(super) fn encode_additions(key: &[u8], additions: &Additions<'_>, header: He
         encoded.push(score);
         encoded.push(member);
     }
-    encode_within_limit(&encoded, header)
-}
-
-/// Encoded numbers can be longer than their text, which alone was checked against the limit.
-fn encode_within_limit(args: &[&[u8]], header: Header) -> Parsed {
-    let command = header.encode(args);
-    match command.payload().len() {
-        ..=COMMAND_BYTES_MAX => Ok(command),
-        bytes => Err(CommandError::CommandTooLong(bytes)),
-    }
+    Ok(header.encode(&encoded))
 }
 
 /// `ZRANK key member [WITHSCORE]`, and `ZREVRANK`.
@@ -126,7 +116,7 @@ fn cut(text: &[u8], is_max: bool) -> Result<Cut<'_>, CommandError> {
 pub(super) fn span(mut args: Arguments<'_>, header: Header) -> Parsed {
     let [key, min, max] = args.array()?;
     let by = By::of(args.spec.id).expect("the names of these commands say it");
-    encode_within_limit(&[key, &by.span(min, max)?.encode()], header)
+    Ok(header.encode(&[key, &by.span(min, max)?.encode()]))
 }
 
 /// `ZRANGE key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]`, its older
@@ -167,10 +157,8 @@ pub(super) fn range(mut args: Arguments<'_>, mut header: Header) -> Parsed {
     };
     let (span, offset, count) = (span.encode(), offset.to_le_bytes(), count.to_le_bytes());
     match destination {
-        Some(destination) => {
-            encode_within_limit(&[destination, key, &span, &offset, &count], header)
-        }
-        None => encode_within_limit(&[key, &span, &offset, &count], header),
+        Some(destination) => Ok(header.encode(&[destination, key, &span, &offset, &count])),
+        None => Ok(header.encode(&[key, &span, &offset, &count])),
     }
 }
 
@@ -227,7 +215,7 @@ pub(super) fn combine(mut args: Arguments<'_>, mut header: Header) -> Parsed {
         }
     }
     let encoded = [&[&weights[..]], destination.as_slice(), keys].concat();
-    encode_within_limit(&encoded, header.on(encoded[1]))
+    Ok(header.on(encoded[1]).encode(&encoded))
 }
 
 /// `ZINTERCARD numkeys key … [LIMIT limit]`.

@@ -5,8 +5,7 @@ use crate::command::decimal;
 use crate::command::encoding::Header;
 use crate::command::error::CommandError;
 use crate::command::flags::{getex, lcs, set};
-use crate::command::limits::REDIS_VALUE_BYTES_MAX;
-use crate::command::limits::VALUE_BYTES_MAX;
+use crate::command::limits::{REDIS_VALUE_BYTES_MAX, STRING_BYTES_MAX};
 use crate::command::parse::Parsed;
 use crate::command::parse::expiry::Unit;
 use crate::command::table::Op;
@@ -85,8 +84,8 @@ pub(super) fn set_range(mut args: Arguments<'_>, header: Header) -> Parsed {
     let end = if value.is_empty() { 0 } else { start.saturating_add(value.len()) };
     if end > REDIS_VALUE_BYTES_MAX {
         return Err(CommandError::ValueTooLongForRedis);
-    } else if end > effective(VALUE_BYTES_MAX) {
-        return Err(CommandError::ValueTooLong);
+    } else if end > effective(STRING_BYTES_MAX) {
+        return Err(CommandError::StringTooLong);
     }
     Ok(header.encode(&[key, &offset.to_le_bytes(), value]))
 }

@@ -19,4 +19,4 @@ pub(super) mod sorted_set;
 pub(super) mod stream;
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

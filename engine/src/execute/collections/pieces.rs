@@ -72,7 +72,9 @@ pub(super) fn cut(collection: &Collection, from: usize, room: &mut Room) -> (Val
             let entries = entries.take_while(|(it, score)| room.take([*it, &score.to_le_bytes()]));
             Value::SortedSet(entries.map(|(member, score)| (member.into(), score)).collect())
         }
-        Kind::String => unreachable!("no command makes a long string yet"),
+        Kind::String => {
+            Value::String(Vec::from_iter(rows.take_while(|&it| room.take([it]))).concat())
+        }
         Kind::Stream => {
             let (piece, next) = stream::cut(collection, from, room);
             return (Value::Stream(piece), next);

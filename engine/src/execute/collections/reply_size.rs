@@ -6,6 +6,7 @@ use crate::command::stream_id::StreamId;
 use crate::execute::collections::shared::{ranks, to_count};
 use crate::execute::collections::sorted_set::SortedSet;
 use crate::execute::collections::stream;
+use crate::execute::string;
 use crate::store::{Collection, Kind};
 
 /// What a row adds to a reply beside its bytes: it is often two elements.
@@ -18,6 +19,9 @@ pub(crate) fn estimate(
     position: usize,
     rows: &Collection,
 ) -> Option<usize> {
+    if rows.kind() == Kind::String {
+        return Some(string::reply_len(view, rows.bytes()));
+    }
     let mean = rows.bytes() / rows.len().max(1) + ROW_BYTES;
     Some(count(view, position, rows)?.saturating_mul(mean))
 }

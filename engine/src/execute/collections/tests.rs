@@ -10,39 +10,41 @@ use crate::execute::log_command::LogCommand;
 use crate::execute::read::{self, Occasion};
 use crate::execute::values::Values;
 use crate::reply::ErrorKinds;
-use crate::store::{Collection, Store};
+use crate::store::{Collection, Item, Store};
 use crate::testing::map_of;
 use crate::values::cache::Cache;
 use crate::values::located::Fetched;
-use crate::{Reply, SlotId, WallMillis, execute};
+use crate::{FeatureLevel, Reply, SlotId, WallMillis, execute};
 
 /// One replica of a shard with one bucket.
-pub(super) struct Shard {
+pub(in crate::execute) struct Shard {
     store: Store,
     index: LogIndex,
     /// The time of the next commands.
-    pub(super) now_ms: u64,
+    pub(in crate::execute) now_ms: u64,
+    /// The feature level of the core that takes them.
+    pub(in crate::execute) level: FeatureLevel,
 }
 
 impl Shard {
-    pub(super) fn new() -> Self {
+    pub(in crate::execute) fn new() -> Self {
         let store = Store::new(GroupId::new(0), &map_of(1, 1, 1, 1), &hasher());
-        Self { store, index: LogIndex::ZERO, now_ms: 1_000_000 }
+        Self { store, index: LogIndex::ZERO, now_ms: 1_000_000, level: FeatureLevel::NEWEST }
     }
 
-    pub(super) fn call(&mut self, args: &[impl AsRef<[u8]>]) -> Reply {
+    pub(in crate::execute) fn call(&mut self, args: &[impl AsRef<[u8]>]) -> Reply {
         let args: Vec<_> = args.iter().map(AsRef::as_ref).collect();
         decode(&args, WallMillis(self.now_ms)).map_or_else(|error| error, |it| self.execute(it))
     }
 
     /// The reply to a line of words, as [`show`] has it.
-    pub(super) fn run(&mut self, line: &str) -> String {
+    pub(in crate::execute) fn run(&mut self, line: &str) -> String {
         show(&self.call(&line.split(' ').collect::<Vec<_>>()))
     }
 
     /// Runs lines. An error need only begin with what is expected.
     #[track_caller]
-    pub(super) fn check(&mut self, script: &[(&str, &str)]) {
+    pub(in crate::execute) fn check(&mut self, script: &[(&str, &str)]) {
         for &(line, expected) in script {
             let found = self.run(line);
             let is_error = expected.starts_with('-') && found.starts_with(expected);
@@ -51,7 +53,7 @@ impl Shard {
     }
 
     /// The reply to `MULTI`, these lines and `EXEC`.
-    pub(super) fn multi(&mut self, lines: &[&str]) -> Vec<Reply> {
+    pub(in crate::execute) fn multi(&mut self, lines: &[&str]) -> Vec<Reply> {
         let at = WallMillis(self.now_ms);
         let part = |line: &&str| decode(&Vec::from_iter(line.split(' ').map(str::as_bytes)), at);
         let parts: Vec<_> = lines.iter().map(|line| part(line).expect(line)).collect();
@@ -60,13 +62,23 @@ impl Shard {
     }
 
     /// The collection of a key, if it has one.
-    pub(super) fn collection(&self, key: &[u8]) -> Option<&Collection> {
+    pub(in crate::execute) fn collection(&self, key: &[u8]) -> Option<&Collection> {
         Some(self.store.bucket(SlotId::of_key(key))?.peek(key)?.value().collection()?)
+    }
+
+    /// Gives a key a collection, as a coordinator's commit would.
+    pub(in crate::execute) fn put(&mut self, key: &[u8], collection: Collection) {
+        self.index = self.index.next();
+        let item = Item::of_collection(key, collection, self.index);
+        self.store.change(0, |bucket| bucket.insert(item));
     }
 
     /// Operations for a coordinator run in the bucket too.
     fn execute(&mut self, mut command: Command) -> Reply {
         command.dump_any_type();
+        if self.level >= FeatureLevel::V6 {
+            command.keep_sparse();
+        }
         let clock = self.store.clock().at(self.now_ms);
         self.store.set_clock(clock);
         self.index = self.index.next();
@@ -101,7 +113,7 @@ const fn hasher() -> RandomState {
 }
 
 /// A reply on one line, such as `[a 1 nil {b 2.5}]`, or `-ERR …`.
-pub(super) fn show(reply: &Reply) -> String {
+pub(in crate::execute) fn show(reply: &Reply) -> String {
     let join = |items: &mut dyn Iterator<Item = &Reply>| Vec::from_iter(items.map(show)).join(" ");
     match reply {
         Reply::Status(text) => (*text).to_owned(),

@@ -1,10 +1,10 @@
-//! Collections: hashes, lists, sets, sorted sets and streams, as sequences of *rows*.
+//! Collections: hashes, lists, sets, sorted sets, streams and long strings, as sequences of *rows*.
 //!
 //! A row is a byte string, and its *rank* is its index in the sequence. The rows are in a
 //! copy-on-write tree in memory, so a checkpoint, a snapshot or a coordinator gets a collection in
 //! constant time. The shape of the tree differs between replicas, and is not visible from outside.
 //!
-//! Not here: what rows mean, which is in `execute::collections`.
+//! Not here: what rows mean, which is in `execute::collections` and `execute::long_string`.
 
 mod editor;
 mod encoding;

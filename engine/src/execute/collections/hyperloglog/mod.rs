@@ -1,9 +1,9 @@
 //! Handlers of the commands on HyperLogLogs, which are strings.
 //!
-//! A value is sparse only while it is so short that every replica has its bytes in the index. A
-//! longer one becomes dense, and counts as changed even if no register does.
+//! As in Redis, a value is sparse up to 3,000 bytes, and a dense one stays dense. A dense value
+//! counts as changed even if no register does.
 //!
-//! Whether `PFADD` changes a long string at all depends on its bytes, so a replica that cannot read
+//! Whether `PFADD` changes a value in the log at all depends on its bytes, so a replica that cannot read
 //! them does not apply it (see [`crate::group::missing_values`]).
 
 mod estimate;
@@ -15,13 +15,17 @@ use format::{EMPTY, Sketch, raise, to_sparse};
 use crate::Reply;
 use crate::command::HYPERLOGLOG_BYTES;
 use crate::command::encoding::EncodedArgs;
+use crate::command::error::CommandError;
+use crate::command::flags::STAYS_SPARSE;
 use crate::execute::keys::Keys;
 use crate::execute::operands::KeyList;
 use crate::execute::stop::{CommandResult, Stop};
-use crate::execute::value::StringValue;
+use crate::execute::value::{Bytes, StringValue};
 use crate::execute::values::unknown_here;
 use crate::store::SMALL_VALUE_BYTES;
 
+/// The default of `hll-sparse-max-bytes` in Redis. This is a part of the log format.
+const SPARSE_BYTES_MAX: usize = 3000;
 /// Merging a byte counts as searching so many. That allows a union of 4,000 dense values.
 const MERGE_WEIGHT: usize = 10;
 
@@ -29,30 +33,44 @@ const MERGE_WEIGHT: usize = 10;
 pub(in crate::execute) fn add(
     keys: &mut Keys<'_>,
     key: &[u8],
+    flags: u8,
     elements: EncodedArgs<'_>,
 ) -> CommandResult {
     let old = keys.string(key)?;
-    if old.is_some() && elements.len() == 0 {
-        Sketch::parse(&keys.bytes(old)?)?;
+    if old.is_some_and(|old| elements.len() == 0 || old.rows().is_some()) {
+        sketch_of(&keys.bytes(old)?)?;
         return Ok(Reply::Integer(0));
     }
-    let Some(short) = old.map_or(Some(EMPTY), StringValue::short) else {
-        return add_to_long(keys, key, elements);
+    let stays_sparse = flags & STAYS_SPARSE != 0;
+    let mut dense = match old.map_or(Some(EMPTY), StringValue::short) {
+        Some(short) => Sketch::parse(short)?.to_dense()?,
+        None => match expanded(keys, key)? {
+            Some(dense) if stays_sparse => dense,
+            converted => return add_to_dense(keys, key, converted, elements),
+        },
     };
-    let mut dense = Sketch::parse(short)?.to_dense()?;
     let has_changed = add_all(&mut dense, elements) || old.is_none();
     if has_changed {
-        put(keys, key, dense);
+        let bytes_max = if stays_sparse { SPARSE_BYTES_MAX } else { SMALL_VALUE_BYTES };
+        keys.put_string(key, to_sparse(&dense, bytes_max).unwrap_or(dense));
     }
     Ok(Reply::Integer(has_changed.into()))
 }
 
-fn add_to_long(keys: &mut Keys<'_>, key: &[u8], elements: EncodedArgs<'_>) -> CommandResult {
-    let mut converted = None;
-    if let Some(bytes) = keys.deciding_bytes(key) {
-        let sketch = Sketch::parse(&bytes)?;
-        converted = (!sketch.is_dense()).then(|| sketch.to_dense()).transpose()?;
-    }
+/// The value of a key in the dense encoding, if it is sparse.
+fn expanded(keys: &Keys<'_>, key: &[u8]) -> Result<Option<Vec<u8>>, CommandError> {
+    let Some(bytes) = keys.deciding_bytes(key) else { return Ok(None) };
+    let sketch = sketch_of(&bytes)?;
+    (!sketch.is_dense()).then(|| sketch.to_dense()).transpose()
+}
+
+/// Changes a dense value in place, or replaces a sparse one with its `converted` form.
+fn add_to_dense(
+    keys: &mut Keys<'_>,
+    key: &[u8],
+    converted: Option<Vec<u8>>,
+    elements: EncodedArgs<'_>,
+) -> CommandResult {
     let has_changed = keys.edit_string(key, HYPERLOGLOG_BYTES, |dense| {
         if let Some(converted) = converted {
             dense.copy_from_slice(&converted);
@@ -71,39 +89,41 @@ fn add_all(dense: &mut [u8], elements: EncodedArgs<'_>) -> bool {
 /// `PFCOUNT`. Unlike Redis, it does not note its result in the value.
 pub(in crate::execute) fn count(keys: &Keys<'_>, mut sources: KeyList<'_>) -> CommandResult {
     if sources.len() > 1 {
-        return Ok(Reply::Integer(cardinality(Sketch::parse(&union(keys, sources)?)?)?));
+        return Ok(Reply::Integer(cardinality(Sketch::parse(&union(keys, sources)?.0)?)?));
     }
     let key = sources.next().expect("checked by parse");
     let Some(value) = keys.string(key)? else { return Ok(Reply::Integer(0)) };
     let bytes = keys.bytes(Some(value))?;
-    let sketch = Sketch::parse(&bytes)?;
+    let sketch = sketch_of(&bytes)?;
     Ok(Reply::Integer(sketch.cached_cardinality().map_or_else(|| cardinality(sketch), Ok)?))
 }
 
 /// `PFMERGE`. The first source is also the destination.
 pub(in crate::execute) fn merge(keys: &mut Keys<'_>, mut sources: KeyList<'_>) -> CommandResult {
-    let dense = union(keys, sources.clone())?;
-    put(keys, sources.next().expect("checked by parse"), dense);
+    let (dense, has_dense) = union(keys, sources.clone())?;
+    let sparse = if has_dense { None } else { to_sparse(&dense, SPARSE_BYTES_MAX) };
+    keys.put_string(sources.next().expect("checked by parse"), sparse.unwrap_or(dense));
     Ok(Reply::OK)
 }
 
-/// The union in the dense encoding.
-fn union(keys: &Keys<'_>, sources: KeyList<'_>) -> Result<Vec<u8>, Stop> {
-    let mut dense = Sketch::parse(EMPTY)?.to_dense()?;
+/// The union in the dense encoding, and whether any source is dense.
+fn union(keys: &Keys<'_>, sources: KeyList<'_>) -> Result<(Vec<u8>, bool), Stop> {
+    let (mut dense, mut has_dense) = (Sketch::parse(EMPTY)?.to_dense()?, false);
     for key in sources {
         if let Some(value) = keys.string(key)? {
             let bytes = keys.bytes(Some(value))?;
-            let sketch = Sketch::parse(&bytes)?;
+            let sketch = sketch_of(&bytes)?;
             keys.budget().search_bytes(MERGE_WEIGHT * bytes.len())?;
             sketch.merge_into(&mut dense)?;
+            has_dense |= sketch.is_dense();
         }
     }
-    Ok(dense)
+    Ok((dense, has_dense))
 }
 
-/// Stores a value, in the sparse encoding if that is short.
-fn put(keys: &mut Keys<'_>, key: &[u8], dense: Vec<u8>) {
-    keys.put_string(key, to_sparse(&dense, SMALL_VALUE_BYTES).unwrap_or(dense));
+/// No long string is a HyperLogLog.
+fn sketch_of<'a>(bytes: &'a Bytes<'_>) -> Result<Sketch<'a>, CommandError> {
+    Sketch::parse(bytes.contiguous().unwrap_or_default())
 }
 
 #[cfg(test)]
@@ -133,10 +153,26 @@ mod tests {
         }
     }
 
+    /// This is a part of the log format. The lengths are those of Redis.
+    #[test]
+    fn a_value_stays_sparse_up_to_3000_bytes() {
+        let mut shard = Shard::new();
+        for (end, len) in [(30, "103"), (1_000, "1910"), (1_600, "2867")] {
+            assert_eq!(add_numbers(&mut shard, "h", 0..end), "1");
+            let version = shard.run("WATCH h");
+            assert_eq!(add_numbers(&mut shard, "h", 0..end), "0");
+            shard.check(&[("STRLEN h", len), ("WATCH h", &version)]);
+            shard.check(&[("PFMERGE d h", "OK"), ("STRLEN d", len)]);
+        }
+        assert_eq!(add_numbers(&mut shard, "h", 0..1_800), "1");
+        shard.check(&[("STRLEN h", "12304"), ("PFMERGE d h", "OK"), ("STRLEN d", "12304")]);
+    }
+
     /// This is a part of the log format.
     #[test]
-    fn a_long_value_becomes_dense_and_always_gets_a_new_version() {
+    fn below_level_6_a_long_value_becomes_dense_and_always_gets_a_new_version() {
         let mut shard = Shard::new();
+        shard.level = crate::FeatureLevel::V5;
         shard.check(&[("PFADD h a", "1")]);
         let version = shard.run("WATCH h");
         shard.check(&[("PFADD h a", "0"), ("WATCH h", &version)]);

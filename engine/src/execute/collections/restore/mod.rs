@@ -6,37 +6,61 @@
 
 use std::sync::Arc;
 
-use crate::Reply;
-use crate::command::encoding::EncodedArgs;
+use coracle_rdb::payload::{self, Part};
+use coracle_rdb::{Error, Value};
+
+use crate::command::encoding::{EncodedArgs, Header, Op};
 use crate::command::error::CommandError;
 use crate::command::flags::IF_ABSENT;
 use crate::command::flags::restore::{KIND, REPLACE};
 use crate::command::span::Score;
 use crate::command::tiny_limits::effective;
-use crate::command::{COMMAND_BYTES_MAX, KEY_BYTES_MAX};
+use crate::command::{
+    COMMAND_BYTES_MAX, KEY_BYTES_MAX, REQUEST_BYTES_MAX, ROW_BYTES_MAX, elements,
+};
 use crate::execute::collections::pieces::{Room, cut};
 use crate::execute::collections::shared::{FieldRows, to_count};
 use crate::execute::collections::{sorted_set, stream};
 use crate::execute::keys::Keys;
-use crate::execute::operands::Expiry;
+use crate::execute::long_string;
+use crate::execute::operands::{Argument, Expiry};
 use crate::execute::stop::CommandResult;
-use crate::execute::work_budget::{CHANGED_MAX, WorkBudget};
+use crate::execute::work_budget::{Allowance, CHANGED_MAX, WorkBudget};
 use crate::store::{Collection, Editor, Garbage, Kind};
+use crate::{Reply, SlotId, WallMillis};
 
-/// Bytes of a payload, and of its elements, that leave a `RESTORE` room for any key and options.
+/// Bytes of a payload, and of its elements, that leave a `RESTORE` room for any key and options in
+/// a log entry. This is a part of the log format.
 const DUMP_BYTES_MAX: usize = COMMAND_BYTES_MAX - 2 * KEY_BYTES_MAX;
 
-/// The reply of `DUMP`, if `RESTORE` can take it.
+/// Memory of a decoded element beside its bytes.
+const ELEMENT_BYTES: usize = 64;
+/// How often a large `RESTORE` holds each element at once: as an argument, a row, and in the tree.
+const RESTORE_COPIES: usize = 3;
+
+/// The reply of `DUMP`.
 pub(in crate::execute) fn dump(
     collection: &Collection,
     budget: &WorkBudget,
 ) -> Result<Reply, CommandError> {
+    if budget.allowance() == Allowance::Log {
+        return dump_within_entry(collection, budget);
+    }
+    budget.search_many(collection.len(), collection.bytes())?;
+    budget.hold(collection.bytes() + ELEMENT_BYTES * collection.len())?;
+    budget.allocate(collection.packed_bytes())?;
+    let (value, _) = cut(collection, 0, &mut Room::new(usize::MAX, usize::MAX));
+    Ok(Reply::Bulk(payload::encode(&value)))
+}
+
+/// The reply of `DUMP`, if one log entry can restore it.
+fn dump_within_entry(collection: &Collection, budget: &WorkBudget) -> Result<Reply, CommandError> {
     budget.search_bytes(0)?;
     let mut room = Room::new(CHANGED_MAX, DUMP_BYTES_MAX);
     let (value, next) = cut(collection, 0, &mut room);
     budget.search_many(room.elements, room.bytes)?;
     let is_whole = next.is_none() && room.bytes <= effective(DUMP_BYTES_MAX);
-    match is_whole.then(|| coracle_rdb::payload::encode(&value)) {
+    match is_whole.then(|| payload::encode(&value)) {
         Some(payload) if payload.len() <= effective(DUMP_BYTES_MAX) => {
             budget.element(Reply::Bulk(payload))
         }
@@ -72,6 +96,66 @@ pub(in crate::execute) fn restore(
     Ok(Reply::OK)
 }
 
+/// `RESTORE` of a payload whose content exceeds a log entry.
+pub(in crate::execute) fn restore_large(
+    keys: &mut Keys<'_>,
+    key: &[u8],
+    flags: u8,
+    expiry: Expiry,
+    payload: &[u8],
+) -> CommandResult {
+    if flags & REPLACE == 0 && keys.entry(key)?.is_some() {
+        return Err(CommandError::BusyKey.into());
+    }
+    let value = match keys.budget().allowance() {
+        Allowance::Log => Err(Error::TooLarge.into()),
+        Allowance::Step => Err(keys.budget().exceeds_step()),
+        Allowance::Large(_) => decode_large(keys, payload),
+    };
+    match elements::encode(value?) {
+        Ok((kind, elements)) => {
+            let header = Header::new(Op::Restore, SlotId::of_key(key), WallMillis(0));
+            let command = elements::command(header, &[], &elements)?;
+            drop(elements);
+            restore(keys, key, flags | kind, expiry, command.view().args())
+        }
+        Err(bytes) => {
+            keys.set_string(key, Argument { position: 0, bytes: &bytes }, 0)?;
+            if expiry.unix_ms != 0 {
+                keys.set_expiry(key, keys.deadline(expiry));
+            }
+            Ok(Reply::OK)
+        }
+    }
+}
+
+/// Counts the memory as it is taken: a short payload may expand to any size.
+fn decode_large(keys: &Keys<'_>, payload: &[u8]) -> Result<Value, CommandError> {
+    let (budget, mut total, mut refusal) = (keys.budget(), 0, None);
+    let mut count = |part| match part {
+        Part::String(len) => long_string::check_len(keys, len).and_then(|()| budget.hold(len)),
+        Part::Element(bytes) if bytes > effective(ROW_BYTES_MAX) => {
+            Err(CommandError::ElementTooLong)
+        }
+        Part::Element(bytes) => {
+            total += bytes;
+            if total > effective(REQUEST_BYTES_MAX) {
+                return Err(CommandError::limit(format!(
+                    "the value exceeds maximum allowed size: a payload may hold \
+                     {REQUEST_BYTES_MAX} bytes, counting 4 more for each string; use 'coracle \
+                     import'"
+                )));
+            }
+            budget.hold(RESTORE_COPIES * bytes + ELEMENT_BYTES)
+        }
+    };
+    let admit = &mut |part| count(part).map_err(|error| refusal = Some(error)).is_ok();
+    payload::decode_admitted(payload, COMMAND_BYTES_MAX, admit).map_err(|error| match error {
+        Error::TooLarge => refusal.unwrap_or(CommandError::ElementTooLong),
+        other => other.into(),
+    })
+}
+
 /// `KV.APPEND`.
 pub(in crate::execute) fn append(
     keys: &mut Keys<'_>,
@@ -97,7 +181,7 @@ pub(in crate::execute) fn rename(
     expiry: Expiry,
 ) -> CommandResult {
     let entry = keys.entry(key)?.ok_or(CommandError::NoSuchKey)?;
-    entry.collection().ok_or(CommandError::WrongType)?;
+    entry.rows().ok_or(CommandError::WrongType)?;
     if flags & IF_ABSENT != 0 && keys.entry(new_key)?.is_some() {
         return Ok(Reply::Integer(0));
     }
@@ -118,7 +202,7 @@ pub(super) fn repeated(len: usize, position: usize) -> Result<usize, CommandErro
 }
 
 fn kind(flags: u8) -> Result<Kind, CommandError> {
-    Kind::from_code(flags & KIND).ok_or(CommandError::BadPayload)
+    Kind::from_code(flags & KIND).filter(|&it| it != Kind::String).ok_or(CommandError::BadPayload)
 }
 
 /// Adds a piece that follows `position` elements.

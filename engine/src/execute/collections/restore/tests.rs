@@ -393,7 +393,7 @@ fn an_element_of_the_largest_size_is_a_piece_of_its_own() {
 }
 
 #[test]
-fn dump_returns_only_what_restore_takes() {
+fn within_an_entry_dump_returns_only_what_restore_takes() {
     let mut shard = Shard::new();
     let most = Value::List(vec![vec![]; CHANGED_MAX]);
     assert_eq!(replace(&mut shard, &most), "OK");
@@ -403,8 +403,8 @@ fn dump_returns_only_what_restore_takes() {
     let more = Value::List(vec![vec![]; CHANGED_MAX + 1]);
     assert!(replace(&mut shard, &more).contains("may change 250000 elements"));
 
-    let halves = Value::List(vec![vec![b'x'; COMMAND_BYTES_MAX / 2 - 8]; 2]);
-    assert!(replace(&mut shard, &halves).contains("is larger than"));
+    let halves = Value::List(vec![vec![b'x'; COMMAND_BYTES_MAX / 2]; 2]);
+    assert!(replace(&mut shard, &halves).contains("a payload may hold 9437184 bytes"));
     shard.check(&[("DEL k", "1")]);
     for _ in 0..2 {
         shard.call(&[&b"RPUSH"[..], b"k", &vec![b'x'; DUMP_BYTES_MAX / 2]]);
