@@ -2,8 +2,8 @@
 
 hset, lpush, zadd   50 clients write 16 bytes to one key of three nodes, in turn with INCR
 memory              the growth of the resident memory of one node, and of Redis
-limits              commands at the limits of docs/limits.md, on one node; each time includes that
-                    of `coracle cli`
+limits              commands on hundreds of thousands of elements, on one node; each time includes
+                    that of `coracle cli`
 
 About ten minutes.
 """
