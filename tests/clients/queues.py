@@ -2,7 +2,8 @@
 
 The programs in jobs/ find the server in QUEUE_URL. A job doubles its number, and appends the number
 to the file QUEUE_LEDGER. For each line `FIRST END` of its input, a producer sends those jobs, 50 at
-a time, checks their results, and prints `done`. For BullMQ, QUEUE_IN_FLIGHT replaces the 50.
+a time, checks their results, and prints `done`. For BullMQ, QUEUE_IN_FLIGHT replaces the 50,
+and QUEUE_NAME names the queue.
 
 `queues.py LIBRARY PORT SECONDS` prints the jobs per second of an empty server, for bench/queues.sh.
 """
@@ -79,11 +80,11 @@ def start(library, role, server, folder, **options):
 class Queue:
     """A worker and a producer of one library."""
 
-    def __init__(self, library, port, folder):
+    def __init__(self, library, port, folder, worker_port=None):
         self.library, self.sent = library, 0
         self.ledger = Path(folder, f"{library}.ledger")
         self.ledger.touch()
-        self.worker = start(library, "worker", port, folder)
+        self.worker = start(library, "worker", worker_port or port, folder)
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
         self.producer = start(library, "producer", port, folder, **pipes)
 

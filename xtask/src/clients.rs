@@ -25,6 +25,9 @@ const SOAK_JOBS: &str = "20000";
 /// Longest that so many may take.
 const SOAK_JOBS_LIMIT: Duration = Duration::from_secs(60 * 60);
 
+/// Longest that all scenarios of `sizes.py` may take.
+const SIZES_LIMIT: Duration = Duration::from_secs(60 * 60);
+
 pub(crate) fn run(context: &Context) -> Result<Outcome> {
     let mut outcome = run_on(context, Kind::Fixed)?;
     outcome.absorb(run_on(context, Kind::Changing)?);
@@ -51,13 +54,30 @@ pub(crate) fn console(context: &Context) -> Result<Outcome> {
     process::run_counted(&mut command, SCRIPT_LIMIT)
 }
 
+/// Libraries with data of production size. The script starts its own nodes.
+pub(crate) fn sizes(context: &Context) -> Result<Outcome> {
+    const NAME: &str = "sizes.py";
+    if let Some(skipped) = skip_without_libraries(context, NAME) {
+        return Ok(skipped);
+    }
+    let mut command = script_command(context, &environment::python(context), NAME);
+    process::run_counted(&mut command, SIZES_LIMIT)
+}
+
+fn skip_without_libraries(context: &Context, name: &str) -> Option<Outcome> {
+    if environment::python_is_ready(context) && environment::node_is_ready(context) {
+        return None;
+    }
+    let mut outcome = Outcome::default();
+    outcome.skip(name, "Python or Node packages are missing, see step environment");
+    Some(outcome)
+}
+
 /// This script starts its own nodes, because it restarts them.
 fn run_queues_under_faults(context: &Context) -> Result<Outcome> {
     const NAME: &str = "queues_under_faults.py";
-    if !(environment::python_is_ready(context) && environment::node_is_ready(context)) {
-        let mut outcome = Outcome::default();
-        outcome.skip(NAME, "Python or Node packages are missing, see step environment");
-        return Ok(outcome);
+    if let Some(skipped) = skip_without_libraries(context, NAME) {
+        return Ok(skipped);
     }
     say(format_args!("-- {NAME}"));
     let mut command = script_command(context, &environment::python(context), NAME);

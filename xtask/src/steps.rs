@@ -57,6 +57,7 @@ pub(crate) const SOAK: Plan = Plan(&[&[Lane::Normal(&[
     step("bench", "every bench once, without measuring", &[], rust_tests::benches),
     step("product", "binaries without the features of tests", &[], build_product),
     step("clients", "Redis clients against them", TOOLS_AND_PRODUCT, clients::run),
+    step("sizes", "libraries with data of production size", TOOLS_AND_PRODUCT, clients::sizes),
     step("benchmarks", "each benchmark for a moment", TOOLS_AND_PRODUCT, benchmarks::run_each),
 ])]]);
 

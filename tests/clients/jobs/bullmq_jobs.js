@@ -7,24 +7,30 @@ const { Queue, QueueEvents, Worker } = require('bullmq');
 
 const CONCURRENCY = 50;
 const IN_FLIGHT = Number(process.env.QUEUE_IN_FLIGHT ?? 50);
+const NAME = process.env.QUEUE_NAME ?? 'numbers';
 const { hostname: host, port } = new URL(process.env.QUEUE_URL);
 const options = { connection: { host, port: Number(port) } };
 
 function work() {
-  const double = async ({ data }) => {
-    appendFileSync(process.env.QUEUE_LEDGER, `${data.number}\n`);
-    return 2 * data.number;
+  const handlers = {
+    double: ({ data }) => {
+      appendFileSync(process.env.QUEUE_LEDGER, `${data.number}\n`);
+      return 2 * data.number;
+    },
+    echo: ({ data }) => data.number,
+    total: async (job) => Object.values(await job.getChildrenValues()).reduce((a, b) => a + b),
   };
-  new Worker('numbers', double, { ...options, concurrency: CONCURRENCY })
+  new Worker(NAME, async (job) => handlers[job.name](job), { ...options, concurrency: CONCURRENCY })
     .on('error', (error) => console.error('Error:', error))
+    .on('failed', (job, error) => console.error(`Error: job ${job?.id} has failed:`, error))
     .on('stalled', (id) => console.error(`Error: job ${id} has stalled`));
 }
 
 async function produce() {
-  const queue = new Queue('numbers', options);
-  const events = new QueueEvents('numbers', { ...options, lastEventId: '0' });
+  const queue = new Queue(NAME, options);
+  const events = new QueueEvents(NAME, { ...options, lastEventId: '0' });
   const waiting = new Map();
-  events.on('completed', ({ jobId, returnvalue }) => waiting.get(jobId)(returnvalue));
+  events.on('completed', ({ jobId, returnvalue }) => waiting.get(jobId)?.(returnvalue));
   const resultOf = (number) => new Promise((resolve, reject) => {
     waiting.set(`job-${number}`, resolve);
     queue.add('double', { number }, { jobId: `job-${number}` }).catch(reject);

@@ -1,6 +1,8 @@
 """Tasks for a Celery worker, and as a program their producer; see queues.py."""
 
+import hashlib
 import os
+import random
 
 from celery import Celery
 from common import URL, note, produce
@@ -17,6 +19,16 @@ def double(number):
 @app.task(name="total")
 def total(numbers):
     return sum(numbers)
+
+
+@app.task(name="text")
+def text(seed, length):
+    return random.Random(seed).randbytes(length // 2).hex()
+
+
+@app.task(name="digest")
+def digest(texts):
+    return hashlib.sha256("".join(texts).encode()).hexdigest()
 
 
 @app.task(name="fail_once", bind=True)
