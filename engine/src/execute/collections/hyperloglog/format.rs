@@ -10,6 +10,8 @@
 //!
 //! A run's length `n` and value `v` are stored less one.
 
+use std::collections::BTreeMap;
+
 use crate::command::HYPERLOGLOG_BYTES;
 use crate::command::error::CommandError;
 
@@ -87,6 +89,38 @@ impl<'a> Sketch<'a> {
         Ok(dense)
     }
 
+    /// A copy whose registers are at least these, and whether any was lower. It is sparse if that
+    /// takes at most `bytes_max` bytes.
+    pub(super) fn raised(
+        self,
+        registers: &BTreeMap<usize, u8>,
+        bytes_max: usize,
+    ) -> Result<(Vec<u8>, bool), CommandError> {
+        let (mut runs, mut new) = (Runs::new(self.header, bytes_max), registers.iter().peekable());
+        let mut unchanged = 0;
+        self.for_each(|index, mut value| {
+            while let Some((&at, &higher)) = new.next_if(|it| *it.0 <= index) {
+                if at < index {
+                    runs.push(at, higher);
+                } else {
+                    unchanged += usize::from(higher <= value);
+                    value = value.max(higher);
+                }
+            }
+            runs.push(index, value);
+        })?;
+        new.for_each(|(&index, &value)| runs.push(index, value));
+        let has_changed = unchanged < registers.len();
+        if let Some(sparse) = runs.finish() {
+            return Ok((sparse, has_changed));
+        }
+        let mut dense = self.to_dense()?;
+        for (&index, &value) in registers {
+            raise(&mut dense, index, value);
+        }
+        Ok((dense, has_changed))
+    }
+
     /// Raises the registers of a dense value, whose cardinality is stale, to its own.
     pub(super) fn merge_into(self, dense: &mut [u8]) -> Result<(), CommandError> {
         if !self.is_dense() {
@@ -119,24 +153,49 @@ pub(super) fn raise(dense: &mut [u8], index: usize, value: u8) -> bool {
 /// A dense value in the sparse encoding, if that can hold it in at most `bytes_max` bytes.
 pub(super) fn to_sparse(dense: &[u8], bytes_max: usize) -> Option<Vec<u8>> {
     let (header, body) = dense.split_at(HEADER_BYTES);
-    let (mut sparse, mut next, mut previous, mut fits) = (header.to_vec(), 0, 0, true);
-    sparse[ENCODING_AT] = SPARSE;
-    for_each_dense(body, |index, value| {
-        fits &= value <= SPARSE_VALUE_MAX && sparse.len() <= bytes_max;
-        if !fits {
+    let mut runs = Runs::new(header, bytes_max);
+    for_each_dense(body, |index, value| runs.push(index, value));
+    runs.finish()
+}
+
+/// Writes the sparse encoding, with a stale cardinality.
+struct Runs {
+    sparse: Vec<u8>,
+    bytes_max: usize,
+    /// The index after the last register, and the value of that.
+    last: (usize, u8),
+    fits: bool,
+}
+
+impl Runs {
+    fn new(header: &[u8], bytes_max: usize) -> Self {
+        let mut sparse = header.to_vec();
+        sparse[ENCODING_AT] = SPARSE;
+        sparse[HEADER_BYTES - 1] |= STALE;
+        Self { sparse, bytes_max, last: (0, 0), fits: true }
+    }
+
+    /// Takes the registers that are not zero, in their order.
+    #[inline]
+    fn push(&mut self, index: usize, value: u8) {
+        self.fits &= value <= SPARSE_VALUE_MAX && self.sparse.len() <= self.bytes_max;
+        if !self.fits {
             return;
         }
-        match sparse.last_mut().filter(|_| (index, value) == (next, previous)) {
+        match self.sparse.last_mut().filter(|_| (index, value) == self.last) {
             Some(run) if *run % VALUE_RUN_MAX < VALUE_RUN_MAX - 1 => *run += 1,
             _ => {
-                push_zeros(&mut sparse, index - next);
-                sparse.push(VALUES | (value - 1) << 2);
+                push_zeros(&mut self.sparse, index - self.last.0);
+                self.sparse.push(VALUES | (value - 1) << 2);
             }
         }
-        (next, previous) = (index + 1, value);
-    });
-    push_zeros(&mut sparse, REGISTERS - next);
-    (fits && sparse.len() <= bytes_max).then_some(sparse)
+        self.last = (index + 1, value);
+    }
+
+    fn finish(mut self) -> Option<Vec<u8>> {
+        push_zeros(&mut self.sparse, REGISTERS - self.last.0);
+        (self.fits && self.sparse.len() <= self.bytes_max).then_some(self.sparse)
+    }
 }
 
 fn push_zeros(sparse: &mut Vec<u8>, count: usize) {
@@ -188,8 +247,6 @@ fn pack(registers: [u8; 4]) -> [u8; 3] {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use proptest::collection::{btree_map, vec};
     use proptest::prelude::*;
 
@@ -219,6 +276,11 @@ mod tests {
             }
             prop_assert_eq!(&registers_of(&dense).unwrap(), &registers);
             let sparse = to_sparse(&dense, usize::MAX);
+            let lower = registers.iter().step_by(2).map(|(&at, value)| (at, value.div_ceil(2)));
+            let (start, _) = Sketch::parse(EMPTY).unwrap().raised(&lower.collect(), 99).unwrap();
+            let raised = Sketch::parse(&start).unwrap().raised(&registers, usize::MAX).unwrap();
+            prop_assert_eq!(&raised.0, sparse.as_ref().unwrap_or(&dense));
+            prop_assert_eq!(raised.1, registers_of(&start).unwrap() != registers);
             prop_assert_eq!(sparse.is_some(), registers.values().all(|value| *value <= 32));
             if let Some(sparse) = sparse {
                 prop_assert_eq!(&registers_of(&sparse).unwrap(), &registers);

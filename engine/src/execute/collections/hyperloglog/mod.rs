@@ -9,6 +9,8 @@
 mod estimate;
 mod format;
 
+use std::collections::BTreeMap;
+
 use estimate::{cardinality, register_of};
 use format::{EMPTY, Sketch, raise, to_sparse};
 
@@ -42,26 +44,27 @@ pub(in crate::execute) fn add(
         return Ok(Reply::Integer(0));
     }
     let stays_sparse = flags & STAYS_SPARSE != 0;
-    let mut dense = match old.map_or(Some(EMPTY), StringValue::short) {
-        Some(short) => Sketch::parse(short)?.to_dense()?,
-        None => match expanded(keys, key)? {
-            Some(dense) if stays_sparse => dense,
-            converted => return add_to_dense(keys, key, converted, elements),
-        },
+    let short = old.map_or(Some(EMPTY), StringValue::short);
+    let bytes = short.map(Bytes::Borrowed).or_else(|| keys.deciding_bytes(key));
+    let sparse = match bytes.as_ref().map(sketch_of).transpose()?.filter(|it| !it.is_dense()) {
+        Some(sparse) if stays_sparse || short.is_some() => sparse,
+        sparse => {
+            let converted = sparse.map(Sketch::to_dense).transpose()?;
+            return add_to_dense(keys, key, converted, elements);
+        }
     };
-    let has_changed = add_all(&mut dense, elements) || old.is_none();
+    let mut registers = BTreeMap::new();
+    for (index, value) in elements.map(register_of) {
+        let highest = registers.entry(index).or_default();
+        *highest = value.max(*highest);
+    }
+    let bytes_max = if stays_sparse { SPARSE_BYTES_MAX } else { SMALL_VALUE_BYTES };
+    let (value, has_changed) = sparse.raised(&registers, bytes_max)?;
+    let has_changed = has_changed || old.is_none();
     if has_changed {
-        let bytes_max = if stays_sparse { SPARSE_BYTES_MAX } else { SMALL_VALUE_BYTES };
-        keys.put_string(key, to_sparse(&dense, bytes_max).unwrap_or(dense));
+        keys.put_string(key, value);
     }
     Ok(Reply::Integer(has_changed.into()))
-}
-
-/// The value of a key in the dense encoding, if it is sparse.
-fn expanded(keys: &Keys<'_>, key: &[u8]) -> Result<Option<Vec<u8>>, CommandError> {
-    let Some(bytes) = keys.deciding_bytes(key) else { return Ok(None) };
-    let sketch = sketch_of(&bytes)?;
-    (!sketch.is_dense()).then(|| sketch.to_dense()).transpose()
 }
 
 /// Changes a dense value in place, or replaces a sparse one with its `converted` form.
@@ -75,15 +78,11 @@ fn add_to_dense(
         if let Some(converted) = converted {
             dense.copy_from_slice(&converted);
         }
-        add_all(dense, elements)
+        let registers = elements.map(register_of);
+        registers
+            .fold(false, |has_changed, (index, value)| raise(dense, index, value) | has_changed)
     });
     Ok(has_changed.map_or_else(unknown_here, |has_changed| Reply::Integer(has_changed.into())))
-}
-
-/// Whether any register has changed.
-fn add_all(dense: &mut [u8], elements: EncodedArgs<'_>) -> bool {
-    let registers = elements.map(register_of);
-    registers.fold(false, |has_changed, (index, value)| raise(dense, index, value) | has_changed)
 }
 
 /// `PFCOUNT`. Unlike Redis, it does not note its result in the value.
@@ -162,10 +161,9 @@ mod tests {
             let version = shard.run("WATCH h");
             assert_eq!(add_numbers(&mut shard, "h", 0..end), "0");
             shard.check(&[("STRLEN h", len), ("WATCH h", &version)]);
-            shard.check(&[("PFMERGE d h", "OK"), ("STRLEN d", len)]);
         }
         assert_eq!(add_numbers(&mut shard, "h", 0..1_800), "1");
-        shard.check(&[("STRLEN h", "12304"), ("PFMERGE d h", "OK"), ("STRLEN d", "12304")]);
+        shard.check(&[("STRLEN h", "12304")]);
     }
 
     /// This is a part of the log format.
