@@ -132,6 +132,34 @@ fn format_1_is_read_and_written_as_it_is_stored() {
     assert_eq!(contents(dir.path()), contents(&golden));
 }
 
+/// Earlier releases would restore a piece of a string as the whole.
+#[test]
+fn pieces_of_a_string_are_joined_and_need_format_2() {
+    let piece = |value, is_first, is_last| Record { is_first, is_last, ..string("k", value) };
+    let write = |records: &[Record]| {
+        let dir = tempfile::tempdir().unwrap();
+        let target = Target::folder(dir.path());
+        let mut draft = Draft::new(&target).unwrap();
+        let layers = vec![layer(&mut draft, 10, records)];
+        publish(
+            draft,
+            0,
+            Part { keys: layers[0].keys, layers, ..Part::default() },
+            &Objects::new(),
+        );
+        let manifest = fs::read_to_string(&files(dir.path())[0]).unwrap();
+        assert!(manifest.starts_with(r#"{"format":2,"#), "{manifest}");
+        read(&target, None)
+    };
+    let (first, last) = (piece("ab", true, false), piece("e", false, true));
+    let records = [first.clone(), piece("007", false, false), last.clone(), string("next", "1")];
+    assert_eq!(write(&records).unwrap(), [string("k", "ab007e"), string("next", "1")]);
+    let (start, end) = (all_types()[2].clone(), all_types()[3].clone());
+    for mixed in [[first, end], [start, last]] {
+        assert_eq!(write(&mixed).unwrap_err().exit, Exit::DataDamaged);
+    }
+}
+
 /// One of the two backups notices, and neither reads anything else than was written.
 #[test]
 fn every_changed_byte_and_every_cut_is_noticed() {
@@ -164,9 +192,9 @@ fn a_newer_format_and_another_cluster_are_refused() {
     let (dir, target) = with_two();
     let owner = |cluster_id| Draft::new(&target).unwrap().check_owner(cluster_id);
     assert_eq!((owner(7), owner(8).unwrap_err().exit), (Ok(()), Exit::WrongIdentity));
-    fs::write(&files(dir.path())[1], r#"{"format":2,"anything":"else"}"#).unwrap();
+    fs::write(&files(dir.path())[1], r#"{"format":3,"anything":"else"}"#).unwrap();
     let error = read(&target, None).unwrap_err();
-    assert!(error.cause.contains("format 2"), "{error:?}");
+    assert!(error.cause.contains("format 3"), "{error:?}");
     assert_eq!([error.exit, owner(7).unwrap_err().exit], [Exit::UnknownFormat; 2]);
     assert_eq!(read(&target, Some(TIME_MS)).unwrap(), all_types());
     assert!(

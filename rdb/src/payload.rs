@@ -50,6 +50,11 @@ pub fn encode_body(value: &Value, out: &mut Vec<u8>) {
     encode::value(value, kind::STREAM_3, out);
 }
 
+/// Whether a body that [`encode_body`] has written holds a string.
+pub fn is_string(body: &[u8]) -> bool {
+    body.first() == Some(&kind::STRING)
+}
+
 /// The value in a payload of Redis or Valkey, which may be any bytes.
 ///
 /// `bytes_max` bounds the size of the value, and with it time and memory. A string counts its
@@ -122,7 +127,7 @@ fn unseal(payload: &[u8]) -> Result<(Dialect, &[u8]), Error> {
     match Dialect::of(version) {
         Some(dialect) => Ok((dialect, body)),
         // Strings are the same in all versions.
-        None if body.first() == Some(&kind::STRING) => Ok((Dialect::Redis, body)),
+        None if is_string(body) => Ok((Dialect::Redis, body)),
         None => Err(Error::Version(version)),
     }
 }

@@ -19,7 +19,7 @@ pub struct Record {
     pub is_last: bool,
 }
 
-/// A whole value, or a piece of a collection. A string is always whole.
+/// A whole value, or a piece of a collection. A string is whole, unless its source says otherwise.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Value {
     /// A string, which may be a bitmap or a HyperLogLog.

@@ -107,7 +107,7 @@ impl<'a> Draft<'a> {
         self.lock.check()?;
         // Also if storing it seems to fail.
         self.is_published = true;
-        self.target.put(&name.manifest(), &manifest.encode())?;
+        self.target.put(&name.manifest(), &manifest.encode(parts))?;
         // The lock may have lapsed while the manifest was on its way. If it has not, every later
         // writer sees this backup.
         let held = self.lock.check();
@@ -143,7 +143,7 @@ impl Drop for Draft<'_> {
     }
 }
 
-/// Writes a full backup from records in any order.
+/// Writes a full backup from records in any order. A string may come in pieces.
 pub(crate) struct RecordWriter<'a> {
     draft: Draft<'a>,
     cluster_id: u32,

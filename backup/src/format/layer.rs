@@ -5,6 +5,7 @@
 
 use coracle_engine::Database;
 use coracle_engine::backup::{Content, Entry, EntryId, ShardClock};
+use coracle_engine::command::STRING_BYTES_MAX;
 use coracle_rdb::{Record, Value, payload};
 use coracle_setup::fatal::Fatal;
 use serde::{Deserialize, Serialize};
@@ -33,6 +34,9 @@ pub(crate) struct Layer {
     /// For each string or piece a kind u8, the database u8, the expiry, and key and value, each
     /// after its length.
     pub(crate) records: Vec<Extent>,
+    /// Some of its records are pieces of a string.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_long_strings: bool,
 }
 
 /// A string or a piece, as a layer has it.
@@ -61,7 +65,7 @@ impl<'a> Stored<'a> {
     /// A record of one of the 16 databases. `body` is room for its encoding.
     pub(crate) fn of_record(record: &'a Record, body: &'a mut Vec<u8>) -> Self {
         let (kind, value) = match &record.value {
-            Value::String(value) => (STRING, value.as_slice()),
+            Value::String(value) if record.is_first && record.is_last => (STRING, value.as_slice()),
             piece => {
                 body.clear();
                 payload::encode_body(piece, body);
@@ -86,8 +90,12 @@ impl<'a> Stored<'a> {
         (self.key.len() + self.value.len()) as u64
     }
 
+    fn is_string_piece(&self) -> bool {
+        self.kind != STRING && payload::is_string(self.value)
+    }
+
     /// `None` if its piece is malformed.
-    pub(crate) fn to_record(self, clock: ShardClock) -> Option<Record> {
+    fn to_record(self, clock: ShardClock) -> Option<Record> {
         let value = match self.kind {
             STRING => Value::String(self.value.to_vec()),
             _ => payload::decode_body(self.value, PIECE_BYTES_MAX).ok()?,
@@ -121,6 +129,44 @@ impl<'a> Stored<'a> {
     }
 }
 
+/// Turns what is stored into records, and joins the pieces of each string.
+#[derive(Default)]
+pub(crate) struct Decoder {
+    /// The earlier pieces of the current key, if that is a string.
+    string: Option<Vec<u8>>,
+}
+
+/// A piece cannot be decoded, or does not fit those before it.
+#[derive(Debug)]
+pub(crate) struct Malformed;
+
+impl Decoder {
+    /// `None` if a string goes on.
+    pub(crate) fn record(
+        &mut self,
+        stored: Stored<'_>,
+        clock: ShardClock,
+    ) -> Result<Option<Record>, Malformed> {
+        let mut record = stored.to_record(clock).ok_or(Malformed)?;
+        match (&mut record.value, self.string.take(), record.is_first) {
+            (Value::String(_), None, true) => {}
+            (Value::String(piece), Some(mut string), false)
+                if string.len() + piece.len() <= STRING_BYTES_MAX =>
+            {
+                string.append(piece);
+                (*piece, record.is_first) = (string, true);
+            }
+            (Value::String(_), ..) | (_, Some(_), _) => return Err(Malformed),
+            _ => {}
+        }
+        match record.value {
+            Value::String(string) if !record.is_last => self.string = Some(string),
+            _ => return Ok(Some(record)),
+        }
+        Ok(None)
+    }
+}
+
 const fn piece_kind(is_first: bool, is_last: bool) -> u8 {
     PIECE | if is_first { FIRST } else { 0 } | if is_last { LAST } else { 0 }
 }
@@ -151,6 +197,7 @@ impl LayerWriter {
     ) -> Result<(), Fatal> {
         record.put(&mut self.records);
         self.key_bytes += record.bytes();
+        self.layer.has_long_strings |= record.is_string_piece();
         if record.is_last() {
             put_number(id.version, &mut self.ids);
             self.ids.extend(id.digest.to_le_bytes());

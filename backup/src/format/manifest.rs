@@ -12,8 +12,10 @@ use crate::format::frames::{Extent, FrameReader, Objects};
 use crate::format::part::Part;
 use crate::{SavedUsers, Target};
 
-/// The version of the format that is written.
-const FORMAT: u32 = 1;
+/// The newest version of the format. It adds pieces of strings.
+const FORMAT: u32 = 2;
+/// What a backup without any is written as, so that earlier releases can read it.
+const FIRST_FORMAT: u32 = 1;
 
 /// Room for the objects of a backup of 10 TiB.
 const MANIFEST_BYTES_MAX: u64 = 64 << 20;
@@ -75,9 +77,12 @@ struct Sealed<'a> {
 }
 
 impl Manifest {
-    pub(crate) fn encode(&self) -> Vec<u8> {
+    /// `parts` are those of its index.
+    pub(crate) fn encode(&self, parts: &[Part]) -> Vec<u8> {
+        let is_new = parts.iter().flat_map(|part| &part.layers).any(|it| it.has_long_strings);
+        let format = if is_new { FORMAT } else { FIRST_FORMAT };
         let backup = serde_json::value::to_raw_value(self).expect("all keys are strings");
-        let sealed = Sealed { format: FORMAT, sha256: sha256(&backup), backup: &backup };
+        let sealed = Sealed { format, sha256: sha256(&backup), backup: &backup };
         let mut bytes = serde_json::to_vec(&sealed).expect("all keys are strings");
         bytes.push(b'\n');
         bytes
@@ -92,12 +97,12 @@ impl Manifest {
             return Err(Fatal::new(
                 Exit::UnknownFormat,
                 format!("{name} in {target} was written by a newer version"),
-                format!("it has format {format}, and this version reads format {FORMAT}"),
+                format!("it has format {format}, and this version reads up to format {FORMAT}"),
                 "use the version of coracle that wrote it, or a later one",
             ));
         }
         let sealed: Sealed<'_> = serde_json::from_slice(&bytes).map_err(invalid)?;
-        if format != FORMAT || sealed.sha256 != sha256(sealed.backup) {
+        if format < FIRST_FORMAT || sealed.sha256 != sha256(sealed.backup) {
             return Err(damaged(target, name, "it fails its checksum"));
         }
         serde_json::from_str(sealed.backup.get()).map_err(invalid)

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Progress;
 use crate::format::frames::{Extent, FrameReader};
-use crate::format::layer::{Layer, Stored};
+use crate::format::layer::{Decoder, Layer, Stored};
 
 /// One bucket as of one log entry: some of the keys of its layers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,7 +52,7 @@ impl Part {
             self.live.is_empty() || byte.is_some_and(|byte| byte >> (n % 8) & 1 == 1)
         };
         let clock = ShardClock { log_ms: self.clock.0, ahead_ms: self.clock.1 };
-        let (mut number, mut live_keys) = (0, 0);
+        let (mut number, mut live_keys, mut decoder) = (0, 0, Decoder::default());
         for layer in &self.layers {
             let (first, mut is_in_key) = (number, false);
             frames.read(&layer.records, |mut rest, stored_bytes| {
@@ -61,8 +61,8 @@ impl Part {
                     let Some(stored) = next else { return Ok(None) };
                     is_in_key = !stored.is_last();
                     if counts(number) && !clock.is_past(stored.expiry) {
-                        let Some(record) = stored.to_record(clock) else { return Ok(None) };
-                        take(record)?;
+                        let Ok(record) = decoder.record(stored, clock) else { return Ok(None) };
+                        record.map(&mut *take).transpose()?;
                     }
                     live_keys += u64::from(stored.is_last() && counts(number));
                     number += u64::from(stored.is_last());

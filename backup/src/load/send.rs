@@ -1,13 +1,14 @@
 //! Keeps several batches of records under way.
 //!
-//! Each worker has one connection, and one job at a time. A job is a batch of whole keys, or all
-//! pieces of one key.
+//! Each worker has one connection, and one job at a time. A job is a batch of whole keys, a long
+//! string, or all pieces of one collection.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use coracle_rdb::Record;
+use coracle_engine::command::VALUE_BYTES_MAX;
+use coracle_rdb::{Record, Value};
 use coracle_setup::fatal::Fatal;
 use crossbeam::channel::{self, Receiver, Sender};
 
@@ -84,6 +85,8 @@ struct Job {
 
 enum Work {
     Keys(Vec<Record>),
+    /// The sender is dropped when the string has been written.
+    LongString(Record, Sender<()>),
     Pieces(Receiver<Record>),
 }
 
@@ -129,6 +132,14 @@ pub(super) fn send(
 impl Feed<'_> {
     /// Takes a record of the key with this number. `bytes` is its [`size`].
     pub(super) fn push(&mut self, number: u64, record: Record, bytes: u64) -> Result<(), Fatal> {
+        if matches!(&record.value, Value::String(bytes) if bytes.len() > VALUE_BYTES_MAX) {
+            // One at a time: each takes several times its size here, and on a node.
+            let (sending, sent) = channel::bounded(0);
+            self.flush()?;
+            self.dispatch((number, number), Work::LongString(record, sending))?;
+            let _ = sent.recv();
+            return self.ledger.check();
+        }
         if record.is_first && record.is_last {
             self.span = (if self.batch.is_empty() { number } else { self.span.0 }, number);
             self.batch_bytes += bytes + ELEMENT_BYTES * element_count(&record.value) as u64;
@@ -175,6 +186,7 @@ impl Worker<'_> {
         for Job { first, work } in queue.iter().filter(|_| ledger.failure.get().is_none()) {
             let outcome = match work {
                 Work::Keys(records) => self.send_keys(&records),
+                Work::LongString(record, _sending) => self.send_keys(&[record]),
                 Work::Pieces(pieces) => self.send_pieces(&pieces),
             };
             match outcome {

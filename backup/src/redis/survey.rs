@@ -5,7 +5,9 @@ use std::fmt;
 
 use coracle_dial::Info;
 use coracle_engine::Database;
-use coracle_engine::command::{COMMAND_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use coracle_engine::command::{
+    COMMAND_BYTES_MAX, KEY_BYTES_MAX, STRING_BYTES_MAX, VALUE_BYTES_MAX,
+};
 use coracle_rdb::{Record, Unsupported, Value};
 use coracle_setup::fatal::Fatal;
 use serde::Serialize;
@@ -21,7 +23,7 @@ const OBSTACLES_MAX: usize = 64;
 const KEY_BYTES: usize = 96;
 /// A key and a string that together are no longer cost nothing more.
 const INLINE_BYTES: usize = 53;
-/// Longer strings are on disk.
+/// Longer strings are on disk, up to [`VALUE_BYTES_MAX`].
 const STRING_IN_MEMORY_BYTES_MAX: usize = 64;
 const EXPIRY_BYTES: usize = 48;
 const COLLECTION_BYTES: usize = 80;
@@ -206,7 +208,11 @@ impl fmt::Display for Obstacle {
             Self::LongKey => write!(f, "keys of more than {} KiB", KEY_BYTES_MAX >> 10),
             Self::ReservedKey => f.write_str("keys that begin with a reserved prefix"),
             Self::LongValue => {
-                write!(f, "strings or elements of more than {} MiB", VALUE_BYTES_MAX >> 20)
+                let (string, element) = (STRING_BYTES_MAX >> 20, VALUE_BYTES_MAX >> 20);
+                write!(
+                    f,
+                    "strings of more than {string} MiB, or elements of more than {element} MiB"
+                )
             }
         }
     }
@@ -231,7 +237,11 @@ impl Size {
             string.len()
         });
         let command_bytes = COMMAND_OVERHEAD_BYTES + key + bytes + FRAMING_BYTES * strings;
-        if longest > VALUE_BYTES_MAX || command_bytes > COMMAND_BYTES_MAX {
+        let is_too_long = match record.value {
+            Value::String(_) => bytes > STRING_BYTES_MAX,
+            _ => longest > VALUE_BYTES_MAX || command_bytes > COMMAND_BYTES_MAX,
+        };
+        if is_too_long {
             return Err(Obstacle::LongValue);
         }
         let mut size = Self { data_bytes: bytes, memory_bytes: rows_bytes + rows_bytes / 4 };
@@ -257,10 +267,7 @@ impl Size {
 /// Bytes of the rows that the engine makes of a value. `len` sees each of its strings once.
 fn rows_bytes(value: &Value, mut len: impl FnMut(&[u8]) -> usize) -> usize {
     match value {
-        Value::String(string) => {
-            len(string);
-            0
-        }
+        Value::String(string) => Some(len(string)).filter(|&it| it > VALUE_BYTES_MAX).unwrap_or(0),
         Value::List(all) => all.iter().map(|it| ROW_BYTES + len(it)).sum(),
         Value::Set(all) => all.iter().map(|it| NAMED_ROW_BYTES + len(it)).sum(),
         Value::SortedSet(all) => all.iter().map(|(member, _)| 2 * len(member) + SCORED_BYTES).sum(),

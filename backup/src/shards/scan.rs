@@ -9,7 +9,7 @@ use coracle_rdb::Record;
 use coracle_setup::fatal::Fatal;
 
 use super::{FIRST_PAUSE, Reader, Shards, Stop, Wanted, bucket_order};
-use crate::format::layer::Stored;
+use crate::format::layer::{Decoder, Malformed, Stored};
 use crate::{Cluster, Progress};
 
 /// A leader has nothing to do while its page travels and is decoded.
@@ -29,10 +29,12 @@ pub(crate) fn scan<T>(
     progress.begin("comparing", shards.retry(WHAT, Shards::size)?);
     let read_bucket = |reader: &mut Reader<'_, '_>| {
         let (clock, mut bucket) = (reader.next()?.clock, empty());
+        let mut decoder = Decoder::default();
         reader.entries(&mut |entry| {
             if let Some(stored) = Stored::of(entry).filter(|_| !clock.is_past(entry.expiry)) {
-                let malformed = || Lost("a node has sent a malformed value".to_owned());
-                add(&mut bucket, &stored.to_record(clock).ok_or_else(malformed)?);
+                let malformed = |Malformed| Lost("a node has sent a malformed value".to_owned());
+                let record = decoder.record(stored, clock).map_err(malformed)?;
+                record.inspect(|record| add(&mut bucket, record));
             }
             Ok(())
         })?;

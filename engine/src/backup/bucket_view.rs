@@ -6,7 +6,7 @@ use coracle_raft::LogIndex;
 
 use crate::Reply;
 use crate::backup::page::{
-    FIRST, LAST, PIECE, STRING, STRING_IN_LOG, UNCHANGED, put_bytes, put_entry,
+    FIRST, LAST, PIECE, STRING, STRING_IN_LOG, STRING_PIECE, UNCHANGED, put_bytes, put_entry,
 };
 use crate::backup::wire::integer;
 use crate::command::Command;
@@ -190,7 +190,8 @@ impl Reading {
                 let mut body = Vec::new();
                 coracle_rdb::payload::encode_body(&value, &mut body);
                 let first = if self.position == 0 { FIRST } else { 0 };
-                put_entry(PIECE | first | next.map_or(LAST, |_| 0), &item, out);
+                let kind = if item.value().long_string().is_some() { STRING_PIECE } else { PIECE };
+                put_entry(kind | first | next.map_or(LAST, |_| 0), &item, out);
                 put_bytes(&body, out);
                 *work += body.len() as u64 / 16;
                 self.position = next.unwrap_or(0);

@@ -15,6 +15,8 @@ pub(super) const STRING: u8 = 1;
 pub(super) const STRING_IN_LOG: u8 = 2;
 /// With [`FIRST`] and [`LAST`].
 pub(super) const PIECE: u8 = 4;
+/// The same for a long string. Releases that would take it for a collection refuse the page.
+pub(super) const STRING_PIECE: u8 = 8;
 pub(super) const FIRST: u8 = 1;
 pub(super) const LAST: u8 = 2;
 
@@ -45,9 +47,9 @@ pub struct Entry<'a> {
 pub enum Content<'a> {
     /// The key has not changed since the index that the reader has named.
     Unchanged,
-    /// A string.
+    /// A whole string.
     String(&'a [u8]),
-    /// A piece of a collection.
+    /// A piece of a collection, or of a string above 8 MiB.
     Piece {
         /// As `coracle_rdb::payload::encode_body` writes it.
         body: &'a [u8],
@@ -124,7 +126,7 @@ fn parse(reply: &Reply) -> Option<Page<'_>> {
         let content = match kind {
             STRING => Content::String(take_bytes(&mut rest)?),
             STRING_IN_LOG => Content::String(bytes_of(values.next()?)?),
-            _ if kind & !(FIRST | LAST) == PIECE => {
+            _ if matches!(kind & !(FIRST | LAST), PIECE | STRING_PIECE) => {
                 let (is_first, is_last) = (kind & FIRST != 0, kind & LAST != 0);
                 Content::Piece { body: take_bytes(&mut rest)?, is_first, is_last }
             }
@@ -168,7 +170,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_page_panics(kind in 0u8..9, rest in prop::collection::vec(0u8..3, 0..60)) {
+        fn no_page_panics(kind in 0u8..13, rest in prop::collection::vec(0u8..3, 0..60)) {
             let entries = Reply::Bulk([&[kind][..], &rest].concat());
             let _ = parse(&Reply::Array(vec![Reply::Integer(0), Reply::Integer(0), entries]));
         }

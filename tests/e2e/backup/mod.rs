@@ -158,6 +158,31 @@ fn each_backup_restores_its_moment_and_stores_only_changes() {
     assert_eq!(exported(&format!("{export} --at {time}")), third["keys"]);
 }
 
+#[test]
+fn a_long_string_is_backed_up_in_pieces_and_restored_whole() {
+    let (dir, cluster) = (scratch(), single(1));
+    let (target, mut client) = (dir.path(), cluster.nodes[0].client());
+    let mut value = noise(4099).repeat(2100).into_bytes();
+    assert_eq!(client.call(&[&b"SET"[..], b"long", &value, b"EX", b"9000"]).unwrap(), Reply::OK);
+    let written = || json(&cluster, target, "backup create TARGET")["written_bytes"].as_u64();
+    let full = written().expect("a number");
+    client.run("SET {long}short 1");
+    assert!(written().is_some_and(|bytes| 10 * bytes < full), "it is not copied again");
+    client.run("SETRANGE long 4095 !!");
+    value[4095..4097].fill(b'!');
+    written();
+
+    let other = single(1);
+    assert_eq!(json(&other, target, "restore TARGET")["compared"], 2);
+    client.run("APPEND long x");
+    assert_eq!(json(&cluster, target, "restore TARGET --match long")["skipped"], 1);
+    assert_eq!(json(&cluster, target, "restore TARGET --match long --replace")["keys"], 1);
+    for mut client in [client, other.nodes[0].client()] {
+        assert!(client.run("GET long") == Reply::Bulk(value.clone()), "the value differs");
+        assert!(matches!(client.run("TTL long"), Reply::Integer(1..=9000)));
+    }
+}
+
 /// Layers are merged, buckets copied anew, and their old objects removed.
 #[test]
 fn many_backups_take_bounded_space() {

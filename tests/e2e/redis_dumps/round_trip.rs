@@ -151,19 +151,19 @@ fn expiring_fields_of_valkey_are_kept_only_with_the_flag() {
 fn keys_beyond_the_limits_are_left_out_whole_and_only_with_the_flag() {
     let (long_key, limit) = ("k".repeat((64 << 10) + 1), 8 << 20);
     let script = format!(
-        r"SETRANGE fits {} x
-          SETRANGE too-long {limit} x
+        r"SETRANGE fits {limit} x
+          SETRANGE too-long {} x
           EVAL redis.call('RPUSH','late','a',string.rep('x',{limit}+1),'b') 0
           EVAL redis.call('XADD','wide','*','a',string.rep('x',5e6),'b',string.rep('x',5e6)) 0
           EVAL redis.call('SET',ARGV[1],1) 0 {long_key}
           EVAL redis.call('SET','{}',1) 0
           SELECT 16
           SET far 1",
-        limit - 1,
+        256 << 20,
         reserved_key(),
     );
     let losses = [
-        ("strings or elements of more than 8 MiB", 3),
+        ("strings of more than 256 MiB, or elements of more than 8 MiB", 3),
         ("keys of more than 64 KiB", 1),
         ("keys that begin with a reserved prefix", 1),
         ("keys in databases above 15", 1),
