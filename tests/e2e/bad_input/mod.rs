@@ -12,7 +12,7 @@ use std::process::{Command, Output, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use coracle_engine::command::{KEY_BYTES_MAX, VALUE_BYTES_MAX, decode};
+use coracle_engine::command::{KEY_BYTES_MAX, STRING_BYTES_MAX, VALUE_BYTES_MAX, decode};
 use coracle_engine::{CoreAddr, CoreId, Forward, PeerMessage, Reply, WallMillis};
 use coracle_net::frame::{self, Decoder, FrameBuf, Hello, Incoming};
 use coracle_net::peers::StartHistory;
@@ -217,17 +217,16 @@ fn limits_hold_to_the_byte() {
     }
     for (length, fits) in [(VALUE_BYTES_MAX, true), (VALUE_BYTES_MAX + 1, false)] {
         let value = vec![b'v'; length];
-        let reply = client.call(&[&b"SET"[..], b"big", &value]).expect("an answer");
+        let reply = client.call(&[&b"RPUSH"[..], b"list", &value]).expect("an answer");
         if fits {
-            assert_eq!(reply, Reply::OK, "value of {length}");
-            assert_eq!(client.run("STRLEN big"), Reply::Integer(length as i64));
-            assert_eq!(client.run("GET big"), Reply::Bulk(value));
+            assert_eq!(reply, Reply::Integer(1), "element of {length}");
+            assert_eq!(client.run("LPOP list"), Reply::Bulk(value));
         } else {
             too_long(reply);
         }
     }
-    too_long(client.call(&["APPEND", "big", "x"]).expect("an answer"));
-    assert_eq!(client.run("STRLEN big"), Reply::Integer(VALUE_BYTES_MAX as i64));
+    too_long(client.run(&format!("SETRANGE big {STRING_BYTES_MAX} x")));
+    assert_eq!(client.run("EXISTS list big"), Reply::Integer(0));
     scene.check("large things");
 }
 

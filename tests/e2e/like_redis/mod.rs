@@ -23,7 +23,7 @@ use episode::{End, Episode};
 pub(crate) use generate::Generator;
 pub(crate) use redis::{Redis, installed_version};
 
-use crate::common::client::{Client, text};
+use crate::common::client::Client;
 use crate::common::{Cluster, Options, wait_until};
 
 const SEEDS: Range<u64> = 0..102;
@@ -118,6 +118,19 @@ fn every_data_command_is_generated() {
 
 /// Redis compresses most of these, and has three encodings each for integers and for lengths.
 #[test]
+fn a_hyperloglog_is_as_long_as_in_redis() {
+    let Some((cluster, redis)) = servers("a_hyperloglog_is_as_long_as_in_redis") else { return };
+    let mut servers = [cluster.nodes[0].client(), Client::connect(redis.port).expect("it serves")];
+    for count in [30, 1_000, 2_000] {
+        let add = (0..count).fold("PFADD h".to_owned(), |line, n| format!("{line} {n}"));
+        for line in [&add, "STRLEN h", "PFMERGE d h", "STRLEN d", "PFCOUNT d"] {
+            let [ours, theirs] = servers.each_mut().map(|server| server.run(line));
+            assert_eq!(ours, theirs, "{line:.20} with {count} elements");
+        }
+    }
+}
+
+#[test]
 fn each_server_restores_what_the_other_dumps() {
     let Some((cluster, redis)) = servers("each_server_restores_what_the_other_dumps") else {
         return;
@@ -129,7 +142,7 @@ fn each_server_restores_what_the_other_dumps() {
         values.push((0..len).map(|_| rng.u8(..)).collect());
         values.push((0..len).map(|_| rng.u8(b'a'..b'd')).collect());
     }
-    values.push(vec![0; VALUE_BYTES_MAX]);
+    values.extend([VALUE_BYTES_MAX, 2 * VALUE_BYTES_MAX].map(|len| vec![0; len]));
     let mut servers = [cluster.nodes[0].client(), Client::connect(redis.port).expect("it serves")];
     for value in values {
         let payloads = servers.each_mut().map(|server| dump(server, &value));
@@ -139,13 +152,4 @@ fn each_server_restores_what_the_other_dumps() {
             assert!(server.run("GET k") == Reply::Bulk(value.clone()), "{} bytes", value.len());
         }
     }
-
-    // The last payload of Redis is short, and counts with the length of its value.
-    let [coracle, redis] = &mut servers;
-    let Reply::Bulk(payload) = redis.run("DUMP dumped") else { panic!("no payload") };
-    assert!(payload.len() < VALUE_BYTES_MAX / 50);
-    assert_eq!(coracle.run("MULTI"), Reply::OK);
-    let mut restore = || coracle.call(&[&b"RESTORE"[..], b"k", b"0", &payload]).expect("a reply");
-    assert_eq!(restore(), Reply::Status("QUEUED"));
-    assert!(text(&restore()).starts_with("ERR the transaction is larger"));
 }
