@@ -50,8 +50,8 @@ pub(crate) enum Step<'a> {
 const LINE_BYTES_MAX: usize = 64 * 1024;
 /// Longest bulk of a reply, as in Redis.
 const BULK_BYTES_MAX: usize = 512 * 1024 * 1024;
-/// Most elements of one aggregate: one per argument of the longest command, in pairs.
-const ELEMENTS_MAX: usize = 2 * 1024 * 1024;
+/// Most elements of one aggregate. Only those that have arrived take memory.
+const ELEMENTS_MAX: usize = i32::MAX as usize;
 
 /// Reads the element at `at`.
 pub(crate) fn read_element(input: &[u8], at: usize) -> Result<Step<'_>, ProtocolError> {

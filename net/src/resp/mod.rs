@@ -1,5 +1,6 @@
 //! RESP2 and RESP3 (Redis serialization protocol), the server's side and the client's.
 
+mod chunks;
 mod element;
 mod encode;
 mod error;
@@ -9,7 +10,9 @@ mod reader;
 mod reply;
 mod request;
 mod skip;
+mod stream;
 
+pub use chunks::encode_in_chunks;
 pub use encode::{
     encode_bulk, encode_no_list, encode_push_head, encode_pushes, encode_reply, encode_request,
     encode_shaped,
@@ -19,6 +22,7 @@ pub use reader::ReplyReader;
 pub use reply::{ReplyParser, parse_reply};
 pub use request::{Limits, Parsed, RequestParser};
 pub use skip::{ReplyKind, Skipped, skip_reply};
+pub use stream::{RequestPart, RequestStream};
 
 /// Which version of the protocol a connection speaks; chosen by `HELLO`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -23,8 +23,8 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// For authenticated connections. Arguments may be longer than the longest value (8 MiB), so
-    /// that a value that is too long gets an error reply instead of a closed connection.
+    /// For commands that one buffer may hold. [`RequestStream`](super::RequestStream) takes larger
+    /// ones.
     pub const DEFAULT: Self = Self {
         args_max: 1024 * 1024,
         bulk_bytes_max: 16 * 1024 * 1024,

@@ -1,9 +1,10 @@
 //! Replies: the bytes they become, and that clients read back what was sent.
 
+use coracle_engine::command::ReplyShape;
 use coracle_engine::{Reply, Slice};
 use coracle_net::resp::{
-    Protocol, ProtocolError, REPLY_DEPTH_MAX, ReplyKind, ReplyParser, Skipped, encode_reply,
-    parse_reply, skip_reply,
+    Protocol, ProtocolError, REPLY_DEPTH_MAX, ReplyKind, ReplyParser, Skipped, encode_in_chunks,
+    encode_reply, encode_shaped, parse_reply, skip_reply,
 };
 use coracle_raft::Payload;
 use proptest::prelude::*;
@@ -229,7 +230,7 @@ fn invalid_replies_are_refused() {
         (b"$1\r\nabc", ProtocolError::MissingLineEnd { len_bytes: 1 }),
         (b"*-2\r\n", ProtocolError::InvalidMultibulkLength),
         (b"%-1\r\n", ProtocolError::InvalidMultibulkLength),
-        (b"*2097153\r\n", ProtocolError::InvalidMultibulkLength),
+        (b"*2147483648\r\n", ProtocolError::InvalidMultibulkLength),
         (b"+O\rK\r\n", ProtocolError::InvalidReply("stray carriage return in reply")),
     ];
     for (input, want) in cases {
@@ -269,4 +270,38 @@ fn a_long_value_in_small_pieces_is_read_once() {
         assert_eq!(parsed.is_some(), len == bytes.len(), "complete at the end, not at {len}");
     }
     assert!(tries <= 12, "one try per value and one for the head, not {tries}");
+}
+
+fn check_chunks(reply: &Reply, shape: &ReplyShape) -> usize {
+    let mut count = 0;
+    for protocol in [Protocol::Resp2, Protocol::Resp3] {
+        let is_flat = protocol == Protocol::Resp2;
+        let flat = if is_flat { shape.flatten(reply.clone()) } else { reply.clone() };
+        let (mut want, chunks) = (Vec::new(), encode_in_chunks(reply.clone(), shape, protocol));
+        encode_shaped(&flat, shape, protocol, &mut want);
+        assert!(chunks.concat() == want, "{shape:?} in {protocol:?}");
+        assert!(chunks.iter().all(|chunk| !chunk.is_empty()));
+        count = chunks.len();
+    }
+    count
+}
+
+#[test]
+fn a_large_reply_has_many_chunks() {
+    let pair = Reply::Array(vec![Reply::Bulk(vec![1; 1000]), Reply::Double(0.5)]);
+    let long = Reply::Bulk(vec![2; 1 << 20]);
+    assert_eq!(check_chunks(&Reply::Array(vec![pair; 1000]), &ReplyShape::FlatPairs), 4);
+    assert_eq!(check_chunks(&Reply::Set(vec![long; 2]), &ReplyShape::Plain), 5);
+}
+
+proptest! {
+    #[test]
+    fn chunks_have_the_bytes_of_the_whole_reply(reply in arb_reply()) {
+        use ReplyShape::*;
+        for shape in [Plain, FlatPairs, NullList, LastNullList, StreamList] {
+            check_chunks(&reply, &shape);
+            let replies = Reply::Array(vec![Reply::Null, reply.clone(), reply.clone()]);
+            check_chunks(&replies, &Transaction([NullList, shape].into()));
+        }
+    }
 }

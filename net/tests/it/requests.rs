@@ -3,7 +3,9 @@
 use std::ops::Range;
 
 use coracle_engine::Reply;
-use coracle_net::resp::{Limits, Parsed, ProtocolError, RequestParser, encode_request};
+use coracle_net::resp::{
+    Limits, Parsed, ProtocolError, RequestParser, RequestPart, RequestStream, encode_request,
+};
 use proptest::prelude::*;
 
 /// Everything that happened on one connection.
@@ -372,4 +374,45 @@ proptest! {
         let heard = hear_whole(&input, Limits::DEFAULT);
         prop_assert_eq!(heard, Heard { commands, ..Heard::default() });
     }
+}
+
+/// The arguments of the first request, if it is complete. Its bytes come in pieces of this size.
+fn stream(input: &[u8], piece_bytes: usize) -> Result<Option<Vec<Vec<u8>>>, ProtocolError> {
+    let (mut stream, mut buffer, mut args) = (RequestStream::default(), Vec::new(), Vec::new());
+    for piece in input.chunks(piece_bytes) {
+        buffer.extend_from_slice(piece);
+        while let Some((part, consumed)) = stream.parse(&buffer)? {
+            match part {
+                RequestPart::Length(_) => args.push(Vec::new()),
+                RequestPart::Bytes(bytes) => args.last_mut().expect("it began").extend(bytes),
+                RequestPart::End { is_last: true } => return Ok(Some(args)),
+                _ => {}
+            }
+            buffer.drain(..consumed);
+        }
+    }
+    Ok(None)
+}
+
+#[test]
+fn a_streamed_request_is_understood_like_a_buffered_one() {
+    let cases: &[&[u8]] = &[
+        b"*3\r\n$3\r\nSET\r\n$0\r\n\r\n$4\r\n\r\n\r\n\r\n",
+        b"*2\r\n$3\r\nGET\r\n$1\r\nk\r",
+        b"*x\r\n",
+        b"*2147483648\r\n",
+        b"*1\r\n+PING\r\n",
+        b"*1\r\n$-1\r\n",
+        b"*1\r\n$536870913\r\n",
+        b"*1\r\n$1\r\nab\r\n",
+        b"*1\r\n$1\r\na\rb",
+    ];
+    for input in cases {
+        let Heard { mut commands, error, .. } = hear_whole(input, Limits::DEFAULT);
+        let want = error.map_or(Ok(commands.pop()), Err);
+        for piece_bytes in 1..=input.len() {
+            assert_eq!(stream(input, piece_bytes), want, "{}", input.escape_ascii());
+        }
+    }
+    assert_eq!(stream(b"*2147483647\r\n$536870912\r\nabc", 5), Ok(None));
 }
