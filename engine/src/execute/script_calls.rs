@@ -6,8 +6,8 @@ use std::sync::Arc;
 use crate::command::encoding::{CommandView, Op};
 use crate::command::error::{CommandError, excerpt};
 use crate::command::{
-    Command, CommandId, KEY_BYTES_MAX, Scope, Selection, Spec, VALUE_BYTES_MAX, decode_call, glob,
-    is_for_scripts_of_redis, lookup, wrong_arity,
+    Command, CommandId, KEY_BYTES_MAX, MESSAGE_BYTES_MAX, Scope, Selection, Spec, VALUE_BYTES_MAX,
+    decode_call, glob, is_for_scripts_of_redis, lookup, wrong_arity,
 };
 use crate::execute::passes::{Listing, Question};
 use crate::execute::workspace::Workspace;
@@ -174,9 +174,11 @@ impl Workspace {
             (CommandId::Publish | CommandId::SPublish, [_, channel, message]) => {
                 self.check_level(FeatureLevel::V4, "this command works")?;
                 self.check_write()?;
-                if channel.len() > KEY_BYTES_MAX || message.len() > VALUE_BYTES_MAX {
+                let has_fragments = self.setting.level >= FeatureLevel::V6;
+                let max = if has_fragments { MESSAGE_BYTES_MAX } else { VALUE_BYTES_MAX };
+                if channel.len() > KEY_BYTES_MAX || message.len() > max {
                     return Err(CommandError::limit(format_args!(
-                        "a channel may have {KEY_BYTES_MAX} bytes, and a message {VALUE_BYTES_MAX}"
+                        "a channel may have {KEY_BYTES_MAX} bytes, and a message {max}"
                     )));
                 }
                 self.pass.bytes += PUBLICATION_BYTES + channel.len() + message.len();

@@ -6,10 +6,12 @@
 //! asks every endpoint and puts the answers together; a flush always means all. `WAIT` asks
 //! groups in the same way, see [`waits`].
 
+mod gathering;
 mod waits;
 
 use coracle_raft::GroupId;
 
+use self::gathering::{Gathering, KeysMemory};
 use self::waits::Waits;
 pub(in crate::core) use self::waits::Written;
 use crate::command::Command;
@@ -35,12 +37,8 @@ const SCAN_KEYS_MAX: u64 = 10_000;
 const SCAN_BYTES_MAX: usize = 256 << 10;
 /// Groups, or parts of them, that one call of `SCAN` asks.
 const SCAN_PARTS_MAX: u32 = 32;
-/// Keys that `KEYS` answers at most.
-const KEYS_MAX: usize = 100_000;
-/// Bytes of keys that `KEYS` answers at most.
+/// The room that is reserved for the reply of `KEYS` before it begins.
 pub(super) const KEYS_BYTES_MAX: usize = 8 << 20;
-/// Keys that `KEYS` looks at, at most.
-const KEYS_SEEN_MAX: u64 = 2_000_000;
 /// Groups that are asked for a random key before it is believed that there is none.
 const DRAWS_MAX: u32 = 8;
 
@@ -50,6 +48,7 @@ pub(in crate::core) struct Keyspace {
     next: u64,
     open: SortedMap<u64, Open>,
     random: u64,
+    memory: KeysMemory,
     pub(in crate::core) scans: Scans,
     pub(in crate::core) waits: Waits,
 }
@@ -93,25 +92,6 @@ enum Work {
     },
 }
 
-/// Keys that come part by part.
-#[derive(Debug, Default)]
-struct Gathering {
-    pattern: Option<Vec<u8>>,
-    keys: Vec<Reply>,
-    bytes: usize,
-    seen: u64,
-    parts: u32,
-}
-
-impl Gathering {
-    fn take(&mut self, part: Part) {
-        let len = |key: &Reply| if let Reply::Bulk(key) = key { key.len() } else { 0 };
-        self.bytes += part.keys.iter().map(len).sum::<usize>();
-        self.seen += part.seen;
-        self.keys.extend(part.keys);
-    }
-}
-
 /// The core's next action for a command on the whole keyspace.
 pub(in crate::core) enum Step {
     /// More answers are awaited.
@@ -137,12 +117,25 @@ enum Next {
 impl Keyspace {
     pub(in crate::core) fn new(seed: u64) -> Self {
         let (scans, waits) = (Scans::default(), Waits::default());
-        Self { next: 0, open: SortedMap::new(), random: seed, scans, waits }
+        Self {
+            next: 0,
+            open: SortedMap::new(),
+            random: seed,
+            memory: KeysMemory::default(),
+            scans,
+            waits,
+        }
     }
 
     /// Cancels the commands of a client that has disconnected.
     pub(in crate::core) fn forget(&mut self, is_gone: impl Fn(Origin) -> bool) {
-        self.open.retain(|_, open| !is_gone(open.origin));
+        self.open.retain(|_, open| {
+            let is_gone = is_gone(open.origin);
+            if is_gone {
+                self.memory.discard(&mut open.work);
+            }
+            !is_gone
+        });
         self.waits.forget(is_gone);
     }
 
@@ -186,7 +179,8 @@ impl Keyspace {
             return Step::Done(origin, refusal);
         }
         let pattern = |n: usize| (view.arg_count() > n).then(|| view.arg(n).to_vec());
-        let gathering = |pattern| Gathering { pattern, ..Gathering::default() };
+        let began_ms = ctx.clocks.boot_ms();
+        let gathering = |pattern| Gathering { pattern, began_ms, ..Gathering::default() };
         let work = match view.op {
             Op::Scan if matches_nothing(ctx, view.flags) => {
                 return Step::Done(origin, scanned(None, Vec::new()).into());
@@ -246,7 +240,10 @@ impl Keyspace {
             Next::Done(reply) => reply,
         };
         match self.open.remove(&id) {
-            Some(open) => Step::Done(open.origin, reply),
+            Some(mut open) => {
+                self.memory.discard(&mut open.work);
+                Step::Done(open.origin, reply)
+            }
             None => Step::Wait,
         }
     }
@@ -286,7 +283,7 @@ impl Keyspace {
                 };
                 let end = ctx.config.map.slots_of(group).end;
                 let next = part.next.or_else(|| Cursor::at_slot(end));
-                gathering.take(part);
+                gathering.take(part, &mut self.memory);
                 self.gather(ctx, open, next)
             }
             Work::Size { sum } => match outcome {
@@ -349,7 +346,7 @@ impl Keyspace {
                 left.min(PART_KEYS_MAX as u64)
             }
             Work::Keys(gathering) => {
-                if let Some(refusal) = too_many(gathering) {
+                if let Some(refusal) = gathering.refusal(&self.memory, ctx.clocks.boot_ms()) {
                     return Next::Done(refusal.into());
                 }
                 if cursor.is_none() {
@@ -439,19 +436,6 @@ fn draw(sizes: &[(GroupId, u64)], dice: u64) -> Option<GroupId> {
 fn scanned(next: Option<Cursor>, keys: Vec<Reply>) -> Reply {
     let cursor = next.map_or(0, Cursor::number).to_string().into_bytes();
     Reply::Array(vec![Reply::Bulk(cursor), Reply::Array(keys)])
-}
-
-/// Why `KEYS` is given up, if it is.
-fn too_many(gathering: &Gathering) -> Option<Reply> {
-    let limit = match () {
-        () if gathering.keys.len() > KEYS_MAX => format!("{KEYS_MAX} keys match"),
-        () if gathering.bytes > KEYS_BYTES_MAX => {
-            format!("{KEYS_BYTES_MAX} bytes of keys match")
-        }
-        () if gathering.seen > KEYS_SEEN_MAX => format!("{KEYS_SEEN_MAX} keys exist"),
-        () => return None,
-    };
-    Some(Reply::Error(format!("ERR KEYS is given up: more than {limit}, use SCAN instead")))
 }
 
 /// The answer to a flush. If nothing was done for certain, it is the error of one group, which

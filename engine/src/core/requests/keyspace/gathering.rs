@@ -1,0 +1,129 @@
+//! The keys that a `SCAN` or `KEYS` gathers part by part, and the limits of `KEYS`. No turn moves or
+//! frees more than a few of them.
+
+use super::{Keyspace, Work};
+use crate::Reply;
+use crate::core::Core;
+use crate::execute::scan::Part;
+
+/// How long `KEYS` may take.
+const TIME_MS_MAX: u64 = 60_000;
+/// Memory of a key beside its bytes: its place in the list, and the rounding of the allocator.
+const EACH_BYTES: usize = size_of::<Reply>() + 16;
+/// Memory that each `KEYS` may take however little is free, so that a full node can be looked at.
+const ASSURED_BYTES: usize = 16 << 20;
+/// Keys that one turn moves or frees.
+const TURN_KEYS: usize = 50_000;
+/// A longer list gets room for all keys that fit the memory, up to so many. Only the part that is
+/// filled takes memory.
+const CAPACITY_MAX: usize = 1 << 28;
+
+/// Keys that come part by part.
+#[derive(Debug, Default)]
+pub(super) struct Gathering {
+    pub(super) pattern: Option<Vec<u8>>,
+    pub(super) keys: Vec<Reply>,
+    pub(super) bytes: usize,
+    pub(super) seen: u64,
+    pub(super) parts: u32,
+    /// The reading of the boot clock when it began.
+    pub(super) began_ms: u64,
+}
+
+/// The memory of a core's `KEYS` commands.
+#[derive(Debug)]
+pub(super) struct KeysMemory {
+    /// By how much they may still grow.
+    free_bytes: usize,
+    /// The keys of those that were given up.
+    garbage: Vec<Vec<Reply>>,
+}
+
+impl Default for KeysMemory {
+    fn default() -> Self {
+        Self { free_bytes: usize::MAX, garbage: Vec::new() }
+    }
+}
+
+impl KeysMemory {
+    /// Frees the keys of a command that has ended, if it still has any.
+    pub(super) fn discard(&mut self, work: &mut Work) {
+        if let Work::Keys(Gathering { keys, .. }) = work
+            && keys.len() > TURN_KEYS
+        {
+            self.garbage.push(std::mem::take(keys));
+        }
+    }
+}
+
+impl Gathering {
+    pub(super) fn take(&mut self, part: Part, memory: &mut KeysMemory) {
+        let len = |key: &Reply| if let Reply::Bulk(key) = key { key.len() } else { 0 };
+        let (count, bytes) = (part.keys.len(), part.keys.iter().map(len).sum::<usize>());
+        if self.keys.len() > TURN_KEYS && self.keys.len() + count > self.keys.capacity() {
+            let fitting = memory.free_bytes.max(ASSURED_BYTES) / EACH_BYTES;
+            // If the system refuses that, the list grows by moving.
+            let _ = self.keys.try_reserve(fitting.min(CAPACITY_MAX));
+        }
+        memory.free_bytes = memory.free_bytes.saturating_sub(bytes + EACH_BYTES * count);
+        (self.bytes, self.seen) = (self.bytes + bytes, self.seen + part.seen);
+        self.keys.extend(part.keys);
+    }
+
+    /// Why `KEYS` is given up, if it is.
+    pub(super) fn refusal(&self, memory: &KeysMemory, now_ms: u64) -> Option<Reply> {
+        let bytes = self.memory_bytes();
+        let text = if memory.free_bytes == 0 && bytes > ASSURED_BYTES {
+            format!("OOM KEYS is given up: it needs more than the {bytes} bytes that are free")
+        } else if now_ms - self.began_ms > TIME_MS_MAX {
+            format!("ERR KEYS is given up: it takes more than {} s", TIME_MS_MAX / 1000)
+        } else {
+            return None;
+        };
+        Some(Reply::Error(format!("{text}, use SCAN instead")))
+    }
+
+    const fn memory_bytes(&self) -> usize {
+        self.bytes + EACH_BYTES * self.keys.len()
+    }
+}
+
+impl Core {
+    /// Says by how many bytes the replies that `KEYS` commands are gathering may grow, and frees
+    /// some of those that were given up. Returns the memory of both. Call it in every tick.
+    pub fn share_keys_memory(&mut self, free_bytes: usize) -> usize {
+        let Keyspace { memory, open, .. } = &mut self.keyspace;
+        memory.free_bytes = free_bytes;
+        if let Some(keys) = memory.garbage.last_mut() {
+            keys.truncate(keys.len().saturating_sub(TURN_KEYS));
+        }
+        memory.garbage.pop_if(|keys| keys.is_empty());
+        let gathered = open.values().map(|open| match &open.work {
+            Work::Keys(gathering) => gathering.memory_bytes(),
+            _ => 0,
+        });
+        gathered.chain(memory.garbage.iter().map(|keys| EACH_BYTES * keys.len())).sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_are_bounded_by_memory_and_time_and_move_only_while_they_are_few() {
+        let mut memory = KeysMemory { free_bytes: 2 * ASSURED_BYTES, ..KeysMemory::default() };
+        let (mut gathering, mut moved) = (Gathering::default(), 0);
+        assert_eq!(gathering.refusal(&memory, TIME_MS_MAX), None);
+        let late = Reply::error("ERR KEYS is given up: it takes more than 60 s, use SCAN instead");
+        assert_eq!(gathering.refusal(&memory, TIME_MS_MAX + 1), Some(late));
+        while gathering.refusal(&memory, 0).is_none() {
+            let (count, capacity) = (gathering.keys.len(), gathering.keys.capacity());
+            let keys = vec![Reply::Bulk(vec![0; 16]); 1000];
+            gathering.take(Part { next: None, seen: 1000, keys }, &mut memory);
+            moved = if gathering.keys.capacity() > capacity { count } else { moved };
+        }
+        assert_eq!(gathering.keys.len(), 525_000);
+        assert!(moved <= 2 * TURN_KEYS, "{moved}");
+    }
+}
