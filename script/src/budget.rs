@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 use coracle_engine::Reply;
 use mlua::Lua;
 
-/// Maximum size of a script's reply, as [`Reply::bytes`] counts it: twice the longest value.
+/// Maximum size of a script's reply, as [`Reply::bytes`] counts it, unless
+/// [`Interpreter::set_sizes`](crate::Interpreter::set_sizes) allows more.
 pub const REPLY_BYTES_MAX: usize = 16 << 20;
 /// Maximum nesting depth of tables in a reply.
 pub const REPLY_DEPTH_MAX: usize = 64;
@@ -39,7 +40,7 @@ pub enum Stopped {
     Time(Duration),
     /// The script exceeded this memory limit, in bytes.
     Memory(usize),
-    /// The reply is larger than [`REPLY_BYTES_MAX`].
+    /// The reply is larger than its limit, by default [`REPLY_BYTES_MAX`].
     ReplySize,
     /// The reply is nested deeper than [`REPLY_DEPTH_MAX`].
     ReplyDepth,
@@ -76,7 +77,8 @@ impl Stopped {
 /// Enforces the limits of the current run. Once it has stopped the run, every later check fails
 /// too, so a script gains nothing by catching the error.
 pub(crate) struct Budget {
-    limits: Limits,
+    limits: Cell<Limits>,
+    reply_bytes_max: Cell<usize>,
     kill: Arc<AtomicBool>,
     started: Cell<Instant>,
     stopped: Cell<Option<Stopped>>,
@@ -85,13 +87,20 @@ pub(crate) struct Budget {
 
 impl Budget {
     pub(crate) fn new(limits: Limits, kill: Arc<AtomicBool>) -> Self {
-        let (stopped, steps) = Default::default();
-        Self { limits, kill, started: Cell::new(Instant::now()), stopped, steps }
+        let (stopped, steps, reply_bytes_max) = Default::default();
+        let (limits, started) = (Cell::new(limits), Cell::new(Instant::now()));
+        Self { limits, reply_bytes_max, kill, started, stopped, steps }
     }
 
     /// Begins a run, whose time counts from `started`.
-    pub(crate) fn begin(&self, started: Instant) {
+    pub(crate) fn begin(&self, started: Instant, limits: Limits, reply_bytes_max: usize) {
         self.started.set(started);
+        self.limits.set(limits);
+        self.reply_bytes_max.set(reply_bytes_max);
+    }
+
+    pub(crate) const fn reply_bytes_max(&self) -> usize {
+        self.reply_bytes_max.get()
     }
 
     /// Fails if the script was stopped or killed, or has exceeded its time limit.
@@ -100,8 +109,8 @@ impl Budget {
             Err(self.stop(why))
         } else if self.kill.load(Ordering::Relaxed) {
             Err(self.stop(Stopped::Killed))
-        } else if self.started.get().elapsed() > self.limits.time {
-            Err(self.stop(Stopped::Time(self.limits.time)))
+        } else if self.started.get().elapsed() > self.limits.get().time {
+            Err(self.stop(Stopped::Time(self.limits.get().time)))
         } else {
             Ok(())
         }
@@ -139,12 +148,12 @@ impl Budget {
 
     /// Fails if a buffer of `bytes` outside of Lua's heap would exceed the memory limit.
     pub(crate) fn check_size(&self, bytes: usize) -> mlua::Result<()> {
-        if bytes > self.limits.memory_bytes { Err(self.out_of_memory()) } else { Ok(()) }
+        if bytes > self.limits.get().memory_bytes { Err(self.out_of_memory()) } else { Ok(()) }
     }
 
     /// Stops the run for lack of memory.
     pub(crate) fn out_of_memory(&self) -> mlua::Error {
-        self.stop(Stopped::Memory(self.limits.memory_bytes))
+        self.stop(Stopped::Memory(self.limits.get().memory_bytes))
     }
 
     /// Stops the run at a limit that Redis does not have, so that it keeps none of its writes.

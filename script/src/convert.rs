@@ -4,7 +4,7 @@ use coracle_engine::Reply;
 use coracle_engine::command::format_double;
 use mlua::{IntoLua, Lua, Result, Table, Value};
 
-use crate::budget::{Budget, REPLY_BYTES_MAX, REPLY_DEPTH_MAX, Stopped};
+use crate::budget::{Budget, REPLY_DEPTH_MAX, Stopped};
 
 /// Size charged for an element of a reply in addition to its content, as in [`Reply::bytes`].
 const ELEMENT_BYTES: usize = 16;
@@ -150,7 +150,7 @@ impl<'a> Converter<'a> {
 
     fn count(&mut self, bytes: usize) -> Result<()> {
         self.reply_bytes += bytes;
-        if self.reply_bytes > REPLY_BYTES_MAX {
+        if self.reply_bytes > self.budget.reply_bytes_max() {
             return Err(self.budget.stop(Stopped::ReplySize));
         }
         Ok(())

@@ -8,11 +8,11 @@ use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 
 use coracle_engine::Reply;
-use coracle_engine::command::{COMMAND_BYTES_MAX, ReplyShape, lookup};
+use coracle_engine::command::{COMMAND_BYTES_MAX, REQUEST_BYTES_MAX, ReplyShape, lookup};
 use mlua::chunk::ChunkMode;
 use mlua::{Error, Function, Lua, LuaOptions, RegistryKey, StdLib, Table, Value};
 
-use crate::budget::{Budget, Limits, Stopped};
+use crate::budget::{Budget, Limits, REPLY_BYTES_MAX, Stopped};
 use crate::convert::{Converter, argument_text, number, type_name};
 use crate::library::{self, Run, SCRIPT_NAME, cause};
 use crate::source::{Sha, code};
@@ -76,6 +76,7 @@ pub struct Call<'a> {
 /// Runs one script at a time, on the thread that created it. That thread needs 8 MiB of stack.
 pub struct Interpreter {
     limits: Limits,
+    reply_bytes_max: usize,
     kill: Arc<AtomicBool>,
     /// Created on demand, and dropped after a run that was stopped or that panicked.
     machine: Option<Machine>,
@@ -84,7 +85,12 @@ pub struct Interpreter {
 impl Interpreter {
     /// An interpreter that stops its scripts while `kill` is set.
     pub const fn new(limits: Limits, kill: Arc<AtomicBool>) -> Self {
-        Self { limits, kill, machine: None }
+        Self { limits, reply_bytes_max: REPLY_BYTES_MAX, kill, machine: None }
+    }
+
+    /// Changes the limits of Lua's heap and of the reply, for all later runs.
+    pub const fn set_sizes(&mut self, memory_bytes: usize, reply_bytes: usize) {
+        (self.limits.memory_bytes, self.reply_bytes_max) = (memory_bytes, reply_bytes);
     }
 
     /// Compiles a script without running it.
@@ -122,11 +128,12 @@ impl Interpreter {
             None => Machine::new(Budget::new(self.limits, Arc::clone(&self.kill)))
                 .map_err(|error| failed(&error))?,
         };
-        machine.run.budget.begin(started);
+        machine.run.budget.begin(started, self.limits, self.reply_bytes_max);
         let before = machine.lua.used_memory();
-        let result = (machine.lua.set_memory_limit(before + self.limits.memory_bytes))
-            .and_then(|_| machine.run.budget.check())
-            .and_then(|()| act(&mut machine));
+        let result =
+            (machine.lua.set_memory_limit(before.saturating_add(self.limits.memory_bytes)))
+                .and_then(|_| machine.run.budget.check())
+                .and_then(|()| act(&mut machine));
         if let Some(why) = machine.run.budget.end() {
             return Err(why);
         }
@@ -255,10 +262,12 @@ fn with_command(
             let text = "ERR Lua redis lib command arguments must be strings or integers";
             return Ok(Reply::error(text));
         }
-        if bytes.len() > COMMAND_BYTES_MAX {
-            let text = format!("the command is larger than {COMMAND_BYTES_MAX} bytes");
+        if bytes.len() > REQUEST_BYTES_MAX {
+            let text = format!("the command is larger than {REQUEST_BYTES_MAX} bytes");
             return Err(budget.refuse(text));
         }
+        // One string can be many arguments.
+        budget.check_size(bytes.len().saturating_sub(COMMAND_BYTES_MAX))?;
         ranges.push(start..bytes.len());
     }
     let args: Vec<&[u8]> = ranges.into_iter().map(|range| &bytes[range]).collect();

@@ -28,6 +28,7 @@ mod keyless;
 mod keyspace;
 mod kubernetes;
 mod large_collection;
+mod large_requests;
 mod leases;
 mod like_redis;
 mod links;

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use coracle_engine::Reply;
+use coracle_engine::command::MESSAGE_BYTES_MAX;
 
 use crate::common::client::{Client, text, words};
 use crate::common::stored::info;
@@ -189,6 +190,43 @@ fn a_slow_subscriber_is_closed_and_the_others_get_everything() {
         info(&mut publisher, "coracle_subscribers_closed_slow") == 20
     });
     assert_eq!(info(&mut publisher, "pubsub_clients"), 1);
+}
+
+#[test]
+fn long_messages_reach_other_nodes_in_their_place() {
+    let cluster = Cluster::start(&Options::default());
+    let node = &cluster.nodes[0];
+    let mut subscribers =
+        [subscriber(node, "SUBSCRIBE c"), subscriber(&cluster.nodes[1], "PSUBSCRIBE c")];
+    let long: Vec<u8> = (0..=250).collect::<Vec<u8>>().repeat(MESSAGE_BYTES_MAX / 250);
+    let (mut publisher, two_mib) = (node.client(), &long[..2 << 20]);
+    wait_until("the level is raised", || {
+        let refusal = publisher.call(&[b"PUBLISH", &b"none"[..], &long[..9 << 20]]);
+        refusal.expect("a reply") == Reply::Integer(0)
+    });
+    wait_for_all_cores(node);
+    let script = b"redis.call('PUBLISH', 'c', ARGV[1]) redis.call('PUBLISH', 'c', 'script')";
+    let commands: [&[&[u8]]; 8] = [
+        &[b"PUBLISH", b"c", &long[..=MESSAGE_BYTES_MAX]],
+        &[b"PUBLISH", b"c", &long[..MESSAGE_BYTES_MAX]],
+        &[b"PUBLISH", b"c", b"short"],
+        &[b"MULTI"],
+        &[b"PUBLISH", b"c", &long[..10 << 20]],
+        &[b"EVAL", script, b"0", two_mib],
+        &[b"PUBLISH", b"c", b"last"],
+        &[b"EXEC"],
+    ];
+    commands.iter().for_each(|command| publisher.send(command).expect("the node reads"));
+    let refusal = "ERR 'publish' may have at most 33554432 bytes in an argument";
+    for want in [refusal, "2", "2", "OK", "QUEUED", "QUEUED", "QUEUED", "2 _ 2"] {
+        assert_eq!(next(&mut publisher), want);
+    }
+    let messages =
+        [&long[..MESSAGE_BYTES_MAX], b"short", &long[..10 << 20], two_mib, b"script", b"last"];
+    for (client, want) in [0, 1].into_iter().flat_map(|client| messages.map(|it| (client, it))) {
+        let Ok(Reply::Array(mut got)) = subscribers[client].reply() else { panic!("no message") };
+        assert!(got.pop() == Some(Reply::Bulk(want.to_vec())), "{} bytes", want.len());
+    }
 }
 
 #[test]

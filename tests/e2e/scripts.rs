@@ -1,12 +1,13 @@
 //! Lua scripts on real nodes. What Lua itself does is tested in `script/tests`.
 
 use std::thread;
+use std::time::Duration;
 
 use coracle_control::Change;
 use coracle_engine::{FeatureLevel, Reply, SlotId};
 
 use crate::common::client::{Client, bulk, text};
-use crate::common::{Cluster, Options, wait_until};
+use crate::common::{Cluster, Options, PATIENCE, wait_until};
 
 const SET_THEN: &str = "redis.call('SET', KEYS[1], 'written') ";
 
@@ -254,7 +255,7 @@ fn scripts_are_parts_of_transactions() {
 #[test]
 fn a_script_over_a_limit_writes_nothing() {
     // A busy machine must not make the other scripts meet the time limit first.
-    let (hasty, patient) = (single("--script-time-ms 500"), single("--script-time-ms 60000"));
+    let (hasty, patient) = (single("--script-time-ms 500"), single("--script-memory 64MiB"));
     let cases = [
         (&hasty, "while true do pcall(function() while true do end end) end", "script_time_ms"),
         (&patient, "pcall(string.rep, 'x', 2^30)", "script_memory"),
@@ -267,6 +268,22 @@ fn a_script_over_a_limit_writes_nothing() {
     }
     let deep = "local function f() ('a'):gsub('a', f) end return (pcall(f)) or 'caught'";
     assert_eq!(eval(&mut patient.nodes[0].client(), deep, &[], &[]), bulk("caught"));
+}
+
+/// Two and a half seconds are the deadline of an ordinary command.
+#[test]
+fn scripts_wait_for_a_slow_one_on_their_key() {
+    let cluster = start(&Options::single());
+    let [mut slow, mut queued] = [(); 2].map(|()| cluster.nodes[0].client());
+    let endless = "redis.log(redis.LOG_WARNING, 'it runs') while true do end";
+    slow.send(&["EVAL", endless, "1", "k"]).expect("the node reads");
+    cluster.nodes[0].log_with("it runs");
+    queued.send(&["EVAL", "return redis.call('INCR', KEYS[1])", "1", "k"]).expect("the node reads");
+    queued.reply_within(Duration::from_secs(3));
+    queued.reply().expect_err("it waits");
+    assert_eq!(cluster.nodes[0].client().run("SCRIPT KILL"), Reply::OK);
+    queued.reply_within(PATIENCE);
+    assert_eq!(queued.reply().expect("a reply"), Reply::Integer(1));
 }
 
 #[test]

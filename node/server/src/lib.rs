@@ -36,6 +36,7 @@ mod keepalive;
 mod memory;
 mod monitoring;
 mod notices;
+mod offload;
 mod peers;
 mod ring_key;
 mod scripts;

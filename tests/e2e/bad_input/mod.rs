@@ -57,11 +57,11 @@ fn malformed_requests_are_refused_with_the_words_of_redis() {
     let mut scene = Scene::new(&[]);
     let cases: &[(&[u8], &str)] = &[
         (b"*x\r\n", "-ERR Protocol error: invalid multibulk length\r\n"),
-        (b"*2000000\r\n", "-ERR Protocol error: invalid multibulk length\r\n"),
+        (b"*2147483648\r\n", "-ERR Protocol error: invalid multibulk length\r\n"),
         (b"*1\r\n+PING\r\n", "-ERR Protocol error: expected '$', got '+'\r\n"),
         (b"*1\r\n$x\r\n", "-ERR Protocol error: invalid bulk length\r\n"),
         (b"*1\r\n$-1\r\n", "-ERR Protocol error: invalid bulk length\r\n"),
-        (b"*2\r\n$3\r\nGET\r\n$536870912\r\n", "-ERR Protocol error: invalid bulk length\r\n"),
+        (b"*2\r\n$3\r\nGET\r\n$536870913\r\n", "-ERR Protocol error: invalid bulk length\r\n"),
         (b"SET \"a\r\n", "-ERR Protocol error: unbalanced quotes in request\r\n"),
     ];
     for (bytes, want) in cases {
@@ -89,26 +89,22 @@ const CUT_OFF_MAX: Duration = Duration::from_secs(10);
 #[test]
 fn a_client_that_still_sends_reads_why_it_was_refused() {
     let mut scene = Scene::new(&[]);
-    for bytes in [17 << 20, 64 << 20] {
-        let mut client = scene.client();
-        wait_until("all of it is taken", || {
-            let start = format!("*3\r\n$3\r\nSET\r\n$3\r\nbig\r\n${bytes}\r\n");
-            client.send_raw(start.as_bytes()).expect("sent");
-            if client.send_raw(&vec![b'v'; bytes]).is_ok() {
-                return true;
-            }
-            // On a busy machine this client may stand still for so long that it is given up.
-            client = scene.client();
-            false
-        });
-        let got = client.read_to_close().expect("the server closes");
-        assert_eq!(got, b"-ERR Protocol error: invalid bulk length\r\n", "{bytes}");
-        // What follows is not executed.
-        let _ = client.send_raw(b"\r\nSET after x\r\n");
-        scene.check("a value that is far too long");
-        assert_eq!(scene.client().run("GET big"), Reply::Null);
-        assert_eq!(scene.client().run("GET after"), Reply::Null);
-    }
+    let mut client = scene.client();
+    wait_until("all of it is taken", || {
+        client.send_raw(b"*3\r\n$3\r\nSET\r\n$3\r\nbig\r\n$600000000\r\n").expect("sent");
+        if client.send_raw(&vec![b'v'; 64 << 20]).is_ok() {
+            return true;
+        }
+        // On a busy machine this client may stand still for so long that it is given up.
+        client = scene.client();
+        false
+    });
+    let got = client.read_to_close().expect("the server closes");
+    assert_eq!(got, b"-ERR Protocol error: invalid bulk length\r\n");
+    // What follows is not executed.
+    let _ = client.send_raw(b"\r\nSET after x\r\n");
+    scene.check("a value that is far too long");
+    assert_eq!(scene.client().run("EXISTS big after"), Reply::Integer(0));
 }
 
 /// Nobody is listened to for long after a protocol error, and everybody can read it.
@@ -191,7 +187,7 @@ fn wrong_commands_leave_the_connection_usable() {
     scene.check("wrong commands");
 }
 
-/// Keys and values at their limits, and one byte beyond.
+/// Keys and elements at their limits, and one byte beyond.
 #[test]
 fn limits_hold_to_the_byte() {
     let mut scene = Scene::new(&[]);

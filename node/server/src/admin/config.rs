@@ -80,7 +80,7 @@ fn settings(view: &NodeView<'_>) -> Vec<(&'static str, String)> {
         ("notify-keyspace-events", String::new()),
         ("pipeline-order", order_name(config.pipeline_order()).to_owned()),
         ("port", config.me().plain_port.to_string()),
-        ("proto-max-bulk-len", coracle_engine::command::VALUE_BYTES_MAX.to_string()),
+        ("proto-max-bulk-len", coracle_engine::command::STRING_BYTES_MAX.to_string()),
         ("save", String::new()),
         (SLOWER_THAN, view.timings.slowlog.slower_than_us().to_string()),
         (MAX_LEN, view.timings.slowlog.max_len().to_string()),

@@ -97,6 +97,15 @@ pub(crate) struct Item {
 }
 
 impl Item {
+    pub(crate) const fn sender(&self) -> CoreAddr {
+        self.from
+    }
+
+    /// The bytes that end with its body.
+    pub(crate) const fn frame(&self) -> &Payload {
+        &self.frame
+    }
+
     /// What was given to [`Broadcast::send`].
     pub(crate) fn body(&self) -> &[u8] {
         &self.frame.bytes()[self.frame.len() - self.body_bytes..]

@@ -39,7 +39,10 @@ fn follow(connection: &mut Connection, users: &Users) -> bool {
     };
     state.user = Identity::of(new);
     let blocking = connection.blocking.as_ref().filter(|_| state.is_blocked);
-    let is_allowed = |call: &Held| authorize(&state.user, call.spec, &call.args()).is_ok();
+    let is_allowed = |call: &Held| match call.is_abridged {
+        true => state.user.has_all_rights(),
+        false => authorize(&state.user, call.spec, &call.args()).is_ok(),
+    };
     has_channels(new, &state.subscriptions)
         && connection.held.iter().chain(blocking).all(is_allowed)
 }

@@ -1,6 +1,7 @@
 //! One client connection: bytes in, commands in order, replies in the same order, bytes out.
 //!
-//! Not here: what commands do (`engine`, `admin`) and the socket itself (`ring`).
+//! Not here: what commands do (`engine`, `admin`), the way of a reply (`replies`), and the socket
+//! itself (`ring`).
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -9,19 +10,24 @@ use std::time::Instant;
 
 use coracle_engine::command::ReplyShape;
 use coracle_engine::{ClientId, Core, Reply, ReplySize, Token, WallMillis};
-use coracle_net::resp::{self, Limits, Parsed, Protocol, ProtocolError, RequestParser};
-use coracle_ring::{Chunk, Ring, SocketId};
+use coracle_net::resp::{self, Limits, Parsed, ProtocolError, RequestParser};
+use coracle_ring::{Ring, SocketId};
 
-use super::input::{BUFFER_KEEP, InputBuffer};
+use super::Finished;
+use super::input::InputBuffer;
+use super::large_input::Large;
+use super::large_replies::Chunks;
 use super::limits::SizeLimits;
 use super::memory::Usage;
-use super::meter::{Call, Calls, Meter};
+use super::meter::{Calls, Meter};
 use super::overflow::Overflow;
 use super::pubsub::{Held, ScriptMessages};
 use super::pushes::{Backlog, Piece, Pushes};
+use super::replies::Pending;
 use super::reservations::Reservations;
 use super::state::ClientState;
 use super::timeouts::{Reading, Timeouts};
+use crate::offload::Offload;
 use crate::tls::Channel;
 
 /// Unanswered commands per connection; at this limit backpressure stops reading from it.
@@ -30,7 +36,7 @@ const PENDING_MAX: usize = 1024;
 const PENDING_RESUME: usize = PENDING_MAX / 2;
 /// Bytes of commands that may wait in the engine for those before them.
 const WAITING_BYTES_MAX: usize = 1 << 20;
-/// Bytes of messages that a subscriber may leave unread at any time.
+/// Bytes of messages that a subscriber may leave unread at any time, beside one long message.
 const MESSAGES_HARD_MAX: usize = 32 << 20;
 /// Bits of a token that number the commands of a connection slot; the rest name the slot.
 const SEQUENCE_BITS: u32 = 40;
@@ -38,15 +44,6 @@ const SEQUENCE_BITS: u32 = 40;
 /// The slot of the connection table that a token belongs to.
 pub(crate) const fn slot_of(token: Token) -> usize {
     (token.0 >> SEQUENCE_BITS) as usize
-}
-
-/// A command that was taken and not answered yet.
-struct Pending {
-    reply: Option<Reply>,
-    protocol: Protocol,
-    /// How its reply differs in RESP2.
-    shape: ReplyShape,
-    call: Call,
 }
 
 /// The state of a connection whose pipeline is stopped.
@@ -127,26 +124,32 @@ pub(super) struct Connection {
     pub(super) blocking: Option<Held>,
     /// Whether messages of its scripts may be under way.
     pub(super) script_messages: ScriptMessages,
+    /// Its large command or transaction.
+    pub(super) large: Large,
+    /// The threads for those, and for large replies.
+    pub(super) offload: Rc<Offload<Finished>>,
     receive: Receive,
     parser: RequestParser,
     /// A command leaves it only with its reply, or as the last one of the connection.
-    pending: VecDeque<Pending>,
+    pub(super) pending: VecDeque<Pending>,
     pub(super) limits: SizeLimits,
     /// The sequence number after the last command that may wait for ever, like `WAIT`.
     waits_until: u64,
     /// Sequence number of the first pending command.
-    first: u64,
+    pub(super) first: u64,
     slot: u64,
     /// The last command is exclusive, see [`Self::expect_exclusive`].
-    exclusive: bool,
+    pub(super) exclusive: bool,
     /// The sequence number after the last command that publishes.
     published_until: u64,
     /// Messages for a subscriber. They are sent between the replies of `output`.
-    pushes: Pushes,
-    output: Vec<u8>,
+    pub(super) pushes: Pushes,
+    pub(super) output: Vec<u8>,
+    /// The large reply that follows `output`.
+    pub(super) chunks: Chunks,
     /// Bytes that the kernel is sending.
-    sent_bytes: usize,
-    spare: Vec<u8>,
+    pub(super) sent_bytes: usize,
+    pub(super) spare: Vec<u8>,
 }
 
 impl Connection {
@@ -158,6 +161,7 @@ impl Connection {
         slot: usize,
         first: u64,
         meter: Rc<Meter>,
+        offload: Rc<Offload<Finished>>,
         limits: SizeLimits,
     ) -> Self {
         Self {
@@ -187,7 +191,10 @@ impl Connection {
             sending: false,
             timeouts: Timeouts::default(),
             calls: Calls::new(meter),
-            parser: RequestParser::new(parser_limits(&state)),
+            parser: RequestParser::new(parser_limits(&state, &limits)),
+            large: Large::default(),
+            offload,
+            chunks: Chunks::default(),
             state,
             pending: VecDeque::new(),
             limits,
@@ -221,13 +228,43 @@ impl Connection {
         self.slot as usize
     }
 
-    /// Finds the next command at the start of `input`.
+    /// Finds the next command at the start of `input`. `None` if a large one begins there.
+    #[inline]
     pub(super) fn parse(
         &mut self,
         input: &[u8],
         args: &mut Vec<Range<usize>>,
-    ) -> Result<Parsed, ProtocolError> {
-        self.parser.parse(input, args)
+    ) -> Result<Option<Parsed>, ProtocolError> {
+        use ProtocolError::{CommandTooLarge, InvalidBulkLength, InvalidMultibulkLength};
+        match self.parser.parse(input, args) {
+            Err(InvalidMultibulkLength | InvalidBulkLength | CommandTooLarge { .. })
+                if self.state.user.is_authenticated() =>
+            {
+                if input.starts_with(b"*") {
+                    self.large.begin();
+                    return Ok(None);
+                }
+                // The length of its line bounds an inline command.
+                self.reset_parser();
+                RequestParser::new(Limits::DEFAULT).parse(input, args).map(Some)
+            }
+            parsed => parsed.map(Some),
+        }
+    }
+
+    /// Prepares for the command behind one that has exceeded the limits of the parser.
+    pub(super) fn reset_parser(&mut self) {
+        self.parser = RequestParser::new(parser_limits(&self.state, &self.limits));
+    }
+
+    /// Whether input is left, or a part of a command has arrived.
+    pub(super) const fn has_input(&self) -> bool {
+        !self.input.is_empty() || self.large.is_arriving()
+    }
+
+    /// Whether a command was taken, and is neither pending nor answered yet.
+    pub(super) const fn holds_command(&self) -> bool {
+        self.held.is_some() || self.large.decoding.is_some()
     }
 
     /// Stops taking commands after a protocol error, and starts to drain the input.
@@ -239,7 +276,7 @@ impl Connection {
 
     /// Updates the parser's size limits, which depend on whether the client is authenticated.
     pub(super) fn update_limits(&mut self) {
-        self.parser.set_limits(parser_limits(&self.state));
+        self.parser.set_limits(parser_limits(&self.state, &self.limits));
     }
 
     /// Takes a command that is answered later and waits for no room, although it holds `bytes`
@@ -257,7 +294,7 @@ impl Connection {
     pub(super) fn expect_sized(&mut self, shape: ReplyShape, size: ReplySize) -> Token {
         let token = self.token(self.next_sequence());
         let (protocol, call) = (self.state.protocol, self.calls.take());
-        self.pending.push_back(Pending { reply: None, protocol, shape, call });
+        self.pending.push_back(Pending::new(protocol, shape, call));
         self.reservations.push(size);
         token
     }
@@ -300,70 +337,8 @@ impl Connection {
 
     /// Formats the connection's line of `CLIENT LIST`.
     pub(super) fn line(&self, now: WallMillis) -> String {
-        self.state.line(now, self.input.len(), self.output.len() + self.pushes.bytes())
-    }
-
-    /// Answers a command that was executed here.
-    pub(super) fn answer(&mut self, reply: Reply) {
-        if self.pending.is_empty() {
-            self.finish_at_once(&reply);
-            resp::encode_reply(&reply, self.state.protocol, &mut self.output);
-        } else {
-            self.expect(ReplyShape::Plain, 0);
-            self.keep_reply(self.pending.len() - 1, reply);
-        }
-    }
-
-    /// Counts a command that is answered without ever being pending.
-    fn finish_at_once(&mut self, reply: &Reply) {
-        self.first += 1;
-        let mut call = self.calls.take();
-        self.calls.answered(&mut call, reply);
-        self.calls.finish(call, &self.state);
-    }
-
-    /// Fills in the reply to an earlier command.
-    pub(super) fn reply(&mut self, token: Token, reply: Reply) {
-        let Some(offset) = self.position(token) else { return };
-        let pending_count = self.pending.len();
-        let pending = &mut self.pending[offset];
-        assert!(pending.reply.is_none(), "token {} was answered twice", token.0);
-        // An exclusive command is always the last one.
-        self.exclusive &= offset + 1 < pending_count;
-        // So is a blocking one.
-        if offset + 1 == pending_count && std::mem::take(&mut self.state.is_blocked) {
-            self.calls.unblocked(&mut pending.call);
-            self.blocking = None;
-        }
-        let mut reply = self.state.transaction.answered(token, reply);
-        if pending.protocol == Protocol::Resp2 && pending.shape != ReplyShape::Plain {
-            reply = pending.shape.flatten(reply);
-        }
-        self.is_underestimated |= self.keep_reply(offset, reply);
-        self.encode_replies();
-    }
-
-    /// Returns whether the reply is much longer than its reservation.
-    #[inline]
-    fn keep_reply(&mut self, position: usize, reply: Reply) -> bool {
-        let pending = &mut self.pending[position];
-        self.calls.answered(&mut pending.call, &reply);
-        self.reservations.answered(position, pending.reply.insert(reply).bytes())
-    }
-
-    /// Encodes the oldest replies until the output is full. Many can share one stored value.
-    fn encode_replies(&mut self) {
-        while self.output.len() < self.limits.unread
-            && let Some(Pending { reply: Some(reply), protocol, shape, call }) =
-                self.pending.front()
-        {
-            self.calls.finish(*call, &self.state);
-            resp::encode_shaped(reply, shape, *protocol, &mut self.output);
-            self.pending.pop_front();
-            self.reservations.pop_front();
-            self.first += 1;
-            self.pushes.release(self.first, self.output.len());
-        }
+        let output_bytes = self.output.len() + self.chunks.bytes() + self.pushes.bytes();
+        self.state.line(now, self.input.len() + self.large.bytes, output_bytes)
     }
 
     /// Drops the blocking command of this token, and answers no later one.
@@ -400,12 +375,6 @@ impl Connection {
         self.is_answered() || self.published_until == self.next_sequence()
     }
 
-    /// Answers a change of subscriptions. All earlier commands must be answered.
-    pub(super) fn confirm(&mut self, confirmations: &[Reply]) {
-        self.finish_at_once(&Reply::OK);
-        resp::encode_pushes(confirmations, self.state.protocol, &mut self.output);
-    }
-
     /// Sends confirmations that have no place in the reply of their transaction.
     pub(super) fn push_confirmations(&mut self, confirmations: &[Reply], backlog: &Backlog) {
         let mut bytes = Vec::new();
@@ -417,7 +386,9 @@ impl Connection {
     /// command that has published it.
     pub(super) fn push_message(&mut self, piece: &Rc<Piece>) {
         self.pushes.push(piece, self.published_until);
-        self.pushes.release(self.first, self.output.len());
+        if self.chunks.is_empty() {
+            self.pushes.release(self.first, self.output.len());
+        }
     }
 
     /// Bytes of messages that wait for the client.
@@ -427,7 +398,7 @@ impl Connection {
 
     /// Whether the client reads its messages so slowly that it must be closed.
     pub(super) const fn is_slow_subscriber(&self) -> bool {
-        self.pushes.bytes() > MESSAGES_HARD_MAX
+        self.pushes.bytes() > MESSAGES_HARD_MAX + self.pushes.long_bytes()
     }
 
     /// Whether no further command may be taken now, given the limit on its replies.
@@ -443,7 +414,8 @@ impl Connection {
     fn is_full_of_replies(&self, unread_limit: usize) -> bool {
         self.exclusive
             || self.state.is_blocked
-            || self.held.is_some()
+            || self.holds_command()
+            || self.large.is_waiting()
             || self.state.transaction.needs_reply()
             || self.pending.len() >= if unread_limit == 0 { 1 } else { PENDING_MAX }
             || self.reply_bytes() >= unread_limit.max(1)
@@ -463,7 +435,7 @@ impl Connection {
 
     /// Bytes of replies that wait for the client.
     pub(super) const fn unread_bytes(&self) -> usize {
-        self.output.len() + self.sent_bytes
+        self.output.len() + self.chunks.bytes() + self.sent_bytes
     }
 
     /// Tells the ring how much to receive from now on.
@@ -504,14 +476,17 @@ impl Connection {
 
     /// Unpins its scripts, if no command can refer to them.
     pub(super) fn release_scripts(&mut self) {
-        if self.pending.is_empty() && self.state.transaction.queued().is_none() {
+        let is_open = self.state.transaction.queued().is_some();
+        if self.pending.is_empty() && !is_open && self.large.decoding.is_none() {
             self.state.scripts.release();
         }
     }
 
     /// The memory that the connection uses, or will use soon.
     pub(super) fn usage(&self, core: &Core) -> Usage {
-        let commands = core.waiting_bytes(self.client()) + self.state.transaction.bytes();
+        let claimed = self.large.claimed_bytes();
+        let commands = core.waiting_bytes(self.client()).max(self.large.bytes);
+        let commands = (commands + self.state.transaction.bytes()).saturating_sub(claimed);
         let (input, reserved) = (self.input.memory_bytes(), self.reservations.long_bytes());
         let total = input
             + self.spare.capacity()
@@ -521,21 +496,24 @@ impl Connection {
             + self.calls.bytes()
             + self.tls.as_ref().map_or(0, |tls| tls.bytes())
             + self.state.scripts.bytes();
-        let is_output_full = self.output.len() >= self.limits.unread;
+        let is_output_full = self.output.len() >= self.limits.unread || self.has_large_reply();
         let unread =
             if is_output_full { self.reply_bytes() - reserved } else { self.unread_bytes() };
         let unread = if unread > self.limits.long { unread } else { 0 };
-        Usage { total, buffered: if self.paused { input } else { 0 }, unread, reserved }
+        let large = claimed + if unread > 2 * self.limits.large_bytes { unread } else { 0 };
+        let buffered = if self.paused { input } else { 0 };
+        Usage { total, buffered, unread, reserved, claimed, large }
     }
 
     /// The least size of the command and the transaction that the client is in the middle of
-    /// sending; 0 without either.
+    /// sending; 0 without either, or if the node has granted its memory.
     pub(super) fn arriving_bytes(&self) -> usize {
         let transaction = &self.state.transaction;
         let is_open = transaction.queued().is_some() && self.overflow.is_none();
         let queued = if is_open { transaction.bytes() } else { 0 };
+        let queued = queued + if self.large.is_arriving() { self.large.bytes } else { 0 };
         match self.paused || self.input.is_empty() {
-            _ if self.closing => 0,
+            _ if self.closing || self.large.claimed_bytes() > 0 => 0,
             true => queued,
             false => queued + self.input.len() + self.missing_bytes,
         }
@@ -543,48 +521,9 @@ impl Connection {
 
     /// Whether everything taken is answered and handed to the kernel.
     pub(super) fn is_drained(&self) -> bool {
-        let is_answered = self.pending.is_empty() && self.held.is_none();
+        let is_answered = self.pending.is_empty() && !self.holds_command();
         let owes_refusals = self.overflow.as_ref().is_some_and(|it| it.owed > 0);
         is_answered && !owes_refusals && !self.has_output() && !self.sending
-    }
-
-    const fn has_output(&self) -> bool {
-        !self.output.is_empty() || self.pushes.has_queued()
-    }
-
-    /// Bytes to send now, if any and if no send is under way.
-    pub(super) fn take_output(&mut self) -> Option<Vec<Chunk>> {
-        if self.sending {
-            return None;
-        }
-        if let Some(overflow) = &mut self.overflow
-            && self.pending.is_empty()
-            && self.held.is_none()
-        {
-            overflow.answer(&mut self.output, self.stop.is_some());
-        }
-        if !self.has_output() {
-            return None;
-        }
-        // The client has a second from now on to read it.
-        (self.sending, self.timeouts.active) = (true, true);
-        self.reading.note_send();
-        self.sent_bytes = self.output.len();
-        let output = std::mem::replace(&mut self.output, std::mem::take(&mut self.spare));
-        let chunks = self.pushes.merge(output);
-        self.encode_replies();
-        Some(chunks)
-    }
-
-    /// Handles a completed send, and keeps its buffer for reuse.
-    pub(super) fn sent(&mut self, mut buffer: Vec<u8>) {
-        self.sending = false;
-        self.sent_bytes = 0;
-        self.pushes.sent();
-        if buffer.capacity() <= BUFFER_KEEP {
-            buffer.clear();
-            self.spare = buffer;
-        }
     }
 
     /// The token of the command with this sequence number.
@@ -593,8 +532,11 @@ impl Connection {
     }
 }
 
-const fn parser_limits(state: &ClientState) -> Limits {
-    if state.user.is_authenticated() { Limits::DEFAULT } else { Limits::BEFORE_AUTH }
+const fn parser_limits(state: &ClientState, limits: &SizeLimits) -> Limits {
+    let (args_max, bytes) = (limits.large_count, limits.large_bytes);
+    let usual =
+        Limits { args_max, bulk_bytes_max: bytes, command_bytes_max: bytes, ..Limits::DEFAULT };
+    if state.user.is_authenticated() { usual } else { Limits::BEFORE_AUTH }
 }
 
 #[cfg(test)]
@@ -602,6 +544,7 @@ mod tests {
     use std::os::unix::net::UnixStream;
 
     use coracle_engine::{CoreId, Via};
+    use coracle_net::resp::Protocol;
     use coracle_ring::{Ring, RingConfig};
     use coracle_setup::config::test_config;
 
@@ -609,6 +552,7 @@ mod tests {
     use super::super::timeouts::OUTPUT_SECONDS;
     use super::*;
     use crate::admin::Timings;
+    use crate::offload::Pool;
 
     fn connection(ring: &mut Ring) -> Connection {
         let (near, _) = UnixStream::pair().expect("a pair of sockets");
@@ -620,6 +564,7 @@ mod tests {
             0,
             0,
             meter.into(),
+            Pool::new().handle(ring.waker()).into(),
             SizeLimits::USUAL,
         )
     }

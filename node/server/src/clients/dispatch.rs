@@ -4,26 +4,29 @@
 use std::ops::Range;
 
 use coracle_engine::command::{self, Command, CommandId, ReplyShape, Scope, Spec};
-use coracle_engine::{Input, ReadMode, Reply, Request, Via};
+use coracle_engine::{Input, ReadMode, Reply, ReplySize, Request, Via};
 use coracle_net::resp::Parsed;
 
 use super::connection::{Connection, slot_of};
 use super::context::Context;
 use super::memory::ClientMemory;
 use super::pubsub::{Held, commands as pubsub};
+use super::rights::Failure;
 use super::state::ClientState;
 use super::transaction::{Step, is_end};
 use super::{
-    blocked, client_ids, gates, keyless, logins, order, overflow, rights, scripts, stopping,
-    user_changes,
+    blocked, client_ids, gates, keyless, large_commands, large_input, logins, order, rights,
+    scripts, stopping, user_changes,
 };
 use crate::access::{authorize, is_closed_by_load, refusal_by_load};
 use crate::admin::{self, Outcome};
+use crate::denials::Place;
 
 /// Commands with at most this many arguments need no allocation for their argument list.
 const ARGS_INLINE: usize = 8;
 
-/// Takes the commands that `connection.input` holds.
+/// Takes the commands that `connection.input` holds. Those of its next segment have to wait for the
+/// next turn.
 pub(super) fn take_buffered(
     connection: &mut Connection,
     ranges: &mut Vec<Range<usize>>,
@@ -33,7 +36,32 @@ pub(super) fn take_buffered(
     let mut input = std::mem::take(&mut connection.input);
     let consumed = take_commands(connection, input.rest(), ranges, memory, context);
     input.consume(consumed);
+    connection.paused = connection.paused || (!connection.closing && input.advance());
     connection.input = input;
+}
+
+/// Goes on with the held command of a connection and with its buffered input, as far as they may.
+/// Returns whether the next turn can take more.
+#[inline]
+pub(super) fn take_waiting(
+    connection: &mut Connection,
+    ranges: &mut Vec<Range<usize>>,
+    memory: &mut ClientMemory,
+    context: &mut Context<'_>,
+) -> bool {
+    let may_resume = |connection: &Connection, memory: &ClientMemory, context: &Context<'_>| {
+        connection.paused && connection.may_resume(memory.unread_limit(), context.core)
+    };
+    take_held(connection, memory, context);
+    large_input::update_claim(connection, context);
+    if !may_resume(connection, memory, context) {
+        return false;
+    }
+    connection.paused = false;
+    take_buffered(connection, ranges, memory, context);
+    take_held(connection, memory, context);
+    large_input::update_claim(connection, context);
+    may_resume(connection, memory, context)
 }
 
 /// Takes commands off the front of `input` until it ends or the connection is full; returns how
@@ -46,7 +74,7 @@ pub(super) fn take_commands(
     context: &mut Context<'_>,
 ) -> usize {
     if connection.overflow.is_some() {
-        return count_refused(connection, input, ranges);
+        return count_refused(connection, input, ranges, memory, context);
     }
     let mut taken = 0;
     while taken < input.len() && !connection.closing {
@@ -55,24 +83,33 @@ pub(super) fn take_commands(
             break;
         }
         let rest = &input[taken..];
+        if connection.large.is_arriving() {
+            taken += large_input::take(connection, rest, memory, context);
+            if connection.large.is_arriving() && !connection.large.is_waiting() {
+                connection.missing_bytes = 1;
+                break;
+            }
+            continue;
+        }
         ranges.clear();
         let consumed = match connection.parse(rest, ranges) {
-            Ok(Parsed::Complete { consumed }) => {
+            Ok(Some(Parsed::Complete { consumed })) => {
                 connection.calls.begin(&rest[..consumed]);
                 with_args(rest, ranges, |args| execute(connection, args, memory, context));
                 consumed
             }
-            Ok(Parsed::Quoted { consumed, args }) => {
+            Ok(Some(Parsed::Quoted { consumed, args })) => {
                 let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
                 connection.calls.begin(&rest[..consumed]);
                 execute(connection, &args, memory, context);
                 consumed
             }
-            Ok(Parsed::Empty { consumed }) => consumed,
-            Ok(Parsed::Incomplete { needed_bytes }) => {
+            Ok(Some(Parsed::Empty { consumed })) => consumed,
+            Ok(Some(Parsed::Incomplete { needed_bytes })) => {
                 connection.missing_bytes = needed_bytes;
                 break;
             }
+            Ok(None) => 0,
             Err(error) => {
                 connection.answer(error.reply());
                 connection.refuse();
@@ -85,29 +122,36 @@ pub(super) fn take_commands(
     taken
 }
 
-/// As [`take_commands`] after an [`overflow`], when commands are only counted.
+/// As [`take_commands`] after an [`overflow`](super::overflow), when commands are only counted.
 #[cold]
 fn count_refused(
     connection: &mut Connection,
     input: &[u8],
     ranges: &mut Vec<Range<usize>>,
+    memory: &mut ClientMemory,
+    context: &mut Context<'_>,
 ) -> usize {
     let (mut taken, mut count) = (0, 0);
     while taken < input.len() && !connection.closing {
-        if taken >= overflow::TURN_BYTES {
-            connection.paused = true;
-            break;
+        if connection.large.is_arriving() {
+            taken += large_input::take(connection, &input[taken..], memory, context);
+            if connection.large.is_arriving() {
+                connection.missing_bytes = 1;
+                break;
+            }
+            continue;
         }
         ranges.clear();
         match connection.parse(&input[taken..], ranges) {
-            Ok(Parsed::Complete { consumed } | Parsed::Quoted { consumed, .. }) => {
+            Ok(Some(Parsed::Complete { consumed } | Parsed::Quoted { consumed, .. })) => {
                 (taken, count) = (taken + consumed, count + 1);
             }
-            Ok(Parsed::Empty { consumed }) => taken += consumed,
-            Ok(Parsed::Incomplete { needed_bytes }) => {
+            Ok(Some(Parsed::Empty { consumed })) => taken += consumed,
+            Ok(Some(Parsed::Incomplete { needed_bytes })) => {
                 connection.missing_bytes = needed_bytes;
                 break;
             }
+            Ok(None) => {}
             Err(_) => connection.refuse(),
         }
     }
@@ -130,7 +174,7 @@ fn with_args<T>(input: &[u8], ranges: &[Range<usize>], then: impl FnOnce(&[&[u8]
 }
 
 /// Authorizes a command, and goes on with it or holds it until its turn.
-fn execute(
+pub(super) fn execute(
     connection: &mut Connection,
     args: &[&[u8]],
     memory: &mut ClientMemory,
@@ -162,15 +206,7 @@ fn execute_in_turn(
     memory: &mut ClientMemory,
     context: &mut Context<'_>,
 ) {
-    if connection.stop.is_some() && stopping::refuse(connection, spec) {
-        return;
-    }
-    if connection.state.loader != context.core.config().map.configuration().loader()
-        && is_closed_by_load(spec)
-    {
-        return refuse_by_load(connection, spec, args, memory, context);
-    }
-    if pubsub::intercept(connection, spec, args, context) {
+    if intercept(connection, spec, args, memory, context) {
         return;
     }
     if connection.state.transaction.takes(spec) || matches!(spec.scope, Scope::Node | Scope::Script)
@@ -178,21 +214,56 @@ fn execute_in_turn(
         return execute_here(connection, spec, args, memory, context);
     }
     match command::decode_in(connection.state.selection, spec, args, context.now) {
-        Ok(command) if connection.is_gone && skip_for_gone(connection, spec, &command) => {}
-        Ok(command) if spec.id == CommandId::KvSession => {
-            client_ids::ask(connection, command, context);
-        }
-        Ok(command) => {
-            if spec.id == CommandId::KvOnce
-                && let Err(refusal) = client_ids::check(connection, args, context)
-            {
-                return connection.answer(refusal);
-            }
-            let shape = blocked::begin(connection, &command, spec, args);
-            submit(connection, command, shape, memory, context);
-        }
+        Ok(command) => submit_decoded(connection, spec, args, command, memory, context),
         Err(refusal) => connection.answer(refusal),
     }
+}
+
+/// Handles a command on a connection that is stopped, closed by a load or subscribed, and one of
+/// pub/sub. Returns whether it did.
+#[inline]
+pub(super) fn intercept(
+    connection: &mut Connection,
+    spec: &'static Spec,
+    args: &[&[u8]],
+    memory: &mut ClientMemory,
+    context: &mut Context<'_>,
+) -> bool {
+    if connection.stop.is_some() && stopping::refuse(connection, spec) {
+        return true;
+    }
+    if connection.state.loader != context.core.config().map.configuration().loader()
+        && is_closed_by_load(spec)
+    {
+        refuse_by_load(connection, spec, args, memory, context);
+        return true;
+    }
+    pubsub::intercept(connection, spec, args, context)
+}
+
+/// Hands a command that is no part of a transaction to the engine.
+#[inline]
+pub(super) fn submit_decoded(
+    connection: &mut Connection,
+    spec: &'static Spec,
+    args: &[&[u8]],
+    command: Command,
+    memory: &mut ClientMemory,
+    context: &mut Context<'_>,
+) {
+    if connection.is_gone && skip_for_gone(connection, spec, &command) {
+        return;
+    }
+    if spec.id == CommandId::KvSession {
+        return client_ids::ask(connection, command, context);
+    }
+    if spec.id == CommandId::KvOnce
+        && let Err(refusal) = client_ids::check(connection, args, context)
+    {
+        return connection.answer(refusal);
+    }
+    let shape = blocked::begin(connection, &command, spec, args);
+    submit(connection, command, shape, memory, context);
 }
 
 /// Leaves out a command of a client that is gone, if it is of no use without its reply. Returns
@@ -208,12 +279,10 @@ fn skip_for_gone(connection: &mut Connection, spec: &Spec, command: &Command) ->
 }
 
 /// Goes on with the command that a connection holds, if it may.
-pub(super) fn take_held(
-    connection: &mut Connection,
-    memory: &mut ClientMemory,
-    context: &mut Context<'_>,
-) {
-    if connection.state.login_due.is_some() {
+fn take_held(connection: &mut Connection, memory: &mut ClientMemory, context: &mut Context<'_>) {
+    if connection.large.decoding.is_some() {
+        large_commands::resume(connection, memory, context);
+    } else if connection.state.login_due.is_some() {
         if let Some(login) = logins::take_due(connection) {
             execute_keyless(connection, login.spec, &login.args(), context);
         }
@@ -336,7 +405,7 @@ pub(super) fn take_into_transaction(
     context: &mut Context<'_>,
 ) {
     if is_end(spec, args)
-        && let Err(refusal) = rights::authorize_queued(&mut connection.state, context)
+        && let Err(refusal) = rights::authorize_keyless(&mut connection.state, context)
     {
         return connection.answer(refusal);
     }
@@ -347,9 +416,6 @@ pub(super) fn take_into_transaction(
     {
         return refuse(connection, refusal);
     }
-    let may_end = matches!(spec.id, CommandId::Exec | CommandId::KvOnce);
-    let shape =
-        if may_end { connection.state.transaction.reply_shape() } else { ReplyShape::Plain };
     if connection.state.transaction.lacks_watch() && is_end(spec, args) {
         // Its error is `EXECABORT`, but like a refused write it may succeed if it is sent again.
         stopping::stop(connection, None);
@@ -362,20 +428,57 @@ pub(super) fn take_into_transaction(
             stopping::stop_if_failed(connection, None, &reply);
             keyless::complete(connection, None, reply, context);
         }
-        Step::Submit(_) if connection.stop.is_some() => {
-            let token = connection.expect(ReplyShape::Plain, 0);
-            connection.state.transaction.sent(token);
-            keyless::complete(connection, Some(token), Reply::stopped(), context);
-        }
         Step::Submit(command) => {
-            if spec.id == CommandId::KvOnce
-                && let Err(refusal) = client_ids::check(connection, args, context)
-            {
-                return keyless::complete(connection, None, refusal, context);
-            }
-            submit(connection, command, shape, memory, context);
+            submit_step(connection, command, ReplyShape::Plain, memory, context);
+        }
+        Step::Execute(exec) if connection.limits.is_large(exec.arguments, exec.bytes) => {
+            large_commands::begin_exec(connection, exec, spec, args, context.now);
+        }
+        Step::Execute(exec) => {
+            let built = exec.build(&connection.state.user, context.now);
+            submit_exec(connection, spec, args, built, memory, context);
         }
     }
+}
+
+/// Hands a transaction to the engine. The arguments are those of the command that has ended it.
+pub(super) fn submit_exec(
+    connection: &mut Connection,
+    spec: &'static Spec,
+    args: &[&[u8]],
+    built: Result<(Command, ReplyShape), Failure>,
+    memory: &mut ClientMemory,
+    context: &mut Context<'_>,
+) {
+    let checked = built.and_then(|built| {
+        if spec.id == CommandId::KvOnce && connection.stop.is_none() {
+            client_ids::check(connection, args, context)?;
+        }
+        Ok(built)
+    });
+    match checked {
+        Ok((command, shape)) => submit_step(connection, command, shape, memory, context),
+        Err(failure) => {
+            let reply = rights::explain(failure, Place::Transaction, &connection.state, context);
+            keyless::complete(connection, None, reply, context);
+        }
+    }
+}
+
+/// Hands a command of the connection's transaction to the engine, unless its pipeline is stopped.
+fn submit_step(
+    connection: &mut Connection,
+    command: Command,
+    shape: ReplyShape,
+    memory: &mut ClientMemory,
+    context: &mut Context<'_>,
+) {
+    if connection.stop.is_none() {
+        return submit(connection, command, shape, memory, context);
+    }
+    let token = connection.expect(ReplyShape::Plain, 0);
+    connection.state.transaction.sent(token);
+    keyless::complete(connection, Some(token), Reply::stopped(), context);
 }
 
 /// Whether a line is an HTTP `Host:` header or begins a `POST`. This guards against cross-protocol
@@ -394,7 +497,12 @@ pub(super) fn submit(
     context: &mut Context<'_>,
 ) {
     let before = connection.reservations.bytes();
-    let token = connection.expect_sized(shape, context.core.reply_size(&command));
+    // To look up all keys of a large command would take too long. The engine asks for more room.
+    let size = match connection.large.bytes {
+        1.. if !command.blocks() => ReplySize::known(connection.limits.long),
+        _ => context.core.reply_size(&command),
+    };
+    let token = connection.expect_sized(shape, size);
     memory.add(connection, connection.reservations.bytes() - before);
     if connection.gate().is_some() {
         gates::reserve_or_close(connection, memory, context.core);

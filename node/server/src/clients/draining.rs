@@ -9,7 +9,6 @@ use coracle_ring::Ring;
 use socket2::SockRef;
 
 use super::connection::Connection;
-use super::input::InputBuffer;
 
 /// How long the input of a refused client is received and dropped, so that it can read the reply. A
 /// client that is still sending the argument that was too long gets the same time again.
@@ -37,7 +36,7 @@ impl Draining {
             return;
         }
         self.wait(index, connection);
-        connection.input = InputBuffer::default();
+        (connection.input, connection.large) = Default::default();
         connection.end_tls(ring);
         if let Some(socket) = ring.socket_fd(connection.socket) {
             // This fails only if the client is gone.

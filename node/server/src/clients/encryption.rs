@@ -62,6 +62,6 @@ impl Connection {
 
     /// Whether no part of a command has arrived that is still waiting or being dropped.
     const fn is_silent(&self) -> bool {
-        self.input.is_empty() && !self.closing
+        !self.has_input() && !self.closing
     }
 }

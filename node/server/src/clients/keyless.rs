@@ -6,6 +6,7 @@ use coracle_script::Sha;
 
 use super::connection::Connection;
 use super::context::Context;
+use super::large_replies::OnKeys;
 use super::pubsub::commands as pubsub;
 use super::rights;
 use super::state::ClientState;
@@ -63,12 +64,21 @@ pub(super) fn complete(
     reply: Reply,
     context: &mut Context<'_>,
 ) {
-    let has_pubsub = |keyless: &[Keyless]| keyless.iter().any(|it| it.spec.is_pubsub());
     let mut effects = pubsub::Effects::default();
     let reply = match (connection.state.transaction.take_keyless(token), reply) {
-        (Some(keyless), Reply::Array(on_keys)) => {
-            let replies = execute_parts(connection, &keyless, on_keys, &mut effects, context);
-            if has_pubsub(&keyless) {
+        (Some(mut keyless), Reply::Array(on_keys)) => {
+            let has_pubsub = keyless.iter().any(|it| it.spec.is_pubsub());
+            let on_keys = match token.filter(|_| on_keys.len() > connection.limits.large_count) {
+                Some(token) => {
+                    let gaps = keyless.iter().map(|it| it.position).collect();
+                    connection.reply_in_part(token, OnKeys { replies: on_keys, gaps });
+                    keyless.iter_mut().enumerate().for_each(|(index, it)| it.position = index);
+                    Vec::new()
+                }
+                None => on_keys,
+            };
+            let replies = execute_parts(connection, keyless, on_keys, &mut effects, context);
+            if has_pubsub {
                 let token = token.unwrap_or_else(|| connection.expect(ReplyShape::Plain, 0));
                 return effects.finish(connection, token, replies, context.pubsub);
             }
@@ -85,7 +95,7 @@ pub(super) fn complete(
 /// Executes the commands without keys of a transaction. Returns the replies of all its commands.
 fn execute_parts(
     connection: &mut Connection,
-    keyless: &[Keyless],
+    keyless: Vec<Keyless>,
     on_keys: Vec<Reply>,
     effects: &mut pubsub::Effects,
     context: &mut Context<'_>,
@@ -100,7 +110,7 @@ fn execute_parts(
 }
 
 fn execute_part(
-    command: &Keyless,
+    command: Keyless,
     connection: &mut Connection,
     effects: &mut pubsub::Effects,
     context: &mut Context<'_>,
@@ -115,11 +125,11 @@ fn execute_part(
             "ERR logins from this address have to wait; send AUTH outside of MULTI",
         );
     }
-    if let Some(reply) = &command.reply {
-        return reply.clone();
+    if let Some(reply) = command.reply {
+        return reply;
     }
     if command.spec.is_pubsub() {
-        return pubsub::execute_part(connection, command, &args, effects, context.pubsub);
+        return pubsub::execute_part(connection, command, effects, context.pubsub);
     }
     if command.spec.id == CommandId::Unwatch {
         // `EXEC` has forgotten the watched keys.

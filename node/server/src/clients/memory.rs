@@ -6,6 +6,8 @@
 //! is received in small steps, and only one long command or transaction is received further. From
 //! three quarters on it is *scarce*: clients that have stalled within one are closed.
 //!
+//! A large command or transaction claims memory of the whole node instead (`large_input`).
+//!
 //! No connection that is owed a reply is closed for memory.
 
 use std::collections::VecDeque;
@@ -14,9 +16,13 @@ use coracle_engine::Core;
 
 use super::connection::{Connection, Receive};
 use super::limits::SizeLimits;
+use crate::memory::HeldBytes;
 
 /// Bytes that are always received behind a blocking command.
 const BLOCKED_INPUT_BYTES: usize = 64 << 10;
+/// Large commands keep their reservations for seconds. Meanwhile replies up to this size pass those
+/// that wait for more.
+const PASSING_BYTES_MAX: usize = 1 << 20;
 
 /// The bytes of one connection, or of all.
 #[derive(Clone, Copy, Debug, Default)]
@@ -30,6 +36,10 @@ pub(super) struct Usage {
     pub(super) unread: usize,
     /// Reservations for long replies.
     pub(super) reserved: usize,
+    /// What the node has granted for large commands. It is no part of the total.
+    pub(super) claimed: usize,
+    /// That, and large replies.
+    pub(super) large: usize,
 }
 
 impl Usage {
@@ -38,6 +48,8 @@ impl Usage {
         self.buffered = self.buffered - old.buffered + new.buffered;
         self.unread = self.unread - old.unread + new.unread;
         self.reserved = self.reserved - old.reserved + new.reserved;
+        self.claimed = self.claimed - old.claimed + new.claimed;
+        self.large = self.large - old.large + new.large;
     }
 }
 
@@ -54,6 +66,8 @@ pub(super) struct ClientMemory {
     paused: VecDeque<usize>,
     /// The connections whose oldest command waits for room in the budget, first come first served.
     queue: VecDeque<usize>,
+    /// The node ran a large command at the last tick.
+    pub(super) is_large_running: bool,
 }
 
 impl ClientMemory {
@@ -61,7 +75,7 @@ impl ClientMemory {
     pub(super) fn new(max: usize) -> Self {
         let (limits, used) = (SizeLimits::of_process(), Usage::default());
         let (max, paused, queue) = (max.min(limits.pool), VecDeque::new(), VecDeque::new());
-        Self { limits, used, max, admitted: None, paused, queue }
+        Self { limits, used, max, admitted: None, paused, queue, is_large_running: false }
     }
 
     /// Changes the budget. It may be less than what is in use.
@@ -72,6 +86,17 @@ impl ClientMemory {
     /// Bytes in use or reserved.
     pub(super) const fn used(&self) -> usize {
         self.used.total
+    }
+
+    /// Bytes that large commands have beside the budget.
+    pub(super) const fn claimed(&self) -> usize {
+        self.used.claimed
+    }
+
+    /// What a large command that begins now cannot have.
+    pub(super) const fn held(&self) -> HeldBytes {
+        let Usage { total, reserved, claimed, large, .. } = self.used;
+        HeldBytes { all: (total - reserved + claimed) as u64, large: large as u64 }
     }
 
     /// Whether half of the budget is used.
@@ -86,7 +111,7 @@ impl ClientMemory {
 
     /// The bytes of replies from which a connection takes no command. 0 means one at a time.
     pub(super) const fn unread_limit(&self) -> usize {
-        let Usage { total, buffered, unread, reserved } = self.used;
+        let Usage { total, buffered, unread, reserved, .. } = self.used;
         match self.is_short() {
             false => self.limits.unread,
             // Those three have limits of their own, and must not end the pipelining of others.
@@ -114,7 +139,8 @@ impl ClientMemory {
             {
                 break;
             }
-            let is_next = self.queue.front().is_none_or(|&first| first == index);
+            let is_next = self.queue.front().is_none_or(|&first| first == index)
+                || (self.is_large_running && bytes <= PASSING_BYTES_MAX);
             if is_long && !(is_next && self.has_room(bytes, core)) {
                 if position > 0 {
                     break;
@@ -171,6 +197,8 @@ impl ClientMemory {
         if connection.closing {
             // It is dropped. The client may not read its last replies before it has sent it.
             Receive::All
+        } else if connection.large.is_waiting() {
+            Receive::Nothing
         } else if connection.paused && connection.reading.has_stopped() {
             // Many clients read no reply until they have sent their whole pipeline.
             #[cfg(feature = "failpoints")]
@@ -180,7 +208,7 @@ impl ClientMemory {
             Receive::AtMost(self.limits.long)
         } else if connection.memory_paused || (connection.paused && !self.reads_ahead(connection)) {
             Receive::Nothing
-        } else if !self.is_short() {
+        } else if !self.is_short() || connection.large.claimed_bytes() > 0 {
             Receive::All
         } else if self.admitted == Some(index) {
             Receive::AtMost(connection.missing_bytes.max(self.limits.step))
@@ -198,7 +226,7 @@ impl ClientMemory {
             _ if connection.half_closed => false,
             true => has_room || bytes < BLOCKED_INPUT_BYTES,
             // The held command may be behind a `WAIT`, which ends only with its client.
-            false if connection.held.is_some() && connection.may_wait_before(1) => has_room,
+            false if connection.holds_command() && connection.may_wait_before(1) => has_room,
             false => {
                 has_room && !self.is_short() && connection.unread_bytes() >= self.limits.unread / 2
             }

@@ -17,7 +17,7 @@ use crate::admin::{Event, SlowCommand, Timings, Verdict};
 use crate::clock::wall;
 
 /// Bytes that are kept of each request.
-const KEPT_BYTES_MAX: usize = 256;
+pub(super) const KEPT_BYTES_MAX: usize = 256;
 /// Slow commands that a core may log at once. After that it logs one per millisecond: under a heavy
 /// load all commands are slow, and logging them would make them slower.
 const BURST_MAX: u32 = 1024;
@@ -59,15 +59,6 @@ impl Meter {
         }
     }
 
-    /// Counts the commands of a transaction that have failed.
-    fn count_errors(&self, replies: &[Reply]) {
-        for reply in replies {
-            if let Reply::Error(text) = reply {
-                self.timings.errors.count(self.core, text);
-            }
-        }
-    }
-
     fn spike(&self, event: Event, usec: u64) {
         self.timings.spikes.add(event, wall().0 / 1000, usec / 1000);
     }
@@ -91,6 +82,16 @@ impl Meter {
         args.iter_mut().skip(shown).for_each(|arg| *arg = b"(redacted)".to_vec());
         let (unix_seconds, peer, name) = (wall().0 / 1000, state.peer.clone(), state.name.clone());
         self.timings.slowlog.push(SlowCommand { unix_seconds, usec, args, peer, name });
+    }
+}
+
+/// Counts the commands of a transaction that have failed.
+pub(super) fn count_errors(timings: &Timings, core: CoreId, reply: &Reply) {
+    let Reply::Array(replies) = reply else { return };
+    for reply in replies {
+        if let Reply::Error(text) = reply {
+            timings.errors.count(core, text);
+        }
     }
 }
 
@@ -165,17 +166,20 @@ impl Calls {
 
     /// Records the latency and the outcome of a command.
     pub(super) fn answered(&self, call: &mut Call, reply: &Reply) {
-        call.usec = self.meter.now_us.get().saturating_sub(call.usec);
-        match reply {
-            Reply::Error(text) => {
-                call.verdict = Verdict::of(reply);
-                self.meter.timings.errors.count(self.meter.core, text);
-            }
-            Reply::Array(parts) if call.spec.is_some_and(|spec| spec.id == CommandId::Exec) => {
-                self.meter.count_errors(parts);
-            }
-            _ => {}
+        if let Some(core) = self.answered_large(call, reply) {
+            count_errors(&self.meter.timings, core, reply);
         }
+    }
+
+    /// The same in constant time. For a transaction it returns the core for [`count_errors`].
+    #[inline]
+    pub(super) fn answered_large(&self, call: &mut Call, reply: &Reply) -> Option<CoreId> {
+        call.usec = self.meter.now_us.get().saturating_sub(call.usec);
+        if let Reply::Error(text) = reply {
+            call.verdict = Verdict::of(reply);
+            self.meter.timings.errors.count(self.meter.core, text);
+        }
+        call.spec.is_some_and(|spec| spec.id == CommandId::Exec).then_some(self.meter.core)
     }
 
     /// Adds the oldest answered command to the statistics, and to the slow log if it was slow.

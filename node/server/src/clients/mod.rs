@@ -10,17 +10,23 @@ mod disconnects;
 mod dispatch;
 mod draining;
 mod encryption;
+mod exec;
 mod gates;
 mod input;
 mod keyless;
+mod large_commands;
+mod large_input;
+mod large_replies;
 mod limits;
 mod logins;
 mod memory;
 mod meter;
 mod order;
 mod overflow;
+mod packed;
 mod pubsub;
 mod pushes;
+mod replies;
 mod reservations;
 mod rights;
 mod scripts;
@@ -41,13 +47,17 @@ use coracle_ring::{Chunk, Ring, SocketId};
 use coracle_tls::Session;
 
 use self::connection::{Connection, Stop};
-use self::dispatch::{take_buffered, take_commands, take_held};
+use self::dispatch::{take_buffered, take_commands, take_waiting};
 use self::draining::Draining;
+use self::large_commands::Decoded;
+use self::large_replies::{Chunks, small_bytes};
 use self::memory::ClientMemory;
 use self::overflow::Overflow;
 use self::state::ClientState;
 use self::timeouts::Overdue;
 use crate::admin::ClientUse;
+use crate::memory::HeldBytes;
+use crate::offload::Offload;
 use crate::ring_key::{Kind, key};
 use crate::tls::{Channel, Sent, send_at_once};
 
@@ -78,6 +88,14 @@ struct Orphan {
     is_released: bool,
 }
 
+/// The result of a thread's work for a connection.
+pub(crate) enum Finished {
+    /// A large reply.
+    Encoded(Token, Chunks),
+    /// A large command of the connection with this slot and id.
+    Decoded(usize, u64, Decoded),
+}
+
 /// All client connections of a core.
 pub(crate) struct Clients {
     slots: Vec<Slot>,
@@ -90,21 +108,24 @@ pub(crate) struct Clients {
     open: usize,
     ticks: usize,
     draining: Draining,
-    /// Connections whose login is held back.
-    held_logins: BTreeSet<usize>,
+    /// A connection has buffered commands that the next turn can take.
+    has_work: bool,
+    /// Connections whose login is held back, or that wait for the node's memory.
+    due_at_tick: BTreeSet<usize>,
     /// That of the users whose rights the connections have.
     users_generation: u64,
     memory: ClientMemory,
     /// Memory was short at the end of the last turn.
     was_short: bool,
     meter: Rc<Meter>,
+    offload: Rc<Offload<Finished>>,
     /// All numbers except the memory, which `memory` counts.
     used: ClientUse,
 }
 
 impl Clients {
     /// Creates an empty table, whose connections share a budget of `memory_max` bytes.
-    pub(crate) fn new(memory_max: usize, meter: Rc<Meter>) -> Self {
+    pub(crate) fn new(memory_max: usize, meter: Rc<Meter>, offload: Offload<Finished>) -> Self {
         Self {
             slots: Vec::new(),
             free: Vec::new(),
@@ -114,11 +135,13 @@ impl Clients {
             open: 0,
             ticks: 0,
             draining: Draining::default(),
-            held_logins: BTreeSet::new(),
+            has_work: false,
+            due_at_tick: BTreeSet::new(),
             users_generation: 0,
             memory: ClientMemory::new(memory_max),
             was_short: false,
             meter,
+            offload: Rc::new(offload),
             used: ClientUse::default(),
         }
     }
@@ -133,9 +156,25 @@ impl Clients {
         self.open
     }
 
+    /// How much of that part is in use or reserved.
+    pub(crate) const fn budget_used(&self) -> u64 {
+        self.memory.used() as u64
+    }
+
+    /// The memory that the clients hold.
+    pub(crate) const fn held(&self) -> HeldBytes {
+        self.memory.held()
+    }
+
+    /// Whether the next turn has something to do.
+    pub(crate) const fn has_work(&self) -> bool {
+        self.has_work
+    }
+
     /// Memory and traffic of the clients.
     pub(crate) fn usage(&self, pubsub: &PubSub) -> ClientUse {
-        ClientUse { bytes: self.memory.used() as u64, pubsub: pubsub.usage(), ..self.used }
+        let bytes = (self.memory.used() + self.memory.claimed()) as u64;
+        ClientUse { bytes, pubsub: pubsub.usage(), ..self.used }
     }
 
     /// Adds an accepted connection, or rejects it at `maxclients`.
@@ -177,8 +216,9 @@ impl Clients {
     fn insert(&mut self, index: usize, socket: SocketId, state: ClientState, core: &mut Core) {
         let slot = &mut self.slots[index];
         assert!(slot.connection.is_none(), "connection slot {index} is taken");
-        let (meter, limits) = (Rc::clone(&self.meter), self.memory.limits);
-        let connection = Connection::new(socket, state, index, slot.next_sequence, meter, limits);
+        let (meter, offload) = (Rc::clone(&self.meter), Rc::clone(&self.offload));
+        let (first, limits) = (slot.next_sequence, self.memory.limits);
+        let connection = Connection::new(socket, state, index, first, meter, offload, limits);
         core.set_pipeline_order(connection.client(), connection.state.order);
         slot.connection = Some(connection);
         self.open += 1;
@@ -206,7 +246,7 @@ impl Clients {
                 if connection.reading.has_stopped() && memory.is_input_full(connection) {
                     connection.overflow.get_or_insert_default();
                 }
-                connection.input.extend(data);
+                connection.input.keep(data);
                 break;
             }
             if connection.input.is_empty() {
@@ -233,7 +273,7 @@ impl Clients {
         self.memory.release(index, &mut connection);
         context.pubsub.forget(&mut connection);
         let client = connection.client();
-        if let Some((token, publications)) = connection.state.transaction.publications() {
+        if let Some((token, publications)) = connection.state.transaction.take_publications() {
             slot.orphan =
                 Some(Box::new(Orphan { client, token, publications, is_released: false }));
             context.core.open_gate(client, None);
@@ -267,16 +307,41 @@ impl Clients {
             return user_changes::answered(reply, context);
         }
         let index = slot_of(token);
-        if let Some(connection) = self.slots[index].connection.as_mut() {
+        if let Some(connection) = self.connection_of(token) {
             let reply = client_ids::answered(connection, token, reply, context);
             keyless::complete(connection, Some(token), reply, context);
-            self.touch(index);
-        } else if let Some(orphan) = self.slots[index].orphan.take_if(|it| it.token == token) {
+            return self.touch(index);
+        }
+        if let Some(orphan) = self.slots[index].orphan.take_if(|it| it.token == token) {
             if matches!(reply, Reply::Array(_)) {
-                orphan.publications.iter().for_each(|it| context.pubsub.publish(it));
+                orphan.publications.into_iter().for_each(|it| context.pubsub.publish(it));
             }
             context.core.handle(Input::ClientGone(orphan.client));
             self.free.extend(orphan.is_released.then_some(index));
+        }
+        if small_bytes(&reply, &self.memory.limits).is_none() {
+            self.offload.free(reply);
+        }
+    }
+
+    /// Takes the large commands and replies that threads have finished.
+    pub(crate) fn take_finished(&mut self) {
+        while let Some(finished) = self.offload.pop() {
+            match finished {
+                Finished::Encoded(token, chunks) => {
+                    let Some(connection) = self.connection_of(token) else { continue };
+                    connection.encoded(token, chunks);
+                    self.touch(slot_of(token));
+                }
+                Finished::Decoded(index, id, decoded) => {
+                    let connection = self.slots[index].connection.as_mut();
+                    let Some(connection) = connection.filter(|it| it.state.id == id) else {
+                        continue;
+                    };
+                    large_commands::decoded(connection, decoded);
+                    self.touch(index);
+                }
+            }
         }
     }
 
@@ -318,7 +383,8 @@ impl Clients {
         let config = context.shared.config();
         let ticks_per_second = (1000 / config.raft.tick_ms).max(1) as usize;
         self.ticks += 1;
-        std::mem::take(&mut self.held_logins).into_iter().for_each(|index| self.touch(index));
+        self.memory.is_large_running = context.shared.memory().data().is_large_running();
+        std::mem::take(&mut self.due_at_tick).into_iter().for_each(|index| self.touch(index));
         for (token, reply) in user_changes::take_finished(context) {
             if let Some(connection) = self.connection_of(token) {
                 stopping::stop_if_failed(connection, Some(token), &reply);
@@ -336,7 +402,7 @@ impl Clients {
             if connection.sending || connection.reading.is_due() {
                 connection.reading.check(ring.unsent_bytes(connection.socket), connection.sending);
             }
-            if connection.is_drained() && connection.input.is_empty() {
+            if connection.is_drained() && !connection.has_input() {
                 connection.closing |= connection.overflow.as_mut().is_some_and(Overflow::ends);
             }
             if !connection.timeouts.active {
@@ -350,7 +416,7 @@ impl Clients {
                 connection.check_timeouts(config.timeout_seconds, self.memory.is_short())
             {
                 let (core, client) = (context.me.core.0, &connection.state.peer);
-                if why == Overdue::Output {
+                if matches!(why, Overdue::Output | Overdue::Turn) {
                     tracing::warn!(target: "net", core, client, %why, "client closed");
                 } else {
                     tracing::debug!(target: "net", core, client, %why, "client closed");
@@ -386,25 +452,24 @@ impl Clients {
             self.answer_core_queries(ring, context);
         }
         self.take_room_requests(context.core);
+        self.has_work = false;
         let mut touched = std::mem::take(&mut self.touched);
         let mut ranges = std::mem::take(&mut self.ranges);
         for index in touched.drain(..) {
             let Some(connection) = self.slots[index].connection.as_mut() else { continue };
             connection.touched = false;
             gates::update(connection, &mut self.memory, context.core);
-            take_held(connection, &mut self.memory, context);
-            if connection.paused && connection.may_resume(self.memory.unread_limit(), context.core)
-            {
-                connection.paused = false;
-                take_buffered(connection, &mut ranges, &mut self.memory, context);
-                take_held(connection, &mut self.memory, context);
+            let may_go_on = take_waiting(connection, &mut ranges, &mut self.memory, context);
+            self.has_work |= may_go_on;
+            let is_waiting = connection.large.is_waiting();
+            if is_waiting || connection.state.login_due.is_some() {
+                self.due_at_tick.insert(index);
             }
-            self.held_logins.extend(connection.state.login_due.map(|_| index));
             connection.closing |= connection.half_closed && !connection.paused;
             stopping::review(connection, ring);
             // The engine may begin its commands in the next turn, which makes room.
             let may_begin = !connection.has_gate && connection.fills_engine(context.core);
-            let makes_room = connection.paused && (may_begin || connection.overflow.is_some());
+            let makes_room = may_go_on || (connection.paused && may_begin);
             if makes_room && !std::mem::replace(&mut connection.touched, true) {
                 self.touched.push(index);
             }

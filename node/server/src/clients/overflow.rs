@@ -13,8 +13,6 @@ const REFUSAL: &str = "OOM not executed: this connection sent too much without r
                        replies, and will be closed; use shorter pipelines";
 /// Refusals in one send.
 const SEND_COUNT: usize = 256;
-/// Bytes of buffered commands that are counted in one turn: more than a turn can receive.
-pub(super) const TURN_BYTES: usize = 4 << 20;
 
 /// The refused commands of such a connection.
 #[derive(Debug, Default)]

@@ -4,7 +4,6 @@
 use std::cell::Cell;
 use std::collections::VecDeque;
 use std::rc::Rc;
-use std::sync::Arc;
 
 use coracle_ring::Chunk;
 
@@ -22,21 +21,26 @@ impl Backlog {
 
     /// Makes a piece, which counts until its last subscriber has dropped it.
     pub(super) fn piece(&self, bytes: &[u8]) -> Rc<Piece> {
-        self.0.update(|used| used + bytes.len() + EACH_BYTES);
-        Rc::new(Piece { bytes: bytes.into(), backlog: self.clone() })
+        self.shared_piece(Chunk::Shared { bytes: bytes.into(), start: 0, end: bytes.len() })
+    }
+
+    /// The same of a [`Chunk::Shared`], without a copy.
+    pub(super) fn shared_piece(&self, chunk: Chunk) -> Rc<Piece> {
+        self.0.update(|used| used + chunk.bytes().len() + EACH_BYTES);
+        Rc::new(Piece { chunk, backlog: self.clone() })
     }
 }
 
 /// An encoded message, or a part of one.
 #[derive(Debug)]
 pub(super) struct Piece {
-    bytes: Arc<[u8]>,
+    chunk: Chunk,
     backlog: Backlog,
 }
 
 impl Drop for Piece {
     fn drop(&mut self) {
-        self.backlog.0.update(|used| used - self.bytes.len() - EACH_BYTES);
+        self.backlog.0.update(|used| used - self.chunk.bytes().len() - EACH_BYTES);
     }
 }
 
@@ -66,12 +70,23 @@ pub(super) struct Pushes {
     queued: Vec<(usize, Share)>,
     sending: Vec<Share>,
     bytes: usize,
+    long_bytes: usize,
 }
 
 impl Pushes {
     /// Bytes that the client has not read, as far as the node knows.
     pub(super) const fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// The length of the longest message in fragments, since the client last had read everything.
+    pub(super) const fn long_bytes(&self) -> usize {
+        self.long_bytes
+    }
+
+    /// Records that a message in fragments follows.
+    pub(super) fn note_long(&mut self, bytes: usize) {
+        self.long_bytes = self.long_bytes.max(bytes);
     }
 
     /// Whether something can be sent.
@@ -81,7 +96,7 @@ impl Pushes {
 
     /// Adds a piece that follows the replies to the commands before `after`.
     pub(super) fn push(&mut self, piece: &Rc<Piece>, after: u64) {
-        self.bytes += piece.bytes.len();
+        self.bytes += piece.chunk.bytes().len();
         self.deferred.push_back((after, Share::new(piece)));
     }
 
@@ -103,8 +118,7 @@ impl Pushes {
                 chunks.push(Chunk::Owned(replies[start..offset].to_vec()));
                 start = offset;
             }
-            let bytes = Arc::clone(&share.0.bytes);
-            chunks.push(Chunk::Shared { start: 0, end: bytes.len(), bytes });
+            chunks.push(share.0.chunk.clone());
             self.sending.push(share);
         }
         if start < replies.len() {
@@ -116,10 +130,11 @@ impl Pushes {
     /// Handles a completed send.
     pub(super) fn sent(&mut self) {
         for share in std::mem::take(&mut self.sending) {
-            self.bytes -= share.0.bytes.len();
+            self.bytes -= share.0.chunk.bytes().len();
         }
         if self.bytes == 0 {
             self.deferred.shrink_to(4);
+            self.long_bytes = 0;
         }
     }
 }

@@ -14,6 +14,8 @@ const FIRST_WINDOW: usize = 2;
 const IDLE_WINDOW: usize = 16;
 /// Each such reply allows so many more, like the slow start of TCP.
 const WINDOW_GROWTH: usize = 7;
+/// A larger reply says little about the next one, and that room would be missed by others.
+const GUESS_BYTES_MAX: usize = 16 << 20;
 
 /// The room of one reply that is not encoded yet.
 #[derive(Clone, Copy, Debug)]
@@ -109,11 +111,16 @@ impl Reservations {
         let old = self.replace(position, Entry { expected: None, bytes });
         let is_underestimated = bytes > 2 * old.bytes + self.limits.step;
         if old.expected.is_some_and(|it| !it.is_known || (is_underestimated && it.bytes > 0)) {
-            self.guess_bytes = bytes.max(self.guess_bytes / 4 * 3);
+            self.guess_bytes = bytes.max(self.guess_bytes / 4 * 3).min(GUESS_BYTES_MAX);
             self.window = self.window.saturating_add(WINDOW_GROWTH);
         }
         self.move_gate(self.entries.len() - self.gated);
         is_underestimated
+    }
+
+    /// Corrects the size of a reply that has arrived.
+    pub(super) fn resize(&mut self, position: usize, bytes: usize) {
+        self.replace(position, Entry { expected: None, bytes });
     }
 
     /// Moves the gate back to `position`. An estimate was wrong, so later ones are not trusted.
@@ -133,7 +140,7 @@ impl Reservations {
         if self.entries[position].expected.is_some() {
             self.revoke(position);
             self.replace(position, Entry { expected: Some(ReplySize::known(bytes)), bytes: 0 });
-            self.guess_bytes = self.guess_bytes.max(bytes);
+            self.guess_bytes = self.guess_bytes.max(bytes).min(GUESS_BYTES_MAX);
         }
     }
 

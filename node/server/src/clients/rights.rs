@@ -1,5 +1,6 @@
 //! What happens to a command whose user lacks a right, and to its transaction.
 
+use coracle_acl::Denial;
 use coracle_engine::Reply;
 use coracle_engine::command::Spec;
 
@@ -10,12 +11,49 @@ use super::transaction::is_end;
 use crate::access::{Refusal, authorize};
 use crate::denials::Place;
 
+/// Why a command cannot be made of its arguments. Unlike a [`Refusal`], it can leave its thread.
+#[derive(Debug)]
+pub(super) enum Failure {
+    Denied(Denial),
+    Answered(Reply),
+}
+
+impl From<Refusal<'_>> for Failure {
+    fn from(refusal: Refusal<'_>) -> Self {
+        match refusal {
+            Refusal::Denied(_, denial) => Self::Denied(denial),
+            Refusal::NoLogin => Self::Answered(refusal.explain()),
+        }
+    }
+}
+
+impl From<Reply> for Failure {
+    fn from(reply: Reply) -> Self {
+        Self::Answered(reply)
+    }
+}
+
+/// The reply for a failure. A missing right is recorded.
+pub(super) fn explain(
+    failure: Failure,
+    place: Place,
+    state: &ClientState,
+    context: &Context<'_>,
+) -> Reply {
+    let refusal = match (failure, state.user.user()) {
+        (Failure::Answered(reply), _) => return reply,
+        (Failure::Denied(denial), Some(user)) => Refusal::Denied(user, denial),
+        (Failure::Denied(_), None) => Refusal::NoLogin,
+    };
+    refusal.report(context.shared.denials(), place, || state.line(context.now, 0, 0), context.now)
+}
+
 /// Records a refusal, and returns its reply.
 #[cold]
 pub(super) fn report(refusal: Refusal<'_>, state: &ClientState, context: &Context<'_>) -> Reply {
     let is_open = state.transaction.queued().is_some();
     let place = if is_open { Place::Transaction } else { Place::Connection };
-    refusal.report(context.shared.denials(), place, || state.line(context.now, 0, 0), context.now)
+    explain(refusal.into(), place, state, context)
 }
 
 /// Answers a command that was refused on arrival. That fails an open transaction, and ends it if
@@ -33,9 +71,9 @@ pub(super) fn refuse(connection: &mut Connection, spec: &Spec, args: &[&[u8]], m
     connection.answer(reply);
 }
 
-/// Authorizes the queued commands again, because rights may have changed since. If one is refused,
-/// the transaction is discarded, and the error is the reply to its `EXEC`.
-pub(super) fn authorize_queued(
+/// Authorizes the queued commands without keys again, because rights may have changed since. If one
+/// is refused, the transaction is discarded, and the error is the reply to its `EXEC`.
+pub(super) fn authorize_keyless(
     state: &mut ClientState,
     context: &Context<'_>,
 ) -> Result<(), Reply> {
@@ -43,7 +81,7 @@ pub(super) fn authorize_queued(
         return Ok(());
     }
     let check = |(spec, args): (_, Vec<_>)| authorize(&state.user, spec, &args);
-    let checked = state.transaction.calls().try_for_each(check);
+    let checked = state.transaction.keyless_calls().try_for_each(check);
     checked.map_err(|refusal| report(refusal, state, context)).inspect_err(|_| {
         state.transaction = Default::default();
     })

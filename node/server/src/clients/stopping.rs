@@ -51,11 +51,11 @@ pub(super) fn review(connection: &mut Connection, ring: &Ring) {
     end_if_over(connection);
     let Some(mut stop) = connection.stop else { return };
     let socket = connection.socket;
-    let is_in_command = !connection.paused && !connection.input.is_empty();
+    let is_in_command = !connection.paused && connection.has_input();
     if connection.overflow.is_some() {
         // A client that sends before it reads gets a reply to each command. One that keeps up with
         // its replies is closed at once, since it gets only refusals until it reconnects.
-        let is_quiet = connection.input.is_empty() || (is_in_command && connection.is_stalled);
+        let is_quiet = !connection.has_input() || (is_in_command && connection.is_stalled);
         if is_quiet
             && !connection.closing
             && connection.is_drained()
@@ -78,8 +78,8 @@ pub(super) fn end_if_over(connection: &mut Connection) {
     if connection.stop.is_some_and(|stop| stop.is_reported)
         && !connection.sending
         && connection.overflow.is_none()
-        && connection.held.is_none()
-        && connection.input.is_empty()
+        && !connection.holds_command()
+        && !connection.has_input()
     {
         connection.stop = None;
         connection.state.transaction.stop();

@@ -14,7 +14,8 @@ pub(super) const AUTH_SECONDS: u32 = 10;
 pub(super) const COMMAND_SECONDS: u32 = 60;
 /// Seconds for which a client may read none of its replies, or stay far behind its messages.
 pub(super) const OUTPUT_SECONDS: u32 = 60;
-
+/// Seconds of silence within a large command or transaction, while others wait for its memory.
+const TURN_SECONDS: u32 = 5;
 /// Seconds to read what was answered before a protocol error.
 pub(super) const REFUSED_SECONDS: u32 = 30;
 /// Bytes of messages that a subscriber may leave unread for long.
@@ -33,6 +34,8 @@ pub(super) enum Overdue {
     Refused,
     /// No command for the configured time.
     Idle,
+    /// Silence while others wait.
+    Turn,
 }
 
 impl fmt::Display for Overdue {
@@ -43,6 +46,7 @@ impl fmt::Display for Overdue {
             Self::Output => "replies were not read in time",
             Self::Refused => "it did not read why it was refused",
             Self::Idle => "idle for too long",
+            Self::Turn => "it stalled within a large command, while others waited for the memory",
         })
     }
 }
@@ -60,6 +64,8 @@ pub(super) struct State {
     pub(super) over_output_limit: bool,
     /// The client was refused because of a protocol error, and has to read that.
     pub(super) draining: bool,
+    /// The client is silent within a large command or transaction, and others wait for their turn.
+    pub(super) holds_up_others: bool,
 }
 
 /// Whether a client reads its replies. A large send completes only at its end, so this also goes by
@@ -113,6 +119,7 @@ pub(super) struct Timeouts {
     output_seconds: u32,
     draining_seconds: u32,
     idle_seconds: u32,
+    turn_seconds: u32,
 }
 
 impl Timeouts {
@@ -140,6 +147,7 @@ impl Timeouts {
                 count(&mut self.idle_seconds, !active && !state.busy, idle_max) && idle_max > 0,
                 Overdue::Idle,
             ),
+            (count(&mut self.turn_seconds, state.holds_up_others, TURN_SECONDS), Overdue::Turn),
         ];
         overdue.into_iter().find_map(|(is_overdue, why)| is_overdue.then_some(why))
     }
@@ -160,10 +168,15 @@ impl Connection {
             || self.paused
             || self.unread_bytes() >= if is_short { self.limits.long } else { self.limits.unread }
             || (idle_max_seconds > 0 && !is_subscriber);
+        let is_waiting = self.paused || self.memory_paused || self.large.is_waiting();
         let state = State {
             authenticated: self.state.user.is_authenticated(),
-            busy: is_owed || is_subscriber,
-            in_command: !self.input.is_empty() && !self.paused && !self.memory_paused && !is_owed,
+            busy: is_owed || is_subscriber || self.large.is_waiting(),
+            in_command: self.has_input() && !is_waiting && !is_owed,
+            holds_up_others: self.is_stalled
+                && !is_waiting
+                && !is_owed
+                && self.large.holds_up_others(),
             over_output_limit: (is_stuck && must_read)
                 || self.unread_message_bytes() >= MESSAGES_SOFT_MAX,
             draining: self.draining && (!is_owed || self.reading.has_stopped()),
@@ -182,6 +195,7 @@ mod tests {
         in_command: false,
         over_output_limit: false,
         draining: false,
+        holds_up_others: false,
     };
 
     /// Checks `count` times. Returns the first check that finds something, counted from 1.
@@ -202,6 +216,7 @@ mod tests {
             (State { in_command: true, ..IDLE }, COMMAND_SECONDS, Overdue::Command),
             (State { over_output_limit: true, ..IDLE }, OUTPUT_SECONDS, Overdue::Output),
             (State { draining: true, ..IDLE }, REFUSED_SECONDS, Overdue::Refused),
+            (State { holds_up_others: true, ..IDLE }, TURN_SECONDS, Overdue::Turn),
         ];
         for (state, max, why) in cases {
             let (before, at) = (max - 1, max);

@@ -3,55 +3,37 @@
 
 use std::collections::BTreeSet;
 
-use coracle_acl::UserId;
 use coracle_engine::command::{
-    self, COMMAND_BYTES_MAX, Command, CommandId, Once, ReplyShape, Scope, Selection, Spec, Wait,
-    Watched, transaction, transaction_once,
+    self, COMMAND_BYTES_MAX, Command, CommandId, MESSAGE_BYTES_MAX, REQUEST_BYTES_MAX, Scope,
+    Selection, Spec, Wait, Watched,
 };
-use coracle_engine::{Database, Publication, Reply, Token, WallMillis};
+use coracle_engine::{Publication, Reply, Token, WallMillis};
 
+use super::exec::{self, Exec, Queue, is_named};
+use super::large_input::ARGUMENT_BYTES;
+use super::packed::Packed;
 use crate::access::Caller;
-use crate::{admin, scripts};
+use crate::admin;
 
-/// Memory that an argument or a watched key takes in addition to its own bytes.
-const EACH_BYTES: usize = 48;
-/// Arguments of all commands of a transaction, with their names and the watched keys: enough for
-/// a `SET` on as many keys as a transaction may have. Short ones cost far more than their bytes.
-const ARGUMENTS_MAX: usize = 300_000;
 /// What the encoding of a transaction adds: for its header and a session, for each command, and for
 /// each watched key.
 const FRAME_BYTES: usize = 64;
 const COMMAND_FRAME_BYTES: usize = 4;
 const WATCH_FRAME_BYTES: usize = 44;
 /// Commands without keys in one transaction: all of them are executed in one turn of the core.
-/// Messages do not count, as they are only queued then.
+/// Messages are only queued then, and have a limit of their own.
 const KEYLESS_MAX: usize = 1024;
+const MESSAGES_MAX: usize = 100_000;
+/// The bytes of both, and the memory of each argument beside its bytes.
+const KEYLESS_BYTES_MAX: usize = 2 * MESSAGE_BYTES_MAX;
+const KEYLESS_ARGUMENT_BYTES: usize = 48;
+/// Bytes of watched keys. The core goes through them in one turn, too.
+const WATCHED_BYTES_MAX: usize = COMMAND_BYTES_MAX;
 /// How many of them may be [reports](is_report). This bounds the reply before anything is executed.
 const REPORTS_MAX: usize = 64;
 /// What a `WAIT` in a transaction becomes. As in Redis it waits for no replica, and counts those
 /// that have the writes before the transaction; so it is asked when it is queued.
 const QUEUED_WAIT: Wait = Wait { replicas: 0, timeout_ms: 1000 };
-
-/// A validated command that waits for `EXEC`.
-#[derive(Clone, Debug)]
-struct Queued {
-    spec: &'static Spec,
-    args: Vec<Box<[u8]>>,
-    /// The database at its place in the transaction.
-    selection: Selection,
-}
-
-impl Queued {
-    /// Decodes the command as if it were sent now: times to live count from `now`.
-    fn decode(&self, user: UserId, now: WallMillis) -> Result<Command, Reply> {
-        let args: Vec<&[u8]> = self.args.iter().map(|arg| &**arg).collect();
-        let selection = self.selection;
-        match self.spec.scope {
-            Scope::Script => scripts::decode(Caller { user, selection }, self.spec, &args),
-            _ => command::decode_in(selection, self.spec, &args, now),
-        }
-    }
-}
 
 /// A command of a transaction that the node executes, after the engine has executed the others.
 #[derive(Clone, Debug)]
@@ -68,33 +50,44 @@ pub(crate) struct Keyless {
     pub(crate) reply: Option<Reply>,
 }
 
-/// The size of a transaction's commands and watched keys, as its limits count it.
-#[derive(Clone, Copy, Debug, Default)]
-struct Size {
-    arguments: usize,
-    bytes: usize,
-    /// Messages reach no log, so they have as much room again.
-    message_bytes: usize,
+impl Keyless {
+    /// The message of a `PUBLISH` or `SPUBLISH`.
+    pub(crate) fn into_publication(self) -> Publication {
+        let [_, channel, message] = self.args.try_into().expect("its arity was checked");
+        Publication { channel, message, is_sharded: self.spec.id == CommandId::SPublish }
+    }
 }
 
-impl Size {
-    /// Counts more. The error names the limit that is exceeded.
-    fn grow(&mut self, arguments: usize, bytes: usize) -> Result<(), Reply> {
-        self.arguments += arguments;
-        self.bytes += bytes;
-        if self.arguments > ARGUMENTS_MAX {
-            return Err(Reply::Error(format!(
-                "ERR a transaction may have {ARGUMENTS_MAX} arguments, counting the names of its \
-                 commands and watched keys; split it"
-            )));
+/// What commands or watched keys add to a transaction, as its limit counts it.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Cost {
+    arguments: usize,
+    bytes: usize,
+}
+
+impl Cost {
+    /// What is kept of a command may be longer than its encoding, which drops options, or shorter:
+    /// the payload of `RESTORE` may be compressed.
+    pub(super) fn of(args: &[&[u8]], command: &Command) -> Self {
+        let bytes = bytes_of(args).max(COMMAND_FRAME_BYTES + command.payload().len());
+        Self { arguments: args.len(), bytes }
+    }
+
+    /// Counts more. The error names the limit.
+    fn grow(&mut self, more: Self) -> Result<(), Reply> {
+        self.arguments += more.arguments;
+        self.bytes += more.bytes;
+        if FRAME_BYTES + self.bytes <= REQUEST_BYTES_MAX {
+            return Ok(());
         }
-        if FRAME_BYTES + self.bytes.max(self.message_bytes) > COMMAND_BYTES_MAX {
-            return Err(Reply::Error(format!(
-                "ERR the transaction is larger than {COMMAND_BYTES_MAX} bytes, counting about 40 \
-                 more for each command and watched key; split it"
-            )));
-        }
-        Ok(())
+        Err(Reply::Error(format!(
+            "ERR the transaction is larger than {REQUEST_BYTES_MAX} bytes, counting about 40 more \
+             for each command and watched key; split it"
+        )))
+    }
+
+    const fn memory_bytes(self) -> usize {
+        self.bytes + ARGUMENT_BYTES * self.arguments
     }
 }
 
@@ -102,18 +95,22 @@ impl Size {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Transaction {
     /// The commands on keys since `MULTI`; `None` outside of it.
-    queue: Option<Vec<Queued>>,
+    queue: Option<Queue>,
     /// The other commands since `MULTI`. They stay until `EXEC` is answered.
     keyless: Vec<Keyless>,
     /// How many of them count against [`KEYLESS_MAX`].
     keyless_count: usize,
     report_count: usize,
+    keyless_bytes: usize,
     /// The database of the next command, once a `SELECT` is queued. That of the connection changes
     /// only if the transaction is executed.
     selection: Option<Selection>,
-    size: Size,
+    /// The commands on keys, and the watched keys.
+    size: Cost,
     /// A command was refused, so `EXEC` will execute none.
     failed: bool,
+    /// Why it has failed, if no command has been told yet.
+    refusal: Option<Reply>,
     /// That is because a write before the transaction has failed.
     is_stopped: bool,
     watched: Vec<Watched>,
@@ -141,10 +138,6 @@ const fn is_report(spec: &Spec) -> bool {
     matches!(spec.id, Acl | Cluster | Command | KvStatus | Latency | SlowLog)
 }
 
-fn is_named(name: &[u8], id: CommandId) -> bool {
-    command::lookup(name).is_some_and(|spec| spec.id == id)
-}
-
 /// Whether a command executes the open transaction: `EXEC`, or `KV.ONCE` with `EXEC` or `DISCARD`.
 pub(super) fn is_end(spec: &Spec, args: &[&[u8]]) -> bool {
     let ends = |name: &&[u8]| is_named(name, CommandId::Exec) || is_named(name, CommandId::Discard);
@@ -152,12 +145,14 @@ pub(super) fn is_end(spec: &Spec, args: &[&[u8]]) -> bool {
 }
 
 /// The connection's next action for a command of a transaction.
-#[derive(Debug, PartialEq)]
+#[derive(Debug)]
 pub(crate) enum Step {
     /// Send this reply.
     Answer(Reply),
     /// Execute this command instead.
     Submit(Command),
+    /// Execute this transaction.
+    Execute(Box<Exec>),
 }
 
 impl Transaction {
@@ -172,21 +167,14 @@ impl Transaction {
         self.queue.as_ref().map(|queue| queue.len() + self.keyless.len())
     }
 
-    /// The queued commands with their arguments.
-    pub(crate) fn calls(&self) -> impl Iterator<Item = (&'static Spec, Vec<&[u8]>)> {
-        let on_keys = self.queue.iter().flatten().map(|it| (it.spec, &it.args));
-        let all = on_keys.chain(self.keyless.iter().map(|it| (it.spec, &it.args)));
-        all.map(|(spec, args)| (spec, args.iter().map(|arg| &**arg).collect()))
+    /// The queued commands without keys, with their arguments.
+    pub(crate) fn keyless_calls(&self) -> impl Iterator<Item = (&'static Spec, Vec<&[u8]>)> {
+        self.keyless.iter().map(|it| (it.spec, it.args.iter().map(|arg| &**arg).collect()))
     }
 
-    /// The shape that the reply of `EXEC` would have now.
-    pub(crate) fn reply_shape(&self) -> ReplyShape {
-        let queue = self.queue.iter().flatten();
-        let mut shapes: Vec<_> = queue.map(|it| ReplyShape::of(it.spec, &it.args)).collect();
-        self.keyless
-            .iter()
-            .for_each(|it| shapes.insert(it.position.min(shapes.len()), ReplyShape::Plain));
-        ReplyShape::Transaction(shapes.into())
+    /// The caller of the next command, given that of the connection.
+    pub(crate) fn caller(&self, caller: Caller) -> Caller {
+        Caller { selection: self.selection.unwrap_or(caller.selection), ..caller }
     }
 
     /// Number of watched keys.
@@ -196,13 +184,28 @@ impl Transaction {
 
     /// Bytes that the transaction holds.
     pub(crate) const fn bytes(&self) -> usize {
-        self.size.bytes + self.size.message_bytes + EACH_BYTES * self.size.arguments
+        self.size.memory_bytes() + self.keyless_bytes
     }
 
     /// Records that a command was refused before it was queued. Within `MULTI`, this aborts the
     /// `EXEC`.
     pub(crate) const fn refused(&mut self) {
         self.failed |= self.queue.is_some();
+    }
+
+    /// Fails the transaction between two commands. The next one gets `refusal`.
+    pub(crate) fn abort(&mut self, refusal: Reply) {
+        if !self.needs_reply() {
+            self.refusal = Some(self.fail(refusal));
+        }
+    }
+
+    /// Fails the transaction, and frees what it holds.
+    fn fail(&mut self, refusal: Reply) -> Reply {
+        self.queue.iter_mut().for_each(Queue::discard);
+        (self.keyless, self.watched) = Default::default();
+        (self.size, self.keyless_bytes, self.failed) = (Cost::default(), 0, true);
+        refusal
     }
 
     /// Fails an open transaction, because its pipeline is stopped.
@@ -233,19 +236,18 @@ impl Transaction {
             }
             return Step::Answer(command::wrong_arity(spec));
         }
-        let (is_open, user) = (self.queue.is_some(), caller.user);
-        let selection = self.selection.unwrap_or(caller.selection);
-        let caller = Caller { user, selection };
+        let (is_open, caller) = (self.queue.is_some(), self.caller(caller));
+        let selection = caller.selection;
         let refusal = match spec.id {
             CommandId::Multi if is_open => "ERR MULTI calls can not be nested",
             CommandId::Watch if is_open => "ERR WATCH inside MULTI is not allowed",
             CommandId::Exec if !is_open => "ERR EXEC without MULTI",
             CommandId::Discard if !is_open => "ERR DISCARD without MULTI",
-            CommandId::Exec => return self.execute(user, None, now),
-            CommandId::KvOnce if is_end(spec, args) => return self.execute(user, Some(args), now),
+            CommandId::Exec => return self.execute(None),
+            CommandId::KvOnce if is_end(spec, args) => return self.execute(Some(args)),
             CommandId::Watch => return self.watch(selection, spec, args, now),
             CommandId::Multi => {
-                self.queue = Some(Vec::new());
+                self.queue = Some(Queue::default());
                 return Step::Answer(Reply::OK);
             }
             // The reply to `HELLO` could change its protocol halfway; the others need the engine.
@@ -294,29 +296,32 @@ impl Transaction {
             Scope::Data if spec.id == CommandId::KvOnce => {
                 Err(Reply::error("SESSIONCOMMAND in a transaction, KV.ONCE goes before EXEC only"))
             }
-            Scope::Data => command::decode_in(caller.selection, spec, args, now),
-            Scope::Script => scripts::decode(caller, spec, args),
+            Scope::Data | Scope::Script => exec::decode(caller, spec, args, now),
             _ => Err(Reply::Error(format!("ERR '{}' is not allowed in a transaction", spec.name))),
         };
-        // What is kept may be longer than its encoding, which drops options, or shorter: the
-        // payload of `RESTORE` may be compressed.
-        let bytes = |it: Command| bytes_of(args).max(COMMAND_FRAME_BYTES + it.payload().len());
-        match checked.and_then(|it| self.size.grow(args.len(), bytes(it))) {
-            Ok(()) => {
-                let args = args.iter().map(|&arg| arg.into()).collect();
-                self.queue.get_or_insert_default().push(Queued {
-                    spec,
-                    args,
-                    selection: caller.selection,
-                });
-                Reply::Status("QUEUED")
-            }
-            Err(refusal) => {
-                (self.queue, self.size, self.failed) = (Some(Vec::new()), Size::default(), true);
-                self.keyless.clear();
-                refusal
+        match checked {
+            Ok(command) => self.keep(caller, Cost::of(args, &command), |queue| queue.push(args)),
+            Err(refusal) => self.fail(refusal),
+        }
+    }
+
+    /// Keeps a command for `EXEC` that has been decoded without an error. Returns its reply.
+    pub(super) fn push_validated(&mut self, caller: Caller, command: Packed, cost: Cost) -> Reply {
+        self.keep(self.caller(caller), cost, |queue| queue.append(command))
+    }
+
+    fn keep(&mut self, caller: Caller, cost: Cost, push: impl FnOnce(&mut Packed)) -> Reply {
+        if let Some(refusal) = self.refusal.take() {
+            return refusal;
+        }
+        let queue = self.queue.get_or_insert_default().push(caller.selection);
+        if !self.failed {
+            push(queue);
+            if let Err(refusal) = self.size.grow(cost) {
+                return self.fail(refusal);
             }
         }
+        Reply::Status("QUEUED")
     }
 
     /// Keeps a command without keys for `EXEC`.
@@ -327,16 +332,26 @@ impl Transaction {
         }
         let position = self.queued().unwrap_or(0);
         let args = args.iter().map(|&arg| arg.into()).collect();
-        let steps = self.queue.as_ref().map_or(0, Vec::len);
+        let steps = self.queue.as_ref().map_or(0, Queue::len);
         self.keyless.push(Keyless { position, steps, spec, args, reply: None });
         Reply::Status("QUEUED")
     }
 
     /// Counts a command without keys. After the commit it would be too late to refuse it.
     fn admit_keyless(&mut self, spec: &Spec, args: &[&[u8]]) -> Result<(), Reply> {
+        let bytes = self.keyless_bytes + bytes_of(args) + KEYLESS_ARGUMENT_BYTES * args.len();
+        if bytes > KEYLESS_BYTES_MAX {
+            return Err(Reply::Error(format!(
+                "ERR the messages and other commands without keys of a transaction may have \
+                 {KEYLESS_BYTES_MAX} bytes; split it"
+            )));
+        }
+        self.keyless_bytes = bytes;
         if is_message(spec) {
-            self.size.message_bytes += bytes_of(args);
-            return self.size.grow(args.len(), 0);
+            let text =
+                || format!("ERR a transaction may publish {MESSAGES_MAX} messages; split it");
+            let count = self.keyless.len().saturating_sub(self.keyless_count);
+            return if count < MESSAGES_MAX { Ok(()) } else { Err(Reply::Error(text())) };
         }
         self.keyless_count += 1;
         if self.keyless_count > KEYLESS_MAX {
@@ -350,8 +365,7 @@ impl Transaction {
                  KV.STATUS, LATENCY and SLOWLOG; split it"
             )));
         }
-        admin::check_in_transaction(spec, args)?;
-        self.size.grow(args.len(), bytes_of(args))
+        admin::check_in_transaction(spec, args)
     }
 
     /// Takes out the commands without keys if this is the answer to their `EXEC`. `token` is `None`
@@ -370,16 +384,11 @@ impl Transaction {
         self.keyless.iter().any(|command| command.spec.is_pubsub())
     }
 
-    /// The `EXEC` that the engine is executing and its messages, if it has any.
-    pub(crate) fn publications(&self) -> Option<(Token, Vec<Publication>)> {
+    /// Takes out the messages of the `EXEC` that the engine is executing, if it has any.
+    pub(crate) fn take_publications(&mut self) -> Option<(Token, Vec<Publication>)> {
         let token = self.token.filter(|_| self.is_executing())?;
-        let publication = |command: &Keyless| Publication {
-            channel: command.args[1].clone(),
-            message: command.args[2].clone(),
-            is_sharded: command.spec.id == CommandId::SPublish,
-        };
-        let all: Vec<_> =
-            self.keyless.iter().filter(|it| is_message(it.spec)).map(publication).collect();
+        let messages = self.keyless.drain(..).filter(|it| is_message(it.spec));
+        let all: Vec<_> = messages.map(Keyless::into_publication).collect();
         (!all.is_empty()).then_some((token, all))
     }
 
@@ -389,65 +398,41 @@ impl Transaction {
     }
 
     /// Ends the transaction. `once` has the arguments of `KV.ONCE`, if that ends it.
-    fn execute(&mut self, user: UserId, once: Option<&[&[u8]]>, now: WallMillis) -> Step {
+    fn execute(&mut self, once: Option<&[&[u8]]>) -> Step {
         let mut ended = std::mem::take(self);
-        if !ended.failed && !ended.keyless.is_empty() {
-            (self.keyless, self.size) = (std::mem::take(&mut ended.keyless), ended.size);
+        if let Err(refusal) = ended.check(once) {
+            return Step::Answer(refusal);
         }
-        let command = ended.commands(user, now).and_then(|commands| match once {
-            // A saved reply does not tell whether the first attempt has sent the messages.
-            Some(_) if self.has_pubsub() => Err(Reply::error(
-                "SESSIONCOMMAND a transaction with pub/sub has no session; end it with EXEC",
-            )),
-            Some(args) => ended.in_session(&Once::parse(args)?, &commands, now),
-            None if commands.is_empty() && ended.watched.is_empty() => {
-                Err(Reply::Array(Vec::new()))
-            }
-            None => Ok(transaction(&ended.watched, &commands, now)),
+        let gaps = ended.keyless.iter().map(|it| it.position).collect();
+        (self.keyless, self.keyless_bytes) = (ended.keyless, ended.keyless_bytes);
+        let once = once.map(|args| {
+            let mut packed = Packed::default();
+            packed.push(args);
+            packed
         });
-        command.map_or_else(Step::Answer, Step::Submit)
+        let (queue, watched) = (ended.queue.unwrap_or_default(), ended.watched);
+        let (arguments, bytes) = (ended.size.arguments, ended.size.memory_bytes());
+        Step::Execute(Box::new(Exec { queue, watched, gaps, once, arguments, bytes }))
     }
 
-    fn commands(&self, user: UserId, now: WallMillis) -> Result<Vec<Command>, Reply> {
-        if self.is_stopped {
-            return Err(Reply::stopped());
-        }
-        if self.failed {
-            return Err(Reply::error(
-                "EXECABORT Transaction discarded because of previous errors.",
-            ));
-        }
-        if self.lacks_watch() {
-            return Err(Reply::error("EXECABORT Transaction discarded because WATCH has failed."));
-        }
-        self.queue.iter().flatten().map(|queued| queued.decode(user, now)).collect()
-    }
-
-    fn in_session(
-        mut self,
-        once: &Once<'_>,
-        commands: &[Command],
-        now: WallMillis,
-    ) -> Result<Command, Reply> {
-        let [name] = once.command else {
-            return Err(Reply::error(
-                "EXECABORT Transaction discarded because of: wrong number of arguments",
-            ));
+    /// Checks that the transaction may be executed.
+    fn check(&mut self, once: Option<&[&[u8]]>) -> Result<(), Reply> {
+        let refusal = match once {
+            _ if self.is_stopped => return Err(Reply::stopped()),
+            _ if self.failed => "EXECABORT Transaction discarded because of previous errors.",
+            _ if self.lacks_watch() => "EXECABORT Transaction discarded because WATCH has failed.",
+            // A saved reply does not tell whether the first attempt has sent the messages.
+            Some(_) if self.has_pubsub() => {
+                "SESSIONCOMMAND a transaction with pub/sub has no session; end it with EXEC"
+            }
+            // Room for its key, so that a retry with `DISCARD` fits if the first attempt did.
+            Some(args) => {
+                let bytes = WATCH_FRAME_BYTES + args[1].len();
+                return self.size.grow(Cost { arguments: 0, bytes });
+            }
+            None => return Ok(()),
         };
-        if is_named(name, CommandId::Discard) {
-            // No key has this version: unless the reply is saved already, it becomes that of a
-            // failed `WATCH`.
-            self.watched = vec![Watched { key: once.key.to_vec(), version: -1 }];
-        }
-        if self.queue.iter().flatten().any(|queued| queued.spec.scope == Scope::Script) {
-            return Err(Reply::error("SESSIONCOMMAND a transaction with a script has no session"));
-        }
-        // Room for that key, so that a retry with `DISCARD` fits if the first attempt did.
-        self.size.grow(0, WATCH_FRAME_BYTES + once.key.len())?;
-        let first = commands.first().and_then(|command| command.keys().next());
-        let first = first.or_else(|| Some(&self.watched.first()?.key));
-        once.check_key(first.map(|key| Database::split(key).1))?;
-        Ok(transaction_once(&self.watched, commands, now, once.tag))
+        Err(self.refusal.take().unwrap_or_else(|| Reply::error(refusal)))
     }
 
     /// Asks for the versions of keys. The connection takes no other command until they are known.
@@ -459,7 +444,14 @@ impl Transaction {
         now: WallMillis,
     ) -> Step {
         let (keys, each) = (&args[1..], WATCH_FRAME_BYTES + selection.database().key(b"").len());
-        let grown = self.size.grow(keys.len(), each * keys.len() + bytes_of(keys));
+        let cost = Cost { arguments: keys.len(), bytes: each * keys.len() + bytes_of(keys) };
+        let grown = match FRAME_BYTES + self.size.bytes + cost.bytes <= WATCHED_BYTES_MAX {
+            true => self.size.grow(cost),
+            false => Err(Reply::Error(format!(
+                "ERR the watched keys are larger than {WATCHED_BYTES_MAX} bytes, counting \
+                 {WATCH_FRAME_BYTES} more for each; watch fewer"
+            ))),
+        };
         match grown.and_then(|()| command::decode_in(selection, spec, args, now)) {
             Ok(command) => {
                 self.watching = command.keys().map(<[u8]>::to_vec).collect();
@@ -511,10 +503,28 @@ impl Transaction {
 
 #[cfg(test)]
 mod tests {
+    use coracle_acl::{UserId, Users};
+    use coracle_engine::Database;
+    use coracle_engine::command::ReplyShape;
+
+    use super::super::rights::Failure;
     use super::*;
+    use crate::access::Identity;
 
     const CALLER: Caller =
         Caller { user: UserId::DEFAULT, selection: Selection::of(Database::FIRST) };
+
+    fn build(step: Step, now: u64) -> Result<(Command, ReplyShape), Reply> {
+        let user = Identity::first(&Users::unstored(&[], [0; 32]));
+        match step {
+            Step::Answer(reply) => Err(reply),
+            Step::Submit(command) => Ok((command, ReplyShape::Plain)),
+            Step::Execute(exec) => exec.build(&user, WallMillis(now)).map_err(|it| match it {
+                Failure::Answered(reply) => reply,
+                Failure::Denied(denial) => panic!("{denial:?}"),
+            }),
+        }
+    }
 
     /// The reply to a line; `*` if the engine gets a command.
     fn run(transaction: &mut Transaction, line: &str) -> String {
@@ -526,11 +536,11 @@ mod tests {
         if !transaction.takes(spec) {
             return "at once".to_owned();
         }
-        match transaction.take(CALLER, spec, &args, WallMillis(1)) {
-            Step::Answer(Reply::Status(text)) => text.to_owned(),
-            Step::Answer(Reply::Error(text)) => text,
-            Step::Answer(other) => format!("{other:?}"),
-            Step::Submit(command) => format!("* {}", command.payload().len()),
+        match build(transaction.take(CALLER, spec, &args, WallMillis(1)), 1) {
+            Err(Reply::Status(text)) => text.to_owned(),
+            Err(Reply::Error(text)) => text,
+            Err(other) => format!("{other:?}"),
+            Ok((command, _)) => format!("* {}", command.payload().len()),
         }
     }
 
@@ -621,39 +631,45 @@ mod tests {
             };
             take("MULTI", queued_at);
             take("SET a b EX 10", queued_at);
-            take("EXEC", 20_000)
+            build(take("EXEC", 20_000), 20_000)
         };
-        assert!(matches!(exec(1), Step::Submit(_)));
+        assert!(exec(1).is_ok());
         assert_eq!(exec(1), exec(20_000));
     }
 
-    /// Memory is bounded by what one command may have.
     #[test]
     fn a_transaction_is_as_long_as_one_command() {
         let mut transaction = Transaction::default();
         run(&mut transaction, "MULTI");
-        let set = format!("SET a {}", "v".repeat(COMMAND_BYTES_MAX / 4));
-        let replies: Vec<_> = (0..4).map(|_| run(&mut transaction, &set)).collect();
-        assert_eq!(replies[2], "QUEUED");
-        assert!(replies[3].starts_with("ERR the transaction is larger"), "{}", replies[3]);
+        transaction.size.bytes = REQUEST_BYTES_MAX - FRAME_BYTES - 38;
+        assert_eq!(run(&mut transaction, "SET a b"), "QUEUED");
+        let refusal = run(&mut transaction, "SET a b");
+        assert!(refusal.starts_with("ERR the transaction is larger than 269484032"), "{refusal}");
+        assert_eq!((run(&mut transaction, "SET a b").as_str(), transaction.bytes()), ("QUEUED", 0));
         assert!(run(&mut transaction, "EXEC").starts_with("EXECABORT"));
     }
 
-    /// 70,000 short commands were refused as larger than 9 MiB, four times their size.
     #[test]
-    fn short_commands_meet_the_limit_that_is_named() {
-        let fill = |line: &str| {
+    fn the_next_command_learns_why_a_transaction_was_aborted() {
+        for (lines, want) in [(&["EXEC"][..], "OOM"), (&["SET a b", "EXEC"], "OOM EXECABORT")] {
             let mut transaction = Transaction::default();
             run(&mut transaction, "MULTI");
-            let mut replies = (0..).map(|count| (count, run(&mut transaction, line)));
-            replies.find(|(_, reply)| reply != "QUEUED").expect("there is a limit")
-        };
-        let (count, refusal) = fill("SET k000001 ab");
-        assert_eq!(count, 100_000);
-        assert!(refusal.starts_with("ERR a transaction may have 300000 arguments"), "{refusal}");
-        let (count, refusal) = fill(&format!("SET k {}", "v".repeat(99)));
-        assert_eq!(count, (COMMAND_BYTES_MAX - FRAME_BYTES) / (100 + 36));
-        assert!(refusal.starts_with("ERR the transaction is larger than 9437184"), "{refusal}");
+            transaction.abort(Reply::error("OOM"));
+            let replies: Vec<_> = lines.iter().map(|line| run(&mut transaction, line)).collect();
+            assert!(replies.join(" ").starts_with(want), "{replies:?}");
+        }
+    }
+
+    #[test]
+    fn shapes_have_the_positions_of_their_replies() {
+        let mut transaction = Transaction::default();
+        for line in ["MULTI", "PING", "GET a", "PING", "PING", "LPOP a 1", "GET a"] {
+            run(&mut transaction, line);
+        }
+        let mut shapes = vec![ReplyShape::Plain; 4];
+        shapes.push(ReplyShape::NullList);
+        let (_, shape) = build(transaction.execute(None), 1).expect("it is valid");
+        assert_eq!(shape, ReplyShape::Transaction(shapes.into()));
     }
 
     /// What is counted is what the engine gets, so that it always fits into one command.

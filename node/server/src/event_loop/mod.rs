@@ -90,6 +90,7 @@ impl EventLoop {
     ) -> Self {
         let config = shared.config();
         let meter = Rc::new(Meter::new(Arc::clone(shared.timings()), core.config().addr.core));
+        let offload = shared.offload().handle(ring.waker());
         Self {
             me: core.config().addr,
             handshaker: Handshaker::new(Arc::clone(shared.handshakes()), ring.waker()),
@@ -98,7 +99,11 @@ impl EventLoop {
             ring,
             core,
             storage,
-            clients: Clients::new(config.client_memory_per_core_bytes(), Rc::clone(&meter)),
+            clients: Clients::new(
+                config.client_memory_per_core_bytes(),
+                Rc::clone(&meter),
+                offload,
+            ),
             held_clients: HeldClients::default(),
             user_changes: UserChanges::default(),
             meter,
@@ -144,6 +149,7 @@ impl EventLoop {
             self.take_mail();
             self.take_arrivals(now)?;
             self.take_script_results(now);
+            self.clients.take_finished();
             self.storage.background_done(&mut self.ring, &mut self.core)?;
             self.with_peers(Peers::take_finished)?;
             let instant = Instant::now();
@@ -332,7 +338,8 @@ impl EventLoop {
         self.run_pubsub(now);
         self.with_peers(Peers::flush);
         self.with_clients(now, Clients::flush);
-        self.again |= self.mailboxes.flush() | self.pubsub.has_work();
+        self.memory.publish(self.me.core, self.clients.held(), &self.shared);
+        self.again |= self.mailboxes.flush() | self.pubsub.has_work() | self.clients.has_work();
     }
 
     /// Delivers the messages that have arrived, and queues the frames of the broadcast.
@@ -432,7 +439,8 @@ impl EventLoop {
         self.shared.publish(self.me.core, &self.core, self.clients.open(), clients, disk);
         self.shared.publish_service(&mut self.core, |addr| self.peers.reaches(addr));
         self.shared.publish_times(self.me.core, &mut self.trace.samples);
-        let client_bytes_max = self.memory.tick(&mut self.core, clients.bytes, &self.shared);
+        let client_bytes_max =
+            self.memory.tick(&mut self.core, self.clients.budget_used(), &self.shared);
         self.clients.set_memory_max(client_bytes_max);
     }
 

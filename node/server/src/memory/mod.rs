@@ -5,20 +5,26 @@
 //!
 //! Not here: which commands a full node refuses (`engine`), and how clients wait (`clients`).
 
+mod claims;
 mod fragmentation;
 mod overhead;
 mod process;
 mod shares;
+mod temporary;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 use coracle_engine::{CoreId, MemoryBudget};
 use coracle_setup::config::{Config, default_maxmemory_bytes};
 
+use self::claims::Claims;
 use self::fragmentation::Fragmentation;
 use self::overhead::Overhead;
-use self::shares::Usage;
+use self::shares::{CLIENTS_BYTES_MIN, Usage};
+use self::temporary::Temporary;
+
+pub(crate) use self::claims::Claim;
 
 /// The time between two measurements is what this rate takes to use up the free memory.
 const GROWTH_BYTES_PER_MS: u64 = 4 << 20;
@@ -43,11 +49,21 @@ pub(crate) struct CoreUse {
     pub(crate) is_loading: bool,
 }
 
+/// The memory that the clients of a core hold.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct HeldBytes {
+    pub(crate) all: u64,
+    /// For large commands and replies.
+    pub(crate) large: u64,
+}
+
 /// What a core may use until its next tick.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Allowance {
     pub(crate) cache_bytes_max: u64,
     pub(crate) client_bytes_max: u64,
+    /// What neither data nor clients nor large commands hold on the whole node.
+    pub(crate) free_bytes: usize,
     /// The number of the pass of defragmentation that it should finish.
     pub(crate) wanted_pass: u64,
 }
@@ -57,6 +73,7 @@ pub(crate) struct NodeMemory {
     data: MemoryBudget,
     /// The limit that `CONFIG SET maxmemory 0` stands for.
     automatic_bytes: u64,
+    claims: Arc<Claims>,
     state: Mutex<State>,
 }
 
@@ -65,7 +82,11 @@ struct State {
     usage: Usage,
     /// `None` while the core recovers.
     cores: Vec<Option<CoreUse>>,
+    held: Vec<HeldBytes>,
+    /// A large command or reply has come since the last measurement.
+    was_busy: bool,
     overhead: Option<Overhead>,
+    temporary: Temporary,
     fragmentation: Fragmentation,
     wanted_pass: u64,
 }
@@ -78,16 +99,25 @@ impl NodeMemory {
         if config.memory_per_core_bytes() < HUGE_PAGES_CORE_BYTES_MIN {
             process::avoid_huge_pages();
         }
-        Self {
+        let (held, uses) = (vec![HeldBytes::default(); cores.into()], vec![None; cores.into()]);
+        let memory = Self {
             data: MemoryBudget::new(usage.data_bytes_max()),
             automatic_bytes: default_maxmemory_bytes(1, cores.into(), 0).max(limit_bytes),
-            state: Mutex::new(State { usage, cores: vec![None; cores.into()], ..State::default() }),
-        }
+            claims: Arc::default(),
+            state: Mutex::new(State { usage, cores: uses, held, ..State::default() }),
+        };
+        memory.share_free_memory(&memory.state());
+        memory
     }
 
     /// The share of the data.
     pub(crate) const fn data(&self) -> &MemoryBudget {
         &self.data
+    }
+
+    /// The claims of large commands that are arriving.
+    pub(crate) const fn claims(&self) -> &Arc<Claims> {
+        &self.claims
     }
 
     /// The current `maxmemory`.
@@ -100,9 +130,10 @@ impl NodeMemory {
     pub(crate) fn set_limit_bytes(&self, bytes: u64) {
         let bytes = if bytes == 0 { self.automatic_bytes } else { bytes };
         tracing::info!(target: "node", bytes, "maxmemory is changed until the next start");
-        let usage = &mut self.state().usage;
-        usage.limit_bytes = bytes;
-        self.data.set_capacity_bytes(usage.data_bytes_max());
+        let state = &mut *self.state();
+        state.usage.limit_bytes = bytes;
+        self.data.set_capacity_bytes(state.usage.data_bytes_max());
+        self.share_free_memory(state);
     }
 
     /// Memory of the process beyond the data that the cores count.
@@ -115,10 +146,19 @@ impl NodeMemory {
         self.state().usage.client_bytes_max()
     }
 
+    /// Takes what the clients of a core hold now.
+    pub(crate) fn set_held(&self, core: CoreId, held: HeldBytes) {
+        let state = &mut *self.state();
+        state.held[usize::from(core.0)] = held;
+        state.was_busy |= held.large > 0;
+        self.share_free_memory(state);
+    }
+
     /// Takes a core's use, once per tick.
     pub(crate) fn exchange(&self, core: CoreId, used: CoreUse, config: &Config) -> Allowance {
         let mut state = self.state();
         state.cores[usize::from(core.0)] = Some(used);
+        state.was_busy |= self.data.is_large_running();
         let (usage, cores) = (state.usage, state.cores.len() as u64);
         let cache = usage.cache_bytes_max().min(config.value_cache_bytes_at(usage.limit_bytes));
         let (pool, clients) = (usage.client_bytes_max(), state.sum(|it| it.client_bytes));
@@ -128,6 +168,7 @@ impl NodeMemory {
         Allowance {
             cache_bytes_max: cache / cores,
             client_bytes_max: client_bytes_max.max(usage.limit_bytes / 8 / cores),
+            free_bytes: self.claims.free_bytes(),
             wanted_pass: state.wanted_pass,
         }
     }
@@ -142,6 +183,9 @@ impl NodeMemory {
             std::thread::sleep(Duration::from_millis(pause_ms));
             if usage.is_tight() {
                 process::avoid_huge_pages();
+            }
+            // Otherwise any thread, and so a core, would return all that a large command has freed.
+            if usage.is_tight() || self.state().temporary.is_noticeable() {
                 process::release_free_pages();
             }
         }
@@ -166,7 +210,11 @@ impl NodeMemory {
         let prefault = if state.overhead.is_none() { usage.prefault_bytes } else { 0 };
         let overhead = state.overhead.get_or_insert_default();
         let counted = (usage.data_bytes + usage.cache_bytes).max(prefault);
-        overhead.update(resident_bytes, counted, usage.limit_bytes);
+        let is_busy = std::mem::take(&mut state.was_busy)
+            || self.data.is_large_running()
+            || state.held.iter().any(|it| it.large > 0);
+        usage.temporary_bytes =
+            state.temporary.update(overhead, &usage, counted, is_busy, Instant::now());
         usage.overhead_bytes = overhead.bytes();
 
         let stays_full = usage.data_bytes >= self.data.capacity_bytes().max(state.usage.data_bytes)
@@ -179,7 +227,19 @@ impl NodeMemory {
             state.cores.iter().flatten().any(|it| it.finished_pass < state.wanted_pass);
         state.wanted_pass += u64::from(state.fragmentation.begins_pass(&usage, is_running));
         state.usage = usage;
+        self.share_free_memory(state);
         usage
+    }
+
+    /// Says how much large commands may take: the one that runs, and those that arrive.
+    fn share_free_memory(&self, state: &State) {
+        let usage = Usage { data_bytes: self.data.used_bytes(), ..state.usage };
+        let (max, held) = (usage.workspace_bytes_max(), state.held.iter().map(|it| it.all).sum());
+        self.data.set_workspace_bytes(max.saturating_sub(held), max);
+        // What a running command has taken is known only from the measurement.
+        let running = if self.data.is_large_running() { usage.temporary_bytes } else { 0 };
+        let [taken, max] = [held.max(running), max.max(CLIENTS_BYTES_MIN)].map(|it| it as usize);
+        self.claims.set_room(max.saturating_sub(taken), max);
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

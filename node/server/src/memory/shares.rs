@@ -2,10 +2,12 @@
 
 /// Data and the value cache leave this fraction to clients, so that a full node can be drained.
 const CLIENTS_PART: u64 = 8;
-/// The clients of a node get at least this: enough for a few of the longest commands at once.
-const CLIENTS_BYTES_MIN: u64 = 64 << 20;
+/// The clients of a node get at least this: enough for a few of the longest log entries at once.
+pub(super) const CLIENTS_BYTES_MIN: u64 = 64 << 20;
 /// The value cache keeps this fraction on a full node, for its hottest values.
 const CACHE_PART: u64 = 32;
+/// A large command leaves this fraction to the hottest values, and to the small commands beside it.
+const BESIDE_LARGE_PART: u64 = 16;
 /// The copies of checkpoints fit beside a full node in its container up to this fraction. They are
 /// larger only if most keys share a hash tag.
 const CHECKPOINT_PART: u64 = 4;
@@ -26,6 +28,8 @@ pub(super) struct Usage {
     pub(super) cache_bytes: u64,
     /// See [`super::overhead`].
     pub(super) overhead_bytes: u64,
+    /// See [`super::temporary`]. It leaves less for clients and caches, but not for data.
+    pub(super) temporary_bytes: u64,
     /// Input and replies. As far as they are allocated, they are a part of the overhead.
     pub(super) client_bytes: u64,
     /// What the checkpoints of all cores may copy at once.
@@ -53,14 +57,22 @@ impl Usage {
 
     /// The room for the value caches.
     pub(super) fn cache_bytes_max(&self) -> u64 {
-        self.storable_bytes().saturating_sub(self.data_bytes).max(self.limit_bytes / CACHE_PART)
+        let taken = self.data_bytes + self.temporary_bytes;
+        self.storable_bytes().saturating_sub(taken).max(self.limit_bytes / CACHE_PART)
     }
 
     /// The pool of all clients. What they take of it is overhead, for which the caches shrink.
     pub(super) fn client_bytes_max(&self) -> u64 {
-        let taken = self.data_bytes + self.overhead_bytes.saturating_sub(self.client_bytes);
+        let beside_data = self.overhead_bytes + self.temporary_bytes;
+        let taken = self.data_bytes + beside_data.saturating_sub(self.client_bytes);
         let least = CLIENTS_BYTES_MIN.max(self.limit_bytes / CLIENTS_PART);
         self.limit_bytes.saturating_sub(taken).max(least)
+    }
+
+    /// What one large command could take if no client held memory. The caches shrink for it.
+    pub(super) fn workspace_bytes_max(&self) -> u64 {
+        let taken = self.data_bytes + self.overhead_bytes + self.limit_bytes / BESIDE_LARGE_PART;
+        self.limit_bytes.saturating_sub(taken).max(self.limit_bytes / CLIENTS_PART)
     }
 
     /// Whether memory that is free but resident may soon be missed.
@@ -90,6 +102,28 @@ mod tests {
         for (checkpoint_bytes, want) in [(256, 896), (500, 652)] {
             let usage = Usage { limit_bytes: 1024, checkpoint_bytes, ..Usage::default() };
             assert_eq!(usage.data_bytes_max(), want);
+        }
+    }
+
+    #[test]
+    fn a_large_command_takes_the_memory_of_caches_and_clients_but_not_that_of_data() {
+        let [limit_bytes, data_bytes, overhead_bytes] = [1024 << 20, 300 << 20, 40 << 20];
+        for (temporary_bytes, want) in [(0, [856, 556, 684, 620]), (600 << 20, [856, 32, 128, 620])]
+        {
+            let usage = Usage {
+                limit_bytes,
+                data_bytes,
+                overhead_bytes,
+                temporary_bytes,
+                ..Usage::default()
+            };
+            let shares = [
+                usage.data_bytes_max(),
+                usage.cache_bytes_max(),
+                usage.client_bytes_max(),
+                usage.workspace_bytes_max(),
+            ];
+            assert_eq!(shares.map(|it| it >> 20), want);
         }
     }
 

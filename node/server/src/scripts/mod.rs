@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use coracle_ring::Waker;
 use coracle_script::Limits;
-use coracle_setup::config::ScriptConfig;
+use coracle_setup::config::Config;
 use crossbeam::channel::{Receiver, Sender, bounded};
 
 use self::cache::Cache;
@@ -29,9 +29,13 @@ pub(crate) use self::worker::STACK_BYTES;
 /// The script cache and the worker pool of a node.
 pub(crate) struct Scripts {
     limits: Limits,
+    /// A script of a large command may exceed the memory of `limits`.
+    lends_memory: bool,
     cache: Mutex<Cache>,
     /// It has room for all tasks that the cores can have in flight, so no core ever blocks on it.
     queue: (Sender<Order>, Receiver<Order>),
+    /// The same for the jobs of large commands, which only the last worker takes.
+    large_queue: (Sender<Order>, Receiver<Order>),
     workers: Vec<WorkerState>,
 }
 
@@ -59,21 +63,23 @@ impl WorkerState {
 }
 
 impl Scripts {
-    /// Creates the pool for a node with `cores` cores. Nothing runs until threads call
-    /// [`Scripts::work`].
-    pub(crate) fn new(config: ScriptConfig, cores: u16) -> Self {
+    /// Creates the pool. Nothing runs until threads call [`Scripts::work`].
+    pub(crate) fn new(node: &Config) -> Self {
+        let (config, cores) = (node.scripts, node.map.core_count());
         let time = Duration::from_millis(u64::from(config.time_ms));
         Self {
             limits: Limits { time, memory_bytes: config.memory_bytes as usize },
             cache: Mutex::new(Cache::new(config.cache_bytes as usize)),
             queue: bounded(usize::from(cores) * TASKS_AWAY_MAX),
-            workers: (0..config.threads).map(|_| WorkerState::default()).collect(),
+            large_queue: bounded(usize::from(cores) * TASKS_AWAY_MAX),
+            lends_memory: node.lends_memory_to_scripts(),
+            workers: (0..=config.threads).map(|_| WorkerState::default()).collect(),
         }
     }
 
     /// Creates the task queue of the core that `waker` wakes.
     pub(crate) fn task_queue(&self, waker: Waker) -> TaskQueue {
-        TaskQueue::new(self.queue.0.clone(), waker)
+        TaskQueue::new(self.queue.0.clone(), self.large_queue.0.clone(), waker)
     }
 
     /// Number of scripts in the cache.

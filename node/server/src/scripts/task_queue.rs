@@ -50,6 +50,7 @@ impl Home {
 /// A core's handle on the workers. No call blocks.
 pub(crate) struct TaskQueue {
     queue: Sender<Order>,
+    large_queue: Sender<Order>,
     home: Arc<Home>,
     results: Receiver<Done>,
     away: usize,
@@ -59,10 +60,10 @@ pub(crate) struct TaskQueue {
 
 impl TaskQueue {
     /// Creates the queue of the core that `waker` wakes.
-    pub(super) fn new(queue: Sender<Order>, waker: Waker) -> Self {
+    pub(super) fn new(queue: Sender<Order>, large_queue: Sender<Order>, waker: Waker) -> Self {
         let (sender, results) = bounded(TASKS_AWAY_MAX);
         let home = Arc::new(Home { results: sender, waker });
-        Self { queue, home, results, away: 0, waiting: VecDeque::new() }
+        Self { queue, large_queue, home, results, away: 0, waiting: VecDeque::new() }
     }
 
     /// Hands a task to the workers, now or when they have finished others.
@@ -71,7 +72,9 @@ impl TaskQueue {
             return self.waiting.push_back(task);
         }
         self.away += 1;
-        let sent = self.queue.try_send(Order { task, home: Arc::clone(&self.home) });
+        let is_large = matches!(&task, Task::Job(job) if job.is_large());
+        let queue = if is_large { &self.large_queue } else { &self.queue };
+        let sent = queue.try_send(Order { task, home: Arc::clone(&self.home) });
         assert!(sent.is_ok(), "the queue has room for the tasks of all cores");
     }
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use coracle_acl::UserId;
 use coracle_engine::command::{Script, lookup};
 use coracle_engine::{Job, JobDone, Reply, Workspace};
-use coracle_script::{Call, Flags, Host, Interpreter, LogLevel, Sha, Stopped};
+use coracle_script::{Call, Flags, Host, Interpreter, LogLevel, REPLY_BYTES_MAX, Sha, Stopped};
 use coracle_setup::fatal::contain_panic;
 
 use super::cache::Origin;
@@ -18,12 +18,15 @@ use super::{Scripts, WorkerState, lock};
 use crate::access::{Identity, authorize};
 use crate::clock::wall;
 use crate::denials::{Denials, Place};
+use crate::offload::prepare_thread;
 use crate::users::CurrentUsers;
 
 /// Stack of a worker: twice what the interpreter asks for. Only used pages take memory.
 pub(crate) const STACK_BYTES: usize = 16 << 20;
-/// The nice value of workers: an event loop on the same CPU runs first.
-const NICE: i32 = 5;
+/// Of the memory of a large command, Lua's heap and the reply of a script may take these fractions.
+/// The rest is for its keys, and for the replies to its calls.
+const HEAP_PART: usize = 2;
+const REPLY_PART: usize = 3;
 /// A pass begins no further command after this time: its batch may hold locks.
 const BATCH_TIME: Duration = Duration::from_millis(20);
 
@@ -31,15 +34,12 @@ impl Scripts {
     /// Serves as worker `number` until the process ends. Nobody waits for that: a script that is
     /// cut off has written nothing.
     pub(crate) fn work(&self, number: usize, users: &CurrentUsers, denials: &Denials) {
-        if let Err(error) = rustix::process::nice(NICE) {
-            tracing::warn!(target: "node", "the script threads are not nice: {error}");
-        }
-        #[cfg(feature = "failpoints")]
-        coracle_engine::set_tiny_limits(crate::failpoints::has_tiny_limits());
+        prepare_thread();
         let state = &self.workers[number];
         let interpreter = Interpreter::new(self.limits, Arc::clone(&state.kill));
         let mut worker = Worker { scripts: self, users, denials, state, interpreter };
-        for Order { task, home } in &self.queue.1 {
+        let queue = if number + 1 == self.workers.len() { &self.large_queue } else { &self.queue };
+        for Order { task, home } in &queue.1 {
             home.deliver(match task {
                 Task::Job(job) => Done::Job(worker.run(*job)),
                 Task::Load(token, body) => Done::Reply(token, worker.load(&body)),
@@ -95,6 +95,12 @@ impl Worker<'_> {
         }
         let call = Call { body, keys: &script.keys, args: &script.args, started };
         let user = Identity::of_id(&self.users.current(), UserId(workspace.caller()));
+        let Scripts { limits, lends_memory, .. } = *self.scripts;
+        let (is_large, room) =
+            (workspace.room_bytes().is_some(), workspace.room_bytes().unwrap_or(0));
+        let heap_bytes = limits.memory_bytes.max(if lends_memory { room / HEAP_PART } else { 0 });
+        let reply_bytes = REPLY_BYTES_MAX.max(room / REPLY_PART);
+        self.interpreter.set_sizes(heap_bytes, reply_bytes);
         let mut host = Keys { workspace, user, denials: self.denials };
         match self.interpret(|lua| lua.run_by_digest(sha, call, &mut host)) {
             // As in Redis, the other commands of a transaction are executed all the same.
@@ -104,6 +110,18 @@ impl Worker<'_> {
             }
             Err(why @ Stopped::Killed) => {
                 workspace.cancel();
+                Err(why.reply())
+            }
+            Err(Stopped::Memory(_)) if is_large && lends_memory => {
+                Err(out_of_memory("the script", heap_bytes))
+            }
+            Err(Stopped::ReplySize) if is_large => {
+                Err(out_of_memory("the reply of the script", reply_bytes))
+            }
+            Err(why @ (Stopped::Memory(_) | Stopped::ReplySize)) => {
+                if lends_memory || why == Stopped::ReplySize {
+                    workspace.exceed_step();
+                }
                 Err(why.reply())
             }
             result => result.map_err(|why| why.reply()),
@@ -129,6 +147,13 @@ impl Worker<'_> {
         contain_panic(|| act(&mut self.interpreter))
             .unwrap_or_else(|| Err(Stopped::Failed(why.to_owned())))
     }
+}
+
+fn out_of_memory(what: &str, room_bytes: usize) -> Reply {
+    Reply::Error(format!(
+        "OOM {what} needs more than {room_bytes} bytes of memory, which is all that this node has \
+         free for it; split the work, or raise 'maxmemory'; nothing was written"
+    ))
 }
 
 /// The host of a script: authorizes its calls, executes them, and takes its log lines.
@@ -202,7 +227,7 @@ mod tests {
         let (map, me) = (ClusterMap::of(configuration.into()), addr(1, 0));
         let mut core = Core::new(CoreConfig::new(me, map.clone()), Recovery::new(map, me));
         let config = test_config("--id 1 --cluster t --data-dir /d --node 1=h:1/2/3");
-        let scripts = Scripts::new(config.scripts, 1);
+        let scripts = Scripts::new(&config);
         let state = &scripts.workers[0];
         let interpreter = Interpreter::new(scripts.limits, Arc::clone(&state.kill));
         let (users, denials) = (&CurrentUsers::new(None), &Denials::default());

@@ -29,6 +29,7 @@ use crate::admin::{
 use crate::clock::wall;
 use crate::denials::Denials;
 use crate::memory::NodeMemory;
+use crate::offload::Pool;
 use crate::scripts::Scripts;
 use crate::storage::DiskUse;
 use crate::tls::{Handshakes, TlsCounts};
@@ -85,6 +86,7 @@ pub(crate) struct Shared {
     rejected_clients: AtomicU64,
     rate: Mutex<Rate>,
     memory: NodeMemory,
+    offload: Pool,
     neighbours: Mutex<Neighbours>,
     /// As the core that would hold the controller knows it, like `last_backup_ms`.
     configuration_of_all: AtomicU64,
@@ -112,9 +114,10 @@ impl Shared {
             cores: (0..map.core_count()).map(|_| Published::default()).collect(),
             timings: Arc::new(Timings::new(&config)),
             thresholds: Thresholds::default(),
-            scripts: Scripts::new(config.scripts, map.core_count()),
+            scripts: Scripts::new(&config),
             users: CurrentUsers::new(config.password.as_ref()),
             memory: NodeMemory::new(&config),
+            offload: Pool::new(),
             config,
             stop: Stop::new(map.core_count()),
             denials: Denials::default(),
@@ -256,6 +259,11 @@ impl Shared {
     /// The memory budget.
     pub(crate) const fn memory(&self) -> &NodeMemory {
         &self.memory
+    }
+
+    /// The threads for large commands and replies.
+    pub(crate) const fn offload(&self) -> &Pool {
+        &self.offload
     }
 
     /// Each core may use all free memory, but reports an equal part, so that sums are right.

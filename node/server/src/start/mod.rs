@@ -92,7 +92,7 @@ pub fn run(
     let node = Arc::clone(&shared);
     spawn("memory".to_owned(), move || node.memory().watch())?;
     start_monitoring(&shared, console)?;
-    start_script_workers(&shared)?;
+    start_workers(&shared)?;
     let threads = start_cores(&shared, data_dir, &ending)?;
     follow_cluster(&shared, data_dir, announcer, &ending)?;
     let mut result = Ok(());
@@ -156,8 +156,13 @@ fn start_monitoring(shared: &Arc<Shared>, console: StartConsole) -> Result<(), F
     spawn("readiness".to_owned(), move || readiness::report(&node)).map(drop)
 }
 
-/// Starts the threads that run scripts. They are not pinned, so they can use any idle CPU.
-fn start_script_workers(shared: &Arc<Shared>) -> Result<(), Fatal> {
+/// Starts the threads that work for the cores. They are not pinned, so they can use any idle CPU.
+fn start_workers(shared: &Arc<Shared>) -> Result<(), Fatal> {
+    // One more than there are cores, so that one reply of millions holds up no other.
+    for number in 0..=shared.config().map.core_count() {
+        let node = Arc::clone(shared);
+        spawn(format!("offload-{number}"), move || node.offload().work(&node))?;
+    }
     for number in 0..shared.scripts().worker_count() {
         let node = Arc::clone(shared);
         let thread = std::thread::Builder::new().name(format!("script-{number}"));

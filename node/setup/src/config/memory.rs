@@ -27,6 +27,11 @@ impl Config {
         }
     }
 
+    /// Whether a script that needs more than `script_memory` may take the free memory instead.
+    pub fn lends_memory_to_scripts(&self) -> bool {
+        !self.is_set("script_memory")
+    }
+
     /// The bound of each kind of buffer with which a core reads its log. A full node must restart
     /// within the memory that its data leaves.
     pub fn replay_per_core_bytes(&self) -> u64 {

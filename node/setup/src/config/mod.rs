@@ -69,7 +69,7 @@ pub struct Flags {
 /// Limits of Lua scripts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ScriptConfig {
-    /// Longest run of a script. Default: 1000. Range: 1..=60000.
+    /// Longest run of a script. Default: 30000. Range: 1..=60000.
     pub time_ms: u32,
     /// Memory of one run. Default: 64 MiB. Range: 1 MiB to 4 GiB.
     pub memory_bytes: u64,

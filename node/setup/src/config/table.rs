@@ -149,12 +149,12 @@ settings! { |given|
     pub(super) slowlog_max_len: u32 = 128, range 0..=SLOWLOG_LEN_MAX;
     /// Milliseconds after which a Lua script is stopped
     #[arg(value_name = "MS")]
-    pub(super) script_time_ms: u32 = 1000, range 1..=60_000;
-    /// Memory that one Lua script may use
+    pub(super) script_time_ms: u32 = 30_000, range 1..=60_000;
+    /// Memory that one Lua script may use. If this is not set, one at a time may use more
     pub(super) script_memory: ByteSize = mib(64), range mib(1)..=mib(4096);
     /// Memory for the text of cached Lua scripts
     pub(super) script_cache: ByteSize = mib(16), range mib(2)..=mib(4096);
-    /// Threads that run Lua scripts [default: one per core, at least 2]
+    /// Threads that run Lua scripts, beside one for large commands [default: one per core, at least 2]
     pub(super) script_threads: u32 = core_count.clamp(2, 256).into(), range 1..=256;
     /// Memory budget of the node, for example 4GiB or 4gb: writes that add data are refused at
     /// seven eighths of it; 0 for the default [default: half of the machine's memory and at least

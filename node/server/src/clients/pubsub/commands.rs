@@ -1,7 +1,9 @@
 //! The pub/sub commands of a connection, alone and in transactions, and the subscribed mode of
 //! RESP2 (Redis, "Pub/Sub").
 
-use coracle_engine::command::{self, CommandId, KEY_BYTES_MAX, ReplyShape, Spec, VALUE_BYTES_MAX};
+use coracle_engine::command::{
+    self, CommandId, KEY_BYTES_MAX, MESSAGE_BYTES_MAX, ReplyShape, Spec, VALUE_BYTES_MAX,
+};
 use coracle_engine::{Reply, Token, Via};
 use coracle_net::resp::Protocol;
 
@@ -123,12 +125,12 @@ fn in_subscribed_mode(
 /// A message must not overtake the writes before it, and confirmations go out at once. Messages of
 /// one connection do not wait for each other, because the broadcast keeps their order.
 fn obstacle(connection: &mut Connection, spec: &Spec, pubsub: &PubSub) -> Option<Obstacle> {
-    let may_ask = pubsub.broadcast.has_room() && pubsub.open_queries < QUERIES_MAX;
+    let may_ask = pubsub.has_room() && pubsub.open_queries < QUERIES_MAX;
     let (is_turn, has_room) = match spec.id {
         CommandId::Exec => (connection.is_answered(), may_ask),
         _ if connection.state.transaction.takes(spec) => (true, true),
         CommandId::Publish | CommandId::SPublish => {
-            (connection.awaits_only_publications(), pubsub.broadcast.has_room())
+            (connection.awaits_only_publications(), pubsub.has_room())
         }
         CommandId::PubSub | CommandId::Client => (true, may_ask),
         _ => (connection.is_answered(), true),
@@ -174,7 +176,8 @@ fn execute(
         Outcome::Broadcast(request) => {
             let token = match request.merge {
                 Merge::Sum => {
-                    let token = connection.expect(ReplyShape::Plain, request.body.len());
+                    let bytes = request.body.len() + request.long.len();
+                    let token = connection.expect(ReplyShape::Plain, bytes);
                     connection.note_publication();
                     token
                 }
@@ -196,10 +199,11 @@ fn check(spec: &Spec, args: &[&[u8]], pubsub: &PubSub) -> Result<(), Reply> {
     }
     let is_message = matches!(spec.id, CommandId::Publish | CommandId::SPublish);
     let (names, message) = args.split_at(args.len() - usize::from(is_message));
+    let message_max = if pubsub.has_fragments { MESSAGE_BYTES_MAX } else { VALUE_BYTES_MAX };
     let (what, max) = if names.iter().any(|name| name.len() > KEY_BYTES_MAX) {
         ("a channel or pattern", KEY_BYTES_MAX)
-    } else if message.iter().any(|message| message.len() > VALUE_BYTES_MAX) {
-        ("a message", VALUE_BYTES_MAX)
+    } else if message.iter().any(|message| message.len() > message_max) {
+        ("a message", message_max)
     } else if names.iter().map(|name| name.len() + 4).sum::<usize>() > VALUE_BYTES_MAX {
         ("the names of one command", VALUE_BYTES_MAX)
     } else {
@@ -211,7 +215,7 @@ fn check(spec: &Spec, args: &[&[u8]], pubsub: &PubSub) -> Result<(), Reply> {
 /// Checks the limits that the commands of a transaction share. After its commit none is refused.
 fn check_transaction(state: &ClientState, pubsub: &PubSub) -> Result<(), Reply> {
     let (mut queries, mut bytes) = (0, 0);
-    for (spec, args) in state.transaction.calls() {
+    for (spec, args) in state.transaction.keyless_calls() {
         queries += usize::from(spec.id == CommandId::PubSub);
         bytes = check_room(spec, &args, state, pubsub, bytes)?;
     }
@@ -258,7 +262,7 @@ fn run(
             CommandId::PubSub => queries::request(spec, args),
             CommandId::Client => admin::list_filter(&args[2..])
                 .map(|_| Request::new("client|list", &args[2..], Merge::Clients)),
-            _ => Ok(Request::new(spec.name, &args[1..], Merge::Sum)),
+            _ => Ok(pubsub.message_request(spec.name, args[1], args[2].into())),
         };
         return request.map_or_else(Outcome::Reply, Outcome::Broadcast);
     };
@@ -296,12 +300,18 @@ pub(in crate::clients) struct Effects {
 /// Executes a pub/sub command of a committed transaction.
 pub(in crate::clients) fn execute_part(
     connection: &mut Connection,
-    &Keyless { spec, position, steps, .. }: &Keyless,
-    args: &[&[u8]],
+    command: Keyless,
     effects: &mut Effects,
     pubsub: &mut PubSub,
 ) -> Reply {
-    match run(spec, args, connection.slot(), &mut connection.state, pubsub) {
+    let Keyless { spec, position, steps, .. } = command;
+    let outcome = if matches!(spec.id, CommandId::Publish | CommandId::SPublish) {
+        Outcome::Broadcast(pubsub.request_of(command.into_publication()))
+    } else {
+        let args: Vec<&[u8]> = command.args.iter().map(|arg| &**arg).collect();
+        run(spec, &args, connection.slot(), &mut connection.state, pubsub)
+    };
+    match outcome {
         Outcome::Reply(reply) => reply,
         Outcome::Confirmations(mut confirmations) => {
             effects.confirmations.extend(confirmations.drain(1..));

@@ -7,10 +7,11 @@
 use std::collections::BTreeSet;
 
 use coracle_engine::command::matches_pattern;
-use coracle_engine::{Publication, Token};
+use coracle_engine::{CoreAddr, Publication, Token};
 use coracle_net::resp::{self, Protocol};
 use coracle_ring::Ring;
 
+use super::fragments::FRAGMENT;
 use super::queries::{self, answer_of};
 use super::script_messages::{ScriptMessage, ScriptMessages};
 use super::{Delivery, PubSub};
@@ -45,6 +46,7 @@ impl Clients {
         if !context.pubsub.has_work() && context.pubsub.held.is_empty() {
             return;
         }
+        context.pubsub.outbox.send(&mut context.pubsub.broadcast);
         let mut steps = 0;
         while steps < TURN_STEPS {
             if let Some(delivery) = context.pubsub.delivery.take() {
@@ -53,17 +55,7 @@ impl Clients {
             }
             match context.pubsub.broadcast.next_event() {
                 Some(Event::Item(item)) => self.take_item(item, &mut steps, ring, context),
-                Some(Event::Loss(from)) => {
-                    let slots: Vec<_> = self.subscribers().map(|it| it.slot()).collect();
-                    if !slots.is_empty() {
-                        let (core, subscribers) = (context.me.core.0, slots.len());
-                        tracing::warn!(
-                            target: "net", core, %from, subscribers,
-                            "subscribers closed: published messages did not get here in time"
-                        );
-                    }
-                    self.close_subscribers(slots, Reason::Lost, ring, context);
-                }
+                Some(Event::Loss(from)) => self.close_for_loss(from, ring, context),
                 None => break,
             }
         }
@@ -71,7 +63,7 @@ impl Clients {
         while let Some((token, reply)) = context.pubsub.take_reply() {
             self.reply(token, reply, context);
         }
-        if context.pubsub.broadcast.has_room() && !context.pubsub.is_starting() {
+        if context.pubsub.has_room() && !context.pubsub.is_starting() {
             for index in std::mem::take(&mut context.pubsub.held) {
                 let connection = self.slots[index].connection.as_mut();
                 if let Some(held) = connection.and_then(|it| it.held.as_mut()) {
@@ -91,7 +83,7 @@ impl Clients {
     ) {
         // No reply follows for a connection that is closed.
         let Some(connection) = self.connection_of(token) else {
-            return pubsub.publish(&publication);
+            return pubsub.publish(publication);
         };
         connection.script_messages = ScriptMessages::Sent;
         pubsub.script_messages.push_back(ScriptMessage { token, step, publication });
@@ -100,6 +92,19 @@ impl Clients {
     fn subscribers(&self) -> impl Iterator<Item = &Connection> {
         let open = self.slots.iter().filter_map(|slot| slot.connection.as_ref());
         open.filter(|connection| connection.state.subscriptions.any())
+    }
+
+    /// Closes all subscribers, because any of them may have missed a message.
+    fn close_for_loss(&mut self, from: CoreAddr, ring: &mut Ring, context: &mut Context<'_>) {
+        let slots: Vec<_> = self.subscribers().map(|it| it.slot()).collect();
+        if !slots.is_empty() {
+            let (core, subscribers) = (context.me.core.0, slots.len());
+            tracing::warn!(
+                target: "net", core, %from, subscribers,
+                "subscribers closed: published messages did not get here in time"
+            );
+        }
+        self.close_subscribers(slots, Reason::Lost, ring, context);
     }
 
     /// Answers a query, or gives a message to the subscribers of its channel.
@@ -116,6 +121,10 @@ impl Clients {
         let (space, kind) = match name {
             b"publish" => (Space::Channels, "message"),
             b"spublish" => (Space::ShardChannels, "smessage"),
+            FRAGMENT => {
+                context.pubsub.reassembly.add(&item);
+                return context.pubsub.broadcast.answer(&item, Vec::new());
+            }
             _ => {
                 let args: Vec<_> = first.into_iter().chain(words).collect();
                 let answer = match name {
@@ -126,10 +135,15 @@ impl Clients {
                 return context.pubsub.broadcast.answer(&item, answer);
             }
         };
+        let Some(fragments) = context.pubsub.reassembly.take(&item) else {
+            context.pubsub.broadcast.answer(&item, Vec::new());
+            return self.close_for_loss(item.sender(), ring, context);
+        };
         let pubsub = &mut *context.pubsub;
         let slots = pubsub.index.of(space).get(first.unwrap_or_default());
         drop(words);
-        let mut delivery = Delivery { item, pattern: None, long: None, receivers: 0 };
+        let mut delivery =
+            Delivery { item, pattern: None, fragments, long: Vec::new(), receivers: 0 };
         if let Some(slots) = slots {
             *steps += self.push(&mut delivery, &[kind.as_bytes()], slots, &pubsub.backlog);
         }
@@ -193,14 +207,17 @@ impl Clients {
     ) -> usize {
         let mut words = strings(delivery.item.body()).skip(1);
         let [channel, message] = [(); 2].map(|()| words.next().unwrap_or_default());
-        let is_long = message.len() > JOINED_BYTES_MAX;
-        let long = is_long.then(|| {
-            &*delivery.long.get_or_insert_with(|| {
-                let mut bytes = Vec::new();
-                resp::encode_bulk(message, &mut bytes);
-                backlog.piece(&bytes)
-            })
-        });
+        let fragment_bytes: usize = delivery.fragments.iter().map(|it| it.bytes().len()).sum();
+        let is_long = fragment_bytes + message.len() > JOINED_BYTES_MAX;
+        if fragment_bytes > 0 && delivery.long.is_empty() {
+            let fragments = delivery.fragments.iter().map(|it| backlog.shared_piece(it.clone()));
+            delivery.long.push(backlog.piece(format!("${fragment_bytes}\r\n").as_bytes()));
+            delivery.long.extend(fragments.chain([backlog.piece(b"\r\n")]));
+        } else if is_long && delivery.long.is_empty() {
+            let mut bytes = Vec::new();
+            resp::encode_bulk(message, &mut bytes);
+            delivery.long.push(backlog.piece(&bytes));
+        }
         let head = |protocol| {
             let mut bytes = Vec::new();
             resp::encode_push_head(prefix.len() + 2, protocol, &mut bytes);
@@ -218,13 +235,13 @@ impl Clients {
             let protocol = connection.state.protocol;
             let cached = &mut heads[usize::from(protocol == Protocol::Resp3)];
             connection.push_message(cached.get_or_insert_with(|| head(protocol)));
-            if let Some(long) = long {
-                connection.push_message(long);
-            }
+            delivery.long.iter().for_each(|piece| connection.push_message(piece));
+            connection.pushes.note_long(fragment_bytes);
             delivery.receivers += 1;
             self.touch(index);
         }
-        slots.len() * EACH_STEPS + channel.len() + prefix.iter().map(|it| it.len()).sum::<usize>()
+        let pieces = slots.len() * delivery.long.len().max(1);
+        pieces * EACH_STEPS + channel.len() + prefix.iter().map(|it| it.len()).sum::<usize>()
     }
 
     /// Closes the subscribers that are furthest behind while undelivered messages take too much.

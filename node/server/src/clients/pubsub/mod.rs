@@ -6,17 +6,21 @@
 
 pub(super) mod commands;
 mod delivery;
+mod fragments;
 mod queries;
 mod script_messages;
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{BuildHasher, RandomState};
 use std::rc::Rc;
 
 use coracle_engine::command::Spec;
 use coracle_engine::{ClusterMap, CoreAddr, FeatureLevel, PeerMessage, Publication, Reply, Token};
+use coracle_ring::Chunk;
 use coracle_setup::config::Config;
 
+use self::fragments::{Outbox, Outgoing, Reassembly, WHOLE_BYTES_MAX};
 use self::queries::Merge;
 use self::script_messages::ScriptMessage;
 use super::pushes::{Backlog, Piece};
@@ -46,6 +50,8 @@ enum Waiter {
 #[derive(Debug)]
 struct Request {
     body: Vec<u8>,
+    /// A message that travels in fragments, or nothing.
+    long: Vec<u8>,
     merge: Merge,
 }
 
@@ -54,7 +60,7 @@ impl Request {
     fn new(name: &str, args: &[&[u8]], merge: Merge) -> Self {
         let mut body = Vec::with_capacity(args.iter().map(|arg| arg.len() + 4).sum::<usize>() + 32);
         [name.as_bytes()].iter().chain(args).for_each(|string| push_string(string, &mut body));
-        Self { body, merge }
+        Self { body, long: Vec::new(), merge }
     }
 }
 
@@ -64,11 +70,14 @@ pub(super) struct Held {
     args: Vec<Box<[u8]>>,
     /// It is on the list of those that wait for the core.
     is_listed: bool,
+    /// It is large, and these are only its first arguments.
+    pub(super) is_abridged: bool,
 }
 
 impl Held {
     pub(super) fn new(spec: &'static Spec, args: &[&[u8]]) -> Self {
-        Self { spec, args: args.iter().map(|&arg| arg.into()).collect(), is_listed: false }
+        let args = args.iter().map(|&arg| arg.into()).collect();
+        Self { spec, args, is_listed: false, is_abridged: false }
     }
 
     pub(super) fn args(&self) -> Vec<&[u8]> {
@@ -85,18 +94,24 @@ struct Delivery {
     item: Item,
     /// The last pattern that was tried.
     pattern: Option<Name>,
+    /// The message, if it is not in the item.
+    fragments: Vec<Chunk>,
     /// The encoded message, once a subscriber needs it, if it is long.
-    long: Option<Rc<Piece>>,
+    long: Vec<Rc<Piece>>,
     receivers: u64,
 }
 
 /// The pub/sub state of one core.
 pub(crate) struct PubSub {
     broadcast: Broadcast<Waiter>,
+    outbox: Outbox,
+    reassembly: Reassembly,
     index: Index,
     /// The cluster has the feature level for it.
     is_enabled: bool,
-    /// Ticks for which commands still wait for that.
+    /// It has that for fragments.
+    has_fragments: bool,
+    /// Ticks for which commands still wait for the former.
     level_wait_ticks: u32,
     /// The message that is being delivered, if that takes several turns.
     delivery: Option<Delivery>,
@@ -118,8 +133,12 @@ impl PubSub {
     pub(crate) fn new(me: CoreAddr, config: &Config, map: &ClusterMap) -> Self {
         let (epoch, memory) =
             (RandomState::new().hash_one(me), config.client_memory_per_core_bytes());
+        let limits = Limits::of_node(config.raft.tick_ms);
         let mut pubsub = Self {
-            broadcast: Broadcast::new(me, epoch, Limits::of_node(config.raft.tick_ms)),
+            broadcast: Broadcast::new(me, epoch, limits),
+            outbox: Outbox::new(epoch),
+            reassembly: Reassembly::new(limits.kept_ticks),
+            has_fragments: false,
             index: Index::new(memory / 2),
             is_enabled: false,
             level_wait_ticks: LEVEL_WAIT_MS / config.raft.tick_ms,
@@ -142,6 +161,7 @@ impl PubSub {
     /// Adapts to a new layout.
     pub(crate) fn follow(&mut self, map: &ClusterMap) {
         self.is_enabled = map.level() >= FeatureLevel::V4;
+        self.has_fragments = map.level() >= FeatureLevel::V6;
         self.broadcast.set_cores(&map.cores().collect::<Vec<_>>());
     }
 
@@ -155,14 +175,13 @@ impl PubSub {
         self.level_wait_ticks = self.level_wait_ticks.saturating_sub(1);
         if self.is_enabled {
             self.broadcast.tick(reaches);
+            self.reassembly.tick();
         }
     }
 
     /// Sends a message for which nobody waits.
-    pub(super) fn publish(&mut self, publication: &Publication) {
-        let name = if publication.is_sharded { "spublish" } else { "publish" };
-        let request = Request::new(name, &[&publication.channel, &publication.message], Merge::Sum);
-        self.send(request, |_| Waiter::Nobody);
+    pub(super) fn publish(&mut self, publication: Publication) {
+        self.send(self.request_of(publication), |_| Waiter::Nobody);
     }
 
     /// Takes the frames for other cores.
@@ -172,7 +191,9 @@ impl PubSub {
 
     /// Whether the next turn has something to do.
     pub(crate) fn has_work(&self) -> bool {
-        self.delivery.is_some() || self.broadcast.has_work()
+        self.delivery.is_some()
+            || self.broadcast.has_work()
+            || self.outbox.may_send(&self.broadcast)
     }
 
     /// The numbers for `INFO` and the metrics.
@@ -180,12 +201,13 @@ impl PubSub {
         use Space::{Channels, Patterns, ShardChannels};
         let [channels, patterns, shard_channels] =
             [Channels, Patterns, ShardChannels].map(|space| self.index.of(space).len() as u64);
+        let under_way = self.broadcast.bytes() + self.outbox.bytes() + self.reassembly.bytes();
         PubSubUse {
             subscribers: self.index.subscribers() as u64,
             channels,
             patterns,
             shard_channels,
-            bytes: (self.index.bytes() + self.backlog.bytes() + self.broadcast.bytes()) as u64,
+            bytes: (self.index.bytes() + self.backlog.bytes() + under_way) as u64,
             lagging_cores: if self.is_enabled { self.broadcast.lagging() as u64 } else { 0 },
             published: self.published,
             delivered: self.delivered,
@@ -199,13 +221,35 @@ impl PubSub {
         if self.is_enabled { self.broadcast.is_starting() } else { self.level_wait_ticks > 0 }
     }
 
-    fn send(&mut self, Request { body, merge }: Request, waiter: impl FnOnce(Merge) -> Waiter) {
+    /// Whether whoever can wait may send another message or query.
+    fn has_room(&self) -> bool {
+        self.broadcast.has_room() && self.outbox.is_empty()
+    }
+
+    fn request_of(&self, Publication { channel, message, is_sharded }: Publication) -> Request {
+        let name = if is_sharded { "spublish" } else { "publish" };
+        self.message_request(name, &channel, message.into_vec().into())
+    }
+
+    fn message_request(&self, name: &str, channel: &[u8], message: Cow<'_, [u8]>) -> Request {
+        if message.len() <= WHOLE_BYTES_MAX || !self.has_fragments {
+            return Request::new(name, &[channel, &message], Merge::Sum);
+        }
+        Request { long: message.into_owned(), ..Request::new(name, &[channel, b""], Merge::Sum) }
+    }
+
+    fn send(
+        &mut self,
+        Request { body, long, merge }: Request,
+        waiter: impl FnOnce(Merge) -> Waiter,
+    ) {
         let kind = merge.kind();
         match kind {
             Kind::Message => self.published += 1,
             Kind::Query => self.open_queries += 1,
         }
-        self.broadcast.send(kind, &body, waiter(merge));
+        let item = Outgoing { kind, body, message: long, waiter: waiter(merge) };
+        self.outbox.push(item, &mut self.broadcast);
     }
 
     /// The next reply for which all answers have come.

@@ -25,6 +25,9 @@ pub(in crate::clients) enum ScriptMessages {
 
 impl ScriptMessages {
     pub(super) fn are_delivered(&mut self, pubsub: &PubSub) -> bool {
+        if matches!(self, Self::Sent) && !pubsub.outbox.is_empty() {
+            return false;
+        }
         let open = pubsub.broadcast.unfinished();
         let end = if let Self::Before(end) = *self { end } else { open.end };
         *self = Self::Before(end);
@@ -37,7 +40,7 @@ impl PubSub {
     #[inline]
     pub(crate) fn send_script_messages(&mut self, is_due: impl Fn(Token, usize) -> bool) {
         while let Some(it) = self.script_messages.pop_front_if(|it| is_due(it.token, it.step)) {
-            self.publish(&it.publication);
+            self.publish(it.publication);
         }
     }
 }

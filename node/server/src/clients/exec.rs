@@ -1,0 +1,144 @@
+//! The commands on keys that `MULTI` has queued, and the one command that `EXEC` makes of them.
+//!
+//! Not here: what may be queued, and the commands without keys (`transaction`).
+
+use coracle_engine::command::{
+    self, Command, CommandId, Once, ReplyShape, Scope, Selection, Spec, Watched, transaction,
+    transaction_once,
+};
+use coracle_engine::{Database, Reply, WallMillis};
+
+use super::packed::Packed;
+use super::rights::Failure;
+use crate::access::{Caller, Identity, authorize};
+use crate::scripts;
+
+/// Decodes a command on keys or a script as if it were sent `now`: times to live count from then.
+pub(super) fn decode(
+    caller: Caller,
+    spec: &Spec,
+    args: &[&[u8]],
+    now: WallMillis,
+) -> Result<Command, Reply> {
+    match spec.scope {
+        Scope::Script => scripts::decode(caller, spec, args),
+        _ => command::decode_in(caller.selection, spec, args, now),
+    }
+}
+
+pub(super) fn is_named(name: &[u8], id: CommandId) -> bool {
+    command::lookup(name).is_some_and(|spec| spec.id == id)
+}
+
+/// Validated commands that wait for `EXEC`.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Queue {
+    commands: Packed,
+    len: usize,
+    /// The databases of the commands from these positions on.
+    selections: Vec<(usize, Selection)>,
+}
+
+impl Queue {
+    pub(super) const fn len(&self) -> usize {
+        self.len
+    }
+
+    /// Counts a command, and returns where to put it.
+    pub(super) fn push(&mut self, selection: Selection) -> &mut Packed {
+        if self.selections.last().is_none_or(|&(_, last)| last != selection) {
+            self.selections.push((self.len, selection));
+        }
+        self.len += 1;
+        &mut self.commands
+    }
+
+    /// Frees the commands, because none will be executed. They still count.
+    pub(super) fn discard(&mut self) {
+        (self.commands, self.selections) = Default::default();
+    }
+}
+
+/// A transaction that has ended.
+#[derive(Debug)]
+pub(crate) struct Exec {
+    pub(super) queue: Queue,
+    pub(super) watched: Vec<Watched>,
+    /// The positions of its commands without keys among all commands.
+    pub(super) gaps: Vec<usize>,
+    /// The arguments of `KV.ONCE`, if that has ended it.
+    pub(super) once: Option<Packed>,
+    /// Its arguments, and the memory that it holds.
+    pub(super) arguments: usize,
+    pub(super) bytes: usize,
+}
+
+impl Exec {
+    /// Makes the command for the engine, and the shape of its reply. The queued commands are
+    /// authorized again, because rights may have changed since.
+    pub(super) fn build(
+        mut self,
+        user: &Identity,
+        now: WallMillis,
+    ) -> Result<(Command, ReplyShape), Failure> {
+        let (mut commands, mut shapes) = (Vec::with_capacity(self.queue.len), Vec::new());
+        let (mut selections, mut gaps) = (&self.queue.selections[..], 0);
+        let mut has_script = false;
+        for (step, args) in self.queue.commands.commands().enumerate() {
+            let spec = command::lookup(args[0]).expect("it was queued");
+            authorize(user, spec, &args)?;
+            if selections.get(1).is_some_and(|&(from, _)| from == step) {
+                selections = &selections[1..];
+            }
+            let caller = Caller { user: user.id(), selection: selections[0].1 };
+            commands.push(decode(caller, spec, &args, now)?);
+            has_script |= spec.scope == Scope::Script;
+            while self.gaps.get(gaps) == Some(&(step + gaps)) {
+                gaps += 1;
+            }
+            let shape = ReplyShape::of(spec, &args);
+            if shape != ReplyShape::Plain {
+                shapes.resize(step + gaps, ReplyShape::Plain);
+                shapes.push(shape);
+            }
+        }
+        self.queue.discard();
+        let command = match self.once.take() {
+            Some(once) => {
+                let args = once.first(usize::MAX);
+                self.in_session(&Once::parse(&args)?, &commands, has_script, now)?
+            }
+            None if commands.is_empty() && self.watched.is_empty() => {
+                return Err(Reply::Array(Vec::new()).into());
+            }
+            None => transaction(&self.watched, &commands, now),
+        };
+        Ok((command, ReplyShape::Transaction(shapes.into())))
+    }
+
+    fn in_session(
+        mut self,
+        once: &Once<'_>,
+        commands: &[Command],
+        has_script: bool,
+        now: WallMillis,
+    ) -> Result<Command, Reply> {
+        let [name] = once.command else {
+            return Err(Reply::error(
+                "EXECABORT Transaction discarded because of: wrong number of arguments",
+            ));
+        };
+        if is_named(name, CommandId::Discard) {
+            // No key has this version: unless the reply is saved already, it becomes that of a
+            // failed `WATCH`.
+            self.watched = vec![Watched { key: once.key.to_vec(), version: -1 }];
+        }
+        if has_script {
+            return Err(Reply::error("SESSIONCOMMAND a transaction with a script has no session"));
+        }
+        let first = commands.first().and_then(|command| command.keys().next());
+        let first = first.or_else(|| Some(&self.watched.first()?.key));
+        once.check_key(first.map(|key| Database::split(key).1))?;
+        Ok(transaction_once(&self.watched, commands, now, once.tag))
+    }
+}

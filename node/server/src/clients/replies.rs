@@ -1,0 +1,234 @@
+//! The replies of one connection, from their arrival in any order to the socket.
+
+use coracle_engine::command::ReplyShape;
+use coracle_engine::{Reply, Token};
+use coracle_net::resp::{self, Protocol};
+use coracle_ring::Chunk;
+
+use super::Finished;
+use super::connection::Connection;
+use super::input::BUFFER_KEEP;
+use super::large_replies::{Chunks, OnKeys, estimate_bytes, small_bytes};
+use super::meter::{Call, count_errors};
+
+/// A command that was taken, and whose reply is not in the output yet.
+pub(super) struct Pending {
+    answer: Answer,
+    protocol: Protocol,
+    /// How its reply differs in RESP2.
+    shape: ReplyShape,
+    call: Call,
+}
+
+enum Answer {
+    Missing,
+    /// A part of the reply to `EXEC` has come, with too many elements to add the rest here.
+    Partial(Box<OnKeys>),
+    Ready(Reply),
+    /// The reply is large, and a thread encodes it.
+    Encoding,
+    Encoded(Box<Chunks>),
+    /// Its chunks are those of the connection. Nothing may come between them.
+    Sending,
+}
+
+impl Pending {
+    pub(super) const fn new(protocol: Protocol, shape: ReplyShape, call: Call) -> Self {
+        Self { answer: Answer::Missing, protocol, shape, call }
+    }
+}
+
+impl Connection {
+    /// Answers a command that was executed here.
+    pub(super) fn answer(&mut self, reply: Reply) {
+        if self.pending.is_empty() {
+            self.finish_at_once(&reply);
+            resp::encode_reply(&reply, self.state.protocol, &mut self.output);
+        } else {
+            self.expect(ReplyShape::Plain, 0);
+            self.keep_reply(self.pending.len() - 1, reply);
+        }
+    }
+
+    /// Answers a change of subscriptions. All earlier commands must be answered.
+    pub(super) fn confirm(&mut self, confirmations: &[Reply]) {
+        self.finish_at_once(&Reply::OK);
+        resp::encode_pushes(confirmations, self.state.protocol, &mut self.output);
+    }
+
+    /// Counts a command that is answered without ever being pending.
+    fn finish_at_once(&mut self, reply: &Reply) {
+        self.first += 1;
+        let mut call = self.calls.take();
+        self.calls.answered(&mut call, reply);
+        self.calls.finish(call, &self.state);
+    }
+
+    /// Keeps a part of the reply to an `EXEC`. [`Self::reply`] then takes a list of the rest.
+    pub(super) fn reply_in_part(&mut self, token: Token, on_keys: OnKeys) {
+        let position = self.position(token).expect("the EXEC is pending");
+        self.pending[position].answer = Answer::Partial(Box::new(on_keys));
+    }
+
+    /// Fills in the reply to an earlier command.
+    pub(super) fn reply(&mut self, token: Token, reply: Reply) {
+        let Some(offset) = self.position(token) else { return };
+        let pending_count = self.pending.len();
+        // An exclusive command is always the last one.
+        self.exclusive &= offset + 1 < pending_count;
+        // So is a blocking one.
+        if offset + 1 == pending_count && std::mem::take(&mut self.state.is_blocked) {
+            self.calls.unblocked(&mut self.pending[offset].call);
+            self.blocking = None;
+        }
+        let reply = self.state.transaction.answered(token, reply);
+        self.is_underestimated |= self.keep_reply(offset, reply);
+        self.encode_replies();
+    }
+
+    /// Returns whether the reply is much longer than its reservation.
+    #[inline]
+    fn keep_reply(&mut self, position: usize, mut reply: Reply) -> bool {
+        let pending = &mut self.pending[position];
+        let bytes = match small_bytes(&reply, &self.limits) {
+            Some(bytes) if matches!(pending.answer, Answer::Missing) => {
+                if pending.protocol == Protocol::Resp2 && pending.shape != ReplyShape::Plain {
+                    reply = pending.shape.flatten(reply);
+                }
+                self.calls.answered(&mut pending.call, &reply);
+                pending.answer = Answer::Ready(reply);
+                bytes
+            }
+            _ => self.encode_elsewhere(position, reply),
+        };
+        self.reservations.answered(position, bytes)
+    }
+
+    /// Hands a large reply to a thread. Returns an estimate of its memory.
+    #[cold]
+    fn encode_elsewhere(&mut self, position: usize, reply: Reply) -> usize {
+        let token = self.token(self.first + position as u64);
+        let pending = &mut self.pending[position];
+        let (reply, rest) = match (std::mem::replace(&mut pending.answer, Answer::Encoding), reply)
+        {
+            (Answer::Missing, reply) => (reply, None),
+            (Answer::Partial(on_keys), Reply::Array(keyless)) => {
+                (Reply::Array(on_keys.replies), Some((on_keys.gaps, keyless)))
+            }
+            _ => panic!("token {} was answered twice", token.0),
+        };
+        let counts_errors = self.calls.answered_large(&mut pending.call, &reply);
+        let (bytes, protocol) = (estimate_bytes(&reply), pending.protocol);
+        let shape = std::mem::replace(&mut pending.shape, ReplyShape::Plain);
+        self.offload.run(move |shared| {
+            let reply = match (reply, rest) {
+                (Reply::Array(replies), Some((gaps, keyless))) => {
+                    OnKeys { replies, gaps }.merge(keyless)
+                }
+                (reply, _) => reply,
+            };
+            if let Some(core) = counts_errors {
+                count_errors(shared.timings(), core, &reply);
+            }
+            Finished::Encoded(token, Chunks::new(resp::encode_in_chunks(reply, &shape, protocol)))
+        });
+        bytes
+    }
+
+    /// Takes a large reply back from its thread.
+    pub(super) fn encoded(&mut self, token: Token, chunks: Chunks) {
+        let Some(position) = self.position(token) else { return };
+        self.reservations.resize(position, chunks.bytes());
+        self.pending[position].answer = Answer::Encoded(Box::new(chunks));
+        self.encode_replies();
+    }
+
+    /// Encodes the oldest replies until the output is full. Many can share one stored value.
+    fn encode_replies(&mut self) {
+        while self.output.len() < self.limits.unread
+            && let Some(Pending { answer, protocol, shape, .. }) = self.pending.front_mut()
+        {
+            match answer {
+                Answer::Ready(reply) => {
+                    resp::encode_shaped(reply, shape, *protocol, &mut self.output);
+                    self.finish_oldest();
+                }
+                Answer::Encoded(chunks) => {
+                    self.chunks = std::mem::take(chunks);
+                    *answer = Answer::Sending;
+                    return self.reservations.resize(0, 0);
+                }
+                _ => return,
+            }
+        }
+    }
+
+    #[inline]
+    fn finish_oldest(&mut self) {
+        let pending = self.pending.pop_front().expect("it was answered");
+        self.calls.finish(pending.call, &self.state);
+        self.reservations.pop_front();
+        self.first += 1;
+        self.pushes.release(self.first, self.output.len());
+    }
+
+    /// Whether the command with this sequence number has been taken, and lacks its reply.
+    pub(super) fn is_unanswered(&self, sequence: u64) -> bool {
+        let pending = self.position(self.token(sequence)).map(|it| &self.pending[it].answer);
+        matches!(pending, Some(Answer::Missing))
+    }
+
+    /// Whether the oldest reply is large, so that all others wait for the client to read it.
+    pub(super) fn has_large_reply(&self) -> bool {
+        let oldest = self.pending.front().map(|pending| &pending.answer);
+        matches!(oldest, Some(Answer::Encoding | Answer::Sending))
+    }
+
+    pub(super) const fn has_output(&self) -> bool {
+        !self.output.is_empty() || self.pushes.has_queued()
+    }
+
+    /// Bytes to send now, if any and if no send is under way.
+    pub(super) fn take_output(&mut self) -> Option<Vec<Chunk>> {
+        if self.sending {
+            return None;
+        }
+        if self.overflow.is_some()
+            && self.pending.is_empty()
+            && !self.holds_command()
+            && let Some(overflow) = &mut self.overflow
+        {
+            overflow.answer(&mut self.output, self.stop.is_some());
+        }
+        let chunks = if self.has_output() {
+            self.sent_bytes = self.output.len();
+            let output = std::mem::replace(&mut self.output, std::mem::take(&mut self.spare));
+            self.pushes.merge(output)
+        } else if self.chunks.is_empty() {
+            return None;
+        } else {
+            let chunks = self.chunks.take();
+            self.sent_bytes = chunks.iter().map(|chunk| chunk.bytes().len()).sum();
+            if self.chunks.is_empty() {
+                self.finish_oldest();
+            }
+            chunks
+        };
+        // The client has a second from now on to read it.
+        (self.sending, self.timeouts.active) = (true, true);
+        self.reading.note_send();
+        self.encode_replies();
+        Some(chunks)
+    }
+
+    /// Handles a completed send, and keeps its buffer for reuse.
+    pub(super) fn sent(&mut self, mut buffer: Vec<u8>) {
+        self.sending = false;
+        self.sent_bytes = 0;
+        self.pushes.sent();
+        if buffer.capacity() <= BUFFER_KEEP {
+            buffer.clear();
+            self.spare = buffer;
+        }
+    }
+}
