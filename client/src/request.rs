@@ -24,9 +24,9 @@ const STREAM_READS: &str = "XREAD XREADGROUP";
 const PUBSUB: &str =
     "PUBLISH SPUBLISH SUBSCRIBE PSUBSCRIBE SSUBSCRIBE UNSUBSCRIBE PUNSUBSCRIBE SUNSUBSCRIBE";
 
-/// A node answers larger requests by closing the connection, which other calls share.
-const ARGUMENT_BYTES_MAX: usize = 8 << 20;
-const REQUEST_BYTES_MAX: usize = 9 << 20;
+/// A node refuses larger requests, which would hold up the calls that share their connection.
+const ARGUMENT_BYTES_MAX: usize = 256 << 20;
+const REQUEST_BYTES_MAX: usize = 257 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Form {

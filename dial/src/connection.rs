@@ -50,10 +50,7 @@ impl Connection {
         let reply = self.replies.exchange(&mut self.stream, &self.unsent);
         self.unsent.clear();
         reply.map_err(|error| match error.kind() {
-            // The kernel reports a socket timeout as `EAGAIN`, whose text would mislead.
-            io::ErrorKind::WouldBlock => {
-                io::Error::new(io::ErrorKind::TimedOut, "no answer in time")
-            }
+            io::ErrorKind::WouldBlock => timed_out(),
             _ => error,
         })
     }
@@ -95,4 +92,9 @@ impl Connection {
     pub fn close_write(&mut self) -> io::Result<()> {
         self.stream.close_write()
     }
+}
+
+/// The kernel reports a socket timeout as `EAGAIN`, whose text would mislead.
+pub(crate) fn timed_out() -> io::Error {
+    io::Error::new(io::ErrorKind::TimedOut, "no answer in time")
 }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use coracle_engine::command::{CommandId, lookup};
+use coracle_engine::command::{CommandId, Scope, lookup};
 
 use crate::error_kind::ErrorKind;
 
@@ -32,7 +32,8 @@ pub(crate) enum Transient {
 pub struct Timeouts {
     /// For a connection, and for each step until it is ready. Default: 3 s.
     pub connect: Duration,
-    /// For a reply. Default: 30 s.
+    /// For a reply. Default: 30 s. Unless it is less, a command that may be large gets a minute
+    /// while its node answers on another connection.
     pub reply: Duration,
     /// For a cluster that answers with transient errors, until it serves. Default: 5 s.
     pub retry: Duration,
@@ -99,6 +100,12 @@ impl Retry {
         }
         has_time
     }
+}
+
+/// Whether the work of a command may grow with its data.
+pub(crate) fn may_be_large(args: &[&[u8]]) -> bool {
+    let spec = args.first().and_then(|name| lookup(name));
+    spec.is_some_and(|spec| spec.scope != Scope::Node && !spec.has_flag("fast"))
 }
 
 /// Whether a node may keep a command for as long as its arguments say.

@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use coracle_engine::Reply;
 
 use super::endpoints::Endpoints;
 use crate::configuration::{self, Configurations as _};
 use crate::connection::Connection;
+use crate::connection::timed_out;
 use crate::dialer::Dialer;
 use crate::error::{ClientError, DialError, Member};
 use crate::retry::{Timeouts, Transient, may_block};
@@ -18,8 +19,12 @@ use crate::selection::Selection;
 /// Time between two questions whether a wait goes on.
 const POLL: Duration = Duration::from_millis(50);
 /// Longest silence after a command that only reads. A healthy node gives up a read after 2.5 s and
-/// reports that, unless its ticks are longer than usual: a node that is silent for 5 s hangs.
+/// reports that, unless its ticks are longer than usual or the read is large.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(5);
+/// A node gives a large command a minute.
+pub(super) const LARGE_TIME: Duration = Duration::from_secs(60);
+/// A node that does not greet a new connection within this time hangs.
+pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) type Greeting = dyn Fn(&mut Connection) -> Result<(), DialError> + Send + Sync;
 
@@ -47,6 +52,8 @@ pub(super) struct Link {
 #[derive(Clone, Copy)]
 pub(super) struct Waiting<'a> {
     pub(super) timeout: Duration,
+    /// For so long the timeout begins again, if the node answers on another connection.
+    pub(super) patience: Duration,
     /// A blocking command has no timeout, and waits while this returns true.
     pub(super) goes_on: &'a dyn Fn() -> bool,
 }
@@ -121,6 +128,7 @@ impl Link {
         database: &mut u32,
         args: &[&[u8]],
         waiting: Waiting<'_>,
+        is_alive: &dyn Fn() -> bool,
     ) -> io::Result<Reply> {
         self.connection.set_timeout(waiting.timeout)?;
         if self.selection.database != *database && Selection::concerns(args) {
@@ -134,7 +142,7 @@ impl Link {
         self.connection.send(args);
         let reply = match may_block(args) {
             true => self.receive_blocked(waiting.goes_on),
-            false => self.connection.receive(),
+            false => self.receive_patiently(waiting.patience, is_alive),
         }?;
         *database = self.selection.note(args, &reply).unwrap_or(*database);
         Ok(reply)
@@ -153,6 +161,27 @@ impl Link {
             }
         }
         Ok(None)
+    }
+
+    fn receive_patiently(
+        &mut self,
+        patience: Duration,
+        is_alive: &dyn Fn() -> bool,
+    ) -> io::Result<Reply> {
+        let began = Instant::now();
+        match self.connection.flush() {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Err(timed_out()),
+            sent => sent?,
+        }
+        loop {
+            match self.connection.poll() {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                other => return other,
+            }
+            if began.elapsed() >= patience || !is_alive() {
+                return Err(timed_out());
+            }
+        }
     }
 
     /// If the wait is interrupted the reply is null, as after a timeout.

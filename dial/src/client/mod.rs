@@ -18,7 +18,7 @@ use std::{fmt, thread};
 use coracle_engine::Reply;
 
 use self::endpoints::Endpoints;
-use self::link::{Link, Opener, READ_TIMEOUT, Waiting};
+use self::link::{LARGE_TIME, Link, Opener, PROBE_TIMEOUT, READ_TIMEOUT, Waiting};
 pub use self::pipeline::Batch;
 use self::transaction::{LOST, Transaction};
 use crate::configuration::Configurations;
@@ -26,7 +26,7 @@ use crate::connection::Connection;
 use crate::dialer::Dialer;
 use crate::error::{ClientError, DialError, Member};
 use crate::error_kind::ErrorKind;
-use crate::retry::{Resend, Retry, Timeouts, Transient};
+use crate::retry::{Resend, Retry, Timeouts, Transient, may_be_large};
 
 /// Redirects followed for one command.
 const REDIRECTS_MAX: usize = 5;
@@ -239,7 +239,11 @@ impl Client {
         resend: Resend,
         goes_on: &dyn Fn() -> bool,
     ) -> Result<Reply, ClientError> {
-        let mut waiting = Waiting { timeout: self.opener.timeouts.reply, goes_on };
+        let timeout = self.opener.timeouts.reply;
+        // A caller that has chosen a shorter timeout means it.
+        let is_patient = timeout >= Timeouts::default().reply && may_be_large(args);
+        let patience = if is_patient && !self.is_unattended { LARGE_TIME } else { Duration::ZERO };
+        let mut waiting = Waiting { timeout, patience, goes_on };
         if Resend::of_command(args) == Resend::Always && !self.is_unattended {
             waiting.timeout = waiting.timeout.min(READ_TIMEOUT);
         }
@@ -330,8 +334,11 @@ impl Client {
         waiting: Waiting<'_>,
     ) -> Result<Reply, ClientError> {
         let mut database = self.database;
+        let dialer = (!waiting.patience.is_zero()).then(|| self.opener.dialer.clone());
+        let is_alive =
+            || dialer.as_ref().is_some_and(|it| it.open(endpoint, PROBE_TIMEOUT).is_ok());
         let link = self.link(endpoint)?;
-        let reply = link.call_in(&mut database, args, waiting);
+        let reply = link.call_in(&mut database, args, waiting, &is_alive);
         if link.is_spent {
             self.links.remove(endpoint);
             self.transaction.lose();

@@ -84,6 +84,33 @@ fn a_blocking_command_has_no_timeout() {
     assert_eq!(reply.expect("reply"), Reply::Integer(1));
 }
 
+/// A large command may take longer than the timeout.
+#[test]
+fn a_command_waits_on_only_while_its_node_answers_others() {
+    for is_alive in [true, false] {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("bind");
+        let endpoint = listener.local_addr().expect("address").to_string();
+        std::thread::spawn(move || {
+            let greet = || {
+                let (mut stream, _) = listener.accept().expect("accept");
+                assert!(stream.read(&mut [0; 256]).expect("a greeting") > 0);
+                stream.write_all(b"+PONG\r\n").expect("write");
+                stream
+            };
+            let mut stream = greet();
+            if is_alive {
+                let _probe = greet();
+                stream.write_all(b":1\r\n").expect("write");
+            }
+            stream.read_to_end(&mut Vec::new())
+        });
+        let timeout = Duration::from_millis(200);
+        let waiting = Waiting { timeout, patience: LARGE_TIME, goes_on: &|| true };
+        let reply = quick(vec![endpoint.clone()]).call_at(&endpoint, &[b"SUNION", b"a"], waiting);
+        assert_eq!(reply.ok(), is_alive.then_some(Reply::Integer(1)));
+    }
+}
+
 /// A new connection selects the database first, and sends nothing else if that is refused.
 #[test]
 fn the_database_outlives_a_connection() {

@@ -101,9 +101,9 @@ async fn clones_share_a_session_and_reach_every_core() -> Result<(), Error> {
     let cluster = Cluster::start(&Options { cores: 2, ..Options::single() });
     let core_port = format!("127.0.0.1:{}", cluster.nodes[0].ports.core);
     let client = Client::connect_with([core_port], patient()).await?;
-    let largest = vec![0xff_u8; 8 << 20];
-    client.set("large", &largest).await?;
-    assert!(client.get_del("large").await? == Some(largest));
+    let long = vec![0xff_u8; 8 << 20];
+    client.set("large", &long).await?;
+    assert!(client.get_del("large").await? == Some(long));
 
     let (before, mut tasks) = (client.stats(), JoinSet::new());
     for (index, key) in Cluster::keys("key", 500).into_iter().enumerate() {

@@ -37,7 +37,7 @@ async fn bad_input_changes_nothing() -> Result<(), Error> {
         fails!(client.transaction::<()>(&before_incr(line)), Error::Invalid(_));
     }
     fails!(client.transaction::<()>(&[]), Error::Invalid(_));
-    fails!(client.set("first", vec![0u8; (8 << 20) + 1]), Error::Invalid(_));
+    fails!(client.set("first", vec![0u8; (256 << 20) + 1]), Error::Invalid(_));
     for line in ["FLUSHALL SYNC", "HELLO 3", "NOSUCH first", "SET first", "MSET first 2 other"] {
         assert!(fails!(client.query::<()>(&command(line)), Error::Rejected(_)).changed_nothing());
         fails!(client.transaction::<()>(&before_incr(line)), Error::Rejected(_));
