@@ -36,7 +36,7 @@ pub struct RequestStream {
 }
 
 impl RequestStream {
-    /// The part at the beginning of `input`, and the bytes that it takes. `None` if more are needed.
+    /// The part at the beginning of `input`, and its bytes. `None` if more are needed.
     pub fn parse<'a>(
         &mut self,
         input: &'a [u8],

@@ -188,7 +188,7 @@ pub(super) fn resume(
     let (spec, args, sequence) = (head.spec, head.args(), connection.next_sequence());
     match outcome {
         Outcome::Exec(built) => {
-            dispatch::submit_exec(connection, spec, &args, built, memory, context)
+            dispatch::submit_exec(connection, spec, &args, built, memory, context);
         }
         Outcome::Command(Err(failure)) | Outcome::Queued(Err(failure)) => {
             let is_open = connection.state.transaction.queued().is_some();

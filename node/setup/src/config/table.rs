@@ -154,7 +154,7 @@ settings! { |given|
     pub(super) script_memory: ByteSize = mib(64), range mib(1)..=mib(4096);
     /// Memory for the text of cached Lua scripts
     pub(super) script_cache: ByteSize = mib(16), range mib(2)..=mib(4096);
-    /// Threads that run Lua scripts, beside one for large commands [default: one per core, at least 2]
+    /// Threads that run Lua scripts, beside one for large ones [default: one per core, at least 2]
     pub(super) script_threads: u32 = core_count.clamp(2, 256).into(), range 1..=256;
     /// Memory budget of the node, for example 4GiB or 4gb: writes that add data are refused at
     /// seven eighths of it; 0 for the default [default: half of the machine's memory and at least

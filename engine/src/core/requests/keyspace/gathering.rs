@@ -1,5 +1,5 @@
-//! The keys that a `SCAN` or `KEYS` gathers part by part, and the limits of `KEYS`. No turn moves or
-//! frees more than a few of them.
+//! The keys that a `SCAN` or `KEYS` gathers part by part, and the limits of `KEYS`. No turn moves
+//! or frees more than a few of them.
 
 use super::{Keyspace, Work};
 use crate::Reply;

@@ -2,7 +2,7 @@
 //! turn copies a whole message. This needs feature level 6.
 //!
 //! Each fragment is an item of the broadcast: `fragment`, the id of its message, and its bytes. The
-//! usual item follows them with an empty message, and with the id and the length as further strings.
+//! usual item follows them with an empty message, and then the id and the length.
 
 use std::collections::{BTreeMap, VecDeque};
 
