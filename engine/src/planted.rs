@@ -388,4 +388,33 @@ coracle_raft::planted_bugs! {
     ReplayUsesNewLimit "replay-uses-new-limit"
         "Applying an entry has the limits of a large command, and executes what was refused \
          (docs/internals/decisions/limits.md).";
+    LargeOvertaken "large-overtaken"
+        "Later reads of a pipeline pass one that is too large for a step \
+         (docs/internals/large-commands.md).";
+    HeartbeatOutlivesAttempt "heartbeat-outlives-attempt"
+        "A leader never recovers a transaction that was renewed once \
+         (docs/internals/large-commands.md).";
+    PieceStagedTwice "piece-staged-twice"
+        "A piece without an answer is sent again under a new number \
+         (docs/internals/large-commands.md).";
+    PieceReopensAbort "piece-reopens-abort"
+        "A late piece begins a transaction again that its deciding bucket has aborted \
+         (docs/internals/large-commands.md).";
+    StagedKeysFreedEarly "staged-keys-freed-early"
+        "Writes follow the outcome of a staged transaction, ahead of its pieces \
+         (docs/internals/large-commands.md).";
+    FinishCountsPerShard "finish-counts-per-shard"
+        "An entry finishes a piece in the first bucket that has one, whichever that is here \
+         (docs/internals/large-commands.md).";
+    OldReadPassesHalfKey "old-read-passes-half-key"
+        "A read that has waited for an earlier lock sees a key that is half changed \
+         (docs/internals/large-commands.md).";
+    ForgetBeforeLastPiece "forget-before-last-piece"
+        "A late abort drops the remaining pieces of a commit whose decision is forgotten \
+         (docs/internals/large-commands.md).";
+    CutDuringFinish "cut-during-finish"
+        "A backup leaves out the pieces that are not applied yet (docs/internals/backups.md).";
+    SalvageSkipsPiece "salvage-skips-piece"
+        "A salvage commits a staged transaction of which pieces are lost \
+         (docs/internals/salvage.md).";
 }

@@ -163,6 +163,21 @@ impl Reply {
         }
     }
 
+    /// As [`Reply::bytes`], but it stops counting once it has reached `max`.
+    pub(crate) fn bytes_up_to(&self, max: usize) -> usize {
+        let mut bytes = Self::Null.bytes();
+        let mut fits = |item: &Self| {
+            bytes += item.bytes_up_to(max.saturating_sub(bytes));
+            bytes < max
+        };
+        match self {
+            Self::Array(items) | Self::Set(items) => items.iter().all(fits),
+            Self::Map(pairs) => pairs.iter().all(|(key, value)| fits(key) && fits(value)),
+            _ => return self.bytes(),
+        };
+        bytes
+    }
+
     /// An integer reply with a count.
     pub(crate) fn count(n: usize) -> Self {
         Self::Integer(i64::try_from(n).unwrap_or(i64::MAX))

@@ -10,13 +10,17 @@ use crate::backup::page::{
 };
 use crate::backup::wire::integer;
 use crate::command::Command;
+use crate::command::encoding::CommandView;
 use crate::command::transaction_id::TransactionId;
 use crate::execute::collections::pieces::piece;
 use crate::execute::read::PartialReply;
 use crate::execute::two_phase::commit_ahead;
 use crate::execute::values::Values;
+use crate::planted::{Bug, planted};
 use crate::store::collection::TreeLimits;
-use crate::store::{Bucket, DropQueue, Item, LogClock, Part, ValueRef, ViewId, item_digest};
+use crate::store::{
+    Bucket, DropQueue, Item, LogClock, Part, Staged, ValueRef, ViewId, item_digest,
+};
 
 /// What an item counts as in a page beside its key and value: small ones cost time, not bytes.
 const ITEM_BYTES: usize = 128;
@@ -29,6 +33,7 @@ pub(crate) struct BucketView {
     /// Sum of the digests of the items that were not taken yet.
     digest_left: u64,
     prepares: Vec<(TransactionId, Command)>,
+    staged: Vec<(TransactionId, Staged)>,
 }
 
 /// A bucket that is being read.
@@ -41,6 +46,8 @@ pub(crate) struct Reading {
     since: LogIndex,
     /// The prepares that count as committed, their keys, and the items of those keys.
     commits: Vec<Command>,
+    /// The same for staged transactions, which are applied piece by piece.
+    staged: Vec<Staged>,
     locked_keys: BTreeSet<Box<[u8]>>,
     locked: Bucket,
     /// What comes next, and the position of the next piece in the first of them.
@@ -56,7 +63,9 @@ impl BucketView {
     pub(crate) fn new(bucket: &mut Bucket, at: LogIndex) -> Self {
         let prepared = bucket.transactions().prepared().iter();
         let prepares = prepared.map(|(id, it)| (*id, it.command.clone())).collect();
-        Self { id: Some(bucket.begin_view(at)), digest_left: bucket.items_digest(), prepares }
+        let staged = bucket.transactions().staged().iter().map(|(id, it)| (*id, it.clone()));
+        let (staged, digest_left) = (staged.collect(), bucket.items_digest());
+        Self { id: Some(bucket.begin_view(at)), digest_left, prepares, staged }
     }
 
     /// Bytes of the old items that it keeps.
@@ -80,13 +89,20 @@ impl BucketView {
         let committed = BTreeSet::from_iter(committed);
         let commits = self.prepares.drain(..).filter(|(id, _)| committed.contains(id));
         let commits: Vec<_> = commits.map(|(_, prepare)| prepare).collect();
+        let is_committed = |(id, it): &(_, Staged)| {
+            it.outcome.unwrap_or_else(|| committed.contains(id)) && !planted(Bug::CutDuringFinish)
+        };
+        let staged: Vec<_> = self.staged.drain(..).filter(is_committed).map(|it| it.1).collect();
+        let pieces = staged.iter().flat_map(Staged::pieces).map(CommandView::of_stored);
+        let keys = commits.iter().map(Command::view).chain(pieces).flat_map(|it| it.keys());
         Reading {
             bucket_index,
             count: 0,
             view: self,
             since,
-            locked_keys: commits.iter().flat_map(Command::keys).map(Box::from).collect(),
+            locked_keys: keys.map(Box::from).collect(),
             commits,
+            staged,
             locked: blank,
             items: VecDeque::new(),
             position: 0,
@@ -122,16 +138,27 @@ impl Reading {
             }
             // Of a bucket that has changed much since, many parts give nothing.
             bytes += 32 * ITEM_BYTES;
-            match self.take_items(bucket) {
-                Part::More => {}
-                Part::Last if self.view.digest_left == 0 => {
-                    self.view.id = None;
-                    for prepare in &self.commits {
-                        commit_ahead(&mut self.locked, values, prepare, (index.next(), clock));
+            let at = (index.next(), clock);
+            if self.view.id.is_none() {
+                match self.staged.last_mut().and_then(|staged| staged.take_first(u32::MAX)) {
+                    Some(piece) => {
+                        commit_ahead(&mut self.locked, values, piece.view(), at);
+                        bytes += piece.view().bytes().len();
                     }
-                    self.items.extend(self.locked.items().cloned());
+                    None => drop(self.staged.pop()),
                 }
-                Part::Last | Part::Lost => return false,
+            } else {
+                match self.take_items(bucket) {
+                    Part::More => continue,
+                    Part::Last if self.view.digest_left == 0 => self.view.id = None,
+                    Part::Last | Part::Lost => return false,
+                }
+                for prepare in &self.commits {
+                    commit_ahead(&mut self.locked, values, prepare.view(), at);
+                }
+            }
+            if self.staged.is_empty() {
+                self.items.extend(self.locked.items().cloned());
             }
         }
         true
@@ -153,7 +180,7 @@ impl Reading {
     }
 
     fn is_over(&self) -> bool {
-        self.view.id.is_none() && self.items.is_empty()
+        self.view.id.is_none() && self.staged.is_empty() && self.items.is_empty()
     }
 
     fn take_items(&mut self, bucket: &mut Bucket) -> Part {

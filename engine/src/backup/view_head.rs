@@ -65,11 +65,12 @@ impl ShardClock {
 
 impl BucketHead {
     pub(crate) fn of(bucket: &Bucket) -> Self {
+        let table = bucket.transactions();
         Self {
             slot: bucket.first_slot(),
             bytes: bucket.totals().data as u64,
             digest: bucket.items_digest(),
-            prepared: bucket.transactions().prepared().keys().copied().collect(),
+            prepared: table.prepared().keys().chain(table.staged().keys()).copied().collect(),
             committed: Vec::new(),
         }
     }

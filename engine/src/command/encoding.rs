@@ -18,6 +18,7 @@ use crate::command::flags::{ANY_TYPE, STAYS_SPARSE, TAGGED, TIMED};
 use crate::command::forward_tag::{FORWARD_TAG_BYTES, HAS_FORWARD_TAG};
 use crate::command::limits::STRING_BYTES_MAX;
 use crate::command::signature::{Arg, Signature};
+use crate::command::size::Size;
 pub(crate) use crate::command::table::Op;
 use crate::command::tag::{SessionTag, TAG_BYTES};
 use crate::command::transaction_id::{TransactionId, decode_slots};
@@ -131,7 +132,7 @@ impl Command {
         let bytes = Arc::make_mut(&mut shared);
         fill(bytes);
         let checksum = crc32c::crc32c(bytes);
-        Self { payload: Payload::new(shared, checksum), slot, op, timeout: None }
+        Self { payload: Payload::new(shared, checksum), slot, op, timeout: None, size: Size::Small }
     }
 
     /// Sets [`ANY_TYPE`] in a `DUMP`, or in those of a transaction.
@@ -297,6 +298,11 @@ impl<'a> CommandView<'a> {
             count: u32::from_le_bytes(header.as_chunks().0[1]) & !HAS_FORWARD_TAG,
             bytes,
         }
+    }
+
+    /// As [`CommandView::of_checked`], without knowing operation and slot.
+    pub(crate) fn of_stored(bytes: &'a [u8]) -> Self {
+        Self::header(bytes).expect("the bytes were checked before")
     }
 
     /// The operation and the slot of an encoded command, without a check of the rest.

@@ -34,6 +34,7 @@ mod script;
 mod selection;
 mod shape;
 mod signature;
+pub(crate) mod size;
 pub(crate) mod span;
 mod spec;
 pub(crate) mod step;
@@ -84,6 +85,7 @@ pub use wait::Wait;
 
 use crate::command::encoding::{CommandView, Op};
 use crate::command::properties::Old;
+use crate::command::size::Size;
 use crate::{FeatureLevel, SlotId};
 
 /// A validated, encoded command. The same bytes are forwarded between nodes, stored in the log and
@@ -95,13 +97,15 @@ pub struct Command {
     op: Op,
     /// Of a blocking command. It is no part of the encoding.
     timeout: Option<blocking::Timeout>,
+    /// Nor is this.
+    size: Size,
 }
 
 impl Command {
     /// Checks the encoding of a command that comes from a log or from another node.
     pub fn parse(payload: Payload) -> Option<Self> {
         let CommandView { slot, op, .. } = CommandView::parse(payload.bytes())?;
-        Some(Self { payload, slot, op, timeout: None })
+        Some(Self { payload, slot, op, timeout: None, size: Size::Small })
     }
 
     /// Slot of its first key.
@@ -169,13 +173,15 @@ impl Command {
     pub(crate) fn parts(&self) -> impl Iterator<Item = Self> {
         self.view().parts().map(|part| {
             let payload = Payload::new(part.bytes(), crc32c::crc32c(part.bytes()));
-            Self { payload, slot: part.slot, op: part.op, timeout: None }
+            Self { payload, slot: part.slot, op: part.op, timeout: None, size: Size::Small }
         })
     }
 
     /// Whether only a coordinator can execute it, wherever its keys are.
     pub(crate) fn needs_coordinator(&self) -> bool {
-        self.op.needs_coordinator() || (self.op == Op::Exec && self.view().needs_coordinator())
+        self.size != Size::Small
+            || self.op.needs_coordinator()
+            || (self.op == Op::Exec && self.view().needs_coordinator())
     }
 
     /// Whether it is a script, or a transaction with one.

@@ -95,6 +95,15 @@ entries {
     Finish = 38 [Write TwoPhase Ignored] (id: TransactionId);
     /// Drops decisions that no participant needs any more.
     Forget = 39 [Write TwoPhase Ignored] (id: TransactionIds);
+    /// A piece of a large transaction. Like a prepare it locks its keys, but it adds to the earlier
+    /// pieces. This and the next three are from feature level 6 on.
+    Stage = 246 [Write TwoPhase Ignored] (id: TransactionId, piece: Integer, command: Commands);
+    /// Applies or drops the first piece that each bucket has left, unless its number is higher.
+    FinishPiece = 247 [Write TwoPhase Metadata] (id: TransactionId, piece: Integer);
+    /// Tells a leader that the coordinator still works on a transaction.
+    Renew = 248 [Read Internal Metadata] (id: TransactionId);
+    /// A page of the rows of one version of a collection.
+    Rows = 249 [Read Internal Metadata] (key: Key, version: Integer, rank: Integer);
     /// The reply that the session table of the key's bucket has for a command, in a list; null if
     /// it has none. From feature level 2 on.
     Recall = 60 [Read Internal Metadata] (key: Key, tag: Tag);

@@ -4,6 +4,8 @@
 //! condition, which the leader checks before it appends the entry. [`Op::Exists`] only locks.
 //! [`Op::Set`], [`Op::Del`], [`Op::Expire`] and [`Op::Persist`] are final, whatever the key holds.
 //! [`Op::Splice`] edits the version of a collection that its condition names.
+//! The same holds for an [`Op::Stage`], but several pieces may edit one key. From feature level 6
+//! on, [`Op::RenameInSlot`] moves a collection within its bucket; such parts come first.
 //! From feature level 2 on their expiry may be negative: a moment of log time, top bit set.
 
 use crate::command::encoding::{CommandView, Header, Op};
@@ -22,16 +24,18 @@ pub(crate) const HAS_REPLICA: u8 = 4;
 pub(crate) const LOCAL: u8 = 8;
 /// Flag of [`Op::Fetch`]: a large collection stays behind, and is probed. From feature level 4 on.
 pub(crate) const MAY_PROBE: u8 = 16;
-/// Flag of [`Op::Prepare`]: it waits for locked keys, instead of being refused.
+/// Flag of [`Op::Prepare`] and [`Op::Stage`]: it waits for locked keys, instead of being refused.
 pub(crate) const WAITS: u8 = 1;
 /// Flag of [`Op::Prepare`]: it replaces the commands of an earlier one that still has its locks.
 pub(crate) const AGAIN: u8 = 2;
 /// Flag of [`Op::Prepare`], with [`AGAIN`]: it may have buckets that the earlier one had not. From
 /// feature level 4 on.
 pub(crate) const EXTENDS: u8 = 4;
-/// Flag of [`Op::Apply`] and [`Op::Prepare`]: a full node takes it although it adds memory.
-/// Applying ignores it. From feature level 6 on.
+/// Flag of [`Op::Apply`], [`Op::Prepare`] and [`Op::Stage`]: a full node takes it although it adds
+/// memory. Applying ignores it. From feature level 6 on.
 pub(crate) const ALLOWS_OOM: u8 = 8;
+/// Flag of [`Op::Apply`] and [`Op::Stage`]: some parts are renames.
+pub(crate) const RENAMES: u8 = 16;
 /// Flag of [`Op::Decide`] and [`Op::Finish`]; without it they abort.
 pub(crate) const COMMIT: u8 = 1;
 /// Flag of [`Op::Forget`]: the coordinator may not know the decisions yet.
@@ -40,13 +44,24 @@ pub(crate) const UNACKNOWLEDGED: u8 = 1;
 impl<'a> CommandView<'a> {
     /// The transaction that a coordinator's command belongs to.
     pub(crate) fn txn_id(&self) -> Option<TransactionId> {
-        let has_one = self.op.is_two_phase() || self.op == Op::Fetch;
+        let has_one = self.op.is_two_phase() || matches!(self.op, Op::Fetch | Op::Renew);
         has_one.then(|| TransactionId::decode(self.arg(0))).flatten()
     }
 
     /// Whether it has the flag [`ALLOWS_OOM`].
     pub(crate) const fn allows_oom(&self) -> bool {
-        matches!(self.op, Op::Apply | Op::Prepare) && self.flags & ALLOWS_OOM != 0
+        matches!(self.op, Op::Apply | Op::Prepare | Op::Stage) && self.flags & ALLOWS_OOM != 0
+    }
+
+    /// Whether it, or one of its parts, gives a collection another key within its bucket.
+    pub(crate) const fn renames(&self) -> bool {
+        matches!(self.op, Op::RenameInSlot)
+            || (matches!(self.op, Op::Apply | Op::Stage) && self.flags & RENAMES != 0)
+    }
+
+    /// For [`Op::Stage`] and [`Op::FinishPiece`]: the number of the piece in its shard, from 1.
+    pub(crate) fn piece(&self) -> u32 {
+        u32::try_from(self.number(1)).unwrap_or(u32::MAX).max(1)
     }
 
     /// For [`Op::Decide`] in a session: the tag, the fingerprint, and the encoded reply to save.
@@ -71,6 +86,12 @@ impl Command {
     /// stamp commands answers it, or a follower that has its read index from one.
     pub(crate) fn asks_for_log_time(&self) -> bool {
         self.op() == Op::Fetch && self.view().flags & (WITH_LOG_TIME | LOCAL) == WITH_LOG_TIME
+    }
+
+    /// The transaction of an [`Op::Renew`].
+    #[inline]
+    pub(crate) fn renewed(&self) -> Option<TransactionId> {
+        (self.op() == Op::Renew).then(|| self.view().txn_id())?
     }
 
     /// Whether the command is a fetch for the replica on its sender's node.
@@ -103,12 +124,12 @@ fn with_txn_id<'a>(
 pub(crate) fn fetch(
     holder: Option<TransactionId>,
     flags: u8,
-    keys: &[Box<[u8]>],
+    keys: &[impl AsRef<[u8]>],
     with_values: usize,
 ) -> Command {
-    let header = Header::new(Op::Fetch, SlotId::of_key(&keys[0]), WallMillis(0));
+    let header = Header::new(Op::Fetch, SlotId::of_key(keys[0].as_ref()), WallMillis(0));
     let header = header.with_flags(flags).with_counted_keys(with_values);
-    with_txn_id(header, holder, keys.iter().map(|key| &**key))
+    with_txn_id(header, holder, keys.iter().map(AsRef::as_ref))
 }
 
 /// Has the leader execute commands at the Unix time `wall`, on a clone of this version of a key.
@@ -151,6 +172,35 @@ pub(crate) fn apply(holder: Option<TransactionId>, flags: u8, parts: &[Command])
 pub(crate) fn prepare(txn_id: TransactionId, flags: u8, parts: &[Command]) -> Command {
     let bytes = parts.iter().map(|part| part.payload().bytes());
     with_txn_id(timed(Op::Prepare, flags, parts[0].slot()), Some(txn_id), bytes)
+}
+
+/// Its answer is a [`Vote`]. `parts` are encoded commands, and `slot` is that of the first.
+pub(crate) fn stage<'a>(
+    txn_id: TransactionId,
+    (piece, flags): (u32, u8),
+    slot: SlotId,
+    parts: impl Iterator<Item = &'a [u8]>,
+) -> Command {
+    let (id, piece) = (txn_id.encode(), i64::from(piece).to_le_bytes());
+    let mut args = vec![&id[..], &piece];
+    parts.for_each(|part| args.push(part));
+    Header::new(Op::Stage, slot, WallMillis(0)).with_flags(flags).encode(&args)
+}
+
+/// It is answered when it is applied.
+pub(crate) fn finish_piece(txn_id: TransactionId, slot: SlotId, piece: u32) -> Command {
+    timed(Op::FinishPiece, 0, slot).encode(&[&txn_id.encode(), &i64::from(piece).to_le_bytes()])
+}
+
+/// Keeps the leader of the shard of `slot` from taking a transaction for abandoned.
+pub(crate) fn renew(txn_id: TransactionId, slot: SlotId) -> Command {
+    Header::new(Op::Renew, slot, WallMillis(0)).encode(&[&txn_id.encode()])
+}
+
+/// Asks for the rows of this version of a key, from a rank on.
+pub(crate) fn rows(key: &[u8], version: i64, rank: usize) -> Command {
+    let (version, rank) = (version.to_le_bytes(), (rank as u64).to_le_bytes());
+    Header::new(Op::Rows, SlotId::of_key(key), WallMillis(0)).encode(&[key, &version, &rank])
 }
 
 /// Commits. `participants` names the shards that are to be told; `saved` is the tag of the

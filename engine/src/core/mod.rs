@@ -495,6 +495,9 @@ impl Core {
             self.retry_parked(id);
         }
         let group = &self.ctx.groups[id];
+        if group.has_pieces_to_finish() {
+            self.coordinator.note_finishing(id);
+        }
         if group.needs_turn(Drain::Urgent) {
             self.ctx.groups.mark(id);
         } else if group.raft.needs_drain(Drain::All) {

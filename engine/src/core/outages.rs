@@ -46,7 +46,7 @@ pub(super) fn tick(ctx: &mut Context) {
 /// The commands that have waited in vain may be those of another core.
 pub(super) fn end_lock_waits(ctx: &mut Context, id: GroupId) {
     let tables = ctx.groups[id].store.buckets().iter().map(|bucket| bucket.transactions());
-    let prepared = tables.flat_map(|table| table.prepared().keys().copied());
+    let prepared = tables.flat_map(|table| table.open().map(|(txn_id, _)| txn_id));
     let undecidable: Vec<_> = prepared
         .filter(|txn_id| {
             let decider = ctx.config.map.group_of_slot(txn_id.decider);

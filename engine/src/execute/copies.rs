@@ -7,25 +7,23 @@ use coracle_raft::LogIndex;
 
 use crate::command::encoding::{Header, Op};
 use crate::command::flags::{TIMED, set, splice};
-use crate::command::tiny_limits::effective;
-use crate::command::{COMMAND_BYTES_MAX, Command};
+use crate::command::step::StepLimits;
 use crate::execute::carried_expiry::{CarriedExpiries, ShardTime};
+use crate::execute::change::{Change, Rows};
 use crate::execute::fetch::{Found, Probed};
-use crate::store::collection::edit_from_nothing;
 use crate::store::{Collection, Editor, Garbage, Item, Kind, LOG_TIME, Pair, Value, ValueRef};
-use crate::{Reply, SlotId, WallMillis};
+use crate::{SlotId, WallMillis};
 
 /// The version of a copy that a command has changed. No log entry has this index.
 pub(super) const WRITTEN: LogIndex = LogIndex::new(i64::MAX as u64);
-
-/// Most bytes of strings and edits in a workspace, and of the collections that it writes whole.
-pub(super) const BYTES_MAX: usize = 32 << 20;
 
 /// The copies of the keys that a pass has touched. Their values are in memory.
 pub(super) struct Copies {
     keys: BTreeMap<Box<[u8]>, Copied>,
     /// Bytes of all strings and edits.
     bytes: usize,
+    /// Memory of the collections that commands have built, and of what edits have copied.
+    tree_bytes: usize,
     carried: CarriedExpiries,
     /// The fetched collections that have changed. They are dropped after `keys`, so that a store
     /// which waits for them is left to free their nodes.
@@ -40,7 +38,9 @@ struct Copied {
     has_new_value: bool,
     /// The edits of its collection.
     edits: Vec<u8>,
-    /// Bytes of the collection that was fetched.
+    /// The address of the collection that was fetched, if that is worth renaming in place.
+    old_address: Option<usize>,
+    /// Bytes of that collection.
     old_bytes: usize,
     /// Its edits have made that collection larger.
     has_grown: bool,
@@ -51,7 +51,13 @@ impl Copies {
     /// All keys were read within `fetch_ms`.
     pub(super) fn new(fetch_ms: u64) -> Self {
         let carried = CarriedExpiries::new(fetch_ms);
-        Self { keys: BTreeMap::new(), bytes: 0, carried, garbage: Garbage::default() }
+        Self {
+            keys: BTreeMap::new(),
+            bytes: 0,
+            tree_bytes: 0,
+            carried,
+            garbage: Garbage::default(),
+        }
     }
 
     /// Makes the copy of a key that has none yet.
@@ -71,7 +77,17 @@ impl Copies {
         });
         let old_expiry = item.is_some().then_some(expires_at);
         let (has_new_value, edits, has_grown) = (false, Vec::new(), false);
-        let copied = Copied { old_expiry, item, has_new_value, edits, old_bytes, has_grown, time };
+        let old_address = found.collection.as_ref().filter(|it| is_worth_renaming(it)).map(address);
+        let copied = Copied {
+            old_expiry,
+            item,
+            has_new_value,
+            edits,
+            old_address,
+            old_bytes,
+            has_grown,
+            time,
+        };
         self.keys.insert(key.into(), copied);
     }
 
@@ -122,6 +138,11 @@ impl Copies {
         self.bytes
     }
 
+    /// Memory of the trees of collections that only the copies have, about.
+    pub(super) const fn tree_bytes(&self) -> usize {
+        self.tree_bytes
+    }
+
     /// Whether the key has a copy, whether it exists or not.
     pub(super) fn covers(&self, key: &[u8]) -> bool {
         self.keys.contains_key(key)
@@ -135,6 +156,7 @@ impl Copies {
         let old = self.remove(item.key());
         let copied = self.keys.get_mut(item.key()).expect("all keys were fetched");
         self.bytes += item.value().len();
+        self.tree_bytes += own_tree_bytes(&item);
         (copied.item, copied.has_new_value) = (Some(item), true);
         old
     }
@@ -142,6 +164,7 @@ impl Copies {
     pub(super) fn remove(&mut self, key: &[u8]) -> Option<Item> {
         let old = self.keys.get_mut(key)?.item.take()?;
         self.bytes -= old.value().len();
+        self.tree_bytes = self.tree_bytes.saturating_sub(own_tree_bytes(&old));
         // The workspace's own collections are freed at once, however many it makes.
         if let Some(shared) = old.value().collection().filter(|it| Arc::strong_count(it) > 1) {
             self.garbage.removed(shared);
@@ -164,6 +187,7 @@ impl Copies {
         let before = copied.edits.len();
         let result = item.edit(WRITTEN, &mut self.garbage, Some(&mut copied.edits), edit);
         self.bytes += copied.edits.len() - before;
+        self.tree_bytes += copied.edits.len() - before;
         copied.has_grown =
             item.value().collection().is_some_and(|it| it.bytes() > copied.old_bytes);
         copied.item.take_if(|item| item.is_emptied());
@@ -197,75 +221,117 @@ impl Copies {
         self.keys.get(key)?.expiry_source(&self.carried)
     }
 
-    /// At most one command for each key, see [`crate::command::two_phase`]. The error is the reply
-    /// to the client.
-    pub(super) fn changes(&self) -> Result<Vec<Command>, Reply> {
-        // Before anything is copied: a renamed collection may have any size.
-        let sizes = self.keys.values().filter_map(Copied::whole).map(Collection::packed_bytes);
-        if sizes.clone().any(|bytes| bytes > effective(COMMAND_BYTES_MAX))
-            || sizes.sum::<usize>() > effective(BYTES_MAX)
-        {
-            return Err(Reply::Error(format!(
-                "ERR not executed: a collection that is renamed, copied or stored as a result may \
-                 have {COMMAND_BYTES_MAX} bytes, and all of one transaction {BYTES_MAX}; build it \
-                 in parts"
-            )));
+    /// The keys that have copies, and at most one change for each, with the renames first. Those
+    /// are made only if `bucket_count` is given.
+    pub(super) fn into_changes(
+        mut self,
+        bucket_count: Option<u16>,
+    ) -> (Vec<Box<[u8]>>, Vec<Change>) {
+        let mut changes = bucket_count.map_or(Vec::new(), |count| self.take_renames(count));
+        let mut keys = Vec::with_capacity(self.keys.len());
+        for (key, copied) in std::mem::take(&mut self.keys) {
+            changes.extend(copied.into_change(&key, &self.carried));
+            keys.push(key);
         }
-        Ok(self.keys.iter().filter_map(|(key, copied)| copied.change(key, &self.carried)).collect())
+        (keys, changes)
+    }
+
+    /// Finds the collections that have only got another key in their bucket, and need no copy.
+    fn take_renames(&mut self, bucket_count: u16) -> Vec<Change> {
+        let has_left = |it: &Copied| it.item.is_none() || it.has_new_value;
+        let left = self.keys.iter().filter(|(_, it)| has_left(it));
+        let mut sources: BTreeMap<_, _> =
+            left.filter_map(|(key, it)| Some((it.old_address?, key.clone()))).collect();
+        let (mut renames, mut emptied) = (Vec::new(), Vec::new());
+        let bucket_of = |key: &[u8]| SlotId::of_key(key).bucket(bucket_count);
+        for (key, copied) in self.keys.iter_mut().filter(|it| it.1.has_new_value) {
+            let Some(item) = &copied.item else { continue };
+            let Some(at) = item.value().collection().map(address) else { continue };
+            if sources.get(&at).is_some_and(|old| old != key && bucket_of(old) == bucket_of(key))
+                && let Some(old) = sources.remove(&at)
+            {
+                let header = copied.expiring(Op::RenameInSlot, &old, &self.carried);
+                renames.push(Change::Command(header.encode(&[&old, key])));
+                // Nothing else is to be logged for it.
+                (copied.item, copied.old_expiry) = (None, None);
+                emptied.push(old);
+            }
+        }
+        for old in emptied {
+            self.keys.get_mut(&old).expect("it has a copy").old_expiry = None;
+        }
+        renames
     }
 }
 
-impl Copied {
-    /// Its collection, if that is logged whole: it is new, or shorter than its edits.
-    fn whole(&self) -> Option<&Collection> {
-        // Of a remote one there are only the edits.
-        let collection = self.item.as_ref()?.value().collection().filter(|it| !it.is_empty())?;
-        (self.has_new_value || collection.packed_bytes() < self.edits.len()).then_some(collection)
-    }
+fn address(collection: &Arc<Collection>) -> usize {
+    Arc::as_ptr(collection).addr()
+}
 
+/// A rename needs an entry of its own or pieces, which is not worth it for a few rows.
+fn is_worth_renaming(collection: &Collection) -> bool {
+    let limits = StepLimits::current();
+    collection.len() > limits.piece_items || collection.packed_bytes() > limits.piece_bytes
+}
+
+/// The memory of an item's collection, unless the store has that too.
+fn own_tree_bytes(item: &Item) -> usize {
+    let own = item.value().collection().filter(|it| Arc::strong_count(it) == 1);
+    own.map_or(0, |it| it.memory_bytes())
+}
+
+impl Copied {
     fn expiry_source(&self, carried: &CarriedExpiries) -> Option<u64> {
         let expires_at = self.item.as_ref()?.expires_at;
         let is_own = self.old_expiry == Some(expires_at);
         carried.source(expires_at).map(|latest| if is_own { self.time.wall } else { latest })
     }
 
-    /// The command that makes the key equal to its copy.
-    fn change(&self, key: &[u8], carried: &CarriedExpiries) -> Option<Command> {
-        let header = |op| Header::new(op, SlotId::of_key(key), WallMillis(0));
-        let Some(item) = &self.item else {
-            return self.old_expiry.map(|_| header(Op::Del).encode(&[key]));
-        };
-        let expiring = |op| match item.expires_at {
-            LOG_TIME.. => {
-                let (left, source) = (item.expires_at - LOG_TIME, self.expiry_source(carried));
+    /// The header of a part whose first key is `key`, with the expiry of this copy, which exists.
+    fn expiring(&self, op: Op, key: &[u8], carried: &CarriedExpiries) -> Header {
+        let header = Header::new(op, SlotId::of_key(key), WallMillis(0));
+        match self.item.as_ref().map_or(0, |item| item.expires_at) {
+            at @ LOG_TIME.. => {
+                let (left, source) = (at - LOG_TIME, self.expiry_source(carried));
                 match source.and_then(|source| carried.translate(left, source, self.time)) {
-                    Some(end) => header(op).with_expiry(end.cast_signed()),
-                    None => header(op).with_flags(TIMED).with_expiry(left.max(1).cast_signed()),
+                    Some(end) => header.with_expiry(end.cast_signed()),
+                    None => header.with_flags(TIMED).with_expiry(left.max(1).cast_signed()),
                 }
             }
-            at => header(op).with_expiry(at.cast_signed()),
+            at => header.with_expiry(at.cast_signed()),
+        }
+    }
+
+    /// What makes the key equal to its copy.
+    fn into_change(self, key: &[u8], carried: &CarriedExpiries) -> Option<Change> {
+        let header = |op| Header::new(op, SlotId::of_key(key), WallMillis(0));
+        let Some(item) = &self.item else {
+            return self.old_expiry.map(|_| Change::Command(header(Op::Del).encode(&[key])));
         };
         if !self.has_new_value && self.edits.is_empty() {
             let op = if item.expires_at == 0 { Op::Persist } else { Op::Expire };
-            return (item.version == WRITTEN).then(|| expiring(op).encode(&[key]));
+            let change = || Change::Command(self.expiring(op, key, carried).encode(&[key]));
+            return (item.version == WRITTEN).then(change);
         }
         let writing = |op| match self.old_expiry == Some(item.expires_at) {
             true => header(op).with_flags(set::KEEP_TTL),
-            false => expiring(op),
+            false => self.expiring(op, key, carried),
         };
         let collection = match item.value() {
-            ValueRef::Memory(value) => return Some(writing(Op::Set).encode(&[key, value])),
+            ValueRef::Memory(value) => {
+                return Some(Change::Command(writing(Op::Set).encode(&[key, value])));
+            }
             ValueRef::Collection(collection) => collection,
             ValueRef::Log(_) | ValueRef::Missing(_) => unreachable!("copies are in memory"),
         };
         let grows = self.has_grown || collection.bytes() > self.old_bytes;
         let grows = u8::from(grows) * splice::GROWS;
         let header = writing(Op::Splice).with_flags(collection.kind() as u8 | grows);
-        Some(match self.whole() {
-            Some(all) => {
-                header.with_flags(splice::REPLACES).encode(&[key, &edit_from_nothing(all)])
-            }
-            None => header.encode(&[key, &self.edits]),
-        })
+        // It is new, or shorter than its edits. Of a remote one there are only the edits.
+        let is_whole = !collection.is_empty()
+            && (self.has_new_value || collection.packed_bytes() < self.edits.len());
+        let rows =
+            if is_whole { Rows::Whole(Arc::clone(collection)) } else { Rows::Edits(self.edits) };
+        Some(Change::Splice(header, key.into(), rows))
     }
 }

@@ -14,16 +14,18 @@ use std::sync::Arc;
 
 use crate::command::Command;
 use crate::command::encoding::{CommandView, Op};
+use crate::command::step::StepLimits;
 use crate::command::tiny_limits::effective;
 use crate::command::two_phase::{HAS_REPLICA, MAY_PROBE, WITH_LOG_TIME, WITH_ROWS};
 use crate::execute::carried_expiry::ShardTime;
 use crate::execute::partial_reply::PartialReply;
 use crate::execute::stop::{ReadBlocked, readable};
 use crate::execute::values::{FOREIGN_SLOT, Values};
+use crate::execute::work_budget::Allowance;
 use crate::execute::{REPLY_BYTES_MAX, version};
 use crate::planted::{Bug, planted};
 use crate::store::collection::{TreeLimits, decode_rows, encode_rows};
-use crate::store::{Collection, Kind, LOG_TIME, LogClock, Store, prefetch_keys};
+use crate::store::{Bucket, Collection, Kind, LOG_TIME, LogClock, Store, prefetch_keys};
 use crate::{Reply, Slice, SlotId};
 
 /// Bytes of the version and the expiry of a key.
@@ -85,6 +87,13 @@ pub(crate) struct Found {
     pub(crate) probed: Vec<Probed>,
 }
 
+impl Found {
+    /// Whether the rows of its collection were wanted, and have stayed at its leader.
+    pub(super) fn is_remote(&self) -> bool {
+        self.need >= Need::Rows && self.collection.as_ref().is_some_and(|it| it.is_empty())
+    }
+}
+
 /// A command on a remote collection, and what it has done there.
 #[derive(Debug)]
 pub(crate) struct Probed {
@@ -115,7 +124,7 @@ pub(super) fn fetch(
     values: &mut Values<'_>,
     view: &CommandView<'_>,
     now: LogClock,
-    is_local: bool,
+    (is_local, allowance): (bool, Allowance),
 ) -> Result<Reply, ReadBlocked> {
     let (mut numbers, mut replies) = (vec![now.wall(), 0], vec![Reply::Null]);
     let (mut missing, mut bytes, holder) = (Vec::new(), 0, view.txn_id());
@@ -130,9 +139,7 @@ pub(super) fn fetch(
         let item = readable(bucket.get(key, store.clock()), now)?;
         numbers[1] |= match bucket.transactions().lock(key) {
             Some(lock) if Some(lock.txn_id) == holder => 0,
-            Some(lock) if holder.is_some() && bucket.transactions().may_wait(lock) => {
-                LOCKED | CONTESTED
-            }
+            Some(lock) if holder.is_some() && lock.may_wait => LOCKED | CONTESTED,
             Some(_) => LOCKED,
             None => 0,
         };
@@ -164,7 +171,7 @@ pub(super) fn fetch(
             collections.push(Reply::Array(vec![Reply::count(number), kind, rows]));
         }
         if bytes > effective(REPLY_BYTES_MAX) {
-            return Ok(too_long_to_fetch());
+            return too_large(allowance, too_long_to_fetch());
         }
     }
     if view.flags & WITH_LOG_TIME != 0 {
@@ -173,6 +180,24 @@ pub(super) fn fetch(
     replies[0] = Reply::Bulk(numbers.into_iter().flat_map(u64::to_le_bytes).collect());
     replies.append(&mut collections);
     PartialReply::of_list(replies, missing).map_err(ReadBlocked::Cold)
+}
+
+/// The answer to a request that is above the limits.
+pub(super) fn too_large(allowance: Allowance, refusal: Reply) -> Result<Reply, ReadBlocked> {
+    if allowance == Allowance::Step { Err(ReadBlocked::Large) } else { Ok(refusal) }
+}
+
+/// Answers an [`Op::Rows`](crate::command::encoding::Op::Rows): the next rows, and the number of
+/// all. Null if the key has another version by now.
+pub(super) fn rows(bucket: &Bucket, values: &mut Values<'_>, view: &CommandView<'_>) -> Reply {
+    let item = bucket.peek(view.key()).filter(|&item| version(Some(item)) == view.number(1));
+    let first = usize::try_from(view.number(2)).unwrap_or(usize::MAX);
+    let collection = item.and_then(|item| item.value().collection());
+    let Some(collection) = collection.filter(|it| first < it.len()) else { return Reply::Null };
+    let mut rows = Vec::new();
+    let next = encode_rows(collection, first, 4 * StepLimits::current().piece_bytes, &mut rows);
+    values.work += (next - first) as u64;
+    Reply::Array(vec![Reply::Bulk(rows), Reply::count(collection.len())])
 }
 
 /// The rows for a coordinator on another node; null if they are too large.

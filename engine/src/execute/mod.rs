@@ -7,6 +7,7 @@
 mod bitmap;
 pub(crate) mod bounds;
 mod carried_expiry;
+pub(crate) mod change;
 pub(crate) mod collections;
 mod copies;
 mod dispatch;
@@ -14,6 +15,7 @@ mod executor;
 pub(crate) mod fetch;
 mod generic;
 mod keys;
+pub(crate) mod large;
 mod lcs;
 pub(crate) mod log_command;
 mod long_string;

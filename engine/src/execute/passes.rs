@@ -7,24 +7,29 @@ use std::collections::BTreeMap;
 use std::mem;
 use std::sync::Arc;
 
-use crate::command::Command;
 use crate::command::encoding::{CommandView, Op};
+use crate::command::step::StepLimits;
 use crate::command::tiny_limits::effective;
+use crate::command::{COMMAND_BYTES_MAX, Command};
+use crate::execute::change::Change;
 use crate::execute::copies::Copies;
 use crate::execute::fetch::Need;
 use crate::execute::lookups::KeyLookups;
 use crate::execute::script_calls::Running;
-use crate::execute::work_budget::WorkBudget;
-use crate::execute::workspace::{Known, ScriptRunner, Workspace};
+use crate::execute::work_budget::{Allowance, WorkBudget};
+use crate::execute::workspace::{BYTES_MAX, Known, ScriptRunner, Setting, Workspace, keys_max};
 use crate::execute::{REPLY_BYTES_MAX, version};
 use crate::planted::{Bug, planted};
-use crate::store::stable_hash;
+use crate::store::{Collection, stable_hash};
 use crate::{Publication, Reply};
 
 /// Bytes of copies and replies from which a pass begins no further command.
 const FULL_BYTES: usize = 4 << 20;
 /// The same for work, in elements that are looked at. Replicas apply the edits in one turn.
 const FULL_WORK: u64 = 200_000;
+
+/// Passes of one attempt at one command.
+pub(crate) const PASSES_MAX: u32 = 100;
 
 /// A command of a batch.
 #[derive(Clone, Debug)]
@@ -64,6 +69,8 @@ pub(super) struct Pass {
     pub(super) publications: Vec<(usize, Publication)>,
     /// Bytes of all messages, and of the calls without an answer.
     pub(super) bytes: usize,
+    /// Bytes of the replies that the running transaction has so far.
+    pub(super) reply_bytes: usize,
     pub(super) is_cancelled: bool,
     /// The first limit that the running command has met. It writes nothing, and ends the pass.
     pub(super) refusal: Option<Reply>,
@@ -96,9 +103,8 @@ pub(crate) struct Executed {
 pub(crate) struct Evaluation {
     /// For the first commands of the batch, and at least one. The batch ends with them.
     pub(crate) results: Vec<Executed>,
-    /// At most one for each key, see [`crate::command::two_phase`]. The error is the reply to the
-    /// client.
-    pub(crate) changes: Result<Vec<Command>, Reply>,
+    /// At most one for each key. The error is the reply to the client.
+    pub(crate) changes: Result<Vec<Change>, Reply>,
     pub(crate) touched: Vec<Box<[u8]>>,
     /// Each with the position of the command that has raised it.
     pub(crate) questions: Vec<(usize, Question)>,
@@ -108,6 +114,8 @@ pub(crate) struct Evaluation {
     pub(crate) is_certain: bool,
     /// The last command has met a limit, and has written nothing.
     pub(crate) has_failed: bool,
+    /// That limit, or the error in `changes`, is the size of a step, or the memory of a large command.
+    pub(crate) is_exceeded: bool,
     /// That limit is the feature level, so the command will succeed later.
     pub(crate) lacks_level: bool,
     /// The last command was cancelled. Its reply is final, and nothing else counts.
@@ -129,6 +137,7 @@ impl Evaluation {
             is_guess: false,
             is_certain: true,
             has_failed: false,
+            is_exceeded: false,
             lacks_level: false,
             is_cancelled: false,
             needs_memory: false,
@@ -167,11 +176,16 @@ impl Workspace {
                 }
                 Question::Probe(..) | Question::Listing(_) => false,
             });
-        let changes = match self.has_questions() {
-            _ if has_failed => Ok(Vec::new()),
-            true if !is_guess => Ok(Vec::new()),
-            _ => self.copies.changes(),
+        let copies = mem::replace(&mut self.copies, Copies::new(0));
+        let (touched, changes) = if has_failed || (self.has_questions() && !is_guess) {
+            (copies.into_keys(), Ok(Vec::new()))
+        } else {
+            let Setting { allowance, bucket_count, .. } = self.setting;
+            let (keys, changes) =
+                copies.into_changes((allowance != Allowance::Log).then_some(bucket_count));
+            (keys, self.check_changes(&changes).map(|()| changes))
         };
+        let is_exceeded = (has_failed || changes.is_err()) && self.budget.is_exceeded();
         let Pass { mut questions, remote, is_cancelled, is_watch_broken, needs_memory, .. } =
             self.pass;
         questions.extend(remote.into_iter().filter_map(|(key, calls)| {
@@ -180,7 +194,6 @@ impl Workspace {
         // `WATCH` needs each version on its own. An earlier command of a batch may have changed it.
         let is_certain =
             (is_watch_broken || batch[0].command.op() == Op::Version) && results.len() == 1;
-        let touched = mem::replace(&mut self.copies, Copies::new(0)).into_keys();
         let lookups = self.executor.lookups;
         let evaluation = Evaluation {
             results,
@@ -190,12 +203,37 @@ impl Workspace {
             is_guess,
             is_certain,
             has_failed,
+            is_exceeded,
             lacks_level: self.pass.lacks_level,
             is_cancelled,
             needs_memory,
             lookups,
         };
         (evaluation, self.known)
+    }
+
+    /// Before anything is encoded: a renamed collection may have any size.
+    fn check_changes(&self, changes: &[Change]) -> Result<(), Reply> {
+        let whole = changes.iter().filter_map(Change::whole);
+        let sizes = whole.clone().map(Collection::packed_bytes);
+        let has_many_rows = match self.setting.allowance {
+            Allowance::Large(_) => return Ok(()),
+            Allowance::Step => {
+                whole.map(Collection::len).sum::<usize>() > StepLimits::current().searched
+            }
+            Allowance::Log => false,
+        };
+        if has_many_rows
+            || sizes.clone().any(|bytes| bytes > effective(COMMAND_BYTES_MAX))
+            || sizes.sum::<usize>() > effective(BYTES_MAX)
+        {
+            return Err(self.too_large(Reply::Error(format!(
+                "ERR not executed: a collection that is renamed, copied or stored as a result may \
+                 have {COMMAND_BYTES_MAX} bytes, and all of one transaction {BYTES_MAX}; build it \
+                 in parts"
+            ))));
+        }
+        Ok(())
     }
 
     fn has_questions(&self) -> bool {
@@ -212,18 +250,21 @@ impl Workspace {
         let (mut results, mut reply_bytes, mut work) = (Vec::with_capacity(batch.len()), 0, 0);
         for (position, member) in batch.iter().enumerate() {
             let is_full = self.copies.bytes() + self.pass.bytes + reply_bytes >= FULL_BYTES;
+            // A further command is to have most of the keys that a step allows.
+            let is_full = is_full || self.copies.key_count() > keys_max(self.setting.allowance) / 2;
             if position > 0 && (is_full || work >= FULL_WORK || is_late()) {
                 break;
             }
             self.pass.position = position;
             let seed = stable_hash(&(position as u64).to_le_bytes(), self.setting.seed);
-            self.budget = WorkBudget::new(seed);
+            self.budget = WorkBudget::of(self.setting.allowance, seed);
             self.script = Running::new(seed, member.listings.clone());
             let result = self.execute_command(&member.command.view(), run);
             let publications = mem::take(&mut self.pass.publications);
             match result {
                 Ok(reply) => {
-                    (reply_bytes, work) = (reply_bytes + reply.bytes(), work + self.budget.work());
+                    reply_bytes += reply.bytes_up_to(FULL_BYTES);
+                    work += self.budget.work();
                     results.push(Executed { reply, publications });
                 }
                 Err(reply) => {
@@ -247,7 +288,8 @@ impl Workspace {
                 return Ok(Reply::Null);
             }
         }
-        let (mut replies, mut bytes) = (Vec::new(), 0);
+        let mut replies = Vec::new();
+        self.pass.reply_bytes = 0;
         for step in view.steps().filter(|step| step.op != Op::Unchanged) {
             let result = match step.op {
                 Op::Script => {
@@ -261,6 +303,13 @@ impl Workspace {
                 }
             };
             self.check_size()?;
+            // A script may have returned a reply for which a core has no time.
+            if step.op == Op::Script
+                && self.setting.allowance == Allowance::Step
+                && result.as_ref().is_ok_and(is_above_step)
+            {
+                return Err(self.budget.exceeds_step().into());
+            }
             let is_caught = planted(Bug::LimitCaughtByPcall) && step.op == Op::Script;
             let reply = match self.pass.refusal.take().filter(|_| !is_caught) {
                 Some(Reply::Error(text)) if matches!(view.op, Op::Exec | Op::Script) => {
@@ -272,15 +321,33 @@ impl Workspace {
             if view.op != Op::Exec {
                 return Ok(reply);
             }
-            bytes += reply.bytes();
-            if bytes > effective(REPLY_BYTES_MAX) {
-                return Err(Reply::Error(format!(
+            self.pass.reply_bytes += reply.bytes();
+            if self.pass.reply_bytes > effective(REPLY_BYTES_MAX) && self.room_bytes().is_none() {
+                return Err(self.too_large(Reply::Error(format!(
                     "ERR the transaction would answer with more than {REPLY_BYTES_MAX} bytes, and \
                      was not executed; ask for fewer values at once"
-                )));
+                ))));
             }
             replies.push(reply);
         }
         Ok(Reply::Array(replies))
     }
+}
+
+fn is_above_step(reply: &Reply) -> bool {
+    reply.bytes_up_to(effective(REPLY_BYTES_MAX) + 1) > effective(REPLY_BYTES_MAX)
+}
+
+pub(crate) fn too_many_passes(passes: u32) -> Reply {
+    Reply::Error(format!(
+        "ERR not executed: after {passes} runs the script still uses keys that it has not \
+         declared, each found through the one before; pass them as KEYS, or split the script"
+    ))
+}
+
+pub(crate) fn too_long_to_save() -> Reply {
+    Reply::Error(format!(
+        "ERR the transaction would answer with more than the {COMMAND_BYTES_MAX} bytes that a \
+         session saves, and was not executed; ask for fewer values at once"
+    ))
 }

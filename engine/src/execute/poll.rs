@@ -16,6 +16,9 @@ pub(crate) fn evaluate(store: &Store, poll: &CommandView<'_>, now: LogClock) -> 
 
 fn elements(store: &Store, key: &[u8], condition: Condition<'_>, now: LogClock) -> usize {
     let Some(bucket) = store.bucket(SlotId::of_key(key)) else { return 0 };
+    if bucket.transactions().is_half_changed(key) {
+        return 0;
+    }
     let collection = bucket.get(key, now).and_then(|item| item.value().collection());
     let of_kind = |kind| collection.filter(|it| it.kind() == kind);
     match condition {

@@ -9,14 +9,16 @@ use std::sync::Arc;
 
 use crate::Reply;
 use crate::command::Command;
-use crate::command::encoding::CommandView;
+use crate::command::encoding::{CommandView, Op};
 use crate::command::properties::Role;
+use crate::command::step::StepLimits;
 use crate::command::tiny_limits::effective;
 use crate::execute::copies::Copies;
 use crate::execute::executor::Executor;
-use crate::execute::fetch::{Found, Probed};
+use crate::execute::fetch::{Found, Probed, too_large};
+use crate::execute::stop::ReadBlocked;
 use crate::execute::values::Values;
-use crate::execute::work_budget::WorkBudget;
+use crate::execute::work_budget::{Allowance, WorkBudget};
 use crate::execute::{REPLY_BYTES_MAX, version};
 use crate::planted::{Bug, planted};
 use crate::store::{Bucket, decode_reply, encode_reply};
@@ -32,31 +34,40 @@ const WORK_MAX: usize = 4_000_000;
 
 /// Whether a leader can execute a command on the collection of this key.
 pub(super) fn accepts(view: &CommandView<'_>, key: &[u8]) -> bool {
+    // Of the writes to a long string, these change nothing but its rows.
+    let edits_string = matches!(view.op, Op::Append | Op::SetRange | Op::BitField);
     view.op.properties().on == Role::Shard
-        && view.needs_rows()
+        && (view.needs_rows() || edits_string || (view.needs_values() && !view.may_write()))
         && view.keys().all(|other| other == key)
 }
 
 /// Answers a probe. The key's expiry does not matter: the coordinator has seen it alive.
-pub(super) fn answer(bucket: &Bucket, values: &mut Values<'_>, probe: &CommandView<'_>) -> Reply {
+pub(super) fn answer(
+    bucket: &Bucket,
+    values: &mut Values<'_>,
+    probe: &CommandView<'_>,
+    allowance: Allowance,
+) -> Result<Reply, ReadBlocked> {
     let (key, item) = (probe.key(), bucket.peek(probe.key()));
     let is_meant = version(item) == probe.number(1) || planted(Bug::ProbeIgnoresVersion);
     let Some(collection) = item.and_then(|item| item.value().collection()).filter(|_| is_meant)
     else {
-        return Reply::Null;
+        return Ok(Reply::Null);
     };
     let (mut copies, mut executor) = (Copies::new(0), Executor::new(probe.at.0));
     let collection = Some(Arc::clone(collection));
     copies.add(key, &Found { version: version(item), collection, ..Found::default() });
     let (mut answers, mut bytes) = (Vec::new(), 0);
+    let is_step = allowance == Allowance::Step;
+    let work_max = if is_step { 2 * StepLimits::current().searched } else { effective(WORK_MAX) };
     for (command, seed) in probe.args().skip(3).zip(0..) {
         let Some(view) = CommandView::parse(command).filter(|view| accepts(view, key)) else {
-            return Reply::error("ERR malformed command");
+            return Ok(Reply::error("ERR malformed command"));
         };
-        if values.work > effective(WORK_MAX) as u64 {
-            return too_much();
+        if values.work > work_max as u64 {
+            return too_large(allowance, too_much());
         }
-        let budget = WorkBudget::new(probe.number(2).cast_unsigned() ^ seed);
+        let budget = WorkBudget::of(allowance, probe.number(2).cast_unsigned() ^ seed);
         let reply = encode_reply(&executor.execute(&mut copies, &view, &budget));
         values.work += budget.work();
         let (exists, (edits, has_grown)) = (copies.get(key).is_some(), copies.take_edits(key));
@@ -65,15 +76,15 @@ pub(super) fn answer(bucket: &Bucket, values: &mut Values<'_>, probe: &CommandVi
             | (u8::from(budget.has_met_limit()) * LIMIT);
         let answer = [Reply::Bulk(reply), Reply::Bulk([&[flags], &edits[..]].concat())];
         bytes += answer.iter().map(Reply::bytes).sum::<usize>();
-        if bytes > effective(REPLY_BYTES_MAX) {
-            return too_much();
+        if bytes > effective(REPLY_BYTES_MAX) || budget.is_exceeded() {
+            return too_large(allowance, too_much());
         }
         answers.extend(answer);
         if !exists {
             break;
         }
     }
-    Reply::Array(answers)
+    Ok(Reply::Array(answers))
 }
 
 /// The commands on one remote collection, or their results, exceed what a probe may have.

@@ -10,7 +10,7 @@ pub(crate) use crate::execute::partial_reply::PartialReply;
 use crate::execute::partial_reply::{Pending, ReadSnapshot};
 pub(crate) use crate::execute::stop::{ReadBlocked, readable};
 use crate::execute::values::{FOREIGN_SLOT, Values};
-use crate::execute::work_budget::WorkBudget;
+use crate::execute::work_budget::{Allowance, WorkBudget};
 use crate::execute::{dispatch, fetch, probe};
 use crate::store::{LogClock, Store};
 use crate::values::cache::Cache;
@@ -24,6 +24,7 @@ pub(crate) struct Occasion {
     pub(crate) seed: u64,
     /// The reply stays on this node.
     pub(crate) is_local: bool,
+    pub(crate) allowance: Allowance,
 }
 
 /// Answers a read.
@@ -31,26 +32,29 @@ pub(crate) fn read(
     store: &Store,
     values: &mut Values<'_>,
     view: &CommandView<'_>,
-    Occasion { now, seed, is_local }: Occasion,
+    Occasion { now, seed, is_local, allowance }: Occasion,
 ) -> Result<Reply, ReadBlocked> {
     if view.op == Op::Fetch {
-        return fetch::fetch(store, values, view, now, is_local);
+        return fetch::fetch(store, values, view, now, (is_local, allowance));
     }
     let Some(bucket) = store.bucket(view.slot) else {
         return Ok(Reply::error(FOREIGN_SLOT));
     };
     if view.op == Op::Probe {
-        return Ok(probe::answer(bucket, values, view));
+        return probe::answer(bucket, values, view, allowance);
+    }
+    if view.op == Op::Rows {
+        return Ok(fetch::rows(bucket, values, view));
     }
     if view.op == Op::Recall {
         let (tag, fingerprint) = view.recalled_tag();
         let saved = bucket.sessions().recall(tag, fingerprint);
         return Ok(saved.map_or(Reply::Null, |reply| Reply::Array(vec![reply])));
     }
-    let budget = WorkBudget::new(seed);
+    let budget = WorkBudget::of(allowance, seed);
     let reply = dispatch::read(Items::Shared(bucket), values, view, (store.clock(), now), &budget);
     values.work += budget.work();
-    reply
+    if budget.is_exceeded() { Err(ReadBlocked::Large) } else { reply }
 }
 
 impl PartialReply {

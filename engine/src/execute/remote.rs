@@ -27,6 +27,8 @@ impl Workspace {
     pub(super) fn execute_remotely(&mut self, view: &CommandView<'_>) -> Reply {
         let remote: Vec<_> = view.keys().filter(|key| self.is_remote(key)).collect();
         let reply = match view.op {
+            // Its work is for this node's thread, not for the core of the leader.
+            _ if self.room_bytes().is_some() => None,
             _ if probe::accepts(view, remote[0]) => Some(self.replay(view, remote[0])),
             Op::LMove => self.move_element(view),
             Op::SMove => self.move_member(view),

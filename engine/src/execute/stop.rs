@@ -28,6 +28,8 @@ pub(crate) enum ReadBlocked {
     Cold(PartialReply),
     /// A value is unreadable on this replica for now, see [`crate::group::missing_values`].
     ValueMissing,
+    /// It is more than a step, so no core answers it.
+    Large,
 }
 
 impl From<CommandError> for Stop {

@@ -3,7 +3,7 @@
 //! The leader has checked locks and conditions, and the changes are final. So nothing here depends
 //! on another bucket, which a checkpoint may hold at another index, and no value is read.
 
-use coracle_raft::LogIndex;
+use coracle_raft::{LogIndex, Payload};
 
 use crate::Reply;
 use crate::command::Command;
@@ -15,6 +15,9 @@ use crate::execute::log_command::LogCommand;
 use crate::execute::values::Values;
 use crate::planted::{Bug, planted};
 use crate::store::{Attempt, Bucket, Item, Kind, LogClock, Pair, REPLY_BYTES, decode_reply};
+
+/// Locking or changing a key takes about as long as looking at so many elements.
+const KEY_WORK: u64 = 16;
 
 /// Executes an entry, or the share that this bucket has in it.
 pub(super) fn execute(
@@ -29,7 +32,12 @@ pub(super) fn execute(
             entry.change(&view);
         }
         (Op::Prepare, Some(txn_id)) => entry.prepare(txn_id),
+        (Op::Stage, Some(txn_id)) => entry.stage(txn_id),
         (Op::Decide, Some(txn_id)) => return entry.decide(txn_id).into_reply(),
+        (Op::FinishPiece, Some(txn_id)) => entry.finish_piece(txn_id),
+        (Op::Finish, Some(txn_id)) if entry.bucket.transactions().is_staging(txn_id) => {
+            entry.end_staging(txn_id, view.flags & COMMIT != 0);
+        }
         (Op::Finish, Some(txn_id)) => {
             if let Some(prepare) = entry.release(txn_id).filter(|_| view.flags & COMMIT != 0) {
                 entry.change(&prepare.view());
@@ -43,16 +51,16 @@ pub(super) fn execute(
     Reply::OK
 }
 
-/// Makes the changes of a prepare as its outcome would at this entry and time, on a backup's copies
-/// of its keys. It removes no expired key: the copies have no locks, and another prepare may be
-/// about to give that key more time.
+/// Makes the changes of a prepare or a piece as its outcome would at this entry and time, on a
+/// backup's copies of its keys. It removes no expired key: the copies have no locks, and another
+/// prepare may be about to give that key more time.
 pub(crate) fn commit_ahead(
     bucket: &mut Bucket,
     values: &mut Values<'_>,
-    prepare: &Command,
+    view: CommandView<'_>,
     (index, clock): (LogIndex, LogClock),
 ) {
-    let (view, payload) = (prepare.view(), prepare.payload());
+    let payload = &Payload::new(&[][..], 0);
     let command = LogCommand { view, payload, location: None, index, clock, needs_reply: false };
     Entry { bucket, values, command }.change_keys(&view);
 }
@@ -84,24 +92,72 @@ impl Entry<'_, '_> {
         }
     }
 
+    /// As [`Entry::prepare`]. Its abort raises the floor, so no piece begins the transaction again.
+    fn stage(&mut self, txn_id: TransactionId) {
+        let LogCommand { view, index, .. } = self.command;
+        let table = self.bucket.transactions();
+        let is_late = self.bucket.has_slot(txn_id.decider)
+            && txn_id.number <= table.floor()
+            && !table.is_staging(txn_id);
+        if !is_late {
+            self.values.work += KEY_WORK * view.arg_count() as u64;
+            self.bucket.change_tables(|tables| tables.transactions.stage(txn_id, index, &view));
+        }
+    }
+
+    fn end_staging(&mut self, txn_id: TransactionId, is_committed: bool) {
+        self.bucket.change_tables(|tables| tables.transactions.end_staging(txn_id, is_committed));
+    }
+
+    fn finish_piece(&mut self, txn_id: TransactionId) {
+        let last = self.command.view.piece();
+        let taken = self.bucket.change_tables(|it| it.transactions.take_piece(txn_id, last));
+        if let Some((piece, is_committed)) = taken {
+            self.values.work += KEY_WORK * piece.view().arg_count() as u64;
+            if is_committed {
+                self.change_keys(&piece.view());
+            }
+        }
+    }
+
     fn decide(&mut self, txn_id: TransactionId) -> Verdict {
-        let LogCommand { view, index, clock, .. } = self.command;
+        let LogCommand { view, index, .. } = self.command;
         if self.bucket.transactions().decided().contains_key(&txn_id) {
             return Verdict::Committed;
         }
-        let prepare = match (self.release(txn_id), view.flags & COMMIT != 0) {
-            (Some(prepare), true) => prepare,
+        let (is_staged, commits) =
+            (self.bucket.transactions().is_staging(txn_id), view.flags & COMMIT != 0);
+        let prepare = self.release(txn_id);
+        let verdict = match (is_staged || prepare.is_some(), commits) {
+            (true, true) => self.save_reply(),
             // A commit is sent once, so no earlier one can be forgotten.
-            (Some(_), false) | (None, true) => return Verdict::Aborted,
-            (None, false) if txn_id.number <= self.bucket.transactions().floor() => {
-                return Verdict::Forgotten;
+            (true, false) | (false, true) => Verdict::Aborted,
+            (false, false) if txn_id.number <= self.bucket.transactions().floor() => {
+                Verdict::Forgotten
             }
-            (None, false) if planted(Bug::LatePrepareAccepted) => return Verdict::Aborted,
-            (None, false) => {
-                self.bucket.change_tables(|tables| tables.transactions.raise_floor(txn_id));
-                return Verdict::Aborted;
+            (false, false) if planted(Bug::LatePrepareAccepted) => Verdict::Aborted,
+            (false, false) => {
+                self.raise_floor(txn_id);
+                Verdict::Aborted
             }
         };
+        if is_staged {
+            self.end_staging(txn_id, verdict == Verdict::Committed);
+            if verdict != Verdict::Committed && !planted(Bug::PieceReopensAbort) {
+                self.raise_floor(txn_id);
+            }
+        }
+        if verdict == Verdict::Committed {
+            prepare.inspect(|prepare| self.change(&prepare.view()));
+            let participants = decode_slots(view.arg(1)).expect("they were checked by parse");
+            self.bucket.change_tables(|it| it.transactions.decide(txn_id, index, participants));
+        }
+        verdict
+    }
+
+    /// Saves the reply of a commit in its session, if it has one. Returns whether it may commit.
+    fn save_reply(&mut self) -> Verdict {
+        let LogCommand { view, clock, .. } = self.command;
         if let Some((tag, fingerprint, encoded)) = view.decided_reply() {
             let reply_bytes = u32::try_from(REPLY_BYTES + encoded.len()).unwrap_or(u32::MAX);
             let attempt = Attempt { tag, fingerprint, reply_bytes };
@@ -111,10 +167,11 @@ impl Entry<'_, '_> {
             let Some(reply) = decode_reply(encoded) else { return Verdict::Aborted };
             self.bucket.change_tables(|tables| tables.sessions.save(&attempt, &reply, clock.log));
         }
-        self.change(&prepare.view());
-        let participants = decode_slots(view.arg(1)).expect("they were checked by parse");
-        self.bucket.change_tables(|tables| tables.transactions.decide(txn_id, index, participants));
         Verdict::Committed
+    }
+
+    fn raise_floor(&mut self, txn_id: TransactionId) {
+        self.bucket.change_tables(|tables| tables.transactions.raise_floor(txn_id));
     }
 
     fn forget(&mut self, txn_id: TransactionId) {
@@ -142,9 +199,15 @@ impl Entry<'_, '_> {
         let LogCommand { index: version, clock, .. } = self.command;
         let changes = |part: &CommandView<'_>| {
             matches!(part.op, Op::Set | Op::Splice | Op::Del | Op::Expire | Op::Persist)
+                || part.renames()
         };
+        // All at once: the new key of one rename may be the old key of another.
+        let renames = transaction.renames().then(|| transaction.parts().filter(|it| it.renames()));
+        let renamed = renames.into_iter().flatten().map(|part| self.bucket.take(part.key()));
+        let mut renamed = renamed.collect::<Vec<_>>().into_iter();
         for part in transaction.parts().filter(changes) {
-            let key = part.key();
+            let key = if part.renames() { part.arg(1) } else { part.key() };
+            let moved = part.renames().then(|| renamed.next()).flatten().flatten();
             let expiry = match part.time_to_live() {
                 Some(ms) => clock.expiry_in(ms),
                 None if part.flags & set::KEEP_TTL != 0 => {
@@ -163,6 +226,10 @@ impl Entry<'_, '_> {
                     let checksum = crc32c::crc32c(part.bytes());
                     self.bucket.insert(Item { pair, version, expires_at, checksum })
                 }
+                (Op::RenameInSlot, Some(expires_at)) => moved.and_then(|mut item| {
+                    let pair = Pair::new(key, item.pair.take_value());
+                    self.bucket.insert(Item { pair, version, expires_at, ..item })
+                }),
                 (op, Some(at)) => {
                     let old = (op == Op::Splice).then(|| self.splice(&part)).flatten();
                     self.bucket.update(key, |item| (item.expires_at, item.version) = (at, version));

@@ -8,17 +8,24 @@ use std::fmt;
 
 use crate::command::Script;
 use crate::command::encoding::CommandView;
+use crate::command::step::StepLimits;
 use crate::command::tiny_limits::effective;
-use crate::execute::copies::{BYTES_MAX, Copies};
+use crate::execute::copies::Copies;
 use crate::execute::executor::Executor;
 use crate::execute::fetch::{Found, Need};
 use crate::execute::passes::{Pass, Question};
 use crate::execute::script_calls::Running;
 use crate::execute::work_budget::{Allowance, WorkBudget};
+use crate::store::Kind;
 use crate::{FeatureLevel, Reply};
 
-/// Keys of one command, or of one batch: a core goes through them in one turn.
-pub(crate) const KEYS_MAX: usize = 100_000;
+/// Keys of one command below feature level 6: a core goes through them in one turn.
+const KEYS_MAX: usize = 100_000;
+/// Bytes of strings and edits of a command that is not large, and of the collections that it writes
+/// whole.
+pub(super) const BYTES_MAX: usize = 32 << 20;
+/// Memory that a key takes in a pass: its copy, its question and its change.
+const KEY_BYTES: usize = 512;
 /// Keys that a command may have to get all rows of those that were not fetched. The next command
 /// is likely to want them, but not if this one deletes thousands.
 const GENEROUS_KEYS_MAX: usize = 16;
@@ -57,6 +64,7 @@ pub(crate) struct Setting {
     /// Neither replies nor changes depend on what the keys hold, so nothing was fetched.
     pub(crate) is_blind: bool,
     pub(crate) allowance: Allowance,
+    pub(crate) bucket_count: u16,
 }
 
 impl fmt::Debug for Workspace {
@@ -73,7 +81,7 @@ impl Workspace {
             copies: Copies::new(setting.fetch_ms),
             executor: Executor::new(setting.wall),
             pass: Pass::default(),
-            budget: WorkBudget::new(0),
+            budget: WorkBudget::of(setting.allowance, 0),
             script: Running::default(),
         }
     }
@@ -102,17 +110,27 @@ impl Workspace {
         let is_generous = view.keys().nth(GENEROUS_KEYS_MAX).is_none();
         let wanted = if is_generous { need.max(Need::Rows) } else { need };
         let (mut is_short, mut is_remote) = (false, false);
-        for key in view.keys() {
+        for (position, key) in view.keys().enumerate() {
             self.touch(key, wanted);
-            if need == Need::Metadata || self.copies.original(key).is_none() {
-                continue;
+            // One call of a script may have any number of keys.
+            if position % GENEROUS_KEYS_MAX == GENEROUS_KEYS_MAX - 1
+                && self.setting.allowance != Allowance::Log
+                && let Err(refusal) = self.check_size()
+            {
+                return self.refuse(refusal);
             }
+            let Some(item) = self.copies.original(key).filter(|_| need > Need::Metadata) else {
+                continue;
+            };
+            let is_long = item.value().collection().is_some_and(|it| it.kind() == Kind::String);
+            let need = if is_long { need.max(Need::Rows) } else { need };
             if self.known[key].need < need.min(Need::Rows) {
-                self.ask(Question::Key(key.into(), wanted));
+                self.ask(Question::Key(key.into(), wanted.max(need)));
                 is_short = true;
             }
             is_remote |= need >= Need::Rows && self.is_remote(key);
         }
+        self.budget.set_held(self.held_bytes());
         let reply = match () {
             () if is_short => self.assume_empty(view),
             () if is_remote => self.execute_remotely(view),
@@ -153,18 +171,49 @@ impl Workspace {
         self.executor.execute(&mut empty, view, &self.budget)
     }
 
-    pub(super) fn check_size(&self) -> Result<(), Reply> {
-        if self.copies.key_count().max(self.pass.questions.len()) > effective(KEYS_MAX) {
-            return Err(too_many_keys());
-        }
-        if self.copies.bytes() + self.pass.bytes <= effective(BYTES_MAX) {
-            return Ok(());
-        }
-        Err(Reply::Error(format!(
-            "ERR the values of the transaction grew beyond {BYTES_MAX} bytes, and it was not \
-             executed; use fewer keys at once"
-        )))
+    /// The memory that the pass has taken so far.
+    pub(super) fn held_bytes(&self) -> usize {
+        let Self { copies, pass, .. } = self;
+        copies.bytes()
+            + copies.tree_bytes()
+            + KEY_BYTES * copies.key_count()
+            + pass.bytes
+            + pass.reply_bytes
     }
+
+    pub(super) fn check_size(&self) -> Result<(), Reply> {
+        let allowance = self.setting.allowance;
+        if let Allowance::Large(_) = allowance {
+            self.budget.set_held(self.held_bytes());
+            return Ok(self.budget.check_reply(0)?);
+        }
+        let refusal = if self.copies.key_count().max(self.pass.questions.len())
+            > keys_max(allowance)
+        {
+            too_many_keys()
+        } else if self.copies.bytes() + self.pass.bytes > effective(BYTES_MAX) {
+            Reply::Error(format!(
+                "ERR the values of the transaction grew beyond {BYTES_MAX} bytes, and it was not \
+                 executed; use fewer keys at once"
+            ))
+        } else {
+            return Ok(());
+        };
+        Err(self.too_large(refusal))
+    }
+
+    /// The error of a command that exceeds a limit on its size, given that below feature level 6.
+    pub(super) fn too_large(&self, refusal: Reply) -> Reply {
+        match self.setting.allowance {
+            Allowance::Step => self.budget.exceeds_step().into(),
+            Allowance::Log | Allowance::Large(_) => refusal,
+        }
+    }
+}
+
+/// Keys of a batch that is not large.
+pub(crate) fn keys_max(allowance: Allowance) -> usize {
+    if allowance == Allowance::Log { effective(KEYS_MAX) } else { StepLimits::current().keys }
 }
 
 pub(crate) fn too_many_keys() -> Reply {

@@ -127,11 +127,14 @@ impl Group {
             return self.check_applied(index, turn);
         }
         if view.op.is_two_phase() && view.op != Op::Decide {
-            // It was answered at commit.
             for (bucket, command) in shares(&self.store, &command, |it| self.blocked.holds(it)) {
                 let (location, task) = (None, None);
                 let step = BlockedStep::Write { index, command, location, before, clock, task };
                 self.execute_in_order(bucket, step, turn);
+            }
+            // All others were answered at commit.
+            if let Some(task) = task {
+                turn.out.reply(task.origin, Reply::OK);
             }
             return self.leave_receipt(&view, index, clock, turn);
         }

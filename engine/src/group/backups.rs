@@ -158,13 +158,13 @@ impl Group {
         let name = (self.raft.term(), self.backups.opened);
         let (index, clock) = (self.applied, self.now(turn.clocks));
         let buckets = &self.store.buckets()[indexes.clone()];
-        let decided = buckets.iter().flat_map(|it| it.transactions().decided().keys());
+        let decided = buckets.iter().flat_map(|it| it.transactions().committed());
         let head = ViewHead {
             name: (name.0.get(), name.1),
             index: index.get(),
             clock: ShardClock { log_ms: clock.log, ahead_ms: clock.ahead },
             buckets: buckets.iter().map(BucketHead::of).collect(),
-            decided: decided.copied().collect(),
+            decided: decided.collect(),
         };
         let oldest_segment = buckets.iter().filter_map(|it| it.live().oldest()).min();
         let begin = |at| (at, self.store.change(at, |bucket| BucketView::new(bucket, index)));

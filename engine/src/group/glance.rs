@@ -6,10 +6,11 @@ use crate::command::Command;
 use crate::execute::lookups::KeyLookups;
 use crate::execute::read::{Occasion, read, readable};
 use crate::execute::values::Values;
+use crate::execute::work_budget::Allowance;
 use crate::group::Group;
 use crate::group::clocks::Clocks;
 use crate::planted::{Bug, planted};
-use crate::store::Item;
+use crate::store::{Item, Kind};
 use crate::values::cache::Cache;
 use crate::values::located::Fetched;
 
@@ -36,14 +37,15 @@ impl Group {
     pub(crate) fn peek(
         &self,
         command: &Command,
-        seed: u64,
+        (seed, allowance): (u64, Allowance),
         cache: &mut Cache,
         clocks: &Clocks,
     ) -> Option<Peek> {
         let (raft, fetched, now) =
             (cache.is_on().then_some(&self.raft), Fetched::new(), self.now(clocks));
         let mut values = Values::new(cache, raft, &fetched);
-        let occasion = Occasion { now, seed: !seed ^ now.log.rotate_left(32), is_local: true };
+        let seed = !seed ^ now.log.rotate_left(32);
+        let occasion = Occasion { now, seed, is_local: true, allowance };
         let reply = read(&self.store, &mut values, &command.view(), occasion).ok()?;
         Some(Peek { reply, lookups: values.lookups, work: values.work })
     }
@@ -66,6 +68,9 @@ impl Group {
 
     /// The string of an item here as a reply, if it is in memory; null for a collection.
     pub(crate) fn string_reply(&self, item: &Item, cache: &mut Cache) -> Option<Reply> {
+        if item.value().collection().is_some_and(|it| it.kind() == Kind::String) {
+            return None;
+        }
         let (raft, fetched) = (cache.is_on().then_some(&self.raft), Fetched::new());
         let reply = Values::new(cache, raft, &fetched).reply(item).ok()?;
         Some(reply).filter(|reply| !matches!(reply, Reply::Error(_)))

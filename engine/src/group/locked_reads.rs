@@ -6,13 +6,13 @@
 
 use coracle_raft::LogIndex;
 
-use crate::SlotId;
 use crate::command::encoding::Op;
 use crate::group::turn::Turn;
 use crate::group::{Committed, Group};
 use crate::planted::{Bug, planted};
 use crate::request::{Task, contended};
 use crate::store::{Bucket, Lock, LogClock};
+use crate::{FeatureLevel, ReadMode, SlotId};
 
 /// Times in a tick that a follower asks for the commit index on behalf of held reads.
 const COMMIT_REQUESTS_MAX: u8 = 8;
@@ -20,8 +20,10 @@ const COMMIT_REQUESTS_MAX: u8 = 8;
 impl Group {
     /// Whether a confirmed read has to wait for a transaction.
     pub(super) fn meets_lock(&self, task: &mut Task, now: LogClock) -> bool {
-        // Locks are not on saved replies, and a probe names the version that it reads.
-        if matches!(task.command.op(), Op::Recall | Op::Probe) || planted(Bug::ReadIgnoresLock) {
+        // Locks are not on saved replies, and the other two name the version that they read.
+        if matches!(task.command.op(), Op::Recall | Op::Probe | Op::Rows)
+            || planted(Bug::ReadIgnoresLock)
+        {
             return false;
         }
         if task.locks_up_to == LogIndex::ZERO {
@@ -30,8 +32,10 @@ impl Group {
         let (view, mut up_to) = (task.command.view(), task.locks_up_to);
         if view.op.is_keyspace_wide() {
             let has_lock = |bucket: &Bucket| {
-                let mut locks = bucket.transactions().locks();
-                locks.any(|(key, lock)| lock.index <= up_to || is_expired(bucket, key, now))
+                bucket
+                    .transactions()
+                    .locks()
+                    .any(|(key, lock)| stops(bucket, key, lock, up_to, now))
             };
             return self.store.buckets().iter().any(has_lock);
         }
@@ -48,12 +52,12 @@ impl Group {
             let lock = bucket.transactions().lock(key).filter(|lock| Some(lock.txn_id) != holder);
             // Its owner may be waiting for the locks of this fetch, which reports a conflict.
             let may_deadlock = |lock: &Lock| {
-                holder.is_some()
-                    && bucket.transactions().may_wait(*lock)
-                    && !planted(Bug::FetchWaitsWithLocks)
+                holder.is_some() && lock.may_wait && !planted(Bug::FetchWaitsWithLocks)
             };
-            let lock = lock.filter(|lock| !may_deadlock(lock));
-            lock.is_some_and(|lock| lock.index <= up_to || is_expired(bucket, key, now))
+            // A committed transaction waits for nothing.
+            let lock =
+                lock.filter(|it| !may_deadlock(it) || bucket.transactions().is_applying(*it));
+            lock.is_some_and(|lock| stops(bucket, key, lock, up_to, now))
         })
     }
 
@@ -61,9 +65,9 @@ impl Group {
     /// another within a turn, a read that has to wait for later locks would never see free keys.
     pub(super) fn serves_reads_first(&self) -> bool {
         let is_prepare = |next: &Committed| {
-            next.command
-                .as_ref()
-                .is_ok_and(|it| it.as_ref().is_some_and(|it| it.op() == Op::Prepare))
+            next.command.as_ref().is_ok_and(|it| {
+                it.as_ref().is_some_and(|it| matches!(it.op(), Op::Prepare | Op::Stage))
+            })
         };
         self.locks.has_reads_to_recheck()
             && self.queue.front().is_some_and(is_prepare)
@@ -90,11 +94,23 @@ impl Group {
         }
         // An earlier read of its pipeline that looked at its bucket again would get behind it.
         self.reads.note_executed(&task);
+        let is_nearly_late = (turn.tick + 1..=turn.tick + 2).contains(&task.deadline);
+        // Only the leader knows whether the lock is of a long transaction, and worth more time.
+        if is_nearly_late && !self.leads() && turn.map.level() >= FeatureLevel::V6 {
+            return turn.out.retries.push(Task { read_mode: ReadMode::Leader, ..task });
+        }
         if task.deadline <= turn.tick {
             return turn.out.reply(task.origin, contended());
         }
         self.locks.reads.push(task);
     }
+}
+
+/// Whether a read that was confirmed at `up_to` waits for a lock.
+fn stops(bucket: &Bucket, key: &[u8], lock: Lock, up_to: LogIndex, now: LogClock) -> bool {
+    lock.index <= up_to
+        || (bucket.transactions().is_applying(lock) && !planted(Bug::OldReadPassesHalfKey))
+        || is_expired(bucket, key, now)
 }
 
 /// Whether a locked key is past its time. No read can come before the transaction then: that may

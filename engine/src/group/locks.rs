@@ -11,7 +11,7 @@ use std::mem;
 use coracle_raft::{EntryKind, LogIndex, Term};
 
 use crate::command::Command;
-use crate::command::encoding::{CommandView, Op};
+use crate::command::encoding::{CommandView, Op, op_of};
 use crate::command::transaction_id::TransactionId;
 use crate::command::two_phase::{AGAIN, Vote, WAITS};
 use crate::execute::version;
@@ -63,8 +63,9 @@ impl Locks {
         let view = command.view();
         match (view.op, view.txn_id()) {
             (Op::Prepare, Some(_)) if planted(Bug::LockedWhenApplied) => {}
-            (Op::Prepare, Some(txn_id)) => {
-                self.claims.extend(view.keys().map(|key| (key.into(), Lock { txn_id, index })));
+            (Op::Prepare | Op::Stage, Some(txn_id)) => {
+                let lock = Lock::of(txn_id, index, &view);
+                self.claims.extend(view.keys().map(|key| (key.into(), lock)));
             }
             (Op::Apply | Op::Finish, Some(txn_id)) => {
                 self.releases.insert(txn_id, index);
@@ -92,6 +93,11 @@ impl Locks {
         self.reads.extract_if(.., |task| task.is_pipelined)
     }
 
+    /// Whether outcomes are on their way, whose keys count as free already.
+    pub(super) fn has_releases(&self) -> bool {
+        !self.releases.is_empty()
+    }
+
     pub(super) const fn held_reads(&self) -> usize {
         self.reads.len()
     }
@@ -108,13 +114,23 @@ impl Locks {
         self.commands.drain(..).chain(self.reads.drain(..))
     }
 
+    /// Takes out the commands and reads that `leaves` selects.
+    pub(super) fn extract(&mut self, mut leaves: impl FnMut(&mut Task) -> bool) -> Vec<Task> {
+        let mut left: Vec<_> = self.commands.extract_if(.., &mut leaves).collect();
+        self.bytes -= left.iter().map(Task::size_bytes).sum::<usize>();
+        left.extend(self.reads.extract_if(.., leaves));
+        left
+    }
+
     /// Whether a read must wait because one before it in its pipeline does.
     pub(super) fn has_read_before(&self, task: &Task) -> bool {
         is_behind(task, &self.reads)
     }
 
+    /// The keys of a staged transaction are free only when their pieces are applied.
     fn is_released(&self, lock: Lock) -> bool {
-        self.releases.get(&lock.txn_id).is_some_and(|&index| index > lock.index)
+        (lock.piece == 0 || planted(Bug::StagedKeysFreedEarly))
+            && self.releases.get(&lock.txn_id).is_some_and(|&index| index > lock.index)
     }
 }
 
@@ -131,7 +147,9 @@ impl Group {
             return Admission::Waits;
         }
         let is_locked = match task.command.op() {
-            Op::Apply | Op::Prepare => return self.vote(&task.command.view(), self.now(clocks)),
+            Op::Apply | Op::Prepare | Op::Stage => {
+                return self.vote(&task.command.view(), self.now(clocks));
+            }
             _ if self.store.totals().prepared == 0 && self.locks.claims.is_empty() => false,
             _ if planted(Bug::WriteIgnoresLock) => false,
             Op::Flush => true,
@@ -147,19 +165,29 @@ impl Group {
 
     fn vote(&self, view: &CommandView<'_>, now: LogClock) -> Admission {
         let (own, mut floor) = (view.txn_id(), 0);
-        let is_first = view.op == Op::Prepare && view.flags & AGAIN == 0;
+        let is_piece = view.op == Op::Stage;
+        let is_first = match is_piece {
+            true => view.piece() == 1,
+            false => view.op == Op::Prepare && view.flags & AGAIN == 0,
+        };
         let is_flush = |task: &Task| task.command.op() == Op::Flush;
         // New locks must not keep a flush waiting for ever.
         let mut must_wait = is_first && self.locks.commands.iter().any(is_flush);
         for key in view.keys() {
             must_wait |= self.holder(key).is_some_and(|holder| Some(holder) != own);
-            if let Some(bucket) = self.store.bucket(SlotId::of_key(key)).filter(|_| is_first) {
+            if is_first
+                && !is_piece
+                && let Some(bucket) = self.store.bucket(SlotId::of_key(key))
+            {
                 floor = floor.max(bucket.transactions().floor());
                 must_wait |= bucket.transactions().bytes() > TABLE_BYTES_MAX;
             }
         }
+        if let Some(own) = own.filter(|_| is_piece && is_first) {
+            floor = self.store.bucket(own.decider).map_or(0, |it| it.transactions().floor());
+        }
         let is_late = own.is_some_and(|own| own.number <= floor);
-        let may_wait = own.is_none() || (is_first && view.flags & WAITS != 0);
+        let may_wait = own.is_none() || ((is_first || is_piece) && view.flags & WAITS != 0);
         if must_wait && may_wait && !is_late {
             Admission::Waits
         } else if must_wait || is_late || !self.conditions_hold(view, now) {
@@ -170,7 +198,7 @@ impl Group {
     }
 
     /// The newest lock of a key, also if an entry on its way releases it.
-    fn newest_lock(&self, key: &[u8]) -> Option<Lock> {
+    pub(super) fn newest_lock(&self, key: &[u8]) -> Option<Lock> {
         self.locks.claims.get(key).copied().or_else(|| self.store.lock(key))
     }
 
@@ -196,8 +224,17 @@ impl Group {
                     if Some(lock.txn_id) == own
                         && bucket.transactions().lock(key) == Some(lock)
                         && !self.locks.is_released(lock) => {}
-                None if !self.blocked.holds(index) => drop(exposed.insert(key)),
-                _ => return false,
+                _ if self.blocked.holds(index) => return false,
+                // An earlier piece of the same transaction, applied or not.
+                Some(lock) if Some(lock.txn_id) == own && lock.piece > 0 => {
+                    match bucket.transactions().lock(key) {
+                        Some(stored) if stored.txn_id == lock.txn_id => {}
+                        Some(_) => return false,
+                        None => drop(exposed.insert(key)),
+                    }
+                }
+                Some(_) => return false,
+                None => drop(exposed.insert(key)),
             }
         }
         let mut unapplied = self.applied.next().get()..=self.raft.last_index().get();
@@ -210,6 +247,8 @@ impl Group {
     fn may_change(&self, index: LogIndex, keys: &BTreeSet<&[u8]>) -> bool {
         let Some(entry) = self.raft.recent_entry(index) else { return true };
         let command = (entry.kind == EntryKind::Command).then(|| entry.payload.bytes());
+        // The keys of a piece stay locked until it is applied.
+        let command = command.filter(|bytes| op_of(bytes) != Some(Op::Stage));
         command.and_then(CommandView::parse).is_some_and(|view| {
             let mut writes = view.steps().filter(CommandView::may_write);
             // A new distance from the wall clock may end any key.
@@ -242,7 +281,8 @@ impl Group {
     pub(super) fn update_locks(&mut self) {
         if self.locks.known_in.is_none() && self.leads() && self.knows_the_past() {
             (self.locks.known_in, self.locks.has_changed) = (Some(self.raft.term()), true);
-            let waiting = self.blocked.commands().filter(|(_, it)| it.op() == Op::Prepare);
+            let locks = |it: &Command| matches!(it.op(), Op::Prepare | Op::Stage);
+            let waiting = self.blocked.commands().filter(|(_, it)| locks(it));
             waiting.for_each(|(index, prepare)| self.locks.appended(index, prepare));
         }
         if self.locks.has_changed {

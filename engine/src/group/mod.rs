@@ -15,6 +15,7 @@ mod fences;
 mod follower_reads;
 pub(crate) mod glance;
 pub(crate) mod held_buckets;
+mod large_writes;
 pub(crate) mod leadership;
 mod lifecycle;
 mod locked_reads;
@@ -22,6 +23,7 @@ pub(crate) mod locks;
 mod log_release;
 pub(crate) mod log_retention;
 pub(crate) mod log_time;
+pub(crate) mod long_transactions;
 pub(crate) mod missing_values;
 mod outcomes;
 pub(crate) mod polls;
@@ -60,6 +62,7 @@ use crate::group::fences::Fences;
 use crate::group::leadership::Leadership;
 use crate::group::locks::Locks;
 use crate::group::log_time::LogTime;
+use crate::group::long_transactions::Renewals;
 use crate::group::missing_values::MissingValues;
 use crate::group::snapshot_receiver::SnapshotReceiver;
 use crate::group::snapshot_sender::SnapshotSender;
@@ -126,6 +129,9 @@ pub(crate) struct Group {
     pub(crate) store: Store,
     reads: WaitingReads,
     locks: Locks,
+    renewals: Renewals,
+    /// The last proposal that may make a key far larger than the entry is.
+    leap: LogIndex,
     backups: Backups,
     fences: Fences,
     term_ends: TermEnds,
@@ -206,6 +212,8 @@ impl Group {
             store,
             reads: WaitingReads::default(),
             locks: Locks::default(),
+            renewals: Renewals::default(),
+            leap: LogIndex::ZERO,
             backups: Backups::default(),
             fences: Fences::default(),
             term_ends,

@@ -9,7 +9,7 @@ use coracle_raft::GroupId;
 use smallvec::SmallVec;
 
 use crate::command::Command;
-use crate::command::encoding::CommandView;
+use crate::command::encoding::{CommandView, Op};
 use crate::command::poll::Want;
 use crate::request::{Origin, Task};
 use crate::store::Bucket;
@@ -86,9 +86,12 @@ impl HeldPolls {
         }
         write.keys().for_each(|key| self.note_key(key));
         // The outcome of a transaction does not name the keys that it changes.
-        if write.op.is_two_phase() {
-            bucket.transactions().locks().for_each(|(key, _)| self.note_key(key));
-        }
+        let Some(txn_id) = write.txn_id() else { return };
+        let table = bucket.transactions();
+        let piece = table.staged().get(&txn_id).filter(|_| write.op == Op::FinishPiece);
+        let piece = piece.and_then(|it| it.pieces().next()).map(CommandView::of_stored);
+        let kept = table.prepared().get(&txn_id).map(|it| it.command.view()).or(piece);
+        kept.iter().flat_map(CommandView::keys).for_each(|key| self.note_key(key));
     }
 
     /// Notes that keys of a group were flushed.

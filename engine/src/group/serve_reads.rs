@@ -6,6 +6,7 @@ use crate::command::Command;
 use crate::command::encoding::Op;
 use crate::execute::read::{Occasion, ReadBlocked};
 use crate::execute::values::Values;
+use crate::execute::work_budget::Allowance;
 use crate::execute::{read, scan};
 use crate::group::Group;
 use crate::group::blocked_buckets::BlockedStep;
@@ -97,7 +98,13 @@ impl Group {
                     Origin::Forwarded { from, .. } => from.node == self.raft.node(),
                     _ => true,
                 };
-                read::read(&self.store, &mut values, &view, Occasion { now, seed, is_local })
+                let allowance = Allowance::at(turn.map.level());
+                read::read(
+                    &self.store,
+                    &mut values,
+                    &view,
+                    Occasion { now, seed, is_local, allowance },
+                )
             };
             // Otherwise the read is executed again. The controller's keys are no client's.
             if matches!(read, Ok(_) | Err(ReadBlocked::Cold(_))) && view.slot != SlotId::CONTROLLER
@@ -118,6 +125,10 @@ impl Group {
                         partial,
                         self.reads.pipelined_count(),
                     ));
+                }
+                Err(ReadBlocked::Large) => {
+                    turn.out.room.recall_lane(&task.origin);
+                    turn.out.answer(&task, TaskOutcome::Large);
                 }
                 // The leader, or this replica once it has applied what is to come.
                 Err(ReadBlocked::ValueMissing) => {

@@ -5,6 +5,7 @@ use crate::SlotId;
 use crate::command::Command;
 use crate::command::encoding::{CommandView, Header, Op};
 use crate::command::transaction_id::TransactionId;
+use crate::planted::{Bug, planted};
 use crate::sorted::SortedSet;
 use crate::store::Store;
 
@@ -17,14 +18,18 @@ pub(crate) fn shares(
     let view = entry.view();
     let whole = |bucket| (bucket, entry.clone());
     match (view.op, view.txn_id()) {
-        (Op::Finish, Some(txn_id)) => {
+        (Op::Finish | Op::FinishPiece, Some(txn_id)) => {
             let buckets = store.buckets();
             let has_it = |&bucket: &usize| {
+                let table = buckets[bucket].transactions();
                 // The prepare may stand in its line.
                 is_blocked(bucket)
-                    || buckets[bucket].transactions().prepared().contains_key(&txn_id)
+                    || table.prepared().contains_key(&txn_id)
+                    || table.staged().contains_key(&txn_id)
             };
-            (0..buckets.len()).filter(has_it).map(whole).collect()
+            let is_single = view.op == Op::FinishPiece && planted(Bug::FinishCountsPerShard);
+            let count = if is_single { 1 } else { usize::MAX };
+            (0..buckets.len()).filter(has_it).take(count).map(whole).collect()
         }
         (Op::Forget, _) => {
             let txn_ids = view.args().filter_map(TransactionId::decode);
@@ -47,10 +52,11 @@ fn split(store: &Store, view: &CommandView<'_>) -> Vec<(usize, Command)> {
     }
     parts.sort_by_key(|&(bucket, ..)| bucket);
     let mut shares = Vec::with_capacity(parts.len().min(store.buckets().len()));
-    let mut args = vec![view.arg(0)];
+    let head_count = if view.op == Op::Stage { 2 } else { 1 };
+    let mut args: Vec<_> = view.args().take(head_count).collect();
     for share in parts.chunk_by(|a, b| a.0 == b.0) {
         let (bucket, slot, _) = share[0];
-        args.truncate(1);
+        args.truncate(head_count);
         args.extend(share.iter().map(|&(.., bytes)| bytes));
         let header = Header::new(view.op, slot, view.at).with_flags(view.flags);
         shares.push((bucket, header.encode(&args)));

@@ -12,6 +12,7 @@ pub use self::room::RoomRequest;
 
 use coracle_raft::{GroupId, LogIndex};
 
+use crate::command::transaction_id::TransactionId;
 use crate::command::{Access, Command};
 use crate::planted::{Bug, planted};
 use crate::reply::ErrorKind;
@@ -43,6 +44,8 @@ pub(crate) enum Origin {
     Coordinated { id: u64, request: usize },
     /// A transaction whose outcome this core passes on, to the shard of this number.
     Delivery { id: u64, shard: usize },
+    /// This core, which has a piece of a staged transaction finished in a group that it leads.
+    Piece { group: GroupId, txn_id: TransactionId },
     /// This core, which asks what has become of its forwarded write with this number.
     Resolution { number: u64 },
 }
@@ -184,11 +187,13 @@ impl Outbox {
         let outcome = outcome.into();
         match &outcome {
             TaskOutcome::Done(Reply::Value(_)) => {}
-            TaskOutcome::Done(reply) => self.copied += reply.bytes(),
+            TaskOutcome::Done(reply) => self.copied += reply.bytes_up_to(COPIED_MAX),
             TaskOutcome::Failed(..) | TaskOutcome::Parts(_) => self.copied += outcome.bytes(),
             TaskOutcome::NotExecuted { .. }
             | TaskOutcome::OutOfOrder
             | TaskOutcome::NeedsRoom(_)
+            | TaskOutcome::Large
+            | TaskOutcome::Locked
             | TaskOutcome::Unknown(_) => {}
         }
         self.has_failure |= outcome.kind().is_some();

@@ -29,6 +29,10 @@ pub(crate) enum TaskOutcome {
     /// Not executed, because a reply of so many bytes finds no room. With 0 its size is not known:
     /// an earlier command of its client lacks room.
     NeedsRoom(usize),
+    /// Not executed, because it is more than a step. Its coordinator is to execute it.
+    Large,
+    /// Not executed, because it has waited for a long transaction. Its sender is to send it again.
+    Locked,
     /// See [`crate::Outcome::Unknown`].
     Unknown(String),
 }
@@ -82,7 +86,9 @@ impl TaskOutcome {
             Self::Done(_) | Self::Parts(_) => None,
             Self::Failed(kind, _) => Some(*kind),
             Self::NotExecuted { .. } => Some(ErrorKind::Unavailable),
-            Self::OutOfOrder | Self::NeedsRoom(_) => Some(ErrorKind::Transient),
+            Self::OutOfOrder | Self::NeedsRoom(_) | Self::Large | Self::Locked => {
+                Some(ErrorKind::Transient)
+            }
             Self::Unknown(_) => Some(ErrorKind::Uncertain),
         }
     }

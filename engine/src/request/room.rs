@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::command::{Access, Command};
+use crate::planted::{Bug, planted};
 use crate::request::{ClientCommand, Origin, Task, TaskOutcome};
 use crate::{BucketId, ClientId, CoreAddr, SlotId, Token};
 
@@ -77,6 +78,11 @@ impl Room {
         lane_of(origin).is_some_and(|lane| self.recalled.contains(&lane))
     }
 
+    /// Keeps the later reads of a client from passing one that comes back.
+    pub(crate) fn recall_lane(&mut self, origin: &Origin) {
+        self.recalled.extend(lane_of(origin).filter(|_| !planted(Bug::LargeOvertaken)));
+    }
+
     /// Counts a reply, and returns whether it has room.
     #[inline]
     pub(crate) fn takes(&mut self, bytes: usize) -> bool {
@@ -94,7 +100,7 @@ impl Room {
         if self.takes(bytes) {
             return None;
         }
-        self.recalled.extend(lane_of(&task.origin));
+        self.recall_lane(&task.origin);
         Some(TaskOutcome::NeedsRoom(bytes))
     }
 }

@@ -11,6 +11,9 @@ use crate::{Outcome, Reply};
 /// A number follows. To earlier versions it is one more refusal of an overloaded core.
 const NEEDS_ROOM: &str = "TRYAGAIN server is overloaded: no room for a reply of size ";
 
+const LARGE: &str = "TRYAGAIN server is overloaded: the command is too large for one step";
+const LOCKED: &str = "TRYAGAIN server is overloaded: a long transaction has locked the keys";
+
 /// The first prefix that matches gives the kind. Nodes of earlier versions send these texts.
 const PREFIXES: [(&str, Option<ErrorKind>); 12] = [
     (OVERLOADED, Some(ErrorKind::Transient)),
@@ -40,6 +43,8 @@ impl TaskOutcome {
             Self::NotExecuted { hint } => Outcome::NotExecuted { hint },
             Self::OutOfOrder => Outcome::OutOfOrder,
             Self::NeedsRoom(bytes) => Outcome::Done(Reply::Error(format!("{NEEDS_ROOM}{bytes}"))),
+            Self::Large => Outcome::Done(Reply::error(LARGE)),
+            Self::Locked => Outcome::Done(Reply::error(LOCKED)),
             Self::Unknown(why) => Outcome::Unknown(why),
         }
     }
@@ -67,6 +72,11 @@ fn classify(reply: Reply) -> TaskOutcome {
     if let Some(bytes) = text.strip_prefix(NEEDS_ROOM).and_then(|it| it.parse::<u32>().ok()) {
         return TaskOutcome::NeedsRoom(bytes as usize);
     }
+    match text.as_str() {
+        LARGE => return TaskOutcome::Large,
+        LOCKED => return TaskOutcome::Locked,
+        _ => {}
+    }
     let known = PREFIXES.iter().find(|(prefix, _)| text.starts_with(prefix));
     let kind = known.map_or(Some(ErrorKind::Refused), |&(_, kind)| kind);
     TaskOutcome::with_kind(reply, kind)
@@ -93,6 +103,8 @@ mod tests {
         vec![
             overloaded("waiting reads", 7),
             TaskOutcome::NeedsRoom(70_000),
+            TaskOutcome::Large,
+            TaskOutcome::Locked,
             not_configured(),
             skipped(),
             not_upgraded("sessions begin"),

@@ -15,8 +15,8 @@ use crate::snapshot::consistency_state::{ConsistencyState, Standing};
 use crate::snapshot::items::{Cursor, write_rows};
 pub(crate) use crate::snapshot::items::{Items, Malformed, PieceItem, PieceValue};
 use crate::store::{
-    Bucket, DropQueue, Item, LogClock, Part, SMALL_VALUE_BYTES, Tables, Value, ValueRef, ViewId,
-    item_digest,
+    Bucket, DropQueue, Item, LogClock, Part, SMALL_VALUE_BYTES, Staged, Tables, Value, ValueRef,
+    ViewId, item_digest,
 };
 use crate::values::cache::Cache;
 use crate::values::located::{Located, Wanted};
@@ -272,7 +272,8 @@ impl SnapshotReader {
         let begin = Begin { bucket: bucket.id, at, clock, count, level: None };
         let hasher = ahash::RandomState::with_seeds(at.index.get(), 1, 2, 3);
         let fetched = HashMap::with_hasher(hasher);
-        let (view, items) = (Some(bucket.begin_view(at.index)), VecDeque::new());
+        let view = Some(bucket.begin_view(at.index));
+        let items = bucket.transactions().staged_items().collect();
         let (tables, digest) = (bucket.tables().encode().into(), bucket.tables().digest());
         let oldest_segment = bucket.live().oldest();
         Self { begin, view, items, rows_sent: 0, tables, digest, oldest_segment, fetched }
@@ -379,7 +380,10 @@ impl SnapshotReader {
                     }
                 }
             }
-            digest = digest.wrapping_add(item_digest(item, head.expires_at));
+            // The digest of the tables has the staged transactions.
+            if !Staged::is_item(item.version) {
+                digest = digest.wrapping_add(item_digest(item, head.expires_at));
+            }
             (rows_sent, count) = (0, count + 1);
         }
         self.rows_sent = rows_sent;
@@ -410,13 +414,15 @@ pub(crate) struct SnapshotBuilder {
     pub(crate) begin: Begin,
     bucket: Bucket,
     tables: Vec<u8>,
+    /// The items that stand for staged transactions.
+    staged: Vec<Item>,
 }
 
 impl SnapshotBuilder {
     /// `blank` is an empty bucket of the number that `begin` names.
     pub(crate) fn new(begin: Begin, mut blank: Bucket) -> Self {
         (blank.base, blank.base_clock) = (begin.at, begin.clock);
-        Self { begin, bucket: blank, tables: Vec::new() }
+        Self { begin, bucket: blank, tables: Vec::new(), staged: Vec::new() }
     }
 
     pub(crate) fn add(&mut self, item: Item) -> Result<(), Malformed> {
@@ -427,6 +433,13 @@ impl SnapshotBuilder {
     /// Adds an item that has its value with it.
     pub(crate) fn add_inline(&mut self, item: &PieceItem<'_>) -> Result<(), Malformed> {
         match item.value {
+            PieceValue::Rows { kind, rows, are_first } if Staged::is_item(item.version) => {
+                match self.staged.last_mut().filter(|_| !are_first) {
+                    Some(open) => item.append(kind, rows, open)?,
+                    None => self.staged.push(item.with_rows(kind, rows)?),
+                }
+                Ok(())
+            }
             PieceValue::Here(bytes) => self.add(item.with(Value::Memory(bytes.to_vec()))),
             PieceValue::Rows { kind, rows, are_first: true } => {
                 self.add(item.with_rows(kind, rows)?)
@@ -475,7 +488,10 @@ impl SnapshotBuilder {
     }
 
     fn complete(&mut self, digest: u64) -> Result<(), Malformed> {
-        let found = Tables::decode(&self.tables).ok_or(Malformed)?;
+        let mut found = Tables::decode(&self.tables).ok_or(Malformed)?;
+        for item in &self.staged {
+            found.transactions.restore_staged(item).ok_or(Malformed)?;
+        }
         self.bucket.change_tables(|tables| *tables = found);
         let whole =
             self.bucket.digest() == digest && self.bucket.totals().keys as u64 == self.begin.count;

@@ -26,7 +26,9 @@ use crate::planted::{Bug, planted};
 pub(crate) use crate::snapshot::items::Malformed;
 use crate::snapshot::items::{Items, PieceItem, PieceValue, write_rows};
 use crate::store::chunked_vec::Chunks;
-use crate::store::{Bucket, Item, LogClock, Pair, Tables, Totals, Value, ValueRef, item_digest};
+use crate::store::{
+    Bucket, Item, LogClock, Pair, Staged, Tables, Totals, Value, ValueRef, item_digest,
+};
 use crate::values::located::Located;
 use crate::{BucketId, Database};
 
@@ -136,6 +138,7 @@ impl SectionDraft {
     /// Adds the tables, which must be as [`About::at`] has left them.
     pub(crate) fn set_tables(&mut self, tables: &Tables) {
         self.tables = tables.encode();
+        tables.transactions.staged_items().for_each(|item| self.push(&item, 0));
     }
 
     pub(crate) const fn about(&self) -> &About {
@@ -326,16 +329,20 @@ pub(crate) fn decode(
             })
         })?;
     }
-    each_collection(bytes, &mut advance, &mut |item| insert(bucket, item))
+    each_collection(bytes, &mut advance, &mut |item| match Staged::is_item(item.version) {
+        true => bucket.change_tables(|it| it.transactions.restore_staged(&item)).ok_or(Malformed),
+        false => insert(bucket, item),
+    })
 }
 
-/// Calls `take` with every item of a section.
+/// Calls `take` with the item of every key of a section.
 pub(crate) fn each(
     bytes: &[u8],
     take: &mut dyn FnMut(Item) -> Result<(), Malformed>,
 ) -> Result<(), Malformed> {
     archives(bytes)?.try_for_each(|archive| with(archive?, |section| section.each(take)))?;
-    each_collection(bytes, &mut drop, take)
+    let mut take = |item: Item| if Staged::is_item(item.version) { Ok(()) } else { take(item) };
+    each_collection(bytes, &mut drop, &mut take)
 }
 
 /// `advance` gets the length of each part of a collection.

@@ -404,11 +404,13 @@ impl Bucket {
     }
 
     pub(crate) fn change_tables<R>(&mut self, change: impl FnOnce(&mut Tables) -> R) -> R {
-        self.totals.memory -= self.tables.bytes();
         let result = change(&mut self.tables);
-        self.totals.tables = self.tables.bytes();
-        self.totals.memory += self.totals.tables;
-        self.totals.prepared = self.tables.transactions.prepared().len();
+        let (totals, transactions) = (&mut self.totals, &self.tables.transactions);
+        totals.memory -= totals.tables + totals.staged;
+        (totals.tables, totals.staged) = (self.tables.bytes(), transactions.staged_bytes());
+        totals.memory += totals.tables + totals.staged;
+        totals.prepared = transactions.prepared().len() + transactions.staged().len();
+        totals.finishing = transactions.staged().values().filter(|it| it.outcome.is_some()).count();
         result
     }
 
@@ -485,8 +487,10 @@ impl Bucket {
     /// The sums over all items.
     fn sums(&self) -> Share {
         let saved: usize = self.views.iter().map(View::saved_bytes).sum();
-        let memory = self.totals.memory - self.totals.tables - saved;
-        let totals = Totals { memory, tables: 0, prepared: 0, databases: 0, ..self.totals };
+        let memory = self.totals.memory - self.totals.tables - self.totals.staged - saved;
+        let (tables, staged, prepared, finishing, databases) = Default::default();
+        let totals =
+            Totals { memory, tables, staged, prepared, finishing, databases, ..self.totals };
         Share { totals, digest: self.digest, live: self.live.clone() }
     }
 

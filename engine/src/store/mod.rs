@@ -20,6 +20,7 @@ mod pair;
 mod prefetch;
 mod reallocation;
 mod sessions;
+mod staged;
 mod table;
 mod tables;
 mod totals;
@@ -45,6 +46,7 @@ pub(crate) use self::sessions::receipts::{RECEIPT_BYTES, RECEIPT_LIFE_MS};
 pub(crate) use self::sessions::{
     Attempt, REPLY_BYTES, decode_reply, encode_reply, is_reply_of_collections,
 };
+pub(crate) use self::staged::Staged;
 use self::table::SlotTable;
 pub(crate) use self::table::Walk;
 pub(crate) use self::tables::Tables;

@@ -31,8 +31,12 @@ pub(crate) struct Totals {
     pub(crate) long: usize,
     /// Bytes of sessions and transactions; they are a part of `memory`.
     pub(crate) tables: usize,
-    /// Prepared transactions; one counts in each bucket that it has locks in.
+    /// Bytes of staged transactions; they are a part of `memory`, and not of `tables`.
+    pub(crate) staged: usize,
+    /// Prepared and staged transactions; one counts in each bucket that it has locks in.
     pub(crate) prepared: usize,
+    /// The staged ones among them that have their outcome.
+    pub(crate) finishing: usize,
     /// Databases in use beside database 0; one counts in each bucket that it has tables in.
     pub(crate) databases: usize,
     /// Keys removed because they were due, by every way this replica has applied.
@@ -73,6 +77,8 @@ impl Totals {
         self.long = self.long - before.long + after.long;
         self.tables = self.tables - before.tables + after.tables;
         self.prepared = self.prepared - before.prepared + after.prepared;
+        self.staged = self.staged - before.staged + after.staged;
+        self.finishing = self.finishing - before.finishing + after.finishing;
         self.databases = self.databases - before.databases + after.databases;
         // A bucket that comes in place of another starts counting at zero.
         self.expired += after.expired.saturating_sub(before.expired);
@@ -97,7 +103,8 @@ impl Totals {
     /// About how many bytes a checkpoint copies of a bucket: all but the rows of collections, with
     /// shorter items.
     pub(crate) const fn checkpoint_copy_bytes(&self) -> usize {
-        self.memory.saturating_sub(self.collections / 4 * 5 + self.keys * (ITEM_BYTES / 3))
+        let shared = self.collections / 4 * 5 + self.staged;
+        self.memory.saturating_sub(shared + self.keys * (ITEM_BYTES / 3))
     }
 
     /// Bytes of memory that a view's copy of an item takes. The rows of a large collection are

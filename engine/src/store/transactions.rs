@@ -10,23 +10,40 @@ use coracle_raft::{LogIndex, Payload};
 
 use crate::SlotId;
 use crate::command::Command;
-use crate::command::encoding::Op;
+use crate::command::encoding::{CommandView, Op};
 use crate::command::transaction_id::{
     TRANSACTION_ID_BYTES, TransactionId, decode_slots, encode_slots,
 };
 use crate::command::two_phase::WAITS;
 use crate::sorted::SortedMap;
+use crate::store::digest::item_digest;
 use crate::store::hash::stable_hash;
+use crate::store::item::Item;
+use crate::store::staged::{Piece, Staged};
 
 /// What a record costs beside its content.
 const RECORD_BYTES: usize = 128;
+/// What a lock costs, about.
+const LOCK_BYTES: usize = 128;
 
-/// The lock of a prepared transaction on a key.
+/// The lock of a prepared or staged transaction on a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Lock {
     pub(crate) txn_id: TransactionId,
-    /// The entry of the prepare.
+    /// The entry of the prepare, or of the first piece.
     pub(crate) index: LogIndex,
+    /// The last piece with the key, which frees it. 0 for a prepare.
+    pub(crate) piece: u32,
+    /// Its owner is taking its locks in order, and may wait for another one.
+    pub(crate) may_wait: bool,
+}
+
+impl Lock {
+    /// The lock that a prepare or a piece takes.
+    pub(crate) fn of(txn_id: TransactionId, index: LogIndex, entry: &CommandView<'_>) -> Self {
+        let piece = if entry.op == Op::Stage { entry.piece() } else { 0 };
+        Self { txn_id, index, piece, may_wait: entry.flags & WAITS != 0 }
+    }
 }
 
 /// A transaction that waits for its outcome.
@@ -62,7 +79,8 @@ impl Decided {
 #[derive(Debug, Default)]
 pub(crate) struct Transactions {
     prepared: SortedMap<TransactionId, Prepared>,
-    /// Follows from `prepared`.
+    staged: SortedMap<TransactionId, Staged>,
+    /// Follows from those two.
     locks: BTreeMap<Box<[u8]>, Lock>,
     decided: BTreeMap<TransactionId, Decided>,
     floor: u64,
@@ -72,11 +90,6 @@ pub(crate) struct Transactions {
 impl Transactions {
     pub(crate) fn lock(&self, key: &[u8]) -> Option<Lock> {
         self.locks.get(key).copied()
-    }
-
-    /// Whether the owner of a lock is taking its locks in order, and may wait for another one.
-    pub(crate) fn may_wait(&self, lock: Lock) -> bool {
-        self.prepared.get(&lock.txn_id).is_some_and(|it| it.command.view().flags & WAITS != 0)
     }
 
     pub(crate) fn locks(&self) -> impl Iterator<Item = (&[u8], Lock)> {
@@ -101,14 +114,29 @@ impl Transactions {
         self.floor = self.floor.max(txn_id.number);
     }
 
+    /// Bytes of memory, without staged transactions.
     pub(crate) const fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// The commits that it has decided, or whose pieces it is applying.
+    pub(crate) fn committed(&self) -> impl Iterator<Item = TransactionId> {
+        let staged = self.staged.iter().filter(|(_, it)| it.outcome == Some(true));
+        self.decided.keys().chain(staged.map(|(txn_id, _)| txn_id)).copied()
+    }
+
+    /// The transactions that wait for their outcome, each with the entry that began it here.
+    pub(crate) fn open(&self) -> impl Iterator<Item = (TransactionId, LogIndex)> {
+        let staged = self.staged.iter().filter(|(_, it)| it.is_open());
+        let prepared = self.prepared.iter().map(|(&txn_id, it)| (txn_id, it.index));
+        prepared.chain(staged.map(|(&txn_id, it)| (txn_id, it.index)))
     }
 
     /// Locks the keys of a prepare, in place of an earlier one with its transaction id.
     pub(crate) fn prepare(&mut self, txn_id: TransactionId, index: LogIndex, command: Command) {
         self.release(txn_id);
-        self.locks.extend(command.view().keys().map(|key| (key.into(), Lock { txn_id, index })));
+        let lock = Lock::of(txn_id, index, &command.view());
+        self.locks.extend(command.view().keys().map(|key| (key.into(), lock)));
         let prepared = Prepared { index, command };
         self.bytes += prepared.bytes();
         self.prepared.insert(txn_id, prepared);
@@ -118,7 +146,7 @@ impl Transactions {
     pub(crate) fn release(&mut self, txn_id: TransactionId) -> Option<Command> {
         let prepared = self.prepared.remove(&txn_id)?;
         self.bytes -= prepared.bytes();
-        if self.prepared.is_empty() {
+        if self.prepared.is_empty() && self.staged.is_empty() {
             // An emptied tree would keep a node, which every look for a lock must load.
             (self.prepared, self.locks) = Default::default();
         } else {
@@ -158,9 +186,11 @@ impl Transactions {
         let prepared =
             prepared.map(|(id, it)| of(id, it.index, it.command.payload().checksum().into()));
         let decided = self.decided.iter().map(|(id, it)| of(id, it.index, u64::MAX));
-        prepared.chain(decided).fold(self.floor, u64::wrapping_add)
+        let staged = self.staged_items().map(|item| item_digest(&item, 0));
+        prepared.chain(decided).chain(staged).fold(self.floor, u64::wrapping_add)
     }
 
+    /// Staged transactions are left out, see [`Transactions::staged_items`].
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         let counts = [self.floor, self.prepared.len() as u64, self.decided.len() as u64];
         out.extend(counts.map(u64::to_le_bytes).as_flattened());
@@ -191,6 +221,99 @@ impl Transactions {
             table.decide(txn_id, index, decode_slots(content)?);
         }
         Some(table)
+    }
+}
+
+/// Staged transactions.
+impl Transactions {
+    pub(crate) const fn staged(&self) -> &SortedMap<TransactionId, Staged> {
+        &self.staged
+    }
+
+    /// Whether a staged transaction waits for its outcome.
+    pub(crate) fn is_staging(&self, txn_id: TransactionId) -> bool {
+        self.staged.get(&txn_id).is_some_and(Staged::is_open)
+    }
+
+    /// Whether the owner of a lock is committed, so that the key may be half changed.
+    pub(crate) fn is_applying(&self, lock: Lock) -> bool {
+        lock.piece > 0 && self.staged.get(&lock.txn_id).is_some_and(|it| it.outcome == Some(true))
+    }
+
+    /// Whether a key may be half changed. Nothing may then interpret its rows.
+    #[inline]
+    pub(crate) fn is_half_changed(&self, key: &[u8]) -> bool {
+        !self.staged.is_empty() && self.lock(key).is_some_and(|lock| self.is_applying(lock))
+    }
+
+    /// Adds a piece and locks its keys, unless the transaction has its outcome.
+    pub(crate) fn stage(
+        &mut self,
+        txn_id: TransactionId,
+        index: LogIndex,
+        entry: &CommandView<'_>,
+    ) {
+        let staged = self.staged.get_or_insert_with(txn_id, || Staged::new(index));
+        if staged.outcome.is_none() && staged.add(entry) {
+            lock_piece(&mut self.locks, Lock::of(txn_id, staged.index, entry), entry);
+        }
+    }
+
+    /// Records the first outcome of a staged transaction. Its pieces stay.
+    pub(crate) fn end_staging(&mut self, txn_id: TransactionId, is_committed: bool) {
+        if let Some(staged) = self.staged.get_mut(&txn_id).filter(|it| it.is_open()) {
+            staged.outcome = Some(is_committed);
+        }
+    }
+
+    /// Takes out the first piece of a transaction with an outcome, if its number is at most `last`,
+    /// and frees the keys that no later piece has. Returns it, and whether it is committed.
+    pub(crate) fn take_piece(&mut self, txn_id: TransactionId, last: u32) -> Option<(Piece, bool)> {
+        let staged = self.staged.get_mut(&txn_id)?;
+        let (is_committed, piece) = (staged.outcome?, staged.take_first(last)?);
+        if staged.is_empty() {
+            self.staged.remove(&txn_id);
+        }
+        let (view, number) = (piece.view(), piece.view().piece());
+        for key in view.keys() {
+            if self.lock(key).is_some_and(|it| (it.txn_id, it.piece) == (txn_id, number)) {
+                self.locks.remove(key);
+            }
+        }
+        Some((piece, is_committed))
+    }
+
+    /// The staged transactions as items, which is how checkpoints and snapshots carry them: in
+    /// parts, and without a copy.
+    pub(crate) fn staged_items(&self) -> impl Iterator<Item = Item> {
+        self.staged.iter().map(|(&txn_id, staged)| staged.to_item(txn_id))
+    }
+
+    /// Adds one of [`Transactions::staged_items`]; `None` if it is malformed.
+    pub(crate) fn restore_staged(&mut self, item: &Item) -> Option<()> {
+        let (txn_id, staged) = Staged::from_item(item)?;
+        for piece in staged.pieces() {
+            let piece = CommandView::parse(piece).filter(|it| it.op == Op::Stage)?;
+            lock_piece(&mut self.locks, Lock::of(txn_id, staged.index, &piece), &piece);
+        }
+        self.staged.insert(txn_id, staged).is_none().then_some(())
+    }
+
+    /// Bytes of memory of the staged transactions, with their locks.
+    pub(super) fn staged_bytes(&self) -> usize {
+        let locks = if self.staged.is_empty() { 0 } else { self.locks.len() * LOCK_BYTES };
+        self.staged.values().map(Staged::memory_bytes).sum::<usize>() + locks
+    }
+}
+
+fn lock_piece(locks: &mut BTreeMap<Box<[u8]>, Lock>, lock: Lock, piece: &CommandView<'_>) {
+    for key in piece.keys() {
+        match locks.get_mut(key) {
+            // Pieces may arrive in another order.
+            Some(old) if old.txn_id == lock.txn_id && old.piece > lock.piece => {}
+            Some(old) => *old = lock,
+            None => drop(locks.insert(key.into(), lock)),
+        }
     }
 }
 

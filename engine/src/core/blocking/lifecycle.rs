@@ -112,6 +112,10 @@ impl Core {
 
     pub(in crate::core) fn try_answered(&mut self, id: u64, outcome: TaskOutcome) {
         let Some(waiter) = self.blocking.waiters.get_mut(&id) else { return };
+        if let (TaskOutcome::Large, State::Trying(kind)) = (&outcome, waiter.state) {
+            let task = waiter.task(&self.ctx, id, kind);
+            return self.coordinate(&task);
+        }
         let was_blocked = waiter.has_found_nothing;
         let verdict = waiter.judge(outcome);
         self.blocking.blocked += usize::from(waiter.has_found_nothing && !was_blocked);

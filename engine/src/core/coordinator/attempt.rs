@@ -10,7 +10,8 @@
 //! it takes first, shard by shard in ascending order or behind the `turnstile`. Those are not
 //! needed for safety, because the conditions are checked again with the changes.
 //!
-//! The reads are in `reading`, and the writes in `commit`.
+//! The reads are in `reading`, and the writes in `commit`. A command that is more than a step has
+//! its further attempts in `large`.
 
 use std::mem;
 
@@ -23,14 +24,16 @@ use crate::command::{Access, Command};
 use crate::core::context::Context;
 use crate::core::coordinator::decision_delivery::DecisionDelivery;
 use crate::core::coordinator::guests::WHOLE_RUN;
+use crate::core::coordinator::large::Window;
 use crate::core::coordinator::plan::{Plan, ShardKeys};
 use crate::core::coordinator::queues::{QueueId, Queued, Queues, SHORT_RUN};
 use crate::core::coordinator::reading::Reading;
 use crate::core::outages::has_leader;
 use crate::execute::passes::{Evaluation, Executed};
+use crate::group::long_transactions::RENEWAL_TICKS;
 use crate::planted::{Bug, planted};
 use crate::reply::ErrorKind;
-use crate::request::{Origin, Task, TaskOutcome, not_served, read_lost};
+use crate::request::{Origin, Task, TaskOutcome, read_lost};
 use crate::sorted::SortedMap;
 use crate::store::stable_hash;
 use crate::{FeatureLevel, Job, Publication, ReadMode, Reply, SlotId, Token};
@@ -123,6 +126,8 @@ pub(super) enum Ask {
         slot: SlotId,
         was_locked: bool,
     },
+    /// A request of the planner of a large command.
+    Large(Command),
     /// A decision, an inquiry or a recall.
     Outcome,
 }
@@ -156,9 +161,13 @@ pub(super) struct Attempt {
     /// The shards that the decision itself does not reach in full.
     pub(super) participants: Vec<SlotId>,
     /// The requests of this stage, each with its shard.
-    asks: Vec<Option<(GroupId, Ask)>>,
-    unanswered: usize,
-    failure: Option<Failure>,
+    pub(super) asks: Vec<Option<(GroupId, Ask)>>,
+    pub(super) unanswered: usize,
+    pub(super) failure: Option<Failure>,
+    /// Only if its command is large.
+    pub(super) window: Option<Window>,
+    /// It has spent so long on its passes that its locks need renewals.
+    pub(super) is_long: bool,
     pub(super) reading: Reading,
     /// The last pass.
     pub(super) evaluation: Option<Evaluation>,
@@ -175,6 +184,8 @@ impl Attempt {
             asked_at: 0,
             patience_ticks: 0,
             waited_ticks: 0,
+            window: batch[0].is_large().then(Window::default),
+            is_long: batch[0].is_large(),
             batch,
             stage: Stage::Locking,
             txn_id,
@@ -190,7 +201,8 @@ impl Attempt {
     }
 
     pub(super) fn is_over(&self) -> bool {
-        self.stage == Stage::Over && self.unanswered == 0
+        let is_planning = self.window.as_ref().is_some_and(|it| it.is_planning);
+        self.stage == Stage::Over && self.unanswered == 0 && !is_planning
     }
 
     /// The transaction id, if it has locks.
@@ -210,6 +222,9 @@ impl Attempt {
     }
 
     pub(super) fn begin(&mut self, work: &mut Work<'_>) {
+        if self.window.is_some() {
+            return self.begin_large(work);
+        }
         let needs_turnstile = self.needs_turnstile(work);
         let (queue, first) = (work.queues.get(self.queue), &self.batch[0]);
         let mut plan = Plan::default();
@@ -283,12 +298,20 @@ impl Attempt {
         if self.waited_ticks > self.patience_ticks {
             work.queues.sharing.note_late_answer(group, ticks, work.ctx.ticks);
         }
+        if ticks >= 2 * RENEWAL_TICKS && outcome.kind().is_none() && self.stage != Stage::Over {
+            // It has waited behind a long transaction, or for a leader, and not in vain.
+            self.renew_deadlines(work);
+        }
         let result = match (ask, self.stage) {
             // The prepare may have come behind the abort.
             (Ask::Vote { slot, .. }, Stage::Over) => {
                 return work.shared.decisions.abort(work.ctx, self.txn_id, vec![slot]);
             }
+            (Ask::Large(piece), Stage::Over) if piece.op() == Op::Stage => {
+                return work.shared.decisions.abort(work.ctx, self.txn_id, vec![piece.slot()]);
+            }
             (_, Stage::Over) => return,
+            (Ask::Large(request), _) => return self.large_answered(request, outcome, work),
             (Ask::Outcome, Stage::Recalling) => return self.recalled(outcome, work),
             (Ask::Outcome, _) => return self.decided(outcome, work),
             (Ask::Vote { .. }, Stage::Applying) if outcome.is_unknown() => {
@@ -297,12 +320,23 @@ impl Attempt {
             (Ask::Vote { was_locked, .. }, _) => self.take_vote(group, was_locked, outcome, work),
             (Ask::Fetch { shard, .. }, Stage::Verifying) => self.take_versions(&shard, outcome),
             (Ask::Fetch { shard, flags }, _) => self.take_keys(shard, flags, outcome, work),
-            (Ask::Probe { key, commands }, _) => self.take_probed(group, &key, commands, outcome),
+            (Ask::Probe { key, commands }, _) => {
+                self.take_probed(group, &key, commands, outcome, work.ctx)
+            }
             (Ask::Listing { position, command }, _) => {
                 self.take_listing(position, command, outcome, work)
             }
         };
-        self.failure = match (self.failure.take(), result.err()) {
+        self.note_failure(result.err());
+        if self.unanswered == 0 {
+            self.asks.clear();
+            self.end_stage(work);
+        }
+    }
+
+    /// Keeps the failure that says most.
+    pub(super) fn note_failure(&mut self, failure: Option<Failure>) {
+        self.failure = match (self.failure.take(), failure) {
             (Some(Failure::Conflict(a)), Some(Failure::Conflict(b))) => {
                 Some(Failure::Conflict(a.min(b)))
             }
@@ -311,10 +345,6 @@ impl Attempt {
             | (old, None) => old,
             (_, new) => new,
         };
-        if self.unanswered == 0 {
-            self.asks.clear();
-            self.end_stage(work);
-        }
     }
 
     fn end_stage(&mut self, work: &mut Work<'_>) {
@@ -332,38 +362,11 @@ impl Attempt {
         }
     }
 
-    /// Whether a tick has something to do: an inquiry is to be repeated, or a shard is slow or has
-    /// no leader. The locks and the queue of the attempt are not to wait for the election.
-    pub(super) fn is_due(&self, ctx: &Context) -> bool {
-        self.is_stalled(ctx.ticks)
-            || match self.stage {
-                Stage::Inquiring => self.unanswered == 0,
-                Stage::Locking
-                | Stage::LockingAtOnce
-                | Stage::Fetching
-                | Stage::Verifying
-                | Stage::Preparing => self.awaited_shards().any(|group| !has_leader(ctx, group)),
-                _ => false,
-            }
-    }
-
-    pub(super) fn awaited_shards(&self) -> impl Iterator<Item = GroupId> {
-        self.asks.iter().flatten().map(|(group, _)| *group)
-    }
-
-    pub(super) fn tick(&mut self, work: &mut Work<'_>) {
-        match self.stage {
-            Stage::Inquiring if self.unanswered == 0 => {
-                work.queues.vacate(self.queue);
-                self.inquire(work);
-            }
-            _ if self.is_stalled(work.ctx.ticks) => self.end_stall(work),
-            _ => self.refuse(not_served(), work),
-        }
-    }
-
     /// Prepares the next attempt after a conflict, which `group` was the lowest shard to report.
     pub(super) fn retry(&mut self, group: Option<GroupId>, work: &mut Work<'_>) {
+        if self.window.is_some() {
+            return self.retry_large(false, work);
+        }
         work.ctx.counters.transaction_conflicts += 1;
         if planted(Bug::WatchFailsUncommitted) {
             self.answer_failed_watches(work);
@@ -422,9 +425,10 @@ impl Attempt {
     pub(super) fn refuse(&mut self, refusal: TaskOutcome, work: &mut Work<'_>) {
         let may_pass = match refusal.kind() {
             Some(ErrorKind::Unavailable) => !self.has_waited_in_vain(work.ctx),
-            kind => kind == Some(ErrorKind::Transient),
+            kind => kind == Some(ErrorKind::Transient) && refusal != TaskOutcome::Large,
         };
-        self.dismiss_guests(if may_pass { SHORT_RUN } else { WHOLE_RUN });
+        let is_final = !may_pass && refusal != TaskOutcome::Large;
+        self.dismiss_guests(if is_final { WHOLE_RUN } else { SHORT_RUN });
         if self.batch.iter().all(|command| command.is_guest) {
             return self.give_back(false, work);
         } else if may_pass {
@@ -433,6 +437,9 @@ impl Attempt {
             for command in &mut self.batch {
                 (command.is_alone, command.is_begun) = (true, false);
             }
+        } else if refusal == TaskOutcome::Large {
+            self.batch[0].set_large();
+            self.made_progress(work);
         } else if let Some(shorter) = self.batch[0].task.command.with_shorter_page() {
             (self.batch[0].task.command, self.batch[0].is_begun) = (shorter, false);
             self.made_progress(work);
@@ -501,6 +508,7 @@ impl Attempt {
 
     /// Gives all commands the same answer.
     pub(super) fn fail(&mut self, outcome: &TaskOutcome, work: &mut Work<'_>) {
+        self.keep_leftovers();
         for command in mem::take(&mut self.batch) {
             let is_lost = outcome.is_unknown() && command.task.command.access() == Access::Read;
             let outcome = if is_lost { read_lost() } else { outcome.clone() };
@@ -520,6 +528,7 @@ impl Attempt {
     /// Ends the attempt, and returns its unanswered commands to their queue.
     pub(super) fn give_back(&mut self, rests: bool, work: &mut Work<'_>) {
         self.release(work);
+        self.keep_leftovers();
         if self.batch.is_empty() {
             work.queues.get(self.queue).known.clear();
         }

@@ -5,11 +5,14 @@ use std::mem;
 use coracle_raft::GroupId;
 
 use crate::command::tiny_limits::effective;
-use crate::command::two_phase::{self, AGAIN, ALLOWS_OOM, EXTENDS, Verdict, Vote, WAITS};
+use crate::command::two_phase::{self, AGAIN, ALLOWS_OOM, EXTENDS, RENAMES, Verdict, Vote, WAITS};
 use crate::command::{COMMAND_BYTES_MAX, Command};
 use crate::core::context::Context;
 use crate::core::coordinator::attempt::{Ask, Attempt, Failure, Stage, Work};
 use crate::core::coordinator::plan::ShardKeys;
+use crate::core::coordinator::reading::too_large;
+use crate::execute::change::Change;
+use crate::execute::passes::too_long_to_save;
 use crate::planted::{Bug, planted};
 use crate::request::TaskOutcome;
 use crate::sorted::SortedMap;
@@ -19,9 +22,11 @@ use crate::{FeatureLevel, Reply, SlotId};
 impl Attempt {
     /// Logs the changes of the last pass, on condition of the versions that it has read.
     pub(super) fn commit(&mut self, work: &mut Work<'_>) {
+        let changes = &self.evaluation.as_ref().expect("a pass counts").changes;
+        let renames = changes.iter().flatten().next().is_some_and(Change::renames);
         let shards = match self.distribute(work.ctx) {
             Ok(shards) => shards,
-            Err(refusal) => return self.refuse(refusal.into(), work),
+            Err(refusal) => return self.refuse(refusal, work),
         };
         let (map, level) = (&work.ctx.config.map, work.ctx.config.map.level());
         let first = shards.values().next().expect("a key was touched")[0].slot();
@@ -41,8 +46,14 @@ impl Attempt {
         let needs_memory = self.evaluation.as_ref().expect("a pass counts").needs_memory;
         let flags = u8::from(!needs_memory && level >= FeatureLevel::V6) * ALLOWS_OOM;
         let is_there = |shard: &ShardKeys| shards.contains_key(&shard.group);
-        if shards.len() == 1 && self.locks.iter().all(is_there) && !self.has_tag() {
+        let is_one_entry = shards.len() == 1 && self.locks.iter().all(is_there) && !self.has_tag();
+        if renames && !is_one_entry {
+            // Writes would follow the outcome, and their leader would not see how large the key gets.
+            return self.refuse(TaskOutcome::Large, work);
+        }
+        if is_one_entry {
             self.stage = Stage::Applying;
+            let flags = flags | (u8::from(renames) * RENAMES);
             let apply =
                 two_phase::apply(self.holder(), flags, shards.values().next().expect("one"));
             let was_locked = self.holder().is_some();
@@ -57,10 +68,14 @@ impl Attempt {
         shards.values().for_each(|parts| self.prepare(flags, parts, work));
     }
 
-    /// The conditions and changes of each shard. The error is the reply to the client.
-    fn distribute(&mut self, ctx: &Context) -> Result<SortedMap<GroupId, Vec<Command>>, Reply> {
+    /// The conditions and changes of each shard.
+    fn distribute(
+        &mut self,
+        ctx: &Context,
+    ) -> Result<SortedMap<GroupId, Vec<Command>>, TaskOutcome> {
         let pass = self.evaluation.as_mut().expect("a pass counts");
-        let changes = mem::replace(&mut pass.changes, Ok(Vec::new()))?;
+        let changes =
+            mem::replace(&mut pass.changes, Ok(Vec::new())).map_err(|it| too_large(it, ctx))?;
         let first = &self.batch[0].task.command;
         let mut shards: SortedMap<_, Vec<_>> = SortedMap::new();
         let group_of = |part: &Command| ctx.config.map.group_of_slot(part.slot());
@@ -75,7 +90,9 @@ impl Attempt {
         let conditions: Vec<_> = conditions.collect();
         // The bucket of a session decides, so it must be prepared.
         let session = first.keys().take(first.has_tag().into()).map(two_phase::lock);
-        for part in conditions.into_iter().chain(session).chain(changes) {
+        for part in
+            conditions.into_iter().chain(session).chain(changes.into_iter().map(Change::encode))
+        {
             shards.get_or_default(group_of(&part)).push(part);
         }
         // An entry replaces or releases the earlier locks only of the buckets that it names.
@@ -92,17 +109,15 @@ impl Attempt {
         }
         let bytes = |parts: &Vec<Command>| parts.iter().map(|part| 4 + part.payload().len()).sum();
         if shards.values().map(bytes).any(|bytes: usize| bytes > effective(COMMAND_BYTES_MAX)) {
-            return Err(Reply::Error(format!(
+            let refusal = Reply::Error(format!(
                 "ERR the transaction would write more than {COMMAND_BYTES_MAX} bytes to one shard, \
                  counting whole values, each key twice and up to 80 more for it, and was not \
                  executed; use fewer keys at once"
-            )));
+            ));
+            return Err(too_large(refusal, ctx));
         }
         if first.has_tag() && pass.results[0].reply.bytes() > effective(COMMAND_BYTES_MAX) {
-            return Err(Reply::Error(format!(
-                "ERR the transaction would answer with more than the {COMMAND_BYTES_MAX} bytes \
-                 that a session saves, and was not executed; ask for fewer values at once"
-            )));
+            return Err(too_long_to_save().into());
         }
         Ok(shards)
     }

@@ -78,6 +78,17 @@ impl DecisionDelivery {
         self.begin(ctx, txn_id, Some(false), shards, None);
     }
 
+    /// Tells the leaders of these shards that a transaction is still at work.
+    pub(super) fn renew(
+        &mut self,
+        ctx: &Context,
+        txn_id: TransactionId,
+        shards: impl Iterator<Item = SlotId>,
+    ) {
+        self.tasks
+            .extend(shards.map(|slot| task(ctx, UNANSWERED, 0, two_phase::renew(txn_id, slot))));
+    }
+
     fn begin(
         &mut self,
         ctx: &Context,
@@ -158,8 +169,9 @@ impl DecisionDelivery {
         let tables = || group.store.buckets().iter().map(|bucket| bucket.transactions());
         let (before, room) =
             (self.open.len(), RECOVERED_MAX.saturating_sub(self.open.len()).max(1));
-        let prepared = tables().flat_map(|table| table.prepared().iter());
-        let overdue = prepared.filter(|(_, it)| it.index <= prepared_by).map(|(txn_id, _)| *txn_id);
+        let is_overdue =
+            |&(txn_id, index): &_| index <= prepared_by && !group.is_renewed(txn_id, ctx.ticks);
+        let overdue = tables().flat_map(|table| table.open()).filter(is_overdue).map(|it| it.0);
         let slot = SlotId::new(ctx.config.map.slots_of(id).start);
         for &txn_id in overdue.take(room).collect::<SortedSet<_>>().iter() {
             let is_committed = planted(Bug::ParticipantAbortsAlone).then_some(false);
@@ -192,10 +204,11 @@ impl DecisionDelivery {
         if silent.is_empty() {
             return;
         }
-        let prepared =
-            group.store.buckets().iter().flat_map(|it| it.transactions().prepared().keys());
-        let mut orphans: BTreeSet<_> =
-            prepared.filter(|it| silent.contains(&(it.coordinator & NODE_BITS))).copied().collect();
+        let open = group.store.buckets().iter().flat_map(|it| it.transactions().open());
+        let mut orphans: BTreeSet<_> = open
+            .map(|it| it.0)
+            .filter(|it| silent.contains(&(it.coordinator & NODE_BITS)))
+            .collect();
         let slot = SlotId::new(config.map.slots_of(id).start);
         for asked in self.open.values().filter(|it| it.shards.first() == slot.as_ref()) {
             orphans.remove(&asked.txn_id);

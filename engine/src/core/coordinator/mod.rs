@@ -11,6 +11,10 @@
 //! | `attempt` | one attempt at a batch: its locks, and what follows a failure |
 //! | `reading` | its fetches and passes |
 //! | `commit` | its prepares and its decision |
+//! | `timers` | what it does as time passes |
+//! | `large` | an attempt at a large command |
+//! | `large_turn` | how the large commands of a node take turns |
+//! | `finisher` | the pieces of large transactions that have their outcome |
 //! | `plan` | keys by shard |
 //! | `decision_delivery` | outcomes on their way to participants, also those of lost coordinators |
 //!
@@ -19,13 +23,17 @@
 mod attempt;
 mod commit;
 mod decision_delivery;
+mod finisher;
 mod guests;
+mod large;
+mod large_turn;
 mod placement;
 mod plan;
 pub(super) mod queues;
 mod reading;
 mod reply_room;
 mod sharing;
+mod timers;
 mod turnstile;
 
 use std::collections::BTreeMap;
@@ -35,14 +43,23 @@ use coracle_raft::{GroupId, NodeId};
 
 use self::attempt::{Attempt, Shared, Work};
 use self::decision_delivery::NODE_BITS;
+use self::finisher::Finisher;
+use self::large_turn::LargeTurn;
 use self::queues::{Place, QueueId, Queued, Queues, names};
+use crate::api::job::{JobResult, JobWork};
 use crate::command::encoding::{CommandView, Op};
 use crate::command::properties::Cost;
+use crate::command::size::Size;
+use crate::command::transaction_id::TransactionId;
 use crate::core::Core;
 use crate::core::requests::admission;
-use crate::execute::workspace::{KEYS_MAX, too_many_keys};
+use crate::execute::work_budget::Allowance;
+use crate::execute::workspace::{keys_max, too_many_keys};
 use crate::request::{Origin, Task, TaskOutcome, cross_slot, not_upgraded, overloaded, refused};
-use crate::{CoreAddr, Effects, FeatureLevel, JobDone, ReadMode, Via};
+use crate::{CoreAddr, Effects, FeatureLevel, Job, JobDone, ReadMode, Reply, Via};
+
+/// Bytes of a reply that a core frees by itself.
+const FREED_BYTES_MAX: usize = 16 << 20;
 
 /// The commands that one core coordinates.
 #[derive(Debug)]
@@ -51,6 +68,7 @@ pub(super) struct Coordinator {
     last_id: u64,
     attempts: BTreeMap<u64, Attempt>,
     shared: Shared,
+    finisher: Finisher,
 }
 
 impl Coordinator {
@@ -58,7 +76,8 @@ impl Coordinator {
     pub(super) fn new(random: u64, node: NodeId) -> Self {
         let name = (random & !NODE_BITS) | (u64::from(node.get()) & NODE_BITS);
         let shared = Shared { name, ..Shared::default() };
-        Self { queues: Queues::default(), last_id: 0, attempts: BTreeMap::new(), shared }
+        let (queues, attempts, finisher) = Default::default();
+        Self { queues, last_id: 0, attempts, shared, finisher }
     }
 
     /// Whether the next drain has something to begin or to hand out.
@@ -66,6 +85,26 @@ impl Coordinator {
         self.queues.are_due()
             || !self.shared.jobs.is_empty()
             || !self.shared.publications.is_empty()
+            || !self.queues.leftovers.is_empty()
+            || self.finisher.has_work()
+    }
+
+    pub(super) const fn large_turn(&mut self) -> &mut LargeTurn {
+        &mut self.queues.turn
+    }
+
+    /// Has the pieces finished that a leader here has outcomes for.
+    pub(super) fn note_finishing(&mut self, group: GroupId) {
+        self.finisher.note_due(group);
+    }
+
+    /// Frees an outcome that nobody waits for any more.
+    pub(super) fn discard(&mut self, outcome: TaskOutcome) {
+        if let TaskOutcome::Done(reply) = outcome
+            && reply.bytes_up_to(FREED_BYTES_MAX) >= FREED_BYTES_MAX
+        {
+            self.shared.jobs.push(Job { id: 0, work: JobWork::Free(None, reply) });
+        }
     }
 
     /// Refuses a command, unless the attempt that is under way executes it.
@@ -78,6 +117,10 @@ impl Coordinator {
     }
 
     pub(super) fn hand_out(&mut self, effects: &mut Effects) {
+        // Ahead of the next large command, which needs the memory.
+        for planner in self.queues.leftovers.drain(..) {
+            effects.jobs.push(Job { id: 0, work: JobWork::Free(Some(planner), Reply::Null) });
+        }
         effects.jobs.append(&mut self.shared.jobs);
         self.shared.publication_steps.clear();
         for (token, (step, publication)) in self.shared.publications.drain(..) {
@@ -101,13 +144,20 @@ impl Core {
 
     /// As [`Core::coordinate`]. Returns the queue of the command, unless it is refused.
     pub(super) fn coordinate_in(&mut self, task: &Task, place: Place) -> Option<QueueId> {
-        let names = names(&task.command, &self.ctx);
-        let too_many = || (names.len() > KEYS_MAX).then(|| too_many_keys().into());
+        let is_large = task.command.size() == Size::Large;
+        let names = if is_large { Vec::new() } else { names(&task.command, &self.ctx) };
+        let allowance = Allowance::at(self.ctx.config.map.level());
+        let has_many_keys = names.len() > keys_max(allowance);
+        let too_many =
+            || (has_many_keys && allowance == Allowance::Log).then(|| too_many_keys().into());
         if let Some(refusal) = self.coordination_refusal(task).or_else(too_many) {
             self.ctx.answer(task, refusal);
             return None;
         }
-        let command = Queued::new(task.clone(), names, &self.ctx);
+        let mut command = Queued::new(task.clone(), names, &self.ctx);
+        if is_large || has_many_keys {
+            command.set_large();
+        }
         if let Some(to) = command.groups.first().and_then(|&it| self.redirection(it, task)) {
             self.redirect(to, task);
             return None;
@@ -115,10 +165,10 @@ impl Core {
         Some(self.coordinator.place(command, place, &self.ctx))
     }
 
-    /// Begins the next batch of each queue that is due.
+    /// Begins the next batch of each queue that is due, and the next pieces to finish.
     pub(super) fn begin_batches(&mut self) {
         for queue in self.coordinator.queues.take_due() {
-            let Coordinator { queues, last_id, attempts, shared } = &mut self.coordinator;
+            let Coordinator { queues, last_id, attempts, shared, .. } = &mut self.coordinator;
             let batch = queues.begin(queue, &mut self.ctx);
             if !batch.is_empty() {
                 *last_id += 1;
@@ -128,6 +178,18 @@ impl Core {
             }
             self.return_evicted();
         }
+        while let Some(task) = self.coordinator.finisher.next(&self.ctx) {
+            self.route(task);
+        }
+    }
+
+    pub(super) fn piece_finished(
+        &mut self,
+        id: GroupId,
+        txn_id: TransactionId,
+        outcome: &TaskOutcome,
+    ) {
+        self.coordinator.finisher.answered(id, txn_id, *outcome == TaskOutcome::Done(Reply::OK));
     }
 
     fn return_evicted(&mut self) {
@@ -150,7 +212,8 @@ impl Core {
             });
         }
         let limit = ctx.config.inflight_bytes_max;
-        if self.coordinator.queues.bytes() > limit {
+        // The driver bounds large commands, which it counts among those that wait for their client.
+        if self.coordinator.queues.bytes() > limit && command.size() != Size::Large {
             ctx.counters.refused_overload += 1;
             return Some(overloaded("bytes of transactions and scripts", limit));
         }
@@ -187,8 +250,12 @@ impl Core {
         self.advance_attempt(id, |attempt, work| attempt.answered(request, outcome, work));
     }
 
-    pub(super) fn job_done(&mut self, JobDone { id, evaluation, known }: JobDone) {
-        self.advance_attempt(id, |attempt, work| attempt.evaluated(*evaluation, known, work));
+    pub(super) fn job_done(&mut self, JobDone { id, result }: JobDone) {
+        self.advance_attempt(id, |attempt, work| match result {
+            JobResult::Pass(pass, known) => attempt.evaluated(*pass, known, work),
+            JobResult::Large(step) => attempt.planned(step.0, step.1, work),
+            JobResult::Freed => {}
+        });
     }
 
     pub(super) fn delivery_answered(&mut self, id: u64, shard: usize, outcome: TaskOutcome) {
@@ -199,6 +266,9 @@ impl Core {
     /// Resolves the in-doubt transactions of a group here, whose coordinators may have failed.
     pub(super) fn recover_transactions(&mut self, id: GroupId) {
         self.coordinator.shared.decisions.recover(&mut self.ctx, id);
+        if self.ctx.groups[id].has_pieces_to_finish() {
+            self.coordinator.note_finishing(id);
+        }
     }
 
     pub(super) fn tick_coordinator(&mut self) {
@@ -206,6 +276,7 @@ impl Core {
         let due: Vec<_> = attempts.filter(|it| it.is_due(&self.ctx)).map(|it| it.id).collect();
         due.into_iter().for_each(|id| self.advance_attempt(id, Attempt::tick));
         self.coordinator.queues.tick(self.ctx.ticks);
+        self.coordinator.finisher.tick();
         self.coordinator.shared.decisions.tick(&self.ctx);
         self.send_decisions();
     }
@@ -220,6 +291,9 @@ impl Core {
         let tasks = work.tasks;
         shared.fetched_bytes += attempt.reading.bytes;
         if attempt.is_over() {
+            if attempt.window.is_some() {
+                queues.end_large();
+            }
             attempts.remove(&id);
         }
         self.return_evicted();

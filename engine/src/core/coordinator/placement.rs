@@ -22,6 +22,7 @@ impl Coordinator {
         }
         // One shard needs only one entry.
         let is_cheaper_shared = queued.groups.len() > 1
+            && !queued.is_alone
             && is_worth_sharing(queues, 2 * queued.groups.len(), ctx)
             && may_be_guest(command, ctx)
             && !is_slow(command);

@@ -16,10 +16,14 @@ use hashbrown::HashTable;
 use smallvec::{SmallVec, smallvec};
 
 use crate::command::encoding::Op;
+use crate::command::size::Size;
 use crate::command::{Access, Command};
 use crate::core::context::Context;
+use crate::core::coordinator::large::LargeCommand;
+use crate::core::coordinator::large_turn::LargeTurn;
 use crate::core::coordinator::sharing::Sharing;
 use crate::core::outages::{has_leader, is_down};
+use crate::execute::large::Planner;
 use crate::execute::passes::Listing;
 use crate::planted::{Bug, planted};
 use crate::request::{Origin, Task, TaskOutcome, contended, not_served, not_upgraded};
@@ -88,6 +92,8 @@ pub(super) struct Queued {
     pub(super) refusal: Option<TaskOutcome>,
     /// It belongs to a session and is refused for good: the answer, unless the session has one.
     pub(super) ending: Option<TaskOutcome>,
+    /// It is more than a step.
+    pub(super) large: Option<Box<LargeCommand>>,
     bytes: usize,
 }
 
@@ -95,13 +101,22 @@ impl Queued {
     /// `names` may be left out for a shared queue.
     pub(super) fn new(task: Task, names: Vec<u64>, ctx: &Context) -> Self {
         let (command, map) = (&task.command, &ctx.config.map);
+        // The attempts at a large command find its other shards.
+        let is_large = command.size() == Size::Large;
+        let keys_max = if is_large { 1 } else { usize::MAX };
         let mut groups: SmallVec<_> = match command.op().is_multi_key() || command.has_script() {
-            true => command.keys().map(|key| map.group_of_slot(SlotId::of_key(key))).collect(),
+            true => command
+                .keys()
+                .take(keys_max)
+                .map(|key| map.group_of_slot(SlotId::of_key(key)))
+                .collect(),
             false => smallvec![map.group_of_slot(command.slot())],
         };
         let key_count = if names.is_empty() { groups.len() } else { names.len().min(groups.len()) };
         groups.sort_unstable();
         groups.dedup();
+        // A large one would leave no room for any other.
+        let command_bytes = if is_large { 0 } else { 2 * task.size_bytes() };
         Self {
             queue: QueueId(0),
             is_guest: false,
@@ -117,9 +132,21 @@ impl Queued {
             listings: Vec::new(),
             refusal: None,
             ending: None,
-            bytes: size_of::<Self>() + 2 * task.size_bytes() + KEY_BYTES * key_count,
+            large: None,
+            bytes: size_of::<Self>() + command_bytes + KEY_BYTES * key_count,
             task,
         }
+    }
+
+    /// From now on it is executed as a large command, for which earlier attempts do not count.
+    pub(super) fn set_large(&mut self) {
+        (self.large, self.is_alone, self.is_begun) = (Some(Box::default()), true, false);
+        (self.conflicts, self.locks_all, self.refusal) = (0, false, None);
+    }
+
+    /// Whether its next attempt is one at a large command. A refusal is committed like any other.
+    pub(super) const fn is_large(&self) -> bool {
+        self.large.is_some() && self.ending.is_none()
     }
 
     /// If it is a guest, it leaves when it is put back, and `serial` commands go serially.
@@ -213,6 +240,10 @@ pub(super) struct Queues {
     stopped: BTreeSet<Connection>,
     /// The arguments for [`Core::fall_back`](crate::Core::fall_back), in the order of its calls.
     pub(super) evicted: Vec<(Task, usize)>,
+    pub(super) turn: LargeTurn,
+    /// What large commands have left, for jobs to free.
+    #[expect(clippy::vec_box, reason = "they come and go in their boxes")]
+    pub(super) leftovers: Vec<Box<Planner>>,
     /// Bytes of all unanswered commands.
     bytes: usize,
 }
@@ -303,6 +334,13 @@ impl Queues {
 
     pub(super) fn tick(&mut self, now: u64) {
         self.sharing.tick(now);
+        self.turn.tick(now);
+        self.due.append(&mut self.resting);
+    }
+
+    /// An attempt at a large command is over, so the next one may begin.
+    pub(super) fn end_large(&mut self) {
+        self.turn.release();
         self.due.append(&mut self.resting);
     }
 
@@ -333,7 +371,7 @@ impl Queues {
     /// Adds the first commands that can finish to a batch, and refuses those whose time is over.
     /// The commands of one client keep their order.
     pub(super) fn fill(&mut self, id: QueueId, batch: &mut Vec<Queued>, ctx: &mut Context) {
-        let (mut passed, mut clients) = (Vec::new(), BTreeSet::new());
+        let (mut passed, mut clients, mut has_waiting_large) = (Vec::new(), BTreeSet::new(), false);
         let size = |it: &Queued| (it.key_count, it.task.command.payload().len());
         let (mut keys, mut bytes) =
             batch.iter().map(size).fold((0, 0), |sum, it| (sum.0 + it.0, sum.1 + it.1));
@@ -357,7 +395,7 @@ impl Queues {
                 passed.push(next);
                 continue;
             }
-            if !mem::replace(&mut next.is_begun, true) {
+            if !mem::replace(&mut next.is_begun, true) || has_waiting_large {
                 next.task.deadline = next.task.deadline.max(queue.deadline);
             }
             let obstacle = next.obstacle(ctx);
@@ -385,12 +423,25 @@ impl Queues {
             } else if obstacle.is_some() || next.client().is_some_and(|it| clients.contains(&it)) {
                 clients.extend(next.client());
                 passed.push(next);
+            } else if next.is_large() && !self.take_large_turn(&next, ctx) {
+                // Those before it have a time limit, so neither it nor those behind it need one.
+                next.is_begun = false;
+                next.task.deadline = ctx.deadline();
+                (self.get(id).deadline, has_waiting_large) = (ctx.deadline(), true);
+                clients.extend(next.client());
+                passed.push(next);
             } else {
                 (keys, bytes) = (keys + size(&next).0, bytes + size(&next).1);
                 batch.push(next);
             }
         }
         self.put_back(id, passed);
+    }
+
+    fn take_large_turn(&mut self, command: &Queued, ctx: &Context) -> bool {
+        let room_bytes = self.turn.room_bytes(ctx).0;
+        command.large.as_ref().is_some_and(|it| it.may_begin(room_bytes, ctx.ticks))
+            && self.turn.take(ctx.ticks)
     }
 
     /// Returns commands to the front of their queue, or to their pipelines if they are dismissed.
@@ -448,6 +499,7 @@ impl Queues {
     #[inline]
     fn remove(&mut self, mut command: Queued) -> Task {
         self.bytes -= command.bytes;
+        self.leftovers.extend(command.large.take().and_then(|large| large.planner));
         if command.names.is_empty() {
             return command.task;
         }
@@ -461,7 +513,11 @@ impl Queues {
 
     /// Keeps a read of the keyspace for the later attempts at a command.
     pub(super) fn add_listing(&mut self, command: &mut Queued, listing: Listing) {
-        let bytes = listing.command.payload().len() + listing.reply.bytes();
+        let bytes = if command.is_large() {
+            0
+        } else {
+            listing.command.payload().len() + listing.reply.bytes()
+        };
         (command.bytes, self.bytes) = (command.bytes + bytes, self.bytes + bytes);
         command.listings.push(Arc::new(listing));
     }
@@ -487,7 +543,10 @@ impl Queues {
 /// Whether a coordinated command may be in a queue with others. A decision saves one reply of a
 /// session, and reads have no commit to share.
 pub(in crate::core) fn may_share_queue(command: &Command, ctx: &Context) -> bool {
-    ctx.config.map.level() >= FeatureLevel::V4 && !command.has_tag() && command.view().may_write()
+    ctx.config.map.level() >= FeatureLevel::V4
+        && !command.has_tag()
+        && command.size() != Size::Large
+        && command.view().may_write()
 }
 
 /// Whether a command means the same in a batch, and costs no more there. A decision saves only one
@@ -496,6 +555,7 @@ pub(in crate::core) fn may_share_queue(command: &Command, ctx: &Context) -> bool
 pub(in crate::core) fn may_be_guest(command: &Command, ctx: &Context) -> bool {
     let (op, level) = (command.op(), ctx.config.map.level());
     (op.is_part() || op == Op::Exec)
+        && command.size() == Size::Small
         && !op.needs_committed_keys()
         && !command.blocks()
         && !command.has_tag()

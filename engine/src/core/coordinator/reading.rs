@@ -6,9 +6,10 @@ use std::mem;
 
 use coracle_raft::GroupId;
 
+use crate::api::job::JobWork;
 use crate::command::tiny_limits::effective;
 use crate::command::two_phase::{self, HAS_REPLICA, LOCAL, MAY_PROBE, WITH_LOG_TIME, WITH_ROWS};
-use crate::command::{COMMAND_BYTES_MAX, Command};
+use crate::command::{COMMAND_BYTES_MAX, Command, Script};
 use crate::core::context::Context;
 use crate::core::coordinator::attempt::{Ask, Attempt, Failure, Stage, Work};
 use crate::core::coordinator::guests::WHOLE_RUN;
@@ -17,10 +18,10 @@ use crate::core::coordinator::queues::{SHORT_RUN, is_slow};
 use crate::core::outages;
 use crate::execute::REPLY_BYTES_MAX;
 use crate::execute::fetch::{Need, Probed, ShardState, too_large_to_send, too_long_to_fetch};
-use crate::execute::passes::{Evaluation, Listing, Member, Question};
+use crate::execute::passes::{Evaluation, Listing, Member, PASSES_MAX, Question, too_many_passes};
 use crate::execute::probe;
 use crate::execute::work_budget::Allowance;
-use crate::execute::workspace::{KEYS_MAX, Known, Setting, Workspace, too_many_keys};
+use crate::execute::workspace::{Known, Setting, Workspace, keys_max, too_many_keys};
 use crate::planted::{Bug, planted};
 use crate::reply::ErrorKind;
 use crate::request::{TaskOutcome, overloaded};
@@ -28,8 +29,6 @@ use crate::{FeatureLevel, Job, Reply, SlotId};
 
 /// Passes after which a batch is cut before the first command that still raises questions.
 const SHARED_PASSES_MAX: u32 = 8;
-/// Passes of one attempt at one command.
-const PASSES_MAX: u32 = 100;
 /// Different reads of the whole keyspace by one command.
 const LISTINGS_MAX: usize = 256;
 /// How long a shard is fetched from this node's replica: a second, with the default tick.
@@ -56,6 +55,15 @@ pub(super) struct Reading {
     began_ms: u64,
     /// The tick in which the last pass was handed out.
     evaluating_since: u64,
+    /// The ticks that the passes before it have taken.
+    evaluated_ticks: u64,
+}
+
+impl Reading {
+    /// The ticks that all passes have taken, while one runs.
+    pub(super) const fn evaluating_ticks(&self, now: u64) -> u64 {
+        self.evaluated_ticks + now - self.evaluating_since
+    }
 }
 
 impl Attempt {
@@ -120,13 +128,13 @@ impl Attempt {
             }
             if shard.need == Need::Whole || work.ctx.config.map.level() < FeatureLevel::V4 {
                 // A replica that is behind has passed the read on to its leader.
-                let refusal = Failure::Refused(too_large_to_send().into());
+                let refusal = Failure::Refused(too_large(too_large_to_send(), work.ctx));
                 return Err(if is_local { Failure::Aborted } else { refusal });
             }
         }
         let (reading, limit) = (&mut self.reading, work.ctx.config.inflight_bytes_max);
         if reading.bytes + state.bytes > effective(REPLY_BYTES_MAX) {
-            return Err(Failure::Refused(too_long_to_fetch().into()));
+            return Err(Failure::Refused(too_large(too_long_to_fetch(), work.ctx)));
         } else if state.bytes > 0 && work.shared.fetched_bytes > limit {
             let bytes = reading.bytes + state.bytes;
             self.request_room(0, bytes, work);
@@ -151,6 +159,7 @@ impl Attempt {
         key: &[u8],
         commands: Vec<Command>,
         outcome: TaskOutcome,
+        ctx: &Context,
     ) -> Result<(), Failure> {
         let probed = outcome.parse(|reply| Probed::parse(reply, commands));
         let probed = probed.map_err(Failure::Refused)?.ok_or(Failure::Conflict(group))?;
@@ -160,7 +169,7 @@ impl Attempt {
         found.probed = probed;
         match self.reading.bytes <= 2 * effective(REPLY_BYTES_MAX) {
             true => Ok(()),
-            false => Err(Failure::Refused(probe::too_much().into())),
+            false => Err(Failure::Refused(too_large(probe::too_much(), ctx))),
         }
     }
 
@@ -199,24 +208,29 @@ impl Attempt {
             seed: self.txn_id.coordinator ^ self.txn_id.number,
             level: ctx.config.map.level(),
             is_blind: reading.is_blind,
-            allowance: Allowance::Log,
+            allowance: Allowance::at(ctx.config.map.level()),
+            bucket_count: ctx.config.map.bucket_count(),
         };
         let workspace = Workspace::new(setting, mem::take(&mut reading.known));
         let batch: Vec<_> = (self.batch.iter())
             .map(|it| Member { command: it.task.command.clone(), listings: it.listings.clone() })
             .collect();
-        let job = Job { id: self.id, batch, workspace };
-        if job.batch.iter().any(|it| is_slow(&it.command)) {
-            return work.shared.jobs.push(job);
+        if batch.iter().any(|it| is_slow(&it.command)) {
+            return work
+                .shared
+                .jobs
+                .push(Job { id: self.id, work: JobWork::Pass(batch, workspace) });
         }
-        let done = job.run(&mut |_, _| unreachable!("scripts are slow"));
-        self.evaluated(*done.evaluation, done.known, work);
+        let run = &mut |_: Script<'_>, _: &mut Workspace| unreachable!("scripts are slow");
+        let (pass, known) = workspace.evaluate(&batch, run, &mut || false);
+        self.evaluated(pass, known, work);
     }
 
     pub(super) fn evaluated(&mut self, mut pass: Evaluation, known: Known, work: &mut Work<'_>) {
         self.reading.known = known;
         // Scripts have a time limit of their own.
         let ticks = work.ctx.ticks - self.reading.evaluating_since;
+        self.reading.evaluated_ticks += ticks;
         if self.reading.passes <= SHARED_PASSES_MAX {
             self.batch.iter_mut().for_each(|command| command.task.deadline += ticks);
         }
@@ -226,6 +240,12 @@ impl Attempt {
             let (command, result) = self.batch.pop().zip(pass.results.pop()).expect("it has run");
             work.queues.answer(command, result.reply, work.ctx);
             return self.give_back(false, work);
+        }
+        if pass.is_exceeded && pass.has_failed && self.batch.len() > 1 {
+            self.cut(self.batch.len() - 1, work);
+            return self.evaluate(work);
+        } else if pass.is_exceeded {
+            return self.refuse(TaskOutcome::Large, work);
         }
         let Some(first) = pass.questions.iter().map(|(position, _)| *position).min() else {
             if pass.has_failed && self.has_guests() {
@@ -266,7 +286,7 @@ impl Attempt {
             return self.refuse(too_many_passes(self.reading.passes).into(), work);
         }
         if let Err(refusal) = self.ask_questions(&mut pass.questions, work) {
-            return self.refuse(refusal.into(), work);
+            return self.refuse(refusal, work);
         }
         self.evaluation = Some(pass).filter(|pass| pass.is_guess);
     }
@@ -304,7 +324,7 @@ impl Attempt {
         &mut self,
         questions: &mut Vec<(usize, Question)>,
         work: &mut Work<'_>,
-    ) -> Result<(), Reply> {
+    ) -> Result<(), TaskOutcome> {
         let (map, mut plan, mut probes) =
             (work.ctx.config.map.clone(), Plan::default(), Vec::new());
         let others: Vec<_> =
@@ -314,17 +334,18 @@ impl Attempt {
             self.batch[*position].add_group(map.group_of_slot(SlotId::of_key(key)));
             plan.add(key, *need);
         }
-        if self.reading.known.len() + plan.len() > effective(KEYS_MAX) {
-            return Err(too_many_keys());
+        // A pass begins further commands of its batch until half of this is used.
+        if self.reading.known.len() + plan.len() > 2 * keys_max(Allowance::at(map.level())) {
+            return Err(too_large(too_many_keys(), work.ctx));
         }
         for (position, question) in others {
             match question {
-                Question::Listing(command) => return self.list(position, command, work),
+                Question::Listing(command) => return Ok(self.list(position, command, work)?),
                 // The fetch may bring another version.
                 Question::Probe(key, commands) if !plan.has(&key) => {
                     let bytes = commands.iter().map(|it| 4 + it.payload().len()).sum::<usize>();
                     if bytes > effective(COMMAND_BYTES_MAX) {
-                        return Err(probe::too_much());
+                        return Err(too_large(probe::too_much(), work.ctx));
                     }
                     probes.push((key, commands));
                 }
@@ -342,7 +363,7 @@ impl Attempt {
     }
 
     /// Reads the whole keyspace for the next attempt. That waits for all locks, so it keeps none.
-    fn list(
+    pub(super) fn list(
         &mut self,
         position: usize,
         command: Command,
@@ -369,11 +390,12 @@ impl Attempt {
     ) -> Result<(), Failure> {
         let no_error = |reply| if let Reply::Error(_) = reply { Err(reply) } else { Ok(reply) };
         let reply = outcome.parse(no_error).map_err(Failure::Refused)?;
-        let listings = self.batch[position].listings.iter();
-        if listings.map(|it| it.reply.bytes()).sum::<usize>() + reply.bytes()
-            > effective(REPLY_BYTES_MAX)
-        {
-            return Err(Failure::Refused(too_long_to_fetch().into()));
+        let listings = self.batch[position].listings.iter().map(|it| &it.reply).chain([&reply]);
+        let bytes_max = effective(REPLY_BYTES_MAX);
+        let bytes: usize = listings.map(|it| it.bytes_up_to(bytes_max + 1)).sum();
+        if self.window.is_none() && bytes > bytes_max {
+            work.shared.jobs.push(Job { id: 0, work: JobWork::Free(None, reply) });
+            return Err(Failure::Refused(too_large(too_long_to_fetch(), work.ctx)));
         }
         work.queues.add_listing(&mut self.batch[position], Listing { command, reply });
         // That is progress, and the number of listings is limited.
@@ -426,9 +448,7 @@ impl Attempt {
     }
 }
 
-fn too_many_passes(passes: u32) -> Reply {
-    Reply::Error(format!(
-        "ERR not executed: after {passes} runs the script still uses keys that it has not \
-         declared, each found through the one before; pass them as KEYS, or split the script"
-    ))
+/// The outcome of a command that exceeds a limit on its size: the `refusal` below feature level 6.
+pub(super) fn too_large(refusal: Reply, ctx: &Context) -> TaskOutcome {
+    if ctx.config.map.level() >= FeatureLevel::V6 { TaskOutcome::Large } else { refusal.into() }
 }

@@ -5,6 +5,7 @@
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock};
 
 use coracle_raft::{GroupId, NodeId};
 
@@ -27,11 +28,7 @@ pub struct MemoryBudget {
     used_bytes: AtomicU64,
     reserved_bytes: AtomicU64,
     replaying_cores: AtomicU64,
-    /// See [`MemoryBudget::set_workspace_bytes`].
-    workspace_bytes: [AtomicU64; 2],
-    /// The cores take turns at large commands: the next ticket, and the one whose turn it is.
-    next_ticket: AtomicU64,
-    served_ticket: AtomicU64,
+    large: OnceLock<Arc<LargeTurns>>,
 }
 
 impl MemoryBudget {
@@ -42,9 +39,7 @@ impl MemoryBudget {
             used_bytes: AtomicU64::new(0),
             reserved_bytes: AtomicU64::new(0),
             replaying_cores: AtomicU64::new(0),
-            workspace_bytes: [const { AtomicU64::new(u64::MAX) }; 2],
-            next_ticket: AtomicU64::new(0),
-            served_ticket: AtomicU64::new(0),
+            large: OnceLock::new(),
         }
     }
 
@@ -66,13 +61,50 @@ impl MemoryBudget {
     /// Says how much memory a large command may take if it begins now, and how much it could if no
     /// client held any. One runs at a time. Default: unlimited.
     pub fn set_workspace_bytes(&self, free: u64, max: u64) {
-        self.workspace_bytes[0].store(free, Relaxed);
-        self.workspace_bytes[1].store(max, Relaxed);
+        let [now, at_most] = &self.large().room_bytes;
+        now.store(free, Relaxed);
+        at_most.store(max, Relaxed);
     }
 
     /// Whether a core runs a large command, or is about to.
     pub fn is_large_running(&self) -> bool {
-        self.next_ticket.load(Relaxed) != self.served_ticket.load(Relaxed)
+        !self.large().serves(self.large().next_ticket.load(Relaxed))
+    }
+
+    fn large(&self) -> &Arc<LargeTurns> {
+        self.large.get_or_init(|| {
+            let (next_ticket, served_ticket) = Default::default();
+            let room_bytes = [u64::MAX; 2].map(AtomicU64::new);
+            Arc::new(LargeTurns { room_bytes, next_ticket, served_ticket })
+        })
+    }
+}
+
+/// The ticket lock with which the cores of a node take turns at large commands.
+#[derive(Debug)]
+pub(in crate::core) struct LargeTurns {
+    /// See [`MemoryBudget::set_workspace_bytes`].
+    room_bytes: [AtomicU64; 2],
+    next_ticket: AtomicU64,
+    served_ticket: AtomicU64,
+}
+
+impl LargeTurns {
+    pub(in crate::core) fn draw(&self) -> u64 {
+        self.next_ticket.fetch_add(1, Relaxed)
+    }
+
+    pub(in crate::core) fn serves(&self, ticket: u64) -> bool {
+        self.served_ticket.load(Relaxed) == ticket
+    }
+
+    pub(in crate::core) fn pass_on(&self) {
+        self.served_ticket.fetch_add(1, Relaxed);
+    }
+
+    pub(in crate::core) fn room_bytes(&self) -> (usize, usize) {
+        let bytes = |it: &AtomicU64| usize::try_from(it.load(Relaxed)).unwrap_or(usize::MAX);
+        (bytes(&self.room_bytes[0]), bytes(&self.room_bytes[1]))
     }
 }
 
@@ -94,6 +126,7 @@ impl Core {
         );
         report(&mut self.ctx, false);
         self.share_replay(budget);
+        self.coordinator.large_turn().turns.get_or_insert_with(|| Arc::clone(budget.large()));
     }
 
     fn share_replay(&mut self, budget: &MemoryBudget) {

@@ -14,6 +14,7 @@ use crate::core::Core;
 use crate::core::context::Context;
 use crate::core::reads::follower_reads;
 use crate::execute::lookups::KeyLookups;
+use crate::execute::work_budget::Allowance;
 use crate::planted::{Bug, planted};
 use crate::request::Task;
 use crate::store::prefetch_keys;
@@ -257,8 +258,8 @@ impl SpanningRead {
             Reply::Array(strings)
         } else {
             ctx.tally.peeks += 1;
-            let peek =
-                ctx.groups[group].peek(command, ctx.tally.peeks, &mut ctx.cache, &ctx.clocks)?;
+            let occasion = (ctx.tally.peeks, Allowance::at(ctx.config.map.level()));
+            let peek = ctx.groups[group].peek(command, occasion, &mut ctx.cache, &ctx.clocks)?;
             (lookups, self.work) = (peek.lookups, self.work + peek.work);
             peek.reply
         };

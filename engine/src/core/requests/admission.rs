@@ -3,6 +3,7 @@
 
 use crate::FeatureLevel;
 use crate::command::encoding::Op;
+use crate::command::size::Size;
 use crate::command::{Command, is_client_id};
 use crate::core::context::Context;
 use crate::request::{Task, TaskOutcome, not_configured, not_upgraded, overloaded, refused};
@@ -18,7 +19,15 @@ pub(in crate::core) fn coordinated_refusal(
     ctx: &Context,
     command: &Command,
 ) -> Option<TaskOutcome> {
-    let is_checked = command.has_tag() || command.view().level() > FeatureLevel::V1;
+    let level = ctx.config.map.level();
+    if command.size() != Size::Small && level < FeatureLevel::V6 {
+        return Some(match ctx.peers.has_node_below(FeatureLevel::V6) {
+            true => not_upgraded("commands above 9 MiB and strings above 8 MiB work"),
+            false => not_configured(),
+        });
+    }
+    let is_checked = command.has_tag()
+        || (level < FeatureLevel::NEWEST && command.view().level() > FeatureLevel::V1);
     is_checked.then(|| version_refusal(ctx, command))?
 }
 
@@ -54,7 +63,8 @@ fn unknown_session(ctx: &Context, command: &Command) -> Option<TaskOutcome> {
 pub(super) fn admit_write(ctx: &mut Context, task: &Task) -> Option<TaskOutcome> {
     let limit = ctx.config.inflight_bytes_max;
     // Locks and receipts must go, however much waits.
-    let releases = matches!(task.command.op(), Op::Decide | Op::Finish | Op::Resolve);
+    let releases =
+        matches!(task.command.op(), Op::Decide | Op::Finish | Op::FinishPiece | Op::Resolve);
     if ctx.tally.inflight_bytes + task.size_bytes() > limit && !releases {
         ctx.counters.refused_overload += 1;
         return Some(overloaded("bytes of writes in flight", limit));

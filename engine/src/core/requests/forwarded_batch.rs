@@ -43,6 +43,8 @@ struct Begun {
     bytes: usize,
     missing: usize,
     is_at_leader: bool,
+    /// A step has waited in vain for a long transaction.
+    is_locked: bool,
 }
 
 /// The result of a batch that was executed here.
@@ -51,6 +53,8 @@ pub(in crate::core) enum Answered {
     Replies(Task, Vec<TaskOutcome>),
     /// None of its steps was executed.
     Nothing(Task),
+    /// The same, because of a long transaction.
+    Locked(Task),
 }
 
 impl ForwardedBatches {
@@ -79,6 +83,13 @@ impl ForwardedBatches {
         Task { via, ..Task::new(Origin::Batch { id, client, bucket }, command, at, deadline) }
     }
 
+    /// Gives a batch that was sent a new deadline.
+    pub(super) fn extend(&mut self, id: u64, deadline: u64) {
+        if let Some(sent) = self.sent.get_mut(&id) {
+            sent.deadline = deadline;
+        }
+    }
+
     /// Removes a batch that has been answered.
     pub(in crate::core) fn take(&mut self, id: u64) -> Option<Sent> {
         self.sent.remove(&id)
@@ -93,7 +104,8 @@ impl ForwardedBatches {
         let (batch, missing) = (self.number(), steps.len());
         let is_at_leader = ctx.groups.are_led(ctx.config.map.group_of_slot(task.command.slot()));
         let replies = vec![None; missing];
-        self.begun.insert(batch, Begun { task, replies, bytes: 0, missing, is_at_leader });
+        let begun = Begun { task, replies, bytes: 0, missing, is_at_leader, is_locked: false };
+        self.begun.insert(batch, begun);
         let step = |(step, command)| {
             let task = Task::new(Origin::Step { batch, step }, command, at, deadline);
             Task { is_pipelined: true, ..task }
@@ -110,7 +122,8 @@ impl ForwardedBatches {
     ) -> Option<Answered> {
         let begun = self.begun.get_mut(&batch).expect("each step is answered once");
         let access = begun.task.command.access();
-        if outcome != TaskOutcome::OutOfOrder {
+        begun.is_locked |= outcome == TaskOutcome::Locked;
+        if !matches!(outcome, TaskOutcome::OutOfOrder | TaskOutcome::Locked) {
             let bytes = begun.bytes + outcome.bytes();
             // A value may have grown meanwhile: then it is read once more.
             let is_too_long = step > 0 && bytes > REPLY_BYTES_MAX && access == Access::Read;
@@ -122,18 +135,23 @@ impl ForwardedBatches {
         if begun.missing > 0 {
             return None;
         }
-        let Begun { task, replies, is_at_leader, .. } = self.begun.remove(&batch)?;
+        let Begun { task, mut replies, is_at_leader, is_locked, .. } = self.begun.remove(&batch)?;
+        // Later reads have seen what is older than a large one will see.
+        let large = replies.iter().position(|it| *it == Some(TaskOutcome::Large));
+        if let Some(large) = large.filter(|_| access == Access::Read) {
+            replies.truncate(large + 1);
+        }
         let count = match access {
             // Those behind one that was sent back may have seen what is older than it will see.
             Access::Read => match replies.iter().position(Option::is_none) {
                 // This leader answers others: what keeps it from the first one must not keep them.
-                Some(0) if is_at_leader && replies.iter().any(Option::is_some) => 1,
+                Some(0) if is_at_leader && !is_locked && replies.iter().any(Option::is_some) => 1,
                 count => count.unwrap_or(replies.len()),
             },
             Access::Write => replies.iter().rposition(Option::is_some).map_or(0, |last| last + 1),
         };
         if count == 0 {
-            return Some(Answered::Nothing(task));
+            return Some(if is_locked { Answered::Locked(task) } else { Answered::Nothing(task) });
         }
         let reply = |reply: Option<TaskOutcome>| reply.unwrap_or_else(skipped);
         Some(Answered::Replies(task, replies.into_iter().take(count).map(reply).collect()))

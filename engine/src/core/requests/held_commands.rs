@@ -65,9 +65,27 @@ impl Core {
         self.route_in_order(held);
     }
 
+    /// Sends a command again that has waited in vain for a long transaction, with new time.
+    pub(super) fn wait_again(&mut self, mut task: Task) {
+        (task.deadline, task.hops) = (self.ctx.deadline(), 0);
+        match task.origin {
+            Origin::Forwarded { .. } => return self.ctx.answer(&task, TaskOutcome::Locked),
+            Origin::Batch { id, .. } => self.forwarded_batches.extend(id, task.deadline),
+            _ => {}
+        }
+        self.retry(task, None);
+    }
+
     /// Times out held commands, and resolves in-doubt transactions.
     pub(in crate::core) fn tick_locks(&mut self, id: GroupId) {
         if self.ctx.groups[id].recheck_held() {
+            let ctx = &mut self.ctx;
+            let (group, time) = (&mut ctx.groups[id], u64::from(ctx.config.forward_timeout_ticks));
+            let before = group.held().1;
+            for task in group.extend_waits(ctx.ticks, time) {
+                ctx.out.reply(task.origin, TaskOutcome::Locked);
+            }
+            ctx.tally.held_bytes -= before - group.held().1;
             outages::end_lock_waits(&mut self.ctx, id);
             self.ctx.groups.mark(id);
         }

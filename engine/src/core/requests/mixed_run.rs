@@ -70,6 +70,7 @@ pub(super) fn length(
 /// Whether a command means the same as a part of a transaction, and has a short reply if it writes.
 fn may_join(command: &Command) -> bool {
     command.op().properties().joins
+        && !command.needs_coordinator()
         && !command.changes_and_shows()
         && !command.has_tag()
         && command.slot() != SlotId::CONTROLLER
@@ -151,7 +152,9 @@ pub(super) const fn must_split(outcome: &TaskOutcome) -> bool {
     // After errors of the other kinds its time is over.
     matches!(
         outcome,
-        TaskOutcome::Done(Reply::Error(_)) | TaskOutcome::Failed(ErrorKind::Refused, _)
+        TaskOutcome::Done(Reply::Error(_))
+            | TaskOutcome::Failed(ErrorKind::Refused, _)
+            | TaskOutcome::Large
     )
 }
 

@@ -41,6 +41,7 @@ impl Core {
             }
             Origin::Coordinated { id, request } => self.shard_answered(id, request, outcome),
             Origin::Delivery { id, shard } => self.delivery_answered(id, shard, outcome),
+            Origin::Piece { group, txn_id } => self.piece_finished(group, txn_id, &outcome),
             Origin::Resolution { number } => self.resolution_answered(number, outcome),
             Origin::Batch { id, .. } => self.batch_answered(id, outcome),
             Origin::Step { batch, step } => {
@@ -49,6 +50,7 @@ impl Core {
                         self.ctx.out.deliver(&task, TaskOutcome::Parts(replies));
                     }
                     Some(Answered::Nothing(task)) => self.retry(task, None),
+                    Some(Answered::Locked(task)) => self.wait_again(task),
                     None => {}
                 }
             }

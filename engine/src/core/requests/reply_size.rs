@@ -55,6 +55,7 @@ impl Estimate {
     pub(in crate::core) fn of(here: Replicas<'_>, command: &Command) -> Self {
         let (mut estimate, view) = (Self::default(), command.view());
         match view.op {
+            _ if command.is_long() => (estimate.keys, estimate.is_unknown) = (1, true),
             Op::Fetch => {
                 for key in view.keys().take(view.counted_keys()) {
                     estimate.add_key(here, &view, 0, (SlotId::of_key(key), key));
@@ -113,6 +114,7 @@ impl Estimate {
         let Some(item) = bucket.peek(key) else { return };
         let bytes = match item.value().collection().filter(|_| has_rows) {
             Some(_) if position >= COLLECTIONS_MAX => None,
+            Some(_) if bucket.transactions().is_half_changed(key) => None,
             Some(rows) => reply_size::estimate(step, position, rows),
             None => Some(item.value().len()),
         };

@@ -126,7 +126,9 @@ impl Core {
     fn check(&self, task: &Task) -> Option<TaskOutcome> {
         let (command, map) = (&task.command, &self.ctx.config.map);
         let view = command.view();
-        if (command.is_keyspace_wide() && view.op != Op::Keys) || view.op == Op::Resolve {
+        if (command.is_keyspace_wide() && view.op != Op::Keys)
+            || matches!(view.op, Op::Resolve | Op::Renew)
+        {
             return None;
         }
         if view.op == Op::Backup {
@@ -177,6 +179,13 @@ impl Core {
             Admission::Refused(vote) => return self.ctx.answer(&task, vote),
         }
         let view = task.command.view();
+        let Context { config, groups, clocks, .. } = &mut self.ctx;
+        if config.map.level() >= FeatureLevel::V6
+            && view.slot != SlotId::CONTROLLER
+            && groups[id].is_too_large(&view, clocks)
+        {
+            return self.ctx.answer(&task, TaskOutcome::Large);
+        }
         // A cluster that is full must still be able to grow.
         let adds_memory = view.adds_memory() && view.slot != SlotId::CONTROLLER;
         let saves_values = task.command.has_tag() && view.returns_values();
@@ -238,6 +247,10 @@ impl Core {
     fn read(&mut self, id: GroupId, task: Task) {
         if task.command.op() == Op::Poll {
             return leader::take_poll(&mut self.ctx, id, task);
+        }
+        if let Some(txn_id) = task.command.renewed() {
+            self.ctx.groups[id].renew(txn_id, self.ctx.ticks);
+            return self.ctx.answer(&task, Reply::OK);
         }
         if task.is_pipelined && self.ctx.groups[id].holds_command_before(&task) {
             return self.hold(id, task);
@@ -352,6 +365,9 @@ impl Core {
             }
         }
         let task = sent.task;
+        if outcome == TaskOutcome::Locked {
+            return self.wait_again(task);
+        }
         let TaskOutcome::NotExecuted { hint } = outcome else {
             return self.ctx.out.deliver(&task, outcome);
         };

@@ -7,7 +7,7 @@ use crate::Reply;
 use crate::command::error::CommandError;
 use crate::command::flags::algebra::{DIFFERENCE, UNION};
 use crate::execute::collections::set::set_reply;
-use crate::execute::collections::shared::to_count;
+use crate::execute::collections::shared::{to_count, tree_bytes};
 use crate::execute::keys::Keys;
 use crate::execute::operands::KeyList;
 use crate::execute::stop::{CommandResult, Stop};
@@ -34,6 +34,7 @@ pub(in crate::execute) fn store(
     flags: u8,
 ) -> CommandResult {
     let rows = combined(sets(keys, sources)?, flags, keys.budget())?;
+    keys.budget().hold(rows.iter().map(|row| tree_bytes(row.len())).sum())?;
     let (len, result) = (rows.len(), Collection::from_rows(Kind::Set, rows));
     keys.store(destination, result);
     Ok(Reply::count(len))
@@ -65,6 +66,7 @@ fn combined<'a>(sets: Vec<&'a Collection>, flags: u8, budget: &WorkBudget) -> Ro
 /// Goes through the smallest set, and looks each member up in the others.
 fn intersection<'a>(mut sets: Vec<&'a Collection>, limit: usize, budget: &WorkBudget) -> Rows<'a> {
     sets.sort_by_key(|set| set.len());
+    budget.hold(sets[0].len().min(limit) * size_of::<&[u8]>())?;
     let mut common = Vec::new();
     'rows: for row in sets[0].range(0..sets[0].len()) {
         if common.len() == limit {
@@ -83,6 +85,8 @@ fn intersection<'a>(mut sets: Vec<&'a Collection>, limit: usize, budget: &WorkBu
 }
 
 fn union<'a>(sets: &[&'a Collection], budget: &WorkBudget) -> Rows<'a> {
+    // The list, and half as much again for its sort.
+    budget.hold(sets.iter().map(|set| set.len()).sum::<usize>() * size_of::<&[u8]>() * 3 / 2)?;
     let rows = sets.iter().flat_map(|set| set.range(0..set.len()));
     let mut rows = rows.map(|row| budget.search(row).map(|()| row)).collect::<Rows<'_>>()?;
     // The stable sort finds the sorted runs, and only merges them.
@@ -93,6 +97,7 @@ fn union<'a>(sets: &[&'a Collection], budget: &WorkBudget) -> Rows<'a> {
 
 /// Of the first set and each other, it goes through the smaller one.
 fn difference<'a>(first: &'a Collection, others: &[&Collection], budget: &WorkBudget) -> Rows<'a> {
+    budget.hold(first.len() * size_of::<&[u8]>())?;
     let rows = first.range(0..first.len());
     let mut kept: Vec<_> =
         rows.map(|row| budget.search(row).map(|()| Some(row))).collect::<Result<_, _>>()?;

@@ -49,9 +49,15 @@ impl FieldRows {
     /// The rows of a hash or a set.
     pub(super) const UNTAGGED: Self = Self { tag: None };
 
+    /// The cursor of a field, by which rows are sorted first.
+    #[inline]
+    pub(super) fn cursor_of(field: &[u8]) -> u32 {
+        (stable_hash(field, CURSOR_SEED) >> 32) as u32
+    }
+
     #[inline]
     pub(super) fn row(self, field: &[u8], payload: &[u8]) -> RowBuffer {
-        let mut row = self.start((stable_hash(field, CURSOR_SEED) >> 32) as u32);
+        let mut row = self.start(Self::cursor_of(field));
         put_number(field.len(), &mut row);
         row.extend_from_slice(field);
         row.extend_from_slice(payload);
@@ -141,6 +147,7 @@ pub(super) fn random_ranks(
     let wanted = to_count(count.saturating_abs());
     let wanted = if count >= 0 || len == 0 { wanted.min(len) } else { wanted };
     budget.check_elements(wanted)?;
+    budget.hold(wanted * 5 * size_of::<usize>())?;
     if count < 0 {
         return Ok((0..wanted).map(|_| budget.random(len)).collect());
     } else if wanted == len {
@@ -162,6 +169,11 @@ pub(super) fn ranks(len: usize, start: i64, stop: i64) -> Range<usize> {
     let from_start = |n: i64| if n < 0 { n + signed_len } else { n };
     let end = to_count(from_start(stop).saturating_add(1)).min(len);
     to_count(from_start(start)).min(end)..end
+}
+
+/// The memory that a row of so many bytes takes in a collection, about.
+pub(super) const fn tree_bytes(row_bytes: usize) -> usize {
+    row_bytes + row_bytes / 4 + 3
 }
 
 /// A client's number as a count; 0 if it is negative.

@@ -7,7 +7,7 @@ use crate::command::double::parse_double;
 use crate::command::error::CommandError;
 use crate::command::flags::sort::{ALPHA, DESCENDING, UNSORTED};
 use crate::execute::collections::set::member_of;
-use crate::execute::collections::shared::to_count;
+use crate::execute::collections::shared::{to_count, tree_bytes};
 use crate::execute::collections::sorted_set::SortedSet;
 use crate::execute::keys::Keys;
 use crate::execute::operands::KeyList;
@@ -49,6 +49,7 @@ pub(in crate::execute) fn write(
     };
     let elements = selected(keys, key, (offset, count), 0, flags)?;
     let rows = searched(values(&elements, columns).map(Option::unwrap_or_default), keys.budget())?;
+    keys.budget().hold(rows.iter().map(|row| size_of::<&[u8]>() + tree_bytes(row.len())).sum())?;
     let (len, list) = (rows.len(), Collection::from_rows(Kind::List, rows));
     keys.store(destination, list);
     Ok(Reply::count(len))
@@ -75,6 +76,7 @@ fn selected<'k>(
     let end = if count < 0 { len } else { start.saturating_add(to_count(count)).min(len) };
     let ranks = if flags & DESCENDING == 0 { start..end } else { len - end..len - start };
     budget.check_elements(ranks.len().saturating_mul(reply_columns))?;
+    budget.hold(len * (2 * size_of::<&[u8]>() + size_of::<f64>()))?;
     // A set has no order of its own. Redis sorts it as text wherever the order would be stored.
     let mut elements = if flags & UNSORTED != 0 && kind != Some(Kind::Set) {
         elements(rows, ranks, budget)?

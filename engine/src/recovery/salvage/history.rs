@@ -39,6 +39,8 @@ struct Trace {
     is_committed: bool,
     /// Its prepare was given up, because the entry with the outcome is lost.
     is_dropped: bool,
+    /// It is staged, and pieces may be missing.
+    is_partial: bool,
 }
 
 impl Trace {
@@ -100,7 +102,9 @@ impl History {
                     self.note_end(shard, index, txn_id, true);
                 }
             }
-            (Op::Prepare, Some(txn_id)) => self.note_prepare(shard, index, txn_id, view, true),
+            (Op::Prepare | Op::Stage, Some(txn_id)) => {
+                self.note_prepare(shard, index, txn_id, view, true);
+            }
             (Op::Finish, Some(txn_id)) => drop(self.note_end(shard, index, txn_id, commits)),
             // The bucket may have refused it. If not, the decision is still in its table, or a
             // later entry forgets it.
@@ -115,9 +119,19 @@ impl History {
     }
 
     pub(super) fn note_tables(&mut self, shard: GroupId, store: &Store) {
-        for table in store.buckets().iter().map(|bucket| bucket.transactions()) {
+        for bucket in store.buckets() {
+            let table = bucket.transactions();
             for (&txn_id, it) in table.prepared().iter() {
                 self.note_prepare(shard, it.index, txn_id, &it.command.view(), false);
+            }
+            for (&txn_id, it) in table.staged().iter() {
+                for piece in it.pieces().map(CommandView::of_stored) {
+                    self.note_prepare(shard, it.index, txn_id, &piece, false);
+                }
+                if let Some(is_committed) = it.outcome {
+                    // The entry of the outcome is not known, and a later one claims less.
+                    self.note_end(shard, it.index.max(bucket.base.index), txn_id, is_committed);
+                }
             }
             for (&txn_id, it) in table.decided() {
                 let traces = self.note_end(shard, it.index, txn_id, true);
@@ -128,6 +142,10 @@ impl History {
 
     pub(super) fn note_dropped(&mut self, shard: GroupId, txn_id: TransactionId) {
         self.transactions.entry(txn_id).or_default().of(shard).is_dropped = true;
+    }
+
+    pub(super) fn note_partial(&mut self, shard: GroupId, txn_id: TransactionId) {
+        self.transactions.entry(txn_id).or_default().of(shard).is_partial = true;
     }
 
     fn note_prepare(
@@ -145,7 +163,7 @@ impl History {
         let trace = traces.of(shard);
         (trace.prepared, trace.is_logged) = (Some(index), trace.is_logged || is_logged);
         for part in view.parts().filter(|part| !matches!(part.op, Op::Unchanged | Op::Exists)) {
-            if !traces.keys.iter().any(|key| **key == *part.key()) {
+            if !traces.has_more_keys && !traces.keys.iter().any(|key| **key == *part.key()) {
                 match traces.keys.len() < KEYS_MAX {
                     true => traces.keys.push(part.key().into()),
                     false => traces.has_more_keys = true,
@@ -256,7 +274,7 @@ impl Order {
                 index <= coverage.commit || (shard == decider && traces.participants.is_some())
             });
             let has_passed = |(other, index)| self.passed.get(&(other, shard)) > Some(&index);
-            !trace.is_some_and(Trace::is_aborted)
+            !trace.is_some_and(|it| it.is_aborted() || it.is_partial)
                 && (coverage.is_complete
                     || trace.is_some_and(|it| it.prepared.is_some())
                     || (!coverage.has_gaps && (has_ended || traces.commits().any(has_passed))))

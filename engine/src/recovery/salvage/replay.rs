@@ -1,7 +1,7 @@
 //! Applies the joined log of a shard to snapshots of its buckets, which may come from different
 //! directories and entries.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ahash::RandomState;
 use coracle_raft::{EntryKind, GroupId, LogIndex, LogLocation, LogPosition, Payload, Record};
@@ -16,8 +16,9 @@ use crate::execute::log_command::LogCommand;
 use crate::execute::values::Values;
 use crate::group::log_time::{clock_with, is_stamped};
 use crate::group::shares::shares;
+use crate::planted::{Bug, planted};
 use crate::reply::ErrorKinds;
-use crate::store::{DropQueue, Item, LogClock, Store, Value, ValueRef};
+use crate::store::{DropQueue, Item, LogClock, Staged, Store, Value, ValueRef};
 use crate::values::cache::Cache;
 use crate::values::located::{Fetched, Wanted};
 use crate::{ClusterMap, SlotId, execute};
@@ -40,6 +41,11 @@ pub(super) struct Replay {
     pub(super) unknown: Option<LogIndex>,
     /// Unix time of the last entry that has one.
     pub(super) time_ms: u64,
+    /// The staged transactions that may lack pieces. They are aborted here whatever their outcome,
+    /// so that no key is left half changed.
+    pub(super) partial: BTreeSet<TransactionId>,
+    /// For those that were first seen after a lost entry: the numbers of their pieces.
+    counted: BTreeMap<TransactionId, BTreeSet<u32>>,
 }
 
 impl Replay {
@@ -57,6 +63,8 @@ impl Replay {
             has_gaps: false,
             unknown: None,
             time_ms: 0,
+            partial: BTreeSet::new(),
+            counted: BTreeMap::new(),
         }
     }
 
@@ -97,6 +105,7 @@ impl Replay {
                     if index > applied {
                         self.used.insert(directory);
                         self.release_stale_locks(index, &command, history);
+                        self.abort_if_partial(index, &command);
                         self.apply(position, &command, (directory, location), logs, read);
                     }
                     self.note_time(&command, index > applied);
@@ -104,6 +113,7 @@ impl Replay {
                 None if index <= applied => self.has_gaps = true,
                 None => {
                     let (count, first, _) = self.lost.unwrap_or((0, index, index));
+                    self.doubt_staged(|base| base < next.prev());
                     self.lost = Some((count + next.since(index), first, next.prev()));
                     self.has_gaps = true;
                 }
@@ -171,9 +181,61 @@ impl Replay {
         }
     }
 
-    /// Ends a prepared transaction, as an entry at `index` would.
+    /// Ends a transaction, as entries at `index` would.
     pub(super) fn finish(&mut self, index: LogIndex, txn_id: TransactionId, is_committed: bool) {
+        let is_committed = is_committed && !self.is_partial(txn_id);
         self.apply_shares(index, &two_phase::finish(txn_id, txn_id.decider, is_committed));
+        let pieces = self.staged().filter(|it| it.0 == txn_id).map(|it| it.1.pieces().count());
+        for _ in 0..pieces.max().unwrap_or(0) {
+            self.apply_shares(index, &two_phase::finish_piece(txn_id, txn_id.decider, u32::MAX));
+        }
+    }
+
+    /// The share of each bucket in each staged transaction.
+    fn staged(&self) -> impl Iterator<Item = (TransactionId, &Staged)> {
+        let tables = self.store.buckets().iter().map(|it| it.transactions().staged());
+        tables.flat_map(|table| table.iter().map(|(&txn_id, staged)| (txn_id, staged)))
+    }
+
+    /// Entries are missing. They may be pieces of the transactions that have no outcome yet, in the
+    /// buckets whose snapshot `is_earlier`.
+    pub(super) fn doubt_staged(&mut self, is_earlier: impl Fn(LogIndex) -> bool) {
+        let ended: BTreeSet<_> =
+            self.staged().filter(|it| !it.1.is_open()).map(|it| it.0).collect();
+        let has_earlier = self.store.buckets().iter().any(|it| is_earlier(it.base.index));
+        // An outcome comes after all pieces, but a bucket with a later snapshot knows it too soon.
+        let is_known = |txn_id| ended.contains(txn_id) && !self.is_ahead(*txn_id, &is_earlier);
+        let open: Vec<_> = self.staged().map(|it| it.0).collect();
+        let doubted: Vec<_> =
+            open.iter().filter(|it| has_earlier && !is_known(it)).copied().collect();
+        self.partial.extend(doubted);
+    }
+
+    /// Whether a bucket has a transaction from a snapshot that is not earlier.
+    fn is_ahead(&self, txn_id: TransactionId, is_earlier: impl Fn(LogIndex) -> bool) -> bool {
+        let mut later = self.store.buckets().iter().filter(|it| !is_earlier(it.base.index));
+        later.any(|it| it.transactions().staged().contains_key(&txn_id))
+    }
+
+    fn is_partial(&self, txn_id: TransactionId) -> bool {
+        let has_gap = |numbers: &BTreeSet<u32>| numbers.last() != Some(&(numbers.len() as u32));
+        (self.partial.contains(&txn_id) || self.counted.get(&txn_id).is_some_and(has_gap))
+            && !planted(Bug::SalvageSkipsPiece)
+    }
+
+    /// Ahead of the outcome of a staged transaction.
+    fn abort_if_partial(&mut self, index: LogIndex, command: &Command) {
+        let view = command.view();
+        match (view.op, view.txn_id()) {
+            (Op::Stage, Some(txn_id)) if self.lost.is_some() => {
+                self.counted.entry(txn_id).or_default().insert(view.piece());
+            }
+            (Op::Decide | Op::Finish, Some(txn_id)) if self.is_partial(txn_id) => {
+                self.partial.insert(txn_id);
+                self.apply_shares(index, &two_phase::finish(txn_id, txn_id.decider, false));
+            }
+            _ => {}
+        }
     }
 
     /// No write passes a lock. If one seems to, a lost entry has released the lock; to commit that
@@ -186,7 +248,9 @@ impl Replay {
                 && lock.index < lost
                 && Some(lock.txn_id) != view.txn_id()
             {
-                history.note_dropped(self.group, lock.txn_id);
+                if !self.staged().any(|(id, it)| id == lock.txn_id && !it.is_open()) {
+                    history.note_dropped(self.group, lock.txn_id);
+                }
                 self.finish(index, lock.txn_id, false);
             }
         }

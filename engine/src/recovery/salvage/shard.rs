@@ -123,12 +123,22 @@ impl Shard {
         doubts.extend((suspect > 0).then_some(Doubt::Diverged { buckets: suspect }));
         let start = replay.run(&logs, history, read);
         shard.describe(&logs, &replay, start);
+        if !shard.coverage.is_complete {
+            replay.doubt_staged(|_| true);
+        }
+        replay.partial.iter().for_each(|&txn_id| history.note_partial(id, txn_id));
+        shard.locked.partial.clone_from(&replay.partial);
         shard.locked.store.set_clock(replay.clock());
         for (at, bucket) in replay.store.buckets().iter().enumerate() {
             for (&txn_id, it) in bucket.transactions().prepared().iter() {
                 let command = it.command.clone();
                 shard.locked.store.change(at, |bucket| {
                     bucket.change_tables(|all| all.transactions.prepare(txn_id, it.index, command));
+                });
+            }
+            for item in bucket.transactions().staged_items() {
+                shard.locked.store.change(at, |bucket| {
+                    bucket.change_tables(|all| all.transactions.restore_staged(&item))
                 });
             }
             // Locked keys do not expire: their transaction may give them more time.
@@ -204,10 +214,10 @@ impl Shard {
         Ok(())
     }
 
-    /// The transactions that are prepared at the end of the log.
+    /// The transactions that hold locks at the end of the log.
     pub(super) fn open(&self) -> BTreeSet<TransactionId> {
-        let buckets = self.locked.store.buckets().iter();
-        buckets.flat_map(|it| it.transactions().prepared().keys()).copied().collect()
+        let tables = self.locked.store.buckets().iter().map(Bucket::transactions);
+        tables.flat_map(|it| it.prepared().keys().chain(it.staged().keys())).copied().collect()
     }
 
     /// Ends those transactions, and gives out their keys.

@@ -25,7 +25,7 @@ pub(crate) fn take_number(bytes: &mut &[u8]) -> Option<usize> {
     None
 }
 
-pub(super) fn put_row(row: &[u8], out: &mut Vec<u8>) {
+pub(crate) fn put_row(row: &[u8], out: &mut Vec<u8>) {
     put_number(row.len(), out);
     out.extend_from_slice(row);
 }

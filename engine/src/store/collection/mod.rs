@@ -15,7 +15,9 @@ mod rows;
 mod tree;
 
 pub(crate) use self::editor::{Editor, edit_from_nothing};
-pub(crate) use self::encoding::{decode_rows, encode_rows, put_number, take_row};
+pub(crate) use self::encoding::{
+    decode_rows, encode_rows, put_number, put_row, take_number, take_row,
+};
 pub(crate) use self::garbage::Garbage;
 #[cfg_attr(
     not(any(test, feature = "testing")),

@@ -19,6 +19,7 @@ use coracle_raft::Term;
 use hashbrown::HashMap;
 use hashbrown::hash_map::Entry;
 
+use crate::command::size::Size;
 use crate::core::requests::claims::{Claim, Claims, Turn};
 use crate::core::requests::keyspace::Written;
 use crate::core::requests::push_order::{self, Deferred, NO_EPOCH, PushOrder};
@@ -319,6 +320,13 @@ impl Pipelines {
 
     pub(super) fn lane(&self, client: ClientId, bucket: BucketId) -> Option<&Lane> {
         self.list.get(client.0 as usize)?.lanes.get(&bucket)
+    }
+
+    /// Whether an earlier command of a lane waits to be coordinated for its size.
+    pub(super) fn is_behind_large(&self, id: &ClientCommand) -> bool {
+        let lane = id.bucket.and_then(|bucket| self.lane(id.client, bucket));
+        let first = lane.and_then(|lane| lane.queue.front()).filter(|it| it.number < id.number);
+        first.is_some_and(|it| it.request.command.size() != Size::Small)
     }
 
     /// Puts a command at the end of its lane. The caller counts its bytes.

@@ -17,6 +17,7 @@ mod stretches;
 use coracle_raft::{GroupId, Term};
 
 use crate::command::encoding::Op;
+use crate::command::size::Size;
 use crate::command::{Access, Command};
 use crate::core::Core;
 use crate::core::coordinator::queues::{Place, may_share_queue};
@@ -54,7 +55,10 @@ impl Core {
     /// is known which of those behind it go with it.
     pub(in crate::core) fn request(&mut self, mut request: Request) {
         self.ctx.counters.commands += 1;
-        request.command.use_newest_forms(self.ctx.config.map.level());
+        request.command.measure(self.ctx.config.map.level());
+        if request.command.size() != Size::Large {
+            request.command.use_newest_forms(self.ctx.config.map.level());
+        }
         if request.command.slot() == SlotId::CONTROLLER {
             // It has no slot that a client could be redirected to.
             request.via = Via::Plain;
@@ -110,7 +114,7 @@ impl Core {
         let (map, written) = (&self.ctx.config.map, &mut self.pipelines.of(client).written);
         if is_in_one_bucket {
             written.insert(map.group_of_slot(command.slot()));
-        } else if command.is_keyspace_wide() {
+        } else if command.is_keyspace_wide() || command.size() == Size::Large {
             (0..map.group_count()).for_each(|group| written.insert(GroupId::new(group)));
         } else {
             let keys = command.view().keys();
@@ -319,7 +323,7 @@ impl Core {
         task.is_pipelined = order == Order::Pipelined;
         if task.command.blocks() {
             self.block(id, &task);
-        } else if id.bucket.is_none() && task.command.lists_strings() {
+        } else if id.bucket.is_none() && task.command.lists_strings() && !task.command.is_long() {
             self.read_spanning(task);
         } else if id.bucket.is_none() || task.command.needs_coordinator() {
             self.coordinate(&task);
@@ -403,13 +407,18 @@ impl Core {
     fn retry_or_answer(
         &mut self,
         id: ClientCommand,
-        request: Request,
+        mut request: Request,
         outcome: TaskOutcome,
         deadline: u64,
     ) {
         let now = self.ctx.ticks;
         if outcome.is_transient() && self.pipelines.get(id.client).runs.is_stopped {
             return self.ctx.out.reply(Origin::Client(id), stopped());
+        }
+        if outcome == TaskOutcome::Large {
+            request.command.set_coordinated();
+            self.pipelines.take_back(&id, request, Retry::Alone, now);
+            return;
         }
         if let TaskOutcome::NeedsRoom(bytes) = outcome {
             // The lack may be that of another core, which needs time.
@@ -423,7 +432,10 @@ impl Core {
         // An overloaded core needs time; a new leader is waited for on the way to it.
         let retry =
             Retry::From { tick: now + u64::from(outcome != TaskOutcome::OutOfOrder), deadline };
-        let may_pass_later = request.via == Via::Plain && outcome.is_transient();
+        // Core ports retry only what has come back for the sake of a large command.
+        let is_behind_large = || self.pipelines.is_behind_large(&id);
+        let may_pass_later =
+            outcome.is_transient() && (request.via == Via::Plain || is_behind_large());
         if !(may_pass_later && self.pipelines.take_back(&id, request, retry, now)) {
             self.ctx.out.reply(Origin::Client(id), outcome);
         }
@@ -433,7 +445,8 @@ impl Core {
     /// script, which may use any, or that may have to be undone.
     fn bucket_of(&self, request: &Request) -> Option<BucketId> {
         let command = &request.command;
-        let is_in_one = !command.is_keyspace_wide()
+        let is_in_one = command.size() != Size::Large
+            && !command.is_keyspace_wide()
             && !command.blocks()
             && !command.has_script()
             && !self.ctx.spans_buckets(command)
@@ -454,7 +467,8 @@ impl Core {
     fn claim_of(&self, command: &Command) -> Claim {
         let bucket_of = |key| self.ctx.config.map.bucket_of(SlotId::of_key(key));
         // A script that declares no key has given no hint.
-        match command.is_keyspace_wide() || command.blocks() || command.keys().next().is_none() {
+        let is_wide = command.is_keyspace_wide() || command.size() == Size::Large;
+        match is_wide || command.blocks() || command.keys().next().is_none() {
             true => Claim::All,
             false => Claim::Buckets(command.view().keys().map(bucket_of).collect()),
         }

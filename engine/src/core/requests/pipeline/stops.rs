@@ -27,7 +27,7 @@ impl Core {
         effects: &mut Effects,
     ) {
         if !self.pipelines.answered(id, &outcome) {
-            return;
+            return self.coordinator.discard(outcome);
         }
         if matches!(outcome.kind(), Some(ErrorKind::Unavailable | ErrorKind::Uncertain)) {
             self.ctx.has_stalled = true;
@@ -56,7 +56,12 @@ impl Core {
             if is_stopped || diverted.iter().any(|earlier| earlier.shares_pipeline(&origin)) {
                 self.ctx.answer(&task, TaskOutcome::OutOfOrder);
             } else if !is_ordered {
+                let before = self.ctx.out.returned.len();
                 self.route(task);
+                // In any order of pipelines, a large write is executed before those behind it.
+                let is_large =
+                    self.ctx.out.returned.iter().skip(before).any(|it| it.2 == TaskOutcome::Large);
+                diverted.extend(is_large.then_some(origin));
             } else if !self.route_in_lane(task) {
                 diverted.push(origin);
             }

@@ -114,6 +114,9 @@ fn evaluate<'a>(
     flags: u8,
     budget: &WorkBudget,
 ) -> Result<Vec<Entry<'a>>, CommandError> {
+    let lens = inputs.iter().map(Input::len);
+    let count = if flags & INTER == 0 { lens.sum() } else { lens.min().unwrap_or(0) };
+    budget.hold(count * size_of::<Entry<'_>>() * 3 / 2)?;
     if flags & DIFF != 0 {
         return difference(&inputs, budget);
     }

@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 
 use crate::command::error::CommandError;
 use crate::command::span::{Score, Span};
-use crate::execute::collections::shared::{FieldRows, RowBuffer, ranks};
+use crate::execute::collections::shared::{FieldRows, RowBuffer, ranks, tree_bytes};
 use crate::execute::keys::Keys;
 use crate::execute::stop::Stop;
 use crate::execute::work_budget::WorkBudget;
@@ -99,13 +99,21 @@ pub(in crate::execute) fn build<'a>(
     budget: &WorkBudget,
 ) -> Result<Collection, CommandError> {
     budget.change(entries.len())?;
-    let mut rows = Vec::with_capacity(2 * entries.len());
+    let (mut members, mut bytes) = (Vec::with_capacity(entries.len()), 0);
     for (member, score) in entries {
         budget.search(member)?;
-        rows.extend(both_rows(member, Score::new(score)));
+        members.push((FieldRows::cursor_of(member), Score::new(score), member));
+        bytes += 2 * tree_bytes(member.len() + Score::BYTES);
     }
-    rows.sort_unstable();
-    Ok(Collection::from_rows(Kind::SortedSet, rows))
+    budget.hold(bytes)?;
+    // Sorting by numbers rarely looks at a member, and needs no copy of it.
+    let mut by_score: Vec<_> = members.iter().map(|&(_, score, member)| (score, member)).collect();
+    by_score.sort_unstable();
+    let row = |member| MEMBERS.row(member, &[]);
+    members.sort_unstable_by(|a, b| a.0.cmp(&b.0).then_with(|| row(a.2).cmp(&row(b.2))));
+    let member_rows = members.into_iter().map(|(_, score, it)| MEMBERS.row(it, &score.to_bytes()));
+    let score_rows = by_score.into_iter().map(|(score, member)| score_row(score, member));
+    Ok(Collection::from_rows(Kind::SortedSet, member_rows.chain(score_rows)))
 }
 
 /// Adds distinct members, or gives them these scores.

@@ -8,7 +8,7 @@ use crate::command::flags::stream::PAGED;
 use crate::command::tiny_limits::effective;
 use crate::execute::REPLY_BYTES_MAX;
 use crate::execute::stop::Stop;
-use crate::execute::work_budget::WorkBudget;
+use crate::execute::work_budget::{Allowance, WorkBudget};
 
 /// Bytes of a page, unless the first entries of its streams have more.
 const PAGE_BYTES: usize = 4 << 20;
@@ -40,7 +40,8 @@ impl Quota {
             return plan(whole);
         }
         match budget.attempt(|| plan(whole)) {
-            Err(Stop::Limit(_)) => {
+            // A step is no reason to return less: the read comes again as a large command.
+            Err(Stop::Limit(_)) if budget.allowance() != Allowance::Step => {
                 let count = at_most(count).min(effective(PAGE_ENTRIES).div_ceil(streams));
                 let share_bytes = effective(PAGE_BYTES) / streams;
                 let page =

@@ -1,0 +1,80 @@
+//! Tells from its arguments whether a client's command is too much for a log entry or for a step
+//! (`docs/internals/large-commands.md`).
+
+use crate::command::encoding::{CommandView, Op};
+use crate::command::step::StepLimits;
+use crate::command::tiny_limits::effective;
+use crate::command::{COMMAND_BYTES_MAX, Command, VALUE_BYTES_MAX};
+use crate::{FeatureLevel, SlotId};
+
+/// Which way a command takes for its size.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Size {
+    Small,
+    /// No bucket may execute it. A coordinator tries it like any other command.
+    Coordinated,
+    /// A core must not even go through its arguments.
+    Large,
+}
+
+impl Command {
+    /// Sets the size of a command that has just arrived. That takes less than a step. Below feature
+    /// level 6, only a command that no entry could hold is not small.
+    #[inline]
+    pub(crate) fn measure(&mut self, level: FeatureLevel) {
+        let (view, step) = (self.view(), StepLimits::current());
+        // An argument has four bytes at least.
+        let is_short = view.bytes().len() <= 4 * step.keys.min(step.changed);
+        if (is_short && self.op != Op::Exec && view.written_end() == 0)
+            || self.slot == SlotId::CONTROLLER
+            || self.op.is_keyspace_wide()
+            || self.op == Op::Backup
+        {
+            return;
+        }
+        let has_steps = level >= FeatureLevel::V6;
+        if view.bytes().len() > effective(COMMAND_BYTES_MAX)
+            || (has_steps && !self.blocks() && has_many_arguments(&view, step))
+            || view.steps().any(|step| has_long_argument(&step))
+        {
+            self.size = Size::Large;
+        } else if view.steps().any(|step| step.written_end() > effective(VALUE_BYTES_MAX)) {
+            self.size = Size::Coordinated;
+        }
+    }
+
+    /// Leaves a command to its coordinator, because its leader has found it to be above a step.
+    pub(crate) fn set_coordinated(&mut self) {
+        if self.size == Size::Small {
+            self.size = Size::Coordinated;
+        }
+    }
+
+    pub(crate) const fn size(&self) -> Size {
+        self.size
+    }
+
+    /// Whether going through its parts and keys may take more than a step.
+    #[inline]
+    pub(crate) fn is_long(&self) -> bool {
+        self.view().arg_count() > StepLimits::current().keys
+    }
+}
+
+fn has_many_arguments(view: &CommandView<'_>, limits: StepLimits) -> bool {
+    let (mut keys, mut elements) = (0, 0);
+    view.steps().any(|step| {
+        keys += step.keys().take(limits.keys + 1).count();
+        // A script only gets its arguments, and whoever loads a backup chooses the size of a piece.
+        let changes = !matches!(step.op, Op::Script | Op::AppendPiece);
+        elements += if changes { step.arg_count() } else { 1 };
+        // Most elements come in pairs.
+        keys > limits.keys || elements > 2 * limits.changed
+    })
+}
+
+/// Whether it may store a string that is longer than one value.
+fn has_long_argument(step: &CommandView<'_>) -> bool {
+    let max = effective(VALUE_BYTES_MAX);
+    step.op != Op::Script && step.bytes().len() > max && step.args().any(|arg| arg.len() > max)
+}

@@ -1,0 +1,78 @@
+//! What an attempt does as time passes: it gives up on shards, repeats inquiries, and tells the
+//! leaders that it is still at work.
+
+use coracle_raft::GroupId;
+
+use crate::FeatureLevel;
+use crate::core::context::Context;
+use crate::core::coordinator::attempt::{Attempt, Stage, Work};
+use crate::core::outages::has_leader;
+use crate::group::long_transactions::RENEWAL_TICKS;
+use crate::request::not_served;
+
+impl Attempt {
+    /// Whether a tick has something to do.
+    pub(super) fn is_due(&self, ctx: &Context) -> bool {
+        self.stage != Stage::Over
+            && (self.is_long || self.has_long_pass(ctx.ticks) || self.is_held_up(ctx))
+    }
+
+    pub(super) fn awaited_shards(&self) -> impl Iterator<Item = GroupId> {
+        self.asks.iter().flatten().map(|(group, _)| *group)
+    }
+
+    pub(super) fn tick(&mut self, work: &mut Work<'_>) {
+        self.is_long |= self.has_long_pass(work.ctx.ticks);
+        if self.is_long && work.ctx.ticks.is_multiple_of(RENEWAL_TICKS) {
+            self.renew(work);
+        }
+        match self.stage {
+            Stage::Inquiring if self.unanswered == 0 => {
+                work.queues.vacate(self.queue);
+                self.inquire(work);
+            }
+            Stage::Deciding | Stage::Inquiring | Stage::Recalling if self.window.is_some() => {}
+            _ if self.is_stalled(work.ctx.ticks) => self.end_stall(work),
+            _ if self.is_held_up(work.ctx) => self.refuse(not_served(), work),
+            _ if self.window.is_some() => self.tick_large(work),
+            _ => {}
+        }
+    }
+
+    /// Gives its commands, and those that wait in its queue, a whole deadline again.
+    pub(super) fn renew_deadlines(&mut self, work: &mut Work<'_>) {
+        if work.ctx.config.map.level() >= FeatureLevel::V6 && self.stage != Stage::Inquiring {
+            self.batch.iter_mut().for_each(|command| command.task.deadline = work.ctx.deadline());
+            self.made_progress(work);
+        }
+    }
+
+    /// Keeps leaders from aborting it, and from refusing the commands that wait for its locks.
+    fn renew(&mut self, work: &mut Work<'_>) {
+        if work.ctx.config.map.level() >= FeatureLevel::V6 {
+            work.shared.decisions.renew(work.ctx, self.txn_id, self.involved.values().copied());
+            self.renew_deadlines(work);
+        }
+    }
+
+    fn has_long_pass(&self, now: u64) -> bool {
+        self.stage == Stage::Evaluating && self.reading.evaluating_ticks(now) >= RENEWAL_TICKS
+    }
+
+    /// Whether an inquiry is to be repeated, or a shard is slow or has no leader. The locks and the
+    /// queue of the attempt are not to wait for the election.
+    fn is_held_up(&self, ctx: &Context) -> bool {
+        self.is_stalled(ctx.ticks)
+            || match self.stage {
+                Stage::Inquiring => self.unanswered == 0,
+                // Its requests wait for a new leader: to begin again would cost more.
+                _ if self.window.is_some() => false,
+                Stage::Locking
+                | Stage::LockingAtOnce
+                | Stage::Fetching
+                | Stage::Verifying
+                | Stage::Preparing => self.awaited_shards().any(|group| !has_leader(ctx, group)),
+                _ => false,
+            }
+    }
+}

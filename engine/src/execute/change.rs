@@ -1,0 +1,74 @@
+//! The change that makes a key equal to a coordinator's copy of it, see
+//! [`crate::command::two_phase`].
+
+use std::sync::Arc;
+
+use crate::SlotId;
+use crate::command::Command;
+use crate::command::encoding::Header;
+use crate::command::flags::splice;
+use crate::store::Collection;
+use crate::store::collection::edit_from_nothing;
+
+/// The change of one key.
+#[derive(Debug)]
+pub(crate) enum Change {
+    /// Any but the next.
+    Command(Command),
+    /// An [`Op::Splice`](crate::command::encoding::Op::Splice), which may be cut into several.
+    Splice(Header, Box<[u8]>, Rows),
+}
+
+/// The content of a splice.
+#[derive(Debug)]
+pub(crate) enum Rows {
+    /// It replaces whatever the key holds.
+    Whole(Arc<Collection>),
+    Edits(Vec<u8>),
+}
+
+impl Change {
+    /// Whether it gives a collection another key.
+    pub(crate) fn renames(&self) -> bool {
+        matches!(self, Self::Command(command) if command.view().renames())
+    }
+
+    /// Its bytes in the log, about.
+    pub(crate) fn bytes(&self) -> usize {
+        match self {
+            Self::Command(command) => command.payload().len(),
+            Self::Splice(_, key, Rows::Whole(rows)) => key.len() + rows.packed_bytes(),
+            Self::Splice(_, key, Rows::Edits(edits)) => key.len() + edits.len(),
+        }
+    }
+
+    /// The slot of its first key.
+    pub(super) const fn slot(&self) -> SlotId {
+        match self {
+            Self::Command(command) => command.slot(),
+            Self::Splice(header, ..) => header.slot,
+        }
+    }
+
+    /// The memory of its collection, if no store has that.
+    pub(super) fn built_bytes(&self) -> Option<usize> {
+        let Self::Splice(.., Rows::Whole(rows)) = self else { return None };
+        (Arc::strong_count(rows) == 1).then(|| rows.memory_bytes())
+    }
+
+    /// The collection that it logs whole, if any.
+    pub(super) fn whole(&self) -> Option<&Collection> {
+        if let Self::Splice(.., Rows::Whole(rows)) = self { Some(rows) } else { None }
+    }
+
+    /// As one part of an entry.
+    pub(crate) fn encode(self) -> Command {
+        match self {
+            Self::Command(command) => command,
+            Self::Splice(header, key, Rows::Whole(rows)) => {
+                header.with_flags(splice::REPLACES).encode(&[&key, &edit_from_nothing(&rows)])
+            }
+            Self::Splice(header, key, Rows::Edits(edits)) => header.encode(&[&key, &edits]),
+        }
+    }
+}
