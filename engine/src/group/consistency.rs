@@ -225,9 +225,10 @@ impl Checks {
         true
     }
 
-    /// The reports of `node`, oldest first.
-    pub(crate) fn reports_of(&self, node: NodeId) -> impl Iterator<Item = &DigestReport> {
-        self.said.get(&node).into_iter().flatten()
+    /// The complete reports of `node`, oldest first. The [digest](DigestReport::digest) of any
+    /// other lacks some buckets, so it differs from those of replicas with the same data.
+    pub(crate) fn complete_reports_of(&self, node: NodeId) -> impl Iterator<Item = &DigestReport> {
+        self.said.get(&node).into_iter().flatten().filter(|it| it.is_complete())
     }
 
     /// The replicas that held the same as `me` at its newest check from `since` on that shows `me`
@@ -445,6 +446,16 @@ mod tests {
             assert!(!checks.take(node(2), said(index + 10, &[None])), "once");
         }
         assert!(!checks.take(node(2), said(3, &[None])), "too old");
-        assert_eq!((checks.open.len(), checks.reports_of(node(2)).count()), (KEPT, KEPT));
+        assert_eq!((checks.open.len(), checks.said.get(&node(2)).unwrap().len()), (KEPT, KEPT));
+    }
+
+    /// A replica replays a check that is older than some buckets of its snapshot.
+    #[test]
+    fn a_report_that_lacks_a_bucket_is_not_shown() {
+        let mut checks = Checks::default();
+        let complete = said(81, &[Some(1), Some(2)]);
+        assert!(checks.take(node(3), said(80, &[Some(1), None])));
+        assert!(checks.take(node(3), complete.clone()));
+        assert_eq!(Vec::from_iter(checks.complete_reports_of(node(3))), [&complete]);
     }
 }

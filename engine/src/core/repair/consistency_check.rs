@@ -15,7 +15,7 @@ pub(in crate::core) fn digests(ctx: &Context) -> Vec<GroupDigest> {
     let mut digests = Vec::new();
     for group in ctx.groups.shards() {
         let standing = group.checks.standing();
-        let reports = group.checks.reports_of(ctx.config.addr.node);
+        let reports = group.checks.complete_reports_of(ctx.config.addr.node);
         digests.extend(reports.map(|report| GroupDigest {
             group: group.id,
             index: report.index,
