@@ -130,15 +130,14 @@ def celery_result(length: int) -> float:
     return seconds
 
 
-def celery_chord(count: int, is_immutable: bool) -> float:
-    """Celery puts all results into the message of the callback, unless that is immutable."""
+def celery_chord(count: int) -> float:
+    """The callback is immutable: a message with all results would be too long for an element."""
     tasks = celery_jobs()
     texts = [tasks.text(seed, CHORD_RESULT_BYTES) for seed in range(count)]
     header = chord(tasks.text.s(seed, CHORD_RESULT_BYTES) for seed in range(count))
-    callback = tasks.digest.si([]) if is_immutable else tasks.digest.s()
     began = time.monotonic()
-    job = header(callback)
-    equal(job.get(queues.PATIENCE), tasks.digest([] if is_immutable else texts), "digest")
+    job = header(tasks.digest.si([]))
+    equal(job.get(queues.PATIENCE), tasks.digest([]), "digest")
     true(job.parent.get(queues.PATIENCE) == texts, "the results of the header are wrong")
     return time.monotonic() - began
 
@@ -165,8 +164,7 @@ SCENARIOS: dict[str, tuple[str, int, Scenario]] = {
     "bullmq-flow": ("BullMQ", 10_000, partial(bullmq, "flow")),
     "rq-empty": ("RQ", 60_000, rq_empty),
     "celery-result": ("Celery", 20_000_000, celery_result),
-    "celery-chord-immutable": ("Celery", 200, partial(celery_chord, is_immutable=True)),
-    "celery-chord": ("Celery", 200, partial(celery_chord, is_immutable=False)),
+    "celery-chord": ("Celery", 200, celery_chord),
     "redis-py-pipeline": ("BullMQ", 10_000, pipeline),
 }
 
