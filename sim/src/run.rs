@@ -12,7 +12,7 @@ use std::panic::{self, AssertUnwindSafe};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use coracle_engine::testing::set_tree_limits;
+use coracle_engine::testing::{set_step_limits, set_tree_limits};
 use coracle_engine::{SlotId, set_tiny_limits};
 use coracle_raft::{GroupId, plant_named};
 
@@ -77,12 +77,13 @@ pub struct Outcome {
 /// Runs a seed. All events go to `file` as well.
 pub fn run(seed: u64, options: &Options, file: Option<Box<dyn Write>>) -> Outcome {
     let started = Instant::now();
-    let profile = options.profile.without_backups(seed).without_pipelines(seed);
+    let whole = options.profile.without_small_steps(seed);
+    let profile = whole.without_backups(seed).without_pipelines(seed);
     let plan = Plan::draw(seed, profile, options.seconds);
     let plan = if options.fixed { plan } else { plan.with_changes(profile) };
     let plan = plan.with_sessions(profile).with_leases(profile).with_transactions(profile);
-    let plan = plan.with_collections(profile).with_backups(options.profile);
-    let plan = plan.with_pipelines(options.profile);
+    let plan = plan.with_collections(profile).with_backups(whole);
+    let plan = plan.with_pipelines(whole).with_small_steps(options.profile);
     let mut world = None;
     plant_named(options.bug);
     set_tiny_limits(plan.pipelines.is_some_and(|plan| plan.has_tiny_limits));
@@ -93,6 +94,7 @@ pub fn run(seed: u64, options: &Options, file: Option<Box<dyn Write>>) -> Outcom
     }));
     plant_named(None);
     set_tree_limits(None);
+    set_step_limits(None);
     set_tiny_limits(false);
     let failure = match result {
         Ok(Ok(())) => None,

@@ -86,7 +86,8 @@ impl CommandView<'_> {
 
     /// The feature level from which all nodes know it and its parts.
     pub(crate) fn level(&self) -> FeatureLevel {
-        let is_new_form = self.is_paged() || (self.op == Op::PfAdd && self.flags & STAYS_SPARSE != 0);
+        let is_new_form =
+            self.is_paged() || (self.op == Op::PfAdd && self.flags & STAYS_SPARSE != 0);
         if is_new_form || matches!(self.op, Op::Stage | Op::FinishPiece | Op::Renew | Op::Rows) {
             return FeatureLevel::V6;
         }

@@ -16,6 +16,11 @@ impl Core {
         self.ctx.tally.lookups
     }
 
+    /// The commands that this core has executed as large ones: on a thread, and in pieces.
+    pub const fn large_commands(&self) -> u64 {
+        self.ctx.tally.large_commands
+    }
+
     /// The counters and gauges of this core.
     pub fn stats(&self) -> CoreStats {
         let ctx = &self.ctx;

@@ -34,6 +34,7 @@ pub(crate) struct Tally {
     /// Work on collections, in elements that are looked at.
     pub(crate) work: u64,
     pub(crate) lookups: KeyLookups,
+    pub(crate) large_commands: u64,
     pub(crate) lost_proposals: u64,
     pub(crate) uncertain: u64,
     pub(crate) failed_loads: u64,

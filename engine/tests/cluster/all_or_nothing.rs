@@ -41,31 +41,40 @@ fn filled(level: FeatureLevel) -> Cluster {
     cluster
 }
 
-/// Commands, separated by semicolons, that Redis executes.
-fn beyond_limits() -> Vec<String> {
+/// Commands, separated by semicolons, that are more than a step. Below feature level 6 they are
+/// refused.
+fn large() -> Vec<String> {
     let short = [
         "LRANGE {k}list 0 -1",
-        "LPOP {k}list 2000",
-        "ZREMRANGEBYRANK {k}zset 1 -1",
         "ZUNIONSTORE {k}sum 1 {k}zset",
-        "RENAME {k}zset {k}new",
         "DUMP {k}stream",
         "XREAD STREAMS {k}stream 0",
         "MGET {k}text {k}text",
+        "RENAME {k}zset {k}new",
+        "ZREMRANGEBYRANK {k}zset 1 -1",
+        "LPOP {k}list 2000",
+    ];
+    let long = [
+        ["LREM {k}list 0 missing"; 6].join(";"),
+        ["BITCOUNT {k}text"; 70].join(";"),
+        format!("APPEND {{k}}text {}", "x".repeat(1000)),
+        format!("SADD {{k}}set{}", numbers(0..500, 1)),
+    ];
+    short.map(String::from).into_iter().chain(long).collect()
+}
+
+/// Commands that Redis executes, and Coracle does not.
+fn beyond_limits() -> Vec<String> {
+    let cases = [
         "LCS {k}text {k}text",
         "INCRBYFLOAT {k}huge 1",
         "INCRBYFLOAT {k}large 9e20",
         "INCRBYFLOAT {k}long 1",
         "HINCRBYFLOAT {k}hash huge 1",
         "OBJECT IDLETIME {k}text",
+        "LPOP {k}list 2000;OBJECT IDLETIME {k}text",
     ];
-    let long = [
-        format!("APPEND {{k}}text {}", "x".repeat(1000)),
-        format!("SADD {{k}}set{}", numbers(0..500, 1)),
-        ["LREM {k}list 0 missing"; 6].join(";"),
-        ["BITCOUNT {k}text"; 70].join(";"),
-    ];
-    short.map(String::from).into_iter().chain(long).collect()
+    cases.map(String::from).into()
 }
 
 type Execute = fn(&mut Cluster, u32, &str) -> String;
@@ -81,16 +90,17 @@ fn as_transaction(cluster: &mut Cluster, node: u32, body: &str) -> String {
 }
 
 /// Puts each case in the middle of a transfer. Leaders of level 5 do not tell what is a limit.
-fn check_undone(execute: Execute, cases: &[String]) {
+fn check_undone(execute: Execute, cases: &[String], large: &[String]) {
     for level in [FeatureLevel::NEWEST, FeatureLevel::V5] {
         let mut cluster = filled(level);
-        for case in cases {
+        for case in cases.iter().chain(large.iter().filter(|_| level == FeatureLevel::V5)) {
             for (node, to) in [(1, "{k}to"), (2, "other"), (SPARE, "{k}to")] {
                 let body = format!("DECR {{k}}from;{case};INCR {to}");
                 let reply = execute(&mut cluster, node, &body);
                 let written = call(&mut cluster, 3, &format!("EXISTS {{k}}from {to}"));
                 assert_eq!(written, ":0", "half of it on node {node}: {case:.60}: {reply:.200}");
-                assert!(reply.starts_with("-ERR "), "{case:.60}: {reply:.200}");
+                let waits = level == FeatureLevel::V5 && reply.contains("once all nodes have");
+                assert!(reply.starts_with("-ERR ") || waits, "{case:.60}: {reply:.200}");
             }
         }
         assert_eq!(call(&mut cluster, 1, "LLEN {k}list"), ":2000");
@@ -101,7 +111,11 @@ fn check_undone(execute: Execute, cases: &[String]) {
 #[test]
 pub(super) fn a_limit_undoes_a_transaction() {
     let together = ["GET {k}text;GET {k}text", "LPOP {k}list 1000;LPOP {k}list 1000"];
-    check_undone(as_transaction, &[beyond_limits(), together.map(String::from).into()].concat());
+    check_undone(
+        as_transaction,
+        &beyond_limits(),
+        &[large(), together.map(String::from).into()].concat(),
+    );
 }
 
 /// The scripts of this cluster go on after every error, as with `pcall`.
@@ -109,8 +123,8 @@ pub(super) fn a_limit_undoes_a_transaction() {
 pub(super) fn a_limit_undoes_a_script() {
     let mut cases = beyond_limits();
     let refused_by_parsers = [
-        "SETRANGE {k}text 20000 x",
-        "SETBIT {k}text 200000 1",
+        "SETRANGE {k}text 600000 x",
+        "SETBIT {k}text 6000000 1",
         "INCRBYFLOAT {k}new 1e30",
         "INCRBYFLOAT {k}new 0x10",
         "SORT {k}list BY weight:*",
@@ -121,10 +135,33 @@ pub(super) fn a_limit_undoes_a_script() {
     cases.extend(refused_by_parsers.map(String::from));
     let long = "x".repeat(70_000);
     cases.extend(
-        ["GET @", "SET {k}new @", "KEYS @", "PUBLISH @ m"].map(|it| it.replace('@', &long)),
+        ["GET @", "RPUSH {k}new @", "KEYS @", "PUBLISH @ m"].map(|it| it.replace('@', &long)),
     );
-    cases.push(format!("DEL{}", numbers(0..200, 1)));
-    check_undone(as_script, &cases);
+    let more = [
+        format!("DEL{}", numbers(0..200, 1)),
+        format!("SET {{k}}new {}", "x".repeat(17_000)),
+        "SETBIT {k}text 200000 1".to_owned(),
+    ];
+    check_undone(as_script, &cases, &[large(), more.into()].concat());
+}
+
+#[test]
+fn what_is_more_than_a_step_is_executed_whole() {
+    for (execute, node) in [(as_script as Execute, 1), (as_transaction, 2), (as_script, SPARE)] {
+        let mut cluster = filled(FeatureLevel::NEWEST);
+        for (case, count) in large().iter().zip(1..) {
+            let reply = execute(&mut cluster, node, &format!("DECR {{k}}from;{case};INCR other"));
+            let is_whole = reply.starts_with(&format!("[:-{count} "))
+                && reply.ends_with(&format!(" :{count}]"));
+            assert!(is_whole && !reply.contains("-ERR"), "node {node}: {case:.60}: {reply:.200}");
+        }
+        for (line, want) in
+            [("STRLEN {k}text", ":17000"), ("ZCARD {k}new", ":2000"), ("SCARD {k}set", ":500")]
+        {
+            assert_eq!(call(&mut cluster, 3, line), want, "{line}");
+        }
+        assert_nothing_is_left(&mut cluster);
+    }
 }
 
 #[test]
@@ -152,6 +189,7 @@ fn an_error_of_redis_keeps_the_other_writes() {
 #[test]
 fn a_transaction_that_fits_whatever_its_keys_hold_needs_no_coordinator() {
     let mut cluster = filled(FeatureLevel::NEWEST);
+    let before = total(&cluster, |it| it.transactions_committed);
     for (body, commits) in [
         ("INCR {k}n;EXPIRE {k}n 60", 0),
         ("HSET {k}job a 1;LPUSH {k}list job;ZADD {k}zset 1 job", 0),
@@ -159,7 +197,7 @@ fn a_transaction_that_fits_whatever_its_keys_hold_needs_no_coordinator() {
         ("LRANGE {k}list 0 9;LTRIM {k}list 10 -1", 1),
     ] {
         assert!(as_transaction(&mut cluster, 1, body).starts_with('['), "{body}");
-        assert_eq!(total(&cluster, |it| it.transactions_committed), commits, "{body}");
+        assert_eq!(total(&cluster, |it| it.transactions_committed) - before, commits, "{body}");
     }
 }
 

@@ -28,7 +28,7 @@ fn round(cluster: &mut Cluster, commands: &[Words]) -> Vec<Reply> {
 }
 
 /// A cut, with something between its marks and its seals.
-fn cut_around(
+pub(super) fn cut_around(
     cluster: &mut Cluster,
     pause_ms: u64,
     between: impl FnOnce(&mut Cluster),
@@ -91,7 +91,7 @@ fn read_since(
     Ok((keys, unchanged))
 }
 
-fn read(cluster: &mut Cluster, views: &[ViewHead]) -> Result<Keys, Lost> {
+pub(super) fn read(cluster: &mut Cluster, views: &[ViewHead]) -> Result<Keys, Lost> {
     read_since(cluster, views, &[]).map(|(keys, _)| keys)
 }
 

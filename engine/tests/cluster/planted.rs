@@ -52,6 +52,19 @@ fn limits_find_planted_bugs() {
 }
 
 #[test]
+fn large_commands_find_planted_bugs() {
+    use crate::large_commands::large_commands_keep_their_place_in_a_pipeline as in_a_pipeline;
+    use crate::staged::*;
+    check(&[
+        (Bug::LargeOvertaken, in_a_pipeline, "out of order"),
+        (Bug::HeartbeatOutlivesAttempt, the_locks_of_a_restarted_coordinator_end, "are left"),
+        (Bug::PieceStagedTwice, a_crash_at_any_step_leaves_all_or_nothing, "half of it"),
+        (Bug::PieceReopensAbort, a_coordinator_that_was_given_up_commits_no_rest, "half of it"),
+        (Bug::CutDuringFinish, a_backup_at_any_step_has_all_or_nothing, "half of it"),
+    ]);
+}
+
+#[test]
 fn hot_counters_find_planted_bugs() {
     use crate::connection_order::hot_counters_through_all_nodes_take_turns;
     check(&[(Bug::TurnstileSkipped, hot_counters_through_all_nodes_take_turns, "conflicts")]);

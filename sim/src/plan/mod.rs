@@ -11,6 +11,7 @@ mod draw_backups;
 mod draw_collections;
 mod draw_pipelines;
 mod draw_sessions;
+mod draw_steps;
 mod leases;
 mod pipelines;
 mod profile;
@@ -296,6 +297,8 @@ pub struct Plan {
     pub backups: Option<BackupPlan>,
     /// Pipelines in connection order; none if all clients have bucket order.
     pub pipelines: Option<PipelinePlan>,
+    /// Steps and pieces have a few rows.
+    pub has_small_steps: bool,
 }
 
 impl Fault {
@@ -497,6 +500,7 @@ impl Plan {
             leases: None,
             transactions: None,
             collections: None,
+            has_small_steps: false,
             backups: None,
             pipelines: None,
         }
@@ -580,6 +584,7 @@ impl fmt::Display for Plan {
         self.leases.iter().try_for_each(|leases| write!(f, "; {leases}"))?;
         self.transactions.iter().try_for_each(|it| write!(f, "; {it}"))?;
         self.collections.iter().try_for_each(|it| write!(f, "; {it}"))?;
+        f.write_str(if self.has_small_steps { "; small steps" } else { "" })?;
         self.backups.iter().try_for_each(|it| write!(f, "; {it}"))?;
         self.pipelines.iter().try_for_each(|it| write!(f, "; {it}"))?;
         self.sessions.iter().try_for_each(|sessions| write!(f, "; {sessions}"))

@@ -54,6 +54,9 @@ pub enum Profile {
     SoloPipelines,
     /// Such pipelines without faults: no command may fail.
     CalmPipelines,
+    /// One of the short profiles with transactions, chosen per seed, with steps and pieces of a few
+    /// rows. So most commands are large.
+    Large,
 }
 
 impl Profile {

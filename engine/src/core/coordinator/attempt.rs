@@ -486,6 +486,7 @@ impl Attempt {
     pub(super) fn succeed(&mut self, work: &mut Work<'_>) {
         let evaluation = self.evaluation.take().expect("a pass has counted");
         work.ctx.tally.lookups += evaluation.lookups;
+        work.ctx.tally.large_commands += u64::from(self.window.is_some());
         if self.has_guests() {
             work.queues.sharing.note_wait(self.waited_ticks);
         }

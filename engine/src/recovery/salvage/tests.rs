@@ -322,6 +322,19 @@ fn steps(shard: usize, words: &str) -> Vec<Command> {
             "lock" => two_phase::prepare(txn_id, WAITS, &[two_phase::lock(key.as_bytes())]),
             "prepare" => two_phase::prepare(txn_id, 0, &[command(&format!("SET {key} {number}"))]),
             "wait" => two_phase::prepare(txn_id, WAITS, &[command(&format!("SET {key} {number}"))]),
+            // Together they write the number of the transaction, each in one of the keys.
+            "first" | "second" => {
+                let (piece, key) =
+                    if name == "first" { (1, key.into()) } else { (2, format!("{{{key}}}2")) };
+                let part = command(&format!("SET {key} {number}"));
+                two_phase::stage(
+                    txn_id,
+                    (piece, 0),
+                    part.slot(),
+                    [part.payload().bytes()].into_iter(),
+                )
+            }
+            "piece" => two_phase::finish_piece(txn_id, slot(shard), 2),
             "decide" => two_phase::commit(txn_id, &[slot(1), slot(2)], None),
             "inquire" => two_phase::inquire(txn_id),
             "commit" | "abort" => two_phase::finish(txn_id, slot(shard), name == "commit"),
@@ -379,6 +392,41 @@ fn with_a_majority_the_deciding_bucket_is_right() {
     for &(logs, keys, want) in cases {
         let (found, report) = salvage(&[node_with(1, logs), node_with(2, logs)]);
         assert_eq!((&*found, &*verdicts(&report)), (keys, want), "{logs:?}");
+    }
+}
+
+/// A staged transaction with two pieces in shard 1, of which the entry at an index may be lost.
+#[test]
+fn a_shard_gives_all_pieces_of_a_transaction_or_none() {
+    let (all, torn) = ("b=1 c=1 {c}2=1", "b=1");
+    let cases = [
+        (2, "first second", None, all, "open, committed by 0 []"),
+        (2, "first second commit piece", None, all, "open, committed by 0 []"),
+        (2, "first second commit piece |", None, all, "open, committed by 0 []"),
+        (2, "first second commit piece piece", None, all, ""),
+        (2, "first second commit piece piece", Some(5), all, "open, committed by 0 []"),
+        (1, "first second commit", None, all, "open, committed by 0 [2]"),
+        (1, "first", None, torn, "open, committed by 0 [1, 2]"),
+        (2, "first second commit piece piece", Some(2), torn, "committed by 0 [1]"),
+        (2, "first second commit piece piece", Some(3), torn, "committed by 0 [1]"),
+    ];
+    let run = |&(nodes, log, lost, ..): &(u32, &str, Option<u64>, &str, &str)| {
+        let disk = |id| {
+            let disk = node_with(id, ["first decide piece", log, ""]);
+            lost.into_iter().fold(disk, |disk, index| disk.rotten(1, index))
+        };
+        salvage(&Vec::from_iter((1..=nodes).map(disk)))
+    };
+    for case in &cases {
+        let (found, report) = run(case);
+        assert_eq!((&*found, &*verdicts(&report)), (case.3, case.4), "{case:?}");
+    }
+    #[cfg(feature = "planted")]
+    {
+        coracle_raft::plant_named(Some(crate::planted::Bug::SalvageSkipsPiece.into()));
+        let half = run(&cases[8]).0;
+        coracle_raft::plant_named(None);
+        assert_eq!(half, "b=1 c=1");
     }
 }
 

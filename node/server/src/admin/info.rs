@@ -241,6 +241,7 @@ fn stats(w: &mut Writer<'_>) {
     w.sum("coracle_transactions_recovered", |core| core.transactions_recovered);
     w.sum("coracle_transactions_prepared", |core| core.transactions_prepared);
     w.sum("coracle_transactions_decided", |core| core.transactions_decided);
+    w.line("coracle_large_commands", w.stats.large_commands);
     w.sum("coracle_forwarded", |core| core.forwarded);
     w.sum("coracle_forwards_received", |core| core.forwards_received);
     w.sum("coracle_forwards_refused", |core| core.forwards_refused);

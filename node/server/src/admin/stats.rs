@@ -21,6 +21,8 @@ pub(crate) struct NodeStats {
     pub(crate) hosted: BTreeSet<GroupId>,
     /// The hits and misses of the reads of all cores.
     pub(crate) lookups: KeyLookups,
+    /// The large commands that all cores have executed.
+    pub(crate) large_commands: u64,
     /// Memory and traffic of the clients, by core number.
     pub(crate) client_uses: Vec<ClientUse>,
     /// Disk usage of the write-ahead logs, by core number.

@@ -113,6 +113,9 @@ const OF_CORES: &[(&str, &str, Number)] = &[
         "Transactions that have locked keys here, once for each bucket.",
         |c| c.stats.transactions_prepared,
     ),
+    ("coracle_large_commands_total", "Large commands that were executed here.", |c| {
+        c.large_commands
+    }),
     ("coracle_clients", "Open client connections.", |c| c.connections),
     ("coracle_clients_tls", "Open client connections with TLS.", |c| c.clients.encrypted),
     (

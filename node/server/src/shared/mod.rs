@@ -51,6 +51,7 @@ const LEADERLESS_TIMEOUTS_MAX: u32 = 10;
 struct Published {
     stats: Mutex<(CoreStats, ClientUse, DiskUse)>,
     lookups: Mutex<KeyLookups>,
+    large_commands: AtomicU64,
     /// The groups that `stats` count.
     hosted: Mutex<Vec<GroupId>>,
     /// The keys that `stats` count, by database.
@@ -210,6 +211,7 @@ impl Shared {
         let published = &self.cores[usize::from(id.0)];
         published.clients.store(open, Ordering::Relaxed);
         *lock(&published.lookups) = core.key_lookups();
+        published.large_commands.store(core.large_commands(), Ordering::Relaxed);
         let stats = self.core_stats(core);
         let (before, ..) = std::mem::replace(&mut *lock(&published.stats), (stats, clients, disk));
         // An idle core does no work per group.
@@ -307,10 +309,11 @@ impl Shared {
         let mut databases: Vec<_> = self.cores.iter().map(|core| *lock(&core.databases)).collect();
         databases[usize::from(id.0)] = core.database_stats();
         let mut hosted: BTreeSet<_> = core.groups_hosted().collect();
-        let mut lookups = core.key_lookups();
+        let (mut lookups, mut large_commands) = (core.key_lookups(), core.large_commands());
         for (_, other) in (0..).zip(&self.cores).filter(|(number, _)| *number != id.0) {
             hosted.extend(lock(&other.hosted).iter());
             lookups += *lock(&other.lookups);
+            large_commands += other.large_commands.load(Ordering::Relaxed);
         }
         let times = self.times();
         // Not below: the locks that are taken there are held until the value is complete.
@@ -320,6 +323,7 @@ impl Shared {
             databases,
             hosted,
             lookups,
+            large_commands,
             client_uses,
             disks,
             times,

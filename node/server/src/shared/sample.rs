@@ -54,6 +54,7 @@ pub(crate) struct CoreSample {
     pub(crate) stats: CoreStats,
     /// The hits and misses of its reads.
     pub(crate) lookups: KeyLookups,
+    pub(crate) large_commands: u64,
     /// Memory and traffic of its clients.
     pub(crate) clients: ClientUse,
     /// Its open client connections.
@@ -154,7 +155,17 @@ impl Published {
         let (stats, clients, disk) = *lock(&self.stats);
         let connections = self.clients.load(Ordering::Relaxed) as u64;
         let (lookups, age) = (*lock(&self.lookups), at.elapsed());
-        Some(CoreSample { stats, lookups, clients, connections, disk, service, age })
+        let large_commands = self.large_commands.load(Ordering::Relaxed);
+        Some(CoreSample {
+            stats,
+            lookups,
+            large_commands,
+            clients,
+            connections,
+            disk,
+            service,
+            age,
+        })
     }
 }
 

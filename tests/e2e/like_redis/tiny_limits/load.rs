@@ -10,6 +10,7 @@ const KINDS: &str = "snlhtzx";
 /// `@l` is a key with a list, and so on. The words with `$` are explained in [`Load::expand`].
 const FORMS: &str = "SET @s $value; APPEND @s $value; GET @s; GETDEL @s; GETSET @s $value; \
     SETRANGE @s $offset $value; MGET @s @s @s @s; MSET @s $value @s $value; LCS @s @s LEN; \
+    SETBIT @s $offset 1; BITCOUNT @s; GETRANGE @s $count $offset; STRLEN @s; RENAME @s @s; \
     COPY @s @s REPLACE; BITOP OR @s @s @s; SET $long_key 1; DEL $keys; \
     INCRBY @n $count; DECRBY @n $count; STRLEN @l; HLEN @n; LSET @l $offset 1; \
     RPUSH @l $members; RPUSH @l $members; LPUSH @l $value; LRANGE @l 0 -1; LRANGE @l 0 $count; \
@@ -17,6 +18,8 @@ const FORMS: &str = "SET @s $value; APPEND @s $value; GET @s; GETDEL @s; GETSET 
     LINDEX @l 0; RENAME @l @l; DEL @l; \
     HSET @h $pairs; HSET @h $count $value; HMGET @h $members; HDEL @h $members; HGET @h $count; \
     SADD @t $members; SREM @t $members; SUNIONSTORE @t @t @t; SORT @t; SMOVE @t @t $count; \
+    SDIFFSTORE @t @t @t; SINTERSTORE @t @t @t; RENAME @t @t; SORT @t DESC STORE @l; RENAME @h @h; \
+    ZRANGESTORE @z @z 1 -1; ZREMRANGEBYSCORE @z $count $offset; RENAME @z @z; ZDIFF 2 @z @z; \
     ZADD @z $pairs; ZADD @z $pairs; ZRANGE @z 0 -1 WITHSCORES; ZREMRANGEBYRANK @z 1 $count; \
     ZPOPMIN @z $count; ZUNIONSTORE @z 2 @z @z AGGREGATE MAX; COPY @z @z REPLACE; \
     XADD @x 1-* f $value; XADD @x 1-* f $value; XRANGE @x - +; XREAD STREAMS @x 0; \

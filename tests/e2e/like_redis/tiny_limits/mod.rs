@@ -1,5 +1,6 @@
 //! Every command, transaction and script gets the reply and the effect of Redis, or an error and no
-//! effect. The nodes have tiny limits, so that little data reaches all of them.
+//! effect. The nodes have tiny limits, so that little data reaches all of them, and most
+//! commands on collections are large.
 //!
 //! Coracle gets a pipeline first. Redis then gets whatever Coracle has not refused.
 
@@ -14,10 +15,11 @@ use load::{Load, Unit};
 use readers::Reader;
 
 use super::tree::Tree;
-use super::wire::{Call, Words, call, show};
+use super::wire::{call, show};
 use super::{Redis, seeds};
 use crate::common::client::text;
-use crate::common::{Cluster, Options, wait_until};
+use crate::common::stored::info;
+use crate::common::{Cluster, Node, Options, wait_until};
 
 /// Seeds that run at the same time, and so compete for the memory of clients.
 const CLIENTS: usize = 4;
@@ -25,26 +27,7 @@ const PIPELINES: usize = 12;
 const SEEDS_FOR_ALL_LIMITS: u64 = 24;
 
 /// Words of the errors for limits. Each must be met.
-const LIMITS: &[&str] = &[
-    "key is longer",
-    "string exceeds",
-    "ERR command of",
-    "may change",
-    "elements, counting one more",
-    "bytes of values",
-    "the reply would be longer",
-    "too long for one reply",
-    "too long for LCS",
-    "too large for DUMP",
-    "renamed, copied or stored",
-    "too long together",
-    "would answer with more",
-    "would write more",
-    "grew beyond",
-    "keys; split it",
-];
-/// Limits that only some runs meet.
-const RARE_LIMITS: &[&str] = &["has no replica", "bytes of old values"];
+const LIMITS: &[&str] = &["key is longer", "exceeds maximum allowed size", "too long for LCS"];
 /// The errors of a node that is full or busy.
 const OVERLOADS: &[&str] = &["OOM ", "TRYAGAIN ", "CLUSTERDOWN "];
 
@@ -92,7 +75,9 @@ fn run(name: &str, options: &Options, seeds: Range<u64>) -> BTreeSet<&'static st
         let clients: Vec<_> = (0..CLIENTS).map(|it| scope.spawn(move || client(it))).collect();
         clients.into_iter().flat_map(|it| it.join().expect("no seed fails")).collect()
     });
-    assert!(LIMITS.iter().any(|it| met.contains(it)), "the limits are not tiny");
+    let large = |node: &Node| info(&mut node.client(), "coracle_large_commands");
+    let large: u64 = cluster.nodes.iter().map(large).sum();
+    assert!(large > 20 * (seeds.end - seeds.start), "only {large} commands were large");
     met
 }
 
@@ -133,14 +118,11 @@ impl Judge {
             let replies: Vec<_> = replies.by_ref().take(unit.len()).collect();
             let has_failed = replies[unit.len() - 1].kind == b'-';
             if let Some(why) = replies.iter().find_map(refusal).filter(|_| has_failed) {
-                let is_stuck = is_stream_read(&unit[0]) && !OVERLOADS.contains(&why);
-                assert!(!is_stuck, "seed {}: {} meets '{why}'", self.seed, show(&unit[0]));
                 self.met.insert(why);
                 refused.push(unit.clone());
                 continue;
             }
-            calls.push(as_paged(&unit[0], &replies[0]));
-            calls.extend_from_slice(&unit[1..]);
+            calls.extend_from_slice(unit);
             ours.extend(replies);
         }
         let theirs = Reader::Fast.exchange(self.redis, &calls);
@@ -182,21 +164,7 @@ impl Judge {
 
 fn refusal(reply: &Tree) -> Option<&'static str> {
     let text = (reply.kind == b'-').then(|| String::from_utf8_lossy(&reply.text))?;
-    [LIMITS, RARE_LIMITS, OVERLOADS].concat().into_iter().find(|words| text.contains(words))
-}
-
-fn is_stream_read(call: &Call) -> bool {
-    call.word(0).starts_with("XREAD")
-}
-
-/// Asks Redis for as many entries of a backlog as Coracle has returned.
-fn as_paged(original: &Call, ours: &Tree) -> Call {
-    let mut paged = original.clone();
-    if let Some(entries) = ours.items.get(1).filter(|_| is_stream_read(original)) {
-        let streams = paged.len() - 3;
-        paged.splice(streams..streams, call(&format!("COUNT {}", entries.items.len())));
-    }
-    paged
+    [LIMITS, OVERLOADS].concat().into_iter().find(|words| text.contains(words))
 }
 
 /// The first place where two replies differ. Errors of scripts end differently.

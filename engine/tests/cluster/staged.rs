@@ -1,0 +1,120 @@
+//! Large transactions whose coordinators, leaders and replicas fail between their pieces.
+
+use coracle_driver::testing::Cluster;
+use coracle_engine::Token;
+use coracle_engine::testing::{addr, show};
+
+use crate::all_or_nothing::SPARE;
+use crate::backups::{cut_around, read};
+use crate::cross_shard::{A, B, assert_nothing_is_left, call, command, submit, total};
+use crate::large_commands::{cluster, list_of, push, words};
+use crate::moves::{checkpoint, move_to, restart};
+
+const COUNT: usize = 400;
+
+/// A node begins to rename a list from `A` to `B`.
+fn begin_rename(cluster: &mut Cluster, node: u32) -> Token {
+    call(cluster, 1, &format!("DEL {A} {B}"));
+    push(cluster, A, COUNT);
+    assert_nothing_is_left(cluster);
+    let rename = command(cluster, &format!("RENAME {A} {B}"));
+    submit(cluster, node, rename)
+}
+
+/// Whether the list has its new name. It must be whole, and have only one.
+fn is_renamed(cluster: &mut Cluster, node: u32) -> bool {
+    let lists = [A, B].map(|key| call(cluster, node, &format!("LRANGE {key} 0 -1")));
+    let is_renamed = lists[0] == "[]";
+    let want =
+        if is_renamed { ["[]".into(), list_of(COUNT)] } else { [list_of(COUNT), "[]".into()] };
+    assert!(lists == want, "half of it: {:.60} and {:.60}", lists[0], lists[1]);
+    is_renamed
+}
+
+#[test]
+pub(super) fn a_crash_at_any_step_leaves_all_or_nothing() {
+    let (mut cluster, mut outcomes) = (cluster(1), [0; 2]);
+    for (victim, steps) in (1..=3).flat_map(|it| (10..130).step_by(17).map(move |n| (it, n))) {
+        let token = begin_rename(&mut cluster, 1);
+        cluster.run(steps);
+        cluster.kill(victim);
+        let reply = (victim != 1).then(|| show(&cluster.wait(token)));
+        cluster.run(400);
+        let is_renamed = is_renamed(&mut cluster, victim % 3 + 1);
+        assert!(reply.is_none_or(|it| it == "+OK" && is_renamed), "node {victim} at step {steps}");
+        outcomes[usize::from(is_renamed)] += 1;
+        cluster.start(victim);
+        cluster.run(2500);
+    }
+    assert!(outcomes.iter().all(|&count| count > 1), "{outcomes:?}");
+    assert_nothing_is_left(&mut cluster);
+}
+
+/// The coordinator stands still, so nothing ends the transaction before the restart.
+#[test]
+fn pieces_outlast_checkpoints_restarts_and_moves() {
+    let mut outcomes = [0; 2];
+    for steps in (20..140).step_by(24) {
+        let mut cluster = cluster(steps);
+        cluster.add_spare(1);
+        begin_rename(&mut cluster, SPARE);
+        cluster.run(steps);
+        cluster.kill(SPARE);
+        for _ in 0..3 {
+            cluster.checkpoint(1 << 20);
+            cluster.run(4);
+        }
+        restart(&mut cluster, 1..=3);
+        checkpoint(&mut cluster);
+        cluster.start(SPARE);
+        move_to(&mut cluster, &[1, 4, 5]);
+        outcomes[usize::from(is_renamed(&mut cluster, 5))] += 1;
+        assert_nothing_is_left(&mut cluster);
+    }
+    assert!(outcomes.iter().all(|&count| count > 0), "{outcomes:?}");
+}
+
+#[test]
+pub(super) fn a_backup_at_any_step_has_all_or_nothing() {
+    let (mut cluster, mut outcomes) = (cluster(1), [0; 2]);
+    let whole = words(COUNT, |it| it.to_string()).replace(' ', "");
+    for steps in (0..140).step_by(9) {
+        let token = begin_rename(&mut cluster, 2);
+        cluster.run(steps);
+        let views = cut_around(&mut cluster, 1000, |_| {}).unwrap();
+        let keys = Vec::from_iter(read(&mut cluster, &views).unwrap());
+        assert!(keys.len() == 1 && keys[0].1 == whole, "half of it at step {steps}");
+        outcomes[usize::from(keys[0].0 == B)] += 1;
+        assert_eq!(show(&cluster.wait(token)), "+OK");
+    }
+    assert!(outcomes.iter().all(|&count| count > 1), "{outcomes:?}");
+}
+
+/// Its renewals end, and it is back too soon for its node to count as silent.
+#[test]
+pub(super) fn the_locks_of_a_restarted_coordinator_end() {
+    let mut cluster = cluster(1);
+    let long = command(&cluster, &format!("RPUSH {A} {}", words(6000, |it| it.to_string())));
+    submit(&mut cluster, SPARE, long);
+    cluster.run(250);
+    assert!(total(&cluster, |it| it.transactions_prepared) > 0);
+    cluster.kill(SPARE);
+    cluster.start(SPARE);
+    assert_nothing_is_left(&mut cluster);
+    assert_eq!(show(&cluster.call(addr(1, 0), &format!("LLEN {A}"))), ":0");
+}
+
+/// The deciding bucket aborts and drops its pieces while the coordinator stands still.
+#[test]
+pub(super) fn a_coordinator_that_was_given_up_commits_no_rest() {
+    let mut cluster = cluster(1);
+    let long = command(&cluster, &format!("RPUSH {A} {}", words(COUNT, |it| it.to_string())));
+    let token = submit(&mut cluster, SPARE, long);
+    assert!(cluster.run_until(200, |it| total(it, |it| it.proposals) > 12));
+    cluster.pause(SPARE, true);
+    cluster.run(50);
+    assert_nothing_is_left(&mut cluster);
+    cluster.pause(SPARE, false);
+    assert_eq!(show(&cluster.wait(token)), format!(":{COUNT}"));
+    assert!(call(&mut cluster, 1, &format!("LRANGE {A} 0 -1")) == list_of(COUNT), "half of it");
+}
