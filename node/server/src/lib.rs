@@ -45,6 +45,7 @@ mod start;
 mod storage;
 mod tls;
 mod users;
+mod worker_thread;
 mod write_trace;
 
 pub use monitoring::{Console, LocalNode, Observation, Visit};

@@ -5,47 +5,45 @@ use std::sync::Arc;
 use coracle_ring::Waker;
 use crossbeam::channel::{Receiver, Sender, unbounded};
 
-use crate::shared::Shared;
+use crate::worker_thread::prepare_thread;
 
-/// The nice value of all threads that work for cores: an event loop on the same CPU runs first.
-const NICE: i32 = 5;
-
-type Task = Box<dyn FnOnce(&Shared) + Send>;
+/// `S` is the state that all threads share.
+type Task<S> = Box<dyn FnOnce(&S) + Send>;
 
 /// The tasks of all cores. Each belongs to a command, so the limits of connections bound them.
-pub(crate) struct Pool {
-    tasks: (Sender<Task>, Receiver<Task>),
+pub(crate) struct Pool<S> {
+    tasks: (Sender<Task<S>>, Receiver<Task<S>>),
 }
 
-impl Pool {
+impl<S> Pool<S> {
     /// Nothing runs until threads call [`Pool::work`].
     pub(crate) fn new() -> Self {
         Self { tasks: unbounded() }
     }
 
     /// The handle of the core that `waker` wakes.
-    pub(crate) fn handle<T>(&self, waker: Waker) -> Offload<T> {
+    pub(crate) fn handle<T>(&self, waker: Waker) -> Offload<S, T> {
         let (sender, results) = unbounded();
         Offload { tasks: self.tasks.0.clone(), home: Arc::new((sender, waker)), results }
     }
 
     /// Serves until the process ends.
-    pub(crate) fn work(&self, shared: &Shared) {
+    pub(crate) fn work(&self, shared: &S) {
         prepare_thread();
         self.tasks.1.iter().for_each(|task| task(shared));
     }
 }
 
 /// A core's handle on the pool, for tasks whose results are `T`. No call blocks.
-pub(crate) struct Offload<T> {
-    tasks: Sender<Task>,
+pub(crate) struct Offload<S, T> {
+    tasks: Sender<Task<S>>,
     home: Arc<(Sender<T>, Waker)>,
     results: Receiver<T>,
 }
 
-impl<T: Send + 'static> Offload<T> {
+impl<S, T: Send + 'static> Offload<S, T> {
     /// Has a thread run `task`, and wake the core.
-    pub(crate) fn run(&self, task: impl FnOnce(&Shared) -> T + Send + 'static) {
+    pub(crate) fn run(&self, task: impl FnOnce(&S) -> T + Send + 'static) {
         let home = Arc::clone(&self.home);
         self.send(Box::new(move |shared| {
             // This fails only if the core has ended.
@@ -65,16 +63,7 @@ impl<T: Send + 'static> Offload<T> {
         self.results.try_recv().ok()
     }
 
-    fn send(&self, task: Task) {
+    fn send(&self, task: Task<S>) {
         assert!(self.tasks.send(task).is_ok(), "the pool outlives the cores");
     }
-}
-
-/// To be called by each thread that works for the cores.
-pub(crate) fn prepare_thread() {
-    if let Err(error) = rustix::process::nice(NICE) {
-        tracing::warn!(target: "node", "cannot lower the priority of a worker thread: {error}");
-    }
-    #[cfg(feature = "failpoints")]
-    coracle_engine::set_tiny_limits(crate::failpoints::has_tiny_limits());
 }

@@ -13,21 +13,21 @@ use coracle_engine::{ClientId, Core, Reply, ReplySize, Token, WallMillis};
 use coracle_net::resp::{self, Limits, Parsed, ProtocolError, RequestParser};
 use coracle_ring::{Ring, SocketId};
 
-use super::Finished;
 use super::input::InputBuffer;
-use super::large_input::Large;
 use super::large_replies::Chunks;
+use super::large_state::{Finished, Large};
 use super::limits::SizeLimits;
 use super::memory::Usage;
 use super::meter::{Calls, Meter};
 use super::overflow::Overflow;
+use super::pending::Pending;
 use super::pubsub::{Held, ScriptMessages};
 use super::pushes::{Backlog, Piece, Pushes};
-use super::replies::Pending;
 use super::reservations::Reservations;
 use super::state::ClientState;
 use super::timeouts::{Reading, Timeouts};
 use crate::offload::Offload;
+use crate::shared::Shared;
 use crate::tls::Channel;
 
 /// Unanswered commands per connection; at this limit backpressure stops reading from it.
@@ -127,7 +127,7 @@ pub(super) struct Connection {
     /// Its large command or transaction.
     pub(super) large: Large,
     /// The threads for those, and for large replies.
-    pub(super) offload: Rc<Offload<Finished>>,
+    pub(super) offload: Rc<Offload<Shared, Finished>>,
     receive: Receive,
     parser: RequestParser,
     /// A command leaves it only with its reply, or as the last one of the connection.
@@ -161,7 +161,7 @@ impl Connection {
         slot: usize,
         first: u64,
         meter: Rc<Meter>,
-        offload: Rc<Offload<Finished>>,
+        offload: Rc<Offload<Shared, Finished>>,
         limits: SizeLimits,
     ) -> Self {
         Self {

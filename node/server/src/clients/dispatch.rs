@@ -9,9 +9,9 @@ use coracle_net::resp::Parsed;
 
 use super::connection::{Connection, slot_of};
 use super::context::Context;
+use super::failure::Failure;
 use super::memory::ClientMemory;
 use super::pubsub::{Held, commands as pubsub};
-use super::rights::Failure;
 use super::state::ClientState;
 use super::transaction::{Step, is_end};
 use super::{
@@ -84,7 +84,7 @@ pub(super) fn take_commands(
         }
         let rest = &input[taken..];
         if connection.large.is_arriving() {
-            taken += large_input::take(connection, rest, memory, context);
+            taken += large_commands::take(connection, rest, memory, context);
             if connection.large.is_arriving() && !connection.large.is_waiting() {
                 connection.missing_bytes = 1;
                 break;
@@ -134,7 +134,7 @@ fn count_refused(
     let (mut taken, mut count) = (0, 0);
     while taken < input.len() && !connection.closing {
         if connection.large.is_arriving() {
-            taken += large_input::take(connection, &input[taken..], memory, context);
+            taken += large_commands::take(connection, &input[taken..], memory, context);
             if connection.large.is_arriving() {
                 connection.missing_bytes = 1;
                 break;
@@ -295,12 +295,6 @@ fn take_held(connection: &mut Connection, memory: &mut ClientMemory, context: &m
     }
 }
 
-/// Answers with an error, which also fails an open transaction.
-pub(super) fn refuse(connection: &mut Connection, refusal: Reply) {
-    connection.state.transaction.refused();
-    connection.answer(refusal);
-}
-
 #[cold]
 fn refuse_by_load(
     connection: &mut Connection,
@@ -315,7 +309,7 @@ fn refuse_by_load(
         connection.state.transaction.refused();
         take_into_transaction(connection, spec, args, memory, context);
     } else {
-        refuse(connection, refusal_by_load(connection.state.loader));
+        connection.refuse_command(refusal_by_load(connection.state.loader));
     }
 }
 
@@ -325,7 +319,7 @@ fn refuse_unknown(connection: &mut Connection, args: &[&[u8]], context: &Context
         tracing::warn!(target: "net", core, client, "client closed: it speaks HTTP");
         connection.closing = true;
     } else {
-        refuse(connection, command::unknown_command(args));
+        connection.refuse_command(command::unknown_command(args));
     }
 }
 
@@ -414,7 +408,7 @@ pub(super) fn take_into_transaction(
         && let Some(refusal) =
             keyless::with_view(context, |view| admin::config_refusal(&args[1..], view))
     {
-        return refuse(connection, refusal);
+        return connection.refuse_command(refusal);
     }
     if connection.state.transaction.lacks_watch() && is_end(spec, args) {
         // Its error is `EXECABORT`, but like a refused write it may succeed if it is sent again.

@@ -8,8 +8,8 @@ use coracle_engine::command::{
 };
 use coracle_engine::{Database, Reply, WallMillis};
 
+use super::failure::Failure;
 use super::packed::Packed;
-use super::rights::Failure;
 use crate::access::{Caller, Identity, authorize};
 use crate::scripts;
 

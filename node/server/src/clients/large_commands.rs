@@ -3,21 +3,20 @@
 
 use std::mem;
 
-use coracle_engine::command::{
-    self, Command, CommandId, MESSAGE_BYTES_MAX, ReplyShape, Scope, Spec,
-};
+use coracle_engine::command::{self, Command, CommandId, MESSAGE_BYTES_MAX, Scope, Spec};
 use coracle_engine::{Reply, WallMillis};
 use coracle_net::resp::Limits;
 
 use super::connection::Connection;
 use super::context::Context;
 use super::exec::{self, Exec};
+use super::failure::Failure;
+use super::large_state::{Decoded, Decoding, Finished, Outcome};
 use super::memory::ClientMemory;
 use super::packed::Packed;
 use super::pubsub::Held;
-use super::rights::{self, Failure};
 use super::transaction::Cost;
-use super::{Finished, dispatch, order};
+use super::{dispatch, large_input, order, rights};
 use crate::access::{Caller, Identity, authorize};
 use crate::denials::Place;
 use crate::shared::Shared;
@@ -27,23 +26,24 @@ use crate::shared::Shared;
 const HEAD_COUNT: usize = 16;
 const HEAD_BYTES: usize = 128;
 
-/// A command that a thread is decoding, or that waits for its turn afterwards.
-pub(super) struct Decoding {
-    head: Held,
-    result: Option<Decoded>,
-}
-
-/// What a thread has made.
-pub(crate) struct Decoded(Outcome);
-
-enum Outcome {
-    Command(Result<Command, Failure>),
-    Queued(Result<(Packed, Cost), Failure>),
-    Exec(Result<(Command, ReplyShape), Failure>),
+/// Takes bytes of the arriving command off the front of `input`, and goes on with the command if it
+/// is complete. Returns how many they are.
+#[cold]
+pub(super) fn take(
+    connection: &mut Connection,
+    input: &[u8],
+    memory: &mut ClientMemory,
+    context: &mut Context<'_>,
+) -> usize {
+    let (taken, complete) = large_input::take(connection, input, context);
+    if let Some((args, count)) = complete {
+        begin(connection, args, count, memory, context);
+    }
+    taken
 }
 
 /// Goes on with a command of `count` arguments that has arrived.
-pub(super) fn begin(
+fn begin(
     connection: &mut Connection,
     args: Packed,
     count: usize,
@@ -65,7 +65,7 @@ pub(super) fn begin(
     if !is_decoded {
         return match on_core(spec, &args, count) {
             Ok(args) => dispatch::execute(connection, &args, memory, context),
-            Err(refusal) => dispatch::refuse(connection, refusal),
+            Err(refusal) => connection.refuse_command(refusal),
         };
     }
     let (caller, now) = (transaction.caller(connection.state.caller()), context.now);
@@ -194,7 +194,7 @@ pub(super) fn resume(
             let is_open = connection.state.transaction.queued().is_some();
             let place = if is_open { Place::Transaction } else { Place::Connection };
             let reply = rights::explain(failure, place, &connection.state, context);
-            dispatch::refuse(connection, reply);
+            connection.refuse_command(reply);
         }
         _ if dispatch::intercept(connection, spec, &args, memory, context) => {}
         Outcome::Command(Ok(command)) => {

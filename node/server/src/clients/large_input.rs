@@ -7,102 +7,40 @@ use std::time::Instant;
 
 use coracle_engine::Reply;
 use coracle_engine::command::{REQUEST_BYTES_MAX, STRING_BYTES_MAX};
-use coracle_net::resp::{ProtocolError, RequestPart, RequestStream};
+use coracle_net::resp::{ProtocolError, RequestPart};
 
 use super::connection::Connection;
 use super::context::Context;
-use super::dispatch::refuse;
-use super::large_commands::{self, Decoding};
-use super::memory::ClientMemory;
+use super::large_state::Incoming;
 use super::meter::KEPT_BYTES_MAX;
-use super::packed::Packed;
+use super::packed::{ARGUMENT_BYTES, Packed};
 use crate::memory::Claim;
 
 /// What an argument adds to the size of a command, beside its bytes.
 const LENGTH_BYTES: usize = 4;
-/// Memory that it takes beside that, while the command is decoded.
-pub(super) const ARGUMENT_BYTES: usize = 16;
 /// So many bytes extend the deadline of a command, as a complete command does.
 const PROGRESS_BYTES: usize = 16 << 20;
 
-/// The large command or transaction of a connection, from its first bytes to its reply.
-#[derive(Default)]
-pub(super) struct Large {
-    incoming: Option<Box<Incoming>>,
-    pub(super) decoding: Option<Box<Decoding>>,
-    /// The memory of the command. An open transaction counts its own.
-    pub(super) bytes: usize,
-    claim: Option<Claim>,
-    /// The claim is too small, so nothing is received or taken.
-    is_waiting: bool,
-}
-
-/// A command that is arriving.
-#[derive(Default)]
-struct Incoming {
-    stream: RequestStream,
-    /// `None` once it is refused: the rest is dropped.
-    args: Option<Packed>,
-    count: usize,
-    /// Its size so far, as the limit counts it.
-    size: usize,
-    /// The length of an argument that has no room yet.
-    next_length: Option<usize>,
-    received_bytes: usize,
-    /// Its first bytes, for the slow log.
-    start: Vec<u8>,
-}
-
-impl Large {
-    pub(super) const fn is_arriving(&self) -> bool {
-        self.incoming.is_some()
-    }
-
-    pub(super) const fn is_waiting(&self) -> bool {
-        self.is_waiting
-    }
-
-    /// The memory that the node has granted, apart from the budget of the core.
-    pub(super) fn claimed_bytes(&self) -> usize {
-        self.claim.as_ref().map_or(0, Claim::bytes)
-    }
-
-    /// Whether other connections wait until this one is done.
-    pub(super) fn holds_up_others(&self) -> bool {
-        self.claim.as_ref().is_some_and(Claim::holds_up_others)
-    }
-
-    /// Prepares for a command that has exceeded the limits of the ordinary parser. It is read
-    /// again from its first byte.
-    #[cold]
-    pub(super) fn begin(&mut self) {
-        self.incoming =
-            Some(Box::new(Incoming { args: Some(Packed::default()), ..<_>::default() }));
-        self.bytes = 0;
-    }
-}
-
-/// Takes bytes of the arriving command off the front of `input`, and goes on with the command if it
-/// is complete. Returns how many they are.
+/// Takes bytes of the arriving command off the front of `input`, and returns how many they are.
+/// If the command is complete, also its arguments and their number.
 #[cold]
 pub(super) fn take(
     connection: &mut Connection,
     input: &[u8],
-    memory: &mut ClientMemory,
-    context: &mut Context<'_>,
-) -> usize {
+    context: &Context<'_>,
+) -> (usize, Option<(Packed, usize)>) {
     let mut taken = 0;
     loop {
         if !prepare_argument(connection, context) {
-            return taken;
+            return (taken, None);
         }
         let incoming = connection.large.incoming.as_mut().expect("a command is arriving");
         let (part, consumed) = match incoming.stream.parse(&input[taken..]) {
             Ok(Some(parsed)) => parsed,
-            Ok(None) => return taken,
+            Ok(None) => return (taken, None),
             Err(error) => {
                 break_off(connection, &error);
-                return taken;
+                return (taken, None);
             }
         };
         connection.timeouts.progressed |= incoming.note(&input[taken..taken + consumed]);
@@ -115,11 +53,10 @@ pub(super) fn take(
     }
     let incoming = connection.large.incoming.take().expect("a command is arriving");
     connection.reset_parser();
-    if let Some(args) = incoming.args {
+    if incoming.args.is_some() {
         connection.calls.begin(&incoming.start);
-        large_commands::begin(connection, args, incoming.count, memory, context);
     }
-    taken
+    (taken, incoming.args.map(|args| (args, incoming.count)))
 }
 
 /// Makes room for the next argument, or refuses the command. Returns false if it has to wait.
@@ -181,7 +118,7 @@ fn drop_command(connection: &mut Connection, refusal: Reply) {
         Some(overflow) => overflow.owed += 1,
         None => {
             connection.calls.begin(&incoming.start);
-            refuse(connection, refusal);
+            connection.refuse_command(refusal);
         }
     }
 }

@@ -11,12 +11,14 @@ mod dispatch;
 mod draining;
 mod encryption;
 mod exec;
+mod failure;
 mod gates;
 mod input;
 mod keyless;
 mod large_commands;
 mod large_input;
 mod large_replies;
+mod large_state;
 mod limits;
 mod logins;
 mod memory;
@@ -24,6 +26,7 @@ mod meter;
 mod order;
 mod overflow;
 mod packed;
+mod pending;
 mod pubsub;
 mod pushes;
 mod replies;
@@ -49,8 +52,7 @@ use coracle_tls::Session;
 use self::connection::{Connection, Stop};
 use self::dispatch::{take_buffered, take_commands, take_waiting};
 use self::draining::Draining;
-use self::large_commands::Decoded;
-use self::large_replies::{Chunks, small_bytes};
+use self::large_replies::small_bytes;
 use self::memory::ClientMemory;
 use self::overflow::Overflow;
 use self::state::ClientState;
@@ -59,10 +61,12 @@ use crate::admin::ClientUse;
 use crate::memory::HeldBytes;
 use crate::offload::Offload;
 use crate::ring_key::{Kind, key};
+use crate::shared::Shared;
 use crate::tls::{Channel, Sent, send_at_once};
 
 pub(crate) use self::connection::slot_of;
 pub(crate) use self::context::Context;
+pub(crate) use self::large_state::Finished;
 pub(crate) use self::meter::Meter;
 pub(crate) use self::pubsub::PubSub;
 pub(crate) use self::user_changes::UserChanges;
@@ -88,14 +92,6 @@ struct Orphan {
     is_released: bool,
 }
 
-/// The result of a thread's work for a connection.
-pub(crate) enum Finished {
-    /// A large reply.
-    Encoded(Token, Chunks),
-    /// A large command of the connection with this slot and id.
-    Decoded(usize, u64, Decoded),
-}
-
 /// All client connections of a core.
 pub(crate) struct Clients {
     slots: Vec<Slot>,
@@ -118,14 +114,18 @@ pub(crate) struct Clients {
     /// Memory was short at the end of the last turn.
     was_short: bool,
     meter: Rc<Meter>,
-    offload: Rc<Offload<Finished>>,
+    offload: Rc<Offload<Shared, Finished>>,
     /// All numbers except the memory, which `memory` counts.
     used: ClientUse,
 }
 
 impl Clients {
     /// Creates an empty table, whose connections share a budget of `memory_max` bytes.
-    pub(crate) fn new(memory_max: usize, meter: Rc<Meter>, offload: Offload<Finished>) -> Self {
+    pub(crate) fn new(
+        memory_max: usize,
+        meter: Rc<Meter>,
+        offload: Offload<Shared, Finished>,
+    ) -> Self {
         Self {
             slots: Vec::new(),
             free: Vec::new(),

@@ -1,6 +1,9 @@
 //! Commands that are kept for later. They take four bytes more than each argument, and however
 //! many there are, growing moves only a few of them.
 
+/// Memory of an argument beside its bytes and length, while its command is decoded.
+pub(super) const ARGUMENT_BYTES: usize = 16;
+
 /// Bytes of a block. A longer argument has a block of its own.
 const BLOCK_BYTES: usize = 256 << 10;
 const NUMBER_BYTES: usize = size_of::<u32>();

@@ -5,38 +5,12 @@ use coracle_engine::{Reply, Token};
 use coracle_net::resp::{self, Protocol};
 use coracle_ring::Chunk;
 
-use super::Finished;
 use super::connection::Connection;
 use super::input::BUFFER_KEEP;
 use super::large_replies::{Chunks, OnKeys, estimate_bytes, small_bytes};
-use super::meter::{Call, count_errors};
-
-/// A command that was taken, and whose reply is not in the output yet.
-pub(super) struct Pending {
-    answer: Answer,
-    protocol: Protocol,
-    /// How its reply differs in RESP2.
-    shape: ReplyShape,
-    call: Call,
-}
-
-enum Answer {
-    Missing,
-    /// A part of the reply to `EXEC` has come, with too many elements to add the rest here.
-    Partial(Box<OnKeys>),
-    Ready(Reply),
-    /// The reply is large, and a thread encodes it.
-    Encoding,
-    Encoded(Box<Chunks>),
-    /// Its chunks are those of the connection. Nothing may come between them.
-    Sending,
-}
-
-impl Pending {
-    pub(super) const fn new(protocol: Protocol, shape: ReplyShape, call: Call) -> Self {
-        Self { answer: Answer::Missing, protocol, shape, call }
-    }
-}
+use super::large_state::Finished;
+use super::meter::count_errors;
+use super::pending::{Answer, Pending};
 
 impl Connection {
     /// Answers a command that was executed here.
@@ -48,6 +22,12 @@ impl Connection {
             self.expect(ReplyShape::Plain, 0);
             self.keep_reply(self.pending.len() - 1, reply);
         }
+    }
+
+    /// Answers with an error, which also fails an open transaction.
+    pub(super) fn refuse_command(&mut self, refusal: Reply) {
+        self.state.transaction.refused();
+        self.answer(refusal);
     }
 
     /// Answers a change of subscriptions. All earlier commands must be answered.

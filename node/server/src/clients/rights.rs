@@ -1,37 +1,15 @@
 //! What happens to a command whose user lacks a right, and to its transaction.
 
-use coracle_acl::Denial;
 use coracle_engine::Reply;
 use coracle_engine::command::Spec;
 
 use super::connection::Connection;
 use super::context::Context;
+use super::failure::Failure;
 use super::state::ClientState;
 use super::transaction::is_end;
 use crate::access::{Refusal, authorize};
 use crate::denials::Place;
-
-/// Why a command cannot be made of its arguments. Unlike a [`Refusal`], it can leave its thread.
-#[derive(Debug)]
-pub(super) enum Failure {
-    Denied(Denial),
-    Answered(Reply),
-}
-
-impl From<Refusal<'_>> for Failure {
-    fn from(refusal: Refusal<'_>) -> Self {
-        match refusal {
-            Refusal::Denied(_, denial) => Self::Denied(denial),
-            Refusal::NoLogin => Self::Answered(refusal.explain()),
-        }
-    }
-}
-
-impl From<Reply> for Failure {
-    fn from(reply: Reply) -> Self {
-        Self::Answered(reply)
-    }
-}
 
 /// The reply for a failure. A missing right is recorded.
 pub(super) fn explain(

@@ -4,7 +4,7 @@ use coracle_engine::command::{CommandId, ReplyShape, Spec};
 
 use super::connection::Connection;
 use super::context::Context;
-use super::dispatch::{refuse, submit, take_into_transaction};
+use super::dispatch::{submit, take_into_transaction};
 use super::memory::ClientMemory;
 use crate::scripts::{self, Action, Task};
 
@@ -38,7 +38,7 @@ pub(super) fn execute(
     }
     let (sha, body) = match context.shared.scripts().resolve(spec, args) {
         Ok(cached) => cached,
-        Err(refusal) => return refuse(connection, refusal),
+        Err(refusal) => return connection.refuse_command(refusal),
     };
     connection.release_scripts();
     let reference = connection.state.scripts.reference(sha, &body);

@@ -10,8 +10,7 @@ use coracle_engine::command::{
 use coracle_engine::{Publication, Reply, Token, WallMillis};
 
 use super::exec::{self, Exec, Queue, is_named};
-use super::large_input::ARGUMENT_BYTES;
-use super::packed::Packed;
+use super::packed::{ARGUMENT_BYTES, Packed};
 use crate::access::Caller;
 use crate::admin;
 
@@ -507,7 +506,7 @@ mod tests {
     use coracle_engine::Database;
     use coracle_engine::command::ReplyShape;
 
-    use super::super::rights::Failure;
+    use super::super::failure::Failure;
     use super::*;
     use crate::access::Identity;
 

@@ -18,8 +18,8 @@ use super::{Scripts, WorkerState, lock};
 use crate::access::{Identity, authorize};
 use crate::clock::wall;
 use crate::denials::{Denials, Place};
-use crate::offload::prepare_thread;
 use crate::users::CurrentUsers;
+use crate::worker_thread::prepare_thread;
 
 /// Stack of a worker: twice what the interpreter asks for. Only used pages take memory.
 pub(crate) const STACK_BYTES: usize = 16 << 20;

@@ -87,7 +87,7 @@ pub(crate) struct Shared {
     rejected_clients: AtomicU64,
     rate: Mutex<Rate>,
     memory: NodeMemory,
-    offload: Pool,
+    offload: Pool<Self>,
     neighbours: Mutex<Neighbours>,
     /// As the core that would hold the controller knows it, like `last_backup_ms`.
     configuration_of_all: AtomicU64,
@@ -264,7 +264,7 @@ impl Shared {
     }
 
     /// The threads for large commands and replies.
-    pub(crate) const fn offload(&self) -> &Pool {
+    pub(crate) const fn offload(&self) -> &Pool<Self> {
         &self.offload
     }
 

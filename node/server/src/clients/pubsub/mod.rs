@@ -21,12 +21,12 @@ use coracle_ring::Chunk;
 use coracle_setup::config::Config;
 
 use self::fragments::{Outbox, Outgoing, Reassembly, WHOLE_BYTES_MAX};
-use self::queries::Merge;
+use self::queries::{Merge, Request};
 use self::script_messages::ScriptMessage;
 use super::pushes::{Backlog, Piece};
 use super::subscriptions::{Index, Name, Space};
 use crate::admin::PubSubUse;
-use crate::broadcast::{Broadcast, Item, Kind, Limits, push_string};
+use crate::broadcast::{Broadcast, Item, Kind, Limits};
 
 pub(super) use self::script_messages::ScriptMessages;
 
@@ -44,24 +44,6 @@ enum Waiter {
     Command(Token, Merge),
     /// An `EXEC`, in whose reply they have this position.
     Part(Token, usize, Merge),
-}
-
-/// A message or a query, ready to be broadcast. Its body is a command, as a list of strings.
-#[derive(Debug)]
-struct Request {
-    body: Vec<u8>,
-    /// A message that travels in fragments, or nothing.
-    long: Vec<u8>,
-    merge: Merge,
-}
-
-impl Request {
-    /// `name` is that of the command's row in the table.
-    fn new(name: &str, args: &[&[u8]], merge: Merge) -> Self {
-        let mut body = Vec::with_capacity(args.iter().map(|arg| arg.len() + 4).sum::<usize>() + 32);
-        [name.as_bytes()].iter().chain(args).for_each(|string| push_string(string, &mut body));
-        Self { body, long: Vec::new(), merge }
-    }
 }
 
 /// A command that cannot be executed yet. Its connection takes no other meanwhile.

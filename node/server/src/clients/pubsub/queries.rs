@@ -6,10 +6,27 @@ use std::collections::BTreeSet;
 use coracle_engine::Reply;
 use coracle_engine::command::{self, Spec};
 
-use super::Request;
 use crate::admin;
 use crate::broadcast::{Kind, push_string, strings};
 use crate::clients::subscriptions::{Index, Space};
+
+/// A message or a query, ready to be broadcast. Its body is a command, as a list of strings.
+#[derive(Debug)]
+pub(super) struct Request {
+    pub(super) body: Vec<u8>,
+    /// A message that travels in fragments, or nothing.
+    pub(super) long: Vec<u8>,
+    pub(super) merge: Merge,
+}
+
+impl Request {
+    /// `name` is that of the command's row in the table.
+    pub(super) fn new(name: &str, args: &[&[u8]], merge: Merge) -> Self {
+        let mut body = Vec::with_capacity(args.iter().map(|arg| arg.len() + 4).sum::<usize>() + 32);
+        [name.as_bytes()].iter().chain(args).for_each(|string| push_string(string, &mut body));
+        Self { body, long: Vec::new(), merge }
+    }
+}
 
 /// The longest answer of one core; it has to fit into a peer frame.
 const ANSWER_BYTES_MAX: usize = 14 << 20;

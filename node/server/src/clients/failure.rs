@@ -1,0 +1,28 @@
+//! Refusals that threads hand back to a core.
+
+use coracle_acl::Denial;
+use coracle_engine::Reply;
+
+use crate::access::Refusal;
+
+/// Why a command cannot be made of its arguments. Unlike a [`Refusal`], it can leave its thread.
+#[derive(Debug)]
+pub(super) enum Failure {
+    Denied(Denial),
+    Answered(Reply),
+}
+
+impl From<Refusal<'_>> for Failure {
+    fn from(refusal: Refusal<'_>) -> Self {
+        match refusal {
+            Refusal::Denied(_, denial) => Self::Denied(denial),
+            Refusal::NoLogin => Self::Answered(refusal.explain()),
+        }
+    }
+}
+
+impl From<Reply> for Failure {
+    fn from(reply: Reply) -> Self {
+        Self::Answered(reply)
+    }
+}
