@@ -249,8 +249,11 @@ fn long_pipelines_of_long_values() {
             });
             expect(&[8 << 20, 1 << 20]);
         }
-        let refused = client.reply().expect("it is not closed");
-        assert!(matches!(&refused, Reply::Error(text) if text.contains("15728640")), "{refused:?}");
+        match client.reply().expect("it is not closed") {
+            Reply::Array(values) => assert_eq!(values.len(), 3),
+            Reply::Error(text) => assert!(text.starts_with("OOM not executed"), "{text}"),
+            other => panic!("{other:?}"),
+        }
     }
 }
 

@@ -3,10 +3,8 @@
 
 use crate::command::arguments::Arguments;
 use crate::command::encoding::{HEADER_BYTES, Header, Op};
-use crate::command::error::CommandError;
-use crate::command::limits::{
-    COMMAND_BYTES_MAX, KEY_BYTES_MAX, REQUEST_BYTES_MAX, STRING_BYTES_MAX, VALUE_BYTES_MAX,
-};
+use crate::command::error::{CommandError, check_total};
+use crate::command::limits::{COMMAND_BYTES_MAX, KEY_BYTES_MAX, STRING_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::command::row::{Family, Mark};
 use crate::command::selection::Selection;
 use crate::command::tag::{SessionTag, TAG_BYTES};
@@ -205,15 +203,5 @@ fn has_long_row(spec: &Spec, args: &[&[u8]]) -> bool {
         Some(Op::XAdd) => is_long(&args[2..]),
         // The name of a consumer follows that of its group.
         _ => matches!(spec.row().family, Family::Stream) && args.windows(2).any(is_long),
-    }
-}
-
-/// Refuses an encoded command of so many bytes, if that is too long.
-#[inline]
-pub(super) fn check_total(bytes: usize) -> Result<(), CommandError> {
-    if bytes > effective(REQUEST_BYTES_MAX) {
-        Err(CommandError::CommandTooLong(bytes))
-    } else {
-        Ok(())
     }
 }

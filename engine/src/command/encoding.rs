@@ -18,7 +18,7 @@ use crate::command::flags::{ANY_TYPE, STAYS_SPARSE, TAGGED, TIMED};
 use crate::command::forward_tag::{FORWARD_TAG_BYTES, HAS_FORWARD_TAG};
 use crate::command::limits::STRING_BYTES_MAX;
 use crate::command::signature::{Arg, Signature};
-use crate::command::size::Size;
+use crate::command::step::Size;
 pub(crate) use crate::command::table::Op;
 use crate::command::tag::{SessionTag, TAG_BYTES};
 use crate::command::transaction_id::{TransactionId, decode_slots};

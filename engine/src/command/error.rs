@@ -7,6 +7,7 @@ use crate::Reply;
 use crate::command::limits::{
     COMMAND_BYTES_MAX, KEY_BYTES_MAX, REQUEST_BYTES_MAX, STRING_BYTES_MAX, VALUE_BYTES_MAX,
 };
+use crate::command::tiny_limits::effective;
 
 /// Why a command fails. It has changed nothing, and sending it again unchanged does not help.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -163,4 +164,14 @@ impl From<CommandError> for Reply {
 /// The start of a client's argument on one line, to be quoted in an error.
 pub(crate) fn excerpt(arg: &[u8]) -> String {
     String::from_utf8_lossy(&arg[..arg.len().min(128)]).replace(['\r', '\n'], " ")
+}
+
+/// Refuses an encoded command of so many bytes, if that is too long.
+#[inline]
+pub(super) fn check_total(bytes: usize) -> Result<(), CommandError> {
+    if bytes > effective(REQUEST_BYTES_MAX) {
+        Err(CommandError::CommandTooLong(bytes))
+    } else {
+        Ok(())
+    }
 }

@@ -85,7 +85,7 @@ pub use wait::Wait;
 
 use crate::command::encoding::{CommandView, Op};
 use crate::command::properties::Old;
-use crate::command::size::Size;
+use crate::command::step::Size;
 use crate::{FeatureLevel, SlotId};
 
 /// A validated, encoded command. The same bytes are forwarded between nodes, stored in the log and

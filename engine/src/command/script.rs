@@ -1,8 +1,7 @@
 //! A script with its keys and arguments. The engine does not know its language.
 
-use crate::command::decode::check_total;
 use crate::command::encoding::{CommandView, HEADER_BYTES, Header, Op};
-use crate::command::error::CommandError;
+use crate::command::error::{CommandError, check_total};
 use crate::command::{Command, KEY_BYTES_MAX, Selection};
 use crate::{Database, Reply, SlotId, WallMillis};
 

@@ -5,9 +5,8 @@ use std::borrow::Cow;
 
 use crate::command::Command;
 use crate::command::arguments::integer;
-use crate::command::decode::check_total;
 use crate::command::encoding::Header;
-use crate::command::error::CommandError;
+use crate::command::error::{CommandError, check_total};
 use crate::{Database, Reply};
 
 /// The database in which commands are executed.

@@ -2,20 +2,10 @@
 //! (`docs/internals/large-commands.md`).
 
 use crate::command::encoding::{CommandView, Op};
-use crate::command::step::StepLimits;
+use crate::command::step::{Size, StepLimits};
 use crate::command::tiny_limits::effective;
 use crate::command::{COMMAND_BYTES_MAX, Command, VALUE_BYTES_MAX};
 use crate::{FeatureLevel, SlotId};
-
-/// Which way a command takes for its size.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Size {
-    Small,
-    /// No bucket may execute it. A coordinator tries it like any other command.
-    Coordinated,
-    /// A core must not even go through its arguments.
-    Large,
-}
 
 impl Command {
     /// Sets the size of a command that has just arrived. That takes less than a step. Below feature

@@ -6,6 +6,16 @@
 
 use crate::command::tiny_limits::effective;
 
+/// Which way a command takes for its size.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Size {
+    Small,
+    /// No bucket may execute it. A coordinator tries it like any other command.
+    Coordinated,
+    /// A core must not even go through its arguments.
+    Large,
+}
+
 /// The sizes of a step, and of the pieces in which a large command is fetched and committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(

@@ -17,7 +17,7 @@
 //! | `like(Op, flags)` | it is encoded as an operation that is defined elsewhere |
 //! | `op(Op = code) => module::function` | its own operation, with a handler in `execute/` |
 //! | `op(Op = code, (name: Kind, …))` | the same, if the handler takes other arguments |
-//! | `{ access: …, … }` | the [`Properties`] of that operation; the parser may choose further ones |
+//! | `{ access: …, … }` | the [`Properties`] of that operation; the parser may choose others |
 //! | `subcommands { … }` | name, further marks, arguments and summary of each |
 //!
 //! Arity, key positions, the flags of `COMMAND`, ACL categories and the validation of encoded

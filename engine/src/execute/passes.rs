@@ -114,7 +114,7 @@ pub(crate) struct Evaluation {
     pub(crate) is_certain: bool,
     /// The last command has met a limit, and has written nothing.
     pub(crate) has_failed: bool,
-    /// That limit, or the error in `changes`, is the size of a step, or the memory of a large command.
+    /// That limit, or the error in `changes`, is a step, or the memory of a large command.
     pub(crate) is_exceeded: bool,
     /// That limit is the feature level, so the command will succeed later.
     pub(crate) lacks_level: bool,

@@ -15,6 +15,7 @@ use crate::execute::read::ReadBlocked;
 use crate::execute::scan::Part;
 use crate::execute::two_phase::commit_ahead;
 use crate::execute::values::Values;
+use crate::execute::work_budget::Allowance;
 use crate::store::{DropQueue, LogClock, Store, Totals};
 use crate::testing::{map_of, show};
 use crate::values::cache::Cache;
@@ -294,6 +295,7 @@ impl Replica {
                     return partial.into_reply();
                 }
                 Err(ReadBlocked::ValueMissing) => unreachable!("every value can be read here"),
+                Err(ReadBlocked::Large) => unreachable!("the limits are those of the log"),
             }
         }
     }
@@ -441,12 +443,12 @@ fn a_backup_lets_no_key_expire_between_two_prepares() {
     let mut values = Values::new(&mut replica.cache, None, &fetched);
     replica.store.change(0, |bucket| {
         for part in [command(&[b"DEL", b"a"]), command(&[b"PERSIST", b"b"])] {
-            commit_ahead(bucket, &mut values, &transaction(&[], &[part], at), later);
+            commit_ahead(bucket, &mut values, transaction(&[], &[part], at).view(), later);
         }
         assert_eq!(bucket.peek(b"b").map(|item| item.expires_at), Some(0));
     });
 }
 
 const fn occasion(now: LogClock) -> read::Occasion {
-    read::Occasion { now, seed: 0, is_local: true }
+    read::Occasion { now, seed: 0, is_local: true, allowance: Allowance::Log }
 }

@@ -18,15 +18,12 @@ pub(super) struct Renewals(SortedMap<TransactionId, u64>);
 
 impl Group {
     pub(crate) fn renew(&mut self, txn_id: TransactionId, now: u64) {
-        self.renewals
-            .0
-            .retain(|_, at| now - *at <= RENEWED_TICKS || planted(Bug::HeartbeatOutlivesAttempt));
+        self.renewals.0.retain(|_, at| counts(*at, now));
         self.renewals.0.insert(txn_id, now);
     }
 
     pub(crate) fn is_renewed(&self, txn_id: TransactionId, now: u64) -> bool {
-        let counts = |at| now - at <= RENEWED_TICKS || planted(Bug::HeartbeatOutlivesAttempt);
-        self.renewals.0.get(&txn_id).is_some_and(counts)
+        self.renewals.0.get(&txn_id).is_some_and(|&at| counts(at, now))
     }
 
     /// While a long transaction makes progress, the commands that wait for locks lose no time.
@@ -77,4 +74,9 @@ impl Group {
         });
         next.min_by_key(|&(txn_id, _)| under_way(txn_id))
     }
+}
+
+/// Whether a renewal of that tick still counts.
+fn counts(at: u64, now: u64) -> bool {
+    now - at <= RENEWED_TICKS || planted(Bug::HeartbeatOutlivesAttempt)
 }

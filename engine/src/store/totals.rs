@@ -27,7 +27,7 @@ pub(crate) struct Totals {
     pub(crate) keys: usize,
     /// Keys with an expiry.
     pub(crate) expiring: usize,
-    /// Keys with a long string. Without any, no key is looked at to foresee the size of a reply.
+    /// Strings above [`SHORT_BYTES`]. Without any, no key is looked at to estimate a reply.
     pub(crate) long: usize,
     /// Bytes of sessions and transactions; they are a part of `memory`.
     pub(crate) tables: usize,
@@ -96,7 +96,7 @@ impl Totals {
         let (memory, data) =
             (Self::index_bytes(item) + held + listed, key + value.len() + collections);
         let expiring = usize::from(item.expires_at != 0);
-        let long = usize::from(value.len() > SHORT_BYTES);
+        let long = usize::from(value.string_len() > SHORT_BYTES);
         Self { memory, dirty, data, collections, keys: 1, expiring, long, ..Self::default() }
     }
 

@@ -2,7 +2,7 @@
 
 use coracle_driver::testing::Cluster;
 use coracle_engine::testing::addr;
-use coracle_engine::{FeatureLevel, set_tiny_limits};
+use coracle_engine::{FeatureLevel, PROTOCOL_DYNAMIC, set_tiny_limits};
 
 use crate::cross_shard::{assert_nothing_is_left, call, cluster_at, multi, run, total};
 use crate::passes::script;
@@ -143,6 +143,23 @@ pub(super) fn a_limit_undoes_a_script() {
         "SETBIT {k}text 200000 1".to_owned(),
     ];
     check_undone(as_script, &cases, &[large(), more.into()].concat());
+}
+
+#[test]
+pub(super) fn an_entry_that_was_refused_is_refused_again_after_an_upgrade() {
+    let mut cluster = filled(FeatureLevel::V5);
+    let remove = "ZREMRANGEBYRANK {k}zset 1 -1";
+    let refusal = call(&mut cluster, 1, remove);
+    let newest = PROTOCOL_DYNAMIC + FeatureLevel::NEWEST.get() - 1;
+    (1..=SPARE).for_each(|node| cluster.speak(node, newest));
+    crate::moves::restart(&mut cluster, 1..=SPARE);
+    assert!(
+        cluster
+            .run_until(5000, |it| it.core(addr(1, 0)).config().map.level() == FeatureLevel::NEWEST)
+    );
+    cluster.run(300);
+    assert_eq!(call(&mut cluster, 1, "ZCARD {k}zset"), ":2000", "executed: {refusal}");
+    assert_eq!(call(&mut cluster, 1, remove), ":1999");
 }
 
 #[test]

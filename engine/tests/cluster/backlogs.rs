@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use coracle_driver::testing::Cluster;
 use coracle_engine::testing::{addr, show};
-use coracle_engine::{FeatureLevel, Reply};
+use coracle_engine::{FeatureLevel, MemoryBudget, Reply};
 
 use crate::all_or_nothing::{SPARE, tiny_cluster};
 use crate::cross_shard::{A, B, C, assert_nothing_is_left, call, multi, run};
@@ -15,7 +15,7 @@ fn fill(cluster: &mut Cluster, key: &str, (count, bytes): (usize, usize)) {
     call(cluster, 1, &format!("XGROUP CREATE {key} g 0 MKSTREAM"));
     let value = "x".repeat(bytes);
     let lines: Vec<_> = (1..=count).map(|id| format!("XADD {key} {id}-0 f {value}")).collect();
-    for some in lines.chunks(50) {
+    for some in lines.chunks((10_000 / (bytes + 100)).max(1)) {
         let command = multi(cluster, &[], some);
         assert!(run(cluster, 1, command).starts_with("[$"));
     }
@@ -52,19 +52,25 @@ fn drain(
     reads
 }
 
+/// Leaves so much memory to the large commands of a node.
+fn set_room(cluster: &mut Cluster, node: u32, budget: &MemoryBudget, bytes: u64) {
+    cluster.core_mut(addr(node, 0)).share_memory(budget);
+    budget.set_workspace_bytes(bytes, bytes);
+}
+
 #[test]
-fn a_backlog_is_read_in_pages() {
+fn a_backlog_is_read_at_once() {
     let mut cluster = tiny_cluster(FeatureLevel::NEWEST);
     let layouts: [&[&str]; 3] = [&[A], &["{k}1", "{k}2", "{k}3"], &[A, B, C]];
     for (keys, node) in layouts.into_iter().flat_map(|keys| [(keys, 2), (keys, SPARE)]) {
-        for backlog @ (count, _) in [(600, 1), (60, 1000), (4, 16_000)] {
+        for backlog @ (count, _) in [(300, 1), (4, 16_000)] {
             keys.iter().for_each(|key| fill(&mut cluster, key, backlog));
             for read in [
                 ("XREAD", None),
                 ("XREADGROUP GROUP g c BLOCK 1000", Some(">")),
                 ("XREADGROUP GROUP g c", None),
             ] {
-                assert!(drain(&mut cluster, node, read, keys, count) > 1, "{read:?}");
+                assert_eq!(drain(&mut cluster, node, read, keys, count), 1, "{read:?}");
             }
         }
     }
@@ -72,13 +78,16 @@ fn a_backlog_is_read_in_pages() {
 }
 
 #[test]
-fn only_a_read_without_count_that_would_be_refused_is_paged() {
-    let mut cluster = tiny_cluster(FeatureLevel::NEWEST);
-    fill(&mut cluster, A, (200, 30));
-    assert_eq!(drain(&mut cluster, 1, ("XREADGROUP GROUP g c", Some(">")), &[A], 200), 1);
+fn only_a_read_without_count_that_lacks_memory_is_paged() {
+    let (mut cluster, budget) = (tiny_cluster(FeatureLevel::NEWEST), MemoryBudget::new(u64::MAX));
     fill(&mut cluster, A, (60, 1000));
-    let reply = call(&mut cluster, 1, &format!("XREADGROUP GROUP g c COUNT 50 STREAMS {A} >"));
-    assert!(reply.starts_with("-ERR not executed"), "{reply:.80}");
+    set_room(&mut cluster, 2, &budget, 40_000);
+    let reply = call(&mut cluster, 2, &format!("XREADGROUP GROUP g c COUNT 50 STREAMS {A} >"));
+    assert!(reply.starts_with("-OOM not executed"), "{reply:.80}");
+    for read in [("XREAD", None), ("XREADGROUP GROUP g c", Some(">"))] {
+        assert!(drain(&mut cluster, 2, read, &[A], 60) > 1, "{read:?}");
+    }
+    assert_nothing_is_left(&mut cluster);
 }
 
 /// An older replica would ignore the flag, and refuse what the others execute.

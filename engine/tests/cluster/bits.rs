@@ -2,7 +2,7 @@
 //! the disk, limits, and clusters with old nodes.
 
 use coracle_driver::testing::{Cluster, ClusterOptions};
-use coracle_engine::command::{self, Command, VALUE_BYTES_MAX};
+use coracle_engine::command::{self, Command, STRING_BYTES_MAX};
 use coracle_engine::testing::{addr, show};
 use coracle_engine::{PROTOCOL_DYNAMIC, ReadMode, Reply, Via};
 
@@ -94,7 +94,7 @@ fn a_value_on_the_disk_is_dumped_and_restored() {
 
 #[test]
 fn limits_are_named() {
-    let (mut cluster, end) = (cluster(), 8 * VALUE_BYTES_MAX);
+    let (mut cluster, end) = (cluster(), 8 * STRING_BYTES_MAX);
     let too_long = "-ERR string exceeds maximum allowed size";
     for (line, want) in [
         (format!("SETBIT k {end} 1"), too_long),

@@ -14,7 +14,7 @@ use coracle_raft::{GroupId, Record};
 
 use crate::Nowhere;
 use crate::cross_shard::{
-    A, B, assert_nothing_is_left, call, cluster_of, command, multi, run, submit,
+    A, B, assert_nothing_is_left, call, cluster_at, cluster_of, command, multi, run, submit,
 };
 use crate::locked_reads::{self, stall};
 
@@ -91,10 +91,11 @@ pub(super) fn a_full_node_pops() {
     assert_eq!(call(&mut cluster, 1, &format!("RPUSH {B} 6")), ":3");
 }
 
-/// Elements that fit no reply would be lost, so they stay.
+/// Elements that fit no reply would be lost, so they stay. From feature level 6 on all fit.
 #[test]
 pub(super) fn a_pop_takes_no_more_than_its_reply_holds() {
-    let (mut cluster, at, value) = (single(1, |_| {}), addr(1, 0), vec![b'x'; 1 << 20]);
+    let (mut cluster, at, value) =
+        (cluster_at(FeatureLevel::V5, 3, 1), addr(1, 0), vec![b'x'; 1 << 20]);
     for _ in 0..20 {
         let token = cluster.submit(at, &[b"RPUSH", b"list", &value]);
         cluster.wait(token);
@@ -119,6 +120,7 @@ pub(super) fn a_clone_counts_once_and_is_freed_in_steps() {
     let empty = memory(&cluster);
     let fields: String = (0..20_000).map(|number| format!(" {number} value")).collect();
     assert_eq!(call(&mut cluster, 1, &format!("HSET hash{fields}")), ":20000");
+    assert_nothing_is_left(&mut cluster);
     let (full, view) = (memory(&cluster), cluster.core_mut(at).begin_view(group));
     let part = (full - empty) / 4;
     assert_eq!(call(&mut cluster, 1, "HSET hash 7 other"), ":0");

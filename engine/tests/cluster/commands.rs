@@ -368,7 +368,6 @@ fn strings() {
         ("EXISTS none", ":0"),
         ("SETRANGE k -1 x", "-ERR offset is out of range"),
         ("SETRANGE k x x", INTEGER),
-        ("SETRANGE k 8388608 x", "-ERR string exceeds maximum allowed size (proto-max-bulk-len)"),
         ("STRLEN k", ":11"),
     ]);
 }
@@ -441,20 +440,16 @@ fn sizes_are_limited_at_the_exact_byte() {
     let key = vec![b'k'; KEY_BYTES_MAX + 1];
     let value = vec![b'v'; VALUE_BYTES_MAX + 1];
     let ok = |args: &[&[u8]]| decode(args, WallMillis(0)).is_ok();
-    assert!(ok(&[b"SET", &key[1..], &value[1..]]));
+    assert!(ok(&[b"RPUSH", &key[1..], &value[1..]]) && ok(&[b"SET", b"k", &value]));
     assert!(ok(&[b"MSET", b"a", &key, &key[1..], b"b"]), "values may be longer than keys");
     let refused: &[(&[&[u8]], &str)] = &[
         (&[b"SET", &key, b"v"], "-ERR key is longer than 65536 bytes"),
         (&[b"MSET", b"a", b"1", &key, b"2"], "-ERR key is longer than 65536 bytes"),
         (&[b"DEL", b"a", &key], "-ERR key is longer than 65536 bytes"),
-        (&[b"SET", b"k", &value], "-ERR string exceeds maximum allowed size (proto-max-bulk-len)"),
-        (
-            &[b"MSET", b"a", &value[1..], b"b", &value[1..]],
-            "-ERR command of 16777258 bytes is larger than 9437184 bytes",
-        ),
+        (&[b"RPUSH", b"k", &value], "-ERR argument exceeds maximum allowed size: an element"),
     ];
     for (args, want) in refused {
-        let reply = decode(args, WallMillis(0)).expect_err(want);
-        assert_eq!(show(&reply), *want);
+        let reply = show(&decode(args, WallMillis(0)).expect_err(want));
+        assert!(reply.starts_with(want), "{reply}");
     }
 }

@@ -34,9 +34,10 @@ pub(super) fn cluster_at(level: FeatureLevel, nodes: u32, seed: u64) -> Cluster 
     cluster
 }
 
-/// One node that keeps the longest values in memory.
+/// Nodes that keep the longest values in memory, and have the limits of feature level 5.
 pub(super) fn cluster_for_long_values() -> Cluster {
-    let options = ClusterOptions { nodes: 1, version: PROTOCOL_DYNAMIC, ..Default::default() };
+    let (version, segment_bytes) = (PROTOCOL_DYNAMIC + FeatureLevel::V5.get() - 1, 32 << 20);
+    let options = ClusterOptions { version, segment_bytes, ..Default::default() };
     let mut cluster = Cluster::with_config(options, |it| it.computed_bytes_max = 1 << 30);
     cluster.configuration();
     cluster.run(300);
@@ -337,8 +338,8 @@ fn a_session_saves_the_reply_with_the_decision() {
 }
 
 #[test]
-fn what_is_too_large_is_refused_whole() {
-    let mut cluster = cluster_of(1, 10);
+fn below_feature_level_6_what_is_too_large_is_refused_whole() {
+    let mut cluster = cluster_at(FeatureLevel::V5, 3, 10);
     let grow = |keys: &[&str]| -> Vec<_> {
         keys.iter().map(|key| format!("SETRANGE {key} 8000000 x")).collect()
     };

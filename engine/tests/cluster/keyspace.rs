@@ -567,9 +567,8 @@ fn flushed_memory_is_given_back_in_parts() {
     assert!((60..=100).contains(&drains), "{drains} turns for 20000 keys and expiries");
 }
 
-/// `KEYS` gives up beyond its limits and says what to do instead.
 #[test]
-fn keys_is_bounded() {
+fn keys_returns_any_number_but_gives_up_on_a_slow_pattern() {
     let options =
         ClusterOptions { nodes: 1, buckets: 4, groups: 2, tick_ms: 0, ..ClusterOptions::default() };
     let mut cluster = Cluster::new(options);
@@ -580,10 +579,7 @@ fn keys_is_bounded() {
             (0..1000).map(|n| format!("{{{}}}{part}.{n} v", part % 7)).collect();
         cluster.call(at, &format!("MSET {}", pairs.join(" ")));
     }
-    assert_eq!(
-        show(&cluster.call(at, "KEYS *")),
-        "-ERR KEYS is given up: more than 100000 keys match, use SCAN instead"
-    );
+    assert_eq!(texts(&cluster.call(at, "KEYS *")).len(), 101_000);
     assert_eq!(texts(&cluster.call(at, "KEYS {0}*.7")).len(), 15);
     assert_eq!(scan_all(&mut cluster, at, Via::Plain, " COUNT 10000", |_, _| ()).len(), 101_000);
     // A pattern that takes too long on one key.

@@ -141,7 +141,7 @@ fn a_long_script_finishes_beside_busy_clients_who_get_no_error() {
 
 /// Reads and writes of its keys on every node, alone and in pipelines.
 #[test]
-fn commands_behind_a_long_transaction_outlast_their_deadlines() {
+pub(super) fn commands_behind_a_long_transaction_outlast_their_deadlines() {
     let mut cluster = cluster(1);
     push(&mut cluster, A, 12_000);
     assert_nothing_is_left(&mut cluster);
@@ -163,7 +163,7 @@ fn commands_behind_a_long_transaction_outlast_their_deadlines() {
     assert!(cluster.answer(token).is_none(), "other keys need not wait");
     for token in tokens {
         let reply = show(&cluster.wait(token));
-        assert!(reply == ":12000" || reply == "+OK", "{reply}");
+        assert!(reply == ":12000" || reply == "+OK", "half of it: {reply}");
     }
     assert!(cluster.wall().0 - began > 10_000, "it is not long");
     assert_eq!(total(&cluster, |it| it.transactions_recovered), 0);

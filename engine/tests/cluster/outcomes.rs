@@ -385,10 +385,9 @@ fn push_long(cluster: &mut Cluster, count: usize, bytes: usize) {
 }
 
 #[test]
-fn a_pop_of_the_longest_reply_is_answered_and_a_longer_one_takes_nothing() {
+fn a_pop_of_the_longest_receipt_outlasts_its_leader() {
     let mut cluster = one_shard(1);
     push_long(&mut cluster, 4, (5 << 20) - 1000);
-    assert!(call(&mut cluster, SPARE, "LPOP jobs 4").starts_with("-ERR "));
     cluster.run(5 * TICK);
     let token = replicate(&mut cluster, SPARE, "LPOP jobs 3");
     cluster.kill(leader(&cluster));

@@ -48,6 +48,11 @@ fn limits_find_planted_bugs() {
     check(&[
         (Bug::LimitCaughtByPcall, a_limit_undoes_a_script, "half of it"),
         (Bug::UnboundedExecLogged, a_limit_undoes_a_transaction, "half of it"),
+        (
+            Bug::ReplayUsesNewLimit,
+            an_entry_that_was_refused_is_refused_again_after_an_upgrade,
+            "executed",
+        ),
     ]);
 }
 
@@ -60,6 +65,12 @@ fn large_commands_find_planted_bugs() {
         (Bug::HeartbeatOutlivesAttempt, the_locks_of_a_restarted_coordinator_end, "are left"),
         (Bug::PieceStagedTwice, a_crash_at_any_step_leaves_all_or_nothing, "half of it"),
         (Bug::PieceReopensAbort, a_coordinator_that_was_given_up_commits_no_rest, "half of it"),
+        (Bug::OldReadPassesHalfKey, an_old_read_passes_no_half_applied_transaction, "half of it"),
+        (
+            Bug::ForgetBeforeLastPiece,
+            crate::large_commands::commands_behind_a_long_transaction_outlast_their_deadlines,
+            "half of it",
+        ),
         (Bug::CutDuringFinish, a_backup_at_any_step_has_all_or_nothing, "half of it"),
     ]);
 }

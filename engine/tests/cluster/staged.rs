@@ -118,3 +118,23 @@ pub(super) fn a_coordinator_that_was_given_up_commits_no_rest() {
     assert_eq!(show(&cluster.wait(token)), format!(":{COUNT}"));
     assert!(call(&mut cluster, 1, &format!("LRANGE {A} 0 -1")) == list_of(COUNT), "half of it");
 }
+
+/// The read began before the large transaction, and has waited for another one.
+#[test]
+pub(super) fn an_old_read_passes_no_half_applied_transaction() {
+    let mut cluster = cluster(1);
+    let small = command(&cluster, &format!("MSET {A} 1 {B} 1"));
+    submit(&mut cluster, SPARE, small);
+    assert!(cluster.run_until(100, |it| total(it, |it| it.transactions_prepared) > 0));
+    cluster.pause(SPARE, true);
+    cluster.run(8);
+    let count = command(&cluster, "DBSIZE");
+    let token = submit(&mut cluster, 1, count);
+    cluster.run(8);
+    let all = format!("MSET {}", words(150, |it| format!("{{{B}}}{it} 1")));
+    assert_eq!(call(&mut cluster, 2, &all), "+OK");
+    assert!(cluster.answer(token).is_none(), "it has not waited");
+    cluster.pause(SPARE, false);
+    let count = show(&cluster.wait(token));
+    assert!([":150", ":151", ":152"].contains(&&*count), "half of it: {count}");
+}

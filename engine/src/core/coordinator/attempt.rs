@@ -24,7 +24,7 @@ use crate::command::{Access, Command};
 use crate::core::context::Context;
 use crate::core::coordinator::decision_delivery::DecisionDelivery;
 use crate::core::coordinator::guests::WHOLE_RUN;
-use crate::core::coordinator::large::Window;
+use crate::core::coordinator::large_state::Window;
 use crate::core::coordinator::plan::{Plan, ShardKeys};
 use crate::core::coordinator::queues::{QueueId, Queued, Queues, SHORT_RUN};
 use crate::core::coordinator::reading::Reading;

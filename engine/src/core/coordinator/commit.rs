@@ -48,7 +48,7 @@ impl Attempt {
         let is_there = |shard: &ShardKeys| shards.contains_key(&shard.group);
         let is_one_entry = shards.len() == 1 && self.locks.iter().all(is_there) && !self.has_tag();
         if renames && !is_one_entry {
-            // Writes would follow the outcome, and their leader would not see how large the key gets.
+            // Writes would follow the outcome, and their leader would not see the new size.
             return self.refuse(TaskOutcome::Large, work);
         }
         if is_one_entry {

@@ -15,10 +15,11 @@ use crate::command::encoding::Op;
 use crate::command::two_phase;
 use crate::core::context::Context;
 use crate::core::coordinator::attempt::{Ask, Attempt, Failure, Stage, Work};
+use crate::core::coordinator::large_state::{LargeCommand, Window};
 use crate::execute::large::{Brief, Order, Planner};
 use crate::execute::passes::Member;
 use crate::planted::{Bug, planted};
-use crate::request::{TaskOutcome, refused};
+use crate::request::{TaskOutcome, contended, refused};
 use crate::{Job, Reply};
 
 /// Requests that are under way at once, and their bytes, unless one alone has more.
@@ -31,38 +32,6 @@ const ANSWER_BYTES_MAX: usize = 16 << 20;
 const DEADLINES: u64 = 24;
 /// The same for how long it waits for memory that clients hold.
 const MEMORY_DEADLINES: u64 = 4;
-
-/// What a large command keeps from one attempt to the next.
-#[derive(Debug, Default)]
-pub(super) struct LargeCommand {
-    /// `None` before the first attempt, and while a job has it.
-    pub(super) planner: Option<Box<Planner>>,
-    /// The tick at which it is given up, from its first attempt on.
-    until: Option<u64>,
-    /// It has run out of so much memory, and until this tick waits for more.
-    starved: Option<(usize, u64)>,
-}
-
-impl LargeCommand {
-    /// Whether another attempt has a chance with so much memory.
-    pub(super) fn may_begin(&self, room_bytes: usize, now: u64) -> bool {
-        self.starved
-            .is_none_or(|(had, until)| room_bytes > had.saturating_add(had / 8) || until <= now)
-    }
-}
-
-/// The requests of an attempt at a large command.
-#[derive(Debug, Default)]
-pub(super) struct Window {
-    /// A job has the planner.
-    pub(super) is_planning: bool,
-    sent_bytes: usize,
-    answer_bytes: usize,
-    /// A request was refused for now. None is sent before the next tick.
-    is_resting: bool,
-    /// The boot clock when the first read was sent.
-    reading_since_ms: Option<u64>,
-}
 
 impl Attempt {
     pub(super) fn begin_large(&mut self, work: &mut Work<'_>) {
@@ -107,6 +76,8 @@ impl Attempt {
         // Either reading of the clock may be almost a millisecond behind.
         let fetch_ms = window.reading_since_ms.map_or(0, |since| now_ms - since) + 1;
         let mut planner = self.large_command().planner.take().expect("no job has the planner");
+        // The reply of the command before may have been counted only after this one began.
+        planner.brief.room_bytes = work.queues.turn.room_bytes(work.ctx).0;
         (planner.fetch_ms, self.stage) = (fetch_ms, Stage::Evaluating);
         work.shared.jobs.push(Job { id: self.id, work: JobWork::Large(planner) });
     }
@@ -187,6 +158,14 @@ impl Attempt {
     ) {
         let group = work.ctx.config.map.group_of_slot(request.slot());
         self.window().sent_bytes -= request.payload().len();
+        // Its locks and its turn are not to wait for a shard that is down or overloaded.
+        let is_refused =
+            outcome.is_transient() && !matches!(outcome, TaskOutcome::Large | TaskOutcome::Locked);
+        let until = self.window().patience.take().unwrap_or(work.ctx.deadline());
+        if is_refused && until <= work.ctx.ticks {
+            return self.give_up(outcome, work);
+        }
+        self.window().patience = is_refused.then_some(until);
         let result = match (request.op(), outcome) {
             (Op::Fetch, TaskOutcome::Large) => {
                 self.planner().answers.push((request, None));
@@ -219,6 +198,9 @@ impl Attempt {
 
     pub(super) fn tick_large(&mut self, work: &mut Work<'_>) {
         if self.large_command().until.is_some_and(|until| until <= work.ctx.ticks) {
+            if self.batch[0].conflicts > 0 || self.window().is_resting {
+                return self.give_up(contended(), work);
+            }
             let text = "ERR not executed: the command has not finished within 60 s, which is the \
                         limit; split it";
             return self.refuse(Reply::error(text).into(), work);
@@ -226,6 +208,12 @@ impl Attempt {
         if mem::take(&mut self.window().is_resting) {
             self.pump(work);
         }
+    }
+
+    /// Ends the command with a refusal after which it would otherwise be tried again.
+    fn give_up(&mut self, refusal: TaskOutcome, work: &mut Work<'_>) {
+        (self.batch[0].task.deadline, self.large_command().until) = (work.ctx.ticks, None);
+        self.refuse(refusal, work);
     }
 
     /// After a conflict the next attempt locks all keys first.

@@ -12,7 +12,7 @@
 //! | `reading` | its fetches and passes |
 //! | `commit` | its prepares and its decision |
 //! | `timers` | what it does as time passes |
-//! | `large` | an attempt at a large command |
+//! | `large`, `large_state` | an attempt at a large command |
 //! | `large_turn` | how the large commands of a node take turns |
 //! | `finisher` | the pieces of large transactions that have their outcome |
 //! | `plan` | keys by shard |
@@ -26,6 +26,7 @@ mod decision_delivery;
 mod finisher;
 mod guests;
 mod large;
+mod large_state;
 mod large_turn;
 mod placement;
 mod plan;
@@ -49,7 +50,7 @@ use self::queues::{Place, QueueId, Queued, Queues, names};
 use crate::api::job::{JobResult, JobWork};
 use crate::command::encoding::{CommandView, Op};
 use crate::command::properties::Cost;
-use crate::command::size::Size;
+use crate::command::step::Size;
 use crate::command::transaction_id::TransactionId;
 use crate::core::Core;
 use crate::core::requests::admission;

@@ -16,10 +16,10 @@ use hashbrown::HashTable;
 use smallvec::{SmallVec, smallvec};
 
 use crate::command::encoding::Op;
-use crate::command::size::Size;
+use crate::command::step::Size;
 use crate::command::{Access, Command};
 use crate::core::context::Context;
-use crate::core::coordinator::large::LargeCommand;
+use crate::core::coordinator::large_state::LargeCommand;
 use crate::core::coordinator::large_turn::LargeTurn;
 use crate::core::coordinator::sharing::Sharing;
 use crate::core::outages::{has_leader, is_down};

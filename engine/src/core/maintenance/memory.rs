@@ -13,6 +13,7 @@ use crate::FeatureLevel;
 use crate::core::Core;
 use crate::core::cluster::message::{Control, send_control};
 use crate::core::context::Context;
+use crate::core::maintenance::large_turns::LargeTurns;
 use crate::planted::{Bug, planted};
 
 /// A core publishes no smaller change, so that most turns write nothing that other CPUs read.
@@ -80,35 +81,13 @@ impl MemoryBudget {
     }
 }
 
-/// The ticket lock with which the cores of a node take turns at large commands.
-#[derive(Debug)]
-pub(in crate::core) struct LargeTurns {
-    /// See [`MemoryBudget::set_workspace_bytes`].
-    room_bytes: [AtomicU64; 2],
-    next_ticket: AtomicU64,
-    served_ticket: AtomicU64,
-}
-
-impl LargeTurns {
-    pub(in crate::core) fn draw(&self) -> u64 {
-        self.next_ticket.fetch_add(1, Relaxed)
-    }
-
-    pub(in crate::core) fn serves(&self, ticket: u64) -> bool {
-        self.served_ticket.load(Relaxed) == ticket
-    }
-
-    pub(in crate::core) fn pass_on(&self) {
-        self.served_ticket.fetch_add(1, Relaxed);
-    }
-
-    pub(in crate::core) fn room_bytes(&self) -> (usize, usize) {
-        let bytes = |it: &AtomicU64| usize::try_from(it.load(Relaxed)).unwrap_or(usize::MAX);
-        (bytes(&self.room_bytes[0]), bytes(&self.room_bytes[1]))
-    }
-}
-
 impl Core {
+    /// Says by how many bytes the replies that `KEYS` commands are gathering may grow, and frees
+    /// some of those that were given up. Returns the memory of both. Call it in every tick.
+    pub fn share_keys_memory(&mut self, free_bytes: usize) -> usize {
+        self.keyspace.share_memory(free_bytes)
+    }
+
     /// Publishes this core's use of its node's memory, and takes what the other cores leave as its
     /// budget. Call it in every turn, always with the same `budget`, in place of
     /// [`Core::set_memory_budget`].

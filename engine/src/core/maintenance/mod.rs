@@ -6,6 +6,7 @@ pub(super) mod checkpoint;
 pub(crate) mod defragmentation;
 pub(super) mod disk_space;
 pub(super) mod gc;
+pub(super) mod large_turns;
 pub(super) mod log_release;
 pub(crate) mod memory;
 pub(super) mod replay;

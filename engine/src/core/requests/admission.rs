@@ -3,7 +3,7 @@
 
 use crate::FeatureLevel;
 use crate::command::encoding::Op;
-use crate::command::size::Size;
+use crate::command::step::Size;
 use crate::command::{Command, is_client_id};
 use crate::core::context::Context;
 use crate::request::{Task, TaskOutcome, not_configured, not_upgraded, overloaded, refused};
@@ -72,9 +72,11 @@ pub(super) fn admit_write(ctx: &mut Context, task: &Task) -> Option<TaskOutcome>
     None
 }
 
-/// `None` if another read may wait.
-pub(super) fn admit_read(ctx: &mut Context) -> Option<TaskOutcome> {
-    (ctx.groups.reads_open() + ctx.reads.readers() >= ctx.config.reads_max).then(|| {
+/// `None` if another read may wait. The fetch of a transaction that holds locks always may: the
+/// others might be waiting for just those.
+pub(super) fn admit_read(ctx: &mut Context, task: &Task) -> Option<TaskOutcome> {
+    let is_full = ctx.groups.reads_open() + ctx.reads.readers() >= ctx.config.reads_max;
+    (is_full && task.command.view().txn_id().is_none()).then(|| {
         ctx.counters.refused_overload += 1;
         overloaded("waiting reads", ctx.config.reads_max)
     })

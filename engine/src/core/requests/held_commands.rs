@@ -80,12 +80,11 @@ impl Core {
     pub(in crate::core) fn tick_locks(&mut self, id: GroupId) {
         if self.ctx.groups[id].recheck_held() {
             let ctx = &mut self.ctx;
-            let (group, time) = (&mut ctx.groups[id], u64::from(ctx.config.forward_timeout_ticks));
-            let before = group.held().1;
-            for task in group.extend_waits(ctx.ticks, time) {
+            let (before, time) = (ctx.groups[id].held().1, ctx.config.forward_timeout_ticks.into());
+            for task in ctx.groups.change(id, |group| group.extend_waits(ctx.ticks, time)) {
                 ctx.out.reply(task.origin, TaskOutcome::Locked);
             }
-            ctx.tally.held_bytes -= before - group.held().1;
+            ctx.tally.held_bytes -= before - ctx.groups[id].held().1;
             outages::end_lock_waits(&mut self.ctx, id);
             self.ctx.groups.mark(id);
         }

@@ -118,7 +118,7 @@ fn reply_bound(ctx: &Context, group: &Group, command: &Command) -> Option<usize>
     {
         return Some(rough);
     }
-    let stored = |key| (key, bucket.peek(key).map_or(0, |item| item.value().len()));
+    let stored = |key| (key, bucket.peek(key).map_or(0, |item| item.value().string_len()));
     let mut lengths: BTreeMap<_, _> = shown().map(stored).collect();
     // Prepared transactions are not in their order, so what is appended counts last.
     let steps = || earlier.iter().flat_map(CommandView::steps);

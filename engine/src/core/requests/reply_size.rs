@@ -41,7 +41,7 @@ pub(in crate::core) struct Replicas<'a> {
 /// What the index says about a reply.
 #[derive(Default)]
 pub(in crate::core) struct Estimate {
-    /// Bytes of the long strings and of the elements. A longer reply than the limit is an error.
+    /// Bytes of the strings that were looked up, and of the elements; at most those of a step.
     pub(in crate::core) bytes: usize,
     /// Keys whose data it holds, and scripts.
     keys: usize,
@@ -112,6 +112,7 @@ impl Estimate {
             return;
         };
         let Some(item) = bucket.peek(key) else { return };
+        let has_rows = has_rows || item.value().long_string().is_some();
         let bytes = match item.value().collection().filter(|_| has_rows) {
             Some(_) if position >= COLLECTIONS_MAX => None,
             Some(_) if bucket.transactions().is_half_changed(key) => None,

@@ -67,10 +67,12 @@ impl Core {
         }
         match access {
             Access::Write if leads => self.propose(group, task),
-            Access::Read if reads_as_follower => match admission::admit_read(&mut self.ctx) {
-                Some(refusal) => self.ctx.answer(&task, refusal),
-                None => follower_reads::read(&mut self.ctx, group, task),
-            },
+            Access::Read if reads_as_follower => {
+                match admission::admit_read(&mut self.ctx, &task) {
+                    Some(refusal) => self.ctx.answer(&task, refusal),
+                    None => follower_reads::read(&mut self.ctx, group, task),
+                }
+            }
             Access::Read if leads || self.reads_here(group, &task) => self.read(group, task),
             _ => self.route_to_leader(group, None, task),
         }
@@ -256,7 +258,7 @@ impl Core {
             return self.hold(id, task);
         }
         let ctx = &mut self.ctx;
-        if let Some(reply) = admission::admit_read(ctx) {
+        if let Some(reply) = admission::admit_read(ctx, &task) {
             return ctx.answer(&task, reply);
         }
         let shares =

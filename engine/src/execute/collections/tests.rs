@@ -9,6 +9,7 @@ use crate::command::{Access, Command, decode, transaction};
 use crate::execute::log_command::LogCommand;
 use crate::execute::read::{self, Occasion};
 use crate::execute::values::Values;
+use crate::execute::work_budget::Allowance;
 use crate::reply::ErrorKinds;
 use crate::store::{Collection, Item, Store};
 use crate::testing::map_of;
@@ -87,7 +88,12 @@ impl Shard {
         let fetched = Fetched::new();
         let values = &mut Values::new(cache, None, &fetched);
         if command.access() == Access::Read {
-            let occasion = Occasion { now: clock, seed: index.get(), is_local: true };
+            let occasion = Occasion {
+                now: clock,
+                seed: index.get(),
+                is_local: true,
+                allowance: Allowance::Log,
+            };
             return read::read(&self.store, values, &view, occasion).expect("nothing is on disk");
         }
         let entry = LogCommand { view, payload, location: None, index, clock, needs_reply: true };

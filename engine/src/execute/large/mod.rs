@@ -41,7 +41,7 @@ pub(crate) struct Brief {
     pub(crate) node: NodeId,
     /// Unix time at its start.
     pub(crate) wall: u64,
-    /// The memory that it may take.
+    /// The memory that it may take beside its own bytes, which the driver counts.
     pub(crate) room_bytes: usize,
     /// It locks all keys that are declared, or were used by the attempt before.
     pub(crate) locks_all: bool,
@@ -186,14 +186,16 @@ impl Planner {
     }
 
     fn has_guessed_right(&self) -> bool {
-        let is_missing = |(_, question): &(usize, Question)| matches!(question, Question::Key(key, _) if self.known[key].version <= 0);
+        let is_missing = |(_, question): &(usize, Question)| match question {
+            Question::Key(key, _) => self.known[key].version <= 0,
+            _ => false,
+        };
         self.evaluation.as_ref().is_some_and(|pass| pass.questions.iter().all(is_missing))
     }
 
     /// The memory that is left for a pass, or for the pieces.
     fn room_bytes(&self) -> usize {
-        let taken = self.known_bytes + self.brief.member.command.payload().len();
-        self.brief.room_bytes.saturating_sub(taken)
+        self.brief.room_bytes.saturating_sub(self.known_bytes)
     }
 
     fn evaluate(&mut self, run: &mut ScriptRunner<'_>) -> Order {

@@ -57,7 +57,7 @@ impl Planner {
             match reply {
                 None => self.split(&request)?,
                 Some(reply) if request.op() == Op::Rows => {
-                    self.take_rows(&request.view(), reply)?
+                    self.take_rows(&request.view(), reply)?;
                 }
                 Some(reply) => self.take_keys(&request.view(), reply)?,
             }

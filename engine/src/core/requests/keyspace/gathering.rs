@@ -3,7 +3,6 @@
 
 use super::{Keyspace, Work};
 use crate::Reply;
-use crate::core::Core;
 use crate::execute::scan::Part;
 
 /// How long `KEYS` may take.
@@ -88,11 +87,10 @@ impl Gathering {
     }
 }
 
-impl Core {
-    /// Says by how many bytes the replies that `KEYS` commands are gathering may grow, and frees
-    /// some of those that were given up. Returns the memory of both. Call it in every tick.
-    pub fn share_keys_memory(&mut self, free_bytes: usize) -> usize {
-        let Keyspace { memory, open, .. } = &mut self.keyspace;
+impl Keyspace {
+    /// See [`Core::share_keys_memory`](crate::Core::share_keys_memory).
+    pub(in crate::core) fn share_memory(&mut self, free_bytes: usize) -> usize {
+        let Self { memory, open, .. } = self;
         memory.free_bytes = free_bytes;
         if let Some(keys) = memory.garbage.last_mut() {
             keys.truncate(keys.len().saturating_sub(TURN_KEYS));
@@ -123,7 +121,8 @@ mod tests {
             gathering.take(Part { next: None, seen: 1000, keys }, &mut memory);
             moved = if gathering.keys.capacity() > capacity { count } else { moved };
         }
-        assert_eq!(gathering.keys.len(), 525_000);
+        let fitting = 2 * ASSURED_BYTES / (16 + EACH_BYTES);
+        assert_eq!(gathering.keys.len(), fitting.next_multiple_of(1000));
         assert!(moved <= 2 * TURN_KEYS, "{moved}");
     }
 }

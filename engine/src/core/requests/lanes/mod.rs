@@ -19,7 +19,7 @@ use coracle_raft::Term;
 use hashbrown::HashMap;
 use hashbrown::hash_map::Entry;
 
-use crate::command::size::Size;
+use crate::command::step::Size;
 use crate::core::requests::claims::{Claim, Claims, Turn};
 use crate::core::requests::keyspace::Written;
 use crate::core::requests::push_order::{self, Deferred, NO_EPOCH, PushOrder};

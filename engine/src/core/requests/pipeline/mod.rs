@@ -17,7 +17,7 @@ mod stretches;
 use coracle_raft::{GroupId, Term};
 
 use crate::command::encoding::Op;
-use crate::command::size::Size;
+use crate::command::step::Size;
 use crate::command::{Access, Command};
 use crate::core::Core;
 use crate::core::coordinator::queues::{Place, may_share_queue};

@@ -3,8 +3,8 @@
 //! As in Redis, a value is sparse up to 3,000 bytes, and a dense one stays dense. A dense value
 //! counts as changed even if no register does.
 //!
-//! Whether `PFADD` changes a value in the log at all depends on its bytes, so a replica that cannot read
-//! them does not apply it (see [`crate::group::missing_values`]).
+//! Whether `PFADD` changes a value in the log at all depends on its bytes, so a replica that
+//! cannot read them does not apply it (see [`crate::group::missing_values`]).
 
 mod estimate;
 mod format;
