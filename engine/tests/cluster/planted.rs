@@ -65,7 +65,6 @@ fn large_commands_find_planted_bugs() {
         (Bug::HeartbeatOutlivesAttempt, the_locks_of_a_restarted_coordinator_end, "are left"),
         (Bug::PieceStagedTwice, a_crash_at_any_step_leaves_all_or_nothing, "half of it"),
         (Bug::PieceReopensAbort, a_coordinator_that_was_given_up_commits_no_rest, "half of it"),
-        (Bug::OldReadPassesHalfKey, an_old_read_passes_no_half_applied_transaction, "half of it"),
         (
             Bug::ForgetBeforeLastPiece,
             crate::large_commands::commands_behind_a_long_transaction_outlast_their_deadlines,
@@ -73,6 +72,12 @@ fn large_commands_find_planted_bugs() {
         ),
         (Bug::CutDuringFinish, a_backup_at_any_step_has_all_or_nothing, "half of it"),
     ]);
+}
+
+#[test]
+fn an_old_read_finds_its_planted_bug() {
+    let test = crate::staged::an_old_read_passes_no_half_applied_transaction;
+    check(&[(Bug::OldReadPassesHalfKey, test, "half of it")]);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use coracle_engine::testing::{addr, show};
 
 use crate::all_or_nothing::SPARE;
 use crate::backups::{cut_around, read};
-use crate::cross_shard::{A, B, assert_nothing_is_left, call, command, submit, total};
+use crate::cross_shard::{A, B, assert_nothing_is_left, call, command, run, submit, total};
 use crate::large_commands::{cluster, list_of, push, words};
 use crate::moves::{checkpoint, move_to, restart};
 
@@ -124,6 +124,8 @@ pub(super) fn a_coordinator_that_was_given_up_commits_no_rest() {
 pub(super) fn an_old_read_passes_no_half_applied_transaction() {
     let mut cluster = cluster(1);
     let small = command(&cluster, &format!("MSET {A} 1 {B} 1"));
+    assert_eq!(run(&mut cluster, SPARE, small.clone()), "+OK");
+    assert_nothing_is_left(&mut cluster);
     submit(&mut cluster, SPARE, small);
     assert!(cluster.run_until(100, |it| total(it, |it| it.transactions_prepared) > 0));
     cluster.pause(SPARE, true);
@@ -135,6 +137,5 @@ pub(super) fn an_old_read_passes_no_half_applied_transaction() {
     assert_eq!(call(&mut cluster, 2, &all), "+OK");
     assert!(cluster.answer(token).is_none(), "it has not waited");
     cluster.pause(SPARE, false);
-    let count = show(&cluster.wait(token));
-    assert!([":150", ":151", ":152"].contains(&&*count), "half of it: {count}");
+    assert_eq!(show(&cluster.wait(token)), ":152", "half of it");
 }
