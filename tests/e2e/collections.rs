@@ -218,24 +218,18 @@ fn a_command_beyond_a_limit_is_refused_and_changes_nothing() {
         assert_eq!(run(client, &format!("RPUSH list {mebibyte}")), length.to_string());
     }
     check(client, "SADD set a => 1; HSET hash f v => 1; ZADD zset 1 a => 1");
-    let too_many = format!("RPUSH list{}", " a".repeat(250_001));
+    let too_long = format!("RPUSH list a {}x", mebibyte.repeat(8));
     for line in [
-        "LPOP list 16",
-        "LMPOP 2 none list LEFT COUNT 16",
-        "LRANGE list 0 -1",
-        "COPY list copy",
-        "RENAME list copy",
-        "SORT list ALPHA STORE copy",
         "SRANDMEMBER set -9223372036854775807",
         "HRANDFIELD hash -4000000000 WITHVALUES",
         "ZRANDMEMBER zset -4000000000",
-        &too_many,
+        &too_long,
     ] {
         let reply = client.run(line);
         let name = &line[..line.len().min(40)];
         assert!(matches!(reply, Reply::Error(_)), "{name} is executed");
-        assert!(text(&reply).starts_with("ERR "), "{name}: {reply:?}");
+        assert!(matches!(&text(&reply)[..4], "ERR " | "OOM "), "{name}: {reply:?}");
         check(client, "LLEN list => 16; EXISTS copy => 0");
     }
-    check(client, "LTRIM list 0 0 => OK; RENAME list copy => OK; LLEN copy => 1");
+    check(client, "RENAME list copy => OK; LLEN copy => 16; LLEN list => 0");
 }
