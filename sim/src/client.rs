@@ -314,7 +314,7 @@ impl Client {
     }
 }
 
-/// A write to a key on which only the bytes of a long string decide whether `PFADD` has an effect.
+/// A write to a key on which only the bytes of a large value decide whether `PFADD` has an effect.
 fn hyperloglog_write(tag: &str, rng: &mut Rng) -> Call {
     // Some keys are used seldom, so that their values grow old.
     let keys = *rng.pick(&[2, 2, 12]);

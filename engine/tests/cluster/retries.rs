@@ -9,6 +9,7 @@ use crate::cross_shard::{
     A, A2, B, C, assert_nothing_is_left, call, cluster_for_long_values, cluster_of, command, run,
     submit,
 };
+use crate::large_commands::{self, list_of, push};
 use crate::locked_reads::{self, stall};
 use crate::two_phase::leader_of;
 
@@ -128,5 +129,24 @@ fn values_that_grow_or_shrink_do_not_change_the_answer() {
         assert_eq!(run(&mut cluster, 1, late), refusal);
         assert_eq!(call(&mut cluster, 1, "DBSIZE"), ":0");
     }
+    assert_nothing_is_left(&mut cluster);
+}
+
+/// By the time of a retry the command is small, or large again on other data.
+#[test]
+fn a_large_command_is_executed_once() {
+    let mut cluster = large_commands::cluster(1);
+    let client = open(&mut cluster);
+    push(&mut cluster, A, 40);
+    let pop = command(&cluster, &format!("KV.ONCE {A} {client} 1 0 LPOP {A} 30"));
+    let lines = [format!("RENAME {A} {B}"), format!("INCR {C}")];
+    let rename = multi_once(&cluster, client, 2, &lines);
+    let written = [(pop, list_of(30)), (rename, "[+OK :1]".to_owned())];
+    assert_retries_agree(&mut cluster, &written, "at first");
+    assert_retries_agree(&mut cluster, &written, "its key is gone");
+    push(&mut cluster, A, 50);
+    assert_retries_agree(&mut cluster, &written, "its key is back");
+    let lines = [format!("LLEN {A}"), format!("LLEN {B}"), format!("GET {C}")];
+    assert_eq!(lines.map(|line| call(&mut cluster, 3, &line)), [":50", ":10", "$1"]);
     assert_nothing_is_left(&mut cluster);
 }

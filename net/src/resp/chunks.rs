@@ -14,7 +14,7 @@ const CHUNK_BYTES: usize = 252 << 10;
 const SLACK_BYTES: usize = 4 << 10;
 
 /// Gives the bytes of [`ReplyShape::flatten`] and [`encode_shaped`], in chunks that are not empty.
-/// Each element is freed once it is encoded, and long strings are not copied.
+/// Each element is freed once it is encoded, and large values are not copied.
 pub fn encode_in_chunks(reply: Reply, shape: &ReplyShape, protocol: Protocol) -> Vec<Vec<u8>> {
     let mut chunks = Chunks { protocol, full: Vec::new(), open: Vec::new() };
     chunks.encode(reply, shape);

@@ -41,7 +41,7 @@ impl Attempt {
         self.give_back(false, work);
     }
 
-    /// Takes out the runs that edit a long string, from that command on. Alone it would log only
+    /// Takes out the runs that edit a large value, from that command on. Alone it would log only
     /// the edit.
     pub(super) fn cut_long_edits(&mut self, work: &mut Work<'_>) {
         let known = &self.reading.known;

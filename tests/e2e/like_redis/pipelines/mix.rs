@@ -27,7 +27,7 @@ const SEQUENCES: &[&str] = &[
     "SET brief@ 5 PXAT 1000; INCR brief@; TTL brief@; PEXPIRE brief@ 0; SETNX brief@ 7",
     "SET lease@ v EX 5000; RENAME lease@ held@; APPEND held@ w; TTL held@; GETEX held@ PERSIST",
     "INCRBYFLOAT price@ 0.25; PUBLISH prices @; HINCRBYFLOAT prices @ 0.5; PING; GET price@",
-    // Edits of long strings.
+    // Edits of large values.
     "SETRANGE long@ 70000 @; INCR n@; SETBIT long@ 9@ 1; APPEND long@ end; BITCOUNT long@",
     "APPEND long@ more; COPY long@ copy@ REPLACE; SETRANGE copy@ @ x; GET copy@",
 ];
