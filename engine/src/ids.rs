@@ -161,7 +161,7 @@ pub struct WallMillis(pub u64);
 
 /// The part of a key between the first `{` and the next `}`, if that part is not empty.
 fn hash_tag(key: &[u8]) -> &[u8] {
-    let Some(open) = key.iter().position(|&b| b == b'{') else { return key };
+    let Some(open) = memchr::memchr(b'{', key) else { return key };
     let rest = &key[open + 1..];
     match rest.iter().position(|&b| b == b'}') {
         Some(len) if len > 0 => &rest[..len],

@@ -1,9 +1,12 @@
 //! A coordinator's copies of keys, and the changes that make the keys equal to them.
 
 use std::collections::BTreeMap;
+use std::hash::BuildHasherDefault;
 use std::sync::Arc;
 
+use ahash::AHasher;
 use coracle_raft::LogIndex;
+use indexmap::IndexMap;
 
 use crate::command::encoding::{Header, Op};
 use crate::command::flags::{TIMED, set, splice};
@@ -17,9 +20,14 @@ use crate::{SlotId, WallMillis};
 /// The version of a copy that a command has changed. No log entry has this index.
 pub(super) const WRITTEN: LogIndex = LogIndex::new(i64::MAX as u64);
 
+/// Keys in the order of their insertion, which is the same in every run. A tree would spend most of
+/// the time of a large script on comparing prefixes. The hash needs no secret: on a core the map has
+/// only the keys of a step.
+pub(crate) type KeyMap<V> = IndexMap<Box<[u8]>, V, BuildHasherDefault<AHasher>>;
+
 /// The copies of the keys that a pass has touched. Their values are in memory.
 pub(super) struct Copies {
-    keys: BTreeMap<Box<[u8]>, Copied>,
+    keys: KeyMap<Copied>,
     /// Bytes of all strings and edits.
     bytes: usize,
     /// Memory of the collections that commands have built, and of what edits have copied.
@@ -52,7 +60,7 @@ impl Copies {
     pub(super) fn new(fetch_ms: u64) -> Self {
         let carried = CarriedExpiries::new(fetch_ms);
         Self {
-            keys: BTreeMap::new(),
+            keys: KeyMap::default(),
             bytes: 0,
             tree_bytes: 0,
             carried,
@@ -89,6 +97,11 @@ impl Copies {
             time,
         };
         self.keys.insert(key.into(), copied);
+    }
+
+    /// Puts the keys, and so their changes, in ascending order.
+    pub(super) fn sort(&mut self) {
+        self.keys.sort_unstable_keys();
     }
 
     /// The keys that have copies.

@@ -105,6 +105,7 @@ pub(crate) struct Evaluation {
     pub(crate) results: Vec<Executed>,
     /// At most one for each key. The error is the reply to the client.
     pub(crate) changes: Result<Vec<Change>, Reply>,
+    /// Ascending, unless the command is large.
     pub(crate) touched: Vec<Box<[u8]>>,
     /// Each with the position of the command that has raised it.
     pub(crate) questions: Vec<(usize, Question)>,
@@ -176,6 +177,9 @@ impl Workspace {
                 }
                 Question::Probe(..) | Question::Listing(_) => false,
             });
+        if self.room_bytes().is_none() {
+            self.copies.sort();
+        }
         let copies = mem::replace(&mut self.copies, Copies::new(0));
         let (touched, changes) = if has_failed || (self.has_questions() && !is_guess) {
             (copies.into_keys(), Ok(Vec::new()))

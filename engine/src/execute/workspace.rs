@@ -3,14 +3,13 @@
 //!
 //! Not here: the order of a batch (`passes`), and what only scripts can call (`script_calls`).
 
-use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::command::Script;
 use crate::command::encoding::CommandView;
 use crate::command::step::StepLimits;
 use crate::command::tiny_limits::effective;
-use crate::execute::copies::Copies;
+use crate::execute::copies::{Copies, KeyMap};
 use crate::execute::executor::Executor;
 use crate::execute::fetch::{Found, Need};
 use crate::execute::passes::{Pass, Question};
@@ -34,7 +33,7 @@ const GENEROUS_KEYS_MAX: usize = 16;
 pub type ScriptRunner<'a> = dyn FnMut(Script<'_>, &mut Workspace) -> Result<Reply, Reply> + 'a;
 
 /// The keys that an attempt has fetched.
-pub(crate) type Known = BTreeMap<Box<[u8]>, Found>;
+pub(crate) type Known = KeyMap<Found>;
 
 /// The keys of a script.
 pub struct Workspace {
@@ -147,10 +146,11 @@ impl Workspace {
 
     /// Makes the copy of a key. One that was not fetched is asked for, and taken to be missing.
     pub(super) fn touch(&mut self, key: &[u8], wanted: Need) {
+        if self.copies.covers(key) {
+            return;
+        }
         match self.known.get(key) {
-            Some(_) if self.copies.covers(key) => {}
             Some(found) => self.copies.add(key, found),
-            None if self.copies.covers(key) => {}
             None => {
                 self.copies.add(key, &Found::default());
                 if !self.setting.is_blind {

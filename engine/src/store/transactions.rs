@@ -276,9 +276,9 @@ impl Transactions {
         }
         let (view, number) = (piece.view(), piece.view().piece());
         for key in view.keys() {
-            if self.lock(key).is_some_and(|it| (it.txn_id, it.piece) == (txn_id, number)) {
-                self.locks.remove(key);
-            }
+            // Most keys have one piece, so one search does.
+            let removed = self.locks.remove_entry(key);
+            self.locks.extend(removed.filter(|(_, it)| (it.txn_id, it.piece) != (txn_id, number)));
         }
         Some((piece, is_committed))
     }
@@ -308,11 +308,10 @@ impl Transactions {
 
 fn lock_piece(locks: &mut BTreeMap<Box<[u8]>, Lock>, lock: Lock, piece: &CommandView<'_>) {
     for key in piece.keys() {
-        match locks.get_mut(key) {
-            // Pieces may arrive in another order.
-            Some(old) if old.txn_id == lock.txn_id && old.piece > lock.piece => {}
-            Some(old) => *old = lock,
-            None => drop(locks.insert(key.into(), lock)),
+        let old = locks.entry(key.into()).or_insert(lock);
+        // Pieces may arrive in another order.
+        if old.txn_id != lock.txn_id || old.piece <= lock.piece {
+            *old = lock;
         }
     }
 }

@@ -110,7 +110,7 @@ impl Planner {
             fetch_ms: 0,
             evaluation: None,
             phase: Phase::New,
-            known: Known::new(),
+            known: Known::default(),
             known_bytes: 0,
             locked: Vec::new(),
             piece_counts: SortedMap::new(),
