@@ -171,8 +171,8 @@ fn hash_tag(key: &[u8]) -> &[u8] {
 
 /// CRC16-XMODEM (polynomial 0x1021, initial value 0, no reflection) of each byte, and in table `n`
 /// of that byte followed by `n` zeros.
-static CRC16: [[u16; 256]; 4] = {
-    let (mut tables, mut byte) = ([[0; 256]; 4], 0);
+static CRC16: [[u16; 256]; 8] = {
+    let (mut tables, mut byte) = ([[0; 256]; 8], 0);
     while byte < 256 {
         let (mut crc, mut bit) = ((byte as u16) << 8, 0);
         while bit < 8 * tables.len() {
@@ -185,22 +185,30 @@ static CRC16: [[u16; 256]; 4] = {
     tables
 };
 
-/// Takes four bytes in a step ("slicing-by-4"), because each command needs the slot several times.
+/// Takes eight bytes at once ("slicing-by-8"), because each command needs the slot several times.
 const fn crc16_xmodem(mut bytes: &[u8]) -> u16 {
     let mut crc: u16 = 0;
-    while let [a, b, c, d, rest @ ..] = bytes {
-        let [high, low] = crc.to_be_bytes();
-        crc = CRC16[3][(high ^ *a) as usize]
-            ^ CRC16[2][(low ^ *b) as usize]
-            ^ CRC16[1][*c as usize]
-            ^ CRC16[0][*d as usize];
-        bytes = rest;
+    while let Some((chunk, rest)) = bytes.split_first_chunk::<8>() {
+        (crc, bytes) = (crc16_update(crc, chunk), rest);
+    }
+    if let Some((chunk, rest)) = bytes.split_first_chunk::<4>() {
+        (crc, bytes) = (crc16_update(crc, chunk), rest);
     }
     while let [byte, rest @ ..] = bytes {
         crc = (crc << 8) ^ CRC16[0][((crc >> 8) as u8 ^ *byte) as usize];
         bytes = rest;
     }
     crc
+}
+
+#[inline]
+const fn crc16_update<const N: usize>(crc: u16, chunk: &[u8; N]) -> u16 {
+    let ([high, low], mut sum, mut at) = (crc.to_be_bytes(), 0, 2);
+    while at < N {
+        sum ^= CRC16[N - 1 - at][chunk[at] as usize];
+        at += 1;
+    }
+    sum ^ CRC16[N - 1][(high ^ chunk[0]) as usize] ^ CRC16[N - 2][(low ^ chunk[1]) as usize]
 }
 
 #[cfg(test)]
@@ -221,6 +229,15 @@ mod tests {
         }
         assert_eq!(SlotId::of_key(b"foo{}{bar}").get(), crc16_xmodem(b"foo{}{bar}") % SLOT_COUNT);
         assert_eq!(SlotId::of_key(b"foo").get(), 12182);
+    }
+
+    #[test]
+    fn keys_of_every_length_have_the_bytewise_crc() {
+        let (bytes, mut crc) = (Vec::from_iter((0..40_u8).map(|it| it.wrapping_mul(151))), 0_u16);
+        for (len, &byte) in bytes.iter().enumerate() {
+            assert_eq!(crc16_xmodem(&bytes[..len]), crc, "{len} bytes");
+            crc = (crc << 8) ^ CRC16[0][usize::from(crc.to_be_bytes()[0] ^ byte)];
+        }
     }
 
     /// Prefixes are stored in logs, and keep the slot of every name.

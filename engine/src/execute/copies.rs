@@ -68,6 +68,11 @@ impl Copies {
         }
     }
 
+    /// Makes room for the copies of so many keys.
+    pub(super) fn reserve(&mut self, count: usize) {
+        self.keys.reserve(count);
+    }
+
     /// Makes the copy of a key that has none yet.
     pub(super) fn add(&mut self, key: &[u8], found: &Found) {
         let Found { version, expires_at, time, .. } = *found;

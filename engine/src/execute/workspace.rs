@@ -74,10 +74,12 @@ impl fmt::Debug for Workspace {
 
 impl Workspace {
     pub(crate) fn new(setting: Setting, known: Known) -> Self {
+        let mut copies = Copies::new(setting.fetch_ms);
+        copies.reserve(known.len());
         Self {
             setting,
             known,
-            copies: Copies::new(setting.fetch_ms),
+            copies,
             executor: Executor::new(setting.wall),
             pass: Pass::default(),
             budget: WorkBudget::of(setting.allowance, 0),

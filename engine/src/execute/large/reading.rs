@@ -23,6 +23,7 @@ impl Planner {
     pub(super) fn ask_for(&mut self, mut keys: Vec<(&[u8], Need)>) {
         keys.sort_unstable_by(|a, b| a.0.cmp(b.0).then(b.1.cmp(&a.1)));
         keys.dedup_by_key(|it| it.0);
+        self.known.reserve(keys.len().saturating_sub(self.known.len()));
         let mut wanted = Vec::with_capacity(keys.len());
         for (key, need) in keys {
             match self.known.get(key).filter(|it| need == Need::Whole && it.is_remote()) {

@@ -6,10 +6,17 @@
 use std::ops::{Deref, Range};
 use std::sync::Arc;
 
-use crate::store::collection::encoding::{encode_rows, put_number, put_row, take_number, take_row};
+use crate::store::collection::encoding::{
+    decode_rows, encode_rows, put_number, put_row, take_number, take_row,
+};
 use crate::store::collection::garbage::Garbage;
 use crate::store::collection::rows::Collection;
 use crate::store::collection::tree::Change;
+
+/// Rows that [`Editor::rewrite_without`] replaces by one edit.
+const REWRITTEN_ROWS: usize = 512;
+/// Writing so many bytes again takes less time than one more edit.
+const BYTES_PER_EDIT: usize = 128;
 
 /// A collection that may be changed. Its methods panic at a rank that does not exist.
 pub(crate) struct Editor<'a> {
@@ -59,6 +66,24 @@ impl<'a> Editor<'a> {
         self.splice(ranks, &[]);
     }
 
+    /// Removes the rows with these ranks, which ascend.
+    pub(crate) fn remove_each(&mut self, ranks: &[usize]) {
+        runs(ranks).rev().for_each(|run| self.remove(run[0]..run[0] + run.len()));
+    }
+
+    /// The same in fewer but longer edits: where they are dense, the rows between them are written
+    /// again.
+    pub(crate) fn rewrite_without(&mut self, ranks: &[usize]) {
+        for near in ranks.chunk_by(|a, b| a / REWRITTEN_ROWS == b / REWRITTEN_ROWS).rev() {
+            let (span, bytes_max) =
+                (near[0]..near[near.len() - 1] + 1, BYTES_PER_EDIT * runs(near).count());
+            match self.copy_without(span.clone(), near, bytes_max) {
+                Some(kept) => self.splice(span, &decode_rows(&kept).unwrap_or_default()),
+                None => self.remove_each(near),
+            }
+        }
+    }
+
     /// Repeats the edits that were recorded on the same rows. Stops with `None` at one that is
     /// malformed or does not fit.
     pub(crate) fn replay(&mut self, mut edits: &[u8]) -> Option<()> {
@@ -73,6 +98,22 @@ impl<'a> Editor<'a> {
             self.splice(rank..end, &rows);
         }
         Some(())
+    }
+
+    /// The encoded rows of a span apart from those with these ranks, unless they are too long.
+    fn copy_without(
+        &self,
+        span: Range<usize>,
+        ranks: &[usize],
+        bytes_max: usize,
+    ) -> Option<Vec<u8>> {
+        let (mut removed, mut kept) = (ranks.iter().peekable(), Vec::new());
+        for (rank, row) in span.clone().zip(self.range(span)) {
+            if removed.next_if_eq(&&rank).is_none() {
+                (kept.len() + row.len() <= bytes_max).then(|| put_row(row, &mut kept))?;
+            }
+        }
+        Some(kept)
     }
 
     fn splice(&mut self, ranks: Range<usize>, rows: &[&[u8]]) {
@@ -91,6 +132,10 @@ impl<'a> Editor<'a> {
         self.garbage.changed(change);
         self.is_changed = true;
     }
+}
+
+fn runs(ranks: &[usize]) -> impl DoubleEndedIterator<Item = &[usize]> {
+    ranks.chunk_by(|a, b| a + 1 == *b)
 }
 
 /// The edit that makes this collection of an empty one.

@@ -151,3 +151,29 @@ fn a_clone_counts_in_full_after_its_collection_was_changed_and_removed() {
     drain(&mut garbage);
     assert_eq!((garbage.bytes(), garbage.is_empty()), (0, true));
 }
+
+/// Dense, sparse and adjacent ranks, across the borders of edits.
+#[test]
+fn rewriting_removes_the_same_rows_in_fewer_edits() {
+    for (step, has_fewer) in [(1, false), (2, true), (7, true), (100, false)] {
+        let ranks = Vec::from_iter((3..1900).step_by(step));
+        let [(each, edits), (rewritten, longer)] = [false, true].map(|rewrites| {
+            let (mut rows, mut edits, garbage) =
+                (numbered(2000), Vec::new(), &mut Garbage::default());
+            let mut editor = Editor::new(&mut rows, garbage, Some(&mut edits));
+            if rewrites {
+                editor.rewrite_without(&ranks)
+            } else {
+                editor.remove_each(&ranks)
+            }
+            let mut replayed = numbered(2000);
+            assert!(Editor::new(&mut replayed, garbage, None).replay(&edits).is_some());
+            assert_eq!(rows_of(&replayed), rows_of(&rows), "step {step}");
+            (rows_of(&rows), edits)
+        });
+        let kept = (0..2000_u32).filter(|&it| !ranks.contains(&(it as usize)));
+        assert_eq!(each, Vec::from_iter(kept.map(u32::to_be_bytes)), "step {step}");
+        assert_eq!(rewritten, each, "step {step}");
+        assert_eq!(step > 1 && longer != edits, has_fewer, "step {step}");
+    }
+}

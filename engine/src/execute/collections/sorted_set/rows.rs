@@ -12,13 +12,15 @@ use crate::command::span::{Score, Span};
 use crate::execute::collections::shared::{FieldRows, RowBuffer, ranks, tree_bytes};
 use crate::execute::keys::Keys;
 use crate::execute::stop::Stop;
-use crate::execute::work_budget::WorkBudget;
+use crate::execute::work_budget::{Allowance, WorkBudget};
 use crate::store::{Collection, Editor, Kind};
 
 /// The member rows. Their payload is the score.
 pub(super) const MEMBERS: FieldRows = FieldRows { tag: Some(0) };
 /// The first byte of a score row.
 const SCORE_TAG: u8 = 1;
+/// Going through so many rows takes less time than finding one member.
+const ROWS_PER_LOOKUP: usize = 8;
 
 /// A member and its score.
 pub(in crate::execute) type Entry<'a> = (&'a [u8], f64);
@@ -79,6 +81,20 @@ impl<'a> SortedSet<'a> {
     /// The place and the score of a member's row, or the place for it.
     pub(super) fn find(self, member: &[u8]) -> Result<(usize, Score), usize> {
         MEMBERS.find(self.0, member).map(|(place, payload)| (place, score_of(payload)))
+    }
+
+    /// The places of the member rows for these ranks, ascending. There must be one.
+    fn places(self, ranks: Range<usize>) -> SmallVec<[usize; 4]> {
+        if ranks.len() < self.len() / ROWS_PER_LOOKUP {
+            let place = |(member, _)| self.find(member).expect("each member has both rows").0;
+            let mut places: SmallVec<_> = self.range(ranks).map(place).collect();
+            places.sort_unstable();
+            return places;
+        }
+        let bound = |rank| self.0.row(self.len() + rank)[1..].split_at(Score::BYTES);
+        let bounds = bound(ranks.start)..=bound(ranks.end - 1);
+        let rows = self.0.range(0..self.len()).map(|row| MEMBERS.split(row)).enumerate();
+        rows.filter(|&(_, (it, score))| bounds.contains(&(score, it))).map(|it| it.0).collect()
     }
 
     /// A binary search by member. It needs no score, so it also ends well if the scores differ.
@@ -176,12 +192,13 @@ pub(super) fn remove_ranks(
         return Ok(());
     }
     budget.change(ranks.len())?;
-    let place = |(member, _)| set.find(member).expect("each member has both rows").0;
-    let mut places: SmallVec<[usize; 4]> = set.range(ranks.clone()).map(place).collect();
-    places.sort_unstable();
+    let places = set.places(ranks.clone());
     rows.remove(len + ranks.start..len + ranks.end);
-    for run in places.chunk_by(|a, b| a + 1 == *b).rev() {
-        rows.remove(run[0]..run[0] + run.len());
+    // The longer edits could exceed the frozen limits of a command that is not large.
+    if let Allowance::Large(_) = budget.allowance() {
+        rows.rewrite_without(&places);
+    } else {
+        rows.remove_each(&places);
     }
     Ok(())
 }
