@@ -21,8 +21,8 @@ use crate::{SlotId, WallMillis};
 pub(super) const WRITTEN: LogIndex = LogIndex::new(i64::MAX as u64);
 
 /// Keys in the order of their insertion, which is the same in every run. A tree would spend most of
-/// the time of a large script on comparing prefixes. The hash needs no secret: on a core the map has
-/// only the keys of a step.
+/// the time of a large script on comparing prefixes. The hash needs no secret: on a core the map
+/// has only the keys of a step.
 pub(crate) type KeyMap<V> = IndexMap<Box<[u8]>, V, BuildHasherDefault<AHasher>>;
 
 /// The copies of the keys that a pass has touched. Their values are in memory.

@@ -4,6 +4,9 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::thread;
+
+use rustix::process::{Pid, Signal, kill_process};
 
 use super::{assert_fails, command, contents, endpoints, json, run, scratch, single, write_values};
 use crate::common::mount::Tmpfs;
@@ -52,9 +55,15 @@ fn a_second_writer_is_refused_and_a_killed_one_leaves_nothing() {
     let mut slow =
         command(&endpoints(&cluster), target, "backup create TARGET --full --rate 600KiB");
     let mut slow = slow.stdout(Stdio::null()).spawn().expect("start coracle");
-    wait_until("it has stored an object", || {
-        write_values(&cluster, 0..300);
-        objects(target).len() > before.len()
+    thread::scope(|scope| {
+        // A busy machine may need longer for these writes than the backup for its end.
+        let stopper = scope.spawn(|| {
+            wait_until("it has stored an object", || objects(target).len() > before.len());
+            kill_process(Pid::from_child(&slow), Signal::STOP).expect("it runs");
+        });
+        while !stopper.is_finished() {
+            write_values(&cluster, 0..300);
+        }
     });
     let second = run(&cluster, target, "backup create TARGET");
     slow.kill().expect("kill");

@@ -162,9 +162,9 @@ fn rewriting_removes_the_same_rows_in_fewer_edits() {
                 (numbered(2000), Vec::new(), &mut Garbage::default());
             let mut editor = Editor::new(&mut rows, garbage, Some(&mut edits));
             if rewrites {
-                editor.rewrite_without(&ranks)
+                editor.rewrite_without(&ranks);
             } else {
-                editor.remove_each(&ranks)
+                editor.remove_each(&ranks);
             }
             let mut replayed = numbered(2000);
             assert!(Editor::new(&mut replayed, garbage, None).replay(&edits).is_some());
