@@ -1,8 +1,8 @@
 """Libraries with data of production size, each beside a producer and a worker that keep running.
 
 It starts three nodes of CORACLE_BINARY, unless --server names servers without queued jobs.
-Libraries have their default settings, including their timeouts. SOCKET_TIMEOUT replaces the five
-seconds of redis-py in `rq-empty` and `redis-py-pipeline`.
+Libraries have their default settings, apart from redis-py's timeout in `rq-empty` and
+`redis-py-pipeline`. Its five seconds would make them tests of the machine's speed.
 """
 
 import argparse
@@ -38,6 +38,8 @@ Scenario = Callable[[int], float]
 BATCH = 1000
 PAUSE_SECONDS = 0.02
 JOBS_PER_ROUND = 2
+# The time limit of a large command.
+COMMAND_SECONDS = 60
 SCENARIO_SECONDS = 1200
 CHORD_RESULT_BYTES = 100_000
 
@@ -68,9 +70,7 @@ def repeating(action: Callable[[], object]) -> Iterator[list[float]]:
 
 
 def connect() -> redis.Redis:
-    seconds = os.environ.get("SOCKET_TIMEOUT")
-    options = {"socket_timeout": float(seconds)} if seconds else {}
-    return redis.Redis.from_url(os.environ["QUEUE_URL"], **options)
+    return redis.Redis.from_url(os.environ["QUEUE_URL"], socket_timeout=COMMAND_SECONDS)
 
 
 def count_stored(keys: list[str]) -> int:
