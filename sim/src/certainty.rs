@@ -102,8 +102,8 @@ impl World {
         // Pieces of a snapshot are taken only in order, which datagrams keep only by chance.
         let is_stuck =
             |node| raft.wants_snapshot(id_of(node)) && !self.net.keeps_order(leader, node);
-        let works =
-            |node| self.is_undisturbed(node) && self.is_joined(leader, node) && !is_stuck(node);
+        let is_reached = |node| self.is_joined(leader, node) && !self.net.is_lossy(leader, node);
+        let works = |node| self.is_undisturbed(node) && is_reached(node) && !is_stuck(node);
         let has_caught_up = raft.term_of(raft.applied_index()) == Some(raft.term());
         // A transfer to a node that is down blocks all entries for an election timeout.
         let is_ready = has_caught_up && raft.accepts_proposals();

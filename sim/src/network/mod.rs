@@ -209,6 +209,12 @@ impl Network {
         !self.plan.datagrams || (self.spared.contains(&a) && self.spared.contains(&b))
     }
 
+    /// Whether messages of Raft between two nodes get lost. One lost append can stall a commit for
+    /// an election timeout.
+    pub(crate) fn is_lossy(&self, a: usize, b: usize) -> bool {
+        a != b && !self.keeps_order(a, b) && self.plan.loss > 0.0
+    }
+
     /// All cuts; a direction that is cut several times is there several times.
     pub(crate) fn cuts(&self) -> Vec<(usize, usize)> {
         let cuts = self.cut.iter();
