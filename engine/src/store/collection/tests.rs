@@ -154,8 +154,8 @@ fn a_clone_counts_in_full_after_its_collection_was_changed_and_removed() {
 
 /// Dense, sparse and adjacent ranks, across the borders of edits.
 #[test]
-fn rewriting_removes_the_same_rows_in_fewer_edits() {
-    for (step, has_fewer) in [(1, false), (2, true), (7, true), (100, false)] {
+fn rewriting_removes_the_same_rows_and_keeps_to_dense_ranks() {
+    for (step, is_dense) in [(1, false), (2, true), (7, true), (100, false)] {
         let ranks = Vec::from_iter((3..1900).step_by(step));
         let [(each, edits), (rewritten, longer)] = [false, true].map(|rewrites| {
             let (mut rows, mut edits, garbage) =
@@ -174,6 +174,6 @@ fn rewriting_removes_the_same_rows_in_fewer_edits() {
         let kept = (0..2000_u32).filter(|&it| !ranks.contains(&(it as usize)));
         assert_eq!(each, Vec::from_iter(kept.map(u32::to_be_bytes)), "step {step}");
         assert_eq!(rewritten, each, "step {step}");
-        assert_eq!(step > 1 && longer != edits, has_fewer, "step {step}");
+        assert_eq!(step > 1 && longer != edits, is_dense, "step {step}");
     }
 }
