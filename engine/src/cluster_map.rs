@@ -7,7 +7,7 @@ use std::sync::Arc;
 use coracle_control::{Configuration, FeatureLevel, Founders, Node, Role};
 use coracle_raft::{GroupId, Membership, NodeId};
 
-use crate::{BucketId, CoreAddr, CoreId, SlotId};
+use crate::{BucketId, CoreAddr, CoreId, Database, SlotId};
 
 /// The id and the advertised addresses of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -358,6 +358,28 @@ impl ClusterMap {
         };
         let buckets = self.buckets_of(group);
         start(buckets.start)..start(buckets.end)
+    }
+
+    /// The group that owns a stored key. The name in a colocated database is hashed only if that is
+    /// split.
+    #[inline]
+    pub(crate) fn group_of_key(&self, key: &[u8]) -> GroupId {
+        let database = Database::of_key(key);
+        let is_whole = database.is_colocated() && self.keeps_databases_whole();
+        let first = SlotId::new(database.slots().start).filter(|_| is_whole);
+        self.group_of_slot(first.unwrap_or_else(|| SlotId::of_key(key)))
+    }
+
+    /// Whether the counts are such as the usual ones, with which no colocated database is split.
+    const fn keeps_databases_whole(&self) -> bool {
+        let buckets = self.bucket_count as u32;
+        buckets.is_power_of_two() && self.group_count.is_power_of_two() && self.group_count <= 64
+    }
+
+    /// The groups that can have keys of a database, in ascending order.
+    pub fn groups_of_database(&self, database: Database) -> impl Iterator<Item = GroupId> + use<> {
+        let group = |slot| self.group_of_slot(SlotId::new(slot).expect("it is a database's")).get();
+        (group(database.slots().start)..=group(database.slots().end - 1)).map(GroupId::new)
     }
 
     /// The core that hosts a group, the same number on each of its nodes.

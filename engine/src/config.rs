@@ -51,7 +51,8 @@ pub struct CoreConfig {
     /// followers that lag further behind are served from disk. Default: 32 MiB.
     pub cache_bytes_max: usize,
     /// Entries of a group's log kept for a follower that is behind but follows; one further behind
-    /// gets a snapshot, and then the log until it has caught up. Default: 262144.
+    /// gets a snapshot, and then the log until it has caught up. A group with very many keys keeps
+    /// a multiple of this. Default: 262144.
     pub kept_entries_max: u64,
     /// As many bytes of it are kept for that, or as many as the group's values in the log have if
     /// that is more. Default: 128 MiB.

@@ -69,8 +69,9 @@ pub use api::peer::{
     EntriesAnswer, EntriesWanted, Forward, PROTOCOL_DYNAMIC, PROTOCOL_FIRST, PeerMessage,
     ValueAnswer, ValueWanted, feature_level,
 };
+pub use api::short_scripts::{Declined, ShortRun, ShortScripts};
 pub use api::signal::Signal;
-pub use api::stats::{CoreStats, DatabaseStats, GroupDigest, GroupStatus};
+pub use api::stats::{CoreStats, DatabaseStats, ExecutionCounts, GroupDigest, GroupStatus};
 pub use api::{
     CheckpointWork, ClientId, DiskSpace, Divergence, Effects, Input, Load, LogWriter, NewLeader,
     PipelineOrder, ReadMode, ReadValue, RepairNews, Request, ScanSegment, Token, Unblock, Via,
@@ -91,8 +92,9 @@ pub use deprecated::{ShardId, offline};
 pub use execute::lookups::KeyLookups;
 pub use execute::workspace::{ScriptRunner, Workspace};
 pub use group::clocks::WallClocks;
-pub use ids::{BucketId, CoreAddr, CoreId, Database, SLOT_COUNT, SlotId, WallMillis};
-pub use recovery::{Recovery, inspect, salvage};
+pub use ids::database::Database;
+pub use ids::{BucketId, CoreAddr, CoreId, SLOT_COUNT, SlotId, WallMillis};
+pub use recovery::{Recovery, ReservedKeys, inspect, salvage};
 pub use reply::{Outcome, Publication, Reply, Slice};
 pub use request::RoomRequest;
 pub use snapshot::consistency_state::Standing;

@@ -417,4 +417,25 @@ coracle_raft::planted_bugs! {
     SalvageSkipsPiece "salvage-skips-piece"
         "A salvage commits a staged transaction of which pieces are lost \
          (docs/internals/salvage.md).";
+    HeaderKeepsNameSlot "header-keeps-name-slot"
+        "A command on a colocated database names the slot that its key has in database 0 \
+         (docs/internals/decisions/databases.md).";
+    UnwrittenBatchUnconfirmed "unwritten-batch-unconfirmed"
+        "A batch that has read its own replica and writes nothing is answered without a round \
+         (docs/internals/leader-execution.md).";
+    CommitOutlivesTerm "commit-outlives-term"
+        "What a deposed leader has computed by its own log time is sent to the next leader \
+         (docs/internals/leader-execution.md).";
+    ResolveAsksOneBucket "resolve-asks-one-bucket"
+        "The receipt of a delegation is kept in another bucket than its sender asks \
+         (docs/internals/leader-execution.md).";
+    FenceCheckedOnArrival "fence-checked-on-arrival"
+        "A delegation is appended although a `Resolve` has passed it in its queue \
+         (docs/internals/leader-execution.md).";
+    ReceiptSaysOk "receipt-says-ok"
+        "The receipt of a delegation lacks the replies to its commands \
+         (docs/internals/leader-execution.md).";
+    OverrunKeepsCopies "overrun-keeps-copies"
+        "A script that is too long for a core keeps what it has written there \
+         (docs/internals/leader-execution.md).";
 }

@@ -17,6 +17,9 @@ pub const REPLY_DEPTH_MAX: usize = 64;
 /// Calls of [`Budget::step`] between two checks.
 const STEPS_PER_CHECK: u32 = 16;
 
+/// Elements that a short script may sort.
+const SHORT_SORT_MAX: usize = 128;
+
 /// The longest input of [`Budget::build`] that counts as short. Its values take at most 2 MiB.
 const SHORT_INPUT_BYTES: usize = 8 << 10;
 
@@ -28,6 +31,9 @@ pub struct Limits {
     /// Limit of Lua's heap, including garbage that has not been collected yet.
     pub memory_bytes: usize,
 }
+
+/// The CPU time that the calling thread has used.
+pub type CpuClock = fn() -> Duration;
 
 /// Why a script was aborted. The caller must discard its writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -81,20 +87,26 @@ pub(crate) struct Budget {
     reply_bytes_max: Cell<usize>,
     kill: Arc<AtomicBool>,
     started: Cell<Instant>,
+    /// See [`Interpreter::short`](crate::Interpreter::short).
+    cpu_clock: Option<CpuClock>,
+    /// What it showed when the time limit was first found to be exceeded.
+    late_at: Cell<Option<Duration>>,
     stopped: Cell<Option<Stopped>>,
     steps: Cell<u32>,
 }
 
 impl Budget {
-    pub(crate) fn new(limits: Limits, kill: Arc<AtomicBool>) -> Self {
-        let (stopped, steps, reply_bytes_max) = Default::default();
+    pub(crate) fn new(limits: Limits, kill: Arc<AtomicBool>, cpu_clock: Option<CpuClock>) -> Self {
+        let (stopped, steps, reply_bytes_max, late_at) = Default::default();
         let (limits, started) = (Cell::new(limits), Cell::new(Instant::now()));
-        Self { limits, reply_bytes_max, kill, started, stopped, steps }
+        Self { limits, reply_bytes_max, kill, started, cpu_clock, late_at, stopped, steps }
     }
 
     /// Begins a run, whose time counts from `started`.
     pub(crate) fn begin(&self, started: Instant, limits: Limits, reply_bytes_max: usize) {
-        self.started.set(started);
+        if self.started.replace(started) != started {
+            self.late_at.set(None);
+        }
         self.limits.set(limits);
         self.reply_bytes_max.set(reply_bytes_max);
     }
@@ -109,10 +121,30 @@ impl Budget {
             Err(self.stop(why))
         } else if self.kill.load(Ordering::Relaxed) {
             Err(self.stop(Stopped::Killed))
-        } else if self.started.get().elapsed() > self.limits.get().time {
+        } else if self.started.get().elapsed() > self.limits.get().time && self.has_used_grace() {
             Err(self.stop(Stopped::Time(self.limits.get().time)))
         } else {
             Ok(())
+        }
+    }
+
+    /// A thread that has only waited for its CPU is not to stop a short script. Its CPU time takes
+    /// a system call to read, which most runs never make.
+    #[cold]
+    fn has_used_grace(&self) -> bool {
+        self.cpu_clock.is_none_or(|clock| {
+            let now = clock();
+            let since = self.late_at.get().unwrap_or(now);
+            self.late_at.set(Some(since));
+            now.saturating_sub(since) > self.limits.get().time
+        })
+    }
+
+    /// Fails if a sort of so many elements is too long: nothing can stop it once it has begun.
+    pub(crate) fn check_sort(&self, count: usize) -> mlua::Result<()> {
+        match self.cpu_clock.is_some() && count > SHORT_SORT_MAX {
+            true => Err(self.stop(Stopped::Time(self.limits.get().time))),
+            false => self.check(),
         }
     }
 

@@ -12,7 +12,7 @@ use coracle_engine::command::{COMMAND_BYTES_MAX, REQUEST_BYTES_MAX, ReplyShape, 
 use mlua::chunk::ChunkMode;
 use mlua::{Error, Function, Lua, LuaOptions, RegistryKey, StdLib, Table, Value};
 
-use crate::budget::{Budget, Limits, REPLY_BYTES_MAX, Stopped};
+use crate::budget::{Budget, CpuClock, Limits, REPLY_BYTES_MAX, Stopped};
 use crate::convert::{Converter, argument_text, number, type_name};
 use crate::library::{self, Run, SCRIPT_NAME, cause};
 use crate::source::{Sha, code};
@@ -73,11 +73,27 @@ pub struct Call<'a> {
     pub started: Instant,
 }
 
+/// A script that one interpreter has compiled for another. Lua does not verify bytecode, so only
+/// [`Interpreter::bytecode`] makes this, and it never leaves the process.
+#[derive(Debug)]
+pub struct Bytecode {
+    sha: Sha,
+    bytes: Box<[u8]>,
+}
+
+impl Bytecode {
+    /// Its size in memory.
+    pub const fn bytes(&self) -> usize {
+        COMPILED_EACH_BYTES + self.bytes.len()
+    }
+}
+
 /// Runs one script at a time, on the thread that created it. That thread needs 8 MiB of stack.
 pub struct Interpreter {
     limits: Limits,
     reply_bytes_max: usize,
     kill: Arc<AtomicBool>,
+    cpu_clock: Option<CpuClock>,
     /// Created on demand, and dropped after a run that was stopped or that panicked.
     machine: Option<Machine>,
 }
@@ -85,7 +101,32 @@ pub struct Interpreter {
 impl Interpreter {
     /// An interpreter that stops its scripts while `kill` is set.
     pub const fn new(limits: Limits, kill: Arc<AtomicBool>) -> Self {
-        Self { limits, reply_bytes_max: REPLY_BYTES_MAX, kill, machine: None }
+        Self { limits, reply_bytes_max: REPLY_BYTES_MAX, kill, cpu_clock: None, machine: None }
+    }
+
+    /// An interpreter for a thread that has other work. A script that has reached the time limit
+    /// gets as much again of CPU time, and none may begin a long sort.
+    pub fn short(limits: Limits, cpu_clock: CpuClock) -> Self {
+        Self { cpu_clock: Some(cpu_clock), ..Self::new(limits, Arc::default()) }
+    }
+
+    /// Compiles a script for [`Interpreter::load`]. Some take long to compile, but none to load.
+    pub fn bytecode(&mut self, body: &[u8]) -> Result<Bytecode, Stopped> {
+        let sha = Sha::of(body);
+        let function = |machine: &mut Machine| Ok(machine.compiled(sha, body)?.dump(false));
+        self.with_machine(Instant::now(), function)
+            .map(|bytes| Bytecode { sha, bytes: bytes.into() })
+    }
+
+    /// Whether [`Interpreter::run_by_digest`] would not have to compile this script.
+    pub fn is_compiled(&self, sha: Sha) -> bool {
+        self.machine.as_ref().is_some_and(|machine| machine.compiled.contains_key(&sha))
+    }
+
+    /// Takes a compiled script. It may be forgotten after any run that is stopped.
+    pub fn load(&mut self, bytecode: &Bytecode) -> Result<(), Stopped> {
+        let load = |it: &mut Machine| it.load(bytecode.sha, &bytecode.bytes, ChunkMode::Binary);
+        self.with_machine(Instant::now(), |machine| load(machine).map(drop))
     }
 
     /// Changes the limits of Lua's heap and of the reply, for all later runs.
@@ -125,7 +166,7 @@ impl Interpreter {
         };
         let mut machine = match self.machine.take() {
             Some(machine) => machine,
-            None => Machine::new(Budget::new(self.limits, Arc::clone(&self.kill)))
+            None => Machine::new(Budget::new(self.limits, Arc::clone(&self.kill), self.cpu_clock))
                 .map_err(|error| failed(&error))?,
         };
         machine.run.budget.begin(started, self.limits, self.reply_bytes_max);
@@ -178,11 +219,14 @@ impl Machine {
         if let Some(key) = self.compiled.get(&sha) {
             return self.lua.registry_value(key);
         }
-        // Lua does not verify bytecode, so it must never load any.
-        let chunk = self.lua.load(code(body)).set_name(SCRIPT_NAME).set_mode(ChunkMode::Text);
-        let function = chunk.into_function()?;
+        // Lua does not verify bytecode, so it must never load any that a client has sent.
+        self.load(sha, code(body), ChunkMode::Text)
+    }
+
+    fn load(&mut self, sha: Sha, chunk: &[u8], mode: ChunkMode) -> mlua::Result<Function> {
+        let function = self.lua.load(chunk).set_name(SCRIPT_NAME).set_mode(mode).into_function()?;
         self.compiled.insert(sha, self.lua.create_registry_value(&function)?);
-        self.compiled_bytes += COMPILED_EACH_BYTES + body.len();
+        self.compiled_bytes += COMPILED_EACH_BYTES + chunk.len();
         Ok(function)
     }
 

@@ -26,6 +26,6 @@ mod pattern;
 mod source;
 mod strings;
 
-pub use budget::{Limits, REPLY_BYTES_MAX, REPLY_DEPTH_MAX, Stopped};
-pub use interpreter::{Call, Host, Interpreter, LOG_LINES_MAX, LogLevel};
+pub use budget::{CpuClock, Limits, REPLY_BYTES_MAX, REPLY_DEPTH_MAX, Stopped};
+pub use interpreter::{Bytecode, Call, Host, Interpreter, LOG_LINES_MAX, LogLevel};
 pub use source::{Flags, SCRIPT_BYTES_MAX, Sha};

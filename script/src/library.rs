@@ -130,6 +130,7 @@ impl Library<'_> {
 pub(crate) fn install(lua: &Lua, run: &Rc<Run>) -> Result<Function> {
     let native = Library { lua, run, table: lua.create_table()? };
     native.add("check", |_, run, ()| run.budget.check())?;
+    native.add("check_sort", |_, run, count| run.budget.check_sort(count))?;
     native.add("refuse", |_, run, why: String| Err::<(), _>(run.budget.refuse(why)))?;
     native.add("caught", caught)?;
     native.add("note_line", |lua, run, error: Value| {

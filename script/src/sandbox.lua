@@ -48,7 +48,7 @@ end
 -- One call can take long, and the next check would be many calls away.
 local sort = table.sort
 function table.sort(...)
-  check()
+  native.check_sort(type((...)) == 'table' and #(...) or 0)
   return sort(...)
 end
 

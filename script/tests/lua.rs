@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use coracle_engine::Reply;
 use coracle_engine::testing::show;
@@ -384,4 +384,29 @@ fn digests_are_read_in_either_case() {
     assert_eq!(sha.to_string(), "e0e1f9fabfc9d4800c877a703b823ac0578ff8db");
     assert_eq!(Sha::parse(sha.to_string().to_uppercase().as_bytes()), Some(sha));
     assert_eq!((Sha::parse(b"e0e1"), Sha::parse(&[b'g'; 40])), (None, None));
+}
+
+#[test]
+fn a_short_script_is_stopped_by_its_cpu_time_and_not_for_waiting() {
+    with(AMPLE, |lua| {
+        let limits = Limits { time: Duration::from_millis(1), ..AMPLE };
+        lua.interpreter = Interpreter::short(limits, || Duration::ZERO);
+        assert_eq!(lua.show("redis.call('slow') return 1"), ":1");
+        let sort = "local t = {} for i = 1, 129 do t[i] = i end pcall(table.sort, t)";
+        assert_eq!(lua.run(sort), Err(Stopped::Time(limits.time)));
+        lua.interpreter = Interpreter::short(limits, || UNIX_EPOCH.elapsed().unwrap());
+        assert_eq!(lua.run("while true do end"), Err(Stopped::Time(limits.time)));
+    });
+}
+
+#[test]
+fn bytecode_runs_without_its_text_and_keeps_its_lines() {
+    with(AMPLE, |lua| {
+        let body = "local key = 'k1'\nerror(redis.call('get', key))";
+        let (want, mut other) = (lua.run(body), Interpreter::new(AMPLE, Arc::default()));
+        other.load(&lua.interpreter.bytecode(body.as_bytes()).unwrap()).unwrap();
+        let call = Call { body: b"", keys: &[], args: &[], started: Instant::now() };
+        assert_eq!(other.run_by_digest(Sha::of(body.as_bytes()), call, &mut lua.store), want);
+        assert!(show(&want.unwrap()).contains("user_script:2: v"));
+    });
 }

@@ -69,7 +69,7 @@ impl World {
         for host in self.hosts_of(node) {
             let state = &mut self.hosts[host];
             if let Some(core) = state.core.take() {
-                self.counters.add(&core.stats());
+                self.counters.add(&core);
             }
             if let Some(storage) = state.storage.take() {
                 storage.crash(power, &mut self.rng);

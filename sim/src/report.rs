@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use coracle_engine::CoreStats;
+use coracle_engine::Core;
 
 use crate::plan::{Fault, SECOND};
 use crate::queue::Micros;
@@ -115,8 +115,20 @@ counters! {
     cuts_lost,
     /// Times that views were not read to their end.
     views_lost,
-    /// Times a script was run.
+    /// Times a script was run on a thread.
     scripts_run,
+    /// Times a script was run on a core.
+    scripts_on_core,
+    /// Times a core declined one.
+    scripts_declined,
+    /// Commands that the leader of their shard executed for another core.
+    commands_delegated,
+    /// Delegations of which a leader executed nothing.
+    delegations_returned,
+    /// Transactions in a colocated database with one shard.
+    colocated_whole,
+    /// Those in one with two shards.
+    colocated_split,
     /// Scripts that were killed after their calls.
     scripts_killed,
     /// Attempts refused with `SESSIONEXPIRED`.
@@ -201,7 +213,12 @@ counters! {
 
 impl Counters {
     /// Adds the statistics of a core.
-    pub(crate) fn add(&mut self, stats: &CoreStats) {
+    pub(crate) fn add(&mut self, core: &Core) {
+        let (stats, counts) = (core.stats(), core.execution_counts());
+        self.scripts_on_core += counts.scripts_on_core;
+        self.scripts_declined += counts.scripts_declined;
+        self.commands_delegated += counts.commands_delegated;
+        self.delegations_returned += counts.delegations_returned;
         self.commits += stats.committed;
         self.lease_reads += stats.lease_reads;
         self.transaction_conflicts += stats.transaction_conflicts;

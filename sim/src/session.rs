@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coracle_engine::command::{
-    Command, Once, SessionLimits, SessionTag, Watched, decode_once, transaction, transaction_once,
+    Command, Once, Selection, SessionLimits, SessionTag, Watched, decode_once_in, transaction,
+    transaction_once,
 };
 use coracle_engine::{Reply, WallMillis};
 
@@ -107,7 +108,10 @@ impl Session {
         let commands = request.parts.iter().map(|part| part.call.args.clone()).collect();
         let tag = Some(SessionTag { client, number, acknowledged, limits });
         let key = request.parts[0].call.key.to_vec();
-        (Attempt { form, tag, key, commands, watched }, Awaited::Request { number, acknowledged })
+        (
+            Attempt { selection: Selection::CLUSTER, form, tag, key, commands, watched },
+            Awaited::Request { number, acknowledged },
+        )
     }
 
     /// Acknowledges the oldest answered requests, so that `kept` are left to be repeated.
@@ -124,6 +128,7 @@ impl Session {
 /// A request as a node has it after parsing. On the wire it could not carry limits.
 #[derive(Clone, Debug)]
 pub(crate) struct Attempt {
+    pub(crate) selection: Selection,
     pub(crate) form: Form,
     pub(crate) tag: Option<SessionTag>,
     /// The key of `KV.ONCE`, if there is a tag.
@@ -135,17 +140,27 @@ pub(crate) struct Attempt {
 impl Attempt {
     pub(crate) fn plain(args: &[&[u8]]) -> Self {
         let commands = vec![args.iter().map(|arg| arg.to_vec()).collect()];
-        Self { form: Form::Plain, tag: None, key: Vec::new(), commands, watched: Vec::new() }
+        Self {
+            selection: Selection::CLUSTER,
+            form: Form::Plain,
+            tag: None,
+            key: Vec::new(),
+            commands,
+            watched: Vec::new(),
+        }
     }
 
     pub(crate) fn decode(&self, at: WallMillis) -> Result<Command, Reply> {
         let commands: Vec<Vec<&[u8]>> =
             self.commands.iter().map(|args| args.iter().map(Vec::as_slice).collect()).collect();
         let command = &commands[0];
-        let parts = || commands.iter().map(|args| decode(args, at)).collect::<Result<Vec<_>, _>>();
+        let decode = |args: &Vec<_>| decode(self.selection, args, at);
+        let parts = || commands.iter().map(decode).collect::<Result<Vec<_>, _>>();
         match (self.tag, self.form) {
-            (None, Form::Write) | (_, Form::Plain) => decode(command, at),
-            (Some(tag), Form::Write) => decode_once(&Once { key: &self.key, tag, command }, at),
+            (None, Form::Write) | (_, Form::Plain) => decode(command),
+            (Some(tag), Form::Write) => {
+                decode_once_in(self.selection, &Once { key: &self.key, tag, command }, at)
+            }
             (None, _) => Ok(transaction(&self.watched, &parts()?, at)),
             (Some(tag), _) => Ok(transaction_once(&self.watched, &parts()?, at, tag)),
         }

@@ -2,9 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coracle_engine::{
-    ClusterMap, CoreAddr, CoreId, CoreStats, Drain, Input, Outcome, PeerMessage, testing,
-};
+use coracle_engine::{ClusterMap, CoreAddr, CoreId, Drain, Input, Outcome, PeerMessage, testing};
 use coracle_raft::{GroupId, NodeId, Role};
 
 use crate::arrival::{Arrival, IoStep};
@@ -26,6 +24,7 @@ use crate::rng::Rng;
 use crate::session::Sessions;
 use crate::trace::{Trace, members, role_event};
 use crate::transactions::pipelines::client::Pipelines;
+use crate::transactions::short_scripts::CoreInterpreter;
 use crate::transactions::{Transactions, scripts};
 use crate::versions::first_versions;
 
@@ -373,8 +372,7 @@ impl World {
             Arrival::Pipeline { number, only_reads } => self.take_pipeline(number, only_reads),
             Arrival::Job(job) => {
                 let is_late = &mut || self.plan.pipelines.is_some() && self.rng.chance(0.02);
-                let done = job.run_until(&mut |script, keys| scripts::run(&script, keys), is_late);
-                core.handle(Input::JobDone(done));
+                core.handle(Input::JobDone(job.run_until(&mut scripts::run_in_job, is_late)));
             }
             Arrival::Frame(frame) => return self.take_frame(host, frame).map(Ok),
             Arrival::Order(order) => self.take_order(host, order)?,
@@ -430,7 +428,8 @@ impl World {
         };
         let mode = if storage.may_seal(core, self.now) { Drain::All } else { Drain::Urgent };
         let mut effects = std::mem::take(&mut state.effects);
-        core.drain(mode, storage, &mut effects);
+        let mut scripts = CoreInterpreter::new(&self.plan, host, self.now, &mut self.rng);
+        core.drain_with(mode, storage, scripts.as_mut().map(|it| it as _), &mut effects);
         // It may take long until anybody misses them.
         if let (Some(from), Some(oldest)) = (effects.values_from, core.oldest_arriving()) {
             assert!(oldest >= from, "{oldest} goes, below {from}");
@@ -569,8 +568,7 @@ impl World {
     pub(crate) fn totals(&self) -> Counters {
         let mut totals = self.counters.clone();
         for core in self.hosts.iter().filter_map(|host| host.core.as_ref()) {
-            let stats: CoreStats = core.stats();
-            totals.add(&stats);
+            totals.add(core);
         }
         totals.configurations = self.invariants.configuration().number;
         totals.nodes_removed = self.invariants.configuration().removed.len() as u64;

@@ -12,6 +12,7 @@ use coracle_wal::{Disk, Identity, MemDisk, MemFile, Options, WriteOp, recover_in
 
 use crate::keys::{Read, split};
 use crate::testing::damage::{Flip, mend};
+use crate::testing::scripts::CoreInterpreter;
 use crate::{BlockRead, CheckpointJob, Config, Driver, Newest, RecoveryVisitor, SegmentJob};
 
 /// Maximum number of writes in flight per core.
@@ -245,13 +246,18 @@ impl Machine {
 
 impl Process {
     /// Drains the core, if it has anything to hand out. Returns whether it had.
-    pub(super) fn drain(&mut self, now: Duration) -> bool {
+    pub(super) fn drain(&mut self, now: Duration, scripts: Option<&mut CoreInterpreter>) -> bool {
         let Self { core, driver, effects, log, .. } = self;
         let mode = if driver.may_seal(core, now) { Drain::All } else { Drain::Urgent };
         if !core.has_pending(mode) && !core.is_dropping() {
             return false;
         }
-        core.drain(mode, &mut Log { driver, appended: log }, effects);
+        core.drain_with(
+            mode,
+            &mut Log { driver, appended: log },
+            scripts.map(|it| it as _),
+            effects,
+        );
         true
     }
 

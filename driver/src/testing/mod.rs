@@ -116,6 +116,7 @@ pub struct Cluster {
     answers: BTreeMap<Token, Option<Reply>>,
     outbox: VecDeque<CoreAddr>,
     watch: Option<Box<dyn Watch>>,
+    interpreters: BTreeMap<NodeId, scripts::CoreInterpreter>,
     divergences: Vec<(CoreAddr, Divergence)>,
 }
 
@@ -149,6 +150,7 @@ impl Cluster {
             answers: BTreeMap::new(),
             outbox: VecDeque::new(),
             watch: None,
+            interpreters: BTreeMap::new(),
             divergences: Vec::new(),
             options,
         };
@@ -313,7 +315,7 @@ impl Cluster {
             let Some(process) = machine.process.as_mut().filter(|_| !machine.is_paused) else {
                 return;
             };
-            let has_drained = process.drain(now);
+            let has_drained = process.drain(now, self.interpreters.get_mut(&at.node));
             if has_drained {
                 if let Some(watch) = &mut self.watch {
                     watch.drained(at, &process.core, &process.effects);

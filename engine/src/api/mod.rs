@@ -2,6 +2,7 @@
 
 pub(crate) mod job;
 pub(crate) mod peer;
+pub(crate) mod short_scripts;
 pub(crate) mod signal;
 pub(crate) mod stats;
 

@@ -220,3 +220,26 @@ pub struct GroupDigest {
     /// This replica's result of the last consistency check.
     pub standing: Standing,
 }
+
+/// Where the commands that a core has coordinated were executed, since its start.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ExecutionCounts {
+    /// Runs of scripts that have ended on the core's own thread.
+    pub scripts_on_core: u64,
+    /// Those that began there, and were left to a thread or to their sender.
+    pub scripts_declined: u64,
+    /// Commands that the leader of their shard has executed for this core.
+    pub commands_delegated: u64,
+    /// Delegations of which that leader has executed nothing.
+    pub delegations_returned: u64,
+}
+
+impl std::ops::AddAssign for ExecutionCounts {
+    fn add_assign(&mut self, other: Self) {
+        self.scripts_on_core += other.scripts_on_core;
+        self.scripts_declined += other.scripts_declined;
+        self.commands_delegated += other.commands_delegated;
+        self.delegations_returned += other.delegations_returned;
+    }
+}

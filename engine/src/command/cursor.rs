@@ -1,5 +1,7 @@
 //! The cursor of `SCAN`: a slot and a position in it.
 
+use std::ops::Range;
+
 use crate::SlotId;
 use crate::command::arguments::parse_integer;
 
@@ -27,6 +29,14 @@ impl Cursor {
             return Some(Self { slot, position });
         }
         Self::at_slot(slot.get() + 1)
+    }
+
+    /// The first place from here on in one of these slots.
+    pub(crate) fn within(self, slots: Range<u16>) -> Option<Self> {
+        match self.slot.get() < slots.start {
+            true => Self::at_slot(slots.start),
+            false => (self.slot.get() < slots.end).then_some(self),
+        }
     }
 
     /// The cursor as clients see it, below 2^53; 0 is the start.

@@ -47,7 +47,7 @@ pub fn decode_in(
         return Err(Reply::error(format!("ERR '{}' needs the scripts of a node", spec.name)));
     }
     if spec.id == CommandId::KvOnce {
-        return once_in(selection, &Once::parse(args)?, at);
+        return decode_once_in(selection, &Once::parse(args)?, at);
     }
     encode(selection, spec, args, at, None).map_err(Reply::from)
 }
@@ -64,10 +64,15 @@ pub(crate) fn decode_call(
 
 /// [`decode`] for a write of a session.
 pub fn decode_once(once: &Once<'_>, at: WallMillis) -> Result<Command, Reply> {
-    once_in(Selection::CLUSTER, once, at)
+    decode_once_in(Selection::CLUSTER, once, at)
 }
 
-fn once_in(selection: Selection, once: &Once<'_>, at: WallMillis) -> Result<Command, Reply> {
+/// [`decode_once`] for a client that has selected a database.
+pub fn decode_once_in(
+    selection: Selection,
+    once: &Once<'_>,
+    at: WallMillis,
+) -> Result<Command, Reply> {
     let args = once.command;
     let spec = args.first().and_then(|name| lookup(name)).ok_or_else(|| unknown_command(args))?;
     if matches!(spec.id, CommandId::Exec | CommandId::Discard) {
@@ -113,16 +118,21 @@ fn encode(
     };
     let op = row.op.expect("a command that the engine executes has an operation");
     let header = Header { flags: row.flags, tag, ..Header::new(op, slot, at) };
+    let has_own = has_own_databases(spec);
+    let header = if has_own { header } else { selection.apply_to(header) };
     let command = parse::parse(Arguments::new(spec, selection, args), header)?;
     // Encoded numbers can be longer than their text.
     check_total(command.payload().len())?;
     // Only the parser knows where such a command has its keys.
     if row.marks.has(Mark::MovableKeys)
-        && command.keys().any(|key| key.len() > effective(KEY_BYTES_MAX))
+        && command.keys().any(|key| Database::split(key).1.len() > effective(KEY_BYTES_MAX))
     {
         return Err(CommandError::KeyTooLong);
     }
-    if has_own_databases(spec) { Ok(command) } else { selection.place(command, &args[1..]) }
+    if !has_own {
+        selection.check_keys(&command, &args[1..])?;
+    }
+    Ok(command)
 }
 
 /// Whether the parser of a command says in which databases it works.

@@ -22,6 +22,7 @@ use crate::command::step::Size;
 pub(crate) use crate::command::table::Op;
 use crate::command::tag::{SessionTag, TAG_BYTES};
 use crate::command::transaction_id::{TransactionId, decode_slots};
+use crate::planted::{Bug, planted};
 use crate::{Database, SlotId, WallMillis};
 
 /// Bytes before the first argument.
@@ -36,17 +37,20 @@ pub(crate) struct Header {
     pub(crate) at: WallMillis,
     pub(super) operand: i64,
     pub(crate) tag: Option<SessionTag>,
+    /// The keys among the arguments are names in this database, and `slot` is that of the first
+    /// name. Otherwise they are stored keys, as all are in database 0.
+    pub(super) names_in: Database,
 }
 
 impl Header {
     pub(crate) const fn new(op: Op, slot: SlotId, at: WallMillis) -> Self {
-        Self { op, flags: 0, slot, at, operand: 0, tag: None }
+        Self { op, flags: 0, slot, at, operand: 0, tag: None, names_in: Database::FIRST }
     }
 
     /// The header and the session tag of an encoded command.
     pub(super) fn of(view: &CommandView<'_>) -> Self {
         let CommandView { op, flags, slot, at, operand, .. } = *view;
-        Self { op, flags, slot, at, operand, tag: view.tag().map(|(tag, _)| tag) }
+        Self { flags, operand, tag: view.tag().map(|(tag, _)| tag), ..Self::new(op, slot, at) }
     }
 
     /// Sets the expiry of a write, see [`CommandView::expires_at`].
@@ -85,12 +89,24 @@ impl Header {
     }
 
     /// Encodes a command with these arguments.
-    pub(crate) fn encode(self, args: &[&[u8]]) -> Command {
+    pub(crate) fn encode(mut self, args: &[&[u8]]) -> Command {
+        let (prefix, keys) = match self.names_in {
+            Database::FIRST => (None, (0..0).step_by(1)),
+            database => {
+                if !planted(Bug::HeaderKeepsNameSlot) {
+                    self.slot = database.slot_for(self.slot);
+                }
+                let signature = &self.op.definition().signature;
+                (Some(database.prefix()), signature.key_positions(args.len(), self.operand))
+            }
+        };
+        let prefix = prefix.as_ref().map_or(&[][..], |prefix| prefix);
         let tag_bytes = if self.tag.is_some() { TAG_BYTES } else { 0 };
         let size = HEADER_BYTES + tag_bytes + args.iter().map(|arg| 4 + arg.len()).sum::<usize>();
+        let size = size + prefix.len() * keys.len();
         Command::filled(self.op, self.slot, size, |bytes| {
             let (command, end) = bytes.split_at_mut(size - tag_bytes);
-            self.write(args, command);
+            self.write(args, (prefix, keys), command);
             if let Some(tag) = self.tag {
                 let view = CommandView::of_checked(command, self.op, self.slot);
                 end.copy_from_slice(&tag.encode(view.fingerprint(0)));
@@ -99,8 +115,14 @@ impl Header {
         })
     }
 
-    /// Fills `bytes`, which has exactly the right length.
-    fn write(self, args: &[&[u8]], mut bytes: &mut [u8]) {
+    /// Fills `bytes`, which has exactly the right length. The arguments at `keys` get a prefix.
+    #[inline]
+    fn write(
+        self,
+        args: &[&[u8]],
+        (prefix, mut keys): (&[u8], impl Iterator<Item = usize>),
+        mut bytes: &mut [u8],
+    ) {
         let mut put = |part: &[u8]| {
             let (room, rest) = std::mem::take(&mut bytes).split_at_mut(part.len());
             room.copy_from_slice(part);
@@ -111,8 +133,15 @@ impl Header {
         put(&narrow(args.len()).to_le_bytes());
         put(&self.at.0.to_le_bytes());
         put(&self.operand.to_le_bytes());
-        for arg in args {
-            put(&narrow(arg.len()).to_le_bytes());
+        let mut next_key = keys.next();
+        for (position, arg) in args.iter().enumerate() {
+            if next_key == Some(position) {
+                put(&narrow(prefix.len() + arg.len()).to_le_bytes());
+                put(prefix);
+                next_key = keys.next();
+            } else {
+                put(&narrow(arg.len()).to_le_bytes());
+            }
             put(arg);
         }
         assert!(bytes.is_empty(), "{} bytes too many were made room for", bytes.len());
@@ -169,23 +198,13 @@ impl Command {
 
 /// Copies a command with another timestamp. A time to live keeps its length.
 pub(crate) fn restamped(command: &Command, at: u64) -> Command {
-    let bytes = with_stamp(command.payload().bytes(), at);
-    let checksum = crc32c::crc32c(&bytes);
-    Command { payload: Payload::new(bytes, checksum), ..command.clone() }
-}
-
-/// As [`restamped`], on encoded bytes.
-pub(crate) fn with_stamp(bytes: &[u8], at: u64) -> Vec<u8> {
-    let mut bytes = bytes.to_vec();
-    let starts: Vec<usize> = match op_of(&bytes).filter(|op| op.definition().signature.has_commands)
-    {
-        Some(_) => CommandView::parse(&bytes)
-            .map_or(vec![], |it| it.part_ranges().map(|at| at.0).collect()),
-        None => vec![],
-    };
-    restamp(&mut bytes, at);
-    starts.into_iter().for_each(|start| restamp(&mut bytes[start..], at));
-    bytes
+    let view = command.view();
+    let Command { payload, .. } = Command::filled(view.op, view.slot, view.bytes.len(), |bytes| {
+        bytes.copy_from_slice(view.bytes);
+        restamp(bytes, at);
+        view.part_ranges().for_each(|(start, _)| restamp(&mut bytes[start..], at));
+    });
+    Command { payload, ..*command }
 }
 
 /// Changes the timestamp of one command in place.
@@ -466,15 +485,9 @@ impl<'a> CommandView<'a> {
         self.args().skip(first_key as usize).step_by(key_step.into()).take(count)
     }
 
-    /// The positions of the keys among its own arguments.
-    pub(super) fn key_positions(&self) -> impl Iterator<Item = usize> + use<> {
-        let Signature { first_key, key_step, .. } = *self.signature();
-        (first_key as usize..).step_by(key_step.into()).take(self.own_keys().count())
-    }
-
     /// For a command on the whole keyspace: its database.
     pub(crate) fn database(&self) -> Database {
-        u8::try_from(self.operand).ok().and_then(Database::new).unwrap_or_default()
+        Database::numbered(self.operand).unwrap_or_default()
     }
 
     /// For [`Op::Script`] and [`Op::Fetch`]: the count of keys.

@@ -12,6 +12,7 @@ pub(crate) mod cursor;
 pub(crate) mod decimal;
 mod declare;
 mod decode;
+pub(crate) mod delegation;
 pub mod docs;
 pub(crate) mod double;
 pub(crate) mod elements;
@@ -58,7 +59,9 @@ pub use controller::{
     store_last_backup, store_load_progress, store_users,
 };
 pub(crate) use decode::{ROW_BYTES_MAX, decode_call};
-pub use decode::{decode, decode_in, decode_once, decode_spec, unknown_command, wrong_arity};
+pub use decode::{
+    decode, decode_in, decode_once, decode_once_in, decode_spec, unknown_command, wrong_arity,
+};
 pub use double::format_double;
 pub use glob::matches as matches_pattern;
 pub(crate) use limits::HYPERLOGLOG_BYTES;

@@ -8,7 +8,7 @@ use crate::command::properties::{Access, Cost, Growth, Old, Properties, Role};
 use crate::command::table::Op;
 use crate::command::two_phase::EXTENDS;
 use crate::planted::{Bug, planted};
-use crate::{Database, FeatureLevel};
+use crate::{Database, FeatureLevel, SlotId};
 
 impl Op {
     #[inline]
@@ -69,7 +69,7 @@ impl Op {
     }
 }
 
-impl CommandView<'_> {
+impl<'a> CommandView<'a> {
     /// How much it needs of the old values of its own keys.
     ///
     /// `SET` is the only operation on keys whose properties depend on its flags. They are in old
@@ -88,7 +88,11 @@ impl CommandView<'_> {
     pub(crate) fn level(&self) -> FeatureLevel {
         let is_new_form =
             self.is_paged() || (self.op == Op::PfAdd && self.flags & STAYS_SPARSE != 0);
-        if is_new_form || matches!(self.op, Op::Stage | Op::FinishPiece | Op::Renew | Op::Rows) {
+        if is_new_form
+            || matches!(self.op, Op::Stage | Op::FinishPiece | Op::Renew | Op::Rows)
+            || matches!(self.op, Op::Delegate | Op::Receipt)
+            || self.databases().any(Database::is_colocated)
+        {
             return FeatureLevel::V6;
         }
         if self.op == Op::Backup || self.dumps_any_type() {
@@ -98,7 +102,7 @@ impl CommandView<'_> {
         if matches!(self.op, Op::Resolve | Op::Probe) || extends || self.has_forward_tag() {
             return FeatureLevel::V4;
         }
-        if self.op == Op::Splice || self.leaves_first_database() {
+        if self.op == Op::Splice || self.databases().any(|it| it != Database::FIRST) {
             return self.op.definition().level.max(FeatureLevel::V3);
         }
         let is_new_form = self.has_tag() || (self.op == Op::Set && self.flags & set::BUSY != 0);
@@ -106,12 +110,34 @@ impl CommandView<'_> {
         self.parts().map(|part| part.level()).fold(form.max(self.op.definition().level), Ord::max)
     }
 
-    /// Whether it uses a database other than 0. Its parts answer for themselves.
-    fn leaves_first_database(&self) -> bool {
-        if self.op.is_keyspace_wide() {
-            return self.database() != Database::FIRST;
-        }
-        self.own_keys().any(|key| Database::of_key(key) != Database::FIRST)
+    /// The databases that it uses. Its parts answer for themselves.
+    fn databases(&self) -> impl Iterator<Item = Database> {
+        let named = self.op.is_keyspace_wide().then(|| self.database());
+        self.own_keys().map(Database::of_key).chain(named)
+    }
+
+    /// The database of its first key, or else of its first script, if that is colocated.
+    #[inline]
+    pub(crate) fn colocated_database(&self) -> Option<Database> {
+        let script = || self.steps().find(|step| step.op == Op::Script);
+        let selected = || Some(script()?.script_selection().database());
+        self.first_key().map(Database::of_key).or_else(selected).filter(|it| it.is_colocated())
+    }
+
+    /// A key of database 0 that begins with the prefix of a colocated database. Only an earlier
+    /// release makes such a command, and that names another slot than this one would.
+    pub(crate) fn reserved_key(&self, bucket_count: u16) -> Option<&'a [u8]> {
+        let is_reserved = |step: &Self, position: usize, key: &[u8]| {
+            Database::of_key(key).is_colocated() && {
+                let slot = SlotId::of_key(key);
+                slot.bucket(bucket_count) != step.slot.bucket(bucket_count)
+                    || (position == 0 && slot != step.slot)
+            }
+        };
+        self.steps().find_map(|step| {
+            let mut keys = step.own_keys().enumerate();
+            keys.find(|&(position, key)| is_reserved(&step, position, key)).map(|(_, key)| key)
+        })
     }
 
     /// The database that a `FLUSHDB` empties; `None` for `FLUSHALL` and all other commands.
@@ -157,7 +183,7 @@ impl CommandView<'_> {
     /// Whether it, or one of its parts, can change a key.
     pub(crate) fn may_write(&self) -> bool {
         self.steps().any(|step| match step.op {
-            Op::Script => !step.script().is_read_only,
+            Op::Script => !step.is_read_only_script(),
             op => op.access() == Access::Write,
         })
     }

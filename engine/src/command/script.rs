@@ -6,7 +6,7 @@ use crate::command::{Command, KEY_BYTES_MAX, Selection};
 use crate::{Database, Reply, SlotId, WallMillis};
 
 const READ_ONLY: u8 = 1;
-/// The flags above [`READ_ONLY`] hold the [`Selection`] of the caller.
+/// The five flags above [`READ_ONLY`] hold the [`Selection`] of the caller.
 const SELECTION_SHIFT: u32 = 1;
 
 /// A call of a script, as [`script()`] got it.
@@ -48,9 +48,12 @@ fn encode(
     check_total(HEADER_BYTES + all.iter().map(|arg| 4 + arg.len()).sum::<usize>())?;
     let slot = SlotId::of_key(keys.first().copied().unwrap_or_default());
     let flags = (u8::from(is_read_only) * READ_ONLY) | (selection.code() << SELECTION_SHIFT);
-    let header = Header::new(Op::Script, slot, at);
+    // Even without keys it gets a slot of its database.
+    let header = selection.apply_to(Header::new(Op::Script, slot, at));
     let command = Header { flags, ..header }.with_counted_keys(keys.len()).encode(&all);
-    Ok(selection.place(command, keys)?)
+    check_total(command.payload().len())?;
+    selection.check_keys(&command, keys)?;
+    Ok(command)
 }
 
 impl Script<'_> {
@@ -70,7 +73,17 @@ impl Script<'_> {
 impl<'a> CommandView<'a> {
     /// The database in which an [`Op::Script`] begins.
     pub(crate) fn script_selection(&self) -> Selection {
-        Selection::from_code(self.flags >> SELECTION_SHIFT)
+        Selection::from_code(self.flags >> SELECTION_SHIFT, self.slot)
+    }
+
+    /// Whether an [`Op::Script`] must not write.
+    pub(crate) const fn is_read_only_script(&self) -> bool {
+        self.flags & READ_ONLY != 0
+    }
+
+    /// The [`Script::body`] of each script in a command.
+    pub(crate) fn script_bodies(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        self.steps().filter(|step| step.op == Op::Script).map(|script| script.arg(0))
     }
 
     /// Decodes an [`Op::Script`].
@@ -79,7 +92,7 @@ impl<'a> CommandView<'a> {
             body: self.arg(0),
             keys: self.keys().map(|key| Database::split(key).1).collect(),
             args: self.args().skip(1).skip(self.counted_keys()).collect(),
-            is_read_only: self.flags & READ_ONLY != 0,
+            is_read_only: self.is_read_only_script(),
         }
     }
 }

@@ -6,8 +6,11 @@ use std::borrow::Cow;
 use crate::command::Command;
 use crate::command::arguments::integer;
 use crate::command::encoding::Header;
-use crate::command::error::{CommandError, check_total};
-use crate::{Database, Reply};
+use crate::command::error::CommandError;
+use crate::{Database, Reply, SlotId};
+
+/// See [`Selection::code`].
+const COLOCATED_CODE: u8 = 31;
 
 /// The database in which commands are executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,36 +47,45 @@ impl Selection {
 
     /// The database that an argument names.
     pub(super) fn other(self, index: &[u8]) -> Result<Database, CommandError> {
-        let database = u8::try_from(parse_index(index)?).ok().and_then(Database::new);
+        let database = Database::numbered(parse_index(index)?);
         let exists = |database: &Database| self != Self::CLUSTER || *database == Database::FIRST;
         database.filter(exists).ok_or_else(|| CommandError::other("DB index is out of range"))
     }
 
-    /// Five bits, for the flags of a script.
+    /// Five bits, for the flags of a script. They do not tell colocated databases apart.
     pub(super) fn code(self) -> u8 {
-        self.0.map_or(0, |database| database.get() + 1)
+        self.0.map_or(0, |database| (database.get() + 1).min(COLOCATED_CODE))
     }
 
-    pub(super) fn from_code(code: u8) -> Self {
-        Self(code.checked_sub(1).and_then(Database::new))
-    }
-
-    /// Moves the keys of a parsed command into the database. `args` are those of the client.
-    #[inline]
-    pub(super) fn place(self, command: Command, args: &[&[u8]]) -> Result<Command, CommandError> {
-        let database = self.database();
-        // Looking at all arguments is faster than finding the keys among them.
-        if database == Database::FIRST && !args.iter().any(|arg| is_reserved(arg)) {
-            return Ok(command);
+    /// `slot` is one of its database.
+    pub(super) fn from_code(code: u8, slot: SlotId) -> Self {
+        match code {
+            COLOCATED_CODE => Self::of(Database::colocated_at(slot)),
+            _ => Self(code.checked_sub(1).and_then(Database::new)),
         }
-        with_prefixes(&command, database)
+    }
+
+    /// Lets a header put the keys of its command into the database.
+    pub(super) const fn apply_to(self, header: Header) -> Header {
+        Header { names_in: self.database(), ..header }
+    }
+
+    /// Refuses a key of database 0 that would be taken for one of another. `args` are those of the
+    /// client.
+    #[inline]
+    pub(super) fn check_keys(self, command: &Command, args: &[&[u8]]) -> Result<(), CommandError> {
+        // Looking at all arguments is faster than finding the keys among them.
+        if self.database() != Database::FIRST || !args.iter().any(|arg| is_reserved(arg)) {
+            return Ok(());
+        }
+        command.keys().try_for_each(|key| stored_key(Database::FIRST, key).map(drop))
     }
 }
 
 /// The key that a name stands for in a database.
 pub(super) fn stored_key(database: Database, name: &[u8]) -> Result<Cow<'_, [u8]>, CommandError> {
     if database == Database::FIRST && is_reserved(name) {
-        let text = "the key begins with bytes that are reserved for databases 1 to 15";
+        let text = "the key begins with bytes that are reserved for the other databases";
         return Err(CommandError::limit(text));
     }
     Ok(database.key(name))
@@ -83,18 +95,6 @@ pub(super) fn stored_key(database: Database, name: &[u8]) -> Result<Cow<'_, [u8]
 #[inline]
 fn is_reserved(name: &[u8]) -> bool {
     Database::of_key(name) != Database::FIRST
-}
-
-/// Encodes a command again, with a prefix before each argument that its signature calls a key.
-fn with_prefixes(command: &Command, database: Database) -> Result<Command, CommandError> {
-    let view = command.view();
-    let mut args: Vec<_> = view.args().map(Cow::Borrowed).collect();
-    for (position, name) in view.key_positions().zip(view.keys()) {
-        args[position] = stored_key(database, name)?;
-    }
-    let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
-    let command = Header::of(&view).encode(&args).blocking(command.timeout());
-    check_total(command.payload().len()).map(|()| command)
 }
 
 /// Redis reads the number of a database as a C `int`.
@@ -107,14 +107,32 @@ fn parse_index(index: &[u8]) -> Result<i32, CommandError> {
 mod tests {
     use super::*;
     use crate::command::encoding::CommandView;
-    use crate::command::{CommandId, SPECS, Scope, decode_in, decode_spec};
+    use crate::command::{CommandId, SPECS, Scope, Script, decode_in, decode_spec};
     use crate::{FeatureLevel, WallMillis};
 
     /// No command needs code of its own for databases, so none may have a key that is left out.
     #[test]
     fn every_command_has_its_keys_in_the_selected_database() {
-        let (database, at) = (Database::new(7).unwrap(), WallMillis(1));
-        let reserved = database.key(b"1");
+        check_every_command(Database::new(7).unwrap(), FeatureLevel::V3);
+        check_every_command(Database::numbered(107).unwrap(), FeatureLevel::V6);
+    }
+
+    /// The two highest flags mean the same in all commands, and are not free for this.
+    #[test]
+    fn a_script_keeps_every_selection() {
+        for selection in Database::every().map(Selection::of).chain([Selection::CLUSTER]) {
+            for keys in [vec![], vec![&b"k"[..]]] {
+                let script = Script { body: b"", keys, args: Vec::new(), is_read_only: true };
+                let command = script.command_in(selection, 0).unwrap();
+                let view = command.view();
+                assert_eq!((view.script_selection(), view.script()), (selection, script));
+                assert_eq!((command.has_tag(), view.time_to_live()), (false, None));
+            }
+        }
+    }
+
+    fn check_every_command(database: Database, level: FeatureLevel) {
+        let (reserved, at) = (database.key(b"1"), WallMillis(1));
         for spec in SPECS.iter().filter(|it| it.scope == Scope::Data && it.id != CommandId::KvOnce)
         {
             let words: [&[u8]; 7] = [spec.name.as_bytes(), b"1", b"2", b"3", b"4", b"5", b"6"];
@@ -124,8 +142,13 @@ mod tests {
                 let view = CommandView::parse(other.payload().bytes()).expect(spec.name);
                 let names: Vec<_> = first.keys().map(|name| (database, name)).collect();
                 assert_eq!(view.keys().map(Database::split).collect::<Vec<_>>(), names);
-                assert_eq!(other.slot(), first.slot());
-                assert!(view.level() >= FeatureLevel::V3, "{}", spec.name);
+                assert_eq!(
+                    Some(other.slot()),
+                    view.first_key().map(SlotId::of_key),
+                    "{}",
+                    spec.name
+                );
+                assert!(view.level() >= level, "{}", spec.name);
                 assert_eq!(view.arg_count(), first.view().arg_count(), "{}", spec.name);
                 if first.keys().any(|key| key == b"1") {
                     let call = [&[call[0], &*reserved], &call[2..]].concat();

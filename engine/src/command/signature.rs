@@ -1,5 +1,8 @@
 //! The kinds of arguments that the table declares, and the arity and key positions that follow.
 
+use std::iter::StepBy;
+use std::ops::Range;
+
 /// The kind of one argument, or of all remaining ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Arg {
@@ -104,6 +107,14 @@ pub(crate) struct Signature {
 }
 
 impl Signature {
+    /// The positions of the keys among so many arguments of a command with this operand.
+    pub(super) fn key_positions(&self, count: usize, operand: i64) -> StepBy<Range<usize>> {
+        let keys =
+            if self.has_counted_keys { operand.max(0) as usize } else { self.key_count as usize };
+        let (first, step) = (self.first_key as usize, usize::from(self.key_step));
+        (first..count.min(first.saturating_add(keys.saturating_mul(step)))).step_by(step)
+    }
+
     pub(super) const fn of(args: &'static [Arg]) -> Self {
         let mut this = Self {
             args,

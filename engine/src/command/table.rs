@@ -104,6 +104,11 @@ entries {
     Renew = 248 [Read Internal Metadata] (id: TransactionId);
     /// A page of the rows of one version of a collection.
     Rows = 249 [Read Internal Metadata] (key: Key, version: Integer, rank: Integer);
+    /// Commands for the leader of their shard to coordinate, see `delegation`. It is never logged.
+    /// This and the next one are from feature level 6 on.
+    Delegate = 244 [Write Internal Metadata] (users: Integer, count: Integer, command: List);
+    /// The answer to an [`Op::Delegate`], as a part of the [`Op::Apply`] with its changes.
+    Receipt = 245 [Read Shard Metadata] (answer: Bytes);
     /// The reply that the session table of the key's bucket has for a command, in a list; null if
     /// it has none. From feature level 2 on.
     Recall = 60 [Read Internal Metadata] (key: Key, tag: Tag);

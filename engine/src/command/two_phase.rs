@@ -36,6 +36,8 @@ pub(crate) const EXTENDS: u8 = 4;
 pub(crate) const ALLOWS_OOM: u8 = 8;
 /// Flag of [`Op::Apply`] and [`Op::Stage`]: some parts are renames.
 pub(crate) const RENAMES: u8 = 16;
+/// Flag of [`Op::Apply`]: some parts are an [`Op::Receipt`]. They come last, and have no key.
+pub(crate) const RECEIPTS: u8 = 32;
 /// Flag of [`Op::Decide`] and [`Op::Finish`]; without it they abort.
 pub(crate) const COMMIT: u8 = 1;
 /// Flag of [`Op::Forget`]: the coordinator may not know the decisions yet.

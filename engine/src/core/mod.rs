@@ -82,7 +82,7 @@ use crate::snapshot::pace::SnapshotPace;
 use crate::snapshot::state_queue::StateQueue;
 use crate::store::{DropQueue, prefetch};
 use crate::values::cache::Cache;
-use crate::{ClientId, CoreAddr, CoreConfig, DiskSpace, Effects, Input, LogWriter};
+use crate::{ClientId, CoreAddr, CoreConfig, DiskSpace, Effects, Input, LogWriter, ShortScripts};
 
 /// Groups whose next entries are prefetched at once: the data must still be in the CPU cache when
 /// the last of them applies its own.
@@ -287,9 +287,21 @@ impl Core {
     /// Appends records to the log, and hands out what else is to be done. `effects` should be
     /// empty; it is appended to.
     pub fn drain(&mut self, mode: Drain, log: &mut dyn LogWriter, effects: &mut Effects) {
+        self.drain_with(mode, log, None, effects);
+    }
+
+    /// As [`Core::drain`], and runs short scripts at once instead of handing them out as jobs. Only
+    /// a core that has `scripts` sends scripts to their leaders, or runs those of other cores.
+    pub fn drain_with(
+        &mut self,
+        mode: Drain,
+        log: &mut dyn LogWriter,
+        scripts: Option<&mut dyn ShortScripts>,
+        effects: &mut Effects,
+    ) {
         self.advance_clients();
         self.send_polls();
-        self.begin_batches();
+        self.begin_batches(scripts);
         self.ctx.drop_flushed();
         if mode == Drain::All {
             value_writer::write_out(&mut self.ctx);

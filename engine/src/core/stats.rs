@@ -1,5 +1,7 @@
 //! Fills in the numbers of [`CoreStats`] and [`GroupStatus`].
 
+use std::collections::BTreeMap;
+
 use coracle_raft::GroupId;
 
 use crate::Database;
@@ -100,12 +102,22 @@ impl Core {
         sum
     }
 
-    /// The keys of each database, by its number.
+    /// The keys of each sharded database, by its number.
     pub fn database_stats(&self) -> [DatabaseStats; Database::COUNT] {
-        let mut all = [DatabaseStats::default(); Database::COUNT];
+        let (used, mut all) = (self.keys_by_database(), [DatabaseStats::default(); _]);
+        for (stats, database) in all.iter_mut().zip(Database::all()) {
+            *stats = used.get(&database).copied().unwrap_or_default();
+        }
+        all
+    }
+
+    /// The keys of the databases of either kind that are in use here.
+    pub fn keys_by_database(&self) -> BTreeMap<Database, DatabaseStats> {
+        let mut all = BTreeMap::<_, DatabaseStats>::new();
         for group in self.ctx.groups.shards() {
             let leads = u64::from(group.leads());
-            for (sum, totals) in all.iter_mut().zip(group.store.totals_by_database()) {
+            for (database, totals) in group.store.totals_by_database() {
+                let sum = all.entry(database).or_default();
                 let (keys, expiring) = (totals.keys as u64, totals.expiring as u64);
                 sum.keys += keys;
                 sum.keys_with_expiry += expiring;

@@ -33,11 +33,12 @@ impl Core {
         }
         leases::tick_leases(&mut self.ctx);
         backups::tick_backups(&mut self.ctx, &due);
+        let behind = due.iter().filter(|&&id| self.ctx.groups[id].is_behind_expiry()).count();
         for (i, &id) in due.iter().enumerate() {
             if let Some(&later) = due.get(i + 2) {
                 self.ctx.groups[later].prefetch_for_turn();
             }
-            self.tick_group(id);
+            self.tick_group(id, behind);
         }
         let ctx = &mut self.ctx;
         if ctx.ticks.is_multiple_of(u64::from(ctx.config.leads_interval_ticks)) {
@@ -73,7 +74,7 @@ impl Core {
         self.tick_users();
     }
 
-    fn tick_group(&mut self, id: GroupId) {
+    fn tick_group(&mut self, id: GroupId, groups_behind_expiry: usize) {
         let ctx = &mut self.ctx;
         leases::keep_promise(ctx, id);
         let (now, config, drops) = (ctx.ticks, &ctx.config, &mut ctx.drops);
@@ -99,7 +100,7 @@ impl Core {
         group.note_leading(now);
         let due = group.is_behind_expiry() || now.is_multiple_of(EXPIRY_CHECK_TICKS);
         if due && ctx.space < DiskSpace::Out {
-            group.propose_due_expiry(&ctx.clocks);
+            group.propose_due_expiry(&ctx.clocks, groups_behind_expiry);
         }
         self.leaderships.tick(id, ctx);
         disk_space::tick_shedding(ctx, id);

@@ -25,7 +25,7 @@ use crate::execute::work_budget::Allowance;
 use crate::execute::{REPLY_BYTES_MAX, version};
 use crate::planted::{Bug, planted};
 use crate::store::collection::{TreeLimits, decode_rows, encode_rows};
-use crate::store::{Bucket, Collection, Kind, LOG_TIME, LogClock, Store, prefetch_keys};
+use crate::store::{Bucket, Collection, Item, Kind, LOG_TIME, LogClock, Store, prefetch_keys};
 use crate::{Reply, Slice, SlotId};
 
 /// Bytes of the version and the expiry of a key.
@@ -83,6 +83,8 @@ pub(crate) struct Found {
     pub(crate) need: Need,
     /// The number of its fetch within the attempt, if that was a consistent snapshot.
     pub(crate) snapshot: Option<usize>,
+    /// It was read on a follower without a round, so it may be stale, and `time` behind.
+    pub(crate) is_from_follower: bool,
     /// For a remote collection: what its leader has answered last.
     pub(crate) probed: Vec<Probed>,
 }
@@ -144,10 +146,7 @@ pub(super) fn fetch(
             None => 0,
         };
         numbers.extend(match item {
-            Some(item) if item.expires_at & LOG_TIME != 0 => {
-                [item.version.get(), LOG_TIME | now.left(item.expires_at)]
-            }
-            Some(item) => [version(Some(item)).cast_unsigned(), item.expires_at],
+            Some(item) => [version(Some(item)).cast_unsigned(), fetched_expiry(item, now)],
             None if planted(Bug::MissingKeyUnversioned) => [0, 0],
             None => [bucket.removal(key).get().wrapping_neg(), 0],
         });
@@ -180,6 +179,14 @@ pub(super) fn fetch(
     replies[0] = Reply::Bulk(numbers.into_iter().flat_map(u64::to_le_bytes).collect());
     replies.append(&mut collections);
     PartialReply::of_list(replies, missing).map_err(ReadBlocked::Cold)
+}
+
+/// See [`Found::expires_at`].
+pub(crate) fn fetched_expiry(item: &Item, now: LogClock) -> u64 {
+    match item.expires_at & LOG_TIME {
+        0 => item.expires_at,
+        _ => LOG_TIME | now.left(item.expires_at),
+    }
 }
 
 /// The answer to a request that is above the limits.

@@ -6,7 +6,7 @@
 
 mod bitmap;
 pub(crate) mod bounds;
-mod carried_expiry;
+pub(crate) mod carried_expiry;
 pub(crate) mod change;
 pub(crate) mod collections;
 mod copies;
@@ -24,6 +24,7 @@ mod once;
 mod operands;
 mod partial_reply;
 pub(crate) mod passes;
+pub(crate) mod plain_sets;
 pub(crate) mod poll;
 pub(crate) mod probe;
 pub(crate) mod read;

@@ -24,7 +24,7 @@ use crate::store::{Collection, stable_hash};
 use crate::{Publication, Reply};
 
 /// Bytes of copies and replies from which a pass begins no further command.
-const FULL_BYTES: usize = 4 << 20;
+pub(super) const FULL_BYTES: usize = 4 << 20;
 /// The same for work, in elements that are looked at. Replicas apply the edits in one turn.
 const FULL_WORK: u64 = 200_000;
 
@@ -78,6 +78,8 @@ pub(super) struct Pass {
     pub(super) needs_memory: bool,
     /// See [`Evaluation::lacks_level`].
     pub(super) lacks_level: bool,
+    /// See [`Evaluation::needs_round`].
+    pub(super) needs_round: bool,
     /// A watched key has changed.
     is_watch_broken: bool,
 }
@@ -91,7 +93,7 @@ pub(super) struct RemoteCalls {
 }
 
 /// What a command answers and publishes once its batch is committed.
-#[derive(Debug)]
+#[derive(Debug, PartialEq)]
 pub(crate) struct Executed {
     pub(crate) reply: Reply,
     pub(crate) publications: Vec<(usize, Publication)>,
@@ -124,14 +126,21 @@ pub(crate) struct Evaluation {
     /// Redis would refuse one of the commands at `maxmemory`. Otherwise a full node takes their
     /// changes, even those that add memory.
     pub(crate) needs_memory: bool,
+    /// It depends on the exact time of a shard that was read on a follower without a round.
+    pub(crate) needs_round: bool,
     pub(crate) lookups: KeyLookups,
 }
 
 impl Evaluation {
     /// The result of one command that changes nothing, whatever its keys hold.
     pub(crate) fn of_reply(reply: Reply) -> Self {
+        Self::of_results(vec![Executed { reply, publications: Vec::new() }])
+    }
+
+    /// Results that are final, and leave nothing to commit.
+    pub(crate) fn of_results(results: Vec<Executed>) -> Self {
         Self {
-            results: vec![Executed { reply, publications: Vec::new() }],
+            results,
             changes: Ok(Vec::new()),
             touched: Vec::new(),
             questions: Vec::new(),
@@ -142,6 +151,7 @@ impl Evaluation {
             lacks_level: false,
             is_cancelled: false,
             needs_memory: false,
+            needs_round: false,
             lookups: KeyLookups::default(),
         }
     }
@@ -177,6 +187,9 @@ impl Workspace {
                 }
                 Question::Probe(..) | Question::Listing(_) => false,
             });
+        let gets_expiry = |key| self.copies.expiry_source(key).is_some();
+        let needs_round = self.pass.needs_round
+            || self.known.iter().any(|(key, found)| found.is_from_follower && gets_expiry(key));
         if self.room_bytes().is_none() {
             self.copies.sort();
         }
@@ -211,6 +224,7 @@ impl Workspace {
             lacks_level: self.pass.lacks_level,
             is_cancelled,
             needs_memory,
+            needs_round,
             lookups,
         };
         (evaluation, self.known)

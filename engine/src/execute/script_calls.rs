@@ -10,7 +10,7 @@ use crate::command::{
     decode_call, glob, is_for_scripts_of_redis, lookup, wrong_arity,
 };
 use crate::execute::passes::{Listing, Question};
-use crate::execute::workspace::Workspace;
+use crate::execute::workspace::{KeySource, Workspace};
 use crate::store::stable_hash;
 use crate::{Database, FeatureLevel, Publication, Reply, WallMillis};
 
@@ -31,6 +31,8 @@ pub(super) struct Running {
     caller: u64,
     /// Its database. Its `SELECT` ends with it.
     selection: Selection,
+    /// The scripts of its command that have begun.
+    count: usize,
     seed: u64,
     listings: Vec<Arc<Listing>>,
 }
@@ -48,6 +50,7 @@ impl Running {
             allows_oom: None,
             caller: 0,
             selection: Selection::CLUSTER,
+            count: 0,
             seed,
             listings,
         }
@@ -57,7 +60,7 @@ impl Running {
     pub(super) fn begin(&mut self, step: &CommandView<'_>) {
         (self.is_read_only, self.caller) = (!step.may_write(), step.at.0);
         (self.selection, self.allows_oom) = (step.script_selection(), None);
-        self.seed = stable_hash(b"next script", self.seed);
+        (self.seed, self.count) = (stable_hash(b"next script", self.seed), self.count + 1);
     }
 }
 
@@ -72,6 +75,11 @@ impl Workspace {
     /// that it uses are fetched, so it must make the same choices each time.
     pub const fn seed(&self) -> u64 {
         self.script.seed
+    }
+
+    /// Whether the running script is the first of its command.
+    pub const fn is_first_script(&self) -> bool {
+        self.script.count == 1
     }
 
     /// Makes the error with which the running script is about to end final: it is not run again.
@@ -92,6 +100,15 @@ impl Workspace {
 
     /// Executes a command of a script. `args[0]` is its name.
     pub fn call(&mut self, args: &[&[u8]]) -> Reply {
+        self.call_with(args, None)
+    }
+
+    /// As [`Workspace::call`]. With a `source`, the script runs on a core.
+    pub(crate) fn call_with(
+        &mut self,
+        args: &[&[u8]],
+        source: Option<&mut KeySource<'_>>,
+    ) -> Reply {
         if let Some(refusal) = self.pass.refusal.clone().or_else(|| self.check_size().err()) {
             return self.refuse(refusal);
         }
@@ -109,7 +126,7 @@ impl Workspace {
             _ if spec.has_flag("noscript") || spec.id == CommandId::KvOnce => {
                 Err(CommandError::other(NOT_ALLOWED))
             }
-            Scope::Data => self.call_on_keys(spec, args),
+            Scope::Data => self.call_on_keys(spec, args, source),
             _ => self.call_without_keys(spec, args),
         };
         match result {
@@ -119,7 +136,12 @@ impl Workspace {
         }
     }
 
-    fn call_on_keys(&mut self, spec: &Spec, args: &[&[u8]]) -> Result<Reply, CommandError> {
+    fn call_on_keys(
+        &mut self,
+        spec: &Spec,
+        args: &[&[u8]],
+        source: Option<&mut KeySource<'_>>,
+    ) -> Result<Reply, CommandError> {
         let mut command =
             decode_call(self.script.selection, spec, args, WallMillis(self.setting.wall))?;
         // Only the result is logged, so this needs no feature level.
@@ -145,6 +167,12 @@ impl Workspace {
             let allows_oom = *self.script.allows_oom.get_or_insert_with(|| !view.adds_memory());
             self.pass.needs_memory |= !allows_oom;
         }
+        if let Some(source) = source {
+            if view.op.is_slow() {
+                return Err(CommandError::limit("the command is too slow for a core"));
+            }
+            self.read_keys(&view, source);
+        }
         Ok(self.execute(&view))
     }
 
@@ -161,6 +189,7 @@ impl Workspace {
             (CommandId::Ping | CommandId::Echo, [_, text]) => Reply::Bulk(text.to_vec()),
             (CommandId::Ping, _) => wrong_arity(spec),
             (CommandId::Time, _) => {
+                self.pass.needs_round |= self.setting.is_wall_of_follower;
                 let now = self.setting.time_us + self.pass.position as u64;
                 let text = |number: u64| Reply::Bulk(number.to_string().into_bytes());
                 Reply::Array(vec![text(now / 1_000_000), text(now % 1_000_000)])

@@ -32,6 +32,9 @@ const GENEROUS_KEYS_MAX: usize = 16;
 /// Runs a script on its keys. With `Err`, which is the reply, the whole command writes nothing.
 pub type ScriptRunner<'a> = dyn FnMut(Script<'_>, &mut Workspace) -> Result<Reply, Reply> + 'a;
 
+/// Reads a key in the middle of a pass, if that needs no wait.
+pub(crate) type KeySource<'a> = dyn FnMut(&[u8], Need) -> Option<Found> + 'a;
+
 /// The keys that an attempt has fetched.
 pub(crate) type Known = KeyMap<Found>;
 
@@ -52,6 +55,8 @@ pub struct Workspace {
 pub(crate) struct Setting {
     /// A Unix time at which none of the keys has expired.
     pub(crate) wall: u64,
+    /// That time is only a follower's.
+    pub(crate) is_wall_of_follower: bool,
     /// What `TIME` says in the first command, in microseconds. Each later one gets one more.
     pub(crate) time_us: u64,
     /// All keys were read within so many milliseconds.
@@ -105,11 +110,21 @@ impl Workspace {
         is_step
     }
 
+    /// Has `source` read the keys of a command that are not known yet.
+    pub(super) fn read_keys(&mut self, view: &CommandView<'_>, source: &mut KeySource<'_>) {
+        for key in view.keys() {
+            if !self.copies.covers(key)
+                && !self.known.contains_key(key)
+                && let Some(found) = source(key, needs_of(view).1)
+            {
+                self.known.insert(key.into(), found);
+            }
+        }
+    }
+
     /// Executes one command that has no parts and is no script.
     pub(super) fn execute(&mut self, view: &CommandView<'_>) -> Reply {
-        let need = Need::of(view);
-        let is_generous = view.keys().nth(GENEROUS_KEYS_MAX).is_none();
-        let wanted = if is_generous { need.max(Need::Rows) } else { need };
+        let (need, wanted) = needs_of(view);
         let (mut is_short, mut is_remote) = (false, false);
         for (position, key) in view.keys().enumerate() {
             self.touch(key, wanted);
@@ -211,6 +226,12 @@ impl Workspace {
             Allowance::Log | Allowance::Large(_) => refusal,
         }
     }
+}
+
+/// What a command needs of its keys, and what is asked for if one was not fetched.
+fn needs_of(view: &CommandView<'_>) -> (Need, Need) {
+    let (need, is_generous) = (Need::of(view), view.keys().nth(GENEROUS_KEYS_MAX).is_none());
+    (need, if is_generous { need.max(Need::Rows) } else { need })
 }
 
 /// Keys of a batch that is not large.

@@ -119,7 +119,7 @@ impl Group {
                 if let Some(task) = task {
                     turn.out.reply(task.origin, Reply::OK);
                 }
-                return self.leave_receipt(&view, index, clock, turn);
+                return self.leave_receipts(&view, index, clock, turn);
             }
             _ => {}
         }
@@ -136,7 +136,7 @@ impl Group {
             if let Some(task) = task {
                 turn.out.reply(task.origin, Reply::OK);
             }
-            return self.leave_receipt(&view, index, clock, turn);
+            return self.leave_receipts(&view, index, clock, turn);
         }
         let Some(bucket) = self.store.index_of_slot(view.slot) else {
             if let Some(task) = task {
@@ -148,16 +148,22 @@ impl Group {
         self.execute_in_order(bucket, step, turn);
     }
 
-    /// A forwarded entry on several buckets has its receipt in the bucket of its slot.
-    fn leave_receipt(
+    /// A forwarded entry on several buckets has its receipt in the bucket of its slot, and so has
+    /// each delegation in it.
+    fn leave_receipts(
         &mut self,
         view: &CommandView<'_>,
         index: LogIndex,
         clock: LogClock,
         turn: &mut Turn<'_, '_>,
     ) {
-        if let Some((tag, bucket)) = view.forward_tag().zip(self.store.index_of_slot(view.slot)) {
-            self.execute_in_order(bucket, BlockedStep::Receipt { index, clock, tag }, turn);
+        let own = view.forward_tag().map(|tag| (view.slot, tag, Reply::OK));
+        let others = view.receipts().map(|(slot, tag, it)| (slot, tag, Reply::Bulk(it.to_vec())));
+        for (slot, tag, reply) in own.into_iter().chain(others) {
+            if let Some(bucket) = self.store.index_of_slot(slot) {
+                let step = BlockedStep::Receipt { index, clock, tag, reply };
+                self.execute_in_order(bucket, step, turn);
+            }
         }
     }
 
@@ -263,11 +269,13 @@ impl Group {
             BlockedStep::Flush { index, clock, database } => {
                 self.store.flush_database(bucket, database, (index, clock), turn.drops);
             }
-            BlockedStep::Receipt { index, clock, tag } => self.store.change(bucket, |bucket| {
-                if index > bucket.base.index {
-                    bucket.change_tables(|tables| tables.receipts.save(tag, &Reply::OK, clock.log));
-                }
-            }),
+            BlockedStep::Receipt { index, clock, tag, reply } => {
+                self.store.change(bucket, |bucket| {
+                    if index > bucket.base.index {
+                        bucket.change_tables(|tables| tables.receipts.save(tag, &reply, clock.log));
+                    }
+                });
+            }
             BlockedStep::Check { index } => self.check_reached(index, bucket, turn),
             BlockedStep::Read(task) => self.reads.push_ready(task),
         }

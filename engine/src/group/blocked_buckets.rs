@@ -5,7 +5,6 @@ use std::collections::{BTreeSet, VecDeque};
 
 use coracle_raft::{LogIndex, LogLocation, Payload};
 
-use crate::Database;
 use crate::command::Command;
 use crate::command::forward_tag::ForwardTag;
 use crate::planted::{Bug, planted};
@@ -13,6 +12,7 @@ use crate::request::Task;
 use crate::sorted::SortedMap;
 use crate::store::LogClock;
 use crate::values::located::{Fetched, Wanted};
+use crate::{Database, Reply};
 
 /// Bytes of commands that may stand in line; more than that, and the group applies nothing until
 /// the line is shorter.
@@ -34,8 +34,8 @@ pub(crate) enum BlockedStep {
     Sweep { index: LogIndex, clock: LogClock, max: usize },
     /// The flush of one database.
     Flush { index: LogIndex, clock: LogClock, database: Database },
-    /// The receipt for an entry on several buckets, whose reply is always `OK`.
-    Receipt { index: LogIndex, clock: LogClock, tag: ForwardTag },
+    /// A receipt that an entry on several buckets leaves.
+    Receipt { index: LogIndex, clock: LogClock, tag: ForwardTag, reply: Reply },
     /// A consistency check at this entry.
     Check { index: LogIndex },
     /// A read that must see what is before it.

@@ -177,7 +177,7 @@ mod tests {
     fn the_log_is_kept_for_transfers_and_for_followers_within_the_limits() {
         let mut config = CoreConfig::new(addr(1, 0), map_of(3, 1, 2, 1));
         config.kept_entries_max = 30;
-        let limits = Limits { applied: at(100), snapshot_bytes: 0, config: &config };
+        let limits = Limits { applied: at(100), snapshot_bytes: 0, keys: 0, config: &config };
         let cases = [
             ("near", 75, None, None, Some(&limits), 75),
             ("too far", 60, None, None, Some(&limits), 90),

@@ -146,16 +146,41 @@ impl Group {
         if !is_known || self.backups.is_paused() || self.holds_command_before(task) {
             return Admission::Waits;
         }
+        if self.latches.hold_up(&task.command.view()) {
+            return Admission::Waits;
+        }
         let is_locked = match task.command.op() {
             Op::Apply | Op::Prepare | Op::Stage => {
                 return self.vote(&task.command.view(), self.now(clocks));
             }
-            _ if self.store.totals().prepared == 0 && self.locks.claims.is_empty() => false,
+            _ if !self.has_locks() => false,
             _ if planted(Bug::WriteIgnoresLock) => false,
             Op::Flush => true,
             _ => task.command.view().keys().any(|key| self.holder(key).is_some()),
         };
         if is_locked { Admission::Waits } else { Admission::Free }
+    }
+
+    /// Adds to the [latches](super::latches) of an attempt.
+    pub(crate) fn latch<'a>(
+        &mut self,
+        attempt: u64,
+        keys: impl Iterator<Item = &'a [u8]>,
+        now: u64,
+    ) {
+        self.latches.add(attempt, keys, now);
+    }
+
+    /// Ends them. The writes that wait go on behind the next proposal, or with the next turn.
+    pub(crate) fn unlatch(&mut self, attempt: u64) {
+        self.latches.remove(attempt);
+        self.locks.release_commands();
+    }
+
+    /// Whether any key is locked, or is about to be.
+    #[inline]
+    pub(crate) fn has_locks(&self) -> bool {
+        self.store.totals().prepared > 0 || !self.locks.claims.is_empty()
     }
 
     /// Whether this replica leads, and has applied all locks of earlier terms.
@@ -199,7 +224,8 @@ impl Group {
 
     /// The newest lock of a key, also if an entry on its way releases it.
     pub(super) fn newest_lock(&self, key: &[u8]) -> Option<Lock> {
-        self.locks.claims.get(key).copied().or_else(|| self.store.lock(key))
+        let lock = || self.locks.claims.get(key).copied().or_else(|| self.store.lock(key));
+        self.has_locks().then(lock).flatten()
     }
 
     /// The transaction that has a key at the end of the log.
@@ -213,7 +239,7 @@ impl Group {
         let (own, mut exposed) = (view.txn_id(), BTreeSet::new());
         for condition in view.parts().filter(|part| part.op == Op::Unchanged) {
             let key = condition.key();
-            let Some(index) = self.store.index_of_slot(SlotId::of_key(key)) else { return false };
+            let Some(index) = self.store.index_of_slot(condition.slot) else { return false };
             let bucket = &self.store.buckets()[index];
             if version(bucket.get(key, now)) != condition.number(1) {
                 return false;
@@ -234,17 +260,30 @@ impl Group {
                     }
                 }
                 Some(_) => return false,
+                None if self.applied == self.raft.last_index() => {}
                 None => drop(exposed.insert(key)),
             }
         }
-        let mut unapplied = self.applied.next().get()..=self.raft.last_index().get();
         exposed.is_empty()
             || planted(Bug::ConditionIgnoresLog)
-            || !unapplied.any(|index| self.may_change(LogIndex::new(index), &exposed))
+            || !self.unapplied_may_change(|key| exposed.contains(key))
     }
 
-    /// Whether an entry may change one of these keys, none of which is locked.
-    fn may_change(&self, index: LogIndex, keys: &BTreeSet<&[u8]>) -> bool {
+    /// Whether an entry that is not applied may change a key that `is_meant` selects, and that is
+    /// not locked.
+    pub(super) fn unapplied_may_change<'a>(
+        &'a self,
+        mut is_meant: impl FnMut(&'a [u8]) -> bool,
+    ) -> bool {
+        let mut unapplied = self.applied.next().get()..=self.raft.last_index().get();
+        unapplied.any(|index| self.may_change(LogIndex::new(index), &mut is_meant))
+    }
+
+    fn may_change<'a>(
+        &'a self,
+        index: LogIndex,
+        mut is_meant: impl FnMut(&'a [u8]) -> bool,
+    ) -> bool {
         let Some(entry) = self.raft.recent_entry(index) else { return true };
         let command = (entry.kind == EntryKind::Command).then(|| entry.payload.bytes());
         // The keys of a piece stay locked until it is applied.
@@ -253,7 +292,7 @@ impl Group {
             let mut writes = view.steps().filter(CommandView::may_write);
             // A new distance from the wall clock may end any key.
             matches!(view.op, Op::Flush | Op::Time)
-                || writes.any(|write| write.keys().any(|key| keys.contains(key)))
+                || writes.any(|write| write.keys().any(&mut is_meant))
         })
     }
 

@@ -68,7 +68,7 @@ impl Group {
 
     fn retention_limits<'a>(&self, config: &'a CoreConfig) -> Limits<'a> {
         let snapshot_bytes = self.store.live_bytes() + self.store.totals().collections as u64;
-        Limits { applied: self.applied, snapshot_bytes, config }
+        Limits { applied: self.applied, snapshot_bytes, keys: self.store.keys(), config }
     }
 
     /// Forgets followers that have caught up after a snapshot, or do not gain on the log.

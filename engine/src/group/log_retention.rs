@@ -11,6 +11,10 @@ use crate::sorted::SortedMap;
 const MARKED_ENTRIES: u64 = 1024;
 const MARKED_BYTES: u64 = 4 << 20;
 
+/// For each so many keys, a group may keep [`CoreConfig::kept_entries_max`] once more. One with a
+/// colocated database has the writes of many others, and a snapshot that takes as much longer.
+const USUAL_KEYS: u64 = 1 << 18;
+
 /// The size in bytes of a group's log from any entry on, to within a thousand entries.
 #[derive(Debug, Default)]
 struct LogBytes {
@@ -55,6 +59,8 @@ pub(crate) struct Limits<'a> {
     pub(super) applied: LogIndex,
     /// An estimate of the bytes of a snapshot, which could be sent instead.
     pub(super) snapshot_bytes: u64,
+    /// The keys of the group.
+    pub(super) keys: u64,
     pub(super) config: &'a CoreConfig,
 }
 
@@ -63,7 +69,8 @@ impl Limits<'_> {
     /// or [`CoreConfig::kept_bytes_min`].
     fn allow(&self, log: &LogBytes, matched: LogIndex) -> bool {
         let bytes = log.since(matched);
-        self.applied.since(matched) <= self.config.kept_entries_max
+        let entries_max = self.config.kept_entries_max.saturating_mul(1 + self.keys / USUAL_KEYS);
+        self.applied.since(matched) <= entries_max
             && (bytes <= self.config.kept_bytes_min || bytes <= self.snapshot_bytes)
     }
 }

@@ -16,6 +16,7 @@ mod follower_reads;
 pub(crate) mod glance;
 pub(crate) mod held_buckets;
 mod large_writes;
+mod latches;
 pub(crate) mod leadership;
 mod lifecycle;
 mod locked_reads;
@@ -41,6 +42,7 @@ mod status;
 pub(crate) mod term_ends;
 pub(crate) mod turn;
 mod unapplied;
+pub(crate) mod unconfirmed;
 mod waiting_reads;
 
 use std::collections::VecDeque;
@@ -59,6 +61,7 @@ use crate::group::compaction::Compaction;
 use crate::group::consistency::Checks;
 use crate::group::entry_locations::EntryLocations;
 use crate::group::fences::Fences;
+use crate::group::latches::Latches;
 use crate::group::leadership::Leadership;
 use crate::group::locks::Locks;
 use crate::group::log_time::LogTime;
@@ -76,7 +79,7 @@ use crate::snapshot::state_queue::BucketSnapshots;
 use crate::sorted::SortedSet;
 use crate::store::{DropQueue, Store};
 use crate::values::located::Wanted;
-use crate::{CoreId, Database, Load, Reply};
+use crate::{CoreId, Database, FeatureLevel, Load, Reply};
 
 /// Committed entries taken from consensus ahead of the state machine.
 const QUEUE_BYTES_MAX: usize = 4 << 20;
@@ -101,8 +104,9 @@ pub(crate) struct Committed {
     is_fetched: bool,
 }
 
-/// An entry of the log is no command that this version understands. The replica stops before it:
-/// the others may have applied it.
+/// An entry of the log is no command that this version understands, or has a key that this version
+/// would take for one of another database. The replica stops before it: the others may have applied
+/// it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct UnknownEntry;
 
@@ -129,6 +133,7 @@ pub(crate) struct Group {
     pub(crate) store: Store,
     reads: WaitingReads,
     locks: Locks,
+    latches: Latches,
     renewals: Renewals,
     /// The last proposal that may make a key far larger than the entry is.
     leap: LogIndex,
@@ -169,6 +174,8 @@ pub(crate) struct Group {
     led_at: Option<u64>,
     /// The leadership that was last reported to the core.
     seen: Leadership,
+    /// The feature level was below 6 at its last turn, so its leader may be an earlier release.
+    has_older_peers: bool,
     /// Whether it is in the core's list of groups to visit.
     dirty: bool,
 }
@@ -212,6 +219,7 @@ impl Group {
             store,
             reads: WaitingReads::default(),
             locks: Locks::default(),
+            latches: Latches::default(),
             renewals: Renewals::default(),
             leap: LogIndex::ZERO,
             backups: Backups::default(),
@@ -225,6 +233,7 @@ impl Group {
             led: None,
             led_at: None,
             seen: Leadership::default(),
+            has_older_peers: true,
             dirty: false,
         }
     }
@@ -289,7 +298,7 @@ impl Group {
     }
 
     /// The term in which this replica leads, if it does.
-    fn leads_in(&self) -> Option<Term> {
+    pub(crate) fn leads_in(&self) -> Option<Term> {
         self.leads().then(|| self.raft.term())
     }
 
@@ -360,6 +369,7 @@ impl Group {
 
     /// Times out proposals and reads.
     pub(crate) fn expire(&mut self, now: u64, out: &mut Outbox, tally: &mut Tally) {
+        self.latches.expire(now);
         let deposed = planted(Bug::DeposedLeaderRetries) && !self.leads();
         while self.pending.front().is_some_and(|pending| pending.deadline <= now || deposed) {
             let Some(Pending { task, .. }) = self.pending.pop_front() else { break };
@@ -402,6 +412,7 @@ impl Group {
 
     /// One turn: submits reads, drains Raft, applies committed entries, and replies.
     pub(crate) fn turn(&mut self, turn: &mut Turn<'_, '_>) {
+        self.has_older_peers = turn.log.level < FeatureLevel::V6;
         self.retry_pipelined_reads(turn);
         let wants_commit_index = self.wants_commit_index();
         self.locks.commit_requests += u8::from(wants_commit_index);
@@ -500,7 +511,12 @@ impl Group {
         self.compaction.committed(&entry);
         self.term_ends.committed(position, self.raft.term());
         let command = match entry.kind {
-            EntryKind::Command => Command::parse(entry.payload).map(Some).ok_or(UnknownEntry),
+            EntryKind::Command => {
+                let (buckets, is_mixed) = (self.store.bucket_count(), self.has_older_peers);
+                let is_clear =
+                    |it: &Command| !is_mixed || it.view().reserved_key(buckets).is_none();
+                Command::parse(entry.payload).filter(is_clear).map(Some).ok_or(UnknownEntry)
+            }
             _ => Ok(None),
         };
         self.queue.push_back(Committed { position, size_bytes, command, task, is_fetched });

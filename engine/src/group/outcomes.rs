@@ -8,7 +8,7 @@ use coracle_raft::Term;
 
 use crate::command::Command;
 use crate::command::encoding::Op;
-use crate::command::forward_tag::Resolve;
+use crate::command::forward_tag::{ForwardTag, Resolve};
 use crate::group::fences::Fences;
 use crate::group::term_ends::{TermEnd, TermEnds};
 use crate::group::turn::Tally;
@@ -22,7 +22,15 @@ impl Group {
     /// it never will be.
     #[inline]
     pub(crate) fn is_fenced(&self, command: &Command) -> bool {
-        let Some(tag) = command.view().forward_tag() else { return false };
+        let view = command.view();
+        let has_fenced_receipt = || view.receipts().any(|(_, tag, _)| self.fences_off(tag));
+        view.forward_tag().is_some_and(|tag| self.fences_off(tag))
+            || (view.op == Op::Apply
+                && !planted(Bug::FenceCheckedOnArrival)
+                && has_fenced_receipt())
+    }
+
+    fn fences_off(&self, tag: ForwardTag) -> bool {
         if tag.term != self.raft.term() {
             return !planted(Bug::ForwardOutlivesTerm);
         }

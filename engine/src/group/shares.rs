@@ -1,7 +1,6 @@
 //! An entry that concerns several buckets is applied in each of them on its own, because one may
 //! wait for a value, or be ahead from a checkpoint.
 
-use crate::SlotId;
 use crate::command::Command;
 use crate::command::encoding::{CommandView, Header, Op};
 use crate::command::transaction_id::TransactionId;
@@ -43,8 +42,8 @@ pub(crate) fn shares(
 /// The same entry for each bucket, with only the parts on its keys.
 fn split(store: &Store, view: &CommandView<'_>) -> Vec<(usize, Command)> {
     let mut parts = Vec::with_capacity(view.arg_count());
-    for part in view.parts() {
-        let slot = SlotId::of_key(part.key());
+    for part in view.parts().filter(|part| part.op != Op::Receipt) {
+        let slot = part.slot;
         if let Some(bucket) = store.index_of_slot(slot) {
             store.buckets()[bucket].prefetch_for_transaction();
             parts.push((bucket, slot, part.bytes()));

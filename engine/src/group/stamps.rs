@@ -29,6 +29,9 @@ const RECEIPT_CLOCK_MS: u64 = 10_000;
 
 /// Due keys that one clock entry removes from a group, or a few more: half a millisecond of work.
 const SWEEP_KEYS: usize = 512;
+/// What the groups of a core that are behind with that share in a tick, if it gives each more. A
+/// colocated database has all its keys in one.
+const CORE_SWEEP_KEYS: usize = 4096;
 
 impl Group {
     /// The log clock, extrapolated to now.
@@ -220,17 +223,23 @@ impl Group {
     }
 
     /// As leader: proposes a clock entry if keys are due. Returns whether it did.
-    pub(crate) fn propose_due_expiry(&mut self, clocks: &Clocks) -> bool {
+    /// `groups_behind` counts the groups of the core that have many such keys.
+    pub(crate) fn propose_due_expiry(&mut self, clocks: &Clocks, groups_behind: usize) -> bool {
         let now = self.now(clocks);
         let is_due = self.store.buckets_due(now) > 0;
         // Commands may have removed the keys that the last clock entry left.
         self.time.set_behind_expiry(is_due && self.time.is_behind_expiry());
         let may_propose = self.can_stamp() && self.pending_clock().is_none();
-        is_due && may_propose && self.propose_clock(now).is_some()
+        let share = CORE_SWEEP_KEYS.checked_div(groups_behind).unwrap_or(0);
+        is_due && may_propose && self.propose_sweep(now, share.max(SWEEP_KEYS)).is_some()
     }
 
     /// Proposes a clock entry; `None` if this replica does not lead or may not propose now.
     pub(crate) fn propose_clock(&mut self, now: LogClock) -> Option<LogIndex> {
+        self.propose_sweep(now, SWEEP_KEYS)
+    }
+
+    fn propose_sweep(&mut self, now: LogClock, keys: usize) -> Option<LogIndex> {
         // The first log time is on its way: what the log clock shows now is not log time.
         if self.store.clock().ahead.is_none() && self.gives_time() {
             return None;
@@ -241,7 +250,7 @@ impl Group {
         let slot = SlotId::new(0).expect("slot 0 exists");
         let due = self.store.buckets_due(now).max(1);
         let header = Header::new(Op::Clock, slot, WallMillis(now.log));
-        let clock = header.with_sweep_limit(SWEEP_KEYS.div_ceil(due)).encode(&[]);
+        let clock = header.with_sweep_limit(keys.div_ceil(due)).encode(&[]);
         let position = self.raft.propose(clock.payload().clone()).ok()?;
         self.time.note_clock_proposed(position, now.log);
         Some(position.index)

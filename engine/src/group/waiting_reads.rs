@@ -27,8 +27,8 @@ struct Read {
 
 /// The reads of one group that have not been executed.
 ///
-/// Invariant: a read that was added unconfirmed leaves by [`Self::pop_ready`] only after a quorum
-/// has confirmed its context or round, and the group has applied its read index and its floor.
+/// Invariant: a read that was added with a context or round leaves by [`Self::pop_ready`] only
+/// after a quorum has confirmed that, and the group has applied its read index and its floor.
 #[derive(Debug, Default)]
 pub(super) struct WaitingReads {
     /// Arrived since the last context was made.
@@ -41,12 +41,14 @@ pub(super) struct WaitingReads {
     blocked: BTreeMap<LogIndex, Vec<Task>>,
     /// Confirmed; ready once no bucket waits with an entry up to this index.
     settling: BTreeMap<LogIndex, Vec<Task>>,
-    /// The number of reads in the four fields above.
+    /// They were ready, in this order, and are so again once `clock_entry` is applied.
+    behind_clock: Vec<Task>,
+    /// The number of reads in the five fields above.
     count: usize,
     /// Reads that become ready in the next turn, behind those that the turn itself releases.
     next_turn: Vec<Task>,
     ready: VecDeque<Task>,
-    /// The newest clock entry that a read has waited for under the present leadership.
+    /// The clock entry that the first of `behind_clock` waits for.
     clock_entry: LogIndex,
     /// See [`Self::pipelined_count`].
     pipelined_count: u64,
@@ -96,11 +98,20 @@ impl WaitingReads {
         self.open = open;
     }
 
-    /// Holds a confirmed read until the clock entry at `index` is applied.
+    /// Adds a read whose sender has it confirmed later. It is served at `index`.
+    pub(super) fn push_unconfirmed(&mut self, task: Task, index: LogIndex, applied: LogIndex) {
+        self.count += 1;
+        self.ready_at(task, index, applied);
+    }
+
+    /// Holds a confirmed read until the clock entry at `index` is applied, or an earlier one that
+    /// other reads wait for. It may then have to wait again.
     pub(super) fn wait_for_clock(&mut self, task: Task, index: LogIndex) {
         self.count += 1;
-        self.clock_entry = index;
-        self.blocked.entry(index).or_default().push(task);
+        if self.behind_clock.is_empty() {
+            self.clock_entry = index;
+        }
+        self.behind_clock.push(task);
     }
 
     /// The clock entry that earlier reads wait for, if it is not applied yet.
@@ -141,6 +152,12 @@ impl WaitingReads {
 
     /// Releases the reads that waited for entries up to `applied`.
     pub(super) fn applied(&mut self, applied: LogIndex) {
+        if !self.behind_clock.is_empty() && self.clock_entry <= applied {
+            // Later reads of their pipelines may have waited for the same entry, or one before it.
+            let tasks = mem::take(&mut self.behind_clock);
+            self.count -= tasks.len();
+            self.prepend_ready(tasks.into_iter());
+        }
         self.count -= release(&mut self.blocked, applied, &mut self.ready);
     }
 
@@ -149,7 +166,7 @@ impl WaitingReads {
         self.ready.push_back(task);
     }
 
-    /// Takes back reads that have waited for locks. They are older than all others.
+    /// Takes back reads that have waited for locks or the clock. They are older than all others.
     pub(super) fn prepend_ready(&mut self, tasks: impl DoubleEndedIterator<Item = Task>) {
         tasks.rev().for_each(|task| self.ready.push_front(task));
     }
@@ -208,6 +225,7 @@ impl WaitingReads {
     /// Takes out the pipelined reads when this replica begins or ceases to lead: other entries may
     /// replace those that they are behind. Reads that wait for rounds of the core get a context.
     pub(super) fn leadership_changed(&mut self) -> Vec<Task> {
+        self.blocked.entry(self.clock_entry).or_default().append(&mut self.behind_clock);
         (self.clock_entry, self.are_shared) = (LogIndex::ZERO, false);
         self.extract(|task| task.is_pipelined)
     }
@@ -269,6 +287,7 @@ impl WaitingReads {
         for reads in std::iter::once(&mut self.open).chain(contexts) {
             found.extend(reads.extract_if(.., |read| wanted(&mut read.task)).map(|read| read.task));
         }
+        found.extend(self.behind_clock.extract_if(.., |task| wanted(task)));
         for held in [&mut self.blocked, &mut self.settling] {
             held.retain(|_, tasks| {
                 found.extend(tasks.extract_if(.., |task| wanted(task)));
@@ -384,6 +403,18 @@ mod tests {
         reads.prepend_ready([read(1), read(2)].into_iter());
         assert_eq!(served(&mut reads, 6), [1, 2, 3, 4]);
         assert_eq!(served(&mut reads, 7), [5]);
+    }
+
+    /// `colocated 2 67000015`: the others have the end of the log as their floor.
+    #[test]
+    fn a_read_that_waits_for_the_clock_stays_ahead_of_later_ones() {
+        let mut reads = WaitingReads::default();
+        reads.push_unconfirmed(read(3), at(6), at(5));
+        reads.push_unconfirmed(read(4), at(7), at(5));
+        reads.wait_for_clock(read(1), at(7));
+        reads.wait_for_clock(read(2), at(8));
+        (6..=8).for_each(|index| reads.applied(at(index)));
+        assert_eq!((served(&mut reads, 8), reads.len()), (vec![1, 2, 3, 4], 0));
     }
 
     #[test]

@@ -3,6 +3,7 @@
 mod group;
 mod incarnation;
 pub mod inspect;
+mod reserved_keys;
 pub mod salvage;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -12,6 +13,7 @@ use coracle_raft::{
     GroupId, HardState, Incarnation, LogLocation, LogPosition, Record, Recovered, Term,
 };
 
+pub use self::reserved_keys::ReservedKeys;
 use crate::group::GroupState;
 use crate::planted::{Bug, planted};
 use crate::recovery::group::{Found, GroupRecovery};

@@ -10,7 +10,7 @@ pub(crate) use self::outcome::{
 };
 pub use self::room::RoomRequest;
 
-use coracle_raft::{GroupId, LogIndex};
+use coracle_raft::{GroupId, LogIndex, Term};
 
 use crate::command::transaction_id::TransactionId;
 use crate::command::{Access, Command};
@@ -41,7 +41,10 @@ pub(crate) enum Origin {
     /// This core itself, which reads the users.
     Users,
     /// An attempt that this core coordinates, of which this is the request of this number.
-    Coordinated { id: u64, request: usize },
+    /// With a `term`, only this core's replica may execute it, as the leader of that term.
+    Coordinated { id: u64, request: usize, term: Option<Term> },
+    /// A delegation that this core executes, of which this is one command.
+    Delegated(u64),
     /// A transaction whose outcome this core passes on, to the shard of this number.
     Delivery { id: u64, shard: usize },
     /// This core, which has a piece of a staged transaction finished in a group that it leads.
@@ -54,6 +57,12 @@ impl Origin {
     /// Whether the reply goes to a client of this core as it is.
     pub(crate) const fn is_own_client(&self) -> bool {
         matches!(self, Self::Client(_) | Self::Batch { .. } | Self::Waiter(_))
+    }
+
+    /// The only term in which its command may be executed, and only here.
+    #[inline]
+    pub(crate) const fn term(&self) -> Option<Term> {
+        if let Self::Coordinated { term, .. } = self { *term } else { None }
     }
 
     /// Whether it is a client of this core in connection order.

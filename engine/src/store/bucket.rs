@@ -170,11 +170,12 @@ impl Bucket {
         let (key, to) = (item.key(), item.expires_at);
         let place = self.place(key).expect("a key is put into the bucket of its slot");
         let keys = self.databases.get_or_create(place.0);
+        let digest = item_digest(&item, to);
         if let Some(share) = &mut keys.share {
-            share.add(&item);
+            share.add(&item, digest);
         }
         self.totals.add(&item);
-        self.digest = self.digest.wrapping_add(item_digest(&item, to));
+        self.digest = self.digest.wrapping_add(digest);
         if let Some(located) = item.value().located() {
             self.live.add(key.len(), &located);
         }
@@ -186,9 +187,9 @@ impl Bucket {
         let old = keys.slots[place.1].insert(item, &self.hasher);
         match &old {
             Some(old) => {
-                keys.forget(old, to);
+                let digest = keys.forget(old, to);
                 self.save(place, old);
-                self.forget(old);
+                self.forget(old, digest);
                 if old.value().is_dirty() && !is_dirty {
                     self.dirty.remove(old.key());
                 }
@@ -208,9 +209,9 @@ impl Bucket {
         let place = self.place(key)?;
         let keys = self.databases.get_mut(place.0)?;
         let item = keys.slots[place.1].remove(key, &self.hasher)?;
-        keys.forget(&item, 0);
+        let digest = keys.forget(&item, 0);
         self.save(place, &item);
-        self.forget(&item);
+        self.forget(&item, digest);
         if item.value().is_dirty() {
             self.dirty.remove(key);
         }
@@ -248,9 +249,9 @@ impl Bucket {
     }
 
     /// Takes an item out of the numbers.
-    fn forget(&mut self, item: &Item) {
+    fn forget(&mut self, item: &Item, digest: u64) {
         self.totals.subtract(item);
-        self.digest = self.digest.wrapping_sub(item_digest(item, item.expires_at));
+        self.digest = self.digest.wrapping_sub(digest);
         if let Some(located) = item.value().located() {
             self.live.subtract(item.key().len(), &located);
         }
@@ -299,11 +300,12 @@ impl Bucket {
             live.subtract(key.len(), &located);
         }
         if let Some(share) = share {
-            share.subtract(item);
+            share.subtract(item, before);
         }
         let result = f(item);
+        let (to, after) = (item.expires_at, item_digest(item, item.expires_at));
         if let Some(share) = share {
-            share.add(item);
+            share.add(item, after);
         }
         totals.add(item);
         if let Some(located) = item.value().located() {
@@ -314,8 +316,7 @@ impl Bucket {
             (true, false) => drop(self.dirty.remove(key)),
             _ => {}
         }
-        let to = item.expires_at;
-        self.digest = self.digest.wrapping_sub(before).wrapping_add(item_digest(item, to));
+        self.digest = self.digest.wrapping_sub(before).wrapping_add(after);
         expiry.change(key, from, to);
         if let Some(old) = seen {
             // Where its value is may change without a new version, and any location will do.
@@ -458,7 +459,7 @@ impl Bucket {
     /// Removes every key, and defers freeing them to `drops`. Sessions and transactions stay.
     pub(crate) fn flush(&mut self, drops: &mut DropQueue) {
         self.end_views(|_| true, drops);
-        Database::all().for_each(|database| self.flush_database(database, drops));
+        Database::every().for_each(|database| self.flush_database(database, drops));
     }
 
     /// As [`Bucket::flush`], for one database. Views go on with its old tables: beginning again

@@ -20,17 +20,18 @@ pub(super) struct Share {
 }
 
 impl Share {
-    pub(super) fn add(&mut self, item: &Item) {
+    /// `digest` is that of the item, which its bucket needs too.
+    pub(super) fn add(&mut self, item: &Item, digest: u64) {
         self.totals.add(item);
-        self.digest = self.digest.wrapping_add(item_digest(item, item.expires_at));
+        self.digest = self.digest.wrapping_add(digest);
         if let Some(located) = item.value().located() {
             self.live.add(item.key().len(), &located);
         }
     }
 
-    pub(super) fn subtract(&mut self, item: &Item) {
+    pub(super) fn subtract(&mut self, item: &Item, digest: u64) {
         self.totals.subtract(item);
-        self.digest = self.digest.wrapping_sub(item_digest(item, item.expires_at));
+        self.digest = self.digest.wrapping_sub(digest);
         if let Some(located) = item.value().located() {
             self.live.subtract(item.key().len(), &located);
         }
@@ -60,13 +61,16 @@ impl DatabaseKeys {
         Self { database, slots, expiry: ExpiryIndex::default(), share }
     }
 
-    /// Accounts for an item that has left its table. Its key now expires at `expires_at`.
+    /// Accounts for an item that has left its table. Its key now expires at `expires_at`. Returns
+    /// the digest of the item.
     #[inline]
-    pub(super) fn forget(&mut self, old: &Item, expires_at: u64) {
+    pub(super) fn forget(&mut self, old: &Item, expires_at: u64) -> u64 {
+        let digest = item_digest(old, old.expires_at);
         self.expiry.change(old.key(), old.expires_at, expires_at);
         if let Some(share) = &mut self.share {
-            share.subtract(old);
+            share.subtract(old, digest);
         }
+        digest
     }
 }
 

@@ -44,7 +44,8 @@ pub(crate) use self::prefetch::{
 pub(crate) use self::reallocation::Reallocation;
 pub(crate) use self::sessions::receipts::{RECEIPT_BYTES, RECEIPT_LIFE_MS};
 pub(crate) use self::sessions::{
-    Attempt, REPLY_BYTES, decode_reply, encode_reply, is_reply_of_collections,
+    Attempt, REPLY_BYTES, append_reply, decode_reply, encode_reply, is_reply_of_collections,
+    take_reply,
 };
 pub(crate) use self::staged::Staged;
 use self::table::SlotTable;
@@ -54,6 +55,7 @@ pub(crate) use self::totals::{SHORT_BYTES, Totals};
 pub(crate) use self::transactions::Lock;
 pub(crate) use self::views::{Part, VIEW_PART_KEYS, ViewId};
 use crate::planted::{Bug, planted};
+use crate::sorted::SortedMap;
 use crate::{BucketId, ClusterMap, Database, SlotId};
 
 /// The keys of one group.
@@ -227,6 +229,11 @@ impl Store {
         live.take(max).map(|item| item.key().to_vec()).collect()
     }
 
+    /// The buckets of the whole cluster.
+    pub(crate) const fn bucket_count(&self) -> u16 {
+        self.bucket_count
+    }
+
     pub(crate) const fn totals(&self) -> Totals {
         self.totals
     }
@@ -235,21 +242,21 @@ impl Store {
         self.totals.keys as u64
     }
 
-    /// The totals of each database, by its number. What is no item counts for database 0.
-    pub(crate) fn totals_by_database(&self) -> [Totals; Database::COUNT] {
-        let mut all = [Totals::default(); Database::COUNT];
-        all[0] = self.totals;
+    /// The totals of database 0, and of the others in use. What is no item counts for database 0.
+    pub(crate) fn totals_by_database(&self) -> SortedMap<Database, Totals> {
+        let (mut all, mut first) = (SortedMap::<_, Totals>::new(), self.totals);
         // Each bucket that is looked at is a cache miss.
         let buckets = self.buckets.iter().take_while(|_| self.totals.databases > 0);
         for (database, share) in buckets.flat_map(|bucket| bucket.databases().shares()) {
-            all[usize::from(database.get())].exchange(Totals::default(), share.totals);
-            all[0].exchange(share.totals, Totals::default());
+            all.get_or_default(database).exchange(Totals::default(), share.totals);
+            first.exchange(share.totals, Totals::default());
         }
+        all.insert(Database::FIRST, first);
         all
     }
 
     pub(crate) fn keys_in(&self, database: Database) -> u64 {
-        self.totals_by_database()[usize::from(database.get())].keys as u64
+        self.totals_by_database().get(&database).map_or(0, |totals| totals.keys as u64)
     }
 
     /// The number of keys in the expiry indexes, which must agree with [`Totals::expiring`].

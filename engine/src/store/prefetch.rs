@@ -118,7 +118,7 @@ fn look_for_transactions(commands: &[(&Store, &Command)]) {
         prefetch_line(command.payload().bytes().as_ptr());
     }
     prefetch_keys(prepares.iter().flat_map(|&(store, command)| {
-        let parts = command.view().parts();
+        let parts = command.view().parts().filter(|part| part.op != Op::Receipt);
         parts.filter_map(|part| Some((store.bucket(part.slot)?, part.slot, part.key())))
     }));
 }

@@ -36,7 +36,7 @@ pub(super) type Table = HashTable<Box<Item>>;
 /// meanwhile.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Walk {
-    /// The number of a database.
+    /// The [position](Database::position) of a database.
     database: u8,
     /// The index of a slot in it.
     slot: usize,
@@ -68,7 +68,7 @@ impl Walk {
         slots: &dyn Fn(Database) -> &'a [SlotTable],
     ) -> Option<(Place, u64)> {
         self.next_slot(slots)?;
-        let found = ((Database::new(self.database)?, self.slot), self.from);
+        let found = ((Database::at_position(self.database)?, self.slot), self.from);
         self.next_part(slots).map(|_| found)
     }
 
@@ -79,13 +79,13 @@ impl Walk {
 
     /// Whether the walk has not reached a key yet.
     pub(super) fn is_before(&self, (database, slot): Place, key: &[u8]) -> bool {
-        let (there, here) = ((database.get(), slot), (self.database, self.slot));
+        let (there, here) = ((database.position(), slot), (self.database, self.slot));
         there > here || (there == here && position(key) >= self.from)
     }
 
     /// Whether the walk has left a database behind.
     pub(super) const fn is_past(&self, database: Database) -> bool {
-        self.database > database.get()
+        self.database > database.position()
     }
 
     /// Skips to the next database that has tables, if this one has no more.
@@ -94,7 +94,7 @@ impl Walk {
         slots: &dyn Fn(Database) -> &'a [SlotTable],
     ) -> Option<&'a SlotTable> {
         loop {
-            if let Some(table) = slots(Database::new(self.database)?).get(self.slot) {
+            if let Some(table) = slots(Database::at_position(self.database)?).get(self.slot) {
                 return Some(table);
             }
             *self = Self { database: self.database + 1, slot: 0, from: 0 };

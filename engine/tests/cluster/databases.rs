@@ -16,24 +16,24 @@ use crate::values::long;
 /// Keys of each database: with them a bucket needs many parts and pieces.
 const KEYS: u32 = 2000;
 
-fn command(cluster: &Cluster, database: u8, line: &str) -> Command {
+pub(super) fn command(cluster: &Cluster, database: u8, line: &str) -> Command {
     let args: Vec<_> = line.split(' ').map(str::as_bytes).collect();
-    let selection = Selection::of(Database::new(database).unwrap());
+    let selection = Selection::of(Database::numbered(database).unwrap());
     decode_in(selection, lookup(args[0]).unwrap(), &args, cluster.wall()).unwrap()
 }
 
-fn send(cluster: &mut Cluster, node: u32, database: u8, line: &str) -> Token {
+pub(super) fn send(cluster: &mut Cluster, node: u32, database: u8, line: &str) -> Token {
     let command = command(cluster, database, line);
     submit(cluster, node, command)
 }
 
-fn call(cluster: &mut Cluster, node: u32, database: u8, line: &str) -> String {
+pub(super) fn call(cluster: &mut Cluster, node: u32, database: u8, line: &str) -> String {
     let token = send(cluster, node, database, line);
     show(&cluster.wait(token))
 }
 
 /// Sends each line to node 1, in its database, and compares the start of the reply.
-fn check(cluster: &mut Cluster, cases: &[(u8, &str, &str)]) {
+pub(super) fn check(cluster: &mut Cluster, cases: &[(u8, &str, &str)]) {
     for &(database, line, want) in cases {
         let got = call(cluster, 1, database, line);
         assert!(got.starts_with(want), "{line} in database {database}: {got}");

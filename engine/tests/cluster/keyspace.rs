@@ -275,15 +275,15 @@ fn due_keys_leave_in_batches() {
     let mut cluster = Cluster::new(options);
     cluster.wait_for_leaders();
     let at = addr(1, 0);
-    for n in 0..4000 {
+    for n in 0..16_000 {
         cluster.submit(at, &[b"SET", format!("k{n}").as_bytes(), b"v", b"PX", b"1000"]);
     }
     cluster.assert_replicas_agree();
-    assert_eq!(cluster.call(at, "DBSIZE"), Reply::Integer(4000));
+    assert_eq!(cluster.call(at, "DBSIZE"), Reply::Integer(16_000));
     let last = |c: &Cluster| c.core(at).group_status(GroupId::new(0)).unwrap().last;
     let before = last(&cluster);
     cluster.advance_wall(1001);
-    let mut keys = 4000;
+    let mut keys = 16_000;
     let mut steps = 0;
     while keys > 0 {
         assert!(steps < 2000, "{keys} keys are left after {steps} steps");
@@ -291,16 +291,16 @@ fn due_keys_leave_in_batches() {
         cluster.step();
         steps += 1;
         let now = cluster.core(at).keys_hosted();
-        assert!(keys - now <= 512 + 16, "{} keys at once", keys - now);
+        assert!(keys - now <= 4096 + 16, "{} keys at once", keys - now);
         assert!(last(&cluster) <= entries.next(), "one batch at a time");
         keys = now;
     }
     let batches = last(&cluster).since(before);
-    assert!((8..=12).contains(&batches), "{batches} batches");
+    assert!((4..=6).contains(&batches), "{batches} batches");
     // One per tick, not one per look at the clock.
-    assert!(steps <= 16 * 10, "{steps} steps");
+    assert!(steps <= 12 * 10, "{steps} steps");
     cluster.assert_replicas_agree();
-    assert_eq!(cluster.core(at).stats().keys_expired, 4000);
+    assert_eq!(cluster.core(at).stats().keys_expired, 16_000);
 }
 
 fn cold(seed: u64) -> Cluster {

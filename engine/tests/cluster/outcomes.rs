@@ -39,11 +39,11 @@ fn one_shard(spares: u32) -> Cluster {
     cluster
 }
 
-fn leader(cluster: &Cluster) -> u32 {
+pub(super) fn leader(cluster: &Cluster) -> u32 {
     cluster.leader(0).unwrap().node.get()
 }
 
-fn follower(cluster: &Cluster) -> u32 {
+pub(super) fn follower(cluster: &Cluster) -> u32 {
     leader(cluster) % 3 + 1
 }
 
@@ -64,16 +64,38 @@ fn replicate(cluster: &mut Cluster, node: u32, line: &str) -> Token {
     token
 }
 
-fn wait_for_next_leader(cluster: &mut Cluster, old: u32) {
+pub(super) fn wait_for_next_leader(cluster: &mut Cluster, old: u32) {
     assert!(cluster.run_until(100 * TICK, |it| it.leader(0).is_some_and(|at| at != addr(old, 0))));
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Failure {
+pub(super) enum Failure {
     Killed,
     Paused,
     /// It goes on leading, but its answers are lost.
     LinkBroken,
+}
+
+impl Failure {
+    /// The leader `old` fails, as a client's `node` sees it.
+    pub(super) fn begin(self, cluster: &mut Cluster, old: u32, node: u32) {
+        match self {
+            Self::Killed => cluster.kill(old),
+            Self::Paused => cluster.pause(old, true),
+            Self::LinkBroken => cluster.cut(old, node),
+        }
+        cluster.heal();
+    }
+
+    pub(super) fn end(self, cluster: &mut Cluster, old: u32) {
+        match self {
+            Self::Killed => cluster.start(old),
+            Self::Paused => cluster.pause(old, false),
+            Self::LinkBroken => {}
+        }
+        cluster.wait_for_leaders();
+        cluster.run(25 * TICK);
+    }
 }
 
 /// Begins each kind of write on a connection of its own. Returns them with their true replies.
@@ -128,23 +150,12 @@ fn writes_get_their_true_replies(failure: Failure) {
         let count = |it: &Cluster| it.core(addr(node, 0)).stats().forwards_resolved;
         let (before, writes) = (count(&cluster), write_all_kinds(&mut cluster, node, round));
         cluster.run(round / 2);
-        match failure {
-            Failure::Killed => cluster.kill(old),
-            Failure::Paused => cluster.pause(old, true),
-            Failure::LinkBroken => cluster.cut(old, node),
-        }
-        cluster.heal();
+        failure.begin(&mut cluster, old, node);
         for (token, reply) in writes {
             assert_eq!(show(&cluster.wait(token)), reply, "untrue reply in round {round}");
         }
         resolved += count(&cluster) - before;
-        match failure {
-            Failure::Killed => cluster.start(old),
-            Failure::Paused => cluster.pause(old, false),
-            Failure::LinkBroken => {}
-        }
-        cluster.wait_for_leaders();
-        cluster.run(25 * TICK);
+        failure.end(&mut cluster, old);
     }
     assert!(resolved > 4 * STEPS, "only {resolved} writes were in doubt");
     assert_eq!(call(&mut cluster, 1, "MGET single batch run multi"), "[$24 $48 $48 $48]");

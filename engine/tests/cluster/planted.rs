@@ -147,6 +147,26 @@ fn outcomes_find_planted_bugs() {
     ]);
 }
 
+#[test]
+fn leader_execution_finds_planted_bugs() {
+    use crate::leader_execution::*;
+    let same_keys = crate::colocated::commands_and_scripts_see_the_same_keys;
+    let killed = delegations_are_answered_when_the_leader_is_killed;
+    let no_job = a_deposed_leader_does_not_answer_that_there_is_no_job;
+    let old_time = what_a_deposed_leader_has_computed_by_its_time_is_not_committed;
+    let resolved = a_delegation_that_was_resolved_as_not_executed_never_is;
+    let too_long = a_script_that_is_too_long_for_a_core_leaves_nothing_there;
+    check(&[
+        (Bug::HeaderKeepsNameSlot, same_keys as fn(), "disagree"),
+        (Bug::ResolveAsksOneBucket, killed, "untrue"),
+        (Bug::ReceiptSaysOk, killed, "untrue"),
+        (Bug::UnwrittenBatchUnconfirmed, no_job, "stale"),
+        (Bug::CommitOutlivesTerm, old_time, "goes back"),
+        (Bug::FenceCheckedOnArrival, resolved, "twice"),
+        (Bug::OverrunKeepsCopies, too_long, "half of it"),
+    ]);
+}
+
 /// Those that the simulator finds rarely or never.
 #[test]
 fn transactions_find_planted_bugs() {

@@ -9,6 +9,7 @@ mod changes;
 mod collections;
 mod draw_backups;
 mod draw_collections;
+mod draw_colocated;
 mod draw_pipelines;
 mod draw_sessions;
 mod draw_steps;
@@ -299,6 +300,8 @@ pub struct Plan {
     pub pipelines: Option<PipelinePlan>,
     /// Steps and pieces have a few rows.
     pub has_small_steps: bool,
+    /// Most key sets are in colocated databases.
+    pub has_colocation: bool,
 }
 
 impl Fault {
@@ -501,6 +504,7 @@ impl Plan {
             transactions: None,
             collections: None,
             has_small_steps: false,
+            has_colocation: false,
             backups: None,
             pipelines: None,
         }
@@ -585,6 +589,7 @@ impl fmt::Display for Plan {
         self.transactions.iter().try_for_each(|it| write!(f, "; {it}"))?;
         self.collections.iter().try_for_each(|it| write!(f, "; {it}"))?;
         f.write_str(if self.has_small_steps { "; small steps" } else { "" })?;
+        f.write_str(if self.has_colocation { "; colocated databases" } else { "" })?;
         self.backups.iter().try_for_each(|it| write!(f, "; {it}"))?;
         self.pipelines.iter().try_for_each(|it| write!(f, "; {it}"))?;
         self.sessions.iter().try_for_each(|sessions| write!(f, "; {sessions}"))

@@ -57,6 +57,9 @@ pub enum Profile {
     /// One of the short profiles with transactions, chosen per seed, with steps and pieces of a few
     /// rows. So most commands are large.
     Large,
+    /// One of the short profiles with transactions, chosen per seed, with most keys in colocated
+    /// databases, whole and split.
+    Colocated,
 }
 
 impl Profile {

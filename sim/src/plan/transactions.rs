@@ -6,6 +6,8 @@ use super::{Fault, MS, Plan, Profile};
 use crate::queue::Micros;
 use crate::rng::Rng;
 
+const DECLINED: &[Option<f64>] = &[None, Some(0.0), Some(0.0), Some(0.02), Some(0.02), Some(0.2)];
+
 /// Parameters of the clients with transactions, which come on top of the other clients.
 #[derive(Clone, Copy, Debug)]
 pub struct TransactionPlan {
@@ -19,6 +21,8 @@ pub struct TransactionPlan {
     pub think: Micros,
     /// Mean time that a script runs.
     pub script_time: Micros,
+    /// Share of the scripts that a core declines in each way; none if cores run no scripts.
+    pub declined: Option<f64>,
     /// Share of attempts that their client may give up before the reply comes.
     pub impatience: f64,
     /// The fault that is aimed at the steps of transactions, whatever the other faults are.
@@ -64,6 +68,7 @@ impl Plan {
             sets: rng.between(1, 3) as usize,
             think: *rng.pick(&[3, 15, 40]) * MS,
             script_time: *rng.pick(&[100, 2 * MS, 20 * MS]),
+            declined: *Rng::new(self.seed, "short scripts").pick(DECLINED),
             impatience: *rng.pick(&[0.0, 0.05, 0.3]),
             threat,
             threatened,

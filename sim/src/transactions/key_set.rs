@@ -1,7 +1,8 @@
 //! A few keys that transactions use together. No transaction uses two sets, so each set has a
 //! history of its own.
 
-use coracle_engine::{BucketId, ClusterMap, SlotId};
+use coracle_engine::command::Selection;
+use coracle_engine::{BucketId, ClusterMap, Database, SlotId};
 use coracle_raft::GroupId;
 
 use crate::rng::Rng;
@@ -84,7 +85,9 @@ impl Kind {
 }
 
 pub(super) struct KeySet {
+    pub(super) number: usize,
     pub(super) kind: Kind,
+    pub(super) database: Database,
     pub(super) names: Vec<Vec<u8>>,
     /// The shard of each key.
     pub(super) groups: Vec<GroupId>,
@@ -98,11 +101,12 @@ impl KeySet {
     pub(super) fn draw(
         number: usize,
         mut kind: Kind,
+        database: Database,
         (fewest, most): (u64, u64),
         map: &ClusterMap,
         rng: &mut Rng,
     ) -> Self {
-        let bucket_of = |name: &[u8]| map.bucket_of(SlotId::of_key(name));
+        let bucket_of = |name: &[u8]| map.bucket_of(SlotId::of_key(&database.key(name)));
         let first = bucket_of(&rng.next().to_le_bytes());
         let spread = rng.below(if matches!(kind, Kind::Collections(_)) { 6 } else { 10 });
         let fits = |bucket: BucketId| match spread {
@@ -117,7 +121,16 @@ impl KeySet {
         if let Kind::Collections(Collections { types, are_queues: true, .. }) = &mut kind {
             types[names.len() - 1] = Type::Hash;
         }
-        Self { kind, names, groups, history: Vec::new(), is_open: false }
+        Self { number, kind, database, names, groups, history: Vec::new(), is_open: false }
+    }
+
+    pub(super) const fn selection(&self) -> Selection {
+        if self.database.is_colocated() { Selection::of(self.database) } else { Selection::CLUSTER }
+    }
+
+    /// One of its keys, as shards and backups have it.
+    pub(super) fn stored(&self, key: Key) -> Vec<u8> {
+        self.database.key(&self.names[key]).into_owned()
     }
 
     pub(super) fn all(&self) -> Vec<Key> {
@@ -179,9 +192,28 @@ impl KeySet {
     }
 }
 
-/// Whether a key is one of some set.
-pub(crate) fn is_in_a_set(name: &[u8]) -> bool {
-    name.starts_with(PREFIX.as_bytes())
+/// Draws the database of a set. Few are in use, so that sets share them: mostly the first with two
+/// buckets of one shard, and the first with two shards.
+pub(super) fn draw_database(map: &ClusterMap, rng: &mut Rng) -> Database {
+    let has_two_buckets = |database: &Database| {
+        let bucket = |slot| SlotId::new(slot).map(|slot| map.bucket_of(slot));
+        bucket(database.slots().start) != bucket(database.slots().end - 1)
+    };
+    let with_shards = |count| {
+        let mut all = Database::colocated().filter(has_two_buckets);
+        all.find(|&database| map.groups_of_database(database).count() == count)
+    };
+    let drawn = match rng.below(10) {
+        0 => Some(Database::FIRST),
+        1..4 => with_shards(2),
+        _ => with_shards(1),
+    };
+    drawn.or_else(|| Database::colocated().last()).expect("there are 64")
+}
+
+/// Whether a stored key is one of some set.
+pub(crate) fn is_in_a_set(key: &[u8]) -> bool {
+    Database::split(key).1.starts_with(PREFIX.as_bytes())
 }
 
 #[cfg(test)]
@@ -191,7 +223,15 @@ mod tests {
     #[test]
     fn an_audit_needs_all_accounts_and_their_total() {
         let (names, groups) = (vec![Vec::new(); 2], Vec::new());
-        let bank = KeySet { kind: Kind::Bank, names, groups, history: Vec::new(), is_open: true };
+        let bank = KeySet {
+            number: 0,
+            kind: Kind::Bank,
+            database: Database::FIRST,
+            names,
+            groups,
+            history: Vec::new(),
+            is_open: true,
+        };
         let audit = |keys: &[Key], balances: &[i64]| {
             let values = balances.iter().map(|&it| Some(Value::Number(it))).collect();
             bank.audit(&[Command::MGet(keys.to_vec())], &[Answer::Values(values)])

@@ -7,6 +7,7 @@ pub(crate) mod pipelines;
 mod queue_workload;
 mod replies;
 pub(crate) mod scripts;
+pub(crate) mod short_scripts;
 mod traffic;
 mod verdict;
 mod waiters;

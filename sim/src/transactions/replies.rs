@@ -203,6 +203,11 @@ impl World {
         let (set, counters) = (&mut self.transactions.sets[request.set], &mut self.counters);
         let (writes, spans) = (transaction.writes(), set.spans_shards(&transaction));
         counters.count_answer(writes);
+        if set.database.is_colocated() {
+            let is_split = self.map.groups_of_database(set.database).count() > 1;
+            counters.colocated_whole += u64::from(!is_split);
+            counters.colocated_split += u64::from(is_split);
+        }
         counters.cross_shard_writes += u64::from(spans && writes);
         counters.cross_shard_reads += u64::from(spans && !writes);
         let calls = transaction.commands.iter().filter(|it| matches!(it, Command::Call(_)));

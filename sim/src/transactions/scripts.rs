@@ -1,6 +1,6 @@
-//! The scripts of the simulator, in place of Lua: a body is the name of a Rust function.
+//! The scripts of the simulator, in place of Lua: a body begins with the name of a Rust function.
 
-use coracle_engine::command::{self, Command, Script};
+use coracle_engine::command::{Command, Script, Selection, decode_in, lookup};
 use coracle_engine::{Reply, WallMillis, Workspace};
 
 pub(super) const TRANSFER: &str = "transfer";
@@ -11,21 +11,26 @@ const CALL_AND_DIE: &str = "call and die";
 /// The reply of [`CALL_AND_DIE`].
 pub(super) const KILLED: &str = "ERR the script was killed";
 
-/// The arguments of an `EVAL`.
-pub(super) fn eval(body: &str, keys: &[Vec<u8>], args: &[Vec<u8>]) -> Vec<Vec<u8>> {
+/// Executes a command for a script.
+type Call<'a> = dyn FnMut(&[&[u8]]) -> Reply + 'a;
+
+/// The arguments of an `EVAL`. Cores remember what a body has needed, so each set has its own.
+pub(super) fn eval(name: &str, set: usize, keys: &[Vec<u8>], args: &[Vec<u8>]) -> Vec<Vec<u8>> {
+    let body = format!("{name}#{set}");
     [&[b"EVAL".to_vec(), body.into(), decimal(keys.len() as i64)], keys, args].concat()
 }
 
 /// A script that calls these commands.
 pub(super) fn calling(
     commands: &[Vec<Vec<u8>>],
+    set: usize,
     keys: &[Vec<u8>],
     is_read_only: bool,
     is_killed: bool,
 ) -> Vec<Vec<u8>> {
     let counted = |args: &Vec<Vec<u8>>| [&[decimal(args.len() as i64)], &args[..]].concat();
     let args: Vec<_> = commands.iter().flat_map(counted).collect();
-    let mut script = eval(if is_killed { CALL_AND_DIE } else { CALL }, keys, &args);
+    let mut script = eval(if is_killed { CALL_AND_DIE } else { CALL }, set, keys, &args);
     if is_read_only {
         script[0] = b"EVAL_RO".to_vec();
     }
@@ -33,33 +38,43 @@ pub(super) fn calling(
 }
 
 /// Decodes a command as a node does, which takes scripts apart by itself.
-pub(crate) fn decode(args: &[&[u8]], at: WallMillis) -> Result<Command, Reply> {
+pub(crate) fn decode(
+    selection: Selection,
+    args: &[&[u8]],
+    at: WallMillis,
+) -> Result<Command, Reply> {
     let [name @ (b"EVAL" | b"EVAL_RO"), body, count, rest @ ..] = args else {
-        return command::decode(args, at);
+        let spec = lookup(args[0]).expect("clients send known commands");
+        return decode_in(selection, spec, args, at);
     };
     let (keys, args) = rest.split_at(length(count));
-    let is_read_only = *name == b"EVAL_RO";
-    command::script(body, keys, args, is_read_only, at)
+    let (keys, args, is_read_only) = (keys.to_vec(), args.to_vec(), *name == b"EVAL_RO");
+    Script { body, keys, args, is_read_only }.command_in(selection, 0)
+}
+
+pub(crate) fn run_in_job(script: Script<'_>, keys: &mut Workspace) -> Result<Reply, Reply> {
+    run(&script, &mut |args| keys.call(args))
 }
 
 /// Runs a script. An error drops its writes.
-pub(crate) fn run(script: &Script<'_>, keys: &mut Workspace) -> Result<Reply, Reply> {
-    let body = str::from_utf8(script.body).unwrap_or_default();
+pub(super) fn run(script: &Script<'_>, call: &mut Call<'_>) -> Result<Reply, Reply> {
+    let (body, _) = str::from_utf8(script.body).ok().and_then(|it| it.split_once('#')).unzip();
+    let body = body.unwrap_or_default();
     match (body, &script.keys[..], &script.args[..]) {
         (TRANSFER, [from, to], [amount]) => {
-            let balance = value(keys, from).and_then(|bytes| number(&bytes));
+            let balance = value(call, from).and_then(|bytes| number(&bytes));
             let is_covered = balance >= number(amount);
             if is_covered {
-                keys.call(&[b"DECRBY", from, amount]);
-                keys.call(&[b"INCRBY", to, amount]);
+                call(&[b"DECRBY", from, amount]);
+                call(&[b"INCRBY", to, amount]);
             }
             Ok(Reply::Integer(is_covered.into()))
         }
         (MIRROR, [from, to], []) => {
-            let value = value(keys, from);
+            let value = value(call, from);
             match &value {
-                Some(value) => keys.call(&[b"SET", to, value]),
-                None => keys.call(&[b"DEL", to]),
+                Some(value) => call(&[b"SET", to, value]),
+                None => call(&[b"DEL", to]),
             };
             Ok(value.map_or(Reply::Null, Reply::Bulk))
         }
@@ -68,7 +83,7 @@ pub(crate) fn run(script: &Script<'_>, keys: &mut Workspace) -> Result<Reply, Re
             while let [count, more @ ..] = rest {
                 let command;
                 (command, rest) = more.split_at(length(count));
-                match keys.call(command) {
+                match call(command) {
                     // Collections and undeclared keys wait for the end of an upgrade.
                     Reply::Error(text) if text.starts_with("TRYAGAIN") => {
                         return Err(Reply::Error(text));
@@ -82,8 +97,8 @@ pub(crate) fn run(script: &Script<'_>, keys: &mut Workspace) -> Result<Reply, Re
     }
 }
 
-fn value(keys: &mut Workspace, key: &[u8]) -> Option<Vec<u8>> {
-    match keys.call(&[b"GET", key]) {
+fn value(call: &mut Call<'_>, key: &[u8]) -> Option<Vec<u8>> {
+    match call(&[b"GET", key]) {
         Reply::Bulk(bytes) => Some(bytes),
         Reply::Value(slice) => Some(slice.bytes().to_vec()),
         Reply::Null => None,

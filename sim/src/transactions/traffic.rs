@@ -1,9 +1,9 @@
 //! The traffic of clients with transactions: new requests, watches, retries and repeats.
 
 use coracle_engine::command::{SessionLimits, SessionTag};
-use coracle_engine::{Job, Via};
+use coracle_engine::{Database, Job, Via};
 
-use super::key_set::{KeySet, Kind, Type};
+use super::key_set::{KeySet, Kind, Type, draw_database};
 use super::workload::Workload;
 use super::{Awaited, Request, Watch};
 use crate::arrival::Arrival;
@@ -199,7 +199,10 @@ impl World {
     /// Adds a set with a number of keys in this inclusive range.
     pub(super) fn add_set(&mut self, kind: Kind, keys: (u64, u64)) -> usize {
         let number = self.transactions.sets.len();
-        self.transactions.sets.push(KeySet::draw(number, kind, keys, &self.map, &mut self.rng));
+        let (map, rng) = (&self.map, &mut self.rng);
+        let database =
+            if self.plan.has_colocation { draw_database(map, rng) } else { Database::FIRST };
+        self.transactions.sets.push(KeySet::draw(number, kind, database, keys, map, rng));
         number
     }
 

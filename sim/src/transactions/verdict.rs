@@ -178,6 +178,8 @@ fn parts(op: &KeyspaceOp, set: &KeySet) -> Vec<Transaction> {
             let groups: BTreeSet<_> = set.groups.iter().copied().collect();
             groups.into_iter().map(|group| part(Command::Clear(of(group)), Answer::Ok)).collect()
         }
+        // Those clients list database 0.
+        _ if set.database.is_colocated() => Vec::new(),
         Did::List(names) => keys.map(|key| look(key, names)).collect(),
         // A backup is in the history of the set already, as one transaction.
         Did::Read(_) => Vec::new(),

@@ -42,16 +42,24 @@ impl Request {
                 Some(Pipeline::Connection { .. }) => some[call_ns % 4],
                 None => some[call_ns / 1000 % 4],
             };
-            commands =
-                vec![scripts::calling(&commands, &names[..declared], is_read_only, is_killed)];
+            commands = vec![scripts::calling(
+                &commands,
+                set.number,
+                &names[..declared],
+                is_read_only,
+                is_killed,
+            )];
         }
-        let guard = |&(key, version): &(Key, i64)| Watched { key: set.names[key].clone(), version };
+        let guard = |&(key, version): &(Key, i64)| Watched { key: set.stored(key), version };
         let mut watched: Vec<_> = self.watched.iter().map(guard).collect();
         if self.attempts > 0 && !watched.is_empty() {
-            watched = vec![Watched { key: names[0].clone(), version: DISCARD_VERSION }];
+            watched = vec![Watched {
+                key: set.database.key(&names[0]).into_owned(),
+                version: DISCARD_VERSION,
+            }];
         }
         let form = if self.shape == Shape::Multi { Form::Transaction } else { Form::Write };
-        Attempt { form, tag, key: names[0].clone(), commands, watched }
+        Attempt { selection: set.selection(), form, tag, key: names[0].clone(), commands, watched }
     }
 
     /// Decodes a reply into an answer per command; `None` if it has the wrong type.
@@ -73,7 +81,8 @@ impl Request {
 
 impl KeySet {
     pub(super) fn watch(&self, keys: &[Key]) -> Attempt {
-        Attempt::plain(&self.on_keys("WATCH", keys).iter().map(Vec::as_slice).collect::<Vec<_>>())
+        let commands = vec![self.on_keys("WATCH", keys)];
+        Attempt { selection: self.selection(), commands, ..Attempt::plain(&[]) }
     }
 
     /// A command whose arguments are keys.
@@ -92,7 +101,9 @@ impl KeySet {
             let expiry = millis(ttl).map_or(Vec::new(), |ms| vec![b"PX".to_vec(), ms]);
             with("SET", [vec![bytes(value)], expiry, rest].concat())
         };
-        let script = |body, rest: Args| scripts::eval(body, &self.on_keys("", &keys)[1..], &rest);
+        let script = |body, rest: Args| {
+            scripts::eval(body, self.number, &self.on_keys("", &keys)[1..], &rest)
+        };
         match *command {
             Command::Get(_) => with("GET", Vec::new()),
             Command::Set(_, value, ttl) => set(value, ttl, Vec::new()),

@@ -99,7 +99,8 @@ fn transfer(header: Header, source: (Database, &[u8]), target: (Database, &[u8])
     if source == target {
         return Err(CommandError::other("source and destination objects are the same"));
     }
-    Ok(header.encode(&[&stored_key(source.0, source.1)?, &stored_key(target.0, target.1)?]))
+    let (source, target) = (stored_key(source.0, source.1)?, stored_key(target.0, target.1)?);
+    Ok(header.on(&source).encode(&[&source, &target]))
 }
 
 /// `OBJECT ENCODING | REFCOUNT | IDLETIME | FREQ key`, and `OBJECT HELP`.

@@ -4,6 +4,7 @@
 //!                  ┌─ questions ─┐   ┌► Verifying               nothing changes, and no locks
 //!  [Locking] ─► Fetching ─► Evaluating ─► Applying               one shard
 //!                  Listing ◄─────┘   └► Preparing ─► Deciding   several, or a session
+//!  Delegating                                                    one shard, led elsewhere
 //! ```
 //!
 //! An attempt that fails puts its commands back into their queue. It waits only for the locks that
@@ -22,58 +23,24 @@ use crate::command::transaction_id::TransactionId;
 use crate::command::two_phase;
 use crate::command::{Access, Command};
 use crate::core::context::Context;
-use crate::core::coordinator::decision_delivery::DecisionDelivery;
 use crate::core::coordinator::guests::WHOLE_RUN;
 use crate::core::coordinator::large_state::Window;
 use crate::core::coordinator::plan::{Plan, ShardKeys};
 use crate::core::coordinator::queues::{QueueId, Queued, Queues, SHORT_RUN};
 use crate::core::coordinator::reading::Reading;
+use crate::core::coordinator::shared_state::Shared;
 use crate::core::outages::has_leader;
+use crate::execute::fetch::ShardState;
 use crate::execute::passes::{Evaluation, Executed};
 use crate::group::long_transactions::RENEWAL_TICKS;
 use crate::planted::{Bug, planted};
 use crate::reply::ErrorKind;
 use crate::request::{Origin, Task, TaskOutcome, read_lost};
 use crate::sorted::SortedMap;
-use crate::store::stable_hash;
-use crate::{FeatureLevel, Job, Publication, ReadMode, Reply, SlotId, Token};
+use crate::{FeatureLevel, ReadMode, Reply, SlotId};
 
 /// Conflicts after which a command locks all keys that it knows.
 const UNLOCKED_ATTEMPTS: u32 = 3;
-
-/// The state that all attempts of a core share.
-#[derive(Debug, Default)]
-pub(super) struct Shared {
-    /// Distinguishes its transaction ids from those of other cores, and from those before a
-    /// restart.
-    pub(super) name: u64,
-    /// The highest number of a transaction id that it has used, or knows to be refused.
-    pub(super) txn_number: u64,
-    /// The next microsecond that no script has been told.
-    pub(super) next_time_us: u64,
-    /// Bytes that the other attempts have fetched.
-    pub(super) fetched_bytes: usize,
-    /// Shards that are fetched from this node's replica, as a collection was too large to be sent.
-    /// Each with the tick at which its leader is tried again.
-    pub(super) local_until: SortedMap<GroupId, u64>,
-    pub(super) decisions: DecisionDelivery,
-    pub(super) jobs: Vec<Job>,
-    pub(super) publications: Vec<(Token, (usize, Publication))>,
-    /// See [`Core::publication_steps`](crate::Core::publication_steps).
-    pub(super) publication_steps: Vec<usize>,
-}
-
-impl Shared {
-    /// The first of `count` microseconds for `TIME`. Scripts use them as unique names, so a core
-    /// repeats none, and begins at a random place in each millisecond.
-    pub(super) fn time_us(&mut self, wall: u64, count: u64) -> u64 {
-        let now = wall * 1000 + stable_hash(&self.txn_number.to_le_bytes(), self.name) % 500;
-        let was_set_back = self.next_time_us > now + 1_000_000;
-        let first = if was_set_back { now } else { now.max(self.next_time_us) };
-        self.next_time_us = first + count;
-        first
-    }
-}
 
 /// The state that an attempt borrows for one step.
 pub(super) struct Work<'a> {
@@ -100,6 +67,8 @@ pub(super) enum Stage {
     Inquiring,
     /// Its command is refused, unless its session has a reply.
     Recalling,
+    /// The leader of its shard executes the batch.
+    Delegating,
     /// It has no commands any more. Answers may still come.
     Over,
 }
@@ -128,6 +97,9 @@ pub(super) enum Ask {
     },
     /// A request of the planner of a large command.
     Large(Command),
+    /// A read that only shows that this core still leads a shard.
+    Confirmation,
+    Delegation,
     /// A decision, an inquiry or a recall.
     Outcome,
 }
@@ -147,6 +119,8 @@ pub(super) enum Failure {
 pub(super) struct Attempt {
     pub(super) id: u64,
     pub(super) queue: QueueId,
+    /// That is a shared queue.
+    pub(super) is_shared: bool,
     /// The tick of its last request, how long guests wait for the answers, and the longest wait.
     pub(super) asked_at: u64,
     pub(super) patience_ticks: u64,
@@ -156,6 +130,8 @@ pub(super) struct Attempt {
     pub(super) txn_id: TransactionId,
     /// The keys that it locks before it fetches.
     pub(super) locks: Vec<ShardKeys>,
+    /// The shard in which it has latches.
+    pub(super) latched: Option<GroupId>,
     /// The shards that may have locks of it.
     pub(super) involved: SortedMap<GroupId, SlotId>,
     /// The shards that the decision itself does not reach in full.
@@ -174,13 +150,19 @@ pub(super) struct Attempt {
 }
 
 impl Attempt {
-    pub(super) fn new(id: u64, queue: QueueId, batch: Vec<Queued>, shared: &mut Shared) -> Self {
+    pub(super) fn new(
+        id: u64,
+        (queue, is_shared): (QueueId, bool),
+        batch: Vec<Queued>,
+        shared: &mut Shared,
+    ) -> Self {
         shared.txn_number += 1;
         let (number, coordinator) = (shared.txn_number, shared.name);
         let txn_id = TransactionId { number, coordinator, decider: batch[0].task.command.slot() };
         Self {
             id,
             queue,
+            is_shared,
             asked_at: 0,
             patience_ticks: 0,
             waited_ticks: 0,
@@ -190,6 +172,7 @@ impl Attempt {
             stage: Stage::Locking,
             txn_id,
             locks: Vec::new(),
+            latched: None,
             involved: SortedMap::new(),
             participants: Vec::new(),
             asks: Vec::new(),
@@ -215,6 +198,12 @@ impl Attempt {
         self.batch[0].task.command.has_tag()
     }
 
+    /// The shard of all its commands, if they are known to need no other.
+    pub(super) fn only_shard(&self) -> Option<GroupId> {
+        let group = *self.batch.first()?.groups.first()?;
+        self.batch.iter().all(|command| command.is_only_in(group)).then_some(group)
+    }
+
     pub(super) fn declared(&self) -> Plan<'_> {
         let mut plan = Plan::default();
         self.batch.iter().for_each(|it| plan.add_declared(&it.task.command));
@@ -225,7 +214,8 @@ impl Attempt {
         if self.window.is_some() {
             return self.begin_large(work);
         }
-        let needs_turnstile = self.needs_turnstile(work);
+        let (needs_turnstile, latches_suffice) =
+            (self.needs_turnstile(work), self.latches_suffice(work));
         let (queue, first) = (work.queues.get(self.queue), &self.batch[0]);
         let mut plan = Plan::default();
         match &first.ending {
@@ -240,6 +230,7 @@ impl Attempt {
                 plan.add_all(&queue.known);
                 plan.add_all(queue.lock_set.keys());
             }
+            None if latches_suffice => {}
             None => plan.add_all(queue.lock_set.keys()),
         }
         let mut locks = plan.into_shards(&work.ctx.config.map);
@@ -278,15 +269,26 @@ impl Attempt {
     }
 
     pub(super) fn ask(&mut self, ask: Ask, command: Command, work: &mut Work<'_>) {
-        let origin = Origin::Coordinated { id: self.id, request: self.asks.len() };
-        self.asks.push(Some((work.ctx.config.map.group_of_slot(command.slot()), ask)));
+        let group = work.ctx.config.map.group_of_slot(command.slot());
+        // What was read without a round counts only if its leader still leads.
+        let term = match ask {
+            Ask::Vote { .. } if planted(Bug::CommitOutlivesTerm) => None,
+            Ask::Fetch { .. } | Ask::Vote { .. } | Ask::Confirmation => {
+                self.reading.own.term(group)
+            }
+            _ => None,
+        };
+        let is_pipelined = term.is_some() && self.stage == Stage::Fetching;
+        let origin = Origin::Coordinated { id: self.id, request: self.asks.len(), term };
+        self.asks.push(Some((group, ask)));
         self.unanswered += 1;
         (self.asked_at, self.patience_ticks) =
             (work.ctx.ticks, work.queues.sharing.patience_ticks());
         let read_mode =
             if command.is_local_fetch() { ReadMode::AnyReplica } else { ReadMode::Leader };
         let at = self.batch[self.batch.len() - 1].task.at;
-        work.tasks.push(Task { read_mode, ..Task::new(origin, command, at, work.ctx.deadline()) });
+        let task = Task::new(origin, command, at, work.ctx.deadline());
+        work.tasks.push(Task { read_mode, is_pipelined, ..task });
     }
 
     /// Handles the answer to a request.
@@ -314,8 +316,12 @@ impl Attempt {
             (Ask::Large(request), _) => return self.large_answered(request, outcome, work),
             (Ask::Outcome, Stage::Recalling) => return self.recalled(outcome, work),
             (Ask::Outcome, _) => return self.decided(outcome, work),
-            (Ask::Vote { .. }, Stage::Applying) if outcome.is_unknown() => {
+            (Ask::Vote { .. }, Stage::Applying) | (Ask::Delegation, _) if outcome.is_unknown() => {
                 return self.fail(&outcome, work);
+            }
+            (Ask::Delegation, _) => return self.delegation_answered(outcome, work),
+            (Ask::Confirmation, _) => {
+                outcome.parse(|it| ShardState::parse(it, 1)).map(drop).map_err(Failure::Refused)
             }
             (Ask::Vote { was_locked, .. }, _) => self.take_vote(group, was_locked, outcome, work),
             (Ask::Fetch { shard, .. }, Stage::Verifying) => self.take_versions(&shard, outcome),
@@ -328,10 +334,7 @@ impl Attempt {
             }
         };
         self.note_failure(result.err());
-        if self.unanswered == 0 {
-            self.asks.clear();
-            self.end_stage(work);
-        }
+        self.end_stage_if_answered(work);
     }
 
     /// Keeps the failure that says most.
@@ -347,7 +350,11 @@ impl Attempt {
         };
     }
 
-    fn end_stage(&mut self, work: &mut Work<'_>) {
+    pub(super) fn end_stage_if_answered(&mut self, work: &mut Work<'_>) {
+        if self.unanswered > 0 {
+            return;
+        }
+        self.asks.clear();
         match (self.failure.take(), self.stage) {
             (Some(Failure::Refused(refusal)), _) => self.refuse(refusal, work),
             (Some(Failure::Conflict(group)), _) => self.retry(Some(group), work),
@@ -371,6 +378,10 @@ impl Attempt {
         if planted(Bug::WatchFailsUncommitted) {
             self.answer_failed_watches(work);
         }
+        if self.reading.own.has_follower_keys {
+            // The follower may only have been behind, which no lock would mend.
+            return self.repeat_with_rounds(work);
+        }
         let shared = work.queues.get(self.queue).shared;
         if shared == Some(Access::Read) && self.stage == Stage::Verifying {
             return self.answer_unchanged(work);
@@ -392,7 +403,8 @@ impl Attempt {
             let shards = plan.into_shards(&work.ctx.config.map);
             let keys = shards.iter().find(|shard| Some(shard.group) == group).map(|it| &it.keys);
             let queue = work.queues.get(self.queue);
-            locks_all = keys.is_some_and(|keys| !queue.lock_first(keys, work.ctx.ticks));
+            let has_many = keys.is_some_and(|keys| !queue.lock_first(keys, work.ctx.ticks));
+            locks_all = has_many && self.led_shard(work.ctx).is_none();
         }
         if !known.is_empty() {
             work.queues.get(self.queue).known = known;
@@ -540,6 +552,7 @@ impl Attempt {
 
     /// Aborts what it has prepared, which it certainly has not committed.
     pub(super) fn release(&mut self, work: &mut Work<'_>) {
+        self.unlatch(work.ctx);
         let involved = mem::take(&mut self.involved).values().copied().collect();
         work.shared.decisions.abort(work.ctx, self.txn_id, involved);
     }

@@ -5,7 +5,9 @@ use std::mem;
 use coracle_raft::GroupId;
 
 use crate::command::tiny_limits::effective;
-use crate::command::two_phase::{self, AGAIN, ALLOWS_OOM, EXTENDS, RENAMES, Verdict, Vote, WAITS};
+use crate::command::two_phase::{
+    self, AGAIN, ALLOWS_OOM, EXTENDS, RECEIPTS, RENAMES, Verdict, Vote, WAITS,
+};
 use crate::command::{COMMAND_BYTES_MAX, Command};
 use crate::core::context::Context;
 use crate::core::coordinator::attempt::{Ask, Attempt, Failure, Stage, Work};
@@ -24,7 +26,9 @@ impl Attempt {
     pub(super) fn commit(&mut self, work: &mut Work<'_>) {
         let changes = &self.evaluation.as_ref().expect("a pass counts").changes;
         let renames = changes.iter().flatten().next().is_some_and(Change::renames);
-        let shards = match self.distribute(work.ctx) {
+        let receipts = self.receipts(work);
+        let has_receipts = !receipts.is_empty();
+        let shards = match self.distribute(receipts, work.ctx) {
             Ok(shards) => shards,
             Err(refusal) => return self.refuse(refusal, work),
         };
@@ -33,6 +37,23 @@ impl Attempt {
         if self.holder().is_none() && !self.has_tag() {
             // Some scripts use no key that they declare.
             self.txn_id.decider = first;
+        }
+        let needs_memory = self.evaluation.as_ref().expect("a pass counts").needs_memory;
+        let flags = u8::from(!needs_memory && level >= FeatureLevel::V6) * ALLOWS_OOM;
+        let is_there = |shard: &ShardKeys| shards.contains_key(&shard.group);
+        let is_one_entry = shards.len() == 1 && self.locks.iter().all(is_there) && !self.has_tag();
+        assert!(is_one_entry || !has_receipts, "delegated commands are in one shard");
+        if renames && !is_one_entry {
+            // Writes would follow the outcome, and their leader would not see the new size.
+            return self.refuse(TaskOutcome::Large, work);
+        }
+        if is_one_entry {
+            self.stage = Stage::Applying;
+            let flags = flags | (u8::from(renames) * RENAMES) | (u8::from(has_receipts) * RECEIPTS);
+            let apply =
+                two_phase::apply(self.holder(), flags, shards.values().next().expect("one"));
+            let was_locked = self.holder().is_some();
+            return self.ask(Ask::Vote { slot: first, was_locked }, apply, work);
         }
         let decider = map.bucket_of(self.txn_id.decider);
         let locked = self.locks.iter().flat_map(|it| &it.keys).map(|key| SlotId::of_key(key));
@@ -43,22 +64,6 @@ impl Attempt {
             participants.insert(map.group_of_slot(slot), slot);
         }
         self.participants = participants.values().copied().collect();
-        let needs_memory = self.evaluation.as_ref().expect("a pass counts").needs_memory;
-        let flags = u8::from(!needs_memory && level >= FeatureLevel::V6) * ALLOWS_OOM;
-        let is_there = |shard: &ShardKeys| shards.contains_key(&shard.group);
-        let is_one_entry = shards.len() == 1 && self.locks.iter().all(is_there) && !self.has_tag();
-        if renames && !is_one_entry {
-            // Writes would follow the outcome, and their leader would not see the new size.
-            return self.refuse(TaskOutcome::Large, work);
-        }
-        if is_one_entry {
-            self.stage = Stage::Applying;
-            let flags = flags | (u8::from(renames) * RENAMES);
-            let apply =
-                two_phase::apply(self.holder(), flags, shards.values().next().expect("one"));
-            let was_locked = self.holder().is_some();
-            return self.ask(Ask::Vote { slot: first, was_locked }, apply, work);
-        }
         self.stage = Stage::Preparing;
         // The holder of the turnstile waits for the keys that it has not locked yet. To older
         // versions, a prepare that waits has no changes.
@@ -71,6 +76,7 @@ impl Attempt {
     /// The conditions and changes of each shard.
     fn distribute(
         &mut self,
+        receipts: Vec<Command>,
         ctx: &Context,
     ) -> Result<SortedMap<GroupId, Vec<Command>>, TaskOutcome> {
         let pass = self.evaluation.as_mut().expect("a pass counts");
@@ -103,6 +109,7 @@ impl Attempt {
                 parts.extend(untouched.map(|key| two_phase::lock(key)));
             }
         }
+        receipts.into_iter().for_each(|part| shards.get_or_default(group_of(&part)).push(part));
         // Replicas would otherwise copy the nodes of the trees that they change.
         for found in self.reading.known.values_mut() {
             (found.value, found.collection, found.probed) = Default::default();

@@ -6,7 +6,8 @@ use std::mem;
 
 use crate::command::Access;
 use crate::core::coordinator::attempt::{Attempt, Stage, Work};
-use crate::core::coordinator::queues::{GUEST_BYTES_MAX, Queued, SHORT_RUN};
+use crate::core::coordinator::batching::GUEST_BYTES_MAX;
+use crate::core::coordinator::queues::{Queued, SHORT_RUN};
 
 /// All commands that wait in the pipeline go serially: another batch would end in the same way.
 pub(super) const WHOLE_RUN: usize = usize::MAX;
@@ -21,9 +22,11 @@ impl Attempt {
         self.batch.iter_mut().for_each(|command| command.dismiss(serial));
     }
 
-    /// Whether guests have waited too long for a shard. To wait in line for a lock is normal.
+    /// Whether guests have waited too long for a shard. To wait in line for a lock is normal, and
+    /// alone they would wait as long for the only shard of their queue.
     pub(super) fn is_stalled(&self, now: u64) -> bool {
         now > self.asked_at + self.patience_ticks
+            && (self.is_shared || self.only_shard().is_none())
             && !matches!(self.stage, Stage::Locking | Stage::Evaluating | Stage::Listing)
             && self.has_guests()
     }

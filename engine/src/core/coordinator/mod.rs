@@ -4,12 +4,18 @@
 //! | file | what it holds |
 //! |---|---|
 //! | `queues` | the commands that wait, and how they form batches |
+//! | `batching` | which commands may share a queue or a batch |
 //! | `placement` | which queue a command or a run joins |
 //! | `guests` | how commands leave a batch that they only share |
 //! | `sharing` | the slow shards and the contention that batches have met |
 //! | `turnstile` | how the shared batches of several cores take turns |
+//! | `shared_state` | what all attempts share |
 //! | `attempt` | one attempt at a batch: its locks, and what follows a failure |
 //! | `reading` | its fetches and passes |
+//! | `own_replicas`, `own_reads` | its reads without a round, and its latches |
+//! | `short_passes`, `script_notes` | its scripts on the core's own thread |
+//! | `delegation/` | a batch that the leader of its shard executes |
+//! | `conclusion` | how it shows that a pass has read what its keys hold |
 //! | `commit` | its prepares and its decision |
 //! | `timers` | what it does as time passes |
 //! | `large`, `large_state` | an attempt at a large command |
@@ -21,19 +27,27 @@
 //! Nothing here is durable, and what it asks of shards finds its way like any other command.
 
 mod attempt;
+pub(super) mod batching;
 mod commit;
+mod conclusion;
 mod decision_delivery;
+mod delegation;
 mod finisher;
 mod guests;
 mod large;
 mod large_state;
 mod large_turn;
+mod own_reads;
+mod own_replicas;
 mod placement;
 mod plan;
 pub(super) mod queues;
 mod reading;
 mod reply_room;
+mod script_notes;
+mod shared_state;
 mod sharing;
+mod short_passes;
 mod timers;
 mod turnstile;
 
@@ -42,11 +56,13 @@ use std::mem;
 
 use coracle_raft::{GroupId, NodeId};
 
-use self::attempt::{Attempt, Shared, Work};
+use self::attempt::{Attempt, Work};
+use self::batching::{Names, names};
 use self::decision_delivery::NODE_BITS;
 use self::finisher::Finisher;
 use self::large_turn::LargeTurn;
-use self::queues::{Place, QueueId, Queued, Queues, names};
+use self::queues::{Place, QueueId, Queued, Queues};
+use self::shared_state::Shared;
 use crate::api::job::{JobResult, JobWork};
 use crate::command::encoding::{CommandView, Op};
 use crate::command::properties::Cost;
@@ -57,7 +73,10 @@ use crate::core::requests::admission;
 use crate::execute::work_budget::Allowance;
 use crate::execute::workspace::{keys_max, too_many_keys};
 use crate::request::{Origin, Task, TaskOutcome, cross_slot, not_upgraded, overloaded, refused};
-use crate::{CoreAddr, Effects, FeatureLevel, Job, JobDone, ReadMode, Reply, Via};
+use crate::{
+    CoreAddr, Effects, ExecutionCounts, FeatureLevel, Job, JobDone, ReadMode, Reply, ShortScripts,
+    Via,
+};
 
 /// Bytes of a reply that a core frees by itself.
 const FREED_BYTES_MAX: usize = 16 << 20;
@@ -85,6 +104,7 @@ impl Coordinator {
     pub(super) fn has_pending(&self) -> bool {
         self.queues.are_due()
             || !self.shared.jobs.is_empty()
+            || !self.shared.short_passes.is_empty()
             || !self.shared.publications.is_empty()
             || !self.queues.leftovers.is_empty()
             || self.finisher.has_work()
@@ -138,6 +158,11 @@ impl Core {
         &self.coordinator.shared.publication_steps
     }
 
+    /// Where the commands that this core has coordinated were executed.
+    pub const fn execution_counts(&self) -> ExecutionCounts {
+        self.coordinator.shared.counts
+    }
+
     /// Takes a client's command that no bucket can execute alone.
     pub(super) fn coordinate(&mut self, task: &Task) {
         self.coordinate_in(task, Place::ByKeys);
@@ -146,16 +171,16 @@ impl Core {
     /// As [`Core::coordinate`]. Returns the queue of the command, unless it is refused.
     pub(super) fn coordinate_in(&mut self, task: &Task, place: Place) -> Option<QueueId> {
         let is_large = task.command.size() == Size::Large;
-        let names = if is_large { Vec::new() } else { names(&task.command, &self.ctx) };
+        let names = if is_large { Names::new() } else { names(&task.command, &self.ctx) };
+        let mut command = Queued::new(task.clone(), names, &self.ctx);
         let allowance = Allowance::at(self.ctx.config.map.level());
-        let has_many_keys = names.len() > keys_max(allowance);
+        let has_many_keys = command.key_count > keys_max(allowance);
         let too_many =
             || (has_many_keys && allowance == Allowance::Log).then(|| too_many_keys().into());
         if let Some(refusal) = self.coordination_refusal(task).or_else(too_many) {
             self.ctx.answer(task, refusal);
             return None;
         }
-        let mut command = Queued::new(task.clone(), names, &self.ctx);
         if is_large || has_many_keys {
             command.set_large();
         }
@@ -167,18 +192,25 @@ impl Core {
     }
 
     /// Begins the next batch of each queue that is due, and the next pieces to finish.
-    pub(super) fn begin_batches(&mut self) {
+    pub(super) fn begin_batches(&mut self, mut scripts: Option<&mut dyn ShortScripts>) {
+        self.coordinator.shared.users_version = scripts.as_ref().map(|it| it.users_version());
         for queue in self.coordinator.queues.take_due() {
             let Coordinator { queues, last_id, attempts, shared, .. } = &mut self.coordinator;
             let batch = queues.begin(queue, &mut self.ctx);
             if !batch.is_empty() {
                 *last_id += 1;
                 let id = *last_id;
-                attempts.insert(id, Attempt::new(id, queue, batch, shared));
-                self.advance_attempt(id, Attempt::begin);
+                attempts
+                    .insert(id, Attempt::new(id, (queue, queues.is_shared(queue)), batch, shared));
+                self.advance_attempt(id, |attempt, work| {
+                    if !attempt.delegate(scripts.as_deref(), work) {
+                        attempt.begin(work);
+                    }
+                });
             }
             self.return_evicted();
         }
+        self.run_short_passes(&mut scripts);
         while let Some(task) = self.coordinator.finisher.next(&self.ctx) {
             self.route(task);
         }
@@ -195,7 +227,10 @@ impl Core {
 
     fn return_evicted(&mut self) {
         for (task, serial) in mem::take(&mut self.coordinator.queues.evicted) {
-            self.fall_back(task, serial);
+            match task.origin {
+                Origin::Delegated(id) => self.delegated_ended(id, None),
+                _ => self.fall_back(task, serial),
+            }
         }
     }
 
@@ -277,6 +312,8 @@ impl Core {
         let due: Vec<_> = attempts.filter(|it| it.is_due(&self.ctx)).map(|it| it.id).collect();
         due.into_iter().for_each(|id| self.advance_attempt(id, Attempt::tick));
         self.coordinator.queues.tick(self.ctx.ticks);
+        self.coordinator.shared.notes.tick(self.ctx.ticks);
+        self.tick_delegations();
         self.coordinator.finisher.tick();
         self.coordinator.shared.decisions.tick(&self.ctx);
         self.send_decisions();

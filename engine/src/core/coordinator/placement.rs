@@ -3,9 +3,8 @@
 use crate::command::{Access, Command};
 use crate::core::context::Context;
 use crate::core::coordinator::Coordinator;
-use crate::core::coordinator::queues::{
-    Place, QueueId, Queued, Queues, is_slow, may_be_guest, may_share_queue, names,
-};
+use crate::core::coordinator::batching::{Names, is_slow, may_be_guest, may_share_queue, names};
+use crate::core::coordinator::queues::{Place, QueueId, Queued, Queues};
 use crate::request::Task;
 
 /// Commits for which a batch holds the turnstile.
@@ -18,7 +17,7 @@ impl Coordinator {
     pub(super) fn place(&mut self, mut queued: Queued, place: Place, ctx: &Context) -> QueueId {
         let (queues, command) = (&mut self.queues, &queued.task.command);
         if !may_share_queue(command, ctx) {
-            (queued.is_alone, queued.names) = (true, Vec::new());
+            (queued.is_alone, queued.names) = (true, Names::new());
         }
         // One shard needs only one entry.
         let is_cheaper_shared = queued.groups.len() > 1
@@ -56,7 +55,8 @@ impl Coordinator {
         self.has_room_for_guests(ctx).then(|| self.queues.shared(Access::Read))
     }
 
-    /// The same for any other run. `host` is its first script, or else its first transaction.
+    /// The same for any other run. `host` is its first script, or else its first transaction, or
+    /// else its first command if that is on a colocated database.
     pub(in crate::core) fn queue_for_run(
         &mut self,
         host: Option<&Command>,
@@ -68,7 +68,11 @@ impl Coordinator {
         }
         match host.and_then(|host| self.queues.find(&names(host, ctx))) {
             Some(id) => Some(id),
-            None if host.is_some_and(is_slow) => Some(self.queues.new_id()),
+            None if host
+                .is_some_and(|it| is_slow(it) || it.view().colocated_database().is_some()) =>
+            {
+                Some(self.queues.new_id())
+            }
             None => is_worth_sharing(&self.queues, count, ctx)
                 .then(|| self.queues.shared(Access::Write)),
         }
@@ -84,7 +88,7 @@ impl Coordinator {
         ctx: &Context,
     ) {
         let queues = &mut self.queues;
-        let names = if queues.is_shared(queue) { Vec::new() } else { names(&task.command, ctx) };
+        let names = if queues.is_shared(queue) { Names::new() } else { names(&task.command, ctx) };
         let is_at_home = is_coordinated
             && may_share_queue(&task.command, ctx)
             && (!queues.exists(queue) || queues.having(&names).any(|it| it == queue));
@@ -94,7 +98,7 @@ impl Coordinator {
     }
 
     /// Guests leave half of the room to the commands that have no other way.
-    const fn has_room_for_guests(&self, ctx: &Context) -> bool {
+    pub(super) const fn has_room_for_guests(&self, ctx: &Context) -> bool {
         self.queues.bytes() < ctx.config.inflight_bytes_max / 2
     }
 }

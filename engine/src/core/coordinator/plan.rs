@@ -63,7 +63,7 @@ impl<'a> Plan<'a> {
         let (with_values, others): (Vec<_>, Vec<_>) =
             self.0.into_iter().partition(|key| key.1 >= Need::Value);
         for (key, need) in with_values.into_iter().chain(others) {
-            let group = map.group_of_slot(SlotId::of_key(key));
+            let group = map.group_of_key(key);
             let new = || ShardKeys { group, keys: Vec::new(), with_values: 0, need };
             let shard = shards.get_or_insert_with(group, new);
             shard.keys.push(key.into());

@@ -15,10 +15,10 @@ use coracle_raft::GroupId;
 use hashbrown::HashTable;
 use smallvec::{SmallVec, smallvec};
 
-use crate::command::encoding::Op;
+use crate::command::Access;
 use crate::command::step::Size;
-use crate::command::{Access, Command};
 use crate::core::context::Context;
+use crate::core::coordinator::batching::Names;
 use crate::core::coordinator::large_state::LargeCommand;
 use crate::core::coordinator::large_turn::LargeTurn;
 use crate::core::coordinator::sharing::Sharing;
@@ -27,13 +27,11 @@ use crate::execute::large::Planner;
 use crate::execute::passes::Listing;
 use crate::planted::{Bug, planted};
 use crate::request::{Origin, Task, TaskOutcome, contended, not_served, not_upgraded};
-use crate::{ClientId, FeatureLevel, SlotId};
+use crate::{ClientId, FeatureLevel};
 
-/// Bytes of a guest, and of a string that a guest may edit: a batch logs whole values.
-pub(super) const GUEST_BYTES_MAX: usize = 64 << 10;
 /// Commands of a pipeline that go serially after their batch has failed for a passing reason.
 pub(super) const SHORT_RUN: usize = 16;
-/// Commands of a batch, unless its queue is shared.
+/// Commands of a batch, not counting guests without scripts.
 pub(in crate::core) const BATCH_MAX: usize = 128;
 /// Declared keys of a batch, and bytes of its commands, unless the first alone has more.
 const BATCH_KEYS_MAX: usize = 4096;
@@ -62,16 +60,20 @@ pub(in crate::core) enum Place {
     Behind(QueueId),
 }
 
-/// A client id with its generation.
-type Connection = (ClientId, u32);
+/// A source of commands that keep their order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Connection {
+    /// With its generation.
+    Client(ClientId, u32),
+    Delegation(u64),
+}
 
 /// A command that is not answered yet.
 #[derive(Debug)]
 pub(super) struct Queued {
     pub(super) task: Task,
     queue: QueueId,
-    /// See [`names`].
-    pub(super) names: Vec<u64>,
+    pub(super) names: Names,
     pub(super) key_count: usize,
     /// The shards that it is known to need.
     pub(super) groups: SmallVec<[GroupId; 4]>,
@@ -87,6 +89,12 @@ pub(super) struct Queued {
     pub(super) conflicts: u32,
     /// Its attempts lock all keys that they know.
     pub(super) locks_all: bool,
+    /// Its script is not run on the core.
+    pub(super) needs_thread: bool,
+    /// It reads no follower without a round.
+    pub(super) needs_round: bool,
+    /// Its leader has returned it, so it is not delegated again.
+    pub(super) is_returned: bool,
     pub(super) listings: Vec<Arc<Listing>>,
     /// Why its last attempt was refused, if another one may pass.
     pub(super) refusal: Option<TaskOutcome>,
@@ -99,20 +107,21 @@ pub(super) struct Queued {
 
 impl Queued {
     /// `names` may be left out for a shared queue.
-    pub(super) fn new(task: Task, names: Vec<u64>, ctx: &Context) -> Self {
+    pub(super) fn new(task: Task, names: Names, ctx: &Context) -> Self {
         let (command, map) = (&task.command, &ctx.config.map);
         // The attempts at a large command find its other shards.
         let is_large = command.size() == Size::Large;
         let keys_max = if is_large { 1 } else { usize::MAX };
         let mut groups: SmallVec<_> = match command.op().is_multi_key() || command.has_script() {
-            true => command
-                .keys()
-                .take(keys_max)
-                .map(|key| map.group_of_slot(SlotId::of_key(key)))
-                .collect(),
+            true => command.keys().take(keys_max).map(|key| map.group_of_key(key)).collect(),
             false => smallvec![map.group_of_slot(command.slot())],
         };
-        let key_count = if names.is_empty() { groups.len() } else { names.len().min(groups.len()) };
+        let is_colocated = !is_large && command.view().colocated_database().is_some();
+        let names_keys = !names.is_empty() && !is_colocated;
+        let key_count = if names_keys { names.len().min(groups.len()) } else { groups.len() };
+        if is_colocated && groups.is_empty() {
+            groups.push(map.group_of_slot(command.slot()));
+        }
         groups.sort_unstable();
         groups.dedup();
         // A large one would leave no room for any other.
@@ -129,6 +138,9 @@ impl Queued {
             is_withdrawn: false,
             conflicts: 0,
             locks_all: false,
+            needs_thread: false,
+            needs_round: false,
+            is_returned: false,
             listings: Vec::new(),
             refusal: None,
             ending: None,
@@ -185,9 +197,25 @@ impl Queued {
 
     pub(super) fn client(&self) -> Option<Connection> {
         match self.task.origin {
-            Origin::Client(command) => Some((command.client, command.generation)),
+            Origin::Client(command) => Some(Connection::Client(command.client, command.generation)),
+            Origin::Delegated(id) => Some(Connection::Delegation(id)),
             _ => None,
         }
+    }
+
+    /// The delegation of another core that it has come in.
+    pub(super) const fn delegation(&self) -> Option<u64> {
+        if let Origin::Delegated(id) = self.task.origin { Some(id) } else { None }
+    }
+
+    /// Whether neither its reply nor its changes depend on what its keys hold.
+    pub(super) fn is_blind(&self) -> bool {
+        self.task.command.view().steps().all(|step| step.is_blind())
+    }
+
+    /// Whether it is known to need this shard, and no other.
+    pub(super) fn is_only_in(&self, group: GroupId) -> bool {
+        *self.groups == [group]
     }
 }
 
@@ -297,11 +325,19 @@ impl Queues {
         self.evict(id);
     }
 
+    /// Takes the commands of a delegation out of a queue, unless they are in its attempt.
+    pub(super) fn dismiss_delegation(&mut self, id: QueueId, delegation: u64) {
+        if self.exists(id) {
+            self.stopped.insert(Connection::Delegation(delegation));
+            self.evict(id);
+        }
+    }
+
     /// Puts a command at the end of a queue.
     pub(super) fn push(&mut self, id: QueueId, mut command: Queued) {
         let queue = self.queues.entry(id).or_default();
         if queue.shared.is_some() {
-            (command.is_guest, command.names) = (true, Vec::new());
+            (command.is_guest, command.names) = (true, Names::new());
         }
         for &name in &command.names {
             let entry = self.names.entry(name, |it| it.0 == name, |it| it.0);
@@ -375,9 +411,13 @@ impl Queues {
         let size = |it: &Queued| (it.key_count, it.task.command.payload().len());
         let (mut keys, mut bytes) =
             batch.iter().map(size).fold((0, 0), |sum, it| (sum.0 + it.0, sum.1 + it.1));
-        let count_max = if self.is_shared(id) { BATCH_KEYS_MAX } else { BATCH_MAX };
-        batch.reserve(self.get(id).commands.len().min(count_max));
-        while batch.len() < count_max && batch.first().is_none_or(|first| !first.is_alone) {
+        let counts = |it: &Queued| !it.is_guest || it.task.command.has_script();
+        let mut count = batch.iter().filter(|it| counts(it)).count();
+        batch.reserve(self.get(id).commands.len().min(BATCH_KEYS_MAX));
+        while count < BATCH_MAX
+            && batch.len() < BATCH_KEYS_MAX
+            && batch.first().is_none_or(|first| !first.is_alone)
+        {
             let queue = self.get(id);
             let fits = |next: &mut Queued| {
                 let fits = keys + size(next).0 <= BATCH_KEYS_MAX
@@ -432,6 +472,7 @@ impl Queues {
                 passed.push(next);
             } else {
                 (keys, bytes) = (keys + size(&next).0, bytes + size(&next).1);
+                count += usize::from(counts(&next));
                 batch.push(next);
             }
         }
@@ -489,7 +530,10 @@ impl Queues {
         ctx: &mut Context,
     ) {
         let (origin, outcome) = (command.task.origin, outcome.into());
-        if matches!(origin, Origin::Client(id) if id.is_stopped_by(&outcome)) {
+        // A delegation has one receipt, so none of its commands is left for another batch.
+        if matches!(origin, Origin::Client(id) if id.is_stopped_by(&outcome))
+            || matches!(origin, Origin::Delegated(_))
+        {
             self.stopped.extend(command.client());
         }
         ctx.out.reply(origin, outcome);
@@ -506,7 +550,7 @@ impl Queues {
         let id = command.queue;
         match self.get(id) {
             queue if queue.lock_set.is_empty() => self.forget(id, &command.names),
-            queue => queue.kept_names.append(&mut command.names),
+            queue => queue.kept_names.extend_from_slice(&command.names),
         }
         command.task
     }
@@ -534,51 +578,8 @@ impl Queues {
                 entry.remove();
             }
         }
-        if self.names.is_empty() {
+        if self.names.is_empty() && self.names.capacity() > 2 * BATCH_KEYS_MAX {
             self.names.shrink_to(BATCH_KEYS_MAX, |it| it.0);
         }
     }
-}
-
-/// Whether a coordinated command may be in a queue with others. A decision saves one reply of a
-/// session, and reads have no commit to share.
-pub(in crate::core) fn may_share_queue(command: &Command, ctx: &Context) -> bool {
-    ctx.config.map.level() >= FeatureLevel::V4
-        && !command.has_tag()
-        && command.size() != Size::Large
-        && command.view().may_write()
-}
-
-/// Whether a command means the same in a batch, and costs no more there. A decision saves only one
-/// reply of a session.
-#[inline]
-pub(in crate::core) fn may_be_guest(command: &Command, ctx: &Context) -> bool {
-    let (op, level) = (command.op(), ctx.config.map.level());
-    (op.is_part() || op == Op::Exec)
-        && command.size() == Size::Small
-        && !op.needs_committed_keys()
-        && !command.blocks()
-        && !command.has_tag()
-        && command.slot() != SlotId::CONTROLLER
-        && command.payload().len().max(command.view().written_end()) <= GUEST_BYTES_MAX
-        && (level >= FeatureLevel::NEWEST || level >= command.view().level().max(FeatureLevel::V4))
-}
-
-/// Whether a command runs on a worker thread, and holds up its batch meanwhile.
-pub(in crate::core) fn is_slow(command: &Command) -> bool {
-    command.op().is_slow()
-        || (command.is_transaction() && command.view().parts().any(|it| it.op.is_slow()))
-}
-
-/// Hashes of a command's declared keys, by which later commands find its queue.
-pub(super) fn names(command: &Command, ctx: &Context) -> Vec<u64> {
-    let (view, hasher) = (command.view(), ctx.peers.hasher());
-    let mut names: Vec<_> = view.keys().map(|key| hasher.hash_one(key)).collect();
-    names.sort_unstable();
-    names.dedup();
-    if names.is_empty() && view.op == Op::Script {
-        // Calls of one script are likely to compute the same keys.
-        names.push(hasher.hash_one(view.script().body));
-    }
-    names
 }

@@ -12,20 +12,23 @@ use crate::command::two_phase::{self, HAS_REPLICA, LOCAL, MAY_PROBE, WITH_LOG_TI
 use crate::command::{COMMAND_BYTES_MAX, Command, Script};
 use crate::core::context::Context;
 use crate::core::coordinator::attempt::{Ask, Attempt, Failure, Stage, Work};
+use crate::core::coordinator::batching::is_slow;
 use crate::core::coordinator::guests::WHOLE_RUN;
+use crate::core::coordinator::own_reads::OwnReads;
 use crate::core::coordinator::plan::{Plan, ShardKeys};
-use crate::core::coordinator::queues::{SHORT_RUN, is_slow};
+use crate::core::coordinator::queues::{Queued, SHORT_RUN};
+use crate::core::coordinator::script_notes::Note;
 use crate::core::outages;
 use crate::execute::REPLY_BYTES_MAX;
 use crate::execute::fetch::{Need, Probed, ShardState, too_large_to_send, too_long_to_fetch};
 use crate::execute::passes::{Evaluation, Listing, Member, PASSES_MAX, Question, too_many_passes};
-use crate::execute::probe;
 use crate::execute::work_budget::Allowance;
 use crate::execute::workspace::{Known, Setting, Workspace, keys_max, too_many_keys};
+use crate::execute::{plain_sets, probe};
 use crate::planted::{Bug, planted};
 use crate::reply::ErrorKind;
 use crate::request::{TaskOutcome, overloaded};
-use crate::{FeatureLevel, Job, Reply, SlotId};
+use crate::{FeatureLevel, Job, Reply};
 
 /// Passes after which a batch is cut before the first command that still raises questions.
 const SHARED_PASSES_MAX: u32 = 8;
@@ -45,10 +48,16 @@ pub(super) struct Reading {
     pub(super) bytes: usize,
     /// The keys that had another version when they were verified.
     pub(super) changed: BTreeSet<Box<[u8]>>,
-    fetches: usize,
+    /// What it has read without a round.
+    pub(super) own: OwnReads,
+    /// Its scripts run on the core.
+    pub(super) is_short: bool,
+    pub(super) fetches: usize,
     passes: u32,
     /// The earliest Unix time of all fetches: every fetched key lives then.
-    wall: Option<u64>,
+    pub(super) wall: Option<u64>,
+    /// The first pass had only a follower's time.
+    is_wall_of_follower: bool,
     /// What `TIME` says in all passes.
     time_us: Option<u64>,
     /// The boot clock at the start of the first fetch.
@@ -60,6 +69,11 @@ pub(super) struct Reading {
 }
 
 impl Reading {
+    /// Takes the time of a shard at its leader, or as a round has brought it.
+    pub(super) fn note_wall(&mut self, wall: u64) {
+        self.wall = Some(self.wall.map_or(wall, |other| other.min(wall)));
+    }
+
     /// The ticks that all passes have taken, while one runs.
     pub(super) const fn evaluating_ticks(&self, now: u64) -> u64 {
         self.evaluated_ticks + now - self.evaluating_since
@@ -69,13 +83,18 @@ impl Reading {
 impl Attempt {
     /// See [`Reading::is_blind`].
     pub(super) fn is_blind(&self) -> bool {
-        self.batch.iter().all(|it| it.task.command.view().steps().all(|step| step.is_blind()))
+        self.batch.iter().all(Queued::is_blind)
     }
 
     pub(super) fn fetch_declared(&mut self, work: &mut Work<'_>) {
+        if !self.suit_delegations(work) {
+            return;
+        }
         self.reading.is_blind = self.is_blind();
+        self.reading.is_short = !self.batch.iter().any(|it| work.shared.needs_thread(it, work.ctx));
         self.reading.began_ms = work.ctx.clocks.boot_ms();
-        let shards = match self.reading.is_blind {
+        self.choose_own_reads(work);
+        let shards = match self.reading.is_blind || self.reads_on_first_use(work.ctx) {
             true => Vec::new(),
             false => self.declared().into_shards(&work.ctx.config.map),
         };
@@ -84,9 +103,12 @@ impl Attempt {
         }
         self.stage = Stage::Fetching;
         shards.into_iter().for_each(|shard| self.fetch(shard, work));
+        self.end_stage_if_answered(work);
     }
 
+    /// Reads keys at once if that needs no wait, and otherwise asks for them.
     fn fetch(&mut self, shard: ShardKeys, work: &mut Work<'_>) {
+        let Err(shard) = self.read_own_replica(shard, work.ctx) else { return };
         let (level, with_rows) = (work.ctx.config.map.level(), shard.need >= Need::Rows);
         // Without log time, a carried time to live begins again with the outcome.
         let may_carry_expiry = |command: &Command| {
@@ -141,7 +163,7 @@ impl Attempt {
             return Err(Failure::Refused(overloaded("bytes of transactions and scripts", limit)));
         }
         reading.bytes += state.bytes;
-        reading.wall = Some(reading.wall.map_or(state.wall, |other| other.min(state.wall)));
+        reading.note_wall(state.wall);
         reading.fetches += 1;
         let number =
             if planted(Bug::FetchesMixed) { shard.group.get() as usize } else { reading.fetches };
@@ -194,14 +216,42 @@ impl Attempt {
         }
     }
 
-    fn evaluate(&mut self, work: &mut Work<'_>) {
+    pub(super) fn evaluate(&mut self, work: &mut Work<'_>) {
         (self.stage, self.evaluation) = (Stage::Evaluating, None);
+        self.reading.evaluating_since = work.ctx.ticks;
+        if self.reading.is_blind
+            && let Some(pass) = plain_sets::evaluate(self.batch.iter().map(|it| &it.task.command))
+        {
+            return self.evaluated(pass, Known::default(), work);
+        }
+        let is_slow = self.batch.iter().any(|it| is_slow(&it.task.command));
+        if is_slow && self.reading.is_short {
+            return work.shared.short_passes.push_back(self.id);
+        }
+        if is_slow {
+            self.latch_if_contended(work);
+        }
+        let (batch, workspace) = self.begin_pass(work);
+        if is_slow {
+            let job = Job { id: self.id, work: JobWork::Pass(batch, workspace) };
+            return work.shared.jobs.push(job);
+        }
+        let run = &mut |_: Script<'_>, _: &mut Workspace| unreachable!("scripts are slow");
+        let (pass, known) = workspace.evaluate(&batch, run, &mut || false);
+        self.evaluated(pass, known, work);
+    }
+
+    pub(super) fn begin_pass(&mut self, work: &mut Work<'_>) -> (Vec<Member>, Workspace) {
         let (reading, ctx) = (&mut self.reading, &*work.ctx);
-        (reading.passes, reading.evaluating_since) = (reading.passes + 1, ctx.ticks);
-        let wall = *reading.wall.get_or_insert(self.batch[self.batch.len() - 1].task.at.0);
+        reading.passes += 1;
+        let of_follower = reading.own.follower_wall.filter(|_| reading.wall.is_none());
+        reading.is_wall_of_follower |= of_follower.is_some();
+        let at = self.batch[self.batch.len() - 1].task.at.0;
+        let wall = *reading.wall.get_or_insert(of_follower.unwrap_or(at));
         let count = self.batch.len() as u64;
         let setting = Setting {
             wall,
+            is_wall_of_follower: reading.is_wall_of_follower,
             time_us: *reading.time_us.get_or_insert_with(|| work.shared.time_us(wall, count)),
             // Either reading of the clock may be almost a millisecond behind.
             fetch_ms: ctx.clocks.boot_ms() - reading.began_ms + 1,
@@ -212,18 +262,11 @@ impl Attempt {
             bucket_count: ctx.config.map.bucket_count(),
         };
         let workspace = Workspace::new(setting, mem::take(&mut reading.known));
-        let batch: Vec<_> = (self.batch.iter())
-            .map(|it| Member { command: it.task.command.clone(), listings: it.listings.clone() })
-            .collect();
-        if batch.iter().any(|it| is_slow(&it.command)) {
-            return work
-                .shared
-                .jobs
-                .push(Job { id: self.id, work: JobWork::Pass(batch, workspace) });
-        }
-        let run = &mut |_: Script<'_>, _: &mut Workspace| unreachable!("scripts are slow");
-        let (pass, known) = workspace.evaluate(&batch, run, &mut || false);
-        self.evaluated(pass, known, work);
+        let member = |it: &Queued| Member {
+            command: it.task.command.clone(),
+            listings: it.listings.clone(),
+        };
+        (self.batch.iter().map(member).collect(), workspace)
     }
 
     pub(super) fn evaluated(&mut self, mut pass: Evaluation, known: Known, work: &mut Work<'_>) {
@@ -266,6 +309,9 @@ impl Attempt {
         if work.ctx.has_stalled && self.meets_outage(&pass.questions, work.ctx) {
             return self.give_back(false, work);
         }
+        if let Some(position) = self.first_stranger(&pass.questions, work.ctx) {
+            return self.evaluate_apart(position, Some(Note::StaysHome), work);
+        }
         // A listing would miss the writes of the commands before it.
         let listing = pass.questions.iter().find(|(_, it)| matches!(it, Question::Listing(_)));
         if let Some(&(position @ 1.., _)) = listing {
@@ -289,6 +335,7 @@ impl Attempt {
             return self.refuse(refusal, work);
         }
         self.evaluation = Some(pass).filter(|pass| pass.is_guess);
+        self.end_stage_if_answered(work);
     }
 
     /// Whether a command in connection order asks for a shard that is down. Its queue then refuses
@@ -299,9 +346,11 @@ impl Attempt {
         for (position, question) in questions {
             let down = match question {
                 Question::Key(key, _) | Question::Probe(key, _) => {
-                    Some(ctx.config.map.group_of_slot(SlotId::of_key(key))).filter(is_down)
+                    Some(ctx.config.map.group_of_key(key)).filter(is_down)
                 }
-                Question::Listing(_) => ctx.shards().find(is_down),
+                Question::Listing(command) => {
+                    ctx.config.map.groups_of_database(command.view().database()).find(is_down)
+                }
             };
             let command = &mut self.batch[*position];
             if let Some(group) = down.filter(|_| command.task.origin.is_ordered()) {
@@ -313,7 +362,7 @@ impl Attempt {
     }
 
     /// Returns the commands from this position on to the queue.
-    fn cut(&mut self, position: usize, work: &mut Work<'_>) {
+    pub(super) fn cut(&mut self, position: usize, work: &mut Work<'_>) {
         let mut rest = self.batch.split_off(position);
         rest.iter_mut().for_each(|command| command.is_begun = false);
         work.queues.put_back(self.queue, rest);
@@ -331,7 +380,7 @@ impl Attempt {
             questions.extract_if(.., |(_, it)| !matches!(it, Question::Key(..))).collect();
         for (position, question) in &*questions {
             let Question::Key(key, need) = question else { continue };
-            self.batch[*position].add_group(map.group_of_slot(SlotId::of_key(key)));
+            self.batch[*position].add_group(map.group_of_key(key));
             plan.add(key, *need);
         }
         // A pass begins further commands of its batch until half of this is used.
@@ -402,49 +451,6 @@ impl Attempt {
         self.batch.iter_mut().for_each(|command| command.is_begun = false);
         self.made_progress(work);
         Ok(())
-    }
-
-    /// A pass counts. Finds the cheapest way to show that its keys held what it has read.
-    fn conclude(&mut self, work: &mut Work<'_>) {
-        let pass = self.evaluation.as_ref().expect("a pass counts");
-        // A session must save its reply, whatever that is.
-        if self.has_tag() || !pass.changes.as_ref().is_ok_and(Vec::is_empty) {
-            return self.commit(work);
-        }
-        let mut snapshots = pass.touched.iter().map(|key| self.reading.known.get(key)?.snapshot);
-        let is_consistent = snapshots
-            .next()
-            .is_none_or(|first| first.is_some() && snapshots.all(|other| other == first));
-        let is_final = pass.is_certain || is_consistent || self.reading.is_blind;
-        if is_final || planted(Bug::ReadsNotVerified) {
-            return self.succeed(work);
-        }
-        // The version of a missing key changes with deletions elsewhere, which no lock prevents.
-        if self.holder().is_some() {
-            return self.commit(work);
-        }
-        let mut plan = Plan::default();
-        plan.add_all(&pass.touched);
-        self.stage = Stage::Verifying;
-        for shard in plan.into_shards(&work.ctx.config.map) {
-            let fetch = two_phase::fetch(None, 0, &shard.keys, 0);
-            self.ask(Ask::Fetch { shard, flags: 0 }, fetch, work);
-        }
-    }
-
-    pub(super) fn take_versions(
-        &mut self,
-        shard: &ShardKeys,
-        outcome: TaskOutcome,
-    ) -> Result<(), Failure> {
-        let state = outcome.parse(|reply| ShardState::parse(reply, shard.keys.len()));
-        let both = shard.keys.iter().zip(state.map_err(Failure::Refused)?.keys);
-        let Reading { known, changed, .. } = &mut self.reading;
-        let before = changed.len();
-        changed.extend(
-            both.filter(|(key, new)| new.version != known[*key].version).map(|it| it.0.clone()),
-        );
-        (changed.len() == before).then_some(()).ok_or(Failure::Conflict(shard.group))
     }
 }
 

@@ -39,7 +39,8 @@ impl Core {
                 let step = self.keyspace.part_answered(&self.ctx, id, group, outcome);
                 self.advance_keyspace(step);
             }
-            Origin::Coordinated { id, request } => self.shard_answered(id, request, outcome),
+            Origin::Coordinated { id, request, .. } => self.shard_answered(id, request, outcome),
+            Origin::Delegated(id) => self.delegated_ended(id, Some(&outcome)),
             Origin::Delivery { id, shard } => self.delivery_answered(id, shard, outcome),
             Origin::Piece { group, txn_id } => self.piece_finished(group, txn_id, &outcome),
             Origin::Resolution { number } => self.resolution_answered(number, outcome),

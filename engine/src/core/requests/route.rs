@@ -39,6 +39,11 @@ impl Core {
         }
         let (is_batch, access) = (command.op().is_batch(), command.access());
         let group = self.ctx.config.map.group_of_slot(command.slot());
+        if let Some(term) = task.origin.term()
+            && self.ctx.groups.get(group).and_then(Group::leads_in) != Some(term)
+        {
+            return self.ctx.answer(&task, TaskOutcome::OutOfOrder);
+        }
         let is_passed_on = matches!(task.origin, Origin::Forwarded { .. } | Origin::Step { .. });
         if !is_passed_on && self.parked.holds(group) {
             return self.park(group, task);
@@ -129,7 +134,7 @@ impl Core {
         let (command, map) = (&task.command, &self.ctx.config.map);
         let view = command.view();
         if (command.is_keyspace_wide() && view.op != Op::Keys)
-            || matches!(view.op, Op::Resolve | Op::Renew)
+            || matches!(view.op, Op::Resolve | Op::Renew | Op::Delegate)
         {
             return None;
         }
@@ -139,7 +144,9 @@ impl Core {
         if view.op.is_two_phase() || view.op == Op::Fetch {
             let group = map.group_of_slot(view.slot);
             let fits = |key| map.group_of_slot(SlotId::of_key(key)) == group;
-            let is_sound = view.keys().all(|key| !is_too_long(key) && fits(key));
+            // This core has sorted the keys of its own attempts by their shards.
+            let is_own = matches!(task.origin, Origin::Coordinated { .. });
+            let is_sound = is_own || view.keys().all(|key| !is_too_long(key) && fits(key));
             return (!is_sound).then(|| Reply::error("ERR malformed command").into());
         }
         let Some(first) = view.first_key() else {
@@ -174,6 +181,9 @@ impl Core {
     fn propose(&mut self, id: GroupId, task: Task) {
         if self.ctx.groups[id].is_fenced(&task.command) {
             return self.route_to_leader(id, None, task);
+        }
+        if task.command.op() == Op::Delegate {
+            return self.take_delegation(id, &task);
         }
         match self.ctx.groups[id].admit(&task, &self.ctx.clocks) {
             Admission::Free => {}
@@ -261,6 +271,10 @@ impl Core {
         if let Some(reply) = admission::admit_read(ctx, &task) {
             return ctx.answer(&task, reply);
         }
+        if task.is_pipelined && task.origin.term().is_some() {
+            ctx.groups.change_reads(id, |group| group.read_behind_log(task));
+            return ctx.groups.mark(id);
+        }
         let shares =
             ctx.config.map.level() >= FeatureLevel::V1 && ctx.config.read == ReadPolicy::Quorum;
         let now = ctx.lease_clock();
@@ -277,7 +291,7 @@ impl Core {
 
     /// Forwards, redirects, parks or refuses a command whose group this core does not lead.
     pub(super) fn route_to_leader(&mut self, group: GroupId, hint: Option<NodeId>, task: Task) {
-        if task.is_pipelined {
+        if task.is_pipelined || task.origin.term().is_some() {
             return self.ctx.answer(&task, TaskOutcome::OutOfOrder);
         }
         let leader = hint.or_else(|| self.ctx.current_leader(group));

@@ -205,6 +205,7 @@ impl Planner {
         // Other commands of the core take the first half of a millisecond.
         let time_us = wall * 1000 + 500 + stable_hash(b"time", seed) % 500;
         let setting = Setting {
+            is_wall_of_follower: false,
             wall,
             time_us: *self.time_us.get_or_insert(time_us),
             fetch_ms: self.fetch_ms,

@@ -14,11 +14,17 @@ const ARRAY: u8 = 5;
 const SET: u8 = 6;
 const MAP: u8 = 7;
 const DOUBLE: u8 = 8;
+// Only inside the answer to a delegation, which a table keeps as one string.
+const OWN_STATUS: u8 = 9;
+const BOOLEAN: u8 = 10;
+const VERBATIM: u8 = 11;
 
 /// Every status that a command on keys can answer. Their positions are stored in files.
 const STATUSES: [&str; 8] = ["OK", "string", "none", "hash", "list", "set", "zset", "stream"];
 /// `XINFO STREAM … FULL` in a transaction.
 const DEPTH_MAX: u8 = 8;
+/// More than the reply of a script has, in a transaction.
+const SCRIPT_DEPTH_MAX: u8 = 128;
 
 /// A reply. The usual ones need no allocation.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -85,6 +91,16 @@ pub(crate) fn decode_reply(mut bytes: &[u8]) -> Option<Reply> {
     read(&mut bytes, DEPTH_MAX, &|value, _| Reply::Bulk(value.to_vec()))
 }
 
+/// Appends a reply that may be a script's.
+pub(crate) fn append_reply(reply: &Reply, out: &mut Vec<u8>) {
+    write(reply, out);
+}
+
+/// Takes one such reply from the front of untrusted bytes.
+pub(crate) fn take_reply(bytes: &mut &[u8]) -> Option<Reply> {
+    read(bytes, SCRIPT_DEPTH_MAX, &|value, _| Reply::Bulk(value.to_vec()))
+}
+
 /// Whether an encoded reply has a form that nodes below feature level 3 cannot decode.
 pub(crate) fn is_reply_of_collections(bytes: &[u8]) -> bool {
     fn is_new(reply: &Reply, depth: u8) -> bool {
@@ -110,10 +126,13 @@ fn write(reply: &Reply, out: &mut Vec<u8>) {
     match reply {
         Reply::Null => out.push(NULL),
         Reply::Integer(number) => out.extend([INTEGER].into_iter().chain(number.to_le_bytes())),
-        Reply::Status(text) => {
-            let position = STATUSES.iter().position(|known| known == text);
-            out.extend([STATUS, position.expect("every status is listed") as u8]);
-        }
+        Reply::Status(text) => match STATUSES.iter().position(|known| known == text) {
+            Some(position) => out.extend([STATUS, position as u8]),
+            None => put(OWN_STATUS, text.len(), text.as_bytes()),
+        },
+        Reply::OwnedStatus(text) => put(OWN_STATUS, text.len(), text.as_bytes()),
+        Reply::Verbatim(text) => put(VERBATIM, text.len(), text.as_bytes()),
+        Reply::Boolean(truth) => out.extend([BOOLEAN, u8::from(*truth)]),
         Reply::Error(text) => put(ERROR, text.len(), text.as_bytes()),
         Reply::Bulk(bytes) => put(BULK, bytes.len(), bytes),
         Reply::Value(slice) => put(BULK, slice.bytes().len(), slice.bytes()),
@@ -126,23 +145,24 @@ fn write(reply: &Reply, out: &mut Vec<u8>) {
             pairs.iter().flat_map(|(key, value)| [key, value]).for_each(|item| write(item, out));
         }
         Reply::Double(number) => out.extend([DOUBLE].into_iter().chain(number.to_le_bytes())),
-        Reply::OwnedStatus(_) | Reply::Boolean(_) | Reply::Verbatim(_) => {
-            unreachable!("no command on keys answers {reply:?}")
-        }
     }
 }
 
 /// `value` gets the bytes of a value, and how many come after them.
 fn read(bytes: &mut &[u8], depth: u8, value: &dyn Fn(&[u8], usize) -> Reply) -> Option<Reply> {
     let count = |bytes: &mut &[u8]| Some(u32::from_le_bytes(take(bytes)?) as usize);
+    let text = |bytes: &mut &[u8]| {
+        let len = count(bytes)?;
+        Some(str::from_utf8(bytes.split_off(..len)?).ok()?.to_owned())
+    };
     Some(match take(bytes)? {
         [NULL] => Reply::Null,
         [INTEGER] => Reply::Integer(i64::from_le_bytes(take(bytes)?)),
         [STATUS] => Reply::Status(STATUSES.get(usize::from(*bytes.split_off_first()?))?),
-        [ERROR] => {
-            let len = count(bytes)?;
-            Reply::error(str::from_utf8(bytes.split_off(..len)?).ok()?)
-        }
+        [ERROR] => Reply::Error(text(bytes)?),
+        [OWN_STATUS] => Reply::OwnedStatus(text(bytes)?),
+        [VERBATIM] => Reply::Verbatim(text(bytes)?),
+        [BOOLEAN] => Reply::Boolean(take(bytes)? != [0]),
         [BULK] => {
             let len = count(bytes)?;
             value(bytes.split_off(..len)?, bytes.len())

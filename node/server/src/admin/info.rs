@@ -242,6 +242,10 @@ fn stats(w: &mut Writer<'_>) {
     w.sum("coracle_transactions_prepared", |core| core.transactions_prepared);
     w.sum("coracle_transactions_decided", |core| core.transactions_decided);
     w.line("coracle_large_commands", w.stats.large_commands);
+    w.line("coracle_scripts_on_core", w.stats.executions.scripts_on_core);
+    w.line("coracle_scripts_declined", w.stats.executions.scripts_declined);
+    w.line("coracle_commands_delegated", w.stats.executions.commands_delegated);
+    w.line("coracle_delegations_returned", w.stats.executions.delegations_returned);
     w.sum("coracle_forwarded", |core| core.forwarded);
     w.sum("coracle_forwards_received", |core| core.forwards_received);
     w.sum("coracle_forwards_refused", |core| core.forwards_refused);
@@ -377,7 +381,7 @@ fn cluster(w: &mut Writer<'_>) {
 }
 
 fn keyspace(w: &mut Writer<'_>) {
-    for database in Database::all() {
+    for database in Database::every() {
         let (keys, expires) = w.stats.keys_for(w.state.via, w.view.me.core, database);
         if keys > 0 {
             let name = format!("db{}", database.get());

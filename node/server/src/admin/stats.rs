@@ -1,9 +1,11 @@
 //! Statistics of a node, as `INFO` shows them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use coracle_control::Resources;
-use coracle_engine::{CoreId, CoreStats, Database, DatabaseStats, DiskSpace, KeyLookups, Via};
+use coracle_engine::{
+    CoreId, CoreStats, Database, DatabaseStats, DiskSpace, ExecutionCounts, KeyLookups, Via,
+};
 use coracle_raft::GroupId;
 
 use crate::storage::DiskUse;
@@ -16,13 +18,15 @@ pub(crate) struct NodeStats {
     /// The counters of each engine, by core number.
     pub(crate) cores: Vec<CoreStats>,
     /// The keys of each database, by core number.
-    pub(crate) databases: Vec<[DatabaseStats; Database::COUNT]>,
+    pub(crate) databases: Vec<BTreeMap<Database, DatabaseStats>>,
     /// The groups with a replica on this node.
     pub(crate) hosted: BTreeSet<GroupId>,
     /// The hits and misses of the reads of all cores.
     pub(crate) lookups: KeyLookups,
     /// The large commands that all cores have executed.
     pub(crate) large_commands: u64,
+    /// Where their scripts and batches were executed.
+    pub(crate) executions: ExecutionCounts,
     /// Memory and traffic of the clients, by core number.
     pub(crate) client_uses: Vec<ClientUse>,
     /// Disk usage of the write-ahead logs, by core number.
@@ -98,7 +102,8 @@ impl NodeStats {
     /// The number of keys of a database that a connection is shown, and how many of them expire: on
     /// a core's port those of database 0 that the core leads, on the plain port all of this node.
     pub(super) fn keys_for(&self, via: Via, core: CoreId, database: Database) -> (u64, u64) {
-        let mut cores = self.databases.iter().map(|all| all[usize::from(database.get())]);
+        let mut cores =
+            self.databases.iter().map(|all| all.get(&database).copied().unwrap_or_default());
         match via {
             Via::Core => {
                 let here = cores.nth(usize::from(core.0)).filter(|_| database == Database::FIRST);
@@ -156,7 +161,7 @@ impl NodeStats {
             let mut each = DatabaseStats::default();
             (each.keys, each.keys_with_expiry) = (100 * n, 3 * n);
             (each.keys_led, each.keys_led_with_expiry) = (10 * n, 2 * n);
-            [each; Database::COUNT]
+            Database::all().map(|database| (database, each)).collect()
         };
         let disk = |n| DiskUse {
             log_bytes: 400 * n,

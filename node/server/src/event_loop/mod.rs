@@ -29,6 +29,7 @@ use crate::clients::{self, Clients, Meter, PubSub, UserChanges, slot_of};
 use crate::clock::{boot_ms, wall};
 use crate::peers::{self, Peers};
 use crate::ring_key::{Kind, split};
+use crate::scripts::on_core::CoreInterpreter;
 use crate::scripts::{Done, Task, TaskQueue};
 use crate::shared::{News, Phase, Shared};
 use crate::storage::Storage;
@@ -63,6 +64,7 @@ pub(crate) struct EventLoop {
     mailboxes: Mailboxes,
     handshaker: Handshaker,
     script_tasks: TaskQueue,
+    interpreter: CoreInterpreter,
     listeners: Vec<ListenerId>,
     shared: Arc<Shared>,
     tick: Duration,
@@ -95,6 +97,7 @@ impl EventLoop {
             me: core.config().addr,
             handshaker: Handshaker::new(Arc::clone(shared.handshakes()), ring.waker()),
             script_tasks: shared.scripts().task_queue(ring.waker()),
+            interpreter: CoreInterpreter::new(shared.scripts(), shared.users()),
             pubsub: PubSub::new(core.config().addr, config, &core.config().map),
             ring,
             core,
@@ -283,7 +286,9 @@ impl EventLoop {
         let drain = if self.storage.may_seal(&self.core) { Drain::All } else { Drain::Urgent };
         let mut effects = std::mem::take(&mut self.effects);
         failpoint!("apply_before_batch");
-        self.core.drain(drain, &mut self.storage, &mut effects);
+        let (scripts, users) = (self.shared.scripts(), self.shared.users());
+        let scripts = &mut self.interpreter.for_drain(scripts, users, &mut self.script_tasks);
+        self.core.drain_with(drain, &mut self.storage, Some(scripts), &mut effects);
         failpoint!("apply_after_batch");
         self.core.proposed_writes().iter().for_each(|&it| self.trace.proposed(it, slot_of(it)));
         effects.batch.into_iter().for_each(|batch| self.trace.sealed(batch, Instant::now));
@@ -411,6 +416,7 @@ impl EventLoop {
                 Some(Done::Reply(token, reply)) => self.with_clients(now, |clients, _, context| {
                     clients.reply(token, reply, context);
                 }),
+                Some(Done::Compiled(sha, bytecode)) => self.interpreter.compiled(sha, bytecode),
                 None => return,
             }
         }

@@ -26,7 +26,8 @@ impl UnknownEntries {
                 target: "engine",
                 core = core.config().addr.core.0, group = group.get(), index = index.get(),
                 "a replica has stopped: its log has an entry that this version does not know; \
-                 start this node with the newest version that has run in the cluster"
+                 start this node with the newest version that has run in the cluster. If \
+                 none is newer, restart it: it then names a reserved key that an older node took"
             );
         }
     }

@@ -116,6 +116,24 @@ const OF_CORES: &[(&str, &str, Number)] = &[
     ("coracle_large_commands_total", "Large commands that were executed here.", |c| {
         c.large_commands
     }),
+    ("coracle_scripts_on_core_total", "Runs of scripts on the thread of this core.", |c| {
+        c.executions.scripts_on_core
+    }),
+    (
+        "coracle_scripts_declined_total",
+        "Scripts that this core has left to a script thread, or to the node of their client.",
+        |c| c.executions.scripts_declined,
+    ),
+    (
+        "coracle_commands_delegated_total",
+        "Scripts and other commands that the leader of their shard has executed for this core.",
+        |c| c.executions.commands_delegated,
+    ),
+    (
+        "coracle_delegations_returned_total",
+        "Times that such a leader has returned all commands, to be executed here.",
+        |c| c.executions.delegations_returned,
+    ),
     ("coracle_clients", "Open client connections.", |c| c.connections),
     ("coracle_clients_tls", "Open client connections with TLS.", |c| c.clients.encrypted),
     (

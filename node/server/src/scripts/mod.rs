@@ -1,10 +1,11 @@
-//! Lua scripts in a node: their cache, their commands, and the threads that run the jobs of the
-//! engine so that no core waits for one.
+//! Lua scripts in a node: their cache, their commands, the interpreter of each core for short
+//! scripts, and the threads that run the jobs of the engine so that no core waits for a long one.
 //!
 //! Not here: Lua (`coracle-script`), and how a script becomes a transaction (`engine`).
 
 mod cache;
 mod commands;
+pub(crate) mod on_core;
 mod references;
 mod task_queue;
 mod worker;

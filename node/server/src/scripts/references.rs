@@ -10,7 +10,7 @@ use std::sync::Arc;
 use coracle_script::Sha;
 
 /// Shorter scripts are copied.
-const REFERENCED_BYTES_MIN: usize = 512;
+pub(super) const REFERENCED_BYTES_MIN: usize = 512;
 /// Scripts that one connection pins. Further ones are copied.
 const PINNED_MAX: usize = 64;
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use coracle_engine::{Job, JobDone, Reply, Token};
 use coracle_ring::Waker;
+use coracle_script::{Bytecode, Sha};
 use crossbeam::channel::{Receiver, Sender, bounded};
 
 /// Tasks of one core that can be with the workers; further ones wait in its [`TaskQueue`].
@@ -16,6 +17,8 @@ pub(crate) enum Task {
     Job(Box<Job>),
     /// `SCRIPT LOAD` of this script, for the command with this token.
     Load(Token, Box<[u8]>),
+    /// Compile the script with this digest for the core's own interpreter.
+    Compile(Sha, Box<[u8]>),
 }
 
 /// The result of a [`Task`].
@@ -24,6 +27,8 @@ pub(crate) enum Done {
     Job(JobDone),
     /// For a client.
     Reply(Token, Reply),
+    /// For the core's interpreter; `None` if the script does not compile.
+    Compiled(Sha, Option<Bytecode>),
 }
 
 /// A task, and where its result goes.
@@ -54,7 +59,7 @@ pub(crate) struct TaskQueue {
     home: Arc<Home>,
     results: Receiver<Done>,
     away: usize,
-    /// Each belongs to a command of a client, so the limits of connections bound them.
+    /// All but a few belong to commands of clients, so the limits of connections bound them.
     waiting: VecDeque<Task>,
 }
 

@@ -21,7 +21,7 @@ use crate::denials::{Denials, Place};
 use crate::users::CurrentUsers;
 use crate::worker_thread::prepare_thread;
 
-/// Stack of a worker: twice what the interpreter asks for. Only used pages take memory.
+/// Stack of a worker or a core: twice what the interpreter asks for. Only used pages take memory.
 pub(crate) const STACK_BYTES: usize = 16 << 20;
 /// Of the memory of a large command, Lua's heap and the reply of a script may take these fractions.
 /// The rest is for its keys, and for the replies to its calls.
@@ -43,6 +43,9 @@ impl Scripts {
             home.deliver(match task {
                 Task::Job(job) => Done::Job(worker.run(*job)),
                 Task::Load(token, body) => Done::Reply(token, worker.load(&body)),
+                Task::Compile(sha, body) => {
+                    Done::Compiled(sha, worker.interpret(|lua| lua.bytecode(&body)).ok())
+                }
             });
         }
     }

@@ -8,13 +8,14 @@ mod service;
 mod stop;
 mod user_sync;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use coracle_engine::{
-    ClusterMap, Core, CoreId, CoreStats, Database, DatabaseStats, KeyLookups, WallMillis,
+    ClusterMap, Core, CoreId, CoreStats, Database, DatabaseStats, ExecutionCounts, KeyLookups,
+    WallMillis,
 };
 use coracle_raft::{GroupId, NodeId};
 use coracle_setup::config::Config;
@@ -52,10 +53,11 @@ struct Published {
     stats: Mutex<(CoreStats, ClientUse, DiskUse)>,
     lookups: Mutex<KeyLookups>,
     large_commands: AtomicU64,
+    executions: Mutex<ExecutionCounts>,
     /// The groups that `stats` count.
     hosted: Mutex<Vec<GroupId>>,
     /// The keys that `stats` count, by database.
-    databases: Mutex<[DatabaseStats; Database::COUNT]>,
+    databases: Mutex<BTreeMap<Database, DatabaseStats>>,
     times: Mutex<Samples>,
     clients: AtomicUsize,
     /// Ticks for which the core has had groups without a leader, up to the number that is too many.
@@ -212,12 +214,13 @@ impl Shared {
         published.clients.store(open, Ordering::Relaxed);
         *lock(&published.lookups) = core.key_lookups();
         published.large_commands.store(core.large_commands(), Ordering::Relaxed);
+        *lock(&published.executions) = core.execution_counts();
         let stats = self.core_stats(core);
         let (before, ..) = std::mem::replace(&mut *lock(&published.stats), (stats, clients, disk));
         // An idle core does no work per group.
         if stats != before {
             lock(&published.hosted).splice(.., core.groups_hosted());
-            *lock(&published.databases) = core.database_stats();
+            *lock(&published.databases) = core.keys_by_database();
         }
         if before.recalling > 0 && stats.recalling == 0 {
             tracing::info!(target: "raft", core = id.0, "all replicas are built anew, and vote");
@@ -306,13 +309,16 @@ impl Shared {
         let published = self.cores.iter().map(|core| *lock(&core.stats));
         let (mut cores, client_uses, disks): (Vec<_>, _, _) = published.collect();
         cores[usize::from(id.0)] = self.core_stats(core);
-        let mut databases: Vec<_> = self.cores.iter().map(|core| *lock(&core.databases)).collect();
-        databases[usize::from(id.0)] = core.database_stats();
+        let mut databases: Vec<_> =
+            self.cores.iter().map(|core| lock(&core.databases).clone()).collect();
+        databases[usize::from(id.0)] = core.keys_by_database();
         let mut hosted: BTreeSet<_> = core.groups_hosted().collect();
         let (mut lookups, mut large_commands) = (core.key_lookups(), core.large_commands());
+        let mut executions = core.execution_counts();
         for (_, other) in (0..).zip(&self.cores).filter(|(number, _)| *number != id.0) {
             hosted.extend(lock(&other.hosted).iter());
             lookups += *lock(&other.lookups);
+            executions += *lock(&other.executions);
             large_commands += other.large_commands.load(Ordering::Relaxed);
         }
         let times = self.times();
@@ -324,6 +330,7 @@ impl Shared {
             hosted,
             lookups,
             large_commands,
+            executions,
             client_uses,
             disks,
             times,

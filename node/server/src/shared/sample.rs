@@ -5,7 +5,9 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use coracle_engine::{ClusterMap, Core, CoreAddr, CoreId, CoreStats, KeyLookups, WallClocks};
+use coracle_engine::{
+    ClusterMap, Core, CoreAddr, CoreId, CoreStats, ExecutionCounts, KeyLookups, WallClocks,
+};
 use coracle_raft::NodeId;
 
 use super::service::{Pulse, Service};
@@ -55,6 +57,7 @@ pub(crate) struct CoreSample {
     /// The hits and misses of its reads.
     pub(crate) lookups: KeyLookups,
     pub(crate) large_commands: u64,
+    pub(crate) executions: ExecutionCounts,
     /// Memory and traffic of its clients.
     pub(crate) clients: ClientUse,
     /// Its open client connections.
@@ -160,6 +163,7 @@ impl Published {
             stats,
             lookups,
             large_commands,
+            executions: *lock(&self.executions),
             clients,
             connections,
             disk,

@@ -10,7 +10,7 @@ mod waiting;
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel};
-use std::thread::JoinHandle;
+use std::thread::{Builder, JoinHandle};
 use std::time::{Duration, Instant};
 
 use coracle_engine::{ClusterMap, CoreAddr, CoreId, Input};
@@ -165,13 +165,8 @@ fn start_workers(shared: &Arc<Shared>) -> Result<(), Fatal> {
     }
     for number in 0..shared.scripts().worker_count() {
         let node = Arc::clone(shared);
-        let thread = std::thread::Builder::new().name(format!("script-{number}"));
-        thread
-            .stack_size(scripts::STACK_BYTES)
-            .spawn(move || node.scripts().work(number, node.users(), node.denials()))
-            .map_err(|error| {
-                Fatal::failed("cannot start a thread for scripts", error.to_string(), "")
-            })?;
+        let work = move || node.scripts().work(number, node.users(), node.denials());
+        spawn_for_scripts(format!("script-{number}"), work)?;
     }
     Ok(())
 }
@@ -251,7 +246,7 @@ fn start_cores(
             mailboxes,
         };
         let ending = ending.clone();
-        threads.push(spawn(format!("core-{core}"), move || {
+        threads.push(spawn_for_scripts(format!("core-{core}"), move || {
             #[cfg(feature = "failpoints")]
             coracle_engine::set_tiny_limits(crate::failpoints::has_tiny_limits());
             let core = start.me.core;
@@ -354,8 +349,24 @@ fn pin(cpu: usize) -> Result<(), Fatal> {
 }
 
 fn spawn(name: String, run: impl FnOnce() + Send + 'static) -> Result<JoinHandle<()>, Fatal> {
+    spawn_with(Builder::new(), name, run)
+}
+
+/// Starts a thread whose stack is large enough for Lua.
+fn spawn_for_scripts(
+    name: String,
+    run: impl FnOnce() + Send + 'static,
+) -> Result<JoinHandle<()>, Fatal> {
+    spawn_with(Builder::new().stack_size(scripts::STACK_BYTES), name, run)
+}
+
+fn spawn_with(
+    thread: Builder,
+    name: String,
+    run: impl FnOnce() + Send + 'static,
+) -> Result<JoinHandle<()>, Fatal> {
     let label = name.clone();
-    std::thread::Builder::new().name(name).spawn(run).map_err(|error| {
+    thread.name(name).spawn(run).map_err(|error| {
         Fatal::failed(format!("cannot start the thread {label}"), error.to_string(), "")
     })
 }

@@ -34,9 +34,12 @@ pub(crate) fn usable_cpus() -> std::io::Result<Vec<u16>> {
     Ok(cpus.filter_map(|cpu| u16::try_from(cpu).ok()).collect())
 }
 
-/// The shards of a new cluster: a multiple of `cores`, and at most `buckets`.
-pub(super) fn shards(cores: u16, buckets: Option<u16>) -> u32 {
-    SHARDS_MIN.next_multiple_of(cores.max(1).into()).min(buckets.unwrap_or(BUCKETS).into())
+/// The shards of a new cluster, at most `buckets`. With 64, each colocated database is in one. The
+/// nodes of a table must agree with those of earlier releases, which take a multiple of `cores`.
+pub(super) fn shards(cores: u16, buckets: Option<u16>, has_table: bool) -> u32 {
+    let is_multiple = has_table || u32::from(cores) > SHARDS_MIN;
+    let unit = if is_multiple { cores.max(1).into() } else { 1 };
+    SHARDS_MIN.next_multiple_of(unit).min(buckets.unwrap_or(BUCKETS).into())
 }
 
 /// The first specific address of `bind`, preferably not loopback.

@@ -300,7 +300,11 @@ impl Config {
     pub fn has_default_shards(&self) -> bool {
         /// The default of version 1 of the protocol between nodes.
         const EARLIER: u32 = 8;
-        let default = defaults::shards(self.map.core_count(), Some(self.map.bucket_count()));
+        let default = defaults::shards(
+            self.map.core_count(),
+            Some(self.map.bucket_count()),
+            self.has_table(),
+        );
         self.listed.shards.is_none() && self.map.group_count() == default && default != EARLIER
     }
 

@@ -55,7 +55,8 @@ settings! { |given|
     pub(super) core_count: u16 = u16::try_from(cores.0.len()).unwrap_or(u16::MAX), range 1..=256;
     /// Number of shards, each a Raft group; fixed at the first start of the cluster
     /// [default: that of the data directory or of the other nodes; 64 for a new cluster]
-    pub(super) shard_count: u32 = defaults::shards(core_count, given.bucket_count);
+    pub(super) shard_count: u32 =
+        defaults::shards(core_count, given.bucket_count, given.nodes.is_some());
     /// Number of buckets, the units of checkpoints; at least as many as shards, and fixed like them
     /// [default: 1024 for a new cluster]
     pub(super) bucket_count: u16 = defaults::BUCKETS;

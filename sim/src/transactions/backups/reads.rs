@@ -50,7 +50,7 @@ impl World {
             };
             // `GONE` lets any key with a short time to live be missing. One that its shard has
             // removed must at least be gone by the seal.
-            let is_removed = |&key: &Key| set.expires() && !keys.contains_key(&set.names[key][..]);
+            let is_removed = |&key: &Key| set.expires() && !keys.contains_key(&set.stored(key)[..]);
             let look = |key| transaction(vec![(Command::Exists(vec![key]), Answer::Integer(0))]);
             let looks: Vec<_> = set.all().into_iter().filter(is_removed).map(look).collect();
             let read = transaction(reads);
@@ -81,7 +81,7 @@ impl KeySet {
     fn reads(&self, keys: &Keys<'_>) -> Option<Vec<Read>> {
         let (mut times, mut values) = (Vec::new(), Vec::new());
         for key in self.all() {
-            let found = keys.get(&self.names[key][..]);
+            let found = keys.get(&self.stored(key)[..]);
             let Some((copied, clock)) = found.filter(|(it, clock)| !clock.is_past(it.expiry))
             else {
                 values.push(match self.expires() {

@@ -2,9 +2,9 @@
 //!
 //! The core that takes one asks the leaders of the groups, each by a command of its own that finds
 //! its way like any other: through ReadIndex or the log, forwarded where that is due. On the plain
-//! port all groups are meant; on a core's port those that this core leads, because a cluster client
-//! asks every endpoint and puts the answers together; a flush always means all. `WAIT` asks
-//! groups in the same way, see [`waits`].
+//! port all groups with slots of the database are meant; on a core's port those that this core
+//! leads, because a cluster client asks every endpoint and puts the answers together; a flush
+//! always means all. `WAIT` asks groups in the same way, see [`waits`].
 
 mod gathering;
 mod waits;
@@ -212,7 +212,7 @@ impl Keyspace {
         let via = open.via;
         let ask = |op, via| {
             let command = |group| (group, open.header(op, first_slot(ctx, group)).encode(&[]));
-            Next::Ask(groups_of(ctx, via).map(command).collect())
+            Next::Ask(groups_of(ctx, open.database, via).map(command).collect())
         };
         match &open.work {
             Work::Scan(..) | Work::Keys(_) => self.gather(ctx, open, Some(from)),
@@ -328,6 +328,7 @@ impl Keyspace {
     /// The next part of a `SCAN` or `KEYS` that has got to `cursor`, or its answer.
     fn gather(&mut self, ctx: &Context, open: &mut Open, cursor: Option<Cursor>) -> Next {
         let via = open.via;
+        let cursor = cursor.and_then(|cursor| cursor.within(open.database.slots()));
         let cursor = cursor.and_then(|cursor| self.first_covered(ctx, cursor, via, &open.work));
         let count = match &mut open.work {
             Work::Scan(gathering, count) => {
@@ -397,8 +398,9 @@ impl Keyspace {
     }
 }
 
-fn groups_of(ctx: &Context, via: Via) -> impl Iterator<Item = GroupId> {
-    ctx.shards().filter(move |&group| via == Via::Plain || ctx.groups.are_led(group))
+fn groups_of(ctx: &Context, database: Database, via: Via) -> impl Iterator<Item = GroupId> {
+    let groups = ctx.config.map.groups_of_database(database);
+    groups.filter(move |&group| via == Via::Plain || ctx.groups.are_led(group))
 }
 
 /// The slot by which a group is addressed.

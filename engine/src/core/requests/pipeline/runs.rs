@@ -3,9 +3,12 @@
 
 use crate::command::encoding::Op;
 use crate::core::Core;
-use crate::core::coordinator::queues::{Place, QueueId, is_slow};
+use crate::core::coordinator::batching::is_slow;
+use crate::core::coordinator::queues::{Place, QueueId};
 use crate::core::requests::lanes::{Followers, Order};
-use crate::core::requests::pipeline::stretches::{Run, SERIAL_STEPS_MAX, is_plain_read};
+use crate::core::requests::pipeline::stretches::{
+    Run, SERIAL_STEPS_MAX, is_colocated, is_plain_read,
+};
 use crate::planted::{Bug, planted};
 use crate::{BucketId, ClientId};
 
@@ -134,6 +137,7 @@ impl Core {
         let run = || pipeline.behind.range(..count);
         let script = run().find(|it| is_slow(&it.command));
         let host = script.or_else(|| run().find(|it| self.bucket_of(it).is_none()));
+        let host = host.or_else(|| run().next().filter(|it| is_colocated(&it.command)));
         match self.coordinator.queue_for_run(host.map(|it| &it.command), count, &self.ctx) {
             Some(queue) => {
                 self.add_to_batch(client, queue, count);

@@ -112,9 +112,11 @@ fn refused_from(ctx: &Context, command: &Command) -> Option<u64> {
         // These wait for as long as their clients want, or can do without some shards.
         _ if command.blocks() || command.slot() == SlotId::CONTROLLER => None,
         Op::Wait | Op::Scan | Op::Backup => None,
-        _ if command.is_keyspace_wide() => ctx.shards().filter_map(down_from).min(),
+        _ if command.is_keyspace_wide() => {
+            map.groups_of_database(command.view().database()).filter_map(down_from).min()
+        }
         _ => {
-            let groups = command.keys().map(|key| map.group_of_slot(SlotId::of_key(key)));
+            let groups = command.keys().map(|key| map.group_of_key(key));
             groups.filter_map(down_from).min()
         }
     }

@@ -1,11 +1,12 @@
 //! Chooses the next run of a pipeline in connection order.
 //!
 //! A *stretch* is a sequence of commands that keep their order without a transaction: those of one
-//! lane, reads, or overlapped writes. Each takes a round or a commit, and a batch about three.
+//! lane, reads, or overlapped writes. Each takes a round or a commit, and a batch about three. In a
+//! colocated database a batch takes one.
 
 use crate::command::{Access, Command};
 use crate::core::Core;
-use crate::core::coordinator::queues::may_be_guest;
+use crate::core::coordinator::batching::may_be_guest;
 use crate::core::requests::lanes::{Pipeline, RUN_MAX};
 use crate::{BucketId, Request};
 
@@ -73,12 +74,14 @@ impl Core {
             (first, _) = (longer, later.next());
         }
         let (mut last, mut steps) = (first, first.steps());
+        let steps_max =
+            if is_colocated(&pipeline.behind[0].command) { 1 } else { SERIAL_STEPS_MAX };
         for next in later.take_while(|_| pipeline.runs.serial == 0) {
             last = last.extended(next).unwrap_or_else(|| {
                 steps += next.steps();
                 next
             });
-            if steps > SERIAL_STEPS_MAX {
+            if steps > steps_max {
                 return Run::Batch;
             }
         }
@@ -114,4 +117,8 @@ impl Core {
 /// Whether a command may be in a read run.
 pub(super) fn is_plain_read(command: &Command) -> bool {
     command.access() == Access::Read && !command.op().is_slow()
+}
+
+pub(super) fn is_colocated(command: &Command) -> bool {
+    command.view().colocated_database().is_some()
 }

@@ -128,6 +128,12 @@ fn validation_names_the_value_and_the_limits() {
 }
 
 #[test]
+fn without_a_table_no_colocated_database_is_split() {
+    let config = from("cores = [0, 1, 2]", Flags::default(), &[]).expect("valid");
+    assert_eq!(config.map.group_count(), 64);
+}
+
+#[test]
 fn counts_have_two_names_and_defaults_that_fit() {
     let cases = [
         ("", 1024, 64),

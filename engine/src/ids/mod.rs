@@ -1,9 +1,12 @@
-//! Slots, buckets, databases, cores and wall time as types.
+//! Slots, buckets, cores and wall time as types.
 
-use std::borrow::Cow;
+pub(crate) mod database;
+
 use std::fmt;
 
 use coracle_raft::NodeId;
+
+use crate::Database;
 
 /// Number of hash slots (Redis Cluster spec, "Key distribution model").
 pub const SLOT_COUNT: u16 = 16384;
@@ -35,9 +38,11 @@ impl SlotId {
         if raw < SLOT_COUNT { Some(Self(raw)) } else { None }
     }
 
-    /// The slot of a key: CRC16 of its hash tag (Redis Cluster spec, "Hash tags").
+    /// The slot of a stored key: CRC16 of its hash tag (Redis Cluster spec, "Hash tags"). In a
+    /// [colocated](Database::COLOCATED) database, that selects one of the database's slots.
     pub fn of_key(key: &[u8]) -> Self {
-        Self(crc16_xmodem(hash_tag(key)) & (SLOT_COUNT - 1))
+        let (database, name) = Database::split(key);
+        database.slot_for(Self(crc16_xmodem(hash_tag(name)) & (SLOT_COUNT - 1)))
     }
 
     /// The number; that of a hash slot is below 16384.
@@ -54,87 +59,6 @@ impl SlotId {
 /// A fixed contiguous range of slots: the unit of ownership and of atomic multi-key commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BucketId(pub u16);
-
-/// One of the numbered databases. The keys of all but database 0 are stored with a prefix.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Database(u8);
-
-impl Database {
-    /// The number of databases.
-    pub const COUNT: usize = 16;
-    /// Database 0, in which every connection begins.
-    pub const FIRST: Self = Self(0);
-
-    /// `None` at 16 and above.
-    pub const fn new(number: u8) -> Option<Self> {
-        if (number as usize) < Self::COUNT { Some(Self(number)) } else { None }
-    }
-
-    /// All databases, by ascending number.
-    pub fn all() -> impl Iterator<Item = Self> {
-        (0..).map_while(Self::new)
-    }
-
-    /// The number, below 16.
-    pub const fn get(self) -> u8 {
-        self.0
-    }
-
-    /// The database of a stored key, and the name that clients know it by.
-    #[inline]
-    pub fn split(key: &[u8]) -> (Self, &[u8]) {
-        match key.split_first_chunk::<PREFIX_BYTES>() {
-            Some((head, name)) if head[0] == MARK[0] => {
-                let number = head[MARK.len()];
-                let is_prefix = number > 0 && PREFIXES.get(usize::from(number)) == Some(head);
-                if is_prefix { (Self(number), name) } else { (Self::FIRST, key) }
-            }
-            _ => (Self::FIRST, key),
-        }
-    }
-
-    /// The database of a stored key.
-    #[inline]
-    pub fn of_key(key: &[u8]) -> Self {
-        Self::split(key).0
-    }
-
-    /// The stored key of a name in this database. It has the slot of the name.
-    pub fn key(self, name: &[u8]) -> Cow<'_, [u8]> {
-        match self {
-            Self::FIRST => Cow::Borrowed(name),
-            Self(number) => Cow::Owned([&PREFIXES[usize::from(number)][..], name].concat()),
-        }
-    }
-
-    /// A stored key for people to read: `[db3]name`, or only the name in database 0.
-    pub fn labelled(key: &[u8]) -> Cow<'_, [u8]> {
-        match Self::split(key) {
-            (Self::FIRST, name) => Cow::Borrowed(name),
-            (Self(number), name) => Cow::Owned([format!("[db{number}]").as_bytes(), name].concat()),
-        }
-    }
-}
-
-/// Begins the prefix of a database. No UTF-8 text begins like this.
-const MARK: [u8; 6] = [0xF5, 0xC0, 0x9D, 0xB7, 0xFA, 0x8E];
-const PREFIX_BYTES: usize = MARK.len() + 3;
-
-/// By database: the mark, the number, and the CRC16 of both. They are stored in logs.
-///
-/// The CRC16 of a whole prefix is therefore 0, the initial value, and no prefix opens a hash tag.
-/// So a prefix never changes the slot of a key, and [`SlotId::of_key`] need not know of it.
-static PREFIXES: [[u8; PREFIX_BYTES]; Database::COUNT] = {
-    let (mut all, mut number) = ([[0; PREFIX_BYTES]; Database::COUNT], 0);
-    while number < Database::COUNT {
-        let (head, check) = all[number].split_at_mut(MARK.len() + 1);
-        head.split_at_mut(MARK.len()).0.copy_from_slice(&MARK);
-        head[MARK.len()] = number as u8;
-        check.copy_from_slice(&crc16_xmodem(head).to_be_bytes());
-        number += 1;
-    }
-    all
-};
 
 /// One engine instance of a node, with its own log and its own groups. Counted from 0.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -161,6 +85,14 @@ pub struct WallMillis(pub u64);
 
 /// The part of a key between the first `{` and the next `}`, if that part is not empty.
 fn hash_tag(key: &[u8]) -> &[u8] {
+    // Most keys are too short for `memchr` to be worth its call.
+    let has_brace = |word: &[u8; 8]| word.iter().fold(false, |has, &byte| has | (byte == b'{'));
+    if let (..=32, Some(last)) = (key.len(), key.last_chunk())
+        && !has_brace(last)
+        && !key.as_chunks().0.iter().any(has_brace)
+    {
+        return key;
+    }
     let Some(open) = memchr::memchr(b'{', key) else { return key };
     let rest = &key[open + 1..];
     match rest.iter().position(|&b| b == b'}') {
@@ -223,6 +155,8 @@ mod tests {
             ("{user1000}.following", "{user1000}.followers"),
             ("foo{bar}{zap}", "bar"),
             ("foo{{bar}}zap", "{bar"),
+            ("0123456789abcdef{t}", "t"),
+            ("{t}456789abcdefghi", "t"),
         ];
         for &(a, b) in same {
             assert_eq!(SlotId::of_key(a.as_bytes()), SlotId::of_key(b.as_bytes()), "{a} {b}");
@@ -238,22 +172,6 @@ mod tests {
             assert_eq!(crc16_xmodem(&bytes[..len]), crc, "{len} bytes");
             crc = (crc << 8) ^ CRC16[0][usize::from(crc.to_be_bytes()[0] ^ byte)];
         }
-    }
-
-    /// Prefixes are stored in logs, and keep the slot of every name.
-    #[test]
-    fn a_key_has_the_same_slot_in_every_database() {
-        assert_eq!(*Database(1).key(b"k"), *b"\xF5\xC0\x9D\xB7\xFA\x8E\x01\x43\x26k");
-        let marked = Database(2).key(b"k");
-        for database in Database::all() {
-            for name in [&b""[..], b"foo", b"{a}b", b"a}b", b"a{}b", b"a{b", b"\0\0", &MARK] {
-                let key = database.key(name);
-                assert_eq!(SlotId::of_key(&key), SlotId::of_key(name), "{database:?} {name:?}");
-                assert_eq!(Database::split(&key), (database, name));
-            }
-        }
-        assert_eq!(Database::split(&Database(1).key(&marked)), (Database(1), &*marked));
-        assert_eq!(*Database::labelled(&marked), *b"[db2]k");
     }
 
     /// Every slot has a bucket, buckets are contiguous and their sizes differ by at most one.

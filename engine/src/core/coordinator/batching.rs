@@ -1,0 +1,71 @@
+//! Which commands may share a queue or a batch.
+
+use smallvec::SmallVec;
+
+use crate::command::Command;
+use crate::command::encoding::Op;
+use crate::command::step::Size;
+use crate::core::context::Context;
+use crate::{Database, FeatureLevel, SlotId};
+
+/// See [`names`].
+pub(super) type Names = SmallVec<[u64; 2]>;
+
+/// Bytes of a guest, and of a string that a guest may edit: a batch logs whole values.
+pub(super) const GUEST_BYTES_MAX: usize = 64 << 10;
+
+/// Whether a coordinated command may be in a queue with others. A decision saves one reply of a
+/// session, and reads have no commit to share.
+pub(in crate::core) fn may_share_queue(command: &Command, ctx: &Context) -> bool {
+    ctx.config.map.level() >= FeatureLevel::V4
+        && !command.has_tag()
+        && command.size() != Size::Large
+        && command.view().may_write()
+}
+
+/// Whether a command means the same in a batch, and costs no more there. A decision saves only one
+/// reply of a session.
+#[inline]
+pub(in crate::core) fn may_be_guest(command: &Command, ctx: &Context) -> bool {
+    let (op, level) = (command.op(), ctx.config.map.level());
+    (op.is_part() || op == Op::Exec)
+        && command.size() == Size::Small
+        && !op.needs_committed_keys()
+        && !command.blocks()
+        && !command.has_tag()
+        && command.slot() != SlotId::CONTROLLER
+        && command.payload().len().max(command.view().written_end()) <= GUEST_BYTES_MAX
+        && (level >= FeatureLevel::NEWEST || level >= command.view().level().max(FeatureLevel::V4))
+}
+
+/// Whether a command runs on a worker thread, and holds up its batch meanwhile.
+pub(in crate::core) fn is_slow(command: &Command) -> bool {
+    command.op().is_slow()
+        || (command.is_transaction() && command.view().parts().any(|it| it.op.is_slow()))
+}
+
+/// Hashes of a command's declared keys, by which later commands find its queue.
+///
+/// All keys of a colocated database have one name. Its batches then never conflict with each other,
+/// whatever keys their scripts compute, and each is one entry of the same log anyway.
+pub(super) fn names(command: &Command, ctx: &Context) -> Names {
+    let (view, hasher, mut names) = (command.view(), ctx.peers.hasher(), Names::new());
+    for key in view.keys() {
+        let database = Database::of_key(key);
+        let name =
+            if database.is_colocated() { hasher.hash_one(database) } else { hasher.hash_one(key) };
+        if names.last() != Some(&name) {
+            names.push(name);
+        }
+    }
+    names.sort_unstable();
+    names.dedup();
+    if names.is_empty() {
+        names.extend(match view.colocated_database() {
+            Some(database) => Some(hasher.hash_one(database)),
+            // Calls of one script are likely to compute the same keys.
+            None => (view.op == Op::Script).then(|| hasher.hash_one(view.arg(0))),
+        });
+    }
+    names
+}

@@ -1,0 +1,12 @@
+//! A batch on one shard is *delegated* to the core that leads the shard, where the commands of all
+//! nodes share one queue (`docs/internals/leader-execution.md`).
+//!
+//! The leader executes a prefix of the commands in one entry, which also holds their receipt, and
+//! returns the others. If it returns all, the sender coordinates them itself.
+
+mod answer;
+mod leader;
+mod open;
+mod sender;
+
+pub(super) use self::open::Delegations;

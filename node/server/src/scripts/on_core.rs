@@ -1,0 +1,233 @@
+//! Runs short scripts on the thread of a core, which saves two hand-offs for each pass.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use coracle_acl::{UserId, Users};
+use coracle_engine::command::{Script, lookup};
+use coracle_engine::{Declined, Reply, ShortRun, ShortScripts};
+use coracle_script::{Bytecode, Call, Flags, Host, Interpreter, Limits, LogLevel, Sha};
+use coracle_setup::fatal::contain_panic;
+use rustix::time::{ClockId, clock_gettime};
+
+use super::references::{REFERENCED_BYTES_MIN, referenced};
+use super::task_queue::{Task, TaskQueue};
+use super::{Scripts, lock};
+use crate::access::{Identity, authorize};
+use crate::users::CurrentUsers;
+
+/// The limits of one command.
+const LIMITS: Limits = Limits { time: Duration::from_millis(1), memory_bytes: 1 << 20 };
+/// A drain begins no further command after this time.
+const DRAIN_TIME: Duration = Duration::from_millis(4);
+/// The longest script that runs on a core.
+const TEXT_BYTES_MAX: usize = 256 << 10;
+/// Bytecode that a core keeps. It begins again when it has more.
+const BYTECODE_BYTES_MAX: usize = 1 << 20;
+/// Scripts that the workers compile for one core at a time.
+const COMPILING_MAX: usize = 4;
+/// Short scripts whose digests are remembered.
+const RECENT_MAX: usize = 8;
+
+/// The interpreter of one core.
+pub(crate) struct CoreInterpreter {
+    interpreter: Interpreter,
+    /// A Lua state is dropped with each run that is stopped, and gets its scripts from here again.
+    bytecode: HashMap<Sha, Bytecode>,
+    bytecode_bytes: usize,
+    compiling: Vec<Sha>,
+    recent: VecDeque<(Box<[u8]>, Sha)>,
+    users: Arc<Users>,
+    users_generation: u64,
+}
+
+impl CoreInterpreter {
+    pub(crate) fn new(scripts: &Scripts, users: &CurrentUsers) -> Self {
+        let memory_bytes = LIMITS.memory_bytes.min(scripts.limits.memory_bytes);
+        let mut interpreter = Interpreter::short(LIMITS, cpu_time);
+        interpreter.set_sizes(memory_bytes, LIMITS.memory_bytes);
+        let (users_generation, users) = (users.generation(), users.current());
+        let (bytecode, compiling, recent) = Default::default();
+        Self {
+            interpreter,
+            bytecode,
+            bytecode_bytes: 0,
+            compiling,
+            recent,
+            users,
+            users_generation,
+        }
+    }
+
+    /// Lends it to one drain of the engine.
+    pub(crate) fn for_drain<'a>(
+        &'a mut self,
+        scripts: &'a Scripts,
+        users: &CurrentUsers,
+        tasks: &'a mut TaskQueue,
+    ) -> Drain<'a> {
+        if users.generation() != self.users_generation {
+            (self.users_generation, self.users) = (users.generation(), users.current());
+        }
+        Drain { core: self, scripts, tasks, began: None, command_began: None }
+    }
+
+    /// Short scripts come with their text, which is faster to compare than to hash.
+    fn digest(&mut self, text: &[u8]) -> Sha {
+        if let Some((_, sha)) = self.recent.iter().find(|(other, _)| **other == *text) {
+            return *sha;
+        }
+        let sha = Sha::of(text);
+        if text.len() < REFERENCED_BYTES_MIN {
+            self.recent.truncate(RECENT_MAX - 1);
+            self.recent.push_front((text.into(), sha));
+        }
+        sha
+    }
+
+    /// Takes the result of a [`Task::Compile`].
+    pub(crate) fn compiled(&mut self, sha: Sha, bytecode: Option<Bytecode>) {
+        self.compiling.retain(|&other| other != sha);
+        let Some(bytecode) = bytecode else { return };
+        if self.bytecode_bytes + bytecode.bytes() > BYTECODE_BYTES_MAX {
+            (self.bytecode, self.bytecode_bytes) = Default::default();
+        }
+        self.bytecode_bytes += bytecode.bytes();
+        self.bytecode.insert(sha, bytecode);
+    }
+}
+
+fn cpu_time() -> Duration {
+    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
+}
+
+/// The scripts of one drain.
+pub(crate) struct Drain<'a> {
+    core: &'a mut CoreInterpreter,
+    scripts: &'a Scripts,
+    tasks: &'a mut TaskQueue,
+    began: Option<Instant>,
+    /// The scripts of one command share their time limit.
+    command_began: Option<Instant>,
+}
+
+impl Drain<'_> {
+    /// Makes a script ready to run, or has a worker compile it for later calls.
+    fn prepare(&mut self, body: &[u8]) -> Result<Sha, Declined> {
+        let reference = referenced(body);
+        if body.len() > TEXT_BYTES_MAX {
+            return Err(Declined::NeedsThread);
+        }
+        let sha = reference.unwrap_or_else(|| self.core.digest(body));
+        let CoreInterpreter { interpreter, bytecode, .. } = self.core;
+        let loaded = match bytecode.get(&sha) {
+            _ if interpreter.is_compiled(sha) => return Ok(sha),
+            Some(bytecode) => contain_panic(|| interpreter.load(bytecode)),
+            None if reference.is_none() && body.len() < REFERENCED_BYTES_MIN => {
+                contain_panic(|| interpreter.compile(body))
+            }
+            None => {
+                let text = reference.map_or_else(|| Some(body.into()), |_| self.text(body));
+                text.inspect(|text| self.compile(sha, text));
+                return Err(Declined::NotCompiled);
+            }
+        };
+        match loaded {
+            Some(Ok(())) if interpreter.is_compiled(sha) => Ok(sha),
+            _ => Err(Declined::NeedsThread),
+        }
+    }
+
+    fn compile(&mut self, sha: Sha, text: &[u8]) {
+        let CoreInterpreter { compiling, bytecode, .. } = self.core;
+        if compiling.len() < COMPILING_MAX
+            && !compiling.contains(&sha)
+            && !bytecode.contains_key(&sha)
+        {
+            compiling.push(sha);
+            self.tasks.push(Task::Compile(sha, text.into()));
+        }
+    }
+}
+
+impl ShortScripts for Drain<'_> {
+    fn run(&mut self, script: Script<'_>, keys: &mut ShortRun<'_>) -> Result<Reply, Declined> {
+        let began = *self.began.get_or_insert_with(Instant::now);
+        let sha = self.prepare(script.body)?;
+        if keys.workspace().is_first_script() {
+            self.command_began = Some(Instant::now());
+        }
+        // A reference has the first line of its script.
+        if let Some(is_allowed) = Flags::allows_oom(script.body) {
+            keys.declare_allow_oom(is_allowed);
+        }
+        let started = self.command_began.unwrap_or(began);
+        let call = Call { body: script.body, keys: &script.keys, args: &script.args, started };
+        let user = Identity::of_id(&self.core.users, UserId(keys.workspace().caller()));
+        let mut host = Keys { keys, user, is_unusual: false };
+        match contain_panic(|| self.core.interpreter.run_by_digest(sha, call, &mut host)) {
+            Some(Ok(reply)) if !host.is_unusual => Ok(reply),
+            _ => Err(Declined::NeedsThread),
+        }
+    }
+
+    fn is_late(&mut self) -> bool {
+        self.began.is_some_and(|began| began.elapsed() >= DRAIN_TIME)
+    }
+
+    fn users_version(&self) -> u64 {
+        self.core.users.version()
+    }
+
+    fn text(&self, body: &[u8]) -> Option<Arc<[u8]>> {
+        let text = match referenced(body) {
+            Some(sha) => lock(&self.scripts.cache).referenced(sha)?,
+            None => body.into(),
+        };
+        (text.len() <= TEXT_BYTES_MAX).then_some(text)
+    }
+
+    fn learn(&mut self, text: &[u8]) {
+        if text.len() <= TEXT_BYTES_MAX && Flags::of(text).is_ok() {
+            self.compile(Sha::of(text), text);
+        }
+    }
+}
+
+/// The host of a script on a core.
+struct Keys<'a, 'b> {
+    keys: &'a mut ShortRun<'b>,
+    user: Identity,
+    /// It has done what belongs into the logs of its client's node, where a worker repeats it.
+    is_unusual: bool,
+}
+
+impl Host for Keys<'_, '_> {
+    fn call(&mut self, args: &[&[u8]]) -> Reply {
+        // The workspace refuses unknown commands.
+        let is_denied = !self.user.has_all_rights()
+            && args.first().and_then(|name| lookup(name)).is_some()
+            && !self.allows(args);
+        self.is_unusual |= is_denied;
+        if is_denied { Reply::Null } else { self.keys.call(args) }
+    }
+
+    fn allows(&self, args: &[&[u8]]) -> bool {
+        let spec = args.first().and_then(|name| lookup(name));
+        spec.is_some_and(|spec| authorize(&self.user, spec, args).is_ok())
+    }
+
+    fn is_refused(&self) -> bool {
+        self.is_unusual || self.keys.workspace().is_refused()
+    }
+
+    fn seed(&self) -> u64 {
+        self.keys.workspace().seed()
+    }
+
+    fn log(&mut self, level: LogLevel, _: &str) {
+        self.is_unusual |=
+            level != LogLevel::Debug || tracing::enabled!(target: "node", tracing::Level::DEBUG);
+    }
+}
