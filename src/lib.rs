@@ -17,6 +17,7 @@ mod ctl;
 mod demo;
 mod interrupt;
 mod reference;
+mod reserved_keys;
 mod run_node;
 mod text;
 

@@ -6,7 +6,7 @@ use coracle_setup::fatal::Fatal;
 use coracle_setup::membership::{Member, Search, enter};
 use coracle_setup::{logging, preflight};
 
-use crate::console;
+use crate::{console, reserved_keys};
 
 /// Runs a node until it is told to stop. `warnings` are logged as soon as logging has started.
 pub(crate) fn run_node(mut config: Config, mut warnings: Vec<String>) -> Result<(), Fatal> {
@@ -17,6 +17,7 @@ pub(crate) fn run_node(mut config: Config, mut warnings: Vec<String>) -> Result<
     for warning in warnings {
         tracing::warn!(target: "node", "{warning}");
     }
+    reserved_keys::check(&config.data_dir)?;
     let outcome = Search::new(&config).map(|it| wait_for_cluster(&config, it)).transpose()?;
     let Member { data_dir, map, announcer } = enter(&mut config, outcome)?;
     logging.set_node(config.id);

@@ -11,6 +11,7 @@
 mod catalog;
 mod cluster;
 mod create;
+mod databases;
 mod format;
 mod load;
 mod progress;
@@ -25,6 +26,7 @@ pub use catalog::{Keep, Name, choose, list, time_text};
 pub use cluster::Cluster;
 pub use coracle_dial::Connection;
 pub use create::{CreateOptions, Created, create};
+pub use databases::{DatabaseMap, Mapped};
 pub use format::manifest::Summary;
 pub use load::{LoadOptions, Loaded, Source, load, note_backup};
 pub use progress::{LeftOut, Progress};

@@ -5,13 +5,13 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Args, ValueEnum};
-use coracle_backup::redis::{Exported, NewFile, export};
-use coracle_backup::{Backup, CreateOptions, Target, create};
+use coracle_backup::redis::{Exported, NewFile, export_mapped};
+use coracle_backup::{Backup, CreateOptions, DatabaseMap, Mapped, Target, create};
 use coracle_rdb::Version;
 use coracle_setup::fatal::Fatal;
 use serde_json::json;
 
-use super::flags::{Common, parse_time};
+use super::flags::{Common, Databases, parse_time};
 use super::screen::Screen;
 use crate::text::{counted, line, size};
 
@@ -33,6 +33,8 @@ pub(crate) struct ExportArgs {
     #[arg(long)]
     force: bool,
     #[command(flatten)]
+    databases: Databases,
+    #[command(flatten)]
     common: Common,
 }
 
@@ -51,10 +53,11 @@ pub(crate) fn run(args: &ExportArgs) -> Result<ExitCode, Fatal> {
         RdbVersion::V9 => Version::V9,
         RdbVersion::V11 => Version::V11,
     };
+    let map = &args.databases.for_dump()?;
     let file = NewFile::create(&args.file, args.force, "replace it with --force")?;
     let (exported, time_ms) = match &args.backup {
-        Some(source) => convert(&Target::parse(source)?, args.at, file, version)?,
-        None => from_cluster(args, file, version)?,
+        Some(source) => convert(&Target::parse(source)?, args.at, map, file, version)?,
+        None => from_cluster(args, map, file, version)?,
     };
     let Exported { keys, bytes, dropped } = exported;
     let (name, number) = (args.file.display().to_string(), version as u8);
@@ -97,6 +100,7 @@ pub(crate) fn run(args: &ExportArgs) -> Result<ExitCode, Fatal> {
 /// dump can have each key only once. So the keys go through a temporary backup.
 fn from_cluster(
     args: &ExportArgs,
+    map: &DatabaseMap,
     file: NewFile,
     version: Version,
 ) -> Result<(Exported, u64), Fatal> {
@@ -109,16 +113,18 @@ fn from_cluster(
     let target = Target::folder(folder.path());
     let options = CreateOptions { is_noted: false, ..CreateOptions::default() };
     create(&args.common.cluster()?, &target, &options, &Screen::new())?;
-    convert(&target, None, file, version)
+    convert(&target, None, map, file, version)
 }
 
 /// Returns also the moment whose state the file has.
 fn convert(
     target: &Target,
     at_ms: Option<u64>,
+    map: &DatabaseMap,
     file: NewFile,
     version: Version,
 ) -> Result<(Exported, u64), Fatal> {
     let backup = Backup::open(target, at_ms)?;
-    Ok((export(&backup, file, version, &Screen::new())?, backup.time_ms()))
+    let keys = Mapped { source: &backup, map };
+    Ok((export_mapped(&keys, file, version, &Screen::new())?, backup.time_ms()))
 }

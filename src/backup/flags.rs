@@ -1,7 +1,7 @@
 //! The flags that all commands on backups and dumps have.
 
 use clap::Args;
-use coracle_backup::Cluster;
+use coracle_backup::{Cluster, DatabaseMap};
 use coracle_dial::{Access, Dialer};
 use coracle_setup::fatal::Fatal;
 
@@ -40,6 +40,34 @@ impl Common {
             _ => crate::ctl::print(text),
         };
     }
+}
+
+/// The databases of a source to read, and their new numbers.
+#[derive(Args, Debug)]
+pub(super) struct Databases {
+    /// Only the keys of this database of the source; repeat or separate by commas
+    #[arg(long = "db", value_name = "NUMBER", value_delimiter = ',')]
+    only: Vec<u32>,
+    /// Give a database of the source another number, like 0:100; repeat or separate by commas
+    #[arg(long, value_name = "FROM:TO", value_delimiter = ',', value_parser = parse_pair)]
+    map_db: Vec<(u32, u32)>,
+}
+
+impl Databases {
+    pub(super) fn for_dump(&self) -> Result<DatabaseMap, Fatal> {
+        DatabaseMap::new(&self.only, &self.map_db)
+    }
+
+    pub(super) fn for_cluster(&self) -> Result<DatabaseMap, Fatal> {
+        let map = self.for_dump()?;
+        map.require_databases().map(|()| map)
+    }
+}
+
+fn parse_pair(text: &str) -> Result<(u32, u32), String> {
+    let pair = text.split_once(':');
+    pair.and_then(|(from, to)| from.trim().parse().ok().zip(to.trim().parse().ok()))
+        .ok_or_else(|| "write the old number, a colon and the new one, like 0:100".to_owned())
 }
 
 /// Reads the value of `--at` as Unix time in milliseconds.

@@ -14,7 +14,7 @@ use coracle_dial::{Access, Password, Secret};
 use coracle_setup::fatal::Fatal;
 use serde_json::json;
 
-use super::flags::Common;
+use super::flags::{Common, Databases};
 use super::screen::Screen;
 use crate::text::{counted, line, size, table};
 
@@ -56,11 +56,13 @@ pub(crate) struct ImportArgs {
     #[arg(long, requires = "pattern")]
     replace: bool,
     #[command(flatten)]
+    databases: Databases,
+    #[command(flatten)]
     common: Common,
 }
 
 pub(crate) fn run(args: &ImportArgs) -> Result<ExitCode, Fatal> {
-    let servers = servers(args)?;
+    let (servers, databases) = (servers(args)?, args.databases.for_cluster()?);
     let cluster = (!args.dry_run).then(|| args.common.cluster()).transpose()?;
     let pattern = args.pattern.as_deref().map(|pattern| pattern.as_bytes().to_vec());
     let options = LoadOptions { pattern, replace: args.replace, ..LoadOptions::default() };
@@ -69,7 +71,8 @@ pub(crate) fn run(args: &ImportArgs) -> Result<ExitCode, Fatal> {
     }
     let (import, survey) = {
         let screen = Screen::new();
-        Import::survey(dumps(args, &servers, &screen)?, options.pattern.as_deref(), &screen)?
+        let dumps = dumps(args, &servers, &screen)?;
+        Import::survey_mapped(dumps, options.pattern.as_deref(), databases, &screen)?
     };
     // JSON is one object, printed at the end; people get the report before the wait.
     args.common.print_text(&report(&survey));

@@ -5,12 +5,12 @@ use std::time::Instant;
 
 use clap::Args;
 use coracle_backup::{
-    Backup, Cluster, LoadOptions, Loaded, Progress as _, SavedUsers, Target, time_text,
+    Backup, Cluster, LoadOptions, Loaded, Mapped, Progress as _, SavedUsers, Target, time_text,
 };
 use coracle_setup::fatal::Fatal;
 use serde_json::json;
 
-use super::flags::{Common, parse_time};
+use super::flags::{Common, Databases, parse_time};
 use super::list::summary_json;
 use super::screen::Screen;
 use crate::text::{counted, line, size};
@@ -36,14 +36,17 @@ pub(crate) struct RestoreArgs {
     #[arg(long)]
     no_users: bool,
     /// Restore only the users, into a cluster that goes on serving
-    #[arg(long, conflicts_with_all = ["no_users", "pattern", "pause_ttl"])]
+    #[arg(long, conflicts_with_all = ["no_users", "pattern", "pause_ttl", "only", "map_db"])]
     only_users: bool,
+    #[command(flatten)]
+    databases: Databases,
     #[command(flatten)]
     common: Common,
 }
 
 pub(crate) fn run(args: RestoreArgs) -> Result<(), Fatal> {
     let (began, source) = (Instant::now(), Target::parse(&args.source)?);
+    let map = args.databases.for_cluster()?;
     let (backup, cluster) = (Backup::open(&source, args.at)?, args.common.cluster()?);
     let users = backup.users().filter(|_| !args.no_users && args.pattern.is_none());
     if args.only_users {
@@ -59,6 +62,8 @@ pub(crate) fn run(args: RestoreArgs) -> Result<(), Fatal> {
     cluster.check()?;
     users.map_or(Ok(()), |users| users.check(&cluster))?;
     backup.verify(&screen)?;
+    let keys = Mapped { source: &backup, map: &map };
+    keys.check(&screen)?;
     if summary.may_lack_writes() {
         screen.warn(
             "this backup was made from data directories, and may lack writes; `coracle backup list \
@@ -66,7 +71,7 @@ pub(crate) fn run(args: RestoreArgs) -> Result<(), Fatal> {
         );
     }
     let Loaded { keys, bytes, expired, skipped, resumed, compared } =
-        coracle_backup::load(&cluster, &backup, &options, &screen)?;
+        coracle_backup::load(&cluster, &keys, &options, &screen)?;
     drop(screen);
     // Last, because they may end the login of this command.
     let stored = users.map_or(Ok(()), |users| users.store(&cluster));

@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use coracle_control::{Loading, NodeState, Resources};
+use coracle_control::{Configuration, Loading, NodeState, Resources};
 use coracle_dial::endpoint;
+use coracle_engine::{ClusterMap, Database};
 use serde::Serialize;
 
 use super::cluster_report::{ClusterReport, Condition, Shard};
@@ -35,6 +36,8 @@ pub(crate) struct Status {
     last_backup_ms: Option<u64>,
     nodes: BTreeMap<u32, NodeStatus>,
     broken_links: BTreeSet<[u32; 2]>,
+    /// The colocated databases whose keys are in several shards.
+    split_databases: Vec<u32>,
     shards: Vec<ShardStatus>,
     controller: ShardStatus,
 }
@@ -102,6 +105,7 @@ impl Status {
             last_backup_ms: cluster.conditions.values().filter_map(|it| it.last_backup_ms).max(),
             nodes,
             broken_links: cluster.broken_links(),
+            split_databases: split_databases(&cluster.configuration),
             shards,
             controller,
         }
@@ -149,7 +153,17 @@ impl Status {
         line(&format!("configuration {config}: {counts}"))
             + &line(&format!("controller: {controller}{moves}{ails}"))
             + &self.redundancy()
+            + &self.split()
             + &self.backups()
+    }
+
+    fn split(&self) -> String {
+        match &self.split_databases[..] {
+            [] => String::new(),
+            split => {
+                line(&format!("split over shards, and so slower: {}", named("database", split)))
+            }
+        }
     }
 
     fn redundancy(&self) -> String {
@@ -279,4 +293,12 @@ impl NodeStatus {
 
 fn speed_words(speed: Speed) -> Option<[String; 2]> {
     Some([format!("{}/s", size(speed.bytes_per_second?)), duration(speed.remaining_seconds?)])
+}
+
+fn split_databases(configuration: &Configuration) -> Vec<u32> {
+    let map = (configuration.number > 0).then(|| ClusterMap::of(configuration.clone().into()));
+    let is_split = |&database: &Database| {
+        map.as_ref().is_some_and(|map| map.groups_of_database(database).count() > 1)
+    };
+    Database::colocated().filter(is_split).map(|database| database.get().into()).collect()
 }

@@ -37,6 +37,9 @@ pub(crate) struct Layer {
     /// Some of its records are pieces of a string.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_long_strings: bool,
+    /// Some are of a colocated database.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_colocated_keys: bool,
 }
 
 /// A string or a piece, as a layer has it.
@@ -62,7 +65,7 @@ impl<'a> Stored<'a> {
         Some(Self { database: database.get(), key, expiry: entry.expiry, kind, value })
     }
 
-    /// A record of one of the 16 databases. `body` is room for its encoding.
+    /// A record of one of a cluster's databases. `body` is room for its encoding.
     pub(crate) fn of_record(record: &'a Record, body: &'a mut Vec<u8>) -> Self {
         let (kind, value) = match &record.value {
             Value::String(value) if record.is_first && record.is_last => (STRING, value.as_slice()),
@@ -72,7 +75,8 @@ impl<'a> Stored<'a> {
                 (piece_kind(record.is_first, record.is_last), body.as_slice())
             }
         };
-        let database = u8::try_from(record.database).expect("a cluster has 16 databases");
+        let database =
+            u8::try_from(record.database).expect("the databases of a cluster have low numbers");
         // The highest bit would make it log time, and 0 a key that never expires.
         let expiry = record.expires_at_ms.map_or(0, |ms| ms.clamp(1, i64::MAX.cast_unsigned()));
         Self { database, key: &record.key, expiry, kind, value }
@@ -114,7 +118,7 @@ impl<'a> Stored<'a> {
     pub(crate) fn take(rest: &mut &'a [u8]) -> Option<Self> {
         let (kind, database) = (*rest.split_off_first()?, *rest.split_off_first()?);
         let is_known = kind == STRING || kind & !(FIRST | LAST) == PIECE;
-        Database::new(database).filter(|_| is_known)?;
+        Database::numbered(database).filter(|_| is_known)?;
         let (expiry, key, value) = (take_number(rest)?, take_bytes(rest)?, take_bytes(rest)?);
         Some(Self { database, key, expiry, kind, value })
     }
@@ -198,6 +202,7 @@ impl LayerWriter {
         record.put(&mut self.records);
         self.key_bytes += record.bytes();
         self.layer.has_long_strings |= record.is_string_piece();
+        self.layer.has_colocated_keys |= Database::COLOCATED.contains(&record.database);
         if record.is_last() {
             put_number(id.version, &mut self.ids);
             self.ids.extend(id.digest.to_le_bytes());

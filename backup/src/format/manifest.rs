@@ -12,7 +12,7 @@ use crate::format::frames::{Extent, FrameReader, Objects};
 use crate::format::part::Part;
 use crate::{SavedUsers, Target};
 
-/// The newest version of the format. It adds pieces of strings.
+/// The newest version of the format. It adds pieces of strings, and colocated databases.
 const FORMAT: u32 = 2;
 /// What a backup without any is written as, so that earlier releases can read it.
 const FIRST_FORMAT: u32 = 1;
@@ -79,7 +79,8 @@ struct Sealed<'a> {
 impl Manifest {
     /// `parts` are those of its index.
     pub(crate) fn encode(&self, parts: &[Part]) -> Vec<u8> {
-        let is_new = parts.iter().flat_map(|part| &part.layers).any(|it| it.has_long_strings);
+        let mut layers = parts.iter().flat_map(|part| &part.layers);
+        let is_new = layers.any(|layer| layer.has_long_strings || layer.has_colocated_keys);
         let format = if is_new { FORMAT } else { FIRST_FORMAT };
         let backup = serde_json::value::to_raw_value(self).expect("all keys are strings");
         let sealed = Sealed { format, sha256: sha256(&backup), backup: &backup };

@@ -225,7 +225,9 @@ fn read_saved(cluster: &Cluster, loading: &Loading) -> Result<Option<Saved>, Fat
 
 fn key_count(cluster: &Cluster, loader: Option<u64>) -> Result<i64, Fatal> {
     let mut batch = Batch::default();
-    Database::all().for_each(|database| batch.push(database.get().into(), &[b"DBSIZE"]));
+    let has_colocated = cluster.newest_configuration()?.level >= FeatureLevel::V6;
+    let databases = Database::every().filter(|it| has_colocated || !it.is_colocated());
+    databases.for_each(|database| batch.push(database.get().into(), &[b"DBSIZE"]));
     let counts =
         Link::new(cluster, loader)?.execute(&batch)?.into_iter().map(|reply| match reply {
             Reply::Integer(count) => Ok(count),

@@ -144,6 +144,12 @@ struct Run<'a> {
     clock: Clock,
 }
 
+/// The numbers that a cluster has, as a sentence.
+pub(crate) fn the_databases() -> String {
+    let (last, colocated) = (Database::COUNT - 1, Database::COLOCATED);
+    format!("the databases are 0 to {last} and {} to {}", colocated.start, colocated.end - 1)
+}
+
 impl Run<'_> {
     fn copy(&self) -> Result<Loaded, Fatal> {
         let newest = self.cluster.newest_configuration()?;
@@ -255,11 +261,9 @@ impl Run<'_> {
         let mut steps = MATCH_STEPS_MAX;
         let pattern = self.options.pattern.as_ref();
         match pattern.map_or(Some(true), |it| matches_pattern(it, &record.key, &mut steps)) {
-            Some(true) if record.database as usize >= Database::COUNT => Err(Fatal::failed(
-                format!("cannot write {}", name()),
-                format!("the databases are 0 to {}", Database::COUNT - 1),
-                "",
-            )),
+            Some(true) if Database::numbered(record.database).is_none() => {
+                Err(Fatal::failed(format!("cannot write {}", name()), the_databases(), ""))
+            }
             Some(is_match) => Ok(is_match),
             None => Err(Fatal::usage(
                 format!("cannot match {}", name()),

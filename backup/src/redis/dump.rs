@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use coracle_rdb::{Error, Event, Reader, Unsupported};
 use coracle_setup::fatal::Fatal;
 
-use crate::Progress;
+use crate::{DatabaseMap, Progress};
 
 /// Progress is reported in steps of this size, not for each key.
 const STEP_BYTES: u64 = 256 << 10;
@@ -80,9 +80,11 @@ impl Dump {
         Some(format!("{newer} is newer than {path}, which may lack the last writes"))
     }
 
-    /// Passes all events to `take`, and advances `progress` by the length of the file.
+    /// Passes the events of the chosen `databases` to `take`, with their new numbers. Advances
+    /// `progress` by the length of the file.
     pub(super) fn read(
         &self,
+        databases: &DatabaseMap,
         progress: &dyn Progress,
         mut take: impl FnMut(Event) -> Result<(), Fatal>,
     ) -> Result<Summary, Fatal> {
@@ -90,7 +92,7 @@ impl Dump {
         let reader = file.rewind().map_err(Error::from).and_then(|()| Reader::new(file, self.len));
         let (mut reader, mut reported) = (reader.map_err(|error| self.explain(&error, 0))?, 0);
         while let Some(event) = reader.read().map_err(|it| self.explain(&it, reader.offset()))? {
-            take(event)?;
+            renumbered(event, databases)?.map_or(Ok(()), &mut take)?;
             if reader.offset() - reported >= STEP_BYTES {
                 progress.advance(reader.offset() - reported);
                 reported = reader.offset();
@@ -129,6 +131,18 @@ impl Dump {
         };
         Fatal::failed(format!("cannot import {name}"), cause, fix)
     }
+}
+
+/// `None` if its database is left out.
+fn renumbered(mut event: Event, databases: &DatabaseMap) -> Result<Option<Event>, Fatal> {
+    let database = match &mut event {
+        Event::Record(record) => &mut record.database,
+        Event::Unsupported { key: Some((database, _)), .. } => database,
+        Event::Unsupported { key: None, .. } => return Ok(Some(event)),
+    };
+    let Some(number) = databases.number(*database)? else { return Ok(None) };
+    *database = number;
+    Ok(Some(event))
 }
 
 /// Whether it is a folder with a manifest, or a file that a manifest beside it names. Not every

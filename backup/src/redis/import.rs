@@ -1,10 +1,10 @@
 //! Dumps as the source of a load.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
 use coracle_engine::command::matches_pattern;
-use coracle_engine::{Database, SLOT_COUNT, SlotId};
+use coracle_engine::{SLOT_COUNT, SlotId};
 use coracle_rdb::{Event, Record};
 use coracle_setup::fatal::Fatal;
 use sha2::{Digest as _, Sha256};
@@ -12,12 +12,13 @@ use sha2::{Digest as _, Sha256};
 use super::dump::Dump;
 use super::server::origin;
 use super::survey::{Obstacle, Origin, Size, Survey};
-use crate::{Progress, Source};
+use crate::{DatabaseMap, Progress, Source};
 
 /// Dumps that were read once and are whole. As a [`Source`] it leaves out what cannot be moved.
 #[derive(Debug)]
 pub struct Import {
     parts: Vec<Part>,
+    databases: DatabaseMap,
 }
 
 #[derive(Debug)]
@@ -32,9 +33,10 @@ struct Part {
 struct Surveyor<'a> {
     survey: Survey,
     pattern: Option<&'a [u8]>,
+    databases: &'a DatabaseMap,
     now_ms: u64,
     /// For each slot of each database, the first dump that has a key in it.
-    owners: Vec<Option<usize>>,
+    owners: BTreeMap<u32, Vec<Option<usize>>>,
 }
 
 impl Import {
@@ -47,12 +49,26 @@ impl Import {
         pattern: Option<&[u8]>,
         progress: &dyn Progress,
     ) -> Result<(Self, Survey), Fatal> {
+        Self::survey_mapped(dumps, pattern, DatabaseMap::default(), progress)
+    }
+
+    /// [`Import::survey`] with other numbers for the `databases`.
+    ///
+    /// # Errors
+    /// The same, and if two databases would get one number.
+    pub fn survey_mapped(
+        dumps: Vec<Dump>,
+        pattern: Option<&[u8]>,
+        databases: DatabaseMap,
+        progress: &dyn Progress,
+    ) -> Result<(Self, Survey), Fatal> {
         progress.begin("checking", dumps.iter().map(|dump| dump.len).sum());
         let now_ms = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |it| it.as_millis() as u64);
-        let owners = vec![None; Database::COUNT * usize::from(SLOT_COUNT)];
-        let mut surveyor = Surveyor { survey: Survey::default(), pattern, now_ms, owners };
+        let (survey, owners) = Default::default();
+        let mut surveyor = Surveyor { survey, pattern, databases: &databases, now_ms, owners };
         let parts = dumps.into_iter().map(|dump| surveyor.read(dump, progress));
-        Ok((Self { parts: parts.collect::<Result<_, _>>()? }, surveyor.survey))
+        let (parts, survey) = (parts.collect::<Result<_, _>>()?, surveyor.survey);
+        Ok((Self { parts, databases }, survey))
     }
 }
 
@@ -64,7 +80,8 @@ impl Source for Import {
             digest.update(part.dump.len.to_le_bytes());
         }
         let sum = digest.finalize();
-        sum[..8].iter().fold("rdb-".to_owned(), |id, byte| format!("{id}{byte:02x}"))
+        let id = sum[..8].iter().fold("rdb-".to_owned(), |id, byte| format!("{id}{byte:02x}"));
+        id + &self.databases.suffix()
     }
 
     fn origin(&self) -> Option<String> {
@@ -83,7 +100,7 @@ impl Source for Import {
     ) -> Result<(), Fatal> {
         for part in &self.parts {
             let (mut position, mut is_wanted) = (0, false);
-            let summary = part.dump.read(progress, |event| {
+            let summary = part.dump.read(&self.databases, progress, |event| {
                 let Event::Record(record) = event else { return Ok(()) };
                 if record.is_first {
                     position += 1;
@@ -105,7 +122,7 @@ impl Surveyor<'_> {
         // The size of the current key is `None` once it is known that it will not be imported.
         let (mut position, mut key_size, mut left_out) = (0, None, BTreeSet::new());
         let mut overlap = None;
-        let summary = dump.read(progress, |event| {
+        let summary = dump.read(self.databases, progress, |event| {
             let record = match event {
                 Event::Record(record) => record,
                 Event::Unsupported { what, key } => {
@@ -161,8 +178,9 @@ impl Surveyor<'_> {
     /// themselves would take memory for each.
     fn claim_slot(&mut self, record: &Record) -> Option<(usize, u16)> {
         let (current, slot) = (self.survey.origins.len(), SlotId::of_key(&record.key).get());
-        let index = record.database as usize * usize::from(SLOT_COUNT) + usize::from(slot);
-        let owner = *self.owners[index].get_or_insert(current);
+        let owners = self.owners.entry(record.database);
+        let owners = owners.or_insert_with(|| vec![None; SLOT_COUNT.into()]);
+        let owner = *owners[usize::from(slot)].get_or_insert(current);
         (owner != current).then_some((owner, slot))
     }
 }

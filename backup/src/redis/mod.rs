@@ -12,7 +12,7 @@ mod server;
 mod survey;
 
 pub use dump::Dump;
-pub use export::{Exported, export};
+pub use export::{Exported, export, export_mapped};
 pub use fetch::{Fetched, check_before_fetch, fetch};
 pub use import::Import;
 pub use new_file::NewFile;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::Range;
 
 use coracle_dial::Info;
 use coracle_engine::Database;
@@ -90,7 +91,7 @@ pub struct Counts {
 pub enum Obstacle {
     /// Coracle lacks the feature.
     Feature(Unsupported),
-    /// The key is in a database above 15.
+    /// The key is in a database that a cluster does not have.
     Database,
     /// The key is too long.
     LongKey,
@@ -195,6 +196,7 @@ impl Obstacle {
             Self::Feature(Unsupported::KeyMetadata | Unsupported::IdempotentIds) => {
                 "the keys are imported without that"
             }
+            Self::Database => "the keys are left out, unless --map-db gives them another number",
             _ => "the keys are left out",
         }
     }
@@ -204,7 +206,10 @@ impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Feature(what) => what.fmt(f),
-            Self::Database => write!(f, "keys in databases above {}", Database::COUNT - 1),
+            Self::Database => {
+                let (last, Range { start, end }) = (Database::COUNT - 1, Database::COLOCATED);
+                write!(f, "keys in databases above {last}, except {start} to {}", end - 1)
+            }
             Self::LongKey => write!(f, "keys of more than {} KiB", KEY_BYTES_MAX >> 10),
             Self::ReservedKey => f.write_str("keys that begin with a reserved prefix"),
             Self::LongValue => {
@@ -223,7 +228,7 @@ impl Size {
     pub(super) fn of(record: &Record) -> Result<Self, Obstacle> {
         let key = record.key.len();
         match record.database {
-            number if number as usize >= Database::COUNT => return Err(Obstacle::Database),
+            number if Database::numbered(number).is_none() => return Err(Obstacle::Database),
             _ if key > KEY_BYTES_MAX => return Err(Obstacle::LongKey),
             0 if Database::of_key(&record.key) != Database::FIRST => {
                 return Err(Obstacle::ReservedKey);

@@ -1,6 +1,7 @@
 //! `coracle backup` and `coracle restore` on real clusters.
 
 mod bank;
+mod databases;
 mod endpoints;
 mod faults;
 mod manual;
@@ -63,25 +64,32 @@ fn assert_fails(output: &Output, status: i32, part: &str) {
     assert!(output.status.code() == Some(status) && error.contains(part), "{output:?}");
 }
 
-/// Every key of databases 0 and 9, with its value and whether it expires.
+/// Every key of databases 0 and 9, behind the number of its database.
 fn contents(cluster: &Cluster) -> BTreeMap<String, String> {
+    let labelled = |database| {
+        let keys = contents_of(cluster, database).into_iter();
+        keys.map(move |(key, value)| (format!("{database} {key}"), value))
+    };
+    labelled(0).chain(labelled(9)).collect()
+}
+
+/// Every key of a database, with its value and whether it expires.
+fn contents_of(cluster: &Cluster, database: u8) -> BTreeMap<String, String> {
     let (mut client, mut all) = (cluster.nodes[0].client(), BTreeMap::new());
-    for database in [0, 9] {
-        client.run(&format!("SELECT {database}"));
-        let Reply::Array(keys) = client.run("KEYS *") else { panic!("no list of keys") };
-        for key in keys.iter().map(text) {
-            let read = match text(&client.run(&format!("TYPE {key}"))).as_str() {
-                "string" => format!("GET {key}"),
-                "list" => format!("LRANGE {key} 0 -1"),
-                "set" => format!("SMEMBERS {key}"),
-                "zset" => format!("ZRANGE {key} 0 -1 WITHSCORES"),
-                "hash" => format!("HGETALL {key}"),
-                _ => format!("XINFO STREAM {key} FULL COUNT 0"),
-            };
-            let value = words(&client.run(&read));
-            let expires = client.run(&format!("PTTL {key}")) != Reply::Integer(-1);
-            all.insert(format!("{database} {key}"), format!("{value} {expires}"));
-        }
+    client.run(&format!("SELECT {database}"));
+    let Reply::Array(keys) = client.run("KEYS *") else { panic!("no list of keys") };
+    for key in keys.iter().map(text) {
+        let read = match text(&client.run(&format!("TYPE {key}"))).as_str() {
+            "string" => format!("GET {key}"),
+            "list" => format!("LRANGE {key} 0 -1"),
+            "set" => format!("SMEMBERS {key}"),
+            "zset" => format!("ZRANGE {key} 0 -1 WITHSCORES"),
+            "hash" => format!("HGETALL {key}"),
+            _ => format!("XINFO STREAM {key} FULL COUNT 0"),
+        };
+        let value = words(&client.run(&read));
+        let expires = client.run(&format!("PTTL {key}")) != Reply::Integer(-1);
+        all.insert(key, format!("{value} {expires}"));
     }
     all
 }

@@ -3,6 +3,7 @@
 //! `tests/fixtures/README.md` says how they were made.
 
 mod recordings;
+mod reserved_keys;
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -20,14 +20,14 @@ use crate::common::{CORACLE, Cluster, Node, Options, wait_until};
 const PEER_SECRET: &str = "fixture-peers-0123456789abcdef";
 
 /// The folders of this name in all releases.
-fn recordings(name: &str) -> Vec<PathBuf> {
+pub(super) fn recordings(name: &str) -> Vec<PathBuf> {
     let all = releases().into_iter().map(|release| release.join(name));
     let found: Vec<_> = all.filter(|folder| folder.exists()).collect();
     assert!(!found.is_empty(), "no release has {name}");
     found
 }
 
-fn prepare(nodes: u32) -> Cluster {
+pub(super) fn prepare(nodes: u32) -> Cluster {
     let mut cluster = Cluster::prepare(&Options { nodes, ..Options::default() });
     let secret = cluster.dir().join("secret");
     fs::write(&secret, PEER_SECRET).expect("write");
@@ -38,7 +38,7 @@ fn prepare(nodes: u32) -> Cluster {
     cluster
 }
 
-fn start(cluster: &mut Cluster, environment: &[(&str, &str)]) {
+pub(super) fn start(cluster: &mut Cluster, environment: &[(&str, &str)]) {
     cluster.nodes.iter_mut().for_each(|node| node.start_with(environment));
     cluster.wait_until_ready();
     wait_until("the level is raised", || {

@@ -166,7 +166,7 @@ fn keys_beyond_the_limits_are_left_out_whole_and_only_with_the_flag() {
         ("strings of more than 256 MiB, or elements of more than 8 MiB", 3),
         ("keys of more than 64 KiB", 1),
         ("keys that begin with a reserved prefix", 1),
-        ("keys in databases above 15", 1),
+        ("keys in databases above 15, except 100 to 163", 1),
     ];
     if let Some(left) = import_with_losses("keys_beyond_limits", Kind::Redis7, &script, &losses) {
         assert_eq!(left, "fits: _ _ _ _");
