@@ -1,7 +1,8 @@
 """Celery and BullMQ do each job once while other nodes fail and shards move.
 
 It starts four nodes of CORACLE_BINARY. All workers and producers use node 1, which stays up.
-QUEUE_JOBS is the number of jobs of each library. Logs and data are kept if a case fails.
+QUEUE_JOBS is the number of jobs of each library in each database. Logs and data are kept if a case
+fails.
 """
 
 import itertools
@@ -23,6 +24,8 @@ HOST = "127.0.0.1"
 BINARY = os.path.abspath(os.environ["CORACLE_BINARY"])
 JOBS = int(os.environ.get("QUEUE_JOBS", 400))
 JOBS_PER_ROUND = 4000
+# The clients' node leads database 100 until it is drained. The first node to be killed leads 108.
+DATABASES = (0, 100, 108)
 
 
 def free_ports():
@@ -123,12 +126,16 @@ def run_jobs(queues, count, fault):
         queue.check()
 
 
-@case(f"Celery and BullMQ do {JOBS} jobs each, once")
+@case(f"Celery and BullMQ do {JOBS} jobs each, once, in databases {DATABASES}")
 def _():
     folder = tempfile.mkdtemp(prefix="coracle-queues-")
     print(f"logs and data are in {folder}", flush=True)
     cluster = Cluster(folder)
-    queues = [Queue(library, cluster.port, folder) for library in ("Celery", "BullMQ")]
+    queues = []
+    for database in DATABASES:
+        url, logs = f"redis://{HOST}:{cluster.port}/{database}", Path(folder, f"db{database}")
+        logs.mkdir()
+        queues += [Queue(library, url, logs) for library in ("Celery", "BullMQ")]
     steps = list(faults(cluster, rounds=max(1, JOBS // JOBS_PER_ROUND)))
     run_jobs(queues, 1, lambda: None)
     for done, (name, fault) in enumerate(steps, 1):

@@ -21,17 +21,17 @@ HOST, CA, PASSWORD = "127.0.0.1", os.environ["CORACLE_CACERT"], os.environ["SHOP
 LOGIN = {"username": "shop", "password": PASSWORD, "ssl": True, "ssl_ca_certs": CA}
 
 
-def url(port, host=HOST):
-    return f"rediss://shop:{PASSWORD}@{host}:{port}/0?ssl_cert_reqs=required&ssl_ca_certs={CA}"
+def url(port, host=HOST, db=0):
+    return f"rediss://shop:{PASSWORD}@{host}:{port}/{db}?ssl_cert_reqs=required&ssl_ca_certs={CA}"
 
 
-os.environ["QUEUE_URL"] = url(PLAIN_PORTS[0])
+os.environ["QUEUE_URL"] = url(PLAIN_PORTS[0], db=100)
 sys.path += [str(queues.JOBS), str(Path(__file__).parents[2] / "client/python")]
 import celery_jobs  # noqa: E402
 from coracle import Client  # noqa: E402
 
 scratch = tempfile.TemporaryDirectory()
-worker = queues.start("Celery", "worker", url(PLAIN_PORTS[-1]), scratch.name)
+worker = queues.start("Celery", "worker", url(PLAIN_PORTS[-1], db=100), scratch.name)
 
 
 def redis_cli(port, *words, tls=("--tls", "--cacert", CA)):

@@ -9,6 +9,7 @@ mod bad_input;
 mod blocking;
 mod clocks;
 mod collections;
+mod colocated;
 mod commands;
 mod common;
 mod compose;

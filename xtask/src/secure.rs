@@ -15,7 +15,7 @@ pub(crate) const SHOP_PASSWORD: &str = "of-the-shop";
 /// The keys and channels of an application, then those of Celery, as in docs/job-queues.md.
 const SHOP_RULES: &str = "+@role-application ~shop:* &shop:* \
     ~celery* ~_kombu.* ~unacked* ~*.reply.celery.pidbox* \
-    &celery-task-meta-* &/0.celery.pidbox &/0.celeryev/worker.* &/0.celeryev/task.*";
+    &celery-task-meta-* &/100.celery.pidbox &/100.celeryev/worker.* &/100.celeryev/task.*";
 
 /// Makes certificates and secrets in `dir`.
 pub(crate) fn make_files(context: &Context, dir: &Path) -> Result<()> {

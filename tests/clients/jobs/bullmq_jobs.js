@@ -8,8 +8,8 @@ const { Queue, QueueEvents, Worker } = require('bullmq');
 const CONCURRENCY = 50;
 const IN_FLIGHT = Number(process.env.QUEUE_IN_FLIGHT ?? 50);
 const NAME = process.env.QUEUE_NAME ?? 'numbers';
-const { hostname: host, port } = new URL(process.env.QUEUE_URL);
-const options = { connection: { host, port: Number(port) } };
+const { hostname: host, port, pathname } = new URL(process.env.QUEUE_URL);
+const options = { connection: { host, port: Number(port), db: Number(pathname.slice(1)) } };
 
 function work() {
   const handlers = {

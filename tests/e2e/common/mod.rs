@@ -286,13 +286,22 @@ pub struct Cluster {
 impl Cluster {
     /// Starts a cluster and waits until every group has a leader.
     pub fn start(options: &Options) -> Self {
+        Self::prepare(options).started()
+    }
+
+    /// As [`Cluster::start`], with as many buckets as a node has by default. Otherwise a colocated
+    /// database has only one.
+    pub fn start_with_all_buckets(options: &Options) -> Self {
         let mut cluster = Self::prepare(options);
-        for node in &mut cluster.nodes {
-            node.start();
-        }
-        cluster.wait_until_ready();
-        cluster.wait_until_balanced();
-        cluster
+        cluster.nodes.iter_mut().for_each(|node| node.unset("--shards"));
+        cluster.started()
+    }
+
+    fn started(mut self) -> Self {
+        self.nodes.iter_mut().for_each(Node::start);
+        self.wait_until_ready();
+        self.wait_until_balanced();
+        self
     }
 
     /// Everything but the processes.

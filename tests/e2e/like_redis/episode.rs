@@ -18,6 +18,12 @@ use crate::common::client::text;
 /// Pipelines, transactions, scripts and writes of a session in one episode.
 const STEPS: usize = 24;
 
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Databases {
+    Sharded,
+    Colocated,
+}
+
 /// Why an episode ends early.
 pub(crate) enum End {
     /// By a known difference the servers hold different values.
@@ -89,6 +95,14 @@ impl<'a> Episode<'a> {
             session,
             compared,
         }
+    }
+
+    /// Chooses the kind of databases that Coracle uses.
+    pub(crate) fn in_databases(mut self, kind: Databases) -> Self {
+        if kind == Databases::Colocated {
+            self.ours.colocate();
+        }
+        self
     }
 
     pub(crate) fn run(mut self) -> Result<(), End> {

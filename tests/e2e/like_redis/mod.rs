@@ -19,7 +19,7 @@ use std::ops::Range;
 
 use coracle_engine::Reply;
 use coracle_engine::command::{CommandId, SPECS, Scope, VALUE_BYTES_MAX, lookup};
-use episode::{End, Episode};
+use episode::{Databases, End, Episode};
 pub(crate) use generate::Generator;
 pub(crate) use redis::{Redis, installed_version};
 
@@ -40,7 +40,7 @@ const BLOCKING: &[CommandId] = {
 /// One node, so that no election can leave the outcome of a command open. Its shards are on two
 /// cores.
 fn servers(test: &str) -> Option<(Cluster, Redis)> {
-    let mut cluster = Cluster::start(&Options { cores: 2, ..Options::single() });
+    let mut cluster = Cluster::start_with_all_buckets(&Options { cores: 2, ..Options::single() });
     let redis = Redis::start(test, cluster.free_ports().plain)?;
     let mut client = cluster.nodes[0].client();
     wait_until("there is a configuration", || {
@@ -75,9 +75,16 @@ fn payloads_of(redis: &Redis) -> Vec<Vec<u8>> {
 
 #[test]
 fn random_commands_are_answered_as_by_redis() {
-    let Some((cluster, redis)) = servers("random_commands_are_answered_as_by_redis") else {
-        return;
-    };
+    compare_random_commands("random_commands_are_answered_as_by_redis", Databases::Sharded);
+}
+
+#[test]
+fn database_100_answers_as_redis() {
+    compare_random_commands("database_100_answers_as_redis", Databases::Colocated);
+}
+
+fn compare_random_commands(test: &str, kind: Databases) {
+    let Some((cluster, redis)) = servers(test) else { return };
     let payloads = payloads_of(&redis);
     let seeds = seeds(SEEDS);
     let count = seeds.end - seeds.start;
@@ -85,7 +92,7 @@ fn random_commands_are_answered_as_by_redis() {
     for seed in seeds {
         let generator = Generator::new(seed, &payloads);
         let (servers, protocol) = ((cluster.nodes[0].ports.plain, &redis), 2 + seed % 2);
-        match Episode::new(generator, servers, protocol, &mut compared).run() {
+        match Episode::new(generator, servers, protocol, &mut compared).in_databases(kind).run() {
             Ok(()) => {}
             Err(End::Parted) => parted += 1,
             Err(End::Differs(how)) => differences.push(format!("seed {seed}: {how}")),

@@ -10,6 +10,9 @@ use coracle_net::resp::{encode_request, parse_reply};
 use super::tree::Tree;
 use crate::common::PATIENCE;
 
+/// The words of `KV.ONCE` before its command.
+const ONCE_WORDS: usize = 5;
+
 /// The name and the arguments of a command.
 pub(crate) type Call = Vec<Vec<u8>>;
 
@@ -56,6 +59,7 @@ impl Answer {
 pub(crate) struct Wire {
     stream: TcpStream,
     input: Vec<u8>,
+    is_colocated: bool,
 }
 
 impl Wire {
@@ -64,10 +68,16 @@ impl Wire {
         let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).expect("connect");
         stream.set_nodelay(true).expect("set an option");
         stream.set_read_timeout(Some(PATIENCE)).expect("set a timeout");
-        let mut wire = Self { stream, input: Vec::new() };
+        let mut wire = Self { stream, input: Vec::new(), is_colocated: false };
         let hello = wire.call(&call(&format!("HELLO {protocol}"))).reply;
         assert!(!matches!(hello, Reply::Error(_)), "{hello:?}");
         wire
+    }
+
+    /// From now on, colocated databases stand in for those that commands name.
+    pub(crate) fn colocate(&mut self) {
+        self.is_colocated = true;
+        assert_eq!(self.call(&call("SELECT 0")).reply, Reply::OK);
     }
 
     pub(crate) fn call(&mut self, call: &Call) -> Answer {
@@ -78,7 +88,11 @@ impl Wire {
     pub(crate) fn pipeline(&mut self, calls: &[Call]) -> Vec<Answer> {
         let mut request = Vec::new();
         for call in calls {
-            encode_request(&call.iter().map(Vec::as_slice).collect::<Vec<_>>(), &mut request);
+            let mut args: Vec<_> = call.iter().map(Vec::as_slice).collect();
+            if self.is_colocated {
+                renumber(&mut args);
+            }
+            encode_request(&args, &mut request);
         }
         self.stream.write_all(&request).expect("send");
         calls.iter().map(|call| self.answer(call)).collect()
@@ -95,6 +109,27 @@ impl Wire {
                 other => panic!("no reply to {}: {other:?}", show(call)),
             }
         }
+    }
+}
+
+/// Database 1 keeps its number, so that keys also move between the two kinds.
+fn renumber(args: &mut [&[u8]]) {
+    let name = args[0].to_ascii_uppercase();
+    if name == b"KV.ONCE" && args.len() > ONCE_WORDS {
+        return renumber(&mut args[ONCE_WORDS..]);
+    }
+    for at in 1..args.len() {
+        let is_database = match (&name[..], at) {
+            (b"SELECT", 1) | (b"MOVE", 2) => true,
+            (b"COPY", 4..) => args[at - 1].eq_ignore_ascii_case(b"DB"),
+            _ => false,
+        };
+        args[at] = match args[at] {
+            b"0" if is_database => b"100",
+            b"2" if is_database => b"102",
+            b"15" if is_database => b"163",
+            other => other,
+        };
     }
 }
 

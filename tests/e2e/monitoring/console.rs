@@ -6,7 +6,7 @@ use std::thread;
 use serde_json::Value;
 
 use super::{prepare, start, wait_until_healthy};
-use crate::common::client::text;
+use crate::common::client::{text, words};
 use crate::common::http::{Response, exchange, get, health};
 use crate::common::{Options, wait_until};
 
@@ -26,6 +26,7 @@ fn other_sites_and_bad_requests_are_refused() {
     let (mut cluster, ports) = start(&Options::single());
     let mut client = cluster.nodes[0].client();
     assert_eq!(text(&client.run("SET k v")), "OK");
+    wait_until("the level is raised", || words(&client.run("COPY k o DB 100")) == "1");
     let page = get(ports[0], "/").expect("an answer");
     assert!(page.head.contains("content-security-policy: default-src 'none'"), "{}", page.head);
     for (line, headers, status) in [
@@ -37,6 +38,8 @@ fn other_sites_and_bad_requests_are_refused() {
         ("GET /api/key?id=eA", OWN, 404),
         ("GET /api/key?id=%ff", OWN, 400),
         ("GET /api/key?id=aw&db=16", OWN, 400),
+        ("GET /api/key?id=aw&db=100", OWN, 404),
+        ("GET /api/key?id=bw&db=100", OWN, 200),
         ("GET /api/keys?from=-1", OWN, 400),
         ("POST /api/login", OWN, 400),
         ("POST /api/key?id=aw", OWN, 404),

@@ -10,6 +10,7 @@ use std::sync::LazyLock;
 
 use coracle_control::FeatureLevel;
 
+use super::episode::Databases::{self, Colocated, Sharded};
 use super::episode::{End, Episode, Step};
 use super::forms::{ALL_TYPES, THEMES};
 use super::wire::call;
@@ -29,23 +30,33 @@ static KEYS: LazyLock<Vec<&str>> = LazyLock::new(|| {
 
 #[test]
 fn one_core_answers_as_redis() {
-    compare("one_core_answers_as_redis", &Options::single(), 0..4);
+    compare("one_core_answers_as_redis", &Options::single(), Sharded, 0..4);
 }
 
 #[test]
 fn two_cores_answer_as_redis() {
-    compare("two_cores_answer_as_redis", &Options { cores: 2, ..Options::single() }, 4..7);
+    compare("two_cores_answer_as_redis", &Options { cores: 2, ..Options::single() }, Sharded, 4..7);
 }
 
 #[test]
 fn three_nodes_answer_as_redis() {
-    compare("three_nodes_answer_as_redis", &Options::default(), 7..10);
+    compare("three_nodes_answer_as_redis", &Options::default(), Sharded, 7..10);
 }
 
-fn compare(test: &str, options: &Options, usual: Range<u64>) {
+/// Through the leader, and through both followers.
+#[test]
+fn database_100_answers_as_redis() {
+    compare("database_100_answers_as_redis", &Options::default(), Colocated, 10..13);
+}
+
+fn compare(test: &str, options: &Options, kind: Databases, usual: Range<u64>) {
     // No command may fail because the machine is busy. Deadlines grow with the election timeout.
     let flags = "--script-time-ms 20000 --raft-election-ticks 60".split(' ').map(str::to_owned);
-    let mut cluster = Cluster::start(&Options { groups: 16, flags: flags.collect(), ..*options });
+    let mut cluster = Cluster::start_with_all_buckets(&Options {
+        groups: 16,
+        flags: flags.collect(),
+        ..*options
+    });
     let Some(redis) = Redis::start(&format!("pipelines::{test}"), cluster.free_ports().plain)
     else {
         return;
@@ -62,7 +73,7 @@ fn compare(test: &str, options: &Options, usual: Range<u64>) {
         let port = cluster.nodes[seed as usize % cluster.nodes.len()].ports.plain;
         let (generator, protocol) = (generator.on(keys, theme), 2 + seed / 2 % 2);
         let episode = Episode::new(generator, (port, &redis), protocol, &mut compared);
-        match run(episode, seed, keys.len()) {
+        match run(episode.in_databases(kind), seed, keys.len()) {
             Ok(()) => {}
             Err(End::Parted) => panic!("seed {seed}: `may_part` lacks a command"),
             Err(End::Differs(how)) => differences.push(format!("seed {seed}: {how}")),
