@@ -1,27 +1,53 @@
-"""Jobs per second of Celery and BullMQ: one node and three, against Redis.
+"""Job queues and their commands in databases 100 and 0: one node and three, against one Redis.
 
 Redis has `appendfsync always`, and Coracle its default settings. A library has one producer and one
-worker, with two processes for Celery. A job counts when the producer has its result. About four
-minutes. `cargo xtask test environment` installs the libraries.
+worker, with two processes for Celery. A job counts when the producer has its result. About ten
+minutes. `cargo xtask test environment` installs Celery and BullMQ.
 """
 
 import os
 import shutil
 import sys
+from contextlib import ExitStack
+from dataclasses import dataclass
 from functools import partial
 
-from harness import launcher, options
+from harness import launcher, options, programs
 from harness.launcher import Cluster
-from harness.options import Missing, Option, Run, fail, size
+from harness.loads import benchmark
+from harness.options import Missing, Option, fail, size, skip
 from harness.programs import REDIS, ROOT, TARGET, attempt, need, output
-from harness.turns import Sample, compare
+from harness.turns import Sample, compare, take_turns
 
-PARTS = ["celery", "bullmq"]
+SCRIPT = (
+    "local id = redis.call('INCR', KEYS[1]) redis.call('HSET', 'job:' .. id, 'data', ARGV[1]) "
+    "redis.call('LPUSH', KEYS[2], id) redis.call('XADD', KEYS[3], 'MAXLEN', 100, '*', 'added', id) "
+    "return id"
+)
+ADD_JOB = ("EVAL", SCRIPT, "3", "ids", "waiting", "events", "x" * 200)
+# For `redis-benchmark`: a title, the number of requests, the options and the command.
+LOADS: dict[str, tuple[str, int, str, tuple[str, ...]]] = {
+    "script-alone": ("a script on four keys, one client", 400, "-c 1", ADD_JOB),
+    "script": ("the same script, 50 clients", 4000, "", ADD_JOB),
+    "set-p16": ("SET, 16 in a pipeline", 80_000, "-P 16 -t set", ()),
+    "mset10": ("MSET of 10 keys", 6000, "-t mset", ()),
+}
+PARTS = [*LOADS, "celery", "sidekiq", "bullmq"]
+OLD = Option("old", "", "another build of coracle to measure in database 0, or its folder")
 ROUNDS = options.rounds(3)
-SECONDS = Option("seconds-each", 4.0, "length of a turn", quick=0.1, least=0.1)
+SECONDS = Option("seconds-each", 2.0, "length of a turn", quick=0.1, least=0.1)
 PYTHON = Option("python", "", "a Python with Celery; by default that of the client tests")
 NODE_PATH = Option("node-path", "", "a folder with BullMQ; by default that of the client tests")
 LIBRARIES = {"celery": "Celery", "sidekiq": "Sidekiq", "rq": "RQ", "bullmq": "BullMQ"}
+
+
+@dataclass(frozen=True)
+class Place:
+    """Where clients connect. `node` is an index of the cluster's servers."""
+
+    cluster: Cluster
+    database: int = 0
+    node: int = 0
 
 
 def python() -> str:
@@ -46,32 +72,75 @@ def need_library(part: str) -> None:
         raise Missing(f"{LIBRARIES[part]} is missing: {advice}, or set PYTHON")
 
 
-def job_rate(cluster: Cluster, library: str, in_flight: str) -> Sample:
-    if (reply := cluster.first.call("FLUSHALL")) != "OK":
+def command_rate(place: Place, part: str) -> Sample:
+    _, requests, flags, command = LOADS[part]
+    flags += f" -r 100000 --dbnum {place.database}"
+    return benchmark(place.cluster, requests, flags, *command, node=place.node)
+
+
+def job_rate(place: Place, library: str, in_flight: str) -> Sample:
+    server = place.cluster.servers[place.node]
+    if (reply := server.call("FLUSHALL")) != "OK":
         fail(f"FLUSHALL has failed: {reply}")
     env = {"NODE_PATH": node_path(), "QUEUE_IN_FLIGHT": in_flight, "PYTHONDONTWRITEBYTECODE": "1"}
-    words = [python(), ROOT / "tests/clients/queues.py", library, cluster.first.port, SECONDS.value]
+    url = f"redis://{server.endpoint}/{place.database}"
+    words = [python(), ROOT / "tests/clients/queues.py", library, url, SECONDS.value]
     return {"jobs_per_s": float(output(words, env=os.environ | env))}
 
 
-def compare_library(part: str, clusters: dict[str, Cluster], rounds: int) -> None:
-    counts = [os.environ.get("QUEUE_IN_FLIGHT", size("50", "2"))]
-    if part == "bullmq" and not Run.is_quick:
-        # Its worker does 50 jobs at once. While it has fewer and more are waiting, it takes them
-        # one by one, so only with a backlog do its scripts share commits.
-        counts.append("500")
-    for count in counts:
+def compare_library(part: str, places: dict[str, Place], rounds: int) -> None:
+    # BullMQ's worker does 50 jobs at once. While it has fewer and more are waiting, it takes them
+    # one by one, so only with a backlog do its scripts share commits.
+    usual = ["50", "500"] if part == "bullmq" else ["50"]
+    for count in os.environ.get("QUEUE_IN_FLIGHT", "").split() or size(usual, ["2"]):
         library = LIBRARIES[part]
-        sides = {side: partial(job_rate, it, library, count) for side, it in clusters.items()}
+        sides = {side: partial(job_rate, it, library, count) for side, it in places.items()}
         compare(f"{library}, {count} jobs in flight", sides, rounds, "jobs_per_s")
 
 
-def main(parts: list[str]) -> None:
-    for part in parts:
+def start(stack: ExitStack) -> dict[str, Place]:
+    """The first node leads shard 0, and so database 100."""
+    redis = stack.enter_context(launcher.redis())
+    places = {f"Redis {redis.first.info()['redis_version']}": Place(redis)}
+    for count, name in [(1, "one node"), (3, "three nodes")]:
+        cluster = stack.enter_context(launcher.coracle(count))
+        for server in cluster.servers:
+            cluster.until("database 100", partial(has_database_100, server))
+        places[f"{name}, database 100"] = Place(cluster, 100)
+        if count > 1:
+            places[f"{name}, database 100, a follower"] = Place(cluster, 100, node=1)
+        places[f"{name}, database 0"] = Place(cluster)
+        if OLD.value:
+            old = launcher.coracle(count, program=programs.coracle_in(OLD.value))
+            places[f"{name}, database 0, other build"] = Place(stack.enter_context(old))
+    launcher.settle()
+    return places
+
+
+def has_database_100(server: launcher.Server) -> bool:
+    return server.call("MOVE nothing 100") == "0"
+
+
+def can_run(part: str) -> bool:
+    """The tests install every library but Sidekiq."""
+    if part in LOADS:
+        programs.need_redis_tools()
+    elif part == "sidekiq" and not shutil.which("sidekiq"):
+        skip("Sidekiq is missing: install ruby-sidekiq")
+        return False
+    else:
         need_library(part)
-    with launcher.redis() as redis, launcher.coracle(1) as one, launcher.coracle(3) as three:
-        launcher.settle()
-        version = redis.first.info()["redis_version"]
-        clusters = {f"Redis {version}": redis, "one node": one, "three nodes": three}
+    return True
+
+
+def main(parts: list[str]) -> None:
+    parts = list(filter(can_run, parts))
+    with ExitStack() as stack:
+        places = start(stack)
         for part in parts:
-            compare_library(part, clusters, ROUNDS.value)
+            if part in LOADS:
+                sides = {side: partial(command_rate, it, part) for side, it in places.items()}
+                take_turns(sides, 1)
+                compare(LOADS[part][0], sides, ROUNDS.value)
+            else:
+                compare_library(part, places, ROUNDS.value)

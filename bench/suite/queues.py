@@ -45,7 +45,8 @@ def library(cluster: Cluster, part: str) -> None:
     except Missing as missing:
         return skip(str(missing))
     with launcher.redis() as redis:
-        job_queues.compare_library(part, {"Redis": redis, "three nodes": cluster}, ROUNDS.value)
+        places = {"Redis": job_queues.Place(redis), "three nodes": job_queues.Place(cluster)}
+        job_queues.compare_library(part, places, ROUNDS.value)
 
 
 def wake(cluster: Cluster) -> None:
