@@ -21,7 +21,7 @@ impl Raft {
         }
         self.reset_timeout();
         // Also on a non-voter: the new timeout must not renew stickiness to a leader that is gone.
-        self.leader = None;
+        (self.leader, self.is_electing) = (None, false);
         self.drop_reads();
         if !self.may_campaign() {
             self.role = Role::Follower;
@@ -122,6 +122,11 @@ impl Raft {
         let free = self.remembers() && !self.is_loyal();
         let granted = term > self.term && self.is_up_to_date(last) && free;
         if granted {
+            // Two that campaign at the same moment would split the vote, so one of them gives way.
+            let is_better = last > self.log.last_position() || from < self.config.id;
+            if self.role != Role::PreCandidate || is_better {
+                self.yield_to_rival();
+            }
             // The answer names the term asked about, which is not ours.
             let body = Body::PreVoteResponse { granted };
             self.out.messages.push(Message { from: self.config.id, to: from, term, body });
@@ -204,6 +209,7 @@ impl Raft {
         }
         self.role = Role::Follower;
         self.heard_at = self.now;
+        (self.suspicion, self.is_electing) = (None, false);
         self.heard_round = self.heard_round.max(round);
         self.queries.asked = None;
         true
@@ -214,6 +220,7 @@ impl Raft {
         assert!(term > self.term, "terms ascend: {} -> {term}", self.term);
         self.term = term;
         self.vote = self.durable_state.first_vote();
+        (self.suspicion, self.is_electing) = (None, true);
         self.touch_hard_state();
         self.step_down();
     }
@@ -260,7 +267,7 @@ impl Raft {
         self.role = Role::Leader;
         self.leader = Some(self.config.id);
         self.drop_reads();
-        self.lease_void = false;
+        (self.lease_void, self.is_electing) = (false, false);
         self.queries.asked = None;
         let (commit, last) = (self.log.commit(), self.log.last());
         self.uncommitted_bytes = self.log.bytes_between(commit.next(), last);
@@ -287,9 +294,10 @@ impl Raft {
             Role::Leader => true,
             _ => {
                 let patience = u64::from(self.config.election_timeout_ticks);
+                let is_heard = self.suspicion.is_none() && self.now - self.heard_at < patience;
                 self.withholds_vote
                     || self.now < self.sworn_until
-                    || (self.leader.is_some() && self.now - self.heard_at < patience)
+                    || (self.leader.is_some() && is_heard)
             }
         }
     }

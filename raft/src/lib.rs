@@ -59,6 +59,7 @@ mod replication;
 mod rng;
 mod short_list;
 mod snapshot;
+mod timing;
 mod types;
 
 pub use config::{Config, ConfigError, ReadPolicy};

@@ -78,6 +78,12 @@ pub struct Raft {
     /// Tick at which a leader was last heard from, a vote given, or a campaign started.
     pub(crate) heard_at: u64,
     pub(crate) timeout_ticks: u32,
+    /// See [`Self::suspect_leader`]: ticks until the next early campaign, and how many are left.
+    pub(crate) suspicion: Option<(u32, u32)>,
+    /// The election of this term may still be waiting for disks.
+    pub(crate) is_electing: bool,
+    /// See [`Self::set_write_ticks`].
+    pub(crate) disk_allowance_ticks: u64,
     pub(crate) rng: Rng,
     pub(crate) votes: BTreeMap<NodeId, bool>,
     /// Memberships with the indexes of their entries; the first is that of the base or older.
@@ -179,6 +185,9 @@ impl Raft {
             now: 0,
             heard_at: 0,
             timeout_ticks,
+            suspicion: None,
+            is_electing: false,
+            disk_allowance_ticks: 0,
             rng,
             votes: BTreeMap::new(),
             memberships,
@@ -240,10 +249,7 @@ impl Raft {
             (Role::Leader, true) => self.step_down(),
             (Role::Leader, false) => self.tick_leader(),
             (_, true) => {}
-            (_, false) if self.now - self.heard_at >= u64::from(self.timeout_ticks) => {
-                self.campaign();
-            }
-            (_, false) => {}
+            (_, false) => self.tick_election(),
         }
         self.expire_forwarded_reads();
         self.tick_memory();
@@ -580,9 +586,9 @@ impl Raft {
         }
     }
 
-    /// Whether writes have made no progress for an election timeout. Such a replica must not
-    /// lead: its heartbeats would keep a group from electing one that can write.
+    /// Whether writes have made no progress for much longer than others need. Such a replica must
+    /// not lead: its heartbeats would keep a group from electing one that can write.
     fn disk_is_stuck(&self) -> bool {
-        self.now - self.disk_moved_at >= u64::from(self.config.election_timeout_ticks)
+        self.now - self.disk_moved_at >= self.write_patience_ticks()
     }
 }

@@ -359,7 +359,7 @@ impl Raft {
             self.heartbeat_at = self.now + u64::from(self.config.heartbeat_ticks);
             self.heartbeat_due = true;
         }
-        let patience = u64::from(self.config.election_timeout_ticks);
+        let patience = self.write_patience_ticks();
         if self.transfer.is_some_and(|(_, since)| self.now - since >= patience) {
             self.transfer = None;
         }

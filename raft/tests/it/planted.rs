@@ -53,7 +53,7 @@ fn random_runs_find_planted_bugs() {
         (Bug::OldTermCounted, 9, &["committed by counting"]),
         (Bug::PrevTermIgnored, 10, &["before", "committed in", "disks"]),
         (Bug::ConflictKept, 0, &["before", "committed in", "disks"]),
-        (Bug::MatchTruncates, 14, &["disks", "leads"]),
+        (Bug::MatchTruncates, 14, &["disks", "leads", "nothing came of it"]),
         (Bug::HeartbeatCommitUncapped, 4, &["committed in", "commits"]),
         (Bug::ReadBeforeOwnCommit, 18, &["was committed"]),
         (Bug::FollowerReadsOwnCommit, 0, &["was committed"]),

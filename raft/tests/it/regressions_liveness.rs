@@ -331,3 +331,25 @@ fn a_follower_commits_what_its_read_must_see() {
     assert_eq!(cluster.answer(3, context), Some(Some(written)));
     assert_eq!(cluster.raft(3).commit(), written);
 }
+
+/// Voters that suspect their leader elect another in one term, whichever has the longer log, and
+/// also if their ranks are equal.
+#[test]
+fn a_suspected_leader_is_replaced_before_a_timeout() {
+    for (ranks, is_2_behind, want) in
+        [([0, 1], false, 2), ([1, 0], false, 3), ([0, 0], false, 2), ([0, 1], true, 3)]
+    {
+        let mut cluster = Cluster::new(3);
+        cluster.elect(1);
+        cluster.partition(&[1], if is_2_behind { &[2] } else { &[] });
+        cluster.propose(1, "x");
+        cluster.settle();
+        let term = cluster.raft(1).term();
+        cluster.crash(1);
+        for (id, rank) in [2, 3].into_iter().zip(ranks) {
+            cluster.with_raft(id, |raft| raft.suspect_leader(rank));
+        }
+        cluster.run(TIMEOUT / 2);
+        assert_eq!((cluster.leader(), cluster.raft(want).term()), (Some(want), term.next()));
+    }
+}
