@@ -71,7 +71,9 @@ pub use api::peer::{
 };
 pub use api::short_scripts::{Declined, ShortRun, ShortScripts};
 pub use api::signal::Signal;
-pub use api::stats::{CoreStats, DatabaseStats, ExecutionCounts, GroupDigest, GroupStatus};
+pub use api::stats::{
+    CoreStats, DatabaseStats, ExecutionCounts, GroupDigest, GroupStatus, RedeliveryCounts,
+};
 pub use api::{
     CheckpointWork, ClientId, DiskSpace, Divergence, Effects, Input, Load, LogWriter, NewLeader,
     PipelineOrder, ReadMode, ReadValue, RepairNews, Request, ScanSegment, Token, Unblock, Via,

@@ -438,4 +438,16 @@ coracle_raft::planted_bugs! {
     OverrunKeepsCopies "overrun-keeps-copies"
         "A script that is too long for a core keeps what it has written there \
          (docs/internals/leader-execution.md).";
+    AnyCommandAcknowledges "any-command-acknowledges"
+        "Any command of its connection ends a hold (docs/internals/failover.md).";
+    AnyCloseAcknowledges "any-close-acknowledges"
+        "Any orderly close of its connection ends a hold (docs/internals/failover.md).";
+    RemotePopHoldsNothing "remote-pop-holds-nothing"
+        "A coordinated pop from a remote queue stores no hold (docs/internals/failover.md).";
+    RequeueIgnoresCounter "requeue-ignores-counter"
+        "An element returns although its hold was renewed (docs/internals/failover.md).";
+    ReserveIgnoresSplice "reserve-ignores-splice"
+        "Coordinated pushes may use the memory of workers (docs/internals/failover.md).";
+    SlowNodeLeads "slow-node-leads"
+        "A slow node keeps its leaderships (docs/internals/failover.md).";
 }

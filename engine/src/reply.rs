@@ -183,6 +183,15 @@ impl Reply {
         Self::Integer(i64::try_from(n).unwrap_or(i64::MAX))
     }
 
+    /// The content of a bulk string, in either of its forms.
+    pub(crate) fn as_bytes(&self) -> Option<&[u8]> {
+        match self {
+            Self::Bulk(bytes) => Some(bytes),
+            Self::Value(slice) => Some(slice.bytes()),
+            _ => None,
+        }
+    }
+
     /// The command may have been executed, or may be later: it must not be sent again by itself.
     pub(crate) fn uncertain(why: &str) -> Self {
         if planted(Bug::UncertainCalledRetryable) {

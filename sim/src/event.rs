@@ -2,6 +2,7 @@
 
 use crate::arrival::Arrival;
 use crate::plan::Fault;
+use crate::queue::Micros;
 use crate::report::Failure;
 
 /// Result of a step of a run: the first failure ends the run.
@@ -92,6 +93,8 @@ pub(crate) enum Undo {
     Spell(Fault, usize),
     CrashAgain(usize),
     Churn(u32),
+    /// A node that stutters pauses again, for so long.
+    Stutter(usize, Micros),
     /// A node whose disk was damaged starts again.
     ReadAgain(usize),
 }

@@ -83,6 +83,12 @@ impl World {
                 let until = self.now + self.rng.wait(SECOND);
                 self.pause(node, until);
             }
+            Fault::Stutter if self.spells.contains_key(&(fault, node)) => return false,
+            Fault::Stutter => {
+                let pause = self.rng.between(80 * MS, 200 * MS);
+                self.spell(fault, node, 3 * SECOND + long);
+                self.stutter(node, pause);
+            }
             Fault::Nap => {
                 let nap = self.rng.between(SECOND, 3 * SECOND);
                 self.pause(node, self.now + nap);
@@ -219,9 +225,16 @@ impl World {
         !self.hosts_of(node).any(needs_proof)
     }
 
-    fn pause(&mut self, node: usize, until: Micros) {
+    pub(crate) fn pause(&mut self, node: usize, until: Micros) {
         let paused_until = &mut self.nodes[node].paused_until;
         *paused_until = until.max(*paused_until);
+    }
+
+    fn stutter(&mut self, node: usize, pause: Micros) {
+        if self.faulty && self.spells.contains_key(&(Fault::Stutter, node)) {
+            self.pause(node, self.now + pause);
+            self.queue.push(self.now + pause + 30 * MS, Event::Undo(Undo::Stutter(node, pause)));
+        }
     }
 
     /// Schedules the end of a temporary fault (a spell) at a node. If spells overlap, the last end
@@ -258,6 +271,7 @@ impl World {
             Fault::ReadError => self.set_unreadable(node, false),
             Fault::SlowCore => self.nodes[node].slowness = 1,
             Fault::ClockJump => self.nodes[node].clock_ms = 0,
+            Fault::Stutter => {}
             other => unreachable!("{} is no spell", other.name()),
         }
     }
@@ -436,6 +450,7 @@ impl World {
             }
             Undo::Spell(fault, node) => self.end_spell(fault, node),
             Undo::CrashAgain(node) => self.crash_again(node),
+            Undo::Stutter(node, pause) => self.stutter(node, pause),
             Undo::Churn(left) => self.churn(left),
             Undo::ReadAgain(node) if self.faulty && !self.may_crash(node) => {
                 let again = Event::Undo(Undo::ReadAgain(node));

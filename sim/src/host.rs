@@ -28,6 +28,8 @@ use crate::storage::Storage;
 pub(crate) const SLEEPER: usize = usize::MAX - 1;
 /// The same for the clients in connection order.
 pub(crate) const PIPELINED: usize = usize::MAX - 2;
+/// The same for the producers and workers of a run with redelivery.
+pub(crate) const WORKER: usize = usize::MAX - 3;
 
 /// Ticks of a core after which it must have answered a command: the time until it gives up finding
 /// a leader, that until it gives up waiting for the leader's answer, and a little more.
@@ -253,6 +255,12 @@ impl Host {
         });
         self.connections[index] = new;
         ClientId(index as u32)
+    }
+
+    /// A token for a command that has no [`Asker`].
+    pub(crate) const fn token(&mut self) -> Token {
+        self.next_token += 1;
+        Token(self.generation << 40 | self.next_token)
     }
 
     /// Opens a connection that nobody else gets before [`Host::client_gone`].

@@ -161,7 +161,7 @@ impl World {
         if self.rng.chance(self.plan.disk.hiccups) {
             slowness = slowness.max(10 << self.rng.below(7));
         }
-        let latency = self.rng.between(shortest, longest) * slowness;
+        let latency = self.least_disk_latency + self.rng.between(shortest, longest) * slowness;
         if matches!(arrival, Arrival::ReadDone(_) | Arrival::WriteDone(_)) {
             self.note_log_latency(latency);
         }

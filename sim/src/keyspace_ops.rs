@@ -82,7 +82,8 @@ pub(crate) fn spread(
     for command in keyspace_ops {
         let is_known = |name: &&Vec<u8>| {
             // Keys with an expiry are in no history, those of transactions in their own.
-            first.contains_key(&name[..]) || is_expiring(name) || is_in_a_set(name)
+            let name = name.strip_prefix(b"coracle:held:ardp:").unwrap_or(name);
+            first.contains_key(name) || is_expiring(name) || is_in_a_set(name)
         };
         if let Some(name) = command.did.names().into_iter().find(|name| !is_known(name)) {
             let name = String::from_utf8_lossy(name);

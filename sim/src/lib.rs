@@ -17,6 +17,7 @@ mod corrupt_values;
 mod delivery;
 mod disk;
 mod event;
+mod failover;
 mod faults;
 mod handshake;
 pub mod history;

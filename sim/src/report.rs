@@ -99,6 +99,16 @@ counters! {
     waiters_left,
     /// Commands that blocked until the faults were over, and got their elements.
     sleepers_woken,
+    /// Jobs that workers with redelivery have recorded.
+    jobs_recorded,
+    /// Times that one was recorded again.
+    jobs_repeated,
+    /// Held elements that went back to their queues.
+    jobs_requeued,
+    /// Runs in which a slow leader had to give way, and did.
+    slow_leaders_replaced,
+    /// Runs in which writes had to go on while all disks were slow, and did.
+    slow_disks_survived,
     /// Commands in connection order that got a result.
     pipelined_commands,
     /// Failed writes that stopped their pipelines.
@@ -214,6 +224,7 @@ counters! {
 impl Counters {
     /// Adds the statistics of a core.
     pub(crate) fn add(&mut self, core: &Core) {
+        self.jobs_requeued += core.redelivery_counts().requeued;
         let (stats, counts) = (core.stats(), core.execution_counts());
         self.scripts_on_core += counts.scripts_on_core;
         self.scripts_declined += counts.scripts_declined;

@@ -9,6 +9,7 @@ use crate::arrival::{Arrival, IoStep};
 use crate::certainty_samples::Certainty;
 use crate::client::Client;
 use crate::event::{Event, Step};
+use crate::failover::jobs::Jobs;
 use crate::history::Op;
 use crate::host::{Host, Node, SLEEPER, Seen, Service};
 use crate::invariants::{DIGESTS, Invariants};
@@ -48,6 +49,9 @@ pub(crate) struct World {
     pub(crate) sessions: Sessions,
     pub(crate) transactions: Transactions,
     pub(crate) pipelines: Pipelines,
+    pub(crate) jobs: Jobs,
+    /// What every operation of every disk takes at least.
+    pub(crate) least_disk_latency: Micros,
     pub(crate) operators: Operators,
     pub(crate) history: Vec<Op>,
     /// Commands on all keys, that are not in the history yet.
@@ -124,6 +128,8 @@ impl World {
             sessions: Sessions::default(),
             transactions: Transactions::default(),
             pipelines: Pipelines::default(),
+            jobs: Jobs::default(),
+            least_disk_latency: 0,
             history: Vec::new(),
             keyspace_ops: Vec::new(),
             phantom_key: None,
@@ -355,6 +361,7 @@ impl World {
                 self.dial_all(host);
                 self.keep_sleepers(host);
                 self.tick_pipelines(host)?;
+                self.tick_workers(host)?;
                 if let Some(late) = self.hosts[host].tick() {
                     let text = format!("{} never answers {late:?}", self.hosts[host].addr);
                     return Err(self.failure("answers", text));
@@ -458,6 +465,7 @@ impl World {
         self.start_io(host);
         self.send(host, effects.sends.drain(..));
         self.pipeline_replies(host, &effects)?;
+        self.worker_replies(host, &effects);
         // The reply tells a client as much as the end of its connection would, or more.
         let disconnects = std::mem::take(&mut effects.disconnects);
         for (token, reply) in effects.replies.drain(..) {

@@ -243,3 +243,15 @@ impl std::ops::AddAssign for ExecutionCounts {
         self.delegations_returned += other.delegations_returned;
     }
 }
+
+/// The elements that a core holds for redelivery, see [`crate::Core::set_redelivery`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RedeliveryCounts {
+    /// Elements that its clients have not acknowledged yet.
+    pub holds: u64,
+    /// Elements that its clients have got since its start.
+    pub held: u64,
+    /// Elements that it has returned to their queues since then.
+    pub requeued: u64,
+}

@@ -4,7 +4,7 @@
 use std::num::NonZeroU32;
 
 use crate::command::Command;
-use crate::command::encoding::{Header, Op, restamped};
+use crate::command::encoding::{CommandView, Header, Op, restamped};
 use crate::command::flags::stream::LAST_IDS;
 use crate::command::poll::{Condition, Want};
 use crate::command::stream_id::StreamId;
@@ -81,6 +81,11 @@ impl BlockingCommand {
     /// Whether it takes from lists or sorted sets, which exist only while they have elements.
     pub(crate) const fn is_pop(&self) -> bool {
         !matches!(self.0.op, Op::XRead | Op::XReadGroup)
+    }
+
+    /// The command, if it is one whose element can be held for redelivery.
+    pub(crate) fn holdable(&self) -> Option<CommandView<'_>> {
+        (self.0.op == Op::BLPop).then(|| self.0.view())
     }
 
     /// Whether it is a pop with a choice of keys.

@@ -3,6 +3,7 @@
 use crate::command::encoding::CommandView;
 use crate::command::field::Fields;
 use crate::command::flags::{ANY_TYPE, ONE_DATABASE, STAYS_SPARSE, TIMED, set, splice, stream};
+use crate::command::holds::is_holds_key;
 use crate::command::limits::HYPERLOGLOG_BYTES;
 use crate::command::properties::{Access, Cost, Growth, Old, Properties, Role};
 use crate::command::table::Op;
@@ -91,6 +92,7 @@ impl<'a> CommandView<'a> {
         if is_new_form
             || matches!(self.op, Op::Stage | Op::FinishPiece | Op::Renew | Op::Rows)
             || matches!(self.op, Op::Delegate | Op::Receipt)
+            || matches!(self.op, Op::PopAndHold | Op::RenewHolds | Op::Requeue)
             || self.databases().any(Database::is_colocated)
         {
             return FeatureLevel::V6;
@@ -201,12 +203,23 @@ impl<'a> CommandView<'a> {
     /// Whether applying it can make the store larger.
     pub(crate) fn adds_memory(&self) -> bool {
         let grows = |view: &Self| match view.op {
+            // The element of a hold comes from its queue.
+            Op::Splice if self.allows_oom() && is_holds_key(view.key()) => false,
             Op::Splice => view.flags & splice::GROWS != 0,
             Op::XGroup => view.flags & (stream::CREATE | stream::CREATE_CONSUMER) != 0,
             _ if planted(Bug::FullNodeRefusesPops) && view.returns_elements() => view.may_write(),
             op => op.properties().growth != Growth::Never,
         };
         grows(self) || self.parts().any(|part| grows(&part))
+    }
+
+    /// The keys to which it or its parts add new elements, if those keys are lists.
+    pub(crate) fn pushed_keys(&self) -> impl Iterator<Item = &'a [u8]> {
+        let pushes = |view: &Self| match view.op {
+            Op::Splice => view.flags & splice::GROWS != 0 && !planted(Bug::ReserveIgnoresSplice),
+            op => matches!(op, Op::LPush | Op::LInsert),
+        };
+        [*self].into_iter().chain(self.parts()).filter(pushes).map(|view| view.key())
     }
 
     /// How long a value must be for a command that writes at fixed places; 0 for any other.

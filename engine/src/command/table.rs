@@ -651,7 +651,14 @@ commands {
         "Removes and returns the head of the first list that exists. Blocks until there is one."
         (key: Keys) "key [key ...] timeout" parse(blocking::pop)
         op(BLPop = 92, (key: Keys, flags: Flags)) => list::pop_one
-        { access: Write, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
+        { access: Write, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false }
+        // Redelivery, see `holds`. Elements only move, so a full node takes all three.
+        op(PopAndHold = 93, (id: Bytes, acknowledged: Bytes, key: Keys, flags: Flags)) => holds::pop
+        { access: Write, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false }
+        op(RenewHolds = 94, (key: Key, id: List)) => holds::renew
+        { access: Write, on: Shard, old: Rows, growth: Never, cost: Constant, joins: false }
+        op(Requeue = 95, (key: Key, queue: Key, id: Bytes, counter: Bytes)) => holds::requeue
+        { access: Write, on: Shard, old: Rows, growth: Never, cost: Constant, joins: false };
     BRPop "brpop" "2.0.0" V4 List Slow [Blocking TimeoutLast NullList]
         "Removes and returns the tail of the first list that exists. Blocks until there is one."
         (key: Keys) "key [key ...] timeout" parse(blocking::pop)
@@ -1285,7 +1292,7 @@ commands {
         "Executes a Lua script as one transaction on the given keys."
         (script: Bytes, numkeys: Integer) "script numkeys [key ...] [arg ...]" scope(Script);
     EvalSha "evalsha" "2.6.0" V1 Scripting Slow [NoScript Stale SkipMonitor MovableKeys]
-        "Executes a Lua script that this node has cached."
+        "Executes a Lua script that the cluster has cached."
         (sha1: Bytes, numkeys: Integer) "sha1 numkeys [key ...] [arg ...]" scope(Script);
     EvalRo "eval_ro" "7.0.0" V1 Scripting Slow [ReadOnly NoScript Stale SkipMonitor MovableKeys]
         "Executes a Lua script that only reads."
@@ -1295,14 +1302,14 @@ commands {
         "Executes a cached Lua script that only reads."
         (sha1: Bytes, numkeys: Integer) "sha1 numkeys [key ...] [arg ...]" scope(Script);
     Script "script" "2.6.0" V0 Scripting Slow [NoScript]
-        "Manages the cached and the running scripts of this node."
+        "Manages cached and running scripts."
         (subcommand: Bytes) "LOAD script | EXISTS sha1 ... | FLUSH [ASYNC | SYNC] | KILL"
         tips["request_policy:all_nodes"] scope(Script)
         subcommands {
-            "load" [] (script: Bytes) => "Compiles a script and caches it on this node.";
+            "load" [] (script: Bytes) => "Compiles a script and caches it on all nodes.";
             "exists" [] (sha1: Bytes) "sha1 [sha1 ...]"
-                => "Tells which scripts this node has cached.";
-            "flush" [] () "[ASYNC | SYNC]" => "Empties the script cache of this node.";
+                => "Tells which scripts are cached.";
+            "flush" [] () "[ASYNC | SYNC]" => "Empties the script caches of all nodes.";
             "kill" [] () => "Stops the scripts that run on this node.";
             "debug" [] () "[YES | SYNC | NO]" => "Not supported; always an error.";
             "help" [] () => "Describes the subcommands.";

@@ -8,6 +8,7 @@ use coracle_raft::{BatchSeq, GroupId, NodeId};
 use crate::api::peer::{PROTOCOL_DYNAMIC, PeerMessage};
 use crate::api::stats::CoreStats;
 use crate::command::Command;
+use crate::core::delays::Delays;
 use crate::core::groups::{Groups, Memo};
 use crate::core::memory_reports::MemoryReports;
 use crate::core::outgoing::Outgoing;
@@ -54,6 +55,7 @@ pub(super) struct Context {
     pub(super) clocks: Clocks,
     pub(super) groups: Groups,
     pub(super) peers: PeerTable,
+    pub(super) delays: Delays,
     /// The disk space level.
     pub(super) space: DiskSpace,
     /// The tick in which another core last said that its disk is filling up.
@@ -111,6 +113,22 @@ impl Context {
     pub(super) fn peer_cores(&self) -> Vec<CoreAddr> {
         let nodes = self.config.map.nodes().iter().filter(|node| node.id != self.config.addr.node);
         nodes.map(|node| self.peer_core(node.id)).collect()
+    }
+
+    /// See [`crate::Core::is_slow`].
+    pub(super) fn is_slow(&self, node: NodeId) -> bool {
+        if node == self.config.addr.node {
+            self.delays.own.is_slow
+        } else {
+            self.delays.is_slow(node)
+        }
+    }
+
+    /// Whether a replica on this core lacks the key. It may be behind.
+    pub(super) fn is_missing_here(&self, key: &[u8]) -> bool {
+        let slot = SlotId::of_key(key);
+        let group = self.groups.get(self.config.map.group_of_slot(slot));
+        group.and_then(|it| it.store.bucket(slot)).is_some_and(|bucket| bucket.peek(key).is_none())
     }
 
     /// Whether this is the core of its node that would hold the controller.

@@ -8,6 +8,7 @@ mod blocking;
 mod cluster;
 mod context;
 mod coordinator;
+mod delays;
 mod groups;
 #[cfg(any(test, feature = "testing"))]
 pub(crate) mod inspect;
@@ -47,6 +48,7 @@ use crate::core::cluster::time;
 use crate::core::cluster::user_gossip::UserGossip;
 use crate::core::context::{Context, Memos};
 use crate::core::coordinator::Coordinator;
+use crate::core::delays::Delays;
 use crate::core::groups::Groups;
 use crate::core::lookahead::Lookahead;
 use crate::core::maintenance::checkpoint::Checkpoints;
@@ -163,6 +165,7 @@ impl Core {
             ticks: 0,
             clocks: Clocks::new(addr.node, &config.map),
             peers: PeerTable::new(&config, hasher.clone()),
+            delays: Delays::default(),
             space: DiskSpace::Ample,
             short_of_space_at: None,
             has_stalled: false,
@@ -240,7 +243,10 @@ impl Core {
                 self.controller.linked(&mut self.ctx, to);
                 self.users.linked(&mut self.ctx, to);
             }
-            Input::PeerStart { node, start } => self.controller.on_start(node, start),
+            Input::PeerStart { node, start } => {
+                self.ctx.delays.note_start(node, start);
+                self.controller.on_start(node, start);
+            }
             Input::PeerLost(addr) => self.peer_lost(addr),
             Input::Persisted(batch) => self.persisted(batch),
             Input::Space(space) => disk_space::space_changed(&mut self.ctx, space),
@@ -300,7 +306,7 @@ impl Core {
         effects: &mut Effects,
     ) {
         self.advance_clients();
-        self.send_polls();
+        self.send_for_waiters();
         self.begin_batches(scripts);
         self.ctx.drop_flushed();
         if mode == Drain::All {
@@ -347,6 +353,7 @@ impl Core {
             assert!(effects.batch.is_none(), "the effects of the last drain are not executed");
             effects.batch = Some(batch.number);
             self.writing.push_back((batch.number, wrote));
+            self.ctx.delays.write_began(self.ctx.clocks.boot_ms());
             self.ctx.next_batch = batch.number.next();
             self.ctx.counters.batches += 1;
         }
@@ -365,7 +372,7 @@ impl Core {
     /// Whether [`Core::drain`] in this mode would have something to hand out or to do.
     pub fn has_pending(&self, mode: Drain) -> bool {
         self.pipelines.are_ready()
-            || self.blocking.has_polls_due()
+            || self.blocking.has_unsent()
             || self.ctx.has_effects()
             || self.coordinator.has_pending()
             || !self.checkpoints.work.is_empty()
@@ -540,6 +547,7 @@ impl Core {
         self.checkpoints.settle(&self.ctx);
         self.absent.persisted(batch);
         while let Some((number, groups)) = self.writing.pop_front_if(|(it, _)| *it <= batch) {
+            self.ctx.delays.write_ended(self.ctx.clocks.boot_ms());
             let mut coming = groups.iter().copied();
             let first = [coming.next(), coming.next()];
             let mut ahead = Lookahead::new(&self.ctx.groups, first);

@@ -2,7 +2,7 @@
 
 use coracle_raft::{Drain, GroupId};
 
-use crate::core::cluster::{quiescence, time};
+use crate::core::cluster::{quiescence, slowness, time};
 use crate::core::maintenance::{backups, disk_space, memory};
 use crate::core::reads::leases;
 use crate::core::repair::{bucket_repair, consistency_check};
@@ -28,6 +28,7 @@ impl Core {
         let due = self.ctx.groups.tick(self.ctx.ticks.is_multiple_of(QUIESCENT_TICKS));
         // Ahead of their ticks, which may have a heartbeat to send.
         if self.ctx.ticks.is_multiple_of(u64::from(self.ctx.config.heartbeat_ticks)) {
+            slowness::tick_slowness(&mut self.ctx);
             quiescence::tick_quiescence(&mut self.ctx);
             self.ctx.read_rounds.repeat(&mut self.ctx.groups, self.ctx.outgoing.signals());
         }
@@ -77,6 +78,7 @@ impl Core {
     fn tick_group(&mut self, id: GroupId, groups_behind_expiry: usize) {
         let ctx = &mut self.ctx;
         leases::keep_promise(ctx, id);
+        slowness::allow_for_disks(ctx, id);
         let (now, config, drops) = (ctx.ticks, &ctx.config, &mut ctx.drops);
         let (out, tally) = (&mut ctx.out, &mut ctx.tally);
         let is_awake = ctx.groups.is_awake(id);

@@ -7,7 +7,7 @@ use crate::command::field::Fields;
 use crate::command::properties::{Access, Cost, Properties, Role};
 use crate::command::table::with_handlers;
 use crate::execute::collections::{
-    geo, hash, hyperloglog, list, restore, set, set_algebra, sort, sorted_set, stream,
+    geo, hash, holds, hyperloglog, list, restore, set, set_algebra, sort, sorted_set, stream,
 };
 use crate::execute::keys::{Items, Keys};
 use crate::execute::log_command::LogCommand;

@@ -104,16 +104,9 @@ impl Probed {
             Reply::Array(answers) => answers,
             other => return Err(other),
         };
-        fn bytes(reply: &Reply) -> &[u8] {
-            match reply {
-                Reply::Bulk(bytes) => bytes,
-                Reply::Value(slice) => slice.bytes(),
-                _ => &[],
-            }
-        }
         let probed = |(command, [reply, change]): (Command, &[Reply; 2])| {
             let (reply, (flags, edits)) =
-                (decode_reply(bytes(reply))?, bytes(change).split_first()?);
+                (decode_reply(reply.as_bytes()?)?, change.as_bytes()?.split_first()?);
             let (exists, has_grown) = (flags & EXISTS != 0, flags & GROWN != 0);
             let has_met_limit = flags & LIMIT != 0;
             Some(Self { command, reply, edits: edits.to_vec(), exists, has_grown, has_met_limit })

@@ -10,10 +10,12 @@ use crate::command::Command;
 use crate::command::encoding::{CommandView, Header, Op};
 use crate::command::error::CommandError;
 use crate::command::flags::list::{FROM_TAIL, TO_TAIL};
+use crate::command::holds::{self, counter_field};
 use crate::execute::fetch::Need;
 use crate::execute::passes::Question;
 use crate::execute::probe;
 use crate::execute::workspace::Workspace;
+use crate::planted::{Bug, planted};
 use crate::store::Kind;
 use crate::{FeatureLevel, Reply, SlotId};
 
@@ -36,6 +38,11 @@ impl Workspace {
                 let first = view.keys().find(|key| self.copies.get(key).is_some());
                 first.map(|key| self.part(view, view.op, view.flags, key, &[view.arg(0), key]))
             }
+            Op::BLPop | Op::BZPop => {
+                let first = view.keys().find(|key| self.copies.get(key).is_some());
+                first.map(|key| self.part(view, view.op, view.flags, key, &[key]))
+            }
+            Op::PopAndHold => self.pop_and_hold(view),
             Op::XRead | Op::XReadGroup => self.read_streams(view),
             _ => None,
         };
@@ -109,6 +116,18 @@ impl Workspace {
         let Reply::Bulk(element) = &popped else { return Some(popped) };
         let pushed = self.part(view, Op::LPush, view.flags & TO_TAIL, to, &[to, element]);
         matches!(pushed, Reply::Integer(_)).then_some(popped)
+    }
+
+    fn pop_and_hold(&mut self, view: &CommandView<'_>) -> Option<Reply> {
+        let first = holds::queues(view.keys()).find(|(queue, _)| self.copies.get(queue).is_some());
+        let Some((queue, key)) = first else { return Some(Reply::Null) };
+        let popped = self.part(view, Op::BLPop, view.flags, queue, &[queue]);
+        let key = key.filter(|_| !planted(Bug::RemotePopHoldsNothing));
+        let (Some(key), Reply::Array(pair)) = (key, &popped) else { return Some(popped) };
+        let (id, old, element) = (view.arg(0), view.arg(1), pair.last()?.as_bytes()?);
+        let held = self.part(view, Op::HSet, 0, key, &[key, id, element, &counter_field(id), b"0"]);
+        self.part(view, Op::HDel, 0, key, &[key, old, &counter_field(old)]);
+        matches!(held, Reply::Integer(_)).then_some(popped)
     }
 
     fn move_member(&mut self, view: &CommandView<'_>) -> Option<Reply> {

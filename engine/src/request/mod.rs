@@ -6,7 +6,7 @@ mod wire;
 
 pub(crate) use self::outcome::{
     TaskOutcome, contended, cross_slot, disk_full, not_configured, not_served, not_upgraded,
-    out_of_memory, overloaded, read_lost, refused, skipped, stopped, unreadable,
+    out_of_memory, overloaded, queue_too_long, read_lost, refused, skipped, stopped, unreadable,
 };
 pub use self::room::RoomRequest;
 
@@ -36,6 +36,8 @@ pub(crate) enum Origin {
     Waiter(u64),
     /// Blocked commands of this core, for which this is the poll of this number.
     Poll(u64),
+    /// This core, which looks after holds with its request of this number.
+    Holds(u64),
     /// This core itself, which reads or stores a configuration.
     Controller,
     /// This core itself, which reads the users.

@@ -219,6 +219,15 @@ pub(crate) fn out_of_memory(node: NodeId) -> TaskOutcome {
     ))
 }
 
+/// The command was not appended: the memory that a node has left is for the workers of queues.
+pub(crate) fn queue_too_long(node: NodeId) -> TaskOutcome {
+    refused(format!(
+        "OOM command not allowed when used memory is near 'maxmemory': node {} keeps the rest for \
+         the workers of long lists; let them drain the list, or raise it there",
+        node.get()
+    ))
+}
+
 /// The command was not appended: the disks have no space for it. Clients know the code: it is
 /// definite, and the same command may succeed later.
 pub(crate) fn disk_full(adds_data: bool) -> TaskOutcome {

@@ -159,6 +159,8 @@ fn unblocking_ends_a_waiter() {
 fn readers_of_streams_are_woken_by_entries_and_by_the_end_of_their_group() {
     let mut cluster = cluster_of(3, 8);
     cluster.add_spare(1);
+    // The spare answers once it knows all leaders.
+    call(&mut cluster, 4, "DBSIZE");
     call(&mut cluster, 1, "XADD b 1-1 f old");
     call(&mut cluster, 1, "XGROUP CREATE b g $");
     let read = "XREAD BLOCK 0 STREAMS c b $ $";

@@ -295,7 +295,7 @@ pub(super) fn values_of_a_bucket_that_arrives_are_kept() {
         assert!(cluster.run_until(5000, arrives), "seed {seed}: no long value arrives");
         let oldest = cluster.core(at).oldest_arriving();
         // One of the two buckets stops in the middle, and the other group goes on.
-        cluster.cut(leaders[(seed % 2) as usize].node.get(), victim);
+        cluster.mute(leaders[(seed % 2) as usize].node.get(), victim);
         for n in 0..200 {
             cluster.checkpoint_on(at, 1 << 20);
             cluster.run(1);

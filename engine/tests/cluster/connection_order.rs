@@ -80,7 +80,7 @@ fn reads_share_rounds_and_log_nothing_with_or_without_replicas() {
     let mut cluster = cluster_of(3, 1);
     cluster.add_spare(1);
     let (writes, reads) = (spread(&cluster, "HSET # f #", 100), spread(&cluster, "HGET # f", 100));
-    Connection::open(&mut cluster, 1).call(&mut cluster, &writes);
+    Connection::open(&mut cluster, 4).call(&mut cluster, &writes);
     assert_nothing_is_left(&mut cluster);
     for node in [1, 4] {
         let client = Connection::open(&mut cluster, node);

@@ -48,7 +48,7 @@ pub(super) fn one_core_or_two_can_spend_the_budget_once() {
             share(&mut cluster, 1, &budget);
             push(&mut cluster, n % writing_cores)
         });
-        assert_eq!(pushed.count(), 40, "elements of 25,000 bytes that fit");
+        assert_eq!(pushed.count(), 35, "elements of 25,000 bytes that fit below the reserve");
     }
 }
 

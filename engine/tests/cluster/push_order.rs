@@ -23,7 +23,7 @@ pub(super) fn a_push_does_not_overtake_the_data_of_its_job() {
         let mut cluster = cluster_of(3, 1);
         let node = leader_of(&cluster, B);
         assert_ne!(leader_of(&cluster, A), node);
-        cluster.kill(leader_of(&cluster, A));
+        cluster.pause(leader_of(&cluster, A), true);
         cluster.run(10);
         let push = match &push[..] {
             [line] => command(&cluster, line),

@@ -54,7 +54,7 @@ pub(super) fn a_crash_at_any_step_leaves_all_or_nothing() {
 #[test]
 fn pieces_outlast_checkpoints_restarts_and_moves() {
     let mut outcomes = [0; 2];
-    for steps in (20..140).step_by(24) {
+    for steps in (20..180).step_by(24) {
         let mut cluster = cluster(steps);
         cluster.add_spare(1);
         begin_rename(&mut cluster, SPARE);

@@ -60,6 +60,9 @@ pub enum Profile {
     /// One of the short profiles with transactions, chosen per seed, with most keys in colocated
     /// databases, whole and split.
     Colocated,
+    /// As `moves`, `leases` or `transaction-moves`, with workers that rely on redelivery, and with
+    /// slow nodes and disks.
+    Failover,
 }
 
 impl Profile {

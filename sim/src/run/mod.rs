@@ -77,7 +77,7 @@ pub struct Outcome {
 /// Runs a seed. All events go to `file` as well.
 pub fn run(seed: u64, options: &Options, file: Option<Box<dyn Write>>) -> Outcome {
     let started = Instant::now();
-    let sharded = options.profile.without_colocation(seed);
+    let sharded = options.profile.without_failover(seed).without_colocation(seed);
     let whole = sharded.without_small_steps(seed);
     let profile = whole.without_backups(seed).without_pipelines(seed);
     let plan = Plan::draw(seed, profile, options.seconds);
@@ -86,6 +86,7 @@ pub fn run(seed: u64, options: &Options, file: Option<Box<dyn Write>>) -> Outcom
     let plan = plan.with_collections(profile).with_backups(whole);
     let plan =
         plan.with_pipelines(whole).with_small_steps(sharded).with_colocation(options.profile);
+    let plan = plan.with_failover(options.profile);
     let mut world = None;
     plant_named(options.bug);
     set_tiny_limits(plan.pipelines.is_some_and(|plan| plan.has_tiny_limits));
@@ -166,6 +167,8 @@ fn phases(world: &mut World) -> Step {
     world.expect_refusals()?;
     world.settle()?;
     world.wake_sleepers()?;
+    world.expect_progress_when_slow()?;
+    world.drain_jobs()?;
     world.repeat_everything()?;
     world.read_all_sets()?;
     world.expect_backups()?;

@@ -6,12 +6,11 @@ use crate::command::poll::{Want, poll};
 use crate::core::Core;
 use crate::core::blocking::waiter::{State, Try, Verdict, Waiter};
 use crate::core::blocking::{Blocking, leader};
-use crate::core::context::Context;
 use crate::planted::{Bug, planted};
 use crate::request::{
     ClientCommand, Origin, Task, TaskOutcome, cross_slot, not_configured, not_upgraded, refused,
 };
-use crate::{ClientId, FeatureLevel, Reply, SlotId, Unblock, Via, WallMillis};
+use crate::{ClientId, FeatureLevel, Reply, Unblock, Via, WallMillis};
 
 /// Ticks for which a line waits for the try of a waiter that it has woken. That try may be stuck on
 /// another shard, and must not hold up the waiters behind it.
@@ -25,17 +24,29 @@ impl Core {
         self.review_waiter(client);
     }
 
+    /// Keeps blocking commands from taking anything more, because the node is about to stop. They
+    /// go on waiting. Returns whether none has a try under way, and all acknowledgements of held
+    /// elements are stored.
+    pub fn pause_blocking(&mut self) -> bool {
+        let Blocking { is_paused, waiters, holds, .. } = &mut self.blocking;
+        *is_paused = true;
+        let may_take = |it: &Waiter| matches!(it.state, State::Trying(kind) if kind != Try::Probe);
+        !waiters.values().any(may_take) && !holds.has_undeleted()
+    }
+
     /// Takes a blocking command, whose client has no other command in flight.
     pub(in crate::core) fn block(&mut self, client: ClientCommand, task: &Task) {
-        let waiter = Waiter::new(&self.ctx, client, task);
-        if let Some(refusal) = self.blocking_refusal(task, waiter.bytes) {
+        let mut waiter = Waiter::new(&self.ctx, client, task);
+        let refusal = self.blocking_refusal(task, waiter.bytes);
+        if let Some(refusal) = refusal.or_else(|| self.hold_refusal(&waiter)) {
             return self.ctx.answer(task, refusal);
         }
+        self.blocking.last_id += 1;
+        let id = self.blocking.last_id;
+        self.protect(id, &mut waiter);
         let blocking = &mut self.blocking;
         let has_elders = waiter.command.is_pop()
             && waiter.wants.iter().any(|want| blocking.lines.oldest(want).is_some());
-        blocking.last_id += 1;
-        let id = blocking.last_id;
         blocking.bytes += waiter.bytes;
         blocking.timeouts.extend(waiter.until_ms.map(|until| (until, id)));
         blocking.by_client.insert(client.client, id);
@@ -65,7 +76,8 @@ impl Core {
             return Some(cross_slot());
         }
         let limit = ctx.config.inflight_bytes_max;
-        (self.blocking.bytes + self.blocking.lines.polled_bytes() + bytes > limit).then(|| {
+        let Blocking { lines, holds, .. } = &self.blocking;
+        (self.blocking.bytes + lines.polled_bytes() + holds.bytes + bytes > limit).then(|| {
             ctx.counters.refused_overload += 1;
             refused(format!(
                 "OOM the blocked commands of this core would take more than {limit} bytes; block \
@@ -77,11 +89,15 @@ impl Core {
     /// Makes the first try, or repeats it.
     fn start_trying(&mut self, id: u64) {
         let Blocking { waiters, lines, .. } = &self.blocking;
-        let looks_empty = |want: &Want| lines.is_polled(want) || is_missing_here(&self.ctx, want);
+        let looks_empty =
+            |want: &Want| lines.is_polled(want) || self.ctx.is_missing_here(want.key());
         self.try_waiter(id, waiters[&id].first_try(looks_empty));
     }
 
     fn try_waiter(&mut self, id: u64, kind: Try) {
+        if self.blocking.is_paused {
+            return self.pause(id, State::Resting);
+        }
         let waiter = self.blocking.waiter(id);
         let task = waiter.task(&self.ctx, id, kind);
         let bytes = self.ctx.reply_bytes(&task.command).max(waiter.refused_bytes);
@@ -116,12 +132,14 @@ impl Core {
             let task = waiter.task(&self.ctx, id, kind);
             return self.coordinate(&task);
         }
+        self.note_try(id, &outcome);
+        let waiter = self.blocking.waiter(id);
         let was_blocked = waiter.has_found_nothing;
         let verdict = waiter.judge(outcome);
-        self.blocking.blocked += usize::from(waiter.has_found_nothing && !was_blocked);
         let is_late = waiter.deadline <= self.ctx.ticks
             && !waiter.has_found_nothing
             && waiter.refused_bytes == 0;
+        self.blocking.blocked += usize::from(waiter.has_found_nothing && !was_blocked);
         self.blocking.release_line(id);
         match verdict {
             Verdict::Answer(outcome) => self.end_waiter(id, outcome),
@@ -209,8 +227,9 @@ impl Core {
         }
     }
 
-    /// Drops the waiter of a closed connection.
+    /// Drops the waiter and the hold of a closed connection.
     pub(in crate::core) fn forget_waiter(&mut self, client: ClientId) {
+        self.blocking.holds.abandon(client);
         let Some(&id) = self.blocking.by_client.get(&client) else { return };
         if matches!(self.blocking.waiter(id).state, State::Trying(_)) {
             self.withdraw_try(id);
@@ -227,11 +246,12 @@ impl Core {
         self.parked.len() < before
     }
 
-    /// Sends the polls that lines need.
-    pub(in crate::core) fn send_polls(&mut self) {
-        if !self.blocking.lines.has_due() {
+    /// Sends the polls that lines need, and the requests about holds.
+    pub(in crate::core) fn send_for_waiters(&mut self) {
+        if !self.blocking.has_unsent() {
             return;
         }
+        self.send_hold_requests();
         let at = WallMillis(self.ctx.clocks.own());
         for id in self.blocking.lines.open_polls(&self.ctx.config.map) {
             let command = poll(self.blocking.lines.wants_of(id), at);
@@ -270,6 +290,7 @@ impl Core {
     pub(in crate::core) fn tick_blocking(&mut self) {
         leader::expire_polls(&mut self.ctx);
         self.blocking.lines.tick();
+        self.tick_holds();
         let (tick, now_ms) = (self.ctx.ticks, self.ctx.clocks.boot_ms());
         while let Some((_, id)) = self.blocking.woken.pop_front_if(|it| it.0 <= tick) {
             self.blocking.release_line(id);
@@ -295,11 +316,4 @@ impl Core {
             }
         }
     }
-}
-
-/// Whether a replica on this core lacks the key. It may be behind.
-fn is_missing_here(ctx: &Context, want: &Want) -> bool {
-    let (key, slot) = (want.key(), SlotId::of_key(want.key()));
-    let group = ctx.groups.get(ctx.config.map.group_of_slot(slot));
-    group.and_then(|it| it.store.bucket(slot)).is_some_and(|bucket| bucket.peek(key).is_none())
 }

@@ -1,8 +1,13 @@
 //! One blocked command: which try it makes, and what the result of a try means.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use crate::command::Command;
 use crate::command::blocking::BlockingCommand;
+use crate::command::holds::{HoldId, pop_and_hold};
 use crate::command::poll::Want;
+use crate::core::blocking::holds::Hold;
 use crate::core::blocking::lines::{LINE_BYTES, want_bytes};
 use crate::core::context::Context;
 use crate::planted::{Bug, planted};
@@ -48,12 +53,23 @@ pub(super) enum Verdict {
     Rest(TaskOutcome),
 }
 
+/// What a pop needs to hold its element for redelivery.
+#[derive(Debug)]
+pub(super) struct Protection {
+    pub(super) id: HoldId,
+    /// Those of its keys that have redelivery.
+    pub(super) queues: BTreeSet<Arc<[u8]>>,
+    /// The client's last hold, which the first try ends if it takes from the same queue.
+    pub(super) acknowledged: Option<Hold>,
+}
+
 #[derive(Debug)]
 pub(super) struct Waiter {
     pub(super) client: ClientCommand,
     pub(super) command: BlockingCommand,
     pub(super) wants: Vec<Want>,
     pub(super) state: State,
+    pub(super) protection: Option<Box<Protection>>,
     /// A try has found all keys empty at once, so null is a linearizable answer.
     pub(super) has_found_nothing: bool,
     /// The line that waits for its try.
@@ -90,6 +106,7 @@ impl Waiter {
             command,
             wants,
             state: State::Resting,
+            protection: None,
             has_found_nothing: false,
             has_room: false,
             refused_bytes: 0,
@@ -121,11 +138,15 @@ impl Waiter {
 
     pub(super) fn task(&self, ctx: &Context, id: u64, kind: Try) -> Task {
         let at = WallMillis(self.wall_offset_ms.wrapping_add(ctx.clocks.boot_ms()));
-        let command: Command = match kind {
+        let mut command: Command = match kind {
             Try::Probe => self.command.probe(at),
             Try::OneKey(position) => self.command.on_one_key(position, at),
             Try::Whole => self.command.whole(at),
         };
+        if let Some(it) = self.protection.as_ref().filter(|_| kind != Try::Probe) {
+            let ids = [&*it.id, it.acknowledged.as_ref().map_or(&[][..], |hold| &hold.id)];
+            command = pop_and_hold(&command.view(), ids, |key| it.queues.contains(key));
+        }
         let task = Task::new(Origin::Waiter(id), command, at, ctx.deadline());
         Task { via: self.via, read_mode: self.read_mode, ..task }
     }

@@ -1,11 +1,12 @@
 //! Leader balancing: the preferred leader of a group campaigns first at the start, and gets
 //! leadership back once it has been caught up for a while. A node that is about to stop hands over
-//! everything.
+//! everything, and so does a slow one.
 
-use coracle_raft::{GroupId, NodeId, Role, SendState, TransferError};
+use coracle_raft::{GroupId, NodeId, Progress, Role, SendState, TransferError};
 
 use crate::core::context::Context;
 use crate::core::maintenance::disk_space;
+use crate::store::stable_hash;
 
 /// Ticks between two looks at a group led away from its preferred leader.
 const CHECK_TICKS: u64 = 16;
@@ -92,7 +93,8 @@ impl Leaderships {
         let fit =
             |node| ctx.peers.is_linked(ctx.peer_core(node)) && !group.checks.has_diverged(node);
         let followers = group.successors().filter(|&(node, _)| fit(node));
-        let Some((to, progress)) = followers.max_by_key(|(_, progress)| progress.matched) else {
+        let merit = |&(node, progress): &(_, &Progress)| (!ctx.is_slow(node), progress.matched);
+        let Some((to, progress)) = followers.max_by_key(merit) else {
             return false;
         };
         if progress.state != SendState::Replicate {
@@ -114,7 +116,8 @@ impl Leaderships {
 
     /// Hands leadership to the preferred leader if that has been safe for long enough.
     fn hand_over(&mut self, id: GroupId, preferred: NodeId, ctx: &mut Context) {
-        let is_short = disk_space::is_short_of_space(ctx, ctx.peer_core(preferred));
+        let is_unfit =
+            ctx.is_slow(preferred) || disk_space::is_short_of_space(ctx, ctx.peer_core(preferred));
         let (now, balance) = (ctx.ticks, self.of(id));
         let group = &mut ctx.groups[id];
         let is_outdated = group.raft.membership().configuration > ctx.config.map.number();
@@ -122,7 +125,7 @@ impl Leaderships {
             return;
         }
         let commit = group.raft.commit();
-        let caught_up = !is_short
+        let caught_up = !is_unfit
             && group.raft.progress().any(|(node, progress)| {
                 node == preferred
                     && progress.state == SendState::Replicate
@@ -145,6 +148,42 @@ impl Leaderships {
             ctx.groups.mark(id);
         }
     }
+}
+
+/// Hastens the elections of the groups that a node leads, because a link to it has ended.
+pub(super) fn suspect(ctx: &mut Context, leader: NodeId) {
+    let me = ctx.config.addr.node;
+    for id in ctx.groups.ids() {
+        let raft = &ctx.groups[id].raft;
+        if raft.leader() == Some(leader) && raft.membership().is_voter(me) {
+            let rivals = raft.membership().voters.iter().filter(|&&node| node != leader);
+            let ahead = rivals.filter(|&&it| succession(ctx, id, it) < succession(ctx, id, me));
+            let rank = ahead.count() as u32;
+            ctx.groups.wake(id);
+            ctx.groups[id].raft.suspect_leader(rank);
+        }
+    }
+}
+
+/// Transfers a leadership of this slow core, if a follower is fit for it.
+pub(super) fn shed_to_faster(ctx: &mut Context, id: GroupId) {
+    let group = &ctx.groups[id];
+    let fit = group.successors().filter(|&(node, progress)| {
+        ctx.delays.is_well(node, ctx.clocks.boot_ms())
+            && progress.state == SendState::Replicate
+            && group.raft.commit().since(progress.matched) <= BEHIND_ENTRIES_MAX
+            && !group.checks.has_diverged(node)
+            && !disk_space::is_short_of_space(ctx, ctx.peer_core(node))
+    });
+    if let Some(to) = fit.map(|(node, _)| node).min_by_key(|&node| succession(ctx, id, node)) {
+        shed_leadership_to(ctx, id, |node| node == to);
+    }
+}
+
+/// Sorts the successors of a leader alike on all nodes, and differently in each group.
+fn succession(ctx: &Context, id: GroupId, node: NodeId) -> impl Ord + use<> {
+    let lot = stable_hash(&node.get().to_le_bytes(), id.get().into());
+    (ctx.is_slow(node), node != ctx.config.map.preferred_leader(id), lot)
 }
 
 /// At the start the preferred leader of a group does not wait for the others to time out.

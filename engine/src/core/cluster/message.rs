@@ -7,13 +7,15 @@ use coracle_raft::{GroupId, LogIndex, LogPosition, Payload, Term};
 use crate::StoredUsers;
 use crate::api::peer::PeerMessage;
 use crate::core::context::Context;
+use crate::core::delays::Condition;
+use crate::core::memory_reports::MemoryLevel;
 use crate::group::term_ends::TermEnd;
 
 /// The obstacles to a new replica, indexed by their codes in messages.
 const OBSTACLES: [Option<Obstacle>; 4] =
     [None, Some(Obstacle::Busy), Some(Obstacle::Memory), Some(Obstacle::Disk)];
 
-/// A message between cores about configurations, shard moves, users and memory.
+/// A message between cores about configurations, shard moves, users, memory and delays.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::core) enum Control {
     /// The sender follows this configuration. `is_unborn`: it has never seen a term of the
@@ -53,9 +55,16 @@ pub(in crate::core) enum Control {
         cluster_id: u32,
         users: StoredUsers,
     },
-    /// Whether the sender has no memory for more data. From feature level 6 on.
-    Memory {
-        is_full: bool,
+    /// How much memory the sender has for more data. From feature level 6 on, like the next two.
+    Memory(MemoryLevel),
+    /// With the sender's boot clock, and its opinion of the receiver.
+    ConditionWanted {
+        sent_ms: u64,
+        finds_slow: bool,
+    },
+    Condition {
+        sent_ms: u64,
+        condition: Condition,
     },
 }
 
@@ -103,7 +112,14 @@ impl Control {
                 (6, vec![id(group), last.term.get(), last.index.get(), next.get(), known_in.get()])
             }
             Self::LastBackup { unix_ms } => (7, vec![*unix_ms]),
-            Self::Memory { is_full } => (10, vec![u64::from(*is_full)]),
+            Self::Memory(level) => (10, vec![*level as u64]),
+            Self::ConditionWanted { sent_ms, finds_slow } => {
+                (11, vec![*sent_ms, u64::from(*finds_slow)])
+            }
+            Self::Condition { sent_ms, condition: it } => {
+                let flags = [it.has_replicas, it.is_busy, it.is_slow].map(u64::from);
+                (12, [*sent_ms, it.write_ms].into_iter().chain(flags).collect())
+            }
             Self::UsersVersion { version } => (8, vec![*version]),
             Self::Users { cluster_id, users } => {
                 (9, vec![u64::from(*cluster_id), users.version, users.bytes.len() as u64])
@@ -160,7 +176,13 @@ impl Control {
                 cluster_id: cluster_id.try_into().ok()?,
                 users: StoredUsers { version, bytes: tail.into() },
             },
-            (10, &[is_full]) => Self::Memory { is_full: is_full != 0 },
+            (10, &[code]) => Self::Memory(*MemoryLevel::ALL.get(usize::try_from(code).ok()?)?),
+            (11, &[sent_ms, slow]) => Self::ConditionWanted { sent_ms, finds_slow: slow != 0 },
+            (12, &[sent_ms, write_ms, replicas, busy, slow]) => {
+                let [has_replicas, is_busy, is_slow] = [replicas, busy, slow].map(|it| it != 0);
+                let condition = Condition { write_ms, has_replicas, is_busy, is_slow };
+                Self::Condition { sent_ms, condition }
+            }
             _ => return None,
         })
     }
@@ -187,7 +209,12 @@ mod tests {
             Control::TermEndWanted { group, term: Term::new(2) },
             Control::TermEnd { group, end },
             Control::LastBackup { unix_ms: 5 },
-            Control::Memory { is_full: true },
+            Control::Memory(MemoryLevel::Low),
+            Control::ConditionWanted { sent_ms: 3, finds_slow: true },
+            Control::Condition {
+                sent_ms: 3,
+                condition: Condition { write_ms: 4, is_busy: true, ..Condition::default() },
+            },
             Control::UsersVersion { version: 6 },
             Control::Users { cluster_id: 8, users: StoredUsers { version: 6, bytes: [1].into() } },
             Control::Status { number: 3, is_unborn: true },

@@ -20,6 +20,7 @@ pub(super) mod quiescence;
 mod reconfigure;
 pub(super) mod replica_admission;
 pub(super) mod replicas;
+pub(super) mod slowness;
 mod steps;
 pub(super) mod time;
 pub(super) mod user_gossip;

@@ -6,9 +6,10 @@ use coracle_raft::Body;
 
 use crate::api::peer::PeerMessage;
 use crate::core::Core;
-use crate::core::cluster::{level_gate, time};
+use crate::core::cluster::{leadership, level_gate, time};
 use crate::core::context::Context;
 use crate::core::maintenance::{disk_space, memory};
+use crate::core::memory_reports::MemoryLevel;
 use crate::core::peer_table::Link;
 use crate::core::repair::consistency_check;
 use crate::group::held_buckets::Held;
@@ -79,7 +80,9 @@ impl Core {
         }
         if addr.core == ctx.config.addr.core {
             ctx.clocks.forget(addr.node);
-            memory::note_memory(ctx, addr.node, false);
+            memory::note_memory(ctx, addr.node, MemoryLevel::Ample);
+            ctx.delays.link_lost(addr.node);
+            leadership::suspect(ctx, addr.node);
         }
         self.value_repairs.peer_lost(ctx, addr);
         self.entry_repairs.peer_lost(ctx, addr);

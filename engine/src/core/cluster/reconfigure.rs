@@ -5,8 +5,8 @@ use coracle_raft::{GroupId, LogIndex, Message, NodeId, Raft, Term};
 
 use crate::command::Command;
 use crate::core::Core;
-use crate::core::cluster::controller;
 use crate::core::cluster::message::Control;
+use crate::core::cluster::{controller, slowness};
 use crate::core::maintenance::memory;
 use crate::core::reads::leases;
 use crate::core::requests::deposed;
@@ -141,7 +141,13 @@ impl Core {
             }
             Some(Control::TermEnd { group, end }) => deposed::on_term_end(ctx, group, end),
             Some(Control::LastBackup { unix_ms }) => self.controller.last_backup_ms = Some(unix_ms),
-            Some(Control::Memory { is_full }) => memory::note_memory(ctx, from.node, is_full),
+            Some(Control::Memory(level)) => memory::note_memory(ctx, from.node, level),
+            Some(Control::ConditionWanted { sent_ms, finds_slow }) => {
+                slowness::tell_condition(ctx, from, sent_ms, finds_slow);
+            }
+            Some(Control::Condition { sent_ms, condition }) => {
+                ctx.delays.answered(from.node, sent_ms, condition, ctx.clocks.boot_ms());
+            }
             Some(Control::UsersVersion { version }) => self.users.on_version(ctx, from, version),
             Some(Control::Users { cluster_id, users }) => {
                 self.users.on_users(ctx, cluster_id, users);

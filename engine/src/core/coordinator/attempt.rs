@@ -236,6 +236,11 @@ impl Attempt {
         let mut locks = plan.into_shards(&work.ctx.config.map);
         // The batch can do without those, unless its session is there.
         locks.retain(|shard| first.ending.is_some() || has_leader(work.ctx, shard.group));
+        if !locks.is_empty()
+            && let Some(refusal) = work.shared.lock_pacing.begin(work.ctx)
+        {
+            return self.refuse(refusal, work);
+        }
         if let Some(shard) = locks.first().filter(|_| !self.has_tag()) {
             self.txn_id.decider = shard.slot();
         }
@@ -540,6 +545,9 @@ impl Attempt {
 
     /// Ends the attempt, and returns its unanswered commands to their queue.
     pub(super) fn give_back(&mut self, rests: bool, work: &mut Work<'_>) {
+        if !self.locks.is_empty() {
+            work.shared.lock_pacing.end(work.ctx);
+        }
         self.release(work);
         self.keep_leftovers();
         if self.batch.is_empty() {

@@ -9,6 +9,7 @@
 //! | `guests` | how commands leave a batch that they only share |
 //! | `sharing` | the slow shards and the contention that batches have met |
 //! | `turnstile` | how the shared batches of several cores take turns |
+//! | `lock_pacing` | how a slow core leaves contended keys to others |
 //! | `shared_state` | what all attempts share |
 //! | `attempt` | one attempt at a batch: its locks, and what follows a failure |
 //! | `reading` | its fetches and passes |
@@ -37,6 +38,7 @@ mod guests;
 mod large;
 mod large_state;
 mod large_turn;
+mod lock_pacing;
 mod own_reads;
 mod own_replicas;
 mod placement;

@@ -9,6 +9,7 @@ use crate::core::context::Context;
 use crate::core::coordinator::batching::is_slow;
 use crate::core::coordinator::decision_delivery::DecisionDelivery;
 use crate::core::coordinator::delegation::Delegations;
+use crate::core::coordinator::lock_pacing::LockPacing;
 use crate::core::coordinator::queues::Queued;
 use crate::core::coordinator::script_notes::{Note, ScriptNotes};
 use crate::sorted::SortedMap;
@@ -17,6 +18,7 @@ use crate::{ExecutionCounts, Job, Publication, Token};
 
 #[derive(Debug, Default)]
 pub(super) struct Shared {
+    pub(super) lock_pacing: LockPacing,
     /// Distinguishes its transaction ids from those of other cores, and from those before a
     /// restart.
     pub(super) name: u64,

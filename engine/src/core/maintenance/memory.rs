@@ -2,6 +2,9 @@
 //!
 //! The cores of a node spend one [`MemoryBudget`]. Applying an entry never fails, so a full core
 //! tells the cores with the same groups, and their leaders refuse growth as if they were full.
+//!
+//! Workers add data before they can remove a job, and cannot be told from other clients. So their
+//! producers are stopped earlier: long lists do not grow into the last part of the budget.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -9,17 +12,26 @@ use std::sync::{Arc, OnceLock};
 
 use coracle_raft::{GroupId, NodeId};
 
-use crate::FeatureLevel;
+use crate::command::encoding::CommandView;
 use crate::core::Core;
 use crate::core::cluster::message::{Control, send_control};
 use crate::core::context::Context;
 use crate::core::maintenance::large_turns::LargeTurns;
+use crate::core::memory_reports::MemoryLevel;
 use crate::planted::{Bug, planted};
+use crate::store::Kind;
+use crate::{FeatureLevel, SlotId};
 
 /// A core publishes no smaller change, so that most turns write nothing that other CPUs read.
 const PUBLISHED_STEP_BYTES: u64 = 16 << 10;
 /// A follower counts as full until so many of its reports are missing.
 const REPORTS_MISSED_MAX: u64 = 3;
+/// The reserve for workers is one of so many parts of the budget.
+const RESERVE_PARTS: u64 = 8;
+/// A list is long above either size. Workers have short lists of their own, and a queue may hold
+/// only the ids of large jobs.
+const SHORT_LIST_BYTES_MAX: usize = 64 << 10;
+const SHORT_LIST_LEN_MAX: usize = 256;
 
 /// The memory for data that the cores of one node share, see [`Core::share_memory`]. Value caches
 /// are no part of it.
@@ -96,6 +108,7 @@ impl Core {
         let (used, reserved) =
             (ctx.memory_bytes() - cached, self.replica_admission.reserved_bytes(ctx));
         let reports = &mut self.ctx.memory_reports;
+        reports.capacity_bytes = Some(budget.capacity_bytes());
         reports.reserved_elsewhere_bytes =
             publish(&budget.reserved_bytes, &mut reports.reserved_bytes, reserved);
         let others = publish(&budget.used_bytes, &mut reports.used_bytes, used);
@@ -144,11 +157,35 @@ fn publish(sum: &AtomicU64, published: &mut u64, bytes: u64) -> u64 {
 
 /// A node with a replica of the group that has no memory for more data; this one first.
 pub(in crate::core) fn full_node(ctx: &Context, id: GroupId) -> Option<NodeId> {
-    if is_full(ctx) {
+    short_node(ctx, id, MemoryLevel::Full)
+}
+
+/// A node with a replica of the group whose reserve a write would use for a long list.
+#[inline]
+pub(in crate::core) fn reserving_node(
+    ctx: &Context,
+    id: GroupId,
+    write: &CommandView<'_>,
+) -> Option<NodeId> {
+    let node = short_node(ctx, id, MemoryLevel::Low)?;
+    let is_long_list = |key| {
+        let item = ctx.groups[id].store.bucket(SlotId::of_key(key)).and_then(|it| it.peek(key));
+        item.and_then(|item| item.value().collection()).is_some_and(|it| {
+            it.kind() == Kind::List
+                && (it.len() > SHORT_LIST_LEN_MAX || it.bytes() > SHORT_LIST_BYTES_MAX)
+        })
+    };
+    let is_exempt = write.allows_oom() || ctx.config.map.configuration().loading.is_some();
+    (!is_exempt && write.pushed_keys().any(is_long_list)).then_some(node)
+}
+
+#[inline]
+fn short_node(ctx: &Context, id: GroupId, at_least: MemoryLevel) -> Option<NodeId> {
+    if level(ctx) >= at_least {
         return Some(ctx.config.addr.node);
     }
-    let mut nodes = ctx.memory_reports.full_nodes.iter().map(|&(node, _)| node);
-    nodes.find(|&node| ctx.groups[id].has_member(node))
+    let nodes = ctx.memory_reports.short_nodes.iter().filter(|it| it.1 >= at_least);
+    nodes.map(|&(node, ..)| node).find(|&node| ctx.groups[id].has_member(node))
 }
 
 /// Whether a write that Redis runs at `maxmemory` may still add data. Without a bound, such scripts
@@ -160,37 +197,45 @@ pub(in crate::core) fn may_overdraw(ctx: &mut Context) -> bool {
     bytes.saturating_sub(base) < ctx.config.inflight_bytes_max
 }
 
-const fn is_full(ctx: &Context) -> bool {
-    ctx.memory_bytes() >= ctx.config.memory_budget_bytes as u64
+#[inline]
+fn level(ctx: &Context) -> MemoryLevel {
+    let budget = ctx.config.memory_budget_bytes as u64;
+    let reserve = ctx.memory_reports.capacity_bytes.unwrap_or(budget) / RESERVE_PARTS;
+    match budget.saturating_sub(ctx.memory_bytes()) {
+        0 => MemoryLevel::Full,
+        free if free <= reserve => MemoryLevel::Low,
+        _ => MemoryLevel::Ample,
+    }
 }
 
 /// Repeats this core's report, and forgets those of silent nodes.
 pub(in crate::core) fn tick_memory(ctx: &mut Context) {
     let (now, interval) = (ctx.ticks, u64::from(ctx.config.leads_interval_ticks));
-    ctx.memory_reports.full_nodes.retain(|&(_, tick)| {
+    ctx.memory_reports.short_nodes.retain(|&(.., tick)| {
         now - tick <= REPORTS_MISSED_MAX * interval || planted(Bug::DeadFollowerStaysFull)
     });
-    if ctx.memory_reports.full_nodes.is_empty() && !is_full(ctx) {
+    let levels = ctx.memory_reports.short_nodes.iter().map(|it| it.1);
+    if levels.fold(level(ctx), Ord::max) < MemoryLevel::Full {
         ctx.memory_reports.overdraft_base_bytes = None;
     }
     report(ctx, now.is_multiple_of(interval));
 }
 
-/// Tells the cores with the same groups of a change, and if it `repeats`, that this one is full.
+/// Tells the cores with the same groups of a change, and if it `repeats`, that memory is short.
 fn report(ctx: &mut Context, repeats: bool) {
-    let is_full = is_full(ctx);
-    let is_due = is_full != ctx.memory_reports.is_full || (is_full && repeats);
+    let level = level(ctx);
+    let is_due = level != ctx.memory_reports.level || (level > MemoryLevel::Ample && repeats);
     if is_due && ctx.config.map.level() >= FeatureLevel::V6 {
-        ctx.memory_reports.is_full = is_full;
+        ctx.memory_reports.level = level;
         for to in ctx.peer_cores() {
-            send_control(ctx, to, &Control::Memory { is_full });
+            send_control(ctx, to, &Control::Memory(level));
         }
     }
 }
 
-/// Records whether another node is full.
-pub(in crate::core) fn note_memory(ctx: &mut Context, node: NodeId, is_full: bool) {
-    let nodes = &mut ctx.memory_reports.full_nodes;
-    nodes.retain(|&(known, _)| known != node);
-    nodes.extend(is_full.then_some((node, ctx.ticks)));
+/// Records the level of another node.
+pub(in crate::core) fn note_memory(ctx: &mut Context, node: NodeId, level: MemoryLevel) {
+    let nodes = &mut ctx.memory_reports.short_nodes;
+    nodes.retain(|&(known, ..)| known != node);
+    nodes.extend((level > MemoryLevel::Ample).then_some((node, level, ctx.ticks)));
 }

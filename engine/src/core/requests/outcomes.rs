@@ -33,6 +33,7 @@ impl Core {
             Origin::Client(command) => self.answer_client(&command, outcome, effects),
             Origin::Waiter(id) => self.try_answered(id, outcome),
             Origin::Poll(id) => self.poll_answered(id, outcome),
+            Origin::Holds(number) => self.hold_request_answered(number, &outcome),
             Origin::Controller => self.controller.answered(&mut self.ctx, &outcome),
             Origin::Users => self.users.answered(outcome),
             Origin::Part { id, group } => {

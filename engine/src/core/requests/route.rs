@@ -17,7 +17,7 @@ use crate::group::locks::Admission;
 use crate::planted::{Bug, planted};
 use crate::request::{
     Origin, Task, TaskOutcome, cross_slot, disk_full, not_served, out_of_memory, overloaded,
-    refused,
+    queue_too_long, refused,
 };
 use crate::{CoreAddr, Database, FeatureLevel, Outcome, ReadMode, Reply, SlotId, Via};
 
@@ -209,6 +209,10 @@ impl Core {
         {
             ctx.counters.refused_memory += 1;
             return self.refuse_for_room(id, task, out_of_memory(node));
+        }
+        if adds_memory && let Some(node) = memory::reserving_node(ctx, id, &view) {
+            ctx.counters.refused_memory += 1;
+            return self.refuse_for_room(id, task, queue_too_long(node));
         }
         if let Some(reply) = admission::admit_write(ctx, &task) {
             return ctx.answer(&task, reply);

@@ -6,6 +6,7 @@
 
 pub(super) mod geo;
 pub(super) mod hash;
+pub(super) mod holds;
 pub(super) mod hyperloglog;
 pub(super) mod list;
 pub(crate) mod pieces;

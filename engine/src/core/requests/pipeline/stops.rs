@@ -29,6 +29,7 @@ impl Core {
         if !self.pipelines.answered(id, &outcome) {
             return self.coordinator.discard(outcome);
         }
+        self.note_for_hold(id, &outcome);
         if matches!(outcome.kind(), Some(ErrorKind::Unavailable | ErrorKind::Uncertain)) {
             self.ctx.has_stalled = true;
         }

@@ -1,0 +1,108 @@
+//! Handlers of redelivery. [`crate::command::holds`] has the layout of holds.
+
+use crate::Reply;
+use crate::command::encoding::EncodedArgs;
+use crate::command::flags::list::FROM_TAIL;
+use crate::command::holds::{counter_field, is_from_tail, queues};
+use crate::command::parse_integer;
+use crate::execute::collections::shared::FieldRows;
+use crate::execute::keys::Keys;
+use crate::execute::operands::KeyList;
+use crate::execute::stop::CommandResult;
+use crate::planted::{Bug, planted};
+use crate::store::{Editor, Kind};
+
+const ROWS: FieldRows = FieldRows::UNTAGGED;
+
+/// Moves an element from the first queue that has one to its holds, and replies like `BLPOP`.
+pub(in crate::execute) fn pop(
+    keys: &mut Keys<'_>,
+    id: &[u8],
+    acknowledged: &[u8],
+    pairs: KeyList<'_>,
+    flags: u8,
+) -> CommandResult {
+    let budget = keys.budget();
+    for (queue, holds) in queues(pairs) {
+        let list = keys.collection(queue, Kind::List)?;
+        let Some(last) = list.len().checked_sub(1) else { continue };
+        let rank = if flags & FROM_TAIL == 0 { 0 } else { last };
+        let (name, element) = (budget.bulk(keys.name(queue))?, budget.bulk(list.row(rank))?);
+        if let Some(holds) = holds {
+            keys.edit(holds, Kind::Hash, |rows| {
+                budget.change(1)?;
+                remove(rows, acknowledged);
+                put(rows, id, element.as_bytes().expect("it is a string"));
+                put(rows, &counter_field(id), b"0");
+                Ok(())
+            })?;
+        }
+        return keys.edit(queue, Kind::List, |list| {
+            list.remove(rank..rank + 1);
+            Ok(Reply::Array(vec![name, element]))
+        });
+    }
+    Ok(Reply::Null)
+}
+
+/// Increments the counters of those holds that still exist.
+pub(in crate::execute) fn renew(
+    keys: &mut Keys<'_>,
+    holds: &[u8],
+    ids: EncodedArgs<'_>,
+) -> CommandResult {
+    let budget = keys.budget();
+    keys.edit(holds, Kind::Hash, |rows| {
+        budget.change(ids.len())?;
+        for field in ids.map(counter_field) {
+            if let Some(old) = ROWS.get(rows, &field) {
+                let new = parse_integer(old).unwrap_or(0).wrapping_add(1);
+                put(rows, &field, new.to_string().as_bytes());
+            }
+        }
+        Ok(Reply::OK)
+    })
+}
+
+/// Ends a hold that has this counter, and returns how many elements went back to the queue. They go
+/// to its other end, so that a job which crashes its worker does not block the rest.
+pub(in crate::execute) fn requeue(
+    keys: &mut Keys<'_>,
+    holds: &[u8],
+    queue: &[u8],
+    id: &[u8],
+    counter: &[u8],
+) -> CommandResult {
+    let rows = keys.collection(holds, Kind::Hash)?;
+    if ROWS.get(rows, &counter_field(id)) != Some(counter) && !planted(Bug::RequeueIgnoresCounter) {
+        return Ok(Reply::Integer(0));
+    }
+    let element = ROWS.get(rows, id).map(<[u8]>::to_vec);
+    keys.budget().change(1)?;
+    if let Some(element) = &element {
+        keys.edit(queue, Kind::List, |list| {
+            list.insert(if is_from_tail(id) { 0 } else { list.len() }, element);
+            Ok(())
+        })?;
+    }
+    keys.edit(holds, Kind::Hash, |rows| {
+        remove(rows, id);
+        Ok(Reply::Integer(element.is_some().into()))
+    })
+}
+
+fn put(rows: &mut Editor<'_>, field: &[u8], value: &[u8]) {
+    let row = ROWS.row(field, value);
+    match ROWS.find(rows, field) {
+        Ok((rank, _)) => rows.replace(rank, &row),
+        Err(rank) => rows.insert(rank, &row),
+    }
+}
+
+fn remove(rows: &mut Editor<'_>, id: &[u8]) {
+    for field in [id, &counter_field(id)] {
+        if let Ok((rank, _)) = ROWS.find(rows, field) {
+            rows.remove(rank..rank + 1);
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! Producers and workers. Every acknowledged job must end up recorded by a worker.
+//!
+//! Some workers record a job elsewhere, as Celery does. Others send a heartbeat and then the record
+//! on the connection of their pop, as RQ does. Both close in order after a failure.
+
+use coracle_engine::command::decode;
+use coracle_engine::{Core, Effects, Input, ReadMode, Reply, Request, Token, Via};
+
+use super::jobs::{Actor, QUEUES, Sent};
+use crate::event::Step;
+use crate::host::WORKER;
+use crate::plan::{MS, SECOND};
+use crate::queue::Micros;
+use crate::report::Failure;
+use crate::world::World;
+
+/// Time limit for the workers of a healthy cluster to record all jobs.
+const DRAIN_MAX: Micros = 60 * SECOND;
+/// The first so many actors are producers.
+const PRODUCERS: usize = 2;
+
+enum Action {
+    Wait,
+    Send(Sent),
+    Close,
+    Quit,
+    /// The connection breaks.
+    Reset,
+}
+
+impl World {
+    /// Lets each actor on a host take a step, and some without a connection come there.
+    pub(crate) fn tick_workers(&mut self, host: usize) -> Step {
+        for index in 0..if self.plan.has_redelivery { self.jobs.actors.len() } else { 0 } {
+            let goes_on =
+                if index < PRODUCERS { self.jobs.is_producing } else { self.jobs.is_draining };
+            let (runs, slot) = (self.clients_run || goes_on, &mut self.jobs.actors[index]);
+            slot.take_if(|it| it.generation != self.hosts[it.host].generation);
+            if let Some(mut actor) = slot.take_if(|it| it.host == host) {
+                let action = match runs && !(self.faulty && self.rng.chance(0.02)) {
+                    true => self.next_action(index, &mut actor)?,
+                    false => Action::Reset,
+                };
+                self.jobs.actors[index] = self.perform(action, actor);
+            } else if slot.is_none() && runs && self.rng.chance(0.2) {
+                self.jobs.last_number += 1;
+                let (serial, generation) = (self.jobs.last_number, self.hosts[host].generation);
+                let client = self.hosts[host].hold_connection(WORKER, serial);
+                *slot = Some(Actor { host, generation, serial, client, sent: None, reply: None });
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn worker_replies(&mut self, host: usize, effects: &Effects) {
+        for actor in self.jobs.actors.iter_mut().flatten().filter(|it| it.host == host) {
+            let is_its = |it: &&(Token, Reply)| actor.sent.is_some_and(|sent| sent.0 == it.0);
+            if let Some((_, reply)) = effects.replies.iter().find(is_its) {
+                actor.reply = Some(reply.clone());
+            }
+        }
+    }
+
+    /// Runs the workers until all jobs are recorded, and nothing is queued or held.
+    pub(crate) fn drain_jobs(&mut self) -> Step {
+        let end = self.now + DRAIN_MAX;
+        self.jobs.is_draining = true;
+        while !self.jobs.pushed.is_subset(&self.jobs.recorded) || self.has_jobs_left() {
+            if self.now > end {
+                let lost: Vec<_> = self.jobs.pushed.difference(&self.jobs.recorded).collect();
+                let text = format!("not recorded: {lost:?}; keys left: {}", self.has_jobs_left());
+                return Err(self.failure("redelivery", text));
+            }
+            self.run_until(self.now + 50 * MS)?;
+        }
+        self.jobs.is_draining = false;
+        Ok(())
+    }
+
+    fn has_jobs_left(&self) -> bool {
+        let mut keys =
+            QUEUES.iter().flat_map(|it| [it.to_string(), format!("coracle:held:ardp:{it}")]);
+        keys.any(|key| {
+            let group = self.group_of(key.as_bytes());
+            let members = self.members(group).into_iter().filter(|&it| self.is_whole(it));
+            let mut cores = members.filter_map(|node| self.core_with(node, group));
+            cores.any(|core: &Core| core.version_of(group, key.as_bytes()).is_some())
+        })
+    }
+
+    fn next_action(&mut self, index: usize, actor: &mut Actor) -> Result<Action, Failure> {
+        let Some((_, sent)) = actor.sent else {
+            self.jobs.last_number += 1;
+            return Ok(match index < PRODUCERS {
+                true if self.rng.chance(0.6) => Action::Wait,
+                true => Action::Send(Sent::Push(self.jobs.last_number)),
+                false => Action::Send(Sent::Pop),
+            });
+        };
+        let Some(reply) = actor.reply.take() else { return Ok(Action::Wait) };
+        actor.sent = None;
+        Ok(match (sent, &reply) {
+            (_, Reply::Error(text)) if !text.starts_with("ERR") => Action::Close,
+            (Sent::Push(job), Reply::Integer(_)) => {
+                self.jobs.pushed.insert(job);
+                Action::Wait
+            }
+            (Sent::Pop, Reply::Null) => Action::Send(Sent::Pop),
+            (Sent::Pop, _) if let Some(job) = job_of(&reply) => match index.is_multiple_of(2) {
+                true => Action::Send(Sent::Heartbeat(job)),
+                false if self.faulty && self.rng.chance(0.05) => Action::Close,
+                false => self.record_job(job),
+            },
+            (Sent::Heartbeat(job), Reply::Integer(_)) => Action::Send(Sent::Record(job)),
+            (Sent::Record(job), Reply::Integer(_)) => self.record_job(job),
+            _ => return Err(self.failure("answers", format!("{sent:?} is answered {reply:?}"))),
+        })
+    }
+
+    fn record_job(&mut self, job: u64) -> Action {
+        let is_new = self.jobs.recorded.insert(job);
+        self.counters.jobs_recorded += u64::from(is_new);
+        self.counters.jobs_repeated += u64::from(!is_new);
+        match self.rng.below(20) {
+            0 if self.faulty => Action::Close,
+            1 => Action::Quit,
+            _ => Action::Send(Sent::Pop),
+        }
+    }
+
+    /// Returns the actor if its connection stays.
+    fn perform(&mut self, action: Action, actor: Actor) -> Option<Actor> {
+        let (at, client) = (self.nodes[self.node_of(actor.host)].wall(self.now), actor.client);
+        let host = &mut self.hosts[actor.host];
+        let core = host.core.as_mut().expect("it has a tick");
+        match action {
+            Action::Wait => return Some(actor),
+            Action::Send(sent) => {
+                let line = match sent {
+                    Sent::Push(job) => format!("LPUSH {} {job}", self.rng.pick(&QUEUES)),
+                    Sent::Pop => format!("BRPOP {} 0.5", QUEUES.join(" ")),
+                    Sent::Heartbeat(_) | Sent::Record(_) => "INCR xworkers".to_owned(),
+                };
+                let words: Vec<_> = line.split(' ').map(str::as_bytes).collect();
+                let command = decode(&words, at).expect("it is valid");
+                let (token, via, read_mode) = (host.token(), Via::Plain, ReadMode::Leader);
+                let request = Request { client, token, via, read_mode, at, command };
+                host.core.as_mut()?.handle(Input::Request(request));
+                return Some(Actor { sent: Some((token, sent)), ..actor });
+            }
+            Action::Close => core.client_closed(client),
+            Action::Quit => core.acknowledge(client),
+            Action::Reset => {}
+        }
+        host.client_gone(WORKER, actor.serial);
+        None
+    }
+}
+
+fn job_of(popped: &Reply) -> Option<u64> {
+    let shown = coracle_engine::testing::show(popped);
+    shown.strip_suffix(']')?.rsplit_once(" $")?.1.parse().ok()
+}
