@@ -16,6 +16,6 @@ COPY --from=build /usr/local/bin/coracle /usr/local/bin/coracle
 USER 10001:10001
 VOLUME /data
 # The plain port, the client and peer ports of core 0, and the admin port (container/coracle.toml).
-EXPOSE 6379 7110 7210 7301
+EXPOSE 6379 7110 7210 7301 26379
 ENTRYPOINT ["coracle"]
 CMD ["--help"]

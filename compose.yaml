@@ -3,6 +3,8 @@
 #   docker compose up --build --wait
 #   redis-cli -p 7001 set greeting hello
 #   docker compose exec kv1 coracle ctl status
+#
+# Applications in this network fail over with the Sentinels kv1, kv2 and kv3 (docs/failover.md).
 name: coracle
 
 x-node: &node
@@ -37,17 +39,17 @@ services:
     volumes: ["ctrl3:/data"]
   kv1:
     <<: *node
-    environment: [CORACLE_ID=4, CORACLE_REQUIREPASS]
+    environment: [CORACLE_ID=4, CORACLE_REQUIREPASS, CORACLE_REDELIVER, CORACLE_SENTINEL_PORT=26379]
     volumes: ["kv1:/data"]
     ports: ["127.0.0.1:7001:6379", "127.0.0.1:7301:7301"]
   kv2:
     <<: *node
-    environment: [CORACLE_ID=5, CORACLE_REQUIREPASS]
+    environment: [CORACLE_ID=5, CORACLE_REQUIREPASS, CORACLE_REDELIVER, CORACLE_SENTINEL_PORT=26379]
     volumes: ["kv2:/data"]
     ports: ["127.0.0.1:7002:6379", "127.0.0.1:7302:7301"]
   kv3:
     <<: *node
-    environment: [CORACLE_ID=6, CORACLE_REQUIREPASS]
+    environment: [CORACLE_ID=6, CORACLE_REQUIREPASS, CORACLE_REDELIVER, CORACLE_SENTINEL_PORT=26379]
     volumes: ["kv3:/data"]
     ports: ["127.0.0.1:7003:6379", "127.0.0.1:7303:7301"]
 

@@ -17,6 +17,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is not healthy. Its /health says why."
 
+      - alert: CoracleNodeSlow
+        expr: max by (job, instance) (coracle_slow) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is much slower than the other nodes. Check its CPU limit, disk and network."
+
       - alert: CoracleShardsWithoutLeader
         expr: max by (job, instance) (coracle_shards_unavailable) > 0 or sum by (job, instance) (coracle_replicas_leaderless) > 0
         for: 30s
@@ -65,8 +72,9 @@ groups:
         annotations:
           summary: "1 % of the log writes on {{ $labels.instance }} take over {{ $value | humanizeDuration }}. Check its disk."
 
+      # Long lists stop growing at seven eighths.
       - alert: CoracleMemoryNearlyFull
-        expr: sum by (job, instance) (coracle_data_memory_bytes) / sum by (job, instance) (coracle_data_memory_limit_bytes) > 0.9
+        expr: sum by (job, instance) (coracle_data_memory_bytes) / sum by (job, instance) (coracle_data_memory_limit_bytes) > 0.8
         for: 5m
         labels: {severity: warning}
         annotations:

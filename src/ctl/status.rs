@@ -225,7 +225,15 @@ impl Status {
             text.extend(node.error.iter().map(|why| line(&format!("node {id} is down: {why}"))));
             // The summary tells of a load.
             let health = node.condition.health.iter().filter(|&it| it != "ok" && it != "loading");
-            text.extend(health.map(|health| line(&format!("node {id} is not ready: {health}"))));
+            text.extend(health.map(|health| match health.as_str() {
+                "slow" => {
+                    line(&format!("node {id} is slow: check its CPU limit, disk and network"))
+                }
+                "slow_disk" => {
+                    line(&format!("node {id} has a slow disk: writes take 250 ms or more"))
+                }
+                _ => line(&format!("node {id} is not ready: {health}")),
+            }));
         }
         for [a, b] in &self.broken_links {
             text +=

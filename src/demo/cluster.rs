@@ -63,6 +63,9 @@ pub(super) struct Common {
     pub(super) log: String,
     /// Whether node 1 is to lead every group, or each node as many.
     pub(super) one_leads: bool,
+    pub(super) has_sentinels: bool,
+    /// The setting of that name.
+    pub(super) redeliver: Vec<String>,
     /// What the nodes preallocate.
     pub(super) supplies: Supplies,
     /// Without it, nodes have neither TLS nor a password.
@@ -83,7 +86,8 @@ impl Cluster {
         let ids: BTreeSet<u32> = (1..=fixed.nodes).chain(kept.keys().copied()).collect();
         let mut nodes = Nodes::new();
         for id in ids {
-            let ports = Ports::choose(fixed.cores, kept.get(&id).copied())?;
+            let ports = Ports::choose(fixed.cores, kept.get(&id).copied())?
+                .with_sentinel(cluster.common.has_sentinels);
             nodes.insert(id, Node::new(id, ports, cluster.dir.path()));
         }
         cluster.founders =
@@ -126,7 +130,8 @@ impl Cluster {
     /// Starts a node with an id above `highest`, waits until it has joined, and returns its id.
     pub(super) fn add(&self, highest: u32) -> Result<u32, Fatal> {
         let id = self.ids().into_iter().fold(highest, u32::max) + 1;
-        let ports = Ports::choose(self.dir.fixed().cores, None)?;
+        let ports =
+            Ports::choose(self.dir.fixed().cores, None)?.with_sentinel(self.common.has_sentinels);
         self.lock().insert(id, Node::new(id, ports, self.dir.path()));
         self.save()?;
         self.restart(id).map(|()| id)
@@ -198,7 +203,13 @@ impl Cluster {
         };
         let place = line(&format!("{lead} in {}", self.dir.path().display()));
         let console = self.console().map(|address| format!("\nWeb console: {address}"));
-        format!("{table}\n{}{}", place.trim_end(), console.unwrap_or_default())
+        format!("{table}\n{}{}{}", place.trim_end(), console.unwrap_or_default(), self.sentinels())
+    }
+
+    fn sentinels(&self) -> String {
+        let address = |node: &Node| Some(format!(" 127.0.0.1:{}", node.ports.sentinel?));
+        let all: String = self.lock().values().filter_map(address).collect();
+        if all.is_empty() { all } else { format!("\nSentinels of `mymaster`:{all}") }
     }
 
     /// The address of a web console. It is that of the last node, as people kill the first one.
@@ -315,7 +326,7 @@ impl Cluster {
         format!(
             "id = {id}\ncluster = \"demo\"\ndata_dir = {:?}\ncores = {:?}\ngroups = {}\n\
              log = {:?}\nmaxmemory = {maxmemory}\nprefault = {}\n\
-             admin_port = {}\n{join}{security}\n\
+             admin_port = {}\nsentinel_port = {}\nredeliver = {}\n{join}{security}\n\
              [raft]\nleaders = {leaders}\n\n[wal]\ndirect_io = {direct_io}\n\
              min_size = {}\n{tables}",
             node.data_dir.display().to_string(),
@@ -324,6 +335,8 @@ impl Cluster {
             common.log,
             common.supplies.memory_bytes,
             node.ports.admin,
+            node.ports.sentinel.unwrap_or(0),
+            serde_json::json!(common.redeliver),
             common.supplies.log_bytes,
         )
     }

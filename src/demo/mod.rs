@@ -55,6 +55,12 @@ pub(crate) struct DemoArgs {
     /// Require TLS and a password, with new certificates and secrets
     #[arg(long)]
     secure: bool,
+    /// Give each node a port for clients with the settings of Redis Sentinel
+    #[arg(long)]
+    sentinel: bool,
+    /// Glob patterns of the queues with redelivery
+    #[arg(long, value_name = "PATTERN", value_delimiter = ',')]
+    redeliver: Vec<String>,
     /// Log levels of the nodes
     #[arg(long, default_value = "info", value_name = "LEVELS")]
     log: String,
@@ -75,8 +81,14 @@ pub(crate) fn run(args: DemoArgs) -> Result<ExitCode, Fatal> {
     // If nodes share CPUs, leaders on all nodes make each write more expensive and spread no load.
     let one_leads = warning.is_some();
     let security = Security::open(dir.path(), args.secure)?;
-    let common =
-        Common { log: args.log.clone(), one_leads, supplies: args.load.supplies(), security };
+    let common = Common {
+        log: args.log.clone(),
+        one_leads,
+        supplies: args.load.supplies(),
+        security,
+        has_sentinels: args.sentinel,
+        redeliver: args.redeliver.clone(),
+    };
     let stop = Arc::new(AtomicBool::new(false));
     let cluster = Arc::new(Cluster::start(dir, plan, common)?);
     let interrupted = watch_signals(&stop, &cluster, args.load.is_wanted())?;

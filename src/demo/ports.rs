@@ -12,6 +12,8 @@ use coracle_setup::fatal::Fatal;
 /// other program's connection takes one meanwhile.
 const FIRST: u16 = 18_000;
 const END: u16 = 32_000;
+/// The usual port of Redis Sentinel.
+const FIRST_SENTINEL: u16 = 26_379;
 
 /// The ports of one node. No other demo takes them, even while the node is down.
 #[derive(Clone, Debug)]
@@ -24,9 +26,11 @@ pub(super) struct Ports {
     pub(super) peer: u16,
     /// Admin port.
     pub(super) admin: u16,
+    /// Sentinel port.
+    pub(super) sentinel: Option<u16>,
     /// A name for each port in the abstract namespace, which is shared by exactly the processes
     /// that share ports. The kernel takes it back from a process that ends.
-    _claims: Arc<[UnixListener]>,
+    claims: Vec<Arc<UnixListener>>,
 }
 
 impl Ports {
@@ -41,7 +45,7 @@ impl Ports {
         let free = wanted.into_iter().chain(others).find_map(|plain| {
             let claims = (plain..plain + width).map(claim).collect::<Result<_, _>>().ok()?;
             let (core, peer, admin) = (plain + 1, plain + 1 + cores, plain + width - 1);
-            Some(Self { plain, core, peer, admin, _claims: claims })
+            Some(Self { plain, core, peer, admin, sentinel: None, claims })
         });
         free.ok_or_else(|| {
             Fatal::failed(
@@ -51,13 +55,23 @@ impl Ports {
             )
         })
     }
+
+    /// Adds a Sentinel port if it `is_wanted`. It is outside the block, so a kept demo keeps that.
+    pub(super) fn with_sentinel(mut self, is_wanted: bool) -> Self {
+        let free = || (FIRST_SENTINEL..END).find_map(|port| Some((port, claim(port).ok()?)));
+        if let Some((port, claim)) = is_wanted.then(free).flatten() {
+            self.sentinel = Some(port);
+            self.claims.push(claim);
+        }
+        self
+    }
 }
 
-fn claim(port: u16) -> io::Result<UnixListener> {
+fn claim(port: u16) -> io::Result<Arc<UnixListener>> {
     let name = SocketAddr::from_abstract_name(format!("coracle-demo-port-{port}"))?;
     let claim = UnixListener::bind_addr(&name)?;
     TcpListener::bind((Ipv4Addr::LOCALHOST, port))?;
-    Ok(claim)
+    Ok(claim.into())
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use std::process::{Child, Command, Output, Stdio};
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use rustix::pty::{OpenptFlags, openpt, ptsname, unlockpt};
 
-use crate::common::client::text;
+use crate::common::client::{Client, text, words};
 use crate::common::{CORACLE, Cluster, Options, wait_until};
 
 /// A directory on a real disk for temporary and kept data.
@@ -168,6 +168,29 @@ fn a_secure_demo_needs_tls_and_its_password() {
     let output = with_input(command, "");
     let (out, err) = shown(&output);
     assert!(output.status.success() && out.contains("CORACLE_CACERT"), "{out}\n{err}");
+}
+
+#[test]
+fn a_demo_offers_sentinels_and_redelivery() {
+    let dir = scratch();
+    let flags = ["demo", "--cores", "0", "--groups", "3", "--sentinel", "--redeliver", "jobs*"];
+    let ((mut terminal, mut child), mut shown) = (with_terminal(dir.path(), &flags), String::new());
+    read_until(&mut terminal, &mut shown, "`mymaster`: 127.0.0.1:");
+    let port = read_until(&mut terminal, &mut shown, " ").trim().parse().expect("a port");
+    let mut address = None;
+    wait_until("the Sentinel answers", || {
+        let ask = ["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster"];
+        address = Client::connect(port).and_then(|mut it| it.call(&ask)).ok();
+        address.is_some()
+    });
+    let port = words(&address.expect("a reply")).replace("127.0.0.1 ", "");
+    let mut worker = Client::connect(port.parse().expect("a port")).expect("it listens");
+    worker.run("LPUSH jobs one");
+    assert_eq!(words(&worker.run("BRPOP jobs 0")), "jobs one");
+    assert_eq!(words(&worker.run("EXISTS coracle:held:ardp:jobs")), "1");
+    read_until(&mut terminal, &mut shown, "demo> ");
+    terminal.write_all(b"exit\r").expect("it reads");
+    assert!(child.wait().expect("it ends").success());
 }
 
 /// A demo that is killed takes its nodes with it.

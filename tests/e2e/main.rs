@@ -43,6 +43,7 @@ mod old_peers;
 mod once;
 mod order;
 mod outage;
+mod own_node;
 mod pipelines;
 mod pubsub;
 mod readme;

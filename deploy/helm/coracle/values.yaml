@@ -21,6 +21,7 @@ init: onInstall
 # Further settings of the nodes, by their names in docs/settings.md:
 #   maxmemory: 8GiB
 #   raft.lease_reads: true
+#   redeliver: "celery*"
 settings: {}
 
 auth:
@@ -85,6 +86,12 @@ backup:
 service:
   type: ClusterIP
   annotations: {}
+
+# For clients with the settings of Redis Sentinel, inside the Kubernetes cluster (docs/failover.md).
+sentinel:
+  enabled: false
+  name: mymaster
+  port: 26379
 
 # Each core has its own core port and peer port, counted from these.
 ports:

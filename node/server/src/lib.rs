@@ -10,7 +10,7 @@
 //! `access`, `broadcast`, `clock`, `keepalive`, `ring_key`,
 //! `storage`, `tls`, `write_trace` → `scripts` → `clients::subscriptions`, `clients::transaction` →
 //! `clients::state` → `admin` → `shared` → `peers` → the rest of `clients` → `event_loop` →
-//! `monitoring` → `start`.
+//! `monitoring`, `side_connection`, `sentinel` → `start`.
 
 /// A named place where tests can end or stop the process (tests/README.md): nothing without the
 /// feature `failpoints`.
@@ -18,6 +18,14 @@ macro_rules! failpoint {
     ($name:literal) => {
         #[cfg(feature = "failpoints")]
         fail::fail_point!($name);
+    };
+}
+
+/// Whether a test has planted the bug of this name: never without the feature `failpoints`.
+macro_rules! is_planted {
+    ($name:literal) => {
+        cfg!(feature = "failpoints")
+            && std::env::var_os("PLANTED_BUG").is_some_and(|it| it == $name)
     };
 }
 
@@ -40,7 +48,9 @@ mod offload;
 mod peers;
 mod ring_key;
 mod scripts;
+mod sentinel;
 mod shared;
+mod side_connection;
 mod start;
 mod storage;
 mod tls;

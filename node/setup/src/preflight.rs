@@ -142,7 +142,8 @@ fn clock(now: SystemTime) -> Result<(), Fatal> {
 fn open_files(config: &mut Config, warnings: &mut Vec<String>) -> Result<(), Fatal> {
     let wanted = config.maxclients;
     let Some(limit) = raised(Resource::Nofile) else { return Ok(()) };
-    let left = limit.saturating_sub(OWN_DESCRIPTORS);
+    // The Sentinel port takes as many connections again.
+    let left = limit.saturating_sub(OWN_DESCRIPTORS) / config.sentinel_port().map_or(1, |_| 2);
     if left >= u64::from(wanted) {
         return Ok(());
     }

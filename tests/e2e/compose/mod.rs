@@ -8,6 +8,7 @@ use std::process::{Child, Command, Stdio};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
+use crate::common::client::{Client, words};
 use crate::common::http::health;
 use crate::common::{CORACLE, Cluster, Options, Ports, wait_until};
 
@@ -64,6 +65,7 @@ fn six_services_serve_under_the_seccomp_profile() {
     // Never started: it only reserves ports and directories.
     let mut places = Cluster::prepare(&Options { nodes: 6, ..Options::default() });
     let admin_ports = [(); 6].map(|()| places.free_ports().plain);
+    let sentinel_ports = [(); 6].map(|()| places.free_ports().plain);
     let mut config = read(between(&compose, "    file: ", "\n")).replace("0.0.0.0", "127.0.0.1");
     for (service, node) in services.iter().zip(&places.nodes) {
         let address = |host, Ports { plain, core, peer }| {
@@ -85,6 +87,7 @@ fn six_services_serve_under_the_seccomp_profile() {
     };
     let start = |at: usize| -> Child {
         let (_, service) = compose.split_once(&format!("\n  {}:\n", services[at])).expect("listed");
+        let service = &service.replace("26379", &sentinel_ports[at].to_string());
         let mounted = between(&compose, "target: ", "}");
         coracle(at)
             .args(list(&compose, "command").iter().map(|word| word.replace(mounted, &file)))
@@ -113,6 +116,9 @@ fn six_services_serve_under_the_seccomp_profile() {
         assert!(shards.len() >= 64 && shards.iter().all(|it| it["voters"] == json!([4, 5, 6])));
         assert_eq!(run(3, "cli incr starts").as_deref(), Some(count));
         assert_eq!(run(0, "cli get starts").as_deref(), Some(count), "a controller forwards");
+        let mut sentinel = Client::connect(sentinel_ports[3]).expect("it listens");
+        let master = words(&sentinel.run("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster"));
+        assert_eq!(master, format!("localhost {}", places.nodes[3].ports.plain));
         for child in &children {
             kill_process(Pid::from_child(child), Signal::TERM).expect("signal a child");
         }

@@ -16,6 +16,7 @@ backup:
   user: backup
   secret: backup-password
 service: {type: LoadBalancer, annotations: {example.com/internal: "true"}}
+sentinel: {enabled: true, name: jobs, port: 26380}
 antiAffinity: preferred
 topologyKey: topology.kubernetes.io/zone
 nodeSelector: {disk: nvme}

@@ -3,7 +3,8 @@
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt as _;
-use std::time::{Duration, UNIX_EPOCH};
+use std::process::Command;
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use coracle_control::Change;
 use coracle_engine::Reply;
@@ -15,7 +16,7 @@ use super::prometheus::{Prometheus, wait_until_healthy};
 use super::{add_spare, read, start};
 use crate::common::client::{bulk, text};
 use crate::common::stored::{files, flip};
-use crate::common::{Cluster, Node, Options, skip, wait_until};
+use crate::common::{CORACLE, Cluster, Node, Options, skip, wait_until};
 
 /// A healthy cluster, on which no alert fires. `None` if the test is skipped.
 fn watched(test: &str, nodes: u32, flags: &str) -> Option<(Cluster, Prometheus)> {
@@ -65,6 +66,32 @@ fn a_whole_set_that_hangs() {
         "CoraclePeerUnreachable",
         "CoracleShardsWithoutLeader",
     ]);
+}
+
+/// It runs for a few milliseconds at a time, as under a tight CPU quota.
+#[test]
+fn a_slow_node() {
+    let Some((cluster, prometheus)) = watched("a_slow_node", 3, "") else { return };
+    let (slow, endpoint) = (&cluster.nodes[2], cluster.nodes[0].endpoint());
+    std::thread::scope(|scope| {
+        let checks = scope.spawn(|| {
+            prometheus.expect(&["CoracleNodeSlow", "CoracleNodeUnhealthy"]);
+            wait_until("it leads nothing", || slow.client().info::<u32>("coracle_groups_led") == 0);
+            wait_until("the status names it", || {
+                let status =
+                    Command::new(CORACLE).args(["ctl", "status", "-u", &endpoint]).output();
+                String::from_utf8_lossy(&status.expect("it runs").stdout).contains("node 3 is slow")
+            });
+        });
+        while !checks.is_finished() {
+            for (change, ms) in [(Node::pause as fn(&Node), 150), (Node::resume, 15)] {
+                let end = Instant::now() + Duration::from_millis(ms);
+                change(slow);
+                wait_until("its turn is over", || Instant::now() > end);
+            }
+        }
+    });
+    prometheus.expect(&[]);
 }
 
 /// Writes long keys or long values until the node refuses one.

@@ -15,6 +15,11 @@ spec:
     - name: client
       port: {{ int .Values.ports.client }}
       targetPort: client
+    {{- if (.Values.sentinel).enabled }}
+    - name: sentinel
+      port: {{ int .Values.sentinel.port }}
+      targetPort: sentinel
+    {{- end }}
 ---
 # Gives each pod its DNS name.
 apiVersion: v1

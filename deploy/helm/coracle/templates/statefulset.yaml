@@ -27,6 +27,12 @@
   "tls.peers" .Values.tls.peers
   "cacert" "/etc/coracle/ca.crt") }}
 {{- end }}
+{{- /* An upgrade with --reuse-values may have no such table. */}}
+{{- if (.Values.sentinel).enabled }}
+{{- $settings = merge $settings (dict
+  "sentinel_port" .Values.sentinel.port
+  "sentinel_name" .Values.sentinel.name) }}
+{{- end }}
 {{- range $key, $value := .Values.settings }}
 {{- if and (hasKey $settings $key) (ne $key "bind") | or (has $key (list "id" "replaces_disk")) }}
 {{- fail (printf "settings.%s cannot be set: the chart sets it for each pod" $key) }}
@@ -109,6 +115,10 @@ spec:
               containerPort: {{ int $ports.client }}
             - name: admin
               containerPort: {{ int $ports.admin }}
+            {{- if (.Values.sentinel).enabled }}
+            - name: sentinel
+              containerPort: {{ int .Values.sentinel.port }}
+            {{- end }}
           # A new node closes the admin port while it joins and prepares its files.
           startupProbe:
             httpGet: {path: /live, port: admin, scheme: {{ $scheme }}}

@@ -21,7 +21,7 @@ pub(crate) fn help(lines: &'static [&'static str]) -> Reply {
 }
 
 /// Sanitizes client input for an error message: truncated, and on one line.
-pub(super) fn printable(text: &[u8]) -> String {
+pub(crate) fn printable(text: &[u8]) -> String {
     const SHOWN_BYTES_MAX: usize = 128;
     String::from_utf8_lossy(&text[..text.len().min(SHOWN_BYTES_MAX)])
         .chars()
@@ -29,10 +29,10 @@ pub(super) fn printable(text: &[u8]) -> String {
         .collect()
 }
 
-pub(super) fn bulk(text: &str) -> Reply {
+pub(crate) fn bulk(text: &str) -> Reply {
     Reply::Bulk(text.as_bytes().to_vec())
 }
 
-pub(super) fn number(value: u64) -> Reply {
+pub(crate) fn number(value: u64) -> Reply {
     Reply::Integer(i64::try_from(value).unwrap_or(i64::MAX))
 }

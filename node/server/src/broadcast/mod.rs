@@ -13,6 +13,7 @@
 //! - An item is *finished* once all cores have answered it, except those that *lag*: they cannot be
 //!   reached, or have acknowledged nothing for a while. They get only probes until they answer one.
 //!   Finished items are kept for them within limits, so a short outage loses nothing.
+//! - A message does not wait for a *slow* core either, which still gets it.
 //!
 //! Not here: what items and answers mean (`clients::pubsub`).
 
@@ -135,6 +136,7 @@ struct Receiver {
     acked: u64,
     /// It gets each new item, and is waited for. Otherwise it lags.
     is_current: bool,
+    is_slow: bool,
     /// Ticks since it last made progress or owed nothing.
     quiet_ticks: u64,
     /// Counts the times that items were sent again. Many probes may wait at a paused core, and only
@@ -244,6 +246,16 @@ impl<W> Broadcast<W> {
     /// The number of cores that lag.
     pub(crate) fn lagging(&self) -> usize {
         self.peers.values().filter(|peer| !peer.receiver.is_current).count()
+    }
+
+    /// The number of those that do not.
+    pub(crate) fn current(&self) -> usize {
+        self.peers.len() - self.lagging()
+    }
+
+    /// Says which cores are slow.
+    pub(crate) fn set_slow(&mut self, is_slow: impl Fn(CoreAddr) -> bool) {
+        self.peers.iter_mut().for_each(|(&core, peer)| peer.receiver.is_slow = is_slow(core));
     }
 
     /// Whether there are frames to handle or to send, or finished items.
@@ -454,7 +466,7 @@ impl<W> Broadcast<W> {
             let mut awaited = receivers.filter(|it| it.is_current && it.acked <= position);
             if self.open_bytes > self.limits.open_bytes_max {
                 awaited.for_each(|receiver| receiver.is_current = false);
-            } else if awaited.next().is_some() {
+            } else if awaited.any(|it| !it.is_slow || sent.kind == Kind::Query) {
                 break;
             }
             let waiter = sent.waiter.take().expect("an item is finished once");
@@ -479,6 +491,12 @@ impl<W> Broadcast<W> {
                 self.dropped_end = self.first;
             }
             self.window.pop_front();
+            if self.first > acked {
+                // Nothing else bounds what is on its way to a slow core.
+                let receivers = self.peers.values_mut().map(|peer| &mut peer.receiver);
+                let behind = receivers.filter(|it| it.is_slow && it.acked < self.first);
+                behind.for_each(|receiver| receiver.is_current = false);
+            }
         }
     }
 }

@@ -353,3 +353,16 @@ fn frames_keep_their_bytes() {
         (0..bytes.len()).for_each(|len| assert_ne!(Frame::decode(&bytes[..len]), whole));
     }
 }
+
+#[test]
+fn messages_do_not_wait_for_a_slow_core_and_still_reach_it() {
+    let mut world = World::new();
+    world.cores[0].broadcast.set_slow(|core| core == address(3));
+    world.cores[3].is_paused = true;
+    let [message, query] = [Kind::Message, Kind::Query].map(|kind| world.send(0, kind));
+    world.run(2);
+    assert!(world.items[message].answers.is_some() && world.items[query].answers.is_none());
+    world.cores[3].is_paused = false;
+    world.run(2);
+    assert!(world.cores[3].got.contains(&message) && world.losses == 0);
+}

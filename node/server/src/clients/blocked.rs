@@ -20,7 +20,7 @@ pub(super) fn begin(
     let shape = ReplyShape::of(spec, args);
     connection.state.is_blocked = command.blocks();
     if command.blocks() {
-        connection.blocking = Some(Held::new(spec, args));
+        (connection.blocking, connection.has_failed) = (Some(Held::new(spec, args)), false);
     }
     // The timeout of `BLMOVE` is a null list too, unlike its null in a transaction.
     if command.blocks() && shape == ReplyShape::Plain { ReplyShape::NullList } else { shape }

@@ -21,7 +21,7 @@ use super::memory::Usage;
 use super::meter::{Calls, Meter};
 use super::overflow::Overflow;
 use super::pending::Pending;
-use super::pubsub::{Held, ScriptMessages};
+use super::pubsub::{Held, Lookup, ScriptMessages};
 use super::pushes::{Backlog, Piece, Pushes};
 use super::reservations::Reservations;
 use super::state::ClientState;
@@ -122,6 +122,12 @@ pub(super) struct Connection {
     pub(super) held: Option<Held>,
     /// The command that blocks it, which is authorized again if rights change.
     pub(super) blocking: Option<Held>,
+    /// The node itself has refused a command since the last one that blocked.
+    pub(super) has_failed: bool,
+    /// The sequence number after its last pop that does not block.
+    pub(super) pops_until: u64,
+    /// Whether the other nodes were asked for the script of its held command.
+    pub(super) script_lookup: Lookup,
     /// Whether messages of its scripts may be under way.
     pub(super) script_messages: ScriptMessages,
     /// Its large command or transaction.
@@ -204,6 +210,9 @@ impl Connection {
             exclusive: false,
             held: None,
             blocking: None,
+            has_failed: false,
+            pops_until: first,
+            script_lookup: Lookup::None,
             script_messages: ScriptMessages::Before(0),
             published_until: first,
             pushes: Pushes::default(),

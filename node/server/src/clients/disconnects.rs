@@ -12,10 +12,19 @@ use socket2::SockRef;
 use super::Clients;
 
 impl Clients {
-    /// Handles the end of a client's input, or a broken connection. Complete commands are still
-    /// executed.
-    pub(crate) fn ended(&mut self, index: usize, core: &mut Core) {
+    /// Handles the end of a client's input, which `is_orderly` unless the connection broke.
+    /// Complete commands are still executed.
+    pub(crate) fn ended(&mut self, index: usize, is_orderly: bool, core: &mut Core) {
         if let Some(connection) = self.slots[index].connection.as_mut() {
+            let is_done = connection.is_answered()
+                && !connection.holds_command()
+                && !connection.has_input()
+                && connection.state.transaction.queued().is_none();
+            // A client also closes in reaction to the node, and then proves nothing.
+            let is_forced = connection.closing || connection.is_gone || connection.has_failed;
+            if is_orderly && is_done && !is_forced {
+                core.client_closed(connection.client());
+            }
             core.client_leaves(connection.client());
             connection.half_closed = true;
             connection.draining = false;

@@ -11,11 +11,11 @@ use super::connection::{Connection, slot_of};
 use super::context::Context;
 use super::failure::Failure;
 use super::memory::ClientMemory;
-use super::pubsub::{Held, commands as pubsub};
+use super::pubsub::{Held, Lookup, commands as pubsub};
 use super::state::ClientState;
 use super::transaction::{Step, is_end};
 use super::{
-    blocked, client_ids, gates, keyless, large_commands, large_input, logins, order, rights,
+    blocked, client_ids, gates, keyless, large_commands, large_input, logins, order, pops, rights,
     scripts, stopping, user_changes,
 };
 use crate::access::{authorize, is_closed_by_load, refusal_by_load};
@@ -190,11 +190,18 @@ pub(super) fn execute(
         let reply = rights::report(refusal, &connection.state, context);
         return rights::refuse(connection, spec, args, reply);
     }
-    if order::must_wait(connection, spec) {
+    if must_wait(connection, spec, context) {
         connection.held = Some(Held::new(spec, args));
     } else {
         execute_in_turn(connection, spec, args, memory, context);
     }
+}
+
+#[inline]
+fn must_wait(connection: &Connection, spec: &Spec, context: &Context<'_>) -> bool {
+    order::must_wait(connection, spec)
+        || pops::is_too_late(connection, spec, context)
+        || connection.script_lookup == Lookup::Open
 }
 
 /// Executes an authorized command, queues it, or hands it to the engine.
@@ -264,6 +271,9 @@ pub(super) fn submit_decoded(
     }
     let shape = blocked::begin(connection, &command, spec, args);
     submit(connection, command, shape, memory, context);
+    if pops::is_pop(spec) {
+        connection.pops_until = connection.next_sequence();
+    }
 }
 
 /// Leaves out a command of a client that is gone, if it is of no use without its reply. Returns
@@ -286,12 +296,15 @@ fn take_held(connection: &mut Connection, memory: &mut ClientMemory, context: &m
         if let Some(login) = logins::take_due(connection) {
             execute_keyless(connection, login.spec, &login.args(), context);
         }
-    } else if connection.held.as_ref().is_some_and(|it| !order::must_wait(connection, it.spec))
+    } else if connection.held.as_ref().is_some_and(|it| !must_wait(connection, it.spec, context))
         && let Some(held) = pubsub::release(connection, context.pubsub)
     {
         // The slow log is to name the command that was slow, and not those behind it.
         connection.calls.restart_current();
         execute_in_turn(connection, held.spec, &held.args(), memory, context);
+        if connection.held.is_none() {
+            connection.script_lookup = Lookup::None;
+        }
     }
 }
 
@@ -364,6 +377,9 @@ fn execute_keyless(
             connection.answer(reply);
         }
         Outcome::ReplyThenClose(reply) => {
+            if spec.id == CommandId::Quit {
+                context.core.acknowledge(connection.client());
+            }
             connection.answer(reply);
             connection.closing = true;
         }

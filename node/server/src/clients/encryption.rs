@@ -31,7 +31,9 @@ impl Clients {
             return self.take_input(index, data, context);
         };
         let mut plain = std::mem::take(&mut self.decrypted);
-        let is_open = tls.decrypt(data, &mut plain).unwrap_or_else(|error| {
+        let outcome = tls.decrypt(data, &mut plain);
+        let is_orderly = outcome.is_ok();
+        let is_open = outcome.unwrap_or_else(|error| {
             let (core, client) = (context.me.core.0, &connection.state.peer);
             tracing::debug!(target: "net", core, client, %error, "client closed");
             false
@@ -39,7 +41,7 @@ impl Clients {
         self.take_input(index, &plain, context);
         self.decrypted = plain;
         if !is_open {
-            self.ended(index, context.core);
+            self.ended(index, is_orderly, context.core);
         }
     }
 }

@@ -139,6 +139,12 @@ fn execute_part(
         let scripts = context.shared.scripts();
         return match scripts.manage(command.spec, &args) {
             Action::Answer(reply) => reply,
+            Action::FlushOthers => {
+                if context.pubsub.shares_scripts() {
+                    context.pubsub.flush_scripts(None);
+                }
+                Reply::OK
+            }
             // `EXEC` cannot wait for a compiler: errors show when the script is run.
             Action::Load(body) => scripts.keep(&body).map_or_else(|refusal| refusal, Sha::reply),
         };

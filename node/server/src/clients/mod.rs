@@ -6,6 +6,7 @@ mod client_ids;
 mod connection;
 mod context;
 mod core_queries;
+mod cut_off;
 mod disconnects;
 mod dispatch;
 mod draining;
@@ -27,6 +28,8 @@ mod order;
 mod overflow;
 mod packed;
 mod pending;
+mod planned_stop;
+mod pops;
 mod pubsub;
 mod pushes;
 mod replies;
@@ -103,6 +106,8 @@ pub(crate) struct Clients {
     decrypted: Vec<u8>,
     open: usize,
     ticks: usize,
+    /// The tick in which a pop last gave a client an element.
+    popped_at: Option<usize>,
     draining: Draining,
     /// A connection has buffered commands that the next turn can take.
     has_work: bool,
@@ -134,6 +139,7 @@ impl Clients {
             decrypted: Vec::new(),
             open: 0,
             ticks: 0,
+            popped_at: None,
             draining: Draining::default(),
             has_work: false,
             due_at_tick: BTreeSet::new(),
@@ -308,8 +314,12 @@ impl Clients {
         }
         let index = slot_of(token);
         if let Some(connection) = self.connection_of(token) {
+            let is_popping =
+                connection.state.is_blocked || connection.first < connection.pops_until;
+            let has_popped = is_popping && !matches!(reply, Reply::Null | Reply::Error(_));
             let reply = client_ids::answered(connection, token, reply, context);
             keyless::complete(connection, Some(token), reply, context);
+            self.popped_at = has_popped.then_some(self.ticks).or(self.popped_at);
             return self.touch(index);
         }
         if let Some(orphan) = self.slots[index].orphan.take_if(|it| it.token == token) {
@@ -428,18 +438,6 @@ impl Clients {
                 || connection.stop.is_some()
             {
                 // Memory may not be short any more, or the client may have stopped reading.
-                self.touch(index);
-            }
-        }
-    }
-
-    /// Begins the shutdown: no connection takes another command, and each is closed once it has its
-    /// replies.
-    pub(crate) fn finish(&mut self) {
-        for index in 0..self.slots.len() {
-            if let Some(connection) = self.slots[index].connection.as_mut() {
-                connection.closing = true;
-                connection.draining = false;
                 self.touch(index);
             }
         }

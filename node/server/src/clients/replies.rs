@@ -15,6 +15,7 @@ use super::pending::{Answer, Pending};
 impl Connection {
     /// Answers a command that was executed here.
     pub(super) fn answer(&mut self, reply: Reply) {
+        self.has_failed |= matches!(reply, Reply::Error(_));
         if self.pending.is_empty() {
             self.finish_at_once(&reply);
             resp::encode_reply(&reply, self.state.protocol, &mut self.output);

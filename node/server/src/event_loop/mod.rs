@@ -10,6 +10,7 @@ mod held_clients;
 mod mailbox;
 mod memory;
 mod shutdown;
+mod slowness;
 mod unknown_entries;
 
 use std::rc::Rc;
@@ -24,6 +25,7 @@ use self::clock_warnings::ClockWarnings;
 use self::held_clients::HeldClients;
 use self::memory::CoreMemory;
 use self::shutdown::Shutdown;
+use self::slowness::Slowness;
 use self::unknown_entries::UnknownEntries;
 use crate::clients::{self, Clients, Meter, PubSub, UserChanges, slot_of};
 use crate::clock::{boot_ms, wall};
@@ -31,7 +33,7 @@ use crate::peers::{self, Peers};
 use crate::ring_key::{Kind, split};
 use crate::scripts::on_core::CoreInterpreter;
 use crate::scripts::{Done, Task, TaskQueue};
-use crate::shared::{News, Phase, Shared};
+use crate::shared::{News, Phase, Service, Shared};
 use crate::storage::Storage;
 use crate::tls::Handshaker;
 use crate::write_trace::{Stage, WriteTrace};
@@ -73,6 +75,9 @@ pub(crate) struct EventLoop {
     again: bool,
     memory: CoreMemory,
     shutdown: Shutdown,
+    slowness: Slowness,
+    /// As of the last tick.
+    service: Service,
     clock_warnings: ClockWarnings,
     unknown_entries: UnknownEntries,
     trace: WriteTrace,
@@ -119,6 +124,8 @@ impl EventLoop {
             again: false,
             memory: CoreMemory::default(),
             shutdown: Shutdown::default(),
+            slowness: Slowness::default(),
+            service: Service::default(),
             clock_warnings: ClockWarnings::default(),
             unknown_entries: UnknownEntries::default(),
             trace: WriteTrace::new(Instant::now()),
@@ -230,8 +237,8 @@ impl EventLoop {
                 })?,
                 _ => {}
             },
-            Event::ReceiveClosed { socket, key, .. } => match split(key) {
-                (Kind::Client, index) => self.clients.ended(index, &mut self.core),
+            Event::ReceiveClosed { socket, key, result } => match split(key) {
+                (Kind::Client, index) => self.clients.ended(index, result.is_ok(), &mut self.core),
                 _ => self.peer_ended(socket, key),
             },
             Event::SendFailed { socket, key, chunks, .. } => match split(key) {
@@ -328,7 +335,11 @@ impl EventLoop {
             // Once for all of them: what this turn has done so far is part of their time.
             self.meter.set_time(Instant::now());
         }
-        self.with_clients(now, |clients, _, context| {
+        let sends_away = self.service.is_cut_off && self.shared.config().sentinel_port().is_some();
+        self.with_clients(now, |clients, ring, context| {
+            if sends_away {
+                effects.replies.iter().for_each(|it| clients.close_if_unserved(it, ring, context));
+            }
             for (token, reply) in effects.replies.drain(..) {
                 failpoint!("reply_before_send");
                 context.trace.answered(token, Instant::now);
@@ -414,7 +425,7 @@ impl EventLoop {
             match self.script_tasks.pop() {
                 Some(Done::Job(done)) => self.core.handle(Input::JobDone(done)),
                 Some(Done::Reply(token, reply)) => self.with_clients(now, |clients, _, context| {
-                    clients.reply(token, reply, context);
+                    clients.script_loaded(token, reply, context);
                 }),
                 Some(Done::Compiled(sha, bytecode)) => self.interpreter.compiled(sha, bytecode),
                 None => return,
@@ -426,16 +437,16 @@ impl EventLoop {
     fn on_tick(&mut self, now: WallMillis) {
         self.core.handle(Input::Tick { at: now });
         self.with_peers(Peers::tick);
-        self.pubsub.tick(|core| self.peers.reaches(core));
+        self.slowness.tick(&mut self.core);
+        let is_slow = |it: CoreAddr| it.node != self.me.node && self.core.is_slow(it.node);
+        self.pubsub.tick(|core| self.peers.reaches(core), is_slow);
+        self.pubsub.tick_sharing(self.me.core.0 == 0, &self.shared);
         self.storage.tick(&mut self.core);
         self.with_clients(now, Clients::tick);
         self.meter.tick(self.shared.config().raft.tick_ms);
         // This goes on while the node stops: other nodes may hand leaderships back meanwhile.
         if self.shared.stop().phase() != Phase::Serving {
-            let leaderships = self.core.resign();
-            if self.shutdown.has_resigned(leaderships) {
-                self.shared.stop().resigned(self.me.core);
-            }
+            self.prepare_stop();
         }
         if self.me.core.0 == 0 {
             self.clock_warnings.update(&self.core.wall_clocks(), Instant::now());
@@ -443,11 +454,26 @@ impl EventLoop {
         self.unknown_entries.tick(&self.core);
         let (clients, disk) = (self.clients.usage(&self.pubsub), self.storage.disk_use());
         self.shared.publish(self.me.core, &self.core, self.clients.open(), clients, disk);
-        self.shared.publish_service(&mut self.core, |addr| self.peers.reaches(addr));
+        self.service = self.shared.publish_service(&mut self.core, |addr| self.peers.reaches(addr));
+        if self.service.is_stranded && self.shared.config().sentinel_port().is_some() {
+            self.with_clients(now, Clients::close_waiting);
+        }
         self.shared.publish_times(self.me.core, &mut self.trace.samples);
         let client_bytes_max =
             self.memory.tick(&mut self.core, self.clients.budget_used(), &self.shared);
         self.clients.set_memory_max(client_bytes_max);
+    }
+
+    /// Hands over leaderships, and ends pops.
+    fn prepare_stop(&mut self) {
+        if self.shutdown.has_resigned(self.core.resign()) {
+            self.shared.stop().resigned(self.me.core);
+        }
+        let have_ended = self.clients.end_pops(&mut self.core, self.shared.config().raft.tick_ms);
+        self.shared.stop().note_pops(self.me.core, have_ended);
+        if have_ended && is_planted!("each-core-stops-by-itself") {
+            self.finish_clients();
+        }
     }
 
     fn tick_users(&mut self, now: WallMillis) -> Result<(), Fatal> {
@@ -470,7 +496,7 @@ impl EventLoop {
             for listener in self.listeners.drain(..) {
                 self.ring.stop_listening(listener);
             }
-            self.clients.finish();
+            self.clients.finish(&self.ring);
             self.again = true;
         }
         self.clients.open() == 0 || self.shutdown.are_replies_overdue()

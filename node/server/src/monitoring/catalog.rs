@@ -45,6 +45,9 @@ const OF_CORES: &[(&str, &str, Number)] = &[
         "Shards of the cluster that have no leader that this core reaches.",
         |c| c.service.shards_unavailable,
     ),
+    ("coracle_slow", "1 if this core is much slower than those of the other nodes.", |c| {
+        c.service.is_slow.into()
+    }),
     ("coracle_replicas", "Shards with a replica here.", |c| c.stats.groups),
     ("coracle_replicas_leading", "Shards that are led here.", |c| c.stats.leaders),
     ("coracle_replicas_leaderless", "Replicas here that know no leader.", |c| c.stats.leaderless),
@@ -134,6 +137,15 @@ const OF_CORES: &[(&str, &str, Number)] = &[
         "Times that such a leader has returned all commands, to be executed here.",
         |c| c.executions.delegations_returned,
     ),
+    ("coracle_holds", "Popped elements that clients have not acknowledged yet.", |c| {
+        c.redelivery.holds
+    }),
+    ("coracle_elements_held_total", "Elements that were popped with redelivery.", |c| {
+        c.redelivery.held
+    }),
+    ("coracle_elements_requeued_total", "Held elements that went back to their queues.", |c| {
+        c.redelivery.requeued
+    }),
     ("coracle_clients", "Open client connections.", |c| c.connections),
     ("coracle_clients_tls", "Open client connections with TLS.", |c| c.clients.encrypted),
     (

@@ -46,6 +46,11 @@ impl Cache {
         self.scripts.get(&sha).map(|(_, (origin, _))| *origin)
     }
 
+    /// The scripts of `SCRIPT LOAD`, the most recently used first.
+    pub(super) fn loaded(&self) -> impl Iterator<Item = Sha> {
+        self.ranks.range((Origin::Load, 0)..).rev().map(|(_, sha)| *sha)
+    }
+
     /// Returns the source of a script, and marks it as recently used.
     pub(super) fn get(&mut self, sha: Sha) -> Option<Arc<[u8]>> {
         self.touch(sha, Origin::Eval)

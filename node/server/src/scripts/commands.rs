@@ -13,13 +13,13 @@ use crate::access::Caller;
 const HELP: &[&str] = &[
     "SCRIPT <subcommand> [<arg> ...]. Subcommands are:",
     "EXISTS <sha1> [<sha1> ...]",
-    "    Return for each script whether this node has cached it.",
+    "    Return for each script whether it is cached.",
     "FLUSH [ASYNC|SYNC]",
-    "    Empty the script cache of this node.",
+    "    Empty the script caches of all nodes.",
     "KILL",
     "    Stop the scripts that run on this node, and drop their writes.",
     "LOAD <script>",
-    "    Compile a script and cache it on this node, without running it.",
+    "    Compile a script and cache it on all nodes, without running it.",
     "HELP",
     "    Print this help.",
 ];
@@ -30,6 +30,8 @@ pub(crate) enum Action {
     Answer(Reply),
     /// Have a worker compile and cache this script; the worker answers.
     Load(Box<[u8]>),
+    /// Empty the caches of the other nodes too, and answer `OK`.
+    FlushOthers,
 }
 
 /// Builds the command that runs a script for `caller`. `args[1]` is its source or a reference to
@@ -99,8 +101,10 @@ impl Scripts {
         Action::Answer(match (name.to_ascii_lowercase().as_str(), rest) {
             ("load", [body]) => return self.load(body),
             ("exists", [_, ..]) => Reply::Array(rest.iter().map(|sha| self.exists(sha)).collect()),
-            ("flush", []) => self.flush(),
-            ("flush", [mode]) if is_mode(mode) => self.flush(),
+            ("flush", [] | [_]) if rest.iter().copied().all(is_mode) => {
+                self.flush();
+                return Action::FlushOthers;
+            }
             ("flush", _) => Reply::error("ERR SCRIPT FLUSH only support SYNC|ASYNC option"),
             ("kill", []) => match self.workers.iter().filter(|worker| worker.kill()).count() {
                 0 => Reply::error("NOTBUSY No scripts in execution right now."),
@@ -134,9 +138,9 @@ impl Scripts {
         Reply::Integer(i64::from(origin.is_some()))
     }
 
-    fn flush(&self) -> Reply {
+    /// Empties the cache of this node.
+    pub(crate) fn flush(&self) {
         let old = lock(&self.cache).take();
         drop(old);
-        Reply::OK
     }
 }

@@ -5,6 +5,7 @@
 
 mod cache;
 mod commands;
+mod exchange;
 pub(crate) mod on_core;
 mod references;
 mod task_queue;

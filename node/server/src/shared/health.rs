@@ -26,6 +26,10 @@ pub(crate) enum Health {
     NoLeader,
     /// It holds no shard, and reaches no node to which it could forward.
     Isolated,
+    /// It serves, but is much slower than the other nodes, and leaves its leaderships to them.
+    Slow,
+    /// It serves, but writes of its log take long. Those of the other nodes may too.
+    SlowDisk,
     /// A core hangs.
     Stalled,
     /// It hands over its leaderships, and ends.
@@ -54,23 +58,34 @@ impl Health {
             Self::CatchingUp
         } else if sample.is_loading {
             Self::Loading
+        } else if cores().any(|core| core.service.is_slow) {
+            Self::Slow
+        } else if cores().any(|core| core.service.has_slow_disk) {
+            Self::SlowDisk
         } else {
             Self::Ok
         }
     }
 
     /// The state for `/ready`, which leaves out what all nodes have in common: shards without a
-    /// leader while others have one, and a restore. Those would take every node out of service.
+    /// leader while others have one, a restore, and slow disks. Those would take every node out of
+    /// service.
     pub(crate) fn for_readiness(sample: &Sample) -> Self {
         let services = || sample.cores.iter().flatten().map(|core| core.service);
         match Self::of(sample) {
             own @ (Self::Stopping | Self::Stalled | Self::Isolated) => own,
             _ if sample.cores.iter().any(Option::is_none) => Self::Starting,
             Self::NoLeader if services().any(|it| it.is_cut_off) => Self::NoLeader,
+            _ if services().any(|it| it.is_slow) => Self::Slow,
             _ if services().all(|it| it.has_caught_up_with_leaders) => Self::Ok,
             Self::Starting => Self::Starting,
             _ => Self::CatchingUp,
         }
+    }
+
+    /// Whether nothing but its speed is wrong, if anything.
+    pub(crate) const fn serves(self) -> bool {
+        matches!(self, Self::Ok | Self::Slow | Self::SlowDisk)
     }
 
     /// The state as one machine-readable word.
@@ -96,6 +111,14 @@ impl Health {
             }
             Self::Isolated => {
                 "isolated: the node holds no shard and reaches no other node; its log says why\n"
+            }
+            Self::Slow => {
+                "slow: the node is much slower than the others, and has given up its leaderships; \
+                 check its CPU limit, disk and network\n"
+            }
+            Self::SlowDisk => {
+                "slow_disk: writes of the log keep taking 250 ms or more; check the limits of the \
+                 disk, and what else uses it\n"
             }
             Self::Stalled => "stalled: a core has not run for 5 s; check the CPUs and the disk\n",
             Self::Stopping => "stopping: the node hands over its leaderships and ends\n",
@@ -166,6 +189,19 @@ mod tests {
             assert_eq!(Health::for_readiness(&sample), want, "{name}, during a restore");
             sample.phase = Phase::Resigning;
             assert_eq!(Health::for_readiness(&sample), Health::Stopping, "{name}");
+        }
+    }
+
+    /// All disks may be slow at once, but only a minority of the nodes.
+    #[test]
+    fn a_slow_disk_alone_leaves_a_node_ready() {
+        let cases = [(false, Health::SlowDisk, Health::Ok), (true, Health::Slow, Health::Slow)];
+        for (is_slow, health, readiness) in cases {
+            let mut core = core(4, Leaders::Known, 0).expect("it runs");
+            core.service.has_caught_up_with_leaders = true;
+            (core.service.is_slow, core.service.has_slow_disk) = (is_slow, true);
+            let sample = Sample::of(vec![Some(core)]);
+            assert_eq!((Health::of(&sample), Health::for_readiness(&sample)), (health, readiness));
         }
     }
 

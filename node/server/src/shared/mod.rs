@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use coracle_engine::{
     ClusterMap, Core, CoreId, CoreStats, Database, DatabaseStats, ExecutionCounts, KeyLookups,
-    WallMillis,
+    RedeliveryCounts, WallMillis,
 };
 use coracle_raft::{GroupId, NodeId};
 use coracle_setup::config::Config;
@@ -40,7 +40,8 @@ use crate::write_trace::Samples;
 pub(crate) use self::health::Health;
 pub(crate) use self::layouts::{Layouts, News};
 pub(crate) use self::sample::{CoreSample, Sample};
-pub(crate) use self::stop::{Phase, RESIGN_MAX, Stop};
+pub(crate) use self::service::Service;
+pub(crate) use self::stop::{POPS_MAX, Phase, RESIGN_MAX, Stop};
 pub(crate) use self::user_sync::UserSync;
 
 /// A group may be without a leader for this many of the shortest election timeouts before that is
@@ -54,6 +55,7 @@ struct Published {
     lookups: Mutex<KeyLookups>,
     large_commands: AtomicU64,
     executions: Mutex<ExecutionCounts>,
+    redelivery: Mutex<RedeliveryCounts>,
     /// The groups that `stats` count.
     hosted: Mutex<Vec<GroupId>>,
     /// The keys that `stats` count, by database.
@@ -215,6 +217,7 @@ impl Shared {
         *lock(&published.lookups) = core.key_lookups();
         published.large_commands.store(core.large_commands(), Ordering::Relaxed);
         *lock(&published.executions) = core.execution_counts();
+        *lock(&published.redelivery) = core.redelivery_counts();
         let stats = self.core_stats(core);
         let (before, ..) = std::mem::replace(&mut *lock(&published.stats), (stats, clients, disk));
         // An idle core does no work per group.

@@ -2,11 +2,13 @@
 //! copy, so taking a sample never waits for a core's turn, and a core that hangs shows by its
 //! silence.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use coracle_engine::{
-    ClusterMap, Core, CoreAddr, CoreId, CoreStats, ExecutionCounts, KeyLookups, WallClocks,
+    ClusterMap, Core, CoreAddr, CoreId, CoreStats, ExecutionCounts, KeyLookups, RedeliveryCounts,
+    WallClocks,
 };
 use coracle_raft::NodeId;
 
@@ -23,6 +25,8 @@ pub(crate) struct Sample {
     pub(crate) cores: Vec<Option<CoreSample>>,
     /// The other nodes, and whether they accept messages of this one and are heard.
     pub(crate) peers: Vec<(NodeId, bool)>,
+    /// Those that say that they are slow.
+    pub(crate) slow_peers: Vec<NodeId>,
     /// Whether a majority of the wall clocks agrees; `None` while most are not known.
     pub(crate) clocks_agree: Option<bool>,
     /// How far the wall clock is ahead of the majority, if a majority agrees.
@@ -58,6 +62,7 @@ pub(crate) struct CoreSample {
     pub(crate) lookups: KeyLookups,
     pub(crate) large_commands: u64,
     pub(crate) executions: ExecutionCounts,
+    pub(crate) redelivery: RedeliveryCounts,
     /// Memory and traffic of its clients.
     pub(crate) clients: ClientUse,
     /// Its open client connections.
@@ -76,6 +81,9 @@ pub(super) struct Neighbours {
     reached: Vec<(NodeId, bool)>,
     /// A link stays open when its other end hangs, or when packets are dropped.
     silent: Vec<NodeId>,
+    slow: Vec<NodeId>,
+    /// 0 for a node without one.
+    sentinel_ports: BTreeMap<NodeId, u16>,
     clocks_agree: Option<bool>,
     clock_error_ms: Option<i64>,
 }
@@ -84,12 +92,13 @@ impl Shared {
     /// Copies the statistics that the cores have published.
     pub(crate) fn sample(&self) -> Sample {
         let cores = self.cores.iter().map(Published::sample).collect();
-        let Neighbours { mut reached, silent, clocks_agree, clock_error_ms } =
+        let Neighbours { mut reached, silent, slow, clocks_agree, clock_error_ms, .. } =
             lock(&self.neighbours).clone();
         reached.iter_mut().for_each(|(node, is_reached)| *is_reached &= !silent.contains(node));
         Sample {
             cores,
             peers: reached,
+            slow_peers: slow,
             clocks_agree,
             clock_error_ms,
             was_damaged: self.was_damaged.load(Ordering::Relaxed),
@@ -118,12 +127,27 @@ impl Shared {
 
     /// Publishes that a core has ticked, and whether it serves. `accepts` says whether another core
     /// takes its messages.
-    pub(crate) fn publish_service(&self, core: &mut Core, accepts: impl Fn(CoreAddr) -> bool) {
+    pub(crate) fn publish_service(
+        &self,
+        core: &mut Core,
+        accepts: impl Fn(CoreAddr) -> bool,
+    ) -> Service {
         let published = &self.cores[usize::from(core.config().addr.core.0)].pulse;
         let failover_ticks = LEADERLESS_TIMEOUTS_MAX * self.config.raft.election_ticks;
         let before = *lock(published);
         let pulse = Pulse::after(before, core, accepts, failover_ticks);
         *lock(published) = Some(pulse);
+        pulse.service
+    }
+
+    /// Records what another node has said about its Sentinel port.
+    pub(crate) fn note_sentinel_port(&self, node: NodeId, port: u16) {
+        lock(&self.neighbours).sentinel_ports.insert(node, port);
+    }
+
+    /// The Sentinel port of another node, if it has told one.
+    pub(crate) fn sentinel_port_of(&self, node: NodeId) -> Option<u16> {
+        lock(&self.neighbours).sentinel_ports.get(&node).copied().filter(|&port| port != 0)
     }
 
     /// Publishes that a core has found damage in its files while it started.
@@ -131,7 +155,7 @@ impl Shared {
         self.was_damaged.store(true, Ordering::Relaxed);
     }
 
-    /// Publishes which nodes have fallen silent, and how the wall clocks compare.
+    /// Publishes which nodes have fallen silent or are slow, and how the wall clocks compare.
     pub(super) fn publish_neighbours(&self, core: &Core) {
         // Only the admin port shows the clocks.
         let clocks = self.config.admin_port.map(|_| core.wall_clocks());
@@ -143,10 +167,11 @@ impl Shared {
             Some(WallClocks::Unknown) | None => (None, None),
         };
         let nodes = core.config().map.nodes().iter().map(|node| node.id);
-        let silent = nodes.filter(|&node| !core.is_reachable(CoreAddr { node, core: CoreId(0) }));
-        let silent = silent.collect();
+        let slow = nodes.filter(|&node| node != self.node() && core.is_slow(node)).collect();
+        let silent = core.config().map.cores().filter(|&it| !core.is_reachable(it));
+        let silent = silent.map(|it| it.node).collect();
         let mut neighbours = lock(&self.neighbours);
-        neighbours.silent = silent;
+        (neighbours.silent, neighbours.slow) = (silent, slow);
         neighbours.clocks_agree = clocks_agree;
         neighbours.clock_error_ms = own.map(|(_, error_ms)| error_ms);
     }
@@ -164,6 +189,7 @@ impl Published {
             lookups,
             large_commands,
             executions: *lock(&self.executions),
+            redelivery: *lock(&self.redelivery),
             clients,
             connections,
             disk,
@@ -180,6 +206,7 @@ impl Sample {
         Self {
             cores,
             peers: Vec::new(),
+            slow_peers: Vec::new(),
             clocks_agree: None,
             clock_error_ms: None,
             was_damaged: false,

@@ -34,6 +34,12 @@ pub(crate) struct Service {
     pub(crate) has_caught_up_with_leaders: bool,
     /// It reaches the leader of no shard now.
     pub(crate) is_cut_off: bool,
+    /// That has lasted for longer than an election takes.
+    pub(crate) is_stranded: bool,
+    /// See [`Core::is_slow`].
+    pub(crate) is_slow: bool,
+    /// See [`Core::has_slow_disk`].
+    pub(crate) has_slow_disk: bool,
 }
 
 /// The last tick of a core.
@@ -46,6 +52,8 @@ pub(super) struct Pulse {
     available_at: u64,
     /// The last tick at which it was cut off, or behind a leader.
     behind_at: u64,
+    /// The last tick at which it was not cut off.
+    connected_at: u64,
 }
 
 impl Pulse {
@@ -59,6 +67,7 @@ impl Pulse {
     ) -> Self {
         let at = Instant::now();
         let mut pulse = before.map_or(Self::first(at), |it| Self { at, ticks: it.ticks + 1, ..it });
+        pulse.service.is_slow = core.is_slow(core.config().addr.node);
         // This looks at every shard, which an idle core must not do in every tick.
         if pulse.ticks.is_multiple_of(core.config().heartbeat_ticks.into()) {
             let service = &mut pulse.service;
@@ -73,6 +82,12 @@ impl Pulse {
                 || (core.poll_caught_up() && service.leaders == Leaders::Known);
             service.is_cut_off =
                 service.shards_unavailable == u64::from(core.config().map.group_count());
+            if !service.is_cut_off {
+                pulse.connected_at = pulse.ticks;
+            }
+            let election_ticks = 2 * u64::from(core.config().election_timeout_ticks);
+            service.is_stranded = pulse.ticks - pulse.connected_at > election_ticks;
+            service.has_slow_disk = core.has_slow_disk();
             if !service.has_caught_up_with_leaders {
                 let is_behind = service.is_cut_off || !core.poll_caught_up_with_leaders();
                 pulse.note_lag(is_behind, failover_ticks);
@@ -82,7 +97,14 @@ impl Pulse {
     }
 
     fn first(at: Instant) -> Self {
-        Self { at, service: Service::default(), ticks: 0, available_at: 0, behind_at: 0 }
+        Self {
+            at,
+            service: Service::default(),
+            ticks: 0,
+            available_at: 0,
+            behind_at: 0,
+            connected_at: 0,
+        }
     }
 
     fn note_lag(&mut self, is_behind: bool, failover_ticks: u32) {

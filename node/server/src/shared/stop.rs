@@ -7,13 +7,15 @@ use coracle_engine::CoreId;
 
 /// How long the node tries to hand over its leaderships.
 pub(crate) const RESIGN_MAX: Duration = Duration::from_secs(2);
+/// How long it waits meanwhile for workers to record the last elements that they have popped.
+pub(crate) const POPS_MAX: Duration = Duration::from_millis(3500);
 
 /// A phase of a graceful shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
     /// The node serves.
     Serving,
-    /// The node serves, and hands over its leaderships.
+    /// The node serves all but pops, and hands over its leaderships.
     Resigning,
     /// The node accepts no more connections and commands.
     Stopping,
@@ -24,13 +26,15 @@ pub(crate) struct Stop {
     phase: AtomicU8,
     /// By core: whether it has handed over all leaderships that another node could take.
     resigned: Vec<AtomicBool>,
+    /// By core: whether its clients are done with their pops.
+    pops_ended: Vec<AtomicBool>,
 }
 
 impl Stop {
     /// Creates the state of a serving node with `cores` cores.
     pub(crate) fn new(cores: u16) -> Self {
-        let resigned = (0..cores).map(|_| AtomicBool::new(false)).collect();
-        Self { phase: AtomicU8::new(Phase::Serving as u8), resigned }
+        let flags = || (0..cores).map(|_| AtomicBool::new(false)).collect();
+        Self { phase: AtomicU8::new(Phase::Serving as u8), resigned: flags(), pops_ended: flags() }
     }
 
     /// Enters a phase; never goes back to an earlier one.
@@ -50,6 +54,17 @@ impl Stop {
     /// Whether every core has transferred the leaderships that it can.
     pub(crate) fn all_resigned(&self) -> bool {
         self.resigned.iter().all(|core| core.load(Ordering::Acquire))
+    }
+
+    /// Whether the clients of every core are done with their pops. A worker may record its element
+    /// through another core.
+    pub(crate) fn have_pops_ended(&self) -> bool {
+        self.pops_ended.iter().all(|core| core.load(Ordering::Acquire))
+    }
+
+    /// Records whether those of one core are.
+    pub(crate) fn note_pops(&self, core: CoreId, have_ended: bool) {
+        self.pops_ended[usize::from(core.0)].store(have_ended, Ordering::Release);
     }
 
     /// Records that a core has transferred the leaderships that it can.

@@ -24,21 +24,22 @@ use coracle_setup::membership::Announcer;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
-use self::listeners::{listen, listen_for_admin};
+use self::listeners::{listen, listen_for_admin, listen_on};
 use self::recovery::recover;
 use crate::background::Background;
 use crate::event_loop::{EventLoop, Mailbox, Mailboxes};
 use crate::monitoring::{AdminPort, Console, LocalNode};
 use crate::peers::Peers;
 use crate::scripts;
-use crate::shared::{Phase, RESIGN_MAX, Shared};
+use crate::sentinel::{SentinelPort, Withdrawal};
+use crate::shared::{POPS_MAX, Phase, RESIGN_MAX, Shared};
 use crate::storage::Storage;
 use crate::tls::Handshakes;
 
 pub use self::recovery::{rehearse, unfit};
 pub use self::waiting::{ExitOnSignal, wait_for_cluster};
 
-/// Pause between two checks whether all leaderships are handed over.
+/// Pause between two checks whether the node may stop.
 const RESIGN_PAUSE: Duration = Duration::from_millis(5);
 
 /// Starts the web console of a node, unless its settings turn that off.
@@ -92,6 +93,7 @@ pub fn run(
     let node = Arc::clone(&shared);
     spawn("memory".to_owned(), move || node.memory().watch())?;
     start_monitoring(&shared, console)?;
+    let withdrawal = start_sentinel(&shared)?;
     start_workers(&shared)?;
     let threads = start_cores(&shared, data_dir, &ending)?;
     follow_cluster(&shared, data_dir, announcer, &ending)?;
@@ -118,15 +120,19 @@ pub fn run(
         Err(_) => {}
     }
     shared.stop().enter(Phase::Resigning);
-    let deadline = Instant::now() + RESIGN_MAX;
-    // A removed node leads nothing, and its peers answer it only for a short time.
-    while result.is_ok() && !shared.stop().all_resigned() && Instant::now() < deadline {
+    let began = Instant::now();
+    // A removed node leads nothing.
+    while (result.is_ok() && !shared.stop().all_resigned() && began.elapsed() < RESIGN_MAX)
+        || (!shared.stop().have_pops_ended() && began.elapsed() < POPS_MAX)
+    {
         if let Ok(Ending::Core(core, result)) = endings.recv_timeout(RESIGN_PAUSE) {
             return core_ended(core, result);
         }
     }
-    let resigned = shared.stop().all_resigned();
-    tracing::info!(target: "node", resigned, "stopping: no new clients");
+    // Not earlier: some clients drop their connections at once, with pops under way.
+    withdrawal.into_iter().for_each(|it| it.finish(&shared));
+    let (resigned, pops_ended) = (shared.stop().all_resigned(), shared.stop().have_pops_ended());
+    tracing::info!(target: "node", resigned, pops_ended, "stopping: no new clients");
     shared.stop().enter(Phase::Stopping);
     for thread in threads {
         if thread.join().is_err() {
@@ -154,6 +160,16 @@ fn start_monitoring(shared: &Arc<Shared>, console: StartConsole) -> Result<(), F
     }
     let node = Arc::clone(shared);
     spawn("readiness".to_owned(), move || readiness::report(&node)).map(drop)
+}
+
+/// Starts the thread of the Sentinel port, if the node has one.
+fn start_sentinel(shared: &Arc<Shared>) -> Result<Option<Withdrawal>, Fatal> {
+    let Some(port) = shared.config().sentinel_port() else { return Ok(None) };
+    let listeners = listen_on(shared.config(), port, "Sentinel clients")?;
+    let (port, withdrawal) = SentinelPort::new(listeners, Arc::clone(shared))
+        .map_err(|error| Fatal::failed("cannot serve the Sentinel port", error.to_string(), ""))?;
+    spawn("sentinel-port".to_owned(), move || port.serve())?;
+    Ok(Some(withdrawal))
 }
 
 /// Starts the threads that work for the cores. They are not pinned, so they can use any idle CPU.
@@ -303,6 +319,7 @@ fn start_core(start: CoreStart) -> Result<EventLoop, Fatal> {
     let config = shared.config();
     prefault(config.prefault_bytes / u64::from(map.core_count()));
     let (mut core, wal, newest) = recover(&shared, &map, me, &wal_dir, &starts)?;
+    core.set_redelivery(&config.redeliver());
     for to in map.cores().filter(|to| to.node == me.node && *to != me) {
         core.handle(Input::PeerVersion { to, version: PROTOCOL });
     }

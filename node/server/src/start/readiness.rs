@@ -26,13 +26,14 @@ pub(super) fn report(shared: &Shared) {
         core_ports = %port_range(me.core_port, last_core),
         peer_ports = %port_range(me.peer_port, last_core),
         admin = config.admin_port.map(|port| tracing::field::display(bound(config, port))),
+        sentinel = config.sentinel_port().map(|port| tracing::field::display(bound(config, port))),
         "listening, and waiting for leaders"
     );
     // Not later: the first node of a cluster has no leaders until the second one is started.
     if let Err(error) = sd_notify::notify(&[NotifyState::Ready]) {
         tracing::warn!(target: "node", %error, "cannot tell systemd that the node has started");
     }
-    if wait_until(shared, |sample| Health::of(sample) == Health::Ok) {
+    if wait_until(shared, |sample| Health::of(sample).serves()) {
         let elapsed_ms = start.elapsed().as_millis();
         let address = host_and_port(&me.host, me.plain_port);
         tracing::info!(target: "node", elapsed_ms, "ready: clients connect to {address}");

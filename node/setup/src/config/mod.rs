@@ -272,6 +272,22 @@ impl Config {
         }
     }
 
+    /// The port for Sentinel clients, on the addresses of `bind`.
+    pub fn sentinel_port(&self) -> Option<u16> {
+        Some(self.values.sentinel_port).filter(|&port| port != 0)
+    }
+
+    /// The name of the master that they ask for.
+    pub fn sentinel_name(&self) -> &str {
+        self.values.sentinel_name.trim()
+    }
+
+    /// The glob patterns of the queues with redelivery. A blank behind a comma must not leave one
+    /// unprotected, so they are trimmed.
+    pub fn redeliver(&self) -> Vec<&str> {
+        self.values.redeliver.iter().map(|it| it.trim()).filter(|it| !it.is_empty()).collect()
+    }
+
     /// A stable 128-bit number made from the cluster's name.
     pub fn cluster_id(&self) -> u128 {
         stable_hash(&[self.cluster.as_bytes()])
@@ -374,7 +390,8 @@ impl Config {
         let ports = std::iter::once((me.plain_port, "clients (plain)"))
             .chain((0..cores).map(|i| (me.core_port + i, "clients of one core")))
             .chain((0..cores).map(|i| (me.peer_port + i, "peers")))
-            .chain(self.admin_port.map(|port| (port, "/metrics and /health")));
+            .chain(self.admin_port.map(|port| (port, "/metrics and /health")))
+            .chain(self.sentinel_port().map(|port| (port, "Sentinel clients")));
         ports
             .flat_map(|(port, what)| {
                 self.bind.iter().map(move |&ip| (SocketAddr::new(ip, port), what))

@@ -30,6 +30,14 @@ impl Config {
                 "correct `id` (--id) or add the node to [[nodes]] (--node)",
             ));
         }
+        let name = self.sentinel_name();
+        if name.is_empty() || name.contains(|it: char| it.is_whitespace() || it.is_control()) {
+            return Err(Fatal::usage(
+                format!("`sentinel_name` is {name:?}"),
+                "it must be one word, because clients split the messages of Sentinel at blanks",
+                "set it to the name of the master in the settings of your clients",
+            ));
+        }
         self.validate_ports()?;
         self.validate_ranges()?;
         logging::filter(&self.log)?;
@@ -100,16 +108,23 @@ impl Config {
                 used.push((&node.host, first, end, name));
             }
         }
-        let Some(port) = self.admin_port.map(u32::from) else { return Ok(()) };
         let host = &self.me().host;
-        match used.iter().find(|u| u.0 == host && (u.1..u.2).contains(&port)) {
-            Some((_, _, _, other)) => Err(Fatal::usage(
-                format!("admin_port and {other} overlap on {host}"),
-                format!("both need port {port}"),
-                "choose another admin_port (--admin-port)",
-            )),
-            None => Ok(()),
+        for (name, port) in
+            [("admin_port", self.admin_port), ("sentinel_port", self.sentinel_port())]
+        {
+            let Some(port) = port.map(u32::from) else { continue };
+            if let Some((.., other)) =
+                used.iter().find(|u| u.0 == host && (u.1..u.2).contains(&port))
+            {
+                return Err(Fatal::usage(
+                    format!("{name} and {other} overlap on {host}"),
+                    format!("both need port {port}"),
+                    format!("choose another {name} (--{})", name.replace('_', "-")),
+                ));
+            }
+            used.push((host, port, port + 1, name.to_owned()));
         }
+        Ok(())
     }
 
     fn validate_exposure(&self) -> Result<(), Fatal> {

@@ -86,6 +86,15 @@ settings! { |given|
         if given.nodes.is_some() { 0 } else { defaults::admin_port(&port) };
     /// Serve the web console on the admin port
     pub(super) console: bool = true;
+    /// Port for clients with the settings of Redis Sentinel, usually 26379; 0: off
+    #[arg(value_name = "PORT")]
+    pub(super) sentinel_port: u16 = 0;
+    /// Name of the master that those clients ask for
+    pub(super) sentinel_name: String = "mymaster".into();
+    /// Glob patterns of queues. What BLPOP or BRPOP takes from one returns unless its client
+    /// acknowledges it; the same on every node [default: none]
+    #[arg(value_name = "PATTERN", value_delimiter = ',')]
+    pub(super) redeliver: Vec<String> = Vec::new();
     /// A node of the cluster: 1=127.0.0.1:7001/7101/7201 (number, host, plain port, first core
     /// port, first peer port), optionally followed by /ROLE or /ROLE/ZONE; repeat for each node
     /// [default: none]

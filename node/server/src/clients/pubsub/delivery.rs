@@ -14,7 +14,7 @@ use coracle_ring::Ring;
 use super::fragments::FRAGMENT;
 use super::queries::{self, answer_of};
 use super::script_messages::{ScriptMessage, ScriptMessages};
-use super::{Delivery, PubSub};
+use super::{Delivery, PubSub, sharing};
 use crate::admin;
 use crate::broadcast::{Event, Item, strings};
 use crate::clients::connection::Connection;
@@ -60,8 +60,8 @@ impl Clients {
             }
         }
         context.pubsub.broadcast.acknowledge();
-        while let Some((token, reply)) = context.pubsub.take_reply() {
-            self.reply(token, reply, context);
+        while let Some((waiter, answers)) = context.pubsub.broadcast.take_finished() {
+            self.take_answers(waiter, &answers, context);
         }
         if context.pubsub.has_room() && !context.pubsub.is_starting() {
             for index in std::mem::take(&mut context.pubsub.held) {
@@ -129,6 +129,7 @@ impl Clients {
                 let args: Vec<_> = first.into_iter().chain(words).collect();
                 let answer = match name {
                     b"client|list" => self.list(&args, steps, context),
+                    _ if name.starts_with(sharing::PREFIX) => sharing::answer(&item, context),
                     _ => queries::answer(name, &args, &context.pubsub.index, steps),
                 };
                 *steps += answer.len();

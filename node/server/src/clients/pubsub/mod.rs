@@ -2,13 +2,14 @@
 //! all cores, and so are the queries `PUBSUB` and `CLIENT LIST`. Nothing is logged.
 //!
 //! `commands` takes the commands of clients, `delivery` handles what cores have broadcast, and
-//! `queries` answers and merges queries.
+//! `queries` answers and merges queries. `sharing` has what else nodes tell each other this way.
 
 pub(super) mod commands;
 mod delivery;
 mod fragments;
 mod queries;
 mod script_messages;
+mod sharing;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
@@ -44,6 +45,31 @@ enum Waiter {
     Command(Token, Merge),
     /// An `EXEC`, in whose reply they have this position.
     Part(Token, usize, Merge),
+    /// A command with this reply.
+    Reply(Token, Reply),
+    /// They are scripts for the cache, and perhaps for the client with this slot and id.
+    Scripts(Option<(usize, u64)>),
+    SentinelPorts,
+}
+
+/// The search on other nodes for the scripts of a connection's held command.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Lookup {
+    None,
+    Open,
+    Answered,
+}
+
+/// The state of [`sharing`].
+#[derive(Default)]
+struct Sharing {
+    is_on: bool,
+    /// The cores that did not lag at the last tick.
+    current_cores: usize,
+    /// All nodes were asked for their scripts since the start.
+    has_asked_all: bool,
+    /// Requests that are not sent yet, with the ids of their clients, by their slots.
+    lookups: BTreeMap<usize, (u64, Vec<u8>)>,
 }
 
 /// A command that cannot be executed yet. Its connection takes no other meanwhile.
@@ -89,6 +115,7 @@ pub(crate) struct PubSub {
     outbox: Outbox,
     reassembly: Reassembly,
     index: Index,
+    sharing: Sharing,
     /// The cluster has the feature level for it.
     is_enabled: bool,
     /// It has that for fragments.
@@ -122,6 +149,7 @@ impl PubSub {
             reassembly: Reassembly::new(limits.kept_ticks),
             has_fragments: false,
             index: Index::new(memory / 2),
+            sharing: Sharing::default(),
             is_enabled: false,
             level_wait_ticks: LEVEL_WAIT_MS / config.raft.tick_ms,
             delivery: None,
@@ -144,6 +172,7 @@ impl PubSub {
     pub(crate) fn follow(&mut self, map: &ClusterMap) {
         self.is_enabled = map.level() >= FeatureLevel::V4;
         self.has_fragments = map.level() >= FeatureLevel::V6;
+        self.sharing.is_on = map.level() >= FeatureLevel::V6 && map.nodes().len() > 1;
         self.broadcast.set_cores(&map.cores().collect::<Vec<_>>());
     }
 
@@ -153,9 +182,14 @@ impl PubSub {
     }
 
     /// Advances the timers. `reaches` tells whether the link to a core is up.
-    pub(crate) fn tick(&mut self, reaches: impl Fn(CoreAddr) -> bool) {
+    pub(crate) fn tick(
+        &mut self,
+        reaches: impl Fn(CoreAddr) -> bool,
+        is_slow: impl Fn(CoreAddr) -> bool,
+    ) {
         self.level_wait_ticks = self.level_wait_ticks.saturating_sub(1);
         if self.is_enabled {
+            self.broadcast.set_slow(is_slow);
             self.broadcast.tick(reaches);
             self.reassembly.tick();
         }
@@ -234,23 +268,21 @@ impl PubSub {
         self.outbox.push(item, &mut self.broadcast);
     }
 
-    /// The next reply for which all answers have come.
-    fn take_reply(&mut self) -> Option<(Token, Reply)> {
-        loop {
-            let (token, position, merge, answers) = match self.broadcast.take_finished()? {
-                (Waiter::Nobody, _) => continue,
-                (Waiter::Command(token, merge), answers) => (token, None, merge, answers),
-                (Waiter::Part(token, at, merge), answers) => (token, Some(at), merge, answers),
-            };
-            self.open_queries -= usize::from(merge.kind() == Kind::Query);
-            let reply = merge.reply(&answers);
-            let Some(position) = position else { return Some((token, reply)) };
-            let (replies, missing) = self.transactions.get_mut(&token).expect("it has parts");
-            replies[position] = reply;
-            *missing -= 1;
-            if *missing == 0 {
-                return self.transactions.remove(&token).map(|it| (token, Reply::Array(it.0)));
-            }
-        }
+    /// The reply to a command, if these are the last answers that it needs.
+    fn reply_of(&mut self, waiter: Waiter, answers: &[Vec<u8>]) -> Option<(Token, Reply)> {
+        let (token, position, merge) = match waiter {
+            Waiter::Nobody | Waiter::Scripts(_) | Waiter::SentinelPorts => return None,
+            Waiter::Reply(token, reply) => return Some((token, reply)),
+            Waiter::Command(token, merge) => (token, None, merge),
+            Waiter::Part(token, at, merge) => (token, Some(at), merge),
+        };
+        self.open_queries -= usize::from(merge.kind() == Kind::Query);
+        let reply = merge.reply(answers);
+        let Some(position) = position else { return Some((token, reply)) };
+        let (replies, missing) = self.transactions.get_mut(&token).expect("it has parts");
+        replies[position] = reply;
+        *missing -= 1;
+        let (replies, _) = (*missing == 0).then(|| self.transactions.remove(&token))??;
+        Some((token, Reply::Array(replies)))
     }
 }

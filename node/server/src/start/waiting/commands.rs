@@ -6,21 +6,19 @@ use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use coracle_engine::{Reply, Via};
-use coracle_net::resp::{Limits, Parsed, Protocol, RequestParser, encode_reply};
+use coracle_engine::Reply;
+use coracle_net::resp::{Limits, Protocol, encode_reply};
 use coracle_setup::config::Config;
 use coracle_setup::membership::{NO_CLUSTER, Search};
 use coracle_setup::output::one_line;
 use coracle_setup::password::Password;
 use coracle_setup::security::{LiveSecurity, Security};
-use coracle_tls::Session;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 
 use crate::admin::LoginDelays;
 use crate::clock;
-use crate::tls::{Port, accept};
+use crate::side_connection::SideConnection;
 
 /// What all connections share.
 pub(super) struct Commands {
@@ -56,29 +54,19 @@ impl Commands {
     pub(super) async fn converse(&self, stream: TcpStream) -> io::Result<()> {
         let mut caller =
             Caller { ip: stream.peer_addr()?.ip(), is_logged_in: self.password.is_none() };
-        let (socket, session) = accept(Port::Clients(Via::Plain), stream, &self.security()).await?;
-        let mut link = Link { stream: TcpStream::from_std(socket.into())?, session };
-        let mut parser = RequestParser::new(Limits::BEFORE_AUTH);
-        let (mut input, mut ranges) = (Vec::new(), Vec::new());
-        // Commands may have come with the last message of the handshake.
-        link.decrypt(&[], &mut input)?;
+        let mut connection =
+            SideConnection::accept(stream, &self.security(), Limits::BEFORE_AUTH).await?;
         loop {
-            let (consumed, args) = match parser.parse(&input, &mut ranges) {
-                Ok(Parsed::Complete { consumed }) => {
-                    (consumed, ranges.iter().map(|range| input[range.clone()].to_vec()).collect())
-                }
-                Ok(Parsed::Quoted { consumed, args }) => (consumed, args),
-                Ok(Parsed::Empty { consumed }) => (consumed, Vec::new()),
-                Ok(Parsed::Incomplete { .. }) => {
-                    link.receive(&mut input).await?;
-                    continue;
-                }
+            let (command, mut bytes) = (connection.command().await?, Vec::new());
+            let reply = match &command {
+                Ok(words) => self.answer(&words[0], &words[1..], &mut caller).await,
                 // Whatever a long command is, the answer is the same.
-                Err(_) => return link.send(&no_cluster()).await,
+                Err(_) => no_cluster(),
             };
-            input.drain(..consumed);
-            if let Some((name, args)) = args.split_first() {
-                link.send(&self.answer(name, args, &mut caller).await).await?;
+            encode_reply(&reply, Protocol::Resp2, &mut bytes);
+            connection.send(bytes).await?;
+            if command.is_err() {
+                return Ok(());
             }
         }
     }
@@ -140,40 +128,4 @@ fn no_cluster() -> Reply {
     Reply::Error(format!(
         "{NO_CLUSTER}: it waits for the nodes of `join`, or for `coracle ctl init`"
     ))
-}
-
-/// A connection, with or without TLS.
-struct Link {
-    stream: TcpStream,
-    session: Option<Box<Session>>,
-}
-
-impl Link {
-    /// Appends to `input`. The end of the connection is an error.
-    async fn receive(&mut self, input: &mut Vec<u8>) -> io::Result<()> {
-        let mut buffer = [0; 4096];
-        match self.stream.read(&mut buffer).await? {
-            0 => Err(io::ErrorKind::UnexpectedEof.into()),
-            count => self.decrypt(&buffer[..count], input),
-        }
-    }
-
-    fn decrypt(&mut self, bytes: &[u8], input: &mut Vec<u8>) -> io::Result<()> {
-        match &mut self.session {
-            Some(session) => session.decrypt(bytes, input).map(drop),
-            None => {
-                input.extend_from_slice(bytes);
-                Ok(())
-            }
-        }
-    }
-
-    async fn send(&mut self, reply: &Reply) -> io::Result<()> {
-        let mut bytes = Vec::new();
-        encode_reply(reply, Protocol::Resp2, &mut bytes);
-        if let Some(session) = &mut self.session {
-            session.encrypt(&std::mem::take(&mut bytes), &mut bytes);
-        }
-        self.stream.write_all(&bytes).await
-    }
 }

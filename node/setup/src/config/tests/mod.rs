@@ -276,6 +276,19 @@ fn ports_are_checked() {
 
 /// The admin port is off unless it is set, follows `bind`, and takes no port of a node.
 #[test]
+fn the_settings_of_failover_are_checked() {
+    let config = minimal("sentinel_port = 26379\nredeliver = ['a*', ' b', '']").expect("valid");
+    assert_eq!((config.sentinel_port(), config.redeliver()), (Some(26379), vec!["a*", "b"]));
+    for (text, want) in [
+        ("sentinel_port = 7301\nadmin_port = 7301", "sentinel_port and admin_port overlap"),
+        ("sentinel_name = 'my master'", "`sentinel_name` is"),
+    ] {
+        let error = minimal(text).expect_err(text);
+        assert!(error.what.contains(want), "{error}");
+    }
+}
+
+#[test]
 fn the_admin_port_is_optional() {
     let ports = |extra: &str| -> Vec<String> {
         let addresses = minimal(extra).expect(extra).listen_addresses().into_iter();

@@ -1,0 +1,35 @@
+//! The end of all connections when the node stops.
+
+use coracle_engine::Core;
+use coracle_ring::Ring;
+
+use super::{Clients, pops};
+
+/// The time that a worker has to record its last element.
+const RECORD_MS: u32 = 1000;
+
+impl Clients {
+    /// Pauses blocking commands. Returns whether no pop is under way, and the last element has left
+    /// long enough ago.
+    pub(crate) fn end_pops(&self, core: &mut Core, tick_ms: u32) -> bool {
+        let mut open = self.slots.iter().filter_map(|slot| slot.connection.as_ref());
+        let record_ticks = RECORD_MS.div_ceil(tick_ms) as usize;
+        core.pause_blocking()
+            && self.popped_at.is_none_or(|tick| self.ticks > tick + record_ticks)
+            && !open.any(|connection| connection.first < connection.pops_until)
+    }
+
+    /// Lets no connection take another command, and closes each once it has its replies.
+    pub(crate) fn finish(&mut self, ring: &Ring) {
+        for index in 0..self.slots.len() {
+            if let Some(connection) = self.slots[index].connection.as_mut() {
+                connection.closing = true;
+                connection.held.take_if(|held| pops::is_pop(held.spec));
+                // Unread input would cause a reset, which discards replies.
+                connection.draining =
+                    !connection.half_closed && ring.unread_bytes(connection.socket) > 0;
+                self.touch(index);
+            }
+        }
+    }
+}
