@@ -51,11 +51,11 @@ def raises(kind, call, text=""):
     raise AssertionError(f"got {got!r}, wanted {kind.__name__}")
 
 
-def wait_until(what, condition):
-    end = time.monotonic() + 30
+def wait_until(what, condition, seconds=30, every=0.02):
+    end = time.monotonic() + seconds
     while not condition():
-        true(time.monotonic() < end, f"not within 30 s: {what}")
-        time.sleep(0.02)
+        true(time.monotonic() < end, f"not within {seconds} s: {what}")
+        time.sleep(every)
 
 
 def run(client):

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import queues
 import redis
-from cases import CORE_PORTS, PLAIN_PORTS, Skip, case, equal, raises, run, true
+from cases import CORE_PORTS, PLAIN_PORTS, Skip, case, equal, raises, run, true, wait_until
 from redis.exceptions import NoPermissionError
 
 HOST, CA, PASSWORD = "127.0.0.1", os.environ["CORACLE_CACERT"], os.environ["SHOP_PASSWORD"]
@@ -107,6 +107,20 @@ def _():
     replies = celery_jobs.app.control.ping(timeout=queues.PATIENCE, limit=1)
     equal([list(reply.values()) for reply in replies], [[{"ok": "pong"}]])
     worker.check_quiet()
+
+
+@case("Celery runs a named worker, and shows its events")
+def _():
+    celery = [sys.executable, "-u", "-m", "celery", "--app", "celery_jobs"]
+    events, named = (
+        queues.Process(line, celery + line.split(), f"{scratch.name}/{line[0]}", cwd=queues.JOBS)
+        for line in ["events --dump", "worker -n mail@host --pool solo --task-events"]
+    )
+    wait_until("an event is shown", lambda: "mail@host" in events.log.read_text())
+    wait_until("it answers", lambda: celery_jobs.app.control.ping(["mail@host"]))
+    for process in (events, named):
+        process.check_quiet()
+        process.kill()
 
 
 @case("Celery is refused on a queue of somebody else")

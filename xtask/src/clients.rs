@@ -19,10 +19,7 @@ use crate::{environment, process, secure};
 /// Longest that one script may take; the longest takes some ten seconds.
 const SCRIPT_LIMIT: Duration = Duration::from_secs(5 * 60);
 
-/// Jobs of each library in `queues_under_faults.py` in a soak run, unless `QUEUE_JOBS` is set.
-const SOAK_JOBS: &str = "20000";
-
-/// Longest that so many may take.
+/// Longest that the jobs of a soak run may take.
 const SOAK_JOBS_LIMIT: Duration = Duration::from_secs(60 * 60);
 
 /// Longest that all scenarios of `sizes.py` may take.
@@ -33,7 +30,8 @@ pub(crate) fn run(context: &Context) -> Result<Outcome> {
     outcome.absorb(run_on(context, Kind::Changing)?);
     outcome.absorb(run_on(context, Kind::Failing)?);
     outcome.absorb(run_on(context, Kind::Secure)?);
-    outcome.absorb(run_queues_under_faults(context)?);
+    outcome.absorb(run_queues(context, "queues_under_faults.py", "20000")?);
+    outcome.absorb(run_queues(context, "failover.py", "10000")?);
     Ok(outcome)
 }
 
@@ -73,16 +71,16 @@ fn skip_without_libraries(context: &Context, name: &str) -> Option<Outcome> {
     Some(outcome)
 }
 
-/// This script starts its own nodes, because it restarts them.
-fn run_queues_under_faults(context: &Context) -> Result<Outcome> {
-    const NAME: &str = "queues_under_faults.py";
-    if let Some(skipped) = skip_without_libraries(context, NAME) {
+/// Runs a script that starts its own nodes, because it restarts them. In a soak run each library
+/// does `soak_jobs`, unless `QUEUE_JOBS` is set.
+fn run_queues(context: &Context, name: &str, soak_jobs: &str) -> Result<Outcome> {
+    if let Some(skipped) = skip_without_libraries(context, name) {
         return Ok(skipped);
     }
-    say(format_args!("-- {NAME}"));
-    let mut command = script_command(context, &environment::python(context), NAME);
-    let jobs = env::var_os("QUEUE_JOBS").or(context.soak_seed().map(|_| SOAK_JOBS.into()));
-    let limit = if jobs.is_some() { SOAK_JOBS_LIMIT } else { SCRIPT_LIMIT };
+    say(format_args!("-- {name}"));
+    let mut command = script_command(context, &environment::python(context), name);
+    let jobs = env::var_os("QUEUE_JOBS").or(context.soak_seed().map(|_| soak_jobs.into()));
+    let limit = if jobs.is_some() { SOAK_JOBS_LIMIT } else { 2 * SCRIPT_LIMIT };
     process::run_counted(command.envs(jobs.map(|jobs| ("QUEUE_JOBS", jobs))), limit)
 }
 

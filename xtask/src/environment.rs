@@ -81,6 +81,9 @@ pub(crate) fn prepare(context: &Context) -> Result<Outcome> {
     part("redis-cli and redis-benchmark", redis_tools(context));
     part("redis-server", redis_server(context));
     part("promtool", promtool(context));
+    part("HAProxy", haproxy(context));
+    part("iproute2", iproute2(context));
+    part("Sidekiq", sidekiq(context));
     part("shellcheck", shellcheck(context));
     part("Chromium", browser(context));
     part("Python packages", python_packages(context));
@@ -147,6 +150,29 @@ fn promtool(context: &Context) -> Result<()> {
         return Ok(());
     }
     install_without_service(context, "prometheus")
+}
+
+/// For the tests of `deploy/haproxy.cfg`.
+fn haproxy(context: &Context) -> Result<()> {
+    if process::exists("haproxy") {
+        return Ok(());
+    }
+    install_without_service(context, "haproxy")
+}
+
+/// For the network of `tests/clients/machines.py`.
+fn iproute2(context: &Context) -> Result<()> {
+    if process::exists("ip") {
+        return Ok(());
+    }
+    install(context, &["iproute2"])
+}
+
+fn sidekiq(context: &Context) -> Result<()> {
+    if process::exists("sidekiq") {
+        return Ok(());
+    }
+    install(context, &["ruby-sidekiq"])
 }
 
 /// The Debian release fixes its version.

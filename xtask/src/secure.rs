@@ -7,15 +7,13 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::context::Context;
+use crate::context::{Context, read};
 
 /// The password of the user `shop`.
 pub(crate) const SHOP_PASSWORD: &str = "of-the-shop";
 
-/// The keys and channels of an application, then those of Celery, as in docs/job-queues.md.
-const SHOP_RULES: &str = "+@role-application ~shop:* &shop:* \
-    ~celery* ~_kombu.* ~unacked* ~*.reply.celery.pidbox* \
-    &celery-task-meta-* &/100.celery.pidbox &/100.celeryev/worker.* &/100.celeryev/task.*";
+/// The keys and channels of an application.
+const SHOP_RULES: &str = "~shop:* &shop:*";
 
 /// Makes certificates and secrets in `dir`.
 pub(crate) fn make_files(context: &Context, dir: &Path) -> Result<()> {
@@ -41,11 +39,15 @@ pub(crate) fn settings(dir: &Path) -> String {
     )
 }
 
-/// Waits until the cluster serves, and makes the user `shop`.
+/// Waits until the cluster serves, and makes the user `shop`, who may also use Celery.
 pub(crate) fn make_user(context: &Context, dir: &Path, port: u16) -> Result<()> {
     let access = format!("-u 127.0.0.1:{port} --cacert ca.crt --requirepass-file password");
     run(context, dir, &format!("ctl {access} status --wait --timeout 60"))?;
-    run(context, dir, &format!("cli {access} ACL SETUSER shop on >{SHOP_PASSWORD} {SHOP_RULES}"))
+    let manual = read(&context.root().join("docs/job-queues.md"))?;
+    let celery = manual.split("```").find(|it| it.starts_with("\n+@role-application ~celery"));
+    let celery = celery.context("the manual has no rules for Celery")?.trim().replace('\n', " ");
+    let user = format!("shop on >{SHOP_PASSWORD} {SHOP_RULES} {celery}");
+    run(context, dir, &format!("cli {access} ACL SETUSER {user}"))
 }
 
 fn run(context: &Context, dir: &Path, line: &str) -> Result<()> {

@@ -38,6 +38,7 @@ pub(crate) fn stored_seeds(context: &Context) -> Result<Outcome> {
         "--seeds 0..2 --seconds 2 --doublecheck --profile pipelines".to_owned(),
         "--seeds 0..4 --seconds 3 --doublecheck --profile large".to_owned(),
         "--seeds 0..4 --seconds 3 --doublecheck --profile colocated".to_owned(),
+        "--seeds 0..2 --seconds 4 --doublecheck --profile failover".to_owned(),
     ];
     run_all(context, &runs)
 }

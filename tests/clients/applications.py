@@ -1,0 +1,105 @@
+"""Workers and producers that are set up by the examples of docs/job-queues.md.
+
+The programs are in jobs/failover/, and load the example from a file `settings`. For each number of
+its input, a producer sends a job and prints `stored` or `failed`. A job takes 20 ms, and appends
+its number and the time to the file `ledger`. Only RQ's worker is restarted when it exits.
+"""
+
+import contextlib
+import itertools
+import shutil
+import subprocess
+import threading
+import time
+
+from cases import wait_until
+from machines import example
+from queues import JOBS, PATIENCE, PYTHON, Process
+
+# The suffix of a library's files, and the command of its worker.
+LIBRARIES = {
+    "Celery": ("py", "celery --app with_celery worker --concurrency 4"),
+    "Sidekiq": ("rb", "sidekiq --require ./with_sidekiq.rb --concurrency 5"),
+    "BullMQ": ("js", "node with_bullmq.js"),
+    "RQ": ("py", example("job-queues.md", "RQ", "console").replace("$ rq", "rq.cli")),
+    "Dramatiq": ("py", "dramatiq with_dramatiq --processes 1"),
+}
+SUPERVISOR = ["sh", "-c", 'while :; do "$@"; done', "supervisor"]
+INTERPRETERS = {"py": PYTHON, "rb": "ruby", "js": "node"}
+
+
+class Application:
+    def __init__(self, library, folder, more_settings=""):
+        self.library, self.folder = library, folder / library
+        self.suffix, self.worker_line = LIBRARIES[library]
+        shutil.copytree(JOBS / "failover", self.folder)
+        (self.folder / "ca.crt").symlink_to(folder / "ca.crt")
+        (self.folder / "ledger").touch()
+        settings = example("job-queues.md", library) + more_settings
+        settings += "module.exports = connection;" if self.suffix == "js" else ""
+        (self.folder / f"settings.{self.suffix}").write_text(settings)
+        self.processes, self.sent, self.stored = [], 0, set()
+        self.has_enough = threading.Event()
+
+    def start(self, role, command, **options):
+        name, log = f"the {role} of {self.library}", self.folder / f"{role}.log"
+        self.processes.append(Process(name, command, log, cwd=self.folder, **options))
+        return self.processes[-1].child
+
+    def start_worker(self):
+        command = [PYTHON, "-m"] * (self.suffix == "py") + self.worker_line.split()
+        self.start("worker", SUPERVISOR * (self.library == "RQ") + command)
+
+    def start_producer(self, rate):
+        """It sends up to `rate` jobs per second, until `has_enough` or the end of the process."""
+        program = f"with_{self.library.lower()}.{self.suffix}"
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+        child = self.start("producer", [INTERPRETERS[self.suffix], program, "produce"], **pipes)
+
+        def feed():
+            due = 0
+            with contextlib.suppress(BrokenPipeError):
+                while not self.has_enough.wait(due - time.monotonic()):
+                    due = time.monotonic() + 1 / rate
+                    self.sent += 1
+                    print(self.sent, file=child.stdin, flush=True)
+                    if child.stdout.readline() == "stored\n":
+                        self.stored.add(self.sent)
+
+        self.feeder = threading.Thread(target=feed, daemon=True)
+        self.feeder.start()
+
+    def ledger(self):
+        """The number and the time of each job that was done."""
+        for process in self.processes:
+            process.check_running()
+        lines = (self.folder / "ledger").read_text().split("\n")[:-1]
+        return [(int(number), float(moment)) for number, moment in map(str.split, lines)]
+
+    def wait_for_work(self):
+        """Waits until a job that is sent from now on is done, and Celery has got a result."""
+        sent, flag = self.sent, self.folder / "wants-result"
+
+        def works():
+            return any(number > sent for number, _ in self.ledger())
+
+        wait_until(f"{self.library} does a new job", works, 2 * PATIENCE, every=0.2)
+        if self.library == "Celery":
+            flag.touch()
+            wait_until("Celery gets a result", lambda: not flag.exists(), PATIENCE)
+
+    def missing(self):
+        return self.stored - {number for number, _ in self.ledger()}
+
+    def duplicates(self):
+        ledger = self.ledger()
+        return len(ledger) - len(dict(ledger))
+
+    def longest_pause(self, start, end):
+        moments = sorted(moment for _, moment in self.ledger() if start < moment < end)
+        return max(b - a for a, b in itertools.pairwise([start, *moments, end]))
+
+    def stop(self):
+        self.has_enough.set()
+        for process in self.processes:
+            process.kill()
