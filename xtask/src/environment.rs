@@ -82,9 +82,10 @@ pub(crate) fn prepare(context: &Context) -> Result<Outcome> {
     part("redis-server", redis_server(context));
     part("promtool", promtool(context));
     part("HAProxy", haproxy(context));
-    part("iproute2", iproute2(context));
-    part("Sidekiq", sidekiq(context));
-    part("shellcheck", shellcheck(context));
+    part("iproute2", program(context, "ip", "iproute2"));
+    part("Sidekiq", program(context, "sidekiq", "ruby-sidekiq"));
+    part("RuboCop", program(context, "rubocop", "rubocop"));
+    part("shellcheck", program(context, "shellcheck", "shellcheck"));
     part("Chromium", browser(context));
     part("Python packages", python_packages(context));
     part("Node packages", node_packages(context));
@@ -160,27 +161,12 @@ fn haproxy(context: &Context) -> Result<()> {
     install_without_service(context, "haproxy")
 }
 
-/// For the network of `tests/clients/machines.py`.
-fn iproute2(context: &Context) -> Result<()> {
-    if process::exists("ip") {
+/// Installs the package of a missing program. The Debian release fixes its version.
+fn program(context: &Context, name: &str, package: &str) -> Result<()> {
+    if process::exists(name) {
         return Ok(());
     }
-    install(context, &["iproute2"])
-}
-
-fn sidekiq(context: &Context) -> Result<()> {
-    if process::exists("sidekiq") {
-        return Ok(());
-    }
-    install(context, &["ruby-sidekiq"])
-}
-
-/// The Debian release fixes its version.
-fn shellcheck(context: &Context) -> Result<()> {
-    if process::exists("shellcheck") {
-        return Ok(());
-    }
-    install(context, &["shellcheck"])
+    install(context, &[package])
 }
 
 /// For the tests of the web console.

@@ -1,4 +1,4 @@
-//! Lints every Python, JavaScript and shell file that `tests/lint/exempt.txt` does not list.
+//! Lints every Python, JavaScript, Ruby and shell file that `tests/lint/exempt.txt` does not list.
 //!
 //! Each tool is first given a faulty sample, which it must reject.
 
@@ -25,6 +25,7 @@ enum Kind {
     PythonTest,
     JavaScriptSource,
     JavaScriptTest,
+    Ruby,
     Shell,
 }
 
@@ -67,6 +68,12 @@ const TOOLS: &[Tool] = &[
         kinds: &[Kind::JavaScriptSource],
         command: tsc,
         sample: ["untyped.js", "export const same = (x) => x;\n", "TS7006"],
+    },
+    Tool {
+        name: "rubocop",
+        kinds: &[Kind::Ruby],
+        command: rubocop,
+        sample: ["unused.rb", "x = 1\n", "UselessAssignment"],
     },
     Tool {
         name: "shellcheck",
@@ -150,6 +157,12 @@ fn tsc(context: &Context) -> Option<Command> {
     environment::node_is_ready(context).then_some(command)
 }
 
+fn rubocop(context: &Context) -> Option<Command> {
+    let mut command = context.command("rubocop");
+    command.args(["--lint", "--cache", "false", "--disable-pending-cops"]);
+    process::exists("rubocop").then_some(command)
+}
+
 fn shellcheck(context: &Context) -> Option<Command> {
     let mut command = context.command("shellcheck");
     command.args(["--external-sources", "--source-path=SCRIPTDIR"]);
@@ -200,6 +213,7 @@ fn kind_of(path: &Path, start: &str) -> Option<Kind> {
         "py" | "pyi" | "python" | "python3" => Some(Kind::PythonSource),
         "js" | "cjs" | "mjs" | "node" if is_test => Some(Kind::JavaScriptTest),
         "js" | "cjs" | "mjs" | "node" => Some(Kind::JavaScriptSource),
+        "rb" | "ruby" => Some(Kind::Ruby),
         "sh" | "bash" | "dash" => Some(Kind::Shell),
         _ => None,
     })
