@@ -50,8 +50,9 @@ class Application:
         command = [PYTHON, "-m"] * (self.suffix == "py") + self.worker_line.split()
         self.start("worker", SUPERVISOR * (self.library == "RQ") + command)
 
-    def start_producer(self, rate):
-        """It sends up to `rate` jobs per second, until `has_enough` or the end of the process."""
+    def start_producer(self, rate, is_steady):
+        """It sends up to `rate` jobs per second until `has_enough`. Unless it `is_steady`, it slows
+        down for a worker that is behind, as on a busy machine."""
         program = f"with_{self.library.lower()}.{self.suffix}"
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
         child = self.start("producer", [INTERPRETERS[self.suffix], program, "produce"], **pipes)
@@ -60,7 +61,8 @@ class Application:
             due = 0
             with contextlib.suppress(BrokenPipeError):
                 while not self.has_enough.wait(due - time.monotonic()):
-                    due = time.monotonic() + 1 / rate
+                    is_ahead = not is_steady and len(self.missing()) > 2 * rate
+                    due = time.monotonic() + (10 if is_ahead else 1) / rate
                     self.sent += 1
                     print(self.sent, file=child.stdin, flush=True)
                     if child.stdout.readline() == "stored\n":

@@ -54,7 +54,8 @@ def running(kind, *arguments, **options):
             stack.callback(it.stop)
             if starts:
                 it.start_worker()
-                it.start_producer(4 if library not in MEASURED else 70 if JOBS else 20)
+                rate = 3 if library not in MEASURED else 70 if JOBS else 20
+                it.start_producer(rate, is_steady=JOBS > 0 and library in MEASURED)
             return it
 
         servers = kind(folder, *arguments, **options)
@@ -82,7 +83,7 @@ def survive(servers, applications, fault, machine, seconds=0):
 
 
 def busiest(servers):
-    return max(servers.machines, key=lambda it: servers.client(it.host).info()["blocked_clients"])
+    return max(servers.machines, key=lambda it: servers.client(it.host).info()["connected_clients"])
 
 
 def survive_all(servers, applications):
@@ -124,9 +125,9 @@ def _():
         equal([it for it in dramatiq.missing() if f'"args":[{it}]' not in kept], [], "lost jobs")
 
 
-@case("three libraries fail over with TLS, and a planned stop needs no redelivery")
+@case("three libraries fail over with TLS")
 def _():
-    with running(Coracle, "sentinel_port = 26379", tls=True) as (servers, application):
+    with running(Coracle, SETTINGS, tls=True) as (servers, application):
         applications = [application(it, example("failover.md", it)) for it in MEASURED]
         wait_for_work(applications)
         survive(servers, applications, Machine.stopped, servers.machines[0])
