@@ -345,7 +345,7 @@ fn the_nemesis_finds_planted_bugs() {
         run,
         &[
             (Bug::ReadBeforeApplied, 1, &["stale"]),
-            (Bug::ProposalMatchedByIndex, 1, &["counted", "twice", "stale", "given already"]),
+            (Bug::ProposalMatchedByIndex, 2, &["counted", "twice", "stale", "given already"]),
             (Bug::DeposedLeaderRetries, 3, &["at most", "-UNCERTAIN"]),
             (Bug::TimedOutWriteRetried, 10, &["at most"]),
             (Bug::LostForwardRetried, 1, &["at most"]),

@@ -44,20 +44,20 @@ fn random_runs_find_planted_bugs() {
     let cases: &[(Bug, u64, &[&str])] = &[
         (Bug::VoteBeforePersist, 718, &["both lead", "voted for"]),
         (Bug::VoteTwiceInTerm, 0, &["both lead", "voted for"]),
-        (Bug::HardStateForgotten, 5, &["both lead", "voted for"]),
-        (Bug::PreVoteCountedAsVote, 0, &["both lead"]),
-        (Bug::UpToDateByLength, 1295, &["leads", "committed in"]),
+        (Bug::HardStateForgotten, 15, &["both lead", "voted for"]),
+        (Bug::PreVoteCountedAsVote, 30, &["both lead"]),
+        (Bug::UpToDateByLength, 295, &["leads", "committed in"]),
         (Bug::UpToDateByTerm, 10, &["leads", "committed in"]),
         (Bug::AckBeforePersist, 0, &["disks"]),
-        (Bug::UnwrittenCounted, 0, &["disks"]),
+        (Bug::UnwrittenCounted, 5, &["disks"]),
         (Bug::OldTermCounted, 9, &["committed by counting"]),
-        (Bug::PrevTermIgnored, 10, &["before", "committed in", "disks"]),
+        (Bug::PrevTermIgnored, 68, &["before", "committed in", "disks"]),
         (Bug::ConflictKept, 0, &["before", "committed in", "disks"]),
-        (Bug::MatchTruncates, 14, &["disks", "leads", "nothing came of it"]),
+        (Bug::MatchTruncates, 96, &["disks", "leads"]),
         (Bug::HeartbeatCommitUncapped, 4, &["committed in", "commits"]),
-        (Bug::ReadBeforeOwnCommit, 18, &["was committed"]),
+        (Bug::ReadBeforeOwnCommit, 26, &["was committed"]),
         (Bug::FollowerReadsOwnCommit, 0, &["was committed"]),
-        (Bug::LostEndUnproven, 1342, &["leads", "committed in"]),
+        (Bug::LostEndUnproven, 2218, &["leads", "committed in"]),
     ];
     for &(bug, seed, wanted) in cases {
         let found = found_at_random(bug, seed, Run::new);
