@@ -5,6 +5,7 @@ nothing but these machines.
 """
 
 import contextlib
+import json
 import os
 import re
 import signal
@@ -154,7 +155,14 @@ class Coracle(Servers):
         return self.run(f"ctl {line} {access} --endpoints {','.join(f'{it}:6379' for it in HOSTS)}")
 
     def settle(self):
-        self.ctl(f"status --wait --timeout {2 * PATIENCE}")
+        """`--wait` alone does not wait for the links of a node that was cut off."""
+
+        def is_healthy():
+            status = json.loads(self.ctl(f"status --wait --timeout {PATIENCE} -o json"))
+            states = {node["health"] for node in status["nodes"].values()}
+            return not status["unhealthy"] and states <= {"ok", "slow", "slow_disk"}
+
+        wait_until("all nodes are healthy", is_healthy, 2 * PATIENCE, every=0.3)
 
 
 class RedisWithSentinels(Servers):
