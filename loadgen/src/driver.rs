@@ -1,4 +1,4 @@
-//! The event loop of a load: one thread, one io_uring, all connections.
+//! The event loop of a load: one thread, one ring, all connections.
 //!
 //! A turn generates the requests that are due, gives them to connections, submits and waits, and
 //! handles the completions. Replies are timestamped at the end of the wait, so their own handling
@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use coracle_dial::Dialer;
-use coracle_ring::{Event, Ring, RingConfig, SocketId};
+use coracle_ring::{Backend, Event, Ring, RingConfig, SocketId};
 use indicatif::ProgressBar;
 
 use crate::address::Address;
@@ -91,7 +91,14 @@ impl<'a> Driver<'a> {
         stop: &'a AtomicBool,
         first_sequence: u64,
     ) -> anyhow::Result<Self> {
-        let mut ring = Ring::new(RingConfig::default()).context("cannot set up io_uring")?;
+        // The variable of the nodes' setting `io`: some seccomp filters kill for a call of
+        // io_uring.
+        let mut ring = match std::env::var("CORACLE_IO").as_deref() {
+            Ok("epoll") => Ring::with_backend(RingConfig::default(), Backend::Epoll),
+            Ok("uring") => Ring::with_backend(RingConfig::default(), Backend::IoUring),
+            _ => Ring::new(RingConfig::default()),
+        }
+        .context("cannot set up I/O")?;
         let (fleet, refresher) = if options.cluster {
             let ranges = layout::ask(&options.endpoints, dialer)?;
             let refresher =
@@ -102,7 +109,7 @@ impl<'a> Driver<'a> {
             (Fleet::plain(options, addrs.collect::<Result<_, _>>().map_err(Unreachable)?), None)
         };
         // The kernel's queues exist before the first connection is counted as slow.
-        ring.poll(&mut Vec::new()).context("io_uring")?;
+        ring.poll(&mut Vec::new()).context("cannot wait for I/O")?;
         let mut driver = Self {
             options,
             dialer,
@@ -327,7 +334,9 @@ impl<'a> Driver<'a> {
 
     fn wait(&mut self, nanos: u64) -> anyhow::Result<()> {
         let mut events = std::mem::take(&mut self.events);
-        self.ring.wait(Some(Duration::from_nanos(nanos)), &mut events).context("io_uring")?;
+        self.ring
+            .wait(Some(Duration::from_nanos(nanos)), &mut events)
+            .context("cannot wait for I/O")?;
         let now_ns = self.now_ns();
         for event in events.drain(..) {
             self.handle(event, now_ns);
@@ -371,7 +380,9 @@ impl<'a> Driver<'a> {
                     && matches!(self.fleet.conns[index].state, State::Connecting { .. })
                 {
                     self.fleet.conns[index].socket = None;
-                    self.lose(index, "", &format!("cannot connect: {error}"), now_ns);
+                    // It may be one that the cluster has named, and not one of the given endpoints.
+                    let address = self.fleet.address(index).expect("it has dialled one");
+                    self.lose(index, "", &format!("cannot connect to {address}: {error}"), now_ns);
                 }
             }
             Event::ReceiveClosed { socket, key, result } => {

@@ -42,7 +42,7 @@
 //! a majority when [`Replica::replicate`] returns its result. Only [`Error::Unknown`] leaves open
 //! whether a call takes effect.
 //!
-//! A member runs on threads of its own, logs with `tracing`, and needs Linux with io_uring.
+//! A member runs on threads of its own, logs with `tracing`, and needs Linux.
 //! `docs/replica.md` in the repository describes operation, limits and file formats.
 //!
 //! Not here: consensus (`raft`), the log (`wal`, `driver`), frames (`net`), io_uring (`ring`).

@@ -56,6 +56,9 @@ pub struct Options {
     /// Limit of the memory for calls in progress, and likewise for entries that wait to be applied.
     /// One call alone may exceed it. Default: 64 MiB. Range: 4 KiB to 1 GiB.
     pub pending_bytes_max: usize,
+    /// Whether to use io_uring where it works, in place of epoll. Turn it off under a seccomp
+    /// filter that kills the process for the attempt. Default: true.
+    pub tries_io_uring: bool,
 }
 
 /// A shared secret, which `Debug` does not show.
@@ -94,6 +97,7 @@ impl Options {
             call_timeout: Duration::from_secs(10),
             change_timeout: Duration::from_secs(60),
             pending_bytes_max: 64 << 20,
+            tries_io_uring: true,
         }
     }
 

@@ -94,6 +94,17 @@ impl Pool {
         usize::from(self.in_kernel.get())
     }
 
+    /// The id and the memory of the buffer that the kernel would fill after `filled` others, if it
+    /// is free. For a back end that takes the kernel's part.
+    pub(crate) fn next_free(&self, filled: u16) -> Option<(u16, *mut [u8])> {
+        if filled == self.tail.get() {
+            return None;
+        }
+        // SAFETY: the index is below `count`, and without io_uring only this thread uses the table.
+        let id = unsafe { self.table.add(usize::from(filled & (self.count - 1))).as_ref().bid() };
+        Some((id, std::ptr::slice_from_raw_parts_mut(self.buffer(id).as_ptr(), self.size as usize)))
+    }
+
     /// Takes ownership of a buffer that the kernel has filled with `len` bytes.
     ///
     /// # Safety

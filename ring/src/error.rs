@@ -1,10 +1,10 @@
-//! Errors of io_uring setup, each with advice on how to fix it.
+//! Errors of the setup of a ring, each with advice on how to fix it.
 
 use std::io;
 
 use thiserror::Error;
 
-/// Why [`crate::Ring::new`] failed. None of these goes away by trying again at once, except
+/// Why a ring could not be set up. None of these goes away by trying again at once, except
 /// [`SetupError::OutOfMemory`] shortly after another ring of the same user was closed.
 #[derive(Debug, Error)]
 #[non_exhaustive]
@@ -73,10 +73,19 @@ pub enum SetupError {
         source: io::Error,
     },
     /// Anything else.
-    #[error("setting up io_uring, step {step}: {source}")]
+    #[error("setting up a ring, step {step}: {source}")]
     Other {
         /// The setup step that failed.
         step: &'static str,
+        /// The kernel's error.
+        source: io::Error,
+    },
+    /// A thread for files could not be started.
+    #[error(
+        "cannot start a thread for files: {source}; raise the limit of processes (`ulimit -u`, \
+         pids.max), or check the seccomp profile"
+    )]
+    NoThread {
         /// The kernel's error.
         source: io::Error,
     },
@@ -97,6 +106,13 @@ pub(crate) fn explain(
             buffers: config.recv_buffer_count,
             limit: memlock_limit(),
         },
+        _ => in_step(step)(source),
+    }
+}
+
+/// The same for a step that has nothing to do with io_uring.
+pub(crate) fn in_step(step: &'static str) -> impl Fn(io::Error) -> SetupError {
+    move |source| match source.raw_os_error() {
         Some(libc::EMFILE | libc::ENFILE) => SetupError::TooManyFiles { source },
         _ => SetupError::Other { step, source },
     }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use crate::aligned::AlignedBuf;
 use crate::buffers::RecvBuf;
+use crate::request::Direction;
 use crate::slab::SlotId;
 
 /// User data: chosen by the caller and returned with every event. The ring does not interpret it.
@@ -164,4 +165,18 @@ pub enum Event {
     },
     /// [`crate::Waker::wake`] was called.
     Woken,
+}
+
+impl Event {
+    pub(crate) const fn of_file(
+        direction: Direction,
+        key: Key,
+        result: io::Result<usize>,
+        buf: AlignedBuf,
+    ) -> Self {
+        match direction {
+            Direction::Read => Self::Read { key, result, buf },
+            Direction::Write => Self::Written { key, result, buf },
+        }
+    }
 }

@@ -2,13 +2,15 @@
 
 use std::fs::File;
 use std::io;
+use std::os::fd::AsRawFd as _;
 use std::sync::Arc;
 
-use io_uring::opcode;
-
 use crate::aligned::AlignedBuf;
-use crate::event::{Event, FileId, Key};
+use crate::event::{FileId, Key};
 use crate::file_slot::FileSlot;
+use crate::file_threads::Job;
+use crate::queue::Queue;
+use crate::request::Direction;
 use crate::ring::{Op, Ring};
 use crate::slab::SlotId;
 
@@ -16,7 +18,8 @@ impl Ring {
     /// Adds an owned or shared file, for [`Ring::write_dsync`] and [`Ring::read`].
     ///
     /// If it was opened with O_DIRECT, offsets and lengths must be multiples of the device's
-    /// block size; multiples of [`crate::ALIGNMENT_BYTES`] always are.
+    /// block size; multiples of [`crate::ALIGNMENT_BYTES`] always are. With epoll it must not be
+    /// a pipe.
     pub fn add_file(&mut self, file: impl Into<Arc<File>>) -> FileId {
         FileId(self.files.insert(FileSlot::new(file.into())))
     }
@@ -28,8 +31,8 @@ impl Ring {
         }
     }
 
-    /// Writes the first `len` bytes of `buf` at `offset`; [`Event::Written`] says that they, and
-    /// what is needed to read them back, are on stable storage (RWF_DSYNC).
+    /// Writes the first `len` bytes of `buf` at `offset`; [`crate::Event::Written`] says that they,
+    /// and what is needed to read them back, are on stable storage.
     ///
     /// # Panics
     /// If `len` exceeds `buf` or 2^31 - 1.
@@ -41,35 +44,34 @@ impl Ring {
         buf: AlignedBuf,
         len: usize,
     ) {
-        let len_u32 = checked_length(&buf, len);
-        let Some(fd) = self.files.get_mut(file.0).and_then(FileSlot::begin) else {
-            self.ready.push(Event::Written { key, result: Err(bad_file()), buf });
-            return;
-        };
-        let entry = opcode::Write::new(fd, buf.as_ptr(), len_u32)
-            .offset(offset)
-            .rw_flags(libc::RWF_DSYNC)
-            .build();
-        let op = self.ops.insert(Op::Write { file: file.0, key, buf });
-        // SAFETY: the operation owns the buffer, at least `len` long, and its file slot keeps the
-        // descriptor open until the completion.
-        unsafe { self.queue.push(entry.user_data(op.to_bits())) };
+        self.start(file, Job { direction: Direction::Write, key, offset, buf, len });
     }
 
-    /// Reads up to `len` bytes at `offset` into the start of `buf`; reports [`Event::Read`].
+    /// Reads up to `len` bytes at `offset` into the start of `buf`; reports [`crate::Event::Read`].
     ///
     /// # Panics
     /// If `len` exceeds `buf` or 2^31 - 1.
-    pub fn read(&mut self, file: FileId, key: Key, offset: u64, mut buf: AlignedBuf, len: usize) {
-        let len_u32 = checked_length(&buf, len);
-        let Some(fd) = self.files.get_mut(file.0).and_then(FileSlot::begin) else {
-            self.ready.push(Event::Read { key, result: Err(bad_file()), buf });
-            return;
+    pub fn read(&mut self, file: FileId, key: Key, offset: u64, buf: AlignedBuf, len: usize) {
+        self.start(file, Job { direction: Direction::Read, key, offset, buf, len });
+    }
+
+    fn start(&mut self, FileId(file): FileId, job: Job) {
+        assert!(job.len <= job.buf.len(), "{} bytes of a buffer of {}", job.len, job.buf.len());
+        assert!(i32::try_from(job.len).is_ok(), "a file operation is smaller than 2 GiB");
+        let Some(slot) = self.files.get_mut(file).filter(|slot| !slot.is_removed()) else {
+            return self.ready.push(job.into_event(Err(io::Error::from_raw_os_error(libc::EBADF))));
         };
-        let entry = opcode::Read::new(fd, buf.as_mut_ptr(), len_u32).offset(offset).build();
-        let op = self.ops.insert(Op::Read { file: file.0, key, buf });
-        // SAFETY: as for writes; the buffer is exclusively owned, so the kernel may write to it.
-        unsafe { self.queue.push(entry.user_data(op.to_bits())) };
+        let uring = match &mut self.queue {
+            Queue::Uring(uring) => uring,
+            Queue::Epoll(epoll) => return epoll.files.submit(Arc::clone(slot.file()), job),
+        };
+        slot.begin();
+        let Job { direction, key, offset, mut buf, len } = job;
+        let bytes = &raw mut buf[..len];
+        let op = self.ops.insert(Op::File { file, direction, key, buf });
+        // SAFETY: until the completion, the operation alone owns the buffer, whose bytes do not
+        // move, and its file slot keeps the descriptor open.
+        unsafe { uring.push_file(op, slot.file().as_raw_fd(), direction, offset, bytes) };
     }
 
     pub(crate) fn file_done(&mut self, file: SlotId) {
@@ -78,14 +80,4 @@ impl Ring {
             self.files.remove(file);
         }
     }
-}
-
-fn checked_length(buf: &AlignedBuf, len: usize) -> u32 {
-    assert!(len <= buf.len(), "{len} bytes of a buffer of {}", buf.len());
-    let length = i32::try_from(len).expect("a file operation is smaller than 2 GiB");
-    length.cast_unsigned()
-}
-
-fn bad_file() -> io::Error {
-    io::Error::from_raw_os_error(libc::EBADF)
 }

@@ -1,10 +1,7 @@
 //! Keeps a file's descriptor open while operations on it are in flight.
 
 use std::fs::File;
-use std::os::fd::AsRawFd;
 use std::sync::Arc;
-
-use io_uring::types::Fd;
 
 /// A file of the ring. The slot lives until the file is removed and its last operation has
 /// completed, so that the descriptor is not reused while a queued entry still refers to it.
@@ -19,13 +16,17 @@ impl FileSlot {
         Self { file, in_flight: 0, removed: false }
     }
 
-    /// Begins an operation, unless the file was removed.
-    pub(crate) fn begin(&mut self) -> Option<Fd> {
-        if self.removed {
-            return None;
-        }
+    pub(crate) const fn file(&self) -> &Arc<File> {
+        &self.file
+    }
+
+    pub(crate) const fn is_removed(&self) -> bool {
+        self.removed
+    }
+
+    /// Counts an operation that has begun.
+    pub(crate) const fn begin(&mut self) {
         self.in_flight += 1;
-        Some(Fd(self.file.as_raw_fd()))
     }
 
     /// Counts a completed operation. Returns whether the slot can be freed.

@@ -1,4 +1,5 @@
-//! One io_uring per core for sockets and files, driven by a plain blocking loop.
+//! One io_uring per core for sockets and files, driven by a plain blocking loop. Where io_uring is
+//! refused, epoll and threads take its place: see [`Backend`].
 //!
 //! ```
 //! use std::io::Write;
@@ -21,8 +22,7 @@
 //! ```
 //!
 //! In: calls that queue operations on sockets, files and listeners, identified by ids that go stale
-//! on close. Out: [`Event`]s from [`Ring::wait`], which submits everything queued and sleeps in one
-//! system call.
+//! on close. Out: [`Event`]s from [`Ring::wait`], which submits everything queued and sleeps.
 //!
 //! Contract: the ring owns what the kernel works on (buffers, addresses, descriptors) from the
 //! call until the kernel's last completion for it; closing a socket or dropping the ring cancels
@@ -32,22 +32,27 @@
 //! listener, and the file operations for which the caller gave buffers. Data in receive buffers
 //! is bounded by their number; when they are all in use, receiving pauses.
 //!
-//! Not here: what the bytes mean (`net`, `wal`), timers beyond the timeout of a wait, threads.
+//! Not here: what the bytes mean (`net`, `wal`), timers beyond the timeout of a wait.
 #![expect(unsafe_code, reason = "the kernel reads and writes memory behind the compiler's back")]
 
 mod aligned;
 mod buffers;
 mod config;
+mod epoll;
 mod error;
 mod event;
 mod file;
 mod file_slot;
+mod file_threads;
 mod listen;
 mod map;
+mod planted;
 mod queue;
+mod request;
 mod ring;
 mod slab;
 mod socket;
+mod uring;
 mod waker;
 
 pub use aligned::{ALIGNMENT_BYTES, AlignedBuf};
@@ -57,5 +62,6 @@ pub use error::SetupError;
 pub use event::{Chunk, Event, FileId, Key, ListenerId, SocketId};
 pub use listen::{listener, local_addr, nodelay, peer_addr};
 pub use map::FileMap;
+pub use queue::Backend;
 pub use ring::Ring;
 pub use waker::Waker;

@@ -6,11 +6,8 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::fd::{AsFd, AsRawFd, FromRawFd, OwnedFd};
 use std::time::{Duration, Instant};
 
-use io_uring::types::Fd;
-use io_uring::{cqueue, opcode};
-
 use crate::event::{Event, Key, ListenerId};
-use crate::queue::Completion;
+use crate::request::{Completion, Request};
 use crate::ring::{Op, Ring};
 use crate::slab::SlotId;
 
@@ -45,8 +42,8 @@ impl Ring {
         let Some(slot) = self.listeners.get_mut(listener.0) else { return };
         slot.removed = true;
         match slot.op {
-            Some(op) => self.cancel(op),
-            None => drop(self.listeners.remove(listener.0)),
+            Some(op) => self.queue.cancel(op, slot.fd.as_raw_fd()),
+            None => self.remove_listener(listener.0),
         }
     }
 
@@ -57,7 +54,7 @@ impl Ring {
         completion: Completion,
         events: &mut Vec<Event>,
     ) {
-        let more = cqueue::more(completion.flags);
+        let more = completion.has_more;
         let slot = self.listeners.get_mut(listener).expect("an accept keeps its listener's slot");
         if !more {
             slot.op = None;
@@ -66,7 +63,7 @@ impl Ring {
         let accepted = accepted_fd(completion);
         if slot.removed {
             if !more {
-                self.listeners.remove(listener);
+                self.remove_listener(listener);
             }
             return;
         }
@@ -77,7 +74,7 @@ impl Ring {
                 // The peer or the kernel aborted this accept: continue with the next.
                 Some(libc::ECONNABORTED | libc::ECANCELED | libc::EINTR) => {}
                 Some(libc::EBADF | libc::EINVAL | libc::ENOTSOCK | libc::EOPNOTSUPP) => {
-                    self.listeners.remove(listener);
+                    self.remove_listener(listener);
                     events.push(Event::AcceptFailed { key, error, retrying: false });
                     return;
                 }
@@ -121,11 +118,14 @@ impl Ring {
         let op = self.ops.insert(Op::Accept { listener });
         slot.op = Some(op);
         slot.retry_at = None;
-        let fd = Fd(slot.fd.as_raw_fd());
-        let entry = opcode::AcceptMulti::new(fd).flags(libc::SOCK_CLOEXEC).build();
         // SAFETY: no memory is involved; the listener's slot keeps the descriptor open until the
         // last completion.
-        unsafe { self.queue.push(entry.user_data(op.to_bits())) };
+        unsafe { self.queue.push(op, slot.fd.as_raw_fd(), Request::Accept) };
+    }
+
+    fn remove_listener(&mut self, id: SlotId) {
+        let slot = self.listeners.remove(id).expect("only called with a listener in place");
+        self.queue.forget(slot.fd.as_raw_fd());
     }
 }
 

@@ -4,31 +4,25 @@ use std::io;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use io_uring::types::{CancelBuilder, Fd};
-use io_uring::{cqueue, opcode, squeue};
-
 use crate::aligned::AlignedBuf;
 use crate::buffers::Pool;
 use crate::config::RingConfig;
-use crate::error::{SetupError, explain};
+use crate::epoll::Epoll;
+use crate::error::{SetupError, explain, in_step};
 use crate::event::{Event, Key};
 use crate::file_slot::FileSlot;
 use crate::listen::{Listener, RawAddr, accepted_fd};
-use crate::queue::{Completion, Queue};
+use crate::queue::{Backend, Queue};
+use crate::request::{Completion, Direction, Request};
 use crate::slab::{Slab, SlotId};
 use crate::socket::{Outgoing, Socket, Starving};
+use crate::uring::{CANCEL, Uring};
 use crate::waker::Waker;
 
-/// Marks the completion of a cancellation; the other bits name its target.
-const CANCEL: u64 = 1 << 63;
-
-/// The only group of receive buffers.
-pub(crate) const BUFFER_GROUP: u16 = 0;
-
-/// How long a dropped ring waits for the kernel to finish with its memory before it leaks it.
+/// How long a dropped ring waits for its operations. After that it leaks what the kernel may use.
 const DROP_PATIENCE: Duration = Duration::from_secs(5);
 
-/// One io_uring with the sockets and files of one core. Stays on the thread that made it.
+/// The sockets and files of one core, on one [`Backend`]. Stays on the thread that made it.
 ///
 /// Calls queue operations; [`Ring::wait`] submits them and returns the events. Everything an
 /// operation needs (buffers, addresses, descriptors) is owned by the ring from the call until the
@@ -52,7 +46,6 @@ pub struct Ring {
     pub(crate) spare_outgoing: Vec<Box<Outgoing>>,
     waker: Waker,
     completions: Vec<Completion>,
-    completions_max: usize,
 }
 
 /// An operation in flight, with all memory the kernel may touch on its behalf.
@@ -73,41 +66,46 @@ pub(crate) enum Op {
         socket: SlotId,
         _addr: Box<RawAddr>,
     },
-    Write {
+    /// Only with io_uring: the threads of the other back end own what they work on.
+    File {
         file: SlotId,
-        key: Key,
-        buf: AlignedBuf,
-    },
-    Read {
-        file: SlotId,
+        direction: Direction,
         key: Key,
         buf: AlignedBuf,
     },
 }
 
 impl Ring {
-    /// Sets up the queues and the receive buffers.
+    /// Sets up a ring on io_uring, or on epoll where that fails. A seccomp filter may also kill the
+    /// process for the attempt: under such a filter, use [`Ring::with_backend`].
     ///
     /// # Errors
     /// See [`SetupError`]: each variant says what to do about it.
     pub fn new(config: RingConfig) -> Result<Self, SetupError> {
+        Self::with_backend(config, Backend::IoUring)
+            .or_else(|_| Self::with_backend(config, Backend::Epoll))
+    }
+
+    /// Sets up a ring on this back end, and tries no other.
+    ///
+    /// # Errors
+    /// As [`Ring::new`].
+    pub fn with_backend(config: RingConfig, backend: Backend) -> Result<Self, SetupError> {
         config.validate()?;
-        let explained = |step| move |source| explain(step, source, &config);
-        let waker = Waker::new().map_err(explained("eventfd"))?;
-        let queue = Queue::open(config.entries)
-            .map_err(explained("queues with SINGLE_ISSUER and DEFER_TASKRUN"))?;
+        let waker = Waker::new().map_err(in_step("eventfd"))?;
         let pool = Pool::new(config.recv_buffer_count, config.recv_buffer_bytes);
-        // SAFETY: the table has as many entries as the pool's count and lives as long as the
-        // pool, which this ring lets go only after the table is unregistered (or leaks).
-        unsafe {
-            queue.uring().submitter().register_buf_ring_with_flags(
-                pool.table_address(),
-                pool.count(),
-                BUFFER_GROUP,
-                0,
-            )
-        }
-        .map_err(explained("a ring of receive buffers"))?;
+        let queue = match backend {
+            Backend::Epoll => Queue::Epoll(Epoll::open(Rc::clone(&pool), &waker)?),
+            Backend::IoUring => {
+                let explained = |step| move |source| explain(step, source, &config);
+                let uring = Uring::open(config.entries)
+                    .map_err(explained("queues with SINGLE_ISSUER and DEFER_TASKRUN"))?;
+                // SAFETY: this ring lets the pool go only after it is unregistered, or leaks it.
+                unsafe { uring.register_buffers(&pool) }
+                    .map_err(explained("a ring of receive buffers"))?;
+                Queue::Uring(uring)
+            }
+        };
         let mut ring = Self {
             queue,
             ops: Slab::new(),
@@ -121,10 +119,17 @@ impl Ring {
             spare_outgoing: Vec::new(),
             waker,
             completions: Vec::new(),
-            completions_max: config.entries as usize,
         };
         ring.watch_waker();
         Ok(ring)
+    }
+
+    /// The back end that this ring uses.
+    pub const fn backend(&self) -> Backend {
+        match self.queue {
+            Queue::Uring(_) => Backend::IoUring,
+            Queue::Epoll(_) => Backend::Epoll,
+        }
     }
 
     /// A handle that wakes this ring from any thread.
@@ -133,7 +138,7 @@ impl Ring {
     }
 
     /// Submits all queued operations and sleeps until something happens, at most for `timeout`;
-    /// appends the events to `events`. Submitting and sleeping are one system call.
+    /// appends the events to `events`. With io_uring that is one system call.
     ///
     /// May return without events: at the timeout, on a signal, or after a completion that is
     /// internal to the ring. Handles a bounded number of completions; if more are pending, the next
@@ -145,18 +150,9 @@ impl Ring {
         let timeout = self.prepare(timeout);
         let nothing_ready = self.ready.is_empty();
         events.append(&mut self.ready);
-        let have_completions = self.queue.has_completions();
-        let sleeps = nothing_ready
-            && !have_completions
-            && timeout != Some(Duration::ZERO)
-            && self.waker.fall_asleep();
-        let entered = if sleeps {
-            self.queue.enter(1, timeout)
-        } else if !have_completions || self.queue.has_unsubmitted() {
-            self.queue.enter(0, None)
-        } else {
-            Ok(())
-        };
+        let may_sleep =
+            nothing_ready && timeout != Some(Duration::ZERO) && self.waker.fall_asleep();
+        let entered = self.queue.enter(if may_sleep { timeout } else { Some(Duration::ZERO) });
         if self.waker.wake_up() {
             events.push(Event::Woken);
         }
@@ -175,17 +171,10 @@ impl Ring {
 
     /// Number of operations in flight, including the ring's internal ones.
     pub fn in_flight(&self) -> usize {
-        self.ops.len()
-    }
-
-    /// Cancels an operation. It still produces its completion.
-    pub(crate) fn cancel(&mut self, op: SlotId) {
-        let entry = opcode::AsyncCancel::new(op.to_bits())
-            .build()
-            .flags(squeue::Flags::SKIP_SUCCESS)
-            .user_data(op.to_bits() | CANCEL);
-        // SAFETY: a cancellation refers to no memory, only to a number.
-        unsafe { self.queue.push(entry) };
+        match &self.queue {
+            Queue::Uring(_) => self.ops.len(),
+            Queue::Epoll(epoll) => self.ops.len() + epoll.files.in_flight(),
+        }
     }
 
     /// Resumes paused receives and accepts. Returns the timeout for the next sleep.
@@ -203,19 +192,25 @@ impl Ring {
 
     fn complete(&mut self, events: &mut Vec<Event>) {
         let mut completions = std::mem::take(&mut self.completions);
-        self.queue.take_completions(self.completions_max, &mut completions);
+        self.queue.take_completions(&mut completions);
         for completion in completions.drain(..) {
             self.dispatch(completion, events);
         }
         self.completions = completions;
+        if let Queue::Epoll(epoll) = &mut self.queue {
+            epoll.files.take_events(events);
+        }
     }
 
     fn dispatch(&mut self, completion: Completion, events: &mut Vec<Event>) {
         let id = SlotId::from_bits(completion.user_data);
         if completion.user_data & CANCEL != 0 {
             // Not found although not complete: it was on its way between two states.
-            if completion.result == -libc::ENOENT && self.ops.get(id).is_some() {
-                self.cancel(id);
+            if completion.result == -libc::ENOENT
+                && self.ops.get(id).is_some()
+                && let Queue::Uring(uring) = &mut self.queue
+            {
+                uring.cancel(id);
             }
             return;
         }
@@ -224,14 +219,14 @@ impl Ring {
         };
         match *op {
             Op::Wake => {
-                if !cqueue::more(completion.flags) {
+                if !completion.has_more {
                     self.ops.remove(id);
                     self.watch_waker();
                 }
             }
             Op::Accept { listener } => self.accepted(id, listener, completion, events),
             Op::Receive { socket } => self.received(id, socket, completion, events),
-            Op::Send { .. } | Op::Connect { .. } | Op::Write { .. } | Op::Read { .. } => {
+            Op::Send { .. } | Op::Connect { .. } | Op::File { .. } => {
                 let op = self.ops.remove(id).expect("it was there a moment ago");
                 self.finish(op, id, result_of(completion), events);
             }
@@ -243,12 +238,8 @@ impl Ring {
         match op {
             Op::Send { socket, outgoing } => self.sent(socket, outgoing, result, events),
             Op::Connect { socket, .. } => self.connected(socket, result.map(drop), events),
-            Op::Write { file, key, buf } => {
-                events.push(Event::Written { key, result, buf });
-                self.file_done(file);
-            }
-            Op::Read { file, key, buf } => {
-                events.push(Event::Read { key, result, buf });
+            Op::File { file, direction, key, buf } => {
+                events.push(Event::of_file(direction, key, result, buf));
                 self.file_done(file);
             }
             Op::Wake | Op::Accept { .. } | Op::Receive { .. } => {
@@ -259,59 +250,53 @@ impl Ring {
 
     fn watch_waker(&mut self) {
         let op = self.ops.insert(Op::Wake);
-        let fd = Fd(self.waker.raw_fd());
-        let entry = opcode::PollAdd::new(fd, libc::POLLIN as u32).multi(true).build();
         // SAFETY: no memory is involved; this ring's waker keeps the descriptor open.
-        unsafe { self.queue.push(entry.user_data(op.to_bits())) };
-    }
-
-    /// Cancels all operations and waits for them. Returns false if some do not end in time.
-    fn reap_all(&mut self, patience: Duration) -> bool {
-        let deadline = Instant::now() + patience;
-        while self.ops.len() > 0 {
-            let entry = opcode::AsyncCancel2::new(CancelBuilder::any())
-                .build()
-                .flags(squeue::Flags::SKIP_SUCCESS)
-                .user_data(CANCEL);
-            // SAFETY: a cancellation refers to no memory.
-            unsafe { self.queue.push(entry) };
-            // Repeated, because a cancellation misses what is between two states.
-            let entered = self.queue.enter(1, Some(Duration::from_millis(20)));
-            self.queue.take_completions(usize::MAX, &mut self.completions);
-            for completion in std::mem::take(&mut self.completions) {
-                self.discard(completion);
-            }
-            if entered.is_err() || Instant::now() > deadline {
-                return self.ops.len() == 0;
-            }
-        }
-        true
-    }
-
-    fn discard(&mut self, completion: Completion) {
-        let id = SlotId::from_bits(completion.user_data);
-        if completion.user_data & CANCEL != 0 {
-            return;
-        }
-        if matches!(self.ops.get(id), Some(Op::Accept { .. })) {
-            drop(accepted_fd(completion));
-        }
-        if !cqueue::more(completion.flags) {
-            self.ops.remove(id);
-        }
+        unsafe { self.queue.push(op, self.waker.raw_fd(), Request::Wake) };
     }
 }
 
 impl Drop for Ring {
     /// Cancels what is in flight and waits for it: the kernel must be done with the memory first.
     fn drop(&mut self) {
-        let done = self.reap_all(DROP_PATIENCE);
-        let unregistered = self.queue.uring().submitter().unregister_buf_ring(BUFFER_GROUP);
-        if !done || unregistered.is_err() {
+        let uring = match &mut self.queue {
+            Queue::Uring(uring) => uring,
+            Queue::Epoll(epoll) => return epoll.files.finish(DROP_PATIENCE),
+        };
+        let done = reap_all(uring, &mut self.ops, DROP_PATIENCE);
+        if uring.unregister_buffers().is_err() || !done {
             // The kernel may still write to these: leak them to avoid a use after free.
             std::mem::forget(std::mem::take(&mut self.ops));
             std::mem::forget(Rc::clone(&self.pool));
         }
+    }
+}
+
+/// Cancels all operations and waits for them. Returns false if some do not end in time.
+fn reap_all(uring: &mut Uring, ops: &mut Slab<Op>, patience: Duration) -> bool {
+    let (deadline, mut completions) = (Instant::now() + patience, Vec::new());
+    while ops.len() > 0 {
+        // Repeated, because a cancellation misses what is between two states.
+        uring.cancel_all();
+        let entered = uring.enter(Some(Duration::from_millis(20)));
+        uring.take_completions(&mut completions);
+        completions.drain(..).for_each(|completion| discard(ops, completion));
+        if entered.is_err() || Instant::now() > deadline {
+            break;
+        }
+    }
+    ops.len() == 0
+}
+
+fn discard(ops: &mut Slab<Op>, completion: Completion) {
+    let id = SlotId::from_bits(completion.user_data);
+    if completion.user_data & CANCEL != 0 {
+        return;
+    }
+    if matches!(ops.get(id), Some(Op::Accept { .. })) {
+        drop(accepted_fd(completion));
+    }
+    if !completion.has_more {
+        ops.remove(id);
     }
 }
 
@@ -329,6 +314,11 @@ mod tests {
 
     fn small() -> RingConfig {
         RingConfig { entries: 8, recv_buffer_count: 4, recv_buffer_bytes: 64 }
+    }
+
+    fn uring(queue: &mut Queue) -> &mut Uring {
+        let Queue::Uring(uring) = queue else { panic!("these tests need io_uring") };
+        uring
     }
 
     fn turn(ring: &mut Ring) -> Vec<Event> {
@@ -372,7 +362,7 @@ mod tests {
         assert!(turn(&mut ring).is_empty());
         ring.read(file, 3, 0, AlignedBuf::zeroed(4096), 4096);
         assert_eq!(ring.in_flight(), 4);
-        assert!(ring.reap_all(DROP_PATIENCE));
+        assert!(reap_all(uring(&mut ring.queue), &mut ring.ops, DROP_PATIENCE));
         assert_eq!(ring.in_flight(), 0);
     }
 
@@ -384,11 +374,10 @@ mod tests {
         let socket = ring.add_socket(1, ours);
         ring.receive(socket);
         let (op, _) = ring.ops.iter_mut().last().expect("the receive");
-        const MORE: u32 = 1 << 1;
-        assert!(cqueue::more(MORE));
-        ring.discard(Completion { user_data: op.to_bits(), result: 1, flags: MORE });
+        let more = Completion { user_data: op.to_bits(), result: 1, has_more: true, buffer: None };
+        discard(&mut ring.ops, more);
         assert_eq!(ring.in_flight(), 2);
-        assert!(ring.reap_all(DROP_PATIENCE));
+        assert!(reap_all(uring(&mut ring.queue), &mut ring.ops, DROP_PATIENCE));
         assert_eq!(ring.in_flight(), 0);
     }
 
@@ -397,7 +386,7 @@ mod tests {
         let mut ring = Ring::new(small()).expect("io_uring works here");
         // Never handed to the kernel, so its completion never comes.
         let op = ring.ops.insert(Op::Wake);
-        assert!(!ring.reap_all(Duration::from_millis(1)));
+        assert!(!reap_all(uring(&mut ring.queue), &mut ring.ops, Duration::from_millis(1)));
         assert_eq!(ring.in_flight(), 1, "what the kernel has is kept");
         ring.ops.remove(op);
     }
@@ -412,15 +401,19 @@ mod tests {
         ring.receive(socket);
         assert!(turn(&mut ring).is_empty());
         let (target, _) = ring.ops.iter_mut().last().expect("the receive");
-        let missed =
-            Completion { user_data: target.to_bits() | CANCEL, result: -libc::ENOENT, flags: 0 };
+        let missed = Completion {
+            user_data: target.to_bits() | CANCEL,
+            result: -libc::ENOENT,
+            has_more: false,
+            buffer: None,
+        };
         let mut events = Vec::new();
         ring.dispatch(missed, &mut events);
-        assert!(ring.queue.has_unsubmitted());
+        assert!(uring(&mut ring.queue).has_unsubmitted());
         ring.pause_receive(socket);
         assert!(turn(&mut ring).is_empty());
         assert_eq!(ring.in_flight(), 1, "the receive is gone");
         ring.dispatch(missed, &mut events);
-        assert!(!ring.queue.has_unsubmitted() && events.is_empty());
+        assert!(!uring(&mut ring.queue).has_unsubmitted() && events.is_empty());
     }
 }

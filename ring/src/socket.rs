@@ -5,13 +5,10 @@ use std::io;
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 
-use io_uring::types::Fd;
-use io_uring::{cqueue, opcode, squeue};
-
 use crate::event::{Chunk, Event, Key, SocketId};
 use crate::listen::{RawAddr, nodelay, stream_socket};
-use crate::queue::Completion;
-use crate::ring::{BUFFER_GROUP, Op, Ring};
+use crate::request::{Completion, Request};
+use crate::ring::{Op, Ring};
 use crate::slab::SlotId;
 
 /// The kernel takes at most this many pieces at once (UIO_MAXIOV).
@@ -20,8 +17,6 @@ const PIECES_MAX: usize = 1024;
 const WINDOW_BYTES_MAX: usize = 1 << 30;
 /// Finished sends kept for their memory, at most 16 KiB each.
 const SPARE_MAX: usize = 64;
-/// MSG_WAITALL lets the kernel continue a short send by itself.
-const SEND_FLAGS: i32 = libc::MSG_NOSIGNAL | libc::MSG_WAITALL;
 
 /// Sockets in the order in which they found no receive buffer.
 pub(crate) type Starving = VecDeque<SlotId>;
@@ -33,6 +28,8 @@ pub(crate) struct Socket {
     receive: Receive,
     sending: Option<SlotId>,
     connecting: Option<SlotId>,
+    /// A send that waits for the connect.
+    early_send: Option<Box<Outgoing>>,
     closing: bool,
 }
 
@@ -57,7 +54,7 @@ struct Receive {
 impl Socket {
     fn new(key: Key, fd: OwnedFd) -> Self {
         let receive = Receive::default();
-        Self { key, fd, receive, sending: None, connecting: None, closing: false }
+        Self { key, fd, receive, sending: None, connecting: None, early_send: None, closing: false }
     }
 
     fn is_idle(&self) -> bool {
@@ -114,7 +111,7 @@ impl Ring {
             && !slot.receive.cancelled
         {
             slot.receive.cancelled = true;
-            self.cancel(op);
+            self.queue.cancel(op, slot.fd.as_raw_fd());
         }
     }
 
@@ -125,7 +122,7 @@ impl Ring {
 
     /// Whether a [`Ring::send`] on this socket is still in flight.
     pub fn is_sending(&self, socket: SocketId) -> bool {
-        self.sockets.get(socket.0).is_some_and(|socket| socket.sending.is_some())
+        self.sockets.get(socket.0).is_some_and(|it| it.sending.is_some() || it.early_send.is_some())
     }
 
     /// Bytes that the kernel has taken for a TCP socket and not transmitted yet; 0 for any other
@@ -155,7 +152,7 @@ impl Ring {
         let Some(slot) = self.sockets.get(socket.0).filter(|socket| !socket.closing) else {
             return;
         };
-        assert!(slot.sending.is_none(), "one send at a time: {socket:?} waits for its `Sent`");
+        assert!(!self.is_sending(socket), "one send at a time: {socket:?} waits for its `Sent`");
         let key = slot.key;
         let mut outgoing = self.spare_outgoing.pop().unwrap_or_default();
         outgoing.start(chunks);
@@ -170,7 +167,8 @@ impl Ring {
     /// Connects to `addr` with TCP_NODELAY: [`Event::Connected`] with `key`, which becomes the
     /// socket's key.
     ///
-    /// Use the returned id to cancel: after [`Ring::close`] there is only [`Event::Closed`].
+    /// Use the returned id to cancel: after [`Ring::close`] there is only [`Event::Closed`]. A send
+    /// waits for the connection, and is dropped without an event if that fails.
     pub fn connect(&mut self, key: Key, addr: SocketAddr) -> SocketId {
         let fd = match stream_socket(&addr).and_then(|fd| nodelay(&fd).map(|()| fd)) {
             Ok(fd) => fd,
@@ -182,12 +180,12 @@ impl Ring {
         let raw_fd = fd.as_raw_fd();
         let socket = self.sockets.insert(Socket::new(key, fd));
         let addr = Box::new(RawAddr::from(addr));
-        let entry = opcode::Connect::new(Fd(raw_fd), addr.as_ptr(), addr.len()).build();
+        let request = Request::Connect { addr: addr.as_ptr(), len: addr.len() };
         let op = self.ops.insert(Op::Connect { socket, _addr: addr });
         self.sockets.get_mut(socket).expect("just inserted").connecting = Some(op);
         // SAFETY: the operation owns the address in its box, and the socket's slot keeps the
         // descriptor open, both until the completion.
-        unsafe { self.queue.push(entry.user_data(op.to_bits())) };
+        unsafe { self.queue.push(op, raw_fd, request) };
         SocketId(socket)
     }
 
@@ -201,8 +199,7 @@ impl Ring {
         self.ready
             .retain(|event| !matches!(event, Event::Sent { socket: id, .. } if *id == socket));
         if slot.is_idle() {
-            let key = slot.key;
-            self.sockets.remove(socket.0);
+            let key = self.remove_socket(socket.0);
             self.ready.push(Event::Closed { socket, key });
             return;
         }
@@ -213,7 +210,7 @@ impl Ring {
         let receive = slot.receive.op.filter(|_| !slot.receive.cancelled);
         let ops = [receive, slot.sending, slot.connecting];
         for op in ops.into_iter().flatten() {
-            self.cancel(op);
+            self.queue.cancel(op, slot.fd.as_raw_fd());
         }
     }
 
@@ -236,9 +233,9 @@ impl Ring {
         completion: Completion,
         events: &mut Vec<Event>,
     ) {
-        let more = cqueue::more(completion.flags);
+        let more = completion.has_more;
         let len = completion.result.max(0).cast_unsigned();
-        let data = cqueue::buffer_select(completion.flags).map(|id| {
+        let data = completion.buffer.map(|id| {
             // SAFETY: the kernel names the buffer in this completion, which is handled once.
             unsafe { self.pool.take(id, len) }
         });
@@ -331,8 +328,11 @@ impl Ring {
         }
         let key = slot.key;
         if result.is_err() {
-            self.sockets.remove(socket);
+            self.remove_socket(socket);
         } else {
+            if let Some(outgoing) = slot.early_send.take() {
+                self.arm_send(socket, outgoing);
+            }
             self.arm_receive(socket);
         }
         events.push(Event::Connected { key, result: result.map(|()| SocketId(socket)) });
@@ -348,36 +348,39 @@ impl Ring {
         }
         let op = self.ops.insert(Op::Receive { socket });
         (receive.op, receive.is_multishot) = (Some(op), receive.allowance.is_none());
-        let fd = Fd(slot.fd.as_raw_fd());
-        let entry = match receive.allowance {
-            None => opcode::RecvMulti::new(fd, BUFFER_GROUP).build(),
-            // The kernel takes the smaller of this length and that of the buffer.
-            Some(bytes) => opcode::Recv::new(fd, std::ptr::null_mut(), bytes.min(1 << 30) as u32)
-                .buf_group(BUFFER_GROUP)
-                .build()
-                .flags(squeue::Flags::BUFFER_SELECT),
-        };
+        let limit_bytes = receive.allowance.map(|bytes| bytes.min(1 << 30) as u32);
         // SAFETY: the socket's slot keeps the descriptor open until the last completion. The
         // memory is picked by the kernel from the pool, which lives until all receives are done.
-        unsafe { self.queue.push(entry.user_data(op.to_bits())) };
+        unsafe { self.queue.push(op, slot.fd.as_raw_fd(), Request::Receive { limit_bytes }) };
     }
 
     fn arm_send(&mut self, socket: SlotId, mut outgoing: Box<Outgoing>) {
         let slot = self.sockets.get_mut(socket).expect("only called with a socket in place");
-        let entry = outgoing.entry(Fd(slot.fd.as_raw_fd()));
+        if slot.connecting.is_some() {
+            slot.early_send = Some(outgoing);
+            return;
+        }
+        let request = outgoing.request();
         let op = self.ops.insert(Op::Send { socket, outgoing });
         slot.sending = Some(op);
         // SAFETY: the operation owns the chunks, the list of pieces and, in a box, the header, and
         // the socket's slot keeps the descriptor open, all until the completion. Nothing gives
         // mutable access to them before.
-        unsafe { self.queue.push(entry.user_data(op.to_bits())) };
+        unsafe { self.queue.push(op, slot.fd.as_raw_fd(), request) };
     }
 
     fn finish_close(&mut self, socket: SlotId, events: &mut Vec<Event>) {
         if self.sockets.get(socket).is_some_and(|slot| slot.closing && slot.is_idle()) {
-            let slot = self.sockets.remove(socket).expect("it was there a moment ago");
-            events.push(Event::Closed { socket: SocketId(socket), key: slot.key });
+            let key = self.remove_socket(socket);
+            events.push(Event::Closed { socket: SocketId(socket), key });
         }
+    }
+
+    /// Closes the descriptor of a socket without operations. Returns its key.
+    fn remove_socket(&mut self, socket: SlotId) -> Key {
+        let slot = self.sockets.remove(socket).expect("only called with a socket in place");
+        self.queue.forget(slot.fd.as_raw_fd());
+        slot.key
     }
 
     /// Takes the result out of a finished send and keeps its memory.
@@ -429,17 +432,12 @@ impl Outgoing {
         self.sent_bytes == self.total_bytes
     }
 
-    /// The entry that sends the next window. It refers to memory of `self` and of the chunks.
-    fn entry(&mut self, fd: Fd) -> squeue::Entry {
+    /// The request that sends the next window. It refers to memory of `self` and of the chunks.
+    fn request(&mut self) -> Request {
         self.fill_window();
-        let flags = SEND_FLAGS;
-        if let [piece] = self.pieces[..] {
-            let len = u32::try_from(piece.iov_len).expect("a window is below 2^31 bytes");
-            return opcode::Send::new(fd, piece.iov_base.cast(), len).flags(flags).build();
-        }
         self.header.msg_iov = self.pieces.as_mut_ptr();
         self.header.msg_iovlen = self.pieces.len() as _;
-        opcode::SendMsg::new(fd, &raw const self.header).flags(flags.cast_unsigned()).build()
+        Request::Send { header: &raw const self.header }
     }
 
     fn fill_window(&mut self) {
@@ -506,6 +504,11 @@ mod tests {
     }
 
     /// What is received between `close` and its completion goes back to the pool.
+    fn has_completions(ring: &mut Ring) -> bool {
+        let crate::queue::Queue::Uring(uring) = &mut ring.queue else { panic!("no io_uring") };
+        uring.has_completions()
+    }
+
     #[test]
     fn buffers_of_closed_sockets_are_not_lost() {
         let mut ring = small();
@@ -514,8 +517,8 @@ mod tests {
         ring.receive(socket);
         assert!(turn(&mut ring).is_empty());
         theirs.write_all(&[1; 200]).expect("connected");
-        ring.queue.enter(1, None).expect("the ring works");
-        assert!(ring.queue.has_completions(), "the kernel has filled buffers");
+        ring.queue.enter(None).expect("the ring works");
+        assert!(has_completions(&mut ring), "the kernel has filled buffers");
         ring.close(socket);
         let events = turn(&mut ring);
         assert!(matches!(events[..], [Event::Closed { key: 1, .. }]), "{events:?}");
@@ -531,8 +534,8 @@ mod tests {
         ring.listen(1, listener);
         assert!(turn(&mut ring).is_empty());
         let mut peer = TcpStream::connect(addr).expect("listening");
-        ring.queue.enter(1, None).expect("the ring works");
-        assert!(ring.queue.has_completions(), "the kernel has accepted");
+        ring.queue.enter(None).expect("the ring works");
+        assert!(has_completions(&mut ring), "the kernel has accepted");
         drop(ring);
         peer.set_read_timeout(Some(std::time::Duration::from_secs(10))).expect("an option");
         assert_eq!(peer.read(&mut [0]).expect("closed in order"), 0);

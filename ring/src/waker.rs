@@ -25,7 +25,7 @@ pub struct Waker {
 #[derive(Debug)]
 struct Shared {
     state: AtomicU8,
-    /// An eventfd. It is written but never read: the ring's poll reacts to each write.
+    /// An eventfd. It is written but never read: both back ends react to each write.
     event: File,
 }
 

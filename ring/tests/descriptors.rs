@@ -5,7 +5,7 @@ use std::fs::File;
 use std::net::TcpStream;
 use std::time::Duration;
 
-use coracle_ring::{Event, Ring, RingConfig, listener, local_addr};
+use coracle_ring::{Backend, Event, Ring, RingConfig, listener, local_addr};
 
 fn wait_for_one(ring: &mut Ring) -> Event {
     let mut events = Vec::new();
@@ -25,8 +25,11 @@ fn accepting_goes_on_when_descriptors_are_back() {
     let limit = libc::rlimit { rlim_cur: 64, rlim_max: 64 };
     // SAFETY: the pointer names a valid value.
     assert_eq!(unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit) }, 0);
+    [Backend::IoUring, Backend::Epoll].into_iter().for_each(run_out_of_descriptors);
+}
 
-    let mut ring = Ring::new(RingConfig::default()).expect("io_uring works here");
+fn run_out_of_descriptors(backend: Backend) {
+    let mut ring = Ring::with_backend(RingConfig::default(), backend).expect("it works here");
     let fd = listener("127.0.0.1:0".parse().expect("an address"), false, 16).expect("loopback");
     let addr = local_addr(&fd).expect("bound");
     ring.listen(1, fd);

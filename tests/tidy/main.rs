@@ -425,7 +425,10 @@ fn tests_do_not_sleep() {
 fn planted_bugs() -> Vec<(String, String)> {
     let lists = sources().into_iter().filter(|path| path.ends_with("src/planted.rs"));
     let tables: String = lists.map(|list| read(&list)).collect();
-    let rows = tables.lines().filter_map(|line| line.strip_prefix("    ")?.split_once(" \""));
+    // `ring` has a plain enum, because it imports no crate with the macro.
+    let rows = tables.lines().filter_map(|line| line.strip_prefix("    "));
+    let rows =
+        rows.filter_map(|row| row.split_once(" \"").or(row.strip_suffix(',').map(|it| (it, it))));
     rows.filter(|(bug, _)| bug.starts_with(char::is_uppercase))
         .map(|(bug, rest)| (bug.to_owned(), rest.split('"').take(1).collect()))
         .collect()

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use coracle_driver::Loaded;
 use coracle_engine::PeerMessage;
 use coracle_raft::{Body, Drain, HardState, Message, NodeId, Ready};
-use coracle_ring::{Event, Ring, RingConfig, Waker};
+use coracle_ring::{Backend, Event, Ring, RingConfig, Waker};
 
 use self::applier::Applier;
 use self::changes::Changes;
@@ -66,8 +66,14 @@ pub(crate) struct Member<S: StateMachine> {
 
 impl<S: StateMachine> Member<S> {
     pub(crate) fn open(options: Options, state: Arc<State<S>>) -> Result<Self, Failure> {
-        let ring = Ring::new(RingConfig { entries: 256, ..RingConfig::default() });
-        let mut ring = ring.map_err(|error| Failure::system("set up io_uring", error))?;
+        let sizes = RingConfig { entries: 256, ..RingConfig::default() };
+        let ring = if options.tries_io_uring {
+            Ring::new(sizes)
+        } else {
+            Ring::with_backend(sizes, Backend::Epoll)
+        };
+        let mut ring = ring.map_err(|error| Failure::system("set up I/O", error))?;
+        tracing::info!("I/O goes through {}", ring.backend());
         let directory = Directory::lock(&options)?;
         let found = recovery::inspect(&directory, &options, &state)?;
         let mut network = Network::listen(&options, &mut ring)?;
@@ -172,7 +178,7 @@ impl<S: StateMachine> Member<S> {
     fn wait(&mut self, timeout: Duration, events: &mut Vec<Event>) -> Result<(), Failure> {
         let waited = self.ring.wait(Some(timeout), events);
         self.context.now = Instant::now();
-        waited.map_err(|error| Failure::system("wait for io_uring", error))
+        waited.map_err(|error| Failure::system("wait for I/O", error))
     }
 
     fn handle_event(&mut self, event: Event) -> Result<(), Failure> {

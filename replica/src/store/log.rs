@@ -1,4 +1,4 @@
-//! The write-ahead log: runs the log driver on io_uring and real files.
+//! The write-ahead log: runs the log driver on the ring and real files.
 
 use std::fs::File;
 use std::io;

@@ -23,7 +23,10 @@ impl Loop {
     }
 
     pub(crate) fn with(config: RingConfig) -> Self {
-        Self { ring: Ring::new(config).expect("io_uring works here"), events: VecDeque::new() }
+        Self {
+            ring: Ring::with_backend(config, super::BACKEND).expect("it works here"),
+            events: VecDeque::new(),
+        }
     }
 
     /// The next event, whatever it is.

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use coracle_ring::{AlignedBuf, Event};
 
-use crate::common::{Loop, pattern};
+use super::common::{Loop, pattern};
 
 /// Opened for direct I/O. The build's directory for temporary files is on a real disk, unlike
 /// the system's, perhaps.

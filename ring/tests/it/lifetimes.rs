@@ -6,9 +6,9 @@ use std::net::TcpStream;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
-use coracle_ring::{AlignedBuf, Chunk, Event};
+use coracle_ring::{AlignedBuf, Backend, Chunk, Event};
 
-use crate::common::{Loop, PATIENCE, connection, listening, owned, pattern};
+use super::common::{Loop, PATIENCE, connection, listening, owned, pattern};
 
 /// More than the kernel buffers for a peer that does not read.
 fn too_much() -> (Arc<[u8]>, Vec<Chunk>) {
@@ -123,7 +123,9 @@ fn dropping_the_ring_reaps_what_is_in_flight() {
     ring.ring.listen(3, listener);
     let (pipe, mut pipe_end) = std::io::pipe().expect("a pipe");
     let file = ring.ring.add_file(File::from(OwnedFd::from(pipe)));
-    ring.ring.read(file, 4, 0, AlignedBuf::zeroed(4096), 4096);
+    if super::BACKEND == Backend::IoUring {
+        ring.ring.read(file, 4, 0, AlignedBuf::zeroed(4096), 4096);
+    }
     let connected = ring.settle();
     assert!(connected.iter().all(|event| matches!(event, Event::Connected { .. })));
     // Accepted by the kernel for the ring, but not seen by it any more.
@@ -157,6 +159,10 @@ fn a_pending_read_keeps_its_buffer_and_descriptor() {
     let file = ring.ring.add_file(File::from(OwnedFd::from(pipe)));
     ring.ring.read(file, 1, 0, AlignedBuf::zeroed(4096), 4096);
     ring.ring.remove_file(file);
+    if super::BACKEND == Backend::Epoll {
+        let Event::Read { result: Err(error), .. } = ring.next() else { panic!("no pipes") };
+        return assert_eq!(error.kind(), ErrorKind::NotSeekable);
+    }
     assert!(ring.settle().is_empty());
     end.write_all(b"through the pipe").expect("a reader");
     match ring.next() {

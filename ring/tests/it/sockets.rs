@@ -8,7 +8,7 @@ use std::thread;
 
 use coracle_ring::{Chunk, Event, RingConfig, listener, local_addr, nodelay, peer_addr};
 
-use crate::common::{ANY_PORT, Loop, connection, listening, owned, pattern};
+use super::common::{ANY_PORT, Loop, connection, listening, owned, pattern};
 
 /// Two rings on two threads: accept, connect, send, receive, close on both sides.
 #[test]
@@ -467,4 +467,31 @@ fn a_limited_receive_leaves_the_rest_in_the_socket() {
     assert!(ring.settle().is_empty());
     ring.ring.receive(socket);
     assert_eq!(ring.receive_exactly(20_000), bytes[10_000..]);
+}
+
+/// With epoll both come as one event, and the short receive must not hide the end.
+#[test]
+fn the_last_bytes_and_the_end_may_arrive_together() {
+    let mut server = Loop::new();
+    let (socket, mut peer) = server.accepted(1);
+    server.ring.receive(socket);
+    assert!(server.settle().is_empty());
+    peer.write_all(b"bye").expect("connected");
+    drop(peer);
+    assert_eq!(server.receive_exactly(3), b"bye");
+    assert!(matches!(server.next(), Event::ReceiveClosed { result: Ok(()), .. }));
+}
+
+#[test]
+fn a_send_waits_for_its_connect() {
+    let (mut client, (listener, addr)) = (Loop::new(), listening(4));
+    let socket = client.ring.connect(1, addr);
+    client.ring.send(socket, owned(b"early"));
+    assert!(matches!(client.next(), Event::Connected { result: Ok(_), .. }));
+    assert!(matches!(client.next(), Event::Sent { bytes: 5, .. }));
+    drop(listener);
+    let socket = client.ring.connect(2, addr);
+    client.ring.send(socket, owned(b"early"));
+    assert!(matches!(client.next(), Event::Connected { result: Err(_), .. }));
+    assert!(client.settle().is_empty());
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use coracle_ring::{Chunk, Event, Ring, RingConfig, SocketId};
 
-use crate::common::{PATIENCE, connection, pattern};
+use super::common::{PATIENCE, connection, pattern};
 
 /// xorshift64*, so that a seed is the whole scenario on our side of the kernel.
 struct Dice(u64);
@@ -141,7 +141,7 @@ fn random_closes_pauses_and_sends_never_cross_sockets() {
         pattern.extend_from_within(..);
         pattern.extend_from_within(..);
         let mut world = World {
-            ring: Ring::new(config).expect("io_uring works here"),
+            ring: Ring::with_backend(config, super::BACKEND).expect("it works here"),
             dice: Dice(seed),
             ends: BTreeMap::new(),
             keys: BTreeMap::new(),

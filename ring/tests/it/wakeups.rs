@@ -8,11 +8,12 @@ use std::time::{Duration, Instant};
 
 use coracle_ring::{Event, Ring, RingConfig};
 
-use crate::common::{Loop, PATIENCE};
+use super::common::{Loop, PATIENCE};
 
 #[test]
 fn a_wake_from_another_thread_ends_a_wait_without_timeout() {
-    let mut ring = Ring::new(RingConfig::default()).expect("io_uring works here");
+    let mut ring =
+        Ring::with_backend(RingConfig::default(), super::BACKEND).expect("it works here");
     let waker = ring.waker();
     let (go, gone) = mpsc::channel();
     let thread = thread::spawn(move || {
@@ -55,13 +56,15 @@ fn ping_pong_between_two_rings_loses_no_wake() {
     let thread = thread::spawn({
         let turn = Arc::clone(&turn);
         move || {
-            let mut ring = Ring::new(RingConfig::default()).expect("io_uring works here");
+            let mut ring =
+                Ring::with_backend(RingConfig::default(), super::BACKEND).expect("it works here");
             to_main.send(ring.waker()).expect("the main thread lives");
             let other = from_main.recv().expect("the main thread lives");
             play(1, &mut ring, &other, &turn);
         }
     });
-    let mut ring = Ring::new(RingConfig::default()).expect("io_uring works here");
+    let mut ring =
+        Ring::with_backend(RingConfig::default(), super::BACKEND).expect("it works here");
     to_thread.send(ring.waker()).expect("the thread lives");
     let other = from_thread.recv().expect("the thread lives");
     play(0, &mut ring, &other, &turn);
@@ -87,7 +90,8 @@ fn wakes_coalesce() {
 
 #[test]
 fn timeouts_are_kept() {
-    let mut ring = Ring::new(RingConfig::default()).expect("io_uring works here");
+    let mut ring =
+        Ring::with_backend(RingConfig::default(), super::BACKEND).expect("it works here");
     let mut events = Vec::new();
     ring.poll(&mut events).expect("the ring works");
     for millis in [0, 1, 5, 20] {
