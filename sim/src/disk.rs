@@ -336,6 +336,11 @@ impl Disk for SimDisk {
         self.mem.sync_data(file)
     }
 
+    fn sync_for_recovery(&self, name: &str) -> io::Result<()> {
+        // A death here would be the same as one before the start.
+        self.mem.sync_for_recovery(name)
+    }
+
     fn map(&self, name: &str) -> io::Result<MemMap> {
         self.mem.map(name)
     }

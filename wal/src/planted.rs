@@ -54,4 +54,7 @@ coracle_raft::planted_bugs! {
     IncarnationNotRestated "incarnation-not-restated"
         "The start of a segment repeats terms and votes without their incarnations \
          (docs/internals/wal-format.md).";
+    RecoveryWithoutSync "recovery-without-sync"
+        "Recovery takes what a killed process has written and not synced for durable \
+         (docs/internals/wal-format.md).";
 }

@@ -107,6 +107,15 @@ pub trait Disk: Clone + Send + 'static {
     /// it has dropped.
     fn sync_data(&self, file: &Self::File) -> io::Result<()>;
 
+    /// Makes sure that reads of a file show only what is durable. A process that was killed between
+    /// a write and its sync leaves bytes that can be read until the power fails.
+    ///
+    /// # Errors
+    /// Any I/O error.
+    fn sync_for_recovery(&self, name: &str) -> io::Result<()> {
+        self.sync_data(&self.open(name)?)
+    }
+
     /// Memory-maps a file that is never written again.
     ///
     /// Read a range with [`Disk::read_at`] before accessing it through the map: an I/O error on a

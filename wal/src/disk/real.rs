@@ -53,6 +53,7 @@ pub enum OpenError {
 }
 
 const PROBE_NAME: &str = "probe.tmp";
+const ASSUMED_FREE_BYTES: u64 = 1 << 40;
 
 impl RealDisk {
     /// Opens the directory, creates it if it is missing, and probes it with a write and a read. A
@@ -212,6 +213,15 @@ impl Disk for RealDisk {
         file.sync_data()
     }
 
+    fn sync_for_recovery(&self, name: &str) -> io::Result<()> {
+        let file = Disk::open(self, name)?;
+        file.sync_data()?;
+        // After a failed sync, the page cache keeps as clean what never reached the disk. A sandbox
+        // may lack this call.
+        let _ = rustix::fs::fadvise(&*file, 0, None, rustix::fs::Advice::DontNeed);
+        Ok(())
+    }
+
     #[expect(unsafe_code, reason = "a map is sound only while its file does not change")]
     fn map(&self, name: &str) -> io::Result<FileMap> {
         let file = File::open(self.dir.join(name))?;
@@ -248,7 +258,10 @@ impl Disk for RealDisk {
 
     fn available_bytes(&self) -> io::Result<Option<u64>> {
         let stat = rustix::fs::statvfs(&*self.dir)?;
-        Ok(Some(stat.f_bavail.saturating_mul(stat.f_frsize)))
+        // ramfs and some FUSE file systems report no size at all. Only a refusal tells that they
+        // are full, and with `None` nothing would ever tell that it is over.
+        let free_bytes = stat.f_bavail.saturating_mul(stat.f_frsize);
+        Ok(Some(if stat.f_blocks == 0 { ASSUMED_FREE_BYTES } else { free_bytes }))
     }
 
     fn display(&self, name: &str) -> String {

@@ -93,6 +93,8 @@ pub struct Wal<D: Disk> {
     released: Vec<SegmentId>,
     /// Number of segments to prepare ahead of use.
     spares_wanted: usize,
+    /// See [`Wal::start_small`]; 0 without it.
+    short_segment_bytes: u64,
     /// Retired files are kept as long as the log has at most this many files.
     files_kept: usize,
     /// Whether a new file is created only if no segment is ready.
@@ -178,6 +180,7 @@ impl<D: Disk> Wal<D> {
             retired: recovered.retired,
             released: Vec::new(),
             spares_wanted: options.spare_max,
+            short_segment_bytes: 0,
             files_kept: 0,
             is_saving_space: false,
             task_running: false,

@@ -51,7 +51,7 @@ pub(crate) struct Retired<F> {
     pub(crate) segment: Option<SegmentId>,
     pub(crate) _file: Option<F>,
     pub(crate) file_bytes: u64,
-    /// Whether it may become a new segment.
+    /// Whether it may become a new segment of its length.
     pub(crate) reusable: bool,
 }
 

@@ -6,12 +6,12 @@ use coracle_raft::{BatchSeq, GroupId};
 
 use super::batch::DurableEffect;
 use super::groups::Before;
-use super::segment::{Job, Retired, SegmentDone, SegmentTask};
+use super::segment::{Job, Retired, Segment, SegmentDone, SegmentTask};
 use super::{Release, Wal};
 use crate::disk::{is_full, is_out_of_descriptors};
 use crate::format::{BLOCK_BYTES, Lsn, SegmentId};
 use crate::planted::{Bug, planted};
-use crate::{Disk, WalError};
+use crate::{Disk, Options, WalError};
 
 impl<D: Disk> Wal<D> {
     /// Blocking file work for another thread, see [`SegmentTask`]; its result goes to
@@ -29,44 +29,75 @@ impl<D: Disk> Wal<D> {
 
     /// Segments that are ready and not yet in use.
     pub fn spare_count(&self) -> usize {
-        let ahead = self
-            .segments
-            .iter()
-            .rev()
-            .take_while(|segment| Some(SegmentId::new(segment.header.number)) > self.active);
-        ahead.filter(|segment| segment.file.is_some()).count()
+        self.spares().count()
+    }
+
+    fn spares(&self) -> impl Iterator<Item = &Segment<D::File>> {
+        let is_ahead =
+            |it: &&Segment<D::File>| Some(SegmentId::new(it.header.number)) > self.active;
+        self.segments.iter().rev().take_while(is_ahead).filter(|segment| segment.file.is_some())
+    }
+
+    /// Lets a nearly empty log make segments of `segment_bytes`, if those of the options are
+    /// longer. Once it holds a quarter of that, it prepares full-size ones, early enough for a
+    /// sudden load. Call it before the first append.
+    ///
+    /// # Panics
+    /// If the options would be invalid with this size.
+    pub fn start_small(&mut self, segment_bytes: u64) {
+        if segment_bytes < self.options.segment_bytes {
+            let checked = Options { segment_bytes, ..self.options.clone() }.validate();
+            assert!(checked.is_ok(), "short segments: {checked:?}");
+            self.short_segment_bytes = segment_bytes;
+        }
+    }
+
+    /// The length of the next segment that is planned. A record that is too long for a short one
+    /// skips it, which counts as content.
+    pub(super) fn new_segment_bytes(&self) -> u64 {
+        let (short, full) = (self.short_segment_bytes, self.options.segment_bytes);
+        let in_log = self.segments.iter().rev().map(|segment| segment.file_bytes);
+        let mut lengths = in_log.chain(self.retired.iter().map(|old| old.file_bytes));
+        let is_small = lengths.all(|bytes| bytes <= short)
+            && self.bytes_from(0).saturating_sub(self.remaining()) < short / 4;
+        if is_small { short } else { full }
     }
 
     fn wanted_job(&mut self) -> Option<Job> {
-        let wanted = self.spare_count() < self.spares_wanted;
+        let new_bytes = self.new_segment_bytes();
+        let wanted = self.spares().filter(|spare| spare.file_bytes >= new_bytes).count()
+            < self.spares_wanted;
+        // Files are made in order, so those that are missing are the last ones.
+        let planned = self.segments.iter().rev().take_while(|segment| segment.file.is_none());
+        let planned = planned.last().map(|segment| segment.header);
         let old = self.retired.front();
+        // Without any spare a short file must do, because the disk may be full.
+        let is_short = |&bytes: &u64| bytes == self.short_segment_bytes && self.spare_count() == 0;
+        let makeshift = old.map(|old| old.file_bytes).filter(|&bytes| bytes > 0).filter(is_short);
+        let next_bytes = planned.map(|it| it.segment_bytes).or(makeshift).unwrap_or(new_bytes);
         // Some old files are kept to become new segments. Those that cannot are removed at once.
         let files = self.segments.len() + self.retired.len();
         let many = self.retired.len() > self.options.spare_max && files > self.files_kept;
-        if let Some(old) = old.filter(|old| !old.reusable || many) {
+        if let Some(old) = old.filter(|old| !old.reusable || old.file_bytes != next_bytes || many) {
             return Some(Job::Remove { name: old.name.clone() });
         }
         if !wanted || (self.is_saving_space && old.is_none() && self.spare_count() > 0) {
             return None;
         }
         let recycle = old.map(|old| old.name.clone());
-        let planned = self.segments.iter().find(|segment| segment.file.is_none());
-        let header = match planned {
-            Some(segment) => segment.header,
-            None => self.plan_segment(),
-        };
+        let header = planned.unwrap_or_else(|| self.plan_segment(next_bytes));
         Some(Job::Prepare { header, recycle })
     }
 
     /// Sets the number of segments that are prepared ahead of use, at least
-    /// [`Options::spare_max`](crate::Options::spare_max). With enough of them, the log need not
+    /// [`Options::spare_max`]. With enough of them, the log need not
     /// create files under load.
     pub fn keep_ready(&mut self, count: usize) {
         self.spares_wanted = count.max(self.options.spare_max);
     }
 
     /// Keeps unneeded files, to become new segments, as long as the log has at most `count` files
-    /// in all. Without this call it keeps [`Options::spare_max`](crate::Options::spare_max) of
+    /// in all. Without this call it keeps [`Options::spare_max`] of
     /// them.
     ///
     /// Segments are released many at a time and used up one by one, and a file that is kept need
@@ -84,8 +115,9 @@ impl<D: Disk> Wal<D> {
     /// Bytes that can be written without allocating disk space: into prepared segments, and into
     /// files that can be recycled.
     pub fn reserved_bytes(&self) -> u64 {
-        let reusable = self.retired.iter().filter(|retired| retired.reusable).count() as u64;
-        self.free_bytes() + reusable * (self.options.segment_bytes - BLOCK_BYTES as u64)
+        let bytes = self.new_segment_bytes();
+        let reusable = self.retired.iter().filter(|old| old.reusable && old.file_bytes == bytes);
+        self.free_bytes() + reusable.count() as u64 * (bytes - BLOCK_BYTES as u64)
     }
 
     /// Whether a new file is being created, which gradually consumes disk space.
@@ -304,7 +336,7 @@ impl<D: Disk> Wal<D> {
             self.retired.push_back(Retired {
                 name: id.file_name(),
                 segment: Some(id),
-                reusable: segment.file_bytes == self.options.segment_bytes,
+                reusable: true,
                 file_bytes: segment.file_bytes,
                 _file: segment.file,
             });

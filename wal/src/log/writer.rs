@@ -370,7 +370,7 @@ impl<D: Disk> Wal<D> {
             |active| active.number() + 1,
         );
         if next == self.next_number {
-            self.plan_segment();
+            self.plan_segment(self.new_segment_bytes());
         }
         let id = SegmentId::new(next);
         self.active = Some(id);
@@ -396,13 +396,13 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Adds a segment at the end. Its salt is fixed here; its file is made later.
-    pub(super) fn plan_segment(&mut self) -> SegmentHeader {
+    pub(super) fn plan_segment(&mut self, segment_bytes: u64) -> SegmentHeader {
         let header = SegmentHeader {
             identity: self.options.identity,
             number: self.next_number,
             salt: self.salts.next(),
             first_lsn: self.next_first_lsn,
-            segment_bytes: self.options.segment_bytes,
+            segment_bytes,
         };
         self.next_number += 1;
         self.next_first_lsn = self.next_first_lsn.plus(header.segment_bytes);

@@ -72,6 +72,7 @@ pub fn recover_into<D: Disk>(
     visitor: &mut dyn Visitor,
 ) -> Result<(Wal<D>, RecoveryReport), RecoverError> {
     options.validate()?;
+    repair::sync_segments(&disk)?;
     let mut report = RecoveryReport::default();
     let mut reader = reader::Reader::new(&disk, options.recovery_headers_max);
     let mut survey = log_start::survey(&mut reader, Some(options.identity), &mut report)?;

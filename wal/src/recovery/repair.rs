@@ -1,4 +1,5 @@
 //! Recovery step 4: cleans up the files, truncates a torn tail, and opens the log for writing.
+//! Also the sync before step 1, which an inspection leaves out too.
 
 use std::collections::VecDeque;
 
@@ -9,11 +10,23 @@ use super::survey::{SegmentFile, Span, SpanKind, Survey};
 use crate::disk::{TEMPORARY_SUFFIX, write_all};
 use crate::format::{BLOCK_BYTES, BatchHeader, Lsn, SegmentHeader, SegmentId, aligned};
 use crate::log::{HeaderCopies, Recovered, Retired, Segment};
+use crate::planted::{Bug, planted};
 use crate::{Disk, Options, RecoverError, Wal, WalError};
 
 /// Added to the sequence number of a group that lost records: the gap stays visible in the log, so
 /// that later records do not make the group look undamaged.
 const SEQ_JUMP: u64 = 1 << 32;
+
+/// Makes durable what recovery is about to read: its records will be acknowledged, and later
+/// segments will build on them. Which segments it replays is known only from their bytes.
+pub(super) fn sync_segments<D: Disk>(disk: &D) -> Result<(), RecoverError> {
+    for name in disk.list().map_err(io(disk, "", "list"))? {
+        if SegmentId::of_file_name(&name).is_some() && !planted(Bug::RecoveryWithoutSync) {
+            disk.sync_for_recovery(&name).map_err(io(disk, &name, "sync"))?;
+        }
+    }
+    Ok(())
+}
 
 /// Whether the part of the log that counts records the watermark itself. If not, a torn write may
 /// be the only proof that a bad batch before it is damage and not another torn write: without it,
@@ -43,7 +56,7 @@ pub(super) fn open<D: Disk>(
     report: &mut RecoveryReport,
 ) -> Result<Wal<D>, RecoverError> {
     let kept = kept_segments(survey);
-    let retired = clear(&disk, &options, survey, kept, report)?;
+    let retired = clear(&disk, survey, kept, report)?;
     let mut segments = VecDeque::with_capacity(kept);
     for file in &survey.segments[..kept] {
         segments.push_back(open_segment(&disk, &options, file)?);
@@ -170,7 +183,6 @@ fn io<D: Disk>(
 /// reuse.
 fn clear<D: Disk>(
     disk: &D,
-    options: &Options,
     survey: &Survey,
     kept: usize,
     report: &mut RecoveryReport,
@@ -193,7 +205,7 @@ fn clear<D: Disk>(
             _file: None,
             file_bytes: file.file_bytes,
             // If the header cannot be read, the sectors may be bad and damage the next one too.
-            reusable: file.file_bytes == options.segment_bytes && file.header.is_some(),
+            reusable: file.header.is_some(),
         });
     }
     disk.sync_dir().map_err(io(disk, "", "sync"))?;

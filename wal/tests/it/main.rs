@@ -11,5 +11,6 @@ mod random;
 mod recovery;
 #[path = "../../../tests/e2e/common/skip.rs"]
 mod skip;
+mod small;
 mod values;
 mod writer;

@@ -218,6 +218,26 @@ fn an_old_value_rots() {
     assert!(matches!(read, Err(LoadError::Damaged { .. })), "{read:?}");
 }
 
+/// A process is killed between the last write of a segment and its sync, so nothing is truncated.
+/// What the next process recovers must survive the loss of power.
+fn power_fails_after_a_restart() {
+    let mut rig = Rig::new();
+    for at in 1.. {
+        rig.append(&[entry(1, 1, at, 100)]);
+        let op = rig.wal.next_write().expect("a batch is open");
+        if op.offset + op.len as u64 == options().segment_bytes {
+            let file = rig.wal.file(op.segment).expect("it is open");
+            rig.disk.write_at(file, op.offset, &op.buffer[..op.len]).expect("it fits");
+            break;
+        }
+        rig.write(&op);
+        rig.done(op);
+    }
+    let restarted = Rig::reopen(&rig.disk);
+    common::lose_everything(&restarted.disk);
+    assert_eq!(Rig::reopen(&restarted.disk).recovered.len(), restarted.recovered.len());
+}
+
 #[test]
 fn scenarios_find_planted_bugs() {
     let cases: &[(Bug, fn())] = &[
@@ -237,6 +257,7 @@ fn scenarios_find_planted_bugs() {
         (Bug::LogStartTooLate, the_log_starts_later),
         (Bug::ValuesRetiredTooEarly, an_old_value_is_needed),
         (Bug::ValueReadUnchecked, an_old_value_rots),
+        (Bug::RecoveryWithoutSync, power_fails_after_a_restart),
     ];
     for &(bug, scenario) in cases {
         assert!(is_found(bug, scenario), "{} is not found", bug.name());

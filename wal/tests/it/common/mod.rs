@@ -185,12 +185,21 @@ impl Rig {
     }
 
     pub fn open(disk: MemDisk, options: Options) -> Result<Self, RecoverError> {
+        Self::open_small(disk, options, u64::MAX)
+    }
+
+    pub fn open_small(
+        disk: MemDisk,
+        options: Options,
+        short_bytes: u64,
+    ) -> Result<Self, RecoverError> {
         let looked_at = Collected::of(&disk.fork(), &options);
         let mut found =
             Collected { wants: |location| location.get() / 8 % 3 > 0, ..Collected::default() };
         let (mut wal, report) = recover_into(disk.clone(), options, &mut found)?;
         found.check(&report, looked_at);
         let Collected { records: recovered, locations: recovered_locations, .. } = found;
+        wal.start_small(short_bytes);
         wal.prepare_segments().expect("the disk has room");
         let (locations, batch, values_free) = (Vec::new(), 0, true);
         Ok(Self {
