@@ -16,12 +16,14 @@ mod console;
 mod ctl;
 mod demo;
 mod interrupt;
+mod like_redis;
 mod reference;
 mod reserved_keys;
 mod run_node;
 mod text;
 
 use std::ffi::OsString;
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::parser::ValueSource;
@@ -85,7 +87,13 @@ struct Node {
 #[derive(Subcommand)]
 enum NodeAction {
     /// Print the effective configuration and where each value came from
-    CheckConfig(CheckConfig),
+    CheckConfig(Box<CheckConfig>),
+    /// Exit with status 0 if the node in this container serves, and otherwise with 1
+    Health {
+        /// The setting `health_socket` of that node
+        #[arg(long, env = "CORACLE_HEALTH_SOCKET", value_name = "FILE")]
+        health_socket: PathBuf,
+    },
 }
 
 #[derive(Args)]
@@ -107,6 +115,13 @@ pub fn run() -> ExitCode {
             return run_load([rest, &["--help".into()]].concat());
         }
         _ => {}
+    }
+    let is_implied = match like_redis::imply_node(&mut words) {
+        Ok(is_implied) => is_implied,
+        Err(fatal) => return fatal.report(),
+    };
+    if words.get(1).is_some_and(|word| word != "node") {
+        interrupt::end_on_signals();
     }
     if words.get(1).is_some_and(|word| word == "ctl") {
         let rest = words.split_off(2);
@@ -135,7 +150,8 @@ pub fn run() -> ExitCode {
         config::misspelt(names, &variables(&Cli::command()))
     };
     let result = match cli.command {
-        Command::Node(Node { action: None, flags, exit_with_parent }) => {
+        Command::Node(Node { action: None, mut flags, exit_with_parent }) => {
+            flags.is_implied = is_implied;
             if exit_with_parent {
                 stop_with_parent();
             }
@@ -150,6 +166,9 @@ pub fn run() -> ExitCode {
                 }
                 ExitCode::SUCCESS
             })
+        }
+        Command::Node(Node { action: Some(NodeAction::Health { health_socket }), .. }) => {
+            coracle_server::check_health(&health_socket).map(|()| ExitCode::SUCCESS)
         }
         Command::Cli(args) => cli::run(args),
         Command::Ctl(args) => ctl::run(args),

@@ -63,7 +63,15 @@ impl Dialer {
     /// # Errors
     /// If a file cannot be used.
     pub fn pinned(self, certificate: &Path, access: &Access) -> Result<Self, FileError> {
-        let tls = Connector::new(&Authorities::pin(certificate)?, identity(access)?.as_ref());
+        self.trusting(&Authorities::pin(certificate)?, access)
+    }
+
+    /// The same with TLS, and with these authorities in place of those of `access`.
+    ///
+    /// # Errors
+    /// If a file cannot be used.
+    pub fn trusting(self, authorities: &Authorities, access: &Access) -> Result<Self, FileError> {
+        let tls = Connector::new(authorities, identity(access)?.as_ref());
         Ok(Self { tls: Some(tls), ..self })
     }
 

@@ -12,13 +12,12 @@ use coracle_setup::config::ByteSize;
 use coracle_setup::fatal::Fatal;
 use serde_json::json;
 use signal_hook::consts::{SIGINT, SIGTERM};
-use signal_hook::iterator::Signals;
-use signal_hook::low_level::emulate_default_handler;
 
 use super::flags::Common;
 use super::list::{and_users, summary_json};
 use super::screen::Screen;
 use crate::cli::style::{report, say};
+use crate::interrupt::{die_of, take_over};
 use crate::text::{counted, line, size};
 
 /// Time between two attempts of `--every` at a target that has another writer.
@@ -98,16 +97,15 @@ pub(super) fn run(common: &Common, args: &CreateArgs) -> Result<(), Fatal> {
 
 /// Makes SIGTERM and Ctrl-C release the lock of the target before they end the process.
 fn release_on_signal(target: Arc<Target>) -> Result<(), Fatal> {
-    let mut signals = Signals::new([SIGTERM, SIGINT])
-        .map_err(|error| Fatal::failed("cannot handle signals", error.to_string(), ""))?;
+    let mut signals = take_over(&[SIGTERM, SIGINT])?;
     thread::spawn(move || {
         let Some(signal) = signals.forever().next() else { return };
         thread::spawn(move || {
             target.stop_writing();
-            let _ = emulate_default_handler(signal);
+            die_of(signal);
         });
         thread::sleep(RELEASE_TIMEOUT);
-        let _ = emulate_default_handler(signal);
+        die_of(signal);
     });
     Ok(())
 }

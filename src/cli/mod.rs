@@ -4,6 +4,7 @@
 //! as an empty line; on a terminal as `(nil)`, lists are numbered, and control characters are
 //! escaped.
 
+mod connection;
 pub(crate) mod help;
 mod hints;
 mod prompt;
@@ -19,7 +20,7 @@ use std::process::ExitCode;
 
 use clap::{ArgAction, Args};
 use coracle_dial::{
-    Access, Client, ClientError, Dialer, Resend, endpoint, split_endpoint, without_passwords,
+    Access, Client, ClientError, Resend, endpoint, split_endpoint, without_passwords,
 };
 use coracle_engine::Reply;
 use coracle_engine::command::{CommandId, SPECS, lookup};
@@ -55,6 +56,8 @@ pub(crate) struct CliArgs {
     command: Vec<OsString>,
     #[command(flatten)]
     access: Access,
+    #[command(flatten)]
+    connection: connection::ConnectionFlags,
 }
 
 impl CliArgs {
@@ -79,7 +82,7 @@ pub(crate) fn run(args: CliArgs) -> Result<ExitCode, Fatal> {
         return Err(Fatal::usage(
             format!("there is no flag {flag}"),
             "no command begins with a hyphen",
-            "`coracle cli --help` lists the flags; a password comes from --requirepass-file",
+            connection::advice(&flag),
         ));
     }
     // As a command or a host it would be sent or shown, with its password.
@@ -87,7 +90,7 @@ pub(crate) fn run(args: CliArgs) -> Result<ExitCode, Fatal> {
     if first.as_deref().into_iter().chain(args.host.as_deref()).any(|word| word.contains("://")) {
         return Err(Fatal::usage("a URL is neither a command nor a host", "", "put -u before it"));
     }
-    let mut client = Client::new(args.endpoints(), Dialer::new(&args.access)?.for_prompt());
+    let mut client = args.connection.client(args.endpoints(), &args.access)?;
     client.set_database(args.database.or(args.access.database).unwrap_or(0));
     client.connect().map_err(|error| unreachable(&error))?;
     if !args.command.is_empty() {

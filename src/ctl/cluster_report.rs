@@ -18,6 +18,8 @@ pub(crate) struct ClusterReport {
     pub(super) answers: BTreeMap<u32, Answer>,
     /// The conditions of the nodes that are up.
     pub(super) conditions: BTreeMap<u32, Condition>,
+    /// The endpoints of the nodes that do not answer at their own addresses.
+    pub(super) detours: BTreeMap<u32, String>,
     leaders: BTreeMap<u32, Leader>,
 }
 
@@ -26,6 +28,8 @@ pub(crate) struct ClusterReport {
 pub(super) struct Condition {
     /// The state that its `/health` reports. Older versions do not tell it.
     pub(super) health: Option<String>,
+    /// `io_uring` or `epoll`. Older versions do not tell it.
+    pub(super) io: Option<String>,
     /// The nodes that one of its cores does not reach.
     pub(super) unreachable: BTreeSet<u32>,
     /// The version of the users that it has; 0 without stored users.
@@ -41,6 +45,8 @@ impl Condition {
         for (name, value) in info.fields() {
             if name == "coracle_health" {
                 self.health = Some(value.to_owned());
+            } else if name == "coracle_io" {
+                self.io = Some(value.to_owned());
             } else if name == "coracle_users_version" {
                 self.users_version = value.parse().ok();
             } else if name == "coracle_last_backup_time_ms" {
@@ -92,16 +98,28 @@ pub(super) struct Shard {
 
 impl ClusterReport {
     pub(super) fn new(configuration: Configuration, answers: BTreeMap<u32, Answer>) -> Self {
-        let mut leaders = BTreeMap::<u32, Leader>::new();
-        for &CoreReport { node, configuration, ref led, .. } in answers.values().flatten().flatten()
-        {
-            for report in led.iter().cloned() {
-                if leaders.get(&report.shard).is_none_or(|other| other.report.term < report.term) {
-                    leaders.insert(report.shard, Leader { node, configuration, report });
-                }
-            }
-        }
-        Self { configuration, is_confirmed: false, answers, conditions: BTreeMap::new(), leaders }
+        let (leaders, (conditions, detours)) = (leaders(&answers), Default::default());
+        Self { configuration, is_confirmed: false, answers, conditions, detours, leaders }
+    }
+
+    /// Adds a node that has answered only at another endpoint than its own.
+    pub(super) fn add_through(
+        &mut self,
+        at: &str,
+        id: u32,
+        reports: Vec<CoreReport>,
+        condition: Condition,
+    ) {
+        self.answers.insert(id, Ok(reports));
+        self.conditions.insert(id, condition);
+        self.detours.insert(id, at.to_owned());
+        self.leaders = leaders(&self.answers);
+    }
+
+    /// Whether a node runs for all that is known, but this machine is outside of its network.
+    pub(super) fn is_out_of_reach(&self, id: u32) -> bool {
+        let reaches = |by| self.conditions.get(by).is_some_and(|it| !it.unreachable.contains(&id));
+        !self.is_up(id) && self.detours.keys().any(reaches)
     }
 
     pub(super) const fn controller(&self) -> u32 {
@@ -237,12 +255,18 @@ impl ClusterReport {
     fn problems(&self, shard: u32, target: &[u32]) -> Vec<String> {
         let down = |ids: &[u32]| -> Vec<String> {
             ids.iter()
-                .filter(|&&id| !self.is_up(id))
+                .filter(|&&id| !self.is_up(id) && !self.is_out_of_reach(id))
                 .map(|id| format!("node {id} is down"))
                 .collect()
         };
         let Some(Leader { node: leader, report, .. }) = self.leader(shard) else {
-            let why = if self.has_majority(target) { "no leader" } else { "no majority" };
+            let why = if target.iter().any(|&id| self.is_out_of_reach(id)) {
+                "no leader within reach of this machine"
+            } else if self.has_majority(target) {
+                "no leader"
+            } else {
+                "no majority"
+            };
             return [vec![why.to_owned()], down(target)].concat();
         };
         let mut problems = down(&report.voters);
@@ -250,10 +274,10 @@ impl ClusterReport {
         let rebuilt =
             report.voters.iter().filter(|&&id| !report.is_moving && self.is_filling(id, shard));
         problems.extend(rebuilt.map(|id| format!("node {id} is rebuilding its replica")));
-        let behind = report
-            .voters
-            .iter()
-            .filter(|&&id| self.is_catching_up(id) && !self.is_filling(id, shard));
+        // A sole voter has nobody to catch up with, whatever its node says just after a start.
+        let behind = report.voters.iter().filter(|&&id| {
+            report.voters.len() > 1 && self.is_catching_up(id) && !self.is_filling(id, shard)
+        });
         problems.extend(behind.map(|id| format!("node {id} is catching up")));
         // Every node forwards commands to the leader, and any voter may be the next one.
         let is_needed = |ends: &[u32; 2]| {
@@ -280,6 +304,19 @@ impl ClusterReport {
         }
         problems
     }
+}
+
+/// The leader of each shard with the highest term.
+fn leaders(answers: &BTreeMap<u32, Answer>) -> BTreeMap<u32, Leader> {
+    let mut leaders = BTreeMap::<u32, Leader>::new();
+    for &CoreReport { node, configuration, ref led, .. } in answers.values().flatten().flatten() {
+        for report in led.iter().cloned() {
+            if leaders.get(&report.shard).is_none_or(|other| other.report.term < report.term) {
+                leaders.insert(report.shard, Leader { node, configuration, report });
+            }
+        }
+    }
+    leaders
 }
 
 /// The nodes that are to hold a shard or the controller.

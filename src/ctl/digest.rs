@@ -157,7 +157,8 @@ fn call(client: &mut Client, args: &[&[u8]]) -> Result<Reply, Fatal> {
             Exit::Failed,
             "cannot ask the cluster",
             error.to_string(),
-            "name a node that runs with --addr, or set CORACLE_ENDPOINTS",
+            "name a node that runs with --addr, or set CORACLE_ENDPOINTS; this command also needs \
+             the nodes' own addresses, so a published port is not enough",
         )),
     }
 }

@@ -15,7 +15,7 @@ use coracle_dial::{Client, ClientError, Dialer, Info, Resend, Timeouts};
 use coracle_engine::Reply;
 use coracle_setup::error_kind::{ErrorDetail, ErrorKind};
 use coracle_setup::fatal::{Exit, Fatal};
-use coracle_setup::membership::Candidate;
+use coracle_setup::membership::{Candidate, is_unfinished};
 use serde_json::json;
 
 use super::cluster_report::Shard;
@@ -79,9 +79,10 @@ pub(super) fn run(remote: &mut Remote, args: &InitArgs, json: bool) -> Result<Ex
         if start.elapsed().as_secs() >= args.timeout || !wait.goes_on() {
             return Err(delay);
         }
-        if start.elapsed() >= QUIET_MAX && delay.cause != told {
-            say(&format!("warning: still waiting; {}", delay.cause));
-            told = delay.cause;
+        let reason = if delay.cause.is_empty() { delay.what } else { delay.cause };
+        if start.elapsed() >= QUIET_MAX && reason != told {
+            say(&format!("warning: still waiting; {reason}"));
+            told = reason;
         }
         thread::sleep(PAUSE);
     };
@@ -117,7 +118,7 @@ impl Init<'_> {
         // The other endpoints may still wait, and would answer with errors.
         *self.remote = self.remote.at(at);
         let mut configuration = self.remote.known()?;
-        if !is_new(&configuration) {
+        if !is_unfinished(&configuration) {
             return Ok(Step::Done(Box::new(configuration)));
         }
         let listed: BTreeSet<_> = self.given.iter().chain(&member.join).cloned().collect();
@@ -148,7 +149,7 @@ impl Init<'_> {
     fn add(&mut self, before: Configuration, ids: &BTreeSet<u32>) -> Result<Step, Fatal> {
         let mut spares = in_state(&before, NodeState::Spare);
         spares.retain(|id| ids.contains(id));
-        if spares.is_empty() || !is_new(&before) {
+        if spares.is_empty() || !is_unfinished(&before) {
             return Ok(Step::Done(Box::new(before)));
         }
         let next = before.changed(&Change::Add(spares.clone()));
@@ -284,25 +285,14 @@ fn look(mut client: Client) -> Result<Seen, Fatal> {
     })
 }
 
-/// Whether a sole founder is the only node that has ever been in use. In any other cluster, an
-/// operator has decided which nodes are spares.
-fn is_new(configuration: &Configuration) -> bool {
-    let is_first = |id: &u32| configuration.founders.data == [*id];
-    configuration.removed.is_empty()
-        && !configuration.has_manual_sets
-        && configuration
-            .nodes
-            .iter()
-            .all(|(id, node)| is_first(id) || node.state == NodeState::Spare)
-}
-
 /// Whether the nodes that another run has added are still getting their replicas.
 fn is_growing(remote: &mut Remote, configuration: &Configuration) -> Result<bool, Fatal> {
     let cluster = remote.poll_nodes(configuration)?;
     let groups: Vec<_> = (0..=cluster.controller()).map(|shard| cluster.shard(shard)).collect();
     let is_short = |it: &Shard| it.leader.is_some() && it.voters.len() < it.target.len().min(3);
-    let was_new =
-        || remote.read(configuration.number - 1).is_ok_and(|it| it.as_ref().is_some_and(is_new));
+    let was_new = || {
+        remote.read(configuration.number - 1).is_ok_and(|it| it.as_ref().is_some_and(is_unfinished))
+    };
     Ok(groups.iter().any(is_short) || (groups.iter().any(|it| it.phase.is_some()) && was_new()))
 }
 

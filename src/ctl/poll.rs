@@ -5,10 +5,13 @@ use std::thread;
 
 use coracle_control::{Configuration, CoreReport, Node};
 use coracle_dial::error_kind::ErrorKind;
-use coracle_dial::{Info, Pool, endpoint};
+use coracle_dial::{Dialer, Info, Pool, endpoint};
 use coracle_engine::Reply;
 
 use super::cluster_report::{Answer, ClusterReport, Condition};
+
+/// Connections to a plain port for each core, until all have answered. The kernel picks at random.
+const ATTEMPTS_PER_CORE: usize = 16;
 
 /// Polls all nodes in parallel, so that those that hang cause one delay and not one each.
 ///
@@ -40,6 +43,32 @@ pub(crate) fn poll(pool: &Pool, configuration: &Configuration) -> Result<Cluster
     conditions.retain(|&id, _| cluster.is_up(id));
     cluster.conditions = conditions;
     Ok(cluster)
+}
+
+/// Polls the node behind `at`, if it has not answered at its own address: `at` may be a published
+/// or forwarded port.
+pub(super) fn poll_through(at: &str, dialer: &Dialer, cluster: &mut ClusterReport) {
+    let (cores, cluster_id) =
+        (usize::from(cluster.configuration.cores), cluster.configuration.cluster_id);
+    let mut found = BTreeMap::<u32, (BTreeMap<u16, CoreReport>, Condition)>::new();
+    for _ in 0..cores * ATTEMPTS_PER_CORE {
+        let pool = Pool::new(dialer.clone());
+        let Ok(Reply::Bulk(json)) = pool.call(at, &[b"KV.STATUS"]) else { break };
+        let Ok(report) = serde_json::from_slice::<CoreReport>(&json) else { break };
+        let (id, is_ours) = (report.node, report.cluster_id.is_none_or(|it| it == cluster_id));
+        if !is_ours || !cluster.answers.get(&id).is_some_and(Result::is_err) {
+            break;
+        }
+        let (reports, condition) = found.entry(id).or_default();
+        reports.insert(report.core, report);
+        if let Ok(info) = pool.call(at, &[b"INFO", b"cluster"]) {
+            condition.read(&Info::of(&info));
+        }
+        if reports.len() == cores {
+            cluster.add_through(at, id, reports.values().cloned().collect(), condition.clone());
+            return;
+        }
+    }
 }
 
 /// The report of one core. What it says of its node is added to `condition`.

@@ -3,10 +3,10 @@
 //! Each request has a connection of its own: between two lines of a prompt, nodes come and go.
 
 use std::cmp::Reverse;
-use std::sync::OnceLock;
+use std::sync::{Once, OnceLock};
 use std::time::Duration;
 
-use coracle_control::Configuration;
+use coracle_control::{Configuration, Node};
 use coracle_dial::configuration::{self, Configurations as _, Stored};
 use coracle_dial::{Access, Client, ClientError, Dialer, Member, Pool, Retry, advice, endpoint};
 use coracle_engine::Reply;
@@ -14,7 +14,9 @@ use coracle_setup::error_kind::{ErrorDetail, ErrorKind};
 use coracle_setup::fatal::{Exit, Fatal};
 
 use super::cluster_report::ClusterReport;
-use super::poll::poll;
+use super::poll::{poll, poll_through};
+use crate::cli::style::say;
+use crate::text::named;
 
 /// How long a cluster that has just started may take to store configuration 1.
 const FIRST_MAX: Duration = Duration::from_secs(5);
@@ -158,13 +160,37 @@ impl Remote {
         &mut self,
         configuration: &Configuration,
     ) -> Result<ClusterReport, Fatal> {
-        let cluster = poll(&Pool::new(self.dialer()?), configuration).map_err(error_reply)?;
+        let dialer = self.dialer()?;
+        let mut cluster = poll(&Pool::new(dialer.clone()), configuration).map_err(error_reply)?;
+        self.poll_given(&dialer, &mut cluster);
         let mut live: Vec<_> =
             configuration.nodes.iter().filter(|it| cluster.is_up(*it.0)).collect();
         let leader = cluster.leader(cluster.controller()).map(|leader| leader.node);
         live.sort_by_key(|&(&id, _)| (Some(id) != leader, Reverse(cluster.followed_by(id))));
-        self.learned = live.iter().map(|(_, node)| endpoint(&node.host, node.plain_port)).collect();
+        let route = |&(id, node)| cluster.detours.get(id).cloned().unwrap_or_else(|| address(node));
+        self.learned = live.iter().map(route).collect();
         Ok(cluster)
+    }
+
+    /// If no node has answered at its own address, this machine may be outside of their network.
+    /// Then the given endpoints are polled.
+    fn poll_given(&self, dialer: &Dialer, cluster: &mut ClusterReport) {
+        static WARNING: Once = Once::new();
+        let mut ids: Vec<_> = cluster.answers.keys().copied().collect();
+        if ids.iter().any(|&id| cluster.is_up(id)) {
+            return;
+        }
+        self.access.endpoints_or_default().iter().for_each(|at| poll_through(at, dialer, cluster));
+        ids.retain(|&id| cluster.is_out_of_reach(id));
+        let Some(first) = ids.first().map(|id| &cluster.configuration.nodes[id]) else { return };
+        WARNING.call_once(|| {
+            say(&format!(
+                "warning: this machine cannot reach {}, as at {}, so their state is not known; run \
+             this in the network of the nodes, or name a port of each with --endpoints",
+                named("node", &ids),
+                endpoint(&first.host, first.core_port),
+            ))
+        });
     }
 
     pub(super) fn client(&self) -> Result<Client, Fatal> {
@@ -174,6 +200,10 @@ impl Remote {
 }
 
 const SAME_VERSION: &str = "use the same version of coracle for ctl and all nodes";
+
+fn address(node: &Node) -> String {
+    endpoint(&node.host, node.plain_port)
+}
 
 pub(super) fn not_ready() -> Fatal {
     Fatal::failed(

@@ -46,6 +46,8 @@ pub(crate) struct Status {
 struct NodeStatus {
     address: String,
     up: bool,
+    /// Other nodes reach it, but this machine does not.
+    out_of_reach: bool,
     /// Why it counts as down.
     error: Option<String>,
     #[serde(flatten)]
@@ -153,8 +155,17 @@ impl Status {
         line(&format!("configuration {config}: {counts}"))
             + &line(&format!("controller: {controller}{moves}{ails}"))
             + &self.redundancy()
+            + &self.epoll()
             + &self.split()
             + &self.backups()
+    }
+
+    fn epoll(&self) -> String {
+        let nodes = self.nodes.iter().filter(|(_, it)| it.condition.io.as_deref() == Some("epoll"));
+        match &nodes.map(|(&id, _)| id).collect::<Vec<_>>()[..] {
+            [] => String::new(),
+            ids => line(&format!("epoll in place of io_uring: {}", named("node", ids))),
+        }
     }
 
     fn split(&self) -> String {
@@ -196,7 +207,14 @@ impl Status {
 
     fn nodes(&self) -> String {
         let rows = self.nodes.iter().map(|(id, node)| {
-            let health = if node.up { "up" } else { "down" }.to_owned();
+            let health = if node.up {
+                "up"
+            } else if node.out_of_reach {
+                "unknown"
+            } else {
+                "down"
+            }
+            .to_owned();
             let [version, replicas, leads, keys, bytes] = [
                 node.version.clone(),
                 node.up.then(|| node.replicas.to_string()),
@@ -222,7 +240,8 @@ impl Status {
             {
                 text += &line(&format!("node {id} has older users: version {own} of {newest}"));
             }
-            text.extend(node.error.iter().map(|why| line(&format!("node {id} is down: {why}"))));
+            let state = if node.out_of_reach { "out of reach from here" } else { "down" };
+            text.extend(node.error.iter().map(|why| line(&format!("node {id} is {state}: {why}"))));
             // The summary tells of a load.
             let health = node.condition.health.iter().filter(|&it| it != "ok" && it != "loading");
             text.extend(health.map(|health| match health.as_str() {
@@ -285,6 +304,7 @@ impl NodeStatus {
         Self {
             address: endpoint(&node.host, node.plain_port),
             up: cluster.is_up(id),
+            out_of_reach: cluster.is_out_of_reach(id),
             error: cluster.answers[&id].as_ref().err().cloned(),
             condition: cluster.conditions.get(&id).cloned().unwrap_or_default(),
             state: node.state,

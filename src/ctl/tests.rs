@@ -9,7 +9,7 @@ use coracle_dial::Info;
 use serde_json::json;
 
 use super::change::is_follow_up;
-use super::cluster_report::ClusterReport;
+use super::cluster_report::{ClusterReport, Condition};
 use super::plan::Plan;
 use super::rates::Rates;
 use super::status::Status;
@@ -65,6 +65,19 @@ fn a_shard_moves_until_its_old_replica_is_gone() {
         let words = status.text().split_whitespace().collect::<Vec<_>>().join(" ");
         assert!(words.contains(want), "{want}: {words}");
         assert_eq!(json!(status)["moving"], 1, "{want}");
+    }
+}
+
+/// Only node 1 answers, through a forwarded port. It reaches all others but node 3.
+#[test]
+fn nodes_that_only_this_machine_cannot_reach_are_not_called_down() {
+    let reports = cluster(before(), |_| {}).cores(1).to_vec();
+    let mut outside = cluster(before(), |all| all.iter_mut().for_each(|it| it.node = 0));
+    let condition = Condition { unreachable: [3].into(), ..Condition::default() };
+    outside.add_through("localhost:7050", 1, reports, condition);
+    let text = Status::of(&outside, &mut Rates::default()).text();
+    for part in ["1 of 4 nodes up", "node 2 is out of reach", "shard 0: node 3 is down\n"] {
+        assert!(text.contains(part), "{part}: {text}");
     }
 }
 

@@ -10,7 +10,6 @@ use comfy_table::{Table, presets};
 use coracle_dial::{Access, Client, Dialer, Info, Resend, Timeouts};
 use coracle_setup::config::default_maxmemory_bytes;
 use coracle_setup::fatal::Fatal;
-use coracle_setup::preflight;
 
 use super::files::DemoDir;
 use super::node::Node;
@@ -41,7 +40,6 @@ pub(super) struct Cluster {
     plan: Plan,
     common: Common,
     dialer: Dialer,
-    direct_io: bool,
     ready: AtomicBool,
     ended: Once,
     dir: DemoDir,
@@ -76,13 +74,11 @@ impl Cluster {
     /// Starts all nodes. Those of kept data get the ports that they had, if these are free.
     pub(super) fn start(dir: DemoDir, plan: Plan, common: Common) -> Result<Self, Fatal> {
         let (fixed, kept) = (dir.fixed(), dir.ports()?);
-        let direct_io = preflight::direct_io(dir.path()).is_ok();
         let (founders, nodes, ready) = Default::default();
         let ended = Once::new();
         let dialer =
             Dialer::new(&common.security.as_ref().map(Security::access).unwrap_or_default())?;
-        let mut cluster =
-            Self { founders, nodes, plan, common, dialer, direct_io, ready, ended, dir };
+        let mut cluster = Self { founders, nodes, plan, common, dialer, ready, ended, dir };
         let ids: BTreeSet<u32> = (1..=fixed.nodes).chain(kept.keys().copied()).collect();
         let mut nodes = Nodes::new();
         for id in ids {
@@ -308,7 +304,7 @@ impl Cluster {
 
     /// The configuration file of a node.
     fn config(&self, node: &Node, mut others: Vec<String>) -> String {
-        let (fixed, Self { common, direct_io, .. }, id) = (self.dir.fixed(), self, node.id);
+        let (fixed, common, id) = (self.dir.fixed(), &self.common, node.id);
         others.retain(|other| *other != node.plain_endpoint());
         let (join, tables) = if id <= fixed.nodes {
             (String::new(), self.founders().values().map(Node::table).collect())
@@ -327,8 +323,7 @@ impl Cluster {
             "id = {id}\ncluster = \"demo\"\ndata_dir = {:?}\ncores = {:?}\ngroups = {}\n\
              log = {:?}\nmaxmemory = {maxmemory}\nprefault = {}\n\
              admin_port = {}\nsentinel_port = {}\nredeliver = {}\n{join}{security}\n\
-             [raft]\nleaders = {leaders}\n\n[wal]\ndirect_io = {direct_io}\n\
-             min_size = {}\n{tables}",
+             [raft]\nleaders = {leaders}\n\n[wal]\nmin_size = {}\n{tables}",
             node.data_dir.display().to_string(),
             self.plan.cpus_of(id, fixed.cores),
             fixed.groups,

@@ -69,7 +69,12 @@ impl DemoDir {
             None => {
                 let tmp = std::env::temp_dir();
                 sweep(&tmp);
-                let made = tempfile::Builder::new().prefix(PREFIX).tempdir_in(&tmp);
+                let make = |dir: &Path| tempfile::Builder::new().prefix(PREFIX).tempdir_in(dir);
+                let made = make(&tmp).or_else(|error| match error.kind() {
+                    // As in a container with a read-only root, which works in its volume.
+                    io::ErrorKind::ReadOnlyFilesystem => make(&std::env::current_dir()?),
+                    _ => Err(error),
+                });
                 let path = made.map_err(unusable(&tmp))?.keep();
                 Self::open_in(&path, false, wanted)
             }

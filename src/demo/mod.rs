@@ -21,7 +21,6 @@ use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 
 use clap::Args;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
-use signal_hook::iterator::Signals;
 
 use crate::cli::style::say;
 use crate::{cli, interrupt, text};
@@ -183,8 +182,7 @@ fn watch_signals(
     cluster: &Arc<Cluster>,
     reports: bool,
 ) -> Result<Arc<AtomicI32>, Fatal> {
-    let mut signals = Signals::new([SIGINT, SIGTERM, SIGHUP])
-        .map_err(|error| Fatal::failed("cannot handle signals", error.to_string(), ""))?;
+    let mut signals = interrupt::take_over(&[SIGINT, SIGTERM, SIGHUP])?;
     let interrupted = Arc::new(AtomicI32::new(0));
     let (seen, stop, cluster) = (Arc::clone(&interrupted), Arc::clone(stop), Arc::clone(cluster));
     // The prompt changes the settings of the terminal, which have to be restored.
@@ -212,7 +210,7 @@ fn watch_signals(
     std::thread::Builder::new()
         .name("signals".to_owned())
         .spawn(watch)
-        .map_err(|error| Fatal::failed("cannot start a thread", error.to_string(), ""))?;
+        .map_err(|error| Fatal::thread("signals", &error))?;
     Ok(interrupted)
 }
 

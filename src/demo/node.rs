@@ -71,6 +71,8 @@ impl Node {
             .arg(&file)
             // The configuration file alone decides, whatever is set for the real nodes here.
             .env_clear()
+            // But this one is about the machine: a seccomp filter may kill for a call of io_uring.
+            .envs(std::env::var_os("CORACLE_IO").map(|io| ("CORACLE_IO", io)))
             // Keeps the prepared memory: the allocator would return what is unused for a while.
             .env("MIMALLOC_PURGE_DELAY", "-1")
             // Its other end closes when this process ends, however it ends.

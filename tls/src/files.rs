@@ -87,7 +87,20 @@ impl Identity {
     /// The Unix time in seconds at which the first of its certificates expires, including the
     /// authority that has signed it if that is one of `authorities`.
     pub fn expiry(&self, authorities: Option<&Authorities>) -> i64 {
-        let end = |certificate: &X509Certificate<'_>| certificate.validity().not_after.timestamp();
+        self.earliest(authorities, |_, until| until)
+    }
+
+    /// The Unix time by which the first of these should have been renewed: 14 days before it
+    /// expires, or with a sixth of its lifetime left if that is later. Tools usually renew with a
+    /// third left.
+    pub fn renewal_deadline(&self, authorities: Option<&Authorities>) -> i64 {
+        self.earliest(authorities, |from, until| until - ((until - from) / 6).min(14 * 86_400))
+    }
+
+    fn earliest(&self, authorities: Option<&Authorities>, moment: fn(i64, i64) -> i64) -> i64 {
+        let end = |it: &X509Certificate<'_>| {
+            moment(it.validity().not_before.timestamp(), it.validity().not_after.timestamp())
+        };
         let chain: Vec<_> = self.key.cert.iter().filter_map(parse).collect();
         let known = authorities.iter().flat_map(|it| &it.certificates).filter_map(parse);
         let signers = known.filter(|ca| chain.iter().any(|it| it.issuer() == ca.subject()));
@@ -137,6 +150,16 @@ impl Authorities {
     /// The authorities that the operating system trusts. There may be none.
     pub fn system() -> Self {
         Self::of(rustls_native_certs::load_native_certs().certs)
+    }
+
+    /// The authorities in the files of a folder.
+    ///
+    /// # Errors
+    /// There is none.
+    pub fn read_folder(path: &Path) -> Result<Self, FileError> {
+        let found = Self::of(rustls_native_certs::load_certs_from_paths(None, Some(path)).certs);
+        let (cause, fix) = ("no certificate can be read in it", "name a folder with PEM files");
+        if found.roots.is_empty() { Err(FileError::new(path, cause, fix)) } else { Ok(found) }
     }
 
     /// Those of `certificates` that can be used.

@@ -200,6 +200,14 @@ impl Delays {
         })
     }
 
+    /// The longest recent round trip to a peer, finished or not.
+    pub(super) fn round_trip_ms_max(&self, node: NodeId, now: u64) -> u64 {
+        self.peers.get(&node).map_or(0, |peer| {
+            let open_ms = peer.asked.map_or(0, |(first, _)| now.saturating_sub(first));
+            open_ms.max(peer.distance_ms.unwrap_or(0) + peer.round_trips.longest())
+        })
+    }
+
     /// Whether a peer has last said that it is slow.
     pub(super) fn is_slow(&self, node: NodeId) -> bool {
         self.peers.get(&node).is_some_and(|peer| peer.condition.is_slow)

@@ -89,6 +89,13 @@ impl Core {
         map.groups_of(core).filter(|&id| !is_done(id)).collect()
     }
 
+    /// How late the readings in [`Self::wall_clocks`] may have come, by recent round trips.
+    pub fn wall_clocks_delay_ms(&self) -> u64 {
+        let (ctx, now) = (&self.ctx, self.ctx.clocks.boot_ms());
+        let read = ctx.config.map.nodes().iter().filter(|node| ctx.clocks.knows(node.id));
+        read.map(|node| ctx.delays.round_trip_ms_max(node.id, now)).fold(0, u64::max)
+    }
+
     /// The last known leader of a group, also of one without a replica here.
     pub fn leader_of(&self, group: GroupId) -> Option<NodeId> {
         let known = self.ctx.groups.get(group).and_then(|group| group.raft.leader());

@@ -10,9 +10,12 @@
 //!
 //! A glommio executor can park although a wake-up was meant for it, so [`Background::nudge`] is
 //! called from the event loop's tick.
+//!
+//! Glommio needs io_uring. Without it, a plain thread serves each queue.
 
 use std::fs::File;
 use std::future::poll_fn;
+use std::io;
 use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -20,8 +23,8 @@ use std::task::{Poll, Waker as TaskWaker};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use anyhow::Context as _;
 use coracle_driver::{CheckpointDone, CheckpointJob, SegmentJob};
+use coracle_ring::{Backend, Ring, Waker};
 use coracle_wal::{RealDisk, SegmentDone};
 use crossbeam::channel::{Receiver, Sender, TryRecvError, bounded};
 use glommio::{
@@ -55,41 +58,49 @@ pub(super) struct Background {
     pub(super) segments: JobQueue<SegmentJob<RealDisk>, SegmentDone<Arc<File>>>,
     /// Checkpoints are written here.
     pub(super) checkpoints: JobQueue<CheckpointJob<RealDisk>, CheckpointDone<RealDisk>>,
-    thread: Option<JoinHandle<()>>,
+    threads: Vec<JoinHandle<()>>,
 }
 
 impl Background {
-    /// Starts the executor thread of core `core`, pinned to `cpu`. `wake` is called after each
-    /// finished job.
-    pub(super) fn start(
-        core: u16,
-        cpu: usize,
-        wake: impl Fn() + Send + 'static,
-    ) -> anyhow::Result<Self> {
-        let (segments, segment_jobs) = job_queue();
-        let (checkpoints, checkpoint_jobs) = job_queue();
+    /// Starts the threads of core `core`, on its `cpu`. They wake `ring` after each finished job.
+    pub(super) fn start(core: u16, cpu: Option<usize>, ring: &Ring) -> io::Result<Self> {
+        if ring.backend() == Backend::IoUring
+            && let Some(background) = Self::with_executor(core, cpu, ring.waker())?
+        {
+            return Ok(background);
+        }
+        let ((segments, segment_jobs), (checkpoints, checkpoint_jobs)) = (job_queue(), job_queue());
+        let (first, second) = (ring.waker(), ring.waker());
+        let threads = vec![
+            spawn(core, move || segment_jobs.serve_blocking(&first, make_segment))?,
+            spawn(core, move || {
+                be_nice(core);
+                checkpoint_jobs.serve_blocking(&second, write_checkpoint_blocking);
+            })?,
+        ];
+        Ok(Self { segments, checkpoints, threads })
+    }
+
+    /// `None` if glommio cannot make an executor, as with less than 512 KiB of locked memory.
+    fn with_executor(core: u16, cpu: Option<usize>, waker: Waker) -> io::Result<Option<Self>> {
+        let ((segments, segment_jobs), (checkpoints, checkpoint_jobs)) = (job_queue(), job_queue());
         let (started, starting) = bounded(1);
-        let thread = std::thread::Builder::new()
-            .name(format!("background-{core}"))
-            .spawn(move || {
-                let (executor, result) = match make_executor(core, cpu) {
-                    Ok(executor) => (Some(executor), Ok(())),
-                    Err(error) => (None, Err(anyhow::anyhow!("{error}"))),
-                };
-                // `start` waits for it.
-                let _ = started.send(result);
-                if let Some(executor) = executor {
-                    // After the executor has made its pool, whose thread stays as urgent as the
-                    // event loop. Without it all works, only less smoothly.
-                    if let Err(error) = rustix::process::nice(NICE) {
-                        tracing::warn!(target: "node", core, "the background is not nice: {error}");
-                    }
-                    executor.run(serve_both(segment_jobs, checkpoint_jobs, Rc::new(wake)));
-                }
-            })
-            .context("cannot start the background thread")?;
-        starting.recv().context("the background thread ended at once")??;
-        Ok(Self { segments, checkpoints, thread: Some(thread) })
+        let thread = spawn(core, move || match make_executor(core, cpu) {
+            Ok(executor) => {
+                let _ = started.send(());
+                // After the executor has made its pool, which stays as urgent as the event loop.
+                be_nice(core);
+                executor.run(serve_both(
+                    segment_jobs,
+                    checkpoint_jobs,
+                    Rc::new(move || waker.wake()),
+                ));
+            }
+            Err(error) => {
+                tracing::info!(target: "node", core, "the background uses plain threads: {error}");
+            }
+        })?;
+        Ok(starting.recv().ok().map(|()| Self { segments, checkpoints, threads: vec![thread] }))
     }
 
     /// Wakes the executor if a job is open; harmless otherwise.
@@ -99,13 +110,29 @@ impl Background {
     }
 }
 
-fn make_executor(core: u16, cpu: usize) -> glommio::Result<LocalExecutor, ()> {
-    let here = CpuSet::online()?.filter(|at| at.cpu == cpu);
-    LocalExecutorBuilder::new(Placement::Fixed(cpu))
+fn spawn(core: u16, run: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
+    std::thread::Builder::new().name(format!("background-{core}")).spawn(run)
+}
+
+/// Without it all works, only less smoothly.
+fn be_nice(core: u16) {
+    if let Err(error) = rustix::process::nice(NICE) {
+        tracing::warn!(target: "node", core, "the background is not nice: {error}");
+    }
+}
+
+fn make_executor(core: u16, cpu: Option<usize>) -> glommio::Result<LocalExecutor, ()> {
+    let pool = match cpu {
+        Some(cpu) => {
+            PoolPlacement::Fenced(POOL_THREADS, CpuSet::online()?.filter(|at| at.cpu == cpu))
+        }
+        None => PoolPlacement::Unbound(POOL_THREADS),
+    };
+    LocalExecutorBuilder::new(cpu.map_or(Placement::Unbound, Placement::Fixed))
         .name(&format!("background-{core}"))
         .io_memory(64 * 1024)
         .preempt_timer(NEVER)
-        .blocking_thread_pool_placement(PoolPlacement::Fenced(POOL_THREADS, here))
+        .blocking_thread_pool_placement(pool)
         .make()
 }
 
@@ -113,7 +140,7 @@ impl Drop for Background {
     fn drop(&mut self) {
         (self.segments.jobs, self.checkpoints.jobs) = (None, None);
         // The executor may park at the very moment of the wake: wake until it is gone.
-        if let Some(thread) = self.thread.take() {
+        for thread in self.threads.drain(..) {
             while !thread.is_finished() {
                 wake_parked(&self.segments.parked);
                 wake_parked(&self.checkpoints.parked);
@@ -221,6 +248,13 @@ impl<J, R> Jobs<J, R> {
         }
     }
 
+    /// The same without an executor.
+    fn serve_blocking(self, waker: &Waker, run: fn(J) -> R) {
+        while self.jobs.recv().is_ok_and(|job| self.results.send(run(job)).is_ok()) {
+            waker.wake();
+        }
+    }
+
     async fn next(&self) -> Option<J> {
         poll_fn(|context| {
             let waker = Some(context.waker().clone());
@@ -247,6 +281,15 @@ async fn write_checkpoint(mut job: CheckpointJob<RealDisk>) -> CheckpointDone<Re
             ControlFlow::Break(done) => return done,
         }
         executor().yield_task_queue_now().await;
+    }
+}
+
+fn write_checkpoint_blocking(mut job: CheckpointJob<RealDisk>) -> CheckpointDone<RealDisk> {
+    loop {
+        match job.step() {
+            ControlFlow::Continue(rest) => job = rest,
+            ControlFlow::Break(done) => return done,
+        }
     }
 }
 
@@ -296,7 +339,7 @@ mod tests {
                 let (mut numbers, jobs) = job_queue::<u32, u32>();
                 let told = move || wake.send(()).expect("the test waits for it");
                 let thread = std::thread::spawn(move || {
-                    let made = make_executor(0, 0).expect("there is io_uring");
+                    let made = make_executor(0, Some(0)).expect("there is io_uring");
                     made.run(async {
                         let shares = Shares::Static(SEGMENT_SHARES);
                         let queue = executor().create_task_queue(shares, URGENT, "numbers");

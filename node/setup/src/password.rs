@@ -142,6 +142,12 @@ impl fmt::Debug for Password {
     }
 }
 
+impl From<std::ffi::OsString> for Login {
+    fn from(text: std::ffi::OsString) -> Self {
+        Self(text.into_encoded_bytes())
+    }
+}
+
 impl fmt::Debug for Login {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Login(hidden)")

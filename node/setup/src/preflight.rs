@@ -10,12 +10,13 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use coracle_ring::{Ring, RingConfig};
+use coracle_ring::{Backend, Ring, RingConfig};
+use rustix::fs::{Access, access, statfs};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::config::{ByteSize, Config, cgroup_limit_bytes, usable_cpus};
-use crate::data_dir::is_used;
-use crate::fatal::Fatal;
+use crate::data_dir::{chown_advice, is_used};
+use crate::fatal::{Exit, Fatal};
 
 /// File descriptors a node needs beside its clients: logs, peers, listeners, rings.
 const OWN_DESCRIPTORS: u64 = 512;
@@ -27,25 +28,33 @@ pub const PORTS_MAX: Duration = Duration::from_secs(3);
 /// Pause before a taken port is tried again.
 const PORTS_PAUSE: Duration = Duration::from_millis(20);
 
-/// Bytes of memory that must be lockable: the background executors refuse to start with less.
-const LOCKED_BYTES_MIN: u64 = 512 << 10;
+/// File systems that keep nothing for long, by their numbers in statfs(2), and when they lose it.
+const VOLATILE: [(u32, &str); 3] = [
+    (0x0102_1994, "in memory (tmpfs), and is lost with the next boot"),
+    (0x8584_58f6, "in memory (ramfs), and is lost with the next boot"),
+    (0x794c_7630, "on an overlay file system, and is lost when a container is replaced"),
+];
 
 /// Checks the machine and returns the warnings. Also raises the limits of open files and of locked
 /// memory.
 pub fn check(config: &mut Config) -> Result<Vec<String>, Fatal> {
     let mut warnings = Vec::new();
     cpus(config, &mut warnings)?;
-    io_uring()?;
+    // Some kernels count the queues of io_uring against it.
+    raised(Resource::Memlock);
+    if config.required_backend() == Some(Backend::IoUring) {
+        io_uring()?;
+    }
     clock(SystemTime::now())?;
     open_files(config, &mut warnings)?;
-    locked_memory()?;
+    place(config, &mut warnings)?;
     warnings.extend(memory(config.maxmemory_bytes, cgroup_limit_bytes()));
     Ok(warnings)
 }
 
 /// Checks what the node is about to use: its directory, which must exist, and its ports.
 pub fn check_directory_and_ports(config: &Config) -> Result<(), Fatal> {
-    if config.wal.direct_io {
+    if config.requires_direct_io() {
         direct_io(&config.data_dir)?;
     }
     ports(config, PORTS_MAX)
@@ -68,12 +77,12 @@ pub fn direct_io(dir: &Path) -> Result<(), Fatal> {
         Err(error) if error.raw_os_error() == Some(libc::EINVAL) => Err(Fatal::failed(
             format!("the file system of {} has no direct I/O", dir.display()),
             "it refuses O_DIRECT, as tmpfs and some overlays do",
-            "put the data directory on ext4 or XFS, or set wal.direct_io = false (slower)",
+            "put the data directory on ext4 or XFS, or set wal.direct_io = \"auto\"",
         )),
         // The existing data can still be read.
         Err(error) if error.kind() == io::ErrorKind::StorageFull => Ok(()),
         Err(error) => Err(Fatal::new(
-            crate::fatal::Exit::DiskError,
+            Exit::DiskError,
             format!("cannot write into {}", dir.display()),
             error.to_string(),
             "",
@@ -91,20 +100,16 @@ pub(crate) fn cpus(config: &Config, warnings: &mut Vec<String>) -> Result<(), Fa
         format!("this process may run on CPUs {}", names.join(","))
     };
     if let Some(cpu) = config.cores.iter().find(|cpu| !usable.contains(cpu)) {
-        return Err(Fatal::usage(
-            format!("CPU {cpu} cannot be used"),
-            allowed(),
-            "correct `cores` (--cores), or the CPU set of the container",
-        ));
-    }
-    // Once the number is fixed, sharing CPUs is better than not starting.
-    let count = config.cores.len();
-    if config.is_set("core_count") && count > usable.len() && !is_used(&config.data_dir) {
-        return Err(Fatal::usage(
-            format!("`core_count` is {count}, but there are not as many CPUs"),
-            allowed(),
-            "lower `core_count` (--core-count), or let cores share CPUs, as with --cores 0,0",
-        ));
+        // At a first start, a CPU that the machine lacks is a mistake, and no limit of a container.
+        let exists = Path::new(&format!("/sys/devices/system/cpu/cpu{cpu}")).exists();
+        if config.pins_cores() || !(exists || is_used(&config.data_dir)) {
+            return Err(Fatal::usage(
+                format!("CPU {cpu} cannot be used"),
+                allowed(),
+                "correct `cores` (--cores), or the CPU set of the container",
+            ));
+        }
+        warnings.push(format!("CPU {cpu} cannot be used, so no core is pinned: {}", allowed()));
     }
     let mut distinct = config.cores.clone();
     distinct.sort_unstable();
@@ -119,9 +124,39 @@ pub(crate) fn cpus(config: &Config, warnings: &mut Vec<String>) -> Result<(), Fa
     Ok(())
 }
 
+/// Checks the place of the data directory, which need not exist yet.
+fn place(config: &Config, warnings: &mut Vec<String>) -> Result<(), Fatal> {
+    let dir = std::path::absolute(&config.data_dir).unwrap_or_else(|_| config.data_dir.clone());
+    let Some(existing) = dir.ancestors().find(|it| it.is_dir()) else { return Ok(()) };
+    let kind = statfs(existing).map_or(0, |it| it.f_type as u32);
+    if let Some((_, fate)) = VOLATILE.iter().find(|(number, _)| *number == kind) {
+        warnings
+            .push(format!("the data in {} is {fate}; give it a disk or a volume", dir.display()));
+    }
+    let Some(volume) = config.volume().filter(|volume| dir.starts_with(volume)) else {
+        return Ok(());
+    };
+    if access(existing, Access::WRITE_OK | Access::EXEC_OK) == Err(rustix::io::Errno::ACCESS) {
+        return Err(Fatal::new(
+            Exit::DiskError,
+            format!("cannot write into {}", existing.display()),
+            "it belongs to another user; Docker creates a missing folder of the host for root",
+            chown_advice(volume)
+                + ", on the host with the folder that is mounted there; or mount \
+                a named volume, or start the container with --user and the folder's owner",
+        ));
+    }
+    if !is_used(&dir) && ["dump.rdb", "appendonlydir"].iter().any(|it| volume.join(it).exists()) {
+        let volume = volume.display();
+        warnings
+            .push(format!("{volume} has data of Redis, which is not loaded; see `coracle import`"));
+    }
+    Ok(())
+}
+
 fn io_uring() -> Result<(), Fatal> {
     let small = RingConfig { entries: 8, recv_buffer_count: 2, recv_buffer_bytes: 4096 };
-    Ring::new(small).map(drop).map_err(|error| Fatal::setup(&error))
+    Ring::with_backend(small, Backend::IoUring).map(drop).map_err(|error| Fatal::setup(&error))
 }
 
 fn clock(now: SystemTime) -> Result<(), Fatal> {
@@ -167,17 +202,6 @@ fn memory(maxmemory_bytes: u64, limit_bytes: Option<u64>) -> Option<String> {
          it refuses writes; lower maxmemory, or give the container more memory",
         ByteSize(maxmemory_bytes)
     ))
-}
-
-fn locked_memory() -> Result<(), Fatal> {
-    match raised(Resource::Memlock) {
-        Some(limit) if limit < LOCKED_BYTES_MIN => Err(Fatal::failed(
-            format!("this process may lock only {limit} bytes of memory"),
-            format!("io_uring needs {LOCKED_BYTES_MIN}"),
-            "raise LimitMEMLOCK, or the hard limit that `ulimit -H -l` shows, to 8 MiB or more",
-        )),
-        _ => Ok(()),
-    }
 }
 
 /// Raises a limit as far as this process may. Returns the new limit, `None` for unlimited.
@@ -285,16 +309,12 @@ mod tests {
         assert_eq!(warnings, ["2 cores share 1 CPUs; latency suffers"]);
     }
 
-    /// The first start fixes the count, so a mistake in it must not pass.
     #[test]
-    fn a_new_node_needs_a_cpu_for_each_counted_core() {
-        let count = usable_cpus().expect("known").len();
-        let check = |count: usize| {
-            let config = test_config(&format!("--data-dir /nowhere --core-count {count}"));
-            cpus(&config, &mut Vec::new()).map_err(|error| error.what)
-        };
-        assert_eq!(check(count.min(256)), Ok(()));
-        assert!(count >= 256 || check(count + 1).is_err_and(|it| it.contains("`core_count`")));
+    fn more_cores_than_cpus_are_only_warned_of() {
+        let (count, mut warnings) = (usable_cpus().expect("known").len(), Vec::new());
+        let config = test_config("--data-dir /nowhere --core-count 256");
+        cpus(&config, &mut warnings).expect("they share the CPUs");
+        assert!(count >= 256 || warnings[0].starts_with("256 cores share"), "{warnings:?}");
     }
 
     #[test]

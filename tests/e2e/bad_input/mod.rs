@@ -715,18 +715,15 @@ fn run_under(limit: &str, args: &[String]) -> Output {
     command.output().expect("start a shell")
 }
 
-/// Without memory to lock nothing that blocks can be done beside the data path, and without a file
-/// for its next segment the log ends: a node would serve until then. It raises the limits if it
-/// may, takes fewer clients, or does not start.
+/// Without a file for its next segment the log ends: a node would serve until then. It raises the
+/// limit if it may, takes fewer clients, or does not start. It needs no locked memory.
 #[test]
 fn limits_that_would_end_the_log_are_found_at_the_start() {
     let cluster = Cluster::prepare(&Options::single());
     // Comes further than the limits: to a directory that it cannot make.
     let args = changed(cluster.nodes[0].args(), "--data-dir", "/proc/nowhere");
     for (limit, code, needle) in [
-        ("ulimit -S -l 64", 4, "cannot create"),
-        ("ulimit -l 511", 1, "may lock only 523264 bytes"),
-        ("ulimit -l 512", 4, "cannot create"),
+        ("ulimit -l 0", 4, "cannot create"),
         ("ulimit -n 512", 1, "may open only 512 files"),
         ("ulimit -n 612", 4, "maxclients is 100 instead of 10000"),
     ] {

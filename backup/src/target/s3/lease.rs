@@ -77,8 +77,7 @@ impl<'a> Lease<'a> {
                 let _ = locked(&claim).renew(&hasty, Duration::ZERO);
             }
         });
-        let renewer = renewer
-            .map_err(|error| Fatal::failed("cannot start a thread", error.to_string(), ""))?;
+        let renewer = renewer.map_err(|error| Fatal::thread("lease", &error))?;
         lease.renewer = Some((stop, renewer));
         Ok(lease)
     }

@@ -108,7 +108,7 @@ fn server(w: &mut Writer<'_>) {
     w.line("redis_mode", "cluster");
     w.line("os", std::env::consts::OS);
     w.line("arch_bits", usize::BITS);
-    w.line("multiplexing_api", "io_uring");
+    w.line("multiplexing_api", w.view.backend);
     w.line("process_id", std::process::id());
     w.line("run_id", node_id(view));
     w.line("tcp_port", port);
@@ -331,6 +331,7 @@ fn histograms(w: &mut Writer<'_>) {
 fn cluster(w: &mut Writer<'_>) {
     w.line("cluster_enabled", 1);
     w.line("coracle_health", w.stats.health);
+    w.line("coracle_io", w.view.backend);
     w.line("coracle_configuration", w.view.map.number());
     w.line("coracle_address_outdated", u8::from(is_address_outdated(w.view)));
     w.line("coracle_feature_level", w.view.map.level());

@@ -57,6 +57,8 @@ pub(crate) struct NodeView<'a> {
     pub(crate) is_reachable: &'a dyn Fn(CoreAddr) -> bool,
     /// The clock skew between the nodes.
     pub(crate) wall_clocks: &'a dyn Fn() -> WallClocks,
+    /// How the node does its I/O.
+    pub(crate) backend: coracle_ring::Backend,
     /// Number of keys in a slot if this core holds a replica of it, else 0.
     pub(crate) keys_in_slot: &'a dyn Fn(SlotId) -> u64,
     /// Up to this many keys of a slot if this core holds a replica of it, else none.

@@ -47,6 +47,7 @@ pub(super) fn with_view<T>(context: &Context<'_>, look: impl FnOnce(&NodeView<'_
         store_configuration: &|next| core.store_configuration(next, context.now),
         dry_run: &|frames| context.peers.dry_run(frames, context.shared),
         wall_clocks: &|| core.wall_clocks(),
+        backend: context.shared.backend(),
         is_reachable: &|addr| core.is_reachable(addr) && context.peers.reaches(addr),
         keys_in_slot: &|slot| core.keys_in_slot(slot),
         keys_of_slot: &|slot, max| core.keys_of_slot(slot, max),

@@ -8,6 +8,8 @@ use coracle_raft::NodeId;
 
 /// Difference, in milliseconds, from which on a clock counts as wrong.
 const WRONG_MS: u64 = 500;
+/// Ticks for which clocks must differ: after a stall, new readings replace the late ones by then.
+const EVIDENCE_TICKS: u32 = 100;
 /// Interval at which a warning is repeated.
 const AGAIN: Duration = Duration::from_secs(60);
 
@@ -16,12 +18,31 @@ const AGAIN: Duration = Duration::from_secs(60);
 pub(super) struct ClockWarnings {
     wrong: HashMap<NodeId, Instant>,
     disagreed: Option<Instant>,
+    /// Ticks in a row with a difference that no delay explains.
+    evident_ticks: u32,
 }
 
 impl ClockWarnings {
+    /// Takes the comparison of this tick. A reading that has come up to `delay_ms` late makes its
+    /// clock look as far behind. Returns the number of warnings.
+    pub(super) fn tick(&mut self, clocks: &WallClocks, delay_ms: u64, now: Instant) -> usize {
+        let worst_ms = match clocks {
+            WallClocks::Unknown => 0,
+            // The differences are not known then, so this leaves room for a short delay.
+            WallClocks::Disagree => 2 * WRONG_MS,
+            WallClocks::Agree(errors) => {
+                errors.iter().map(|it| it.1.unsigned_abs()).fold(0, u64::max)
+            }
+        };
+        let is_evident = worst_ms.saturating_sub(delay_ms) >= WRONG_MS;
+        self.evident_ticks = if is_evident { self.evident_ticks.saturating_add(1) } else { 0 };
+        let is_certain = worst_ms < WRONG_MS || self.evident_ticks >= EVIDENCE_TICKS;
+        if is_certain { self.update(clocks, now) } else { 0 }
+    }
+
     /// Logs clocks that are newly wrong, and repeats that at intervals. Returns the number of
     /// warnings.
-    pub(super) fn update(&mut self, clocks: &WallClocks, now: Instant) -> usize {
+    fn update(&mut self, clocks: &WallClocks, now: Instant) -> usize {
         let is_due = |last: Option<&Instant>| last.is_none_or(|&last| now - last >= AGAIN);
         let errors = match clocks {
             WallClocks::Unknown => return 0,
@@ -62,6 +83,18 @@ impl ClockWarnings {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_late_reading_is_no_evidence() {
+        let (mut warnings, now) = (ClockWarnings::default(), Instant::now());
+        let mut count = |ticks, error_ms, delay_ms| -> usize {
+            let clocks = WallClocks::Agree(vec![(NodeId::new(2), error_ms)]);
+            (0..ticks).map(|_| warnings.tick(&clocks, delay_ms, now)).sum()
+        };
+        assert_eq!(count(80, -3600, 0) + count(1, 0, 0) + count(80, 3600, 0), 0, "two stalls");
+        assert_eq!(count(1000, -3600, 3500), 0, "a slow link");
+        assert_eq!(count(100, -3600, 20), 1);
+    }
 
     #[test]
     fn a_wrong_clock_is_logged_at_intervals() {

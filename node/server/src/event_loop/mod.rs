@@ -316,10 +316,7 @@ impl EventLoop {
         if let Some(configuration) = effects.configuration.take() {
             self.shared.layouts().offer(News::Configuration(configuration));
         }
-        for NewLeader { group, term, leader } in effects.leaders.drain(..) {
-            let (core, group, term) = (self.me.core.0, group.get(), term.get());
-            tracing::info!(target: "raft", core, group, term, leader = leader.get(), "new leader");
-        }
+        effects.leaders.drain(..).for_each(|new| self.log_leader(&new));
         for found in effects.divergences.drain(..) {
             admin::log_divergence(self.me.core.0, &found);
         }
@@ -356,6 +353,17 @@ impl EventLoop {
         self.with_clients(now, Clients::flush);
         self.memory.publish(self.me.core, self.clients.held(), &self.shared);
         self.again |= self.mailboxes.flush() | self.pubsub.has_work() | self.clients.has_work();
+    }
+
+    fn log_leader(&self, new: &NewLeader) {
+        let (core, map) = (self.me.core.0, &self.core.config().map);
+        let (group, term, leader) = (new.group.get(), new.term.get(), new.leader.get());
+        if map.nodes().len() > 1 {
+            tracing::info!(target: "raft", core, group, term, leader, "new leader");
+        } else if group == 0 {
+            let shards = map.group_count();
+            tracing::info!(target: "raft", leader, shards, "new leader of all shards");
+        }
     }
 
     /// Delivers the messages that have arrived, and queues the frames of the broadcast.
@@ -435,7 +443,9 @@ impl EventLoop {
     }
 
     fn on_tick(&mut self, now: WallMillis) {
-        self.core.handle(Input::Tick { at: now });
+        // The core compares the two clocks, and the turn may have stalled since `now`.
+        self.core.handle(Input::Boot(boot_ms()));
+        self.core.handle(Input::Tick { at: wall() });
         self.with_peers(Peers::tick);
         self.slowness.tick(&mut self.core);
         let is_slow = |it: CoreAddr| it.node != self.me.node && self.core.is_slow(it.node);
@@ -449,7 +459,8 @@ impl EventLoop {
             self.prepare_stop();
         }
         if self.me.core.0 == 0 {
-            self.clock_warnings.update(&self.core.wall_clocks(), Instant::now());
+            let (clocks, delay_ms) = (self.core.wall_clocks(), self.core.wall_clocks_delay_ms());
+            self.clock_warnings.tick(&clocks, delay_ms, Instant::now());
         }
         self.unknown_entries.tick(&self.core);
         let (clients, disk) = (self.clients.usage(&self.pubsub), self.storage.disk_use());

@@ -45,6 +45,9 @@ const OF_CORES: &[(&str, &str, Number)] = &[
         "Shards of the cluster that have no leader that this core reaches.",
         |c| c.service.shards_unavailable,
     ),
+    ("coracle_shards_underreplicated", "Shards with fewer voters than they should have.", |c| {
+        c.service.replication.shards_short
+    }),
     ("coracle_slow", "1 if this core is much slower than those of the other nodes.", |c| {
         c.service.is_slow.into()
     }),
@@ -386,6 +389,11 @@ fn of_cluster(&Node { sample, map, config, .. }: &Node<'_>) -> Vec<Family> {
             "coracle_tls_certificate_expiry_time_seconds",
             "When the node's certificate or one above it expires, as Unix time. 0 without TLS.",
             Some(config.security.current().expiry.unwrap_or(0) as f64),
+        ),
+        single(
+            "coracle_tls_certificate_renewal_time_seconds",
+            "When one of them has 14 days left, and at most a sixth of its lifetime.",
+            Some(config.security.current().renewal_deadline.unwrap_or(0) as f64),
         ),
         single(
             "coracle_tls_handshakes_total",

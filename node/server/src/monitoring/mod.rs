@@ -7,6 +7,7 @@
 
 mod catalog;
 mod console;
+pub(crate) mod health_socket;
 mod http;
 mod metrics;
 

@@ -8,6 +8,10 @@ use std::net::{IpAddr, SocketAddr};
 /// Addresses of one host that are tried.
 const ADDRESSES_MAX: usize = 16;
 
+/// Ends a refusal that may pass by itself. The refused node recognizes it.
+pub(super) const OUTDATED_DNS: &str = "the likely cause is an outdated DNS answer after a change \
+    of address, which passes when caches expire; if it lasts, check the name and the network";
+
 /// The addresses of one port of a peer.
 #[derive(Clone)]
 pub(super) struct Addresses {
@@ -42,6 +46,11 @@ impl Addresses {
     /// The address that is being tried, or in use.
     pub(super) const fn current(&self) -> Option<SocketAddr> {
         self.current
+    }
+
+    /// Whether the host is a name that may lead to another address soon.
+    pub(super) fn may_be_outdated(&self) -> bool {
+        self.host.parse::<IpAddr>().is_err()
     }
 
     /// Host and port to resolve.

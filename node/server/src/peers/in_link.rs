@@ -169,11 +169,14 @@ pub(super) fn foreign(me: NodeId, peer: NodeId, foreign: Foreign) -> String {
     }
 }
 
+/// How [`misdirected`] begins.
+pub(super) const MISDIRECTED: &str = "this is ";
+
 /// The refusal when `found` answers at the address of `wanted`.
 pub(super) fn misdirected(found: CoreAddr, wanted: CoreAddr) -> String {
     format!(
-        "this is {found}, not {wanted}: check the addresses of the nodes, and `id` in the file of \
-         this one"
+        "{MISDIRECTED}{found}, not {wanted}: check the addresses of the nodes, and `id` in the \
+         file of this one"
     )
 }
 

@@ -28,6 +28,7 @@ use coracle_setup::fatal::Fatal;
 use coracle_tls::Session;
 use rustix::rand::GetRandomFlags;
 
+use super::addresses::OUTDATED_DNS;
 use super::in_link::{InLink, LocalCore, Stage, check_version, foreign, wrong_secret};
 use super::{Context, Peers};
 use crate::broadcast;
@@ -432,6 +433,9 @@ impl Peers {
         }
         let (me, node) = (self.me.node.get(), from.node.get());
         let text = match self.out_links.answers_at(from) {
+            (None, Some(addresses)) if addresses.may_be_outdated() => format!(
+                "node {me} does not reach node {node} at its address: {addresses}; {OUTDATED_DNS}"
+            ),
             (None, Some(addresses)) => format!(
                 "node {me} does not reach node {node} at its address, and listens only to whom it \
                  reaches: {addresses}; check that address, and `id` in the file of this node"

@@ -85,9 +85,7 @@ impl KnownStarts {
             waker.wake();
         };
         let thread = std::thread::Builder::new().name("peer-book".to_owned()).spawn(write);
-        thread.map_err(|error| {
-            Fatal::failed("cannot start a thread to write down a peer", error.to_string(), "")
-        })?;
+        thread.map_err(|error| Fatal::thread("starts of peers", &error))?;
         self.is_saving = true;
         Ok(())
     }

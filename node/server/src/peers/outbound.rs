@@ -14,7 +14,8 @@ use coracle_setup::fatal::{Exit, Fatal};
 use coracle_tls::Session;
 use socket2::SockRef;
 
-use super::in_link::{check_version, misdirected};
+use super::addresses::{Addresses, OUTDATED_DNS};
+use super::in_link::{MISDIRECTED, check_version, misdirected};
 use super::out_links::LinkAction;
 use super::{Context, Peers};
 use crate::keepalive::{PEER_IDLE, set_keepalive};
@@ -249,10 +250,16 @@ impl Peers {
     fn refused(&mut self, index: usize, text: &str) {
         let to = self.out_links.target(index);
         self.out_links.refused(index, text);
-        if self.refusals_received.is_due(text, Instant::now()) {
-            tracing::error!(target: "net", %to, text, "the peer refused our link");
-        } else {
+        let is_named = self.out_links.answers_at(to).1.is_some_and(Addresses::may_be_outdated);
+        if !self.refusals_received.is_due(text, Instant::now()) {
             tracing::debug!(target: "net", %to, text, "the peer refused our link again");
+        } else if text.contains(OUTDATED_DNS) {
+            tracing::warn!(target: "net", %to, text, "the peer refused our link");
+        } else if is_named && text.starts_with(MISDIRECTED) {
+            // Another node may have got its old address.
+            tracing::warn!(target: "net", %to, text, "the peer refused our link; {OUTDATED_DNS}");
+        } else {
+            tracing::error!(target: "net", %to, text, "the peer refused our link");
         }
     }
 

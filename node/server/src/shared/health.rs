@@ -20,6 +20,8 @@ pub(crate) enum Health {
     /// It cannot stand in for another node yet: since its start, replicas are behind or do not
     /// vote.
     CatchingUp,
+    /// Writes have one copy, because the founding of the cluster is unfinished.
+    Founding,
     /// A restore or an import is under way, and other clients reach no keys.
     Loading,
     /// For longer than a failover takes, some shards have had no leader that it reaches.
@@ -75,11 +77,21 @@ impl Health {
         match Self::of(sample) {
             own @ (Self::Stopping | Self::Stalled | Self::Isolated) => own,
             _ if sample.cores.iter().any(Option::is_none) => Self::Starting,
+            _ if services().any(|it| it.replication.is_founding) => Self::Founding,
             Self::NoLeader if services().any(|it| it.is_cut_off) => Self::NoLeader,
             _ if services().any(|it| it.is_slow) => Self::Slow,
             _ if services().all(|it| it.has_caught_up_with_leaders) => Self::Ok,
             Self::Starting => Self::Starting,
             _ => Self::CatchingUp,
+        }
+    }
+
+    /// The state for the health check of a container: every shard serves, with its copies.
+    pub(crate) fn for_container(sample: &Sample) -> Self {
+        match (Self::for_readiness(sample), Self::of(sample)) {
+            (Self::Founding, _) => Self::Founding,
+            (_, health) if health.serves() => Self::Ok,
+            (_, health) => health,
         }
     }
 
@@ -101,6 +113,10 @@ impl Health {
             Self::CatchingUp => {
                 "catching_up: replicas of this node are behind or do not vote yet; stop no other \
                  node until it is ok\n"
+            }
+            Self::Founding => {
+                "founding: writes have one copy until `coracle ctl init` has added the other \
+                 nodes; run it again if it was interrupted\n"
             }
             Self::Loading => {
                 "loading: a restore or import is filling the cluster, or was interrupted\n"

@@ -3,6 +3,7 @@
 
 mod health;
 mod layouts;
+mod replication;
 mod sample;
 mod service;
 mod stop;
@@ -83,6 +84,7 @@ pub(crate) struct Shared {
     user_sync: UserSync,
     has_peer: AtomicBool,
     was_damaged: AtomicBool,
+    uses_epoll: AtomicBool,
     cluster_id: u128,
     cores: Vec<Published>,
     started: WallMillis,
@@ -132,6 +134,7 @@ impl Shared {
             user_sync: UserSync::default(),
             has_peer: AtomicBool::new(false),
             was_damaged: AtomicBool::new(false),
+            uses_epoll: AtomicBool::new(false),
             cluster_id,
             handshakes,
             started: wall(),

@@ -11,6 +11,7 @@ use coracle_engine::{
     WallClocks,
 };
 use coracle_raft::NodeId;
+use coracle_ring::Backend;
 
 use super::service::{Pulse, Service};
 use super::{LEADERLESS_TIMEOUTS_MAX, Phase, Published, Shared, lock};
@@ -135,7 +136,7 @@ impl Shared {
         let published = &self.cores[usize::from(core.config().addr.core.0)].pulse;
         let failover_ticks = LEADERLESS_TIMEOUTS_MAX * self.config.raft.election_ticks;
         let before = *lock(published);
-        let pulse = Pulse::after(before, core, accepts, failover_ticks);
+        let pulse = Pulse::after(before, core, accepts, failover_ticks, &self.config);
         *lock(published) = Some(pulse);
         pulse.service
     }
@@ -148,6 +149,16 @@ impl Shared {
     /// The Sentinel port of another node, if it has told one.
     pub(crate) fn sentinel_port_of(&self, node: NodeId) -> Option<u16> {
         lock(&self.neighbours).sentinel_ports.get(&node).copied().filter(|&port| port != 0)
+    }
+
+    /// Publishes that a core runs on epoll. Returns whether it is the first.
+    pub(crate) fn publish_epoll(&self) -> bool {
+        !self.uses_epoll.swap(true, Ordering::Relaxed)
+    }
+
+    /// epoll, if any core runs on it.
+    pub(crate) fn backend(&self) -> Backend {
+        if self.uses_epoll.load(Ordering::Relaxed) { Backend::Epoll } else { Backend::IoUring }
     }
 
     /// Publishes that a core has found damage in its files while it started.

@@ -3,11 +3,16 @@
 use std::time::Instant;
 
 use coracle_engine::{Core, CoreAddr};
+use coracle_setup::config::Config;
+
+use super::replication::Replication;
 
 /// After so many times a failover's time, a minute by default, a node stops waiting for replicas
 /// without a leader. A leader that is hidden by a stale DNS record looks the same, and Kubernetes
 /// caches records for 30 s.
 const LEADERLESS_FAILOVERS_MAX: u64 = 12;
+/// Ticks between two counts of the voters of all shards.
+const REPLICATION_TICKS: u64 = 20;
 
 /// Whether a core reaches the leaders of all shards of the cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -40,6 +45,7 @@ pub(crate) struct Service {
     pub(crate) is_slow: bool,
     /// See [`Core::has_slow_disk`].
     pub(crate) has_slow_disk: bool,
+    pub(crate) replication: Replication,
 }
 
 /// The last tick of a core.
@@ -64,6 +70,7 @@ impl Pulse {
         core: &mut Core,
         accepts: impl Fn(CoreAddr) -> bool,
         failover_ticks: u32,
+        config: &Config,
     ) -> Self {
         let at = Instant::now();
         let mut pulse = before.map_or(Self::first(at), |it| Self { at, ticks: it.ticks + 1, ..it });
@@ -92,6 +99,12 @@ impl Pulse {
                 let is_behind = service.is_cut_off || !core.poll_caught_up_with_leaders();
                 pulse.note_lag(is_behind, failover_ticks);
             }
+        }
+        let was_ready = before.is_some_and(|it| {
+            it.service.has_caught_up_with_leaders && !it.service.replication.is_founding
+        });
+        if !was_ready || pulse.ticks.is_multiple_of(REPLICATION_TICKS) {
+            pulse.service.replication.update(core, config, was_ready);
         }
         pulse
     }

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use coracle_engine::{ClusterMap, CoreAddr, CoreId, Input};
 use coracle_net::frame::PROTOCOL;
-use coracle_ring::{Ring, RingConfig};
+use coracle_ring::{Backend, Ring, RingConfig};
 use coracle_setup::config::Config;
 use coracle_setup::data_dir::{DataDir, PeersFile, Starts};
 use coracle_setup::fatal::{Exit, Fatal};
@@ -28,7 +28,7 @@ use self::listeners::{listen, listen_for_admin, listen_on};
 use self::recovery::recover;
 use crate::background::Background;
 use crate::event_loop::{EventLoop, Mailbox, Mailboxes};
-use crate::monitoring::{AdminPort, Console, LocalNode};
+use crate::monitoring::{AdminPort, Console, LocalNode, health_socket};
 use crate::peers::Peers;
 use crate::scripts;
 use crate::sentinel::{SentinelPort, Withdrawal};
@@ -58,7 +58,8 @@ enum Ending {
 /// The arguments of a core's thread.
 struct CoreStart {
     me: CoreAddr,
-    cpu: usize,
+    /// `None` if it is not pinned.
+    cpu: Option<usize>,
     map: Arc<ClusterMap>,
     shared: Arc<Shared>,
     wal_dir: std::path::PathBuf,
@@ -85,9 +86,8 @@ pub fn run(
     drop(exit_on_signal);
     let security = config.security.clone();
     spawn("reload".to_owned(), move || reload::watch(&security, &hangups))?;
-    let handshakes = Handshakes::start(map.core_count()).map_err(|error| {
-        Fatal::failed("cannot start the threads for TLS", error.to_string(), "")
-    })?;
+    let handshakes =
+        Handshakes::start(map.core_count()).map_err(|error| Fatal::thread("TLS", &error))?;
     let shared = Arc::new(Shared::new(config, map, handshakes, log_drops));
     users::load(&shared, &data_dir.users_file())?;
     let node = Arc::clone(&shared);
@@ -157,6 +157,10 @@ fn start_monitoring(shared: &Arc<Shared>, console: StartConsole) -> Result<(), F
             .and_then(|console| AdminPort::new(listeners, Arc::clone(shared), console))
             .map_err(|error| Fatal::failed("cannot serve the admin port", error.to_string(), ""))?;
         spawn("admin-port".to_owned(), move || port.serve())?;
+    }
+    let (node, path) = (Arc::clone(shared), shared.config().values().health_socket.clone());
+    if !path.as_os_str().is_empty() {
+        spawn("health-socket".to_owned(), move || health_socket::serve(&path, &node))?;
     }
     let node = Arc::clone(shared);
     spawn("readiness".to_owned(), move || readiness::report(&node)).map(drop)
@@ -243,7 +247,7 @@ fn start_cores(
     ending: &Sender<Ending>,
 ) -> Result<Vec<JoinHandle<()>>, Fatal> {
     let map = shared.layouts().current();
-    let count = map.core_count();
+    let (count, pins) = (map.core_count(), shared.config().pins_cores());
     let (mailbox, arriving) = sync_channel(usize::from(count));
     let mut threads = Vec::new();
     let mut waiting = Vec::new();
@@ -252,7 +256,7 @@ fn start_cores(
         waiting.push(sender);
         let start = CoreStart {
             me: CoreAddr { node: shared.node(), core: CoreId(core) },
-            cpu: usize::from(shared.config().cores[usize::from(core)]),
+            cpu: pins.then(|| shared.config().cores[usize::from(core)].into()),
             map: Arc::clone(&map),
             shared: Arc::clone(shared),
             wal_dir: data_dir.core_dir(core),
@@ -307,9 +311,8 @@ fn start_core(start: CoreStart) -> Result<EventLoop, Fatal> {
         mailbox: announce,
         mailboxes,
     } = start;
-    pin(cpu)?;
-    let mut ring = Ring::new(RingConfig::default())
-        .map_err(|error| Fatal::failed("cannot set up io_uring", error.to_string(), ""))?;
+    cpu.map_or(Ok(()), pin)?;
+    let mut ring = open_ring(&shared)?;
     let mailbox = Mailbox::new(ring.waker());
     let gone = || Fatal::failed("this core cannot start", "another core of the node failed", "");
     announce.send((me.core, Arc::clone(&mailbox))).map_err(|_| gone())?;
@@ -323,11 +326,8 @@ fn start_core(start: CoreStart) -> Result<EventLoop, Fatal> {
     for to in map.cores().filter(|to| to.node == me.node && *to != me) {
         core.handle(Input::PeerVersion { to, version: PROTOCOL });
     }
-    let no_background =
-        |error: anyhow::Error| Fatal::failed("cannot start background work", error.to_string(), "");
-    let waker = ring.waker();
-    let background =
-        Background::start(me.core.0, cpu, move || waker.wake()).map_err(no_background)?;
+    let background = Background::start(me.core.0, cpu, &ring)
+        .map_err(|error| Fatal::thread("background", &error))?;
     let storage = Storage::new(wal, newest, background, config)?;
     let listeners = listen(&mut ring, &shared, me)?;
     // Nothing has been sent yet, and nothing can go wrong any more.
@@ -338,8 +338,28 @@ fn start_core(start: CoreStart) -> Result<EventLoop, Fatal> {
         core.handle(Input::PeerStart { node, start });
     }
     let peers = Peers::new(me, &shared, map, start_history, peers_file, &ring)?;
-    tracing::info!(target: "node", core = me.core.0, cpu, "core is up");
+    tracing::info!(target: "node", core = me.core.0, cpu, io = %ring.backend(), "core is up");
     Ok(EventLoop::new(ring, core, storage, peers, mailboxes, listeners, shared))
+}
+
+/// Sets up the ring of a core. Only the attempt tells whether io_uring works: the locked memory
+/// that it needs is shared with all processes of the user.
+fn open_ring(shared: &Shared) -> Result<Ring, Fatal> {
+    let open = |backend| Ring::with_backend(RingConfig::default(), backend);
+    let refusal = match shared.config().required_backend() {
+        Some(Backend::Epoll) => None,
+        Some(backend) => return open(backend).map_err(|error| Fatal::setup(&error)),
+        None => match open(Backend::IoUring) {
+            Ok(ring) => return Ok(ring),
+            Err(error) => Some(error),
+        },
+    };
+    if shared.publish_epoll()
+        && let Some(cause) = refusal
+    {
+        tracing::warn!(target: "node", "falling back to epoll, which is as durable: {cause}");
+    }
+    open(Backend::Epoll).map_err(|it| Fatal::failed("cannot set up epoll", it.to_string(), ""))
 }
 
 /// Touches memory and returns it to the allocator of this thread, so that its pages have frames. A
@@ -383,7 +403,5 @@ fn spawn_with(
     run: impl FnOnce() + Send + 'static,
 ) -> Result<JoinHandle<()>, Fatal> {
     let label = name.clone();
-    thread.name(name).spawn(run).map_err(|error| {
-        Fatal::failed(format!("cannot start the thread {label}"), error.to_string(), "")
-    })
+    thread.name(name).spawn(run).map_err(|error| Fatal::thread(&label, &error))
 }

@@ -13,13 +13,15 @@ use coracle_engine::{ClusterMap, Core, CoreAddr, CoreConfig, Recovery};
 use coracle_raft::GroupId;
 use coracle_setup::data_dir::Starts;
 use coracle_setup::fatal::{Exit, Fatal};
-use coracle_wal::{CheckpointReport, Identity, Options, RealDisk, RecoveryReport, Wal};
+use coracle_wal::{CheckpointReport, Identity, OpenError, Options, RealDisk, RecoveryReport, Wal};
 
 use crate::shared::Shared;
 use crate::storage::Newest;
 
 /// Log writes in flight per core: four instead of two gave 6 % more writes/s at saturation.
 const WRITES_IN_FLIGHT: usize = 4;
+/// The segments of a nearly empty log. They take the largest command.
+const SHORT_SEGMENT_BYTES: u64 = 16 << 20;
 /// Memory of a record header that recovery caches.
 const HEADER_BYTES: usize = 64;
 /// The end of the log whose entries stay in memory, if the core has room for it.
@@ -35,7 +37,14 @@ pub(super) fn recover(
     starts: &Starts,
 ) -> Result<(Core, Wal<RealDisk>, Option<Newest>), Fatal> {
     let config = shared.config();
-    let disk = RealDisk::open(dir, config.wal.direct_io)?;
+    let disk = match RealDisk::open(dir, config.wal.direct_io) {
+        Err(OpenError::DirectRefused { filesystem, .. }) if !config.requires_direct_io() => {
+            let core = me.core.0;
+            tracing::info!(target: "wal", core, filesystem, "no O_DIRECT: using the page cache");
+            RealDisk::open(dir, false)?
+        }
+        opened => opened?,
+    };
     let identity =
         Identity { cluster: shared.cluster_id(), node: me.node, core: u32::from(me.core.0) };
     let usual = config.wal.options(identity);
@@ -52,7 +61,10 @@ pub(super) fn recover(
     let newest = read_checkpoints(shared, &disk, identity, me, &mut recovery)?;
     let log_began = Instant::now();
     let visitor = &mut RecoveryVisitor(&mut recovery);
-    let (wal, report) = coracle_wal::recover_into(disk, options, visitor)?;
+    let (mut wal, report) = coracle_wal::recover_into(disk, options, visitor)?;
+    if config.wal.bytes_min == 0 {
+        wal.start_small(SHORT_SEGMENT_BYTES);
+    }
     log_recovery(me, &report, seconds(log_began));
     if !report.is_clean() || !report.values_damaged.is_empty() {
         shared.publish_damage();

@@ -11,6 +11,10 @@ use crate::security::Requirement;
 pub(super) const DATA_DIR: &str = "coracle-data";
 /// The plain port of a node without a table of nodes.
 pub(super) const PORT: u16 = 6379;
+/// Where the derived ports begin, below the ephemeral ports of Linux. They leave round numbers to
+/// other programs.
+pub(super) const CORE_PORTS: u16 = 10_050;
+pub(super) const PEER_PORTS: u16 = 20_050;
 /// Buckets of a new cluster.
 pub(super) const BUCKETS: u16 = 1024;
 /// Shards of a new cluster at least: enough to balance a few dozen nodes.
@@ -18,10 +22,7 @@ const SHARDS_MIN: u32 = 64;
 
 /// The first `count` CPUs that this process may use. If there are fewer, cores share them: the
 /// number of cores cannot follow the machine.
-pub(super) fn cpus(count: Option<u16>, has_table: bool) -> CpuList {
-    if count.is_none() && has_table {
-        return CpuList(vec![0]);
-    }
+pub(super) fn cpus(count: Option<u16>) -> CpuList {
     // If the CPUs are unknown, the checks before the start say so.
     let usable = usable_cpus().ok().filter(|it| !it.is_empty()).unwrap_or_else(|| vec![0]);
     CpuList(usable.into_iter().cycle().take(count.unwrap_or(1).into()).collect())
@@ -48,12 +49,17 @@ pub(super) fn host(bind: &[IpAddr]) -> Option<String> {
     specific.min_by_key(|ip| ip.is_loopback()).map(IpAddr::to_string)
 }
 
-/// The first of the 100 ports above `base` that the last two digits of the plain port choose.
-///
-/// The bases are below the ephemeral ports of Linux. The ranges begin at 50, so that they leave
-/// round numbers to other programs.
+/// The first of the 100 ports from `base` on that the last two digits of the plain port choose.
+/// Directories of version 0.3.0 use this one.
+pub(super) fn port_block(base: u16, plain: u16) -> u16 {
+    base + plain % 100 * 100
+}
+
+/// The hundreds of the plain port choose a seventh of that block. For 63xx and 70xx, which
+/// firewalls and scripts know best, it is the first.
 pub(super) fn first_port(base: u16, plain: &PortText) -> PortText {
-    (base + plain.number().unwrap_or(PORT) % 100 * 100 + 50).into()
+    let plain = plain.number().unwrap_or(PORT);
+    (port_block(base, plain) + plain / 100 % 7 * 14).into()
 }
 
 pub(super) fn admin_port(plain: &PortText) -> u16 {

@@ -19,6 +19,8 @@ pub(crate) struct Listed {
     pub(super) is_partial: bool,
     /// The settings have a table of nodes. Otherwise `nodes` is this node alone.
     pub(super) has_table: bool,
+    /// Derived ports also depend on the hundreds of the plain port.
+    pub(super) has_spread_ports: bool,
     pub(super) cores: u16,
     /// The number of buckets, if it is set.
     pub(crate) buckets: Option<u16>,

@@ -11,6 +11,7 @@ mod defaults;
 mod environment;
 mod file;
 mod listed;
+mod machine;
 mod memory;
 mod resolve;
 mod row;
@@ -64,6 +65,12 @@ pub struct Flags {
     pub config: Option<PathBuf>,
     #[command(flatten)]
     given: Given,
+    /// The client password, which other users of the machine can then see
+    #[arg(long, value_name = "PASSWORD")]
+    requirepass: Option<Login>,
+    /// The command line had only flags, and not the command `node`.
+    #[arg(skip)]
+    pub is_implied: bool,
 }
 
 /// Limits of Lua scripts.
@@ -85,7 +92,7 @@ pub struct WalConfig {
     /// Size of one segment file. Default: 64 MiB. Range: 10 MiB..=1 GiB, a multiple of 4096: the
     /// largest command must fit.
     pub segment_bytes: u64,
-    /// Whether the page cache is bypassed (`O_DIRECT`). Default: true.
+    /// Whether the page cache is bypassed (`O_DIRECT`) where that is possible. Default: true.
     pub direct_io: bool,
     /// Size up to which the files of each core's log are preallocated before the node serves. As
     /// long as there are fewer than the log needs, new ones are filled with zeros beside the load,
@@ -153,7 +160,7 @@ pub struct Config {
     pub cluster: String,
     /// Directory for everything the node writes.
     pub data_dir: PathBuf,
-    /// The CPU of each engine core; core `i` is pinned to the `i`-th.
+    /// The CPU of each engine core; see [`Self::pins_cores`].
     pub cores: Vec<u16>,
     /// Addresses to listen on. Default: 127.0.0.1.
     pub bind: Vec<IpAddr>,
@@ -302,6 +309,7 @@ impl Config {
     pub fn identity(&self) -> Identity {
         let mut identity = Identity::new(&self.cluster, self.cluster_id(), self.id, &self.map);
         identity.has_no_table = !self.has_table();
+        identity.has_spread_ports = self.listed.has_spread_ports;
         identity
     }
 
@@ -381,6 +389,13 @@ impl Config {
     /// Value cache of one core.
     pub fn value_cache_per_core_bytes(&self) -> u64 {
         self.value_cache_bytes / u64::from(self.map.core_count())
+    }
+
+    /// The first peer port that version 0.3.0 derives, if this node derives another.
+    pub(crate) fn earlier_peer_port(&self) -> Option<u16> {
+        let port = defaults::port_block(defaults::PEER_PORTS, self.me().plain_port);
+        (!self.has_table() && !self.is_set("peer_port") && port != self.me().peer_port)
+            .then_some(port)
     }
 
     /// Every TCP address that this node listens on, with its purpose.

@@ -9,7 +9,7 @@ use coracle_raft::NodeId;
 use super::listed::Listed;
 use super::sources::{Sources, missing};
 use super::table::{Given, Values};
-use super::types::{NodeEntry, PortText, SettingType};
+use super::types::{NodeEntry, PortText, SettingType, Switch};
 use super::{
     CheckpointConfig, Config, Flags, RaftConfig, ScriptConfig, Setting, WalConfig, addresses,
     defaults, security,
@@ -22,7 +22,7 @@ use crate::security::LiveSecurity;
 const ADDRESS: [&str; 4] = ["host", "port", "core_port", "peer_port"];
 
 pub(super) fn resolve(
-    flags: Flags,
+    mut flags: Flags,
     file: Given,
     from_environment: &dyn Fn(&str) -> bool,
     environment: &dyn Fn(&str) -> Option<OsString>,
@@ -31,7 +31,11 @@ pub(super) fn resolve(
     let values = Values::new(&sources.given);
     let listed = listed(&mut sources, &values)?;
     let join = values.join.iter().map(|text| addresses::endpoint(text, listed.has_table));
-    let (login, password_line) = security::login(&mut sources, environment("CORACLE_REQUIREPASS"))?;
+    let (login, password_line) = security::login(
+        &mut sources,
+        flags.requirepass.take(),
+        environment("CORACLE_REQUIREPASS"),
+    )?;
     let password = login.as_ref().map(|login| Password::new(&login.0));
     let (tls, warnings) = (security::settings(&values)?, &mut sources.warnings);
     let mut config = Config {
@@ -123,7 +127,7 @@ impl Values {
     const fn wal(&self) -> WalConfig {
         WalConfig {
             segment_bytes: self.wal_segment_size.0,
-            direct_io: self.wal_direct_io,
+            direct_io: !matches!(self.wal_direct_io, Switch::Off),
             bytes_min: self.wal_min_size.0,
             bytes_max: self.wal_max_size.0,
             scrub_seconds: self.wal_scrub_interval,
@@ -187,6 +191,8 @@ fn listed(sources: &mut Sources, values: &Values) -> Result<Listed, Fatal> {
         leaders: values.raft_leaders.iter().copied().map(NodeId::new).collect(),
         is_partial,
         has_table,
+        has_spread_ports: !has_table
+            && sources.stored.as_ref().is_none_or(|it| it.has_spread_ports),
         cores: values.core_count,
         buckets: sources.is_set("bucket_count").then_some(values.bucket_count),
         shards: sources.is_set("shard_count").then_some(values.shard_count),
@@ -195,7 +201,7 @@ fn listed(sources: &mut Sources, values: &Values) -> Result<Listed, Fatal> {
 
 /// The entry of a node that has no table of nodes.
 fn own_entry(sources: &Sources, values: &Values) -> Result<NodeEntry, Fatal> {
-    if !sources.is_set("host") && defaults::host(&values.bind).is_none() {
+    if sources.given.host.is_none() && defaults::host(&values.bind).is_none() {
         let cause = "`bind` does not say at which address clients and other nodes find this one";
         return Err(missing(&["host"], cause));
     }

@@ -143,7 +143,7 @@ impl Config {
                 format!("refusing to listen on {ip} without a password"),
                 "anybody who reaches this address could read and change everything",
                 "set requirepass_file (or CORACLE_REQUIREPASS), or bind 127.0.0.1, or set \
-                 allow_insecure = true",
+                 allow_insecure = true (CORACLE_ALLOW_INSECURE=true, --allow-insecure)",
             )),
             _ => Ok(()),
         }

@@ -12,12 +12,27 @@ use crate::password::Login;
 use crate::security::{SecuritySettings, Source};
 
 /// The client password, and its line for `check-config`. `variable` is `CORACLE_REQUIREPASS`, which
-/// wins only over the file. It has no flag, because every user of a machine sees a command line.
+/// wins only over the file.
 pub(super) fn login(
     sources: &mut Sources,
+    flag: Option<Login>,
     variable: Option<OsString>,
 ) -> Result<(Option<Login>, Setting), Fatal> {
     let (text, origin) = match (variable, sources.origin("requirepass_file")) {
+        _ if let Some(Login(text)) = flag => {
+            let warning = "every user of this machine can see the password of --requirepass; \
+                           prefer CORACLE_REQUIREPASS or --requirepass-file";
+            sources.warnings.push(warning.to_owned());
+            (Some(text), Origin::Flag)
+        }
+        (Some(text), Origin::File | Origin::Default) if text.is_empty() => {
+            return Err(Fatal::usage(
+                "the variable CORACLE_REQUIREPASS is empty",
+                "the length of the password must be from 1 to 512; a missing secret must not leave \
+                 the node open",
+                "set it to a password, or unset it",
+            ));
+        }
         (Some(text), Origin::File | Origin::Default) => {
             (Some(text.into_encoded_bytes()), Origin::Environment)
         }

@@ -4,11 +4,12 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::net::Ipv4Addr;
 use std::path::Path;
 
 use super::table::{Given, Values, row};
 use super::{ByteSize, Flags, Origin, Setting, defaults};
-use crate::data_dir::Identity;
+use crate::data_dir::{Identity, is_used};
 use crate::fatal::Fatal;
 
 /// The given values with their origins.
@@ -29,7 +30,7 @@ impl Sources {
         mut file: Given,
         from_environment: &dyn Fn(&str) -> bool,
     ) -> Result<Self, Fatal> {
-        let Flags { config, given: mut flags } = flags;
+        let Flags { config, given: mut flags, is_implied, .. } = flags;
         let mut sources = Self::default();
         let has_table = flags.nodes.is_some() || file.nodes.is_some();
         // Earlier versions ignore the variable, and an upgrade must not change the number of cores.
@@ -58,6 +59,7 @@ impl Sources {
             sources.origins.remove("maxmemory");
         }
         sources.add_own_entry();
+        sources.add_image_defaults(is_implied);
 
         let dir = sources.given.data_dir.clone().unwrap_or_else(|| defaults::DATA_DIR.into());
         // What is wrong with the directory is reported when it is opened.
@@ -113,6 +115,36 @@ impl Sources {
         }
     }
 
+    /// Adds the defaults of the image. As its variables, they would win over a user's file.
+    fn add_image_defaults(&mut self, is_implied: bool) {
+        let Some(volume) = self.given.volume.clone().filter(|_| !self.is_set("nodes")) else {
+            return;
+        };
+        // Commands for earlier images have `node` and a directory, and must open no new address.
+        let may_open =
+            is_implied || !(self.is_set("data_dir") || is_used(defaults::DATA_DIR.as_ref()));
+        if !may_open && !self.is_set("bind") {
+            let warning = "the node listens on 127.0.0.1, which no published port of a container \
+                           reaches; set CORACLE_BIND=0.0.0.0";
+            self.warnings.push(warning.to_owned());
+        }
+        // A container's address and name change, so those who join others must be told a lasting
+        // one.
+        let needs_host =
+            !self.is_set("join") && self.given.bind.as_deref().and_then(defaults::host).is_none();
+        // Data that an earlier image has left must not give way to an empty directory.
+        let places = [volume.join("node"), defaults::DATA_DIR.into(), volume.clone()];
+        let used = places.into_iter().find(|it| is_used(it));
+        let source = Given {
+            // A folder of its own, because any user may make one and keep it private.
+            data_dir: Some(used.unwrap_or_else(|| volume.join("node"))),
+            bind: may_open.then(|| vec![Ipv4Addr::UNSPECIFIED.into()]),
+            host: needs_host.then(|| Ipv4Addr::LOCALHOST.to_string()),
+            ..Given::default()
+        };
+        self.add(source, Origin::Default);
+    }
+
     /// Takes what the data directory was made with. A node with a table takes only the counts of
     /// buckets and shards.
     fn add_directory(&mut self) {
@@ -128,6 +160,12 @@ impl Sources {
             source.id = Some(stored.node);
             source.cluster = Some(stored.cluster.clone());
             source.core_count = (!self.is_set("cores")).then_some(stored.cores);
+            if !stored.has_spread_ports {
+                let plain = self.given.port.as_ref().and_then(|it| it.number());
+                let first = |base| defaults::port_block(base, plain.unwrap_or(defaults::PORT));
+                source.core_port = Some(first(defaults::CORE_PORTS).into());
+                source.peer_port = Some(first(defaults::PEER_PORTS).into());
+            }
         }
         self.add(source, Origin::Directory);
     }

@@ -29,7 +29,9 @@ use coracle_tls::PEER_NAME;
 use super::defaults;
 use super::row::{Row, in_range, settings};
 use super::size::{ByteSize, mib};
-use super::types::{CpuList, FollowerReads, NodeEntry, Order, PortText, SettingType, parse_role};
+use super::types::{
+    CpuList, FollowerReads, Io, NodeEntry, Order, PortText, SettingType, Switch, parse_role,
+};
 use crate::data_dir::Hex;
 use crate::fatal::Fatal;
 use crate::logging::LogFormat;
@@ -48,11 +50,18 @@ settings! { |given|
     /// Directory for everything the node writes; required with --config [default: coracle-data]
     #[arg(value_name = "DIR")]
     pub(super) data_dir: PathBuf = defaults::DATA_DIR.into();
-    /// CPUs to run on, one engine core each: 0,1 or 0-3 [default: by --core-count; with --node, 0]
-    pub(super) cores: CpuList = defaults::cpus(given.core_count, given.nodes.is_some());
+    /// The volume of a container, which changes the defaults to those of the image
+    #[arg(value_name = "DIR")]
+    pub(super) volume: PathBuf = PathBuf::new();
+    /// CPUs to run on, one engine core each: 0,1 or 0-3 [default: by --core-count]
+    pub(super) cores: CpuList = defaults::cpus(given.core_count);
     /// Number of cores, on the first CPUs that the process may use; fixed at the first start of the
     /// cluster [default: 1; with --join, that of the cluster]
     pub(super) core_count: u16 = u16::try_from(cores.0.len()).unwrap_or(u16::MAX), range 1..=256;
+    /// Whether each core stays on one CPU
+    pub(super) pin: Switch = Switch::Auto;
+    /// How sockets and files are served; auto takes epoll where io_uring is refused
+    pub(super) io: Io = Io::Auto;
     /// Number of shards, each a Raft group; fixed at the first start of the cluster
     /// [default: that of the data directory or of the other nodes; 64 for a new cluster]
     pub(super) shard_count: u32 =
@@ -75,15 +84,17 @@ settings! { |given|
     pub(super) port: PortText = defaults::PORT.into();
     /// First of the ports for Redis Cluster clients, one per core
     /// [default: follows from --port; 17950 for 6379]
-    pub(super) core_port: PortText = defaults::first_port(10_000, &port);
+    pub(super) core_port: PortText = defaults::first_port(defaults::CORE_PORTS, &port);
     /// First of the ports for other nodes, one per core
     /// [default: follows from --port; 27950 for 6379]
-    pub(super) peer_port: PortText = defaults::first_port(20_000, &port);
+    pub(super) peer_port: PortText = defaults::first_port(defaults::PEER_PORTS, &port);
     /// Port for the web console, and without a password for /metrics, /health, /ready and /live
     /// [default: --port + 1000; with --node, 0, which is off]
     #[arg(value_name = "PORT")]
     pub(super) admin_port: u16 =
         if given.nodes.is_some() { 0 } else { defaults::admin_port(&port) };
+    /// Unix socket at which `coracle node health` asks this node
+    pub health_socket: PathBuf = PathBuf::new();
     /// Serve the web console on the admin port
     pub(super) console: bool = true;
     /// Port for clients with the settings of Redis Sentinel, usually 26379; 0: off
@@ -192,8 +203,8 @@ settings! { |given|
     pub(super) log_format: LogFormat = LogFormat::Text;
     /// Size of one log segment, from 10MiB to 1GiB
     pub(super) wal_segment_size: ByteSize = mib(64);
-    /// Whether the log bypasses the page cache
-    pub(super) wal_direct_io: bool = true;
+    /// Whether the log bypasses the page cache; auto does where it can
+    pub(super) wal_direct_io: Switch = Switch::Auto;
     /// Size up to which the log files of each core are made before the node serves. The first
     /// writes of a new node are slower without them [default: 0, one segment]
     pub(super) wal_min_size: ByteSize = ByteSize(0);

@@ -49,6 +49,8 @@ setting_types! {
     NodeEntry: "NODE", show_node;
     Vec<Hex>: "DISK", |disks| disks.iter().map(Hex::to_string).collect::<Vec<_>>().join(",");
     FollowerReads: "WHICH", word;
+    Io: "API", word;
+    Switch: "WHEN", |it| it.choice().map_or_else(|| word(it), |is_on| is_on.to_string());
     LogFormat: "FORMAT", word;
     Order: "ORDER", word;
     PeerTls: "MODE", word;
@@ -82,6 +84,45 @@ pub(super) enum Order {
     Connection,
     /// Only those on the same bucket
     Bucket,
+}
+
+/// The values of `io`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Io {
+    Auto,
+    #[value(alias = "io_uring")]
+    #[serde(alias = "io_uring")]
+    Uring,
+    Epoll,
+}
+
+/// A Boolean that the node may also choose by itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, clap::ValueEnum)]
+#[serde(try_from = "toml::Value")]
+pub(super) enum Switch {
+    Auto,
+    #[value(alias = "true")]
+    On,
+    #[value(alias = "false")]
+    Off,
+}
+
+impl Switch {
+    /// `None` for `auto`.
+    pub(super) fn choice(self) -> Option<bool> {
+        (self != Self::Auto).then_some(self == Self::On)
+    }
+}
+
+impl TryFrom<toml::Value> for Switch {
+    type Error = &'static str;
+
+    fn try_from(value: toml::Value) -> Result<Self, Self::Error> {
+        let word = value.as_bool().map(|is_on| if is_on { "on" } else { "off" }).or(value.as_str());
+        let switch = word.and_then(|word| clap::ValueEnum::from_str(word, true).ok());
+        switch.ok_or("expected true, false, \"on\", \"off\" or \"auto\"")
+    }
 }
 
 /// CPU numbers written as `0,2-3`.

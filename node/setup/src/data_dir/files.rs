@@ -5,6 +5,8 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
+use rustix::process::{getegid, geteuid};
+
 use crate::fatal::{Exit, Fatal};
 
 /// The lock file. It holds the id of the process that uses the directory.
@@ -45,10 +47,11 @@ pub(super) fn sync_dir(dir: &Path) -> io::Result<()> {
 pub(super) fn create_private(dir: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
     let mode = fs::metadata(dir)?.permissions().mode();
-    if mode & 0o077 != 0 {
-        fs::set_permissions(dir, fs::Permissions::from_mode(0o700))?;
+    match (mode & 0o077 != 0).then(|| fs::set_permissions(dir, fs::Permissions::from_mode(0o700))) {
+        // The root of a volume may belong to another user. All that is made in it is private.
+        Some(Err(error)) if error.kind() != io::ErrorKind::PermissionDenied => Err(error),
+        _ => Ok(()),
     }
-    Ok(())
 }
 
 /// Whether there is a directory with a file in it: a new file system has a directory of its own.
@@ -65,11 +68,26 @@ pub(super) fn exists(path: &Path) -> Result<bool, Fatal> {
     path.try_exists().map_err(disk("cannot look at", path))
 }
 
+/// What to do if this process may not use `path`.
+pub(crate) fn chown_advice(path: &Path) -> String {
+    let (user, group) = (geteuid().as_raw(), getegid().as_raw());
+    // A missing file is the fault of its directory, but a missing data directory is not that of
+    // its parent, which may be `/var/lib`.
+    let is_in_data_dir = path.ends_with(LOCK) || path.extension().is_some_and(|it| it == "json");
+    let path = path.parent().filter(|_| is_in_data_dir).unwrap_or(path);
+    let make =
+        if path.exists() { String::new() } else { format!("mkdir -p {} && ", path.display()) };
+    format!(
+        "this process has the user id {user}: as root, run `{make}chown -R {user}:{group} {}`",
+        path.display()
+    )
+}
+
 pub(super) fn disk(what: &str, path: &Path) -> impl FnOnce(io::Error) -> Fatal {
     let what = format!("{what} {}", path.display());
     move |error| {
-        let fix = match error.kind() {
-            io::ErrorKind::PermissionDenied => "run as the owner of the directory",
+        let fix: &str = match error.kind() {
+            io::ErrorKind::PermissionDenied => &chown_advice(path),
             io::ErrorKind::StorageFull => "free space on that file system",
             io::ErrorKind::AlreadyExists | io::ErrorKind::NotADirectory => {
                 "a file is in the way; choose another directory (--data-dir)"

@@ -67,6 +67,9 @@ pub struct Identity {
     /// The node was first started without a table of nodes, so it may start with defaults.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub(crate) has_no_table: bool,
+    /// Derived ports also depend on the hundreds of the plain port. Earlier versions lack that.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub(crate) has_spread_ports: bool,
     /// A configuration has been saved.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub(crate) has_configuration: bool,
@@ -96,6 +99,7 @@ impl Identity {
             founders: has_roles(map.founders()).then(|| map.founders().clone()),
             has_joined: false,
             has_no_table: false,
+            has_spread_ports: false,
             has_configuration: false,
             random_cluster_id: None,
             has_users: false,

@@ -7,6 +7,7 @@
 
 mod cluster_file;
 mod files;
+mod holder;
 mod identity;
 mod offline;
 mod promises;
@@ -15,12 +16,13 @@ mod starts;
 mod users_file;
 
 use std::fs::{self, File, OpenOptions, TryLockError};
-use std::io::{Read as _, Write as _};
+use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 pub use self::cluster_file::ClusterFile;
+pub(crate) use self::files::chown_advice;
 pub use self::identity::{Identity, is_used};
 pub use self::offline::Offline;
 pub use self::starts::{Hex, PeersFile, Starts};
@@ -47,6 +49,8 @@ impl DataDir {
         let fresh = !exists(&path.join(IDENTITY))?;
         if fresh {
             refuse_foreign(path)?;
+            // Its name must be durable too. A parent that cannot be read was prepared by others.
+            let _ = sync_dir(&path.join(".."));
         }
         let lock = lock(path)?;
         let found = Identity::read(path)?;
@@ -132,7 +136,7 @@ fn refuse_foreign(dir: &Path) -> Result<(), Fatal> {
         let name = entry.map_err(disk("cannot list", dir))?.file_name();
         let name = name.to_string_lossy();
         // A first start that was cut short leaves these; file systems make the last one.
-        let ours = [LOCK, "identity.json.tmp", "lost+found"];
+        let ours = [LOCK, holder::HOST, "identity.json.tmp", "lost+found"];
         if !ours.contains(&&*name) {
             return Err(Fatal::new(
                 Exit::WrongIdentity,
@@ -158,14 +162,12 @@ fn lock(dir: &Path) -> Result<File, Fatal> {
     match file.try_lock() {
         Ok(()) => {}
         Err(TryLockError::WouldBlock) => {
-            let mut owner = String::new();
-            let _ = (&file).take(32).read_to_string(&mut owner);
-            let owner = owner.trim();
+            let holder = holder::describe(dir);
             return Err(Fatal::new(
                 Exit::WrongIdentity,
                 format!("{} is in use", dir.display()),
-                format!("process {owner} runs on it"),
-                format!("stop process {owner}, or give another directory (--data-dir)"),
+                format!("{holder} runs on it"),
+                format!("stop {holder}, or give another directory (--data-dir)"),
             ));
         }
         Err(TryLockError::Error(error)) => return Err(disk("cannot lock", &path)(error)),
@@ -175,6 +177,7 @@ fn lock(dir: &Path) -> Result<File, Fatal> {
     file.write_all(owner.as_bytes())
         .and_then(|()| file.set_len(owner.len() as u64))
         .map_err(disk("cannot write", &path))?;
+    holder::record(dir);
     Ok(file)
 }
 

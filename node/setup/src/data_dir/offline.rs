@@ -1,7 +1,7 @@
 //! Read-only access to a data directory while no node runs on it.
 
 use std::fs::{File, TryLockError};
-use std::io::{self, Read as _};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -144,13 +144,11 @@ fn lock(dir: &Path) -> Result<Option<File>, Fatal> {
     match file.try_lock_shared() {
         Ok(()) => Ok(Some(file)),
         Err(TryLockError::WouldBlock) => {
-            let mut owner = String::new();
-            let _ = (&file).take(32).read_to_string(&mut owner);
-            let owner = owner.trim();
+            let holder = super::holder::describe(dir);
             Err(Fatal::new(
                 Exit::WrongIdentity,
                 format!("{} is in use", dir.display()),
-                format!("process {owner} runs on it and changes it all the time"),
+                format!("{holder} runs on it and changes it all the time"),
                 "stop that node first; `coracle ctl digest` compares replicas that run",
             ))
         }

@@ -127,15 +127,29 @@ impl Fatal {
         )
     }
 
-    /// io_uring is not available; the error names the cause and the fix.
-    pub fn setup(error: &coracle_ring::SetupError) -> Self {
-        Self::failed("cannot create an io_uring", error.to_string(), "")
+    /// A thread could not be started.
+    pub fn thread(name: &str, error: &std::io::Error) -> Self {
+        Self::failed(
+            format!("cannot start a thread ({name})"),
+            error.to_string(),
+            "raise the limit of processes (`ulimit -u`, TasksMax=, --pids-limit), or correct the \
+             seccomp profile: it must allow clone, and allow clone3 or refuse it with ENOSYS",
+        )
     }
 
-    /// io_uring has failed while the node was running.
+    /// io_uring is not available, although the settings require it.
+    pub fn setup(error: &coracle_ring::SetupError) -> Self {
+        Self::failed(
+            "cannot create an io_uring",
+            error.to_string(),
+            "allow it, or set `io` (--io) to auto",
+        )
+    }
+
+    /// A ring has failed while the node was running.
     pub fn ring(error: std::io::Error) -> Self {
         Self::failed(
-            "the io_uring of a core failed",
+            "the I/O of a core failed",
             error.to_string(),
             "restart the node; if it comes back, look at the kernel log (dmesg)",
         )

@@ -72,7 +72,7 @@ pub fn start(levels: &str, format: LogFormat, node: NodeId) -> Result<Logging, F
     let filter = filter(levels)?;
     let failed = |cause: String| Fatal::failed("cannot start logging", cause, "");
     let (writer, flush) = sink::start(std::io::stderr(), QUEUED_LINES_MAX)
-        .map_err(|error| failed(error.to_string()))?;
+        .map_err(|error| Fatal::thread("logging", &error))?;
     let (dropped, node) = (writer.dropped(), Arc::new(AtomicU32::new(node.get())));
     let lines = tracing_subscriber::fmt::layer().with_writer(writer);
     let registry = tracing_subscriber::registry();

@@ -4,23 +4,30 @@
 //! refuse it, but a sole founder needs nobody's consent, and would serve as a new, empty cluster.
 //! So it first listens for nodes that still dial it.
 
+use std::fs;
 use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
+use coracle_control::{Configuration, NodeState};
+use coracle_engine::ClusterMap;
 use coracle_net::frame::{self, Challenge, Decoder, FrameBuf, Greeting, Incoming, PROTOCOL};
 use coracle_net::peers::Start;
 use coracle_raft::NodeId;
 use coracle_tls::{Stream, is_handshake};
 use rustix::rand::{GetRandomFlags, getrandom};
 
-use crate::config::Config;
+use crate::config::{Config, leads_home};
 use crate::data_dir::Identity;
 use crate::fatal::{Exit, Fatal};
-use crate::preflight::{self, PORTS_MAX, explain_bind};
+use crate::preflight::{self, PORTS_MAX, explain_bind, retry_in_use};
 
 /// Most ticks between two attempts to dial a node.
 pub const REDIAL_TICKS_MAX: u32 = 40;
+/// The same for a sole founder on the same machine, so that a first start there is quick.
+const LOCAL_REDIAL_TICKS_MAX: u32 = 4;
 /// Longest that a sole founder listens, however long ticks are.
 const LISTEN_MAX: Duration = Duration::from_secs(5);
 /// Longest handshake of one caller.
@@ -29,6 +36,25 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(5);
 
 /// A node that knows this one, and the start that it knows if it tells.
 type FormerPeer = (NodeId, Option<Start>);
+
+/// Most ticks between two attempts to dial this node.
+pub fn redial_ticks_max(map: &ClusterMap, node: NodeId) -> u32 {
+    let is_local = map.node(node).is_some_and(|it| leads_home(&it.host));
+    if is_local && map.founders().data == [node.get()] {
+        LOCAL_REDIAL_TICKS_MAX
+    } else {
+        REDIAL_TICKS_MAX
+    }
+}
+
+/// Whether `ctl init` would still add nodes: a sole founder is the only one that has ever been in
+/// use. In any other cluster, an operator has decided which nodes are spares.
+pub fn is_unfinished(configuration: &Configuration) -> bool {
+    let is_first = |id: &u32| configuration.founders.data == [*id];
+    configuration.removed.is_empty()
+        && !configuration.has_manual_sets
+        && configuration.nodes.iter().all(|(id, it)| is_first(id) || it.state == NodeState::Spare)
+}
 
 /// Checks the start of a node that has no configuration. `found` is the identity of its directory.
 pub(super) fn check(config: &Config, found: Option<&Identity>) -> Result<(), Fatal> {
@@ -62,16 +88,23 @@ pub(super) fn check(config: &Config, found: Option<&Identity>) -> Result<(), Fat
 /// Listens on the first peer port for longer than peers wait between two attempts.
 fn listen(config: &Config) -> Result<Option<FormerPeer>, Fatal> {
     preflight::ports(config, PORTS_MAX)?;
-    let open = |&ip| {
-        let address = SocketAddr::new(ip, config.me().peer_port);
-        coracle_ring::listener(address, false, 128)
-            .map(TcpListener::from)
-            .and_then(|listener| listener.set_nonblocking(true).map(|()| listener))
-            .map_err(|error| explain_bind(&address.to_string(), "peers", &error))
+    let open = |address| {
+        let listener = TcpListener::from(coracle_ring::listener(address, false, 128)?);
+        listener.set_nonblocking(true).map(|()| listener)
     };
-    let listeners = config.bind.iter().map(open).collect::<Result<Vec<_>, _>>()?;
+    let mut listeners = Vec::new();
+    for &ip in &config.bind {
+        let own = SocketAddr::new(ip, config.me().peer_port);
+        let listener = retry_in_use(Instant::now() + PORTS_MAX, || open(own));
+        listeners.push(listener.map_err(|error| explain_bind(&own.to_string(), "peers", &error))?);
+        // The lost directory may have been of that version. If the port is taken, it is a
+        // neighbour's.
+        listeners.extend(config.earlier_peer_port().and_then(|port| open((ip, port).into()).ok()));
+    }
+    let is_quick = leads_home(&config.me().host) && !has_node_of_other_program();
+    let ticks = if is_quick { LOCAL_REDIAL_TICKS_MAX * 3 } else { REDIAL_TICKS_MAX * 3 / 2 };
     let tick = Duration::from_millis(config.raft.tick_ms.into());
-    let end = Instant::now() + (tick * (REDIAL_TICKS_MAX * 3 / 2)).min(LISTEN_MAX);
+    let end = Instant::now() + (tick * ticks).min(LISTEN_MAX);
     while Instant::now() < end {
         for (stream, _) in listeners.iter().filter_map(|listener| listener.accept().ok()) {
             // What fails in a handshake is no peer, or one that will dial again.
@@ -82,6 +115,17 @@ fn listen(config: &Config) -> Result<Option<FormerPeer>, Fatal> {
         std::thread::sleep(ACCEPT_PAUSE);
     }
     Ok(None)
+}
+
+/// Whether a node runs here that may be of an earlier version, which always dials slowly.
+fn has_node_of_other_program() -> bool {
+    let program = |of: &Path| fs::metadata(of.join("exe")).ok().map(|it| (it.dev(), it.ino()));
+    let own = program(Path::new("/proc/self"));
+    let is_other = |process: &Path| {
+        let words = fs::read(process.join("cmdline")).unwrap_or_default();
+        words.split(|&byte| byte == 0).nth(1) == Some(b"node") && program(process) != own
+    };
+    fs::read_dir("/proc").map_or(true, |all| all.flatten().any(|it| is_other(&it.path())))
 }
 
 /// Answers a caller until it has proven that it is of a cluster with this name and secret.

@@ -153,6 +153,13 @@ pub(super) fn check_not_running(
 /// A node that has not been told its address would register one that only its own machine reaches.
 pub(super) fn check_host(config: &Config, cluster: &Configuration) -> Result<(), Fatal> {
     let own = &config.me().host;
+    if !leads_home(own) && cluster.nodes.values().all(|node| leads_home(&node.host)) {
+        tracing::warn!(
+            target: "node",
+            "the nodes of the cluster have loopback addresses; unless they run on this machine and \
+             outside of containers, give them a `host` (CORACLE_HOST) that this node reaches"
+        );
+    }
     let is_chosen = config.is_set("host") || !leads_home(own);
     match cluster.nodes.values().find(|node| !is_chosen && !leads_home(&node.host)) {
         Some(other) => Err(Fatal::usage(

@@ -23,7 +23,7 @@ use coracle_engine::ClusterMap;
 pub use self::announcer::{Announcer, Progress};
 pub use self::candidate::Candidate;
 use self::contact::Contacts;
-pub use self::founding::REDIAL_TICKS_MAX;
+pub use self::founding::{REDIAL_TICKS_MAX, is_unfinished, redial_ticks_max};
 use self::numbering::Numbering;
 pub use self::search::{Outcome, Round, Search};
 use crate::config::{Config, has_first_nodes};

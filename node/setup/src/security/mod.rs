@@ -49,6 +49,8 @@ pub struct Security {
     pub for_peers: Option<Peers>,
     /// The Unix time in seconds at which this node's certificate, or one above it, expires.
     pub expiry: Option<i64>,
+    /// The Unix time by which one of them should have been renewed.
+    pub renewal_deadline: Option<i64>,
     /// The secrets by which nodes admit each other.
     pub peer_secrets: Arc<PeerSecrets>,
     /// For this node as a client of others, if they require TLS of clients.
@@ -123,6 +125,7 @@ impl Security {
             for_admin: None,
             for_peers: None,
             expiry: None,
+            renewal_deadline: None,
             peer_secrets: Arc::new(peer_secrets),
             as_client: None,
         };
@@ -146,6 +149,7 @@ impl Security {
         let authorities = settings.ca_file.as_deref().map(Authorities::read).transpose()?;
         let of_peers = settings.peer_ca_file.as_deref().map(Authorities::read).transpose()?;
         self.expiry = Some(identity.expiry(of_peers.as_ref()));
+        self.renewal_deadline = Some(identity.renewal_deadline(of_peers.as_ref()));
         if let Some(of_peers) = of_peers.as_ref().filter(|_| settings.peers != PeerTls::Off) {
             self.for_peers = Some(Peers::new(&identity, of_peers, &settings.peer_name)?);
         }

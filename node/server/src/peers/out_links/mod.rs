@@ -16,7 +16,7 @@ use coracle_net::peers::{Start, StartHistory};
 use coracle_net::provenance::Provenance;
 use coracle_raft::{Body, NodeId};
 use coracle_ring::{Chunk, SocketId};
-use coracle_setup::membership::REDIAL_TICKS_MAX;
+use coracle_setup::membership::{REDIAL_TICKS_MAX, redial_ticks_max};
 use coracle_tls::Session;
 
 use super::addresses::Addresses;
@@ -90,6 +90,7 @@ pub(super) struct OutLink {
     /// The greeting of the core that has answered; nodes of version 1 send none.
     greeting: Option<Greeting>,
     backoff_ticks: u32,
+    wait_ticks_max: u32,
     /// For a node that answered soon the last time: how many attempts it has left unanswered since.
     unanswered: Option<u32>,
     /// Why the other end refused this core the last time.
@@ -149,6 +150,7 @@ impl OutLinks {
                 self.links.push(OutLink::new(to, new(stored)));
             }
             let link = &mut self.links[index];
+            link.wait_ticks_max = redial_ticks_max(map, to.node);
             let mut both = [stored].into_iter().chain(address(listed, to));
             link.alternative = both.find(|&other| other != link.addresses.host()).map(new);
         }
@@ -511,7 +513,7 @@ impl OutLinks {
         if let Some(alternative) = &mut link.alternative {
             std::mem::swap(&mut link.addresses, alternative);
         }
-        link.state = State::Down { wait_ticks: link.backoff_ticks };
+        link.state = State::Down { wait_ticks: link.backoff_ticks.min(link.wait_ticks_max) };
         link.backoff_ticks = (link.backoff_ticks * 2).min(BACKOFF_TICKS.1);
         refused
     }
@@ -529,6 +531,7 @@ impl OutLink {
             decoder: Decoder::new(),
             greeting: None,
             backoff_ticks: BACKOFF_TICKS.0,
+            wait_ticks_max: BACKOFF_TICKS.1,
             unanswered: None,
             refusal: None,
             refused: false,

@@ -49,6 +49,7 @@ impl OutLinks {
         let successor = OutLink {
             state: State::Dialling { socket: None, left_ticks: DIAL_TICKS },
             alternative: old.alternative.clone(),
+            wait_ticks_max: old.wait_ticks_max,
             ..OutLink::new(old.to, old.addresses.clone())
         };
         let spare = *self.spare.get_or_insert(self.links.len());

@@ -21,18 +21,48 @@ fn the_other_ports_follow_from_the_first() {
     let cases: [(&str, &[u16]); 5] = [
         ("", &[6379, 17950, 27950, 7379]),
         ("port = 7001\ncore_count = 2", &[7001, 10150, 10151, 20150, 20151, 8001]),
-        ("port = 10000", &[10000, 10050, 20050, 11000]),
-        ("port = 65535", &[65535, 13550, 23550, 64535]),
+        ("port = 10000", &[10000, 10078, 20078, 11000]),
+        ("port = 65535", &[65535, 13606, 23606, 64535]),
         ("core_port = 7110\npeer_port = 7210\nadmin_port = 0", &[6379, 7110, 7210]),
     ];
     for (extra, want) in cases {
         assert_eq!(ports(&bare(extra).expect(extra)), want, "{extra}");
     }
     for first in [6379, 6950] {
-        let of = |port| ports(&bare(&format!("port = {port}\ncore_count = 100")).expect("valid"));
-        let all: Vec<_> = (first..first + 100).flat_map(of).collect();
+        let of = |port| ports(&bare(&format!("port = {port}\ncore_count = 14")).expect("valid"));
+        let all: Vec<_> = (first..first + 700).flat_map(of).collect();
         assert_eq!(BTreeSet::from_iter(&all).len(), all.len(), "from {first}");
         assert!(all.iter().all(|&port| port < 32_768), "from {first}");
+    }
+}
+
+#[test]
+fn a_directory_keeps_the_ports_of_the_version_that_made_it() {
+    for (is_new, want) in [(true, [6479, 17964, 27964, 7479]), (false, [6479, 17950, 27950, 7479])]
+    {
+        let dir = tempfile::tempdir().expect("temp dir");
+        let flags = format!("--port 6479 --data-dir {}", dir.path().display());
+        let mut identity = test_config(&flags).identity();
+        identity.has_spread_ports &= is_new;
+        drop(DataDir::open(dir.path(), &identity, &[]).expect("it is empty"));
+        let restarted = test_config(&flags);
+        assert_eq!((ports(&restarted), restarted.identity()), (want.to_vec(), identity));
+    }
+}
+
+#[test]
+fn the_defaults_of_the_image_yield_to_all_settings() {
+    for (file, is_implied, want) in [
+        ("", false, "/nowhere/node [0.0.0.0] 127.0.0.1"),
+        ("data_dir = '/own'", false, "/own [127.0.0.1] 127.0.0.1"),
+        ("data_dir = '/own'", true, "/own [0.0.0.0] 127.0.0.1"),
+        ("bind = ['10.0.0.1']", false, "/nowhere/node [10.0.0.1] 10.0.0.1"),
+        ("join = ['db1']\nhost = 'db2'", false, "/nowhere/node [0.0.0.0] db2"),
+        ("join = ['db1']", false, "`host` is not set"),
+    ] {
+        let flags = Flags { is_implied, ..test_flags("--volume /nowhere --allow-insecure") };
+        let show = |it: Config| format!("{} {:?} {}", it.data_dir.display(), it.bind, it.me().host);
+        assert_eq!(from(file, flags, &[]).map_or_else(|error| error.what, show), want);
     }
 }
 
