@@ -1,21 +1,28 @@
-# Run it with --security-opt seccomp=container/seccomp.json: the default profile forbids io_uring.
+# docs/operations/containers.md says how to run this image.
 FROM rust:1.95-bookworm AS build
-# `dist` takes more than twice as long to build, and its nodes need less CPU.
-ARG PROFILE=release
+# `release` builds in less than half the time, and its nodes need more CPU.
+ARG PROFILE=dist
 WORKDIR /src
+# .dockerignore lets only the crates through.
 COPY . .
 RUN cargo build --locked --profile "$PROFILE" --bin coracle \
     && install -s "target/$PROFILE/coracle" /usr/local/bin/coracle
 
 FROM debian:bookworm-slim
+# A new volume gets the mode of /data, so a node with any user id can make its private folder there.
 RUN useradd --uid 10001 --user-group --home-dir /data --no-create-home coracle \
-    && install -d -o coracle -g coracle -m 700 /data
+    && install -d -o coracle -g coracle -m 1777 /data
 # For backups to S3.
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build /usr/local/bin/coracle /usr/local/bin/coracle
 USER 10001:10001
+WORKDIR /data
 VOLUME /data
-# The plain port, the client and peer ports of core 0, and the admin port (container/coracle.toml).
-EXPOSE 6379 7110 7210 7301 26379
+ENV CORACLE_VOLUME=/data
+# This folder is writable also under a read-only root.
+ENV CORACLE_HEALTH_SOCKET=/dev/shm/coracle-health
+# The plain port, the admin port, and the client and peer ports of core 0.
+EXPOSE 6379 7379 17950 27950
+HEALTHCHECK --interval=5s --timeout=5s --start-period=5m CMD ["coracle", "node", "health"]
 ENTRYPOINT ["coracle"]
-CMD ["--help"]
+CMD ["node"]

@@ -1,4 +1,4 @@
-# Three controllers and three data nodes on one machine (docs/operations/deploy.md#containers).
+# Three controllers and three data nodes on one machine (docs/operations/containers.md#compose).
 #
 #   docker compose up --build --wait
 #   redis-cli -p 7001 set greeting hello
@@ -8,48 +8,49 @@
 name: coracle
 
 x-node: &node
-  build: .
+  # The service ctrl1 builds it for all. No image of this name may come from a registry.
+  image: coracle
+  pull_policy: never
   configs: [{source: coracle, target: /etc/coracle.toml}]
   command: [node, --config, /etc/coracle.toml]
-  # Docker's default profile forbids io_uring.
-  security_opt: ["seccomp=container/seccomp.json", "no-new-privileges=true"]
+  security_opt: ["no-new-privileges=true"]
   cap_drop: [ALL]
   read_only: true
-  # Not for ever: a node that was removed or is refused ends at every start.
-  restart: on-failure:3
+  restart: unless-stopped
   # A node hands over its leaderships and writes checkpoints before it ends.
   stop_grace_period: 30s
   healthcheck:
-    test: [CMD, coracle, cli, ping]
+    test: [CMD, coracle, node, health]
     interval: 5s
     start_period: 60s
 
 services:
   ctrl1:
     <<: *node
-    environment: [CORACLE_ID=1, CORACLE_REQUIREPASS]
+    build: .
+    environment: [CORACLE_ID=1, CORACLE_REQUIREPASS, CORACLE_REPLACES_DISK]
     volumes: ["ctrl1:/data"]
   ctrl2:
     <<: *node
-    environment: [CORACLE_ID=2, CORACLE_REQUIREPASS]
+    environment: [CORACLE_ID=2, CORACLE_REQUIREPASS, CORACLE_REPLACES_DISK]
     volumes: ["ctrl2:/data"]
   ctrl3:
     <<: *node
-    environment: [CORACLE_ID=3, CORACLE_REQUIREPASS]
+    environment: [CORACLE_ID=3, CORACLE_REQUIREPASS, CORACLE_REPLACES_DISK]
     volumes: ["ctrl3:/data"]
   kv1:
     <<: *node
-    environment: [CORACLE_ID=4, CORACLE_REQUIREPASS, CORACLE_REDELIVER, CORACLE_SENTINEL_PORT=26379]
+    environment: [CORACLE_ID=4, CORACLE_REQUIREPASS, CORACLE_REPLACES_DISK, CORACLE_REDELIVER, CORACLE_SENTINEL_PORT=26379]
     volumes: ["kv1:/data"]
     ports: ["127.0.0.1:7001:6379", "127.0.0.1:7301:7301"]
   kv2:
     <<: *node
-    environment: [CORACLE_ID=5, CORACLE_REQUIREPASS, CORACLE_REDELIVER, CORACLE_SENTINEL_PORT=26379]
+    environment: [CORACLE_ID=5, CORACLE_REQUIREPASS, CORACLE_REPLACES_DISK, CORACLE_REDELIVER, CORACLE_SENTINEL_PORT=26379]
     volumes: ["kv2:/data"]
     ports: ["127.0.0.1:7002:6379", "127.0.0.1:7302:7301"]
   kv3:
     <<: *node
-    environment: [CORACLE_ID=6, CORACLE_REQUIREPASS, CORACLE_REDELIVER, CORACLE_SENTINEL_PORT=26379]
+    environment: [CORACLE_ID=6, CORACLE_REQUIREPASS, CORACLE_REPLACES_DISK, CORACLE_REDELIVER, CORACLE_SENTINEL_PORT=26379]
     volumes: ["kv3:/data"]
     ports: ["127.0.0.1:7003:6379", "127.0.0.1:7303:7301"]
 

@@ -31,6 +31,13 @@ groups:
         annotations:
           summary: "{{ $value }} shards have no leader that {{ $labels.instance }} reaches. Run coracle ctl status."
 
+      - alert: CoracleTooFewReplicas
+        expr: max by (job) (sum by (job, instance) (coracle_shards_underreplicated)) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} shards have fewer replicas than they should. Finish coracle ctl init, or add nodes."
+
       - alert: CoraclePeerUnreachable
         expr: coracle_peer_reachable == 0
         for: 1m
@@ -59,7 +66,7 @@ groups:
 
       # The window is shorter than `for`, so that one failover or one slow command does not fire it.
       - alert: CoracleCommandsSlow
-        expr: histogram_quantile(0.99, sum by (job, instance, kind, le) (rate(coracle_command_duration_seconds_bucket{kind=~"read|write|transaction"}[3m]))) > 0.25
+        expr: histogram_quantile(0.99, sum by (job, instance, kind, le) (rate(coracle_command_duration_seconds_bucket{kind=~"read|write|transaction|script"}[3m]))) > 0.25
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -95,9 +102,10 @@ groups:
         annotations:
           summary: "The last backup is {{ $value | humanizeDuration }} old. Check what runs coracle backup create."
 
-      # Established links hide an expired certificate until one of them breaks.
+      # Established links hide an expired certificate until one of them breaks. One with a short
+      # lifetime is not overdue until its renewal time.
       - alert: CoracleCertificateExpiresSoon
-        expr: (coracle_tls_certificate_expiry_time_seconds != 0) - time() < 14 * 86400
+        expr: (coracle_tls_certificate_expiry_time_seconds != 0) - time() < 14 * 86400 unless coracle_tls_certificate_renewal_time_seconds > time()
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -65,9 +65,10 @@ const FAILPOINTS: &[(&str, u32, Reached)] = &[
     ("snap_install_before_log_reset", 0, Reached::Behind),
 ];
 
-fn options() -> Options {
+fn options(io: &str) -> Options {
     // Checkpoints, and with them the reuse of segments, all the time.
-    let flags = "--wal-max-size 64MiB --checkpoint-bytes 4MiB --checkpoint-period 1";
+    let flags =
+        format!("--wal-max-size 64MiB --checkpoint-bytes 4MiB --checkpoint-period 1 --io {io}");
     Options { flags: flags.split_whitespace().map(str::to_owned).collect(), ..Options::default() }
 }
 
@@ -233,10 +234,19 @@ fn end_at(cluster: &mut Cluster, (name, passed, reached): (&str, u32, Reached)) 
 }
 
 #[test]
-#[expect(clippy::print_stderr, reason = "a failed wait does not name its case")]
 fn nothing_acknowledged_is_lost_wherever_a_node_ends() {
+    end_everywhere("uring");
+}
+
+#[test]
+fn nothing_acknowledged_is_lost_with_epoll_either() {
+    end_everywhere("epoll");
+}
+
+#[expect(clippy::print_stderr, reason = "a failed wait does not name its case")]
+fn end_everywhere(io: &str) {
     let _alone = alone();
-    let mut cluster = Cluster::start(&options());
+    let mut cluster = Cluster::start(&options(io));
     for &failpoint in FAILPOINTS {
         eprintln!("case {}", failpoint.0);
         end_at(&mut cluster, failpoint);

@@ -129,3 +129,14 @@ fn all_addresses_of_a_name_are_tried() {
     wait_until("all are reached", || is_reached(&mut client, 2) && is_reached(&mut client, 3));
     wait_until("all groups serve", || info(&mut client, "coracle_groups_leaderless") == 0);
 }
+
+/// Node 2 has moved, and its name still leads to its old address.
+#[test]
+fn an_outdated_name_is_only_a_warning() {
+    let mut cluster = Cluster::prepare(&Options { nodes: 2, ..Options::default() });
+    cluster.nodes.iter_mut().for_each(|node| node.look_for(2, "localhost"));
+    cluster.nodes[1].set("--bind", "127.0.0.2");
+    cluster.nodes.iter_mut().for_each(crate::common::Node::start);
+    let log = cluster.nodes[1].log_with("outdated DNS answer");
+    assert!(!log.contains("ERROR") && !log.contains("`id`"), "{log}");
+}

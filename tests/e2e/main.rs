@@ -12,7 +12,7 @@ mod collections;
 mod colocated;
 mod commands;
 mod common;
-mod compose;
+mod containers;
 mod ctl;
 mod ctl_cluster;
 mod databases;

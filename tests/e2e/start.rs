@@ -163,9 +163,17 @@ fn an_interrupted_init_is_finished_by_the_next_one() {
     third.start();
 
     wait_until("it founds the cluster", || first.client().run("KV.INIT") == Reply::OK);
+    let admins =
+        [&*first, second, third].map(|it| it.flag("--admin-port").parse().expect("a port"));
+    let all_are = |word| admins.iter().all(|&port| http::readiness(port) == word);
+    wait_until("all have joined", || admins.iter().all(|&port| http::health(port) == "ok"));
+    assert!(all_are("founding"), "writes have one copy");
+    let metrics = http::get(admin, "/metrics").expect("it answers").body;
+    assert!(metrics.contains("coracle_shards_underreplicated{core=\"0\"} 4"), "{metrics}");
     // The node knows the rest of the list.
     check(&dir, &format!("ctl --endpoints {} init", second.endpoint()), 0, "ready, with 3 nodes");
     assert_eq!([&*first, second, third].map(|it| info(it, "coracle_node")), ["1", "2", "3"]);
+    wait_until("all are ready", || all_are("ok"));
     assert_eq!(first.client().run("SET key value"), Reply::OK);
     first.kill();
     wait_until("the others serve", || second.client().run("GET key") == bulk("value"));

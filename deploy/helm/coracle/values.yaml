@@ -29,8 +29,14 @@ auth:
   secret: ""
 
 tls:
-  # A Secret with the keys tls.crt, tls.key and ca.crt. Without one, TLS is off.
+  # A Secret with the keys tls.crt and tls.key. Without one, TLS is off.
   secret: ""
+  # The CAs to trust, in either a ConfigMap or a Secret. Without both, the chart takes ca.crt of the
+  # Secret above, with which the CA cannot be replaced while the cluster serves.
+  trust:
+    configMap: ""
+    secret: ""
+    key: ca.crt
   # The settings tls.clients and tls.peers.
   clients: required
   peers: required
@@ -49,10 +55,10 @@ resources:
   limits:
     memory: 3Gi
 
-# The default profiles of container runtimes forbid io_uring, which a node needs.
+# The default profiles of container runtimes forbid io_uring, so nodes use epoll under them.
 seccomp:
-  # Localhost, Unconfined or RuntimeDefault.
-  type: Localhost
+  # RuntimeDefault, or for io_uring Localhost or Unconfined. The installer implies Localhost.
+  type: RuntimeDefault
   # The name of files/seccomp.json in the kubelet's folder `seccomp`.
   profile: coracle.json
   # A DaemonSet that puts the file there. It runs as root, and mounts that folder.
@@ -65,6 +71,8 @@ backup:
   schedule: "0 * * * *"
   # A number of backups, or a time.
   keep: 7d
+  # After this time a Job is ended, because one that hangs would block all later ones.
+  deadlineSeconds: 21600
   # The target is either an existing PersistentVolumeClaim, or S3.
   claim: ""
   s3:
@@ -81,6 +89,9 @@ backup:
       memory: 256Mi
     limits:
       memory: 1Gi
+
+# For so long a pod that is deleted serves on, until the service sends it no new connections.
+preStopSeconds: 5
 
 # The service for clients.
 service:

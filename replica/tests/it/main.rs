@@ -5,6 +5,8 @@
 mod bad_input;
 mod calls;
 mod common;
+#[path = "../../../tests/e2e/common/confine.rs"]
+mod confine;
 mod examples;
 mod members;
 mod old_data;

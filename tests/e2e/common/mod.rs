@@ -12,10 +12,12 @@ pub mod cgroup;
 pub mod client;
 pub mod clock;
 pub mod conda;
+pub mod confine;
 pub mod control;
 pub mod http;
 pub mod ledger;
 pub mod mount;
+pub mod process;
 pub mod relay;
 pub mod s3;
 mod skip;
@@ -134,6 +136,8 @@ impl Node {
         let child = command
             .args(&self.args)
             .env("RUST_BACKTRACE", "1")
+            // So that the whole suite can run on the other back end.
+            .envs(std::env::var_os("TEST_IO").map(|io| ("CORACLE_IO", io)))
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .stderr(log)

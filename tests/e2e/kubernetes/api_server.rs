@@ -6,7 +6,7 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use super::process::{Process, succeed};
+use crate::common::process::{Process, succeed};
 use crate::common::{CORACLE, Ports, conda, wait_until};
 
 pub(super) const NAMESPACE: &str = "shop";

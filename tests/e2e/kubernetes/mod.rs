@@ -2,15 +2,14 @@
 
 mod api_server;
 mod pods;
-mod process;
 mod release;
 
 use std::fs;
 use std::path::Path;
 
 use self::api_server::{ApiServer, NAMESPACE, Programs};
-use self::process::succeed;
 use self::release::Release;
+use crate::common::process::succeed;
 use crate::common::{Cluster, Options};
 
 const CHART: &str = "deploy/helm/coracle";
@@ -64,6 +63,7 @@ fn check_objects(server: &ApiServer) {
 fn check_refusals(server: &ApiServer) {
     for (values, want) in [
         ("replicas=5", "replicas"),
+        ("tls.secret=a,tls.trust.secret=b,tls.trust.configMap=c", "either tls.trust.configMap"),
         ("nodes=2", "nodes"),
         ("settings.replaces_disk=2f48", "settings.replaces_disk cannot be set"),
         ("settings.data_dir=/tmp", "settings.data_dir cannot be set"),

@@ -13,8 +13,8 @@ use coracle_tls::{Authorities, Connector};
 use serde_json::Value;
 
 use super::api_server::NAMESPACE;
-use crate::common::CORACLE;
 use crate::common::client::Client;
+use crate::common::{CORACLE, confine};
 
 /// Ordinals that have an address.
 pub(super) const ORDINALS: std::ops::RangeInclusive<u8> = 1..=4;
@@ -51,13 +51,21 @@ pub(super) struct Machine {
     names: [String; 2],
     /// Runs its arguments under the chart's seccomp profile.
     launcher: PathBuf,
+    /// The same for `RuntimeDefault`.
+    default_launcher: PathBuf,
 }
 
 impl Machine {
     pub(super) fn new(dir: &Path, stateful_set: &Value, profile: &str) -> Self {
         let names = [&stateful_set["metadata"]["name"], &stateful_set["spec"]["serviceName"]];
-        let launcher = crate::compose::launcher(profile, dir);
-        Self { dir: dir.to_owned(), names: names.map(|it| text(it).to_owned()), launcher }
+        let launcher = crate::containers::compose::launcher(profile, 38, dir);
+        let default_launcher = confine::without_io_uring(confine::REFUSE, &dir.join("default"));
+        Self {
+            dir: dir.to_owned(),
+            names: names.map(|it| text(it).to_owned()),
+            launcher,
+            default_launcher,
+        }
     }
 
     /// The folder of a Secret or ConfigMap, with a file for each key.
@@ -113,9 +121,9 @@ impl Machine {
         let local = |value: &str| self.localize(value, pod, &mounts);
         let mut words: Vec<_> =
             words.map(|word| if word == CORACLE { word.to_owned() } else { local(word) }).collect();
-        if spec["securityContext"]["seccompProfile"]["type"] == "Localhost" {
-            words.insert(0, self.launcher.display().to_string());
-        }
+        let is_own = spec["securityContext"]["seccompProfile"]["type"] == "Localhost";
+        let launcher = if is_own { &self.launcher } else { &self.default_launcher };
+        words.insert(0, launcher.display().to_string());
         let mut command = Command::new(&words[0]);
         command.args(&words[1..]).env_clear().env("PATH", "/usr/bin:/bin").current_dir(&self.dir);
         let variables = self.variables(&spec["containers"][0], pod);
@@ -172,7 +180,9 @@ impl Machine {
     /// A new folder with only the keys that a volume names.
     fn project(&self, volume: &Value) -> PathBuf {
         let folder = tempfile::tempdir_in(&self.dir).expect("temp dir").keep();
-        for secret in items(&volume["sources"]).iter().map(|source| &source["secret"]) {
+        for secret in
+            items(&volume["sources"]).iter().map(|it| it.get("configMap").unwrap_or(&it["secret"]))
+        {
             for item in items(&secret["items"]) {
                 let file = folder.join(text(&item["path"]));
                 let source = self.keys(text(&secret["name"])).join(text(&item["key"]));

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::CHART;
 use super::api_server::ApiServer;
 use super::pods::{Machine, ORDINALS, Pod, address};
-use super::process::{Process, succeed};
+use crate::common::process::{Process, succeed};
 use crate::common::s3::S3Server;
 use crate::common::{CORACLE, Ports, wait_until};
 
@@ -33,7 +33,7 @@ impl<'a> Release<'a> {
             "cores": 1,
             "ports": {"client": plain, "core": core, "peer": peer, "admin": admin},
             "settings": {"shard_count": 4, "bucket_count": 64, "wal.segment_size": 16 << 20},
-            "tls": {"secret": "coracle-tls"},
+            "tls": {"secret": "coracle-tls", "trust": {"configMap": "cas", "key": "bundle.pem"}},
             "seccomp": {"installer": {"enabled": true}},
             "backup": {"enabled": true, "claim": "backups"},
         });
@@ -64,7 +64,7 @@ impl<'a> Release<'a> {
         release
     }
 
-    /// Changes a setting, and replaces each pod as soon as the one before is ready.
+    /// Changes a setting and the profile, and replaces each pod as soon as the one before is ready.
     pub(super) fn restart_under_load(&mut self) {
         let endpoints = self.variable("CORACLE_JOIN");
         let line = format!(
@@ -72,7 +72,14 @@ impl<'a> Release<'a> {
              --seconds 0 --warmup 0 --connections 3 --value-size 64 --quiet"
         );
         let mut load = Process::start(&mut self.exec(1, &line), &self.dir.join("load.log"));
-        self.upgrade("settings.maxclients=777");
+        assert!(!succeed(&mut self.exec(1, "ctl status")).contains("epoll"));
+        self.upgrade("settings.maxclients=777,seccomp.installer.enabled=false");
+        let spec = &self.template["spec"];
+        assert_eq!(
+            spec["containers"][0]["lifecycle"]["preStop"]["exec"]["command"],
+            json!(["sleep", "5"])
+        );
+        assert_eq!(spec["terminationGracePeriodSeconds"], 35);
         assert_eq!(self.server.get("jobs")["items"], json!([]), "only an installation founds");
         for ordinal in (1..=3).rev() {
             // The others have a majority only if the node before this one is really back.
@@ -84,6 +91,7 @@ impl<'a> Release<'a> {
         }
         assert!(load.terminate().success(), "{}", load.output());
         assert!(succeed(&mut self.exec(3, "cli config get maxclients")).contains("777"));
+        assert!(succeed(&mut self.exec(1, "ctl status")).contains("io_uring: nodes 1-3"));
         self.check_writes(1);
     }
 
@@ -91,6 +99,7 @@ impl<'a> Release<'a> {
     pub(super) fn back_up(&mut self, test: &str) {
         let run_job = |release: &Self| {
             let job = &release.server.get("cronjob/coracle-backup")["spec"]["jobTemplate"];
+            assert_eq!(job["spec"]["activeDeadlineSeconds"], 21600);
             succeed(&mut release.machine.container(&job["spec"]["template"], Pod::default()));
         };
         let verify = |target: PathBuf| {
@@ -170,6 +179,12 @@ impl<'a> Release<'a> {
                 command.args(line.split(' ')).arg("--dir").arg(self.machine.keys("coracle-tls")),
             );
         }
+        // As with ACME, the Secret has no CA.
+        fs::rename(self.machine.keys("coracle-tls").join("ca.crt"), self.ca()).expect("move");
+    }
+
+    fn ca(&self) -> PathBuf {
+        self.machine.keys("cas").join("bundle.pem")
     }
 
     /// Returns what Helm prints.
@@ -191,8 +206,7 @@ impl<'a> Release<'a> {
     }
 
     fn probe(&self, ordinal: u8, probe: &str) -> bool {
-        let ca = self.machine.keys("coracle-tls").join("ca.crt");
-        self.machine.probe(&self.template, ordinal, probe, &ca)
+        self.machine.probe(&self.template, ordinal, probe, &self.ca())
     }
 
     fn wait_for(&mut self, ordinal: u8, probe: &str) {

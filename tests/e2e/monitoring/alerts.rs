@@ -50,6 +50,24 @@ fn nodes_that_are_down() {
     prometheus.expect(&[]);
 }
 
+#[test]
+fn too_few_replicas() {
+    let Some((mut cluster, prometheus)) = watched("too_few_replicas", 1, "") else { return };
+    cluster.join(2);
+    prometheus.expect(&["CoracleTooFewReplicas"]);
+    cluster.change(&Change::Add(vec![2, 3]));
+    prometheus.expect(&[]);
+}
+
+#[test]
+fn a_slow_script() {
+    let Some((cluster, prometheus)) = watched("a_slow_script", 1, "--script-time-ms 600") else {
+        return;
+    };
+    cluster.nodes[0].client().call(&["EVAL", "while true do end", "0"]).expect("it is stopped");
+    prometheus.expect_if_repeated(&["CoracleCommandsSlow"]);
+}
+
 /// Its links stay open, and no replica of its shards is left to miss a leader.
 #[test]
 fn a_whole_set_that_hangs() {
@@ -152,19 +170,23 @@ fn an_old_backup() {
 fn a_certificate_that_is_about_to_expire_or_damaged() {
     let dir = tempfile::tempdir().expect("temp dir");
     let (ca, file) = (Authority::new(Validity::days(365)), dir.path().join("node.pem"));
-    let certificate = |days| {
-        let issued = ca.node(&[], PEER_NAME, Validity::days(days)).expect("a valid name");
+    let certificate = |hours_old, hours_left| {
+        let (now, hours) = (std::time::SystemTime::now(), Duration::from_hours);
+        let validity = Validity { from: now - hours(hours_old), until: now + hours(hours_left) };
+        let issued = ca.node(&[], PEER_NAME, validity).expect("a valid name");
         issued.key + &issued.certificate
     };
-    fs::write(&file, certificate(15)).expect("write");
+    fs::write(&file, certificate(8000, 15 * 24)).expect("write");
     let flags = format!("--tls-cert-file {}", file.display());
     let Some((cluster, prometheus)) = watched("a_certificate_that_is_about_to", 1, &flags) else {
         return;
     };
     for (content, alerts) in [
-        (certificate(13), &["CoracleCertificateExpiresSoon"][..]),
+        (certificate(8000, 13 * 24), &["CoracleCertificateExpiresSoon"][..]),
         (String::new(), &["CoracleCertificateExpiresSoon", "CoracleReloadFailed"]),
-        (certificate(90), &[]),
+        // One that lasts a day is usually renewed after 16 hours.
+        (certificate(17, 7), &[]),
+        (certificate(21, 3), &["CoracleCertificateExpiresSoon"]),
     ] {
         fs::write(&file, content).expect("write");
         cluster.nodes[0].hang_up();

@@ -124,7 +124,7 @@ fn scrape(ports: &[u16]) -> Scrape {
                 Some((name, labels)) => format!("{name}{{{target},{labels}"),
                 None => format!("{series}{{{target}}}"),
             };
-            let times = ["coracle_last_backup_time", "coracle_tls_certificate_expiry_time"];
+            let times = ["coracle_last_backup_time", "coracle_tls_certificate_"];
             let is_time = times.iter().any(|it| series.starts_with(it)) && value != "0";
             all.insert(series, if is_time { in_test_time(value) } else { value.to_owned() });
         }

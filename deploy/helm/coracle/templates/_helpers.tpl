@@ -93,9 +93,18 @@ fsGroupChangePolicy: OnRootMismatch
       - secret:
           name: {{ last . | quote }}
           items: [{key: password, path: password}]
-      {{- with (first .).Values.tls.secret }}
-      - secret:
-          name: {{ quote . }}
-          items: [{key: ca.crt, path: ca.crt}]
+      {{- if (first .).Values.tls.secret }}
+      {{- include "coracle.trust" (first .) | nindent 6 }}
       {{- end }}
+{{- end }}
+
+{{/* The source of ca.crt in a projected volume. An upgrade with --reuse-values may lack `trust`. */}}
+{{- define "coracle.trust" -}}
+{{- $trust := .Values.tls.trust | default dict -}}
+{{- if and $trust.configMap $trust.secret -}}
+{{- fail "the CAs need one source: set either tls.trust.configMap or tls.trust.secret" -}}
+{{- end -}}
+- {{ empty $trust.configMap | ternary "secret" "configMap" }}:
+    name: {{ coalesce $trust.configMap $trust.secret .Values.tls.secret | quote }}
+    items: [{key: {{ $trust.key | default "ca.crt" | quote }}, path: ca.crt}]
 {{- end }}

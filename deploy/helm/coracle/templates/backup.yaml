@@ -20,6 +20,7 @@ spec:
   jobTemplate:
     spec:
       backoffLimit: 3
+      activeDeadlineSeconds: {{ $backup.deadlineSeconds | default 21600 | int }}
       template:
         metadata:
           labels: {{- $labels | nindent 12 }}

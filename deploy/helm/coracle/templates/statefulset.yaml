@@ -3,6 +3,11 @@
 {{- $host := printf "$(POD_NAME).%s" (include "coracle.domain" .) }}
 {{- $scheme := ternary "HTTP" "HTTPS" (empty .Values.tls.secret) }}
 {{- $ports := .Values.ports }}
+{{- $pause := hasKey .Values "preStopSeconds" | ternary .Values.preStopSeconds 5 | int }}
+{{- $seccomp := .Values.seccomp.type }}
+{{- if and .Values.seccomp.installer.enabled (eq $seccomp "RuntimeDefault") }}
+{{- $seccomp = "Localhost" }}
+{{- end }}
 {{- /* The tools that `kubectl exec` runs read `endpoints`, `cacert` and `requirepass_file`. */}}
 {{- $settings := dict
   "cluster" $name
@@ -66,12 +71,12 @@ spec:
       priorityClassName: {{ quote . }}
       {{- end }}
       # A node hands over its leaderships and writes checkpoints before it ends.
-      terminationGracePeriodSeconds: 30
+      terminationGracePeriodSeconds: {{ add 30 $pause }}
       securityContext:
         {{- include "coracle.user" . | nindent 8 }}
         seccompProfile:
-          type: {{ .Values.seccomp.type }}
-          {{- if eq .Values.seccomp.type "Localhost" }}
+          type: {{ $seccomp }}
+          {{- if eq $seccomp "Localhost" }}
           localhostProfile: {{ quote .Values.seccomp.profile }}
           {{- end }}
       {{- if ne .Values.antiAffinity "none" }}
@@ -119,6 +124,13 @@ spec:
             - name: sentinel
               containerPort: {{ int .Values.sentinel.port }}
             {{- end }}
+          {{- if $pause }}
+          # Not the action `sleep`, which needs Kubernetes 1.30.
+          lifecycle:
+            preStop:
+              exec:
+                command: [sleep, {{ quote $pause }}]
+          {{- end }}
           # A new node closes the admin port while it joins and prepares its files.
           startupProbe:
             httpGet: {path: /live, port: admin, scheme: {{ $scheme }}}
@@ -159,7 +171,7 @@ spec:
                   items:
                     - {key: tls.crt, path: tls.crt}
                     - {key: tls.key, path: tls.key}
-                    - {key: ca.crt, path: ca.crt}
+              {{- include "coracle.trust" $ | nindent 14 }}
               {{- end }}
   volumeClaimTemplates:
     - metadata:

@@ -8,21 +8,10 @@ use std::process::{Child, Command, Stdio};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
+use super::{between, read, scratch};
 use crate::common::client::{Client, words};
 use crate::common::http::health;
-use crate::common::{CORACLE, Cluster, Options, Ports, wait_until};
-
-fn source(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join(name)
-}
-
-fn read(name: &str) -> String {
-    fs::read_to_string(source(name)).expect(name)
-}
-
-fn between<'a>(text: &'a str, start: &str, end: &str) -> &'a str {
-    text.split_once(start).and_then(|(_, rest)| rest.split_once(end)).expect(start).0
-}
+use crate::common::{CORACLE, Cluster, Options, Ports, confine, wait_until};
 
 /// The first YAML list of this name.
 fn list<'a>(text: &'a str, name: &str) -> Vec<&'a str> {
@@ -30,34 +19,37 @@ fn list<'a>(text: &'a str, name: &str) -> Vec<&'a str> {
 }
 
 /// Builds a program that runs its arguments under a seccomp profile.
-pub(crate) fn launcher(profile: &str, dir: &Path) -> PathBuf {
+pub(crate) fn launcher(profile: &str, default_errno: u8, dir: &Path) -> PathBuf {
     let profile: Value = serde_json::from_str(profile).expect("JSON");
     let mut rules = String::new();
     for rule in profile["syscalls"].as_array().expect("rules") {
-        assert_eq!(rule["action"], "SCMP_ACT_ALLOW");
+        let action = match rule["action"].as_str() {
+            Some("SCMP_ACT_ALLOW") => "ALLOW".to_owned(),
+            _ => format!("REFUSE({})", rule["errnoRet"]),
+        };
         for name in rule["names"].as_array().expect("names") {
             let (call, arg) = (format!("SYS_{}", name.as_str().expect("a name")), &rule["args"][0]);
             let [index, one, two] = ["index", "value", "valueTwo"].map(|field| &arg[field]);
             let test = match arg["op"].as_str() {
                 Some(op) => format!("{op}({call}, {index}, {one}, {two})"),
-                None => format!("ALWAYS({call})"),
+                None => format!("ON({call}, {action})"),
             };
             rules += &format!("#ifdef {call}\n{test},\n#endif\n");
         }
     }
-    rules += &format!("REFUSE({})\n", profile["defaultErrnoRet"]);
-    fs::write(dir.join("rules.h"), rules).expect("write");
-    let mut cc = Command::new("cc");
-    cc.current_dir(dir).args(["-I.", "-o", "confine"]).arg(source("tests/e2e/compose/confine.c"));
-    assert!(cc.status().expect("a C compiler").success());
-    dir.join("confine")
+    confine::with_rules(&format!("{rules}REFUSE({default_errno})"), dir)
 }
 
 #[test]
-fn six_services_serve_under_the_seccomp_profile() {
-    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("temp dir");
-    let compose = read("compose.yaml");
-    let launcher = launcher(&read(between(&compose, "seccomp=", "\"")), dir.path());
+fn six_services_serve_with_and_without_the_seccomp_profile() {
+    let (dir, compose) = (scratch(), read("compose.yaml"));
+    assert_eq!((compose.matches("build:").count(), compose.matches("seccomp").count()), (1, 0));
+    // Half of them on each back end. Docker before 23 refuses with `EPERM`, whatever a profile
+    // says.
+    let launchers = [
+        (confine::without_io_uring(confine::REFUSE, &dir.path().join("default")), "epoll"),
+        (launcher(&read("container/seccomp.json"), 1, dir.path()), "io_uring"),
+    ];
     let lines = between(&compose, "\nservices:\n", "\n\n").lines();
     let services: Vec<_> = lines.filter_map(|line| line.trim().strip_suffix(':')).collect();
     assert_eq!(services.len(), 6);
@@ -80,9 +72,10 @@ fn six_services_serve_under_the_seccomp_profile() {
     fs::write(&file, config).expect("write");
 
     let coracle = |at: usize| {
-        let mut command = Command::new(&launcher);
+        let mut command = Command::new(&launchers[at % 2].0);
         let endpoint = format!("127.0.0.1:{}", places.nodes[at].ports.plain);
         command.arg(CORACLE).env_clear().env("CORACLE_ENDPOINTS", endpoint);
+        command.env("CORACLE_HEALTH_SOCKET", format!("health-{at}")).current_dir(dir.path());
         command
     };
     let start = |at: usize| -> Child {
@@ -108,29 +101,30 @@ fn six_services_serve_under_the_seccomp_profile() {
         let children: Vec<Child> = (0..6).map(start).collect();
         let check = list(&compose, "test")[2..].join(" ");
         wait_until("all are healthy", || (0..6).all(|at| run(at, &check).is_some()));
+        assert_eq!(run(3, "cli incr starts").as_deref(), Some(count), "healthy nodes serve");
         wait_until("all serve", || admin_ports.iter().all(|&port| health(port) == "ok"));
         let status = run(3, "ctl status --wait --timeout 60 -o json").expect("it settles");
         let status: Value = serde_json::from_str(&status).expect("JSON");
         assert_eq!(status["controller"]["voters"], json!([1, 2, 3]));
         let shards = status["shards"].as_array().expect("shards");
         assert!(shards.len() >= 64 && shards.iter().all(|it| it["voters"] == json!([4, 5, 6])));
-        assert_eq!(run(3, "cli incr starts").as_deref(), Some(count));
+        (0..6).for_each(|at| {
+            assert_eq!(status["nodes"][(at + 1).to_string()]["io"], launchers[at % 2].1);
+        });
         assert_eq!(run(0, "cli get starts").as_deref(), Some(count), "a controller forwards");
         let mut sentinel = Client::connect(sentinel_ports[3]).expect("it listens");
         let master = words(&sentinel.run("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster"));
         assert_eq!(master, format!("localhost {}", places.nodes[3].ports.plain));
-        for child in &children {
-            kill_process(Pid::from_child(child), Signal::TERM).expect("signal a child");
-        }
+        let stop = |it| kill_process(Pid::from_child(it), Signal::TERM).expect("signal a child");
+        children[4..].iter().for_each(stop);
+        wait_until("a node without a majority is unhealthy", || {
+            count == "1\n" || run(3, &check).is_none()
+        });
+        children[..4].iter().for_each(stop);
         for mut child in children {
             // Closing it would count as a second signal.
             let _stdin = child.stdin.take();
             assert!(child.wait().expect("wait for a child").success());
         }
     }
-}
-
-#[test]
-fn the_image_is_built_with_the_supported_compiler() {
-    assert_eq!(between(&read("Dockerfile"), "FROM rust:", "-"), env!("CARGO_PKG_RUST_VERSION"));
 }

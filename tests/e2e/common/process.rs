@@ -9,7 +9,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::common::wait_until;
 
 /// Runs a command that must succeed. Returns its stdout.
-pub(super) fn succeed(command: &mut Command) -> String {
+pub fn succeed(command: &mut Command) -> String {
     let output = command.output().expect("run a program");
     let [stdout, stderr] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
     assert!(output.status.success(), "{command:?}:\n{stdout}{stderr}");
@@ -17,32 +17,47 @@ pub(super) fn succeed(command: &mut Command) -> String {
 }
 
 /// Killed when dropped. If the test fails, the end of its output is shown.
-pub(super) struct Process {
+pub struct Process {
     child: Child,
     log: PathBuf,
 }
 
 impl Process {
-    pub(super) fn start(command: &mut Command, log: &Path) -> Self {
+    pub fn start(command: &mut Command, log: &Path) -> Self {
         let file = File::create(log).expect("create a log");
         command.stdin(Stdio::piped()).stdout(file.try_clone().expect("a second handle"));
         Self { child: command.stderr(file).spawn().expect("start a program"), log: log.to_owned() }
     }
 
-    pub(super) fn output(&self) -> String {
+    /// The id of its only child, such as the one that `unshare --fork` starts.
+    pub fn child(&self) -> i32 {
+        let parent = format!("\nPPid:\t{}\n", self.child.id());
+        let is_child = |id: &i32| {
+            fs::read_to_string(format!("/proc/{id}/status")).is_ok_and(|it| it.contains(&parent))
+        };
+        let all = fs::read_dir("/proc").expect("list").flatten();
+        all.filter_map(|it| it.file_name().to_str()?.parse().ok()).find(is_child).expect("a child")
+    }
+
+    pub fn terminate_child(&mut self) -> ExitStatus {
+        kill_process(Pid::from_raw(self.child()).expect("not 0"), Signal::TERM).expect("signal it");
+        self.wait()
+    }
+
+    pub fn output(&self) -> String {
         fs::read_to_string(&self.log).unwrap_or_default()
     }
 
-    pub(super) fn assert_running(&mut self) {
+    pub fn assert_running(&mut self) {
         assert_eq!(self.child.try_wait().expect("its state"), None, "{}", self.log.display());
     }
 
-    pub(super) fn terminate(&mut self) -> ExitStatus {
+    pub fn terminate(&mut self) -> ExitStatus {
         kill_process(Pid::from_child(&self.child), Signal::TERM).expect("signal a child");
         self.wait()
     }
 
-    pub(super) fn wait(&mut self) -> ExitStatus {
+    pub fn wait(&mut self) -> ExitStatus {
         wait_until("a process ends", || self.child.try_wait().expect("its state").is_some());
         self.child.wait().expect("its status")
     }
