@@ -162,7 +162,7 @@ fn haproxy(context: &Context) -> Result<()> {
 }
 
 /// Installs the package of a missing program. The Debian release fixes its version.
-fn program(context: &Context, name: &str, package: &str) -> Result<()> {
+pub(crate) fn program(context: &Context, name: &str, package: &str) -> Result<()> {
     if process::exists(name) {
         return Ok(());
     }

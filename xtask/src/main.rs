@@ -13,6 +13,7 @@ mod clients;
 mod cluster;
 mod context;
 mod deny;
+mod dist;
 mod environment;
 mod install;
 mod lint;
@@ -47,6 +48,7 @@ fn main() -> ExitCode {
         ["test", only @ ..] => test(only),
         ["soak", only @ ..] => run_steps(&SOAK, only, Context::for_soak),
         ["bench", args @ ..] => chore(|context| benchmarks::launch(context, args)),
+        ["dist"] => chore(dist::make),
         ["picture"] => chore(picture::draw),
         ["install"] => chore(install::check),
         [unknown, ..] => {
@@ -61,6 +63,7 @@ fn print_help() {
     println!("cargo xtask test [STEP …]   every check, with fixed seeds; what CI runs");
     println!("cargo xtask soak [STEP …]   fresh seeds, wall-clock limits, checks against releases");
     println!("cargo xtask bench [NAME …]  list the benchmarks, or run one with its arguments");
+    println!("cargo xtask dist            make an archive and a Debian package in target/packages");
     println!("cargo xtask install         install from git and from packages, and try the result");
     println!("cargo xtask picture         draw docs/demo.svg from a real demo; needs tmux");
     for (name, plan) in [("test", TEST), ("soak", SOAK)] {

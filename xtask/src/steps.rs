@@ -10,7 +10,9 @@ use crate::context::{Context, WITHOUT_PRIVATE_CRATES};
 use crate::process::CARGO_LIMIT;
 use crate::report::Outcome;
 use crate::schedule::{Lane, Plan, Step};
-use crate::{benchmarks, clients, deny, environment, lint, process, rust_tests, semver, simulator};
+use crate::{
+    benchmarks, clients, deny, dist, environment, lint, process, rust_tests, semver, simulator,
+};
 
 /// The test command. Its seeds are fixed, and it asserts no speed.
 pub(crate) const TEST: Plan = Plan(&[
@@ -56,6 +58,7 @@ pub(crate) const SOAK: Plan = Plan(&[&[Lane::Normal(&[
     step("sim", "simulated clusters, fresh seeds", &["build"], simulator::fresh_seeds),
     step("bench", "every bench once, without measuring", &[], rust_tests::benches),
     step("product", "binaries without the features of tests", &[], build_product),
+    step("dist", "the Debian package: install, upgrade, remove", &[], dist::check),
     step("clients", "Redis clients against them", TOOLS_AND_PRODUCT, clients::run),
     step("sizes", "libraries with data of production size", TOOLS_AND_PRODUCT, clients::sizes),
     step("benchmarks", "each benchmark for a moment", TOOLS_AND_PRODUCT, benchmarks::run_each),
