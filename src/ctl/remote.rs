@@ -186,10 +186,10 @@ impl Remote {
         WARNING.call_once(|| {
             say(&format!(
                 "warning: this machine cannot reach {}, as at {}, so their state is not known; run \
-             this in the network of the nodes, or name a port of each with --endpoints",
+                 this in the network of the nodes, or name a port of each with --endpoints",
                 named("node", &ids),
                 endpoint(&first.host, first.core_port),
-            ))
+            ));
         });
     }
 
