@@ -111,14 +111,26 @@ fn founders_must_agree_on_the_secret_the_name_and_the_list() {
     assert_eq!(cluster.at(2).replicate("x"), Ok(1));
 }
 
-/// Runs tests of calls, snapshots and restarts again, in a process that is refused io_uring.
+#[test]
+fn members_that_do_not_try_io_uring_replicate_and_restart() {
+    let mut cluster = Cluster::new(3, |options| options.tries_io_uring = false);
+    assert_eq!(cluster.at(1).replicate("x"), Ok(1));
+    cluster.restart_all();
+    assert_eq!(cluster.at(2).replicate("y"), Ok(2));
+}
+
+/// Runs other tests again, under a filter that refuses io_uring, or kills the process for it.
 #[test]
 fn members_work_without_io_uring() {
-    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-    let launcher = crate::confine::without_io_uring(crate::confine::REFUSE, dir.path());
-    let tests = ["every_member_serves", "members_and_addresses_survive", "a_transfer_survives"];
-    let mut again = std::process::Command::new(launcher);
-    let output = again.arg(std::env::current_exe().unwrap()).args(tests).output().unwrap();
-    let said = String::from_utf8_lossy(&output.stdout);
-    assert!(said.contains("ok. 3 passed"), "{said}");
+    let usual = ["every_member_serves", "members_and_addresses_survive", "a_transfer_survives"];
+    for (action, tests) in
+        [(crate::confine::REFUSE, &usual[..]), ("KILL", &["do_not_try_io_uring"])]
+    {
+        let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        let launcher = crate::confine::without_io_uring(action, dir.path());
+        let mut again = std::process::Command::new(launcher);
+        let output = again.arg(std::env::current_exe().unwrap()).args(tests).output().unwrap();
+        let said = String::from_utf8_lossy(&output.stdout);
+        assert!(said.contains(&format!("ok. {} passed", tests.len())), "{action}: {said}");
+    }
 }
