@@ -67,7 +67,8 @@ fn one_queue_fills_all_cores_and_restarts_within_the_limit() {
     let mut cluster = start(&Options { cores: 2, ..Options::single() });
     let count = fill(&mut cluster.nodes[0].client(), 4000, |_| "RPUSH queue".to_owned());
     let data = cluster.nodes[0].client().info::<usize>("coracle_data_memory_bytes");
-    assert!(data > MAX_BYTES / 2, "{data}");
+    // More than one core's half could be, even without any overhead. An eighth is for clients.
+    assert!(data > MAX_BYTES / 8 * 7 / 2, "{data}");
     for stop in [Node::kill, |node: &mut Node| assert!(node.terminate().success())] {
         stop(&mut cluster.nodes[0]);
         cluster.nodes[0].start();
@@ -115,8 +116,11 @@ fn a_follower_with_a_lower_limit_stops_growth_until_it_is_raised() {
     let leader = cluster.leader_of("queue", 0).expect("a leader");
     let (mut client, follower) = (cluster.nodes[leader].client(), &cluster.nodes[(leader + 1) % 3]);
     assert_eq!(follower.client().run("CONFIG SET maxmemory 64mb"), Reply::OK);
+    let mut fields = 0;
     wait_until("the follower is full", || {
         fill(&mut client, 4000, |_| "RPUSH queue".to_owned());
+        // A long list leaves the last of the memory to its workers.
+        fields += fill(&mut client, 4000, |n| format!("HSET results {}", fields + n));
         text(&client.run("SET a b")).contains(&format!("node {} ", follower.id))
     });
     assert_eq!(text(&client.run("LPOP queue")).len(), 4000);

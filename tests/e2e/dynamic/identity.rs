@@ -115,8 +115,10 @@ fn a_joined_node_replaces_its_disk_once() {
     cluster.nodes[3].start();
     cluster.nodes[3].log_with("do not vote yet");
     cluster.nodes[3].log_with("disk are announced");
-    let start = cluster.settle().nodes[&4].start.expect("announced");
-    assert_ne!(format!("{:016x}", start.disk), lost);
+    // The controller has stored it, but no node need follow that configuration yet.
+    crate::common::wait_until("the new disk is known", || {
+        cluster.settle().nodes[&4].start.is_some_and(|it| format!("{:016x}", it.disk) != lost)
+    });
     assert_eq!(info(&mut cluster.nodes[3].client(), "coracle_groups_hosted"), 3);
 
     cluster.nodes[0].kill();
