@@ -19,9 +19,6 @@ crate::planted_bugs! {
         "Of two logs that end in the same term the shorter one may win (Raft paper §5.4.1).";
     CheckQuorumOff "check-quorum-off"
         "A leader that hears no quorum goes on leading, for ever (thesis §6.2).";
-    DiskJudgedAlone "disk-judged-alone"
-        "Timeouts that include a write are the same however slow all disks are \
-         (docs/internals/failover.md).";
 
     // Replication.
     AckBeforePersist "ack-before-persist"
@@ -75,4 +72,9 @@ crate::planted_bugs! {
          were removed (docs/internals/decisions/repair.md).";
     NewReplicaVotes "new-replica-votes"
         "A new replica of a group votes before it holds what was committed (Raft paper §5.4.1).";
+
+    // Slow disks.
+    DiskJudgedAlone "disk-judged-alone"
+        "Timeouts that include a write are the same however slow all disks are \
+         (docs/internals/failover.md).";
 }
