@@ -20,6 +20,9 @@ use crate::storage::Newest;
 
 /// Log writes in flight per core: four instead of two gave 6 % more writes/s at saturation.
 const WRITES_IN_FLIGHT: usize = 4;
+/// A batch takes at most this fraction of a core's memory, because the log keeps a buffer of that
+/// size for each write in flight.
+const BATCH_PART: u64 = 64;
 /// The segments of a nearly empty log. They take the largest command.
 const SHORT_SEGMENT_BYTES: u64 = 16 << 20;
 /// Memory of a record header that recovery caches.
@@ -52,8 +55,15 @@ pub(super) fn recover(
     let groups_max = usual.groups_max.max(map.groups_of(me.core).count());
     let replay_bytes = config.replay_per_core_bytes();
     let recovery_headers_max = usual.recovery_headers_max.min(replay_bytes as usize / HEADER_BYTES);
-    let options =
-        Options { inflight_max: WRITES_IN_FLIGHT, groups_max, recovery_headers_max, ..usual };
+    let batch_bytes = config.memory_per_core_bytes() / BATCH_PART;
+    let batch_bytes_max = usual.batch_bytes_max.min(batch_bytes as usize);
+    let options = Options {
+        batch_bytes_max,
+        inflight_max: WRITES_IN_FLIGHT,
+        groups_max,
+        recovery_headers_max,
+        ..usual
+    };
     let mut recovery = Recovery::new(map.clone(), me)
         .on_replacement(starts.is_replacement())
         .with_tail_of(replay_bytes.min(TAIL_BYTES_MAX));
