@@ -120,7 +120,9 @@ pub fn run() -> ExitCode {
         Ok(is_implied) => is_implied,
         Err(fatal) => return fatal.report(),
     };
-    if words.get(1).is_some_and(|word| word != "node") {
+    let is_node = words.get(1).is_none_or(|word| word == "node");
+    let huge_page_pause = is_node.then(coracle_server::HugePagePause::begin);
+    if !is_node {
         interrupt::end_on_signals();
     }
     if words.get(1).is_some_and(|word| word == "ctl") {
@@ -155,7 +157,13 @@ pub fn run() -> ExitCode {
             if exit_with_parent {
                 stop_with_parent();
             }
-            load(flags).and_then(|config| run_node(config, misspelt())).map(|()| ExitCode::SUCCESS)
+            load(flags).and_then(|config| {
+                let warnings = misspelt();
+                if let Some(pause) = huge_page_pause {
+                    pause.end(&config);
+                }
+                run_node(config, warnings).map(|()| ExitCode::SUCCESS)
+            })
         }
         Command::Node(Node { action: Some(NodeAction::CheckConfig(check)), .. }) => {
             load(check.flags).map(|config| {

@@ -60,6 +60,22 @@ fn assert_fits_container(node: &Node) {
     assert!(bytes <= MAX_BYTES / 3 * 4, "a peak of {} MiB", bytes >> 20);
 }
 
+/// Every node turns them off while it reads its settings.
+#[test]
+fn only_a_large_node_takes_huge_pages() {
+    let are_enabled = |pid: &str| {
+        let status = fs::read_to_string(format!("/proc/{pid}/status")).expect("it runs");
+        status.contains("THP_enabled:\t1")
+    };
+    for (limit, want) in [("144mb", false), ("4gb", are_enabled("self"))] {
+        let mut cluster = Cluster::prepare(&Options::single());
+        cluster.nodes[0].set("--maxmemory", limit);
+        cluster.nodes[0].start();
+        cluster.wait_until_ready();
+        assert_eq!(are_enabled(&cluster.nodes[0].pid().to_string()), want, "{limit}");
+    }
+}
+
 /// The first start replays the log, and the second maps a checkpoint as large as the data.
 #[test]
 fn one_queue_fills_all_cores_and_restarts_within_the_limit() {
@@ -67,8 +83,7 @@ fn one_queue_fills_all_cores_and_restarts_within_the_limit() {
     let mut cluster = start(&Options { cores: 2, ..Options::single() });
     let count = fill(&mut cluster.nodes[0].client(), 4000, |_| "RPUSH queue".to_owned());
     let data = cluster.nodes[0].client().info::<usize>("coracle_data_memory_bytes");
-    // More than one core's half could be, even without any overhead. An eighth is for clients.
-    assert!(data > MAX_BYTES / 8 * 7 / 2, "{data}");
+    assert!(data > MAX_BYTES / 2, "{data}");
     for stop in [Node::kill, |node: &mut Node| assert!(node.terminate().success())] {
         stop(&mut cluster.nodes[0]);
         cluster.nodes[0].start();

@@ -58,6 +58,7 @@ mod users;
 mod worker_thread;
 mod write_trace;
 
+pub use memory::HugePagePause;
 pub use monitoring::health_socket::check_health;
 pub use monitoring::{Console, LocalNode, Observation, Visit};
 pub use start::{ExitOnSignal, rehearse, run, unfit, wait_for_cluster};

@@ -7,6 +7,7 @@
 
 mod claims;
 mod fragmentation;
+mod huge_pages;
 mod overhead;
 mod process;
 mod shares;
@@ -25,13 +26,12 @@ use self::shares::{CLIENTS_BYTES_MIN, Usage};
 use self::temporary::Temporary;
 
 pub(crate) use self::claims::Claim;
+pub use self::huge_pages::HugePagePause;
 
 /// The time between two measurements is what this rate takes to use up the free memory.
 const GROWTH_BYTES_PER_MS: u64 = 4 << 20;
 const PAUSE_MS_MIN: u64 = 20;
 const PAUSE_MS_MAX: u64 = 200;
-/// With less memory for each core, huge pages would waste much of it.
-const HUGE_PAGES_CORE_BYTES_MIN: u64 = 512 << 20;
 /// A full node stays full until data is deleted or this fraction of `maxmemory` is free. Otherwise
 /// writes would succeed and fail by turns, as buffers come and go.
 const HYSTERESIS_PART: u64 = 16;
@@ -96,8 +96,9 @@ impl NodeMemory {
         let (limit_bytes, cores) = (config.maxmemory_bytes, config.map.core_count());
         let usage =
             Usage { limit_bytes, prefault_bytes: config.prefault_bytes, ..Usage::default() };
-        if config.memory_per_core_bytes() < HUGE_PAGES_CORE_BYTES_MIN {
-            process::avoid_huge_pages();
+        // A node that joins may have adopted more cores since its start.
+        if !huge_pages::suit(config) {
+            huge_pages::avoid();
         }
         let (held, uses) = (vec![HeldBytes::default(); cores.into()], vec![None; cores.into()]);
         let memory = Self {
@@ -182,7 +183,7 @@ impl NodeMemory {
             let pause_ms = (free_bytes / GROWTH_BYTES_PER_MS).clamp(PAUSE_MS_MIN, PAUSE_MS_MAX);
             std::thread::sleep(Duration::from_millis(pause_ms));
             if usage.is_tight() {
-                process::avoid_huge_pages();
+                huge_pages::avoid();
             }
             // Otherwise any thread, and so a core, would return all that a large command has freed.
             if usage.is_tight() || self.state().temporary.is_noticeable() {

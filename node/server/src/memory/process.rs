@@ -18,10 +18,3 @@ pub(super) fn resident_bytes() -> u64 {
 pub(super) fn release_free_pages() {
     mi_collect(true);
 }
-
-/// Takes no more transparent huge pages. One block keeps all 2 MiB of such a page resident, and the
-/// kernel fills released pages again to make them.
-pub(super) fn avoid_huge_pages() {
-    // A kernel that refuses this only costs memory, which is measured.
-    let _ = rustix::thread::disable_transparent_huge_pages(true);
-}
