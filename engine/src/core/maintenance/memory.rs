@@ -28,6 +28,11 @@ const PUBLISHED_STEP_BYTES: u64 = 16 << 10;
 const REPORTS_MISSED_MAX: u64 = 3;
 /// The reserve for workers is one of so many parts of the budget.
 const RESERVE_PARTS: u64 = 8;
+/// The least reserve. Workers that connect add a few megabytes of overhead, and the budget shrinks
+/// by as much.
+const RESERVE_BYTES_MIN: u64 = 8 << 20;
+/// The least reserve takes nothing of this much, which is the smallest budget of a node.
+const UNRESERVED_BYTES: u64 = 12 << 20;
 /// A list is long above either size. Workers have short lists of their own, and a queue may hold
 /// only the ids of large jobs.
 const SHORT_LIST_BYTES_MAX: usize = 64 << 10;
@@ -200,12 +205,18 @@ pub(in crate::core) fn may_overdraw(ctx: &mut Context) -> bool {
 #[inline]
 fn level(ctx: &Context) -> MemoryLevel {
     let budget = ctx.config.memory_budget_bytes as u64;
-    let reserve = ctx.memory_reports.capacity_bytes.unwrap_or(budget) / RESERVE_PARTS;
+    let reserve = reserve_bytes(ctx.memory_reports.capacity_bytes.unwrap_or(budget));
     match budget.saturating_sub(ctx.memory_bytes()) {
         0 => MemoryLevel::Full,
         free if free <= reserve => MemoryLevel::Low,
         _ => MemoryLevel::Ample,
     }
+}
+
+#[inline]
+fn reserve_bytes(capacity_bytes: u64) -> u64 {
+    let least = capacity_bytes.saturating_sub(UNRESERVED_BYTES).min(RESERVE_BYTES_MIN);
+    least.max(capacity_bytes / RESERVE_PARTS)
 }
 
 /// Repeats this core's report, and forgets those of silent nodes.
@@ -238,4 +249,17 @@ pub(in crate::core) fn note_memory(ctx: &mut Context, node: NodeId, level: Memor
     let nodes = &mut ctx.memory_reports.short_nodes;
     nodes.retain(|&(known, ..)| known != node);
     nodes.extend((level > MemoryLevel::Ample).then_some((node, level, ctx.ticks)));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// An eighth of 24 MiB was gone when Celery's workers had connected, and they exited.
+    #[test]
+    fn a_small_node_reserves_more_than_an_eighth() {
+        for (capacity, want) in [(8, 1), (18, 6), (24, 8), (64, 8), (800, 100)] {
+            assert_eq!(reserve_bytes(capacity << 20), want << 20, "{capacity} MiB");
+        }
+    }
 }
