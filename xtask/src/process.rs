@@ -1,10 +1,11 @@
 //! Running programs: with a deadline, and with their output counted while it is shown.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, BufRead, BufReader};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::mpsc;
+use std::sync::{Weak, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -22,6 +23,17 @@ const POLL: Duration = Duration::from_millis(20);
 /// How long a finished program's remaining output is waited for. It ends at once, unless a
 /// grandchild still holds the pipe.
 const DRAIN_MAX: Duration = Duration::from_secs(30);
+
+thread_local! {
+    /// Alive while other work may take all CPU time from the programs that this thread starts.
+    static PRIORITY_WORK: RefCell<Weak<()>> = const { RefCell::new(Weak::new()) };
+}
+
+/// Starts the time limits of this thread's programs only once `priority_work` has been dropped.
+/// Until then, a program that takes long may be starved and not hung.
+pub(crate) fn start_limits_after(priority_work: Weak<()>) {
+    PRIORITY_WORK.set(priority_work);
+}
 
 /// Runs a program to its end; an error if it cannot start, fails, or takes longer than `limit`.
 pub(crate) fn run(command: &mut Command, limit: Duration) -> Result<()> {
@@ -130,12 +142,14 @@ pub(crate) fn exists(program: &str) -> bool {
 
 /// Waits until the child ends; kills it and its descendants at the deadline (`None`).
 pub(crate) fn wait(child: &mut Child, limit: Duration) -> Result<Option<ExitStatus>> {
-    let deadline = Instant::now() + limit;
+    let mut deadline = Instant::now() + limit;
     loop {
         if let Some(status) = child.try_wait().context("cannot wait for a child")? {
             return Ok(Some(status));
         }
-        if Instant::now() >= deadline {
+        if PRIORITY_WORK.with_borrow(Weak::strong_count) > 0 {
+            deadline = Instant::now() + limit;
+        } else if Instant::now() >= deadline {
             kill_tree(child.id());
             child.wait().context("cannot wait for a killed child")?;
             return Ok(None);

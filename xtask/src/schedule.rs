@@ -5,15 +5,15 @@
 use std::fs;
 use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::thread;
 use std::time::Instant;
 
 use anyhow::{Result, anyhow};
 
 use crate::context::Context;
-use crate::output;
 use crate::report::{Outcome, Report};
+use crate::{output, process};
 
 /// One line of the final table.
 pub(crate) struct Step {
@@ -27,7 +27,8 @@ pub(crate) struct Step {
 /// Steps that run one after another.
 pub(crate) enum Lane {
     Normal(&'static [Step]),
-    /// Gets only the CPU time that the normal lanes of its stage leave unused.
+    /// Gets only the CPU time that the normal lanes of its stage leave unused. That may be none,
+    /// so its time limits start when those have ended.
     Idle(&'static [Step]),
 }
 
@@ -62,6 +63,8 @@ impl Plan {
             let has_work = |lane: &&Lane| lane.steps().iter().any(|it| wanted.contains(&&it.name));
             let lanes: Vec<_> = stage.iter().filter(has_work).collect();
             let running_count = AtomicUsize::new(lanes.len());
+            let normal_lanes = Arc::new(());
+            let priority_work = Arc::downgrade(&normal_lanes);
             let run_lane = |lane: &Lane| {
                 for step in lane.steps().iter().filter(|step| wanted.contains(&&step.name)) {
                     if locked().has_failed() {
@@ -70,15 +73,20 @@ impl Plan {
                     let is_idle =
                         matches!(lane, Lane::Idle(_)) && running_count.load(Ordering::SeqCst) > 1;
                     let start = Instant::now();
-                    let result = run_step(context, step, is_idle);
+                    let result = run_step(context, step, is_idle.then_some(&priority_work));
                     locked().finish(step.name, result, start.elapsed());
                 }
                 running_count.fetch_sub(1, Ordering::SeqCst);
             };
             thread::scope(|scope| {
                 for lane in lanes {
-                    scope.spawn(|| run_lane(lane));
+                    let guard = matches!(lane, Lane::Normal(_)).then(|| Arc::clone(&normal_lanes));
+                    scope.spawn(|| {
+                        run_lane(lane);
+                        drop(guard);
+                    });
                 }
+                drop(normal_lanes);
             });
         }
         report.into_inner().unwrap_or_else(PoisonError::into_inner)
@@ -86,12 +94,15 @@ impl Plan {
 }
 
 /// Uses a new thread, because only root can take a thread out of the idle scheduling class.
-fn run_step(context: &Context, step: &Step, is_idle: bool) -> Result<Outcome> {
+fn run_step(context: &Context, step: &Step, yields_to: Option<&Weak<()>>) -> Result<Outcome> {
     println!("==> {}: {}", step.name, step.what);
     let run = || {
         output::set_step(Some(step.name));
-        if is_idle && !become_idle() {
-            output::say("`chrt` failed, so this step competes with the others for the CPUs");
+        if let Some(priority_work) = yields_to {
+            process::start_limits_after(Weak::clone(priority_work));
+            if !become_idle() {
+                output::say("`chrt` failed, so this step competes with the others for the CPUs");
+            }
         }
         (step.run)(context)
     };
@@ -109,6 +120,9 @@ fn become_idle() -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Barrier;
+    use std::time::Duration;
+
     use super::*;
     use crate::steps::{SOAK, TEST};
 
@@ -130,6 +144,27 @@ mod tests {
         for (only, want) in cases {
             assert_eq!(PLAN.run(&Context::at("."), only).states(), want, "{only:?}");
         }
+    }
+
+    #[test]
+    fn limits_of_an_idle_lane_start_when_the_normal_lanes_have_ended() {
+        static SLOW_HAS_ENDED: Barrier = Barrier::new(2);
+        fn exceed_limit(seconds: &str) -> Result<Outcome> {
+            process::run(Command::new("sleep").arg(seconds), Duration::ZERO)?;
+            Ok(Outcome::passed())
+        }
+        fn meet(result: Result<Outcome>) -> Result<Outcome> {
+            SLOW_HAS_ENDED.wait();
+            result
+        }
+        const PLAN: Plan = Plan(&[&[
+            Lane::Normal(&[Step { run: |_| meet(Ok(Outcome::passed())), ..step("busy", &[]) }]),
+            Lane::Idle(&[
+                Step { run: |_| meet(exceed_limit("0.2")), ..step("slow", &[]) },
+                Step { run: |_| exceed_limit("1000"), ..step("hung", &[]) },
+            ]),
+        ]]);
+        assert_eq!(PLAN.run(&Context::at("."), &[]).states(), ["ok", "ok", "FAILED"]);
     }
 
     /// A step in another lane of the same stage might still be running.
