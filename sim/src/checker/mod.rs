@@ -129,6 +129,3 @@ fn assert_consistent(op: &Op) {
         Outcome::Refused => {}
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -1,8 +1,8 @@
 //! Small histories with known verdicts, and what is said about the wrong ones.
 
 use super::bytes;
-use crate::checker::{Failure, Limits, check, check_within};
-use crate::history::{Op, OpKind, Outcome, Reply};
+use coracle_sim::checker::{Failure, Limits, check, check_within};
+use coracle_sim::history::{Op, OpKind, Outcome, Reply};
 
 /// `call..return op [arg] -> answer`: one operation of key `k` per line. `..?` and `-> ?` mean an
 /// unknown outcome, `-> !` a refused operation, `nil` no value. `@key` at the end names a key.

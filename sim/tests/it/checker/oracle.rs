@@ -1,8 +1,8 @@
 //! The checker and a search without shortcuts agree on tiny histories.
 
 use super::{Rng, bytes, execute};
-use crate::checker::{Failure, check};
-use crate::history::{Bytes, Op, OpKind, Outcome, Reply};
+use coracle_sim::checker::{Failure, check};
+use coracle_sim::history::{Bytes, Op, OpKind, Outcome, Reply};
 
 /// An operation, and which pipeline of its client it belongs to.
 type Sent<'a> = (&'a Op, usize);

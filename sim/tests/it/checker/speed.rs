@@ -1,14 +1,14 @@
 //! Long and crowded histories.
 //!
 //! These assert how many states are looked at, not how long it takes, so they say the same on
-//! every machine. `cargo test --release -p coracle-sim checker::tests::speed -- --nocapture`
+//! every machine. `cargo test --release -p sim checker::speed -- --nocapture`
 //! shows the times.
 
 use std::time::Instant;
 
 use super::{Register, Rng, bytes};
-use crate::checker::{Summary, check};
-use crate::history::{Op, OpKind};
+use coracle_sim::checker::{Summary, check};
+use coracle_sim::history::{Op, OpKind};
 
 #[expect(clippy::print_stderr, reason = "the time is what a person looks for")]
 fn timed(name: &str, ops: &[Op]) -> Summary {

@@ -1,6 +1,8 @@
 //! Each profile reaches what it is for.
 
-use super::*;
+use coracle_sim::plan::Profile;
+use coracle_sim::report::Counters;
+use coracle_sim::run::{Options, run};
 
 const MOVES: Options = Options { profile: Profile::Moves, seconds: 3, fixed: false, bug: None };
 

@@ -460,6 +460,3 @@ fn check_history(world: &World) -> Step {
         }
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -1,8 +1,8 @@
 //! Histories that happened are accepted; with an error planted in them they are not.
 
 use super::{Register, Rng, bytes};
-use crate::checker::{Failure, check};
-use crate::history::{Op, OpKind, Outcome, Reply};
+use coracle_sim::checker::{Failure, check};
+use coracle_sim::history::{Op, OpKind, Outcome, Reply};
 
 /// Unique values, so that a planted error cannot be explained otherwise.
 fn unique(rng: &mut Rng, number: usize) -> OpKind {
@@ -190,7 +190,7 @@ fn is_answered_read(op: &Op) -> bool {
     op.kind == OpKind::Get && op.return_ns.is_some()
 }
 
-fn written(op: &Op) -> crate::history::Bytes {
+fn written(op: &Op) -> coracle_sim::history::Bytes {
     match &op.kind {
         OpKind::Set(value) => value.clone(),
         other => panic!("{other:?} writes nothing"),

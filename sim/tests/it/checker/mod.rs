@@ -5,7 +5,7 @@ mod oracle;
 mod planted;
 mod speed;
 
-use crate::history::{Bytes, Op, OpKind, Outcome, Reply};
+use coracle_sim::history::{Bytes, Op, OpKind, Outcome, Reply};
 
 /// A source of random numbers that is the same in every run.
 pub(super) struct Rng(u64);
@@ -145,7 +145,7 @@ fn a_saved_history_is_checked() {
     let path = dir.path().join("history");
     let [plain, saved] = [text.into_bytes(), saved].map(|bytes| {
         std::fs::write(&path, bytes).expect("write");
-        format!("{:?}", super::check_file(&path).expect("a history"))
+        format!("{:?}", coracle_sim::checker::check_file(&path).expect("a history"))
     });
     assert_eq!(plain, saved);
 }

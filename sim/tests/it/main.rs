@@ -1,0 +1,5 @@
+//! Tests of the simulator by its public API.
+
+mod checker;
+mod invariants;
+mod profiles;
