@@ -61,6 +61,10 @@ impl User {
 
     fn check_command(&self, spec: &'static Spec, args: &[&[u8]]) -> Result<(), Denial> {
         match self.commands.find(spec, args) {
+            // Rules that were written for Redis forbid changes by `-config|set`.
+            Some((Spec { name: "config|unset", .. }, true)) => {
+                self.check_command(spec, &[b"config", b"set"])
+            }
             Some((row, is_allowed)) if is_allowed || row.has_flag("no_auth") => Ok(()),
             // Tools send it, also as users whose rules list their commands. It grants no access.
             Some(_) if spec.is_kv_order() => Ok(()),

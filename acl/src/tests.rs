@@ -40,6 +40,7 @@ fn later_rules_for_commands_override_earlier_ones() {
         ("+@all -@dangerous", "CLIENT NOSUCH", "malformed"),
         ("+CONFIG -config|SET", "config get x", "ok"),
         ("+CONFIG -config|SET", "config SET x y", "config|set"),
+        ("+CONFIG -config|SET", "config unset x", "config|set"),
         ("-config|set +config", "config set x y", "ok"),
         ("+command|count", "COMMAND", "command"),
         ("+select|1", "SELECT 1", "ok"),

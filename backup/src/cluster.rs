@@ -91,6 +91,22 @@ impl Cluster {
         self.with_client(|client| Ok(client.sibling()))
     }
 
+    /// Reads a document with its version at some nodes, since one of them may be behind.
+    pub(crate) fn newest_copy<T>(
+        &self,
+        read: fn(&Self) -> Result<(u64, T), Fatal>,
+    ) -> Result<T, Fatal> {
+        const READS: usize = 3;
+        let newer = |a: Result<_, _>, b: Result<(u64, _), _>| match (&a, &b) {
+            (Err(_), Ok(_)) => b,
+            (Ok((old, _)), Ok((new, _))) if new > old => b,
+            _ => a,
+        };
+        let reads = READS.min(self.endpoint_count());
+        let newest = (1..reads).fold(read(self), |newest, _| newer(newest, read(self)));
+        newest.map(|(_, copy)| copy)
+    }
+
     pub(crate) fn with_client<T>(
         &self,
         call: impl FnOnce(&mut Client) -> Result<T, Fatal>,

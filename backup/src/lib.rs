@@ -18,6 +18,7 @@ mod progress;
 mod read;
 pub mod redis;
 pub mod salvage;
+mod settings;
 mod shards;
 mod target;
 mod users;
@@ -31,6 +32,7 @@ pub use format::manifest::Summary;
 pub use load::{LoadOptions, Loaded, Source, load, note_backup};
 pub use progress::{LeftOut, Progress};
 pub use read::Backup;
+pub use settings::SavedSettings;
 pub use target::{Lock, Target};
 pub use users::SavedUsers;
 

@@ -10,7 +10,7 @@ use crate::format::damaged;
 use crate::format::frames::{DATA, FrameReader};
 use crate::format::manifest::{Manifest, Summary};
 use crate::format::part::Part;
-use crate::{Progress, SavedUsers, Source, Target};
+use crate::{Progress, SavedSettings, SavedUsers, Source, Target};
 
 /// A backup whose objects are all there. Their content is checked as it is read.
 pub struct Backup<'a> {
@@ -53,6 +53,11 @@ impl<'a> Backup<'a> {
     /// Its time, size and origin.
     pub const fn summary(&self) -> &Summary {
         &self.manifest.summary
+    }
+
+    /// The settings of the cluster, if it had stored any.
+    pub const fn settings(&self) -> Option<&SavedSettings> {
+        self.manifest.settings.as_ref()
     }
 
     /// The users of the cluster, if it had stored any.

@@ -12,9 +12,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::Cluster;
 
-/// Nodes at which the users are read, since one of them may be behind.
-const READS: usize = 3;
-
 /// All users of a cluster as an ACL file. `Debug` leaves out the hashes of their passwords.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedUsers(pub(crate) String);
@@ -22,14 +19,7 @@ pub struct SavedUsers(pub(crate) String);
 impl SavedUsers {
     /// The newest users that some endpoints have; `None` if the cluster has stored none.
     pub(crate) fn of(cluster: &Cluster) -> Result<Option<Self>, Fatal> {
-        let newer = |a: Result<_, _>, b: Result<(u64, _), _>| match (&a, &b) {
-            (Err(_), Ok(_)) => b,
-            (Ok((old, _)), Ok((new, _))) if new > old => b,
-            _ => a,
-        };
-        let reads = READS.min(cluster.endpoint_count());
-        let newest = (1..reads).fold(read(cluster), |newest, _| newer(newest, read(cluster)));
-        newest.map(|(_, users)| users)
+        cluster.newest_copy(read)
     }
 
     /// How many they are.

@@ -28,6 +28,12 @@ impl Info {
         self.0.lines().filter_map(|line| line.split_once(':'))
     }
 
+    /// The settings that `CONFIG SET` has stored, from `INFO cluster`.
+    pub fn stored_settings(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.fields()
+            .filter_map(|(name, value)| Some((name.strip_prefix("coracle_stored_")?, value)))
+    }
+
     /// The value of a field.
     pub fn text(&self, name: &str) -> Option<&str> {
         self.fields().find_map(|(found, value)| (found == name).then_some(value))

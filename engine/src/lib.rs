@@ -27,7 +27,7 @@
 //!
 //! | module | what it is | must not |
 //! |---|---|---|
-//! | `ids`, `reply`, `cluster_map`, `config`, `sorted` | plain types | hold state |
+//! | `ids`, `reply`, `cluster_map`, `config`, `event_classes`, `sorted` | plain types | hold state |
 //! | `command` | what clients can send | access a store |
 //! | `values` | values as records of the log | know groups |
 //! | `store` | the index of keys | know consensus |
@@ -50,6 +50,7 @@ pub mod command;
 mod config;
 mod core;
 mod deprecated;
+pub mod event_classes;
 mod execute;
 mod group;
 mod ids;
@@ -79,10 +80,10 @@ pub use api::{
     PipelineOrder, ReadMode, ReadValue, RepairNews, Request, ScanSegment, Token, Unblock, Via,
 };
 pub use cluster_map::{ClusterMap, MapError, NodeInfo};
+pub use command::documents::{Document, StoredDocument, StoredUsers};
 pub use command::glob::matches_name;
 #[cfg(feature = "tiny-limits")]
 pub use command::tiny_limits::set_tiny_limits;
-pub use command::users::StoredUsers;
 pub use config::{ConfigError, CoreConfig, LEASE_DRIFT_PERCENT, PROMISE_MS};
 pub use coracle_control::FeatureLevel;
 pub use coracle_raft::Drain;
@@ -91,6 +92,7 @@ pub use core::maintenance::memory::MemoryBudget;
 pub use core::{Core, ReplySize, SpaceGauge};
 #[expect(deprecated, reason = "exported for old programs")]
 pub use deprecated::{ShardId, offline};
+pub use event_classes::EventClasses;
 pub use execute::lookups::KeyLookups;
 pub use execute::workspace::{ScriptRunner, Workspace};
 pub use group::clocks::WallClocks;

@@ -73,6 +73,10 @@ pub(crate) fn run(args: RestoreArgs) -> Result<(), Fatal> {
     let Loaded { keys, bytes, expired, skipped, resumed, compared } =
         coracle_backup::load(&cluster, &keys, &options, &screen)?;
     drop(screen);
+    // After the keys, so that a cluster that refuses those stays as it is.
+    let settings = backup.settings().filter(|_| options.pattern.is_none());
+    let configured = settings.map_or(Ok(()), |settings| settings.store(&cluster));
+    let settings = settings.filter(|_| configured.is_ok());
     // Last, because they may end the login of this command.
     let stored = users.map_or(Ok(()), |users| users.store(&cluster));
     let users = users.filter(|_| stored.is_ok());
@@ -93,6 +97,7 @@ pub(crate) fn run(args: RestoreArgs) -> Result<(), Fatal> {
     for (count, note) in notes.into_iter().filter(|&(count, _)| count > 0) {
         text += &line(&format!("{} {note}", counted(count as usize, "key")));
     }
+    text.extend(settings.map(|settings| line(&format!("restored the settings {settings}"))));
     text.extend(users.map(users_line));
     if options.pattern.is_none() {
         text += &line(
@@ -102,10 +107,10 @@ pub(crate) fn run(args: RestoreArgs) -> Result<(), Fatal> {
     let json = json!({
         "backup": summary_json(summary), "keys": keys, "bytes": bytes, "expired": expired,
         "skipped": skipped, "resumed": resumed, "compared": compared, "seconds": seconds,
-        "users": users.map_or(0, SavedUsers::count),
+        "users": users.map_or(0, SavedUsers::count), "settings": settings,
     });
     args.common.print(&text, &json);
-    stored
+    stored.and(configured)
 }
 
 fn restore_users(backup: &Backup<'_>, cluster: &Cluster, common: &Common) -> Result<(), Fatal> {

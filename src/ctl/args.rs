@@ -8,6 +8,7 @@ use coracle_control::{Change, ChangeError, InvalidReplicationFactor, Policy, Rep
 use coracle_dial::Access;
 
 use super::acl::AclCommand;
+use super::config::ConfigCommand;
 use super::digest::{DigestArgs, from_one};
 use super::dump::DumpArgs;
 use super::init::InitArgs;
@@ -52,6 +53,11 @@ pub(super) enum Command {
     Replicas(ReplicasArgs),
     #[command(flatten)]
     Change(ChangeCommand),
+    /// Show or change the settings that are stored for the whole cluster
+    Config {
+        #[command(subcommand)]
+        command: Option<ConfigCommand>,
+    },
     /// Import or export users
     #[command(subcommand)]
     Acl(AclCommand),

@@ -11,6 +11,7 @@ mod args;
 mod change;
 mod check;
 mod cluster_report;
+mod config;
 mod digest;
 mod dump;
 mod findings;
@@ -68,6 +69,7 @@ fn execute(command: Command, remote: &mut Remote, json: bool) -> Result<ExitCode
         Command::Wal(WalCommand::Verify(target)) => check::verify(&Target { json, ..target }),
         Command::Check(target) => check::run(&Target { json, ..target }),
         Command::Acl(command) => acl::run(remote, &command, json),
+        Command::Config { command } => config::run(remote, command, json),
         Command::Digest(args) => digest::run(remote, &args, json),
     }
 }

@@ -1,5 +1,6 @@
 //! End-to-end tests: the `coracle` binary as real processes, on loopback ports and a real disk.
 
+mod admin;
 mod amnesia;
 mod back_pressure;
 mod backup;

@@ -33,6 +33,7 @@ const ENGINE: &[&str] = &[
     "sorted",
     "ids",
     "reply",
+    "event_classes",
     "cluster_map",
     "command",
     "config",

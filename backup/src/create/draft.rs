@@ -11,7 +11,7 @@ use crate::format::frames::{FrameWriter, Objects, objects_of};
 use crate::format::layer::{LayerWriter, Stored, Writers};
 use crate::format::manifest::{Manifest, Summary};
 use crate::format::part::Part;
-use crate::{Backup, Lock, SavedUsers, Target};
+use crate::{Backup, Lock, SavedSettings, SavedUsers, Target};
 
 /// The next backup of a target. If it is dropped unpublished, its objects are removed.
 pub(crate) struct Draft<'a> {
@@ -22,6 +22,7 @@ pub(crate) struct Draft<'a> {
     pub(crate) writers: Writers<'a>,
     /// They go into its manifest.
     pub(super) users: Option<SavedUsers>,
+    pub(super) settings: Option<SavedSettings>,
     run: Run,
     /// A manifest may refer to its objects.
     is_published: bool,
@@ -38,7 +39,16 @@ impl<'a> Draft<'a> {
         let run = Run { number: earlier.last().map_or(1, |it| it.number.saturating_add(1)), id };
         let writer = |series| FrameWriter::new(target, format!("{run}-{series}"));
         let writers = Writers { records: writer('r'), lists: writer('l') };
-        Ok(Self { target, lock, earlier, writers, users: None, run, is_published: false })
+        Ok(Self {
+            target,
+            lock,
+            earlier,
+            writers,
+            users: None,
+            settings: None,
+            run,
+            is_published: false,
+        })
     }
 
     /// The newest backup.
@@ -103,7 +113,8 @@ impl<'a> Draft<'a> {
         let mut objects: Objects = older.clone().into_iter().chain(own).collect();
         objects.retain(|object, _| used.contains(object.as_str()));
         let name = Name { number: self.run.number, time_ms: summary.time_ms };
-        let manifest = Manifest { summary, buckets, index, objects, users: self.users.clone() };
+        let (users, settings) = (self.users.clone(), self.settings.clone());
+        let manifest = Manifest { summary, buckets, index, objects, users, settings };
         self.lock.check()?;
         // Also if storing it seems to fail.
         self.is_published = true;
@@ -170,8 +181,9 @@ impl<'a> RecordWriter<'a> {
         time_ms: u64,
         report: serde_json::Value,
         users: Option<SavedUsers>,
+        settings: Option<SavedSettings>,
     ) -> Result<Summary, Fatal> {
-        self.draft.users = users;
+        (self.draft.users, self.draft.settings) = (users, settings);
         let cluster_id = self.cluster_id;
         let layer = self.layer.finish(0, &mut self.draft.writers)?;
         let (keys, bytes) = (layer.keys, layer.bytes);

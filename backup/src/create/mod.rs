@@ -20,7 +20,7 @@ use crate::format::frames::{FrameReader, Objects};
 use crate::format::manifest::Summary;
 use crate::format::part::Part;
 use crate::shards::{Reader, Shards, Stop, bucket_order};
-use crate::{Backup, Cluster, Progress, SavedUsers, Target};
+use crate::{Backup, Cluster, Progress, SavedSettings, SavedUsers, Target};
 
 /// Cuts whose views may be lost before a backup fails.
 const CUTS_MAX: u32 = 10;
@@ -78,6 +78,7 @@ pub fn create(
     refuse_loading(shards.map.configuration())?;
     // Also before the copy, so that a missing right is found at once.
     let first_users = SavedUsers::of(cluster)?;
+    let first_settings = SavedSettings::of(cluster)?;
     let draft = Draft::new(target)?;
     draft.check_owner(cluster_id)?;
     let warn = |error: Fatal| progress.warn(&format!("{}: {}", error.what, error.cause));
@@ -93,6 +94,7 @@ pub fn create(
     refuse_loading(&cluster.configuration()?)?;
     let Job { shards, mut draft, frames, parts } = job;
     draft.users = SavedUsers::of(cluster).map_err(warn).ok().flatten().or(first_users);
+    draft.settings = SavedSettings::of(cluster).map_err(warn).unwrap_or(first_settings);
     let summary = Summary { cluster_id, time_ms, ..Summary::default() };
     let parts: Vec<_> = parts.into_iter().filter_map(|(_, part)| part).collect();
     let summary = draft.publish(summary, (shards.map.bucket_count(), &parts), &frames.objects)?;

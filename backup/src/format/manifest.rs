@@ -10,7 +10,7 @@ use sha2::{Digest as _, Sha256};
 use crate::format::damaged;
 use crate::format::frames::{Extent, FrameReader, Objects};
 use crate::format::part::Part;
-use crate::{SavedUsers, Target};
+use crate::{SavedSettings, SavedUsers, Target};
 
 /// The newest version of the format. It adds pieces of strings, and colocated databases.
 const FORMAT: u32 = 2;
@@ -59,6 +59,8 @@ pub(crate) struct Manifest {
     pub(crate) objects: Objects,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) users: Option<SavedUsers>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) settings: Option<SavedSettings>,
 }
 
 /// Every version has `format`.

@@ -11,7 +11,7 @@ use coracle_setup::data_dir::Offline;
 use coracle_setup::fatal::{Exit, Fatal};
 use coracle_wal::{Examination, Found, Identity, RealDisk, RecoveryReport};
 
-use crate::{Progress, SavedUsers};
+use crate::{Progress, SavedSettings, SavedUsers};
 
 /// Directories of distinct nodes of one cluster. No node can start on them meanwhile.
 pub(super) struct Directories {
@@ -52,6 +52,13 @@ impl Directories {
             progress.warn("the backup lacks the users: no directory has an intact users.json");
         }
         newest.map(|users| SavedUsers(users.to_file()))
+    }
+
+    /// The newest stored settings that any of them has.
+    pub(super) fn settings(&self, progress: &dyn Progress) -> Option<SavedSettings> {
+        let warn = |error: Fatal| progress.warn(&format!("{}: {}", error.what, error.cause));
+        let read = self.all.iter().filter_map(|dir| dir.settings().map_err(warn).ok()?);
+        SavedSettings::new(read.max_by_key(|settings| settings.version)?.values)
     }
 
     /// The files of one core in each directory.

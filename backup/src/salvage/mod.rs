@@ -47,7 +47,8 @@ pub fn create(
         return Ok((report, None));
     }
     let time_ms = found.shards.iter().map(|shard| shard.time_ms).max().unwrap_or(0);
-    let summary = writer.finish(time_ms, serde_json::json!(report), directories.users(progress))?;
+    let (users, settings) = (directories.users(progress), directories.settings(progress));
+    let summary = writer.finish(time_ms, serde_json::json!(report), users, settings)?;
     Ok((report, Some(summary)))
 }
 

@@ -7,7 +7,7 @@ use coracle_control::Configuration;
 use crate::command::encoding::{Header, Op};
 use crate::command::flags::set;
 use crate::command::{Command, parse_integer};
-use crate::{Reply, SlotId, StoredUsers, WallMillis};
+use crate::{Document, Reply, SlotId, StoredDocument, StoredUsers, WallMillis};
 
 /// The counter of client ids for sessions.
 const CLIENTS_KEY: &[u8] = b"{config}/clients";
@@ -15,12 +15,20 @@ const CLIENTS_KEY: &[u8] = b"{config}/clients";
 const PROGRESS_KEY: &[u8] = b"{config}/load";
 /// The Unix time of the last backup in milliseconds, as a little-endian u64.
 pub(crate) const BACKUP_KEY: &[u8] = b"{config}/backup";
-/// The version of the users in decimal digits. It has a key of its own to be in the index.
-pub(crate) const USERS_VERSION_KEY: &[u8] = b"{config}/users/version";
-const USERS_KEY: &[u8] = b"{config}/users";
 /// All keys of the controller that are no configurations.
-pub(crate) const OTHER_KEYS: [&[u8]; 5] =
-    [CLIENTS_KEY, PROGRESS_KEY, BACKUP_KEY, USERS_VERSION_KEY, USERS_KEY];
+pub(crate) const OTHER_KEYS: [&[u8]; 7] = {
+    let (users, settings) = (document_keys(Document::Users), document_keys(Document::Settings));
+    [CLIENTS_KEY, PROGRESS_KEY, BACKUP_KEY, users[0], users[1], settings[0], settings[1]]
+};
+
+/// The keys of a document's version and of its bytes. The version, in decimal digits, has a key of
+/// its own to be in the index.
+pub(crate) const fn document_keys(document: Document) -> [&'static [u8]; 2] {
+    match document {
+        Document::Users => [b"{config}/users/version", b"{config}/users"],
+        Document::Settings => [b"{config}/settings/version", b"{config}/settings"],
+    }
+}
 
 /// The command that reads a configuration. Its answer is JSON, or null if there is none yet.
 pub fn read_configuration(number: u64, at: WallMillis) -> Command {
@@ -58,13 +66,13 @@ pub fn store_last_backup(unix_ms: u64, at: WallMillis) -> Command {
     Header::new(Op::Set, SlotId::CONTROLLER, at).encode(&[BACKUP_KEY, &unix_ms.to_le_bytes()])
 }
 
-/// The command that reads the users. [`parse_users`] takes its answer.
-pub fn read_users(at: WallMillis) -> Command {
-    Header::new(Op::MGet, SlotId::CONTROLLER, at).encode(&[USERS_VERSION_KEY, USERS_KEY])
+/// The command that reads a document. [`parse_document`] takes its answer.
+pub fn read_document(document: Document, at: WallMillis) -> Command {
+    Header::new(Op::MGet, SlotId::CONTROLLER, at).encode(&document_keys(document))
 }
 
-/// The users in an answer to [`read_users`], of version 0 if there are none; `None` for an error.
-pub fn parse_users(reply: &Reply) -> Option<StoredUsers> {
+/// The answer to [`read_document`], of version 0 if nothing is stored; `None` for an error.
+pub fn parse_document(reply: &Reply) -> Option<StoredDocument> {
     fn bytes(reply: &Reply) -> Option<&[u8]> {
         match reply {
             Reply::Bulk(bytes) => Some(bytes),
@@ -74,21 +82,36 @@ pub fn parse_users(reply: &Reply) -> Option<StoredUsers> {
     }
     let Reply::Array(values) = reply else { return None };
     match values.as_slice() {
-        [Reply::Null, Reply::Null] => Some(StoredUsers::default()),
-        [version, users] => Some(StoredUsers {
+        [Reply::Null, Reply::Null] => Some(StoredDocument::default()),
+        [version, content] => Some(StoredDocument {
             version: parse_integer(bytes(version)?)?.try_into().ok()?,
-            bytes: bytes(users)?.into(),
+            bytes: bytes(content)?.into(),
         }),
         _ => None,
     }
 }
 
-/// The command that stores users. Its answer is OK, or null unless the stored version is lower. So
-/// it is a compare-and-set for a change that adds 1 to the version that it is based on.
-pub fn store_users(users: &StoredUsers, at: WallMillis) -> Command {
-    let version = users.version.to_string();
-    let pairs = [USERS_VERSION_KEY, version.as_bytes(), USERS_KEY, &users.bytes];
+/// The command that stores a document. Its answer is OK, or null unless the stored version is
+/// lower. So it is a compare-and-set for a change that adds 1 to the version that it is based on.
+pub fn store_document(document: Document, next: &StoredDocument, at: WallMillis) -> Command {
+    let ([version_key, key], version) = (document_keys(document), next.version.to_string());
+    let pairs = [version_key, version.as_bytes(), key, &next.bytes];
     Header::new(Op::MSetIfNewer, SlotId::CONTROLLER, at).encode(&pairs)
+}
+
+/// [`read_document`] for the users.
+pub fn read_users(at: WallMillis) -> Command {
+    read_document(Document::Users, at)
+}
+
+/// [`parse_document`] for the users.
+pub fn parse_users(reply: &Reply) -> Option<StoredUsers> {
+    parse_document(reply)
+}
+
+/// [`store_document`] for the users.
+pub fn store_users(users: &StoredUsers, at: WallMillis) -> Command {
+    store_document(Document::Users, users, at)
 }
 
 fn key(number: u64) -> String {

@@ -14,6 +14,7 @@ mod declare;
 mod decode;
 pub(crate) mod delegation;
 pub mod docs;
+pub(crate) mod documents;
 pub(crate) mod double;
 pub(crate) mod elements;
 pub(crate) mod encoding;
@@ -48,16 +49,16 @@ mod transaction;
 pub(crate) mod transaction_id;
 pub(crate) mod two_phase;
 mod unsupported;
-pub(crate) mod users;
 mod wait;
 
 use coracle_raft::Payload;
 
 pub use arguments::parse_integer;
-pub(crate) use controller::{BACKUP_KEY, OTHER_KEYS, USERS_VERSION_KEY, store_configuration};
+pub(crate) use controller::{BACKUP_KEY, OTHER_KEYS, document_keys, store_configuration};
 pub use controller::{
-    parse_users, read_client_count, read_configuration, read_load_progress, read_users,
-    store_last_backup, store_load_progress, store_users,
+    parse_document, parse_users, read_client_count, read_configuration, read_document,
+    read_load_progress, read_users, store_document, store_last_backup, store_load_progress,
+    store_users,
 };
 pub(crate) use decode::{ROW_BYTES_MAX, decode_call};
 pub use decode::{

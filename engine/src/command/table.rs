@@ -185,12 +185,13 @@ commands {
         scope(Node);
     Config "config" "2.0.0" V0 Server Slow [Admin NoScript Loading Stale]
         "Reads and changes the configuration."
-        (subcommand: Bytes) "GET pattern ... | SET name value ..." scope(Node)
+        (subcommand: Bytes) "GET pattern ... | SET name value ... | UNSET name ..." scope(Node)
         subcommands {
             "get" [] (parameter: Bytes) "parameter [parameter ...]"
                 => "Returns the settings whose names match.";
             "set" [] (parameter: Bytes, value: Bytes) "parameter value [parameter value ...]"
-                => "Changes the settings of the slow log until a restart.";
+                => "Stores settings for the whole cluster.";
+            "unset" [] (parameter: List) => "Removes stored settings, so that the files count.";
             "resetstat" [] () => "Resets the statistics of commands and errors.";
             "help" [] () => "Describes the subcommands.";
         };

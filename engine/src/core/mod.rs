@@ -38,14 +38,15 @@ use coracle_raft::{BatchSeq, Drain, GroupId, NodeId, Raft, Ready, Role};
 
 use crate::api::peer::PeerMessage;
 use crate::api::stats::CoreStats;
+use crate::command::documents::Document;
 use crate::core::blocking::{Blocking, leader};
 use crate::core::cluster::controller::Controller;
+use crate::core::cluster::gossip::Gossip;
 use crate::core::cluster::leadership::Leaderships;
 use crate::core::cluster::moves::Moves;
 use crate::core::cluster::replica_admission::ReplicaAdmission;
 use crate::core::cluster::replicas::Absent;
 use crate::core::cluster::time;
-use crate::core::cluster::user_gossip::UserGossip;
 use crate::core::context::{Context, Memos};
 use crate::core::coordinator::Coordinator;
 use crate::core::delays::Delays;
@@ -106,7 +107,7 @@ pub struct Core {
     blocking: Blocking,
     leaderships: Leaderships,
     controller: Controller,
-    users: UserGossip,
+    gossip: [Gossip; Document::ALL.len()],
     moves: Moves,
     replica_admission: ReplicaAdmission,
     absent: Absent,
@@ -202,7 +203,7 @@ impl Core {
             blocking: Blocking::default(),
             leaderships: Leaderships::new(count),
             controller: Controller::default(),
-            users: UserGossip::default(),
+            gossip: Document::ALL.map(Gossip::new),
             moves: Moves::default(),
             replica_admission: ReplicaAdmission::default(),
             absent,
@@ -241,7 +242,7 @@ impl Core {
                 self.ctx.update_signal_readers();
                 time::tell_times(&mut self.ctx, Some(to));
                 self.controller.linked(&mut self.ctx, to);
-                self.users.linked(&mut self.ctx, to);
+                self.gossip.iter().for_each(|gossip| gossip.linked(&mut self.ctx, to));
             }
             Input::PeerStart { node, start } => {
                 self.ctx.delays.note_start(node, start);

@@ -72,7 +72,7 @@ impl Core {
         self.tick_spanning_reads();
         self.tick_coordinator();
         self.tick_controller();
-        self.tick_users();
+        self.tick_documents();
     }
 
     fn tick_group(&mut self, id: GroupId, groups_behind_expiry: usize) {

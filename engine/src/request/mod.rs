@@ -16,7 +16,7 @@ use crate::command::transaction_id::TransactionId;
 use crate::command::{Access, Command};
 use crate::planted::{Bug, planted};
 use crate::reply::ErrorKind;
-use crate::{BucketId, ClientId, CoreAddr, ReadMode, Reply, Token, Via, WallMillis};
+use crate::{BucketId, ClientId, CoreAddr, Document, ReadMode, Reply, Token, Via, WallMillis};
 
 /// The receiver of a task's outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,8 +40,8 @@ pub(crate) enum Origin {
     Holds(u64),
     /// This core itself, which reads or stores a configuration.
     Controller,
-    /// This core itself, which reads the users.
-    Users,
+    /// This core itself, which reads a document.
+    Gossip(Document),
     /// An attempt that this core coordinates, of which this is the request of this number.
     /// With a `term`, only this core's replica may execute it, as the leader of that term.
     Coordinated { id: u64, request: usize, term: Option<Term> },

@@ -1,21 +1,21 @@
 //! The content of [`PeerMessage::Control`]: a byte for the kind, and then either a configuration as
-//! JSON or the fields in their order, each a little-endian u64. The bytes of users come last.
+//! JSON or the fields in their order, each a little-endian u64. Documents come last.
 
 use coracle_control::Obstacle;
 use coracle_raft::{GroupId, LogIndex, LogPosition, Payload, Term};
 
-use crate::StoredUsers;
 use crate::api::peer::PeerMessage;
 use crate::core::context::Context;
 use crate::core::delays::Condition;
 use crate::core::memory_reports::MemoryLevel;
 use crate::group::term_ends::TermEnd;
+use crate::{Document, StoredDocument};
 
 /// The obstacles to a new replica, indexed by their codes in messages.
 const OBSTACLES: [Option<Obstacle>; 4] =
     [None, Some(Obstacle::Busy), Some(Obstacle::Memory), Some(Obstacle::Disk)];
 
-/// A message between cores about configurations, shard moves, users, memory and delays.
+/// A message between cores about configurations, shard moves, documents, memory and delays.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::core) enum Control {
     /// The sender follows this configuration. `is_unborn`: it has never seen a term of the
@@ -46,14 +46,13 @@ pub(in crate::core) enum Control {
     LastBackup {
         unix_ms: u64,
     },
-    /// The sender uses this version of the users. From feature level 5 on, like the next.
-    UsersVersion {
-        version: u64,
-    },
-    /// Users that the controller of this cluster has stored.
-    Users {
+    /// The sender uses this version. From the document's feature level on, like the next.
+    DocumentVersion(Document, u64),
+    /// A version that the controller of this cluster has stored.
+    Document {
+        document: Document,
         cluster_id: u32,
-        users: StoredUsers,
+        stored: StoredDocument,
     },
     /// How much memory the sender has for more data. From feature level 6 on, like the next two.
     Memory(MemoryLevel),
@@ -120,16 +119,18 @@ impl Control {
                 let flags = [it.has_replicas, it.is_busy, it.is_slow].map(u64::from);
                 (12, [*sent_ms, it.write_ms].into_iter().chain(flags).collect())
             }
-            Self::UsersVersion { version } => (8, vec![*version]),
-            Self::Users { cluster_id, users } => {
-                (9, vec![u64::from(*cluster_id), users.version, users.bytes.len() as u64])
+            Self::DocumentVersion(Document::Users, version) => (8, vec![*version]),
+            Self::DocumentVersion(Document::Settings, version) => (13, vec![*version]),
+            Self::Document { document, cluster_id, stored } => {
+                let kind = if *document == Document::Users { 9 } else { 14 };
+                (kind, vec![u64::from(*cluster_id), stored.version, stored.bytes.len() as u64])
             }
         };
         let mut bytes = vec![kind];
         bytes.extend(words.into_iter().flat_map(u64::to_le_bytes));
         match self {
             Self::Configuration(json) => bytes.extend_from_slice(json),
-            Self::Users { users, .. } => bytes.extend_from_slice(&users.bytes),
+            Self::Document { stored, .. } => bytes.extend_from_slice(&stored.bytes),
             _ => {}
         }
         let checksum = crc32c::crc32c(&bytes);
@@ -142,7 +143,8 @@ impl Control {
         if kind == 0 {
             return Some(Self::Configuration(rest.to_vec()));
         }
-        let (rest, tail) = if kind == 9 { rest.split_at_checked(24)? } else { (rest, &[][..]) };
+        let (rest, tail) =
+            if matches!(kind, 9 | 14) { rest.split_at_checked(24)? } else { (rest, &[][..]) };
         let (words, []) = rest.as_chunks() else { return None };
         let words: Vec<u64> = words.iter().copied().map(u64::from_le_bytes).collect();
         let id = |group: &u64| u32::try_from(*group).ok().map(GroupId::new);
@@ -171,10 +173,12 @@ impl Control {
                 Self::TermEnd { group: id(&group)?, end }
             }
             (7, &[unix_ms]) => Self::LastBackup { unix_ms },
-            (8, &[version]) => Self::UsersVersion { version },
-            (9, &[cluster_id, version, len]) if len == tail.len() as u64 => Self::Users {
+            (8, &[version]) => Self::DocumentVersion(Document::Users, version),
+            (13, &[version]) => Self::DocumentVersion(Document::Settings, version),
+            (9 | 14, &[cluster_id, version, len]) if len == tail.len() as u64 => Self::Document {
+                document: if kind == 9 { Document::Users } else { Document::Settings },
                 cluster_id: cluster_id.try_into().ok()?,
-                users: StoredUsers { version, bytes: tail.into() },
+                stored: StoredDocument { version, bytes: tail.into() },
             },
             (10, &[code]) => Self::Memory(*MemoryLevel::ALL.get(usize::try_from(code).ok()?)?),
             (11, &[sent_ms, slow]) => Self::ConditionWanted { sent_ms, finds_slow: slow != 0 },
@@ -205,6 +209,7 @@ mod tests {
         let fitness = |obstacle| Fitness { group, membership, can_vote: true, obstacle };
         let last = LogPosition { term: Term::new(2), index: membership };
         let end = TermEnd { last, next: Term::new(3), known_in: Term::new(4) };
+        let stored = StoredDocument { version: 6, bytes: [1].into() };
         let messages = [
             Control::TermEndWanted { group, term: Term::new(2) },
             Control::TermEnd { group, end },
@@ -215,8 +220,10 @@ mod tests {
                 sent_ms: 3,
                 condition: Condition { write_ms: 4, is_busy: true, ..Condition::default() },
             },
-            Control::UsersVersion { version: 6 },
-            Control::Users { cluster_id: 8, users: StoredUsers { version: 6, bytes: [1].into() } },
+            Control::DocumentVersion(Document::Users, 6),
+            Control::DocumentVersion(Document::Settings, 6),
+            Control::Document { document: Document::Users, cluster_id: 8, stored: stored.clone() },
+            Control::Document { document: Document::Settings, cluster_id: 8, stored },
             Control::Status { number: 3, is_unborn: true },
             Control::Vacated { number: 4, groups: vec![group, GroupId::new(0)] },
             Control::Poll(Poll { group, membership, memory_bytes: u64::MAX }),

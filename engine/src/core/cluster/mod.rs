@@ -5,12 +5,14 @@
 //! only states what is desired. The leader of each group changes its members step by step (`moves`,
 //! `steps`), as fast as the receiving cores allow (`replica_admission`). Replicas are created and
 //! deleted on a leader's word, never on that of a configuration (`replicas`). The controller also
-//! stores the users (`user_gossip`).
+//! stores the users and the settings (`gossip`).
 //!
 //! The only durable progress of a move is the group's membership. So a crash needs no cleanup, and
 //! a newer configuration may arrive at any time.
 
 pub(super) mod controller;
+mod documents;
+pub(super) mod gossip;
 pub(super) mod leadership;
 mod level_gate;
 pub(super) mod message;
@@ -23,5 +25,3 @@ pub(super) mod replicas;
 pub(super) mod slowness;
 mod steps;
 pub(super) mod time;
-pub(super) mod user_gossip;
-mod users;

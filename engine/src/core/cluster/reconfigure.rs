@@ -148,9 +148,11 @@ impl Core {
             Some(Control::Condition { sent_ms, condition }) => {
                 ctx.delays.answered(from.node, sent_ms, condition, ctx.clocks.boot_ms());
             }
-            Some(Control::UsersVersion { version }) => self.users.on_version(ctx, from, version),
-            Some(Control::Users { cluster_id, users }) => {
-                self.users.on_users(ctx, cluster_id, users);
+            Some(Control::DocumentVersion(document, version)) => {
+                self.gossip[document as usize].on_version(ctx, from, version)
+            }
+            Some(Control::Document { document, cluster_id, stored }) => {
+                self.gossip[document as usize].on_document(ctx, cluster_id, stored);
             }
             _ => ctx.counters.ignored_messages += 1,
         }

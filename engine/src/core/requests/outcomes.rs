@@ -35,7 +35,7 @@ impl Core {
             Origin::Poll(id) => self.poll_answered(id, outcome),
             Origin::Holds(number) => self.hold_request_answered(number, &outcome),
             Origin::Controller => self.controller.answered(&mut self.ctx, &outcome),
-            Origin::Users => self.users.answered(outcome),
+            Origin::Gossip(document) => self.gossip[document as usize].answered(outcome),
             Origin::Part { id, group } => {
                 let step = self.keyspace.part_answered(&self.ctx, id, group, outcome);
                 self.advance_keyspace(step);

@@ -8,6 +8,7 @@ use coracle_engine::command::{self, Command, CommandId, Spec, Wait};
 use coracle_engine::{PipelineOrder, ReadMode, Reply, Via, WallMillis};
 use coracle_net::resp::Protocol;
 
+use super::config::SettingsChange;
 use super::core_queries::CoreQuery;
 use super::node_view::{NodeView, REDIS_VERSION};
 use super::replies::{bulk, number, printable};
@@ -28,6 +29,8 @@ pub(crate) enum Outcome {
     Engine(Command),
     /// The core stores this change, and replies when it is in force.
     UserChange(UserChange),
+    /// Likewise.
+    SettingsChange(SettingsChange),
 }
 
 /// Executes an authorized command of node scope. `args[0]` is its name, `spec` its table row.
@@ -45,6 +48,10 @@ pub(crate) fn execute(
     }
     if spec.id == CommandId::KvConfig {
         return control::config(&args[1..], view).map_or_else(Outcome::Reply, Outcome::Engine);
+    }
+    if spec.id == CommandId::Config {
+        return config::execute(&args[1..], view)
+            .map_or_else(Outcome::Reply, Outcome::SettingsChange);
     }
     if spec.id == CommandId::KvLoad {
         return load::load(&args[1..], state, view).map_or_else(Outcome::Reply, Outcome::Engine);
@@ -97,7 +104,6 @@ fn answer(
         CommandId::Client => client::answer(&args[1..], state, view),
         CommandId::Command => command::docs::answer(args),
         CommandId::Info => info::answer(&args[1..], state, view),
-        CommandId::Config => config::answer(&args[1..], view),
         CommandId::Function => function::answer(&args[1..]),
         CommandId::Cluster => cluster::answer(&args[1..], view),
         CommandId::KvStatus => control::status(view),

@@ -1,49 +1,95 @@
-//! `CONFIG`: settings under the names that Redis clients ask for. `maxmemory` and those of the slow
-//! log can be set, and so can the encoding thresholds, which have no effect. For others, change the
-//! configuration file and restart the node.
+//! `CONFIG`: settings under the names that Redis clients ask for. Those of `settings` are stored
+//! for the whole cluster, and `maxmemory` can be set on one node. Others need a restart.
 
-use std::sync::atomic::Ordering;
-
-use coracle_engine::command::parse_integer;
-use coracle_engine::{Database, Reply, matches_name};
-use coracle_setup::config::{ByteSize, SLOWLOG_LEN_MAX};
+use coracle_engine::{Database, Document, Reply, matches_name};
+use coracle_setup::config::{ByteSize, Config};
+use coracle_setup::data_dir::StoredSettings;
 
 use super::node_view::NodeView;
 use super::replies::{bulk, help, printable, unknown_sub, wrong_sub_arity};
+use super::settings::Setting;
 use crate::clients::state::order_name;
+use crate::memory::NodeMemory;
 
 const MAXMEMORY: &str = "maxmemory";
-const SLOWER_THAN: &str = "slowlog-log-slower-than";
-const MAX_LEN: &str = "slowlog-max-len";
 
 const HELP: &[&str] = &[
     "CONFIG <subcommand> [<arg> [value] ...]. Subcommands are:",
     "GET <pattern> [<pattern> ...]",
     "    Return settings whose names match.",
     "SET <name> <value> [<name> <value> ...]",
-    "    Change maxmemory or slowlog-* on this node, until it restarts.",
+    "    Store notify-keyspace-events, slowlog-*, timeout or tracking-table-max-keys for the",
+    "    whole cluster. Change maxmemory on this node, until it restarts.",
     "    Other settings are accepted if nothing changes.",
     "    Encoding thresholds, such as hash-max-listpack-entries, are kept and have no effect.",
+    "UNSET <name> [<name> ...]",
+    "    Remove stored settings, so that each node goes by its configuration file.",
     "RESETSTAT",
     "    Reset the statistics of commands and errors. All else is counted since the start.",
     "HELP",
     "    Print this help.",
 ];
 
-/// Answers `CONFIG`; `args[0]` is the subcommand.
-pub(super) fn answer(args: &[&[u8]], view: &NodeView<'_>) -> Reply {
-    let name = args[0].to_ascii_lowercase();
-    match (&name[..], &args[1..]) {
-        (b"get", patterns @ [_, ..]) => get(patterns, view),
-        (b"set", pairs @ [_, _, ..]) if pairs.len().is_multiple_of(2) => {
-            match prepare_set(pairs, view) {
-                Ok(apply) => {
-                    apply();
-                    Reply::OK
-                }
-                Err(refusal) => refusal,
+/// A valid `CONFIG SET` or `CONFIG UNSET`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct SettingsChange {
+    /// `None` removes the stored value.
+    values: Vec<(Setting, Option<i64>)>,
+    maxmemory: Option<u64>,
+}
+
+impl SettingsChange {
+    /// The version that follows `newest`; `None` if it would be the same.
+    pub(crate) fn apply(&self, newest: &StoredSettings) -> Option<StoredSettings> {
+        let mut values = newest.values.clone();
+        for &(setting, value) in &self.values {
+            match value {
+                Some(value) => values.insert(setting.names()[0].to_owned(), setting.text(value)),
+                None => values.remove(setting.names()[0]),
+            };
+        }
+        (values != newest.values).then(|| StoredSettings { version: newest.version + 1, values })
+    }
+
+    /// Sets what belongs to this node, once the rest can no longer fail.
+    pub(crate) fn finish(&self, memory: &NodeMemory) {
+        self.maxmemory.into_iter().for_each(|bytes| memory.set_limit_bytes(bytes));
+    }
+
+    /// Puts its values into the reply to a later `CONFIG GET` of the same transaction.
+    pub(crate) fn show_in(&self, reply: &mut Reply, config: &Config) {
+        let Reply::Map(pairs) = reply else { return };
+        for (name, shown) in pairs {
+            let found = if let Reply::Bulk(name) = name { Setting::find(name) } else { None };
+            if let Some(&(setting, value)) = self.values.iter().find(|it| Some(it.0) == found) {
+                *shown = bulk(&setting.show(value.unwrap_or_else(|| setting.default_in(config))));
             }
         }
+    }
+
+    fn push(&mut self, setting: Setting, value: Option<i64>) {
+        self.values.retain(|(earlier, _)| *earlier != setting);
+        self.values.push((setting, value));
+    }
+}
+
+/// Executes `CONFIG`; `args[0]` is the subcommand. `Err` is the reply if nothing is to be stored.
+pub(super) fn execute(args: &[&[u8]], view: &NodeView<'_>) -> Result<SettingsChange, Reply> {
+    let name = args[0].to_ascii_lowercase();
+    Err(match (&name[..], &args[1..]) {
+        (b"get", patterns @ [_, ..]) => get(patterns, view),
+        (b"set", pairs @ [_, _, ..]) if pairs.len().is_multiple_of(2) => {
+            let change = parse_set(pairs, view)?;
+            if can_store(view) && !change.values.is_empty() {
+                return Ok(change);
+            }
+            for &(setting, value) in &change.values {
+                value.into_iter().for_each(|value| view.settings.set(setting, value));
+            }
+            change.finish(view.memory);
+            Reply::OK
+        }
+        (b"unset", names @ [_, ..]) => return parse_unset(names),
         (b"resetstat", []) => {
             view.timings.counters.reset();
             view.timings.errors.reset();
@@ -51,15 +97,17 @@ pub(super) fn answer(args: &[&[u8]], view: &NodeView<'_>) -> Reply {
             Reply::OK
         }
         (b"help", []) => help(HELP),
-        (b"get" | b"set" | b"resetstat" | b"help", _) => wrong_sub_arity("config", &name),
+        (b"get" | b"set" | b"unset" | b"resetstat" | b"help", _) => {
+            wrong_sub_arity("config", &name)
+        }
         _ => unknown_sub("CONFIG", args[0]),
-    }
+    })
 }
 
 /// The error that `CONFIG SET` would give, if that is the subcommand in `args[0]`.
 pub(crate) fn config_refusal(args: &[&[u8]], view: &NodeView<'_>) -> Option<Reply> {
     let (_, pairs) = args.split_first().filter(|(name, _)| name.eq_ignore_ascii_case(b"set"))?;
-    prepare_set(pairs, view).err()
+    parse_set(pairs, view).err()
 }
 
 /// All settings, in ascending order of their names. The password is not among them.
@@ -77,16 +125,15 @@ fn settings(view: &NodeView<'_>) -> Vec<(&'static str, String)> {
         (MAXMEMORY, view.memory.limit_bytes().to_string()),
         ("maxmemory-clients", view.memory.client_bytes_max().to_string()),
         ("maxmemory-policy", "noeviction".to_owned()),
-        ("notify-keyspace-events", String::new()),
         ("pipeline-order", order_name(config.pipeline_order()).to_owned()),
         ("port", config.me().plain_port.to_string()),
         ("proto-max-bulk-len", coracle_engine::command::STRING_BYTES_MAX.to_string()),
         ("save", String::new()),
-        (SLOWER_THAN, view.timings.slowlog.slower_than_us().to_string()),
-        (MAX_LEN, view.timings.slowlog.max_len().to_string()),
-        ("timeout", config.timeout_seconds.to_string()),
     ];
-    settings.extend(view.thresholds.values().map(|(name, value)| (name, value.to_string())));
+    for setting in Setting::all() {
+        let value = setting.show(view.settings.get(setting));
+        settings.extend(setting.names().iter().map(|&name| (name, value.clone())));
+    }
     settings.sort_unstable();
     settings
 }
@@ -97,44 +144,31 @@ fn get(patterns: &[&[u8]], view: &NodeView<'_>) -> Reply {
     Reply::Map(found.map(|(name, value)| (bulk(name), bulk(&value))).collect())
 }
 
-/// Checks all values, and returns the function that sets them.
-fn prepare_set(pairs: &[&[u8]], view: &NodeView<'_>) -> Result<impl FnOnce(), Reply> {
-    let settings = settings(view);
-    let (mut slower_than, mut max_len, mut maxmemory) = (None, None, None);
-    let mut thresholds = Vec::new();
-    for pair in pairs.as_chunks::<2>().0 {
-        let [name, value] = pair;
+fn can_store(view: &NodeView<'_>) -> bool {
+    view.map.level() >= Document::Settings.level()
+}
+
+fn parse_set(pairs: &[&[u8]], view: &NodeView<'_>) -> Result<SettingsChange, Reply> {
+    let (settings, mut change) = (settings(view), SettingsChange::default());
+    for [name, value] in pairs.as_chunks::<2>().0 {
         let is_meant = |setting: &&(&str, String)| setting.0.as_bytes().eq_ignore_ascii_case(name);
-        let name = printable(name);
-        if let Some((threshold, kept)) = view.thresholds.find(&name.to_ascii_lowercase()) {
-            let Some(value) = threshold.parse(value) else {
-                let (min, max) = threshold.range();
-                return Err(out_of_range(&name, min, max));
-            };
-            thresholds.push((kept, value));
+        let (stored, name) = (Setting::find(name), printable(name));
+        if let Some(setting) = stored {
+            let value = setting.parse(value).map_err(|why| failed(&name, &why))?;
+            if !can_store(view) && !setting.can_be_local() && value != view.settings.get(setting) {
+                let why = "it can be changed once all nodes have started with this version; see \
+                           'coracle ctl status'";
+                return Err(failed(&name, why));
+            }
+            change.push(setting, Some(value));
             continue;
         }
         match settings.iter().find(is_meant) {
-            Some((MAXMEMORY, _)) => maxmemory = Some(parse_maxmemory(value, view)?),
-            Some((SLOWER_THAN, _)) => {
-                slower_than = parse_integer(value).filter(|&usec| usec >= -1);
-                if slower_than.is_none() {
-                    return Err(out_of_range(&name, -1, i64::MAX));
-                }
-            }
-            Some((MAX_LEN, _)) => {
-                let len = parse_integer(value).and_then(|len| u32::try_from(len).ok());
-                max_len = len.filter(|&len| len <= SLOWLOG_LEN_MAX);
-                if max_len.is_none() {
-                    return Err(out_of_range(&name, 0, SLOWLOG_LEN_MAX.into()));
-                }
-            }
+            Some((MAXMEMORY, _)) => change.maxmemory = Some(parse_maxmemory(value, view)?),
             Some((_, current)) if current.as_bytes().eq_ignore_ascii_case(value) => {}
             Some(_) => {
-                return Err(Reply::error(format!(
-                    "ERR CONFIG SET failed (possibly related to argument '{name}') - can't set \
-                     immutable config; change the configuration file and restart"
-                )));
+                let why = "can't set immutable config; change the configuration file and restart";
+                return Err(failed(&name, why));
             }
             None => {
                 return Err(Reply::error(format!(
@@ -143,12 +177,19 @@ fn prepare_set(pairs: &[&[u8]], view: &NodeView<'_>) -> Result<impl FnOnce(), Re
             }
         }
     }
-    Ok(move || {
-        thresholds.into_iter().for_each(|(kept, value)| kept.store(value, Ordering::Relaxed));
-        slower_than.into_iter().for_each(|usec| view.timings.slowlog.set_slower_than_us(usec));
-        maxmemory.into_iter().for_each(|bytes| view.memory.set_limit_bytes(bytes));
-        max_len.into_iter().for_each(|len| view.timings.slowlog.set_max_len(len));
-    })
+    Ok(change)
+}
+
+fn parse_unset(names: &[&[u8]]) -> Result<SettingsChange, Reply> {
+    let mut change = SettingsChange::default();
+    for name in names {
+        let Some(setting) = Setting::find(name) else {
+            let name = printable(name);
+            return Err(Reply::Error(format!("ERR '{name}' is never stored; see CONFIG HELP")));
+        };
+        change.push(setting, None);
+    }
+    Ok(change)
 }
 
 fn parse_maxmemory(value: &[u8], view: &NodeView<'_>) -> Result<u64, Reply> {
@@ -162,14 +203,9 @@ fn parse_maxmemory(value: &[u8], view: &NodeView<'_>) -> Result<u64, Reply> {
         Some(_) => format!("it must be at most {}gb", range.end() >> 30),
         None => "argument must be a memory value".to_owned(),
     };
-    Err(Reply::error(format!(
-        "ERR CONFIG SET failed (possibly related to argument '{MAXMEMORY}') - {why}"
-    )))
+    Err(failed(MAXMEMORY, &why))
 }
 
-fn out_of_range(name: &str, min: i64, max: i64) -> Reply {
-    Reply::error(format!(
-        "ERR CONFIG SET failed (possibly related to argument '{name}') - it must be an integer \
-         from {min} to {max}"
-    ))
+fn failed(name: &str, why: &str) -> Reply {
+    Reply::Error(format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {why}"))
 }

@@ -336,6 +336,9 @@ fn cluster(w: &mut Writer<'_>) {
     w.line("coracle_address_outdated", u8::from(is_address_outdated(w.view)));
     w.line("coracle_feature_level", w.view.map.level());
     w.line("coracle_users_version", w.view.users.current().version());
+    let stored = w.view.settings.stored();
+    w.line("coracle_settings_version", stored.version);
+    stored.values.iter().for_each(|(name, value)| w.line(&format!("coracle_stored_{name}"), value));
     w.line("coracle_last_backup_time_ms", w.stats.last_backup_ms);
     w.line("coracle_groups", w.view.map.group_count());
     w.sum("coracle_groups_hosted", |core| core.groups);

@@ -19,23 +19,23 @@ mod login;
 mod login_delays;
 mod node_view;
 mod replies;
+mod settings;
 mod stats;
 #[cfg(test)]
 mod tests;
-mod thresholds;
 mod timings;
 mod user_changes;
 
 pub(crate) use self::client::list_filter;
 pub(crate) use self::commands::{Outcome, execute};
-pub(crate) use self::config::config_refusal;
+pub(crate) use self::config::{SettingsChange, config_refusal};
 pub(crate) use self::core_queries::{CoreAnswer, CoreQueries, CoreQuery, Filter};
 pub(crate) use self::digests::{digest_rows, log_divergence};
 pub(crate) use self::in_transaction::{check_in_transaction, waits_for_cores};
 pub(crate) use self::login_delays::LoginDelays;
 pub(crate) use self::node_view::{NodeView, REDIS_VERSION};
 pub(crate) use self::replies::{bulk, help, number, printable, unknown_sub};
+pub(crate) use self::settings::Settings;
 pub(crate) use self::stats::{ClientUse, NodeStats, ProcessUse, PubSubUse};
-pub(crate) use self::thresholds::Thresholds;
 pub(crate) use self::timings::{Event, SlowCommand, Timings, Verdict};
 pub(crate) use self::user_changes::{Changed, UserChange};

@@ -7,8 +7,8 @@ use coracle_raft::{GroupId, NodeId};
 use coracle_setup::config::Config;
 
 use super::login_delays::LoginDelays;
+use super::settings::Settings;
 use super::stats::NodeStats;
-use super::thresholds::Thresholds;
 use super::timings::Timings;
 use crate::denials::Denials;
 use crate::memory::NodeMemory;
@@ -35,8 +35,8 @@ pub(crate) struct NodeView<'a> {
     pub(crate) denials: &'a Denials,
     /// Command statistics, slow log and latency spikes.
     pub(crate) timings: &'a Timings,
-    /// The encoding thresholds of Redis, as `CONFIG SET` has left them.
-    pub(crate) thresholds: &'a Thresholds,
+    /// The settings that `CONFIG SET` stores.
+    pub(crate) settings: &'a Settings,
     /// The memory budget.
     pub(crate) memory: &'a NodeMemory,
     /// Wall time.

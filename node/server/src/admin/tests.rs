@@ -1,4 +1,5 @@
 use std::cell::Cell;
+use std::sync::Arc;
 
 use coracle_engine::{ReadMode, Reply, Via, WallClocks, WallMillis, command};
 use coracle_net::resp::Protocol;
@@ -23,8 +24,8 @@ pub(super) struct Fixture {
     stats_asked: Cell<u32>,
     login_delays: LoginDelays,
     denials: Denials,
-    timings: Timings,
-    thresholds: Thresholds,
+    timings: Arc<Timings>,
+    settings: Settings,
 }
 
 impl Fixture {
@@ -33,9 +34,10 @@ impl Fixture {
         let nodes = "--node 1=127.0.0.1:7001/7102/7202 --node 2=127.0.0.1:7011/7112/7212 \
                      --node 3=127.0.0.1:7021/7122/7222";
         let config = test_config(&format!("--id 1 --cluster t --data-dir /d {nodes} {flags}"));
-        let timings = Timings::new(&config);
-        let (thresholds, login_delays, denials) = Default::default();
-        Self { config, timings, thresholds, stats_asked: Cell::new(0), login_delays, denials }
+        let timings = Arc::new(Timings::new(&config));
+        let settings = Settings::new(&config, Arc::clone(&timings));
+        let (login_delays, denials) = Default::default();
+        Self { config, timings, settings, stats_asked: Cell::new(0), login_delays, denials }
     }
 
     fn with_password(password: &[u8]) -> Self {
@@ -63,7 +65,7 @@ impl Fixture {
             login_delays: &self.login_delays,
             denials: &self.denials,
             timings: &self.timings,
-            thresholds: &self.thresholds,
+            settings: &self.settings,
             memory: &NodeMemory::new(&self.config),
             now: WallMillis(1_700_000_012_345),
             started: WallMillis(1_700_000_000_000),

@@ -1,6 +1,6 @@
 //! `ACL SETUSER`, `ACL DELUSER` and `KV.USERS`: what they change, and what they refuse.
 //!
-//! Not here: storing the result (`clients::user_changes`).
+//! Not here: storing the result (`clients::changes`).
 
 use coracle_acl::{Change, User, Users, parse_file};
 use coracle_engine::Reply;

@@ -227,7 +227,7 @@ impl Connection {
         self.first + self.pending.len() as u64
     }
 
-    /// The id by which the engine knows this connection. Id 0 is that of `user_changes`.
+    /// The id by which the engine knows this connection. Id 0 is that of `changes`.
     pub(super) fn client(&self) -> ClientId {
         ClientId(u32::try_from(self.slot + 1).expect("a core has far fewer connections"))
     }

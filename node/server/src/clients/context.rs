@@ -2,8 +2,8 @@
 
 use coracle_engine::{Core, CoreAddr, WallMillis};
 
+use super::changes::Changes;
 use super::pubsub::PubSub;
-use super::user_changes::UserChanges;
 use crate::peers::Peers;
 use crate::scripts::TaskQueue;
 use crate::shared::Shared;
@@ -25,8 +25,8 @@ pub(crate) struct Context<'a> {
     pub(crate) trace: &'a mut WriteTrace,
     /// The queue to the script workers.
     pub(crate) script_tasks: &'a mut TaskQueue,
-    /// The changes of users that are under way.
-    pub(crate) user_changes: &'a mut UserChanges,
+    /// The changes of users and settings that are under way.
+    pub(crate) changes: &'a mut Changes,
     /// Wall time of this turn.
     pub(crate) now: WallMillis,
 }

@@ -7,6 +7,7 @@ use coracle_engine::command::{self, Command, CommandId, ReplyShape, Scope, Spec}
 use coracle_engine::{Input, ReadMode, Reply, ReplySize, Request, Via};
 use coracle_net::resp::Parsed;
 
+use super::changes::Change;
 use super::connection::{Connection, slot_of};
 use super::context::Context;
 use super::failure::Failure;
@@ -15,8 +16,8 @@ use super::pubsub::{Held, Lookup, commands as pubsub};
 use super::state::ClientState;
 use super::transaction::{Step, is_end};
 use super::{
-    blocked, client_ids, gates, keyless, large_commands, large_input, logins, order, pops, rights,
-    scripts, stopping, user_changes,
+    blocked, changes, client_ids, gates, keyless, large_commands, large_input, logins, order, pops,
+    rights, scripts, stopping,
 };
 use crate::access::{authorize, is_closed_by_load, refusal_by_load};
 use crate::admin::{self, Outcome};
@@ -202,6 +203,7 @@ fn must_wait(connection: &Connection, spec: &Spec, context: &Context<'_>) -> boo
     order::must_wait(connection, spec)
         || pops::is_too_late(connection, spec, context)
         || connection.script_lookup == Lookup::Open
+        || changes::must_wait(spec, context)
 }
 
 /// Executes an authorized command, queues it, or hands it to the engine.
@@ -395,7 +397,12 @@ fn execute_keyless(
         }
         Outcome::UserChange(change) => {
             let sender = connection.state.user.user().cloned().expect("it was authorized");
-            user_changes::begin(connection.expect_exclusive(), change, sender, context);
+            let waiter = (connection.expect_exclusive(), None);
+            changes::begin(waiter, Change::Users(change, sender), context);
+        }
+        Outcome::SettingsChange(change) => {
+            let waiter = (connection.expect_exclusive(), None);
+            changes::begin(waiter, Change::Settings(change), context);
         }
         Outcome::CoreQuery(query) => {
             let token = connection.expect_exclusive();

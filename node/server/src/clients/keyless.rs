@@ -4,6 +4,7 @@ use coracle_engine::command::{CommandId, ReplyShape, Spec};
 use coracle_engine::{Reply, Token};
 use coracle_script::Sha;
 
+use super::changes::{self, Change};
 use super::connection::Connection;
 use super::context::Context;
 use super::large_replies::OnKeys;
@@ -37,7 +38,7 @@ pub(super) fn with_view<T>(context: &Context<'_>, look: impl FnOnce(&NodeView<'_
         login_delays: context.shared.login_delays(),
         denials: context.shared.denials(),
         timings: context.shared.timings(),
-        thresholds: context.shared.thresholds(),
+        settings: context.shared.settings(),
         memory: context.shared.memory(),
         now: context.now,
         started: context.shared.started(),
@@ -79,8 +80,12 @@ pub(super) fn complete(
                 None => on_keys,
             };
             let replies = execute_parts(connection, keyless, on_keys, &mut effects, context);
-            if has_pubsub {
+            if has_pubsub || !effects.changes.is_empty() {
                 let token = token.unwrap_or_else(|| connection.expect(ReplyShape::Plain, 0));
+                for (position, change) in effects.changes.clone() {
+                    connection.exclusive = true;
+                    changes::begin((token, Some(position)), Change::Settings(change), context);
+                }
                 return effects.finish(connection, token, replies, context.pubsub);
             }
             Reply::Array(replies)
@@ -151,7 +156,16 @@ fn execute_part(
         };
     }
     match execute(command.spec, &args, &mut connection.state, context) {
+        Outcome::Reply(mut reply) if command.spec.id == CommandId::Config => {
+            let config = context.shared.config();
+            effects.changes.iter().for_each(|(_, change)| change.show_in(&mut reply, config));
+            reply
+        }
         Outcome::Reply(reply) => reply,
+        Outcome::SettingsChange(change) => {
+            effects.changes.push((command.position, change));
+            Reply::OK
+        }
         _ => admin::waits_for_cores(),
     }
 }

@@ -2,6 +2,7 @@
 
 mod blocked;
 mod changed_rights;
+mod changes;
 mod client_ids;
 mod connection;
 mod context;
@@ -41,7 +42,6 @@ mod stopping;
 mod subscriptions;
 mod timeouts;
 mod transaction;
-mod user_changes;
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -67,12 +67,12 @@ use crate::ring_key::{Kind, key};
 use crate::shared::Shared;
 use crate::tls::{Channel, Sent, send_at_once};
 
+pub(crate) use self::changes::Changes;
 pub(crate) use self::connection::slot_of;
 pub(crate) use self::context::Context;
 pub(crate) use self::large_state::Finished;
 pub(crate) use self::meter::Meter;
 pub(crate) use self::pubsub::PubSub;
-pub(crate) use self::user_changes::UserChanges;
 
 /// An incomplete command is extended by at least this many bytes before it is parsed again, so that
 /// a request that trickles in is not parsed byte by byte.
@@ -111,7 +111,7 @@ pub(crate) struct Clients {
     draining: Draining,
     /// A connection has buffered commands that the next turn can take.
     has_work: bool,
-    /// Connections whose login is held back, or that wait for the node's memory.
+    /// Connections whose command is held back, or that wait for the node's memory.
     due_at_tick: BTreeSet<usize>,
     /// That of the users whose rights the connections have.
     users_generation: u64,
@@ -309,8 +309,8 @@ impl Clients {
 
     /// Delivers a reply of the engine.
     pub(crate) fn reply(&mut self, token: Token, reply: Reply, context: &mut Context<'_>) {
-        if token == user_changes::TOKEN {
-            return user_changes::answered(reply, context);
+        if token == changes::TOKEN {
+            return changes::answered(reply, context);
         }
         let index = slot_of(token);
         if let Some(connection) = self.connection_of(token) {
@@ -392,10 +392,11 @@ impl Clients {
     pub(crate) fn tick(&mut self, ring: &mut Ring, context: &mut Context<'_>) {
         let config = context.shared.config();
         let ticks_per_second = (1000 / config.raft.tick_ms).max(1) as usize;
+        let idle_seconds = context.shared.settings().timeout_seconds();
         self.ticks += 1;
         self.memory.is_large_running = context.shared.memory().data().is_large_running();
         std::mem::take(&mut self.due_at_tick).into_iter().for_each(|index| self.touch(index));
-        for (token, reply) in user_changes::take_finished(context) {
+        for (token, reply) in changes::take_finished(context) {
             if let Some(connection) = self.connection_of(token) {
                 stopping::stop_if_failed(connection, Some(token), &reply);
             }
@@ -422,9 +423,7 @@ impl Clients {
                 self.memory.pass_on(index, connection);
                 connection.set_receive(self.memory.receive(index, connection), ring);
             }
-            if let Some(why) =
-                connection.check_timeouts(config.timeout_seconds, self.memory.is_short())
-            {
+            if let Some(why) = connection.check_timeouts(idle_seconds, self.memory.is_short()) {
                 let (core, client) = (context.me.core.0, &connection.state.peer);
                 if matches!(why, Overdue::Output | Overdue::Turn) {
                     tracing::warn!(target: "net", core, client, %why, "client closed");
@@ -460,7 +459,7 @@ impl Clients {
             let may_go_on = take_waiting(connection, &mut ranges, &mut self.memory, context);
             self.has_work |= may_go_on;
             let is_waiting = connection.large.is_waiting();
-            if is_waiting || connection.state.login_due.is_some() {
+            if is_waiting || connection.holds_command() {
                 self.due_at_tick.insert(index);
             }
             connection.closing |= connection.half_closed && !connection.paused;

@@ -17,7 +17,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use coracle_engine::{Core, CoreAddr, Drain, Effects, Input, NewLeader, WallMillis};
+use coracle_engine::{Core, CoreAddr, Document, Drain, Effects, Input, NewLeader, WallMillis};
 use coracle_ring::{Event, ListenerId, Ring, SocketId};
 use coracle_setup::fatal::{Exit, Fatal};
 
@@ -27,7 +27,7 @@ use self::memory::CoreMemory;
 use self::shutdown::Shutdown;
 use self::slowness::Slowness;
 use self::unknown_entries::UnknownEntries;
-use crate::clients::{self, Clients, Meter, PubSub, UserChanges, slot_of};
+use crate::clients::{self, Changes, Clients, Meter, PubSub, slot_of};
 use crate::clock::{boot_ms, wall};
 use crate::peers::{self, Peers};
 use crate::ring_key::{Kind, split};
@@ -60,7 +60,7 @@ pub(crate) struct EventLoop {
     storage: Storage,
     clients: Clients,
     held_clients: HeldClients,
-    user_changes: UserChanges,
+    changes: Changes,
     pubsub: PubSub,
     peers: Peers,
     mailboxes: Mailboxes,
@@ -113,7 +113,7 @@ impl EventLoop {
                 offload,
             ),
             held_clients: HeldClients::default(),
-            user_changes: UserChanges::default(),
+            changes: Changes::default(),
             meter,
             peers,
             mailboxes,
@@ -166,7 +166,7 @@ impl EventLoop {
             if instant >= next_tick {
                 // Missed ticks are not made up for: for this node that time did not pass.
                 next_tick = instant + self.tick;
-                self.tick_users(now)?;
+                self.tick_documents(now)?;
                 self.on_tick(now);
             }
             self.act(now);
@@ -387,18 +387,9 @@ impl EventLoop {
     ) -> T {
         let (core, peers, shared) = (&mut self.core, &self.peers, &*self.shared);
         let (trace, script_tasks) = (&mut self.trace, &mut self.script_tasks);
-        let (me, pubsub, user_changes) = (self.me, &mut self.pubsub, &mut self.user_changes);
-        let mut context = clients::Context {
-            core,
-            me,
-            peers,
-            pubsub,
-            shared,
-            trace,
-            script_tasks,
-            user_changes,
-            now,
-        };
+        let (me, pubsub, changes) = (self.me, &mut self.pubsub, &mut self.changes);
+        let mut context =
+            clients::Context { core, me, peers, pubsub, shared, trace, script_tasks, changes, now };
         act(&mut self.clients, &mut self.ring, &mut context)
     }
 
@@ -487,10 +478,13 @@ impl EventLoop {
         }
     }
 
-    fn tick_users(&mut self, now: WallMillis) -> Result<(), Fatal> {
+    fn tick_documents(&mut self, now: WallMillis) -> Result<(), Fatal> {
+        let version = self.shared.document(Document::Settings).version();
+        self.shared.settings_sync().note_ready(self.me.core, version);
         let map = &self.core.config().map;
         if map.core_of(map.controller()) == self.me.core {
             self.shared.user_sync().exchange(&mut self.core);
+            self.shared.settings_sync().exchange(&mut self.core);
         }
         if self.held_clients.take_logout(&self.shared) {
             self.with_clients(now, Clients::close_all);

@@ -1,11 +1,13 @@
 //! The state that the cores of one node share: configuration, shutdown phase, core queries, and
 //! statistics for `INFO` and the admin port. Nothing here is on the data path.
 
+mod document_sync;
 mod health;
 mod layouts;
 mod replication;
 mod sample;
 mod service;
+mod settings_sync;
 mod stop;
 mod user_sync;
 
@@ -15,19 +17,19 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use coracle_engine::{
-    ClusterMap, Core, CoreId, CoreStats, Database, DatabaseStats, ExecutionCounts, KeyLookups,
-    RedeliveryCounts, WallMillis,
+    ClusterMap, Core, CoreId, CoreStats, Database, DatabaseStats, Document, EventClasses,
+    ExecutionCounts, KeyLookups, RedeliveryCounts, WallMillis,
 };
 use coracle_raft::{GroupId, NodeId};
 use coracle_setup::config::Config;
 use coracle_setup::logging::DroppedLines;
 use coracle_setup::password::PeerSecrets;
 
+use self::document_sync::DocumentSync;
 use self::sample::Neighbours;
 use self::service::Pulse;
-use crate::admin::{
-    ClientUse, CoreQueries, LoginDelays, NodeStats, ProcessUse, Thresholds, Timings,
-};
+use self::settings_sync::SettingsSync;
+use crate::admin::{ClientUse, CoreQueries, LoginDelays, NodeStats, ProcessUse, Settings, Timings};
 use crate::clock::wall;
 use crate::denials::Denials;
 use crate::memory::NodeMemory;
@@ -82,6 +84,7 @@ pub(crate) struct Shared {
     config: Config,
     layouts: Layouts,
     user_sync: UserSync,
+    settings_sync: SettingsSync,
     has_peer: AtomicBool,
     was_damaged: AtomicBool,
     uses_epoll: AtomicBool,
@@ -100,7 +103,7 @@ pub(crate) struct Shared {
     last_backup_ms: AtomicU64,
     core_queries: CoreQueries,
     timings: Arc<Timings>,
-    thresholds: Thresholds,
+    settings: Settings,
     scripts: Scripts,
     users: CurrentUsers,
     denials: Denials,
@@ -117,10 +120,12 @@ impl Shared {
         log_drops: DroppedLines,
     ) -> Self {
         let cluster_id = config.cluster_id();
+        let timings = Arc::new(Timings::new(&config));
         Self {
             cores: (0..map.core_count()).map(|_| Published::default()).collect(),
-            timings: Arc::new(Timings::new(&config)),
-            thresholds: Thresholds::default(),
+            settings: Settings::new(&config, Arc::clone(&timings)),
+            settings_sync: SettingsSync::new(map.core_count()),
+            timings,
             scripts: Scripts::new(&config),
             users: CurrentUsers::new(config.password.as_ref()),
             memory: NodeMemory::new(&config),
@@ -158,6 +163,17 @@ impl Shared {
 
     pub(crate) const fn user_sync(&self) -> &UserSync {
         &self.user_sync
+    }
+
+    pub(crate) const fn settings_sync(&self) -> &SettingsSync {
+        &self.settings_sync
+    }
+
+    pub(crate) const fn document(&self, document: Document) -> &DocumentSync {
+        match document {
+            Document::Users => &self.user_sync.document,
+            _ => &self.settings_sync.document,
+        }
     }
 
     /// Whether another node has admitted this one since it started.
@@ -371,9 +387,19 @@ impl Shared {
         &self.timings
     }
 
-    /// The encoding thresholds of Redis, which have no effect.
-    pub(crate) const fn thresholds(&self) -> &Thresholds {
-        &self.thresholds
+    /// The settings that `CONFIG SET` stores.
+    pub(crate) const fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
+    /// The setting `notify-keyspace-events`, by one atomic load.
+    pub(crate) fn notify_keyspace_events(&self) -> EventClasses {
+        self.settings.notify_keyspace_events()
+    }
+
+    /// The setting `tracking-table-max-keys`, likewise; `usize::MAX` for no limit.
+    pub(crate) fn tracking_keys_max(&self) -> usize {
+        self.settings.tracking_keys_max()
     }
 
     /// The cache of scripts, and the threads that run them.

@@ -5,6 +5,7 @@ mod listeners;
 mod readiness;
 mod recovery;
 mod reload;
+mod settings;
 mod users;
 mod waiting;
 
@@ -90,6 +91,7 @@ pub fn run(
         Handshakes::start(map.core_count()).map_err(|error| Fatal::thread("TLS", &error))?;
     let shared = Arc::new(Shared::new(config, map, handshakes, log_drops));
     users::load(&shared, &data_dir.users_file())?;
+    settings::load(&shared, &data_dir.settings_file());
     let node = Arc::clone(&shared);
     spawn("memory".to_owned(), move || node.memory().watch())?;
     start_monitoring(&shared, console)?;
@@ -191,7 +193,7 @@ fn start_workers(shared: &Arc<Shared>) -> Result<(), Fatal> {
     Ok(())
 }
 
-/// Starts the threads that save configurations and users, and announce this node.
+/// Starts the threads that save configurations, users and settings, and announce this node.
 fn follow_cluster(
     shared: &Arc<Shared>,
     data_dir: &DataDir,
@@ -208,6 +210,8 @@ fn follow_cluster(
     spawn("users".to_owned(), move || {
         let _ = end.send(Ending::Membership(users::save(&node, &file)));
     })?;
+    let (node, file) = (Arc::clone(shared), data_dir.settings_file());
+    spawn("settings".to_owned(), move || settings::save(&node, &file))?;
     let (node, starts, end) = (Arc::clone(shared), Arc::clone(data_dir.starts()), ending.clone());
     spawn("announcer".to_owned(), move || {
         if let Err(fatal) = configurations::announce(&node, announcer, &starts) {

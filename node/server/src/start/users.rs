@@ -1,7 +1,7 @@
 //! Loads the node's copy of the users, and saves newer ones. Saving blocks, so no core does it.
 
 use coracle_acl::Users;
-use coracle_engine::StoredUsers;
+use coracle_engine::{Document, StoredUsers};
 use coracle_setup::data_dir::UsersFile;
 use coracle_setup::fatal::{Exit, Fatal};
 
@@ -31,7 +31,7 @@ pub(super) fn load(shared: &Shared, file: &UsersFile) -> Result<(), Fatal> {
 pub(super) fn save(shared: &Shared, file: &UsersFile) -> Fatal {
     let mut was_full = false;
     loop {
-        let next = shared.user_sync().take_unsaved();
+        let next = shared.document(Document::Users).take_unsaved();
         let users = match Users::decode(&next.bytes) {
             Ok(users) => users,
             // Going on would keep rights in force that may have been taken away.
@@ -71,6 +71,6 @@ fn put_in_force(shared: &Shared, users: Users) {
         );
     }
     shared.users().publish(users);
-    shared.user_sync().note_used(stored);
+    shared.document(Document::Users).note_used(stored);
     tracing::info!(target: "node", version, count, "new users");
 }

@@ -30,7 +30,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coracle_control::{Configuration, Role};
-use coracle_engine::{ClusterMap, NodeInfo, PipelineOrder};
+use coracle_engine::{ClusterMap, EventClasses, NodeInfo, PipelineOrder};
 use coracle_raft::NodeId;
 use coracle_text::{Unusable, read_secret};
 use coracle_wal::Options;
@@ -269,6 +269,11 @@ impl Config {
     /// Whether the number of cores is given in either way.
     pub(crate) fn has_set_cores(&self) -> bool {
         self.is_set("cores") || self.is_set("core_count")
+    }
+
+    /// The classes of keyspace notifications, unless the cluster has stored others.
+    pub const fn notify_keyspace_events(&self) -> EventClasses {
+        self.values.notify_keyspace_events.0
     }
 
     /// The order of a new connection to the plain port.

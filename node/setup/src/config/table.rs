@@ -30,7 +30,7 @@ use super::defaults;
 use super::row::{Row, in_range, settings};
 use super::size::{ByteSize, mib};
 use super::types::{
-    CpuList, FollowerReads, Io, NodeEntry, Order, PortText, SettingType, Switch, parse_role,
+    CpuList, Events, FollowerReads, Io, NodeEntry, Order, PortText, SettingType, Switch, parse_role,
 };
 use crate::data_dir::Hex;
 use crate::fatal::Fatal;
@@ -168,6 +168,9 @@ settings! { |given|
     pub(super) slowlog_log_slower_than: i64 = 10_000, range -1..=i64::MAX;
     /// Commands that SLOWLOG keeps
     pub(super) slowlog_max_len: u32 = 128, range 0..=SLOWLOG_LEN_MAX;
+    /// Classes of keyspace notifications, with the letters of Redis, for example Ex; the same on
+    /// every node
+    pub(super) notify_keyspace_events: Events = Events::default();
     /// Milliseconds after which a Lua script is stopped
     #[arg(value_name = "MS")]
     pub(super) script_time_ms: u32 = 30_000, range 1..=60_000;

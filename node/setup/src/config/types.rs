@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::str::FromStr;
 
 use coracle_control::Role;
+use coracle_engine::EventClasses;
 use serde::Deserialize;
 
 use super::size::ByteSize;
@@ -48,6 +49,7 @@ setting_types! {
     PortText: "PORT", |port| port.0.clone();
     NodeEntry: "NODE", show_node;
     Vec<Hex>: "DISK", |disks| disks.iter().map(Hex::to_string).collect::<Vec<_>>().join(",");
+    Events: "CLASSES", |events| format!("{:#}", events.0).show();
     FollowerReads: "WHICH", word;
     Io: "API", word;
     Switch: "WHEN", |it| it.choice().map_or_else(|| word(it), |is_on| is_on.to_string());
@@ -122,6 +124,27 @@ impl TryFrom<toml::Value> for Switch {
         let word = value.as_bool().map(|is_on| if is_on { "on" } else { "off" }).or(value.as_str());
         let switch = word.and_then(|word| clap::ValueEnum::from_str(word, true).ok());
         switch.ok_or("expected true, false, \"on\", \"off\" or \"auto\"")
+    }
+}
+
+/// The value of `notify_keyspace_events`.
+#[derive(Clone, Copy, Debug, Default, Deserialize)]
+#[serde(try_from = "String")]
+pub(super) struct Events(pub(super) EventClasses);
+
+impl FromStr for Events {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        EventClasses::parse(text.as_bytes()).map(Self)
+    }
+}
+
+impl TryFrom<String> for Events {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        text.parse()
     }
 }
 

@@ -3,7 +3,7 @@
 //! `LOCK` is locked by the running process and names it; `identity.json` says which node of
 //! which cluster wrote here and with which fixed counts; `starts.json` and `peers-0.json`, … are
 //! described in `starts`, `cluster.json` in `cluster_file`, `users.json` in `users_file`, `LEASES`
-//! in `promises`; `core-0`, `core-1`, … hold the logs.
+//! in `promises`, `settings.json` in `settings_file`; `core-0`, `core-1`, … hold the logs.
 
 mod cluster_file;
 mod files;
@@ -12,6 +12,7 @@ mod identity;
 mod offline;
 mod promises;
 mod sealed;
+mod settings_file;
 mod starts;
 mod users_file;
 
@@ -25,6 +26,7 @@ pub use self::cluster_file::ClusterFile;
 pub(crate) use self::files::chown_advice;
 pub use self::identity::{Identity, is_used};
 pub use self::offline::Offline;
+pub use self::settings_file::{SettingsFile, StoredSettings};
 pub use self::starts::{Hex, PeersFile, Starts};
 pub use self::users_file::UsersFile;
 
@@ -116,6 +118,11 @@ impl DataDir {
     /// The file in which the node keeps its configuration.
     pub fn cluster_file(&self) -> ClusterFile {
         ClusterFile::new(&self.path)
+    }
+
+    /// The file in which the node keeps the stored settings.
+    pub fn settings_file(&self) -> SettingsFile {
+        SettingsFile::new(&self.path)
     }
 
     /// The file in which the node keeps the users.

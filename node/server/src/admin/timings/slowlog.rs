@@ -70,10 +70,6 @@ impl SlowLog {
         u64::try_from(self.slower_than_us()).is_ok_and(|limit| usec >= limit)
     }
 
-    pub(crate) fn max_len(&self) -> u32 {
-        self.entries().max_len
-    }
-
     pub(crate) fn set_max_len(&self, max_len: u32) {
         let mut entries = self.entries();
         entries.max_len = max_len;

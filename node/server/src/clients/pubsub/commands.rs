@@ -295,6 +295,8 @@ pub(in crate::clients) struct Effects {
     requests: Vec<(usize, usize, Request)>,
     /// A command has one place in the reply, so its further confirmations follow that.
     confirmations: Vec<Reply>,
+    /// Its changes of settings with their positions. The reply waits for those too.
+    pub(in crate::clients) changes: Vec<(usize, admin::SettingsChange)>,
 }
 
 /// Executes a pub/sub command of a committed transaction.
@@ -338,10 +340,11 @@ impl Effects {
         if !self.confirmations.is_empty() {
             connection.push_confirmations(&self.confirmations, &pubsub.backlog);
         }
-        if self.requests.is_empty() {
+        let missing = self.requests.len() + self.changes.len();
+        if missing == 0 {
             return connection.reply(token, Reply::Array(replies));
         }
-        pubsub.transactions.insert(token, (replies, self.requests.len()));
+        pubsub.transactions.insert(token, (replies, missing));
         for (position, steps, request) in self.requests {
             pubsub.send_script_messages(|of, step| of == token && step < steps);
             pubsub.send(request, |merge| Waiter::Part(token, position, merge));

@@ -277,7 +277,16 @@ impl PubSub {
             Waiter::Part(token, at, merge) => (token, Some(at), merge),
         };
         self.open_queries -= usize::from(merge.kind() == Kind::Query);
-        let reply = merge.reply(answers);
+        self.complete(token, position, merge.reply(answers))
+    }
+
+    /// Takes a reply, or the part of an `EXEC` at `position`. Returns the reply once it is whole.
+    pub(super) fn complete(
+        &mut self,
+        token: Token,
+        position: Option<usize>,
+        reply: Reply,
+    ) -> Option<(Token, Reply)> {
         let Some(position) = position else { return Some((token, reply)) };
         let (replies, missing) = self.transactions.get_mut(&token).expect("it has parts");
         replies[position] = reply;

@@ -11,7 +11,7 @@ use crate::config::{ByteSize, Flags, Origin, file};
 use crate::fatal::Exit;
 
 /// Values as a flag and as the file write them.
-const SAMPLES: [(&str, &str); 14] = [
+const SAMPLES: [(&str, &str); 16] = [
     ("true", "true"),
     ("false", "false"),
     ("7", "7"),
@@ -26,6 +26,8 @@ const SAMPLES: [(&str, &str); 14] = [
     ("8=h:1/2/3", "[{ id = 8, host = 'h', port = 1, core_port = 2, peer_port = 3 }]"),
     ("a", "['a']"),
     ("b", "['b']"),
+    ("Ex", "'Ex'"),
+    ("KA", "'KA'"),
 ];
 
 /// Two different values that the row's flag and key both accept.

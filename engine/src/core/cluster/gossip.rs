@@ -1,26 +1,27 @@
-//! Gossip of users: the controller group stores them, and nodes pass them on.
+//! Gossip of users and settings: the controller group stores them, and nodes pass them on.
 //!
 //! As with configurations, the core that would hold the controller does this for its node, and a
 //! version is used and passed on only once the driver has saved it. Versions only rise. A cluster
-//! without users sends no message about them.
+//! sends no message about a document that it has never stored.
 
 use coracle_raft::NodeId;
 
-use crate::command::{Command, USERS_VERSION_KEY, parse_integer, parse_users, read_users};
+use crate::command::{Command, document_keys, parse_document, parse_integer, read_document};
 use crate::core::cluster::message::{Control, send_control};
 use crate::core::context::Context;
 use crate::request::TaskOutcome;
 use crate::sorted::SortedMap;
 use crate::store::ValueRef;
-use crate::{CoreAddr, FeatureLevel, StoredUsers, WallMillis};
+use crate::{CoreAddr, Document, StoredDocument, WallMillis};
 
-/// The state of the gossip on one core.
-#[derive(Debug, Default)]
-pub(in crate::core) struct UserGossip {
+/// The state of the gossip about one document on one core.
+#[derive(Debug)]
+pub(in crate::core) struct Gossip {
+    document: Document,
     /// What the driver has saved, and the node uses.
-    used: StoredUsers,
+    used: StoredDocument,
     /// A newer version that is not in use yet.
-    learned: Option<StoredUsers>,
+    learned: Option<StoredDocument>,
     /// The driver has not been given `learned` in this interval.
     is_due: bool,
     /// A read of the controller is not answered yet.
@@ -33,7 +34,13 @@ pub(in crate::core) struct UserGossip {
     used_by: SortedMap<NodeId, u64>,
 }
 
-impl UserGossip {
+impl Gossip {
+    pub(in crate::core) fn new(document: Document) -> Self {
+        let (used, learned, first_read, used_by) = Default::default();
+        let (is_due, is_waiting, is_asked) = (false, false, false);
+        Self { document, used, learned, is_due, is_waiting, is_asked, first_read, used_by }
+    }
+
     /// Returns a read of the controller; its outcome goes to [`Self::answered`].
     pub(super) fn tick(&mut self, ctx: &mut Context) -> Option<Command> {
         if !ctx.is_controller_core() {
@@ -42,33 +49,33 @@ impl UserGossip {
         if ctx.ticks.is_multiple_of(u64::from(ctx.config.leads_interval_ticks)) {
             self.used_by.retain(|&node, _| ctx.config.map.node(node).is_some());
             ctx.peer_cores().into_iter().for_each(|to| self.tell_version(ctx, to));
-            // The driver may have failed to save them.
+            // The driver may have failed to save it.
             self.is_due = self.learned.is_some();
         }
         let is_unanswered = self.is_asked && self.first_read.is_none();
         let must_read = !self.is_waiting
             && ctx.config.map.number() > 0
-            && (is_unanswered || version_in_replica(ctx) > Some(self.newest()));
+            && (is_unanswered || version_in_replica(ctx, self.document) > Some(self.newest()));
         self.is_waiting |= must_read;
-        must_read.then(|| read_users(WallMillis(ctx.clocks.own())))
+        must_read.then(|| read_document(self.document, WallMillis(ctx.clocks.own())))
     }
 
     /// Takes the answer to the read of [`Self::tick`]. A later tick retries a failure.
     pub(in crate::core) fn answered(&mut self, outcome: TaskOutcome) {
         self.is_waiting = false;
-        if let Some(stored) = parse_users(&outcome.into_reply()) {
+        if let Some(stored) = parse_document(&outcome.into_reply()) {
             self.first_read.get_or_insert(stored.version);
             self.learn(stored);
         }
     }
 
-    pub(super) fn take_due(&mut self, ctx: &Context) -> Option<StoredUsers> {
-        // Saving the configuration of that level locks out versions that would ignore the users.
-        let may_save = ctx.config.map.level() >= FeatureLevel::V5;
+    pub(super) fn take_due(&mut self, ctx: &Context) -> Option<StoredDocument> {
+        // Saving the configuration of that level locks out versions that would ignore it.
+        let may_save = ctx.config.map.level() >= self.document.level();
         (may_save && std::mem::take(&mut self.is_due)).then(|| self.learned.clone())?
     }
 
-    pub(super) fn on_saved(&mut self, ctx: &mut Context, saved: &StoredUsers) {
+    pub(super) fn on_saved(&mut self, ctx: &mut Context, saved: &StoredDocument) {
         if saved.version > self.used.version {
             self.used = saved.clone();
             self.learned.take_if(|learned| learned.version <= saved.version);
@@ -98,24 +105,30 @@ impl UserGossip {
         self.used_by.insert(from.node, version);
         if version < self.used.version {
             let cluster_id = ctx.config.map.configuration().cluster_id;
-            send_control(ctx, from, &Control::Users { cluster_id, users: self.used.clone() });
+            let (document, stored) = (self.document, self.used.clone());
+            send_control(ctx, from, &Control::Document { document, cluster_id, stored });
         } else if version > self.newest() {
-            send_control(ctx, from, &Control::UsersVersion { version: self.used.version });
+            send_control(ctx, from, &Control::DocumentVersion(self.document, self.used.version));
         }
     }
 
-    pub(super) fn on_users(&mut self, ctx: &mut Context, cluster_id: u32, users: StoredUsers) {
+    pub(super) fn on_document(
+        &mut self,
+        ctx: &mut Context,
+        cluster_id: u32,
+        stored: StoredDocument,
+    ) {
         let map = &ctx.config.map;
         if map.number() > 0 && map.configuration().cluster_id == cluster_id {
-            self.learn(users);
+            self.learn(stored);
         } else {
             ctx.counters.ignored_messages += 1;
         }
     }
 
-    fn learn(&mut self, users: StoredUsers) {
-        if users.version > self.newest() {
-            (self.learned, self.is_due) = (Some(users), true);
+    fn learn(&mut self, stored: StoredDocument) {
+        if stored.version > self.newest() {
+            (self.learned, self.is_due) = (Some(stored), true);
         }
     }
 
@@ -125,15 +138,15 @@ impl UserGossip {
 
     fn tell_version(&self, ctx: &mut Context, to: CoreAddr) {
         if self.used.version > 0 {
-            send_control(ctx, to, &Control::UsersVersion { version: self.used.version });
+            send_control(ctx, to, &Control::DocumentVersion(self.document, self.used.version));
         }
     }
 }
 
 /// The version in this core's replica of the controller. A value this short is kept in the index.
-fn version_in_replica(ctx: &Context) -> Option<u64> {
+fn version_in_replica(ctx: &Context, document: Document) -> Option<u64> {
     let group = ctx.groups.get(ctx.config.map.controller())?;
-    let item = group.store.buckets()[0].peek(USERS_VERSION_KEY)?;
+    let item = group.store.buckets()[0].peek(document_keys(document)[0])?;
     let ValueRef::Memory(digits) = item.value() else { return None };
     parse_integer(digits)?.try_into().ok()
 }

@@ -1,0 +1,55 @@
+//! The users and the settings of a cluster as the engine knows them: bytes with a version.
+
+use std::fmt;
+use std::sync::Arc;
+
+use crate::FeatureLevel;
+
+/// A value that the controller stores, and of which every node keeps a copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Document {
+    /// All users with their rules.
+    Users,
+    /// The values that `CONFIG SET` has stored.
+    Settings,
+}
+
+impl Document {
+    pub(crate) const ALL: [Self; 2] = [Self::Users, Self::Settings];
+
+    /// The feature level from which it can be stored.
+    pub const fn level(self) -> FeatureLevel {
+        match self {
+            Self::Users => FeatureLevel::V5,
+            Self::Settings => FeatureLevel::V6,
+        }
+    }
+}
+
+impl fmt::Display for Document {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Users => "users",
+            Self::Settings => "settings",
+        })
+    }
+}
+
+/// One version of any [`Document`].
+pub type StoredDocument = StoredUsers;
+
+/// One version of all users. `Debug` leaves out the bytes, which hold hashes of passwords.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct StoredUsers {
+    /// Counts the changes; 0 means that no users were ever stored.
+    pub version: u64,
+    /// The users, in a format that only the driver knows.
+    pub bytes: Arc<[u8]>,
+}
+
+impl fmt::Debug for StoredUsers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("StoredUsers").field("version", &self.version).finish_non_exhaustive()
+    }
+}

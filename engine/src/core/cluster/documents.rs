@@ -1,0 +1,64 @@
+//! What a driver calls to keep a copy of a [`Document`]. Only the core that would hold the
+//! controller knows them.
+
+use coracle_raft::NodeId;
+
+use crate::core::Core;
+use crate::request::{Origin, Task};
+use crate::{Document, StoredDocument, StoredUsers, WallMillis};
+
+impl Core {
+    /// A newer version. It is to be saved, and then given to [`Core::use_document`]; until then it
+    /// comes again now and then.
+    pub fn take_document_to_save(&mut self, document: Document) -> Option<StoredDocument> {
+        self.gossip[document as usize].take_due(&self.ctx)
+    }
+
+    /// Says that the node has saved this version and uses it. Older ones are ignored.
+    pub fn use_document(&mut self, document: Document, saved: &StoredDocument) {
+        self.gossip[document as usize].on_saved(&mut self.ctx, saved);
+    }
+
+    /// A version that the controller had after this core's start; the first call asks for it. A
+    /// node that uses this version has missed no change from before its start.
+    pub const fn first_document_version(&mut self, document: Document) -> Option<u64> {
+        self.gossip[document as usize].ask_first_version()
+    }
+
+    /// This node and those that it reaches, each with the version that it uses.
+    pub fn document_versions(&self, document: Document) -> Vec<(NodeId, u64)> {
+        let gossip = &self.gossip[document as usize];
+        let nodes = self.ctx.config.map.nodes().iter().map(|node| node.id);
+        let reached = nodes.filter(|&node| self.is_reachable(self.ctx.peer_core(node)));
+        reached.map(|node| (node, gossip.version_of(&self.ctx, node))).collect()
+    }
+
+    /// [`Core::take_document_to_save`] for the users.
+    pub fn take_users_to_save(&mut self) -> Option<StoredUsers> {
+        self.take_document_to_save(Document::Users)
+    }
+
+    /// [`Core::use_document`] for the users.
+    pub fn use_users(&mut self, saved: &StoredUsers) {
+        self.use_document(Document::Users, saved);
+    }
+
+    /// [`Core::first_document_version`] for the users.
+    pub const fn first_users_version(&mut self) -> Option<u64> {
+        self.first_document_version(Document::Users)
+    }
+
+    /// [`Core::document_versions`] for the users.
+    pub fn users_versions(&self) -> Vec<(NodeId, u64)> {
+        self.document_versions(Document::Users)
+    }
+
+    pub(in crate::core) fn tick_documents(&mut self) {
+        for document in Document::ALL {
+            if let Some(command) = self.gossip[document as usize].tick(&mut self.ctx) {
+                let at = WallMillis(self.ctx.clocks.own());
+                self.route(Task::new(Origin::Gossip(document), command, at, self.ctx.deadline()));
+            }
+        }
+    }
+}

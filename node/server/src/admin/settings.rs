@@ -1,0 +1,208 @@
+//! The settings that `CONFIG SET` stores for the whole cluster, and their values on this node.
+//!
+//! Not here: the command (`config`), and how a change reaches the nodes (`clients::changes`).
+
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use coracle_engine::EventClasses;
+use coracle_engine::command::parse_integer;
+use coracle_setup::config::{Config, SLOWLOG_LEN_MAX};
+use coracle_setup::data_dir::StoredSettings;
+
+use super::timings::Timings;
+
+struct Row {
+    /// The name under which it is stored, and the one that it had before Redis 7.
+    names: &'static [&'static str],
+    /// Its value while none is stored.
+    default: fn(&Config) -> i64,
+    kind: Kind,
+}
+
+#[derive(Clone, Copy)]
+enum Kind {
+    /// With the least and the greatest value.
+    Integer(i64, i64),
+    /// It may have a unit, as in `4kb`.
+    Bytes,
+    Events,
+}
+
+const COUNT: Kind = Kind::Integer(0, i64::MAX);
+const INT_MAX: i64 = i32::MAX as i64;
+
+const fn setting(names: &'static [&'static str], default: fn(&Config) -> i64, kind: Kind) -> Row {
+    Row { names, default, kind }
+}
+
+static ROWS: [Row; 17] = [
+    setting(
+        &["notify-keyspace-events"],
+        |it| it.notify_keyspace_events().bits().into(),
+        Kind::Events,
+    ),
+    setting(&["tracking-table-max-keys"], |_| 1_000_000, COUNT),
+    setting(&["timeout"], |it| it.timeout_seconds.into(), Kind::Integer(0, INT_MAX)),
+    setting(
+        &["slowlog-log-slower-than"],
+        |it| it.slowlog_slower_than_us,
+        Kind::Integer(-1, i64::MAX),
+    ),
+    setting(
+        &["slowlog-max-len"],
+        |it| it.slowlog_max_len.into(),
+        Kind::Integer(0, SLOWLOG_LEN_MAX as i64),
+    ),
+    // The sizes at which Redis changes the encoding of a collection. They have no effect, but
+    // provisioning tools and test suites set them and read them back.
+    setting(&["hash-max-listpack-entries", "hash-max-ziplist-entries"], |_| 512, COUNT),
+    setting(&["hash-max-listpack-value", "hash-max-ziplist-value"], |_| 64, Kind::Bytes),
+    setting(&["hll-sparse-max-bytes"], |_| 3000, Kind::Bytes),
+    setting(&["list-compress-depth"], |_| 0, Kind::Integer(0, INT_MAX)),
+    setting(
+        &["list-max-listpack-size", "list-max-ziplist-size"],
+        |_| -2,
+        Kind::Integer(-INT_MAX - 1, INT_MAX),
+    ),
+    setting(&["set-max-intset-entries"], |_| 512, COUNT),
+    setting(&["set-max-listpack-entries"], |_| 128, COUNT),
+    setting(&["set-max-listpack-value"], |_| 64, COUNT),
+    setting(&["stream-node-max-bytes"], |_| 4096, Kind::Bytes),
+    setting(&["stream-node-max-entries"], |_| 100, COUNT),
+    setting(&["zset-max-listpack-entries", "zset-max-ziplist-entries"], |_| 128, COUNT),
+    setting(&["zset-max-listpack-value", "zset-max-ziplist-value"], |_| 64, Kind::Bytes),
+];
+
+/// A setting, by its position in [`ROWS`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Setting(usize);
+
+impl Setting {
+    const EVENTS: Self = Self(0);
+    const TRACKING_KEYS: Self = Self(1);
+    const TIMEOUT: Self = Self(2);
+    const SLOWER_THAN: Self = Self(3);
+    const SLOWLOG_LEN: Self = Self(4);
+
+    pub(super) fn all() -> impl Iterator<Item = Self> {
+        (0..ROWS.len()).map(Self)
+    }
+
+    /// Finds a setting by any of its names, in any case.
+    pub(super) fn find(name: &[u8]) -> Option<Self> {
+        let is_meant = |known: &&str| known.as_bytes().eq_ignore_ascii_case(name);
+        Self::all().find(|setting| setting.names().iter().any(is_meant))
+    }
+
+    pub(super) fn names(self) -> &'static [&'static str] {
+        ROWS[self.0].names
+    }
+
+    /// Whether releases without stored settings can change it, on one node.
+    pub(super) const fn can_be_local(self) -> bool {
+        !matches!(self, Self::EVENTS | Self::TRACKING_KEYS | Self::TIMEOUT)
+    }
+
+    /// The error says which texts are valid.
+    pub(super) fn parse(self, text: &[u8]) -> Result<i64, String> {
+        let (value, min, max) = match ROWS[self.0].kind {
+            Kind::Events => return Ok(EventClasses::parse(text)?.bits().into()),
+            Kind::Bytes => (parse_bytes(text), 0, i64::MAX),
+            Kind::Integer(min, max) => (parse_integer(text), min, max),
+        };
+        let valid = value.filter(|value| (min..=max).contains(value));
+        valid.ok_or_else(|| format!("it must be an integer from {min} to {max}"))
+    }
+
+    /// The inverse of [`Self::parse`].
+    pub(super) fn text(self, value: i64) -> String {
+        if self == Self::EVENTS { format!("{:#}", classes(value)) } else { value.to_string() }
+    }
+
+    /// A value as `CONFIG GET` shows it.
+    pub(super) fn show(self, value: i64) -> String {
+        if self == Self::EVENTS { classes(value).to_string() } else { value.to_string() }
+    }
+
+    pub(super) fn default_in(self, config: &Config) -> i64 {
+        (ROWS[self.0].default)(config)
+    }
+}
+
+const fn classes(value: i64) -> EventClasses {
+    EventClasses::from_bits(value as u16)
+}
+
+/// Parses a size with the units of `redis.conf`: `1k` is 1000 bytes, and `1kb` is 1024.
+fn parse_bytes(text: &[u8]) -> Option<i64> {
+    let (digits, unit) = text.split_at(text.iter().take_while(|it| it.is_ascii_digit()).count());
+    let factor = match &unit.to_ascii_lowercase()[..] {
+        b"" | b"b" => 1,
+        b"k" => 1_000,
+        b"m" => 1_000_000,
+        b"g" => 1_000_000_000,
+        b"kb" => 1 << 10,
+        b"mb" => 1 << 20,
+        b"gb" => 1 << 30,
+        _ => return None,
+    };
+    parse_integer(digits)?.checked_mul(factor)
+}
+
+/// The values that one node uses.
+pub(crate) struct Settings {
+    values: [AtomicI64; ROWS.len()],
+    stored: Mutex<StoredSettings>,
+    timings: Arc<Timings>,
+}
+
+impl Settings {
+    pub(crate) fn new(config: &Config, timings: Arc<Timings>) -> Self {
+        let values = ROWS.each_ref().map(|row| AtomicI64::new((row.default)(config)));
+        Self { values, stored: Mutex::default(), timings }
+    }
+
+    pub(crate) fn notify_keyspace_events(&self) -> EventClasses {
+        classes(self.get(Setting::EVENTS))
+    }
+
+    /// `usize::MAX` if the setting is 0, which means no limit.
+    pub(crate) fn tracking_keys_max(&self) -> usize {
+        let max = usize::try_from(self.get(Setting::TRACKING_KEYS));
+        max.ok().filter(|&max| max > 0).unwrap_or(usize::MAX)
+    }
+
+    /// The idle timeout of clients; 0 for none.
+    pub(crate) fn timeout_seconds(&self) -> u32 {
+        self.get(Setting::TIMEOUT) as u32
+    }
+
+    /// The stored settings that are in use.
+    pub(crate) fn stored(&self) -> StoredSettings {
+        self.stored.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Uses a newer version. A value that this release cannot read counts as not stored.
+    pub(crate) fn follow(&self, next: StoredSettings, config: &Config) {
+        for setting in Setting::all() {
+            let text = next.values.get(setting.names()[0]);
+            let value = text.and_then(|text| setting.parse(text.as_bytes()).ok());
+            self.set(setting, value.unwrap_or_else(|| setting.default_in(config)));
+        }
+        *self.stored.lock().unwrap_or_else(PoisonError::into_inner) = next;
+    }
+
+    pub(super) fn get(&self, setting: Setting) -> i64 {
+        self.values[setting.0].load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set(&self, setting: Setting, value: i64) {
+        self.values[setting.0].store(value, Ordering::Relaxed);
+        match setting {
+            Setting::SLOWER_THAN => self.timings.slowlog.set_slower_than_us(value),
+            Setting::SLOWLOG_LEN => self.timings.slowlog.set_max_len(value as u32),
+            _ => {}
+        }
+    }
+}

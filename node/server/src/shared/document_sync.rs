@@ -1,0 +1,72 @@
+//! Keeps the node's copy of a document up to date: between the engine, which learns its versions,
+//! and the thread that saves them.
+
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+
+use coracle_engine::{Core, Document, StoredDocument};
+use coracle_raft::NodeId;
+
+/// The versions of one document on their way through this node.
+#[derive(Default)]
+pub(crate) struct DocumentSync {
+    state: Mutex<State>,
+    has_unsaved: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    /// Only the newest is kept.
+    unsaved: Option<StoredDocument>,
+    used: StoredDocument,
+    /// As [`Core::document_versions`].
+    versions: Vec<(NodeId, u64)>,
+}
+
+impl DocumentSync {
+    /// Called at each tick of the core that would hold the controller. A version above
+    /// `ready_version` is not announced yet. Returns the version in use.
+    pub(super) fn exchange(&self, document: Document, core: &mut Core, ready_version: u64) -> u64 {
+        let mut state = self.lock();
+        if state.used.version <= ready_version {
+            core.use_document(document, &state.used);
+            if let Some(learned) = core.take_document_to_save(document) {
+                state.unsaved = Some(learned);
+                self.has_unsaved.notify_one();
+            }
+        }
+        if state.used.version > 0 {
+            state.versions = core.document_versions(document);
+        }
+        state.used.version
+    }
+
+    /// The version in use.
+    pub(crate) fn version(&self) -> u64 {
+        self.lock().used.version
+    }
+
+    /// Waits for a version that is newer than the one in use.
+    pub(crate) fn take_unsaved(&self) -> StoredDocument {
+        let is_idle = |state: &mut State| {
+            state.unsaved.as_ref().is_none_or(|unsaved| unsaved.version <= state.used.version)
+        };
+        let waited = self.has_unsaved.wait_while(self.lock(), is_idle);
+        waited.unwrap_or_else(PoisonError::into_inner).unsaved.take().expect("it was waited for")
+    }
+
+    /// Records that this version is saved, and that the cores see it.
+    pub(crate) fn note_used(&self, stored: StoredDocument) {
+        self.lock().used = stored;
+    }
+
+    /// A node that can be reached, and does not use this version or a later one yet.
+    pub(crate) fn behind(&self, version: u64, me: NodeId) -> Option<NodeId> {
+        let state = self.lock();
+        let unknown = (state.versions.is_empty() && version > 0).then_some(me);
+        state.versions.iter().find(|(_, used)| *used < version).map(|&(node, _)| node).or(unknown)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
