@@ -39,7 +39,7 @@ fn commands_without_keys_are_executed_with_their_transaction_or_not_at_all() {
     }
     assert_eq!(transaction(&mut client, &[rename], "DISCARD"), (Reply::OK, bulk("b")));
     let long_name = format!("CLIENT SETNAME {}", "n".repeat(257));
-    let missing = ["CLIENT LIST", "CLIENT PAUSE 1", "CONFIG SET hz 20", "CONFIG SET port 9"];
+    let missing = ["CLIENT KILL ID 0", "CLIENT PAUSE 1", "CONFIG SET hz 20", "CONFIG SET port 9"];
     for refused in ["NOSUCH", "ECHO", "HELLO 3", &long_name].into_iter().chain(missing) {
         let (reply, name) = transaction(&mut client, &[rename, refused], "EXEC");
         assert!(text(&reply).starts_with("EXECABORT"), "{refused}: {reply:?}");

@@ -54,6 +54,7 @@ mod repair;
 mod rights;
 mod salvage;
 mod scripts;
+mod scripts_and_multi;
 mod secure_tools;
 mod security;
 mod start;

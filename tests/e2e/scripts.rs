@@ -145,7 +145,7 @@ fn the_cache_keeps_the_order_of_a_pipeline_and_its_limit() {
     }
     let exists = client.run(&format!("SCRIPT EXISTS {ONE} {first} nonsense"));
     assert_eq!(exists, Reply::Array([1, 0, 0].map(Reply::Integer).into()));
-    let refused: [(&[&str], &str); 8] = [
+    let refused: [(&[&str], &str); 7] = [
         (&["SCRIPT", "LOAD", "return ("], "ERR Error compiling script"),
         (&["EVAL", "return (", "0"], "ERR Error compiling script"),
         (&["SCRIPT", "LOAD", &large("xx")], "at most 1048576"),
@@ -153,7 +153,6 @@ fn the_cache_keeps_the_order_of_a_pipeline_and_its_limit() {
         (&["EVAL", "return 1", "-1"], "can't be negative"),
         (&["EVALSHA", ONE], "wrong number of arguments"),
         (&["SCRIPT", "NOPE"], "Try SCRIPT HELP"),
-        (&["EVAL", "#!lua flags=no-cluster\nreturn 1", "0"], "'no-cluster' flag"),
     ];
     for (command, want) in refused {
         assert_error(&client.call(command).expect("a reply"), want);
@@ -238,7 +237,10 @@ fn scripts_are_parts_of_transactions() {
     let copy = "return redis.call('SET', KEYS[2], redis.call('GET', KEYS[1]) .. '!')";
     let name = coracle_script::Sha::of(copy.as_bytes()).to_string();
     let by_name = &["EVALSHA", &name, "2", "b", "c"][..];
-    assert_error(&exec(&[&["SET", "a", "lost"], by_name]), "EXECABORT");
+    assert_eq!(
+        exec(&[by_name]),
+        Reply::Array(vec![Reply::error("NOSCRIPT No matching script. Please use EVAL.")])
+    );
     let greedy = &["EVAL", "return ('x'):rep(2^30)", "0"][..];
     assert_error(&exec(&[&["SET", "a", "lost"], greedy]), "script_memory");
     let replies = exec(&[

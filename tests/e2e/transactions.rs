@@ -128,7 +128,7 @@ fn half_a_transaction_is_never_executed() {
         answers.into_iter().next_back().expect("a line")
     };
     let aborted = "EXECABORT Transaction discarded because of previous errors.";
-    for wrong in ["NOSUCH x", "SET x", "FLUSHALL", "INCRBY {m}a much"] {
+    for wrong in ["NOSUCH x", "SET x", "FLUSHALL", "OBJECT NOSUCH {m}a"] {
         let last = send(&["MULTI", "INCR {m}a", wrong, "INCR {m}a", "EXEC"]);
         assert_eq!(last, Reply::error(aborted), "{wrong}");
         assert_eq!(send(&["GET {m}a"]), Reply::Null, "{wrong}");

@@ -54,7 +54,7 @@ impl Op {
 
     /// Whether it may take too long for a core, so that it is handed out as a [`Job`](crate::Job).
     pub(crate) const fn is_slow(self) -> bool {
-        matches!(self, Self::Script)
+        matches!(self, Self::Script | Self::List)
             || matches!(self.properties().cost, Cost::Quadratic | Cost::Heavy)
     }
 

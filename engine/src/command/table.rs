@@ -57,6 +57,10 @@ entries {
         (sender: Integer, start: Integer, end: Integer, acknowledged: Integer);
     /// A script with its keys and arguments.
     Script = 40 [Write Coordinator Rows] (body: Bytes, key: CountedKeys);
+    /// A read of the whole keyspace as a part of a transaction.
+    List = 201 [Read Coordinator Metadata] (read: Bytes);
+    /// A part of a transaction whose reply is known, such as the error for a wrong argument.
+    FixedReply = 202 [Read Coordinator Metadata] (reply: Bytes, key: CountedKeys);
 
     // These five have their database in the expiry of the header.
     /// Keys of a group's slots, from the slot of the header and this position on.

@@ -114,12 +114,10 @@ impl Copies {
         self.keys.into_keys().collect()
     }
 
-    /// The keys that commands have changed, and whether each exists.
-    pub(super) fn written(&self) -> impl Iterator<Item = (&[u8], bool)> {
-        self.keys.iter().filter_map(|(key, copied)| match &copied.item {
-            Some(item) => (item.version == WRITTEN).then_some((&**key, true)),
-            None => copied.old_expiry.map(|_| (&**key, false)),
-        })
+    /// The key and the item of a copy, in the order in which they were made.
+    pub(super) fn nth(&self, index: usize) -> (&[u8], Option<&Item>) {
+        let (key, copied) = self.keys.get_index(index).expect("there are so many copies");
+        (key, copied.item.as_ref())
     }
 
     /// The item of a key, if it still has the value that was fetched, or edits of that.

@@ -14,6 +14,7 @@ use crate::command::{COMMAND_BYTES_MAX, Command};
 use crate::execute::change::Change;
 use crate::execute::copies::Copies;
 use crate::execute::fetch::Need;
+use crate::execute::listings::{Listing, Scans};
 use crate::execute::lookups::KeyLookups;
 use crate::execute::script_calls::Running;
 use crate::execute::work_budget::{Allowance, WorkBudget};
@@ -38,13 +39,6 @@ pub(crate) struct Member {
     pub(crate) listings: Vec<Arc<Listing>>,
 }
 
-/// A read of the whole keyspace that a script has asked for in an earlier attempt.
-#[derive(Debug)]
-pub(crate) struct Listing {
-    pub(crate) command: Command,
-    pub(crate) reply: Reply,
-}
-
 /// Something that a pass needs, and has not got.
 #[derive(Debug)]
 pub(crate) enum Question {
@@ -63,6 +57,7 @@ pub(super) struct Pass {
     pub(super) position: usize,
     pub(super) questions: Vec<(usize, Question)>,
     pub(super) remote: BTreeMap<Box<[u8]>, RemoteCalls>,
+    pub(super) scans: Scans,
     /// The position in its transaction of the script that runs.
     pub(super) step: usize,
     /// The messages of the command that runs, each with that position.
@@ -314,6 +309,11 @@ impl Workspace {
                     self.script.begin(&step);
                     self.pass.step = replies.len();
                     run(step.script(), self)
+                }
+                Op::FixedReply => Ok(step.fixed_reply()),
+                Op::List => {
+                    let listed = step.listing().and_then(|read| self.list(&read));
+                    listed.map_err(|limit| self.refuse(limit.into()))
                 }
                 _ => {
                     self.pass.needs_memory |= step.adds_memory();

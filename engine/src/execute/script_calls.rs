@@ -1,21 +1,18 @@
 //! The calls of a script: commands on keys, and the few others that scripts may use.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::command::encoding::{CommandView, Op};
+use crate::command::encoding::CommandView;
 use crate::command::error::{CommandError, excerpt};
 use crate::command::{
-    Command, CommandId, KEY_BYTES_MAX, MESSAGE_BYTES_MAX, Scope, Selection, Spec, VALUE_BYTES_MAX,
-    decode_call, glob, is_for_scripts_of_redis, lookup, wrong_arity,
+    CommandId, KEY_BYTES_MAX, MESSAGE_BYTES_MAX, Scope, Selection, Spec, VALUE_BYTES_MAX,
+    decode_call, is_for_scripts_of_redis, lookup, wrong_arity,
 };
-use crate::execute::passes::{Listing, Question};
+use crate::execute::listings::Listing;
 use crate::execute::workspace::{KeySource, Workspace};
 use crate::store::stable_hash;
-use crate::{Database, FeatureLevel, Publication, Reply, WallMillis};
+use crate::{FeatureLevel, Publication, Reply, WallMillis};
 
-/// Steps for matching a pattern of `KEYS` with all keys that a batch has written.
-const PATTERN_FUEL: u32 = 100_000_000;
 /// Bytes accounted for a message, beside its content.
 const PUBLICATION_BYTES: usize = 64;
 
@@ -34,7 +31,7 @@ pub(super) struct Running {
     /// The scripts of its command that have begun.
     count: usize,
     seed: u64,
-    listings: Vec<Arc<Listing>>,
+    pub(super) listings: Vec<Arc<Listing>>,
 }
 
 impl Default for Running {
@@ -196,9 +193,8 @@ impl Workspace {
             }
             // No replica has the writes of a script that has not ended.
             (CommandId::Wait, _) => Reply::Integer(0),
-            (CommandId::Keys | CommandId::Scan | CommandId::DbSize | CommandId::RandomKey, _) => {
-                self.check_level(FeatureLevel::V4, "scripts can list keys")?;
-                self.list(decode_call(self.script.selection, spec, args, WallMillis(0))?)?
+            _ if spec.lists_keys() => {
+                self.list(&decode_call(self.script.selection, spec, args, WallMillis(0))?.view())?
             }
             (CommandId::Publish | CommandId::SPublish, [_, channel, message]) => {
                 self.check_level(FeatureLevel::V4, "this command works")?;
@@ -222,56 +218,12 @@ impl Workspace {
         })
     }
 
-    /// A read of the whole keyspace. It is made between two attempts, and is not atomic with them.
-    fn list(&mut self, command: Command) -> Result<Reply, CommandError> {
-        let listing = self.script.listings.iter().find(|listing| listing.command == command);
-        let view = command.view();
-        let Some(reply) = listing.map(|listing| listing.reply.clone()) else {
-            let nothing = match view.op {
-                Op::Keys => Reply::Array(Vec::new()),
-                Op::Scan => Reply::Array(vec![Reply::Bulk(b"0".into()), Reply::Array(Vec::new())]),
-                Op::Size => Reply::Integer(0),
-                _ => Reply::Null,
-            };
-            self.ask(Question::Listing(command));
-            return Ok(nothing);
-        };
-        match reply {
-            Reply::Array(names) if view.op == Op::Keys => self.with_own_changes(&view, names),
-            reply => Ok(reply),
-        }
-    }
-
-    /// Corrects the reply of `KEYS` by what the pass has written so far.
-    fn with_own_changes(
-        &self,
-        view: &CommandView<'_>,
-        listed: Vec<Reply>,
-    ) -> Result<Reply, CommandError> {
-        let name = |reply| match reply {
-            Reply::Bulk(name) => Some(name),
-            Reply::Value(name) => Some(name.bytes().to_vec()),
-            _ => None,
-        };
-        let mut names: BTreeSet<_> = listed.into_iter().filter_map(name).collect();
-        let mut fuel = PATTERN_FUEL;
-        for (key, exists) in self.copies.written() {
-            let (database, name) = Database::split(key);
-            let too_complex =
-                || CommandError::limit("the pattern takes too long to match; simplify it");
-            if database != view.database() {
-                continue;
-            } else if !exists {
-                names.remove(name);
-            } else if glob::matches(view.arg(0), name, &mut fuel).ok_or_else(too_complex)? {
-                names.insert(name.to_vec());
-            }
-        }
-        Ok(Reply::Array(names.into_iter().map(Reply::Bulk).collect()))
-    }
-
     /// `what` is a subject with its verb.
-    fn check_level(&mut self, needed: FeatureLevel, what: &str) -> Result<(), CommandError> {
+    pub(super) fn check_level(
+        &mut self,
+        needed: FeatureLevel,
+        what: &str,
+    ) -> Result<(), CommandError> {
         let is_reached = needed <= self.setting.level.max(FeatureLevel::V2);
         self.pass.lacks_level |= !is_reached;
         match is_reached {

@@ -49,7 +49,7 @@ pub(crate) use self::sessions::{
 };
 pub(crate) use self::staged::Staged;
 use self::table::SlotTable;
-pub(crate) use self::table::Walk;
+pub(crate) use self::table::{Walk, position};
 pub(crate) use self::tables::Tables;
 pub(crate) use self::totals::{SHORT_BYTES, Totals};
 pub(crate) use self::transactions::Lock;

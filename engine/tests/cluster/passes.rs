@@ -73,7 +73,7 @@ fn scripts_list_keys_and_tell_the_time() {
     let mut cluster = cluster_of(3, 1);
     call(&mut cluster, 1, "MSET job:1 a job:2 b other c");
     let body = "DEL job:1;SET job:3 c;SET more d;KEYS job:*;DBSIZE;PING;ECHO hi;PUBLISH news x";
-    let want = "[:1 +OK +OK [$job:2 $job:3] :3 +PONG $hi :0]";
+    let want = "[:1 +OK +OK [$job:2 $job:3] :4 +PONG $hi :0]";
     assert_eq!(script(&mut cluster, 2, body, &[A]), want);
     // The time names a key, so it must be the same in all passes.
     let tokens = [0; 3].map(|_| begin(&mut cluster, 2, "TIME;GET other;TIME", &[A]));

@@ -18,6 +18,19 @@ use crate::common::client::text;
 /// Pipelines, transactions, scripts and writes of a session in one episode.
 const STEPS: usize = 24;
 
+/// What transactions hold beside commands on keys.
+const IN_TRANSACTIONS: &[&str] = &[
+    "KEYS *",
+    "KEYS {a}*",
+    "SCAN 0 COUNT 0",
+    "SCAN x",
+    "EVALSHA ffffffffffffffffffffffffffffffffffffffff 0",
+    "EVAL return( 0",
+    "EVAL return 2 a",
+    "SCRIPT LOAD return(",
+    "SCRIPT LOAD",
+];
+
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Databases {
     Sharded,
@@ -299,8 +312,11 @@ impl<'a> Episode<'a> {
     pub(crate) fn transaction(&mut self, is_open: bool) -> Step {
         let mut calls = vec![call("MULTI")];
         for _ in 0..self.generator.rng.usize(..7) {
-            let is_any = self.generator.rng.u8(..8) == 0;
-            calls.push(if is_any { self.any_call() } else { self.valid_call() });
+            calls.push(match self.generator.rng.u8(..16) {
+                0 | 1 => self.wrong_call(),
+                2 => call(self.generator.pick(IN_TRANSACTIONS)),
+                _ => self.valid_call(),
+            });
         }
         calls.push(call(if self.generator.rng.u8(..12) == 0 { "DISCARD" } else { "EXEC" }));
         Step::Transaction { calls, is_open }
@@ -342,8 +358,7 @@ impl<'a> Episode<'a> {
         self.compare_all(calls, &ours, &mirrors, answer.items())
     }
 
-    /// Redis must not execute the transaction either, unless Coracle has refused a wrong option at
-    /// once, and then the whole transaction. Redis queues such a command.
+    /// Redis must not execute the transaction either.
     fn not_executed(
         &mut self,
         calls: &[Call],
@@ -351,19 +366,9 @@ impl<'a> Episode<'a> {
         end: &Call,
         outcome: &Answer,
     ) -> Result<(), End> {
-        let mut is_refused = false;
         for (call, ours) in calls.iter().zip(ours) {
             let answer = self.theirs.call(&for_redis(call));
-            let is_early = matches!(ours.reply, Reply::Error(_)) && !is_valid(call);
-            if is_early && answer.reply == Reply::Status("QUEUED") {
-                is_refused = true;
-            } else {
-                self.compare(call, ours, &Echo { answer, choices: None })?;
-            }
-        }
-        if is_refused && text(&outcome.reply).starts_with("EXECABORT") {
-            self.theirs.call(&call("DISCARD"));
-            return Ok(());
+            self.compare(call, ours, &Echo { answer, choices: None })?;
         }
         let answer = self.theirs.call(end);
         self.compare(end, outcome, &Echo { answer, choices: None })
@@ -379,6 +384,10 @@ impl<'a> Episode<'a> {
 
     pub(crate) fn valid_call(&mut self) -> Call {
         std::iter::repeat_with(|| self.any_call()).find(is_valid).expect("it never ends")
+    }
+
+    fn wrong_call(&mut self) -> Call {
+        std::iter::repeat_with(|| self.any_call()).find(|it| !is_valid(it)).expect("it never ends")
     }
 
     pub(crate) fn compare_contents(&mut self) -> Result<(), End> {

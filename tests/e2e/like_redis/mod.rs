@@ -27,6 +27,8 @@ use crate::common::client::Client;
 use crate::common::{Cluster, Options, wait_until};
 
 const SEEDS: Range<u64> = 0..102;
+/// Further seeds, which run only while some command has never succeeded.
+const SPARE_SEEDS: u64 = 100;
 
 /// Commands on keys that Redis 7 lacks, and that no form stands for.
 const NOT_IN_REDIS: &[CommandId] = &[CommandId::KvAppend];
@@ -89,7 +91,11 @@ fn compare_random_commands(test: &str, kind: Databases) {
     let seeds = seeds(SEEDS);
     let count = seeds.end - seeds.start;
     let (mut compared, mut differences, mut parted) = (BTreeSet::new(), Vec::new(), 0);
-    for seed in seeds {
+    compared.extend(NOT_IN_REDIS.iter().chain(BLOCKING));
+    for seed in seeds.start..seeds.end + SPARE_SEEDS {
+        if seed >= seeds.end && left_out(&compared).is_empty() {
+            break;
+        }
         let generator = Generator::new(seed, &payloads);
         let (servers, protocol) = ((cluster.nodes[0].ports.plain, &redis), 2 + seed % 2);
         match Episode::new(generator, servers, protocol, &mut compared).in_databases(kind).run() {
@@ -100,12 +106,15 @@ fn compare_random_commands(test: &str, kind: Databases) {
     }
     assert!(differences.is_empty(), "Redis {:?}\n{}", redis.version, differences.join("\n"));
     assert!(parted <= count / 4, "{parted} of {count} seeds ended before the final comparison");
-    compared.extend(NOT_IN_REDIS.iter().chain(BLOCKING));
+    let left = left_out(&compared);
+    assert!(left.is_empty(), "never executed without an error: {left:?}");
+}
+
+fn left_out(compared: &BTreeSet<CommandId>) -> Vec<&'static str> {
     let on_keys = SPECS
         .iter()
         .filter(|it| matches!(it.scope, Scope::Data | Scope::Transaction | Scope::Script));
-    let left: Vec<_> = on_keys.filter(|it| !compared.contains(&it.id)).map(|it| it.name).collect();
-    assert!(left.is_empty(), "never executed without an error: {left:?}");
+    on_keys.filter(|it| !compared.contains(&it.id)).map(|it| it.name).collect()
 }
 
 /// Holds a new command to the comparison also on a machine without Redis.

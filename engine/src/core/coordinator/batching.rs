@@ -28,7 +28,7 @@ pub(in crate::core) fn may_share_queue(command: &Command, ctx: &Context) -> bool
 #[inline]
 pub(in crate::core) fn may_be_guest(command: &Command, ctx: &Context) -> bool {
     let (op, level) = (command.op(), ctx.config.map.level());
-    (op.is_part() || op == Op::Exec)
+    (op.is_part() || (op == Op::Exec && is_on_keys(command)))
         && command.size() == Size::Small
         && !op.needs_committed_keys()
         && !command.blocks()
@@ -36,6 +36,13 @@ pub(in crate::core) fn may_be_guest(command: &Command, ctx: &Context) -> bool {
         && command.slot() != SlotId::CONTROLLER
         && command.payload().len().max(command.view().written_end()) <= GUEST_BYTES_MAX
         && (level >= FeatureLevel::NEWEST || level >= command.view().level().max(FeatureLevel::V4))
+}
+
+/// Whether a transaction uses keys, and is not known to list them.
+fn is_on_keys(transaction: &Command) -> bool {
+    transaction.size() == Size::Small
+        && (transaction.keys().next().is_some() || transaction.has_script())
+        && !transaction.lists_keys()
 }
 
 /// Whether a command runs on a worker thread, and holds up its batch meanwhile.

@@ -24,7 +24,7 @@ use crate::core::coordinator::large_turn::LargeTurn;
 use crate::core::coordinator::sharing::Sharing;
 use crate::core::outages::{has_leader, is_down};
 use crate::execute::large::Planner;
-use crate::execute::passes::Listing;
+use crate::execute::listings::Listing;
 use crate::planted::{Bug, planted};
 use crate::request::{Origin, Task, TaskOutcome, contended, not_served, not_upgraded};
 use crate::{ClientId, FeatureLevel};
@@ -564,6 +564,8 @@ impl Queues {
         };
         (command.bytes, self.bytes) = (command.bytes + bytes, self.bytes + bytes);
         command.listings.push(Arc::new(listing));
+        // To sort its keys may take long.
+        command.needs_thread = true;
     }
 
     fn forget(&mut self, id: QueueId, names: &[u64]) {

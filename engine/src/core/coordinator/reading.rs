@@ -21,7 +21,8 @@ use crate::core::coordinator::script_notes::Note;
 use crate::core::outages;
 use crate::execute::REPLY_BYTES_MAX;
 use crate::execute::fetch::{Need, Probed, ShardState, too_large_to_send, too_long_to_fetch};
-use crate::execute::passes::{Evaluation, Listing, Member, PASSES_MAX, Question, too_many_passes};
+use crate::execute::listings::Listing;
+use crate::execute::passes::{Evaluation, Member, PASSES_MAX, Question, too_many_passes};
 use crate::execute::work_budget::Allowance;
 use crate::execute::workspace::{Known, Setting, Workspace, keys_max, too_many_keys};
 use crate::execute::{plain_sets, probe};
@@ -420,8 +421,8 @@ impl Attempt {
     ) -> Result<(), Reply> {
         if self.batch[position].listings.len() >= LISTINGS_MAX {
             return Err(Reply::Error(format!(
-                "ERR not executed: a script may make {LISTINGS_MAX} different calls of KEYS and \
-                 SCAN; use a larger COUNT, or scan in the client"
+                "ERR not executed: a script or transaction may read the keyspace {LISTINGS_MAX} \
+                 times; use fewer patterns in KEYS and SCAN, or split it"
             )));
         }
         self.release(work);
@@ -446,7 +447,7 @@ impl Attempt {
             work.shared.jobs.push(Job { id: 0, work: JobWork::Free(None, reply) });
             return Err(Failure::Refused(too_large(too_long_to_fetch(), work.ctx)));
         }
-        work.queues.add_listing(&mut self.batch[position], Listing { command, reply });
+        work.queues.add_listing(&mut self.batch[position], Listing::new(command, reply));
         // That is progress, and the number of listings is limited.
         self.batch.iter_mut().for_each(|command| command.is_begun = false);
         self.made_progress(work);

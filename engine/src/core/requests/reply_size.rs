@@ -80,7 +80,9 @@ impl Estimate {
     #[inline]
     fn add_step(&mut self, here: Replicas<'_>, step: &CommandView<'_>) {
         match step.old() {
-            _ if step.op == Op::Script => (self.keys, self.is_unknown) = (self.keys + 1, true),
+            _ if matches!(step.op, Op::Script | Op::List) => {
+                (self.keys, self.is_unknown) = (self.keys + 1, true);
+            }
             Old::Returned | Old::Elements if step.op.is_multi_key() => {
                 for (position, key) in step.keys().enumerate() {
                     self.add_key(here, step, position, (SlotId::of_key(key), key));

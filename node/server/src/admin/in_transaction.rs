@@ -2,7 +2,7 @@
 //! whatever Redis would do and Coracle would not must be refused when it is queued.
 
 use coracle_engine::Reply;
-use coracle_engine::command::{CommandId, Spec};
+use coracle_engine::command::{CommandId, Spec, wrong_arity};
 use coracle_script::SCRIPT_BYTES_MAX;
 
 use super::replies::unknown_sub;
@@ -19,8 +19,13 @@ pub(crate) fn check_in_transaction(spec: &Spec, args: &[&[u8]]) -> Result<(), Re
         false => Err(Reply::Error(format!("ERR {what} cannot be longer than {bytes_max} bytes"))),
     };
     let unsupported = || Err(Reply::error("ERR this subcommand is not supported by Coracle"));
+    if let Some(sub) = args.get(1).and_then(|name| spec.subcommand(name))
+        && !sub.accepts(args.len())
+    {
+        return Err(wrong_arity(sub));
+    }
     match spec.id {
-        CommandId::Client if is(1, "list kill unblock") => Err(waits_for_cores()),
+        CommandId::Client if is(1, "kill unblock") => Err(waits_for_cores()),
         CommandId::Cluster if is(1, "digests") => Err(waits_for_cores()),
         CommandId::Acl if is(1, "setuser deluser") => Err(waits_for_cores()),
         CommandId::KvUsers if is(1, "check import") => Err(waits_for_cores()),

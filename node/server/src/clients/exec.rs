@@ -26,6 +26,19 @@ pub(super) fn decode(
     }
 }
 
+/// As [`decode`], for a part of a transaction. An error fails all of that.
+pub(super) fn decode_queued(
+    caller: Caller,
+    spec: &Spec,
+    args: &[&[u8]],
+    now: WallMillis,
+) -> Result<Command, Reply> {
+    match spec.scope {
+        Scope::Script => scripts::decode_queued(caller, spec, args),
+        _ => command::decode_queued(caller.selection, spec, args, now),
+    }
+}
+
 pub(super) fn is_named(name: &[u8], id: CommandId) -> bool {
     command::lookup(name).is_some_and(|spec| spec.id == id)
 }
@@ -91,7 +104,7 @@ impl Exec {
                 selections = &selections[1..];
             }
             let caller = Caller { user: user.id(), selection: selections[0].1 };
-            commands.push(decode(caller, spec, &args, now)?);
+            commands.push(decode_queued(caller, spec, &args, now)?);
             has_script |= spec.scope == Scope::Script;
             while self.gaps.get(gaps) == Some(&(step + gaps)) {
                 gaps += 1;
@@ -136,7 +149,7 @@ impl Exec {
         if has_script {
             return Err(Reply::error("SESSIONCOMMAND a transaction with a script has no session"));
         }
-        let first = commands.first().and_then(|command| command.keys().next());
+        let first = commands.iter().find_map(|command| command.keys().next());
         let first = first.or_else(|| Some(&self.watched.first()?.key));
         once.check_key(first.map(|key| Database::split(key).1))?;
         Ok(transaction_once(&self.watched, commands, now, once.tag))

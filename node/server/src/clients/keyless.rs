@@ -69,7 +69,7 @@ pub(super) fn complete(
     let mut effects = pubsub::Effects::default();
     let reply = match (connection.state.transaction.take_keyless(token), reply) {
         (Some(mut keyless), Reply::Array(on_keys)) => {
-            let has_pubsub = keyless.iter().any(|it| it.spec.is_pubsub());
+            let has_pubsub = keyless.iter().any(Keyless::is_broadcast);
             let on_keys = match token.filter(|_| on_keys.len() > connection.limits.large_count) {
                 Some(token) => {
                     let gaps = keyless.iter().map(|it| it.position).collect();
@@ -131,11 +131,14 @@ fn execute_part(
             "ERR logins from this address have to wait; send AUTH outside of MULTI",
         );
     }
-    if let Some(reply) = command.reply {
-        return reply;
-    }
-    if command.spec.is_pubsub() {
+    if command.is_broadcast() {
         return pubsub::execute_part(connection, command, effects, context.pubsub);
+    }
+    // A script that has compiled is cached again, because a `SCRIPT FLUSH` may have come between.
+    let is_final =
+        |it: &Reply| command.spec.id != CommandId::Script || matches!(it, Reply::Error(_));
+    if let Some(reply) = command.reply.filter(is_final) {
+        return reply;
     }
     if command.spec.id == CommandId::Unwatch {
         // `EXEC` has forgotten the watched keys.
@@ -151,7 +154,6 @@ fn execute_part(
                 }
                 Reply::OK
             }
-            // `EXEC` cannot wait for a compiler: errors show when the script is run.
             Action::Load(body) => scripts.keep(&body).map_or_else(|refusal| refusal, Sha::reply),
         };
     }

@@ -19,6 +19,7 @@ use super::transaction::Cost;
 use super::{dispatch, large_input, order, rights};
 use crate::access::{Caller, Identity, authorize};
 use crate::denials::Place;
+use crate::scripts;
 use crate::shared::Shared;
 
 /// The core keeps so many arguments of such a command, and so many bytes of each: enough for its
@@ -73,7 +74,7 @@ fn begin(
     connection.large.bytes = bytes;
     let (head, user) = (Held::new(spec, &head), connection.state.user.clone());
     decode_elsewhere(connection, head, move |shared| {
-        let call = Call { spec, user, caller, now };
+        let call = Call { spec, user, caller, now, is_queued };
         match is_queued {
             true => Outcome::Queued(call.validate(args, shared)),
             false => Outcome::Command(call.with_decoded(&args, shared, |_, command| command)),
@@ -130,6 +131,7 @@ struct Call {
     user: Identity,
     caller: Caller,
     now: WallMillis,
+    is_queued: bool,
 }
 
 impl Call {
@@ -143,9 +145,14 @@ impl Call {
         let (body, mut args) = (&mut None, args.first(usize::MAX));
         authorize(&self.user, self.spec, &args)?;
         if self.spec.scope == Scope::Script {
-            args[1] = body.insert(shared.scripts().resolve(self.spec, &args)?.1);
+            match shared.scripts().resolve(self.spec, &args) {
+                Ok((_, text)) => args[1] = body.insert(text),
+                Err(_) if self.is_queued => args = scripts::unresolved(self.spec, &args),
+                Err(refusal) => return Err(refusal.into()),
+            }
         }
-        Ok(then(&args, exec::decode(self.caller, self.spec, &args, self.now)?))
+        let decode = if self.is_queued { exec::decode_queued } else { exec::decode };
+        Ok(then(&args, decode(self.caller, self.spec, &args, self.now)?))
     }
 
     /// Prepares the command for a transaction.

@@ -25,11 +25,15 @@ pub(super) fn execute(
         }
         if is_queued {
             // A queued `EVALSHA` looks for its script at once, so a queued load caches it at once.
-            if let [_, name, body] = args
-                && name.eq_ignore_ascii_case(b"load")
+            if args.get(1).is_some_and(|name| name.eq_ignore_ascii_case(b"load"))
+                && let Action::Load(body) = context.shared.scripts().manage(spec, args)
             {
-                // `EXEC` reports a refusal.
-                let _ = context.shared.scripts().keep(body);
+                if let Err(refusal) = connection.state.transaction.push_ahead(spec, args) {
+                    return connection.answer(refusal);
+                }
+                let token = connection.expect_exclusive();
+                connection.state.transaction.sent(token);
+                return context.script_tasks.push(Task::Load(token, body));
             }
             return take_into_transaction(connection, spec, args, memory, context);
         }
@@ -48,6 +52,10 @@ pub(super) fn execute(
     let (sha, body) = match context.shared.scripts().resolve(spec, args) {
         Ok(cached) => cached,
         Err(_) if hold_for_lookup(connection, spec, args, context) => return,
+        Err(_) if is_queued => {
+            let args = scripts::unresolved(spec, args);
+            return take_into_transaction(connection, spec, &args, memory, context);
+        }
         Err(refusal) => return connection.refuse_command(refusal),
     };
     connection.release_scripts();

@@ -50,6 +50,11 @@ pub(crate) struct Keyless {
 }
 
 impl Keyless {
+    /// Whether pub/sub executes it.
+    pub(crate) fn is_broadcast(&self) -> bool {
+        self.spec.is_pubsub() || is_query(self.spec, &self.args)
+    }
+
     /// The message of a `PUBLISH` or `SPUBLISH`.
     pub(crate) fn into_publication(self) -> Publication {
         let [_, channel, message] = self.args.try_into().expect("its arity was checked");
@@ -117,8 +122,8 @@ pub(crate) struct Transaction {
     unwatched: BTreeSet<Vec<u8>>,
     /// Keys whose versions are being asked for, with the prefix of their database.
     watching: Vec<Vec<u8>>,
-    /// The last of `keyless` is a `WAIT` whose reply is being asked for.
-    is_counting: bool,
+    /// The last of `keyless` is a `WAIT` or `SCRIPT LOAD` whose reply is being asked for.
+    is_asking: bool,
     /// The command that asks for either, or the `EXEC` that `keyless` waits for, once it is sent.
     token: Option<Token>,
 }
@@ -135,6 +140,12 @@ const fn is_message(spec: &Spec) -> bool {
 const fn is_report(spec: &Spec) -> bool {
     use CommandId::{Acl, Cluster, Command, KvStatus, Latency, SlowLog};
     matches!(spec.id, Acl | Cluster | Command | KvStatus | Latency | SlowLog)
+}
+
+/// Whether all cores answer a command without keys, whose arity is right.
+pub(super) fn is_query(spec: &Spec, args: &[impl AsRef<[u8]>]) -> bool {
+    spec.id == CommandId::PubSub
+        || (spec.id == CommandId::Client && args[1].as_ref().eq_ignore_ascii_case(b"list"))
 }
 
 /// Whether a command executes the open transaction: `EXEC`, or `KV.ONCE` with `EXEC` or `DISCARD`.
@@ -258,12 +269,9 @@ impl Transaction {
             }
             _ if spec.is_kv_order() => return Step::Answer(self.push(caller, spec, args, now)),
             CommandId::Wait if Wait::parse(args[1], args[2]).is_ok() => {
-                let reply = self.push_keyless(spec, args);
-                self.is_counting = !matches!(reply, Reply::Error(_));
-                return match self.is_counting {
-                    true => Step::Submit(QUEUED_WAIT.command(now)),
-                    false => Step::Answer(reply),
-                };
+                let queued = self.push_ahead(spec, args);
+                return queued
+                    .map_or_else(Step::Answer, |()| Step::Submit(QUEUED_WAIT.command(now)));
             }
             CommandId::Select if is_open => {
                 // `EXEC` reports a wrong index, and the commands behind it keep their database.
@@ -295,8 +303,7 @@ impl Transaction {
             Scope::Data if spec.id == CommandId::KvOnce => {
                 Err(Reply::error("SESSIONCOMMAND in a transaction, KV.ONCE goes before EXEC only"))
             }
-            Scope::Data | Scope::Script => exec::decode(caller, spec, args, now),
-            _ => Err(Reply::Error(format!("ERR '{}' is not allowed in a transaction", spec.name))),
+            _ => exec::decode_queued(caller, spec, args, now),
         };
         match checked {
             Ok(command) => self.keep(caller, Cost::of(args, &command), |queue| queue.push(args)),
@@ -334,6 +341,13 @@ impl Transaction {
         let steps = self.queue.as_ref().map_or(0, Queue::len);
         self.keyless.push(Keyless { position, steps, spec, args, reply: None });
         Reply::Status("QUEUED")
+    }
+
+    /// Keeps a command without keys whose reply the caller asks for now, as `EXEC` cannot wait.
+    pub(super) fn push_ahead(&mut self, spec: &'static Spec, args: &[&[u8]]) -> Result<(), Reply> {
+        let reply = self.push_keyless(spec, args);
+        self.is_asking = !matches!(reply, Reply::Error(_));
+        if self.is_asking { Ok(()) } else { Err(reply) }
     }
 
     /// Counts a command without keys. After the commit it would be too late to refuse it.
@@ -380,7 +394,7 @@ impl Transaction {
 
     /// Whether a command of pub/sub is queued, or waits for the answer to its `EXEC`.
     pub(crate) fn has_pubsub(&self) -> bool {
-        self.keyless.iter().any(|command| command.spec.is_pubsub())
+        self.keyless.iter().any(Keyless::is_broadcast)
     }
 
     /// Takes out the messages of the `EXEC` that the engine is executing, if it has any.
@@ -470,7 +484,7 @@ impl Transaction {
     /// Whether later commands must wait for the engine's answer: to `WATCH`, to a queued `WAIT`, or
     /// to an `EXEC` whose commands without keys may change the connection.
     pub(crate) const fn needs_reply(&self) -> bool {
-        !self.watching.is_empty() || self.is_counting || self.is_executing()
+        !self.watching.is_empty() || self.is_asking || self.is_executing()
     }
 
     /// Records the token of a submitted command, if the transaction needs its reply.
@@ -478,15 +492,15 @@ impl Transaction {
         self.token = Some(token).filter(|_| self.needs_reply());
     }
 
-    /// Keeps the versions for `WATCH` or the count for `WAIT`, if `token` is that of their request.
+    /// Keeps the versions for `WATCH` or the reply of a queued command, if `token` has asked for it.
     /// Returns the reply for the client.
     pub(crate) fn answered(&mut self, token: Token, reply: Reply) -> Reply {
         if self.token != Some(token) {
             return reply;
         }
         self.token = None;
-        if std::mem::take(&mut self.is_counting) {
-            self.keyless.last_mut().expect("nothing was taken since the WAIT").reply = Some(reply);
+        if std::mem::take(&mut self.is_asking) {
+            self.keyless.last_mut().expect("nothing was taken since").reply = Some(reply);
             return Reply::Status("QUEUED");
         }
         let keys = std::mem::take(&mut self.watching);
@@ -581,7 +595,7 @@ mod tests {
     /// If a client sends a whole transaction at once, it must not be executed in part.
     #[test]
     fn one_refused_command_stops_the_transaction() {
-        for refused in ["NOSUCH a", "GET", "INCRBY a x", "DBSIZE", "ECHO", "HELLO 3"] {
+        for refused in ["NOSUCH a", "GET", "OBJECT x a", "FLUSHDB", "ECHO", "HELLO 3"] {
             let mut transaction = Transaction::default();
             run(&mut transaction, "MULTI");
             assert_eq!(run(&mut transaction, "SET a b"), "QUEUED");

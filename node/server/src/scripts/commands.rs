@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use coracle_engine::Reply;
-use coracle_engine::command::{self, Command, CommandId, Script, Spec};
-use coracle_script::{Flags, Sha};
+use coracle_engine::command::{self, Command, CommandId, Script, Selection, Spec};
+use coracle_script::{Flags, SCRIPT_BYTES_MAX, Sha};
 
 use super::cache::Origin;
 use super::{Scripts, lock};
@@ -24,6 +24,9 @@ const HELP: &[&str] = &[
     "    Print this help.",
 ];
 
+/// Stands for the text of a script that is not cached. Lua does not compile it.
+const UNKNOWN: &[u8] = b"\0";
+
 /// The connection's next action for `SCRIPT`.
 pub(crate) enum Action {
     /// Send this reply.
@@ -37,10 +40,42 @@ pub(crate) enum Action {
 /// Builds the command that runs a script for `caller`. `args[1]` is its source or a reference to
 /// it, also for `EVALSHA`.
 pub(crate) fn decode(caller: Caller, spec: &Spec, args: &[&[u8]]) -> Result<Command, Reply> {
+    parse(caller, spec, args)?.command_in(caller.selection, caller.user.0)
+}
+
+/// As [`decode`], in a transaction. Only a limit is an error; any other becomes the script's reply.
+pub(crate) fn decode_queued(caller: Caller, spec: &Spec, args: &[&[u8]]) -> Result<Command, Reply> {
+    if !spec.accepts(args.len()) {
+        return Err(command::wrong_arity(spec));
+    }
+    match parse(caller, spec, args) {
+        Ok(script) => script.command_in(caller.selection, caller.user.0),
+        Err(limit) if args[1].len() > SCRIPT_BYTES_MAX => Err(limit),
+        Err(error) => Ok(command::fixed_reply(&error)),
+    }
+}
+
+/// The arguments with which to queue a command that [`Scripts::resolve`] has refused.
+pub(crate) fn unresolved<'a>(spec: &Spec, args: &[&'a [u8]]) -> Vec<&'a [u8]> {
+    let mut args = args.to_vec();
+    if let Some(name) = args.get_mut(1).filter(|_| is_by_digest(spec)) {
+        *name = UNKNOWN;
+    }
+    args
+}
+
+const fn is_by_digest(spec: &Spec) -> bool {
+    matches!(spec.id, CommandId::EvalSha | CommandId::EvalShaRo)
+}
+
+fn parse<'a>(caller: Caller, spec: &Spec, args: &[&'a [u8]]) -> Result<Script<'a>, Reply> {
     let (keys, rest) = args[3..].split_at(key_count(args)?);
+    if is_by_digest(spec) && args[1] == UNKNOWN {
+        return Err(no_script());
+    }
     let flags = Flags::of(args[1])?;
     let is_read_only = matches!(spec.id, CommandId::EvalRo | CommandId::EvalShaRo);
-    if flags.no_cluster {
+    if flags.no_cluster && caller.selection == Selection::CLUSTER {
         return Err(Reply::error("ERR Can not run script on cluster, 'no-cluster' flag is set."));
     }
     if is_read_only && flags.is_declared && !flags.no_writes {
@@ -48,8 +83,7 @@ pub(crate) fn decode(caller: Caller, spec: &Spec, args: &[&[u8]]) -> Result<Comm
         return Err(Reply::error(text));
     }
     let is_read_only = is_read_only || flags.no_writes;
-    Script { body: args[1], keys: keys.to_vec(), args: rest.to_vec(), is_read_only }
-        .command_in(caller.selection, caller.user.0)
+    Ok(Script { body: args[1], keys: keys.to_vec(), args: rest.to_vec(), is_read_only })
 }
 
 pub(super) fn no_script() -> Reply {
@@ -74,7 +108,7 @@ impl Scripts {
             return Err(command::wrong_arity(spec));
         }
         key_count(args)?;
-        if matches!(spec.id, CommandId::Eval | CommandId::EvalRo) {
+        if !is_by_digest(spec) {
             return self.cache(args[1]);
         }
         let cached = |sha| Some((sha, lock(&self.cache).get(sha)?));

@@ -23,7 +23,7 @@ use crossbeam::channel::{Receiver, Sender, bounded};
 use self::cache::Cache;
 use self::task_queue::{Order, TASKS_AWAY_MAX};
 
-pub(crate) use self::commands::{Action, decode};
+pub(crate) use self::commands::{Action, decode, decode_queued, unresolved};
 pub(crate) use self::references::Pins;
 pub(crate) use self::task_queue::{Done, Task, TaskQueue};
 pub(crate) use self::worker::STACK_BYTES;

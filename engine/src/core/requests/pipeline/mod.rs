@@ -468,7 +468,8 @@ impl Core {
     fn claim_of(&self, command: &Command) -> Claim {
         let bucket_of = |key| self.ctx.config.map.bucket_of(SlotId::of_key(key));
         // A script that declares no key has given no hint.
-        let is_wide = command.is_keyspace_wide() || command.size() == Size::Large;
+        let is_wide =
+            command.is_keyspace_wide() || command.size() == Size::Large || command.lists_keys();
         match is_wide || command.blocks() || command.keys().next().is_none() {
             true => Claim::All,
             false => Claim::Buckets(command.view().keys().map(bucket_of).collect()),

@@ -15,7 +15,7 @@ use crate::clients::context::Context;
 use crate::clients::state::ClientState;
 use crate::clients::stopping;
 use crate::clients::subscriptions::Space;
-use crate::clients::transaction::{Keyless, Transaction};
+use crate::clients::transaction::{Keyless, Transaction, is_query};
 
 const NOT_UPGRADED: &str = "TRYAGAIN pub/sub works once all nodes have started with this version; \
                             see 'coracle ctl status'";
@@ -216,11 +216,17 @@ fn check(spec: &Spec, args: &[&[u8]], pubsub: &PubSub) -> Result<(), Reply> {
 fn check_transaction(state: &ClientState, pubsub: &PubSub) -> Result<(), Reply> {
     let (mut queries, mut bytes) = (0, 0);
     for (spec, args) in state.transaction.keyless_calls() {
-        queries += usize::from(spec.id == CommandId::PubSub);
+        let is_global = state.via == Via::Plain && pubsub.is_enabled;
+        if is_query(spec, &args) && !spec.is_pubsub() && !is_global {
+            return Err(admin::waits_for_cores());
+        }
+        queries += usize::from(is_query(spec, &args));
         bytes = check_room(spec, &args, state, pubsub, bytes)?;
     }
     if queries > QUERIES_MAX {
-        return Err(Reply::Error(format!("ERR a transaction may call PUBSUB {QUERIES_MAX} times")));
+        return Err(Reply::Error(format!(
+            "ERR a transaction may call PUBSUB and CLIENT LIST {QUERIES_MAX} times"
+        )));
     }
     Ok(())
 }

@@ -1,0 +1,94 @@
+//! Decodes the commands that `MULTI` queues.
+//!
+//! Redis checks only the name and the arity of such a command. Any other mistake becomes its reply
+//! inside `EXEC`, and the other commands are executed.
+
+use crate::command::encoding::{CommandView, Header, Op};
+use crate::command::error::CommandError;
+use crate::command::{Command, CommandId, Scope, Selection, Spec, decode_call, wrong_arity};
+use crate::store::{decode_reply, encode_reply};
+use crate::{Reply, SlotId, WallMillis};
+
+/// As [`decode_in`](super::decode_in), for a part of a [`transaction`](super::transaction()).
+///
+/// A wrong argument makes a command that only replies with its error. An error here is to fail the
+/// whole transaction: Redis would not have queued the command, or Coracle cannot execute it.
+pub fn decode_queued(
+    selection: Selection,
+    spec: &Spec,
+    args: &[&[u8]],
+    at: WallMillis,
+) -> Result<Command, Reply> {
+    if !spec.accepts(args.len()) {
+        return Err(wrong_arity(spec));
+    }
+    // A core's port lists only the shards that it leads, which no coordinator does.
+    let lists = spec.lists_keys() && selection != Selection::CLUSTER;
+    if !lists && (spec.scope != Scope::Data || spec.id == CommandId::KvOnce) {
+        return Err(Reply::Error(format!(
+            "ERR '{}' is not allowed in a transaction; send it outside of MULTI",
+            spec.name
+        )));
+    }
+    match decode_call(selection, spec, args, if lists { WallMillis(0) } else { at }) {
+        Ok(read) if lists => {
+            Ok(Header::new(Op::List, read.slot(), at).encode(&[read.payload().bytes()]))
+        }
+        Ok(command) => Ok(command),
+        Err(error) if error.is_limit() || has_wrong_subcommand(spec, args) => Err(error.into()),
+        Err(error) => {
+            // Sessions and redirections go by the first key.
+            let key = spec.key_positions(args.len()).next().map(|at| args[at]);
+            let command = encode_fixed(selection, &error.into(), key);
+            selection.check_keys(&command, key.as_slice())?;
+            Ok(command)
+        }
+    }
+}
+
+/// A part of a [`transaction`](super::transaction()) that does nothing, and has this reply.
+pub fn fixed_reply(reply: &Reply) -> Command {
+    encode_fixed(Selection::CLUSTER, reply, None)
+}
+
+fn encode_fixed(selection: Selection, reply: &Reply, key: Option<&[u8]>) -> Command {
+    let slot = SlotId::of_key(key.unwrap_or_default());
+    let header = selection.apply_to(Header::new(Op::FixedReply, slot, WallMillis(0)));
+    let (reply, keys) = (encode_reply(reply), key.as_slice());
+    header.with_counted_keys(keys.len()).encode(&[&[&reply[..]], keys].concat())
+}
+
+fn has_wrong_subcommand(spec: &Spec, args: &[&[u8]]) -> bool {
+    let subcommand = || spec.subcommand(args.get(1)?);
+    !spec.subcommands().is_empty() && subcommand().is_none_or(|it| !it.accepts(args.len()))
+}
+
+impl Spec {
+    /// Whether it is `KEYS`, `SCAN`, `DBSIZE` or `RANDOMKEY`.
+    pub(crate) const fn lists_keys(&self) -> bool {
+        matches!(self.row().op, Some(Op::Keys | Op::Scan | Op::Size | Op::RandomKey))
+    }
+}
+
+impl Command {
+    /// Whether it is a transaction that reads the whole keyspace.
+    pub(crate) fn lists_keys(&self) -> bool {
+        self.is_transaction() && self.view().parts().any(|part| part.op == Op::List)
+    }
+}
+
+impl CommandView<'_> {
+    /// Decodes an [`Op::FixedReply`].
+    pub(crate) fn fixed_reply(&self) -> Reply {
+        decode_reply(self.arg(0)).unwrap_or_else(|| malformed().into())
+    }
+
+    /// Decodes an [`Op::List`].
+    pub(crate) fn listing(&self) -> Result<Self, CommandError> {
+        Self::parse(self.arg(0)).ok_or_else(malformed)
+    }
+}
+
+fn malformed() -> CommandError {
+    CommandError::limit("malformed command")
+}
