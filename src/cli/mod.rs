@@ -196,11 +196,13 @@ fn format(args: &[&[u8]], reply: Reply) -> Result<Vec<u8>, String> {
     }
 }
 
-/// How many replies follow the first one of a command: no end of them after a subscription.
+/// How many replies follow the first one of a command: no end of them after a subscription, or
+/// after `MONITOR`.
 fn further_replies(args: &[&[u8]], first: &Reply) -> usize {
     use CommandId::{PSubscribe, PUnsubscribe, SSubscribe, SUnsubscribe, Subscribe, Unsubscribe};
     match (lookup(args[0]).map(|spec| spec.id), first) {
         (Some(Subscribe | PSubscribe | SSubscribe), Reply::Array(_)) => usize::MAX,
+        (_, Reply::Status("OK")) if args[0].eq_ignore_ascii_case(b"monitor") => usize::MAX,
         (Some(Unsubscribe | PUnsubscribe | SUnsubscribe), Reply::Array(_)) => {
             args.len().saturating_sub(2)
         }

@@ -61,6 +61,11 @@ impl ShortRun<'_> {
         self.workspace
     }
 
+    /// See [`Workspace::trace`].
+    pub fn trace(&mut self, bytes: Vec<u8>) {
+        self.workspace.trace(bytes);
+    }
+
     /// See [`Workspace::declare_allow_oom`].
     pub const fn declare_allow_oom(&mut self, is_allowed: bool) {
         self.workspace.declare_allow_oom(is_allowed);

@@ -126,7 +126,7 @@ macro_rules! declare {
             family: Family::$new_family,
             marks: Marks::NONE$(.with(Mark::$new_mark))*,
             summary: $new_summary,
-            has_options: true,
+            has_options: !$new_syntax.is_empty(),
             syntax: $new_syntax,
             op: first!($(Some(Op::$new_op),)? None),
             ..FIRST_ROWS[CommandId::$kin as usize]

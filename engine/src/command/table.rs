@@ -1348,6 +1348,9 @@ additions {
     Asking "kv.order" "0.1.0" V0 Connection
         "Sets or returns which commands of the connection take effect in the order sent."
         "[CONNECTION | BUCKET]" [NoScript Loading Stale];
+    KvStatus "monitor" "1.0.0" V6 Server
+        "Streams the commands that clients send to any node."
+        "" [Admin NoScript Loading Stale];
     Rename "kv.rename" "0.1.0" V6 Generic
         "Renames a collection of any size within its slot, and sets its expiry."
         "key newkey [NX] [PXAT unix-time-milliseconds]" [NoScript]

@@ -7,7 +7,7 @@ const NAMES: &[&str] = &[
     "pfdebug pfselftest",
     "fcall fcall_ro migrate restore-asking swapdb waitaof",
     "failover psync replconf replicaof slaveof sync",
-    "bgrewriteaof bgsave debug lastsave lolwut module monitor save shutdown",
+    "bgrewriteaof bgsave debug lastsave lolwut module save shutdown",
 ];
 
 /// Whether Redis has a command that the table lacks.

@@ -32,6 +32,7 @@ pub(crate) mod read;
 mod remote;
 pub(crate) mod scan;
 mod script_calls;
+mod script_trace;
 mod stop;
 mod string;
 pub(crate) mod transaction;

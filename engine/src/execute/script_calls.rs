@@ -68,6 +68,11 @@ impl Workspace {
         self.script.caller
     }
 
+    /// The database that the running script has selected.
+    pub fn database(&self) -> Database {
+        self.script.selection.database()
+    }
+
     /// The seed for the random numbers of the running script. A script is run again until all keys
     /// that it uses are fetched, so it must make the same choices each time.
     pub const fn seed(&self) -> u64 {

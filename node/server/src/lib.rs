@@ -35,6 +35,7 @@ mod background;
 mod broadcast;
 mod clients;
 mod clock;
+mod command_text;
 mod denials;
 mod event_loop;
 #[cfg(feature = "failpoints")]

@@ -1,5 +1,6 @@
 //! Administrative commands that treat the whole cluster as one server.
 
+mod monitor;
 mod settings;
 
 use crate::common::client::{Client, words};

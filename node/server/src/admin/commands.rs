@@ -5,7 +5,7 @@
 //! Out: an [`Outcome`]. Nothing here touches a socket, a file or the store.
 
 use coracle_engine::command::{self, Command, CommandId, Spec, Wait};
-use coracle_engine::{PipelineOrder, ReadMode, Reply, Via, WallMillis};
+use coracle_engine::{FeatureLevel, PipelineOrder, ReadMode, Reply, Via, WallMillis};
 use coracle_net::resp::Protocol;
 
 use super::config::SettingsChange;
@@ -31,6 +31,8 @@ pub(crate) enum Outcome {
     UserChange(UserChange),
     /// Likewise.
     SettingsChange(SettingsChange),
+    /// The connection becomes a monitor.
+    Monitor,
 }
 
 /// Executes an authorized command of node scope. `args[0]` is its name, `spec` its table row.
@@ -45,6 +47,9 @@ pub(crate) fn execute(
     }
     if spec.id == CommandId::Quit {
         return Outcome::ReplyThenClose(Reply::OK);
+    }
+    if spec.name == "monitor" {
+        return once_upgraded("MONITOR", Outcome::Monitor, view);
     }
     if spec.id == CommandId::KvConfig {
         return control::config(&args[1..], view).map_or_else(Outcome::Reply, Outcome::Engine);
@@ -77,6 +82,16 @@ pub(crate) fn execute(
         return query.map_or_else(Outcome::Reply, Outcome::CoreQuery);
     }
     Outcome::Reply(answer(spec, args, state, view))
+}
+
+/// Refuses a command that needs the help of all nodes while some of them are too old.
+fn once_upgraded(name: &str, outcome: Outcome, view: &NodeView<'_>) -> Outcome {
+    if view.map.level() >= FeatureLevel::V6 {
+        return outcome;
+    }
+    Outcome::Reply(Reply::Error(format!(
+        "ERR {name} works once all nodes have started with this version; see 'coracle ctl status'"
+    )))
 }
 
 fn answer(

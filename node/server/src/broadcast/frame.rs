@@ -8,6 +8,8 @@ use coracle_raft::Payload;
 
 /// The first byte of a frame. No control message of the engine begins with it.
 const MARK: u8 = 0xFF;
+/// Begins the frames of `MONITOR`, which take the same way between cores but belong to no stream.
+pub(crate) const DIRECT: &[u8] = &[MARK, 0x80];
 
 /// A message about the stream of one core, its *sender*. Positions count items from 0.
 #[derive(Clone, Debug, PartialEq, Eq)]

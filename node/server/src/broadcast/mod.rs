@@ -29,7 +29,7 @@ use coracle_raft::Payload;
 
 use self::frame::Frame;
 
-pub(crate) use self::frame::{is_frame, push_string, strings};
+pub(crate) use self::frame::{DIRECT, is_frame, push_string, strings};
 
 /// Memory that an item or an answer takes in addition to its bytes.
 const EACH_BYTES: usize = 128;

@@ -3,6 +3,7 @@
 use coracle_engine::{Core, CoreAddr, WallMillis};
 
 use super::changes::Changes;
+use super::monitor::Monitors;
 use super::pubsub::PubSub;
 use crate::peers::Peers;
 use crate::scripts::TaskQueue;
@@ -27,6 +28,8 @@ pub(crate) struct Context<'a> {
     pub(crate) script_tasks: &'a mut TaskQueue,
     /// The changes of users and settings that are under way.
     pub(crate) changes: &'a mut Changes,
+    /// Its monitors, and the lines for those of all cores.
+    pub(crate) monitors: &'a mut Monitors,
     /// Wall time of this turn.
     pub(crate) now: WallMillis,
 }

@@ -191,6 +191,9 @@ pub(super) fn execute(
         let reply = rights::report(refusal, &connection.state, context);
         return rights::refuse(connection, spec, args, reply);
     }
+    if context.monitors.recorder.is_on() {
+        context.monitors.recorder.command(&connection.state, spec, args, args.len());
+    }
     if must_wait(connection, spec, context) {
         connection.held = Some(Held::new(spec, args));
     } else {
@@ -404,6 +407,7 @@ fn execute_keyless(
             let waiter = (connection.expect_exclusive(), None);
             changes::begin(waiter, Change::Settings(change), context);
         }
+        Outcome::Monitor => context.monitors.add(connection),
         Outcome::CoreQuery(query) => {
             let token = connection.expect_exclusive();
             if !context.shared.core_queries().ask(query, context.me.core, token) {

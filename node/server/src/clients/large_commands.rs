@@ -72,6 +72,10 @@ fn begin(
     let (caller, now) = (transaction.caller(connection.state.caller()), context.now);
     connection.state.note(spec.name, now);
     connection.large.bytes = bytes;
+    if context.monitors.recorder.is_on() {
+        // It is not authorized yet, but the thread for that takes the arguments away.
+        context.monitors.recorder.command(&connection.state, spec, &args.first(HEAD_COUNT), count);
+    }
     let (head, user) = (Held::new(spec, &head), connection.state.user.clone());
     decode_elsewhere(connection, head, move |shared| {
         let call = Call { spec, user, caller, now, is_queued };

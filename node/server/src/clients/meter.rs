@@ -15,6 +15,7 @@ use super::input::InputBuffer;
 use super::state::ClientState;
 use crate::admin::{Event, SlowCommand, Timings, Verdict};
 use crate::clock::wall;
+use crate::command_text::{REDACTED, public_count};
 
 /// Bytes that are kept of each request.
 pub(super) const KEPT_BYTES_MAX: usize = 256;
@@ -72,14 +73,8 @@ impl Meter {
         let Some(left) = self.allowance.get().checked_sub(1) else { return };
         self.allowance.set(left);
         let mut args = arguments(request);
-        // The arguments behind these may hold a password.
-        let shown = match spec.id {
-            CommandId::Auth | CommandId::Hello => 1,
-            CommandId::Acl | CommandId::KvUsers => 2,
-            CommandId::Config => 3,
-            _ => args.len(),
-        };
-        args.iter_mut().skip(shown).for_each(|arg| *arg = b"(redacted)".to_vec());
+        let shown = public_count(spec, &args);
+        args.iter_mut().skip(shown).for_each(|arg| *arg = REDACTED.to_vec());
         let (unix_seconds, peer, name) = (wall().0 / 1000, state.peer.clone(), state.name.clone());
         self.timings.slowlog.push(SlowCommand { unix_seconds, usec, args, peer, name });
     }

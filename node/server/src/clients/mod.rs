@@ -25,6 +25,7 @@ mod limits;
 mod logins;
 mod memory;
 mod meter;
+mod monitor;
 mod order;
 mod overflow;
 mod packed;
@@ -72,6 +73,7 @@ pub(crate) use self::connection::slot_of;
 pub(crate) use self::context::Context;
 pub(crate) use self::large_state::Finished;
 pub(crate) use self::meter::Meter;
+pub(crate) use self::monitor::Monitors;
 pub(crate) use self::pubsub::PubSub;
 
 /// An incomplete command is extended by at least this many bytes before it is parsed again, so that
@@ -402,6 +404,7 @@ impl Clients {
             }
             self.reply(token, reply, context);
         }
+        self.tick_monitors(ring, context);
         while let Some(deadline) = self.draining.next() {
             let client = self.slots[deadline.index].connection.as_mut();
             if self.draining.ends(&deadline, client, ring) {

@@ -71,6 +71,8 @@ pub(crate) struct ClientState {
     pub(crate) commands: u64,
     /// The scripts that its commands refer to.
     pub(crate) scripts: Pins,
+    /// It has sent `MONITOR`.
+    pub(crate) is_monitor: bool,
     /// `CLIENT NO-EVICT`.
     pub(crate) no_evict: bool,
     /// `CLIENT NO-TOUCH`.
@@ -131,6 +133,7 @@ impl ClientState {
             last_command: "NULL",
             commands: 0,
             scripts: Pins::default(),
+            is_monitor: false,
             no_evict: false,
             no_touch: false,
             is_blocked: false,
@@ -148,6 +151,7 @@ impl ClientState {
         self.read_mode = first_read_mode(config);
         self.order = first_order(self.via, config);
         self.name.clear();
+        self.is_monitor = false;
         self.no_evict = false;
         self.no_touch = false;
         self.transaction = Transaction::default();
@@ -207,6 +211,9 @@ impl ClientState {
 
     fn flags(&self) -> String {
         let mut flags = String::new();
+        if self.is_monitor {
+            flags.push('O');
+        }
         if self.subscriptions.any() {
             flags.push('P');
         }

@@ -162,7 +162,7 @@ impl Connection {
     ) -> Option<Overdue> {
         let is_owed = !self.is_drained() || self.reading.has_unsent();
         let is_stuck = self.reading.has_stopped() && !self.timeouts.active;
-        let is_subscriber = self.state.subscriptions.any();
+        let is_subscriber = self.state.is_monitor || self.state.subscriptions.any();
         // One that costs little may stay, unless idle clients are to be closed.
         let must_read = self.closing
             || self.paused

@@ -17,7 +17,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use coracle_engine::{Core, CoreAddr, Document, Drain, Effects, Input, NewLeader, WallMillis};
+use coracle_engine::{
+    Core, CoreAddr, Document, Drain, Effects, Input, NewLeader, WallMillis, Workspace,
+};
 use coracle_ring::{Event, ListenerId, Ring, SocketId};
 use coracle_setup::fatal::{Exit, Fatal};
 
@@ -27,7 +29,7 @@ use self::memory::CoreMemory;
 use self::shutdown::Shutdown;
 use self::slowness::Slowness;
 use self::unknown_entries::UnknownEntries;
-use crate::clients::{self, Changes, Clients, Meter, PubSub, slot_of};
+use crate::clients::{self, Changes, Clients, Meter, Monitors, PubSub, slot_of};
 use crate::clock::{boot_ms, wall};
 use crate::peers::{self, Peers};
 use crate::ring_key::{Kind, split};
@@ -62,6 +64,7 @@ pub(crate) struct EventLoop {
     held_clients: HeldClients,
     changes: Changes,
     pubsub: PubSub,
+    monitors: Monitors,
     peers: Peers,
     mailboxes: Mailboxes,
     handshaker: Handshaker,
@@ -114,6 +117,7 @@ impl EventLoop {
             ),
             held_clients: HeldClients::default(),
             changes: Changes::default(),
+            monitors: Monitors::default(),
             meter,
             peers,
             mailboxes,
@@ -326,6 +330,10 @@ impl EventLoop {
             .for_each(|it| self.clients.stop_pipeline(it));
         effects.disconnects.drain(..).for_each(|token| self.clients.disconnect(token));
         for (message, &step) in effects.publications.drain(..).zip(self.core.publication_steps()) {
+            if step == Workspace::TRACE_STEP {
+                self.monitors.recorder.script(&message.1.message);
+                continue;
+            }
             self.clients.script_published(message, step, &mut self.pubsub);
         }
         if !effects.replies.is_empty() {
@@ -368,9 +376,15 @@ impl EventLoop {
 
     /// Delivers the messages that have arrived, and queues the frames of the broadcast.
     fn run_pubsub(&mut self, now: WallMillis) {
-        self.peers.take_broadcasts().for_each(|(from, frame)| self.pubsub.receive(from, frame));
+        for (from, frame) in self.peers.take_broadcasts() {
+            if !self.monitors.receive(from, &frame) {
+                self.pubsub.receive(from, frame);
+            }
+        }
+        // Before a poll is answered, because `MONITOR` may return then.
+        self.interpreter.set_traced(self.monitors.recorder.is_on(), self.shared.scripts());
         self.with_clients(now, Clients::run_pubsub);
-        for (to, frame) in self.pubsub.take_sends() {
+        for (to, frame) in self.pubsub.take_sends().chain(self.monitors.take_sends()) {
             if to.node == self.me.node {
                 self.mailboxes.push(to, frame);
             } else {
@@ -388,8 +402,18 @@ impl EventLoop {
         let (core, peers, shared) = (&mut self.core, &self.peers, &*self.shared);
         let (trace, script_tasks) = (&mut self.trace, &mut self.script_tasks);
         let (me, pubsub, changes) = (self.me, &mut self.pubsub, &mut self.changes);
-        let mut context =
-            clients::Context { core, me, peers, pubsub, shared, trace, script_tasks, changes, now };
+        let mut context = clients::Context {
+            monitors: &mut self.monitors,
+            core,
+            me,
+            peers,
+            pubsub,
+            shared,
+            trace,
+            script_tasks,
+            changes,
+            now,
+        };
         act(&mut self.clients, &mut self.ring, &mut context)
     }
 
@@ -410,10 +434,10 @@ impl EventLoop {
             self.core.handle(Input::Boot(boot_ms()));
         }
         for (from, message) in mail {
-            if broadcast::is_frame(&message) {
-                self.pubsub.receive(from, message);
-            } else {
+            if !broadcast::is_frame(&message) {
                 self.core.handle(Input::Peer { from, message });
+            } else if !self.monitors.receive(from, &message) {
+                self.pubsub.receive(from, message);
             }
         }
     }
@@ -454,16 +478,21 @@ impl EventLoop {
             self.clock_warnings.tick(&clocks, delay_ms, Instant::now());
         }
         self.unknown_entries.tick(&self.core);
-        let (clients, disk) = (self.clients.usage(&self.pubsub), self.storage.disk_use());
+        let (mut clients, disk) = (self.clients.usage(&self.pubsub), self.storage.disk_use());
+        clients.bytes += self.monitors.bytes();
         self.shared.publish(self.me.core, &self.core, self.clients.open(), clients, disk);
         self.service = self.shared.publish_service(&mut self.core, |addr| self.peers.reaches(addr));
         if self.service.is_stranded && self.shared.config().sentinel_port().is_some() {
             self.with_clients(now, Clients::close_waiting);
         }
         self.shared.publish_times(self.me.core, &mut self.trace.samples);
-        let client_bytes_max =
-            self.memory.tick(&mut self.core, self.clients.budget_used(), &self.shared);
-        self.clients.set_memory_max(client_bytes_max);
+        let client_bytes = self.clients.budget_used() + self.monitors.bytes();
+        let client_bytes_max = self.memory.tick(&mut self.core, client_bytes, &self.shared);
+        self.clients.set_memory_max(
+            client_bytes_max
+                .saturating_sub(self.monitors.bytes() as usize)
+                .max(client_bytes_max / 2),
+        );
     }
 
     /// Hands over leaderships, and ends pops.

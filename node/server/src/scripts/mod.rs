@@ -11,7 +11,7 @@ mod references;
 mod task_queue;
 mod worker;
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicIsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -22,6 +22,7 @@ use crossbeam::channel::{Receiver, Sender, bounded};
 
 use self::cache::Cache;
 use self::task_queue::{Order, TASKS_AWAY_MAX};
+use crate::command_text::ScriptTrace;
 
 pub(crate) use self::commands::{Action, decode, decode_queued, unresolved};
 pub(crate) use self::references::Pins;
@@ -39,6 +40,8 @@ pub(crate) struct Scripts {
     /// The same for the jobs of large commands, which only the last worker takes.
     large_queue: (Sender<Order>, Receiver<Order>),
     workers: Vec<WorkerState>,
+    /// The cores that record commands for monitors.
+    tracing_cores: AtomicIsize,
 }
 
 /// The state of a worker that `SCRIPT KILL` needs.
@@ -74,6 +77,7 @@ impl Scripts {
             cache: Mutex::new(Cache::new(config.cache_bytes as usize)),
             queue: bounded(usize::from(cores) * TASKS_AWAY_MAX),
             large_queue: bounded(usize::from(cores) * TASKS_AWAY_MAX),
+            tracing_cores: AtomicIsize::new(0),
             lends_memory: node.lends_memory_to_scripts(),
             workers: (0..=config.threads).map(|_| WorkerState::default()).collect(),
         }
@@ -82,6 +86,11 @@ impl Scripts {
     /// Creates the task queue of the core that `waker` wakes.
     pub(crate) fn task_queue(&self, waker: Waker) -> TaskQueue {
         TaskQueue::new(self.queue.0.clone(), self.large_queue.0.clone(), waker)
+    }
+
+    /// The trace for a run that begins, if there are monitors.
+    fn trace(&self) -> Option<ScriptTrace> {
+        (self.tracing_cores.load(Ordering::Relaxed) > 0).then(ScriptTrace::default)
     }
 
     /// Number of scripts in the cache.

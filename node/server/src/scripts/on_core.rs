@@ -2,6 +2,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use coracle_acl::{UserId, Users};
@@ -15,6 +16,7 @@ use super::references::{REFERENCED_BYTES_MIN, referenced};
 use super::task_queue::{Task, TaskQueue};
 use super::{Scripts, lock};
 use crate::access::{Identity, authorize};
+use crate::command_text::ScriptTrace;
 use crate::users::CurrentUsers;
 
 /// The limits of one command.
@@ -40,6 +42,7 @@ pub(crate) struct CoreInterpreter {
     recent: VecDeque<(Box<[u8]>, Sha)>,
     users: Arc<Users>,
     users_generation: u64,
+    is_traced: bool,
 }
 
 impl CoreInterpreter {
@@ -53,10 +56,18 @@ impl CoreInterpreter {
             interpreter,
             bytecode,
             bytecode_bytes: 0,
+            is_traced: false,
             compiling,
             recent,
             users,
             users_generation,
+        }
+    }
+
+    /// Says whether this core records commands for monitors. The node's scripts then trace calls.
+    pub(crate) fn set_traced(&mut self, is_traced: bool, scripts: &Scripts) {
+        if std::mem::replace(&mut self.is_traced, is_traced) != is_traced {
+            scripts.tracing_cores.fetch_add(if is_traced { 1 } else { -1 }, Ordering::Relaxed);
         }
     }
 
@@ -165,9 +176,12 @@ impl ShortScripts for Drain<'_> {
         let started = self.command_began.unwrap_or(began);
         let call = Call { body: script.body, keys: &script.keys, args: &script.args, started };
         let user = Identity::of_id(&self.core.users, UserId(keys.workspace().caller()));
-        let mut host = Keys { keys, user, is_unusual: false };
+        let mut host = Keys { keys, user, is_unusual: false, trace: self.scripts.trace() };
         match contain_panic(|| self.core.interpreter.run_by_digest(sha, call, &mut host)) {
-            Some(Ok(reply)) if !host.is_unusual => Ok(reply),
+            Some(Ok(reply)) if !host.is_unusual => {
+                host.trace.into_iter().for_each(|trace| host.keys.trace(trace.finish()));
+                Ok(reply)
+            }
             _ => Err(Declined::NeedsThread),
         }
     }
@@ -201,6 +215,7 @@ struct Keys<'a, 'b> {
     user: Identity,
     /// It has done what belongs into the logs of its client's node, where a worker repeats it.
     is_unusual: bool,
+    trace: Option<ScriptTrace>,
 }
 
 impl Host for Keys<'_, '_> {
@@ -210,6 +225,7 @@ impl Host for Keys<'_, '_> {
             && args.first().and_then(|name| lookup(name)).is_some()
             && !self.allows(args);
         self.is_unusual |= is_denied;
+        self.trace.iter_mut().for_each(|trace| trace.add(self.keys.workspace(), args));
         if is_denied { Reply::Null } else { self.keys.call(args) }
     }
 

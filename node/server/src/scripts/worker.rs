@@ -17,6 +17,7 @@ use super::task_queue::{Done, Order, Task};
 use super::{Scripts, WorkerState, lock};
 use crate::access::{Identity, authorize};
 use crate::clock::wall;
+use crate::command_text::ScriptTrace;
 use crate::denials::{Denials, Place};
 use crate::users::CurrentUsers;
 use crate::worker_thread::prepare_thread;
@@ -104,8 +105,10 @@ impl Worker<'_> {
         let heap_bytes = limits.memory_bytes.max(if lends_memory { room / HEAP_PART } else { 0 });
         let reply_bytes = REPLY_BYTES_MAX.max(room / REPLY_PART);
         self.interpreter.set_sizes(heap_bytes, reply_bytes);
-        let mut host = Keys { workspace, user, denials: self.denials };
-        match self.interpret(|lua| lua.run_by_digest(sha, call, &mut host)) {
+        let mut host = Keys { workspace, user, denials: self.denials, trace: self.scripts.trace() };
+        let result = self.interpret(|lua| lua.run_by_digest(sha, call, &mut host));
+        host.trace.into_iter().for_each(|trace| workspace.trace(trace.finish()));
+        match result {
             // As in Redis, the other commands of a transaction are executed all the same.
             Err(why @ Stopped::Syntax(_)) => {
                 lock(&self.scripts.cache).remove(sha);
@@ -164,6 +167,7 @@ struct Keys<'a> {
     workspace: &'a mut Workspace,
     /// The sender of the script, with the rights that it had when this run began.
     user: Identity,
+    trace: Option<ScriptTrace>,
     denials: &'a Denials,
 }
 
@@ -173,7 +177,10 @@ impl Host for Keys<'_> {
         let spec = args.first().and_then(|name| lookup(name));
         match spec.map(|spec| authorize(&self.user, spec, args)) {
             Some(Err(refusal)) => refusal.report(self.denials, Place::Script, String::new, wall()),
-            _ => self.workspace.call(args),
+            _ => {
+                self.trace.iter_mut().for_each(|trace| trace.add(self.workspace, args));
+                self.workspace.call(args)
+            }
         }
     }
 
