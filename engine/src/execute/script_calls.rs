@@ -11,7 +11,7 @@ use crate::command::{
 use crate::execute::listings::Listing;
 use crate::execute::workspace::{KeySource, Workspace};
 use crate::store::stable_hash;
-use crate::{FeatureLevel, Publication, Reply, WallMillis};
+use crate::{Database, FeatureLevel, Publication, Reply, WallMillis};
 
 /// Bytes accounted for a message, beside its content.
 const PUBLICATION_BYTES: usize = 64;

@@ -3,7 +3,7 @@
 use super::{replies, run, send, start, start_node};
 use crate::common::client::{Client, words};
 use crate::common::{Cluster, Options, wait_until};
-use crate::users::secured::{Secured, admin, login};
+use crate::users::secured::{Secured, admin, info, login};
 
 fn monitor(mut client: Client) -> Client {
     assert_eq!(run(&mut client, "MONITOR"), "OK");
@@ -90,6 +90,7 @@ fn a_monitor_needs_its_right_for_as_long_as_it_watches() {
     let node = &mut secured.cluster.nodes[0];
     node.kill();
     start_node(node);
+    wait_until("it is back", || info(node, "health") == "ok");
     let root = &mut admin(node);
     let users = "ACL SETUSER ann on >a +monitor; ACL SETUSER app on >a +@all -@admin";
     wait_until("they are stored", || run(root, users) == "OK; OK");
