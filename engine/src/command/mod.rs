@@ -85,7 +85,7 @@ pub use table::{CommandId, SPECS};
 pub(crate) use tag::client_id;
 pub use tag::{CLIENT_CHECK_BITS, SessionLimits, SessionTag, is_client_id};
 pub use transaction::{Watched, transaction, transaction_once};
-pub(crate) use transaction::{batch, mixed_run};
+pub(crate) use transaction::{absence, absent_since, batch, mixed_run};
 pub(crate) use unsupported::is_for_scripts_of_redis;
 pub use unsupported::is_of_redis;
 pub use wait::Wait;

@@ -12,6 +12,10 @@ impl Command {
     /// level 6, only a command that no entry could hold is not small.
     #[inline]
     pub(crate) fn measure(&mut self, level: FeatureLevel) {
+        if self.op == Op::Version && level >= FeatureLevel::V6 {
+            // Only a fetch tells the version of a missing key.
+            self.set_coordinated();
+        }
         let (view, step) = (self.view(), StepLimits::current());
         // An argument has four bytes at least.
         let is_short = view.bytes().len() <= 4 * step.keys.min(step.changed);

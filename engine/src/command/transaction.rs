@@ -10,9 +10,24 @@ use crate::{SlotId, WallMillis};
 pub struct Watched {
     /// The key.
     pub key: Vec<u8>,
-    /// The version that `WATCH` returned. Every write changes it. It is 0 whenever the key is
-    /// missing, even if it existed in between.
+    /// The version that `WATCH` returned. Every write changes it. That of a missing key is not
+    /// positive. Below feature level 6 it is 0, which holds even if the key existed in between.
     pub version: i64,
+}
+
+/// The highest version of an absence. 0 asks for any missing key, and no key has -1.
+const ABSENCE_MAX: i64 = -2;
+/// Flag of an [`Op::Exec`] that watches an absence. It is never logged.
+const WATCHES_ABSENCE: u8 = 2;
+
+/// The version of an *absence*: of a missing key that no entry after this index has created.
+pub(crate) const fn absence(since: u64) -> i64 {
+    ABSENCE_MAX.saturating_sub_unsigned(since)
+}
+
+/// The index in the version of an [`absence`]; `None` for any other version.
+pub(crate) const fn absent_since(version: i64) -> Option<u64> {
+    if version <= ABSENCE_MAX { Some(version.abs_diff(ABSENCE_MAX)) } else { None }
 }
 
 /// The command that executes all of `commands`, or none if a watched key has changed. Its answer is
@@ -52,8 +67,10 @@ fn encode(
     // A script may have none.
     let with_key = all.clone().find(|command| command.view().first_key().is_some());
     let first = with_key.or(all.next()).expect("it has a part");
+    let has_absence = watched.iter().any(|it| absent_since(it.version).is_some());
     // Its parts may set a time to live, or ask for one.
-    Header { flags: TIMED, tag, ..Header::new(Op::Exec, first.slot(), at) }.encode(&parts)
+    let flags = TIMED | (u8::from(has_absence) * WATCHES_ABSENCE);
+    Header { flags, tag, ..Header::new(Op::Exec, first.slot(), at) }.encode(&parts)
 }
 
 /// Commands on one bucket, all reads or all writes, for its leader; see
@@ -81,6 +98,11 @@ pub(crate) fn mixed_run<'a>(
 }
 
 impl Command {
+    /// Whether it is a `WATCH`, or watches an [`absence`]. Only leaders keep track of those.
+    pub(crate) fn needs_leaders(&self) -> bool {
+        self.op == Op::Version || (self.op == Op::Exec && self.view().flags & WATCHES_ABSENCE != 0)
+    }
+
     /// Whether it was made by [`mixed_run`].
     pub(crate) fn is_mixed_run(&self) -> bool {
         self.is_transaction() && self.view().is_mixed_run()

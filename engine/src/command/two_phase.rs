@@ -24,6 +24,8 @@ pub(crate) const HAS_REPLICA: u8 = 4;
 pub(crate) const LOCAL: u8 = 8;
 /// Flag of [`Op::Fetch`]: a large collection stays behind, and is probed. From feature level 4 on.
 pub(crate) const MAY_PROBE: u8 = 16;
+/// Flag of [`Op::Fetch`]: it is for `WATCH`, see `Bucket::watch`. Earlier versions ignore it.
+pub(crate) const WATCHES: u8 = 32;
 /// Flag of [`Op::Prepare`] and [`Op::Stage`]: it waits for locked keys, instead of being refused.
 pub(crate) const WAITS: u8 = 1;
 /// Flag of [`Op::Prepare`]: it replaces the commands of an earlier one that still has its locks.
@@ -153,7 +155,7 @@ pub(crate) fn recall(key: &[u8], tag: SessionTag, fingerprint: u32) -> Command {
         .encode(&[key, &tag.encode(fingerprint)])
 }
 
-/// The part that asks for a version of a key, 0 for none.
+/// The part that asks for a version of a key: 0 for none, or that of an unbroken absence.
 pub(crate) fn condition(key: &[u8], version: i64) -> Command {
     Header::new(Op::Unchanged, SlotId::of_key(key), WallMillis(0))
         .encode(&[key, &version.to_le_bytes()])

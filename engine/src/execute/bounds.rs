@@ -7,11 +7,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::command::VALUE_BYTES_MAX;
 use crate::command::encoding::{CommandView, Op};
 use crate::command::properties::Old;
 use crate::command::step::StepLimits;
 use crate::command::tiny_limits::effective;
+use crate::command::{VALUE_BYTES_MAX, absent_since};
 use crate::execute::REPLY_BYTES_MAX;
 use crate::execute::copies::Copies;
 use crate::execute::executor::Executor;
@@ -46,6 +46,8 @@ fn content_bytes_max(part: &CommandView<'_>) -> Option<usize> {
         Op::LPop if part.number(1) <= 1 => one_value,
         // A field takes more than half as much in the command as its number in the reply.
         Op::BitField | Op::BitFieldRead => 2 * part.bytes().len(),
+        // Replicas differ in what they know of missing keys, so no entry may depend on that.
+        Op::Unchanged if absent_since(part.number(1)).is_some() => return None,
         Op::Unchanged | Op::Del | Op::Exists | Op::Type | Op::Expire | Op::Ttl | Op::Persist => 0,
         Op::Set | Op::MSet | Op::MSetNx | Op::SetRange | Op::StrLen | Op::IncrBy | Op::PfAdd => 0,
         Op::HSet | Op::HDel | Op::HLen | Op::HExists | Op::HStrLen | Op::HIncrBy => 0,

@@ -44,6 +44,8 @@ struct Copied {
     old_expiry: Option<u64>,
     item: Option<Item>,
     has_new_value: bool,
+    /// A command has given it an item. `WATCH` must learn of that, even if the item is gone again.
+    was_created: bool,
     /// The edits of its collection.
     edits: Vec<u8>,
     /// The address of the collection that was fetched, if that is worth renaming in place.
@@ -95,6 +97,7 @@ impl Copies {
             old_expiry,
             item,
             has_new_value,
+            was_created: false,
             edits,
             old_address,
             old_bytes,
@@ -164,6 +167,11 @@ impl Copies {
         self.keys.contains_key(key)
     }
 
+    /// Whether the key has existed at any time of the pass.
+    pub(super) fn has_existed(&self, key: &[u8]) -> bool {
+        self.keys.get(key).is_some_and(Copied::has_existed)
+    }
+
     pub(super) fn get(&self, key: &[u8]) -> Option<&Item> {
         self.keys.get(key)?.item.as_ref()
     }
@@ -173,7 +181,7 @@ impl Copies {
         let copied = self.keys.get_mut(item.key()).expect("all keys were fetched");
         self.bytes += item.value().len();
         self.tree_bytes += own_tree_bytes(&item);
-        (copied.item, copied.has_new_value) = (Some(item), true);
+        (copied.item, copied.has_new_value, copied.was_created) = (Some(item), true, true);
         old
     }
 
@@ -207,6 +215,7 @@ impl Copies {
         copied.has_grown =
             item.value().collection().is_some_and(|it| it.bytes() > copied.old_bytes);
         copied.item.take_if(|item| item.is_emptied());
+        copied.was_created |= copied.has_new_value && copied.item.is_some();
         result
     }
 
@@ -269,7 +278,7 @@ impl Copies {
                 let header = copied.expiring(Op::RenameInSlot, &old, &self.carried);
                 renames.push(Change::Command(header.encode(&[&old, key])));
                 // Nothing else is to be logged for it.
-                (copied.item, copied.old_expiry) = (None, None);
+                (copied.item, copied.old_expiry, copied.was_created) = (None, None, false);
                 emptied.push(old);
             }
         }
@@ -297,6 +306,10 @@ fn own_tree_bytes(item: &Item) -> usize {
 }
 
 impl Copied {
+    const fn has_existed(&self) -> bool {
+        self.old_expiry.is_some() || self.was_created
+    }
+
     fn expiry_source(&self, carried: &CarriedExpiries) -> Option<u64> {
         let expires_at = self.item.as_ref()?.expires_at;
         let is_own = self.old_expiry == Some(expires_at);
@@ -322,7 +335,7 @@ impl Copied {
     fn into_change(self, key: &[u8], carried: &CarriedExpiries) -> Option<Change> {
         let header = |op| Header::new(op, SlotId::of_key(key), WallMillis(0));
         let Some(item) = &self.item else {
-            return self.old_expiry.map(|_| Change::Command(header(Op::Del).encode(&[key])));
+            return self.has_existed().then(|| Change::Command(header(Op::Del).encode(&[key])));
         };
         if !self.has_new_value && self.edits.is_empty() {
             let op = if item.expires_at == 0 { Op::Persist } else { Op::Expire };

@@ -12,11 +12,11 @@
 
 use std::sync::Arc;
 
-use crate::command::Command;
 use crate::command::encoding::{CommandView, Op};
 use crate::command::step::StepLimits;
 use crate::command::tiny_limits::effective;
-use crate::command::two_phase::{HAS_REPLICA, MAY_PROBE, WITH_LOG_TIME, WITH_ROWS};
+use crate::command::two_phase::{HAS_REPLICA, MAY_PROBE, WATCHES, WITH_LOG_TIME, WITH_ROWS};
+use crate::command::{Command, absence};
 use crate::execute::carried_expiry::ShardTime;
 use crate::execute::partial_reply::PartialReply;
 use crate::execute::stop::{ReadBlocked, readable};
@@ -85,11 +85,30 @@ pub(crate) struct Found {
     pub(crate) snapshot: Option<usize>,
     /// It was read on a follower without a round, so it may be stale, and `time` behind.
     pub(crate) is_from_follower: bool,
+    /// It was fetched from the replica of this node, which need not lead.
+    pub(crate) is_local: bool,
+    /// It is missing, and a client's `WATCH` demands that it stays so.
+    pub(crate) must_stay_absent: bool,
     /// For a remote collection: what its leader has answered last.
     pub(crate) probed: Vec<Probed>,
 }
 
 impl Found {
+    /// Its version as `WATCH` returns it.
+    pub(super) const fn watched_version(&self) -> i64 {
+        if self.version > 0 { self.version } else { absence(self.version.unsigned_abs()) }
+    }
+
+    /// The version that a commit asks for.
+    pub(crate) fn condition(&self) -> i64 {
+        if self.must_stay_absent { self.watched_version() } else { self.version.max(0) }
+    }
+
+    /// Whether a later read shows that the key has not changed in between.
+    pub(crate) fn is_confirmed_by(&self, later: &Self) -> bool {
+        (self.version..=self.version.max(0)).contains(&later.version)
+    }
+
     /// Whether the rows of its collection were wanted, and have stayed at its leader.
     pub(super) fn is_remote(&self) -> bool {
         self.need >= Need::Rows && self.collection.as_ref().is_some_and(|it| it.is_empty())
@@ -145,6 +164,9 @@ pub(super) fn fetch(
             Some(_) => LOCKED,
             None => 0,
         };
+        if view.flags & WATCHES != 0 {
+            bucket.watch(key);
+        }
         numbers.extend(match item {
             Some(item) => [version(Some(item)).cast_unsigned(), fetched_expiry(item, now)],
             None if planted(Bug::MissingKeyUnversioned) => [0, 0],

@@ -39,6 +39,7 @@ pub(crate) mod transaction;
 pub(crate) mod two_phase;
 mod value;
 pub(crate) mod values;
+mod watches;
 pub(crate) mod work_budget;
 pub(crate) mod workspace;
 

@@ -11,6 +11,7 @@ use crate::command::encoding::{CommandView, Op};
 use crate::command::step::StepLimits;
 use crate::command::tiny_limits::effective;
 use crate::command::{COMMAND_BYTES_MAX, Command};
+use crate::execute::REPLY_BYTES_MAX;
 use crate::execute::change::Change;
 use crate::execute::copies::Copies;
 use crate::execute::fetch::Need;
@@ -19,10 +20,9 @@ use crate::execute::lookups::KeyLookups;
 use crate::execute::script_calls::Running;
 use crate::execute::work_budget::{Allowance, WorkBudget};
 use crate::execute::workspace::{BYTES_MAX, Known, ScriptRunner, Setting, Workspace, keys_max};
-use crate::execute::{REPLY_BYTES_MAX, version};
 use crate::planted::{Bug, planted};
 use crate::store::{Collection, stable_hash};
-use crate::{Publication, Reply};
+use crate::{FeatureLevel, Publication, Reply};
 
 /// Bytes of copies and replies from which a pass begins no further command.
 pub(super) const FULL_BYTES: usize = 4 << 20;
@@ -294,12 +294,9 @@ impl Workspace {
         view: &CommandView<'_>,
         run: &mut ScriptRunner<'_>,
     ) -> Result<Reply, Reply> {
-        for watched in view.parts().filter(|part| part.op == Op::Unchanged) {
-            self.touch(watched.key(), Need::Metadata);
-            if watched.number(1) != version(self.copies.get(watched.key())) {
-                self.pass.is_watch_broken = true;
-                return Ok(Reply::Null);
-            }
+        if !self.watches_hold(view) {
+            self.pass.is_watch_broken = true;
+            return Ok(Reply::Null);
         }
         let mut replies = Vec::new();
         self.pass.reply_bytes = 0;
@@ -310,6 +307,7 @@ impl Workspace {
                     self.pass.step = replies.len();
                     run(step.script(), self)
                 }
+                Op::Version if self.setting.level >= FeatureLevel::V6 => Ok(self.watch(&step)),
                 Op::FixedReply => Ok(step.fixed_reply()),
                 Op::List => {
                     let listed = step.listing().and_then(|read| self.list(&read));

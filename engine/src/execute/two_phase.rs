@@ -220,6 +220,10 @@ impl Entry<'_, '_> {
                 None => clock.expiry_at(part.expires_at()),
             };
             let old = match (part.op, expiry) {
+                (Op::Del, _) | (_, None) if self.bucket.get(key, clock).is_none() => {
+                    self.bucket.note_transient(key, version);
+                    self.bucket.remove(key)
+                }
                 (Op::Del, _) | (_, None) => self.bucket.remove(key),
                 (Op::Set, Some(expires_at)) => {
                     let pair = Pair::of_string(key, part.arg(1));

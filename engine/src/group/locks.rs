@@ -10,10 +10,10 @@ use std::mem;
 
 use coracle_raft::{EntryKind, LogIndex, Term};
 
-use crate::command::Command;
 use crate::command::encoding::{CommandView, Op, op_of};
 use crate::command::transaction_id::TransactionId;
 use crate::command::two_phase::{AGAIN, Vote, WAITS};
+use crate::command::{Command, absent_since};
 use crate::execute::version;
 use crate::group::Group;
 use crate::group::clocks::Clocks;
@@ -241,7 +241,9 @@ impl Group {
             let key = condition.key();
             let Some(index) = self.store.index_of_slot(condition.slot) else { return false };
             let bucket = &self.store.buckets()[index];
-            if version(bucket.get(key, now)) != condition.number(1) {
+            let (item, wanted) = (bucket.get(key, now), condition.number(1));
+            let is_absent = |since| item.is_none() && bucket.removal(key).get() <= since;
+            if version(item) != wanted && !absent_since(wanted).is_some_and(is_absent) {
                 return false;
             }
             match self.newest_lock(key) {

@@ -11,6 +11,7 @@ use ahash::RandomState;
 use coracle_raft::{LogIndex, LogPosition};
 
 use crate::planted::{Bug, planted};
+use crate::store::absences::Absences;
 use crate::store::clock::LogClock;
 use crate::store::collection::{Collection, Editor, Garbage, Kind};
 use crate::store::databases::{DatabaseKeys, Databases, Share};
@@ -65,6 +66,7 @@ pub(crate) struct Bucket {
     pub(super) garbage: Garbage,
     /// The newest version that a key had when it was removed, see [`Bucket::removal`].
     removed: LogIndex,
+    absences: Absences,
     /// Entries up to here are already in: the bucket came from a snapshot.
     pub(crate) base: LogPosition,
     /// What the group's log clock showed there.
@@ -88,6 +90,7 @@ impl Bucket {
             tables: Tables::default(),
             garbage: Garbage::default(),
             removed: LogIndex::ZERO,
+            absences: Absences::default(),
             base: LogPosition::default(),
             base_clock: LogClock::default(),
         }
@@ -184,6 +187,7 @@ impl Bucket {
         if is_dirty {
             self.dirty.insert(key.into());
         }
+        self.absences.end(key, &self.hasher);
         let old = keys.slots[place.1].insert(item, &self.hasher);
         match &old {
             Some(old) => {
@@ -232,11 +236,25 @@ impl Bucket {
         self.removed = self.removed.max(index);
     }
 
-    /// The version of a key that is missing. If it is the same later, on any replica, the key has
+    /// Records that the transaction at `index` has created a key, and removed it again.
+    pub(crate) fn note_transient(&mut self, key: &[u8], index: LogIndex) {
+        self.absences.end(key, &self.hasher);
+        self.note_removal(index);
+    }
+
+    /// The version of a key that is missing. If it is no higher later, on any replica, the key has
     /// been missing all the time: one that was written since would have had a newer version.
     pub(crate) fn removal(&self, key: &[u8]) -> LogIndex {
         let dead = self.peek(key).map_or(LogIndex::ZERO, |item| item.version);
-        self.removed.max(self.base.index).max(dead)
+        let of_any_key = self.removed.max(self.base.index).max(dead);
+        self.absences.since(key, &self.hasher).unwrap_or(of_any_key)
+    }
+
+    /// If a key is missing, keeps the removal of other keys from raising its version here.
+    pub(crate) fn watch(&self, key: &[u8]) {
+        if self.peek(key).is_none() {
+            self.absences.add(key, self.removal(key), &self.hasher);
+        }
     }
 
     /// Keeps an item that is changed or gone for the views that have not come to it.

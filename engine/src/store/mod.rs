@@ -5,6 +5,7 @@
 //! is not after it is dead from that entry on, on every replica; it leaves memory a little later,
 //! by a rule that depends on the log alone.
 
+mod absences;
 mod bucket;
 pub(crate) mod chunked_vec;
 mod clock;

@@ -89,7 +89,7 @@ pub(super) fn eval(cluster: &Cluster, body: &str, keys: &[&str], is_read_only: b
     script(body.as_bytes(), &keys, &[], is_read_only, cluster.wall()).unwrap()
 }
 
-fn watch(cluster: &mut Cluster, keys: &[&str]) -> Vec<Watched> {
+pub(super) fn watch(cluster: &mut Cluster, keys: &[&str]) -> Vec<Watched> {
     let reply = cluster.call(addr(1, 0), &format!("WATCH {}", keys.join(" ")));
     let Reply::Array(versions) = reply else { panic!("{reply:?}") };
     let watched = |(key, version): (&&str, Reply)| match version {

@@ -73,6 +73,7 @@ mod users;
 mod values;
 mod views;
 mod wait;
+mod watches;
 
 use coracle_engine::LogWriter;
 use coracle_raft::{BatchSeq, LogLocation, Record};

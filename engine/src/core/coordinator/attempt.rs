@@ -291,9 +291,13 @@ impl Attempt {
             (work.ctx.ticks, work.queues.sharing.patience_ticks());
         let read_mode =
             if command.is_local_fetch() { ReadMode::AnyReplica } else { ReadMode::Leader };
+        // A follower takes a read only at its first hop.
+        let skips_followers = command.op() == Op::Fetch
+            && read_mode == ReadMode::Leader
+            && self.batch.iter().any(|it| it.task.command.needs_leaders());
         let at = self.batch[self.batch.len() - 1].task.at;
         let task = Task::new(origin, command, at, work.ctx.deadline());
-        work.tasks.push(Task { read_mode, is_pipelined, ..task });
+        work.tasks.push(Task { read_mode, is_pipelined, hops: skips_followers.into(), ..task });
     }
 
     /// Handles the answer to a request.

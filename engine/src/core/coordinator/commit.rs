@@ -91,7 +91,7 @@ impl Attempt {
                 || self.batch.iter().any(|it| it.task.command.keys().any(|own| own == key))
         };
         let conditions = pass.touched.iter().filter(|key| is_checked(key)).filter_map(|key| {
-            Some(two_phase::condition(key, self.reading.known.get(key)?.version.max(0)))
+            Some(two_phase::condition(key, self.reading.known.get(key)?.condition()))
         });
         let conditions: Vec<_> = conditions.collect();
         // The bucket of a session decides, so it must be prepared.

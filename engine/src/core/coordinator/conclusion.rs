@@ -68,7 +68,7 @@ impl Attempt {
         let Reading { known, changed, .. } = &mut self.reading;
         let before = changed.len();
         changed.extend(
-            both.filter(|(key, new)| new.version != known[*key].version).map(|it| it.0.clone()),
+            both.filter(|(key, new)| !known[*key].is_confirmed_by(new)).map(|it| it.0.clone()),
         );
         (changed.len() == before).then_some(()).ok_or(Failure::Conflict(shard.group))
     }

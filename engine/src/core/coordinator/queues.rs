@@ -139,7 +139,7 @@ impl Queued {
             conflicts: 0,
             locks_all: false,
             needs_thread: false,
-            needs_round: false,
+            needs_round: command.needs_leaders(),
             is_returned: false,
             listings: Vec::new(),
             refusal: None,

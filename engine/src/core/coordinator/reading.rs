@@ -7,8 +7,11 @@ use std::mem;
 use coracle_raft::GroupId;
 
 use crate::api::job::JobWork;
+use crate::command::encoding::Op;
 use crate::command::tiny_limits::effective;
-use crate::command::two_phase::{self, HAS_REPLICA, LOCAL, MAY_PROBE, WITH_LOG_TIME, WITH_ROWS};
+use crate::command::two_phase::{
+    self, HAS_REPLICA, LOCAL, MAY_PROBE, WATCHES, WITH_LOG_TIME, WITH_ROWS,
+};
 use crate::command::{COMMAND_BYTES_MAX, Command, Script};
 use crate::core::context::Context;
 use crate::core::coordinator::attempt::{Ask, Attempt, Failure, Stage, Work};
@@ -120,6 +123,7 @@ impl Attempt {
         let until = work.shared.local_until.get(&shard.group);
         let is_local = has_replica && until.is_some_and(|&until| work.ctx.ticks < until);
         let flags = (u8::from(is_timed) * WITH_LOG_TIME)
+            | (u8::from(self.batch[0].task.command.op() == Op::Version) * WATCHES)
             | (u8::from(with_rows) * WITH_ROWS)
             | (u8::from(has_replica && !is_local) * HAS_REPLICA)
             | (u8::from(is_local) * LOCAL)
@@ -170,6 +174,7 @@ impl Attempt {
             if planted(Bug::FetchesMixed) { shard.group.get() as usize } else { reading.fetches };
         for (position, (key, mut found)) in shard.keys.into_iter().zip(state.keys).enumerate() {
             found.need = if position < shard.with_values { shard.need } else { Need::Metadata };
+            found.is_local = flags & LOCAL != 0;
             found.snapshot = (!state.has_locks).then_some(number);
             reading.known.insert(key, found);
         }

@@ -284,7 +284,7 @@ impl Planner {
         // Nothing changes a key that was locked before it was fetched.
         let exposed = touched.iter().filter(|key| self.locked.binary_search(key).is_err());
         let conditions = exposed
-            .filter_map(|key| Some(two_phase::condition(key, self.known.get(key)?.version.max(0))));
+            .filter_map(|key| Some(two_phase::condition(key, self.known.get(key)?.condition())));
         // The bucket of a session decides, so it must have a piece.
         let command = &self.brief.member.command;
         let session = command.keys().take(command.has_tag().into()).map(two_phase::lock);

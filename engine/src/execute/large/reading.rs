@@ -5,7 +5,7 @@ use std::mem;
 use crate::command::Command;
 use crate::command::encoding::{CommandView, Op};
 use crate::command::step::StepLimits;
-use crate::command::two_phase::{self, LOCAL, MAY_PROBE, WITH_LOG_TIME, WITH_ROWS};
+use crate::command::two_phase::{self, LOCAL, MAY_PROBE, WATCHES, WITH_LOG_TIME, WITH_ROWS};
 use crate::execute::fetch::{Need, ShardState};
 use crate::execute::large::{Order, Phase, Planner};
 use crate::execute::work_budget::out_of_memory;
@@ -39,6 +39,7 @@ impl Planner {
             for page in shard.chunks(StepLimits::current().piece_items) {
                 let with_rows = page.iter().any(|it| it.1 >= Need::Rows);
                 let flags = (u8::from(may_write) * WITH_LOG_TIME)
+                    | (u8::from(self.brief.member.command.op() == Op::Version) * WATCHES)
                     | (u8::from(with_rows) * (WITH_ROWS | MAY_PROBE))
                     | (u8::from(with_rows && has_replica) * LOCAL);
                 let keys: Vec<_> = page.iter().map(|it| it.2).collect();
@@ -89,7 +90,7 @@ impl Planner {
         let state = ShardState::parse(reply, request.keys().count()).map_err(Order::Refuse)?;
         let mut keys = request.keys().zip(state.keys);
         if self.phase == Phase::Verifying {
-            let is_same = keys.all(|(key, found)| found.version == self.known[key].version);
+            let is_same = keys.all(|(key, found)| self.known[key].is_confirmed_by(&found));
             return is_same.then_some(()).ok_or(Order::Retry);
         }
         self.wall = Some(self.wall.map_or(state.wall, |other| other.min(state.wall)));
@@ -98,6 +99,7 @@ impl Planner {
         let need = if request.flags & WITH_ROWS == 0 { Need::Value } else { Need::Rows };
         for (position, (key, mut found)) in keys.enumerate() {
             found.need = if position < request.counted_keys() { need } else { Need::Metadata };
+            found.is_local = request.flags & LOCAL != 0;
             found.snapshot = (!state.has_locks).then_some(self.fetches);
             if self.known.insert(key.into(), found).is_none() {
                 self.known_bytes += KNOWN_BYTES + key.len();
