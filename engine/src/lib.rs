@@ -66,6 +66,7 @@ pub mod testing;
 mod values;
 
 pub use api::job::{Job, JobDone};
+pub use api::node_query::NodeQuery;
 pub use api::peer::{
     EntriesAnswer, EntriesWanted, Forward, PROTOCOL_DYNAMIC, PROTOCOL_FIRST, PeerMessage,
     ValueAnswer, ValueWanted, feature_level,

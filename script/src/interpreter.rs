@@ -15,6 +15,7 @@ use mlua::{Error, Function, Lua, LuaOptions, RegistryKey, StdLib, Table, Value};
 use crate::budget::{Budget, CpuClock, Limits, REPLY_BYTES_MAX, Stopped};
 use crate::convert::{Converter, argument_text, number, type_name};
 use crate::library::{self, Run, SCRIPT_NAME, cause};
+use crate::receivers::uses_receiver_counts;
 use crate::source::{Sha, code};
 
 /// Maximum number of lines that one run may log; further ones are dropped.
@@ -41,6 +42,8 @@ pub enum LogLevel {
 
 /// The callbacks of a script: its only access to anything outside the sandbox.
 pub trait Host {
+    /// A run begins. Unless the script `uses_receiver_counts`, it discards the replies of `PUBLISH`.
+    fn begin(&mut self, _uses_receiver_counts: bool) {}
     /// Executes a command. `args` has at least its name.
     fn call(&mut self, args: &[&[u8]]) -> Reply;
     /// `redis.acl_check_cmd`: whether the script has the rights for a command. By default it has.
@@ -79,6 +82,7 @@ pub struct Call<'a> {
 pub struct Bytecode {
     sha: Sha,
     bytes: Box<[u8]>,
+    uses_counts: bool,
 }
 
 impl Bytecode {
@@ -113,9 +117,10 @@ impl Interpreter {
     /// Compiles a script for [`Interpreter::load`]. Some take long to compile, but none to load.
     pub fn bytecode(&mut self, body: &[u8]) -> Result<Bytecode, Stopped> {
         let sha = Sha::of(body);
-        let function = |machine: &mut Machine| Ok(machine.compiled(sha, body)?.dump(false));
-        self.with_machine(Instant::now(), function)
-            .map(|bytes| Bytecode { sha, bytes: bytes.into() })
+        self.with_machine(Instant::now(), |machine| {
+            let (function, uses_counts) = machine.compiled(sha, body)?;
+            Ok(Bytecode { sha, bytes: function.dump(false).into(), uses_counts })
+        })
     }
 
     /// Whether [`Interpreter::run_by_digest`] would not have to compile this script.
@@ -125,7 +130,9 @@ impl Interpreter {
 
     /// Takes a compiled script. It may be forgotten after any run that is stopped.
     pub fn load(&mut self, bytecode: &Bytecode) -> Result<(), Stopped> {
-        let load = |it: &mut Machine| it.load(bytecode.sha, &bytecode.bytes, ChunkMode::Binary);
+        let load = |it: &mut Machine| {
+            it.load(bytecode.sha, &bytecode.bytes, ChunkMode::Binary, bytecode.uses_counts)
+        };
         self.with_machine(Instant::now(), |machine| load(machine).map(drop))
     }
 
@@ -199,8 +206,8 @@ struct Machine {
     /// Runs a compiled script in the sandbox.
     enter: Function,
     /// Compiled scripts by digest. They are in the registry because `mlua` can hold only 8,000
-    /// values directly.
-    compiled: HashMap<Sha, RegistryKey>,
+    /// values directly. Each has the result of [`uses_receiver_counts`].
+    compiled: HashMap<Sha, (RegistryKey, bool)>,
     compiled_bytes: usize,
     run: Rc<Run>,
     lua: Lua,
@@ -215,23 +222,31 @@ impl Machine {
         Ok(Self { enter, compiled: HashMap::new(), compiled_bytes: 0, run, lua })
     }
 
-    fn compiled(&mut self, sha: Sha, body: &[u8]) -> mlua::Result<Function> {
-        if let Some(key) = self.compiled.get(&sha) {
-            return self.lua.registry_value(key);
+    fn compiled(&mut self, sha: Sha, body: &[u8]) -> mlua::Result<(Function, bool)> {
+        if let Some((key, uses_counts)) = self.compiled.get(&sha) {
+            return Ok((self.lua.registry_value(key)?, *uses_counts));
         }
+        let uses_counts = uses_receiver_counts(code(body));
         // Lua does not verify bytecode, so it must never load any that a client has sent.
-        self.load(sha, code(body), ChunkMode::Text)
+        Ok((self.load(sha, code(body), ChunkMode::Text, uses_counts)?, uses_counts))
     }
 
-    fn load(&mut self, sha: Sha, chunk: &[u8], mode: ChunkMode) -> mlua::Result<Function> {
+    fn load(
+        &mut self,
+        sha: Sha,
+        chunk: &[u8],
+        mode: ChunkMode,
+        uses_counts: bool,
+    ) -> mlua::Result<Function> {
         let function = self.lua.load(chunk).set_name(SCRIPT_NAME).set_mode(mode).into_function()?;
-        self.compiled.insert(sha, self.lua.create_registry_value(&function)?);
+        self.compiled.insert(sha, (self.lua.create_registry_value(&function)?, uses_counts));
         self.compiled_bytes += COMPILED_EACH_BYTES + chunk.len();
         Ok(function)
     }
 
     fn run(&mut self, sha: Sha, call: Call<'_>, host: &mut dyn Host) -> mlua::Result<Reply> {
-        let script = self.compiled(sha, call.body)?;
+        let (script, uses_counts) = self.compiled(sha, call.body)?;
+        host.begin(uses_counts);
         let (lua, run) = (&self.lua, &*self.run);
         run.reset(host.seed());
         let (keys, args) = (list(lua, run, call.keys)?, list(lua, run, call.args)?);

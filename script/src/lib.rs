@@ -23,6 +23,7 @@ mod library;
 mod msgpack;
 mod pack;
 mod pattern;
+mod receivers;
 mod source;
 mod strings;
 

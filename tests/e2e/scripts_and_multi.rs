@@ -15,6 +15,7 @@ fn transactions_and_scripts_accept_what_redis_accepts() {
     }
     let client = &mut cluster.nodes[0].client();
     a_wrong_argument_fails_only_its_command(client);
+    scripts_ask_their_node(&cluster);
     for database in [1, 100] {
         client.run(&format!("SELECT {database}"));
         listings_see_earlier_writes(client);
@@ -55,6 +56,35 @@ fn a_wrong_argument_fails_only_its_command(client: &mut Client) {
     for _attempt in 0..2 {
         let commands = format!("MULTI;SET k v x;INCR n;DBSIZE;KV.ONCE k {id} 1 0 EXEC");
         assert_eq!(last(client, &commands), "ERR syntax error 1 1");
+    }
+}
+
+fn scripts_ask_their_node(cluster: &Cluster) {
+    let mut subscribers: Vec<_> = cluster.nodes.iter().map(|node| node.client()).collect();
+    for (client, line) in
+        subscribers.iter_mut().zip(["SUBSCRIBE c1", "PSUBSCRIBE c?", "SSUBSCRIBE c1"])
+    {
+        client.run(line);
+    }
+    for node in &cluster.nodes {
+        // Two of the nodes leave the scripts of this database to its leader.
+        let client = &mut node.client();
+        client.run("SELECT 100");
+        for (body, want) in [
+            ("return {redis.call('PUBLISH', 'c1', 'm'), redis.call('SPUBLISH', 'c1', 'm')}", "2 1"),
+            (
+                "local n = 0 for i = 2, 120 do n = n + redis.call('PUBLISH', 'c' .. i, '') end return n",
+                "8",
+            ),
+            ("return redis.call('PUBLISH', math.random(), '')", "0"),
+            ("return redis.call('PUBSUB', 'NUMSUB', 'c1', 'c2')", "c1 1 c2 0"),
+            ("return redis.call('INFO'):match('tcp_port:(%d+)')", &node.ports.plain.to_string()),
+        ] {
+            assert_eq!(eval(client, body), want, "{body}");
+        }
+        assert_eq!(last(client, "MULTI;PUBLISH c1 end;EXEC"), "2");
+        let messages = [(); 2].map(|()| words(&subscribers[0].reply().expect("a message")));
+        assert_eq!(messages, ["message c1 m", "message c1 end"]);
     }
 }
 

@@ -1,6 +1,7 @@
 //! The interface between a core and its driver: [`Input`] events in, [`Effects`] out.
 
 pub(crate) mod job;
+pub(crate) mod node_query;
 pub(crate) mod peer;
 pub(crate) mod short_scripts;
 pub(crate) mod signal;

@@ -66,6 +66,11 @@ impl ShortRun<'_> {
         self.workspace.trace(bytes);
     }
 
+    /// See [`Workspace::allow_node_queries`].
+    pub fn allow_node_queries(&mut self, counts_receivers: bool) {
+        self.workspace.allow_node_queries(counts_receivers);
+    }
+
     /// See [`Workspace::declare_allow_oom`].
     pub const fn declare_allow_oom(&mut self, is_allowed: bool) {
         self.workspace.declare_allow_oom(is_allowed);

@@ -21,6 +21,7 @@ pub(crate) mod listings;
 pub(crate) mod log_command;
 mod long_string;
 pub(crate) mod lookups;
+pub(crate) mod node_calls;
 mod once;
 mod operands;
 mod partial_reply;

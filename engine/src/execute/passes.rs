@@ -3,7 +3,7 @@
 //! Where it needs something unknown it notes a *question*, assumes that the answer is empty, and
 //! goes on. So the coordinator can ask all questions at once, and no script waits for a shard.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::sync::Arc;
 
@@ -17,6 +17,7 @@ use crate::execute::copies::Copies;
 use crate::execute::fetch::Need;
 use crate::execute::listings::{Listing, Scans};
 use crate::execute::lookups::KeyLookups;
+use crate::execute::node_calls::{NodeAnswers, NodeCall};
 use crate::execute::script_calls::Running;
 use crate::execute::work_budget::{Allowance, WorkBudget};
 use crate::execute::workspace::{BYTES_MAX, Known, ScriptRunner, Setting, Workspace, keys_max};
@@ -37,6 +38,7 @@ pub(crate) const PASSES_MAX: u32 = 100;
 pub(crate) struct Member {
     pub(crate) command: Command,
     pub(crate) listings: Vec<Arc<Listing>>,
+    pub(crate) answers: Option<Arc<NodeAnswers>>,
 }
 
 /// Something that a pass needs, and has not got.
@@ -48,6 +50,8 @@ pub(crate) enum Question {
     Probe(Box<[u8]>, Vec<Command>),
     /// The reply to a command on the whole keyspace.
     Listing(Command),
+    /// The reply to a call that the driver answers.
+    Node(NodeCall),
 }
 
 /// The state of a pass, beside its copies.
@@ -58,6 +62,8 @@ pub(super) struct Pass {
     pub(super) questions: Vec<(usize, Question)>,
     pub(super) remote: BTreeMap<Box<[u8]>, RemoteCalls>,
     pub(super) scans: Scans,
+    /// The calls among the questions.
+    pub(super) node_calls: BTreeSet<NodeCall>,
     /// The position in its transaction of the script that runs.
     pub(super) step: usize,
     /// The messages of the command that runs, each with that position.
@@ -180,7 +186,7 @@ impl Workspace {
                 Question::Key(key, _) => {
                     !self.known.contains_key(key) && self.copies.expiry_source(key).is_none()
                 }
-                Question::Probe(..) | Question::Listing(_) => false,
+                Question::Probe(..) | Question::Listing(_) | Question::Node(_) => false,
             });
         let gets_expiry = |key| self.copies.expiry_source(key).is_some();
         let needs_round = self.pass.needs_round
@@ -271,7 +277,7 @@ impl Workspace {
             self.pass.position = position;
             let seed = stable_hash(&(position as u64).to_le_bytes(), self.setting.seed);
             self.budget = WorkBudget::of(self.setting.allowance, seed);
-            self.script = Running::new(seed, member.listings.clone());
+            self.script = Running::new(seed, member.listings.clone(), member.answers.clone());
             let result = self.execute_command(&member.command.view(), run);
             let publications = mem::take(&mut self.pass.publications);
             match result {

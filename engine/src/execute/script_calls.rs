@@ -9,6 +9,7 @@ use crate::command::{
     decode_call, is_for_scripts_of_redis, lookup, wrong_arity,
 };
 use crate::execute::listings::Listing;
+use crate::execute::node_calls::NodeAnswers;
 use crate::execute::workspace::{KeySource, Workspace};
 use crate::store::stable_hash;
 use crate::{Database, FeatureLevel, Publication, Reply, WallMillis};
@@ -32,16 +33,24 @@ pub(super) struct Running {
     count: usize,
     seed: u64,
     pub(super) listings: Vec<Arc<Listing>>,
+    pub(super) answers: Option<Arc<NodeAnswers>>,
+    /// See [`Workspace::allow_node_queries`].
+    pub(super) may_ask_node: bool,
+    pub(super) counts_receivers: bool,
 }
 
 impl Default for Running {
     fn default() -> Self {
-        Self::new(0, Vec::new())
+        Self::new(0, Vec::new(), None)
     }
 }
 
 impl Running {
-    pub(super) const fn new(seed: u64, listings: Vec<Arc<Listing>>) -> Self {
+    pub(super) const fn new(
+        seed: u64,
+        listings: Vec<Arc<Listing>>,
+        answers: Option<Arc<NodeAnswers>>,
+    ) -> Self {
         Self {
             is_read_only: false,
             allows_oom: None,
@@ -50,6 +59,9 @@ impl Running {
             count: 0,
             seed,
             listings,
+            answers,
+            may_ask_node: false,
+            counts_receivers: false,
         }
     }
 
@@ -216,8 +228,12 @@ impl Workspace {
                 let is_sharded = spec.id == CommandId::SPublish;
                 let publication = Publication { channel, message, is_sharded };
                 self.pass.publications.push((self.pass.step, publication));
-                // It is sent after the commit, so nobody has received it.
-                Reply::Integer(0)
+                self.count_receivers(spec, args[1])
+            }
+            (_, [_, rest @ ..])
+                if self.script.may_ask_node && matches!(spec.name, "info" | "pubsub") =>
+            {
+                self.call_node(spec, rest)?
             }
             _ => return Err(unsupported(args[0])),
         })

@@ -59,6 +59,8 @@ pub(super) enum Stage {
     Fetching,
     Evaluating,
     Listing,
+    /// The driver answers calls of its scripts.
+    AskingNode,
     Verifying,
     Applying,
     Preparing,
@@ -372,6 +374,8 @@ impl Attempt {
             (None, Stage::LockingAtOnce) => self.fetch_declared(work),
             (None, Stage::Fetching) => self.fetched(work),
             (None, Stage::Listing) => self.give_back(false, work),
+            (None, Stage::AskingNode) if self.window.is_some() => self.plan(work),
+            (None, Stage::AskingNode) => self.evaluate(work),
             (None, Stage::Preparing) => self.decide(work),
             (None, Stage::Applying) => self.committed(work),
             (None, _) => self.succeed(work),

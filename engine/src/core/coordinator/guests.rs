@@ -27,7 +27,10 @@ impl Attempt {
     pub(super) fn is_stalled(&self, now: u64) -> bool {
         now > self.asked_at + self.patience_ticks
             && (self.is_shared || self.only_shard().is_none())
-            && !matches!(self.stage, Stage::Locking | Stage::Evaluating | Stage::Listing)
+            && !matches!(
+                self.stage,
+                Stage::Locking | Stage::Evaluating | Stage::Listing | Stage::AskingNode
+            )
             && self.has_guests()
     }
 

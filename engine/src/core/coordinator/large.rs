@@ -40,6 +40,7 @@ impl Attempt {
             member: Member {
                 command: command.task.command.clone(),
                 listings: command.listings.clone(),
+                answers: None,
             },
             txn_id: self.txn_id,
             map: Arc::clone(&ctx.config.map),
@@ -70,7 +71,7 @@ impl Attempt {
     }
 
     /// Hands the planner to a job.
-    fn plan(&mut self, work: &mut Work<'_>) {
+    pub(super) fn plan(&mut self, work: &mut Work<'_>) {
         let (now_ms, window) = (work.ctx.clocks.boot_ms(), self.window());
         (window.is_planning, window.answer_bytes) = (true, 0);
         // Either reading of the clock may be almost a millisecond behind.
@@ -78,6 +79,7 @@ impl Attempt {
         let mut planner = self.large_command().planner.take().expect("no job has the planner");
         // The reply of the command before may have been counted only after this one began.
         planner.brief.room_bytes = work.queues.turn.room_bytes(work.ctx).0;
+        planner.brief.member.answers.clone_from(&self.reading.answers);
         (planner.fetch_ms, self.stage) = (fetch_ms, Stage::Evaluating);
         work.shared.jobs.push(Job { id: self.id, work: JobWork::Large(planner) });
     }
@@ -104,6 +106,11 @@ impl Attempt {
                 return self
                     .list(0, command, work)
                     .unwrap_or_else(|it| self.refuse(it.into(), work));
+            }
+            Order::AskNode(calls) => {
+                // The answers are added to in place.
+                self.planner().brief.member.answers = None;
+                return self.ask_node(calls, work);
             }
             Order::Retry => return self.retry_large(true, work),
             Order::Refuse(reply) => return self.refuse(reply.into(), work),

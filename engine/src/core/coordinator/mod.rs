@@ -13,6 +13,7 @@
 //! | `shared_state` | what all attempts share |
 //! | `attempt` | one attempt at a batch: its locks, and what follows a failure |
 //! | `reading` | its fetches and passes |
+//! | `node_queries` | the calls of its scripts that the driver answers |
 //! | `own_replicas`, `own_reads` | its reads without a round, and its latches |
 //! | `short_passes`, `script_notes` | its scripts on the core's own thread |
 //! | `delegation/` | a batch that the leader of its shard executes |
@@ -39,6 +40,7 @@ mod large;
 mod large_state;
 mod large_turn;
 mod lock_pacing;
+mod node_queries;
 mod own_reads;
 mod own_replicas;
 mod placement;
@@ -106,6 +108,7 @@ impl Coordinator {
     pub(super) fn has_pending(&self) -> bool {
         self.queues.are_due()
             || !self.shared.jobs.is_empty()
+            || !self.shared.node_queries.is_empty()
             || !self.shared.short_passes.is_empty()
             || !self.shared.publications.is_empty()
             || !self.queues.leftovers.is_empty()

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::mem;
+use std::sync::Arc;
 
 use coracle_raft::GroupId;
 
@@ -25,6 +26,7 @@ use crate::core::outages;
 use crate::execute::REPLY_BYTES_MAX;
 use crate::execute::fetch::{Need, Probed, ShardState, too_large_to_send, too_long_to_fetch};
 use crate::execute::listings::Listing;
+use crate::execute::node_calls::{NodeAnswers, due_calls};
 use crate::execute::passes::{Evaluation, Member, PASSES_MAX, Question, too_many_passes};
 use crate::execute::work_budget::Allowance;
 use crate::execute::workspace::{Known, Setting, Workspace, keys_max, too_many_keys};
@@ -46,6 +48,7 @@ const LOCAL_TICKS: u64 = 40;
 pub(super) struct Reading {
     /// A job has it while a pass runs.
     pub(super) known: Known,
+    pub(super) answers: Option<Arc<NodeAnswers>>,
     /// Neither replies nor changes depend on what the keys hold, so nothing is fetched.
     pub(super) is_blind: bool,
     /// Bytes of the values and rows that were copied.
@@ -271,6 +274,7 @@ impl Attempt {
         let member = |it: &Queued| Member {
             command: it.task.command.clone(),
             listings: it.listings.clone(),
+            answers: reading.answers.clone(),
         };
         (self.batch.iter().map(member).collect(), workspace)
     }
@@ -337,6 +341,9 @@ impl Attempt {
         if self.reading.passes >= PASSES_MAX || is_late {
             return self.refuse(too_many_passes(self.reading.passes).into(), work);
         }
+        if let Some(calls) = due_calls(&pass.questions) {
+            return self.ask_node(calls, work);
+        }
         if let Err(refusal) = self.ask_questions(&mut pass.questions, work) {
             return self.refuse(refusal, work);
         }
@@ -354,6 +361,7 @@ impl Attempt {
                 Question::Key(key, _) | Question::Probe(key, _) => {
                     Some(ctx.config.map.group_of_key(key)).filter(is_down)
                 }
+                Question::Node(_) => None,
                 Question::Listing(command) => {
                     ctx.config.map.groups_of_database(command.view().database()).find(is_down)
                 }

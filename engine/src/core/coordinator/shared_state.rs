@@ -14,7 +14,7 @@ use crate::core::coordinator::queues::Queued;
 use crate::core::coordinator::script_notes::{Note, ScriptNotes};
 use crate::sorted::SortedMap;
 use crate::store::stable_hash;
-use crate::{ExecutionCounts, Job, Publication, Token};
+use crate::{ExecutionCounts, Job, NodeQuery, Publication, Token};
 
 #[derive(Debug, Default)]
 pub(super) struct Shared {
@@ -40,6 +40,7 @@ pub(super) struct Shared {
     pub(super) short_passes: VecDeque<u64>,
     pub(super) counts: ExecutionCounts,
     pub(super) jobs: Vec<Job>,
+    pub(super) node_queries: Vec<NodeQuery>,
     pub(super) publications: Vec<(Token, (usize, Publication))>,
     /// See [`Core::publication_steps`](crate::Core::publication_steps).
     pub(super) publication_steps: Vec<usize>,

@@ -22,6 +22,7 @@ use crate::command::two_phase::{self, ALLOWS_OOM, WAITS};
 use crate::command::{COMMAND_BYTES_MAX, Command};
 use crate::execute::change::Change;
 use crate::execute::fetch::Need;
+use crate::execute::node_calls::{NodeCall, due_calls};
 use crate::execute::passes::{
     Evaluation, Member, PASSES_MAX, Question, too_long_to_save, too_many_passes,
 };
@@ -60,6 +61,8 @@ pub(crate) enum Order {
     Answer,
     /// Make this read of the keyspace for the next attempt.
     List(Command),
+    /// Have the driver answer these calls, and put the answers into the brief.
+    AskNode(Vec<(usize, NodeCall)>),
     /// Try again, because keys have changed.
     Retry,
     Refuse(Reply),
@@ -234,11 +237,15 @@ impl Planner {
         if self.passes >= PASSES_MAX {
             return Order::Refuse(too_many_passes(self.passes));
         }
+        if let Some(calls) = due_calls(&pass.questions) {
+            return Order::AskNode(calls);
+        }
         let mut keys = Vec::new();
         for (_, question) in &pass.questions {
             match question {
                 Question::Key(key, need) => keys.push((&**key, *need)),
                 Question::Listing(command) => return Order::List(command.clone()),
+                Question::Node(_) => {}
                 Question::Probe(..) => unreachable!("a large command fetches all rows"),
             }
         }

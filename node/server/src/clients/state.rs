@@ -100,7 +100,7 @@ impl ClientState {
         Self::with_addresses(id, via, addresses, now, config, users)
     }
 
-    fn with_addresses(
+    pub(super) fn with_addresses(
         id: u64,
         via: Via,
         [peer, local]: [String; 2],

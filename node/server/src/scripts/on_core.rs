@@ -219,6 +219,10 @@ struct Keys<'a, 'b> {
 }
 
 impl Host for Keys<'_, '_> {
+    fn begin(&mut self, uses_receiver_counts: bool) {
+        self.keys.allow_node_queries(uses_receiver_counts);
+    }
+
     fn call(&mut self, args: &[&[u8]]) -> Reply {
         // The workspace refuses unknown commands.
         let is_denied = !self.user.has_all_rights()

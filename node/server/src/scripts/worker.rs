@@ -172,6 +172,10 @@ struct Keys<'a> {
 }
 
 impl Host for Keys<'_> {
+    fn begin(&mut self, uses_receiver_counts: bool) {
+        self.workspace.allow_node_queries(uses_receiver_counts);
+    }
+
     fn call(&mut self, args: &[&[u8]]) -> Reply {
         // The workspace refuses unknown commands.
         let spec = args.first().and_then(|name| lookup(name));

@@ -140,6 +140,8 @@ impl Attempt {
         let is_outside = |question: &Question| match question {
             Question::Key(key, _) => ctx.config.map.group_of_key(key) != group,
             Question::Probe(..) | Question::Listing(_) => true,
+            // Subscribers are counted in the whole cluster, but `INFO` is about the node.
+            Question::Node(call) => *call[0] == *b"info",
         };
         questions.iter().filter(|(_, it)| is_outside(it)).map(|(position, _)| *position).min()
     }

@@ -14,7 +14,7 @@ use coracle_ring::Ring;
 use super::fragments::FRAGMENT;
 use super::queries::{self, answer_of};
 use super::script_messages::{ScriptMessage, ScriptMessages};
-use super::{Delivery, PubSub, sharing};
+use super::{Delivery, PubSub, script_queries, sharing};
 use crate::admin;
 use crate::broadcast::{Event, Item, strings};
 use crate::clients::connection::Connection;
@@ -43,6 +43,7 @@ enum Reason {
 impl Clients {
     /// The pub/sub work of one turn.
     pub(crate) fn run_pubsub(&mut self, ring: &mut Ring, context: &mut Context<'_>) {
+        script_queries::begin(context);
         if !context.pubsub.has_work() && context.pubsub.held.is_empty() {
             return;
         }

@@ -9,6 +9,7 @@ mod delivery;
 mod fragments;
 mod queries;
 mod script_messages;
+mod script_queries;
 mod sharing;
 
 use std::borrow::Cow;
@@ -17,7 +18,9 @@ use std::hash::{BuildHasher, RandomState};
 use std::rc::Rc;
 
 use coracle_engine::command::Spec;
-use coracle_engine::{ClusterMap, CoreAddr, FeatureLevel, PeerMessage, Publication, Reply, Token};
+use coracle_engine::{
+    ClusterMap, CoreAddr, FeatureLevel, NodeQuery, PeerMessage, Publication, Reply, Token,
+};
 use coracle_ring::Chunk;
 use coracle_setup::config::Config;
 
@@ -45,6 +48,8 @@ enum Waiter {
     Command(Token, Merge),
     /// An `EXEC`, in whose reply they have this position.
     Part(Token, usize, Merge),
+    /// A script that runs.
+    Script(NodeQuery, Merge),
     /// A command with this reply.
     Reply(Token, Reply),
     /// They are scripts for the cache, and perhaps for the client with this slot and id.
@@ -128,6 +133,8 @@ pub(crate) struct PubSub {
     backlog_bytes_max: usize,
     open_queries: usize,
     script_messages: VecDeque<ScriptMessage>,
+    /// Those that wait for room. The engine's limit on scripts bounds them.
+    script_queries: VecDeque<NodeQuery>,
     /// The replies of transactions that wait for the answers to so many of their commands.
     transactions: BTreeMap<Token, (Vec<Reply>, usize)>,
     /// The slots of connections whose next command waits for room, or for the start.
@@ -157,6 +164,7 @@ impl PubSub {
             backlog_bytes_max: memory,
             open_queries: 0,
             script_messages: VecDeque::new(),
+            script_queries: VecDeque::new(),
             transactions: BTreeMap::new(),
             held: Vec::new(),
             published: 0,
@@ -209,6 +217,7 @@ impl PubSub {
     pub(crate) fn has_work(&self) -> bool {
         self.delivery.is_some()
             || self.broadcast.has_work()
+            || self.has_script_query()
             || self.outbox.may_send(&self.broadcast)
     }
 
@@ -272,6 +281,7 @@ impl PubSub {
     fn reply_of(&mut self, waiter: Waiter, answers: &[Vec<u8>]) -> Option<(Token, Reply)> {
         let (token, position, merge) = match waiter {
             Waiter::Nobody | Waiter::Scripts(_) | Waiter::SentinelPorts => return None,
+            Waiter::Script(..) => unreachable!("its answers go to the engine"),
             Waiter::Reply(token, reply) => return Some((token, reply)),
             Waiter::Command(token, merge) => (token, None, merge),
             Waiter::Part(token, at, merge) => (token, Some(at), merge),

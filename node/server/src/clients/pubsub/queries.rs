@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use coracle_engine::Reply;
-use coracle_engine::command::{self, Spec};
+use coracle_engine::command::{self, CommandId, Spec};
 
 use crate::admin;
 use crate::broadcast::{Kind, push_string, strings};
@@ -35,6 +35,9 @@ const MATCH_STEPS_MAX: u32 = 10_000_000;
 /// The answer of a core that exceeds either. No list of strings is so short.
 const TOO_MUCH: &[u8] = &[0];
 
+/// Asks for the subscribers of a channel, with those of patterns. From feature level 6 on.
+const RECEIVERS: &str = "pubsub|receivers";
+
 const HELP: &[&str] = &[
     "PUBSUB <subcommand> [<arg> ...]. All subcommands cover the whole cluster:",
     "CHANNELS [<pattern>]",
@@ -56,6 +59,8 @@ const HELP: &[&str] = &[
 pub(super) enum Merge {
     /// The number of a message's receivers.
     Sum,
+    /// The same for a message that is not sent yet.
+    Receivers,
     /// The subscribers of each of these channels.
     Counts(Vec<Vec<u8>>),
     /// The distinct names.
@@ -81,7 +86,9 @@ impl Merge {
         let all = answers.iter().flat_map(|answer| strings(answer));
         let number = |string: &[u8]| string.try_into().map_or(0, i64::from_le_bytes);
         match self {
-            Self::Sum => Reply::Integer(all.map(number).fold(0, i64::saturating_add)),
+            Self::Sum | Self::Receivers => {
+                Reply::Integer(all.map(number).fold(0, i64::saturating_add))
+            }
             Self::Counts(names) => {
                 let mut sums = vec![0_i64; names.len()];
                 for answer in answers {
@@ -122,8 +129,17 @@ pub(super) fn request(spec: &Spec, args: &[&[u8]]) -> Result<Request, Reply> {
     Ok(Request::new(sub.name, &args[2..], merge))
 }
 
+/// The query for the number that a `PUBLISH` or `SPUBLISH` to a channel would return.
+pub(super) fn receivers(spec: &Spec, channel: &[u8]) -> Request {
+    let name = if spec.id == CommandId::Publish { RECEIVERS } else { "pubsub|shardnumsub" };
+    Request::new(name, &[channel], Merge::Receivers)
+}
+
 /// This core's answer to a subcommand of `PUBSUB`. Adds the steps of matching to `steps`.
 pub(super) fn answer(name: &[u8], args: &[&[u8]], index: &Index, steps: &mut usize) -> Vec<u8> {
+    if name == RECEIVERS.as_bytes() {
+        return count_receivers(args.first().copied().unwrap_or_default(), index, steps);
+    }
     let names = index.of(match name {
         b"pubsub|numpat" => Space::Patterns,
         b"pubsub|shardchannels" | b"pubsub|shardnumsub" => Space::ShardChannels,
@@ -141,6 +157,17 @@ pub(super) fn answer(name: &[u8], args: &[&[u8]], index: &Index, steps: &mut usi
     });
     *steps += (MATCH_STEPS_MAX - fuel) as usize;
     is_complete.map_or_else(|| TOO_MUCH.to_vec(), |()| answer_of(found.into_iter()))
+}
+
+fn count_receivers(channel: &[u8], index: &Index, steps: &mut usize) -> Vec<u8> {
+    let direct = index.of(Space::Channels).get(channel).map_or(0, BTreeSet::len);
+    let mut fuel = MATCH_STEPS_MAX;
+    let count = index.of(Space::Patterns).iter().try_fold(direct, |count, (pattern, slots)| {
+        let matches = command::matches_pattern(pattern, channel, &mut fuel)?;
+        Some(count + usize::from(matches) * slots.len())
+    });
+    *steps += (MATCH_STEPS_MAX - fuel) as usize;
+    count.map_or_else(|| TOO_MUCH.to_vec(), |it| answer_of([(it as u64).to_le_bytes()].iter()))
 }
 
 /// Encodes an answer.

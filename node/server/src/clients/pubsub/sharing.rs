@@ -13,7 +13,7 @@ use coracle_script::Sha;
 
 use super::fragments::Outgoing;
 use super::queries::answer_of;
-use super::{Lookup, PubSub, Waiter};
+use super::{Lookup, PubSub, Waiter, script_queries};
 use crate::broadcast::{Item, Kind, strings};
 use crate::clients::{Clients, Context};
 use crate::shared::Shared;
@@ -113,6 +113,7 @@ impl Clients {
                     self.touch(index);
                 }
             }
+            Waiter::Script(query, merge) => script_queries::finish(query, merge, answers, context),
             Waiter::SentinelPorts => {
                 for answer in answers {
                     if let &[a, b, c, d, low, high] = &answer[..] {
