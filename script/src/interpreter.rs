@@ -42,7 +42,7 @@ pub enum LogLevel {
 
 /// The callbacks of a script: its only access to anything outside the sandbox.
 pub trait Host {
-    /// A run begins. Unless the script `uses_receiver_counts`, it discards the replies of `PUBLISH`.
+    /// A run begins. Unless the script `uses_receiver_counts`, it discards the reply of `PUBLISH`.
     fn begin(&mut self, _uses_receiver_counts: bool) {}
     /// Executes a command. `args` has at least its name.
     fn call(&mut self, args: &[&[u8]]) -> Reply;

@@ -73,7 +73,8 @@ fn scripts_ask_their_node(cluster: &Cluster) {
         for (body, want) in [
             ("return {redis.call('PUBLISH', 'c1', 'm'), redis.call('SPUBLISH', 'c1', 'm')}", "2 1"),
             (
-                "local n = 0 for i = 2, 120 do n = n + redis.call('PUBLISH', 'c' .. i, '') end return n",
+                "local n = 0
+                 for i = 2, 120 do n = n + redis.call('PUBLISH', 'c' .. i, '') end return n",
                 "8",
             ),
             ("return redis.call('PUBLISH', math.random(), '')", "0"),
@@ -101,11 +102,11 @@ fn listings_see_earlier_writes(client: &mut Client) {
 }
 
 fn a_script_scans_while_it_writes(client: &mut Client) {
-    eval(client, "for i = 1, 3000 do redis.call('SET', 'old:' .. i, i) end");
+    eval(client, "for i = 1, 600 do redis.call('SET', 'old:' .. i, i) end");
     let body = "local function each(pattern, act)
           local cursor, count = '0', 0
           repeat
-            local page = redis.call('SCAN', cursor, 'MATCH', pattern)
+            local page = redis.call('SCAN', cursor, 'MATCH', pattern, 'COUNT', 2)
             for _, key in ipairs(page[2]) do act(key) count = count + 1 end
             cursor = page[1]
           until cursor == '0'
@@ -115,6 +116,6 @@ fn a_script_scans_while_it_writes(client: &mut Client) {
           each('old:*7', function(key) redis.call('SET', 'new:' .. key, 1) end),
           each('*', function(key) redis.call('UNLINK', key) end),
           each('*', error) }";
-    assert_eq!(eval(client, body), "300 3300 0");
+    assert_eq!(eval(client, body), "60 660 0");
     assert_eq!(last(client, "DBSIZE"), "0");
 }

@@ -1,7 +1,7 @@
 //! What scripts ask of the node that drives their core.
 
 use crate::Via;
-use crate::execute::node_calls::NodeCall;
+use crate::execute::passes::NodeCall;
 
 /// A call of a script for the driver, see
 /// [`Workspace::allow_node_queries`](crate::Workspace::allow_node_queries).

@@ -76,7 +76,7 @@ pub use lookup::lookup;
 pub use once::Once;
 pub(crate) use once::already_acknowledged;
 pub use properties::Access;
-pub use queued::{decode_queued, fixed_reply};
+pub use queued::{decode_queued, fixed_error};
 pub use script::{Script, script};
 pub use selection::Selection;
 pub use shape::ReplyShape;

@@ -6,6 +6,7 @@ use crate::command::flags::{ANY_TYPE, ONE_DATABASE, STAYS_SPARSE, TIMED, set, sp
 use crate::command::holds::is_holds_key;
 use crate::command::limits::HYPERLOGLOG_BYTES;
 use crate::command::properties::{Access, Cost, Growth, Old, Properties, Role};
+use crate::command::queued::HELP;
 use crate::command::table::Op;
 use crate::command::two_phase::EXTENDS;
 use crate::planted::{Bug, planted};
@@ -90,6 +91,8 @@ impl<'a> CommandView<'a> {
         let is_new_form =
             self.is_paged() || (self.op == Op::PfAdd && self.flags & STAYS_SPARSE != 0);
         if is_new_form
+            // Earlier versions could not read its lines in the saved reply of a session.
+            || (self.op == Op::FixedReply && self.flags & HELP != 0)
             || matches!(self.op, Op::Stage | Op::FinishPiece | Op::Renew | Op::Rows)
             || matches!(self.op, Op::Delegate | Op::Receipt)
             || matches!(self.op, Op::PopAndHold | Op::RenewHolds | Op::Requeue)

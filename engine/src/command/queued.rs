@@ -6,8 +6,10 @@
 use crate::command::encoding::{CommandView, Header, Op};
 use crate::command::error::CommandError;
 use crate::command::{Command, CommandId, Scope, Selection, Spec, decode_call, wrong_arity};
-use crate::store::{decode_reply, encode_reply};
 use crate::{Reply, SlotId, WallMillis};
+
+/// Flag of [`Op::FixedReply`]: its text is the lines of a help, and no error.
+pub(super) const HELP: u8 = 1;
 
 /// As [`decode_in`](super::decode_in), for a part of a [`transaction`](super::transaction()).
 ///
@@ -39,23 +41,26 @@ pub fn decode_queued(
         Err(error) => {
             // Sessions and redirections go by the first key.
             let key = spec.key_positions(args.len()).next().map(|at| args[at]);
-            let command = encode_fixed(selection, &error.into(), key);
+            let command = match error {
+                CommandError::Help(lines) => encode_fixed(selection, HELP, &lines.join("\n"), key),
+                error => encode_fixed(selection, 0, &error.to_string(), key),
+            };
             selection.check_keys(&command, key.as_slice())?;
             Ok(command)
         }
     }
 }
 
-/// A part of a [`transaction`](super::transaction()) that does nothing, and has this reply.
-pub fn fixed_reply(reply: &Reply) -> Command {
-    encode_fixed(Selection::CLUSTER, reply, None)
+/// A part of a [`transaction`](super::transaction()) that does nothing, and has this error.
+pub fn fixed_error(text: &str) -> Command {
+    encode_fixed(Selection::CLUSTER, 0, text, None)
 }
 
-fn encode_fixed(selection: Selection, reply: &Reply, key: Option<&[u8]>) -> Command {
+fn encode_fixed(selection: Selection, flags: u8, text: &str, key: Option<&[u8]>) -> Command {
     let slot = SlotId::of_key(key.unwrap_or_default());
     let header = selection.apply_to(Header::new(Op::FixedReply, slot, WallMillis(0)));
-    let (reply, keys) = (encode_reply(reply), key.as_slice());
-    header.with_counted_keys(keys.len()).encode(&[&[&reply[..]], keys].concat())
+    let args = [&[text.as_bytes()], key.as_slice()].concat();
+    header.with_flags(flags).with_counted_keys(args.len() - 1).encode(&args)
 }
 
 fn has_wrong_subcommand(spec: &Spec, args: &[&[u8]]) -> bool {
@@ -80,15 +85,15 @@ impl Command {
 impl CommandView<'_> {
     /// Decodes an [`Op::FixedReply`].
     pub(crate) fn fixed_reply(&self) -> Reply {
-        decode_reply(self.arg(0)).unwrap_or_else(|| malformed().into())
+        let text = String::from_utf8_lossy(self.arg(0));
+        match self.flags & HELP {
+            0 => Reply::Error(text.into_owned()),
+            _ => Reply::Array(text.lines().map(|line| Reply::OwnedStatus(line.into())).collect()),
+        }
     }
 
     /// Decodes an [`Op::List`].
     pub(crate) fn listing(&self) -> Result<Self, CommandError> {
-        Self::parse(self.arg(0)).ok_or_else(malformed)
+        Self::parse(self.arg(0)).ok_or_else(|| CommandError::limit("malformed command"))
     }
-}
-
-fn malformed() -> CommandError {
-    CommandError::limit("malformed command")
 }

@@ -12,7 +12,7 @@ impl Command {
     /// level 6, only a command that no entry could hold is not small.
     #[inline]
     pub(crate) fn measure(&mut self, level: FeatureLevel) {
-        if self.op == Op::Version && level >= FeatureLevel::V6 {
+        if self.is_watch() && level >= FeatureLevel::V6 {
             // Only a fetch tells the version of a missing key.
             self.set_coordinated();
         }

@@ -98,9 +98,13 @@ pub(crate) fn mixed_run<'a>(
 }
 
 impl Command {
+    pub(crate) const fn is_watch(&self) -> bool {
+        matches!(self.op, Op::Version)
+    }
+
     /// Whether it is a `WATCH`, or watches an [`absence`]. Only leaders keep track of those.
     pub(crate) fn needs_leaders(&self) -> bool {
-        self.op == Op::Version || (self.op == Op::Exec && self.view().flags & WATCHES_ABSENCE != 0)
+        self.is_watch() || (self.op == Op::Exec && self.view().flags & WATCHES_ABSENCE != 0)
     }
 
     /// Whether it was made by [`mixed_run`].

@@ -17,6 +17,7 @@ mod generic;
 mod keys;
 pub(crate) mod large;
 mod lcs;
+mod listing_calls;
 pub(crate) mod listings;
 pub(crate) mod log_command;
 mod long_string;

@@ -1,21 +1,14 @@
 //! The calls of a script that only its node can answer: `INFO`, `PUBSUB`, and the number of
 //! receivers of a message. Each is asked once in an attempt, between two passes.
 
-use std::collections::BTreeMap;
-
 use crate::command::error::CommandError;
 use crate::command::{CommandId, Spec, VALUE_BYTES_MAX};
-use crate::execute::passes::Question;
+use crate::execute::passes::{NodeCall, Question};
 use crate::execute::workspace::Workspace;
 use crate::{FeatureLevel, Reply};
 
 /// Calls that are asked after one pass.
 const CALLS_MAX: usize = 8192;
-
-/// The name of a command in lower case, and its arguments.
-pub(crate) type NodeCall = Vec<Box<[u8]>>;
-/// What the node has answered to an attempt.
-pub(crate) type NodeAnswers = BTreeMap<NodeCall, Reply>;
 
 impl Workspace {
     /// Lets the running script call `INFO` and `PUBSUB`. With `counts_receivers`, its `PUBLISH`

@@ -17,7 +17,6 @@ use crate::execute::copies::Copies;
 use crate::execute::fetch::Need;
 use crate::execute::listings::{Listing, Scans};
 use crate::execute::lookups::KeyLookups;
-use crate::execute::node_calls::{NodeAnswers, NodeCall};
 use crate::execute::script_calls::Running;
 use crate::execute::work_budget::{Allowance, WorkBudget};
 use crate::execute::workspace::{BYTES_MAX, Known, ScriptRunner, Setting, Workspace, keys_max};
@@ -32,6 +31,11 @@ const FULL_WORK: u64 = 200_000;
 
 /// Passes of one attempt at one command.
 pub(crate) const PASSES_MAX: u32 = 100;
+
+/// A call that the driver answers: its name in lower case, and its arguments.
+pub(crate) type NodeCall = Vec<Box<[u8]>>;
+/// What the node has answered to an attempt.
+pub(crate) type NodeAnswers = BTreeMap<NodeCall, Reply>;
 
 /// A command of a batch.
 #[derive(Clone, Debug)]

@@ -9,7 +9,7 @@ use crate::command::{
     decode_call, is_for_scripts_of_redis, lookup, wrong_arity,
 };
 use crate::execute::listings::Listing;
-use crate::execute::node_calls::NodeAnswers;
+use crate::execute::passes::NodeAnswers;
 use crate::execute::workspace::{KeySource, Workspace};
 use crate::store::stable_hash;
 use crate::{Database, FeatureLevel, Publication, Reply, WallMillis};

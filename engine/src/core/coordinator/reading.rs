@@ -8,7 +8,6 @@ use std::sync::Arc;
 use coracle_raft::GroupId;
 
 use crate::api::job::JobWork;
-use crate::command::encoding::Op;
 use crate::command::tiny_limits::effective;
 use crate::command::two_phase::{
     self, HAS_REPLICA, LOCAL, MAY_PROBE, WATCHES, WITH_LOG_TIME, WITH_ROWS,
@@ -26,8 +25,10 @@ use crate::core::outages;
 use crate::execute::REPLY_BYTES_MAX;
 use crate::execute::fetch::{Need, Probed, ShardState, too_large_to_send, too_long_to_fetch};
 use crate::execute::listings::Listing;
-use crate::execute::node_calls::{NodeAnswers, due_calls};
-use crate::execute::passes::{Evaluation, Member, PASSES_MAX, Question, too_many_passes};
+use crate::execute::node_calls::due_calls;
+use crate::execute::passes::{
+    Evaluation, Member, NodeAnswers, PASSES_MAX, Question, too_many_passes,
+};
 use crate::execute::work_budget::Allowance;
 use crate::execute::workspace::{Known, Setting, Workspace, keys_max, too_many_keys};
 use crate::execute::{plain_sets, probe};
@@ -126,7 +127,7 @@ impl Attempt {
         let until = work.shared.local_until.get(&shard.group);
         let is_local = has_replica && until.is_some_and(|&until| work.ctx.ticks < until);
         let flags = (u8::from(is_timed) * WITH_LOG_TIME)
-            | (u8::from(self.batch[0].task.command.op() == Op::Version) * WATCHES)
+            | (u8::from(self.batch[0].task.command.is_watch()) * WATCHES)
             | (u8::from(with_rows) * WITH_ROWS)
             | (u8::from(has_replica && !is_local) * HAS_REPLICA)
             | (u8::from(is_local) * LOCAL)

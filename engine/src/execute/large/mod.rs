@@ -22,9 +22,9 @@ use crate::command::two_phase::{self, ALLOWS_OOM, WAITS};
 use crate::command::{COMMAND_BYTES_MAX, Command};
 use crate::execute::change::Change;
 use crate::execute::fetch::Need;
-use crate::execute::node_calls::{NodeCall, due_calls};
+use crate::execute::node_calls::due_calls;
 use crate::execute::passes::{
-    Evaluation, Member, PASSES_MAX, Question, too_long_to_save, too_many_passes,
+    Evaluation, Member, NodeCall, PASSES_MAX, Question, too_long_to_save, too_many_passes,
 };
 use crate::execute::work_budget::{Allowance, out_of_memory};
 use crate::execute::workspace::{Known, ScriptRunner, Setting, Workspace};

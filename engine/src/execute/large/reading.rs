@@ -39,7 +39,7 @@ impl Planner {
             for page in shard.chunks(StepLimits::current().piece_items) {
                 let with_rows = page.iter().any(|it| it.1 >= Need::Rows);
                 let flags = (u8::from(may_write) * WITH_LOG_TIME)
-                    | (u8::from(self.brief.member.command.op() == Op::Version) * WATCHES)
+                    | (u8::from(self.brief.member.command.is_watch()) * WATCHES)
                     | (u8::from(with_rows) * (WITH_ROWS | MAY_PROBE))
                     | (u8::from(with_rows && has_replica) * LOCAL);
                 let keys: Vec<_> = page.iter().map(|it| it.2).collect();

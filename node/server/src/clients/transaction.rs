@@ -492,7 +492,7 @@ impl Transaction {
         self.token = Some(token).filter(|_| self.needs_reply());
     }
 
-    /// Keeps the versions for `WATCH` or the reply of a queued command, if `token` has asked for it.
+    /// Keeps the versions for `WATCH` or the reply of a queued command, if `token` asked for it.
     /// Returns the reply for the client.
     pub(crate) fn answered(&mut self, token: Token, reply: Reply) -> Reply {
         if self.token != Some(token) {

@@ -50,8 +50,10 @@ pub(crate) fn decode_queued(caller: Caller, spec: &Spec, args: &[&[u8]]) -> Resu
     }
     match parse(caller, spec, args) {
         Ok(script) => script.command_in(caller.selection, caller.user.0),
-        Err(limit) if args[1].len() > SCRIPT_BYTES_MAX => Err(limit),
-        Err(error) => Ok(command::fixed_reply(&error)),
+        Err(Reply::Error(text)) if args[1].len() <= SCRIPT_BYTES_MAX => {
+            Ok(command::fixed_error(&text))
+        }
+        Err(limit) => Err(limit),
     }
 }
 
