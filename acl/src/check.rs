@@ -49,6 +49,11 @@ impl User {
         }
     }
 
+    /// Whether the user's key rules allow reading a key.
+    pub fn may_read(&self, key: &[u8]) -> bool {
+        self.keys.allow(key, Rights::Read)
+    }
+
     /// Whether the user may publish or subscribe to a channel.
     pub fn has_channel(&self, channel: &[u8]) -> bool {
         self.channels.allow(channel, Rights::Any)

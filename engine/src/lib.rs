@@ -27,7 +27,7 @@
 //!
 //! | module | what it is | must not |
 //! |---|---|---|
-//! | `ids`, `reply`, `cluster_map`, `config`, `event_classes`, `sorted` | plain types | hold state |
+//! | `ids`, `reply`, `cluster_map`, `config`, `sorted`, `events` | plain types | hold state |
 //! | `command` | what clients can send | access a store |
 //! | `values` | values as records of the log | know groups |
 //! | `store` | the index of keys | know consensus |
@@ -50,7 +50,7 @@ pub mod command;
 mod config;
 mod core;
 mod deprecated;
-pub mod event_classes;
+mod events;
 mod execute;
 mod group;
 mod ids;
@@ -90,10 +90,10 @@ pub use coracle_control::FeatureLevel;
 pub use coracle_raft::Drain;
 pub use core::maintenance::defragmentation::Defragmentation;
 pub use core::maintenance::memory::MemoryBudget;
-pub use core::{Core, ReplySize, SpaceGauge};
+pub use core::{Barrier, Core, EventBatch, ReplySize, SpaceGauge};
 #[expect(deprecated, reason = "exported for old programs")]
 pub use deprecated::{ShardId, offline};
-pub use event_classes::EventClasses;
+pub use events::{EventClasses, EventFilter, EventName, EventReader, KeyEvent};
 pub use execute::lookups::KeyLookups;
 pub use execute::workspace::{ScriptRunner, Workspace};
 pub use group::clocks::WallClocks;

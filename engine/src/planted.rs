@@ -450,4 +450,25 @@ coracle_raft::planted_bugs! {
         "Coordinated pushes may use the memory of workers (docs/internals/failover.md).";
     SlowNodeLeads "slow-node-leads"
         "A slow node keeps its leaderships (docs/internals/failover.md).";
+    OnlyLeadersRecord "only-leaders-record"
+        "Followers keep no events for the time when they lead \
+         (docs/internals/key-events.md).";
+    CursorFollowsApplied "cursor-follows-applied"
+        "A cursor passes entries that wait for a value \
+         (docs/internals/key-events.md).";
+    FloorIgnoresSnapshots "floor-ignores-snapshots"
+        "A journal claims to have the events that a snapshot has replaced \
+         (docs/internals/key-events.md).";
+    FloorOffByOne "floor-off-by-one"
+        "A cursor just before the last dropped entry gets no gap \
+         (docs/internals/key-events.md).";
+    NotesAtPrepare "notes-at-prepare"
+        "The events of a transaction are recorded before its decision \
+         (docs/internals/key-events.md).";
+    DeadKeyReplacedSilently "dead-key-replaced-silently"
+        "A transaction overwrites an expired key without the event `expired` \
+         (docs/internals/key-events.md).";
+    NarrowAnswerMovesCursor "narrow-answer-moves-cursor"
+        "A poll for fewer events than are wanted now moves the cursor \
+         (docs/internals/key-events.md).";
 }

@@ -8,6 +8,7 @@ use crate::{BucketId, ClusterMap, CoreAddr, CoreId, NodeInfo, Reply};
 
 pub use crate::command::step::{StepLimits, set_step_limits};
 pub use crate::core::inspect::{Content, Levels, Stored, View};
+pub use crate::events::tap::tap_events;
 pub use crate::store::collection::{TreeLimits, set_tree_limits};
 
 /// Buckets of a group that may go on without a value.

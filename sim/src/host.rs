@@ -30,6 +30,8 @@ pub(crate) const SLEEPER: usize = usize::MAX - 1;
 pub(crate) const PIPELINED: usize = usize::MAX - 2;
 /// The same for the producers and workers of a run with redelivery.
 pub(crate) const WORKER: usize = usize::MAX - 3;
+/// The same for the clients of a run with key events.
+pub(crate) const LISTENER: usize = usize::MAX - 4;
 
 /// Ticks of a core after which it must have answered a command: the time until it gives up finding
 /// a leader, that until it gives up waiting for the leader's answer, and a little more.

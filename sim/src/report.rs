@@ -105,6 +105,10 @@ counters! {
     jobs_repeated,
     /// Held elements that went back to their queues.
     jobs_requeued,
+    /// Key events that feeds have delivered.
+    events_delivered,
+    /// Gaps in those feeds.
+    event_gaps,
     /// Runs in which a slow leader had to give way, and did.
     slow_leaders_replaced,
     /// Runs in which writes had to go on while all disks were slow, and did.

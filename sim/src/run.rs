@@ -77,7 +77,8 @@ pub struct Outcome {
 /// Runs a seed. All events go to `file` as well.
 pub fn run(seed: u64, options: &Options, file: Option<Box<dyn Write>>) -> Outcome {
     let started = Instant::now();
-    let sharded = options.profile.without_failover(seed).without_colocation(seed);
+    let sharded =
+        options.profile.without_events(seed).without_failover(seed).without_colocation(seed);
     let whole = sharded.without_small_steps(seed);
     let profile = whole.without_backups(seed).without_pipelines(seed);
     let plan = Plan::draw(seed, profile, options.seconds);
@@ -86,9 +87,10 @@ pub fn run(seed: u64, options: &Options, file: Option<Box<dyn Write>>) -> Outcom
     let plan = plan.with_collections(profile).with_backups(whole);
     let plan =
         plan.with_pipelines(whole).with_small_steps(sharded).with_colocation(options.profile);
-    let plan = plan.with_failover(options.profile);
+    let plan = plan.with_failover(options.profile).with_events(options.profile);
     let mut world = None;
     plant_named(options.bug);
+    coracle_engine::testing::tap_events(plan.has_events);
     set_tiny_limits(plan.pipelines.is_some_and(|plan| plan.has_tiny_limits));
     let result = panic::catch_unwind(AssertUnwindSafe(|| {
         let trace = Trace::new(plan.all_nodes(), file);
@@ -169,6 +171,7 @@ fn phases(world: &mut World) -> Step {
     world.wake_sleepers()?;
     world.expect_progress_when_slow()?;
     world.drain_jobs()?;
+    world.check_key_events()?;
     world.repeat_everything()?;
     world.read_all_sets()?;
     world.expect_backups()?;

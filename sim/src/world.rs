@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coracle_engine::{ClusterMap, CoreAddr, CoreId, Drain, Input, Outcome, PeerMessage, testing};
-use coracle_raft::{GroupId, NodeId, Role};
+use coracle_raft::{GroupId, NodeId};
 
 use crate::arrival::{Arrival, IoStep};
 use crate::certainty_samples::Certainty;
@@ -11,19 +11,21 @@ use crate::client::Client;
 use crate::event::{Event, Step};
 use crate::failover::jobs::Jobs;
 use crate::history::Op;
-use crate::host::{Host, Node, SLEEPER, Seen, Service};
+use crate::host::{Host, Node, SLEEPER, Service};
 use crate::invariants::{DIGESTS, Invariants};
+use crate::key_events::listener::Listener;
+use crate::key_events::record::Record;
 use crate::keyspace_ops::KeyspaceOp;
 use crate::locks::{self, Locks};
 use crate::network::Network;
 use crate::orders::{OPERATOR, Operators};
-use crate::plan::{Fault, MS, Plan, SECOND};
+use crate::plan::{Fault, Plan, SECOND};
 use crate::queue::{Micros, Queue};
 use crate::quorum_uptime::QuorumUptime;
 use crate::report::{Activity, Counters, Failure};
 use crate::rng::Rng;
 use crate::session::Sessions;
-use crate::trace::{Trace, members, role_event};
+use crate::trace::Trace;
 use crate::transactions::pipelines::client::Pipelines;
 use crate::transactions::short_scripts::CoreInterpreter;
 use crate::transactions::{Transactions, scripts};
@@ -50,6 +52,9 @@ pub(crate) struct World {
     pub(crate) transactions: Transactions,
     pub(crate) pipelines: Pipelines,
     pub(crate) jobs: Jobs,
+    /// By host.
+    pub(crate) listeners: BTreeMap<usize, Listener>,
+    pub(crate) key_events: Record,
     /// What every operation of every disk takes at least.
     pub(crate) least_disk_latency: Micros,
     pub(crate) operators: Operators,
@@ -129,6 +134,8 @@ impl World {
             transactions: Transactions::default(),
             pipelines: Pipelines::default(),
             jobs: Jobs::default(),
+            listeners: BTreeMap::new(),
+            key_events: Record::default(),
             least_disk_latency: 0,
             history: Vec::new(),
             keyspace_ops: Vec::new(),
@@ -362,6 +369,7 @@ impl World {
                 self.keep_sleepers(host);
                 self.tick_pipelines(host)?;
                 self.tick_workers(host)?;
+                self.tick_listener(host);
                 if let Some(late) = self.hosts[host].tick() {
                     let text = format!("{} never answers {late:?}", self.hosts[host].addr);
                     return Err(self.failure("answers", text));
@@ -436,6 +444,7 @@ impl World {
         let mode = if storage.may_seal(core, self.now) { Drain::All } else { Drain::Urgent };
         let mut effects = std::mem::take(&mut state.effects);
         let mut scripts = CoreInterpreter::new(&self.plan, host, self.now, &mut self.rng);
+        core.set_notifications(self.plan.has_events);
         core.drain_with(mode, storage, scripts.as_mut().map(|it| it as _), &mut effects);
         // It may take long until anybody misses them.
         if let (Some(from), Some(oldest)) = (effects.values_from, core.oldest_arriving()) {
@@ -466,6 +475,7 @@ impl World {
         self.send(host, effects.sends.drain(..));
         self.pipeline_replies(host, &effects)?;
         self.worker_replies(host, &effects);
+        self.listen(host, &effects)?;
         // The reply tells a client as much as the end of its connection would, or more.
         let disconnects = std::mem::take(&mut effects.disconnects);
         for (token, reply) in effects.replies.drain(..) {
@@ -502,46 +512,6 @@ impl World {
         self.hear(host)?;
         self.hosts[host].effects = effects;
         Ok(())
-    }
-
-    /// Records what a turn has changed, and aims faults at the steps of moves.
-    fn record(&mut self, host: usize) {
-        let node = self.node_of(host);
-        let Host { addr, core: Some(core), seen, .. } = &mut self.hosts[host] else { return };
-        if core.rafts().map(Seen::of).eq(seen.iter().copied()) {
-            return;
-        }
-        let mut is_step = false;
-        for gone in seen.iter().filter(|last| core.raft(last.group).is_none()) {
-            self.trace.replica(self.now, *addr, gone.group, "Deleted", (gone.term, 0));
-            self.counters.replicas_deleted += 1;
-            is_step = true;
-        }
-        for (group, raft) in core.rafts() {
-            let (now, end) = (Seen::of((group, raft)), raft.last_index().get());
-            let Some(last) = seen.iter().find(|last| last.group == group) else {
-                self.trace.replica(self.now, *addr, group, "Created", (now.term, end));
-                is_step |= now.term.get() > 0;
-                continue;
-            };
-            if (now.role, now.term) != (last.role, last.term) {
-                self.trace.replica(self.now, *addr, group, role_event(now.role), (now.term, end));
-            }
-            if now.commit != last.commit {
-                self.trace.replica(self.now, *addr, group, "Commit", (now.term, now.commit.get()));
-            }
-            if now.role == Role::Leader && now.membership > last.membership.max(raft.base().index) {
-                let detail = format!("{group} {}: {}", now.membership, members(raft.membership()));
-                self.trace.node(self.now, *addr, "ChangeConf", detail);
-                is_step = true;
-            }
-        }
-        seen.clear();
-        seen.extend(core.rafts().map(Seen::of));
-        let share = self.plan.changes.as_ref().map_or(0.0, |changes| changes.aimed_faults);
-        if is_step && self.operators.rng.chance(share) {
-            self.queue.push(self.now + self.operators.rng.wait(3 * MS), Event::AimedFault(node));
-        }
     }
 
     /// Checks the invariants on what a turn has changed.

@@ -26,6 +26,7 @@ mod failpoints;
 mod faults;
 mod full_disk;
 mod history;
+mod key_events;
 mod keyless;
 mod keyspace;
 mod kubernetes;

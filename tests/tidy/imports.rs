@@ -33,7 +33,7 @@ const ENGINE: &[&str] = &[
     "sorted",
     "ids",
     "reply",
-    "event_classes",
+    "events",
     "cluster_map",
     "command",
     "config",

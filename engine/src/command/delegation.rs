@@ -38,7 +38,7 @@ impl<'a> Delegation<'a> {
             let bytes = args.next()?;
             let command = Command::parse(Payload::new(bytes, crc32c::crc32c(bytes)))?;
             let is_of_client = |step: CommandView<'_>| {
-                step.op.is_part() && !matches!(step.op, Op::Splice | Op::Receipt)
+                step.op.is_part() && !matches!(step.op, Op::Splice | Op::Receipt | Op::Note)
             };
             let is_plain = !command.has_tag() && !command.view().has_forward_tag();
             let is_sound = (command.op().is_part() || command.is_transaction())

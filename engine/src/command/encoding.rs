@@ -18,7 +18,6 @@ use crate::command::flags::{ANY_TYPE, STAYS_SPARSE, TAGGED, TIMED};
 use crate::command::forward_tag::{FORWARD_TAG_BYTES, HAS_FORWARD_TAG};
 use crate::command::limits::STRING_BYTES_MAX;
 use crate::command::signature::{Arg, Signature};
-use crate::command::step::Size;
 pub(crate) use crate::command::table::Op;
 use crate::command::tag::{SessionTag, TAG_BYTES};
 use crate::command::transaction_id::{TransactionId, decode_slots};
@@ -161,7 +160,7 @@ impl Command {
         let bytes = Arc::make_mut(&mut shared);
         fill(bytes);
         let checksum = crc32c::crc32c(bytes);
-        Self { payload: Payload::new(shared, checksum), slot, op, timeout: None, size: Size::Small }
+        Self::of_checked(Payload::new(shared, checksum), op, slot)
     }
 
     /// Sets [`ANY_TYPE`] in a `DUMP`, or in those of a transaction.

@@ -23,7 +23,7 @@ pub(crate) mod set {
     pub(crate) const KEEP_TTL: u8 = 8;
     /// Reply with 1 or 0 (`SETNX`).
     pub(crate) const COUNT: u8 = 16;
-    /// Reply with `BUSYKEY` if the key exists (`RESTORE`).
+    /// It is a `RESTORE`. With [`NX`], reply with `BUSYKEY` if the key exists.
     pub(crate) const BUSY: u8 = 32;
 }
 

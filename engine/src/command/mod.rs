@@ -19,6 +19,7 @@ pub(crate) mod double;
 pub(crate) mod elements;
 pub(crate) mod encoding;
 pub(crate) mod error;
+pub(crate) mod events;
 pub(crate) mod field;
 pub(crate) mod flags;
 pub(crate) mod forward_tag;
@@ -46,6 +47,7 @@ pub(crate) mod stream_id;
 pub(crate) mod table;
 mod tag;
 pub(crate) mod tiny_limits;
+mod tracking;
 mod transaction;
 pub(crate) mod transaction_id;
 pub(crate) mod two_phase;
@@ -104,15 +106,31 @@ pub struct Command {
     op: Op,
     /// Of a blocking command. It is no part of the encoding.
     timeout: Option<blocking::Timeout>,
-    /// Nor is this.
+    /// Nor are the following.
     size: Size,
+    /// See [`Command::set_writer`].
+    writer: u64,
+    /// See [`Command::report_script_reads`].
+    reports_reads: bool,
 }
 
 impl Command {
     /// Checks the encoding of a command that comes from a log or from another node.
     pub fn parse(payload: Payload) -> Option<Self> {
         let CommandView { slot, op, .. } = CommandView::parse(payload.bytes())?;
-        Some(Self { payload, slot, op, timeout: None, size: Size::Small })
+        Some(Self::of_checked(payload, op, slot))
+    }
+
+    const fn of_checked(payload: Payload, op: Op, slot: SlotId) -> Self {
+        Self {
+            payload,
+            slot,
+            op,
+            timeout: None,
+            size: Size::Small,
+            writer: 0,
+            reports_reads: false,
+        }
     }
 
     /// Slot of its first key.
@@ -180,7 +198,7 @@ impl Command {
     pub(crate) fn parts(&self) -> impl Iterator<Item = Self> {
         self.view().parts().map(|part| {
             let payload = Payload::new(part.bytes(), crc32c::crc32c(part.bytes()));
-            Self { payload, slot: part.slot, op: part.op, timeout: None, size: Size::Small }
+            Self::of_checked(payload, part.op, part.slot)
         })
     }
 
@@ -193,7 +211,7 @@ impl Command {
 
     /// Whether it is a script, or a transaction with one.
     #[inline]
-    pub(crate) fn has_script(&self) -> bool {
+    pub fn has_script(&self) -> bool {
         self.op == Op::Script
             || (self.op == Op::Exec && self.view().parts().any(|part| part.op == Op::Script))
     }

@@ -80,7 +80,7 @@ impl<'a> CommandView<'a> {
     pub(crate) const fn old(&self) -> Old {
         match self.op {
             Op::Set if self.flags & set::GET != 0 => Old::Returned,
-            Op::Set if self.flags & !(set::KEEP_TTL | TIMED) != 0 => Old::Metadata,
+            Op::Set if self.flags & !(set::KEEP_TTL | set::BUSY | TIMED) != 0 => Old::Metadata,
             Op::Fetch if self.counted_keys() > 0 => Old::Returned,
             op => op.properties().old,
         }
@@ -94,7 +94,7 @@ impl<'a> CommandView<'a> {
             // Earlier versions could not read its lines in the saved reply of a session.
             || (self.op == Op::FixedReply && self.flags & HELP != 0)
             || matches!(self.op, Op::Stage | Op::FinishPiece | Op::Renew | Op::Rows)
-            || matches!(self.op, Op::Delegate | Op::Receipt)
+            || matches!(self.op, Op::Delegate | Op::Receipt | Op::Note)
             || matches!(self.op, Op::PopAndHold | Op::RenewHolds | Op::Requeue)
             || self.databases().any(Database::is_colocated)
         {

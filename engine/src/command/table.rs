@@ -80,6 +80,13 @@ entries {
     Holders = 62 [Read Keyspace Metadata] (index: Integer);
     /// Waits until keys of a shard have elements, see `poll`. From feature level 4 on.
     Poll = 179 [Read Keyspace Metadata] (want: List);
+    /// Waits for key events of a shard, see `events`. This and the next two are from feature level
+    /// 6 on.
+    Events = 180 [Read Keyspace Metadata] (cursor: Integer, filter: Integer);
+    /// How far the key events of a shard reach.
+    JournalEnd = 181 [Read Keyspace Metadata] ();
+    /// The events of a key, beside its change in a coordinator's entry.
+    Note = 182 [Write Shard Metadata] (key: Key, writer: Integer, names: Bytes);
 
     // From a coordinator to the leader of a shard, see `two_phase`.
     /// Versions and expiries of keys of one shard. The expiry of the header says for how many of
@@ -164,8 +171,13 @@ commands {
             "no-evict" [Admin] (state: Bytes) => "Accepted; connections are never evicted.";
             "no-touch" [] (state: Bytes) => "Accepted; keys have no access times.";
             "reply" [] (mode: Bytes) => "Accepts ON only.";
-            "tracking" [] (state: Bytes) "OFF" => "Accepts OFF only.";
-            "getredir" [] () => "Returns -1: there is no tracking.";
+            "tracking" [] (state: Bytes)
+                "ON | OFF [REDIRECT client-id] [PREFIX prefix [PREFIX prefix ...]] [BCAST] [OPTIN] \
+                 [OPTOUT] [NOLOOP]"
+                => "Turns invalidations for a client-side cache on or off.";
+            "caching" [] (mode: Bytes) => "Says whether the keys of the next command are tracked.";
+            "getredir" [] () => "Returns the id of the connection that gets the invalidations.";
+            "trackinginfo" [] () => "Describes the tracking of the connection.";
             "help" [] () => "Describes the subcommands.";
         };
     Command "command" "2.8.13" V0 Server Slow [Loading Stale AclConnection]

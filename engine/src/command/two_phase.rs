@@ -6,7 +6,8 @@
 //! [`Op::Splice`] edits the version of a collection that its condition names.
 //! The same holds for an [`Op::Stage`], but several pieces may edit one key. From feature level 6
 //! on, [`Op::RenameInSlot`] moves a collection within its bucket; such parts come first.
-//! From feature level 2 on their expiry may be negative: a moment of log time, top bit set.
+//! An [`Op::Note`] has the events of a key, and no effect on a live one.
+//! From feature level 2 on an expiry may be negative: a moment of log time, top bit set.
 
 use crate::command::encoding::{CommandView, Header, Op};
 use crate::command::flags::TIMED;
@@ -38,6 +39,8 @@ pub(crate) const EXTENDS: u8 = 4;
 pub(crate) const ALLOWS_OOM: u8 = 8;
 /// Flag of [`Op::Apply`] and [`Op::Stage`]: some parts are renames.
 pub(crate) const RENAMES: u8 = 16;
+/// Flag of [`Op::Stage`]: its changes have an [`Op::Note`], here or in an earlier piece.
+pub(crate) const NOTED: u8 = 2;
 /// Flag of [`Op::Apply`]: some parts are an [`Op::Receipt`]. They come last, and have no key.
 pub(crate) const RECEIPTS: u8 = 32;
 /// Flag of [`Op::Decide`] and [`Op::Finish`]; without it they abort.

@@ -62,6 +62,8 @@ pub(super) struct Context {
     pub(super) short_of_space_at: Option<u64>,
     /// A command has waited in vain, and some shard has been without a leader ever since.
     pub(super) has_stalled: bool,
+    /// See [`crate::Core::set_notifications`].
+    pub(super) has_notifications: bool,
     pub(super) memory_reports: MemoryReports,
     /// The next batch of the log.
     pub(super) next_batch: BatchSeq,

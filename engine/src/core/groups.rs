@@ -45,6 +45,8 @@ pub(super) struct Groups {
     totals: Totals,
     /// Reads that wait in any group.
     reads_open: usize,
+    /// The memory of all journals.
+    journal_bytes: usize,
     /// By the number of the group.
     activities: Vec<Activity>,
     ticks: u64,
@@ -64,6 +66,7 @@ impl Groups {
             is_for_batch: vec![false; count as usize],
             totals: Totals::default(),
             reads_open: 0,
+            journal_bytes: 0,
             activities: (0..count).map(|_| Activity::Awake { since: 0 }).collect(),
             ticks: 0,
             changes: 0,
@@ -87,6 +90,7 @@ impl Groups {
         self.dirty.retain(|&other| other != id);
         self.recount(id, group.store.totals(), Totals::default());
         self.reads_open -= group.reads_open();
+        self.journal_bytes -= group.journal().bytes();
         group
     }
 
@@ -236,12 +240,14 @@ impl Groups {
             || self.dirty.iter().any(|&id| self[id].needs_turn(mode) || self[id].has_unapplied())
     }
 
-    /// Changes a group where that may change its keys or its open reads.
+    /// Changes a group where that may change its keys, its journal or its open reads.
     pub(super) fn change<R>(&mut self, id: GroupId, change: impl FnOnce(&mut Group) -> R) -> R {
         self.changes += 1;
         let group = self.by_id[id.get() as usize].as_deref_mut().expect("the group is here");
         let (totals, reads) = (group.store.totals(), group.reads_open());
+        self.journal_bytes -= group.journal().bytes();
         let result = change(group);
+        self.journal_bytes += group.journal().bytes();
         let after = group.store.totals();
         self.reads_open = self.reads_open - reads + group.reads_open();
         self.recount(id, totals, after);
@@ -266,6 +272,10 @@ impl Groups {
     /// The controller is the last group of the cluster.
     const fn is_shard(&self, id: GroupId) -> bool {
         id.get() as usize + 1 < self.by_id.len()
+    }
+
+    pub(super) const fn journal_bytes(&self) -> usize {
+        self.journal_bytes
     }
 
     /// Sums over all shards.

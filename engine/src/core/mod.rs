@@ -2,13 +2,14 @@
 //!
 //! [`Context`] has the shared state. A part with state of its own keeps it private, and gets the
 //! context with each call. The folders are `requests` (the path of a command), `reads`, `values`,
-//! `coordinator` (transactions), `blocking`, `cluster`, `maintenance` and `repair`.
+//! `coordinator` (transactions), `blocking`, `events`, `cluster`, `maintenance` and `repair`.
 
 mod blocking;
 mod cluster;
 mod context;
 mod coordinator;
 mod delays;
+mod events;
 mod groups;
 #[cfg(any(test, feature = "testing"))]
 pub(crate) mod inspect;
@@ -27,6 +28,7 @@ mod status;
 mod tick;
 mod values;
 
+pub use self::events::{Barrier, EventBatch};
 pub use self::maintenance::disk_space::SpaceGauge;
 pub use self::requests::reply_size::ReplySize;
 
@@ -50,6 +52,7 @@ use crate::core::cluster::time;
 use crate::core::context::{Context, Memos};
 use crate::core::coordinator::Coordinator;
 use crate::core::delays::Delays;
+use crate::core::events::{Feeds, Source};
 use crate::core::groups::Groups;
 use crate::core::lookahead::Lookahead;
 use crate::core::maintenance::checkpoint::Checkpoints;
@@ -75,6 +78,7 @@ use crate::core::requests::lanes::Pipelines;
 use crate::core::requests::tagged_writes::TaggedWrites;
 use crate::core::values::pending_reads::PendingReads;
 use crate::core::values::value_writer;
+use crate::events::EventList;
 use crate::group::Group;
 use crate::group::clocks::Clocks;
 use crate::group::polls::HeldPolls;
@@ -105,6 +109,8 @@ pub struct Core {
     spanning_reads: SpanningReads,
     coordinator: Coordinator,
     blocking: Blocking,
+    feeds: Feeds,
+    event_source: Source,
     leaderships: Leaderships,
     controller: Controller,
     gossip: [Gossip; Document::ALL.len()],
@@ -132,6 +138,7 @@ struct Scratch {
     /// The newest read context.
     read_context: u64,
     values_wanted: Vec<ValueWait>,
+    events: EventList,
 }
 
 impl Core {
@@ -170,6 +177,7 @@ impl Core {
             space: DiskSpace::Ample,
             short_of_space_at: None,
             has_stalled: false,
+            has_notifications: false,
             memory_reports: MemoryReports::default(),
             next_batch: BatchSeq::new(1),
             persisted_batch: BatchSeq::default(),
@@ -201,6 +209,8 @@ impl Core {
             keyspace: Keyspace::new(seed),
             spanning_reads: SpanningReads::default(),
             blocking: Blocking::default(),
+            feeds: Feeds::default(),
+            event_source: Source::new(),
             leaderships: Leaderships::new(count),
             controller: Controller::default(),
             gossip: Document::ALL.map(Gossip::new),
@@ -223,6 +233,7 @@ impl Core {
                 // life. Room for counting is left below the numbers that consensus uses itself.
                 read_context: seed >> 2,
                 values_wanted: Vec::new(),
+                events: EventList::recording(),
             },
             ctx,
         }
@@ -308,6 +319,7 @@ impl Core {
     ) {
         self.advance_clients();
         self.send_for_waiters();
+        self.send_for_feeds();
         self.begin_batches(scripts);
         self.ctx.drop_flushed();
         if mode == Drain::All {
@@ -374,6 +386,7 @@ impl Core {
     pub fn has_pending(&self, mode: Drain) -> bool {
         self.pipelines.are_ready()
             || self.blocking.has_unsent()
+            || self.feeds.are_due()
             || self.ctx.has_effects()
             || self.coordinator.has_pending()
             || !self.checkpoints.work.is_empty()
@@ -482,7 +495,7 @@ impl Core {
             ticks,
             ..
         } = &mut self.ctx;
-        let Scratch { ready, read_context, values_wanted, .. } = &mut self.scratch;
+        let Scratch { ready, read_context, values_wanted, events, .. } = &mut self.scratch;
         let mut turn = Turn {
             mode,
             log: batch,
@@ -496,6 +509,7 @@ impl Core {
             polls,
             cache,
             values_wanted,
+            events,
             state,
             drops,
             pace: &mut self.pace,
@@ -507,6 +521,7 @@ impl Core {
         if !values_wanted.is_empty() {
             self.ctx.reads.want_all(id, values_wanted);
         }
+        self.event_source.after_turn(&mut self.ctx, id);
         if self.ctx.groups[id].has_commands_to_release() {
             self.release_held(id);
         }

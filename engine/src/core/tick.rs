@@ -68,6 +68,8 @@ impl Core {
             self.advance_keyspace(step);
         }
         self.tick_blocking();
+        self.event_source.tick(&mut self.ctx);
+        self.feeds.tick();
         self.expire_forwards();
         self.tick_spanning_reads();
         self.tick_coordinator();

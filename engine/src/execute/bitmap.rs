@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::slice;
 
-use crate::Reply;
 use crate::command::field::{Action, Field, Fields, Overflow};
 use crate::command::flags::{SINGLE, combine, search};
 use crate::execute::keys::Keys;
@@ -14,6 +13,7 @@ use crate::execute::operands::KeyList;
 use crate::execute::stop::{CommandResult, Stop};
 use crate::execute::value::{Bytes, StringValue};
 use crate::execute::values::unknown_here;
+use crate::{EventName, Reply};
 
 /// Bytes that the widest field can touch.
 const WINDOW_BYTES: usize = 9;
@@ -45,12 +45,23 @@ pub(super) fn write_fields(
     if end == 0 {
         return read_fields(keys, key, fields, flags);
     }
-    let len = keys.string(key)?.map_or(0, StringValue::len).max(end);
-    if long_string::is_long(len) {
-        return write_long(keys, key, len, fields, flags);
+    let old_len = keys.string(key)?.map_or(0, StringValue::len);
+    let (len, mut has_changed) = (old_len.max(end), false);
+    let mut step = |value: &mut [u8], field: &Field| {
+        let (old, reply) = (load(value, field), step(value, field));
+        let has_written = field.action != Action::Get && reply != Reply::Null;
+        has_changed |= has_written && (len > old_len || load(value, field) != old);
+        reply
+    };
+    let reply = if long_string::is_long(len) {
+        Some(write_long(keys, key, len, fields, flags, step)?)
+    } else {
+        keys.edit_string(key, len, |value| reply(flags, fields.map(|field| step(value, &field))))
+    };
+    if has_changed || reply.is_none() {
+        keys.notify(EventName::SetBit, key);
     }
-    let edit = |value: &mut [u8]| reply(flags, fields.map(|field| step(value, &field)));
-    Ok(keys.edit_string(key, len, edit).unwrap_or_else(unknown_here))
+    Ok(reply.unwrap_or_else(unknown_here))
 }
 
 /// Collects the bytes that the fields change, so that each row is written once.
@@ -60,6 +71,7 @@ fn write_long(
     len: usize,
     fields: Fields<'_>,
     flags: u8,
+    mut step: impl FnMut(&mut [u8], &Field) -> Reply,
 ) -> CommandResult {
     long_string::check_len(keys, len)?;
     keys.budget().change(fields.clone().count())?;
@@ -226,12 +238,12 @@ pub(super) fn combine(
         keys.budget().allocate(len)?;
         let result = combined(flags, &sources, len);
         long_string::set(keys, destination, &result, 0)?;
-    } else {
+    } else if len > 0 {
         let result = combined(flags, &sources, len);
+        keys.put_string(destination, result);
+        keys.silently(|keys| keys.set_expiry(destination, Some(0)));
+    } else {
         keys.remove(destination);
-        if len > 0 {
-            keys.put_string(destination, result);
-        }
     }
     Ok(Reply::count(len))
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::SlotId;
 use crate::command::Command;
-use crate::command::encoding::Header;
+use crate::command::encoding::{Header, Op};
 use crate::command::flags::splice;
 use crate::store::Collection;
 use crate::store::collection::edit_from_nothing;
@@ -15,7 +15,7 @@ use crate::store::collection::edit_from_nothing;
 pub(crate) enum Change {
     /// Any but the next.
     Command(Command),
-    /// An [`Op::Splice`](crate::command::encoding::Op::Splice), which may be cut into several.
+    /// An [`Op::Splice`], which may be cut into several.
     Splice(Header, Box<[u8]>, Rows),
 }
 
@@ -31,6 +31,11 @@ impl Change {
     /// Whether it gives a collection another key.
     pub(crate) fn renames(&self) -> bool {
         matches!(self, Self::Command(command) if command.view().renames())
+    }
+
+    /// Whether it only has the events of a key.
+    pub(super) fn is_note(&self) -> bool {
+        matches!(self, Self::Command(command) if command.op() == Op::Note)
     }
 
     /// Its bytes in the log, about.

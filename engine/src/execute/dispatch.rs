@@ -49,9 +49,9 @@ pub(super) fn apply(
     command: &LogCommand<'_>,
     budget: &WorkBudget,
 ) -> Reply {
-    bucket.sweep_some(command.clock);
+    bucket.sweep_some(command.clock, &mut values.events);
     for key in command.view.keys() {
-        bucket.remove_if_expired(key, command.clock);
+        bucket.remove_if_expired(key, command.clock, &mut values.events);
     }
     match command.view.op.properties() {
         Properties { access: Access::Read, .. } => Reply::error("ERR a read stands in the log"),

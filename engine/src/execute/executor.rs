@@ -6,6 +6,7 @@ use coracle_raft::Payload;
 use crate::Reply;
 use crate::command::Access;
 use crate::command::encoding::{CommandView, Op};
+use crate::events::EventList;
 use crate::execute::copies::{Copies, WRITTEN};
 use crate::execute::dispatch;
 use crate::execute::keys::Items;
@@ -23,12 +24,15 @@ pub(super) struct Executor {
     /// Keeps nothing: all values are in memory.
     cache: Cache,
     pub(super) lookups: KeyLookups,
+    /// Those of the last command, if it is a list that records.
+    pub(super) events: EventList,
 }
 
 impl Executor {
     pub(super) fn new(wall: u64) -> Self {
         let cache = Cache::new(0, RandomState::with_seeds(1, 2, 3, 4));
-        Self { clock: clock_at(wall), cache, lookups: KeyLookups::default() }
+        let (lookups, events) = Default::default();
+        Self { clock: clock_at(wall), cache, lookups, events }
     }
 
     /// All keys of the command have copies, with as much as it needs of them.
@@ -38,6 +42,7 @@ impl Executor {
         view: &CommandView<'_>,
         budget: &WorkBudget,
     ) -> Reply {
+        self.events.clear();
         // `PEXPIRETIME` is to say what the shard that had the expiry says.
         let source = (view.op == Op::Ttl).then(|| copies.expiry_source(view.key())).flatten();
         let (items, clock) = (Items::Copies(copies), self.clock);
@@ -56,7 +61,10 @@ impl Executor {
         let (view, payload) = (*view, &Payload::new(view.bytes(), 0));
         let command =
             LogCommand { view, payload, location: None, index: WRITTEN, clock, needs_reply: true };
-        dispatch::write(items, &mut values, &command, budget)
+        values.events = std::mem::take(&mut self.events);
+        let reply = dispatch::write(items, &mut values, &command, budget);
+        self.events = values.events;
+        reply
     }
 }
 

@@ -121,6 +121,7 @@ pub(crate) struct Probed {
     pub(super) command: Command,
     pub(super) reply: Reply,
     pub(super) edits: Vec<u8>,
+    pub(super) events: Vec<u8>,
     pub(super) exists: bool,
     pub(super) has_grown: bool,
     pub(super) has_met_limit: bool,

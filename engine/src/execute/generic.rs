@@ -6,7 +6,7 @@ use crate::Reply;
 use crate::command::error::CommandError;
 use crate::command::flags::{ANY_TYPE, IF_ABSENT, describe, expire, ttl};
 use crate::execute::collections::restore;
-use crate::execute::keys::Keys;
+use crate::execute::keys::{Keys, Transfer};
 use crate::execute::operands::{Expiry, KeyList};
 use crate::execute::stop::{CommandResult, Stop};
 use crate::execute::value::Entry;
@@ -79,17 +79,19 @@ pub(super) fn ttl(keys: &Keys<'_>, key: &[u8], flags: u8) -> CommandResult {
 
 pub(super) fn rename(keys: &mut Keys<'_>, key: &[u8], new_key: &[u8], flags: u8) -> CommandResult {
     keys.entry(key)?.ok_or(CommandError::NoSuchKey)?;
-    let is_moved = transfer(keys, key, new_key, flags, false)?;
+    let is_moved = transfer(keys, key, new_key, flags, Transfer::Rename)?;
     Ok(if flags & IF_ABSENT != 0 { Reply::Integer(is_moved.into()) } else { Reply::OK })
 }
 
 pub(super) fn copy(keys: &mut Keys<'_>, source: &[u8], target: &[u8], flags: u8) -> CommandResult {
-    let is_copied = keys.entry(source)?.is_some() && transfer(keys, source, target, flags, true)?;
+    let is_copied =
+        keys.entry(source)?.is_some() && transfer(keys, source, target, flags, Transfer::Copy)?;
     Ok(Reply::Integer(is_copied.into()))
 }
 
 pub(super) fn move_key(keys: &mut Keys<'_>, key: &[u8], target: &[u8]) -> CommandResult {
-    let is_moved = keys.entry(key)?.is_some() && transfer(keys, key, target, IF_ABSENT, false)?;
+    let is_moved =
+        keys.entry(key)?.is_some() && transfer(keys, key, target, IF_ABSENT, Transfer::Move)?;
     Ok(Reply::Integer(is_moved.into()))
 }
 
@@ -99,11 +101,11 @@ fn transfer(
     source: &[u8],
     target: &[u8],
     flags: u8,
-    keeps_source: bool,
+    how: Transfer,
 ) -> Result<bool, Stop> {
     let is_refused = source == target || (flags & IF_ABSENT != 0 && keys.entry(target)?.is_some());
     if !is_refused {
-        keys.transfer(source, target, keeps_source);
+        keys.transfer(source, target, how);
     }
     Ok(!is_refused)
 }

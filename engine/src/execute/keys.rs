@@ -10,9 +10,9 @@ use coracle_raft::{LogIndex, LogLocation, Payload};
 
 use crate::command::encoding::CommandView;
 use crate::command::error::CommandError;
+use crate::events::EventList;
 use crate::execute::copies::Copies;
 use crate::execute::log_command::LogCommand;
-use crate::execute::long_string;
 use crate::execute::lookups::KeyLookups;
 use crate::execute::operands::{Argument, Expiry};
 use crate::execute::partial_reply::PartialReply;
@@ -20,11 +20,12 @@ use crate::execute::stop::{CommandResult, ReadBlocked, Stop, readable};
 use crate::execute::value::{Bytes, Entry, StringValue};
 use crate::execute::values::{Values, unknown_here};
 use crate::execute::work_budget::WorkBudget;
+use crate::execute::{event_names, long_string};
 use crate::store::{
     Bucket, Collection, Editor, Item, Kind, LogClock, Pair, SMALL_VALUE_BYTES, Value, ValueRef,
 };
 use crate::values::located::Located;
-use crate::{Database, Reply};
+use crate::{Database, EventName, Reply};
 
 /// Where the items of the keys are.
 pub(super) enum Items<'a> {
@@ -52,6 +53,15 @@ impl Items<'_> {
     }
 }
 
+/// How a value gets to another key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Transfer {
+    Rename,
+    /// To another database.
+    Move,
+    Copy,
+}
+
 /// The log entry of a write.
 #[derive(Clone, Copy)]
 struct Origin<'a> {
@@ -77,6 +87,9 @@ pub(super) struct Keys<'a> {
     has_read_bytes: Cell<bool>,
     /// The calls of [`Keys::entry`].
     lookups: Cell<KeyLookups>,
+    events: &'a mut EventList,
+    /// The event of a new or edited value. `None` while the handler makes all events itself.
+    event: Option<EventName>,
 }
 
 impl<'a> Keys<'a> {
@@ -88,6 +101,7 @@ impl<'a> Keys<'a> {
         (clock, now): (LogClock, LogClock),
         budget: &'a WorkBudget,
     ) -> Self {
+        let events = &mut values.events;
         let values = Values::new(values.cache, values.raft, values.fetched);
         let (values, has_read_bytes) = (RefCell::new(values), Cell::new(false));
         let (origin, needs_reply, lookups) = (None, true, Cell::default());
@@ -102,6 +116,8 @@ impl<'a> Keys<'a> {
             needs_reply,
             has_read_bytes,
             lookups,
+            events,
+            event: None,
         }
     }
 
@@ -115,7 +131,8 @@ impl<'a> Keys<'a> {
     ) -> Self {
         let LogCommand { ref view, payload, location, index, clock, needs_reply } = *command;
         let origin = Some(Origin { payload, location, index });
-        Self { origin, needs_reply, ..Self::for_read(items, values, view, (clock, clock), budget) }
+        let keys = Self::for_read(items, values, view, (clock, clock), budget);
+        Self { origin, needs_reply, event: Some(event_names::of(view)), ..keys }
     }
 
     /// The time of the command.
@@ -271,7 +288,29 @@ impl<'a> Keys<'a> {
 
 /// Writes. Their effect depends on the log alone: where a replica has the bytes of a value decides
 /// when a command is applied, never what it does.
+///
+/// Each change makes an event, so no handler can forget to invalidate a cache.
 impl<'a> Keys<'a> {
+    /// Makes an event that no change implies.
+    #[inline]
+    pub(super) fn notify(&mut self, name: EventName, key: &[u8]) {
+        self.events.push(name, key);
+    }
+
+    /// Chooses the event of the following changes of values.
+    pub(super) const fn with_event(&mut self, name: EventName) -> &mut Self {
+        self.event = Some(name);
+        self
+    }
+
+    /// Makes changes that cause no notification.
+    pub(super) fn silently<R>(&mut self, change: impl FnOnce(&mut Self) -> R) -> R {
+        let event = self.event.take();
+        let result = change(self);
+        self.event = event;
+        result
+    }
+
     /// Makes an argument the value of a key, whatever the key held. Unless it is small, it stays in
     /// the log. Only a coordinator's copies can refuse it.
     #[inline]
@@ -295,7 +334,7 @@ impl<'a> Keys<'a> {
             Pair::of_string(key, bytes)
         };
         let checksum = payload.checksum();
-        let old = self.insert(Item { pair, version: index, expires_at, checksum });
+        let old = self.insert(key, Item { pair, version: index, expires_at, checksum });
         let values = self.values.get_mut();
         match (in_log, old.as_ref().and_then(|old| old.value().located())) {
             (Some(new), Some(old)) => values.cache.replace(old.location, new, payload),
@@ -310,8 +349,10 @@ impl<'a> Keys<'a> {
         let old = self.items.get(key, self.clock);
         let (checksum, expires_at) = old.map_or((0, 0), |old| (old.checksum, old.expires_at));
         let (value, checksum) = (Value::Memory(bytes), fold_checksum(checksum, payload));
-        let old =
-            self.insert(Item { pair: Pair::new(key, value), version: index, expires_at, checksum });
+        let old = self.insert(
+            key,
+            Item { pair: Pair::new(key, value), version: index, expires_at, checksum },
+        );
         self.values.get_mut().forget(old.as_ref());
     }
 
@@ -375,17 +416,24 @@ impl<'a> Keys<'a> {
         kind: Kind,
         edit: impl FnOnce(&mut Editor<'_>) -> Result<R, CommandError>,
     ) -> Result<R, Stop> {
-        self.collection(key, kind)?;
+        let is_new = self.collection(key, kind)?.is_empty();
         let edit = |editor: &mut Editor<'_>| {
             let result = edit(editor);
             debug_assert!(result.is_ok() || !editor.is_changed(), "an error changes nothing");
-            result
+            result.map(|result| (result, editor.is_changed(), editor.is_empty()))
         };
         let version = self.origin().index;
-        Ok(match self.items_mut() {
+        let (result, is_changed, is_emptied) = match self.items_mut() {
             ItemsMut::Bucket(bucket) => bucket.edit(key, (kind, version), edit),
             ItemsMut::Copies(copies) => copies.edit(key, kind, edit),
-        }?)
+        }?;
+        if is_changed {
+            self.note_value(key, is_new);
+            if is_emptied {
+                self.note(EventName::Del, key);
+            }
+        }
+        Ok(result)
     }
 
     /// Puts a collection in place of whatever a key holds, and of its expiry. An empty one removes
@@ -394,7 +442,7 @@ impl<'a> Keys<'a> {
         if collection.is_empty() {
             self.remove(key);
         } else {
-            let old = self.insert(Item::of_collection(key, collection, self.origin().index));
+            let old = self.insert(key, Item::of_collection(key, collection, self.origin().index));
             self.values.get_mut().forget(old.as_ref());
         }
     }
@@ -411,6 +459,7 @@ impl<'a> Keys<'a> {
             ItemsMut::Bucket(bucket) => bucket.update(key, change).unwrap_or_default(),
             ItemsMut::Copies(copies) => copies.update_metadata(key, change),
         }
+        self.note(if expires_at == 0 { EventName::Persist } else { EventName::Expire }, key);
     }
 
     /// Removes a key; whether it existed.
@@ -420,13 +469,17 @@ impl<'a> Keys<'a> {
             ItemsMut::Copies(copies) => copies.remove(key),
         };
         self.values.get_mut().forget(old.as_ref());
+        if old.is_some() {
+            self.note(EventName::Del, key);
+        }
         old.is_some()
     }
 
     /// Gives `destination` the value and the expiry of `source`, which exists. Only for an
     /// operation on a coordinator: in a bucket, a value in the log belongs to one key.
-    pub(super) fn transfer(&mut self, source: &[u8], destination: &[u8], keeps_source: bool) {
-        let version = self.origin().index;
+    pub(super) fn transfer(&mut self, source: &[u8], destination: &[u8], how: Transfer) {
+        let (version, keeps_source) = (self.origin().index, how == Transfer::Copy);
+        self.note_transfer(source, destination, how);
         let ItemsMut::Copies(copies) = self.items_mut() else {
             unreachable!("the row of this command must say `on: Coordinator`")
         };
@@ -441,12 +494,38 @@ impl<'a> Keys<'a> {
     pub(super) fn rename_collection(&mut self, source: &[u8], destination: &[u8]) {
         let version = self.origin().index;
         let ItemsMut::Bucket(bucket) = self.items_mut() else {
-            return self.transfer(source, destination, false);
+            return self.transfer(source, destination, Transfer::Rename);
         };
         let mut item = bucket.take(source).expect("the handler has looked the source up");
         let pair = Pair::new(destination, item.pair.take_value());
         let old = bucket.insert(Item { pair, version, ..item });
         self.values.get_mut().forget(old.as_ref());
+        self.note_transfer(source, destination, Transfer::Rename);
+    }
+
+    /// In Redis the destination is new even if it has replaced a key.
+    fn note_transfer(&mut self, source: &[u8], destination: &[u8], how: Transfer) {
+        let (from, to) = match how {
+            Transfer::Rename => (Some(EventName::RenameFrom), EventName::RenameTo),
+            Transfer::Move => (Some(EventName::MoveFrom), EventName::MoveTo),
+            Transfer::Copy => (None, EventName::CopyTo),
+        };
+        self.note(EventName::New, destination);
+        from.into_iter().for_each(|from| self.note(from, source));
+        self.note(to, destination);
+    }
+
+    #[inline]
+    fn note_value(&mut self, key: &[u8], is_new: bool) {
+        if is_new {
+            self.note(EventName::New, key);
+        }
+        self.notify(self.event.unwrap_or(EventName::Changed), key);
+    }
+
+    #[inline]
+    fn note(&mut self, name: EventName, key: &[u8]) {
+        self.notify(if self.event.is_some() { name } else { EventName::Changed }, key);
     }
 
     fn update_value<R>(
@@ -462,6 +541,7 @@ impl<'a> Keys<'a> {
             item.pair.set_value(value);
             result
         };
+        self.note_value(key, false);
         match self.items_mut() {
             ItemsMut::Bucket(bucket) => bucket.update(key, change)?,
             ItemsMut::Copies(copies) => copies.update(key, change)?,
@@ -469,11 +549,13 @@ impl<'a> Keys<'a> {
     }
 
     #[inline]
-    fn insert(&mut self, item: Item) -> Option<Item> {
-        match self.items_mut() {
+    fn insert(&mut self, key: &[u8], item: Item) -> Option<Item> {
+        let old = match self.items_mut() {
             ItemsMut::Bucket(bucket) => bucket.insert(item),
             ItemsMut::Copies(copies) => copies.insert(item),
-        }
+        };
+        self.note_value(key, old.is_none());
+        old
     }
 
     #[inline]

@@ -11,12 +11,14 @@ use crate::command::encoding::{CommandView, Op};
 use crate::command::step::StepLimits;
 use crate::command::tiny_limits::effective;
 use crate::command::{COMMAND_BYTES_MAX, Command};
+use crate::events::EventList;
 use crate::execute::REPLY_BYTES_MAX;
 use crate::execute::change::Change;
-use crate::execute::copies::Copies;
+use crate::execute::copies::{Copies, KeyMap};
 use crate::execute::fetch::Need;
 use crate::execute::listings::{Listing, Scans};
 use crate::execute::lookups::KeyLookups;
+use crate::execute::notes::Notes;
 use crate::execute::script_calls::Running;
 use crate::execute::work_budget::{Allowance, WorkBudget};
 use crate::execute::workspace::{BYTES_MAX, Known, ScriptRunner, Setting, Workspace, keys_max};
@@ -87,6 +89,10 @@ pub(super) struct Pass {
     pub(super) needs_round: bool,
     /// A watched key has changed.
     is_watch_broken: bool,
+    /// `None` unless somebody needs them.
+    notes: Option<Notes>,
+    /// See [`Evaluation::script_reads`].
+    script_reads: BTreeMap<usize, KeyMap<()>>,
 }
 
 /// The commands of one pass on one remote collection.
@@ -110,7 +116,7 @@ pub(crate) struct Executed {
 pub(crate) struct Evaluation {
     /// For the first commands of the batch, and at least one. The batch ends with them.
     pub(crate) results: Vec<Executed>,
-    /// At most one for each key. The error is the reply to the client.
+    /// At most one for each key, and then their notes. The error is the reply to the client.
     pub(crate) changes: Result<Vec<Change>, Reply>,
     /// Ascending, unless the command is large.
     pub(crate) touched: Vec<Box<[u8]>>,
@@ -134,6 +140,8 @@ pub(crate) struct Evaluation {
     /// It depends on the exact time of a shard that was read on a follower without a round.
     pub(crate) needs_round: bool,
     pub(crate) lookups: KeyLookups,
+    /// The keys that scripts have read, by the positions of the commands that ask for them.
+    pub(crate) script_reads: BTreeMap<usize, KeyMap<()>>,
 }
 
 impl Evaluation {
@@ -158,11 +166,25 @@ impl Evaluation {
             needs_memory: false,
             needs_round: false,
             lookups: KeyLookups::default(),
+            script_reads: BTreeMap::new(),
         }
     }
 }
 
 impl Pass {
+    /// Takes the encoded events of a command.
+    pub(super) fn note(&mut self, events: &[u8]) {
+        self.bytes += self.notes.as_mut().map_or(0, |notes| notes.add(events));
+    }
+
+    /// Takes a command that a script calls.
+    pub(super) fn note_call(&mut self, call: &CommandView<'_>) {
+        if let Some(keys) = self.script_reads.get_mut(&self.position).filter(|_| !call.may_write())
+        {
+            keys.extend(call.keys().map(|key| (key.into(), ())));
+        }
+    }
+
     pub(super) fn has_unanswered_calls(&self) -> bool {
         self.remote.values().any(|calls| calls.unanswered_from.is_some())
     }
@@ -203,8 +225,12 @@ impl Workspace {
             (copies.into_keys(), Ok(Vec::new()))
         } else {
             let Setting { allowance, bucket_count, .. } = self.setting;
-            let (keys, changes) =
+            let (keys, mut changes) =
                 copies.into_changes((allowance != Allowance::Log).then_some(bucket_count));
+            if let Some(notes) = self.pass.notes.take() {
+                let was_missing = |key: &[u8]| self.known.get(key).is_none_or(|it| it.version <= 0);
+                notes.append_to(&mut changes, self.setting.is_blind, was_missing);
+            }
             (keys, self.check_changes(&changes).map(|()| changes))
         };
         let is_exceeded = (has_failed || changes.is_err()) && self.budget.is_exceeded();
@@ -231,6 +257,7 @@ impl Workspace {
             needs_memory,
             needs_round,
             lookups,
+            script_reads: self.pass.script_reads,
         };
         (evaluation, self.known)
     }
@@ -271,6 +298,13 @@ impl Workspace {
         is_late: &mut dyn FnMut() -> bool,
     ) -> (Vec<Executed>, bool) {
         let (mut results, mut reply_bytes, mut work) = (Vec::with_capacity(batch.len()), 0, 0);
+        let has_writer = || batch.iter().any(|it| it.command.writer() != 0);
+        if self.setting.level >= FeatureLevel::V6
+            && (self.setting.has_notifications || has_writer())
+        {
+            self.pass.notes = Some(Notes::default());
+            self.executor.events = EventList::recording();
+        }
         for (position, member) in batch.iter().enumerate() {
             let is_full = self.copies.bytes() + self.pass.bytes + reply_bytes >= FULL_BYTES;
             // A further command is to have most of the keys that a step allows.
@@ -279,6 +313,12 @@ impl Workspace {
                 break;
             }
             self.pass.position = position;
+            if let Some(notes) = &mut self.pass.notes {
+                notes.writer = member.command.writer();
+            }
+            if member.command.reports_reads() {
+                self.pass.script_reads.insert(position, KeyMap::default());
+            }
             let seed = stable_hash(&(position as u64).to_le_bytes(), self.setting.seed);
             self.budget = WorkBudget::of(self.setting.allowance, seed);
             self.script = Running::new(seed, member.listings.clone(), member.answers.clone());

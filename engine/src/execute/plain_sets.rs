@@ -16,6 +16,7 @@ pub(crate) fn evaluate<'a>(batch: impl Iterator<Item = &'a Command>) -> Option<E
         let view = command.view();
         bytes += command.payload().len();
         if !matches!((view.op, view.flags), (Op::Set | Op::MSet, 0))
+            || command.is_tracked()
             || !view.is_blind()
             || bytes > effective(FULL_BYTES)
             || pairs.len() + view.arg_count() / 2 > StepLimits::current().keys / 2

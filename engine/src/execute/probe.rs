@@ -7,12 +7,12 @@
 
 use std::sync::Arc;
 
-use crate::Reply;
 use crate::command::Command;
 use crate::command::encoding::{CommandView, Op};
 use crate::command::properties::Role;
 use crate::command::step::StepLimits;
 use crate::command::tiny_limits::effective;
+use crate::events::EventList;
 use crate::execute::copies::Copies;
 use crate::execute::executor::Executor;
 use crate::execute::fetch::{Found, Probed, too_large};
@@ -21,7 +21,9 @@ use crate::execute::values::Values;
 use crate::execute::work_budget::{Allowance, WorkBudget};
 use crate::execute::{REPLY_BYTES_MAX, version};
 use crate::planted::{Bug, planted};
+use crate::store::collection::{put_row, take_row};
 use crate::store::{Bucket, decode_reply, encode_reply};
+use crate::{EventName, Reply};
 
 /// The key exists after the command.
 const EXISTS: u8 = 1;
@@ -29,6 +31,8 @@ const EXISTS: u8 = 1;
 const GROWN: u8 = 2;
 /// The command has met a limit. Leaders below feature level 6 do not tell that.
 const LIMIT: u8 = 4;
+/// Its events come before the edits, with their length. From feature level 6 on.
+const EVENTS: u8 = 8;
 /// Work after which a probe begins no further command, in elements that are looked at.
 const WORK_MAX: usize = 4_000_000;
 
@@ -59,6 +63,9 @@ pub(super) fn answer(
     copies.add(key, &Found { version: version(item), collection, ..Found::default() });
     let (mut answers, mut bytes) = (Vec::new(), 0);
     let is_step = allowance == Allowance::Step;
+    if is_step {
+        executor.events = EventList::recording();
+    }
     let work_max = if is_step { 2 * StepLimits::current().searched } else { effective(WORK_MAX) };
     for (command, seed) in probe.args().skip(3).zip(0..) {
         let Some(view) = CommandView::parse(command).filter(|view| accepts(view, key)) else {
@@ -74,7 +81,13 @@ pub(super) fn answer(
         let flags = (u8::from(exists) * EXISTS)
             | (u8::from(has_grown) * GROWN)
             | (u8::from(budget.has_met_limit()) * LIMIT);
-        let answer = [Reply::Bulk(reply), Reply::Bulk([&[flags], &edits[..]].concat())];
+        let mut change = vec![flags];
+        if !executor.events.is_empty() {
+            change[0] |= EVENTS;
+            put_row(executor.events.bytes(), &mut change);
+        }
+        change.extend_from_slice(&edits);
+        let answer = [Reply::Bulk(reply), Reply::Bulk(change)];
         bytes += answer.iter().map(Reply::bytes).sum::<usize>();
         if bytes > effective(REPLY_BYTES_MAX) || budget.is_exceeded() {
             return too_large(allowance, too_much());
@@ -105,11 +118,17 @@ impl Probed {
             other => return Err(other),
         };
         let probed = |(command, [reply, change]): (Command, &[Reply; 2])| {
-            let (reply, (flags, edits)) =
+            let (reply, (flags, mut rest)) =
                 (decode_reply(reply.as_bytes()?)?, change.as_bytes()?.split_first()?);
             let (exists, has_grown) = (flags & EXISTS != 0, flags & GROWN != 0);
             let has_met_limit = flags & LIMIT != 0;
-            Some(Self { command, reply, edits: edits.to_vec(), exists, has_grown, has_met_limit })
+            let mut unknown = EventList::recording();
+            if flags & EVENTS == 0 && !rest.is_empty() {
+                unknown.push(EventName::Unknown, command.view().first_key()?);
+            }
+            let events = if flags & EVENTS == 0 { unknown.bytes() } else { take_row(&mut rest)? };
+            let (events, edits) = (events.to_vec(), rest.to_vec());
+            Some(Self { command, reply, edits, events, exists, has_grown, has_met_limit })
         };
         let all: Option<_> = commands.into_iter().zip(answers.as_chunks().0).map(probed).collect();
         all.map(Some).ok_or_else(|| Reply::error("ERR a node of another version answers"))
@@ -117,6 +136,6 @@ impl Probed {
 
     /// Its memory, in bytes.
     pub(crate) fn bytes(&self) -> usize {
-        self.command.payload().len() + self.reply.bytes() + self.edits.len()
+        self.command.payload().len() + self.reply.bytes() + self.edits.len() + self.events.len()
     }
 }

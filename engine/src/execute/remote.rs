@@ -60,6 +60,7 @@ impl Workspace {
             Some(probed) => {
                 calls.commands.push(probed.command.clone());
                 self.copies.replay(key, probed);
+                self.pass.note(&probed.events);
                 let reply = probed.reply.clone();
                 if probed.has_met_limit {
                     return self.budget.note_limit(reply);

@@ -187,6 +187,7 @@ impl Workspace {
             }
             self.read_keys(&view, source);
         }
+        self.pass.note_call(&view);
         Ok(self.execute(&view))
     }
 

@@ -2,18 +2,19 @@
 
 use std::ops::Range;
 
-use crate::Reply;
 use crate::command::decimal::{Decimal, sum_out_of_range};
 use crate::command::encoding::{CommandView, Op};
 use crate::command::error::CommandError;
 use crate::command::flags::{ROUNDS, TIMED, getex, set};
 use crate::command::parse_integer;
+use crate::execute::collections::restore;
 use crate::execute::keys::Keys;
 use crate::execute::operands::{Argument, Expiry, KeyList, Pairs};
 use crate::execute::stop::CommandResult;
 use crate::execute::value::{Entry, StringValue};
 use crate::execute::work_budget::Allowance;
 use crate::execute::{REPLY_BYTES_MAX, long_string};
+use crate::{EventName, Reply};
 
 #[inline]
 pub(super) fn get(keys: &Keys<'_>, key: &[u8]) -> CommandResult {
@@ -67,13 +68,31 @@ pub(super) fn set(
         () if is_refused => Reply::Null,
         () => Reply::OK,
     };
-    if !is_refused {
-        match if expiry.unix_ms == 0 { Some(kept) } else { keys.deadline(expiry) } {
-            Some(expires_at) => keys.set_string(key, value, expires_at)?,
-            None => drop(keys.remove(key)),
+    match if expiry.unix_ms == 0 { Some(kept) } else { keys.deadline(expiry) } {
+        _ if is_refused => {}
+        deadline if has(set::BUSY) => restore::restoring(keys, key, |keys| {
+            match deadline {
+                Some(expires_at) => keys.set_string(key, value, expires_at)?,
+                None => drop(keys.remove(key)),
+            }
+            Ok(())
+        })?,
+        Some(expires_at) => {
+            keys.set_string(key, value, expires_at)?;
+            if expiry.unix_ms != 0 {
+                keys.notify(EventName::Expire, key);
+            }
         }
+        None => set_expired(keys, key),
     }
     Ok(reply)
+}
+
+/// Redis stores a key whose time has passed, and then lets it expire.
+fn set_expired(keys: &mut Keys<'_>, key: &[u8]) {
+    use EventName::{Expire, Expired, New, Set};
+    let existed = keys.silently(|keys| keys.remove(key));
+    [New, Set, Expire, Expired][existed.into()..].iter().for_each(|&name| keys.notify(name, key));
 }
 
 pub(super) fn mset(keys: &mut Keys<'_>, mut pairs: Pairs<'_>) -> CommandResult {
@@ -112,8 +131,10 @@ pub(super) fn get_ex(keys: &mut Keys<'_>, key: &[u8], flags: u8, expiry: Expiry)
     let reply = keys.reply(keys.string(key)?)?;
     if flags & getex::KEEP == 0 {
         let deadline = if flags & getex::PERSIST != 0 { Some(0) } else { keys.deadline(expiry) };
-        if keys.entry(key)?.is_some_and(|old| Some(old.expires_at()) != deadline) {
-            keys.set_expiry(key, deadline);
+        match keys.entry(key)?.map(Entry::expires_at) {
+            Some(old) if Some(old) != deadline => keys.set_expiry(key, deadline),
+            Some(1..) => keys.notify(EventName::Expire, key),
+            _ => {}
         }
     }
     Ok(reply)

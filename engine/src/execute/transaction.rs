@@ -48,8 +48,9 @@ pub(super) fn execute(
              executed; use fewer keys at once"
         )));
     };
-    let (lookups, work) = (&mut values.lookups, &mut values.work);
+    let (lookups, work, events) = (&mut values.lookups, &mut values.work, &mut values.events);
     let mut values = Values::new(values.cache, values.raft, &old);
+    values.events = std::mem::take(events);
     // Only a replica that needs the reply executes the reads, so they share nothing with writes.
     let (reads, writes) = (WorkBudget::new(!command.seed()), WorkBudget::new(command.seed()));
     let (mut results, mut bytes, mut taken_bytes) = (Vec::new(), 0, 0);
@@ -72,6 +73,7 @@ pub(super) fn execute(
         }
     }
     *lookups += values.lookups;
+    *events = values.events;
     *work += reads.work() + writes.work();
     Ok(fit(results, taken_bytes, kinds))
 }

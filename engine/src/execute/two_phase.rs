@@ -5,16 +5,17 @@
 
 use coracle_raft::{LogIndex, Payload};
 
-use crate::Reply;
 use crate::command::Command;
 use crate::command::encoding::{CommandView, Op};
 use crate::command::flags::{set, splice};
 use crate::command::transaction_id::{TransactionId, decode_slots};
-use crate::command::two_phase::{AGAIN, COMMIT, EXTENDS, UNACKNOWLEDGED, Verdict};
+use crate::command::two_phase::{AGAIN, COMMIT, EXTENDS, NOTED, UNACKNOWLEDGED, Verdict};
 use crate::execute::log_command::LogCommand;
+use crate::execute::notes;
 use crate::execute::values::Values;
 use crate::planted::{Bug, planted};
 use crate::store::{Attempt, Bucket, Item, Kind, LogClock, Pair, REPLY_BYTES, decode_reply};
+use crate::{EventName, Reply};
 
 /// Locking or changing a key takes about as long as looking at so many elements.
 const KEY_WORK: u64 = 16;
@@ -86,6 +87,9 @@ impl Entry<'_, '_> {
                     && !table.prepared().contains_key(&txn_id)
             }
         };
+        if has_early_notes(&view) {
+            self.apply_notes(&view);
+        }
         if !is_late {
             let command = Command::parse(payload.clone()).expect("it was checked");
             self.bucket.change_tables(|tables| tables.transactions.prepare(txn_id, index, command));
@@ -189,7 +193,17 @@ impl Entry<'_, '_> {
 
     fn change(&mut self, transaction: &CommandView<'_>) {
         self.change_keys(transaction);
-        self.bucket.sweep_some(self.command.clock);
+        self.bucket.sweep_some(self.command.clock, &mut self.values.events);
+    }
+
+    /// Records the events of a transaction. Returns whether its coordinator has logged them.
+    fn apply_notes(&mut self, transaction: &CommandView<'_>) -> bool {
+        let mut is_noted = transaction.op == Op::Stage && transaction.flags & NOTED != 0;
+        for note in transaction.parts().filter(|part| part.op == Op::Note) {
+            notes::apply(&note, self.bucket, self.command.clock, &mut self.values.events);
+            is_noted = true;
+        }
+        is_noted
     }
 
     /// Makes the changes among the parts of a transaction. Its keys count as alive, although their
@@ -201,6 +215,7 @@ impl Entry<'_, '_> {
             matches!(part.op, Op::Set | Op::Splice | Op::Del | Op::Expire | Op::Persist)
                 || part.renames()
         };
+        let is_noted = has_early_notes(transaction) || self.apply_notes(transaction);
         // All at once: the new key of one rename may be the old key of another.
         let renames = transaction.renames().then(|| transaction.parts().filter(|it| it.renames()));
         let renamed = renames.into_iter().flatten().map(|part| self.bucket.take(part.key()));
@@ -219,6 +234,11 @@ impl Entry<'_, '_> {
                 }
                 None => clock.expiry_at(part.expires_at()),
             };
+            if !is_noted {
+                part.keys().for_each(|key| self.values.events.push(EventName::Unknown, key));
+            } else if expiry.is_none() {
+                self.values.events.push(EventName::Expired, key);
+            }
             let old = match (part.op, expiry) {
                 (Op::Del, _) | (_, None) if self.bucket.get(key, clock).is_none() => {
                     self.bucket.note_transient(key, version);
@@ -265,4 +285,8 @@ impl Entry<'_, '_> {
         }
         old
     }
+}
+
+fn has_early_notes(entry: &CommandView<'_>) -> bool {
+    entry.op == Op::Prepare && planted(Bug::NotesAtPrepare)
 }

@@ -3,6 +3,7 @@
 use coracle_raft::Raft;
 
 use crate::command::encoding::{Op, op_of};
+use crate::events::EventList;
 use crate::execute::lookups::KeyLookups;
 use crate::store::{Item, ValueRef};
 use crate::values::cache::Cache;
@@ -23,12 +24,15 @@ pub(crate) struct Values<'a> {
     pub(crate) lookups: KeyLookups,
     /// The work of the commands on collections, by which the caller ends its turn.
     pub(crate) work: u64,
+    /// What the writes have done to keys. A caller that wants it puts in a list that records.
+    pub(crate) events: EventList,
 }
 
 impl<'a> Values<'a> {
     #[inline]
     pub(crate) fn new(cache: &'a mut Cache, raft: Option<&'a Raft>, fetched: &'a Fetched) -> Self {
-        Self { cache, raft, fetched, lookups: KeyLookups::default(), work: 0 }
+        let (lookups, events) = Default::default();
+        Self { cache, raft, fetched, lookups, work: 0, events }
     }
 
     /// The value of an item. A record in memory that holds another value counts as absent, so the

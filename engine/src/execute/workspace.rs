@@ -67,6 +67,8 @@ pub(crate) struct Setting {
     pub(crate) level: FeatureLevel,
     /// Neither replies nor changes depend on what the keys hold, so nothing was fetched.
     pub(crate) is_blind: bool,
+    /// The names of events are logged, as far as the feature level allows it.
+    pub(crate) has_notifications: bool,
     pub(crate) allowance: Allowance,
     pub(crate) bucket_count: u16,
 }
@@ -150,7 +152,11 @@ impl Workspace {
         let reply = match () {
             () if is_short => self.assume_empty(view),
             () if is_remote => self.execute_remotely(view),
-            () => self.executor.execute(&mut self.copies, view, &self.budget),
+            () => {
+                let reply = self.executor.execute(&mut self.copies, view, &self.budget);
+                self.pass.note(self.executor.events.bytes());
+                reply
+            }
         };
         if self.budget.has_met_limit() { self.refuse(reply) } else { reply }
     }

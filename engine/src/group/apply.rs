@@ -2,6 +2,7 @@
 //! value let the others pass.
 
 use std::collections::VecDeque;
+use std::mem;
 
 use coracle_raft::{LogIndex, LogPosition};
 
@@ -20,7 +21,7 @@ use crate::reply::ErrorKinds;
 use crate::request::{Outbox, Task, TaskOutcome};
 use crate::store::{LogClock, PREFETCHED_KEYS, Store, prefetch};
 use crate::values::located::{Fetched, Wanted};
-use crate::{Database, Reply, execute};
+use crate::{Database, EventName, Reply, execute};
 
 /// Entries applied by one group in one turn.
 const APPLY_ENTRIES_PER_TURN: usize = 2048;
@@ -48,6 +49,7 @@ impl Group {
             bytes += next.size_bytes;
             count += 1;
             self.applied = index;
+            self.journal.begin_entry(next.position);
             self.apply_entry(next, turn);
         }
         self.queue_bytes -= bytes;
@@ -112,6 +114,8 @@ impl Group {
             }
             Op::Flush => {
                 turn.polls.note_flush(self.id);
+                turn.events.push(EventName::Flush, &[]);
+                self.record_events(index, turn);
                 match view.flushed_database() {
                     Some(database) => self.flush_database(index, clock, database, turn),
                     None => self.flush(index, turn),
@@ -183,7 +187,8 @@ impl Group {
             if self.blocked.holds(bucket) {
                 self.blocked.push(bucket, BlockedStep::Sweep { index, clock, max });
             } else {
-                self.store.sweep(bucket, index, clock, max);
+                self.store.sweep(bucket, index, clock, max, turn.events);
+                self.record_events(index, turn);
                 self.fill_missing(bucket, turn.tally);
             }
         }
@@ -194,6 +199,7 @@ impl Group {
     /// client waits for what it would answer, see [`Group::can_apply`].
     fn flush(&mut self, index: LogIndex, turn: &mut Turn<'_, '_>) {
         while let Some(bucket) = self.blocked.any() {
+            self.journal.skip_to(index);
             for step in self.blocked.end(bucket) {
                 if let BlockedStep::Check { index } = step {
                     // This bucket has no digest at the check, so it counts as equal to the others.
@@ -245,14 +251,20 @@ impl Group {
                 let mut values = Values::new(turn.cache, raft, fetched);
                 let mut kinds = ErrorKinds::default();
                 turn.polls.note_write(&self.store.buckets()[bucket], &view);
-                match execute::apply(&mut self.store, bucket, &mut values, applied, &mut kinds) {
+                mem::swap(&mut values.events, turn.events);
+                let result =
+                    execute::apply(&mut self.store, bucket, &mut values, applied, &mut kinds);
+                mem::swap(&mut values.events, turn.events);
+                let Values { work, lookups, .. } = values;
+                self.record_events(index, turn);
+                match result {
                     Ok(reply) => {
-                        turn.tally.work += values.work;
+                        turn.tally.work += work;
                         if view.op.is_two_phase() {
                             self.locks.note_change();
                         }
                         if let Some(task) = task {
-                            turn.tally.lookups += values.lookups;
+                            turn.tally.lookups += lookups;
                             self.answer(task, reply, &kinds, turn);
                         }
                     }
@@ -264,7 +276,8 @@ impl Group {
                 }
             }
             BlockedStep::Sweep { index, clock, max } => {
-                self.store.sweep(bucket, index, clock, max);
+                self.store.sweep(bucket, index, clock, max, turn.events);
+                self.record_events(index, turn);
             }
             BlockedStep::Flush { index, clock, database } => {
                 self.store.flush_database(bucket, database, (index, clock), turn.drops);
@@ -281,6 +294,17 @@ impl Group {
         }
         self.fill_missing(bucket, turn.tally);
         None
+    }
+
+    /// Moves the events that an entry has made so far into the journal.
+    #[inline]
+    fn record_events(&mut self, index: LogIndex, turn: &mut Turn<'_, '_>) {
+        #[cfg(any(test, feature = "testing"))]
+        crate::events::tap::note(self.id, index, turn.events);
+        if !turn.events.is_empty() && (!planted(Bug::OnlyLeadersRecord) || self.leads()) {
+            self.journal.record(index, turn.events.bytes(), turn.tick);
+        }
+        turn.events.clear();
     }
 
     /// Something was applied in a bucket that may lack the bytes of values.
@@ -323,7 +347,7 @@ impl Group {
 
     /// Resumes the buckets whose values have been read.
     pub(crate) fn resume_buckets(&mut self, turn: &mut Turn<'_, '_>) {
-        for (bucket, arrived) in std::mem::take(&mut self.unblocked_buckets) {
+        for (bucket, arrived) in mem::take(&mut self.unblocked_buckets) {
             if arrived.is_some_and(|(at, payload)| !self.blocked.arrived(bucket, at, payload)) {
                 continue;
             }

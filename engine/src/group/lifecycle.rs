@@ -92,6 +92,7 @@ impl Group {
             }
         }
         self.applied = base.index;
+        self.journal.skip_to(base.index);
         self.entry_locations.forget(base.index);
         self.receiver.abandon(tally, drops);
     }

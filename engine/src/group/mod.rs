@@ -15,6 +15,7 @@ mod fences;
 mod follower_reads;
 pub(crate) mod glance;
 pub(crate) mod held_buckets;
+pub(crate) mod journal;
 mod large_writes;
 mod latches;
 pub(crate) mod leadership;
@@ -61,6 +62,7 @@ use crate::group::compaction::Compaction;
 use crate::group::consistency::Checks;
 use crate::group::entry_locations::EntryLocations;
 use crate::group::fences::Fences;
+use crate::group::journal::Journal;
 use crate::group::latches::Latches;
 use crate::group::leadership::Leadership;
 use crate::group::locks::Locks;
@@ -147,6 +149,7 @@ pub(crate) struct Group {
     queue: VecDeque<Committed>,
     queue_bytes: usize,
     applied: LogIndex,
+    journal: Journal,
     /// The log locations of the entries that are not applied.
     entry_locations: EntryLocations,
     /// Buckets that wait for a value.
@@ -198,6 +201,8 @@ impl Group {
         }
         let mut term_ends = TermEnds::default();
         term_ends.skip_to(raft.term_of(applied).map(|term| LogPosition { term, index: applied }));
+        let mut journal = Journal::default();
+        journal.skip_to(store.buckets().iter().map(|it| it.base.index).fold(applied, Ord::max));
         let differs = consistency.standing != Standing::Agreed;
         Self {
             first_checkpoint: (!is_void).then_some(0),
@@ -229,6 +234,7 @@ impl Group {
             queue: VecDeque::new(),
             queue_bytes: 0,
             applied,
+            journal,
             time: LogTime::new(stamped_in),
             led: None,
             led_at: None,
@@ -305,6 +311,11 @@ impl Group {
     /// The applied index.
     pub(crate) const fn applied(&self) -> LogIndex {
         self.applied
+    }
+
+    /// The index up to which all buckets have applied the log, also those that wait for a value.
+    pub(crate) fn settled(&self) -> LogIndex {
+        self.blocked.first().map_or(self.applied, LogIndex::prev)
     }
 
     /// Whether a bucket that came from a snapshot holds more than has been applied.

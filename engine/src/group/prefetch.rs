@@ -36,6 +36,7 @@ impl Group {
         }
         self.prefetch_raft_queues();
         if self.has_unapplied() {
+            self.journal.prefetch();
             self.pending.front().into_iter().for_each(|oldest| prefetch_value(oldest));
             prefetch_value(queue_ends(&self.queue)[1].cast::<Committed>());
         }

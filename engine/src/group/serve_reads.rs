@@ -1,7 +1,5 @@
 //! Executes the reads of a group that are confirmed and whose entries are applied.
 
-use coracle_raft::LogIndex;
-
 use crate::command::Command;
 use crate::command::encoding::Op;
 use crate::execute::read::{Occasion, ReadBlocked};
@@ -29,7 +27,7 @@ impl Group {
     /// Answers the reads whose entries are applied.
     pub(crate) fn serve_reads(&mut self, turn: &mut Turn<'_, '_>) {
         let may_serve = self.may_serve();
-        let settled = self.blocked.first().map_or(self.applied, LogIndex::prev);
+        let settled = self.settled();
         self.reads.release_for_turn(settled);
         let work_end = turn.tally.work + WORK_PER_TURN;
         while !turn.out.is_full()
@@ -62,7 +60,7 @@ impl Group {
                 self.hold_read(task, turn);
                 continue;
             }
-            let reads_all = matches!(task.command.op(), Op::Size | Op::RandomKey);
+            let reads_all = matches!(task.command.op(), Op::Size | Op::RandomKey | Op::JournalEnd);
             if reads_all && !task.settled && settled < self.applied {
                 self.reads.settle(task, self.applied);
                 continue;
@@ -84,6 +82,10 @@ impl Group {
             let now = self.now(turn.clocks);
             if self.store.totals().prepared > 0 && self.meets_lock(&mut task, now) {
                 self.hold_read(task, turn);
+                continue;
+            }
+            if task.command.op() == Op::JournalEnd {
+                turn.out.reply(task.origin, self.journal.end(settled).into_reply());
                 continue;
             }
             let view = task.command.view();

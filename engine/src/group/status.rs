@@ -4,6 +4,7 @@ use coracle_raft::{Drain, LogIndex};
 
 use crate::group::Group;
 use crate::group::blocked_buckets::BlockedBuckets;
+use crate::group::journal::Journal;
 use crate::group::leadership::Leadership;
 use crate::group::missing_values::MissingValues;
 
@@ -72,5 +73,14 @@ impl Group {
 
     pub(crate) const fn is_behind_expiry(&self) -> bool {
         self.time.is_behind_expiry()
+    }
+
+    pub(crate) const fn journal(&self) -> &Journal {
+        &self.journal
+    }
+
+    /// See [`Journal::trim`].
+    pub(crate) fn trim_journal(&mut self, bytes_max: usize, tick: u64) {
+        self.journal.trim(bytes_max, tick);
     }
 }

@@ -6,6 +6,7 @@ use coracle_raft::{
     BatchSeq, Drain, Entry, GroupId, HardState, Incarnation, LogLocation, NodeId, Ready, Record,
 };
 
+use crate::events::EventList;
 use crate::execute::lookups::KeyLookups;
 use crate::execute::read::PartialReply;
 use crate::group::clocks::Clocks;
@@ -72,6 +73,8 @@ pub(crate) struct Turn<'a, 'b> {
     pub(crate) signals: &'a mut SignalQueue,
     pub(crate) tally: &'a mut Tally,
     pub(crate) polls: &'a mut HeldPolls,
+    /// Those of the entry that is being applied.
+    pub(crate) events: &'a mut EventList,
     pub(crate) cache: &'a mut Cache,
     pub(crate) values_wanted: &'a mut Vec<ValueWait>,
     pub(crate) state: &'a mut StateQueue,

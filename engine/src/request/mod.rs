@@ -36,6 +36,8 @@ pub(crate) enum Origin {
     Waiter(u64),
     /// Blocked commands of this core, for which this is the poll of this number.
     Poll(u64),
+    /// This core's feed of the key events of a shard, with its request of this number.
+    Feed { shard: GroupId, id: u64 },
     /// This core, which looks after holds with its request of this number.
     Holds(u64),
     /// This core itself, which reads or stores a configuration.

@@ -10,6 +10,7 @@ use std::{mem, ptr};
 use ahash::RandomState;
 use coracle_raft::{LogIndex, LogPosition};
 
+use crate::events::EventList;
 use crate::planted::{Bug, planted};
 use crate::store::absences::Absences;
 use crate::store::clock::LogClock;
@@ -26,7 +27,7 @@ use crate::store::tables::Tables;
 use crate::store::totals::Totals;
 use crate::store::transactions::Transactions;
 use crate::store::views::{Part, View, ViewId};
-use crate::{BucketId, ClusterMap, Database, SLOT_COUNT, SlotId};
+use crate::{BucketId, ClusterMap, Database, EventName, SLOT_COUNT, SlotId};
 
 /// Due keys removed by each entry from the bucket it touches.
 const SWEEP_KEYS_PER_ENTRY: usize = 4;
@@ -155,10 +156,16 @@ impl Bucket {
     }
 
     /// Removes `key` if it is expired, so that what follows sees only live items.
-    pub(crate) fn remove_if_expired(&mut self, key: &[u8], clock: LogClock) {
+    pub(crate) fn remove_if_expired(
+        &mut self,
+        key: &[u8],
+        clock: LogClock,
+        events: &mut EventList,
+    ) {
         if self.totals.expiring > 0 && self.peek(key).is_some_and(|item| item.is_expired(clock)) {
             self.remove(key);
             self.totals.expired += 1;
+            events.push(EventName::Expired, key);
         }
     }
 
@@ -370,17 +377,18 @@ impl Bucket {
     }
 
     /// Removes a few expired keys; each entry does this first in the bucket that it touches.
-    pub(crate) fn sweep_some(&mut self, clock: LogClock) {
-        self.sweep(clock, SWEEP_KEYS_PER_ENTRY);
+    pub(crate) fn sweep_some(&mut self, clock: LogClock, events: &mut EventList) {
+        self.sweep(clock, SWEEP_KEYS_PER_ENTRY, events);
     }
 
     /// Removes up to `max` expired keys.
-    pub(crate) fn sweep(&mut self, clock: LogClock, max: usize) {
+    pub(crate) fn sweep(&mut self, clock: LogClock, max: usize, events: &mut EventList) {
         for _ in 0..max {
             let Some(key) = self.first_due(clock) else { return };
             let key: Box<[u8]> = key.into();
             self.remove(&key);
             self.totals.expired += 1;
+            events.push(EventName::Expired, &key);
         }
     }
 

@@ -55,6 +55,7 @@ pub(crate) use self::tables::Tables;
 pub(crate) use self::totals::{SHORT_BYTES, Totals};
 pub(crate) use self::transactions::Lock;
 pub(crate) use self::views::{Part, VIEW_PART_KEYS, ViewId};
+use crate::events::EventList;
 use crate::planted::{Bug, planted};
 use crate::sorted::SortedMap;
 use crate::{BucketId, ClusterMap, Database, SlotId};
@@ -155,10 +156,11 @@ impl Store {
         index: LogIndex,
         clock: LogClock,
         max: usize,
+        events: &mut EventList,
     ) {
         self.change(bucket_index, |bucket| {
             if index > bucket.base.index {
-                bucket.sweep(clock, max);
+                bucket.sweep(clock, max, events);
                 bucket.change_tables(|tables| tables.expire(clock.log));
             }
         });
@@ -362,14 +364,15 @@ mod tests {
         assert_eq!((store.totals().dirty, store.totals().data), (0, 101), "only moved");
         assert_eq!((store.oldest_live(), store.live_bytes() > 100), (Some(4), true));
         store.set_clock(70.into());
-        store.sweep(bucket_index, LogIndex::new(1), 70.into(), 64);
+        let events = &mut EventList::default();
+        store.sweep(bucket_index, LogIndex::new(1), 70.into(), 64, events);
         assert_eq!(store.totals(), Totals { expired: 1, ..Totals::default() });
         assert_eq!((store.keys_in_slot(slot), store.oldest_live()), (0, None));
         assert_eq!((store.keys_with_expiry(), store.digest()), (0, 0));
         store.change(bucket_index, |bucket| {
             bucket.insert(item(b"k", b"buried", 70));
-            bucket.remove_if_expired(b"k", 69.into());
-            bucket.remove_if_expired(b"k", 70.into());
+            bucket.remove_if_expired(b"k", 69.into(), events);
+            bucket.remove_if_expired(b"k", 70.into(), events);
             bucket.insert(item(b"k", b"removed", 99));
             bucket.remove(b"k");
         });

@@ -284,7 +284,7 @@ mod tests {
             Change::Lose(n) => {
                 bucket.update(&key(n), |held| held.pair.set_value(Value::Missing(8)));
             }
-            Change::Sweep(clock) => bucket.sweep(clock.into(), 300),
+            Change::Sweep(clock) => bucket.sweep(clock.into(), 300, &mut Default::default()),
             Change::Flush(n) => {
                 let mut wanted = keys_of(bucket);
                 wanted.retain(|key| Database::of_key(key) != database(n));

@@ -10,6 +10,7 @@ mod collections;
 mod draw_backups;
 mod draw_collections;
 mod draw_colocated;
+mod draw_events;
 mod draw_failover;
 mod draw_pipelines;
 mod draw_sessions;
@@ -196,6 +197,8 @@ pub struct Plan {
     pub has_colocation: bool,
     /// Workers pop jobs with redelivery.
     pub has_redelivery: bool,
+    /// Cores follow key events.
+    pub has_events: bool,
 }
 
 impl Fault {
@@ -400,6 +403,7 @@ impl Plan {
             has_small_steps: false,
             has_colocation: false,
             has_redelivery: false,
+            has_events: false,
             backups: None,
             pipelines: None,
         }
@@ -486,6 +490,7 @@ impl fmt::Display for Plan {
         f.write_str(if self.has_small_steps { "; small steps" } else { "" })?;
         f.write_str(if self.has_colocation { "; colocated databases" } else { "" })?;
         f.write_str(if self.has_redelivery { "; redelivery" } else { "" })?;
+        f.write_str(if self.has_events { "; key events" } else { "" })?;
         self.backups.iter().try_for_each(|it| write!(f, "; {it}"))?;
         self.pipelines.iter().try_for_each(|it| write!(f, "; {it}"))?;
         self.sessions.iter().try_for_each(|sessions| write!(f, "; {sessions}"))

@@ -63,6 +63,8 @@ pub enum Profile {
     /// As `moves`, `leases` or `transaction-moves`, with workers that rely on redelivery, and with
     /// slow nodes and disks.
     Failover,
+    /// One of the short profiles, chosen per seed, and each core follows key events.
+    Events,
 }
 
 impl Profile {

@@ -8,6 +8,7 @@ use coracle_engine::{Reply, SlotId, WallMillis};
 use super::differences::{
     Known, is_beyond_lua, is_comparable, is_watched_otherwise, known, may_part,
 };
+use super::events::Observer;
 use super::forms::DATABASE_NUMBERS;
 use super::generate::Generator;
 use super::mirror::{Echo, Mirror, for_redis};
@@ -118,8 +119,11 @@ impl<'a> Episode<'a> {
         self
     }
 
-    pub(crate) fn run(mut self) -> Result<(), End> {
+    /// With the ports of both servers it compares their events too.
+    pub(crate) fn run(mut self, ports: Option<[u16; 2]>) -> Result<(), End> {
         self.both(&[call("FLUSHALL")])?;
+        let mut observer = ports.map(Observer::new);
+        self.ours.sent = ports.map(|_| Vec::new());
         for _ in 0..5 {
             self.add_content(false)?;
         }
@@ -142,6 +146,9 @@ impl<'a> Episode<'a> {
                     let calls: Vec<_> = (0..count).map(|_| self.any_call()).collect();
                     self.both(&calls)?;
                 }
+            }
+            if let (Some(observer), Some(sent)) = (&mut observer, &mut self.ours.sent) {
+                observer.compare(&std::mem::take(sent)).map_err(End::Differs)?;
             }
         }
         self.compare_contents()

@@ -3,6 +3,7 @@
 
 mod differences;
 mod episode;
+mod events;
 mod forms;
 mod generate;
 mod mirror;
@@ -89,16 +90,21 @@ fn compare_random_commands(test: &str, kind: Databases) {
     let Some((cluster, redis)) = servers(test) else { return };
     let payloads = payloads_of(&redis);
     let seeds = seeds(SEEDS);
+    let is_usual = seeds == SEEDS;
     let count = seeds.end - seeds.start;
     let (mut compared, mut differences, mut parted) = (BTreeSet::new(), Vec::new(), 0);
     compared.extend(NOT_IN_REDIS.iter().chain(BLOCKING));
     for seed in seeds.start..seeds.end + SPARE_SEEDS {
-        if seed >= seeds.end && left_out(&compared).is_empty() {
+        if seed >= seeds.end && (!is_usual || left_out(&compared).is_empty()) {
             break;
         }
         let generator = Generator::new(seed, &payloads);
         let (servers, protocol) = ((cluster.nodes[0].ports.plain, &redis), 2 + seed % 2);
-        match Episode::new(generator, servers, protocol, &mut compared).in_databases(kind).run() {
+        // That takes several times as long. The other test has notifications off.
+        let has_events = kind == Databases::Sharded && (seed % 5 == 0 || !is_usual);
+        let ports = has_events.then_some([servers.0, redis.port]);
+        let episode = Episode::new(generator, servers, protocol, &mut compared).in_databases(kind);
+        match episode.run(ports) {
             Ok(()) => {}
             Err(End::Parted) => parted += 1,
             Err(End::Differs(how)) => differences.push(format!("seed {seed}: {how}")),
@@ -107,7 +113,7 @@ fn compare_random_commands(test: &str, kind: Databases) {
     assert!(differences.is_empty(), "Redis {:?}\n{}", redis.version, differences.join("\n"));
     assert!(parted <= count / 4, "{parted} of {count} seeds ended before the final comparison");
     let left = left_out(&compared);
-    assert!(left.is_empty(), "never executed without an error: {left:?}");
+    assert!(left.is_empty() || !is_usual, "never executed without an error: {left:?}");
 }
 
 fn left_out(compared: &BTreeSet<CommandId>) -> Vec<&'static str> {

@@ -60,6 +60,8 @@ pub(crate) struct Wire {
     stream: TcpStream,
     input: Vec<u8>,
     is_colocated: bool,
+    /// The commands that were sent, if they are wanted.
+    pub(crate) sent: Option<Vec<Call>>,
 }
 
 impl Wire {
@@ -68,7 +70,7 @@ impl Wire {
         let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).expect("connect");
         stream.set_nodelay(true).expect("set an option");
         stream.set_read_timeout(Some(PATIENCE)).expect("set a timeout");
-        let mut wire = Self { stream, input: Vec::new(), is_colocated: false };
+        let mut wire = Self { stream, input: Vec::new(), is_colocated: false, sent: None };
         let hello = wire.call(&call(&format!("HELLO {protocol}"))).reply;
         assert!(!matches!(hello, Reply::Error(_)), "{hello:?}");
         wire
@@ -94,6 +96,7 @@ impl Wire {
             }
             encode_request(&args, &mut request);
         }
+        self.sent.iter_mut().for_each(|sent| sent.extend_from_slice(calls));
         self.stream.write_all(&request).expect("send");
         calls.iter().map(|call| self.answer(call)).collect()
     }

@@ -109,7 +109,7 @@ impl Core {
             return self.blocking.set_state(id, State::Gated { kind, until });
         }
         self.blocking.set_state(id, State::Trying(kind));
-        match self.ctx.spans_buckets(&task.command) {
+        match self.ctx.spans_buckets(&task.command) || task.command.is_tracked() {
             true => self.coordinate(&task),
             false => self.route(task),
         }

@@ -88,6 +88,8 @@ pub(super) struct Waiter {
     is_scattered: bool,
     via: Via,
     read_mode: ReadMode,
+    /// See [`Command::set_writer`].
+    writer: u64,
     /// The wall clock minus the boot clock, when it began.
     wall_offset_ms: u64,
 }
@@ -117,6 +119,7 @@ impl Waiter {
             bytes: size_of::<Self>() + 2 * task.size_bytes() + line_bytes,
             via: task.via,
             read_mode: task.read_mode,
+            writer: task.command.writer(),
             wall_offset_ms: task.at.0.wrapping_sub(now_ms),
         }
     }
@@ -146,6 +149,9 @@ impl Waiter {
         if let Some(it) = self.protection.as_ref().filter(|_| kind != Try::Probe) {
             let ids = [&*it.id, it.acknowledged.as_ref().map_or(&[][..], |hold| &hold.id)];
             command = pop_and_hold(&command.view(), ids, |key| it.queues.contains(key));
+        }
+        if self.writer != 0 {
+            command.set_writer(self.writer);
         }
         let task = Task::new(Origin::Waiter(id), command, at, ctx.deadline());
         Task { via: self.via, read_mode: self.read_mode, ..task }

@@ -518,6 +518,11 @@ impl Attempt {
         if work.queues.get(self.queue).shared == Some(Access::Write) {
             work.queues.sharing.note_success(!self.locks.is_empty(), work.ctx.ticks);
         }
+        for (position, keys) in evaluation.script_reads {
+            if let Some(Origin::Client(id)) = self.batch.get(position).map(|it| it.task.origin) {
+                work.shared.script_reads.push((id.token, keys.into_keys().collect()));
+            }
+        }
         for (command, Executed { reply, publications }) in
             mem::take(&mut self.batch).into_iter().zip(evaluation.results)
         {

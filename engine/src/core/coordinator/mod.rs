@@ -79,7 +79,7 @@ use crate::execute::workspace::{keys_max, too_many_keys};
 use crate::request::{Origin, Task, TaskOutcome, cross_slot, not_upgraded, overloaded, refused};
 use crate::{
     CoreAddr, Effects, ExecutionCounts, FeatureLevel, Job, JobDone, ReadMode, Reply, ShortScripts,
-    Via,
+    Token, Via,
 };
 
 /// Bytes of a reply that a core frees by itself.
@@ -161,6 +161,12 @@ impl Core {
     /// commands of its transaction; 0 outside of one.
     pub fn publication_steps(&self) -> &[usize] {
         &self.coordinator.shared.publication_steps
+    }
+
+    /// Takes the keys that scripts have read, no later than the replies to their commands. Only
+    /// for those that [ask for it](crate::command::Command::report_script_reads).
+    pub fn take_script_reads(&mut self) -> Vec<(Token, Vec<Box<[u8]>>)> {
+        mem::take(&mut self.coordinator.shared.script_reads)
     }
 
     /// Where the commands that this core has coordinated were executed.

@@ -230,6 +230,7 @@ impl Attempt {
         (self.stage, self.evaluation) = (Stage::Evaluating, None);
         self.reading.evaluating_since = work.ctx.ticks;
         if self.reading.is_blind
+            && !work.ctx.has_notifications
             && let Some(pass) = plain_sets::evaluate(self.batch.iter().map(|it| &it.task.command))
         {
             return self.evaluated(pass, Known::default(), work);
@@ -268,6 +269,7 @@ impl Attempt {
             seed: self.txn_id.coordinator ^ self.txn_id.number,
             level: ctx.config.map.level(),
             is_blind: reading.is_blind,
+            has_notifications: ctx.has_notifications,
             allowance: Allowance::at(ctx.config.map.level()),
             bucket_count: ctx.config.map.bucket_count(),
         };

@@ -33,6 +33,8 @@ const RESERVE_PARTS: u64 = 8;
 const RESERVE_BYTES_MIN: u64 = 8 << 20;
 /// The least reserve takes nothing of this much, which is the smallest budget of a node.
 const UNRESERVED_BYTES: u64 = 12 << 20;
+/// The journals of a node take up to one of so many parts of the budget.
+const JOURNAL_PARTS: u64 = 32;
 /// A list is long above either size. Workers have short lists of their own, and a queue may hold
 /// only the ids of large jobs.
 const SHORT_LIST_BYTES_MAX: usize = 64 << 10;
@@ -121,6 +123,8 @@ impl Core {
         self.set_memory_budget(
             budget.capacity_bytes().saturating_sub(others).saturating_add(cached),
         );
+        let parts = JOURNAL_PARTS * u64::from(self.ctx.config.map.core_count());
+        self.set_journal_bytes_max((budget.capacity_bytes() / parts) as usize);
         report(&mut self.ctx, false);
         self.share_replay(budget);
         self.coordinator.large_turn().turns.get_or_insert_with(|| Arc::clone(budget.large()));

@@ -32,6 +32,7 @@ impl Core {
         }
         if now.here && !(before.here && before.term == now.term) {
             self.ctx.counters.elections_won += 1;
+            self.feeds.note_leadership(id, now.term);
             self.leaderships.won(id, self.ctx.ticks, is_first);
             announce(&mut self.ctx, vec![(id, now.term)]);
         }

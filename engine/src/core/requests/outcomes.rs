@@ -33,6 +33,9 @@ impl Core {
             Origin::Client(command) => self.answer_client(&command, outcome, effects),
             Origin::Waiter(id) => self.try_answered(id, outcome),
             Origin::Poll(id) => self.poll_answered(id, outcome),
+            Origin::Feed { shard, id } => {
+                self.feeds.answered((shard, id), &outcome, self.ctx.ticks)
+            }
             Origin::Holds(number) => self.hold_request_answered(number, &outcome),
             Origin::Controller => self.controller.answered(&mut self.ctx, &outcome),
             Origin::Gossip(document) => self.gossip[document as usize].answered(outcome),

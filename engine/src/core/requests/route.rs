@@ -28,7 +28,8 @@ impl Core {
     /// Routes a command that has just arrived.
     pub(in crate::core) fn route(&mut self, task: Task) {
         let command = &task.command;
-        if command.slot() != SlotId::CONTROLLER && command.op() != Op::Backup {
+        if command.slot() != SlotId::CONTROLLER && !matches!(command.op(), Op::Backup | Op::Events)
+        {
             self.pace.command(command.payload().len());
         }
         if let Some(reply) = self.check(&task) {
@@ -263,6 +264,9 @@ impl Core {
     fn read(&mut self, id: GroupId, task: Task) {
         if task.command.op() == Op::Poll {
             return leader::take_poll(&mut self.ctx, id, task);
+        }
+        if task.command.op() == Op::Events {
+            return self.event_source.take_poll(&mut self.ctx, id, &task);
         }
         if let Some(txn_id) = task.command.renewed() {
             self.ctx.groups[id].renew(txn_id, self.ctx.ticks);

@@ -1,16 +1,17 @@
 //! Handlers of redelivery. [`crate::command::holds`] has the layout of holds.
 
-use crate::Reply;
 use crate::command::encoding::EncodedArgs;
 use crate::command::flags::list::FROM_TAIL;
 use crate::command::holds::{counter_field, is_from_tail, queues};
 use crate::command::parse_integer;
 use crate::execute::collections::shared::FieldRows;
+use crate::execute::event_names;
 use crate::execute::keys::Keys;
 use crate::execute::operands::KeyList;
 use crate::execute::stop::CommandResult;
 use crate::planted::{Bug, planted};
 use crate::store::{Editor, Kind};
+use crate::{EventName, Reply};
 
 const ROWS: FieldRows = FieldRows::UNTAGGED;
 
@@ -29,7 +30,7 @@ pub(in crate::execute) fn pop(
         let rank = if flags & FROM_TAIL == 0 { 0 } else { last };
         let (name, element) = (budget.bulk(keys.name(queue))?, budget.bulk(list.row(rank))?);
         if let Some(holds) = holds {
-            keys.edit(holds, Kind::Hash, |rows| {
+            keys.with_event(EventName::HSet).edit(holds, Kind::Hash, |rows| {
                 budget.change(1)?;
                 remove(rows, acknowledged);
                 put(rows, id, element.as_bytes().expect("it is a string"));
@@ -37,7 +38,7 @@ pub(in crate::execute) fn pop(
                 Ok(())
             })?;
         }
-        return keys.edit(queue, Kind::List, |list| {
+        return keys.with_event(event_names::pop(flags)).edit(queue, Kind::List, |list| {
             list.remove(rank..rank + 1);
             Ok(Reply::Array(vec![name, element]))
         });
@@ -80,12 +81,13 @@ pub(in crate::execute) fn requeue(
     let element = ROWS.get(rows, id).map(<[u8]>::to_vec);
     keys.budget().change(1)?;
     if let Some(element) = &element {
-        keys.edit(queue, Kind::List, |list| {
+        let event = if is_from_tail(id) { EventName::LPush } else { EventName::RPush };
+        keys.with_event(event).edit(queue, Kind::List, |list| {
             list.insert(if is_from_tail(id) { 0 } else { list.len() }, element);
             Ok(())
         })?;
     }
-    keys.edit(holds, Kind::Hash, |rows| {
+    keys.with_event(EventName::HDel).edit(holds, Kind::Hash, |rows| {
         remove(rows, id);
         Ok(Reply::Integer(element.is_some().into()))
     })

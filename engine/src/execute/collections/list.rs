@@ -4,18 +4,19 @@ use std::ops::Range;
 
 use smallvec::SmallVec;
 
-use crate::Reply;
 use crate::command::encoding::EncodedArgs;
 use crate::command::error::CommandError;
 use crate::command::flags::list::{AFTER, FROM_TAIL, IF_EXISTS, TO_TAIL};
 use crate::command::flags::random::HAS_COUNT;
 use crate::command::parse_integer;
 use crate::execute::collections::shared::{flattened, ranks};
+use crate::execute::event_names;
 use crate::execute::keys::Keys;
 use crate::execute::operands::KeyList;
 use crate::execute::stop::{CommandResult, Stop};
 use crate::execute::work_budget::WorkBudget;
 use crate::store::{Collection, Kind};
+use crate::{EventName, Reply};
 
 /// `LPUSH`, `RPUSH`, `LPUSHX` and `RPUSHX`.
 pub(in crate::execute) fn push(
@@ -116,11 +117,11 @@ pub(in crate::execute) fn move_element(
     let (reply, element) = (keys.budget().bulk(element)?, element.to_vec());
     keys.budget().change(2)?;
     // The push comes first, so that a list of one element keeps its expiry when it is rotated.
-    keys.edit(destination, Kind::List, |list| {
+    keys.with_event(event_names::push(flags)).edit(destination, Kind::List, |list| {
         list.insert(rank_to_push(list, flags), &element);
         Ok(())
     })?;
-    keys.edit(source, Kind::List, |list| {
+    keys.with_event(event_names::pop(flags)).edit(source, Kind::List, |list| {
         list.remove(ranks_to_pop(list, 1, flags));
         Ok(reply)
     })
@@ -177,12 +178,16 @@ pub(in crate::execute) fn trim(
     start: i64,
     stop: i64,
 ) -> CommandResult {
-    keys.edit(key, Kind::List, |list| {
+    let is_untouched = keys.edit(key, Kind::List, |list| {
         let kept = ranks(list.len(), start, stop);
         list.remove(kept.end..list.len());
         list.remove(0..kept.start);
-        Ok(Reply::OK)
-    })
+        Ok(!list.is_changed() && !list.is_empty())
+    })?;
+    if is_untouched {
+        keys.notify(EventName::LTrim, key);
+    }
+    Ok(Reply::OK)
 }
 
 /// `LREM`.

@@ -1,6 +1,5 @@
 //! Handlers of the commands on the members of sets. A row is a member without a payload.
 
-use crate::Reply;
 use crate::command::encoding::EncodedArgs;
 use crate::command::error::CommandError;
 use crate::command::flags::random::HAS_COUNT;
@@ -10,6 +9,7 @@ use crate::execute::stop::CommandResult;
 use crate::execute::work_budget::WorkBudget;
 use crate::planted::{Bug, planted};
 use crate::store::{Collection, Editor, Kind};
+use crate::{EventName, Reply};
 
 const ROWS: FieldRows = FieldRows::UNTAGGED;
 
@@ -53,7 +53,9 @@ pub(in crate::execute) fn move_member(
     let is_member = ROWS.get(set, member).is_some();
     if is_member && source != destination {
         keys.budget().change(2)?;
+        keys.with_event(EventName::SRem);
         keys.edit(source, Kind::Set, |set| Ok(remove_one(set, member)))?;
+        keys.with_event(EventName::SAdd);
         keys.edit(destination, Kind::Set, |set| Ok(add_one(set, member)))?;
     }
     Ok(Reply::Integer(is_member.into()))

@@ -18,7 +18,7 @@ use self::pieces::Cutter;
 use crate::command::step::StepLimits;
 use crate::command::tiny_limits::effective;
 use crate::command::transaction_id::TransactionId;
-use crate::command::two_phase::{self, ALLOWS_OOM, WAITS};
+use crate::command::two_phase::{self, ALLOWS_OOM, NOTED, WAITS};
 use crate::command::{COMMAND_BYTES_MAX, Command};
 use crate::execute::change::Change;
 use crate::execute::fetch::Need;
@@ -46,6 +46,8 @@ pub(crate) struct Brief {
     pub(crate) room_bytes: usize,
     /// It locks all keys that are declared, or were used by the attempt before.
     pub(crate) locks_all: bool,
+    /// See [`Setting::has_notifications`].
+    pub(crate) has_notifications: bool,
 }
 
 /// What the core is to do next.
@@ -215,6 +217,7 @@ impl Planner {
             seed,
             level: map.level(),
             is_blind: self.is_blind,
+            has_notifications: self.brief.has_notifications,
             allowance: Allowance::Large(self.room_bytes()),
             bucket_count: map.bucket_count(),
         };
@@ -302,10 +305,13 @@ impl Planner {
     }
 
     /// Makes requests of parts. They go by ascending slot, the order in which locks may be waited
-    /// for, and those of one key keep their order.
+    /// for, and those of one key keep their order, behind its notes.
     fn cut(&mut self, flags: u8, mut parts: Vec<Change>) {
         let Brief { txn_id, map, member, .. } = &mut self.brief;
-        parts.sort_by_cached_key(|it| (map.bucket_of(it.slot()), !it.renames(), it.slot()));
+        parts.sort_by_cached_key(|it| {
+            (map.bucket_of(it.slot()), !it.is_note(), !it.renames(), it.slot())
+        });
+        let flags = flags | (u8::from(parts.iter().any(Change::is_note)) * NOTED);
         if let Some(first) = parts.first().filter(|_| self.piece_counts.is_empty()) {
             let session = member.command.keys().next().filter(|_| member.command.has_tag());
             txn_id.decider = session.map_or(first.slot(), SlotId::of_key);

@@ -43,7 +43,7 @@ pub(super) fn set(
     check_len(keys, bytes.len())?;
     keys.budget().allocate(bytes.len())?;
     keys.store(key, rows_of(bytes));
-    keys.set_expiry(key, Some(expires_at));
+    keys.silently(|keys| keys.set_expiry(key, Some(expires_at)));
     Ok(())
 }
 
@@ -78,7 +78,7 @@ pub(super) fn write<'a>(
         keys.store(key, Arc::unwrap_or_clone(rows));
     }
     // This also gives the key a new version if no row has changed.
-    keys.set_expiry(key, Some(expires_at));
+    keys.silently(|keys| keys.set_expiry(key, Some(expires_at)));
     Ok(())
 }
 

@@ -91,6 +91,7 @@ impl Group {
             return arrived.flush(turn.drops);
         }
         self.store.replace_bucket(arrived, turn.drops);
+        self.journal.skip_to(index);
         self.missing.forget(bucket_index);
         turn.tally.values_repaired += u64::from(is_repair);
         if index > self.applied {

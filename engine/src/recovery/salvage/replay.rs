@@ -12,6 +12,7 @@ use crate::command::Command;
 use crate::command::encoding::Op;
 use crate::command::transaction_id::TransactionId;
 use crate::command::two_phase;
+use crate::events::EventList;
 use crate::execute::log_command::LogCommand;
 use crate::execute::values::Values;
 use crate::group::log_time::{clock_with, is_stamped};
@@ -145,15 +146,15 @@ impl Replay {
     ) {
         let (view, index, before) = (command.view(), at.index, self.store.clock());
         let (clock, buckets) = (clock_with(before, &view), 0..self.store.buckets().len());
-        let drops = &mut DropQueue::default();
+        let (drops, events) = (&mut DropQueue::default(), &mut EventList::default());
         self.store.set_clock(clock);
         match (view.op, view.flushed_database()) {
             (Op::Clock, _) => {
                 let max = view.sweep_limit();
-                buckets.for_each(|it| self.store.sweep(it, index, clock, max));
+                buckets.for_each(|it| self.store.sweep(it, index, clock, max, events));
             }
             (Op::Time, _) if clock.wall() < before.wall() => {
-                buckets.for_each(|it| self.store.sweep(it, index, before, usize::MAX));
+                buckets.for_each(|it| self.store.sweep(it, index, before, usize::MAX, events));
             }
             (Op::Time | Op::Check, _) => {}
             (Op::Flush, None) => self.store.flush(index, drops),

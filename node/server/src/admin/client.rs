@@ -6,9 +6,14 @@ use super::core_queries::{ClientType, CoreQuery, Filter};
 use super::node_view::NodeView;
 use super::replies::{bulk, help, number, printable, unknown_sub, wrong_sub_arity};
 use crate::clients::state::{ClientState, valid_name};
+use crate::clients::tracking::tracker;
 
 const HELP: &[&str] = &[
     "CLIENT <subcommand> [<arg> [value] ...]. Subcommands are:",
+    "CACHING (YES|NO)",
+    "    Say whether the keys of the next command are tracked, with OPTIN or OPTOUT.",
+    "GETREDIR",
+    "    Return the id of the connection that gets the invalidations.",
     "GETNAME",
     "    Return the name of the current connection.",
     "ID",
@@ -30,6 +35,10 @@ const HELP: &[&str] = &[
     "    Set the name or version of the client library.",
     "SETNAME <name>",
     "    Set the name of the current connection.",
+    "TRACKING (ON|OFF) [REDIRECT <id>] [BCAST] [PREFIX <prefix> ...] [OPTIN|OPTOUT] [NOLOOP]",
+    "    Turn invalidations for a client-side cache on or off.",
+    "TRACKINGINFO",
+    "    Describe the tracking of the current connection.",
     "UNBLOCK <client-id> [TIMEOUT|ERROR]",
     "    End the blocking command of a connection of this node.",
     "HELP",
@@ -56,14 +65,19 @@ pub(super) fn answer(args: &[&[u8]], state: &mut ClientState, view: &NodeView<'_
         (b"no-touch", [mode]) => switch(&mut state.no_touch, mode),
         // Clients send these when they use none of the special modes.
         (b"reply", [mode]) if mode.eq_ignore_ascii_case(b"on") => Reply::OK,
-        (b"tracking", [mode]) if mode.eq_ignore_ascii_case(b"off") => Reply::OK,
         (b"reply", [_]) => Reply::error("ERR CLIENT REPLY takes only ON here"),
-        (b"tracking", [_, ..]) => Reply::error("ERR CLIENT TRACKING takes only OFF here"),
-        (b"getredir", []) => Reply::Integer(-1),
+        // It gets here only in a transaction of a connection without tracking.
+        (b"tracking", [mode, ..]) if mode.eq_ignore_ascii_case(b"off") => Reply::OK,
+        (b"tracking", [_, ..]) => syntax(),
+        (b"caching", [word]) => {
+            tracker::caching(state.tracker.as_deref_mut(), word, state.commands)
+        }
+        (b"getredir", []) => Reply::Integer(tracker::redirection(state.tracker.as_deref())),
+        (b"trackinginfo", []) => tracker::info(state.tracker.as_deref(), state.commands),
         (b"help", []) => help(HELP),
         (
             b"id" | b"getname" | b"setname" | b"setinfo" | b"info" | b"no-evict" | b"no-touch"
-            | b"help",
+            | b"tracking" | b"caching" | b"getredir" | b"trackinginfo" | b"help",
             _,
         ) => wrong_sub_arity("client", &name),
         _ => unknown_sub("CLIENT", args[0]),

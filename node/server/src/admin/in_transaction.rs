@@ -33,7 +33,7 @@ pub(crate) fn check_in_transaction(spec: &Spec, args: &[&[u8]]) -> Result<(), Re
         CommandId::Client if is(1, "setname setinfo") => at_most("a name", NAME_BYTES_MAX),
         CommandId::Script if is(1, "load") => at_most("a script", SCRIPT_BYTES_MAX),
         CommandId::Client if is(1, "reply") && is(2, "off skip") => unsupported(),
-        CommandId::Client if is(1, "tracking") && is(2, "on") => unsupported(),
+        CommandId::Client if is(1, "tracking") && is(2, "on") => Err(waits_for_cores()),
         CommandId::Function if !is(1, "list flush help") => unsupported(),
         CommandId::Script if is(1, "debug") => unsupported(),
         // Redis too refuses an unknown subcommand when it is queued.

@@ -87,7 +87,11 @@ impl Writer<'_> {
     }
 
     fn sum_pubsub(&mut self, name: &str, number: impl Fn(&PubSubUse) -> u64) {
-        self.line(name, self.stats.client_uses.iter().map(|it| number(&it.pubsub)).sum::<u64>());
+        self.sum_clients(name, |it| number(&it.pubsub));
+    }
+
+    fn sum_clients(&mut self, name: &str, number: impl Fn(&ClientUse) -> u64) {
+        self.line(name, self.stats.client_uses.iter().map(number).sum::<u64>());
     }
 }
 
@@ -131,6 +135,7 @@ fn clients(w: &mut Writer<'_>) {
     w.line("maxclients", w.view.config.maxclients);
     w.sum("blocked_clients", |core| core.blocked_clients);
     w.sum_pubsub("pubsub_clients", |core| core.subscribers);
+    w.sum_clients("tracking_clients", |core| core.tracking.clients);
     w.line(
         "evicted_clients",
         w.stats.client_uses.iter().map(|clients| clients.evicted).sum::<u64>(),
@@ -172,6 +177,8 @@ fn memory(w: &mut Writer<'_>) {
     w.line("number_of_libraries", 0);
     w.line("coracle_data_memory_bytes", data);
     w.sum_pubsub("coracle_pubsub_bytes", |core| core.bytes);
+    w.sum_clients("coracle_tracking_bytes", |core| core.tracking.bytes);
+    w.sum_clients("coracle_journal_bytes", |core| core.journal_bytes);
     w.sum("coracle_uncommitted_bytes", |core| core.uncommitted_bytes);
     w.sum("coracle_value_cache_bytes", |core| core.value_cache_bytes);
 }
@@ -219,6 +226,9 @@ fn stats(w: &mut Writer<'_>) {
     w.sum_pubsub("pubsub_channels", |core| core.channels);
     w.sum_pubsub("pubsub_patterns", |core| core.patterns);
     w.sum_pubsub("pubsubshard_channels", |core| core.shard_channels);
+    w.sum_clients("tracking_total_keys", |core| core.tracking.keys);
+    w.sum_clients("tracking_total_items", |core| core.tracking.items);
+    w.sum_clients("tracking_total_prefixes", |core| core.tracking.prefixes);
     w.line("total_forks", 0);
     w.line("migrate_cached_sockets", 0);
     w.line("total_error_replies", w.view.timings.errors.sum().total);

@@ -8,6 +8,7 @@ use coracle_engine::{
 };
 use coracle_raft::GroupId;
 
+use crate::clients::tracking::table::TrackingUse;
 use crate::storage::DiskUse;
 use crate::tls::TlsCounts;
 use crate::write_trace::Samples;
@@ -198,6 +199,10 @@ pub(crate) struct ClientUse {
     pub(crate) sent_bytes: u64,
     /// Subscriptions and messages.
     pub(crate) pubsub: PubSubUse,
+    /// Client-side caches.
+    pub(crate) tracking: TrackingUse,
+    /// Memory of the key events that are kept for them and for subscribers.
+    pub(crate) journal_bytes: u64,
 }
 
 /// The subscriptions and messages of one core.

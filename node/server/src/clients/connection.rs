@@ -13,6 +13,7 @@ use coracle_engine::{ClientId, Core, Reply, ReplySize, Token, WallMillis};
 use coracle_net::resp::{self, Limits, Parsed, ProtocolError, RequestParser};
 use coracle_ring::{Ring, SocketId};
 
+use super::feeds::Preparation;
 use super::input::InputBuffer;
 use super::large_replies::Chunks;
 use super::large_state::{Finished, Large};
@@ -128,6 +129,8 @@ pub(super) struct Connection {
     pub(super) pops_until: u64,
     /// Whether the other nodes were asked for the script of its held command.
     pub(super) script_lookup: Lookup,
+    /// Whether the feeds are ready for its held command.
+    pub(super) preparation: Preparation,
     /// Whether messages of its scripts may be under way.
     pub(super) script_messages: ScriptMessages,
     /// Its large command or transaction.
@@ -213,6 +216,7 @@ impl Connection {
             has_failed: false,
             pops_until: first,
             script_lookup: Lookup::None,
+            preparation: Preparation::None,
             script_messages: ScriptMessages::Before(0),
             published_until: first,
             pushes: Pushes::default(),
@@ -425,6 +429,7 @@ impl Connection {
             || self.state.is_blocked
             || self.holds_command()
             || self.large.is_waiting()
+            || self.state.tracker.as_ref().is_some_and(|it| it.is_parked())
             || self.state.transaction.needs_reply()
             || self.pending.len() >= if unread_limit == 0 { 1 } else { PENDING_MAX }
             || self.reply_bytes() >= unread_limit.max(1)
@@ -503,6 +508,7 @@ impl Connection {
             + commands
             + self.held.iter().chain(&self.blocking).map(Held::bytes).sum::<usize>()
             + self.calls.bytes()
+            + self.state.tracker.as_ref().map_or(0, |it| it.bytes())
             + self.tls.as_ref().map_or(0, |tls| tls.bytes())
             + self.state.scripts.bytes();
         let is_output_full = self.output.len() >= self.limits.unread || self.has_large_reply();

@@ -3,8 +3,10 @@
 use coracle_engine::{Core, CoreAddr, WallMillis};
 
 use super::changes::Changes;
+use super::feeds::Feeds;
 use super::monitor::Monitors;
 use super::pubsub::PubSub;
+use super::tracking::table::Tracking;
 use crate::peers::Peers;
 use crate::scripts::TaskQueue;
 use crate::shared::Shared;
@@ -20,6 +22,10 @@ pub(crate) struct Context<'a> {
     pub(crate) peers: &'a Peers,
     /// Its subscriptions, and the messages under way.
     pub(crate) pubsub: &'a mut PubSub,
+    /// Its feeds of key events.
+    pub(crate) feeds: &'a mut Feeds,
+    /// What its clients have cached.
+    pub(crate) tracking: &'a mut Tracking,
     /// The state that all cores of the node share.
     pub(crate) shared: &'a Shared,
     /// Samples the latency of writes.

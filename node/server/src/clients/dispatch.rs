@@ -11,9 +11,11 @@ use super::changes::Change;
 use super::connection::{Connection, slot_of};
 use super::context::Context;
 use super::failure::Failure;
+use super::feeds::Preparation;
 use super::memory::ClientMemory;
 use super::pubsub::{Held, Lookup, commands as pubsub};
 use super::state::ClientState;
+use super::tracking::commands as tracking;
 use super::transaction::{Step, is_end};
 use super::{
     blocked, changes, client_ids, gates, keyless, large_commands, large_input, logins, order, pops,
@@ -194,7 +196,7 @@ pub(super) fn execute(
     if context.monitors.recorder.is_on() {
         context.monitors.recorder.command(&connection.state, spec, args, args.len());
     }
-    if must_wait(connection, spec, context) {
+    if must_wait(connection, spec, context) && !tracking::is_caching(spec, args) {
         connection.held = Some(Held::new(spec, args));
     } else {
         execute_in_turn(connection, spec, args, memory, context);
@@ -207,6 +209,7 @@ fn must_wait(connection: &Connection, spec: &Spec, context: &Context<'_>) -> boo
         || pops::is_too_late(connection, spec, context)
         || connection.script_lookup == Lookup::Open
         || changes::must_wait(spec, context)
+        || connection.preparation.is_open()
 }
 
 /// Executes an authorized command, queues it, or hands it to the engine.
@@ -232,7 +235,7 @@ fn execute_in_turn(
 }
 
 /// Handles a command on a connection that is stopped, closed by a load or subscribed, and one of
-/// pub/sub. Returns whether it did.
+/// pub/sub or tracking. Returns whether it did.
 #[inline]
 pub(super) fn intercept(
     connection: &mut Connection,
@@ -251,6 +254,7 @@ pub(super) fn intercept(
         return true;
     }
     pubsub::intercept(connection, spec, args, context)
+        || tracking::intercept(connection, spec, args, context)
 }
 
 /// Hands a command that is no part of a transaction to the engine.
@@ -309,6 +313,7 @@ fn take_held(connection: &mut Connection, memory: &mut ClientMemory, context: &m
         execute_in_turn(connection, held.spec, &held.args(), memory, context);
         if connection.held.is_none() {
             connection.script_lookup = Lookup::None;
+            connection.preparation = Preparation::None;
         }
     }
 }
@@ -535,6 +540,9 @@ pub(super) fn submit(
     let (client, ClientState { via, read_mode, .. }) = (connection.client(), &connection.state);
     let request =
         Request { client, token, via: *via, read_mode: *read_mode, at: context.now, command };
+    if connection.state.tracker.is_some() {
+        return tracking::submit(connection, request, context);
+    }
     let proposals = context.core.proposals();
     context.core.handle(Input::Request(request));
     if context.core.proposals() > proposals {

@@ -52,7 +52,11 @@ pub(super) fn with_view<T>(context: &Context<'_>, look: impl FnOnce(&NodeView<'_
         is_reachable: &|addr| core.is_reachable(addr) && context.peers.reaches(addr),
         keys_in_slot: &|slot| core.keys_in_slot(slot),
         keys_of_slot: &|slot, max| core.keys_of_slot(slot, max),
-        stats: &|| context.shared.stats(context.me.core, core),
+        stats: &|| {
+            let mut stats = context.shared.stats(context.me.core, core);
+            stats.client_uses[usize::from(context.me.core.0)].tracking = context.tracking.usage();
+            stats
+        },
     };
     look(&view)
 }

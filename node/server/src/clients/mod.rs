@@ -14,8 +14,10 @@ mod draining;
 mod encryption;
 mod exec;
 mod failure;
+mod feeds;
 mod gates;
 mod input;
+mod key_events;
 mod keyless;
 mod large_commands;
 mod large_input;
@@ -32,6 +34,7 @@ mod packed;
 mod pending;
 mod planned_stop;
 mod pops;
+mod preparation;
 mod pubsub;
 mod pushes;
 mod replies;
@@ -42,6 +45,7 @@ pub(crate) mod state;
 mod stopping;
 mod subscriptions;
 mod timeouts;
+pub(crate) mod tracking;
 mod transaction;
 
 use std::collections::BTreeSet;
@@ -71,6 +75,7 @@ use crate::tls::{Channel, Sent, send_at_once};
 pub(crate) use self::changes::Changes;
 pub(crate) use self::connection::slot_of;
 pub(crate) use self::context::Context;
+pub(crate) use self::feeds::Feeds;
 pub(crate) use self::large_state::Finished;
 pub(crate) use self::meter::Meter;
 pub(crate) use self::monitor::Monitors;
@@ -277,6 +282,7 @@ impl Clients {
     pub(crate) fn close(&mut self, index: usize, ring: &mut Ring, context: &mut Context<'_>) {
         let slot = &mut self.slots[index];
         let Some(mut connection) = slot.connection.take() else { return };
+        tracking::commands::end(&mut connection, context);
         slot.next_sequence = connection.next_sequence();
         self.memory.release(index, &mut connection);
         context.pubsub.forget(&mut connection);
@@ -396,6 +402,7 @@ impl Clients {
         let ticks_per_second = (1000 / config.raft.tick_ms).max(1) as usize;
         let idle_seconds = context.shared.settings().timeout_seconds();
         self.ticks += 1;
+        self.tick_key_events(ring, context);
         self.memory.is_large_running = context.shared.memory().data().is_large_running();
         std::mem::take(&mut self.due_at_tick).into_iter().for_each(|index| self.touch(index));
         for (token, reply) in changes::take_finished(context) {

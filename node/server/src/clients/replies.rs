@@ -125,8 +125,9 @@ impl Connection {
     }
 
     /// Encodes the oldest replies until the output is full. Many can share one stored value.
-    fn encode_replies(&mut self) {
+    pub(super) fn encode_replies(&mut self) {
         while self.output.len() < self.limits.unread
+            && !self.state.tracker.as_ref().is_some_and(|it| it.holds_reply(self.first))
             && let Some(Pending { answer, protocol, shape, .. }) = self.pending.front_mut()
         {
             match answer {

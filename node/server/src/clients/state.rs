@@ -17,6 +17,8 @@ use coracle_setup::config::{Config, FollowerReads};
 use socket2::{SockAddr, SockRef};
 
 use super::subscriptions::{Space, Subscriptions};
+use super::tracking::options::Mode;
+use super::tracking::tracker::{Tracker, redirection};
 use super::transaction::Transaction;
 use crate::access::{Caller, Identity};
 use crate::scripts::Pins;
@@ -83,6 +85,8 @@ pub(crate) struct ClientState {
     pub(crate) transaction: Transaction,
     /// Its channels and patterns.
     pub(crate) subscriptions: Subscriptions,
+    /// `CLIENT TRACKING`.
+    pub(crate) tracker: Option<Box<Tracker>>,
 }
 
 impl ClientState {
@@ -139,6 +143,7 @@ impl ClientState {
             is_blocked: false,
             transaction: Transaction::default(),
             subscriptions: Subscriptions::default(),
+            tracker: None,
         }
     }
 
@@ -180,7 +185,7 @@ impl ClientState {
             "id={} addr={} laddr={} fd=0 name={} age={} idle={} flags={} db={} sub={} psub={} \
              ssub={} multi={} watch={} qbuf={input_bytes} qbuf-free=0 argv-mem=0 multi-mem={} \
              rbs=0 rbp=0 obl=0 oll=0 omem={output_bytes} tot-mem={} events=r cmd={} user={} \
-             redir=-1 resp={} lib-name={} lib-ver={} tot-cmds={}",
+             redir={} resp={} lib-name={} lib-ver={} tot-cmds={}",
             self.id,
             self.peer,
             self.local,
@@ -198,6 +203,7 @@ impl ClientState {
             input_bytes + output_bytes + self.transaction.bytes(),
             self.last_command,
             self.user.name(),
+            redirection(self.tracker.as_deref()),
             match self.protocol {
                 Protocol::Resp2 => 2,
                 Protocol::Resp3 => 3,
@@ -231,6 +237,11 @@ impl ClientState {
         }
         if self.is_blocked {
             flags.push('b');
+        }
+        if let Some(tracker) = &self.tracker {
+            flags.push('t');
+            flags.extend(tracker.is_redirect_broken.then_some('R'));
+            flags.extend((tracker.options.mode == Mode::Broadcast).then_some('B'));
         }
         if flags.is_empty() { "N".to_owned() } else { flags }
     }

@@ -20,6 +20,16 @@ pub(crate) enum Space {
 /// A channel or a pattern. Connections and the index share its bytes.
 pub(super) type Name = Arc<[u8]>;
 
+/// Whether a subscription may match the channel of a keyspace notification.
+pub(super) fn may_get_events(space: Space, name: &[u8]) -> bool {
+    let special = name.iter().position(|byte| b"*?[\\".contains(byte));
+    let literal = special.filter(|_| space == Space::Patterns).map(|len| &name[..len]);
+    let fits = |start: &&[u8; 11]| {
+        name.starts_with(*start) || literal.is_some_and(|it| start.starts_with(it))
+    };
+    space != Space::ShardChannels && [b"__keyspace@", b"__keyevent@"].iter().any(fits)
+}
+
 /// The subscriptions of one connection.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Subscriptions([BTreeSet<Name>; 3]);
@@ -33,6 +43,11 @@ impl Subscriptions {
     /// The names of one space.
     pub(crate) const fn of(&self, space: Space) -> &BTreeSet<Name> {
         &self.0[space as usize]
+    }
+
+    pub(super) fn may_get_events(&self) -> bool {
+        let has_one = |space| self.of(space).iter().any(|name| may_get_events(space, name));
+        has_one(Space::Channels) || has_one(Space::Patterns)
     }
 
     /// The number that confirmations carry. Redis counts channels and patterns together.
@@ -49,6 +64,8 @@ impl Subscriptions {
 pub(super) struct Index {
     spaces: [BTreeMap<Name, BTreeSet<usize>>; 3],
     subscribers: usize,
+    /// Subscriptions that may match the channel of a keyspace notification.
+    for_events: usize,
     bytes: usize,
     bytes_max: usize,
 }
@@ -56,7 +73,7 @@ pub(super) struct Index {
 impl Index {
     /// An empty index, whose subscriptions may take `bytes_max` bytes.
     pub(super) fn new(bytes_max: usize) -> Self {
-        Self { spaces: Default::default(), subscribers: 0, bytes: 0, bytes_max }
+        Self { spaces: Default::default(), subscribers: 0, for_events: 0, bytes: 0, bytes_max }
     }
 
     /// The names of one space, with their subscribers.
@@ -73,6 +90,10 @@ impl Index {
     /// The number of connections with subscriptions.
     pub(super) const fn subscribers(&self) -> usize {
         self.subscribers
+    }
+
+    pub(super) const fn wants_events(&self) -> bool {
+        self.for_events > 0
     }
 
     /// The memory of all subscriptions.
@@ -108,6 +129,7 @@ impl Index {
         self.subscribers += usize::from(!own.any());
         if own.0[space as usize].insert(Arc::clone(&name)) {
             self.bytes += name.len() + EACH_BYTES;
+            self.for_events += usize::from(may_get_events(space, &name));
             names.entry(name).or_default().insert(slot);
         }
     }
@@ -125,6 +147,7 @@ impl Index {
         }
         self.subscribers -= usize::from(!own.any());
         self.bytes -= name.len() + EACH_BYTES;
+        self.for_events -= usize::from(may_get_events(space, name));
         let names = &mut self.spaces[space as usize];
         let slots = names.get_mut(name).expect("the index has every subscription");
         slots.remove(&slot);

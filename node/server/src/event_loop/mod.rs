@@ -29,7 +29,8 @@ use self::memory::CoreMemory;
 use self::shutdown::Shutdown;
 use self::slowness::Slowness;
 use self::unknown_entries::UnknownEntries;
-use crate::clients::{self, Changes, Clients, Meter, Monitors, PubSub, slot_of};
+use crate::clients::tracking::table::Tracking;
+use crate::clients::{self, Changes, Clients, Feeds, Meter, Monitors, PubSub, slot_of};
 use crate::clock::{boot_ms, wall};
 use crate::peers::{self, Peers};
 use crate::ring_key::{Kind, split};
@@ -65,6 +66,8 @@ pub(crate) struct EventLoop {
     changes: Changes,
     pubsub: PubSub,
     monitors: Monitors,
+    feeds: Feeds,
+    tracking: Tracking,
     peers: Peers,
     mailboxes: Mailboxes,
     handshaker: Handshaker,
@@ -107,6 +110,8 @@ impl EventLoop {
             script_tasks: shared.scripts().task_queue(ring.waker()),
             interpreter: CoreInterpreter::new(shared.scripts(), shared.users()),
             pubsub: PubSub::new(core.config().addr, config, &core.config().map),
+            feeds: Feeds::new(config.raft.tick_ms),
+            tracking: Tracking::new(config.client_memory_per_core_bytes() / 4),
             ring,
             core,
             storage,
@@ -153,6 +158,7 @@ impl EventLoop {
                 }
                 self.with_peers(|peers, context| peers.follow(map, context))?;
             }
+            self.feeds.set_classes(self.shared.notify_keyspace_events(), &mut self.core);
             self.with_clients(now, Clients::follow_users);
             for (count, event) in events.drain(..).enumerate() {
                 if count > 0 && count % EVENTS_TURN_MAX == 0 {
@@ -345,6 +351,7 @@ impl EventLoop {
             if sends_away {
                 effects.replies.iter().for_each(|it| clients.close_if_unserved(it, ring, context));
             }
+            clients.take_script_reads(context);
             for (token, reply) in effects.replies.drain(..) {
                 failpoint!("reply_before_send");
                 context.trace.answered(token, Instant::now);
@@ -361,6 +368,7 @@ impl EventLoop {
         self.with_clients(now, Clients::flush);
         self.memory.publish(self.me.core, self.clients.held(), &self.shared);
         self.again |= self.mailboxes.flush() | self.pubsub.has_work() | self.clients.has_work();
+        self.again |= self.feeds.has_work();
     }
 
     fn log_leader(&self, new: &NewLeader) {
@@ -384,6 +392,7 @@ impl EventLoop {
         // Before a poll is answered, because `MONITOR` may return then.
         self.interpreter.set_traced(self.monitors.recorder.is_on(), self.shared.scripts());
         self.with_clients(now, Clients::run_pubsub);
+        self.with_clients(now, Clients::run_key_events);
         for (to, frame) in self.pubsub.take_sends().chain(self.monitors.take_sends()) {
             if to.node == self.me.node {
                 self.mailboxes.push(to, frame);
@@ -408,6 +417,8 @@ impl EventLoop {
             me,
             peers,
             pubsub,
+            feeds: &mut self.feeds,
+            tracking: &mut self.tracking,
             shared,
             trace,
             script_tasks,
@@ -480,6 +491,8 @@ impl EventLoop {
         self.unknown_entries.tick(&self.core);
         let (mut clients, disk) = (self.clients.usage(&self.pubsub), self.storage.disk_use());
         clients.bytes += self.monitors.bytes();
+        clients.tracking = self.tracking.usage();
+        clients.journal_bytes = self.core.journal_bytes() as u64;
         self.shared.publish(self.me.core, &self.core, self.clients.open(), clients, disk);
         self.service = self.shared.publish_service(&mut self.core, |addr| self.peers.reaches(addr));
         if self.service.is_stranded && self.shared.config().sentinel_port().is_some() {
@@ -509,6 +522,7 @@ impl EventLoop {
 
     fn tick_documents(&mut self, now: WallMillis) -> Result<(), Fatal> {
         let version = self.shared.document(Document::Settings).version();
+        self.feeds.set_classes(self.shared.notify_keyspace_events(), &mut self.core);
         self.shared.settings_sync().note_ready(self.me.core, version);
         let map = &self.core.config().map;
         if map.core_of(map.controller()) == self.me.core {

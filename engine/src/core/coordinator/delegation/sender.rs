@@ -37,7 +37,7 @@ impl Attempt {
         let mut bytes = 0;
         let goes = |it: &&Queued| {
             bytes += it.task.command.payload().len();
-            bytes <= BYTES_MAX && may_delegate(it, group, work)
+            bytes <= BYTES_MAX && !it.task.command.is_tracked() && may_delegate(it, group, work)
         };
         let count = self.batch.iter().take_while(goes).count();
         // Blind writes are one forwarded entry as they are.

@@ -451,7 +451,8 @@ impl Core {
             && !command.blocks()
             && !command.has_script()
             && !self.ctx.spans_buckets(command)
-            && !self.may_meet_limit(command);
+            && !self.may_meet_limit(command)
+            && !self.needs_no_entry(command);
         is_in_one.then(|| self.ctx.config.map.bucket_of(command.slot()))
     }
 
@@ -462,6 +463,15 @@ impl Core {
             && command.slot() != SlotId::CONTROLLER
             && self.ctx.config.map.level() >= FeatureLevel::V1
             && !(bounds::always_fits(&command.view()) || planted(Bug::UnboundedExecLogged))
+    }
+
+    /// Whether a transaction only reads, which a coordinator does without the log.
+    fn needs_no_entry(&self, command: &Command) -> bool {
+        command.is_transaction()
+            && command.slot() != SlotId::CONTROLLER
+            && self.ctx.config.map.level() >= FeatureLevel::V6
+            && !command.has_tag()
+            && !command.view().may_write()
     }
 
     /// The buckets of such a command.

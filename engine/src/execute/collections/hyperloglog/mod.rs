@@ -14,7 +14,6 @@ use std::collections::BTreeMap;
 use estimate::{cardinality, register_of};
 use format::{EMPTY, Sketch, raise, to_sparse};
 
-use crate::Reply;
 use crate::command::HYPERLOGLOG_BYTES;
 use crate::command::encoding::EncodedArgs;
 use crate::command::error::CommandError;
@@ -25,6 +24,7 @@ use crate::execute::stop::{CommandResult, Stop};
 use crate::execute::value::{Bytes, StringValue};
 use crate::execute::values::unknown_here;
 use crate::store::SMALL_VALUE_BYTES;
+use crate::{EventName, Reply};
 
 /// The default of `hll-sparse-max-bytes` in Redis. This is a part of the log format.
 const SPARSE_BYTES_MAX: usize = 3000;
@@ -74,6 +74,7 @@ fn add_to_dense(
     converted: Option<Vec<u8>>,
     elements: EncodedArgs<'_>,
 ) -> CommandResult {
+    keys.with_event(EventName::Changed);
     let has_changed = keys.edit_string(key, HYPERLOGLOG_BYTES, |dense| {
         if let Some(converted) = converted {
             dense.copy_from_slice(&converted);
@@ -82,6 +83,9 @@ fn add_to_dense(
         registers
             .fold(false, |has_changed, (index, value)| raise(dense, index, value) | has_changed)
     });
+    if has_changed != Some(false) {
+        keys.notify(EventName::PfAdd, key);
+    }
     Ok(has_changed.map_or_else(unknown_here, |has_changed| Reply::Integer(has_changed.into())))
 }
 

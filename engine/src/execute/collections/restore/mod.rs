@@ -24,10 +24,10 @@ use crate::execute::collections::{sorted_set, stream};
 use crate::execute::keys::Keys;
 use crate::execute::long_string;
 use crate::execute::operands::{Argument, Expiry};
-use crate::execute::stop::CommandResult;
+use crate::execute::stop::{CommandResult, Stop};
 use crate::execute::work_budget::{Allowance, CHANGED_MAX, WorkBudget};
 use crate::store::{Collection, Editor, Garbage, Kind};
-use crate::{Reply, SlotId, WallMillis};
+use crate::{EventName, Reply, SlotId, WallMillis};
 
 /// Bytes of a payload, and of its elements, that leave a `RESTORE` room for any key and options in
 /// a log entry. This is a part of the log format.
@@ -89,11 +89,30 @@ pub(in crate::execute) fn restore(
     if collection.is_empty() {
         return Err(CommandError::BadPayload.into());
     }
-    keys.store(key, Arc::unwrap_or_clone(collection));
-    if expiry.unix_ms != 0 {
-        keys.set_expiry(key, keys.deadline(expiry));
+    restoring(keys, key, |keys| {
+        keys.store(key, Arc::unwrap_or_clone(collection));
+        if expiry.unix_ms != 0 {
+            keys.set_expiry(key, keys.deadline(expiry));
+        }
+        Ok(Reply::OK)
+    })
+}
+
+/// Gives the changes of a `RESTORE` the events that it has in Redis.
+pub(in crate::execute) fn restoring<'a, R>(
+    keys: &mut Keys<'a>,
+    key: &[u8],
+    change: impl FnOnce(&mut Keys<'a>) -> Result<R, Stop>,
+) -> Result<R, Stop> {
+    let existed = keys.entry(key)?.is_some();
+    let result = keys.silently(change)?;
+    if keys.entry(key)?.is_some() {
+        keys.notify(EventName::New, key);
+        keys.notify(EventName::Restore, key);
+    } else if existed {
+        keys.notify(EventName::Del, key);
     }
-    Ok(Reply::OK)
+    Ok(result)
 }
 
 /// `RESTORE` of a payload whose content exceeds a log entry.
@@ -119,13 +138,13 @@ pub(in crate::execute) fn restore_large(
             drop(elements);
             restore(keys, key, flags | kind, expiry, command.view().args())
         }
-        Err(bytes) => {
+        Err(bytes) => restoring(keys, key, |keys| {
             keys.set_string(key, Argument { position: 0, bytes: &bytes }, 0)?;
             if expiry.unix_ms != 0 {
                 keys.set_expiry(key, keys.deadline(expiry));
             }
             Ok(Reply::OK)
-        }
+        }),
     }
 }
 
@@ -187,7 +206,10 @@ pub(in crate::execute) fn rename(
     }
     keys.rename_collection(key, new_key);
     let deadline = if expiry.unix_ms == 0 { Some(0) } else { keys.deadline(expiry) };
-    keys.set_expiry(new_key, deadline);
+    match deadline {
+        Some(_) => keys.silently(|keys| keys.set_expiry(new_key, deadline)),
+        None => drop(keys.remove(new_key)),
+    }
     Ok(Reply::Integer(1))
 }
 

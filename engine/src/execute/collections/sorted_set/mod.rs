@@ -10,7 +10,6 @@ use std::ops::Range;
 pub(in crate::execute) use algebra::{combine, combine_store, count_common};
 pub(in crate::execute) use rows::{Entry, SortedSet, build, put_all};
 
-use crate::Reply;
 use crate::command::encoding::EncodedArgs;
 use crate::command::error::CommandError;
 use crate::command::flags::random::{HAS_COUNT, WITH_VALUES};
@@ -23,6 +22,7 @@ use crate::execute::keys::Keys;
 use crate::execute::stop::{CommandResult, Stop};
 use crate::execute::work_budget::WorkBudget;
 use crate::store::{Collection, Editor, Kind};
+use crate::{EventName, Reply};
 
 /// What `ZADD` has done with one member.
 enum Addition {
@@ -115,6 +115,11 @@ pub(in crate::execute) fn remove_span(
     span: &[u8],
 ) -> CommandResult {
     let (span, budget) = (decode_span(span)?, keys.budget());
+    keys.with_event(match span {
+        Span::Ranks(..) => EventName::ZRemRangeByRank,
+        Span::Scores(_) => EventName::ZRemRangeByScore,
+        Span::Members(..) => EventName::ZRemRangeByLex,
+    });
     keys.edit(key, Kind::SortedSet, |rows| {
         let ranks = SortedSet::of(rows).ranks(&span);
         rows::remove_ranks(rows, ranks.clone(), budget)?;

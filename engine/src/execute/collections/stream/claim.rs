@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::iter::Peekable;
 
-use super::edit::edit;
+use super::edit::edit_as_consumer;
 use super::rows::{Delivery, Entry, Group, Pending};
 use super::view::Stream;
 use super::{SKIPPED_BYTES, at_most, list, no_key_or_group, now_ms};
@@ -177,7 +177,7 @@ impl Plan {
         consumer: &[u8],
     ) -> CommandResult {
         let (group, is_active) = (self.group.serial, !self.claimed.is_empty());
-        edit(keys, key, |stream| {
+        edit_as_consumer(keys, key, (group, consumer), |stream| {
             stream.put_group(group_name, self.group);
             let consumer = stream.see_consumer(group, consumer, self.now_ms, is_active);
             for id in self.deleted {

@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use super::rows::{Consumer, Entry, Group, Head, Pending, Row, Serial, Tag};
 use super::view::{ALL, Stream};
+use crate::EventName;
 use crate::command::stream_id::StreamId;
 use crate::execute::keys::Keys;
 use crate::execute::stop::Stop;
@@ -16,6 +17,21 @@ pub(super) fn edit<R>(
     change: impl FnOnce(&mut StreamEditor<'_, '_>) -> R,
 ) -> Result<R, Stop> {
     keys.edit(key, Kind::Stream, |rows| Ok(change(&mut StreamEditor(rows))))
+}
+
+/// As [`edit`], for a change that creates a consumer of a group unless it exists.
+pub(super) fn edit_as_consumer<R>(
+    keys: &mut Keys<'_>,
+    key: &[u8],
+    (group, name): (Serial, &[u8]),
+    change: impl FnOnce(&mut StreamEditor<'_, '_>) -> R,
+) -> Result<R, Stop> {
+    let (is_new, result) =
+        edit(keys, key, |stream| (stream.view().consumer(group, name).is_none(), change(stream)))?;
+    if is_new {
+        keys.notify(EventName::XGroupCreateConsumer, key);
+    }
+    Ok(result)
 }
 
 pub(super) struct StreamEditor<'a, 'b>(pub(super) &'a mut Editor<'b>);

@@ -4,7 +4,6 @@ use super::edit::{StreamEditor, edit};
 use super::rows::{Entry, Head};
 use super::view::{ALL, Stream};
 use super::{at_most, list};
-use crate::Reply;
 use crate::command::encoding::EncodedArgs;
 use crate::command::error::CommandError;
 use crate::command::flags::stream::{MAX_LEN, MIN_ID, ONLY_EXISTING, REVERSE};
@@ -12,6 +11,7 @@ use crate::command::parse_integer;
 use crate::command::stream_id::{NewId, StreamId};
 use crate::execute::keys::Keys;
 use crate::execute::stop::CommandResult;
+use crate::{EventName, Reply};
 
 pub(in crate::execute) fn add(
     keys: &mut Keys<'_>,
@@ -28,11 +28,14 @@ pub(in crate::execute) fn add(
     }
     let id = choose_id(NewId::parse(id)?, stream.head().last_id, keys.now().wall())?;
     keys.budget().change(1)?;
-    edit(keys, key, |stream| {
+    let trimmed = edit(keys, key, |stream| {
         stream.append(id, strings);
-        keep.trim(stream, limit);
-        id.into()
-    })
+        keep.trim(stream, limit)
+    })?;
+    if trimmed > 0 {
+        keys.notify(EventName::XTrim, key);
+    }
+    Ok(id.into())
 }
 
 fn choose_id(wanted: NewId, last: StreamId, now_ms: u64) -> Result<StreamId, CommandError> {
@@ -147,6 +150,7 @@ pub(in crate::execute) fn set_id(
     }
     keys.budget().change(1)?;
     edit(keys, key, |stream| stream.put_head(head))?;
+    keys.notify(EventName::XSetId, key);
     Ok(Reply::OK)
 }
 

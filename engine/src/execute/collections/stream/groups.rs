@@ -4,7 +4,6 @@ use super::edit::edit;
 use super::rows::{Group, Pending, Serial};
 use super::view::{ALL, Stream};
 use super::{SKIPPED_BYTES, at_most, no_group, no_key_or_group, now_ms};
-use crate::Reply;
 use crate::command::encoding::EncodedArgs;
 use crate::command::error::CommandError;
 use crate::command::flags::stream::{
@@ -14,6 +13,7 @@ use crate::command::stream_id::StreamId;
 use crate::execute::keys::Keys;
 use crate::execute::stop::CommandResult;
 use crate::execute::work_budget::WorkBudget;
+use crate::{EventName, Reply};
 
 const NO_STREAM: &str = "The XGROUP subcommand requires the key to exist. Note that for CREATE you \
     may want to use the MKSTREAM option to create an empty stream automatically.";
@@ -41,6 +41,7 @@ pub(in crate::execute) fn group(
         None => Err(no_group(keys.name(key), name).into()),
         Some(group) if flags & DESTROY != 0 => {
             edit(keys, key, |stream| stream.remove_group(name, group.serial))?;
+            keys.notify(EventName::XGroupDestroy, key);
             Ok(Reply::Integer(1))
         }
         Some(group) if flags & SET_ID != 0 => {
@@ -50,6 +51,7 @@ pub(in crate::execute) fn group(
             };
             let group = Group { last_delivered_id, entries_read, ..group };
             edit(keys, key, |stream| stream.put_group(name, group))?;
+            keys.notify(EventName::XGroupSetId, key);
             Ok(Reply::OK)
         }
         Some(group) if flags & CREATE_CONSUMER != 0 => {
@@ -72,7 +74,7 @@ fn create(
         let text = "BUSYGROUP Consumer Group name already exists";
         return Err(CommandError::Coded(text.into()).into());
     }
-    edit(keys, key, |stream| {
+    edit(keys.with_event(EventName::XGroupCreate), key, |stream| {
         let serial = stream.new_serial();
         stream.put_group(name, Group { serial, last_delivered_id, entries_read });
         Reply::OK
@@ -85,6 +87,7 @@ fn create_consumer(keys: &mut Keys<'_>, key: &[u8], group: Serial, name: &[u8]) 
     }
     let now_ms = now_ms(keys);
     edit(keys, key, |stream| stream.see_consumer(group, name, now_ms, false))?;
+    keys.notify(EventName::XGroupCreateConsumer, key);
     Ok(Reply::Integer(1))
 }
 
@@ -94,6 +97,7 @@ fn delete_consumer(keys: &mut Keys<'_>, key: &[u8], group: Serial, name: &[u8]) 
     let pending = stream.pending_for(group, consumer.serial, ALL).len();
     keys.budget().change(pending)?;
     edit(keys, key, |stream| stream.remove_consumer(group, name, consumer.serial))?;
+    keys.notify(EventName::XGroupDelConsumer, key);
     Ok(Reply::count(pending))
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::edit::{StreamEditor, edit};
+use super::edit::{StreamEditor, edit_as_consumer};
 use super::lag::History;
 use super::page::Quota;
 use super::rows::{Delivery, Entry, Group, Pending};
@@ -77,7 +77,8 @@ pub(in crate::execute) fn read_group(
     let (plans, reply) =
         Quota::plan(asked, keys.budget(), |quota| reader.plan(keys, quota, streams.clone()))?;
     for (key, plan) in plans {
-        edit(keys, key, |stream| reader.apply(stream, &plan))?;
+        let consumer = (plan.group.serial, consumer);
+        edit_as_consumer(keys, key, consumer, |stream| reader.apply(stream, &plan))?;
     }
     Ok(reply)
 }

@@ -12,6 +12,7 @@ use super::{Held, PubSub, QUERIES_MAX, Request, Waiter};
 use crate::admin;
 use crate::clients::connection::Connection;
 use crate::clients::context::Context;
+use crate::clients::preparation::hold_subscription;
 use crate::clients::state::ClientState;
 use crate::clients::stopping;
 use crate::clients::subscriptions::Space;
@@ -53,7 +54,8 @@ pub(in crate::clients) fn intercept(
         return false;
     }
     if obstacle(connection, spec, context.pubsub).is_none() {
-        return execute(connection, spec, args, context);
+        return hold_subscription(connection, spec, args, context)
+            || execute(connection, spec, args, context);
     }
     connection.held = Some(Held::new(spec, args));
     true

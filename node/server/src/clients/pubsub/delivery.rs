@@ -12,6 +12,7 @@ use coracle_net::resp::{self, Protocol};
 use coracle_ring::Ring;
 
 use super::fragments::FRAGMENT;
+use super::invalidations::{FIND, INVALIDATE};
 use super::queries::{self, answer_of};
 use super::script_messages::{ScriptMessage, ScriptMessages};
 use super::{Delivery, PubSub, script_queries, sharing};
@@ -25,7 +26,7 @@ use crate::clients::{Clients, Context};
 /// The work of one turn, about a millisecond. A step is one of pattern matching, or a copied byte.
 const TURN_STEPS: usize = 1 << 20;
 /// The steps that it counts for to take an item or a pattern, or to queue a message.
-const EACH_STEPS: usize = 128;
+pub(super) const EACH_STEPS: usize = 128;
 /// Matching may take this many steps for each byte of pattern and channel. Ordinary patterns take
 /// two or three, but the worst ones take the product of both lengths.
 const MATCH_STEPS_PER_BYTE: usize = 64;
@@ -34,7 +35,7 @@ const JOINED_BYTES_MAX: usize = 512;
 
 /// Why a subscriber is closed.
 #[derive(Clone, Copy)]
-enum Reason {
+pub(super) enum Reason {
     Slow,
     Lost,
     Pattern,
@@ -90,7 +91,7 @@ impl Clients {
         pubsub.script_messages.push_back(ScriptMessage { token, step, publication });
     }
 
-    fn subscribers(&self) -> impl Iterator<Item = &Connection> {
+    pub(super) fn subscribers(&self) -> impl Iterator<Item = &Connection> {
         let open = self.slots.iter().filter_map(|slot| slot.connection.as_ref());
         open.filter(|connection| connection.state.subscriptions.any())
     }
@@ -106,6 +107,7 @@ impl Clients {
             );
         }
         self.close_subscribers(slots, Reason::Lost, ring, context);
+        self.close_lost_targets(Some(from), ring, context);
     }
 
     /// Answers a query, or gives a message to the subscribers of its channel.
@@ -130,6 +132,7 @@ impl Clients {
                 let args: Vec<_> = first.into_iter().chain(words).collect();
                 let answer = match name {
                     b"client|list" => self.list(&args, steps, context),
+                    FIND | INVALIDATE => self.answer_for_target(&item, context.pubsub),
                     _ if name.starts_with(sharing::PREFIX) => sharing::answer(&item, context),
                     _ => queries::answer(name, &args, &context.pubsub.index, steps),
                 };
@@ -177,11 +180,7 @@ impl Clients {
             return pubsub.finish(&delivery);
         };
         let channel = strings(delivery.item.body()).nth(1).unwrap_or_default();
-        let allowed = MATCH_STEPS_PER_BYTE * (pattern.len() + channel.len() + 1);
-        let allowed = u32::try_from(allowed).unwrap_or(u32::MAX);
-        let mut fuel = allowed;
-        let verdict = matches_pattern(pattern, channel, &mut fuel);
-        *steps += EACH_STEPS + (allowed - fuel) as usize;
+        let verdict = try_pattern(pattern, channel, steps);
         delivery.pattern = Some(Name::clone(pattern));
         match verdict {
             Some(true) => {
@@ -247,7 +246,7 @@ impl Clients {
     }
 
     /// Closes the subscribers that are furthest behind while undelivered messages take too much.
-    fn limit_backlog(&mut self, ring: &mut Ring, context: &mut Context<'_>) {
+    pub(in crate::clients) fn limit_backlog(&mut self, ring: &mut Ring, context: &mut Context<'_>) {
         let max = context.pubsub.backlog_bytes_max;
         if context.pubsub.backlog.bytes() <= max {
             return;
@@ -273,7 +272,7 @@ impl Clients {
         self.close_subscribers(vec![index], Reason::Slow, ring, context);
     }
 
-    fn close_subscribers(
+    pub(super) fn close_subscribers(
         &mut self,
         slots: Vec<usize>,
         reason: Reason,
@@ -301,6 +300,16 @@ impl Clients {
     }
 }
 
+/// Whether a pattern matches a channel; `None` if that takes too long to tell.
+pub(super) fn try_pattern(pattern: &[u8], channel: &[u8], steps: &mut usize) -> Option<bool> {
+    let allowed = MATCH_STEPS_PER_BYTE * (pattern.len() + channel.len() + 1);
+    let allowed = u32::try_from(allowed).unwrap_or(u32::MAX);
+    let mut fuel = allowed;
+    let verdict = matches_pattern(pattern, channel, &mut fuel);
+    *steps += EACH_STEPS + (allowed - fuel) as usize;
+    verdict
+}
+
 impl PubSub {
     /// Tells the publisher's core how many have got a message.
     fn finish(&mut self, delivery: &Delivery) {
@@ -311,6 +320,7 @@ impl PubSub {
 
     /// Ends the subscriptions of a connection that is closed.
     pub(in crate::clients) fn forget(&mut self, connection: &mut Connection) {
+        self.targets.remove(&connection.state.id);
         self.index.remove_all(connection.slot(), &mut connection.state.subscriptions);
     }
 }

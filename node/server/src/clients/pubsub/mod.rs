@@ -3,17 +3,20 @@
 //!
 //! `commands` takes the commands of clients, `delivery` handles what cores have broadcast, and
 //! `queries` answers and merges queries. `sharing` has what else nodes tell each other this way.
+//! `keyspace` and `invalidations` send what key events cause.
 
 pub(super) mod commands;
 mod delivery;
 mod fragments;
+mod invalidations;
+pub(super) mod keyspace;
 mod queries;
 mod script_messages;
 mod script_queries;
 mod sharing;
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{BuildHasher, RandomState};
 use std::rc::Rc;
 
@@ -55,6 +58,10 @@ enum Waiter {
     /// They are scripts for the cache, and perhaps for the client with this slot and id.
     Scripts(Option<(usize, u64)>),
     SentinelPorts,
+    /// The held `CLIENT TRACKING` of the client with this slot and id.
+    TargetSearch((usize, u64)),
+    /// Such a client has an invalidation for the target with this id.
+    Redirect((usize, u64), u64),
 }
 
 /// The search on other nodes for the scripts of a connection's held command.
@@ -120,6 +127,8 @@ pub(crate) struct PubSub {
     outbox: Outbox,
     reassembly: Reassembly,
     index: Index,
+    /// The targets of redirects by id, each with its slot and the cores of its trackers.
+    targets: BTreeMap<u64, (usize, BTreeSet<CoreAddr>)>,
     sharing: Sharing,
     /// The cluster has the feature level for it.
     is_enabled: bool,
@@ -156,6 +165,7 @@ impl PubSub {
             reassembly: Reassembly::new(limits.kept_ticks),
             has_fragments: false,
             index: Index::new(memory / 2),
+            targets: BTreeMap::new(),
             sharing: Sharing::default(),
             is_enabled: false,
             level_wait_ticks: LEVEL_WAIT_MS / config.raft.tick_ms,
@@ -280,8 +290,12 @@ impl PubSub {
     /// The reply to a command, if these are the last answers that it needs.
     fn reply_of(&mut self, waiter: Waiter, answers: &[Vec<u8>]) -> Option<(Token, Reply)> {
         let (token, position, merge) = match waiter {
-            Waiter::Nobody | Waiter::Scripts(_) | Waiter::SentinelPorts => return None,
             Waiter::Script(..) => unreachable!("its answers go to the engine"),
+            Waiter::Nobody
+            | Waiter::Scripts(_)
+            | Waiter::SentinelPorts
+            | Waiter::TargetSearch(_)
+            | Waiter::Redirect(..) => return None,
             Waiter::Reply(token, reply) => return Some((token, reply)),
             Waiter::Command(token, merge) => (token, None, merge),
             Waiter::Part(token, at, merge) => (token, Some(at), merge),

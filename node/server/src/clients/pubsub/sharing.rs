@@ -77,7 +77,7 @@ impl PubSub {
         }
     }
 
-    fn share(&mut self, kind: Kind, body: Vec<u8>, waiter: Waiter) {
+    pub(super) fn share(&mut self, kind: Kind, body: Vec<u8>, waiter: Waiter) {
         self.outbox.push(Outgoing { kind, body, message: Vec::new(), waiter }, &mut self.broadcast);
     }
 }
@@ -121,6 +121,12 @@ impl Clients {
                         context.shared.note_sentinel_port(node, u16::from_le_bytes([low, high]));
                     }
                 }
+            }
+            Waiter::TargetSearch(client) => {
+                self.end_target_search(client, answers.iter().any(|it| !it.is_empty()))
+            }
+            Waiter::Redirect(client, target) if answers.iter().all(Vec::is_empty) => {
+                self.report_broken(client, target, context.pubsub);
             }
             waiter => {
                 if let Some((token, reply)) = context.pubsub.reply_of(waiter, answers) {

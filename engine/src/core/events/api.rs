@@ -1,0 +1,66 @@
+//! What drivers call to get key events.
+
+use coracle_raft::GroupId;
+
+use super::feed::{Barrier, EventBatch};
+use crate::core::Core;
+use crate::request::{Origin, Task};
+use crate::{EventFilter, FeatureLevel, WallMillis};
+
+impl Core {
+    /// Says whether notifications are on. Only then do the commands that this core coordinates log
+    /// the names of their events.
+    pub const fn set_notifications(&mut self, are_on: bool) {
+        self.ctx.has_notifications = are_on;
+    }
+
+    /// Starts, changes or ends the feed of a shard. It has all events that pass `filter` and are
+    /// committed after a later [`Core::event_barrier`] is passed, and perhaps others. Nothing
+    /// happens below feature level 6.
+    pub fn follow_events(&mut self, shard: GroupId, filter: Option<EventFilter>) {
+        self.feeds.follow(shard, filter);
+    }
+
+    /// Puts a barrier into the feeds of these shards, behind all that is committed now.
+    pub fn event_barrier(&mut self, shards: impl IntoIterator<Item = GroupId>) -> Barrier {
+        self.feeds.barrier(shards)
+    }
+
+    /// Whether all events of a shard before a barrier were taken, or a gap in their place.
+    pub fn has_passed(&self, shard: GroupId, barrier: Barrier) -> bool {
+        self.feeds.has_passed(shard, barrier)
+    }
+
+    /// The ticks since the feed of a shard was last up to date; `None` until it has begun.
+    pub fn event_lag_ticks(&self, shard: GroupId) -> Option<u64> {
+        self.feeds.current_at(shard).map(|tick| self.ctx.ticks - tick)
+    }
+
+    /// Takes the next events of any feed. A feed fetches no more until then.
+    pub fn take_events(&mut self) -> Option<EventBatch> {
+        self.feeds.take()
+    }
+
+    /// The memory of this core's journals.
+    pub const fn journal_bytes(&self) -> usize {
+        self.ctx.groups.journal_bytes()
+    }
+
+    /// Limits that memory. [`Core::share_memory`] does so too. Default: 16 MiB.
+    pub fn set_journal_bytes_max(&mut self, bytes: usize) {
+        self.event_source.set_bytes_max(bytes);
+    }
+
+    /// Sends the requests that feeds need.
+    pub(in crate::core) fn send_for_feeds(&mut self) {
+        for shard in self.feeds.take_due() {
+            if self.ctx.config.map.level() < FeatureLevel::V6 {
+                continue;
+            }
+            let at = WallMillis(self.ctx.clocks.own());
+            for (id, command) in self.feeds.requests(shard, &self.ctx).into_iter().flatten() {
+                self.route(Task::new(Origin::Feed { shard, id }, command, at, self.ctx.deadline()));
+            }
+        }
+    }
+}
