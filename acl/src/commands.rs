@@ -14,7 +14,7 @@ const ALL: u32 = u32::MAX;
 
 /// The subcommands of Redis 7.2 that Coracle does not have.
 const LACKING: &[(&str, &str)] = &[
-    ("client", "caching pause trackinginfo unpause"),
+    ("client", "caching trackinginfo"),
     (
         "cluster",
         "addslots addslotsrange bumpepoch delslots delslotsrange failover flushslots forget links \

@@ -53,6 +53,7 @@ def _stream_options(command: tuple[Any, ...]) -> tuple[int, bool]:
 def _check_alone(command: tuple[Any, ...]) -> None:
     name = _word(command[0])
     blocks = name in ("XREAD", "XREADGROUP") and _stream_options(command)[1]
+    blocks = blocks or (name == "CLIENT" and "REPLY" in map(_word, command[1:2]))
     # After MULTI or MONITOR, later calls would get other lines in place of their replies.
     if blocks or name in BLOCKING or name.endswith(PUBSUB) or name in ("MULTI", "MONITOR"):
         raise redis.DataError(f"{name} cannot be retried safely; send it with `redis.Redis`")

@@ -149,6 +149,10 @@ fn script() -> Vec<(&'static str, Want)> {
         ("COMMAND GETKEYS MSET a 1 b 2", list(&[Some("a"), Some("b")])),
         ("INFO", Want::Like(|reply| text(reply).contains("\nredis_version:"))),
         ("INFO server", Want::Like(is_text)),
+        ("SAVE", ok()),
+        ("BGSAVE", Want::Words("Background saving started")),
+        ("LASTSAVE", Want::Like(|reply| matches!(reply, Reply::Integer(1..)))),
+        ("WAITAOF 1 0 0", Want::Like(is_list)),
         ("CONFIG GET save", Want::Like(is_table)),
         ("CLUSTER SLOTS", Want::Like(is_list)),
         ("CLUSTER SHARDS", Want::Like(is_list)),
@@ -322,6 +326,8 @@ fn all_answers(cluster: &Cluster, protocol: &str, on_core: bool) -> bool {
         let name = line.split(' ').next().expect("a name");
         seen.insert(name.to_ascii_lowercase());
     }
+    assert_eq!(connect(cluster, &tag, on_core).run("MONITOR"), Reply::OK);
+    seen.insert("monitor".to_owned());
     let all: BTreeSet<_> = SPECS.iter().map(|spec| spec.name.to_owned()).collect();
     let left: Vec<_> = all.difference(&seen).collect();
     assert!(left.is_empty(), "not called: {left:?}");

@@ -32,7 +32,7 @@ macro_rules! declare {
         )* }
         additions { $(
             $kin:ident $new_name:literal $new_since:literal $new_level:ident $new_family:ident
-            $new_summary:literal $new_syntax:literal [$($new_mark:ident)*]
+            $new_summary:literal $new_syntax:literal [$($new_mark:ident)*] $(exactly $new_args:tt)?
             $(
                 parse($new_parser_module:ident::$new_parser:ident)
                 op($new_op:ident = $new_code:literal, $new_stored:tt)
@@ -126,7 +126,10 @@ macro_rules! declare {
             family: Family::$new_family,
             marks: Marks::NONE$(.with(Mark::$new_mark))*,
             summary: $new_summary,
-            has_options: !$new_syntax.is_empty(),
+            signature: first!(
+                $(signature!($new_args),)? FIRST_ROWS[CommandId::$kin as usize].signature
+            ),
+            has_options: stringify!($($new_args)?).is_empty(),
             syntax: $new_syntax,
             op: first!($(Some(Op::$new_op),)? None),
             ..FIRST_ROWS[CommandId::$kin as usize]

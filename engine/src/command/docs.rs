@@ -18,13 +18,13 @@ pub fn answer(args: &[&[u8]]) -> Reply {
         _ if is(b"list") => list(rest),
         _ if is(b"info") && rest.is_empty() => all(),
         _ if is(b"info") => {
-            Reply::Array(rest.iter().map(|name| lookup(name).map_or(Reply::Null, row)).collect())
+            Reply::Array(rest.iter().map(|name| find(name).map_or(Reply::Null, row)).collect())
         }
         _ if is(b"docs") => {
             let specs: Vec<&Spec> = if rest.is_empty() {
                 SPECS.iter().collect()
             } else {
-                rest.iter().filter_map(|name| lookup(name)).collect()
+                rest.iter().filter_map(|name| find(name)).collect()
             };
             Reply::Map(specs.into_iter().map(|spec| (bulk(spec.name), docs(spec))).collect())
         }
@@ -54,19 +54,31 @@ fn bulk(text: &str) -> Reply {
     Reply::Bulk(text.as_bytes().to_vec())
 }
 
+/// All commands, each followed by its subcommands.
+fn with_subcommands() -> impl Iterator<Item = &'static Spec> {
+    SPECS.iter().flat_map(|spec| std::iter::once(spec).chain(spec.subcommands()))
+}
+
+/// Finds a command, or a subcommand by a name such as `client|list`.
+fn find(name: &[u8]) -> Option<&'static Spec> {
+    let mut words = name.splitn(2, |&byte| byte == b'|');
+    let spec = lookup(words.next()?)?;
+    words.next().map_or(Some(spec), |sub| spec.subcommand(sub))
+}
+
 fn list(rest: &[&[u8]]) -> Reply {
     let named = |specs: &mut dyn Iterator<Item = &'static Spec>| {
         Reply::Array(specs.map(|spec| bulk(spec.name)).collect())
     };
     match rest {
-        [] => named(&mut SPECS.iter()),
+        [] => named(&mut with_subcommands()),
         [filter, by, value] if filter.eq_ignore_ascii_case(b"filterby") => {
             if by.eq_ignore_ascii_case(b"aclcat") {
-                named(&mut SPECS.iter().filter(|spec| {
+                named(&mut with_subcommands().filter(|spec| {
                     spec.acl.iter().any(|cat| cat.as_bytes()[1..].eq_ignore_ascii_case(value))
                 }))
             } else if by.eq_ignore_ascii_case(b"pattern") {
-                named(&mut SPECS.iter().filter(|spec| matches_name(value, spec.name)))
+                named(&mut with_subcommands().filter(|spec| matches_name(value, spec.name)))
             } else if by.eq_ignore_ascii_case(b"module") {
                 Reply::Array(Vec::new())
             } else {

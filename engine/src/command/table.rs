@@ -168,9 +168,12 @@ commands {
                 => "Closes connections of this node.";
             "unblock" [Admin] (id: Integer) "client-id [TIMEOUT | ERROR]"
                 => "Ends the blocking command of a connection of this node.";
+            "pause" [Admin] (timeout: Integer) "timeout [WRITE | ALL]"
+                => "Holds the writes, or all commands, of the clients of all nodes.";
+            "unpause" [Admin] () => "Ends a pause.";
             "no-evict" [Admin] (state: Bytes) => "Accepted; connections are never evicted.";
             "no-touch" [] (state: Bytes) => "Accepted; keys have no access times.";
-            "reply" [] (mode: Bytes) => "Accepts ON only.";
+            "reply" [] (mode: Bytes) => "Turns replies ON or OFF, or SKIPs the next.";
             "tracking" [] (state: Bytes)
                 "ON | OFF [REDIRECT client-id] [PREFIX prefix [PREFIX prefix ...]] [BCAST] [OPTIN] \
                  [OPTOUT] [NOLOOP]"
@@ -1355,14 +1358,28 @@ commands {
 
 // Commands without a `CommandId` of their own, which takes no new variant. Each has the id, the
 // arguments and the scope of an older row: `Id "name" "since" V0 Family "summary" "syntax"
-// [marks]`. One on keys also has `parse`, `op` and properties.
+// [marks]`. One on keys also has `parse`, `op` and properties. `exactly (arguments)` replaces the
+// arguments, and allows no options.
 additions {
     Asking "kv.order" "0.1.0" V0 Connection
         "Sets or returns which commands of the connection take effect in the order sent."
         "[CONNECTION | BUCKET]" [NoScript Loading Stale];
     KvStatus "monitor" "1.0.0" V6 Server
         "Streams the commands that clients send to any node."
-        "" [Admin NoScript Loading Stale];
+        "" [Admin NoScript Loading Stale] exactly ();
+    KvStatus "save" "1.0.0" V0 Server
+        "Returns OK: every acknowledged write is on disk. It writes no dump file."
+        "" [Admin NoScript] exactly ();
+    KvStatus "bgsave" "1.0.0" V0 Server
+        "Like SAVE, it is complete at once and writes no dump file."
+        "[SCHEDULE]" [Admin NoScript];
+    Role "lastsave" "1.0.0" V0 Server
+        "Returns the current Unix time: every acknowledged write is on disk."
+        "" [Loading Stale AclAdmin] exactly ();
+    Wait "waitaof" "7.2.0" V0 Delivery
+        "Like WAIT, whose replicas have the writes on disk. Returns 1 and their number."
+        "numlocal numreplicas timeout" [NoScript Blocking AclConnection]
+        exactly (numlocal: Integer, numreplicas: Integer, timeout: Integer);
     Rename "kv.rename" "0.1.0" V6 Generic
         "Renames a collection of any size within its slot, and sets its expiry."
         "key newkey [NX] [PXAT unix-time-milliseconds]" [NoScript]

@@ -5,9 +5,9 @@ pub(super) const NOTE: &str = "(not supported by Coracle; docs/commands.md lists
 
 const NAMES: &[&str] = &[
     "pfdebug pfselftest",
-    "fcall fcall_ro migrate restore-asking swapdb waitaof",
+    "fcall fcall_ro migrate restore-asking swapdb",
     "failover psync replconf replicaof slaveof sync",
-    "bgrewriteaof bgsave debug lastsave lolwut module save shutdown",
+    "bgrewriteaof debug lolwut module shutdown",
 ];
 
 /// Whether Redis has a command that the table lacks.
@@ -18,6 +18,6 @@ pub fn is_of_redis(name: &[u8]) -> bool {
 
 /// Whether it is one of those, and Redis lets scripts call it.
 pub(crate) fn is_for_scripts_of_redis(name: &[u8]) -> bool {
-    let mut names = "pfdebug pfselftest migrate restore-asking swapdb lastsave lolwut".split(' ');
+    let mut names = "pfdebug pfselftest migrate restore-asking swapdb lolwut".split(' ');
     names.any(|known| known.as_bytes().eq_ignore_ascii_case(name))
 }

@@ -1,8 +1,8 @@
-//! The arguments of `WAIT numreplicas timeout` (Redis, "WAIT").
+//! The arguments of `WAIT numreplicas timeout` and of `WAITAOF` (Redis, "WAIT", "WAITAOF").
 
 use crate::command::arguments::integer;
 use crate::command::encoding::{Header, Op};
-use crate::command::{Command, parse_integer};
+use crate::command::{Command, Spec, parse_integer};
 use crate::{Reply, SlotId, WallMillis};
 
 /// A call of `WAIT`.
@@ -15,6 +15,24 @@ pub struct Wait {
 }
 
 impl Wait {
+    /// The flag of an [`Op::Wait`] whose answer has the form of `WAITAOF`.
+    pub(crate) const AOF: u8 = 1;
+
+    /// Parses `WAIT` or `WAITAOF`; `args[0]` is the name. Both wait for the same, because a replica
+    /// counts only once it has a write on its disk. The error is the reply to the client.
+    pub fn of_call(args: &[&[u8]]) -> Result<Self, Reply> {
+        match *args {
+            [_, local, _, _] if !matches!(integer(local)?, 0 | 1) => {
+                Err(Reply::error("ERR value is out of range, value must between 0 and 1"))
+            }
+            [_, _, replicas, _] if parse_integer(replicas).is_none_or(|count| count < 0) => {
+                Err(Reply::error("ERR value is out of range, must be positive"))
+            }
+            [_, replicas, timeout] | [_, _, replicas, timeout] => Self::parse(replicas, timeout),
+            _ => Err(Reply::error("ERR syntax error")),
+        }
+    }
+
     /// The error is the reply to the client.
     pub fn parse(replicas: &[u8], timeout: &[u8]) -> Result<Self, Reply> {
         let replicas = integer(replicas)?.max(0).cast_unsigned();
@@ -27,7 +45,17 @@ impl Wait {
 
     /// The command for a core. Its answer is the number of those replicas.
     pub fn command(self, at: WallMillis) -> Command {
+        self.encode(0, at)
+    }
+
+    /// As [`Self::command`], with the answer that the command of `spec` has.
+    pub fn command_for(self, spec: &Spec, at: WallMillis) -> Command {
+        self.encode(if spec.name == "waitaof" { Self::AOF } else { 0 }, at)
+    }
+
+    fn encode(self, flags: u8, at: WallMillis) -> Command {
         let header = Header::new(Op::Wait, SlotId::new(0).expect("slot 0 exists"), at);
-        header.encode(&[&self.replicas.to_le_bytes(), &self.timeout_ms.to_le_bytes()])
+        Header { flags, ..header }
+            .encode(&[&self.replicas.to_le_bytes(), &self.timeout_ms.to_le_bytes()])
     }
 }

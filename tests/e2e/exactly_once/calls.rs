@@ -57,7 +57,8 @@ async fn keys_may_be_in_any_shards() -> Result<(), Error> {
 async fn every_command_on_keys_can_be_sent() -> Result<(), Error> {
     let (_cluster, proxy, client) = proxied(patient()).await;
     let mut count = 0;
-    for name in client.query::<Vec<String>>(&command("COMMAND LIST")).await? {
+    let names = client.query::<Vec<String>>(&command("COMMAND LIST")).await?;
+    for name in names.into_iter().filter(|name| !name.contains('|')) {
         let spec = lookup(name.as_bytes()).expect("it is listed");
         if spec.scope != coracle_engine::command::Scope::Data || name == "kv.once" {
             continue;

@@ -1,11 +1,11 @@
 //! `CLIENT`: properties of the current connection, and queries about all connections.
 
-use coracle_engine::{Reply, Unblock, command};
+use coracle_engine::{Reply, Unblock, WallMillis, command};
 
 use super::core_queries::{ClientType, CoreQuery, Filter};
 use super::node_view::NodeView;
 use super::replies::{bulk, help, number, printable, unknown_sub, wrong_sub_arity};
-use crate::clients::state::{ClientState, valid_name};
+use crate::clients::state::{ClientState, ReplyMode, valid_name};
 use crate::clients::tracking::tracker;
 
 const HELP: &[&str] = &[
@@ -31,6 +31,10 @@ const HELP: &[&str] = &[
     "    Accepted; connections are never evicted.",
     "NO-TOUCH (ON|OFF)",
     "    Accepted; keys have no access times.",
+    "PAUSE <milliseconds> [WRITE|ALL]",
+    "    Hold the writes, or all commands, of the clients of all nodes.",
+    "REPLY (ON|OFF|SKIP)",
+    "    Send replies, drop them, or drop that to the next command.",
     "SETINFO (LIB-NAME|LIB-VER) <value>",
     "    Set the name or version of the client library.",
     "SETNAME <name>",
@@ -41,9 +45,18 @@ const HELP: &[&str] = &[
     "    Describe the tracking of the current connection.",
     "UNBLOCK <client-id> [TIMEOUT|ERROR]",
     "    End the blocking command of a connection of this node.",
+    "UNPAUSE",
+    "    End a pause.",
     "HELP",
     "    Print this help.",
 ];
+
+/// `CLIENT PAUSE` or `CLIENT UNPAUSE`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum PauseChange {
+    Begin { millis: u64, is_all: bool },
+    End,
+}
 
 /// Answers `CLIENT`; `args[0]` is the subcommand.
 pub(super) fn answer(args: &[&[u8]], state: &mut ClientState, view: &NodeView<'_>) -> Reply {
@@ -61,11 +74,9 @@ pub(super) fn answer(args: &[&[u8]], state: &mut ClientState, view: &NodeView<'_
         },
         (b"setinfo", [what, value]) => set_info(what, value, state),
         (b"info", []) => Reply::Verbatim(format!("{}\n", state.line(view.now, 0, 0))),
+        (b"reply", [mode]) => set_replies(mode, state),
         (b"no-evict", [mode]) => switch(&mut state.no_evict, mode),
         (b"no-touch", [mode]) => switch(&mut state.no_touch, mode),
-        // Clients send these when they use none of the special modes.
-        (b"reply", [mode]) if mode.eq_ignore_ascii_case(b"on") => Reply::OK,
-        (b"reply", [_]) => Reply::error("ERR CLIENT REPLY takes only ON here"),
         // It gets here only in a transaction of a connection without tracking.
         (b"tracking", [mode, ..]) if mode.eq_ignore_ascii_case(b"off") => Reply::OK,
         (b"tracking", [_, ..]) => syntax(),
@@ -77,7 +88,8 @@ pub(super) fn answer(args: &[&[u8]], state: &mut ClientState, view: &NodeView<'_
         (b"help", []) => help(HELP),
         (
             b"id" | b"getname" | b"setname" | b"setinfo" | b"info" | b"no-evict" | b"no-touch"
-            | b"tracking" | b"caching" | b"getredir" | b"trackinginfo" | b"help",
+            | b"reply" | b"pause" | b"unpause" | b"tracking" | b"caching" | b"getredir"
+            | b"trackinginfo" | b"help",
             _,
         ) => wrong_sub_arity("client", &name),
         _ => unknown_sub("CLIENT", args[0]),
@@ -102,6 +114,38 @@ pub(super) fn core_query(
         options if is("unblock") => Some(unblock(options)),
         _ => None,
     }
+}
+
+/// `None` for other subcommands, and for a wrong number of arguments. `Err` is the reply.
+pub(super) fn pause(args: &[&[u8]], now: WallMillis) -> Option<Result<PauseChange, Reply>> {
+    let is = |at: usize, word: &[u8]| args[at].eq_ignore_ascii_case(word);
+    let is_all = match args.len() {
+        1 if is(0, b"unpause") => return Some(Ok(PauseChange::End)),
+        _ if !is(0, b"pause") => return None,
+        2 => true,
+        3 if is(2, b"all") || is(2, b"write") => is(2, b"all"),
+        3 => return Some(Err(Reply::error("ERR CLIENT PAUSE mode must be WRITE or ALL"))),
+        _ => return None,
+    };
+    Some(match command::parse_integer(args[1]) {
+        None => Err(Reply::error("ERR timeout is not an integer or out of range")),
+        Some(..0) => Err(Reply::error("ERR timeout is negative")),
+        Some(millis) if millis.checked_add_unsigned(now.0).is_none() => {
+            Err(Reply::error("ERR timeout is out of range"))
+        }
+        Some(millis) => Ok(PauseChange::Begin { millis: millis.cast_unsigned(), is_all }),
+    })
+}
+
+fn set_replies(mode: &[u8], state: &mut ClientState) -> Reply {
+    state.replies = match &mode.to_ascii_lowercase()[..] {
+        b"on" => ReplyMode::On,
+        // This command, and the next.
+        b"skip" if state.replies != ReplyMode::Off => ReplyMode::Skip(2),
+        b"off" | b"skip" => ReplyMode::Off,
+        _ => return syntax(),
+    };
+    Reply::OK
 }
 
 fn unblock(options: &[&[u8]]) -> Result<CoreQuery, Reply> {

@@ -8,6 +8,7 @@ use coracle_engine::command::{self, Command, CommandId, Spec, Wait};
 use coracle_engine::{FeatureLevel, PipelineOrder, ReadMode, Reply, Via, WallMillis};
 use coracle_net::resp::Protocol;
 
+use super::client::PauseChange;
 use super::config::SettingsChange;
 use super::core_queries::CoreQuery;
 use super::node_view::{NodeView, REDIS_VERSION};
@@ -31,6 +32,8 @@ pub(crate) enum Outcome {
     UserChange(UserChange),
     /// Likewise.
     SettingsChange(SettingsChange),
+    /// All cores of the cluster take this change before the reply.
+    Pause(PauseChange),
     /// The connection becomes a monitor.
     Monitor,
 }
@@ -68,13 +71,19 @@ pub(crate) fn execute(
         return change.map_or_else(Outcome::Reply, Outcome::UserChange);
     }
     if spec.id == CommandId::Wait {
-        let command = Wait::parse(args[1], args[2]).map(|wait| wait.command(view.now));
+        let command = Wait::of_call(args).map(|wait| wait.command_for(spec, view.now));
         return command.map_or_else(Outcome::Reply, Outcome::Engine);
     }
     if spec.id == CommandId::Client
         && let Some(query) = client::core_query(&args[1..], state, view)
     {
         return query.map_or_else(Outcome::Reply, Outcome::CoreQuery);
+    }
+    if spec.id == CommandId::Client
+        && let Some(change) = client::pause(&args[1..], view.now)
+    {
+        let outcome = change.map_or_else(Outcome::Reply, Outcome::Pause);
+        return once_upgraded("CLIENT PAUSE", outcome, view);
     }
     if spec.id == CommandId::Cluster
         && let Some(query) = cluster::core_query(&args[1..])
@@ -115,6 +124,7 @@ fn answer(
             Reply::Status("RESET")
         }
         CommandId::Select => select(args[1], state),
+        _ if matches!(spec.name, "save" | "bgsave" | "lastsave") => save(spec, args, view.now),
         _ if spec.is_kv_order() => order(&args[1..], state),
         CommandId::Client => client::answer(&args[1..], state, view),
         CommandId::Command => command::docs::answer(args),
@@ -230,6 +240,18 @@ fn order(args: &[&[u8]], state: &mut ClientState) -> Reply {
         }
     };
     Reply::OK
+}
+
+/// Every write is on disk before it is acknowledged, so a save is complete at any moment.
+fn save(spec: &Spec, args: &[&[u8]], now: WallMillis) -> Reply {
+    let started = Reply::Status("Background saving started");
+    match (spec.name, &args[1..]) {
+        ("save", _) => Reply::OK,
+        ("lastsave", _) => number(now.0 / 1000),
+        (_, []) => started,
+        (_, [option]) if option.eq_ignore_ascii_case(b"schedule") => started,
+        _ => Reply::error("ERR syntax error"),
+    }
 }
 
 fn time(now: WallMillis) -> Reply {

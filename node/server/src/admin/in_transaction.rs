@@ -26,7 +26,7 @@ pub(crate) fn check_in_transaction(spec: &Spec, args: &[&[u8]]) -> Result<(), Re
     }
     match spec.id {
         _ if spec.name == "monitor" => Err(Reply::error("ERR MONITOR is not allowed in MULTI")),
-        CommandId::Client if is(1, "kill unblock") => Err(waits_for_cores()),
+        CommandId::Client if is(1, "kill unblock pause unpause") => Err(waits_for_cores()),
         CommandId::Cluster if is(1, "digests") => Err(waits_for_cores()),
         CommandId::Acl if is(1, "setuser deluser") => Err(waits_for_cores()),
         CommandId::KvUsers if is(1, "check import") => Err(waits_for_cores()),

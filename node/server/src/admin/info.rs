@@ -133,7 +133,8 @@ fn clients(w: &mut Writer<'_>) {
     w.line("connected_clients", w.stats.clients);
     w.line("cluster_connections", 0);
     w.line("maxclients", w.view.config.maxclients);
-    w.sum("blocked_clients", |core| core.blocked_clients);
+    let paused: u64 = w.stats.client_uses.iter().map(|clients| clients.paused).sum();
+    w.line("blocked_clients", w.stats.sum(|core| core.blocked_clients) + paused);
     w.sum_pubsub("pubsub_clients", |core| core.subscribers);
     w.sum_clients("tracking_clients", |core| core.tracking.clients);
     w.line(
@@ -167,6 +168,10 @@ fn memory(w: &mut Writer<'_>) {
     w.line("used_memory_human", mebibytes(used));
     w.line("used_memory_rss", w.stats.process.resident_bytes);
     w.line("used_memory_rss_human", mebibytes(w.stats.process.resident_bytes));
+    let peak = w.view.memory.note_used(used);
+    w.line("used_memory_peak", peak);
+    w.line("used_memory_peak_human", mebibytes(peak));
+    w.line("used_memory_peak_perc", format!("{:.2}%", 100.0 * used as f64 / peak.max(1) as f64));
     w.line("maxmemory", limit);
     w.line("maxmemory_human", mebibytes(limit));
     w.line("maxmemory_policy", "noeviction");
@@ -188,7 +193,9 @@ fn persistence(w: &mut Writer<'_>) {
     let checkpoint_bytes: u64 = w.stats.disks.iter().map(|disk| disk.checkpoint_bytes).sum();
     w.line("loading", u8::from(w.view.map.configuration().loading.is_some()));
     w.line("async_loading", 0);
+    w.line("rdb_changes_since_last_save", 0);
     w.line("rdb_bgsave_in_progress", 0);
+    w.line("rdb_last_save_time", w.view.now.0 / 1000);
     w.line("rdb_last_bgsave_status", "ok");
     w.line("aof_enabled", 1);
     w.line("aof_rewrite_in_progress", 0);

@@ -26,7 +26,7 @@ mod tests;
 mod timings;
 mod user_changes;
 
-pub(crate) use self::client::list_filter;
+pub(crate) use self::client::{PauseChange, list_filter};
 pub(crate) use self::commands::{Outcome, execute};
 pub(crate) use self::config::{SettingsChange, config_refusal};
 pub(crate) use self::core_queries::{CoreAnswer, CoreQueries, CoreQuery, Filter};

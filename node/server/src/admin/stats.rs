@@ -191,6 +191,8 @@ pub(crate) struct ClientUse {
     pub(crate) bytes: u64,
     /// Connections that were closed because clients used too much memory.
     pub(crate) evicted: u64,
+    /// Connections whose command `CLIENT PAUSE` holds.
+    pub(crate) paused: u64,
     /// Open connections with TLS.
     pub(crate) encrypted: u64,
     /// Bytes received from clients.

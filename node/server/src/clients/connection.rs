@@ -125,6 +125,8 @@ pub(super) struct Connection {
     pub(super) blocking: Option<Held>,
     /// The node itself has refused a command since the last one that blocked.
     pub(super) has_failed: bool,
+    /// Its open transaction has a command that may write.
+    pub(super) has_queued_write: bool,
     /// The sequence number after its last pop that does not block.
     pub(super) pops_until: u64,
     /// Whether the other nodes were asked for the script of its held command.
@@ -214,6 +216,7 @@ impl Connection {
             held: None,
             blocking: None,
             has_failed: false,
+            has_queued_write: false,
             pops_until: first,
             script_lookup: Lookup::None,
             preparation: Preparation::None,
@@ -280,6 +283,12 @@ impl Connection {
         self.held.is_some() || self.large.decoding.is_some()
     }
 
+    /// Closes the connection after the pending commands, and executes none that it holds.
+    pub(super) fn drop_held(&mut self) {
+        (self.held, self.large.decoding, self.state.login_due) = (None, None, None);
+        (self.closing, self.overflow) = (true, None);
+    }
+
     /// Stops taking commands after a protocol error, and starts to drain the input.
     pub(super) const fn refuse(&mut self) {
         self.closing = true;
@@ -307,7 +316,8 @@ impl Connection {
     pub(super) fn expect_sized(&mut self, shape: ReplyShape, size: ReplySize) -> Token {
         let token = self.token(self.next_sequence());
         let (protocol, call) = (self.state.protocol, self.calls.take());
-        self.pending.push_back(Pending::new(protocol, shape, call));
+        let is_muted = self.state.replies.take_muted();
+        self.pending.push_back(Pending::new(protocol, shape, call, is_muted));
         self.reservations.push(size);
         token
     }

@@ -18,8 +18,8 @@ use super::state::ClientState;
 use super::tracking::commands as tracking;
 use super::transaction::{Step, is_end};
 use super::{
-    blocked, changes, client_ids, gates, keyless, large_commands, large_input, logins, order, pops,
-    rights, scripts, stopping,
+    blocked, changes, client_ids, gates, keyless, large_commands, large_input, logins, muting,
+    order, pops, rights, scripts, stopping,
 };
 use crate::access::{authorize, is_closed_by_load, refusal_by_load};
 use crate::admin::{self, Outcome};
@@ -196,7 +196,13 @@ pub(super) fn execute(
     if context.monitors.recorder.is_on() {
         context.monitors.recorder.command(&connection.state, spec, args, args.len());
     }
-    if must_wait(connection, spec, context) && !tracking::is_caching(spec, args) {
+    connection.note_for_pause(spec);
+    let is_paused = context.pubsub.pauses(connection, spec, args);
+    if !is_paused && muting::is_switch(connection, spec, args) {
+        execute_keyless(connection, spec, args, context);
+    } else if is_paused
+        || (must_wait(connection, spec, context) && !tracking::is_caching(spec, args))
+    {
         connection.held = Some(Held::new(spec, args));
     } else {
         execute_in_turn(connection, spec, args, memory, context);
@@ -299,7 +305,12 @@ fn skip_for_gone(connection: &mut Connection, spec: &Spec, command: &Command) ->
 
 /// Goes on with the command that a connection holds, if it may.
 fn take_held(connection: &mut Connection, memory: &mut ClientMemory, context: &mut Context<'_>) {
-    if connection.large.decoding.is_some() {
+    if context.pubsub.pauses_held(connection) {
+        // As in Redis: a client that has given up may send the command again elsewhere.
+        if connection.half_closed {
+            connection.drop_held();
+        }
+    } else if connection.large.decoding.is_some() {
         large_commands::resume(connection, memory, context);
     } else if connection.state.login_due.is_some() {
         if let Some(login) = logins::take_due(connection) {
@@ -413,6 +424,9 @@ fn execute_keyless(
             changes::begin(waiter, Change::Settings(change), context);
         }
         Outcome::Monitor => context.monitors.add(connection),
+        Outcome::Pause(change) => {
+            context.pubsub.change_pause(connection.expect_exclusive(), change, context.now);
+        }
         Outcome::CoreQuery(query) => {
             let token = connection.expect_exclusive();
             if !context.shared.core_queries().ask(query, context.me.core, token) {

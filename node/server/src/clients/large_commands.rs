@@ -72,6 +72,7 @@ fn begin(
     let (caller, now) = (transaction.caller(connection.state.caller()), context.now);
     connection.state.note(spec.name, now);
     connection.large.bytes = bytes;
+    connection.note_for_pause(spec);
     if context.monitors.recorder.is_on() {
         // It is not authorized yet, but the thread for that takes the arguments away.
         context.monitors.recorder.command(&connection.state, spec, &args.first(HEAD_COUNT), count);
@@ -176,7 +177,10 @@ impl Call {
 
 /// Takes the result of the thread.
 pub(super) fn decoded(connection: &mut Connection, decoded: Decoded) {
-    connection.large.decoding.as_mut().expect("it was sent away").result = Some(decoded);
+    // A connection that is closing may have dropped the command.
+    if let Some(decoding) = &mut connection.large.decoding {
+        decoding.result = Some(decoded);
+    }
 }
 
 /// Goes on with a decoded command, if it is its turn.

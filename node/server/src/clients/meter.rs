@@ -106,6 +106,12 @@ pub(super) struct Call {
     verdict: Verdict,
 }
 
+impl Call {
+    pub(super) const fn spec(&self) -> Option<&'static Spec> {
+        self.spec
+    }
+}
+
 /// The commands of one connection that are being timed.
 pub(super) struct Calls {
     meter: Rc<Meter>,

@@ -28,6 +28,7 @@ mod logins;
 mod memory;
 mod meter;
 mod monitor;
+mod muting;
 mod order;
 mod overflow;
 mod packed;
@@ -404,6 +405,7 @@ impl Clients {
         self.ticks += 1;
         self.tick_key_events(ring, context);
         self.memory.is_large_running = context.shared.memory().data().is_large_running();
+        self.tick_pause(context);
         std::mem::take(&mut self.due_at_tick).into_iter().for_each(|index| self.touch(index));
         for (token, reply) in changes::take_finished(context) {
             if let Some(connection) = self.connection_of(token) {

@@ -14,6 +14,8 @@ pub(super) struct Pending {
     /// How its reply differs in RESP2.
     pub(super) shape: ReplyShape,
     pub(super) call: Call,
+    /// `CLIENT REPLY` suppresses its reply.
+    pub(super) is_muted: bool,
 }
 
 pub(super) enum Answer {
@@ -29,7 +31,12 @@ pub(super) enum Answer {
 }
 
 impl Pending {
-    pub(super) const fn new(protocol: Protocol, shape: ReplyShape, call: Call) -> Self {
-        Self { answer: Answer::Missing, protocol, shape, call }
+    pub(super) const fn new(
+        protocol: Protocol,
+        shape: ReplyShape,
+        call: Call,
+        is_muted: bool,
+    ) -> Self {
+        Self { answer: Answer::Missing, protocol, shape, call, is_muted }
     }
 }

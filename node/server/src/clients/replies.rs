@@ -10,6 +10,7 @@ use super::input::BUFFER_KEEP;
 use super::large_replies::{Chunks, OnKeys, estimate_bytes, small_bytes};
 use super::large_state::Finished;
 use super::meter::count_errors;
+use super::muting::is_outage;
 use super::pending::{Answer, Pending};
 
 impl Connection {
@@ -18,7 +19,11 @@ impl Connection {
         self.has_failed |= matches!(reply, Reply::Error(_));
         if self.pending.is_empty() {
             self.finish_at_once(&reply);
-            resp::encode_reply(&reply, self.state.protocol, &mut self.output);
+            if !self.state.replies.take_muted() {
+                resp::encode_reply(&reply, self.state.protocol, &mut self.output);
+            } else if is_outage(&reply) {
+                self.fail_muted();
+            }
         } else {
             self.expect(ReplyShape::Plain, 0);
             self.keep_reply(self.pending.len() - 1, reply);
@@ -34,6 +39,8 @@ impl Connection {
     /// Answers a change of subscriptions. All earlier commands must be answered.
     pub(super) fn confirm(&mut self, confirmations: &[Reply]) {
         self.finish_at_once(&Reply::OK);
+        // They are pushes, which are never muted.
+        self.state.replies.take_muted();
         resp::encode_pushes(confirmations, self.state.protocol, &mut self.output);
     }
 
@@ -128,9 +135,17 @@ impl Connection {
     pub(super) fn encode_replies(&mut self) {
         while self.output.len() < self.limits.unread
             && !self.state.tracker.as_ref().is_some_and(|it| it.holds_reply(self.first))
-            && let Some(Pending { answer, protocol, shape, .. }) = self.pending.front_mut()
+            && let Some(Pending { answer, protocol, shape, is_muted, .. }) =
+                self.pending.front_mut()
         {
             match answer {
+                Answer::Ready(reply) if *is_muted => {
+                    if is_outage(reply) {
+                        self.fail_muted();
+                    }
+                    self.finish_oldest();
+                }
+                Answer::Encoded(_) if *is_muted => self.finish_oldest(),
                 Answer::Ready(reply) => {
                     resp::encode_shaped(reply, shape, *protocol, &mut self.output);
                     self.finish_oldest();

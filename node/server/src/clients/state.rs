@@ -26,6 +26,29 @@ use crate::scripts::Pins;
 /// Longest name a client may give itself or its library.
 pub(crate) const NAME_BYTES_MAX: usize = 256;
 
+/// Which replies a connection gets (`CLIENT REPLY`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ReplyMode {
+    On,
+    Off,
+    /// All but those to so many commands.
+    Skip(u8),
+}
+
+impl ReplyMode {
+    /// Counts a command, and returns whether its reply is dropped.
+    #[inline]
+    pub(super) const fn take_muted(&mut self) -> bool {
+        *self = match *self {
+            Self::On => return false,
+            Self::Off => Self::Off,
+            Self::Skip(..=1) => Self::On,
+            Self::Skip(count) => Self::Skip(count - 1),
+        };
+        true
+    }
+}
+
 /// The session state of one client connection.
 #[derive(Clone, Debug)]
 pub(crate) struct ClientState {
@@ -75,6 +98,8 @@ pub(crate) struct ClientState {
     pub(crate) scripts: Pins,
     /// It has sent `MONITOR`.
     pub(crate) is_monitor: bool,
+    /// `CLIENT REPLY`.
+    pub(crate) replies: ReplyMode,
     /// `CLIENT NO-EVICT`.
     pub(crate) no_evict: bool,
     /// `CLIENT NO-TOUCH`.
@@ -138,6 +163,7 @@ impl ClientState {
             commands: 0,
             scripts: Pins::default(),
             is_monitor: false,
+            replies: ReplyMode::On,
             no_evict: false,
             no_touch: false,
             is_blocked: false,
@@ -157,6 +183,9 @@ impl ClientState {
         self.order = first_order(self.via, config);
         self.name.clear();
         self.is_monitor = false;
+        if self.replies == ReplyMode::Off {
+            self.replies = ReplyMode::On;
+        }
         self.no_evict = false;
         self.no_touch = false;
         self.transaction = Transaction::default();

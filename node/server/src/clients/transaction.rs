@@ -268,10 +268,11 @@ impl Transaction {
                 return Step::Answer(self.push(caller, spec, args, now));
             }
             _ if spec.is_kv_order() => return Step::Answer(self.push(caller, spec, args, now)),
-            CommandId::Wait if Wait::parse(args[1], args[2]).is_ok() => {
+            CommandId::Wait if Wait::of_call(args).is_ok() => {
                 let queued = self.push_ahead(spec, args);
-                return queued
-                    .map_or_else(Step::Answer, |()| Step::Submit(QUEUED_WAIT.command(now)));
+                return queued.map_or_else(Step::Answer, |()| {
+                    Step::Submit(QUEUED_WAIT.command_for(spec, now))
+                });
             }
             CommandId::Select if is_open => {
                 // `EXEC` reports a wrong index, and the commands behind it keep their database.

@@ -89,6 +89,8 @@ struct State {
     temporary: Temporary,
     fragmentation: Fragmentation,
     wanted_pass: u64,
+    /// The most that data and overhead have taken together.
+    peak_bytes: u64,
 }
 
 impl NodeMemory {
@@ -140,6 +142,13 @@ impl NodeMemory {
     /// Memory of the process beyond the data that the cores count.
     pub(crate) fn overhead_bytes(&self) -> u64 {
         self.state().usage.overhead_bytes
+    }
+
+    /// Records a value of `used_memory`, and returns the highest since the start.
+    pub(crate) fn note_used(&self, bytes: u64) -> u64 {
+        let state = &mut *self.state();
+        state.peak_bytes = state.peak_bytes.max(bytes);
+        state.peak_bytes
     }
 
     /// The pool of all clients.
@@ -217,6 +226,7 @@ impl NodeMemory {
         usage.temporary_bytes =
             state.temporary.update(overhead, &usage, counted, is_busy, Instant::now());
         usage.overhead_bytes = overhead.bytes();
+        state.peak_bytes = state.peak_bytes.max(usage.data_bytes + usage.overhead_bytes);
 
         let stays_full = usage.data_bytes >= self.data.capacity_bytes().max(state.usage.data_bytes)
             && usage.data_bytes_max() < usage.data_bytes + usage.limit_bytes / HYSTERESIS_PART;

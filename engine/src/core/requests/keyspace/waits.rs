@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use coracle_raft::{GroupId, NodeId};
 use smallvec::SmallVec;
 
-use crate::command::Command;
 use crate::command::encoding::{Header, Op};
+use crate::command::{self, Command};
 use crate::core::context::Context;
 use crate::core::requests::keyspace::{Step, first_slot};
 use crate::request::{Origin, TaskOutcome};
@@ -53,6 +53,7 @@ struct Wait {
     origin: Origin,
     at: WallMillis,
     wanted: u64,
+    is_aof: bool,
     /// By the boot clock.
     until_ms: u64,
     /// By ascending number.
@@ -105,6 +106,7 @@ impl Waits {
             origin,
             at: view.at,
             wanted: view.number(0).cast_unsigned(),
+            is_aof: view.flags & command::Wait::AOF != 0,
             until_ms,
             shards: groups.map(|group| Shard { group, index, count: known(group) }).collect(),
             unanswered: 0,
@@ -177,7 +179,10 @@ impl Wait {
     }
 
     fn done(self) -> Step {
-        Step::Done(self.origin, Reply::Integer(self.count().cast_signed()).into())
+        let count = Reply::Integer(self.count().cast_signed());
+        // The "local" server is the cluster, which acknowledges only durable writes.
+        let reply = if self.is_aof { Reply::Array(vec![Reply::Integer(1), count]) } else { count };
+        Step::Done(self.origin, reply.into())
     }
 
     fn ask(&mut self, ctx: &Context, id: u64, is_asked: impl Fn(&Shard) -> bool) -> Step {

@@ -10,6 +10,8 @@ mod delivery;
 mod fragments;
 mod invalidations;
 pub(super) mod keyspace;
+mod pause;
+mod pause_state;
 mod queries;
 mod script_messages;
 mod script_queries;
@@ -19,6 +21,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{BuildHasher, RandomState};
 use std::rc::Rc;
+use std::time::Instant;
 
 use coracle_engine::command::Spec;
 use coracle_engine::{
@@ -28,6 +31,7 @@ use coracle_ring::Chunk;
 use coracle_setup::config::Config;
 
 use self::fragments::{Outbox, Outgoing, Reassembly, WHOLE_BYTES_MAX};
+use self::pause_state::Pause;
 use self::queries::{Merge, Request};
 use self::script_messages::ScriptMessage;
 use super::pushes::{Backlog, Piece};
@@ -62,6 +66,8 @@ enum Waiter {
     TargetSearch((usize, u64)),
     /// Such a client has an invalidation for the target with this id.
     Redirect((usize, u64), u64),
+    /// `CLIENT PAUSE` or `UNPAUSE`, with its deadline.
+    Pause(Token, Instant),
 }
 
 /// The search on other nodes for the scripts of a connection's held command.
@@ -130,6 +136,7 @@ pub(crate) struct PubSub {
     /// The targets of redirects by id, each with its slot and the cores of its trackers.
     targets: BTreeMap<u64, (usize, BTreeSet<CoreAddr>)>,
     sharing: Sharing,
+    pause: Pause,
     /// The cluster has the feature level for it.
     is_enabled: bool,
     /// It has that for fragments.
@@ -167,6 +174,7 @@ impl PubSub {
             index: Index::new(memory / 2),
             targets: BTreeMap::new(),
             sharing: Sharing::default(),
+            pause: Pause::default(),
             is_enabled: false,
             level_wait_ticks: LEVEL_WAIT_MS / config.raft.tick_ms,
             delivery: None,
@@ -296,6 +304,7 @@ impl PubSub {
             | Waiter::SentinelPorts
             | Waiter::TargetSearch(_)
             | Waiter::Redirect(..) => return None,
+            Waiter::Pause(token, deadline) => return self.pause_answered(token, deadline, answers),
             Waiter::Reply(token, reply) => return Some((token, reply)),
             Waiter::Command(token, merge) => (token, None, merge),
             Waiter::Part(token, at, merge) => (token, Some(at), merge),

@@ -1,0 +1,36 @@
+//! `CLIENT REPLY OFF` and `SKIP`: commands are executed as usual, and their replies are dropped.
+
+use coracle_engine::Reply;
+use coracle_engine::command::{CommandId, Spec};
+use coracle_setup::error_kind::ErrorKind;
+
+use super::connection::Connection;
+use super::state::ReplyMode;
+
+/// Whether a command is a `CLIENT REPLY` to be executed at once. It must not be refused in a
+/// stopped pipeline, or the client would get replies that it does not expect.
+#[inline]
+pub(super) fn is_switch(connection: &Connection, spec: &Spec, args: &[&[u8]]) -> bool {
+    spec.id == CommandId::Client
+        && args.get(1).is_some_and(|name| name.eq_ignore_ascii_case(b"reply"))
+        && !connection.state.transaction.takes(spec)
+        && !connection.state.subscriptions.any()
+}
+
+/// Whether a reply reports a failure of the cluster, which one Redis server would not have had.
+pub(super) fn is_outage(reply: &Reply) -> bool {
+    let Reply::Error(text) = reply else { return false };
+    let kind = ErrorKind::of(text);
+    kind.is_retryable() || kind == ErrorKind::Uncertain
+}
+
+impl Connection {
+    /// Closes the connection without any further reply. That is the only way to tell the client of
+    /// a lost write, and a later reply would suggest that all before it were executed.
+    #[cold]
+    pub(super) fn fail_muted(&mut self) {
+        self.pending.iter_mut().for_each(|pending| pending.is_muted = true);
+        self.state.replies = ReplyMode::Off;
+        self.drop_held();
+    }
+}
