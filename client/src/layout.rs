@@ -1,4 +1,4 @@
-//! Cluster topology: the nodes and their plain ports, from `KV.CONFIG GET`. `CLUSTER SLOTS` would
+//! Cluster topology: the nodes and their ports, from `KV.CONFIG GET`. `CLUSTER SLOTS` would
 //! name only leaders, and none of their plain ports.
 
 use std::collections::{BTreeMap, HashMap};
@@ -19,6 +19,7 @@ struct Configuration {
 struct Address {
     host: String,
     plain_port: u16,
+    core_port: u16,
 }
 
 #[derive(Default)]
@@ -39,7 +40,8 @@ impl Layout {
         let Configuration { nodes } = serde_json::from_slice(json).ok()?;
         let mut next = Self::default();
         for address in nodes.into_values() {
-            let node = self.nodes.get(&address).cloned().unwrap_or_else(|| address.node(template));
+            let new = || Node::new(address.info(address.plain_port, template));
+            let node = self.nodes.get(&address).cloned().unwrap_or_else(new);
             next.nodes.insert(address, node);
         }
         (!next.nodes.is_empty()).then_some(next)
@@ -48,16 +50,22 @@ impl Layout {
     pub(crate) fn nodes(&self) -> impl Iterator<Item = &Arc<Node>> {
         self.nodes.values()
     }
+
+    /// The port of the first core of the node that has never failed, or least recently.
+    pub(crate) fn core(&self) -> Option<ConnectionInfo> {
+        let (address, node) = self.nodes.iter().min_by_key(|(_, node)| node.failed_at())?;
+        Some(address.info(address.core_port, &node.info))
+    }
 }
 
 impl Address {
-    fn node(&self, template: &ConnectionInfo) -> Arc<Node> {
+    fn info(&self, number: u16, template: &ConnectionInfo) -> ConnectionInfo {
         let mut addr = template.addr().clone();
         if let ConnectionAddr::TcpTls { host, port, .. } = &mut addr {
-            (*host, *port) = (self.host.clone(), self.plain_port);
+            (*host, *port) = (self.host.clone(), number);
         } else {
-            addr = ConnectionAddr::Tcp(self.host.clone(), self.plain_port);
+            addr = ConnectionAddr::Tcp(self.host.clone(), number);
         }
-        Node::new(template.clone().set_addr(addr))
+        template.clone().set_addr(addr)
     }
 }

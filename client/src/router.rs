@@ -99,7 +99,9 @@ impl Router {
     /// Builds the cluster connection if there is none.
     pub(crate) async fn connect_cluster(&self, timeout: Duration) -> RedisResult<()> {
         if lock(&self.cluster).is_none() {
-            let info = self.informant().info.clone();
+            // A plain port may refuse `CLUSTER SLOTS`.
+            let core = lock(&self.layout).core();
+            let info = core.unwrap_or_else(|| self.informant().info.clone());
             let builder = ClusterClient::builder([info.clone()])
                 // A hidden retry could report a refusal after an attempt that was executed.
                 .retries(0)

@@ -7,6 +7,7 @@ use crate::connection::Connection;
 use crate::error::{ClientError, explain};
 use crate::error_kind::ErrorKind;
 use crate::retry::Resend;
+use crate::url::endpoint;
 
 /// How often a configuration is sent whose answer was lost.
 const SENDS_MAX: usize = 4;
@@ -115,6 +116,14 @@ impl Error {
             Self::Refused(text) | Self::Malformed(text) => text,
         }
     }
+}
+
+/// The ports of all cores, which describe the cluster whatever `plain_port_mode` says.
+pub fn core_endpoints(configuration: &Configuration) -> impl Iterator<Item = String> {
+    configuration.nodes.values().flat_map(|node| {
+        let ports = (node.core_port..=u16::MAX).take(configuration.cores.into());
+        ports.map(|port| endpoint(&node.host, port))
+    })
 }
 
 /// Clears the starts for a comparison: the node that stores a configuration fills in the newest

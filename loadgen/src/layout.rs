@@ -3,6 +3,7 @@
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::time::Duration;
 
+use coracle_dial::configuration::{Configurations as _, core_endpoints};
 use coracle_dial::{Dialer, endpoint, split_endpoint};
 use coracle_engine::{Reply, SLOT_COUNT, SlotId};
 use coracle_ring::Waker;
@@ -27,21 +28,25 @@ pub(crate) struct Range {
 
 /// Asks the endpoints in turn until one answers with a layout.
 pub(crate) fn ask(endpoints: &[String], dialer: &Dialer) -> Result<Vec<Range>, Unreachable> {
-    let mut failures = Vec::new();
-    for endpoint in endpoints {
-        match ask_one(endpoint, dialer) {
-            Ok(ranges) => return Ok(ranges),
-            Err(why) => failures.push(why),
-        }
-    }
-    Err(Unreachable(failures.join("; ")))
+    let (mut failures, mut cores) = (Vec::new(), Vec::new());
+    let mut attempt = |endpoint: &String, cores: &mut Vec<String>| {
+        ask_one(endpoint, dialer, cores).map_err(|why| failures.push(why)).ok()
+    };
+    let ranges = endpoints.iter().find_map(|endpoint| attempt(endpoint, &mut cores));
+    let ranges = ranges.or_else(|| cores.iter().find_map(|core| attempt(core, &mut Vec::new())));
+    ranges.ok_or_else(|| Unreachable(failures.join("; ")))
 }
 
-fn ask_one(endpoint: &str, dialer: &Dialer) -> Result<Vec<Range>, String> {
-    let addr = Address::resolve(endpoint)?;
-    let reply = connect(&addr, ASK_TIMEOUT, dialer)
-        .and_then(|mut client| client.call(&[b"CLUSTER", b"SLOTS"]))
-        .map_err(|error| format!("{endpoint}: {error}"))?;
+/// A plain port that hides its cluster gives no layout, but fills in `cores`, which do.
+fn ask_one(endpoint: &str, dialer: &Dialer, cores: &mut Vec<String>) -> Result<Vec<Range>, String> {
+    let (addr, failed) = (Address::resolve(endpoint)?, |error| format!("{endpoint}: {error}"));
+    let mut client = connect(&addr, ASK_TIMEOUT, dialer).map_err(failed)?;
+    let reply = client.call(&[b"CLUSTER", b"SLOTS"]).map_err(failed)?;
+    if matches!(reply, Reply::Error(_))
+        && let Ok(Some(configuration)) = client.known_configuration()
+    {
+        *cores = core_endpoints(&configuration).collect();
+    }
     parse_slots(&reply, &addr).map_err(|why| format!("{endpoint}: CLUSTER SLOTS: {why}"))
 }
 

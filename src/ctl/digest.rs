@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use comfy_table::{Table, presets};
 use coracle_control::Configuration;
-use coracle_dial::configuration::Configurations as _;
+use coracle_dial::configuration::{self, Configurations as _, core_endpoints};
 use coracle_dial::{Client, ClientError, Member, Resend, Timeouts};
 use coracle_engine::Reply;
 use serde_json::json;
@@ -118,30 +118,41 @@ fn nodes(
         Client::new(endpoints, dialer.clone()).with_timeouts(timeouts)
     };
     let mut first = client(remote.endpoints());
-    let reply = call(&mut first, &[b"CLUSTER", b"NODES"])?;
-    let text = match &reply {
-        Reply::Bulk(bytes) => String::from_utf8_lossy(bytes).into_owned(),
-        Reply::Verbatim(text) => text.clone(),
-        other => return Err(unexpected(other)),
+    let configuration = match first.known_configuration() {
+        Err(configuration::Error::Client(error)) => return Err(cannot_ask(error)),
+        other => other.ok().flatten(),
     };
-    let configuration = first.known_configuration().ok().flatten();
+    let endpoints = match &configuration {
+        Some(configuration) => core_endpoints(configuration).collect(),
+        None => listed_endpoints(&mut first)?,
+    };
     if let Some(configuration) = &configuration {
         for shard in 0..configuration.shards.len() as u32 {
             let replicas = configuration.replicas(shard).iter().map(|&id| id.into()).collect();
             groups.insert(shard.into(), Group { replicas, ..Group::default() });
         }
     }
-    // `id host:port@bus flags …`, Redis "CLUSTER NODES".
-    let endpoint = |line: &str| {
-        let field = line.split(' ').nth(1)?;
-        field.split(['@', ',']).next().map(str::to_owned)
-    };
     let of_node = |endpoint| match &configuration {
         Some(Configuration { cluster_id, .. }) => client(vec![endpoint])
             .of_cluster(Member { endpoint: first.endpoint().to_owned(), cluster_id: *cluster_id }),
         None => client(vec![endpoint]),
     };
-    Ok(text.lines().filter_map(endpoint).map(of_node).collect())
+    Ok(endpoints.into_iter().map(of_node).collect())
+}
+
+/// The endpoints of a cluster that has no configuration.
+fn listed_endpoints(client: &mut Client) -> Result<Vec<String>, Fatal> {
+    let text = match call(client, &[b"CLUSTER", b"NODES"])? {
+        Reply::Bulk(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
+        Reply::Verbatim(text) => text,
+        other => return Err(unexpected(&other)),
+    };
+    // `id host:port@bus flags …`, Redis "CLUSTER NODES".
+    let endpoint = |line: &str| {
+        let field = line.split(' ').nth(1)?;
+        field.split(['@', ',']).next().map(str::to_owned)
+    };
+    Ok(text.lines().filter_map(endpoint).collect())
 }
 
 fn call(client: &mut Client, args: &[&[u8]]) -> Result<Reply, Fatal> {
@@ -150,16 +161,21 @@ fn call(client: &mut Client, args: &[&[u8]]) -> Result<Reply, Fatal> {
             let fix = coracle_dial::advice(&error).unwrap_or_default();
             Err(Fatal::failed("a node refuses", error, fix))
         }
-        Ok(reply) => Ok(reply),
-        Err(ClientError::Refused { text, fix }) => Err(Fatal::failed("cannot connect", text, fix)),
-        Err(error) => Err(Fatal::new(
+        other => other.map_err(cannot_ask),
+    }
+}
+
+fn cannot_ask(error: ClientError) -> Fatal {
+    match error {
+        ClientError::Refused { text, fix } => Fatal::failed("cannot connect", text, fix),
+        error => Fatal::new(
             // This must not be the status for replicas that differ.
             Exit::Failed,
             "cannot ask the cluster",
             error.to_string(),
             "name a node that runs with --addr, or set CORACLE_ENDPOINTS; this command also needs \
              the nodes' own addresses, so a published port is not enough",
-        )),
+        ),
     }
 }
 

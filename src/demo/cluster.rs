@@ -401,9 +401,9 @@ fn find(nodes: &mut Nodes, id: u32) -> Result<&mut Node, Fatal> {
     nodes.get_mut(&id).ok_or_else(unknown)
 }
 
-/// Whether a line of `CLUSTER INFO` counts all groups.
+/// Whether a line of `INFO` counts all groups.
 fn every_group(client: &mut Client, counted: &str) -> bool {
-    let Ok(info) = client.call(&[b"CLUSTER", b"INFO"], Resend::IfNotExecuted) else { return false };
+    let Ok(info) = client.call(&[b"INFO", b"cluster"], Resend::IfNotExecuted) else { return false };
     let [groups, counted] = ["coracle_groups", counted].map(|it| Info::of(&info).get::<u32>(it));
     groups.is_some() && groups == counted
 }

@@ -1,9 +1,13 @@
 //! What monitoring and provisioning tools ask of a Redis server.
 
+use std::process::Command;
+use std::time::{Duration, Instant};
+
 use coracle_engine::Reply;
 
 use crate::common::client::{bulk, text};
-use crate::common::{Cluster, Options, wait_until};
+use crate::common::process::succeed;
+use crate::common::{CORACLE, Cluster, Options, PATIENCE, wait_until};
 
 /// Two cores, so that a new connection may be served by another one.
 fn node() -> Cluster {
@@ -34,6 +38,27 @@ fn encoding_thresholds_are_validated_and_read_back_under_both_names() {
         assert!(refusal.starts_with("ERR CONFIG SET failed"), "{bad}: {refusal}");
     }
     shows("list-max-listpack-size", "-5");
+}
+
+#[tokio::test]
+async fn our_tools_find_the_cores_behind_a_standalone_port() {
+    let flags = vec!["--plain-port-mode=standalone".to_owned()];
+    let cluster = Cluster::start(&Options { cores: 2, flags, ..Options::single() });
+    let node = &cluster.nodes[0];
+    assert!(text(&node.client().run("CLUSTER SLOTS")).ends_with("cluster support disabled"));
+
+    let _client = coracle_client::Client::connect([node.endpoint()]).await.expect("connected");
+    let (second_core, start) = (format!("laddr=127.0.0.1:{}", node.ports.core + 1), Instant::now());
+    while !text(&node.client().run("CLIENT LIST")).contains(&second_core) {
+        assert!(start.elapsed() < PATIENCE, "the Rust client stays on the plain port");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    let load = "load --cluster --seconds 0.1 --warmup 0 --connections 2 --fail-on-error --quiet";
+    for line in [load, "ctl status", "ctl digest", "export all.rdb"] {
+        let mut tool = Command::new(CORACLE);
+        tool.args(line.split(' ')).env_clear().env("CORACLE_ENDPOINTS", node.endpoint());
+        succeed(tool.current_dir(cluster.dir()));
+    }
 }
 
 #[test]

@@ -108,9 +108,13 @@ impl Client {
         }
     }
 
-    /// A line of `CLUSTER INFO`.
+    /// A line of `CLUSTER INFO`, or of `INFO` on a port that hides its cluster.
     pub fn info_line(&mut self, name: &str) -> io::Result<String> {
-        Ok(Info::of(&self.call(&["CLUSTER", "INFO"])?).get(name).unwrap_or_default())
+        let reply = match self.call(&["CLUSTER", "INFO"])? {
+            Reply::Error(text) if text.contains("disabled") => self.call(&["INFO", "cluster"])?,
+            reply => reply,
+        };
+        Ok(Info::of(&reply).get(name).unwrap_or_default())
     }
 
     /// A field of `INFO`, which must be there.

@@ -4,6 +4,7 @@
 
 use coracle_engine::{Reply, SLOT_COUNT, SlotId, command};
 
+use super::cluster_mode::Visibility;
 use super::cluster_view;
 use super::core_queries::CoreQuery;
 use super::node_view::NodeView;
@@ -13,6 +14,8 @@ use super::replies::{
 
 /// Keys in one answer of `CLUSTER GETKEYSINSLOT`.
 const SLOT_KEYS_MAX: usize = 1000;
+
+const DISABLED: &str = "ERR This instance has cluster support disabled";
 
 const HELP: &[&str] = &[
     "CLUSTER <subcommand> [<arg> [value] ...]. Subcommands are:",
@@ -46,9 +49,11 @@ const HELP: &[&str] = &[
 ];
 
 /// Answers `CLUSTER`; `args[0]` is the subcommand.
-pub(super) fn answer(args: &[&[u8]], view: &NodeView<'_>) -> Reply {
+pub(super) fn answer(args: &[&[u8]], visibility: Visibility, view: &NodeView<'_>) -> Reply {
     let name = args[0].to_ascii_lowercase();
     match (&name[..], &args[1..]) {
+        (b"slots" | b"shards", []) if visibility < Visibility::Slots => Reply::error(DISABLED),
+        (b"nodes" | b"info", []) if visibility < Visibility::Nodes => Reply::error(DISABLED),
         (b"slots", []) => cluster_view::slots(view),
         (b"shards", []) => cluster_view::shards(view),
         (b"nodes", []) => cluster_view::nodes(view),

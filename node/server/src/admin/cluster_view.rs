@@ -17,6 +17,7 @@ use coracle_raft::{GroupId, NodeId};
 
 use super::node_view::NodeView;
 use super::replies::bulk;
+use super::stats::NodeStats;
 
 /// An inclusive range of slots, and the core that serves it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -212,7 +213,7 @@ fn epoch(map: &ClusterMap, addr: CoreAddr) -> u64 {
 /// mean number of slots.
 pub(super) fn info(view: &NodeView<'_>) -> Reply {
     let groups = view.map.group_count();
-    let (led, placed) = led_now(view);
+    let (led, placed) = led_now(view, &(view.stats)());
     let state = if led > 0 { "ok" } else { "fail" };
     let slots_ok = u64::from(SLOT_COUNT) * led / u64::from(groups);
     let slots_fail = u64::from(SLOT_COUNT) - slots_ok;
@@ -239,9 +240,8 @@ pub(super) fn info(view: &NodeView<'_>) -> Reply {
 /// How many groups have a leader now, and how many have the one that the layout prefers. The last
 /// known leader of a group may be down, so the replicas of this node are asked; for a group without
 /// a replica here, that leader must still be reachable.
-fn led_now(view: &NodeView<'_>) -> (u64, u64) {
+pub(super) fn led_now(view: &NodeView<'_>, stats: &NodeStats) -> (u64, u64) {
     let (mut led, mut placed) = (0, 0);
-    let stats = (view.stats)();
     for core in &stats.cores {
         led += core.groups - core.leaderless;
         placed += core.placed;

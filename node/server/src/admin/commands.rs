@@ -9,6 +9,7 @@ use coracle_engine::{FeatureLevel, PipelineOrder, ReadMode, Reply, Via, WallMill
 use coracle_net::resp::Protocol;
 
 use super::client::PauseChange;
+use super::cluster_mode::Visibility;
 use super::config::SettingsChange;
 use super::core_queries::CoreQuery;
 use super::node_view::{NodeView, REDIS_VERSION};
@@ -130,7 +131,7 @@ fn answer(
         CommandId::Command => command::docs::answer(args),
         CommandId::Info => info::answer(&args[1..], state, view),
         CommandId::Function => function::answer(&args[1..]),
-        CommandId::Cluster => cluster::answer(&args[1..], view),
+        CommandId::Cluster => cluster::answer(&args[1..], Visibility::of(state, view.config), view),
         CommandId::KvStatus => control::status(view),
         CommandId::ReadOnly => {
             state.read_mode = ReadMode::AnyReplica;
@@ -209,7 +210,7 @@ fn hello(args: &[&[u8]], state: &mut ClientState, view: &NodeView<'_>) -> Reply 
         (bulk("version"), bulk(REDIS_VERSION)),
         (bulk("proto"), Reply::Integer(version)),
         (bulk("id"), number(state.id)),
-        (bulk("mode"), bulk("cluster")),
+        (bulk("mode"), bulk(Visibility::of(state, view.config).mode())),
         (bulk("role"), bulk("master")),
         (bulk("modules"), Reply::Array(Vec::new())),
     ])

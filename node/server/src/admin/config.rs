@@ -118,7 +118,7 @@ fn settings(view: &NodeView<'_>) -> Vec<(&'static str, String)> {
         ("appendfsync", "always".to_owned()),
         ("appendonly", "yes".to_owned()),
         ("bind", bind.join(" ")),
-        ("cluster-enabled", "yes".to_owned()),
+        ("cluster-enabled", super::cluster_mode::cluster_enabled(config).to_owned()),
         ("databases", Database::COUNT.to_string()),
         ("dir", config.data_dir.display().to_string()),
         ("maxclients", config.maxclients.to_string()),

@@ -7,6 +7,7 @@ use std::fmt::Write;
 use coracle_engine::{CoreAddr, CoreId, CoreStats, Database, Reply, Via, WallClocks};
 use coracle_setup::output::one_line;
 
+use super::cluster_mode::Visibility;
 use super::cluster_view;
 use super::control::is_address_outdated;
 use super::node_view::{NodeView, REDIS_VERSION};
@@ -109,7 +110,7 @@ fn server(w: &mut Writer<'_>) {
     };
     w.line("redis_version", REDIS_VERSION);
     w.line("coracle_version", env!("CARGO_PKG_VERSION"));
-    w.line("redis_mode", "cluster");
+    w.line("redis_mode", Visibility::of(w.state, view.config).mode());
     w.line("os", std::env::consts::OS);
     w.line("arch_bits", usize::BITS);
     w.line("multiplexing_api", w.view.backend);
@@ -346,7 +347,8 @@ fn histograms(w: &mut Writer<'_>) {
 }
 
 fn cluster(w: &mut Writer<'_>) {
-    w.line("cluster_enabled", 1);
+    let is_enabled = Visibility::of(w.state, w.view.config) >= Visibility::Nodes;
+    w.line("cluster_enabled", u8::from(is_enabled));
     w.line("coracle_health", w.stats.health);
     w.line("coracle_io", w.view.backend);
     w.line("coracle_configuration", w.view.map.number());
@@ -358,6 +360,9 @@ fn cluster(w: &mut Writer<'_>) {
     stored.values.iter().for_each(|(name, value)| w.line(&format!("coracle_stored_{name}"), value));
     w.line("coracle_last_backup_time_ms", w.stats.last_backup_ms);
     w.line("coracle_groups", w.view.map.group_count());
+    let (led, placed) = cluster_view::led_now(w.view, &w.stats);
+    w.line("coracle_groups_with_leader", led);
+    w.line("coracle_groups_with_preferred_leader", placed);
     w.sum("coracle_groups_hosted", |core| core.groups);
     w.sum("coracle_groups_led", |core| core.leaders);
     w.sum("coracle_groups_leaderless", |core| core.leaderless);

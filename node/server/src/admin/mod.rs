@@ -5,6 +5,7 @@
 mod acl;
 mod client;
 mod cluster;
+mod cluster_mode;
 mod cluster_view;
 mod commands;
 mod config;

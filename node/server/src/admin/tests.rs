@@ -123,6 +123,33 @@ fn field<'a>(map: &'a Reply, name: &str) -> &'a Reply {
     &pairs.iter().find(|(key, _)| *key == bulk(name)).expect(name).1
 }
 
+#[test]
+fn the_plain_port_shows_the_cluster_by_its_mode_and_the_name_of_the_client() {
+    let cases = [
+        ("auto", Via::Plain, "SETNAME web", "standalone", true, true),
+        ("auto", Via::Plain, "SETNAME web(SE.Redis-v2.8)", "standalone", false, true),
+        ("auto", Via::Plain, "SETINFO lib-name SE.Redis", "standalone", false, true),
+        ("auto", Via::Plain, "SETNAME RedisInsight-common", "standalone", false, true),
+        ("auto", Via::Core, "SETNAME redis-commander", "cluster", true, true),
+        ("standalone", Via::Plain, "SETNAME web", "standalone", false, false),
+        ("standalone", Via::Core, "SETNAME web", "cluster", true, true),
+        ("cluster", Via::Plain, "SETNAME SE.Redis", "cluster", true, true),
+    ];
+    for case @ (setting, via, naming, mode, has_nodes, has_slots) in cases {
+        let fixture = Fixture::new(&format!("--plain-port-mode {setting}"));
+        let state = &mut state(via, &fixture.config);
+        assert_eq!(fixture.run(state, &format!("CLIENT {naming}")), Reply::OK);
+        assert_eq!(*field(&fixture.run(state, "HELLO"), "mode"), bulk(mode), "{case:?}");
+        let info = text(fixture.run(state, "INFO"));
+        assert!(info.contains(&format!("redis_mode:{mode}")), "{case:?}");
+        assert_eq!(info.contains("cluster_enabled:1"), has_nodes, "{case:?}");
+        let refusal = Reply::error("ERR This instance has cluster support disabled");
+        let answers = ["INFO", "NODES", "SLOTS", "SHARDS"]
+            .map(|name| fixture.run(state, &format!("CLUSTER {name}")) != refusal);
+        assert_eq!(answers, [has_nodes, has_nodes, has_slots, has_slots], "{case:?}");
+    }
+}
+
 /// What clients' start-up code depends on.
 #[test]
 fn hello_switches_the_protocol_and_describes_the_server() {

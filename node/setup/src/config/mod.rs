@@ -54,7 +54,7 @@ pub use size::ByteSize;
 use table::Given;
 pub use table::{SLOWLOG_LEN_MAX, Values};
 use types::Order;
-pub use types::{CpuList, FollowerReads};
+pub use types::{CpuList, FollowerReads, PlainPortMode};
 
 /// Settings from the command line or from the environment. Without a value here, the
 /// configuration file decides, then the default.
@@ -282,6 +282,11 @@ impl Config {
             Order::Connection => PipelineOrder::Connection,
             Order::Bucket => PipelineOrder::Bucket,
         }
+    }
+
+    /// What the plain port says about the cluster.
+    pub const fn plain_port_mode(&self) -> PlainPortMode {
+        self.values.plain_port_mode
     }
 
     /// The port for Sentinel clients, on the addresses of `bind`.

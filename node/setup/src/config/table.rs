@@ -30,7 +30,8 @@ use super::defaults;
 use super::row::{Row, in_range, settings};
 use super::size::{ByteSize, mib};
 use super::types::{
-    CpuList, Events, FollowerReads, Io, NodeEntry, Order, PortText, SettingType, Switch, parse_role,
+    CpuList, Events, FollowerReads, Io, NodeEntry, Order, PlainPortMode, PortText, SettingType,
+    Switch, parse_role,
 };
 use crate::data_dir::Hex;
 use crate::fatal::Fatal;
@@ -130,6 +131,8 @@ settings! { |given|
     /// Which commands of a connection to the plain port take effect in the order sent
     /// [default: connection]
     pub(super) pipeline_order: Order = Order::Connection;
+    /// Whether the plain port calls itself one server or a node of a cluster [default: auto]
+    pub(super) plain_port_mode: PlainPortMode = PlainPortMode::Auto;
     /// File that holds the client password
     pub(super) requirepass_file: PathBuf = PathBuf::new();
     /// File with the secret by which nodes admit each other; a second line is accepted too

@@ -55,6 +55,7 @@ setting_types! {
     Switch: "WHEN", |it| it.choice().map_or_else(|| word(it), |is_on| is_on.to_string());
     LogFormat: "FORMAT", word;
     Order: "ORDER", word;
+    PlainPortMode: "MODE", word;
     PeerTls: "MODE", word;
     Requirement: "MODE", word;
     Role: "ROLE", word;
@@ -86,6 +87,19 @@ pub(super) enum Order {
     Connection,
     /// Only those on the same bucket
     Bucket,
+}
+
+/// Whether the plain port calls itself one server or a node of a cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum PlainPortMode {
+    /// One server, which cluster clients can still use as their seed
+    Auto,
+    /// One server, which tells no client of the cluster
+    Standalone,
+    /// A node of a cluster
+    Cluster,
 }
 
 /// The values of `io`.
