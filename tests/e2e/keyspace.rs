@@ -76,6 +76,25 @@ fn scans_and_flushes_reach_every_node() {
     assert_eq!(client.run("DBSIZE"), Reply::Integer(1));
 }
 
+#[test]
+fn one_scan_with_a_large_count_returns_a_small_database() {
+    let cluster = Cluster::start(&Options { groups: 64, ..Options::single() });
+    let mut client = cluster.nodes[0].client();
+    for (count, options) in [(0, ""), (5, ""), (20, "COUNT 1000"), (11_000, "COUNT 100000")] {
+        // Most share a slot, so that they are written quickly.
+        let pair = |n| format!(" {{{}}}{n:040} v", usize::min(n, 20));
+        if count > 0 {
+            assert_eq!(
+                client.run(&format!("MSET{}", String::from_iter((0..count).map(pair)))),
+                Reply::OK
+            );
+        }
+        let Reply::Array(page) = client.run(&format!("SCAN 0 {options}")) else { panic!() };
+        let [cursor, Reply::Array(keys)] = &page[..] else { panic!("{page:?}") };
+        assert_eq!((text(cursor), keys.len()), ("0".to_owned(), count));
+    }
+}
+
 /// What stands before a flush in a pipeline is gone, what stands behind it stays.
 #[test]
 fn a_flush_keeps_its_place_in_a_pipeline() {

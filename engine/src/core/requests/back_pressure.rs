@@ -12,7 +12,7 @@ use crate::command::encoding::Op;
 use crate::core::Core;
 use crate::core::context::Context;
 use crate::core::requests::forwarded_batch;
-use crate::core::requests::keyspace::KEYS_BYTES_MAX;
+use crate::core::requests::keyspace::{KEYS_BYTES_MAX, scan_room_bytes};
 use crate::core::requests::reply_size::ReplySize;
 use crate::request::{Origin, Task, TaskOutcome};
 use crate::{ClientId, RoomRequest, SlotId, Token};
@@ -25,6 +25,10 @@ impl Core {
         match command.op() {
             _ if command.blocks() => ReplySize::known(0),
             Op::Keys => ReplySize::known(KEYS_BYTES_MAX),
+            Op::Scan => {
+                let count = command.view().number(1).unsigned_abs();
+                ReplySize::known(scan_room_bytes(count).unwrap_or(0))
+            }
             _ => self.ctx.estimate_reply(command).size(&self.ctx.groups),
         }
     }

@@ -1,12 +1,23 @@
-//! The keys that a `SCAN` or `KEYS` gathers part by part, and the limits of `KEYS`. No turn moves
+//! The keys that a `SCAN` or `KEYS` gathers part by part, and their limits. No turn moves
 //! or frees more than a few of them.
 
-use super::{Keyspace, Work};
+use coracle_raft::GroupId;
+
+use super::read_ahead::ReadAhead;
+use super::{KEYS_BYTES_MAX, Keyspace, Work};
 use crate::Reply;
 use crate::execute::scan::Part;
 
 /// How long `KEYS` may take.
 const TIME_MS_MAX: u64 = 60_000;
+/// The time after which a call of `SCAN` returns what it has, before its client times out.
+const SCAN_TIME_MS_MAX: u64 = 2000;
+/// Keys that it looks at however long that takes.
+const SCAN_ASSURED_KEYS: u64 = 100_000;
+/// Bytes of keys that any call of `SCAN` may return, without a reservation and on a full node.
+const SCAN_ASSURED_BYTES: usize = 256 << 10;
+/// Bytes that a call of `SCAN` may return for each key of its `COUNT`.
+const SCAN_KEY_BYTES: u64 = 256;
 /// Memory of a key beside its bytes: its place in the list, and the rounding of the allocator.
 const EACH_BYTES: usize = size_of::<Reply>() + 16;
 /// Memory that each `KEYS` may take however little is free, so that a full node can be looked at.
@@ -24,12 +35,14 @@ pub(super) struct Gathering {
     pub(super) keys: Vec<Reply>,
     pub(super) bytes: usize,
     pub(super) seen: u64,
-    pub(super) parts: u32,
+    pub(super) parts: ReadAhead,
+    /// The group whose part comes next.
+    pub(super) awaited: Option<GroupId>,
     /// The reading of the boot clock when it began.
     pub(super) began_ms: u64,
 }
 
-/// The memory of a core's `KEYS` commands.
+/// The memory of a core's `KEYS` and `SCAN` commands.
 #[derive(Debug)]
 pub(super) struct KeysMemory {
     /// By how much they may still grow.
@@ -45,9 +58,13 @@ impl Default for KeysMemory {
 }
 
 impl KeysMemory {
+    pub(super) const fn has_room(&self) -> bool {
+        self.free_bytes > 0
+    }
+
     /// Frees the keys of a command that has ended, if it still has any.
     pub(super) fn discard(&mut self, work: &mut Work) {
-        if let Work::Keys(Gathering { keys, .. }) = work
+        if let Work::Keys(Gathering { keys, .. }) | Work::Scan(Gathering { keys, .. }, _) = work
             && keys.len() > TURN_KEYS
         {
             self.garbage.push(std::mem::take(keys));
@@ -69,6 +86,14 @@ impl Gathering {
         self.keys.extend(part.keys);
     }
 
+    /// Whether a `SCAN` is answered before it has seen `count` keys.
+    pub(super) fn ends_scan(&self, count: u64, memory: &KeysMemory, now_ms: u64) -> bool {
+        let room = scan_room_bytes(count).filter(|_| memory.has_room());
+        self.bytes >= room.unwrap_or(SCAN_ASSURED_BYTES)
+            || self.memory_bytes() >= KEYS_BYTES_MAX
+            || (self.seen > SCAN_ASSURED_KEYS && now_ms - self.began_ms > SCAN_TIME_MS_MAX)
+    }
+
     /// Why `KEYS` is given up, if it is.
     pub(super) fn refusal(&self, memory: &KeysMemory, now_ms: u64) -> Option<Reply> {
         let bytes = self.memory_bytes();
@@ -87,6 +112,12 @@ impl Gathering {
     }
 }
 
+/// The room that is reserved for the reply of a `SCAN` with this `COUNT`, if it needs any.
+pub(in crate::core) fn scan_room_bytes(count: u64) -> Option<usize> {
+    let bytes = count.saturating_mul(SCAN_KEY_BYTES).min(KEYS_BYTES_MAX as u64) as usize;
+    (bytes > SCAN_ASSURED_BYTES).then_some(bytes)
+}
+
 impl Keyspace {
     /// See [`Core::share_keys_memory`](crate::Core::share_keys_memory).
     pub(in crate::core) fn share_memory(&mut self, free_bytes: usize) -> usize {
@@ -97,7 +128,9 @@ impl Keyspace {
         }
         memory.garbage.pop_if(|keys| keys.is_empty());
         let gathered = open.values().map(|open| match &open.work {
-            Work::Keys(gathering) => gathering.memory_bytes(),
+            Work::Keys(gathering) | Work::Scan(gathering, _) => {
+                gathering.memory_bytes() + gathering.parts.bytes()
+            }
             _ => 0,
         });
         gathered.chain(memory.garbage.iter().map(|keys| EACH_BYTES * keys.len())).sum()

@@ -7,10 +7,12 @@
 //! always means all. `WAIT` asks groups in the same way, see [`waits`].
 
 mod gathering;
+mod read_ahead;
 mod waits;
 
 use coracle_raft::GroupId;
 
+pub(super) use self::gathering::scan_room_bytes;
 use self::gathering::{Gathering, KeysMemory};
 use self::waits::Waits;
 pub(in crate::core) use self::waits::Written;
@@ -32,11 +34,7 @@ const OPEN_MAX: usize = 256;
 /// Of them, those that gather the keys of the whole keyspace.
 const KEYS_OPEN_MAX: usize = 8;
 /// Keys that one call of `SCAN` looks at, whatever its `COUNT`.
-const SCAN_KEYS_MAX: u64 = 10_000;
-/// Bytes of keys from which a call of `SCAN` is answered.
-const SCAN_BYTES_MAX: usize = 256 << 10;
-/// Groups, or parts of them, that one call of `SCAN` asks.
-const SCAN_PARTS_MAX: u32 = 32;
+const SCAN_KEYS_MAX: u64 = 1_000_000;
 /// The room that is reserved for the reply of `KEYS` before it begins.
 pub(super) const KEYS_BYTES_MAX: usize = 8 << 20;
 /// Groups that are asked for a random key before it is believed that there is none.
@@ -227,7 +225,7 @@ impl Keyspace {
             Next::Wait => return Step::Wait,
             Next::Ask(parts) => {
                 let Some(open) = self.open.get_mut(&id) else { return Step::Wait };
-                open.waiting = parts.len();
+                open.waiting += parts.len();
                 if !parts.is_empty() {
                     return Step::Ask { id, at: open.at, parts };
                 }
@@ -277,14 +275,8 @@ impl Keyspace {
         let waiting = open.waiting;
         match &mut open.work {
             Work::Scan(gathering, _) | Work::Keys(gathering) => {
-                let part = match outcome.parse(Part::parse) {
-                    Ok(part) => part,
-                    Err(other) => return Next::Done(other),
-                };
-                let end = ctx.config.map.slots_of(group).end;
-                let next = part.next.or_else(|| Cursor::at_slot(end));
-                gathering.take(part, &mut self.memory);
-                self.gather(ctx, open, next)
+                gathering.parts.answered(group, outcome.parse(Part::parse));
+                self.take_part(ctx, open)
             }
             Work::Size { sum } => match outcome {
                 TaskOutcome::Done(Reply::Integer(count)) => {
@@ -325,17 +317,33 @@ impl Keyspace {
         }
     }
 
+    /// Goes on with the part that a `SCAN` or `KEYS` waits for, if it has come.
+    fn take_part(&mut self, ctx: &Context, open: &mut Open) -> Next {
+        let (Work::Scan(gathering, _) | Work::Keys(gathering)) = &mut open.work else {
+            return Next::Wait;
+        };
+        let Some(group) = gathering.awaited else { return Next::Wait };
+        let part = match gathering.parts.take(group) {
+            Some(Ok(part)) => part,
+            Some(Err(failure)) => return Next::Done(failure),
+            None => return Next::Wait,
+        };
+        gathering.parts.finished += u64::from(part.next.is_none());
+        let next = part.next.or_else(|| Cursor::at_slot(ctx.config.map.slots_of(group).end));
+        gathering.take(part, &mut self.memory);
+        self.gather(ctx, open, next)
+    }
+
     /// The next part of a `SCAN` or `KEYS` that has got to `cursor`, or its answer.
     fn gather(&mut self, ctx: &Context, open: &mut Open, cursor: Option<Cursor>) -> Next {
         let via = open.via;
         let cursor = cursor.and_then(|cursor| cursor.within(open.database.slots()));
         let cursor = cursor.and_then(|cursor| self.first_covered(ctx, cursor, via, &open.work));
-        let count = match &mut open.work {
+        let (count, width) = match &mut open.work {
             Work::Scan(gathering, count) => {
                 let left = count.saturating_sub(gathering.seen);
-                let full = left == 0
-                    || gathering.bytes >= SCAN_BYTES_MAX
-                    || gathering.parts >= SCAN_PARTS_MAX;
+                let full =
+                    left == 0 || gathering.ends_scan(*count, &self.memory, ctx.clocks.boot_ms());
                 if full || cursor.is_none() {
                     let keys = std::mem::take(&mut gathering.keys);
                     if via == Via::Core {
@@ -344,7 +352,10 @@ impl Keyspace {
                     }
                     return Next::Done(scanned(cursor, keys).into());
                 }
-                left.min(PART_KEYS_MAX as u64)
+                let reads_ahead = via == Via::Plain && self.memory.has_room();
+                let width =
+                    if reads_ahead { gathering.parts.width(gathering.seen, left) } else { 0 };
+                (left.min(PART_KEYS_MAX as u64), width)
             }
             Work::Keys(gathering) => {
                 if let Some(refusal) = gathering.refusal(&self.memory, ctx.clocks.boot_ms()) {
@@ -353,7 +364,7 @@ impl Keyspace {
                 if cursor.is_none() {
                     return Next::Done(Reply::Array(std::mem::take(&mut gathering.keys)).into());
                 }
-                PART_KEYS_MAX as u64
+                (PART_KEYS_MAX as u64, 0)
             }
             _ => return Next::Wait,
         };
@@ -362,17 +373,27 @@ impl Keyspace {
         if open.origin.is_ordered() && outages::is_down(ctx, group) {
             return Next::Done(not_served());
         }
-        let header = open.header(Op::Scan, cursor.slot);
+        let (header, database) = (open.header(Op::Scan, cursor.slot), open.database);
         let (Work::Scan(gathering, _) | Work::Keys(gathering)) = &mut open.work else {
             return Next::Wait;
         };
-        gathering.parts += 1;
-        let (position, count) = (cursor.position.to_le_bytes(), count.to_le_bytes());
-        let command = match &gathering.pattern {
-            Some(pattern) => header.encode(&[&position, &count, pattern]),
-            None => header.encode(&[&position, &count]),
-        };
-        Next::Ask(vec![(group, command)])
+        gathering.awaited = Some(group);
+        if gathering.parts.has_answer(group) {
+            return self.take_part(ctx, open);
+        }
+        let later = groups_of(ctx, database, via).filter(|&later| later > group).take(width);
+        let later = later.map(|it| (it, Cursor { slot: first_slot(ctx, it), position: 0 }));
+        let new = [(group, cursor)].into_iter().chain(later).filter(|it| gathering.parts.ask(it.0));
+        let parts = Vec::from_iter(new.map(|(group, Cursor { slot, position })| {
+            let (mut header, position, count) =
+                (header, position.to_le_bytes(), count.to_le_bytes());
+            header.slot = slot;
+            match &gathering.pattern {
+                Some(pattern) => (group, header.encode(&[&position, &count, pattern])),
+                None => (group, header.encode(&[&position, &count])),
+            }
+        }));
+        if parts.is_empty() { Next::Wait } else { Next::Ask(parts) }
     }
 
     /// Where the first group that is meant begins, from `cursor` on.
