@@ -42,7 +42,7 @@ pub(crate) fn has(category: &str, spec: &Spec) -> bool {
 
 fn is_for_applications(spec: &Spec) -> bool {
     // Job queues read the server's version from `INFO`, and find their workers in `CLIENT LIST`.
-    // `SORT` is dangerous in Redis for patterns that Coracle does not have. The Rust client
+    // `SORT` is dangerous for its patterns, which need the right to read all keys. The Rust client
     // finds the nodes in the configuration.
     is_among(spec, "info client|list sort sort_ro kv.config|get")
         // These reach the scripts of other applications.

@@ -21,7 +21,8 @@ pub enum Denial {
     Channel(Vec<u8>),
     /// The command of this name has no such subcommand, so no rule can allow it.
     UnknownSubcommand(&'static str, Vec<u8>),
-    /// Its keys cannot be found, because the arguments are wrong as this error says.
+    /// Its keys cannot be found, because the arguments are wrong or are patterns, as this error
+    /// says. The command must not be executed.
     Malformed(Reply),
 }
 
@@ -86,7 +87,16 @@ impl User {
             Reach::MovableKeys(first, others) if !self.keys.has_all(Rights::Both) => {
                 // Only its own parser knows the keys.
                 let command = decode_spec(spec, args, WallMillis(0)).map_err(Denial::Malformed)?;
-                self.check_keys(command.keys(), first, others)
+                self.check_keys(command.keys(), first, others)?;
+                match command.key_pattern_option() {
+                    Some(option) if !self.keys.has_all(Rights::Read) => {
+                        Err(Denial::Malformed(Reply::Error(format!(
+                            "ERR {option} option of SORT denied due to insufficient ACL \
+                             permissions."
+                        ))))
+                    }
+                    _ => Ok(()),
+                }
             }
             Reach::Script(needed) => {
                 self.check_keys(keys::of_script(args).iter().copied(), needed, needed)

@@ -40,6 +40,7 @@ fn reach(spec: &Spec) -> Reach {
     let (first, others) = needs(spec);
     match spec.id {
         Set | Put | BitField => Reach::Options,
+        Sort | SortRo => Reach::MovableKeys(first, others),
         KvOnce => Reach::Once,
         KvUsers => Reach::Users,
         KvBackup => Reach::AllKeys(Rights::Read),

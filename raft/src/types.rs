@@ -141,6 +141,11 @@ impl Payload {
         Arc::clone(&self.bytes)
     }
 
+    /// Changes the bytes, which are copied only if they are shared. `edit` returns their CRC32C.
+    pub fn edit(&mut self, edit: impl FnOnce(&mut [u8]) -> u32) {
+        self.checksum = edit(Arc::make_mut(&mut self.bytes));
+    }
+
     /// The checksum given by the creator.
     pub const fn checksum(&self) -> u32 {
         self.checksum

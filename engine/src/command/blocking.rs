@@ -108,8 +108,9 @@ impl BlockingCommand {
         let view = self.0.view();
         let condition = match view.op {
             Op::XRead => {
-                let after = |(key, id)| {
-                    Some(Want::new(key, Condition::EntriesAfter(StreamId::parse(id).ok()?)))
+                let after = |(key, id): (_, &[u8])| {
+                    let id = if id == b"+" { StreamId::ZERO } else { StreamId::parse(id).ok()? };
+                    Some(Want::new(key, Condition::EntriesAfter(id)))
                 };
                 return view.keys().zip(view.args().skip(2).step_by(2)).filter_map(after).collect();
             }

@@ -11,10 +11,11 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use coracle_raft::Payload;
+use smallvec::{SmallVec, smallvec};
 
 use crate::command::Command;
 use crate::command::field;
-use crate::command::flags::{ANY_TYPE, STAYS_SPARSE, TAGGED, TIMED};
+use crate::command::flags::{ANY_TYPE, ORDERED, STAYS_SPARSE, TAGGED, TIMED};
 use crate::command::forward_tag::{FORWARD_TAG_BYTES, HAS_FORWARD_TAG};
 use crate::command::limits::STRING_BYTES_MAX;
 use crate::command::signature::{Arg, Signature};
@@ -173,24 +174,35 @@ impl Command {
         self.set_flag(Op::PfAdd, STAYS_SPARSE);
     }
 
+    /// Sets [`ORDERED`] wherever it has a meaning.
+    #[inline]
+    pub(crate) fn keep_order(&mut self) {
+        self.set_flag_where(Op::has_order, ORDERED);
+    }
+
     /// Sets a flag if it has this operation, or in those parts of a transaction that have it.
     #[inline]
     pub(super) fn set_flag(&mut self, op: Op, flag: u8) {
-        let starts: Vec<usize> = match self.op {
-            own if own == op => vec![0],
+        self.set_flag_where(|own| own == op, flag);
+    }
+
+    #[inline]
+    fn set_flag_where(&mut self, is_meant: impl Fn(Op) -> bool, flag: u8) {
+        let starts: SmallVec<[usize; 8]> = match self.op {
+            own if is_meant(own) => smallvec![0],
             Op::Exec => {
                 let view = self.view();
                 let starts = view.part_ranges().map(|(start, _)| start);
-                starts.filter(|&start| op_of(&view.bytes[start..]) == Some(op)).collect()
+                starts.filter(|&start| op_of(&view.bytes[start..]).is_some_and(&is_meant)).collect()
             }
             _ => return,
         };
         if !starts.is_empty() {
-            let mut bytes = self.payload.bytes().to_vec();
-            // The flags are the second byte of a command.
-            starts.into_iter().for_each(|start| bytes[start + 1] |= flag);
-            let checksum = crc32c::crc32c(&bytes);
-            self.payload = Payload::new(bytes, checksum);
+            self.payload.edit(|bytes| {
+                // The flags are the second byte of a command.
+                starts.iter().for_each(|start| bytes[start + 1] |= flag);
+                crc32c::crc32c(bytes)
+            });
         }
     }
 }

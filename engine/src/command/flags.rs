@@ -114,6 +114,8 @@ pub(crate) mod hash {
     pub(crate) const FIELDS: u8 = 1;
     /// `Op::HGetAll`: reply with the values.
     pub(crate) const VALUES: u8 = 2;
+    /// `Op::HScan`: reply without the values. From feature level 6 on.
+    pub(crate) const NO_VALUES: u8 = 1;
 }
 
 /// Flags of the operations on lists, beside [`random::HAS_COUNT`].
@@ -144,6 +146,8 @@ pub(crate) mod sort {
     pub(crate) const ALPHA: u8 = 2;
     /// Elements keep the order of their collection.
     pub(crate) const UNSORTED: u8 = 4;
+    /// A pattern names other keys. From feature level 6 on.
+    pub(crate) const PATTERNS: u8 = 8;
 }
 
 /// Flags of `Op::Ttl`.
@@ -165,6 +169,11 @@ pub(crate) const ANY_TYPE: u8 = 1;
 /// Flag of `Op::PfAdd`: the value stays sparse as long as in Redis. Without it, it is sparse only
 /// while it fits into the index, as on nodes below feature level 6.
 pub(crate) const STAYS_SPARSE: u8 = 1;
+
+/// Flag of the operations of `Op::has_order`: a new field of a small hash comes last, and a small
+/// set of integers is returned in ascending order. Without it both are in the order of their
+/// cursors, as on nodes below feature level 6.
+pub(crate) const ORDERED: u8 = 32;
 
 /// Flag of `Op::BitField` and `Op::BitFieldRead`: reply with the only field, not with a list.
 pub(crate) const SINGLE: u8 = 1;
@@ -226,6 +235,8 @@ pub(crate) mod stream {
     /// `Op::XRead`, `Op::XReadGroup`: in place of meeting a limit, return the first entries. From
     /// feature level 6 on.
     pub(crate) const PAGED: u8 = 8;
+    /// `Op::XRead`: the id `+` asks for the last entry, and is no error. From feature level 6 on.
+    pub(crate) const LAST_ENTRY: u8 = 16;
     /// `Op::XPending`: reply with counts.
     pub(crate) const SUMMARY: u8 = 1;
     /// `Op::XAutoClaim`: reply with ids, and count no delivery.

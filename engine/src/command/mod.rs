@@ -40,6 +40,7 @@ mod selection;
 mod shape;
 mod signature;
 pub(crate) mod size;
+pub(crate) mod sort;
 pub(crate) mod span;
 mod spec;
 pub(crate) mod step;
@@ -186,6 +187,7 @@ impl Command {
         if level >= FeatureLevel::V6 {
             self.allow_paging();
             self.keep_sparse();
+            self.keep_order();
         }
     }
 
@@ -214,6 +216,13 @@ impl Command {
     pub fn has_script(&self) -> bool {
         self.op == Op::Script
             || (self.op == Op::Exec && self.view().parts().any(|part| part.op == Op::Script))
+    }
+
+    /// Whether it may use keys that it does not declare.
+    #[inline]
+    pub(crate) fn has_undeclared_keys(&self) -> bool {
+        matches!(self.op, Op::Script | Op::Exec | Op::Sort | Op::SortRo)
+            && self.view().steps().any(|step| step.op == Op::Script || step.has_key_patterns())
     }
 
     /// Whether the command is a write that returns a value, like `GETDEL` or `LPOP`.

@@ -2,7 +2,9 @@
 
 use crate::command::encoding::CommandView;
 use crate::command::field::Fields;
-use crate::command::flags::{ANY_TYPE, ONE_DATABASE, STAYS_SPARSE, TIMED, set, splice, stream};
+use crate::command::flags::{
+    ANY_TYPE, ONE_DATABASE, ORDERED, STAYS_SPARSE, TIMED, hash, set, sort, splice, stream,
+};
 use crate::command::holds::is_holds_key;
 use crate::command::limits::HYPERLOGLOG_BYTES;
 use crate::command::properties::{Access, Cost, Growth, Old, Properties, Role};
@@ -64,6 +66,28 @@ impl Op {
         matches!(self, Self::Dump)
     }
 
+    /// Whether it takes the flag [`ORDERED`].
+    pub(super) const fn has_order(self) -> bool {
+        matches!(self, Self::HSet | Self::HIncrBy | Self::HIncrByFloat)
+            || matches!(self, Self::Restore | Self::RestoreLarge | Self::AppendPiece)
+            || matches!(self, Self::SMembers | Self::SScan | Self::SPop | Self::SRandMember)
+            || matches!(self, Self::Sort | Self::SortRo)
+    }
+
+    /// Its flags that nodes below feature level 6 do not know.
+    const fn flags_of_level_6(self) -> u8 {
+        match self {
+            Self::PfAdd => STAYS_SPARSE,
+            // Earlier versions could not read its lines in the saved reply of a session.
+            Self::FixedReply => HELP,
+            Self::HScan => hash::NO_VALUES,
+            Self::XRead => stream::LAST_ENTRY,
+            Self::Sort | Self::SortRo => sort::PATTERNS | ORDERED,
+            _ if self.has_order() => ORDERED,
+            _ => 0,
+        }
+    }
+
     /// Whether it may have more than one key.
     pub(crate) const fn is_multi_key(self) -> bool {
         let signature = &self.definition().signature;
@@ -88,11 +112,8 @@ impl<'a> CommandView<'a> {
 
     /// The feature level from which all nodes know it and its parts.
     pub(crate) fn level(&self) -> FeatureLevel {
-        let is_new_form =
-            self.is_paged() || (self.op == Op::PfAdd && self.flags & STAYS_SPARSE != 0);
-        if is_new_form
-            // Earlier versions could not read its lines in the saved reply of a session.
-            || (self.op == Op::FixedReply && self.flags & HELP != 0)
+        if self.is_paged()
+            || self.steps().any(|step| step.flags & step.op.flags_of_level_6() != 0)
             || matches!(self.op, Op::Stage | Op::FinishPiece | Op::Renew | Op::Rows)
             || matches!(self.op, Op::Delegate | Op::Receipt | Op::Note)
             || matches!(self.op, Op::PopAndHold | Op::RenewHolds | Op::Requeue)

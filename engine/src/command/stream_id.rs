@@ -64,6 +64,11 @@ impl StreamId {
         self.0.checked_add(1).map(Self)
     }
 
+    /// The id before that of an entry.
+    pub(crate) const fn previous(self) -> Self {
+        Self(self.0.saturating_sub(1))
+    }
+
     /// Parses `milliseconds[-sequence]`.
     pub(crate) fn parse(text: &[u8]) -> Result<Self, CommandError> {
         Self::parse_with(text, 0)

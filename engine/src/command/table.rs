@@ -611,12 +611,15 @@ commands {
         { access: Read, on: Shard, old: Rows, growth: Never, cost: Constant, joins: true };
     HIncrBy "hincrby" "2.0.0" V3 Hash Fast []
         "Increments the integer value of a field by a number. Uses 0 as initial value."
-        (key: Key, field: Bytes, increment: Integer) op(HIncrBy = 72) => hash::incr_by
+        (key: Key, field: Bytes, increment: Integer)
+        op(HIncrBy = 72, (key: Key, field: Bytes, increment: Integer, flags: Flags))
+        => hash::incr_by
         { access: Write, on: Shard, old: Rows, growth: Appends, cost: Constant, joins: true };
     HIncrByFloat "hincrbyfloat" "2.6.0" V3 Hash Fast []
         "Adds a decimal number to the value of a field. Uses 0 as initial value."
         (key: Key, field: Bytes, increment: Bytes) parse(hash::incr_by_float)
-        op(HIncrByFloat = 73) => hash::incr_by_float
+        op(HIncrByFloat = 73, (key: Key, field: Bytes, increment: Bytes, flags: Flags))
+        => hash::incr_by_float
         { access: Write, on: Shard, old: Rows, growth: Appends, cost: Constant, joins: true };
     HRandField "hrandfield" "6.2.0" V3 Hash Slow [FlatPairs]
         "Returns random fields of a hash."
@@ -625,9 +628,10 @@ commands {
         { access: Read, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
     HScan "hscan" "2.8.0" V3 Hash Slow []
         "Iterates over the fields of a hash."
-        (key: Key, cursor: Integer) "key cursor [MATCH pattern] [COUNT count]"
+        (key: Key, cursor: Integer) "key cursor [MATCH pattern] [COUNT count] [NOVALUES]"
         tips["nondeterministic_output"] parse(collection::scan)
-        op(HScan = 75, (key: Key, cursor: Integer, count: Integer, pattern: Bytes)) => hash::scan
+        op(HScan = 75, (key: Key, cursor: Integer, count: Integer, pattern: Bytes, flags: Flags))
+        => hash::scan
         { access: Read, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
 
     // Lists.
@@ -771,13 +775,15 @@ commands {
         { access: Read, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
     SMembers "smembers" "1.0.0" V3 Set Slow []
         "Returns all members of a set."
-        (key: Key) tips["nondeterministic_output_order"] op(SMembers = 108) => set::members
+        (key: Key) tips["nondeterministic_output_order"]
+        op(SMembers = 108, (key: Key, flags: Flags)) => set::members
         { access: Read, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
     SScan "sscan" "2.8.0" V3 Set Slow []
         "Iterates over the members of a set."
         (key: Key, cursor: Integer) "key cursor [MATCH pattern] [COUNT count]"
         tips["nondeterministic_output"] parse(collection::scan)
-        op(SScan = 109, (key: Key, cursor: Integer, count: Integer, pattern: Bytes)) => set::scan
+        op(SScan = 109, (key: Key, cursor: Integer, count: Integer, pattern: Bytes, flags: Flags))
+        => set::scan
         { access: Read, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
     SInter "sinter" "1.0.0" V3 Set Slow []
         "Returns the members that all sets have."
@@ -1247,7 +1253,8 @@ commands {
     Sort "sort" "1.0.0" V3 Generic Slow [MovableKeys AclDangerous AclCollections]
         "Returns or stores the elements of a list, set or sorted set in order."
         (key: Key)
-        "key [BY nosort] [LIMIT offset count] [GET #] [ASC | DESC] [ALPHA] [STORE destination]"
+        "key [BY pattern] [LIMIT offset count] [GET pattern ...] [ASC | DESC] [ALPHA] \
+         [STORE destination]"
         parse(sort::sort)
         op(Sort = 195, (offset: Integer, count: Integer, columns: Bytes, key: Keys, flags: Flags))
         => sort::write
@@ -1255,7 +1262,7 @@ commands {
           cost: Heavy, joins: false };
     SortRo "sort_ro" "7.0.0" V3 Generic Slow [AclDangerous AclCollections]
         "Returns the elements of a list, set or sorted set in order."
-        (key: Key) "key [BY nosort] [LIMIT offset count] [GET #] [ASC | DESC] [ALPHA]"
+        (key: Key) "key [BY pattern] [LIMIT offset count] [GET pattern ...] [ASC | DESC] [ALPHA]"
         parse(sort::sort)
         op(SortRo = 196, (offset: Integer, count: Integer, columns: Bytes, key: Key, flags: Flags))
         => sort::read

@@ -37,6 +37,7 @@ mod remote;
 pub(crate) mod scan;
 mod script_calls;
 mod script_trace;
+mod sort_keys;
 mod stop;
 mod string;
 pub(crate) mod transaction;

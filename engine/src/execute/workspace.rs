@@ -152,13 +152,17 @@ impl Workspace {
         let reply = match () {
             () if is_short => self.assume_empty(view),
             () if is_remote => self.execute_remotely(view),
-            () => {
-                let reply = self.executor.execute(&mut self.copies, view, &self.budget);
-                self.pass.note(self.executor.events.bytes());
-                reply
-            }
+            () if view.has_key_patterns() => self.execute_sort(view),
+            () => self.execute_on_copies(view),
         };
         if self.budget.has_met_limit() { self.refuse(reply) } else { reply }
+    }
+
+    /// Executes a command whose keys have all that it needs.
+    pub(super) fn execute_on_copies(&mut self, view: &CommandView<'_>) -> Reply {
+        let reply = self.executor.execute(&mut self.copies, view, &self.budget);
+        self.pass.note(self.executor.events.bytes());
+        reply
     }
 
     /// Refuses the whole transaction or script, one of whose commands has met a limit.

@@ -127,7 +127,6 @@ pub(super) fn a_limit_undoes_a_script() {
         "SETBIT {k}text 6000000 1",
         "INCRBYFLOAT {k}new 1e30",
         "INCRBYFLOAT {k}new 0x10",
-        "SORT {k}list BY weight:*",
         "FLUSHDB",
         "INFO",
         "SWAPDB 0 1",

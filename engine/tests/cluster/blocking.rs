@@ -172,6 +172,10 @@ fn readers_of_streams_are_woken_by_entries_and_by_the_end_of_their_group() {
     for token in readers.into_iter().chain([consumers[0]]) {
         assert_eq!(prompt_reply(&mut cluster, token), want);
     }
+    assert_eq!(call(&mut cluster, 4, "XREAD COUNT 5 BLOCK 0 STREAMS c b + +"), want);
+    let last = block(&mut cluster, 4, "XREAD BLOCK 0 STREAMS c b + $");
+    call(&mut cluster, 1, "XADD c 0-1 f first");
+    assert_eq!(prompt_reply(&mut cluster, last), call(&mut cluster, 1, "XREAD STREAMS c 0"));
     call(&mut cluster, 1, "XGROUP DESTROY b g");
     assert!(prompt_reply(&mut cluster, consumers[1]).starts_with("-NOGROUP"));
     for (end, want) in [("DEL b", "-NOGROUP"), ("FLUSHALL", "-NOGROUP"), ("SET b 1", "-WRONGTYPE")]

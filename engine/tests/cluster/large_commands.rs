@@ -55,6 +55,8 @@ fn every_node_reads_and_changes_collections_of_any_size() {
             (format!("LREM {C} 0 39"), ":1".to_owned()),
             (format!("PERSIST {C}"), ":1".to_owned()),
             (format!("SORT {C} LIMIT 0 2"), "[$30 $31]".to_owned()),
+            ("MSET w3 2 w7 1".to_owned(), "+OK".to_owned()),
+            (format!("SORT {B} BY w* DESC LIMIT 0 2 GET # GET w*"), "[$3 $2 $7 $1]".to_owned()),
             (format!("EXISTS {A} {B} {C} {}", words(20, |it| format!("k{it}"))), ":2".to_owned()),
         ] {
             assert_eq!(call(&mut cluster, node, &line), want, "node {node}: {line}");

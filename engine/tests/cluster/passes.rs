@@ -87,6 +87,34 @@ fn scripts_list_keys_and_tell_the_time() {
     assert_eq!(replies.len(), 3, "each script has its own microsecond");
 }
 
+#[test]
+fn sort_reads_the_keys_of_its_patterns_in_any_shard() {
+    let mut cluster = cluster_with_remote_collections();
+    let fill = "RPUSH l a b c d;MSET w:a 3 w:b 1 w:c 2;HSET o:a f A;HSET o:b f B;SET o:c text";
+    script(&mut cluster, 1, fill, &[]);
+    for node in [1, 4] {
+        for (line, want) in [
+            ("SORT_RO l BY w:* GET o:*->f", "[_ $B _ $A]"),
+            ("SORT l BY w:* DESC LIMIT 0 2 GET # GET o:*", "[$a _ $c $text]"),
+            ("SORT l BY o:* ALPHA GET o:*->f STORE out", ":4"),
+            ("LRANGE out 0 -1", "[$A $B $ $]"),
+            ("SORT l BY none:* DESC LIMIT 0 2 GET w:*", "[_ $2]"),
+        ] {
+            assert_eq!(call(&mut cluster, node, line), want, "node {node}: {line}");
+        }
+    }
+    assert_nothing_is_left(&mut cluster);
+}
+
+#[test]
+fn new_options_of_old_commands_wait_for_their_feature_level() {
+    let mut cluster = cluster_at(FeatureLevel::V5, 3, 1);
+    for line in ["SORT l BY w:*", "HSCAN h 0 NOVALUES", "XREAD STREAMS x +"] {
+        let reply = call(&mut cluster, 1, line);
+        assert!(reply.starts_with("-TRYAGAIN"), "{line}: {reply}");
+    }
+}
+
 /// The seed of the first command of a batch once came out the same in all attempts.
 #[test]
 fn random_choices_differ_between_scripts() {
@@ -151,6 +179,8 @@ fn commands_on_remote_collections_do_what_they_do_on_local_ones() {
         "LMPOP 3 new l2 l1 LEFT COUNT 2;LMPOP 2 l2 l1 RIGHT;ZMPOP 2 new z MAX",
         "XREAD STREAMS x1 new x2 0 0 0;XREADGROUP GROUP g c STREAMS x1 x2 > >",
         "XREADGROUP GROUP g c STREAMS x1 new > >",
+        "HSET h z 2 b 3 y 4;HDEL h a;HSET h a 5;HSCAN h 0 NOVALUES;XREAD STREAMS x1 new x2 + + +",
+        "RPUSH l1 h t;HSET h a -1;SORT l1 BY *->a GET * GET *->a STORE l2;SORT l1 BY * DESC",
         "SADD s1 c;SINTERSTORE new s1 s2;RENAME l1 l2;ZUNIONSTORE z 2 z s1",
     ] {
         let [local, remote] = [1, 4].map(|node| {

@@ -22,8 +22,11 @@ pub(crate) enum Known {
 
 /// Whether it is known that the replies to `call` differ like this, in this version of Redis.
 pub(crate) fn known(version: (u32, u32), call: &Call, ours: &Answer, echo: &Echo) -> Option<Known> {
+    if echo.has_order(call) {
+        return None;
+    }
     let [our_tree, redis_tree] = [ours, &echo.answer].map(|it| comparable(version, call, it));
-    let choices = echo.choices.as_ref().map(Answer::tree);
+    let choices = echo.choices.as_ref().map(Answer::tree).filter(|it| b"*~%".contains(&it.kind));
     if our_tree.matches(&redis_tree, &|part| is_known_part(version, call, part))
         || is_possible(call, &our_tree, &redis_tree, choices.as_ref())
     {
@@ -71,12 +74,14 @@ fn known_whole(version: (u32, u32), call: &Call, ours: &Reply, redis: &Reply) ->
     let word = |at: usize| call.word(at);
     let is_near =
         |a: &i64, b: &i64, unit| a.min(b) > &0 && (a - b).abs() < TTL_STEP_SECONDS / 2 * unit;
+    // A `RESTORE` that has lost its `ABSTTL` adds the clock to a Unix time.
+    let is_relative = |seconds| !(0..1_500_000_000).contains(&(seconds - ABSOLUTE_FROM));
     let in_reply = match (word(0).as_str(), ours, redis) {
         // The servers do not execute a command at the same moment.
         ("TTL", Integer(a), Integer(b)) => is_near(a, b, 1),
         ("PTTL", Integer(a), Integer(b)) => is_near(a, b, 1000),
-        ("EXPIRETIME", Integer(a), Integer(b)) => *b < ABSOLUTE_FROM && is_near(a, b, 1),
-        ("PEXPIRETIME", Integer(a), Integer(b)) => *b < ABSOLUTE_FROM * 1000 && is_near(a, b, 1000),
+        ("EXPIRETIME", Integer(a), Integer(b)) => is_relative(*b) && is_near(a, b, 1),
+        ("PEXPIRETIME", Integer(a), Integer(b)) => is_relative(b / 1000) && is_near(a, b, 1000),
 
         // Coracle checks all arguments before it looks at the key.
         (name, Error(_), _) if !is_valid(call) && is_about_the_key(name, redis) => {
@@ -137,7 +142,11 @@ pub(crate) fn is_comparable(version: (u32, u32), call: &Call) -> bool {
     // In a short list Redis 7.2 cuts this index to 32 bits.
     let index = call.get(2).and_then(|it| parse_integer(it)).filter(|_| call.word(0) == "LSET");
     let is_cut = version >= (7, 2) && index.is_some_and(|it| i32::try_from(it).is_err());
-    !is_cut && !overflows_in_redis(call) && (version >= (7, 2) || !is_newer)
+    let is_of_7_4 = call.has("NOVALUES") || (call.word(0) == "XREAD" && call.has("+"));
+    (version >= (7, 4) || !is_of_7_4)
+        && !is_cut
+        && !overflows_in_redis(call)
+        && (version >= (7, 2) || !is_newer)
 }
 
 /// Whether `call` may saturate a signed field with a number so low that Redis overflows in its

@@ -141,6 +141,7 @@ const HASHES: Family = Family {
         ("HRANDFIELD $key", &["$count|-7|400"]),
         ("HRANDFIELD $key $count|-7|400 WITHVALUES", &[]),
         ("HSCAN $key 0", SCAN_OPTIONS),
+        ("HSCAN $key 0 NOVALUES", SCAN_OPTIONS),
     ],
 };
 
@@ -148,6 +149,13 @@ const SORT: Form = (
     "SORT|SORT|SORT_RO $key",
     &["ALPHA", "ALPHA", "ASC|DESC", "LIMIT $count $count", "BY nosort", "STORE $any"],
 );
+
+/// With small numbers and the empty member, these patterns name keys of the episode.
+const SORT_OPTIONS: &[&str] =
+    &["GET #|x|{a}*|{a}*->0|b*|c*->0", "ASC|DESC", "LIMIT $count $count", "STORE $any"];
+/// Without `ALPHA`, with which Redis leaves the order of equal weights open.
+const SORT_BY: Form = ("SORT|SORT_RO $key BY {a}*|{a}*->0|b*|c*->0", SORT_OPTIONS);
+const SORT_GET: Form = ("SORT|SORT_RO $key ALPHA GET {a}*|{a}*->0|b*|c*->0", SORT_OPTIONS);
 
 const LISTS: Family = Family {
     fills: &[("RPUSH $same", "$member")],
@@ -166,6 +174,8 @@ const LISTS: Family = Family {
         ("RPOPLPUSH $key $key", &[]),
         ("LMPOP $keys LEFT|RIGHT", &["COUNT $count"]),
         SORT,
+        SORT_BY,
+        SORT_GET,
     ],
 };
 
@@ -183,6 +193,8 @@ const SETS: Family = Family {
         ("SINTERCARD $keys", &["LIMIT $count"]),
         ("SSCAN $key 0", SCAN_OPTIONS),
         SORT,
+        SORT_BY,
+        SORT_GET,
     ],
 };
 
@@ -217,6 +229,8 @@ const SORTED_SETS: Family = Family {
         ("ZINTERCARD $keys", &["LIMIT $count"]),
         ("ZSCAN $key 0", SCAN_OPTIONS),
         SORT,
+        SORT_BY,
+        SORT_GET,
     ],
 };
 
@@ -255,7 +269,7 @@ const STREAMS: Family = Family {
         ("XLEN $key", &[]),
         ("XRANGE $key -|$from +|$from", &["COUNT $count"]),
         ("XREVRANGE $key +|$from -|$from", &["COUNT $count"]),
-        ("XREAD STREAMS $key 0|$id|$|>", &[]),
+        ("XREAD STREAMS $key 0|$id|$|>|+", &[]),
         ("XREAD COUNT $count STREAMS $key $key 0|$id $id|$", &[]),
         ("XSETID $key $newid|$id", &["ENTRIESADDED $count|100", "MAXDELETEDID $id"]),
         ("XGROUP CREATE $key $group 0|$|$id", &["MKSTREAM", "ENTRIESREAD $count"]),

@@ -19,8 +19,18 @@ pub(crate) struct Mirror {
 /// What Redis has answered to a [`Mirror`].
 pub(crate) struct Echo {
     pub(crate) answer: Answer,
-    /// All elements of the collection, if the command picks some of them.
+    /// All elements of the collection, if the command picks some of them. Its encoding, if the
+    /// command lists them.
     pub(crate) choices: Option<Answer>,
+}
+
+impl Echo {
+    /// Whether `call` lists all of a small hash or set of integers, so that the order counts.
+    pub(crate) fn has_order(&self, call: &Call) -> bool {
+        let ordered = if call.word(0).starts_with('H') { "listpack" } else { "intset" };
+        self.choices.as_ref().is_some_and(|it| it.reply == Reply::Bulk(ordered.into()))
+            && (call.len() == 2 || call.word(2) == "0")
+    }
 }
 
 impl Mirror {
@@ -37,13 +47,20 @@ impl Mirror {
             [name.as_bytes(), &call[1]].iter().chain(rest).map(|word| word.to_vec()).collect()
         };
         match call.word(0).as_str() {
+            "HGETALL" | "HKEYS" | "HVALS" | "HSCAN" | "SMEMBERS" | "SSCAN" => {
+                mirror.before.push([wire::call("OBJECT ENCODING"), vec![call[1].clone()]].concat());
+            }
             "HRANDFIELD" => mirror.before.push(on_key("HGETALL", &[])),
             "ZRANDMEMBER" => mirror.before.push(on_key("ZRANGE", &[b"0", b"-1", b"WITHSCORES"])),
             "SRANDMEMBER" => mirror.before.push(on_key("SMEMBERS", &[])),
             "SORT" | "SORT_RO" => {
                 // Redis takes an `ERANGE` of an earlier command for its own. This clears `errno`.
                 mirror.before.push(on_key("SSCAN", &[b"no cursor"]));
-                mirror.before.extend(call.has("BY").then(|| on_key("SMEMBERS", &[])));
+                let is_constant =
+                    |it: &[Vec<u8>]| it[0].eq_ignore_ascii_case(b"by") && !it[1].contains(&b'*');
+                mirror
+                    .before
+                    .extend(call.windows(2).any(is_constant).then(|| on_key("SMEMBERS", &[])));
             }
             "SPOP" => {
                 mirror.before = vec![on_key("COPY", &[SCRATCH]), on_key("SMEMBERS", &[])];

@@ -12,13 +12,18 @@ pub(crate) fn ordered(call: &Call, mut reply: Tree) -> Tree {
         "HGETALL" => reply.sorted(2),
         "HKEYS" | "HVALS" | "SMEMBERS" | "SINTER" | "SUNION" | "SDIFF" | "KEYS" => reply.sorted(1),
         _ if is_search(call) && !is_sorted => reply.sorted(1),
-        name @ ("HSCAN" | "SSCAN" | "ZSCAN") if reply.items.len() == 2 => {
+        "HSCAN" | "SSCAN" | "ZSCAN" if reply.items.len() == 2 => {
             let page = reply.items.remove(1);
-            reply.items.push(page.sorted(if name == "SSCAN" { 1 } else { 2 }));
+            reply.items.push(page.sorted(scan_width(call)));
             reply
         }
         _ => reply,
     }
+}
+
+/// The items that a scan returns for each element.
+fn scan_width(call: &Call) -> usize {
+    if call.word(0) == "SSCAN" || call.has("NOVALUES") { 1 } else { 2 }
 }
 
 fn is_search(call: &Call) -> bool {
@@ -30,6 +35,10 @@ pub(crate) fn is_possible(call: &Call, ours: &Tree, redis: &Tree, choices: Optio
     let has_shape = ours.matches(redis, &|it: &Mismatch<'_>| it.ours.kind != b'-');
     match (call.word(0).as_str(), choices) {
         ("HSCAN" | "SSCAN" | "ZSCAN", _) => is_page(call, ours, redis),
+        // The values for the members of a set that is left unsorted.
+        ("SORT" | "SORT_RO", Some(_)) if call.has("GET") => {
+            ours.kind == b'*' && ours.kind == redis.kind && ours.items.len() == redis.items.len()
+        }
         (_, Some(choices)) => has_shape && ours.kind != b':' && is_pick(call, ours, choices),
         _ => has_shape && is_search(call) && call.has("ANY"),
     }
@@ -52,7 +61,7 @@ fn is_page(call: &Call, ours: &Tree, redis: &Tree) -> bool {
     let ([our_cursor, ours], [redis_cursor, redis]) = (&ours.items[..], &redis.items[..]) else {
         return false;
     };
-    let width = if call.word(0) == "SSCAN" { 1 } else { 2 };
+    let width = scan_width(call);
     let is_within = |part: &Tree, whole: &Tree| {
         let (part, whole) = (part.texts(), whole.texts());
         part.chunks(width).all(|it| whole.chunks(width).any(|other| is_same_element(it, other)))

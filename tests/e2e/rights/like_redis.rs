@@ -124,8 +124,8 @@ fn dry_run(server: &mut Client, calls: &[Call]) -> Vec<String> {
 
 fn is_deliberate(call: &Call, ours: &str, theirs: &str) -> bool {
     let spec = lookup(&call[0]).expect("a known command");
-    // Only the parser finds the keys of these, so a wrong argument is an error.
-    let is_malformed = ours == "error" && spec.has_flag("movablekeys");
+    // Only the parser finds the keys of these, so a wrong argument is an error, as is a pattern.
+    let is_malformed = ours == "error" && (spec.has_flag("movablekeys") || spec.name == "sort_ro");
     // Redis 7.0 checks no key of a `PFMERGE` without sources.
     let is_overlooked = spec.name == "pfmerge" && call.len() == 2 && theirs == "OK";
     is_malformed

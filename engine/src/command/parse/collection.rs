@@ -8,11 +8,11 @@ use crate::command::parse::Parsed;
 use crate::command::parse::keyspace::scan_options;
 
 /// `…SCAN key cursor [MATCH pattern] [COUNT count]`, as key, cursor, count and pattern.
-pub(super) fn scan(mut args: Arguments<'_>, header: Header) -> Parsed {
+pub(super) fn scan(mut args: Arguments<'_>, mut header: Header) -> Parsed {
     let [key, cursor] = args.array()?;
     let cursor = str::from_utf8(cursor).ok().and_then(|text| text.parse::<u64>().ok());
     let cursor = cursor.ok_or_else(|| CommandError::other("invalid cursor"))?;
-    let (count, wanted) = scan_options(&mut args, None)?;
+    let (count, wanted) = scan_options(&mut args, &mut header)?;
     Ok(header.encode(&[key, &cursor.to_le_bytes(), &count.to_le_bytes(), wanted]))
 }
 

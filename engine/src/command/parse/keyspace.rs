@@ -5,9 +5,9 @@ use crate::command::arguments::Arguments;
 use crate::command::backup::Step;
 use crate::command::controller;
 use crate::command::cursor::Cursor;
-use crate::command::encoding::Header;
+use crate::command::encoding::{Header, Op};
 use crate::command::error::CommandError;
-use crate::command::flags::scan;
+use crate::command::flags::{hash, scan};
 use crate::command::parse::Parsed;
 
 /// Longest pattern in bytes.
@@ -68,7 +68,7 @@ pub(super) fn flush_database(args: Arguments<'_>, header: Header) -> Parsed {
 pub(super) fn scan(mut args: Arguments<'_>, mut header: Header) -> Parsed {
     let cursor =
         Cursor::parse(args.bytes()?).ok_or_else(|| CommandError::other("invalid cursor"))?;
-    let (count, wanted) = scan_options(&mut args, Some(&mut header.flags))?;
+    let (count, wanted) = scan_options(&mut args, &mut header)?;
     let encoded = [&cursor.position.to_le_bytes(), &count.to_le_bytes(), wanted];
     let encoded = if wanted == b"*" { &encoded[..2] } else { &encoded };
     Ok(Header { slot: cursor.slot, ..header }
@@ -76,10 +76,10 @@ pub(super) fn scan(mut args: Arguments<'_>, mut header: Header) -> Parsed {
         .encode(encoded))
 }
 
-/// The count and the pattern of a scan. `TYPE` is an option only where there are `type_flags`.
+/// The count and the pattern of a scan. Its other options become flags of the header.
 pub(super) fn scan_options<'a>(
     args: &mut Arguments<'a>,
-    mut type_flags: Option<&mut u8>,
+    header: &mut Header,
 ) -> Result<(i64, &'a [u8]), CommandError> {
     let (mut count, mut wanted) = (SCAN_COUNT, &b"*"[..]);
     while !args.is_empty() {
@@ -87,8 +87,10 @@ pub(super) fn scan_options<'a>(
             wanted = pattern(args)?;
         } else if args.keyword("count") {
             count = Some(args.integer()?).filter(|&count| count > 0).ok_or(CommandError::Syntax)?;
-        } else if let Some(flags) = type_flags.as_deref_mut().filter(|_| args.keyword("type")) {
-            *flags = scan::of_type(args.bytes()?);
+        } else if header.op == Op::Scan && args.keyword("type") {
+            header.flags = scan::of_type(args.bytes()?);
+        } else if header.op == Op::HScan && args.keyword("novalues") {
+            header.flags |= hash::NO_VALUES;
         } else {
             return Err(CommandError::Syntax);
         }

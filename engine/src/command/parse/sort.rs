@@ -2,9 +2,9 @@
 
 use crate::command::arguments::{Arguments, integer};
 use crate::command::encoding::Header;
-use crate::command::error::CommandError;
-use crate::command::flags::sort::{ALPHA, DESCENDING, UNSORTED};
+use crate::command::flags::sort::{ALPHA, DESCENDING, PATTERNS, UNSORTED};
 use crate::command::parse::Parsed;
+use crate::command::sort::{Column, Pattern};
 use crate::command::table::Op;
 
 /// `SORT key [BY pattern] [LIMIT offset count] [GET pattern ...] [ASC | DESC] [ALPHA]
@@ -21,29 +21,29 @@ pub(super) fn sort(mut args: Arguments<'_>, mut header: Header) -> Parsed {
             let [first, second] = args.array()?;
             (offset, count) = (integer(first)?, integer(second)?);
         } else if args.keyword("by") {
-            constant(&mut args, "BY")?;
-            header.flags |= UNSORTED;
+            match Pattern::parse(args.bytes()?) {
+                Some(pattern) => columns.push(Column::By(pattern)),
+                None => header.flags |= UNSORTED,
+            }
         } else if args.keyword("get") {
-            columns.push(u8::from(constant(&mut args, "GET")? == b"#"));
+            columns.push(match args.bytes()? {
+                b"#" => Column::Element,
+                text => Pattern::parse(text).map_or(Column::Null, Column::Get),
+            });
         } else if header.op == Op::Sort && args.keyword("store") {
             destination = Some(args.bytes()?);
         } else {
             break args.finish()?;
         }
     }
-    if columns.is_empty() {
-        columns.push(1);
+    if columns.iter().all(|it| matches!(it, Column::By(_))) {
+        columns.push(Column::Element);
     }
+    if columns.iter().any(|it| matches!(it, Column::By(_) | Column::Get(_))) {
+        header.flags |= PATTERNS;
+    }
+    let mut encoded = Vec::new();
+    columns.into_iter().for_each(|column| column.encode(&mut encoded));
     let [offset, count] = [offset, count].map(i64::to_le_bytes);
-    Ok(header.encode(&[&[&offset, &count, &columns[..], key], destination.as_slice()].concat()))
-}
-
-/// Takes a pattern that names no other keys: those would not be known before the command runs.
-fn constant<'a>(args: &mut Arguments<'a>, option: &str) -> Result<&'a [u8], CommandError> {
-    Some(args.bytes()?).filter(|pattern| !pattern.contains(&b'*')).ok_or_else(|| {
-        CommandError::limit(format!(
-            "{option} option of SORT denied in Cluster mode: patterns with '*' are not supported \
-             by Coracle"
-        ))
-    })
+    Ok(header.encode(&[&[&offset, &count, &encoded[..], key], destination.as_slice()].concat()))
 }

@@ -10,8 +10,8 @@ use crate::command::encoding::Header;
 use crate::command::error::CommandError;
 use crate::command::flags::TIMED;
 use crate::command::flags::stream::{
-    CREATE, CREATE_CONSUMER, DELETE_CONSUMER, DESTROY, JUST_ID, MAKE_STREAM, MAX_LEN, MIN_ID,
-    NO_ACK, ONLY_EXISTING, REVERSE, SET_ID, SUMMARY,
+    CREATE, CREATE_CONSUMER, DELETE_CONSUMER, DESTROY, JUST_ID, LAST_ENTRY, MAKE_STREAM, MAX_LEN,
+    MIN_ID, NO_ACK, ONLY_EXISTING, REVERSE, SET_ID, SUMMARY,
 };
 use crate::command::parse::generic::check_subcommand;
 use crate::command::parse::{Parsed, blocking};
@@ -210,6 +210,8 @@ pub(super) fn read(mut args: Arguments<'_>, mut header: Header) -> Parsed {
         let missing = || CommandError::other("Missing GROUP option for XREADGROUP");
         encoded.extend(names.ok_or_else(missing)?);
         header.flags |= TIMED;
+    } else if ids.contains(&&b"+"[..]) {
+        header.flags |= LAST_ENTRY;
     }
     encoded.push(&count);
     encoded.extend(keys.iter().zip(ids).flat_map(|(&key, &id)| [key, id]));

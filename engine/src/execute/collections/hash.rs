@@ -4,9 +4,10 @@ use crate::Reply;
 use crate::command::decimal::{DECIMAL_BYTES_MAX, Decimal, is_number_in_redis, sum_out_of_range};
 use crate::command::encoding::EncodedArgs;
 use crate::command::error::CommandError;
-use crate::command::flags::hash::{FIELDS, NX, OK, VALUES};
+use crate::command::flags::hash::{FIELDS, NO_VALUES, NX, OK, VALUES};
 use crate::command::flags::random::{HAS_COUNT, WITH_VALUES};
 use crate::command::parse_integer;
+use crate::execute::collections::hash_rows;
 use crate::execute::collections::shared::{FieldRows, Scan, random_ranks};
 use crate::execute::keys::Keys;
 use crate::execute::stop::{CommandResult, Stop};
@@ -25,12 +26,9 @@ pub(in crate::execute) fn set(
         budget.change(pairs.len() / 2)?;
         let before = rows.len();
         while let (Some(field), Some(value)) = (pairs.next(), pairs.next()) {
-            let row = ROWS.row(field, value);
-            match rows.find(&row[..row.len() - value.len()]) {
-                Ok(_) if flags & NX != 0 => {}
-                Ok((rank, _)) => rows.replace(rank, &row),
-                Err(rank) => rows.insert(rank, &row),
-            }
+            hash_rows::update(rows, field, flags, |old| {
+                (old.is_none() || flags & NX == 0).then_some(value)
+            });
         }
         Ok(rows.len() - before)
     })?;
@@ -47,9 +45,7 @@ pub(in crate::execute) fn del(
         budget.change(fields.len())?;
         let before = rows.len();
         for field in fields {
-            if let Ok((rank, _)) = ROWS.find(rows, field) {
-                rows.remove(rank..rank + 1);
-            }
+            hash_rows::remove(rows, field);
         }
         Ok(Reply::count(before - rows.len()))
     })
@@ -60,8 +56,9 @@ pub(in crate::execute) fn incr_by(
     key: &[u8],
     field: &[u8],
     increment: i64,
+    flags: u8,
 ) -> CommandResult {
-    update(keys, key, field, |old| {
+    update(keys, key, field, flags, |old| {
         let old = old.map_or(Some(0), parse_integer);
         let old = old.ok_or_else(|| CommandError::other("hash value is not an integer"))?;
         let sum = old.checked_add(increment).ok_or(CommandError::Overflow)?;
@@ -74,10 +71,11 @@ pub(in crate::execute) fn incr_by_float(
     key: &[u8],
     field: &[u8],
     increment: &[u8],
+    flags: u8,
 ) -> CommandResult {
     let parse =
         |text: &[u8]| Decimal::parse_rounded(text.get(..DECIMAL_BYTES_MAX).map_or(text, |_| b""));
-    update(keys, key, field, |old| {
+    update(keys, key, field, flags, |old| {
         let old = old.map_or(Some(Decimal::ZERO), parse).ok_or_else(|| {
             let error = CommandError::other("hash value is not a float");
             error.limit_if(old.is_some_and(is_number_in_redis))
@@ -93,19 +91,19 @@ fn update(
     keys: &mut Keys<'_>,
     key: &[u8],
     field: &[u8],
+    flags: u8,
     compute: impl FnOnce(Option<&[u8]>) -> Result<(String, Reply), CommandError>,
 ) -> CommandResult {
     let budget = keys.budget();
     keys.edit(key, Kind::Hash, |rows| {
         budget.change(1)?;
-        let found = ROWS.find(rows, field);
-        let (value, reply) = compute(found.ok().map(|(_, old)| old))?;
-        let row = ROWS.row(field, value.as_bytes());
-        match found {
-            Ok((rank, _)) => rows.replace(rank, &row),
-            Err(rank) => rows.insert(rank, &row),
-        }
-        Ok(reply)
+        let mut result = Ok(Reply::Null);
+        hash_rows::update(rows, field, flags, |old| {
+            let (value, reply) = compute(old).map_err(|error| result = Err(error)).ok()?;
+            result = Ok(reply);
+            Some(value)
+        });
+        result
     })
 }
 
@@ -120,7 +118,7 @@ pub(in crate::execute) fn get_many(
 ) -> CommandResult {
     let (rows, budget) = (keys.collection(key, Kind::Hash)?, keys.budget());
     budget.check_elements(fields.len())?;
-    let reply = |field| match ROWS.get(rows, field) {
+    let reply = |field| match hash_rows::get(rows, field) {
         Some(value) => budget.bulk(value),
         None => budget.element(Reply::Null),
     };
@@ -181,11 +179,16 @@ pub(in crate::execute) fn scan(
     cursor: i64,
     count: i64,
     pattern: &[u8],
+    flags: u8,
 ) -> CommandResult {
     let (rows, scan) = (keys.collection(key, Kind::Hash)?, Scan { cursor, count, pattern });
-    Ok(ROWS.scan((rows, rows.len()), scan, keys.budget(), |it| Some(Reply::Bulk(it.into())))?)
+    let show = |value: &[u8]| (flags & NO_VALUES == 0).then(|| Reply::Bulk(value.into()));
+    Ok(match hash_rows::is_sorted(rows) {
+        true => ROWS.scan((rows, rows.len()), scan, keys.budget(), show),
+        false => ROWS.scan_whole(rows.range(0..rows.len()), scan, keys.budget(), show),
+    }?)
 }
 
 fn value<'k>(keys: &'k Keys<'_>, key: &[u8], field: &[u8]) -> Result<Option<&'k [u8]>, Stop> {
-    Ok(ROWS.get(keys.collection(key, Kind::Hash)?, field))
+    Ok(hash_rows::get(keys.collection(key, Kind::Hash)?, field))
 }

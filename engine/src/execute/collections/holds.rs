@@ -4,7 +4,7 @@ use crate::command::encoding::EncodedArgs;
 use crate::command::flags::list::FROM_TAIL;
 use crate::command::holds::{counter_field, is_from_tail, queues};
 use crate::command::parse_integer;
-use crate::execute::collections::shared::FieldRows;
+use crate::execute::collections::hash_rows;
 use crate::execute::event_names;
 use crate::execute::keys::Keys;
 use crate::execute::operands::KeyList;
@@ -12,8 +12,6 @@ use crate::execute::stop::CommandResult;
 use crate::planted::{Bug, planted};
 use crate::store::{Editor, Kind};
 use crate::{EventName, Reply};
-
-const ROWS: FieldRows = FieldRows::UNTAGGED;
 
 /// Moves an element from the first queue that has one to its holds, and replies like `BLPOP`.
 pub(in crate::execute) fn pop(
@@ -56,7 +54,7 @@ pub(in crate::execute) fn renew(
     keys.edit(holds, Kind::Hash, |rows| {
         budget.change(ids.len())?;
         for field in ids.map(counter_field) {
-            if let Some(old) = ROWS.get(rows, &field) {
+            if let Some(old) = hash_rows::get(rows, &field) {
                 let new = parse_integer(old).unwrap_or(0).wrapping_add(1);
                 put(rows, &field, new.to_string().as_bytes());
             }
@@ -75,10 +73,12 @@ pub(in crate::execute) fn requeue(
     counter: &[u8],
 ) -> CommandResult {
     let rows = keys.collection(holds, Kind::Hash)?;
-    if ROWS.get(rows, &counter_field(id)) != Some(counter) && !planted(Bug::RequeueIgnoresCounter) {
+    if hash_rows::get(rows, &counter_field(id)) != Some(counter)
+        && !planted(Bug::RequeueIgnoresCounter)
+    {
         return Ok(Reply::Integer(0));
     }
-    let element = ROWS.get(rows, id).map(<[u8]>::to_vec);
+    let element = hash_rows::get(rows, id).map(<[u8]>::to_vec);
     keys.budget().change(1)?;
     if let Some(element) = &element {
         let event = if is_from_tail(id) { EventName::LPush } else { EventName::RPush };
@@ -94,17 +94,10 @@ pub(in crate::execute) fn requeue(
 }
 
 fn put(rows: &mut Editor<'_>, field: &[u8], value: &[u8]) {
-    let row = ROWS.row(field, value);
-    match ROWS.find(rows, field) {
-        Ok((rank, _)) => rows.replace(rank, &row),
-        Err(rank) => rows.insert(rank, &row),
-    }
+    hash_rows::put(rows, field, value, 0);
 }
 
 fn remove(rows: &mut Editor<'_>, id: &[u8]) {
-    for field in [id, &counter_field(id)] {
-        if let Ok((rank, _)) = ROWS.find(rows, field) {
-            rows.remove(rank..rank + 1);
-        }
-    }
+    hash_rows::remove(rows, id);
+    hash_rows::remove(rows, &counter_field(id));
 }

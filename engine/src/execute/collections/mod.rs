@@ -6,6 +6,7 @@
 
 pub(super) mod geo;
 pub(super) mod hash;
+mod hash_rows;
 pub(super) mod holds;
 pub(super) mod hyperloglog;
 pub(super) mod list;

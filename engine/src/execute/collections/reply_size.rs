@@ -49,6 +49,7 @@ fn count(view: &CommandView<'_>, position: usize, rows: &Collection) -> Option<u
             if view.number(3) < 0 { count } else { count.min(at_most(3)) }
         }
         Op::XRange => if_given(3)?,
+        Op::XRead if view.arg(2 + 2 * position) == b"+" => 1,
         Op::XRead if rows.kind() == Kind::Stream => {
             let after = StreamId::parse(view.arg(2 + 2 * position));
             after.map_or(0, |id| stream::count_after(rows, id)).min(at_most(0))

@@ -2,7 +2,9 @@
 
 use crate::command::encoding::EncodedArgs;
 use crate::command::error::CommandError;
+use crate::command::flags::ORDERED;
 use crate::command::flags::random::HAS_COUNT;
+use crate::command::parse_integer;
 use crate::execute::collections::shared::{FieldRows, Scan, random_ranks, to_count};
 use crate::execute::keys::Keys;
 use crate::execute::stop::CommandResult;
@@ -12,6 +14,9 @@ use crate::store::{Collection, Editor, Kind};
 use crate::{EventName, Reply};
 
 const ROWS: FieldRows = FieldRows::UNTAGGED;
+
+/// Redis keeps a set of so many integers in ascending order.
+const INTEGERS_MAX: usize = 512;
 
 /// `SADD`.
 pub(in crate::execute) fn add(
@@ -77,7 +82,7 @@ pub(in crate::execute) fn pop(
         if planted(Bug::PopByTreeShape) && !set.is_large() {
             ranks = (0..ranks.len()).collect();
         }
-        let members = members_at(set, &ranks, budget)?;
+        let members = picks(set, &ranks, (count, flags), budget)?;
         if ranks.len() == set.len() {
             set.remove(0..ranks.len());
         } else {
@@ -97,7 +102,7 @@ pub(in crate::execute) fn random(
     flags: u8,
 ) -> CommandResult {
     let (set, budget) = (keys.collection(key, Kind::Set)?, keys.budget());
-    let members = members_at(set, &random_ranks(set.len(), count, budget)?, budget)?;
+    let members = picks(set, &random_ranks(set.len(), count, budget)?, (count, flags), budget)?;
     Ok(picks_reply(members, flags, Reply::Array))
 }
 
@@ -124,9 +129,9 @@ pub(in crate::execute) fn contains_many(
 }
 
 /// `SMEMBERS`.
-pub(in crate::execute) fn members(keys: &Keys<'_>, key: &[u8]) -> CommandResult {
+pub(in crate::execute) fn members(keys: &Keys<'_>, key: &[u8], flags: u8) -> CommandResult {
     let set = keys.collection(key, Kind::Set)?;
-    Ok(set_reply(set.range(0..set.len()), keys.budget())?)
+    Ok(Reply::Set(listed(set.range(0..set.len()), flags, keys.budget())?))
 }
 
 /// `SSCAN`.
@@ -136,9 +141,13 @@ pub(in crate::execute) fn scan(
     cursor: i64,
     count: i64,
     pattern: &[u8],
+    flags: u8,
 ) -> CommandResult {
     let (set, scan) = (keys.collection(key, Kind::Set)?, Scan { cursor, count, pattern });
-    Ok(ROWS.scan((set, set.len()), scan, keys.budget(), |_| None)?)
+    Ok(match ascending(set.range(0..set.len()), flags) {
+        Some(rows) => ROWS.scan_whole(rows, scan, keys.budget(), |_| None),
+        None => ROWS.scan((set, set.len()), scan, keys.budget(), |_| None),
+    }?)
 }
 
 /// The member in a row.
@@ -146,13 +155,32 @@ pub(super) fn member_of(row: &[u8]) -> &[u8] {
     ROWS.split(row).0
 }
 
-/// The members in these rows as a reply.
-pub(super) fn set_reply<'a>(
-    rows: impl ExactSizeIterator<Item = &'a [u8]>,
+/// The members in these rows, for a reply.
+pub(super) fn listed<'a>(
+    rows: impl ExactSizeIterator<Item = &'a [u8]> + Clone,
+    flags: u8,
     budget: &WorkBudget,
-) -> Result<Reply, CommandError> {
+) -> Result<Vec<Reply>, CommandError> {
     budget.check_elements(rows.len())?;
-    Ok(Reply::Set(rows.map(|row| budget.bulk(member_of(row))).collect::<Result<_, _>>()?))
+    let element = |row| budget.bulk(member_of(row));
+    match ascending(rows.clone(), flags) {
+        Some(sorted) => sorted.map(element).collect(),
+        None => rows.map(element).collect(),
+    }
+}
+
+/// The rows in the order of their numbers, if they are a few integers and `flags` ask for that.
+pub(super) fn ascending<'a>(
+    rows: impl ExactSizeIterator<Item = &'a [u8]>,
+    flags: u8,
+) -> Option<impl Iterator<Item = &'a [u8]>> {
+    if flags & ORDERED == 0 || rows.len() > INTEGERS_MAX {
+        return None;
+    }
+    let numbered = rows.map(|row| Some((parse_integer(member_of(row))?, row)));
+    let mut numbered: Vec<_> = numbered.collect::<Option<_>>()?;
+    numbered.sort_unstable_by_key(|&(number, _)| number);
+    Some(numbered.into_iter().map(|(_, row)| row))
 }
 
 /// Whether the member is new.
@@ -174,11 +202,16 @@ fn membership(set: &Collection, member: &[u8]) -> Reply {
     Reply::Integer(ROWS.get(set, member).is_some().into())
 }
 
-fn members_at(
+/// The members with these ranks. A count that takes all of them gets them as from `SMEMBERS`.
+fn picks(
     set: &Collection,
     ranks: &[usize],
+    (count, flags): (i64, u8),
     budget: &WorkBudget,
 ) -> Result<Vec<Reply>, CommandError> {
+    if to_count(count) >= set.len() {
+        return listed(set.range(0..set.len()), flags, budget);
+    }
     ranks.iter().map(|&rank| budget.bulk(member_of(set.row(rank)))).collect()
 }
 
@@ -206,6 +239,20 @@ mod tests {
         popped.sort();
         assert_eq!(popped, members);
         shard.check(&[("EXISTS s", "0"), ("SPOP s", "nil"), ("SPOP s -1", "-ERR value is out of")]);
+    }
+
+    #[test]
+    fn small_sets_of_integers_are_sorted() {
+        let (mut shard, all) = (Shard::new(), "[-20 -3 0 9 10 100]");
+        shard.check(&[("SADD s 10 -3 100 9 0 -20", "6"), ("SSCAN s 0", &format!("[0 {all}]"))]);
+        shard.level = crate::FeatureLevel::V5;
+        assert_ne!(shard.run("SMEMBERS s"), all, "a session saves what earlier releases save");
+        shard.level = crate::FeatureLevel::NEWEST;
+        let lines =
+            "SMEMBERS s,SINTER s s,SUNION s t,SDIFF s t,SORT s BY x,SRANDMEMBER s 6,SPOP s 7";
+        lines.split(',').for_each(|line| shard.check(&[(line, all)]));
+        let most = Vec::from_iter((0..512).map(|n| n.to_string())).join(" ");
+        shard.check(&[(&format!("SADD s {most}"), "512"), ("SSCAN s 0", &format!("[0 [{most}]]"))]);
     }
 
     #[test]

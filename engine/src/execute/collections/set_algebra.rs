@@ -5,8 +5,9 @@
 
 use crate::Reply;
 use crate::command::error::CommandError;
+use crate::command::flags::ORDERED;
 use crate::command::flags::algebra::{DIFFERENCE, UNION};
-use crate::execute::collections::set::set_reply;
+use crate::execute::collections::set::listed;
 use crate::execute::collections::shared::{to_count, tree_bytes};
 use crate::execute::keys::Keys;
 use crate::execute::operands::KeyList;
@@ -23,7 +24,8 @@ pub(in crate::execute) fn combine(
     flags: u8,
 ) -> CommandResult {
     let rows = combined(sets(keys, sources)?, flags, keys.budget())?;
-    Ok(set_reply(rows.into_iter(), keys.budget())?)
+    // Only a coordinator computes this reply, so its order needs no feature level.
+    Ok(Reply::Set(listed(rows.iter().copied(), ORDERED, keys.budget())?))
 }
 
 /// `SINTERSTORE`, `SUNIONSTORE` and `SDIFFSTORE`.

@@ -71,7 +71,8 @@ impl FieldRows {
         (take_row(&mut rest).expect("a row has its field"), rest)
     }
 
-    /// The rank and the payload of a field, or else the rank at which to insert it.
+    /// The rank and the payload of a field, or else the rank at which to insert it. The rows must
+    /// be sorted, which those of a [hash](super::hash_rows) need not be.
     #[inline]
     pub(super) fn find<'a>(
         self,
@@ -105,20 +106,47 @@ impl FieldRows {
                 next = cursor;
                 break;
             }
-            let ((field, payload), mut fuel) = (self.split(row), PATTERN_FUEL);
-            let is_wanted = pattern == b"*"
-                || glob::matches(pattern, field, &mut fuel).ok_or_else(|| {
-                    CommandError::limit("the pattern takes too long on one field")
-                })?;
-            let steps = (PATTERN_FUEL - fuel) as usize;
-            budget.search_bytes(steps)?;
-            if is_wanted {
-                elements.push(budget.bulk(field)?);
-                elements.extend(show(payload).map(|it| budget.element(it)).transpose()?);
-            }
+            let steps = self.scan_row(row, pattern, budget, &show, &mut elements)?;
             (work, last) = (work + steps + row.len(), Some(cursor));
         }
-        Ok(Reply::Array(vec![Reply::Bulk(next.to_string().into_bytes()), Reply::Array(elements)]))
+        Ok(page(next, elements))
+    }
+
+    /// The last step of a scan, over a few rows in any order.
+    pub(super) fn scan_whole<'a>(
+        self,
+        rows: impl Iterator<Item = &'a [u8]>,
+        Scan { cursor, pattern, .. }: Scan<'_>,
+        budget: &WorkBudget,
+        show: impl Fn(&[u8]) -> Option<Reply>,
+    ) -> Result<Reply, CommandError> {
+        let mut elements = Vec::new();
+        for row in rows.filter(|row| u64::from(self.cursor(row)) >= cursor.cast_unsigned()) {
+            self.scan_row(row, pattern, budget, &show, &mut elements)?;
+        }
+        Ok(page(0, elements))
+    }
+
+    /// Adds a row to `elements` if its field matches. Returns the steps of the pattern.
+    fn scan_row(
+        self,
+        row: &[u8],
+        pattern: &[u8],
+        budget: &WorkBudget,
+        show: impl Fn(&[u8]) -> Option<Reply>,
+        elements: &mut Vec<Reply>,
+    ) -> Result<usize, CommandError> {
+        let ((field, payload), mut fuel) = (self.split(row), PATTERN_FUEL);
+        let is_wanted = pattern == b"*"
+            || glob::matches(pattern, field, &mut fuel)
+                .ok_or_else(|| CommandError::limit("the pattern takes too long on one field"))?;
+        let steps = (PATTERN_FUEL - fuel) as usize;
+        budget.search_bytes(steps)?;
+        if is_wanted {
+            elements.push(budget.bulk(field)?);
+            elements.extend(show(payload).map(|it| budget.element(it)).transpose()?);
+        }
+        Ok(steps)
     }
 
     /// The start of the rows with this cursor.
@@ -136,6 +164,10 @@ impl FieldRows {
     fn cursor(self, row: &[u8]) -> u32 {
         u32::from_be_bytes(*row[..self.start_bytes()].last_chunk().expect("a row has its cursor"))
     }
+}
+
+fn page(next: u32, elements: Vec<Reply>) -> Reply {
+    Reply::Array(vec![Reply::Bulk(next.to_string().into_bytes()), Reply::Array(elements)])
 }
 
 /// Random ranks below `len`: `count` different ones at most, or exactly `-count` that may repeat.

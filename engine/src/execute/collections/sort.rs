@@ -1,12 +1,19 @@
-//! `SORT` and `SORT_RO`, without patterns for other keys.
+//! `SORT` and `SORT_RO`.
+//!
+//! Not here: how a coordinator gets the keys that their patterns name (`execute::sort_keys`).
 
+use std::borrow::Cow;
+use std::cmp::Ordering;
 use std::ops::Range;
 
-use crate::Reply;
+use crate::command::VALUE_BYTES_MAX;
 use crate::command::double::parse_double;
 use crate::command::error::CommandError;
+use crate::command::flags::ORDERED;
 use crate::command::flags::sort::{ALPHA, DESCENDING, UNSORTED};
-use crate::execute::collections::set::member_of;
+use crate::command::sort::{Column, Pattern};
+use crate::execute::collections::hash_rows;
+use crate::execute::collections::set::{ascending, member_of};
 use crate::execute::collections::shared::{to_count, tree_bytes};
 use crate::execute::collections::sorted_set::SortedSet;
 use crate::execute::keys::Keys;
@@ -14,11 +21,30 @@ use crate::execute::operands::KeyList;
 use crate::execute::stop::{CommandResult, Stop};
 use crate::execute::value::Entry;
 use crate::execute::work_budget::WorkBudget;
-use crate::store::{Collection, Kind};
+use crate::store::{Collection, Kind, ValueRef};
+use crate::{Database, Reply};
+
+/// Memory of an element with its number.
+const NUMBERED_BYTES: usize = size_of::<(f64, &[u8])>();
+/// The same with a text, and half as much again for the stable sort.
+const WEIGHED_BYTES: usize = size_of::<(Cell<'_>, &[u8])>() * 3 / 2;
 
 type Elements<'a> = Result<Vec<&'a [u8]>, CommandError>;
+/// What a column has for an element.
+type Cell<'a> = Option<Cow<'a, [u8]>>;
 
-/// `SORT_RO`. `columns` has a byte for each value that an element gives: 1 for itself, 0 for null.
+/// The options of a `SORT`.
+pub(in crate::execute) struct Sort<'a> {
+    pub(in crate::execute) database: Database,
+    /// Gives the weights, unless the elements are their own.
+    pub(in crate::execute) by: Option<Pattern<'a>>,
+    /// The columns of the result.
+    pub(in crate::execute) columns: Vec<Column<'a>>,
+    limit: (i64, i64),
+    flags: u8,
+}
+
+/// `SORT_RO`.
 pub(in crate::execute) fn read(
     keys: &Keys<'_>,
     offset: i64,
@@ -27,11 +53,10 @@ pub(in crate::execute) fn read(
     key: &[u8],
     flags: u8,
 ) -> CommandResult {
-    let budget = keys.budget();
-    let elements = selected(keys, key, (offset, count), columns.len(), flags)?;
-    let values = values(&elements, columns)
-        .map(|value| value.map_or_else(|| budget.element(Reply::Null), |it| budget.bulk(it)));
-    Ok(Reply::Array(values.collect::<Result<_, _>>()?))
+    let (sort, budget) = (Sort::new(key, (offset, count), columns, flags, false), keys.budget());
+    let element =
+        |cell: Cell<'_>| budget.element(cell.map_or(Reply::Null, |it| Reply::Bulk(it.into())));
+    Ok(Reply::Array(sort.result(keys, key, element)?))
 }
 
 /// `SORT`. A second key is that of `STORE`.
@@ -47,52 +72,178 @@ pub(in crate::execute) fn write(
     let Some(destination) = names.next() else {
         return read(keys, offset, count, columns, key, flags);
     };
-    let elements = selected(keys, key, (offset, count), 0, flags)?;
-    let rows = searched(values(&elements, columns).map(Option::unwrap_or_default), keys.budget())?;
-    keys.budget().hold(rows.iter().map(|row| size_of::<&[u8]>() + tree_bytes(row.len())).sum())?;
+    let (sort, budget) = (Sort::new(key, (offset, count), columns, flags, true), keys.budget());
+    let rows = sort.result(keys, key, |cell| {
+        let row = cell.unwrap_or_default();
+        if row.len() > VALUE_BYTES_MAX {
+            return Err(CommandError::ElementTooLong);
+        }
+        budget.search(&row)?;
+        budget.hold(size_of_val(&row) + tree_bytes(row.len())).map(|()| row)
+    })?;
     let (len, list) = (rows.len(), Collection::from_rows(Kind::List, rows));
     keys.store(destination, list);
     Ok(Reply::count(len))
 }
 
-fn values<'a>(elements: &[&'a [u8]], columns: &[u8]) -> impl Iterator<Item = Option<&'a [u8]>> {
-    elements.iter().flat_map(|&element| columns.iter().map(move |&it| (it != 0).then_some(element)))
+impl<'a> Sort<'a> {
+    pub(in crate::execute) fn new(
+        key: &[u8],
+        limit: (i64, i64),
+        encoded_columns: &'a [u8],
+        flags: u8,
+        stores: bool,
+    ) -> Self {
+        let (mut by, mut columns) = (None, Vec::new());
+        for column in Column::decode_all(encoded_columns) {
+            match column {
+                Column::By(pattern) => by = (flags & UNSORTED == 0).then_some(pattern),
+                _ => columns.push(column),
+            }
+        }
+        let flags = if stores { flags & !ORDERED } else { flags };
+        Self { database: Database::of_key(key), by, columns, limit, flags }
+    }
+
+    /// What `take` makes of each value of the result.
+    fn result<'k, T>(
+        &self,
+        keys: &'k Keys<'_>,
+        key: &[u8],
+        take: impl Fn(Cell<'k>) -> Result<T, CommandError>,
+    ) -> Result<Vec<T>, Stop> {
+        let kind = keys.entry(key)?.and_then(Entry::collection).map(Collection::kind);
+        let rows =
+            keys.collection(key, kind.filter(|&it| is_sortable(it)).unwrap_or(Kind::List))?;
+        // Nothing blocks a read of a coordinator's copies.
+        let (find, budget) = (|key: &[u8]| keys.entry(key).ok().flatten(), keys.budget());
+        let mut result = Vec::new();
+        for element in self.selected(rows, find, budget)? {
+            for column in &self.columns {
+                result.push(take(match *column {
+                    Column::Get(pattern) => self.look_up(pattern, element, find, budget)?,
+                    Column::Element => Some(element.into()),
+                    Column::Null | Column::By(_) => None,
+                })?);
+            }
+        }
+        Ok(result)
+    }
+
+    /// The elements within the limit, in the order of the result. `find` looks up a key.
+    pub(in crate::execute) fn selected<'r, 'k>(
+        &self,
+        rows: &'r Collection,
+        find: impl Fn(&[u8]) -> Option<Entry<'k>> + Copy,
+        budget: &WorkBudget,
+    ) -> Elements<'r> {
+        let (len, (offset, count)) = (element_count(rows), self.limit);
+        let start = to_count(offset).min(len);
+        let end = if count < 0 { len } else { start.saturating_add(to_count(count)).min(len) };
+        if self.flags & UNSORTED != 0 {
+            if rows.kind() != Kind::Set && self.flags & DESCENDING != 0 {
+                let last = elements(rows, len - end..len - start, budget)?;
+                return Ok(last.into_iter().rev().collect());
+            }
+            // Other sets have no order of their own, and are sorted as text.
+            if rows.kind() != Kind::Set || ascending(rows.range(0..len), self.flags).is_some() {
+                return elements(rows, start..end, budget);
+            }
+        }
+        let mut all = elements(rows, 0..len, budget)?;
+        budget.hold(len * if self.by.is_some() { WEIGHED_BYTES } else { NUMBERED_BYTES })?;
+        let weight = |by, element| self.look_up(by, element, find, budget);
+        match (self.by, self.flags & (ALPHA | UNSORTED) != 0) {
+            (None, true) => all.sort_unstable_by(|a, b| self.directed(a.cmp(b))),
+            (Some(by), true) => self.sort_as_text(&mut all, |it| weight(by, it))?,
+            (None, false) => self.sort_as_numbers(&mut all, |it| Ok(number(it)))?,
+            (Some(by), false) => {
+                self.sort_as_numbers(&mut all, |it| {
+                    Ok(number(&weight(by, it)?.unwrap_or_default()))
+                })?;
+            }
+        }
+        Ok(all[start..end].to_vec())
+    }
+
+    /// Missing weights are the least. Elements with equal weights keep their order.
+    fn sort_as_text<'r, 'k>(
+        &self,
+        elements: &mut [&'r [u8]],
+        weight: impl Fn(&'r [u8]) -> Result<Cell<'k>, CommandError>,
+    ) -> Result<(), CommandError> {
+        let weighed = elements.iter().map(|&it| Ok((weight(it)?, it)));
+        let mut weighed = weighed.collect::<Result<Vec<_>, CommandError>>()?;
+        weighed.sort_by(|a, b| self.directed(a.0.cmp(&b.0)));
+        elements.iter_mut().zip(weighed).for_each(|(place, (_, element))| *place = element);
+        Ok(())
+    }
+
+    /// Elements with equal weights are compared as text.
+    fn sort_as_numbers<'r>(
+        &self,
+        elements: &mut [&'r [u8]],
+        weight: impl Fn(&'r [u8]) -> Result<Option<f64>, CommandError>,
+    ) -> Result<(), CommandError> {
+        let invalid = || CommandError::other("One or more scores can't be converted into double");
+        let weighed = elements.iter().map(|&it| Ok((weight(it)?.ok_or_else(invalid)?, it)));
+        let mut weighed = weighed.collect::<Result<Vec<_>, CommandError>>()?;
+        weighed
+            .sort_unstable_by(|a, b| self.directed(a.0.total_cmp(&b.0).then_with(|| a.1.cmp(b.1))));
+        elements.iter_mut().zip(weighed).for_each(|(place, (_, element))| *place = element);
+        Ok(())
+    }
+
+    const fn directed(&self, ascending: Ordering) -> Ordering {
+        if self.flags & DESCENDING == 0 { ascending } else { ascending.reverse() }
+    }
+
+    /// The string or field that a pattern names. A key of another type counts as missing.
+    fn look_up<'k>(
+        &self,
+        pattern: Pattern<'_>,
+        element: &[u8],
+        find: impl Fn(&[u8]) -> Option<Entry<'k>>,
+        budget: &WorkBudget,
+    ) -> Result<Cell<'k>, CommandError> {
+        let Some(key) = pattern.key(self.database, element) else { return Ok(None) };
+        let cell: Cell<'k> = match (find(&key).map(|entry| entry.0.value()), pattern.field) {
+            (Some(ValueRef::Memory(bytes)), None) => Some(bytes.into()),
+            (Some(ValueRef::Collection(rows)), None) if rows.kind() == Kind::String => {
+                budget.allocate(rows.bytes())?;
+                Some(Vec::from_iter(rows.range(0..rows.len())).concat().into())
+            }
+            (Some(ValueRef::Collection(rows)), Some(field)) if rows.kind() == Kind::Hash => {
+                hash_rows::get(rows, field).map(Cow::from)
+            }
+            _ => None,
+        };
+        let touched = [Some(&key[..]), pattern.field, cell.as_deref()];
+        budget.search_bytes(touched.into_iter().flatten().map(<[u8]>::len).sum())?;
+        Ok(cell)
+    }
 }
 
-/// The elements within the limit, in the order of the reply.
-fn selected<'k>(
-    keys: &'k Keys<'_>,
-    key: &[u8],
-    (offset, count): (i64, i64),
-    reply_columns: usize,
-    flags: u8,
-) -> Result<Vec<&'k [u8]>, Stop> {
-    let kind = keys.entry(key)?.and_then(Entry::collection).map(Collection::kind);
-    let kind = kind.filter(|kind| matches!(kind, Kind::Set | Kind::SortedSet));
-    let (rows, budget) = (keys.collection(key, kind.unwrap_or(Kind::List))?, keys.budget());
-    let len = if kind == Some(Kind::SortedSet) { SortedSet::of(rows).len() } else { rows.len() };
+pub(in crate::execute) const fn is_sortable(kind: Kind) -> bool {
+    matches!(kind, Kind::List | Kind::Set | Kind::SortedSet)
+}
 
-    let start = to_count(offset).min(len);
-    let end = if count < 0 { len } else { start.saturating_add(to_count(count)).min(len) };
-    let ranks = if flags & DESCENDING == 0 { start..end } else { len - end..len - start };
-    budget.check_elements(ranks.len().saturating_mul(reply_columns))?;
-    budget.hold(len * (2 * size_of::<&[u8]>() + size_of::<f64>()))?;
-    // A set has no order of its own. Redis sorts it as text wherever the order would be stored.
-    let mut elements = if flags & UNSORTED != 0 && kind != Some(Kind::Set) {
-        elements(rows, ranks, budget)?
-    } else {
-        sorted(elements(rows, 0..len, budget)?, flags & (ALPHA | UNSORTED) != 0)?[ranks].to_vec()
-    };
-    if flags & DESCENDING != 0 {
-        elements.reverse();
-    }
-    Ok(elements)
+pub(in crate::execute) fn element_count(rows: &Collection) -> usize {
+    if rows.kind() == Kind::SortedSet { SortedSet::of(rows).len() } else { rows.len() }
 }
 
 /// The elements of a list, set or sorted set with these ranks.
-fn elements<'a>(rows: &'a Collection, ranks: Range<usize>, budget: &WorkBudget) -> Elements<'a> {
+pub(in crate::execute) fn elements<'a>(
+    rows: &'a Collection,
+    ranks: Range<usize>,
+    budget: &WorkBudget,
+) -> Elements<'a> {
+    budget.hold(ranks.len() * size_of::<&[u8]>())?;
     match rows.kind() {
-        Kind::Set => searched(rows.range(ranks).map(member_of), budget),
+        Kind::Set => match ascending(rows.range(0..rows.len()), ORDERED) {
+            Some(all) => searched(all.take(ranks.end).skip(ranks.start).map(member_of), budget),
+            None => searched(rows.range(ranks).map(member_of), budget),
+        },
         Kind::SortedSet => searched(SortedSet::of(rows).range(ranks).map(|it| it.0), budget),
         _ => searched(rows.range(ranks), budget),
     }
@@ -100,20 +251,6 @@ fn elements<'a>(rows: &'a Collection, ranks: Range<usize>, budget: &WorkBudget) 
 
 fn searched<'a>(elements: impl Iterator<Item = &'a [u8]>, budget: &WorkBudget) -> Elements<'a> {
     elements.map(|element| budget.search(element).map(|()| element)).collect()
-}
-
-/// In ascending order of their bytes, or of their numbers first.
-fn sorted(mut elements: Vec<&[u8]>, as_text: bool) -> Elements<'_> {
-    if as_text {
-        elements.sort_unstable();
-        return Ok(elements);
-    }
-    let numbered = elements.into_iter().map(|element| Some((number(element)?, element)));
-    let mut numbered: Vec<_> = numbered
-        .collect::<Option<_>>()
-        .ok_or(CommandError::other("One or more scores can't be converted into double"))?;
-    numbered.sort_unstable_by(|a, b| a.0.total_cmp(&b.0).then_with(|| a.1.cmp(b.1)));
-    Ok(numbered.into_iter().map(|(_, element)| element).collect())
 }
 
 /// As in Redis, spaces may lead, and an empty element is 0. So is −0.
@@ -144,8 +281,22 @@ mod tests {
             ("EXISTS s", "0"),
             ("HSET h a 1", "1"),
             ("SORT h", "-WRONGTYPE"),
-            ("SORT l BY weight_*", "-ERR BY option of SORT denied"),
             ("SORT_RO l STORE d", "-ERR syntax error"),
+        ]);
+    }
+
+    #[test]
+    fn patterns_name_strings_and_fields() {
+        Shard::new().check(&[
+            ("RPUSH l d c b a", "4"),
+            ("MSET w_a 10 w_b 9 w_a-> arrow", "OK"),
+            ("HSET w_c f -1 g x", "2"),
+            ("SORT l BY w_*", "[c d b a]"),
+            ("SORT l BY w_* ALPHA DESC", "[b a d c]"),
+            ("SORT_RO l BY w_*->f LIMIT 0 2 GET w_*->g GET # GET w_*->", "[x c nil nil a arrow]"),
+            ("SORT l BY w_*->g", "-ERR One or more scores"),
+            ("SORT l BY nosort BY w_*->g GET w_* STORE l", "4"),
+            ("LRANGE l 0 -1", "[  9 10]"),
         ]);
     }
 }

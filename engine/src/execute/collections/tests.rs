@@ -79,6 +79,7 @@ impl Shard {
         command.dump_any_type();
         if self.level >= FeatureLevel::V6 {
             command.keep_sparse();
+            command.keep_order();
         }
         let clock = self.store.clock().at(self.now_ms);
         self.store.set_clock(clock);

@@ -182,8 +182,8 @@ impl Planner {
             });
             // What the attempt before has used, this one is likely to use.
             let locked = mem::take(&mut self.locked);
-            let is_script = command.has_script();
-            let used = locked.iter().filter(|_| is_script).map(|key| (&**key, Need::Rows));
+            let has_more = command.has_undeclared_keys();
+            let used = locked.iter().filter(|_| has_more).map(|key| (&**key, Need::Rows));
             self.ask_for(needs.chain(used).collect());
             self.locked = locked;
         }

@@ -116,6 +116,23 @@ impl<'a> Packed<'a> {
         low
     }
 
+    /// The rank of the first row that begins with `prefix`, whose first bytes are `head`.
+    #[inline]
+    pub(super) fn position(self, head: [u8; 4], prefix: &[u8]) -> Option<usize> {
+        // One comparison of words rules out nearly every row, wherever that row ends.
+        let is_match = |rank, start: usize| {
+            self.bytes.get(start..start + head.len()) == Some(&head[..])
+                && self.row(rank).starts_with(prefix)
+        };
+        if is_match(0, 0) {
+            return Some(0);
+        }
+        let mut later = self.starts.iter().enumerate();
+        later.find_map(|(at, start)| {
+            is_match(at + 1, u16::from_le_bytes(*start).into()).then_some(at + 1)
+        })
+    }
+
     #[inline]
     fn start(self, rank: usize) -> usize {
         let Some(before) = rank.checked_sub(1) else { return 0 };

@@ -158,6 +158,12 @@ impl Collection {
         row.filter(|row| row.starts_with(prefix)).map(|row| (rank, row)).ok_or(rank)
     }
 
+    /// As [`Collection::find`], for rows in any order. `prefix` must have four bytes or more.
+    pub(crate) fn find_linearly(&self, prefix: &[u8]) -> Option<(usize, &[u8])> {
+        let head = *prefix.first_chunk().expect("the prefix has four bytes");
+        self.tree.as_ref()?.search_linearly(head, prefix)
+    }
+
     /// The rows with these ranks. Panics if they end behind the last row.
     pub(crate) fn range(&self, ranks: Range<usize>) -> Rows<'_> {
         assert!(ranks.end <= self.len(), "ranks {ranks:?} of {} rows", self.len());

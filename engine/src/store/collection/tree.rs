@@ -190,6 +190,28 @@ impl Tree {
         }
     }
 
+    /// As [`Packed::position`], and with the row.
+    pub(super) fn search_linearly(&self, head: [u8; 4], prefix: &[u8]) -> Option<(usize, &[u8])> {
+        let children = match &self.node {
+            Node::Leaf(leaf) => {
+                let rows = leaf.rows();
+                return rows.position(head, prefix).map(|rank| (rank, rows.row(rank)));
+            }
+            Node::Branch(children) => children,
+        };
+        let mut before = 0;
+        for Child { tree, prefix: first } in children.iter() {
+            // Long rows have a leaf each, which need not be loaded.
+            if (tree.summary.rows > 1 || first.to_be_bytes().starts_with(&head))
+                && let Some((rank, row)) = tree.search_linearly(head, prefix)
+            {
+                return Some((before + rank, row));
+            }
+            before += tree.summary.rows;
+        }
+        None
+    }
+
     fn first(&self) -> &[u8] {
         self.locate(0).0.row(0)
     }

@@ -442,14 +442,14 @@ impl Core {
         }
     }
 
-    /// `None` for a command that concerns several buckets, or all, that blocks, that has a
-    /// script, which may use any, or that may have to be undone.
+    /// `None` for a command that concerns several buckets, or all, that blocks, that may use
+    /// undeclared keys, or that may have to be undone.
     fn bucket_of(&self, request: &Request) -> Option<BucketId> {
         let command = &request.command;
         let is_in_one = command.size() != Size::Large
             && !command.is_keyspace_wide()
             && !command.blocks()
-            && !command.has_script()
+            && !command.has_undeclared_keys()
             && !self.ctx.spans_buckets(command)
             && !self.may_meet_limit(command)
             && !self.needs_no_entry(command);

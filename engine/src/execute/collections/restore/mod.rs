@@ -11,8 +11,8 @@ use coracle_rdb::{Error, Value};
 
 use crate::command::encoding::{EncodedArgs, Header, Op};
 use crate::command::error::CommandError;
-use crate::command::flags::IF_ABSENT;
 use crate::command::flags::restore::{KIND, REPLACE};
+use crate::command::flags::{IF_ABSENT, ORDERED};
 use crate::command::span::Score;
 use crate::command::tiny_limits::effective;
 use crate::command::{
@@ -20,7 +20,7 @@ use crate::command::{
 };
 use crate::execute::collections::pieces::{Room, cut};
 use crate::execute::collections::shared::{FieldRows, to_count};
-use crate::execute::collections::{sorted_set, stream};
+use crate::execute::collections::{hash_rows, sorted_set, stream};
 use crate::execute::keys::Keys;
 use crate::execute::long_string;
 use crate::execute::operands::{Argument, Expiry};
@@ -85,7 +85,7 @@ pub(in crate::execute) fn restore(
     }
     let mut collection = Arc::new(Collection::new(kind(flags)?));
     let garbage = &mut Garbage::default();
-    add(&mut Editor::new(&mut collection, garbage, None), 0, elements, keys.budget())?;
+    add(&mut Editor::new(&mut collection, garbage, None), 0, flags, elements, keys.budget())?;
     if collection.is_empty() {
         return Err(CommandError::BadPayload.into());
     }
@@ -187,7 +187,7 @@ pub(in crate::execute) fn append(
         return Ok(Reply::Integer(0));
     }
     let budget = keys.budget();
-    keys.edit(key, kind(flags)?, |rows| add(rows, to_count(position), elements, budget))?;
+    keys.edit(key, kind(flags)?, |rows| add(rows, to_count(position), flags, elements, budget))?;
     Ok(Reply::Integer(1))
 }
 
@@ -231,6 +231,7 @@ fn kind(flags: u8) -> Result<Kind, CommandError> {
 fn add(
     rows: &mut Editor<'_>,
     position: usize,
+    flags: u8,
     mut args: EncodedArgs<'_>,
     budget: &WorkBudget,
 ) -> Result<(), CommandError> {
@@ -249,6 +250,8 @@ fn add(
     }
     let pair = || args.next().zip(if kind == Kind::Set { Some(&[][..]) } else { args.next() });
     let mut pairs = Vec::from_iter(std::iter::from_fn(pair));
+    let may_be_small = kind == Kind::Hash && hash_rows::is_small(pairs.len(), 0);
+    let in_order = (may_be_small && flags & ORDERED != 0).then(|| pairs.clone());
     pairs.sort_unstable_by_key(|&(field, _)| field);
     if pairs.windows(2).any(|two| two[0].0 == two[1].0) {
         return Err(CommandError::BadPayload);
@@ -257,26 +260,32 @@ fn add(
         let entry = |(member, score)| Some((member, Score::decode(score)?));
         let entries: Option<Vec<_>> = pairs.into_iter().map(entry).collect();
         sorted_set::put_all(rows, &entries.ok_or(CommandError::BadPayload)?);
+    } else if let Some(pairs) = in_order {
+        put_fields(rows, &pairs, ORDERED);
     } else {
-        put_fields(rows, &pairs);
+        put_fields(rows, &pairs, 0);
     }
     Ok(())
 }
 
 /// Adds distinct fields with their payloads to a hash or set, in place of those that it has.
-fn put_fields(rows: &mut Editor<'_>, pairs: &[(&[u8], &[u8])]) {
-    let row =
-        |&(field, payload): &(_, &[u8])| (FieldRows::UNTAGGED.row(field, payload), payload.len());
+fn put_fields(rows: &mut Editor<'_>, pairs: &[(&[u8], &[u8])], flags: u8) {
+    let row = |&(field, payload): &(&[u8], &[u8])| FieldRows::UNTAGGED.row(field, payload);
     if rows.is_empty() {
-        let mut all = Vec::from_iter(pairs.iter().map(|pair| row(pair).0.to_vec()));
-        all.sort_unstable();
-        return rows.insert_all(0, &Vec::from_iter(all.iter().map(Vec::as_slice)));
-    }
-    for (row, payload_len) in pairs.iter().map(row) {
-        match rows.find(&row[..row.len() - payload_len]) {
-            Ok((_, old)) if old == &row[..] => {}
-            Ok((rank, _)) => rows.replace(rank, &row),
-            Err(rank) => rows.insert(rank, &row),
+        let mut all = Vec::from_iter(pairs.iter().map(|pair| row(pair).to_vec()));
+        if flags & ORDERED == 0 || !hash_rows::is_small(all.len(), all.iter().map(Vec::len).sum()) {
+            all.sort_unstable();
+        }
+        rows.insert_all(0, &Vec::from_iter(all.iter().map(Vec::as_slice)));
+    } else if rows.kind() == Kind::Hash {
+        for &(field, value) in pairs {
+            hash_rows::update(rows, field, flags, |old| (old != Some(value)).then_some(value));
+        }
+    } else {
+        for row in pairs.iter().map(row) {
+            if let Err(rank) = rows.find(&row) {
+                rows.insert(rank, &row);
+            }
         }
     }
 }

@@ -10,7 +10,7 @@ use super::view::{Stream, after};
 use super::{list, no_key_or_group, now_ms};
 use crate::Reply;
 use crate::command::error::CommandError;
-use crate::command::flags::stream::{LAST_IDS, NO_ACK};
+use crate::command::flags::stream::{LAST_ENTRY, LAST_IDS, NO_ACK};
 use crate::command::stream_id::StreamId;
 use crate::execute::keys::Keys;
 use crate::execute::operands::Pairs;
@@ -47,6 +47,10 @@ fn read_within(keys: &Keys<'_>, flags: u8, mut quota: Quota, streams: Pairs<'_>)
         }
         let last_seen = match id.bytes {
             b"$" => continue,
+            b"+" if flags & LAST_ENTRY != 0 => {
+                let last = stream.entries(after(StreamId::ZERO)).next_back();
+                last.map_or(StreamId::ZERO, |entry| entry.id.previous())
+            }
             b">" => return Err(CommandError::other(ONLY_IN_GROUP).into()),
             id => StreamId::parse(id)?,
         };
