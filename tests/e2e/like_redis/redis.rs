@@ -28,6 +28,8 @@ impl Redis {
             .args(["--bind", "127.0.0.1", "--port", &port.to_string()])
             // With one entry in each node of a stream, `~` trims exactly, as in Coracle.
             .args(["--save", "", "--stream-node-max-entries", "1"])
+            // Coracle keeps the order of so many fields.
+            .args(["--hash-max-listpack-entries", "128"])
             // `SORT … ALPHA` goes by the locale.
             .env("LC_ALL", "C")
             .current_dir(dir.path())

@@ -10,10 +10,11 @@ use crate::store::{Collection, Editor};
 
 const ROWS: FieldRows = FieldRows::UNTAGGED;
 
-/// Fields of a small hash, as in Redis. This is a part of the log format.
-const SMALL_FIELDS_MAX: usize = 512;
+/// Fields of a small hash. With more, a linear search is slower than a binary one. This is a part
+/// of the log format.
+const SMALL_FIELDS_MAX: usize = 128;
 /// So are the bytes of its rows. They hold so many fields and values of 64 bytes, Redis's limit.
-const SMALL_BYTES_MAX: usize = 68 << 10;
+const SMALL_BYTES_MAX: usize = 17 << 10;
 
 /// Whether a hash with so many rows and bytes is small.
 pub(super) const fn is_small(len: usize, bytes: usize) -> bool {
@@ -158,7 +159,7 @@ mod tests {
 
     #[test]
     fn replicas_agree_and_find_all_fields_around_both_limits() {
-        for (names, value_bytes) in [(770, 1), (50, 4200)] {
+        for (names, value_bytes) in [(192, 1), (50, 1040)] {
             let tiny = TreeLimits { leaf_bytes: 40, children: 3, fetch_bytes: 0 };
             let [usual, other] = [None, Some(tiny)].map(|limits| {
                 set_tree_limits(limits);
@@ -193,12 +194,12 @@ mod tests {
     #[test]
     fn a_scan_goes_on_when_its_hash_has_become_small() {
         let mut shard = Shard::new();
-        (0..513).for_each(|n| drop(shard.run(&format!("HSET h f{n} v"))));
+        (0..129).for_each(|n| drop(shard.run(&format!("HSET h f{n} v"))));
         let Reply::Array(page) = shard.call(&["HSCAN", "h", "0"]) else { panic!() };
         shard.check(&[("HDEL h f0 f1 f2", "3"), ("HSET h a v b v", "2")]);
         let rest = shard.run(&format!("HSCAN h {}", show(&page[0])));
         assert!(rest.starts_with("[0 "));
         let all = show(&page[1]) + &rest;
-        assert!((3..513).all(|n| all.matches(&format!("f{n} ")).count() == 1));
+        assert!((3..129).all(|n| all.matches(&format!("f{n} ")).count() == 1));
     }
 }
