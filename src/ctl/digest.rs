@@ -122,9 +122,10 @@ fn nodes(
         Err(configuration::Error::Client(error)) => return Err(cannot_ask(error)),
         other => other.ok().flatten(),
     };
-    let endpoints = match &configuration {
-        Some(configuration) => core_endpoints(configuration).collect(),
-        None => listed_endpoints(&mut first)?,
+    // The configuration has a node's new address only once that is announced.
+    let endpoints = match (listed_endpoints(&mut first), &configuration) {
+        (Err(_), Some(configuration)) => core_endpoints(configuration).collect(),
+        (listed, _) => listed?,
     };
     if let Some(configuration) = &configuration {
         for shard in 0..configuration.shards.len() as u32 {
@@ -140,7 +141,7 @@ fn nodes(
     Ok(endpoints.into_iter().map(of_node).collect())
 }
 
-/// The endpoints of a cluster that has no configuration.
+/// The endpoints in `CLUSTER NODES`, which a standalone plain port refuses.
 fn listed_endpoints(client: &mut Client) -> Result<Vec<String>, Fatal> {
     let text = match call(client, &[b"CLUSTER", b"NODES"])? {
         Reply::Bulk(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
