@@ -40,7 +40,10 @@ fn comparable(version: (u32, u32), call: &Call, answer: &Answer) -> Tree {
     // Redis 7.0 lacks two of these fields, and miscounts after unread entries were deleted.
     let is_older = call.word(0) == "XINFO" && version < (7, 2);
     if is_older {
-        reply.without(&["inactive", "active-time", "entries-read", "lag"])
+        // In a script, one field more changes the order of a consumer's table.
+        reply
+            .without(&["inactive", "active-time", "entries-read", "lag"])
+            .with_sorted_maps(b"seen-time")
     } else {
         reply
     }

@@ -73,6 +73,13 @@ impl Tree {
         self
     }
 
+    /// Sorts the entries of each map that has this key, at any depth.
+    pub(crate) fn with_sorted_maps(mut self, key: &[u8]) -> Self {
+        self.items = self.items.into_iter().map(|item| item.with_sorted_maps(key)).collect();
+        let has_key = self.kind == b'%' && self.items.iter().any(|item| item.text == key);
+        if has_key { self.sorted(2) } else { self }
+    }
+
     /// Whether it equals `redis` but for places that `allows` accepts.
     pub(crate) fn matches(&self, redis: &Self, allows: &dyn Fn(&Mismatch<'_>) -> bool) -> bool {
         Mismatch { ours: self, redis, label: b"", index: 0 }.is_allowed(allows)
