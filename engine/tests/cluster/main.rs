@@ -27,6 +27,7 @@ mod failover;
 mod faults;
 mod follower_reads;
 mod incarnations;
+mod key_events;
 mod keyspace;
 mod large_collections;
 mod large_commands;

@@ -43,6 +43,19 @@ fn check<B: Copy + Into<&'static str>>(cases: &[(B, fn(), &str)]) {
 }
 
 #[test]
+fn feeds_find_planted_bugs() {
+    use crate::key_events::*;
+    check(&[
+        (
+            Bug::FloorIgnoresSnapshots,
+            a_leader_that_began_with_a_checkpoint_reports_a_gap,
+            "missing",
+        ),
+        (Bug::NarrowAnswerMovesCursor, a_wider_filter_holds_for_the_next_write, "missing"),
+    ]);
+}
+
+#[test]
 fn limits_find_planted_bugs() {
     use crate::all_or_nothing::*;
     check(&[

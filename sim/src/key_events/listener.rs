@@ -21,8 +21,10 @@ pub(crate) struct Listener {
     classes: EventClasses,
     /// It wants all events from this barrier on.
     pub(crate) tracks_from: Option<Barrier>,
-    /// The cursor of each feed's last batch, and whether all events were wanted since before that.
-    cursors: BTreeMap<GroupId, (LogIndex, bool)>,
+    /// The last entry of each shard that had made events when it began to track.
+    all_after: BTreeMap<GroupId, LogIndex>,
+    /// The cursor of each feed's last batch.
+    cursors: BTreeMap<GroupId, LogIndex>,
     pub(crate) sent: Option<Sent>,
     /// Each value, and whether a later read has returned another.
     pub(crate) cache: BTreeMap<&'static str, (String, bool)>,
@@ -30,15 +32,24 @@ pub(crate) struct Listener {
 
 impl Listener {
     pub(crate) fn new(generation: u64, client: ClientId, classes: EventClasses) -> Self {
-        let (cursors, cache) = Default::default();
-        Self { generation, client, classes, tracks_from: None, cursors, sent: None, cache }
+        let (all_after, cursors, cache) = Default::default();
+        Self {
+            generation,
+            client,
+            classes,
+            tracks_from: None,
+            all_after,
+            cursors,
+            sent: None,
+            cache,
+        }
     }
 
-    pub(crate) fn set_tracking(&mut self, is_on: bool, core: &mut Core) {
+    pub(crate) fn set_tracking(&mut self, is_on: bool, core: &mut Core, record: &Record) {
         let filter = if is_on { EventFilter::All } else { EventFilter::Classes(self.classes) };
         shards(core).for_each(|shard| core.follow_events(shard, Some(filter)));
         self.tracks_from = is_on.then(|| core.event_barrier(shards(core)));
-        self.cursors.values_mut().for_each(|cursor| cursor.1 = false);
+        self.all_after = shards(core).filter(|_| is_on).map(|it| (it, record.last(it))).collect();
         self.invalidate(|_| true);
     }
 
@@ -56,7 +67,7 @@ impl Listener {
     ) -> Option<usize> {
         let Some(events) = batch.events.map(by_key) else {
             self.invalidate(|_| true);
-            return self.cursors.insert(batch.shard, (batch.cursor, false)).is_none().then_some(0);
+            return self.cursors.insert(batch.shard, batch.cursor).is_none().then_some(0);
         };
         let count = events.values().map(Vec::len).sum();
         self.invalidate(|key| events.contains_key(key));
@@ -72,11 +83,12 @@ impl Listener {
         core: &Core,
         record: &mut Record,
     ) {
-        let (after, wants_all) = self.cursors[&shard];
+        let (after, all_after) = (self.cursors[&shard], self.all_after.get(&shard).copied());
+        let wants_all = all_after.is_some_and(|it| it <= after);
         let filter = if wants_all { EventFilter::All } else { EventFilter::Classes(self.classes) };
         let (to, last) = (core.config().addr, last.max(after));
-        record.delivered.push(Delivery { to, shard, after, last, filter, events });
-        self.cursors.insert(shard, (last, self.tracks(shard, core)));
+        record.delivered.push(Delivery { to, shard, after, last, filter, all_after, events });
+        self.cursors.insert(shard, last);
     }
 
     fn invalidate(&mut self, is_meant: impl Fn(&str) -> bool) {

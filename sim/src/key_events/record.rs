@@ -18,6 +18,8 @@ pub(crate) struct Delivery {
     pub(crate) last: LogIndex,
     /// What was wanted during all of that time.
     pub(crate) filter: EventFilter,
+    /// All events of later entries were wanted.
+    pub(crate) all_after: Option<LogIndex>,
     pub(crate) events: ByKey,
 }
 
@@ -70,8 +72,21 @@ impl Record {
     /// Each event between two cursors must have come once.
     pub(crate) fn check_deliveries(&self) -> Result<(), String> {
         for it in &self.delivered {
-            let entries = (Excluded((it.shard, it.after)), Included((it.shard, it.last)));
-            let want = select(self.made.range(entries).flat_map(|(_, events)| events), it.filter);
+            let made_after = |index, filter| {
+                let entries = (Excluded((it.shard, index)), Included((it.shard, it.last)));
+                select(self.made.range(entries).flat_map(|(_, events)| events), filter)
+            };
+            if let Some(index) = it.all_after.filter(|&index| it.after < index && index < it.last) {
+                for (key, want) in made_after(index, EventFilter::All) {
+                    if !it.events.get(&key).is_some_and(|got| got.ends_with(&want)) {
+                        return Err(format!(
+                            "{} lacks some of {want:?} for {key:?}: {it:?}",
+                            it.to
+                        ));
+                    }
+                }
+            }
+            let want = made_after(it.after, it.filter);
             if select(it.events.iter(), it.filter) != want {
                 return Err(format!("{} should have got {want:?}: {it:?}", it.to));
             }

@@ -32,7 +32,7 @@ impl World {
                 Listener::new(generation, state.hold_connection(LISTENER, 0), classes);
             let core = state.core.as_mut().expect("it has a tick");
             core.set_journal_bytes_max(*rng.pick(&[0, 8 << 10, 16 << 20, 16 << 20, 16 << 20]));
-            listener.set_tracking(false, core);
+            listener.set_tracking(false, core, &self.key_events);
             self.listeners.insert(host, listener);
         }
         let (listener, token) =
@@ -40,7 +40,7 @@ impl World {
         let core = state.core.as_mut().expect("it has a tick");
         let is_tracking = listener.tracks_from.is_some();
         if rng.chance(if is_tracking { 0.02 * f64::from(self.clients_run) } else { 0.1 }) {
-            listener.set_tracking(!is_tracking, core);
+            listener.set_tracking(!is_tracking, core, &self.key_events);
         }
         if listener.sent.is_some() || core.config().map.level() < FeatureLevel::V6 {
             return;
