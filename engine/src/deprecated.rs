@@ -2,8 +2,8 @@
 
 use coracle_raft::Payload;
 
+use crate::ClusterMap;
 use crate::api::peer::PeerMessage;
-use crate::cluster_map::ClusterMap;
 use crate::command::Command;
 use crate::ids::{BucketId, SlotId};
 

@@ -27,7 +27,7 @@
 //!
 //! | module | what it is | must not |
 //! |---|---|---|
-//! | `ids`, `reply`, `cluster_map`, `config`, `sorted`, `events` | plain types | hold state |
+//! | `ids`, `reply`, `config`, `sorted`, `events` | plain types | hold state |
 //! | `command` | what clients can send | access a store |
 //! | `values` | values as records of the log | know groups |
 //! | `store` | the index of keys | know consensus |
@@ -45,7 +45,6 @@
 
 mod api;
 pub mod backup;
-mod cluster_map;
 pub mod command;
 mod config;
 mod core;
@@ -80,7 +79,6 @@ pub use api::{
     CheckpointWork, ClientId, DiskSpace, Divergence, Effects, Input, Load, LogWriter, NewLeader,
     PipelineOrder, ReadMode, ReadValue, RepairNews, Request, ScanSegment, Token, Unblock, Via,
 };
-pub use cluster_map::{ClusterMap, MapError, NodeInfo};
 pub use command::documents::{Document, StoredDocument, StoredUsers};
 pub use command::glob::matches_name;
 #[cfg(feature = "tiny-limits")]
@@ -97,6 +95,7 @@ pub use events::{EventClasses, EventFilter, EventName, EventReader, KeyEvent};
 pub use execute::lookups::KeyLookups;
 pub use execute::workspace::{ScriptRunner, Workspace};
 pub use group::clocks::WallClocks;
+pub use ids::cluster_map::{ClusterMap, MapError, NodeInfo};
 pub use ids::database::Database;
 pub use ids::{BucketId, CoreAddr, CoreId, SLOT_COUNT, SlotId, WallMillis};
 pub use recovery::{Recovery, ReservedKeys, inspect, salvage};

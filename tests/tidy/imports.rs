@@ -34,7 +34,6 @@ const ENGINE: &[&str] = &[
     "ids",
     "reply",
     "events",
-    "cluster_map",
     "command",
     "config",
     "values",

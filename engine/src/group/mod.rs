@@ -356,6 +356,7 @@ impl Group {
     }
 
     /// Proposes a write, and keeps its task until the entry is committed or lost.
+    #[expect(clippy::result_large_err, reason = "it hands the task back")]
     pub(crate) fn propose(
         &mut self,
         task: Task,

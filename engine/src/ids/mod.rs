@@ -1,5 +1,6 @@
-//! Slots, buckets, cores and wall time as types.
+//! Slots, buckets, cores and wall time as types, and the layout that relates them.
 
+pub(crate) mod cluster_map;
 pub(crate) mod database;
 
 use std::fmt;

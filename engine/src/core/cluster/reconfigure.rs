@@ -149,7 +149,7 @@ impl Core {
                 ctx.delays.answered(from.node, sent_ms, condition, ctx.clocks.boot_ms());
             }
             Some(Control::DocumentVersion(document, version)) => {
-                self.gossip[document as usize].on_version(ctx, from, version)
+                self.gossip[document as usize].on_version(ctx, from, version);
             }
             Some(Control::Document { document, cluster_id, stored }) => {
                 self.gossip[document as usize].on_document(ctx, cluster_id, stored);

@@ -34,7 +34,7 @@ impl Core {
             Origin::Waiter(id) => self.try_answered(id, outcome),
             Origin::Poll(id) => self.poll_answered(id, outcome),
             Origin::Feed { shard, id } => {
-                self.feeds.answered((shard, id), &outcome, self.ctx.ticks)
+                self.feeds.answered((shard, id), &outcome, self.ctx.ticks);
             }
             Origin::Holds(number) => self.hold_request_answered(number, &outcome),
             Origin::Controller => self.controller.answered(&mut self.ctx, &outcome),

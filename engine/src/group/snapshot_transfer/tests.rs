@@ -88,6 +88,7 @@ fn with_transfer(test: impl FnOnce(&mut SnapshotSender, &mut Source<'_>, &mut Tu
         cache: &mut Cache::new(0, RandomState::with_seed(1)),
         values_wanted: &mut Vec::new(),
         state: &mut Default::default(),
+        events: &mut Default::default(),
         drops: &mut Default::default(),
         pace: &mut Default::default(),
         map: &map,

@@ -65,7 +65,7 @@ impl Monitors {
     pub(crate) fn receive(&mut self, from: CoreAddr, message: &PeerMessage) -> bool {
         match Frame::decode(message) {
             Some(Frame::Poll { round }) => {
-                self.sends.push((from, self.recorder.answer(from, round)))
+                self.sends.push((from, self.recorder.answer(from, round)));
             }
             Some(Frame::Lines { round, previous, dropped, lines }) => {
                 let is_awaited = |it: &&mut Source| (it.answered + 1..=it.polled).contains(&round);

@@ -123,7 +123,7 @@ impl Clients {
                 }
             }
             Waiter::TargetSearch(client) => {
-                self.end_target_search(client, answers.iter().any(|it| !it.is_empty()))
+                self.end_target_search(client, answers.iter().any(|it| !it.is_empty()));
             }
             Waiter::Redirect(client, target) if answers.iter().all(Vec::is_empty) => {
                 self.report_broken(client, target, context.pubsub);
