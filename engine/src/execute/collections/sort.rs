@@ -42,6 +42,7 @@ pub(in crate::execute) struct Sort<'a> {
     pub(in crate::execute) columns: Vec<Column<'a>>,
     limit: (i64, i64),
     flags: u8,
+    stores: bool,
 }
 
 /// `SORT_RO`.
@@ -102,7 +103,7 @@ impl<'a> Sort<'a> {
             }
         }
         let flags = if stores { flags & !ORDERED } else { flags };
-        Self { database: Database::of_key(key), by, columns, limit, flags }
+        Self { database: Database::of_key(key), by, columns, limit, flags, stores }
     }
 
     /// What `take` makes of each value of the result.
@@ -140,6 +141,9 @@ impl<'a> Sort<'a> {
         let (len, (offset, count)) = (element_count(rows), self.limit);
         let start = to_count(offset).min(len);
         let end = if count < 0 { len } else { start.saturating_add(to_count(count)).min(len) };
+        if !self.stores {
+            budget.check_elements((end - start).saturating_mul(self.columns.len()))?;
+        }
         if self.flags & UNSORTED != 0 {
             if rows.kind() != Kind::Set && self.flags & DESCENDING != 0 {
                 let last = elements(rows, len - end..len - start, budget)?;

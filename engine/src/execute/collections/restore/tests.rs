@@ -187,7 +187,12 @@ fn odd_value() -> impl Strategy<Value = Value> {
 fn assert_sound(shard: &mut Shard, picks: &[(Index, u64)]) {
     let Some(rows) = shard.collection(b"k") else { return };
     let kind = rows.kind();
-    let is_sorted = rows.range(0..rows.len()).is_sorted_by(|a, b| a < b);
+    let mut all = Vec::from_iter(rows.range(0..rows.len()));
+    // It has the order of insertion, but no row twice.
+    if kind == Kind::Hash && hash_rows::is_small(rows.len(), rows.bytes()) {
+        all.sort_unstable();
+    }
+    let is_sorted = all.is_sorted_by(|a, b| a < b);
     assert!(is_sorted || kind == Kind::List, "the rows of a {kind:?} are out of order");
     let (before, value) = (contents(shard), dumped(shard));
     let mut copy = Shard::new();
