@@ -172,6 +172,8 @@ fn a_long_string_is_backed_up_in_pieces_and_restored_whole() {
     let (target, mut client) = (dir.path(), cluster.nodes[0].client());
     let mut value = noise(4099).repeat(2100).into_bytes();
     assert_eq!(client.call(&[&b"SET"[..], b"long", &value, b"EX", b"9000"]).unwrap(), Reply::OK);
+    // A read waits for the last piece, which gives the key a new version after that reply.
+    assert_eq!(client.run("STRLEN long"), Reply::Integer(4099 * 2100));
     let written = || json(&cluster, target, "backup create TARGET")["written_bytes"].as_u64();
     let full = written().expect("a number");
     client.run("SET {long}short 1");
