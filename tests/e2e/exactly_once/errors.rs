@@ -38,10 +38,16 @@ async fn bad_input_changes_nothing() -> Result<(), Error> {
     }
     fails!(client.transaction::<()>(&[]), Error::Invalid(_));
     fails!(client.set("first", vec![0u8; (256 << 20) + 1]), Error::Invalid(_));
-    for line in ["FLUSHALL SYNC", "HELLO 3", "NOSUCH first", "SET first", "MSET first 2 other"] {
+    for line in ["FLUSHALL SYNC", "HELLO 3", "NOSUCH first", "SET first"] {
         assert!(fails!(client.query::<()>(&command(line)), Error::Rejected(_)).changed_nothing());
         fails!(client.transaction::<()>(&before_incr(line)), Error::Rejected(_));
     }
+    // As in Redis, this passes the check of its arity, and so fails only itself.
+    let odd = command("MSET first 2 other");
+    assert!(fails!(client.query::<()>(&odd), Error::Rejected(_)).changed_nothing());
+    let commands = [odd, command("INCR other")];
+    let call = client.transaction::<()>(&commands);
+    fails!(call, Error::Partial { replies, .. } if replies[1] == Value::Int(1));
     fails!(client.watch(&[""; 0]), Error::Rejected(_));
     assert_eq!(client.get("first").await?, Some(1));
     Ok(())
