@@ -92,7 +92,8 @@ fn disguised(reply: Reply, name: &str, node_port: u16, port: u16) -> Reply {
     match name {
         "KV.CONFIG" => {
             let [old, new] = [node_port, port].map(|port| format!("\"plain_port\":{port}"));
-            bulk(&text(&reply).replace(&old, &new))
+            let cores = [node_port + 1, port].map(|port| format!("\"core_port\":{port}"));
+            bulk(&text(&reply).replace(&old, &new).replace(&cores[0], &cores[1]))
         }
         "CLUSTER" => {
             let leader = Reply::Array(vec![bulk("127.0.0.1"), Reply::Integer(port.into())]);
