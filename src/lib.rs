@@ -15,6 +15,7 @@ mod cli;
 mod console;
 mod ctl;
 mod demo;
+mod hot_keys;
 mod interrupt;
 mod like_redis;
 mod reference;

@@ -51,7 +51,8 @@ fn is_for_applications(spec: &Spec) -> bool {
 
 fn is_for_monitoring(spec: &Spec) -> bool {
     let names = "client|list config|get role dbsize cluster|digests kv.status slowlog|get \
-        slowlog|len latency|latest latency|history latency|histogram latency|doctor \
+        kv.hotkeys kv.queues slowlog|len \
+        latency|latest latency|history latency|histogram latency|doctor \
         pubsub|channels pubsub|numsub pubsub|numpat pubsub|shardchannels pubsub|shardnumsub";
     is_for_tools(spec) || is_among(spec, names)
 }

@@ -44,6 +44,7 @@ fn reach(spec: &Spec) -> Reach {
         KvOnce => Reach::Once,
         KvUsers => Reach::Users,
         KvBackup => Reach::AllKeys(Rights::Read),
+        KvStatus if matches!(spec.name, "kv.hotkeys" | "kv.queues") => Reach::AllKeys(Rights::Read),
         Publish | SPublish => Reach::Channels(1),
         Subscribe | SSubscribe => Reach::Channels(usize::MAX),
         PSubscribe => Reach::ChannelPatterns,

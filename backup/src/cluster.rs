@@ -72,14 +72,15 @@ impl Cluster {
     /// As [`Self::call`], and if the cluster has no configuration.
     pub fn configuration(&self) -> Result<Configuration, Fatal> {
         let known = self.with_client(|client| client.known_configuration().map_err(unreadable))?;
+        let known = known.as_deref().cloned();
         known.ok_or_else(|| unreadable(configuration::Error::Malformed("it has none yet".into())))
     }
 
     /// The newest configuration, as the controller confirms it.
     pub(crate) fn newest_configuration(&self) -> Result<Configuration, Fatal> {
-        let mut newest = self.configuration()?;
+        let mut newest = self.configuration()?.into();
         self.with_client(|client| client.update_configuration(&mut newest).map_err(unreadable))?;
-        Ok(newest)
+        Ok(Configuration::clone(&newest))
     }
 
     pub(crate) const fn endpoint_count(&self) -> usize {

@@ -9,7 +9,7 @@ use crate::session::Ticket;
 /// Commands of a node itself that only read. Any other command with an argument that is not in
 /// [`READS`] or [`KEYSPACE_READS`] goes into `KV.ONCE`, where the cluster refuses what it cannot
 /// deduplicate. So a gap in these lists never executes anything twice.
-const QUESTIONS: &str = "PING ECHO TIME INFO COMMAND CLUSTER KV.STATUS PUBSUB";
+const QUESTIONS: &str = "PING ECHO TIME INFO COMMAND CLUSTER KV.STATUS KV.HOTKEYS KV.QUEUES PUBSUB";
 
 /// Within `MULTI` these are not queued, and could let the rest run outside of the session.
 const RESERVED: &str = "MULTI EXEC DISCARD WATCH UNWATCH RESET QUIT KV.ONCE";

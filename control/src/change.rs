@@ -34,7 +34,8 @@ pub enum Change {
         id: u32,
         /// The node's description. The state is ignored.
         node: Node,
-        /// The node's number of cores.
+        /// The node's number of cores. Only [`Topology::changed`](crate::Topology::changed) accepts
+        /// another one than the founders'.
         cores: u16,
     },
     /// Gives a node other addresses or another zone. Nothing moves.
@@ -144,6 +145,9 @@ pub enum ChangeError {
     /// The resulting configuration would be invalid.
     #[error(transparent)]
     Invalid(#[from] InvalidConfiguration),
+    /// A core of a new node would never have a shard. Holds its number of cores, and the maximum.
+    #[error("the node has {0} cores, but it can use only 1 to {1}, because each needs a shard")]
+    CoresOutOfRange(u16, u16),
 }
 
 impl Configuration {

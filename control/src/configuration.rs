@@ -11,6 +11,8 @@ use crate::{FeatureLevel, ReplicationFactor};
 const FIRST_MEMBERS: usize = 3;
 /// Maximum number of nodes in a cluster.
 pub(crate) const NODES_MAX: usize = 1024;
+/// Maximum number of cores of a node.
+pub(crate) const CORES_MAX: u16 = 256;
 /// A node counts as alive if it was heard from within this time.
 pub const ALIVE_SECONDS: u32 = 3;
 
@@ -23,7 +25,8 @@ pub struct Configuration {
     /// changes.
     #[serde(default)]
     pub cluster_id: u32,
-    /// Number of cores per node. Never changes.
+    /// Number of cores of each founder; [`Topology`](crate::Topology) has those of later nodes.
+    /// Never changes.
     pub cores: u16,
     /// Number of buckets in the key space. Never changes.
     pub buckets: u16,
@@ -159,6 +162,12 @@ pub enum Policy {
 #[error("the configuration is invalid: {0}")]
 pub struct InvalidConfiguration(String);
 
+impl InvalidConfiguration {
+    pub(crate) fn of(error: impl std::error::Error) -> Self {
+        Self(error.to_string())
+    }
+}
+
 impl Founders {
     /// The founders among nodes with these roles, which come in ascending order. The controller
     /// gets five nodes if there are as many, and otherwise up to three.
@@ -242,7 +251,7 @@ impl Configuration {
     /// Decodes and validates the output of [`Self::encode`]. Accepts untrusted bytes.
     pub fn decode(bytes: &[u8]) -> Result<Self, InvalidConfiguration> {
         let read = serde_json::from_slice::<Self>(bytes);
-        let configuration = read.map_err(|error| InvalidConfiguration(error.to_string()))?;
+        let configuration = read.map_err(InvalidConfiguration::of)?;
         configuration.validate()?;
         Ok(configuration)
     }
@@ -258,7 +267,7 @@ impl Configuration {
         require(may_load, "a load needs feature level 5")?;
         let is_known = self.replication_factor.is_implied() || self.level >= FeatureLevel::V5;
         require(is_known, "more than three replicas need feature level 5")?;
-        require((1..=256).contains(&self.cores), "it needs 1 to 256 cores")?;
+        require((1..=CORES_MAX).contains(&self.cores), "it needs 1 to 256 cores")?;
         require((1..=16384).contains(&self.buckets), "it needs 1 to 16384 buckets")?;
         require((1..=self.buckets.into()).contains(&shards), "each shard needs a bucket")?;
         require(self.nodes.len() <= NODES_MAX, "it has more than 1024 nodes")?;
@@ -307,6 +316,6 @@ impl Configuration {
     }
 }
 
-fn require(holds: bool, rule: &str) -> Result<(), InvalidConfiguration> {
+pub(crate) fn require(holds: bool, rule: &str) -> Result<(), InvalidConfiguration> {
     if holds { Ok(()) } else { Err(InvalidConfiguration(rule.to_owned())) }
 }

@@ -28,7 +28,8 @@ impl FeatureLevel {
     /// A follower confirms its reads in one exchange with its leader. Configurations state a
     /// replication factor.
     pub const V5: Self = Self(5);
-    /// Replicas have incarnations, and followers report that their memory is full.
+    /// Replicas have incarnations, followers report that their memory is full, and each node has
+    /// its own number of cores.
     pub const V6: Self = Self(6);
     /// The level of this version.
     pub const NEWEST: Self = Self::V6;

@@ -27,10 +27,12 @@ mod balance;
 mod change;
 mod configuration;
 mod level;
+mod load;
 mod policy;
 mod replication;
 mod report;
 mod sets;
+mod topology;
 
 pub use change::{Change, ChangeError};
 pub use configuration::{
@@ -38,5 +40,7 @@ pub use configuration::{
     Role, Start,
 };
 pub use level::FeatureLevel;
+pub use load::{CoreLoad, ShardLoad};
 pub use replication::{InvalidReplicationFactor, ReplicationFactor, may_fail};
 pub use report::{CoreReport, Obstacle, Resources, ShardReport};
+pub use topology::Topology;

@@ -149,10 +149,19 @@ impl CoreConfig {
         }
     }
 
+    /// The number of cores of this core's node.
+    pub fn core_count(&self) -> u16 {
+        self.map.core_count_of(self.addr.node)
+    }
+
+    /// Whether this is the core of its node that would hold the controller.
+    pub fn is_controller_core(&self) -> bool {
+        self.map.replica_at(self.map.controller(), self.addr.node) == self.addr
+    }
+
     /// Checks the settings against each other and the layout.
     pub fn validate(&self) -> Result<(), ConfigError> {
-        let known = self.map.node(self.addr.node).is_some();
-        if !known || self.addr.core.0 >= self.map.core_count() {
+        if !self.map.has_core(self.addr) {
             return Err(ConfigError::NotInMap { addr: self.addr });
         }
         let at_least = |what, value: u64, min: u64| {
@@ -171,7 +180,7 @@ impl CoreConfig {
     /// The Raft settings of one of the core's groups.
     pub(crate) fn raft(&self, id: GroupId) -> coracle_raft::Config {
         // Any of them may come here later.
-        let groups = self.map.group_count().div_ceil(self.map.core_count().into()) as usize;
+        let groups = self.map.group_count().div_ceil(self.core_count().into()) as usize;
         let salt = u64::from(id.get()) << 32 | u64::from(self.addr.node.get());
         let seed = self.seed ^ salt.wrapping_mul(0x9E37_79B9_7F4A_7C15);
         let mut raft = coracle_raft::Config::new(self.addr.node, seed);

@@ -471,4 +471,15 @@ coracle_raft::planted_bugs! {
     NarrowAnswerMovesCursor "narrow-answer-moves-cursor"
         "A poll for fewer events than are wanted now moves the cursor \
          (docs/internals/key-events.md).";
+
+    // Nodes with different numbers of cores.
+    RoundCoversNode "round-covers-node"
+        "The answer of one core confirms a read round for all cores of its node \
+         (docs/internals/decisions/core-counts.md).";
+    PromiseCoversNode "promise-covers-node"
+        "A core that renews its lease also keeps the shards of its siblings from electing \
+         (docs/internals/decisions/core-counts.md).";
+    TimeToEqualCores "time-to-equal-cores"
+        "Log time is sent only to cores of the same number \
+         (docs/internals/decisions/core-counts.md).";
 }

@@ -16,7 +16,7 @@ const SEPARATOR: u32 = 0;
 /// The layout of a cluster at its first start. Later configurations do not change it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Layout {
-    /// Number of cores per node.
+    /// Number of cores of each founder.
     pub cores: u32,
     /// Number of buckets (not of shards).
     pub shards: u32,

@@ -87,7 +87,7 @@ impl World {
 
     /// The core of a running node on which a group would be.
     pub(crate) fn core_with(&self, node: usize, group: GroupId) -> Option<&Core> {
-        let host = self.hosts_of(node).start + usize::from(self.map.core_of(group).0);
+        let host = self.host_for(node, group);
         self.hosts[host].core.as_ref()
     }
 

@@ -9,7 +9,6 @@
 //! previous one is intact.
 
 use coracle_engine::testing::Stored;
-use coracle_engine::{CoreAddr, CoreId};
 use coracle_raft::GroupId;
 use coracle_wal::SECTOR_BYTES;
 
@@ -103,18 +102,16 @@ impl World {
     /// Whether this is the replica on which the key's values may be damaged, and another one, on
     /// which they never are, has this one for certain.
     fn is_spare(&self, node: usize, value: &Stored) -> bool {
-        let (group, core) = (value.group, self.map.core_of(value.group));
+        let group = value.group;
         let hash = value.key.iter().fold(u64::from(group.get()), |hash, &byte| {
             (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01B3)
         });
-        let has = |other| self.has(other, core, group, value);
+        let has = |other| self.has(other, group, value);
         self.may_lose_copy(node, (group, (hash >> 7) as usize), has)
     }
 
-    fn has(&self, node: usize, core: CoreId, group: GroupId, value: &Stored) -> bool {
-        let id = self.hosts[self.hosts_of(node).start].addr.node;
-        let host = self.host_at(CoreAddr { node: id, core });
-        self.hosts[host].core.as_ref().is_some_and(|core| {
+    fn has(&self, node: usize, group: GroupId, value: &Stored) -> bool {
+        self.core_with(node, group).is_some_and(|core| {
             let durable =
                 core.raft(group).is_some_and(|raft| raft.durable_index() >= value.version);
             durable && core.version_of(group, &value.key) == Some(value.version)

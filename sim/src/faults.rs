@@ -104,6 +104,7 @@ impl World {
                     .collect();
                 self.cut_until(&cut, long);
             }
+            Fault::StalledLinks => self.stall_links(node),
             Fault::Cut => self.cut_until(&[(node, other), (other, node)], long),
             Fault::OneWay => {
                 let all = self.rng.chance(0.5);
@@ -230,6 +231,21 @@ impl World {
         *paused_until = until.max(*paused_until);
     }
 
+    /// Lasts long enough for an election, but not beyond the faults.
+    fn stall_links(&mut self, node: usize) {
+        let length = self.rng.between(SECOND / 4, 2 * SECOND);
+        let until = self.plan.faulty.min(self.now + length).max(self.now);
+        let hosts = self.hosts_of(node);
+        let host = hosts.start + self.rng.below(hosts.len() as u64) as usize;
+        let share = *self.rng.pick(&[0.3, 0.7, 1.0]);
+        for other in (0..self.hosts.len()).filter(|other| !hosts.contains(other)) {
+            if self.rng.chance(share) {
+                self.net.stall(host, other, until);
+            }
+        }
+        self.spell(Fault::StalledLinks, node, until - self.now);
+    }
+
     fn stutter(&mut self, node: usize, pause: Micros) {
         if self.faulty && self.spells.contains_key(&(Fault::Stutter, node)) {
             self.pause(node, self.now + pause);
@@ -271,7 +287,7 @@ impl World {
             Fault::ReadError => self.set_unreadable(node, false),
             Fault::SlowCore => self.nodes[node].slowness = 1,
             Fault::ClockJump => self.nodes[node].clock_ms = 0,
-            Fault::Stutter => {}
+            Fault::Stutter | Fault::StalledLinks => {}
             other => unreachable!("{} is no spell", other.name()),
         }
     }

@@ -161,7 +161,7 @@ impl World {
         self.counters.starts += 1;
         self.set_up_leases(node);
         self.choose_tree_limits(node);
-        let executors = self.rng.between(1, u64::from(self.plan.cores)) as usize;
+        let executors = self.rng.between(1, u64::from(self.plan.cores_of(node))) as usize;
         self.nodes[node].busy = vec![self.now; executors];
         for host in self.hosts_of(node) {
             if let Err(why) = self.start_host(host)? {
@@ -227,7 +227,7 @@ impl World {
             Err(error) => return Err(self.failure("recovery", format!("{addr}: {error}"))),
         };
         recovery.log_ends_in(report.newest_segment);
-        for group in map.groups_of(addr.core).filter(|&group| report.is_damaged(group)) {
+        for group in map.groups_for(addr).filter(|&group| report.is_damaged(group)) {
             recovery.mark_damaged(group, "its part of the log is damaged");
         }
         let damaged = recovery.damaged();
@@ -273,7 +273,7 @@ impl World {
         let forgotten = core.rafts().filter(|(_, raft)| knows_nothing(raft)).map(|(id, _)| id);
         let is_gone =
             |&group: &GroupId| made && report.is_damaged(group) && core.raft(group).is_none();
-        let gone = self.map.groups_of(addr.core).filter(is_gone);
+        let gone = self.groups_for(host).into_iter().filter(is_gone);
         let forgotten: Vec<GroupId> = forgotten.chain(gone).collect();
         if !forgotten.is_empty() && !made && self.nodes[node].replaces.is_empty() {
             let text = format!("{addr} has forgotten {forgotten:?} though nobody damaged them");

@@ -1,7 +1,6 @@
 //! Disk loss: the victim's disks are wiped or replaced by an old copy, and later by new ones.
 
 use coracle_net::peers::{REPLACED_MAX, Start, StartHistory};
-use coracle_raft::GroupId;
 
 use crate::disk::SimDisk;
 use crate::host::Copy;
@@ -79,7 +78,7 @@ impl World {
             let state = &mut self.hosts[host];
             (state.disk, state.acquaintances.durable) = (disk, durable);
             let addr = state.addr;
-            let groups: Vec<GroupId> = self.map.groups_of(addr.core).collect();
+            let groups = self.groups_for(host);
             self.invariants.forgot(addr, &groups);
             self.trace.node(self.now, addr, "DiskReplaced", String::new());
         }

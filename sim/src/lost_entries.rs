@@ -136,11 +136,10 @@ impl World {
     /// Whether this is the replica that may lose the entry, and another one has it for certain.
     /// Finds out whether that would be its only keeper: one that is no keeper itself may have one.
     fn may_lose(&self, host: usize, entry: &mut Stood) -> bool {
-        let (node, core) = (self.node_of(host), self.hosts[host].addr.core);
+        let node = self.node_of(host);
         let (all, replicas) = (self.members(entry.group), self.safe_members(entry.group));
         let has = |node: usize| {
-            let there = self.hosts_of(node).find(|&host| self.hosts[host].addr.core == core);
-            let core = there.and_then(|host| self.hosts[host].core.as_ref());
+            let core = self.core_with(node, entry.group);
             core.and_then(|core| core.raft(entry.group)).is_some_and(|raft| {
                 raft.commit() >= entry.index && raft.durable_index() >= entry.index
             })

@@ -15,7 +15,8 @@ impl World {
     /// it did.
     pub(crate) fn lose_files(&mut self, fault: Fault) -> bool {
         let node = self.plan.victim as usize;
-        let host = self.hosts_of(node).start + self.rng.below(self.plan.cores.into()) as usize;
+        let host =
+            self.hosts_of(node).start + self.rng.below(self.plan.cores_of(node).into()) as usize;
         let has_checkpoint = self.hosts[host].disk.newest_checkpoint().is_some();
         if !self.nodes[node].up || !self.may_crash(node) || !has_checkpoint {
             return false;

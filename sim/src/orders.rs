@@ -1,9 +1,8 @@
 //! Operators' requests to nodes (orders), and those still unanswered.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
-use coracle_control::{Change, Configuration};
+use coracle_control::{Change, Topology};
 
 use crate::queue::Micros;
 use crate::rng::Rng;
@@ -14,7 +13,7 @@ pub(crate) const OPERATOR: usize = usize::MAX;
 /// An operator's request to a node.
 #[derive(Clone, Debug)]
 pub(crate) enum Order {
-    Store(Arc<Configuration>),
+    Store(Topology),
     /// `is_stored`: the configuration existed before the question.
     Read {
         number: u64,

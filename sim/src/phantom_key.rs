@@ -87,7 +87,7 @@ impl World {
         }
         let mut holders = Vec::new();
         for node in replicas {
-            let host = self.hosts_of(node).start + usize::from(self.map.core_of(group).0);
+            let host = self.host_for(node, group);
             let core = self.hosts[host].core.as_ref()?;
             core.group_status(group)?;
             if core.version_of(group, KEY).is_some() {
@@ -99,7 +99,7 @@ impl World {
 
     /// Whether a replica knows that it has diverged.
     fn is_found(&self, node: usize, group: GroupId) -> bool {
-        let host = self.hosts_of(node).start + usize::from(self.map.core_of(group).0);
+        let host = self.host_for(node, group);
         let core = self.hosts[host].core.as_ref();
         core.is_some_and(|core| core.has_diverged(group))
     }

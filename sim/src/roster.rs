@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use coracle_control::Configuration;
+use coracle_control::{Configuration, Topology};
 use coracle_engine::{ClusterMap, Input};
 use coracle_raft::{GroupId, NodeId};
 
@@ -49,11 +49,17 @@ impl World {
 
     /// The layout that a node starts with.
     pub(crate) fn saved_layout(&self, node: usize) -> ClusterMap {
-        self.nodes[node].configuration.clone().map_or_else(|| self.map.clone(), ClusterMap::of)
+        let saved = self.nodes[node].configuration.clone().map(|it| self.topology.with(it));
+        saved.map_or_else(|| self.map.clone(), ClusterMap::of_topology)
     }
 
     /// Traces and checks a configuration that a core reports as stored by the controller.
-    pub(crate) fn saw_configuration(&mut self, host: usize, seen: &Arc<Configuration>) -> Step {
+    pub(crate) fn saw_configuration(&mut self, host: usize, seen: &Topology) -> Step {
+        let is_wrong = |&&id: &&u32| seen.cores_of(id) != self.plan.cores_of(id as usize - 1);
+        if let Some(id) = seen.nodes.keys().chain(&seen.removed).find(is_wrong) {
+            let text = format!("node {id} has {} in {}", seen.cores_of(*id), seen.number);
+            return Err(self.failure("a node keeps its number of cores", text));
+        }
         if seen.number > self.invariants.configuration().number {
             let Configuration { number, sets, shards, controllers, removed, .. } = &**seen;
             let leaving: Vec<u32> = seen.leaving().collect();
@@ -63,9 +69,10 @@ impl World {
             );
             self.trace.cluster(self.now, "Configuration", detail);
             self.count_change_of_factor(seen);
+            self.topology = seen.clone();
         }
         self.check_level(seen)?;
-        let checked = self.invariants.configured(self.hosts[host].addr, seen);
+        let checked = self.invariants.configured(self.hosts[host].addr, seen.configuration());
         checked.map_err(|violation| self.violation(&violation))
     }
 
@@ -80,7 +87,8 @@ impl World {
 
     /// Begins to save a configuration that a core has learned. A full disk may refuse.
     pub(crate) fn save_configuration(&mut self, host: usize, learned: Arc<Configuration>) -> Step {
-        self.saw_configuration(host, &learned)?;
+        let core = self.hosts[host].core.as_ref().expect("it has just had a turn");
+        self.saw_configuration(host, &core.topology_of(Arc::clone(&learned)))?;
         let node = self.node_of(host);
         let is_full = self.faulty && self.spells.contains_key(&(Fault::FullDisk, node));
         let lags = self.plan.changes.as_ref().is_some_and(|changes| changes.laggard == Some(node));
@@ -108,7 +116,7 @@ impl World {
         if saved.removed.contains(&id_of(node).get()) {
             return self.retire(node, Service::Removed);
         }
-        let map = Arc::new(ClusterMap::of(saved));
+        let map = Arc::new(ClusterMap::of_topology(self.topology.with(saved)));
         for host in self.hosts_of(node) {
             let (generation, arrival) =
                 (self.hosts[host].generation, Arrival::Layout(Arc::clone(&map)));

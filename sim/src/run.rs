@@ -77,17 +77,16 @@ pub struct Outcome {
 /// Runs a seed. All events go to `file` as well.
 pub fn run(seed: u64, options: &Options, file: Option<Box<dyn Write>>) -> Outcome {
     let started = Instant::now();
-    let sharded =
-        options.profile.without_events(seed).without_failover(seed).without_colocation(seed);
+    let uniform = options.profile.without_core_counts(seed);
+    let sharded = uniform.without_events(seed).without_failover(seed).without_colocation(seed);
     let whole = sharded.without_small_steps(seed);
     let profile = whole.without_backups(seed).without_pipelines(seed);
     let plan = Plan::draw(seed, profile, options.seconds);
     let plan = if options.fixed { plan } else { plan.with_changes(profile) };
     let plan = plan.with_sessions(profile).with_leases(profile).with_transactions(profile);
     let plan = plan.with_collections(profile).with_backups(whole);
-    let plan =
-        plan.with_pipelines(whole).with_small_steps(sharded).with_colocation(options.profile);
-    let plan = plan.with_failover(options.profile).with_events(options.profile);
+    let plan = plan.with_pipelines(whole).with_small_steps(sharded).with_colocation(uniform);
+    let plan = plan.with_failover(uniform).with_events(uniform).with_core_counts(options.profile);
     let mut world = None;
     plant_named(options.bug);
     coracle_engine::testing::tap_events(plan.has_events);

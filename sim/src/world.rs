@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coracle_control::Topology;
 use coracle_engine::{ClusterMap, CoreAddr, CoreId, Drain, Input, Outcome, PeerMessage, testing};
 use coracle_raft::{GroupId, NodeId};
 
@@ -45,6 +46,10 @@ pub(crate) struct World {
     pub(crate) now: Micros,
     pub(crate) queue: Queue<Event>,
     pub(crate) hosts: Vec<Host>,
+    /// The first host of each node, and then the number of hosts.
+    first_hosts: Vec<usize>,
+    /// The newest configuration that anybody has seen, with its numbers of cores.
+    pub(crate) topology: Topology,
     pub(crate) nodes: Vec<Node>,
     pub(crate) net: Network,
     pub(crate) clients: Vec<Client>,
@@ -96,23 +101,24 @@ impl World {
     /// Creates the cluster of a plan, and starts all founders.
     pub(crate) fn new(plan: Plan, trace: Trace) -> Result<Self, Failure> {
         let map = testing::map_of(plan.nodes, plan.cores, plan.buckets, plan.groups);
-        let cores = usize::from(plan.cores);
-        let mut hosts = Vec::new();
+        let (mut hosts, mut first_hosts) = (Vec::new(), vec![0]);
         for node in 1..=plan.all_nodes() {
-            for core in 0..plan.cores {
+            for core in 0..plan.cores_of(node as usize - 1) {
                 hosts.push(Host::new(CoreAddr { node: NodeId::new(node), core: CoreId(core) }));
             }
+            first_hosts.push(hosts.len());
         }
         let mut rng = Rng::new(plan.seed, "world");
         let drift = i64::try_from(plan.drift_ppm).unwrap_or(0);
         let node = |(node, version)| {
             let service = if node < plan.nodes { Service::Running } else { Service::Unlisted };
+            let cores = plan.cores_of(node as usize).into();
             Node::new(service, version, cores, rng.between(0, 2 * plan.drift_ppm) as i64 - drift)
         };
         let nodes = (0..).zip(first_versions(&plan)).map(node).collect();
-        let founders = plan.nodes as usize * cores;
+        let founders = first_hosts[plan.nodes as usize];
         let addrs: Vec<CoreAddr> = hosts.iter().map(|host| host.addr).collect();
-        let net = Network::new(plan.seed, plan.net.clone(), &addrs, cores);
+        let net = Network::new(plan.seed, plan.net.clone(), &addrs);
         let clients = (0..plan.load.clients)
             .map(|id| {
                 let host = rng.below(founders as u64) as usize;
@@ -127,6 +133,8 @@ impl World {
             now: 0,
             queue: Queue::default(),
             hosts,
+            first_hosts,
+            topology: Topology::default(),
             nodes,
             net,
             clients,
@@ -253,7 +261,7 @@ impl World {
 
     /// The node of a host.
     pub(crate) fn node_of(&self, host: usize) -> usize {
-        host / usize::from(self.plan.cores)
+        self.hosts[host].addr.node.get() as usize - 1
     }
 
     /// Whether a node must have all its data at the end. Lost data can be repaired from other
@@ -266,8 +274,19 @@ impl World {
 
     /// The hosts of a node.
     pub(crate) fn hosts_of(&self, node: usize) -> std::ops::Range<usize> {
-        let cores = usize::from(self.plan.cores);
-        node * cores..(node + 1) * cores
+        self.first_hosts[node]..self.first_hosts[node + 1]
+    }
+
+    /// The host that would hold a group on a node.
+    pub(crate) fn host_for(&self, node: usize, group: GroupId) -> usize {
+        let hosts = self.hosts_of(node);
+        hosts.start + group.get() as usize % hosts.len()
+    }
+
+    /// The groups that a host can hold.
+    pub(crate) fn groups_for(&self, host: usize) -> Vec<GroupId> {
+        let all = (0..=self.plan.groups).map(GroupId::new);
+        all.filter(|&group| self.host_for(self.node_of(host), group) == host).collect()
     }
 
     pub(crate) fn node_of_addr(&self, addr: CoreAddr) -> usize {
@@ -275,7 +294,7 @@ impl World {
     }
 
     pub(crate) fn host_at(&self, addr: CoreAddr) -> usize {
-        (addr.node.get() as usize - 1) * usize::from(self.plan.cores) + usize::from(addr.core.0)
+        self.first_hosts[addr.node.get() as usize - 1] + usize::from(addr.core.0)
     }
 
     pub(crate) fn arrive(&mut self, host: usize, arrival: Arrival) {
@@ -529,10 +548,9 @@ impl World {
 
     /// Runs the expensive invariant checks.
     pub(crate) fn deep_check(&mut self) -> Step {
-        let (nodes, per_node) = (&self.nodes, usize::from(self.plan.cores));
-        let whole = |host: usize| !nodes[host / per_node].amnesiac;
-        let hosts = self.hosts.iter().enumerate().filter(|(host, _)| whole(*host));
-        let mut cores = hosts.filter_map(|(_, host)| Some((host.addr, host.core.as_ref()?)));
+        let is_whole = |host: &&Host| !self.nodes[host.addr.node.get() as usize - 1].amnesiac;
+        let hosts = self.hosts.iter().filter(is_whole);
+        let mut cores = hosts.filter_map(|host| Some((host.addr, host.core.as_ref()?)));
         let checked = self.invariants.observe_deep(&mut cores);
         checked.map_err(|violation| self.violation(&violation))
     }

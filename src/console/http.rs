@@ -23,13 +23,17 @@ const FILES: &[(&str, &str, &str)] = &[
     ("/page/activity.js", SCRIPT, include_str!("page/activity.js")),
     ("/page/api.js", SCRIPT, include_str!("page/api.js")),
     ("/page/charts.js", SCRIPT, include_str!("page/charts.js")),
+    ("/page/clients.js", SCRIPT, include_str!("page/clients.js")),
+    ("/page/ctl.js", SCRIPT, include_str!("page/ctl.js")),
     ("/page/dom.js", SCRIPT, include_str!("page/dom.js")),
     ("/page/format.js", SCRIPT, include_str!("page/format.js")),
     ("/page/health.js", SCRIPT, include_str!("page/health.js")),
+    ("/page/history.js", SCRIPT, include_str!("page/history.js")),
     ("/page/keys.js", SCRIPT, include_str!("page/keys.js")),
     ("/page/main.js", SCRIPT, include_str!("page/main.js")),
     ("/page/nodes.js", SCRIPT, include_str!("page/nodes.js")),
     ("/page/shards.js", SCRIPT, include_str!("page/shards.js")),
+    ("/page/workload.js", SCRIPT, include_str!("page/workload.js")),
 ];
 
 /// The browser loads only these files, and refuses to parse any string as markup.

@@ -41,9 +41,9 @@ const LENGTHS: [(&str, &str); 6] = [
 pub(super) struct Inspector(Client);
 
 /// What is known of a key without its value.
-struct Facts {
-    kind: String,
-    length: u64,
+pub(super) struct Facts {
+    pub(super) kind: String,
+    pub(super) length: u64,
 }
 
 /// Rows of a value, and the parameter `from` for the following ones.
@@ -52,7 +52,14 @@ type Page = (Vec<Vec<String>>, Option<String>);
 impl Inspector {
     pub(super) fn new(mut client: Client, query: &Query) -> Result<Self, Refusal> {
         client.set_database(query.number("db")?);
-        Ok(Self(client))
+        // Looking at a key must not make it hot.
+        let untouched = [&b"CLIENT"[..], b"NO-TOUCH", b"ON"];
+        Ok(Self(client.on_connect(move |connection| Ok(connection.call(&untouched).map(drop)?))))
+    }
+
+    /// Goes on in another database.
+    pub(super) const fn select(&mut self, database: u32) {
+        self.0.set_database(database);
     }
 
     /// Keys from the cursor `from` on that fit `match` and `type`.
@@ -113,7 +120,7 @@ impl Inspector {
         }))
     }
 
-    fn facts(&mut self, key: &[u8]) -> Result<Facts, Refusal> {
+    pub(super) fn facts(&mut self, key: &[u8]) -> Result<Facts, Refusal> {
         let kind = text(&self.call(&[b"TYPE", key])?);
         let Some((_, command)) = LENGTHS.iter().find(|(name, _)| *name == kind) else {
             return Err(Refusal::new(StatusCode::NOT_FOUND, "This key does not exist."));
@@ -166,7 +173,7 @@ impl Inspector {
         })
     }
 
-    fn call(&mut self, args: &[&[u8]]) -> Result<Reply, Refusal> {
+    pub(super) fn call(&mut self, args: &[&[u8]]) -> Result<Reply, Refusal> {
         match self.0.call(args, Resend::of_command(args))? {
             Reply::Error(text) => Err(Refusal::of_reply(&text)),
             reply => Ok(reply),
@@ -225,7 +232,7 @@ fn text(reply: &Reply) -> String {
 }
 
 /// The beginning of any bytes as text, with control characters and invalid bytes escaped.
-fn cut(bytes: &[u8], has_lines: bool) -> String {
+pub(super) fn cut(bytes: &[u8], has_lines: bool) -> String {
     let escape = if has_lines { printable } else { one_line };
     match bytes.get(..TEXT_BYTES_MAX).filter(|start| start.len() < bytes.len()) {
         None => escape(bytes).into_owned(),

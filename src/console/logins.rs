@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use coracle_acl::DEFAULT_USER;
 use coracle_dial::{Client, ClientError, Dialer, Resend, Timeouts, endpoint};
 use coracle_engine::Reply;
 use coracle_server::{LocalNode, Visit};
@@ -156,6 +157,28 @@ impl Visitor {
     /// `None` without a login.
     pub(super) fn user(&self) -> Option<String> {
         self.login.credentials.as_ref().map(|(user, _)| one_line(user).into_owned())
+    }
+
+    /// The flags with which `coracle ctl` connects as this visitor, but for the password.
+    pub(super) fn flags(&self) -> Vec<String> {
+        let (config, mut flags) = (self.node.config(), Vec::new());
+        let security = config.security.current();
+        if security.clients != Requirement::Off {
+            flags.push("--tls".to_owned());
+            if let Ok(file) = std::path::absolute(&config.values().tls_ca_file) {
+                let file = one_line(file.as_os_str().as_encoded_bytes());
+                flags.extend(["--cacert", &file].map(str::to_owned));
+            }
+            if security.client_certificates == Requirement::Required {
+                flags.extend(["--cert", "CERT_FILE", "--key", "KEY_FILE"].map(str::to_owned));
+            }
+        }
+        match self.user().filter(|user| user != DEFAULT_USER) {
+            Some(user) if user.starts_with('-') => flags.push(format!("--user={user}")),
+            Some(user) => flags.extend(["--user".to_owned(), user]),
+            None => {}
+        }
+        flags
     }
 
     pub(super) fn is_same_login(&self, other: &Self) -> bool {

@@ -6,12 +6,14 @@
 //!
 //! Not here: connections and their limits (`node/server`), and the state of shards (`ctl`).
 
+mod clients;
 mod events;
+mod history;
 mod http;
 mod keys;
-mod load;
 mod logins;
 mod poller;
+mod workload;
 
 use std::io;
 use std::sync::Arc;
@@ -91,6 +93,9 @@ impl WebConsole {
             (&Method::POST, "/api/login") => self.logins.log_in(visit).map(with_cookie),
             (&Method::POST, "/api/logout") => Ok(with_cookie(self.logins.log_out(visit))),
             (&Method::GET, "/api/overview") => self.overview(visit).map(http::json),
+            (&Method::GET, "/api/history") => self.history(visit).map(http::json),
+            (&Method::GET, "/api/workload") => self.inspect(visit, workload::read),
+            (&Method::GET, "/api/clients") => self.inspect(visit, clients::read),
             (&Method::GET, "/api/keys") => self.inspect(visit, Inspector::list),
             (&Method::GET, "/api/key") => self.inspect(visit, Inspector::key),
             _ => Err(Refusal::new(StatusCode::NOT_FOUND, "The console has no such request.")),
@@ -111,6 +116,16 @@ impl WebConsole {
         Ok(http::json(read(&mut Inspector::new(client, &query)?, &query)?.to_string()))
     }
 
+    fn history(&self, visit: &Visit) -> Result<String, Refusal> {
+        let visitor = self.logins.visitor(visit)?;
+        let denials = visitor.denials()?;
+        if let Some(why) = &denials.cluster {
+            return Err(Refusal::new(StatusCode::FORBIDDEN, why));
+        }
+        self.poller.latest(&visitor, &denials);
+        Ok(self.poller.history(Query::of(visit).number("from")?))
+    }
+
     /// Everything on the first page. A visitor with few rights gets the reasons in place of parts.
     fn overview(&self, visit: &Visit) -> Result<String, Refusal> {
         let visitor = self.logins.visitor(visit)?;
@@ -122,6 +137,7 @@ impl WebConsole {
             "name": coracle_text::one_line(config.cluster.as_bytes()),
             "node": config.id.get(),
             "user": visitor.user(),
+            "flags": visitor.flags(),
             "now_ms": events::now_ms(),
             "denials": denials,
         });

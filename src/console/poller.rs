@@ -10,12 +10,12 @@ use std::time::{Duration, Instant};
 use coracle_control::{CoreReport, Node};
 use coracle_dial::{Info, Pool, endpoint};
 use coracle_engine::Reply;
-use coracle_server::LocalNode;
+use coracle_server::{LocalNode, Resolution};
 use coracle_text::one_line;
 use serde::Serialize;
 
 use super::events::now_ms;
-use super::load::{Histograms, Load};
+use super::history::Series;
 use super::logins::{Denials, Visitor, lock};
 use crate::ctl::{self, Rates, Status};
 
@@ -34,6 +34,7 @@ pub(super) struct Poller {
     node: LocalNode,
     state: Mutex<State>,
     changed: Condvar,
+    day: Mutex<Series>,
 }
 
 #[derive(Default)]
@@ -71,8 +72,6 @@ struct Details {
     certificate_expiry: Option<u64>,
     cores: Vec<Core>,
     #[serde(skip)]
-    histograms: Histograms,
-    #[serde(skip)]
     slow_commands: Vec<SlowCommand>,
 }
 
@@ -80,6 +79,7 @@ struct Details {
 struct Core {
     replicas: usize,
     leads: usize,
+    busy_percent: Option<u64>,
 }
 
 #[derive(Serialize)]
@@ -93,7 +93,13 @@ struct SlowCommand {
 
 impl Poller {
     pub(super) fn new(node: LocalNode) -> Self {
-        Self { node, state: Mutex::default(), changed: Condvar::new() }
+        let day = Mutex::new(Series::new(Resolution::Day));
+        Self { node, state: Mutex::default(), changed: Condvar::new(), day }
+    }
+
+    /// The points of the last day from a time on, as the polls have brought them.
+    pub(super) fn history(&self, from_ms: u64) -> String {
+        lock(&self.day).json(from_ms)
     }
 
     /// The last result, for a visitor who may see the cluster.
@@ -115,7 +121,7 @@ impl Poller {
 
     /// Polls on the calling thread, for ever.
     pub(super) fn run(&self) {
-        let (mut load, mut rates) = (Load::default(), Rates::default());
+        let (mut load, mut rates) = (Series::new(Resolution::Recent), Rates::default());
         loop {
             let idle = self.changed.wait_while(lock(&self.state), |it| it.sponsor.is_none());
             drop(idle);
@@ -151,28 +157,42 @@ impl Poller {
         &self,
         pool: &Pool,
         sponsor: &Sponsor,
-        load: &mut Load,
+        load: &mut Series,
         rates: &mut Rates,
     ) -> Option<Poll> {
-        let configuration = self.node.observe().configuration;
+        let configuration = self.node.topology();
         let report = ctl::poll(pool, &configuration).ok().filter(|_| configuration.number > 0)?;
         // To a user who was deleted, all nodes look down.
         if !report.is_up(self.node.config().id.get()) {
             sponsor.visitor.denials().ok()?;
         }
-        let mut details = BTreeMap::new();
+        let (mut details, now_ms) = (BTreeMap::new(), now_ms());
         for (&id, node) in &configuration.nodes {
-            let (cores, with_slow) = (report.cores(id), sponsor.sees_slow_commands);
-            details.insert(id, Details::of(pool, id, node, cores, with_slow));
+            let (cores, at) = (report.cores(id), endpoint(&node.host, node.core_port));
+            let call = |line: &str| {
+                let args: Vec<_> = line.split(' ').map(str::as_bytes).collect();
+                (!cores.is_empty()).then(|| pool.call(&at, &args).ok()).flatten()
+            };
+            let questions = [load.question(id), lock(&self.day).question(id)];
+            if let [Some(Reply::Bulk(recent)), Some(Reply::Bulk(day))] =
+                questions.map(|it| call(&it))
+            {
+                load.add(id, &recent, now_ms);
+                lock(&self.day).add(id, &day, now_ms);
+            }
+            let loads = load.core_loads(id);
+            let core = |it: &CoreReport| Core {
+                replicas: it.replicas.len(),
+                leads: it.led.len(),
+                busy_percent: loads.get(usize::from(it.core)).copied(),
+            };
+            let cores = cores.iter().map(core).collect();
+            details.insert(id, Details::of(&call, id, node, cores, sponsor.sees_slow_commands));
         }
-        let now_ms = now_ms();
-        let histograms =
-            details.iter_mut().map(|(&id, it)| (id, std::mem::take(&mut it.histograms)));
-        load.record(now_ms, histograms.collect());
         let mut slow: Vec<_> = details.values().flat_map(|it| &it.slow_commands).collect();
         slow.sort_by_key(|command| Reverse((command.unix_seconds, command.usec)));
         slow.truncate(SLOW_COUNT);
-        let (status, load) = (json(&Status::of(&report, rates)), load.json());
+        let (status, load) = (json(&Status::of(&report, rates)), load.json(0));
         let details = json(&details);
         let cluster =
             format!(r#"{{"time_ms":{now_ms},"status":{status},"nodes":{details},"load":{load}}}"#);
@@ -181,19 +201,19 @@ impl Poller {
 }
 
 impl Details {
-    fn of(pool: &Pool, id: u32, node: &Node, cores: &[CoreReport], with_slow: bool) -> Self {
-        let at = endpoint(&node.host, node.core_port);
-        let call = |line: &str| {
-            let args: Vec<_> = line.split(' ').map(str::as_bytes).collect();
-            (!cores.is_empty()).then(|| pool.call(&at, &args).ok()).flatten()
-        };
-        let info = call("INFO server clients memory persistence security histograms");
+    fn of(
+        call: &dyn Fn(&str) -> Option<Reply>,
+        id: u32,
+        node: &Node,
+        cores: Vec<Core>,
+        with_slow: bool,
+    ) -> Self {
+        let info = call("INFO server clients memory persistence security");
         let info = info.as_ref().map(Info::of).unwrap_or_default();
         let info: BTreeMap<_, _> = info.fields().collect();
         let number = |name| info.get(name).and_then(|value| value.parse().ok());
         let slow = with_slow.then(|| call(&format!("SLOWLOG GET {SLOW_COUNT}"))).flatten();
         let slow = if let Some(Reply::Array(entries)) = slow { entries } else { Vec::new() };
-        let core = |it: &CoreReport| Core { replicas: it.replicas.len(), leads: it.led.len() };
         Self {
             host: node.host.clone(),
             zone: node.zone.as_ref().map(|zone| one_line(zone.as_bytes()).into_owned()),
@@ -205,8 +225,7 @@ impl Details {
             maxmemory_bytes: number("maxmemory"),
             disk_bytes: number("coracle_disk_used_bytes"),
             certificate_expiry: number("tls_certificate_expiry").filter(|&time| time > 0),
-            cores: cores.iter().map(core).collect(),
-            histograms: Histograms::of(&info),
+            cores,
             slow_commands: slow.iter().filter_map(|entry| SlowCommand::of(id, entry)).collect(),
         }
     }
@@ -225,10 +244,13 @@ impl SlowCommand {
         let words =
             args.iter().filter_map(|it| if let Bulk(word) = it { Some(word) } else { None });
         let mut line: Vec<u8> = Vec::new();
-        for word in words {
+        // The arguments of `EXEC` are the commands of its transaction.
+        let is_exec = words.clone().next().is_some_and(|name| name.eq_ignore_ascii_case(b"exec"));
+        let gaps = if is_exec { ["", ": ", "; "] } else { ["", " ", " "] };
+        for (at, word) in words.enumerate() {
             if line.len() <= SLOW_BYTES_MAX {
+                line.extend(gaps[at.min(2)].bytes());
                 line.extend_from_slice(word);
-                line.push(b' ');
             }
         }
         let command = one_line(line.trim_ascii_end()).into_owned();

@@ -13,6 +13,7 @@ use super::digest::{DigestArgs, from_one};
 use super::dump::DumpArgs;
 use super::init::InitArgs;
 use super::logs::Target;
+use super::top::TopArgs;
 
 /// Show and change a cluster, or examine data directories; without a command, open a prompt
 #[derive(Parser, Debug)]
@@ -49,6 +50,8 @@ pub(super) enum Command {
     },
     /// Show nodes, leaders, unhealthy shards and moving shards
     Status(StatusArgs),
+    /// Show how busy each core is, the busiest shards and the hottest keys
+    Top(TopArgs),
     /// Show or change the number of replicas of each shard
     Replicas(ReplicasArgs),
     #[command(flatten)]

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use coracle_control::{Change, ChangeError, Configuration};
+use coracle_control::{Change, ChangeError, Configuration, Topology};
 use coracle_dial::configuration::without_starts;
 use coracle_setup::fatal::Fatal;
 use serde_json::json;
@@ -49,7 +49,8 @@ pub(super) fn apply(
         }
         let next = before.changed(change).map_err(|error| refusal(&error, &before))?;
         let cluster = check(remote, change, &before, &next)?;
-        let is_due = !flags.plan && before != Configuration { number: base, ..next.clone() };
+        let is_due =
+            !flags.plan && *before != Configuration { number: base, ..Configuration::clone(&next) };
         if !is_due || remote.store(&next)? {
             break (next, cluster, is_due);
         }
@@ -104,7 +105,7 @@ pub(super) fn apply(
 fn check(
     remote: &mut Remote,
     change: &Change,
-    before: &Configuration,
+    before: &Topology,
     next: &Configuration,
 ) -> Result<ClusterReport, Fatal> {
     let start = Instant::now();
@@ -122,7 +123,7 @@ fn check(
 /// `before` in nothing that an operator or the policy decides.
 pub(super) fn is_follow_up(before: &Configuration, after: &Configuration) -> bool {
     let decided = |it: &Configuration| {
-        let it = without_starts(it.without_leaving());
+        let it = without_starts(&it.without_leaving());
         let placement = (it.sets, it.shards, it.leaders, it.pins, it.controllers);
         (it.nodes, it.removed, placement, it.has_manual_sets, it.replication_factor, it.policy)
     };

@@ -3,16 +3,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coracle_control::{Configuration, CoreReport, Obstacle, Resources, ShardReport, may_fail};
+use coracle_control::{
+    Configuration, CoreLoad, CoreReport, Obstacle, Resources, ShardReport, Topology, may_fail,
+};
 use coracle_dial::Info;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// The reports of a node's cores, or why there are none.
 pub(super) type Answer = Result<Vec<CoreReport>, String>;
 
 /// The reports of all nodes at one moment. The controller counts as the shard after the last one.
 pub(crate) struct ClusterReport {
-    pub(super) configuration: Configuration,
+    pub(super) configuration: Topology,
     /// The controller has said that there is no newer configuration.
     pub(super) is_confirmed: bool,
     pub(super) answers: BTreeMap<u32, Answer>,
@@ -23,7 +25,7 @@ pub(crate) struct ClusterReport {
     leaders: BTreeMap<u32, Leader>,
 }
 
-/// A node's health and connectivity, from `INFO cluster`.
+/// A node's health and connectivity, from `INFO cluster`, and its load.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(super) struct Condition {
     /// The state that its `/health` reports. Older versions do not tell it.
@@ -37,9 +39,22 @@ pub(super) struct Condition {
     /// The Unix time of the cluster's last backup, if it knows of one.
     #[serde(skip)]
     pub(super) last_backup_ms: Option<u64>,
+    /// By core. Older versions do not tell it.
+    #[serde(skip)]
+    pub(super) loads: BTreeMap<u16, CoreLoad>,
 }
 
 impl Condition {
+    /// Takes the counters from the `KV.STATUS` of one core.
+    pub(super) fn read_load(&mut self, status: &[u8]) {
+        #[derive(Deserialize)]
+        struct Status {
+            core: u16,
+            load: CoreLoad,
+        }
+        self.loads.extend(serde_json::from_slice(status).map(|Status { core, load }| (core, load)));
+    }
+
     /// Merges the `INFO cluster` of one core.
     pub(super) fn read(&mut self, info: &Info) {
         for (name, value) in info.fields() {
@@ -97,7 +112,8 @@ pub(super) struct Shard {
 }
 
 impl ClusterReport {
-    pub(super) fn new(configuration: Configuration, answers: BTreeMap<u32, Answer>) -> Self {
+    pub(super) fn new(configuration: impl Into<Topology>, answers: BTreeMap<u32, Answer>) -> Self {
+        let configuration = configuration.into();
         let (leaders, (conditions, detours)) = (leaders(&answers), Default::default());
         Self { configuration, is_confirmed: false, answers, conditions, detours, leaders }
     }
@@ -122,7 +138,7 @@ impl ClusterReport {
         !self.is_up(id) && self.detours.keys().any(reaches)
     }
 
-    pub(super) const fn controller(&self) -> u32 {
+    pub(super) fn controller(&self) -> u32 {
         self.configuration.shards.len() as u32
     }
 

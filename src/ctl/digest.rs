@@ -13,7 +13,6 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use comfy_table::{Table, presets};
-use coracle_control::Configuration;
 use coracle_dial::configuration::{self, Configurations as _, core_endpoints};
 use coracle_dial::{Client, ClientError, Member, Resend, Timeouts};
 use coracle_engine::Reply;
@@ -134,8 +133,10 @@ fn nodes(
         }
     }
     let of_node = |endpoint| match &configuration {
-        Some(Configuration { cluster_id, .. }) => client(vec![endpoint])
-            .of_cluster(Member { endpoint: first.endpoint().to_owned(), cluster_id: *cluster_id }),
+        Some(known) => client(vec![endpoint]).of_cluster(Member {
+            endpoint: first.endpoint().to_owned(),
+            cluster_id: known.cluster_id,
+        }),
         None => client(vec![endpoint]),
     };
     Ok(endpoints.into_iter().map(of_node).collect())

@@ -27,6 +27,8 @@ mod remote;
 mod replicas;
 mod shell;
 mod status;
+mod top;
+mod view;
 mod watch;
 
 use std::process::ExitCode;
@@ -60,6 +62,7 @@ fn execute(command: Command, remote: &mut Remote, json: bool) -> Result<ExitCode
         Command::Init(args) => init::run(remote, &args, json),
         Command::Query { number } => query::run(remote, number, json),
         Command::Status(args) => watch::run(remote, &args, json),
+        Command::Top(args) => top::run(remote, &args, json),
         Command::Replicas(args) => replicas::run(remote, &args, json),
         Command::Change(command) => change::run(remote, command, json),
         Command::Wal(WalCommand::Dump(mut args)) => {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::thread;
 
-use coracle_control::{Configuration, CoreReport, Node};
+use coracle_control::{CoreReport, Node, Topology};
 use coracle_dial::error_kind::ErrorKind;
 use coracle_dial::{Dialer, Info, Pool, endpoint};
 use coracle_engine::Reply;
@@ -17,11 +17,11 @@ const ATTEMPTS_PER_CORE: usize = 16;
 ///
 /// # Errors
 /// The reply of a node that refuses the user. It is not down.
-pub(crate) fn poll(pool: &Pool, configuration: &Configuration) -> Result<ClusterReport, String> {
+pub(crate) fn poll(pool: &Pool, configuration: &Topology) -> Result<ClusterReport, String> {
     let ask = |id, node| -> (Answer, Condition) {
         let mut condition = Condition::default();
         let report = |core| report(configuration.cluster_id, id, node, core, pool, &mut condition);
-        ((0..configuration.cores).map(report).collect(), condition)
+        ((0..configuration.cores_of(id)).map(report).collect(), condition)
     };
     let (answers, mut conditions): (BTreeMap<_, _>, BTreeMap<_, _>) = thread::scope(|scope| {
         let start = |(&id, node)| {
@@ -48,23 +48,25 @@ pub(crate) fn poll(pool: &Pool, configuration: &Configuration) -> Result<Cluster
 /// Polls the node behind `at`, if it has not answered at its own address: `at` may be a published
 /// or forwarded port.
 pub(super) fn poll_through(at: &str, dialer: &Dialer, cluster: &mut ClusterReport) {
-    let (cores, cluster_id) =
-        (usize::from(cluster.configuration.cores), cluster.configuration.cluster_id);
+    let known = cluster.configuration.clone();
+    let most = known.nodes.keys().map(|&id| known.cores_of(id)).max().unwrap_or(1);
     let mut found = BTreeMap::<u32, (BTreeMap<u16, CoreReport>, Condition)>::new();
-    for _ in 0..cores * ATTEMPTS_PER_CORE {
+    for _ in 0..usize::from(most) * ATTEMPTS_PER_CORE {
         let pool = Pool::new(dialer.clone());
         let Ok(Reply::Bulk(json)) = pool.call(at, &[b"KV.STATUS"]) else { break };
         let Ok(report) = serde_json::from_slice::<CoreReport>(&json) else { break };
-        let (id, is_ours) = (report.node, report.cluster_id.is_none_or(|it| it == cluster_id));
+        let (id, is_ours) =
+            (report.node, report.cluster_id.is_none_or(|it| it == known.cluster_id));
         if !is_ours || !cluster.answers.get(&id).is_some_and(Result::is_err) {
             break;
         }
         let (reports, condition) = found.entry(id).or_default();
         reports.insert(report.core, report);
+        condition.read_load(&json);
         if let Ok(info) = pool.call(at, &[b"INFO", b"cluster"]) {
             condition.read(&Info::of(&info));
         }
-        if reports.len() == cores {
+        if reports.len() == usize::from(known.cores_of(id)) {
             cluster.add_through(at, id, reports.values().cloned().collect(), condition.clone());
             return;
         }
@@ -87,6 +89,7 @@ fn report(
                 Err(format!("{at}: a node of another cluster answers there"))
             }
             Ok(report) if report.node == id => {
+                condition.read_load(&json);
                 if let Ok(info) = pool.call(&at, &[b"INFO", b"cluster"]) {
                     condition.read(&Info::of(&info));
                 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 
-use coracle_control::{Configuration, Node, Policy};
+use coracle_control::{Configuration, Node, Policy, Topology};
 use coracle_dial::endpoint;
 use coracle_setup::fatal::Fatal;
 use serde_json::{Value, json};
@@ -23,7 +23,7 @@ pub(super) fn run(remote: &mut Remote, number: Option<i64>, json: bool) -> Resul
 }
 
 /// The newest configuration. Without the controller it is one node's copy, with a warning.
-pub(super) fn newest(remote: &mut Remote) -> Result<Configuration, Fatal> {
+pub(super) fn newest(remote: &mut Remote) -> Result<Topology, Fatal> {
     let mut configuration = remote.known()?;
     if let Err(error) = remote.update(&mut configuration) {
         say(&format!("warning: {}; this is one node's copy", error.what));
@@ -31,10 +31,10 @@ pub(super) fn newest(remote: &mut Remote) -> Result<Configuration, Fatal> {
     Ok(configuration)
 }
 
-fn numbered(remote: &mut Remote, number: u64) -> Result<Configuration, Fatal> {
+fn numbered(remote: &mut Remote, number: u64) -> Result<Topology, Fatal> {
     let mut configuration = remote.known()?;
     if number == 0 {
-        return Ok(Configuration::default());
+        return Ok(Topology::default());
     } else if number == configuration.number {
         return Ok(configuration);
     }
@@ -44,20 +44,22 @@ fn numbered(remote: &mut Remote, number: u64) -> Result<Configuration, Fatal> {
     remote.read(number)?.ok_or(unknown)
 }
 
-fn as_json(configuration: &Configuration) -> Value {
-    let node = |node: &Node| {
+fn as_json(configuration: &Topology) -> Value {
+    let node = |id, node: &Node| {
         json!({
             "address": endpoint(&node.host, node.plain_port),
             "host": node.host,
             "port": node.plain_port,
             "core_port": node.core_port,
             "peer_port": node.peer_port,
+            "cores": configuration.cores_of(id),
             "role": node.role,
             "zone": node.zone,
             "state": node.state,
         })
     };
-    let nodes: BTreeMap<_, _> = configuration.nodes.iter().map(|(id, it)| (id, node(it))).collect();
+    let nodes: BTreeMap<_, _> =
+        configuration.nodes.iter().map(|(&id, it)| (id, node(id, it))).collect();
     json!({
         "config": configuration.number,
         "shards": configuration.shards,
@@ -73,8 +75,8 @@ fn as_json(configuration: &Configuration) -> Value {
     })
 }
 
-fn as_text(configuration: &Configuration) -> String {
-    let Configuration { number, shards, sets, nodes, controllers, .. } = configuration;
+fn as_text(configuration: &Topology) -> String {
+    let Configuration { number, shards, sets, nodes, controllers, .. } = &**configuration;
     if *number == 0 {
         return "configuration 0: empty\n".to_owned();
     }
@@ -88,6 +90,15 @@ fn as_text(configuration: &Configuration) -> String {
     text += &line(&format!("set of each shard: {}", ids(shards).replace(',', " ")));
     text += &line(&Replicas::of(configuration).to_string());
     text += &line(&format!("controller: {}", named("node", controllers)));
+    if !configuration.core_counts().is_empty() {
+        let mut by_count = BTreeMap::<_, Vec<_>>::new();
+        nodes
+            .keys()
+            .for_each(|&id| by_count.entry(configuration.cores_of(id)).or_default().push(id));
+        let parts =
+            by_count.iter().map(|(count, ids)| format!("{count} on {}", named("node", ids)));
+        text += &line(&format!("cores: {}", Vec::from_iter(parts).join("; ")));
+    }
     for (label, noun, numbers) in
         [("pinned", "shard", &configuration.pins), ("removed", "node", &configuration.removed)]
     {

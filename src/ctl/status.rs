@@ -54,6 +54,7 @@ struct NodeStatus {
     condition: Condition,
     state: NodeState,
     config: Option<u64>,
+    cores: u16,
     version: Option<String>,
     replicas: usize,
     /// The keys in its replicas.
@@ -309,6 +310,7 @@ impl NodeStatus {
             condition: cluster.conditions.get(&id).cloned().unwrap_or_default(),
             state: node.state,
             config: cluster.followed_by(id),
+            cores: cluster.configuration.cores_of(id),
             version: cluster.cores(id).first().and_then(|core| core.version.clone()),
             keys: cluster.total(id, |core| core.keys),
             bytes: cluster.total(id, |core| core.data_bytes),

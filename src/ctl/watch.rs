@@ -1,21 +1,19 @@
 //! `coracle ctl status`: once, again and again, or until the cluster has settled.
 
-use std::io::{self, IsTerminal as _};
 use std::process::ExitCode;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use coracle_setup::fatal::Fatal;
-use coracle_setup::output;
 use serde_json::json;
 
 use super::args::StatusArgs;
 use super::rates::Rates;
 use super::remote::{PAUSE, PollError};
 use super::status::Status;
+use super::view::View;
 use super::{Remote, print};
 use crate::cli::style::say;
-use crate::interrupt::Wait;
 
 /// Time between two frames of `--watch`, and between the two looks that a rate needs.
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -100,47 +98,5 @@ pub(super) fn wait(remote: &mut Remote, seconds: Option<u64>, json: bool) -> Res
             ));
         }
         thread::sleep(PAUSE);
-    }
-}
-
-/// Lines of a terminal that are drawn again in place.
-struct View {
-    is_live: bool,
-    lines: usize,
-    wait: Wait,
-}
-
-impl View {
-    fn open(json: bool) -> Self {
-        let is_dumb = std::env::var_os("TERM").is_some_and(|term| term == "dumb");
-        Self {
-            is_live: !json && !is_dumb && io::stdout().is_terminal(),
-            lines: 0,
-            wait: Wait::begin(),
-        }
-    }
-
-    fn is_open(&self) -> bool {
-        self.wait.goes_on()
-    }
-
-    /// What does not fit is cut off: the cursor cannot return to a line that has scrolled away.
-    fn draw(&mut self, frame: &str) {
-        if !self.is_live {
-            return;
-        }
-        let size = rustix::termios::tcgetwinsize(io::stdout()).ok().filter(|size| size.ws_row > 2);
-        let (rows, columns): (usize, usize) =
-            size.map_or((24, 80), |size| (size.ws_row.into(), size.ws_col.into()));
-        let escaped = |line: &str| output::one_line(line.as_bytes()).into_owned();
-        let mut lines: Vec<String> = frame.lines().map(escaped).collect();
-        if lines.len() >= rows {
-            let hidden = lines.drain(rows - 2..).len();
-            lines.push(format!("and {hidden} more lines"));
-        }
-        let mut text = "\x1b[A".repeat(self.lines) + "\r\x1b[J";
-        text.extend(lines.iter().map(|line| format!("{line:.columns$}\n")));
-        self.lines = lines.len();
-        output::print(text.as_bytes());
     }
 }

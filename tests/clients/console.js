@@ -63,8 +63,9 @@ function shoot(page, name) {
   return page.screenshot({ path: file, fullPage: true });
 }
 
-async function runCopied(line) {
-  const ctl = spawn(process.env.CORACLE_BINARY, line.split(' ').slice(1), { stdio: 'ignore' });
+async function runCopied(line, variables) {
+  const options = { stdio: 'ignore', env: { ...process.env, ...variables } };
+  const ctl = spawn('sh', ['-c', line.replace(/^coracle/, '"$CORACLE_BINARY"')], options);
   assert.deepEqual(await once(ctl, 'exit'), [0, null], line);
 }
 
@@ -100,6 +101,7 @@ const OPEN_CASES = {
       const node = new Redis({ host: '127.0.0.1', port });
       await node.config('SET', 'slowlog-log-slower-than', usec);
       if (usec === 0) await node.set(MARKUP, MARKUP);
+      if (usec === 0) await node.multi().incr('visits').get('page').exec();
       await node.config('SET', 'slowlog-log-slower-than', -1);
       node.disconnect();
     };
@@ -109,16 +111,47 @@ const OPEN_CASES = {
     type('backup');
     await see(page, '#figures .card', /Last backup\d+ sago/);
     await see(page, '#slow code', MARKUP);
+    await see(page, '#slow code', 'exec: INCR visits; GET page');
     let isDrawn = false;
     const drawn = Promise.all([
       see(page, '#rate .legend', /read [1-9].*write [1-9]/),
       see(page, '#latency .legend', /write [\d.]+ [µm]?s/),
       page.locator('#latency path[d*="L"]').first().waitFor({ state: 'attached' }),
+      see(page, '#hot tbody tr:first-child', /^visits\d/),
+      see(page, '#nodes tr:last-child .cores small', /^[1-9]\d* %/),
+      see(page, '#memory .legend', /node 3 [\d.]+ MiB/),
     ]);
     drawn.catch(() => {}).finally(() => (isDrawn = true));
     while (!isDrawn) await Promise.all([redis.get('visits'), redis.incr('visits')]);
     await drawn;
     await shoot(page, 'healthy');
+  },
+
+  async 'queues, clients and users'({ page }, redis) {
+    const worker = redis.duplicate({ connectionName: '<b>worker</b>', db: 100 });
+    try {
+      await worker.rpush(`q${MARKUP}`, 1, 2, 3, 4);
+      await worker.blpop(`q${MARKUP}`, 0);
+      await worker.xgroup('CREATE', 'orders', 'billing', 0, 'MKSTREAM');
+      for (const id of [1, 2, 3]) await worker.xadd('orders', id, 'field', 'value');
+      await worker.xreadgroup(...'GROUP billing me COUNT 1 BLOCK 0 STREAMS orders >'.split(' '));
+      await worker.rpush('bull:mail:wait', 1);
+      worker.bzpopmin('bull:mail:marker', 0).catch(() => {});
+      await see(page, '#queues tr', /^db 100 bull:mail:wait11 waiting$/);
+      assert.deepEqual(await texts(page, '#queues td:nth-child(2)'), ['3', '2', '1']);
+      await see(page, '#queues code', MARKUP);
+      await see(page, '#hot code', MARKUP);
+      await page.getByRole('link', { name: 'Clients' }).click();
+      await see(page, '#users tr', /^defaultonnone needed\d+~\*/);
+      await page.getByLabel('Containing').fill('worker');
+      await page.keyboard.press('Enter');
+      await see(page, '#connections p', /^1 client\.$/);
+      await see(page, '#connections tr', /<b>worker<\/b>.*default.*100bzpopmin blocked/);
+      await page.getByRole('link', { name: 'Overview' }).click();
+      await page.locator('#overview').waitFor();
+    } finally {
+      worker.disconnect();
+    }
   },
 
   async 'the keyboard moves on the map, and a refresh keeps the focus'({ page }) {
@@ -174,7 +207,7 @@ const OPEN_CASES = {
     assert.notEqual(await background(), light);
     await page.setViewportSize({ width: 360, height: 720 });
     await find(page, '', MARKUP);
-    for (const name of ['Keys', 'Overview']) {
+    for (const name of ['Keys', 'Clients', 'Overview']) {
       await page.getByRole('link', { name }).click();
       await page.locator(`#${name.toLowerCase()}`).waitFor();
       await shoot(page, `narrow-${name.toLowerCase()}`);
@@ -188,9 +221,29 @@ const OPEN_CASES = {
     await see(page, '#sentence', 'Node 1 is down; all shards serve, and no more node may fail.');
     assert.ok(!(await texts(page, '.cell')).includes('1'));
     await see(page, '#events', 'Node 1 stopped answering.');
+    await see(page, '#marks .lost', 'node 1 lost');
     await shoot(page, 'one-down');
     type('start 1');
     await see(page, '#sentence', 'All 3 nodes are up, all shards serve, and 1 node may fail.');
+  },
+
+  async 'a console that nobody has opened shows the past'({ page, ports }) {
+    const node = new Redis({ host: '127.0.0.1', port: ports[1] });
+    const [, port] = (await node.info('server')).match(/coracle_admin_port:(\d+)/);
+    node.disconnect();
+    const other = await page.context().newPage();
+    await other.goto(`http://127.0.0.1:${port}/`);
+    for (const name of ['5 min', '24 hours']) {
+      await other.getByRole('button', { name }).click();
+      for (const text of ['node 1 lost', 'election']) await see(other, '#marks li', text);
+      await see(other, '#rate .legend', 'transaction');
+      await other.locator('#disk rect.lost').first().waitFor();
+    }
+    await other.getByRole('button', { name: '5 min' }).click();
+    await other.locator('#cpu rect.lost').last().hover({ force: true });
+    await see(other, '#moment', 'Values at');
+    await shoot(other, 'history');
+    await other.close();
   },
 
   async 'a node is added'({ page, type, printed, ports }) {
@@ -237,7 +290,7 @@ const SECURE_CASES = {
     await logIn(page, 'default', 'wrong');
     await see(page, '#login-error', 'The user or the password is wrong.');
     await shoot(page, 'login');
-    for (const name of ['overview', 'keys']) {
+    for (const name of ['overview', 'keys', 'history', 'workload', 'clients']) {
       assert.equal((await page.request.get(`${url}api/${name}`)).status(), 401);
     }
   },
@@ -249,6 +302,13 @@ const SECURE_CASES = {
     await logIn(page, 'ops:é', 'pä:ss');
     await see(page, '#sentence', 'All 3 nodes are up');
     await see(page, '#figures .card', /Certificates3,6\d\d days/);
+    const copied = await page.locator('#shards code').textContent();
+    assert.match(copied, / --tls --cacert .+ --user 'ops:é'$/);
+    await runCopied(copied, { CORACLE_REQUIREPASS: 'pä:ss' });
+    await see(page, '#hot', 'NOPERM');
+    await page.getByRole('link', { name: 'Clients' }).click();
+    await see(page, '#connections td', 'ops:é');
+    await see(page, '#users', 'NOPERM');
     const [cookie] = await page.context().cookies();
     assert.deepEqual([cookie.httpOnly, cookie.secure, cookie.sameSite], [true, true, 'Strict']);
     await page.getByRole('link', { name: 'Keys' }).click();
@@ -262,6 +322,9 @@ const SECURE_CASES = {
     await see(page, '#sentence', 'This user may not see the state of the cluster.');
     const { cluster, slow, events } = await (await page.request.get(`${url}api/overview`)).json();
     assert.deepEqual([cluster, slow, events], [null, [], []]);
+    for (const name of ['history', 'workload']) {
+      assert.equal((await page.request.get(`${url}api/${name}`)).status(), 403);
+    }
     assert.deepEqual(await inspect(page, 'shop:cart'), ['apples']);
     await page.getByRole('button', { name: 'bank:pin' }).click();
     await see(page, '#value .error', 'NOPERM');
@@ -270,6 +333,17 @@ const SECURE_CASES = {
     assert.ok(!(await page.content()).includes('bank:pin'));
     await redis.acl('SETUSER', 'shop', 'on', '>secret', '+@all');
     assert.equal((await page.request.get(`${url}api/overview`)).status(), 401);
+  },
+
+  async 'users are listed without their passwords'({ page }, redis) {
+    await logIn(page, 'default', redis.options.password);
+    await page.getByRole('link', { name: 'Clients' }).click();
+    await see(page, '#users tr', /^shopon1 password0.*\+@all$/);
+    assert.doesNotMatch(await page.content(), /[\da-f]{64}/);
+    await shoot(page, 'clients');
+    await page.getByRole('button', { name: 'Log out' }).click();
+    await page.locator('#login').waitFor();
+    assert.deepEqual(await texts(page, '#clients td'), []);
   },
 
   async 'logging in needs no majority'({ page, type, printed }) {

@@ -1,6 +1,5 @@
 //! Colocated databases on real nodes: the tools, and Lua at the leader.
 
-use std::io::Write as _;
 use std::process::Command;
 
 use coracle_engine::testing::show;
@@ -13,10 +12,8 @@ use crate::common::{CORACLE, Cluster, Node, Options, wait_until};
 /// Node 1 leads all shards. The file has the peer secret.
 fn start(options: Options) -> (Cluster, NamedTempFile) {
     let flags = "--raft-leaders 1 --raft-election-ticks 60".split(' ').map(str::to_owned);
-    let mut secret = NamedTempFile::new().expect("a file");
-    secret.write_all(b"0123456789abcdef0123456789abcdef").expect("write");
-    let flags = flags.chain([format!("--peer-secret-file={}", secret.path().display())]).collect();
-    let cluster = Cluster::start_with_all_buckets(&Options { flags, ..options });
+    let (options, secret) = Options { flags: flags.collect(), ..options }.with_peer_secret();
+    let cluster = Cluster::start_with_all_buckets(&options);
     for node in &cluster.nodes {
         wait_until("all features work", || node.configuration().level == FeatureLevel::NEWEST);
     }

@@ -177,6 +177,8 @@ fn script() -> Vec<(&'static str, Want)> {
         ("KV.NOTEBACKUP 1800000000000", ok()),
         ("KV.CONFIG GET", Want::Like(is_text)),
         ("KV.STATUS", Want::Like(is_text)),
+        ("KV.HOTKEYS", Want::Like(|reply| matches!(reply, Reply::Array(_)))),
+        ("KV.QUEUES", Want::Like(|reply| matches!(reply, Reply::Array(_)))),
         ("DBSIZE", Want::Like(|reply| matches!(reply, Reply::Integer(0..)))),
         // Strings.
         ("GET {t}k", missing()),

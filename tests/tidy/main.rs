@@ -35,8 +35,8 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "node/server",
         &[
-            "raft", "control", "ring", "engine", "wal", "driver", "net", "tls", "acl", "script",
-            "setup",
+            "raft", "control", "ring", "engine", "wal", "driver", "net", "text", "tls", "acl",
+            "script", "setup",
         ],
     ),
     (

@@ -260,7 +260,7 @@ fn change(cluster: &Cluster, from: Option<u64>, loading: Option<&Loading>) -> Re
         require_loader(&newest, from)?;
         let next = Configuration { number: newest.number + 1, loading: loading.cloned(), ..newest };
         let stored = cluster.with_client(|client| {
-            client.store_configuration(&next).map_err(|error| match error {
+            client.store_configuration(&next.clone().into()).map_err(|error| match error {
                 configuration::Error::Client(error) => unanswered(error),
                 configuration::Error::Refused(text) => unexpected(WHAT, Reply::Error(text)),
                 other => Fatal::failed(WHAT, other.into_cause(), "use the version of the nodes"),

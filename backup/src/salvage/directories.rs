@@ -61,13 +61,28 @@ impl Directories {
         SavedSettings::new(read.max_by_key(|settings| settings.version)?.values)
     }
 
-    /// The files of one core in each directory.
-    pub(super) fn logs(&self, core: CoreId) -> Vec<Log<'_>> {
-        let log = |dir: &Offline| Log {
-            map: &self.map,
-            disk: RealDisk::read_only(&dir.core_dir(core.0)),
-            identity: dir.log_identity(core.0),
-            core,
+    /// The fewest parts for which each directory has all shards of a part on one core. Usually that
+    /// is the number of cores. If those differ, logs are read more than once.
+    pub(super) fn part_count(&self) -> u16 {
+        let shards = self.map.group_count() as u16;
+        let fits = |count: &u16| self.all.iter().all(|dir| count.is_multiple_of(dir.cores));
+        (1..shards).find(fits).unwrap_or(shards)
+    }
+
+    /// The files with the shards of one part, in each directory.
+    pub(super) fn logs<'a>(&'a self, part: CoreId) -> Vec<Log<'a>> {
+        let log = |dir: &'a Offline| {
+            let core = part.0 % dir.cores;
+            let identity = dir.log_identity(core);
+            // Its own configuration may be damaged, and all others from before it joined.
+            let is_known = self.map.core_count_of(identity.node) == dir.cores;
+            let map = if is_known { &self.map } else { &dir.map };
+            Log {
+                map,
+                disk: RealDisk::read_only(&dir.core_dir(core)),
+                identity,
+                core: CoreId(core),
+            }
         };
         self.all.iter().map(log).collect()
     }
@@ -77,10 +92,11 @@ fn check_pair(a: &Offline, b: &Offline) -> Result<(), Fatal> {
     let both = format!("{} and {}", a.path.display(), b.path.display());
     // Clusters of one name differ in the random id of their configurations.
     let id = |dir: &Offline| (dir.map.number() > 0).then(|| dir.map.configuration().cluster_id);
+    let counts = |dir: &Offline| (dir.map.bucket_count(), dir.map.group_count());
     let cause = match id(a).zip(id(b)) {
         _ if a.cluster != b.cluster => format!("they are named {} and {}", a.cluster, b.cluster),
         Some((a, b)) if a != b => format!("they have the ids {a} and {b}"),
-        _ if !a.map.has_counts_of(&b.map) => "their numbers of cores or shards differ".to_owned(),
+        _ if counts(a) != counts(b) => "their numbers of shards differ".to_owned(),
         _ if a.node == b.node => {
             let (what, cause) =
                 (format!("{both} are of the same node"), format!("node {}", a.node));
@@ -158,16 +174,19 @@ impl Log<'_> {
         Some(recovery)
     }
 
+    const fn addr(&self) -> CoreAddr {
+        CoreAddr { node: self.identity.node, core: self.core }
+    }
+
     fn empty(&self) -> Recovery {
-        let addr = CoreAddr { node: self.identity.node, core: self.core };
-        Recovery::new(self.map.clone(), addr).with_tail_of(0)
+        Recovery::new(self.map.clone(), self.addr()).with_tail_of(0)
     }
 
     fn complete(&self, recovery: &mut Recovery, report: Option<&RecoveryReport>) {
         if let Some(report) = report {
             recovery.log_ends_in(report.newest_segment);
         }
-        for group in self.map.groups_of(self.core) {
+        for group in self.map.groups_for(self.addr()) {
             if report.is_none_or(|it| it.is_damaged(group)) {
                 recovery.mark_damaged(group, "records of its log are lost");
             }

@@ -57,30 +57,30 @@ fn read(
     progress: &dyn Progress,
     take: &mut TakeRecord<'_, Fatal>,
 ) -> Result<salvage::Report, Fatal> {
-    let mut salvage = Salvage::new(directories.map.clone());
-    let cores = || (0..directories.map.core_count()).map(CoreId);
-    let bytes = |core| directories.logs(core).iter().map(|log| log.file_bytes()).sum::<u64>();
+    let mut salvage = Salvage::in_parts(directories.part_count(), directories.map.clone());
+    let parts = || (0..directories.part_count()).map(CoreId);
+    let bytes = |part| directories.logs(part).iter().map(|log| log.file_bytes()).sum::<u64>();
     // Half of the time goes into reading the logs, and half into the keys.
-    progress.begin("reading", 2 * cores().map(bytes).sum::<u64>());
-    for core in cores() {
-        let (logs, mut readers) = (directories.logs(core), Vec::new());
+    progress.begin("reading", 2 * parts().map(bytes).sum::<u64>());
+    for part in parts() {
+        let (logs, mut readers) = (directories.logs(part), Vec::new());
         for (at, log) in logs.iter().enumerate() {
             let mut reader = log.examine(progress)?;
-            salvage.add(at, log.recover(progress)?);
+            salvage.add_part(part, at, log.recover(progress)?);
             if let Some(rest) = reader.as_mut().and_then(|it| log.behind_damage(it, progress)) {
-                salvage.add(at, rest);
+                salvage.add_part(part, at, rest);
             }
             readers.push(reader);
             progress.advance(log.file_bytes());
         }
         let read = &mut |at: usize, location| readers[at].as_mut()?.value(location).ok();
-        salvage.extract(core, read, take)?;
+        salvage.extract(part, read, take)?;
         for (at, log) in logs.iter().enumerate() {
-            if logs.len() > 1 && salvage.lacks_values(core) {
+            if logs.len() > 1 && salvage.lacks_values(part) {
                 salvage.repair(at, log.recover(&())?, read, take)?;
             }
         }
-        progress.advance(bytes(core));
+        progress.advance(bytes(part));
     }
     salvage.finish(take)
 }

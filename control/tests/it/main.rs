@@ -6,3 +6,4 @@ mod format;
 mod policy;
 mod random;
 mod replicas;
+mod topology;

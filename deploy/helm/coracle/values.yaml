@@ -13,8 +13,11 @@ image:
 nodes: 3
 # The ordinal of the first pod. The ordinal of a pod is the id of its node.
 firstId: 1
-# Cores of each node. It cannot change after the first start.
+# Cores of each node. A volume keeps the number of its first start.
 cores: 2
+# So many of the first pods keep their old template. It is for replacing them by pods with another
+# number of cores (docs/operations/change-cores.md).
+keepPods: 0
 # When a Job founds the cluster: onInstall, always or never. On an existing cluster it does nothing.
 init: onInstall
 

@@ -79,8 +79,7 @@ impl Cluster {
         let groups = self.options.groups;
         let all = |cluster: &Self| {
             let live = (1..=cluster.options.nodes).filter(|&node| cluster.is_up(node));
-            let mut cores =
-                live.flat_map(|node| (0..cluster.options.cores).map(move |c| (node, c)));
+            let mut cores = live.flat_map(|node| cluster.cores_of(node).map(move |c| (node, c)));
             cores.all(|(node, core)| {
                 let core = cluster.core(addr(node, core));
                 (0..groups).all(|group| core.has_log_time(coracle_raft::GroupId::new(group)))

@@ -181,7 +181,7 @@ impl Cluster {
 
     /// Deletes the newest checkpoint file of every core of a node that is down.
     pub fn lose_newest_checkpoint(&mut self, node: u32) {
-        for core in 0..self.options.cores {
+        for core in self.cores_of(node) {
             let machine = &self.machines[&addr(node, core)];
             assert!(machine.process.is_none(), "the node is down");
             let names = machine.disk.list().expect("the disk can be read");

@@ -10,7 +10,7 @@ use crate::testing::machine::Arrival;
 impl Cluster {
     /// Starts a node from its disks.
     pub fn start(&mut self, node: u32) {
-        for core in 0..self.options.cores {
+        for core in self.cores_of(node) {
             let at = addr(node, core);
             let seed = self.below(u64::MAX);
             let mut config = CoreConfig::new(at, self.machines[&at].map.clone());
@@ -35,7 +35,7 @@ impl Cluster {
 
     /// Crashes a node; whatever is not durable is lost.
     pub fn kill(&mut self, node: u32) {
-        let gone: Vec<_> = (0..self.options.cores).map(|core| addr(node, core)).collect();
+        let gone: Vec<_> = self.cores_of(node).map(|core| addr(node, core)).collect();
         for &at in &gone {
             let ran = self.machine(at).stop();
             if let Some(watch) = self.watch.as_mut().filter(|_| ran) {
@@ -54,8 +54,8 @@ impl Cluster {
     pub fn cut(&mut self, a: u32, b: u32) {
         let pair = |a, b| (NodeId::new(a), NodeId::new(b));
         self.cut.extend([pair(a, b), pair(b, a)]);
-        for x in 0..self.options.cores {
-            for y in 0..self.options.cores {
+        for x in self.cores_of(a) {
+            for y in self.cores_of(b) {
                 self.break_link(addr(a, x), addr(b, y));
             }
         }
@@ -80,19 +80,21 @@ impl Cluster {
 
     /// Pauses a node, or resumes it and delivers all that was sent to it meanwhile.
     pub fn pause(&mut self, node: u32, is_paused: bool) {
-        for core in 0..self.options.cores {
-            let at = addr(node, core);
-            let machine = self.machine(at);
-            machine.is_paused = is_paused;
-            for arrival in std::mem::take(&mut machine.inbox) {
-                self.arrive(at, arrival);
-            }
+        self.cores_of(node).for_each(|core| self.pause_core(addr(node, core), is_paused));
+    }
+
+    /// The same for one core.
+    pub fn pause_core(&mut self, at: CoreAddr, is_paused: bool) {
+        let machine = self.machine(at);
+        machine.is_paused = is_paused;
+        for arrival in std::mem::take(&mut machine.inbox) {
+            self.arrive(at, arrival);
         }
     }
 
     /// Stalls all log writes of a node, or lets them complete again.
     pub fn freeze_disk(&mut self, node: u32, is_frozen: bool) {
-        for core in 0..self.options.cores {
+        for core in self.cores_of(node) {
             let at = addr(node, core);
             let machine = self.machine(at);
             machine.is_frozen = is_frozen;

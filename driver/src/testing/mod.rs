@@ -238,7 +238,7 @@ impl Cluster {
 
     /// Tells the cores of a node how full their disk is.
     pub fn set_disk_space(&mut self, node: u32, space: DiskSpace) {
-        for core in 0..self.options.cores {
+        for core in self.cores_of(node) {
             self.give(addr(node, core), Input::Space(space));
         }
     }
@@ -363,7 +363,7 @@ impl Cluster {
         let learned = effects.configuration.take();
         self.machine(at).process.as_mut().expect("as before").effects = effects;
         if let Some(configuration) = learned {
-            self.save_configuration(at.node.get(), configuration);
+            self.save_configuration(at.node.get(), self.core(at).topology_of(configuration));
         }
     }
 

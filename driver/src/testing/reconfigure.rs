@@ -1,8 +1,9 @@
 //! Reconfiguration of a test cluster, and the configurations that its nodes have saved.
 
+use std::ops::Range;
 use std::sync::Arc;
 
-use coracle_control::{Change, Configuration, Node};
+use coracle_control::{Change, Configuration, Node, Topology};
 use coracle_engine::testing::addr;
 use coracle_engine::{ClusterMap, CoreAddr, Input, ReadMode, Reply, StoredUsers, Via};
 use coracle_raft::{GroupId, NodeId};
@@ -20,8 +21,12 @@ impl Cluster {
 
     /// Asks a node to store a configuration, and waits for the answer.
     pub fn store(&mut self, node: u32, next: Configuration) -> Reply {
+        self.store_topology(node, next.into())
+    }
+
+    fn store_topology(&mut self, node: u32, next: Topology) -> Reply {
         let at = addr(node, 0);
-        match self.core(at).store_configuration(next, self.wall()) {
+        match self.core(at).store_topology(next, self.wall()) {
             Ok(command) => {
                 let tokens = self.submit_all(at, Via::Plain, ReadMode::Leader, None, vec![command]);
                 self.wait(tokens[0])
@@ -32,17 +37,23 @@ impl Cluster {
 
     /// Makes a change through a node, and runs until that node follows it.
     pub fn change(&mut self, node: u32, change: &Change) {
-        let next = self.configuration().changed(change).expect("the change is possible");
+        self.configuration();
+        let next = self.map.topology().changed(change).expect("the change is possible");
         let number = next.number;
         let knows = |it: &Self, number| it.core(addr(node, 0)).config().map.number() >= number;
         assert!(self.run_until(20_000, |it| knows(it, number - 1)), "{node} stays behind");
-        assert_eq!(self.store(node, next), Reply::OK, "{change:?}");
+        assert_eq!(self.store_topology(node, next), Reply::OK, "{change:?}");
         assert!(self.run_until(20_000, |it| knows(it, number)), "{node} does not learn {number}");
     }
 
     /// Registers the next node through `via`, and starts it.
     pub fn add_spare(&mut self, via: u32) {
-        let (id, cores) = (self.options.nodes + 1, self.options.cores);
+        self.add_spare_with(via, self.options.cores);
+    }
+
+    /// The same with its own number of cores.
+    pub fn add_spare_with(&mut self, via: u32, cores: u16) {
+        let id = self.options.nodes + 1;
         let (plain_port, core_port, peer_port) = (7000, 7100, 7200);
         let node =
             Node { host: format!("h{id}"), plain_port, core_port, peer_port, ..Node::default() };
@@ -57,7 +68,7 @@ impl Cluster {
         self.kill(node);
         let generation = self.machines[&addr(node, 0)].generation;
         self.insert_machines(node);
-        for core in 0..self.options.cores {
+        for core in self.cores_of(node) {
             let machine = self.machine(addr(node, core));
             (machine.generation, machine.is_replacement) = (generation, true);
         }
@@ -73,7 +84,7 @@ impl Cluster {
     pub fn is_settled(&self) -> bool {
         let cores = self.machines.iter().filter_map(|(at, it)| Some((at, it.core()?)));
         cores.into_iter().all(|(at, core)| {
-            self.map.groups_of(at.core).all(|group: GroupId| {
+            self.map.groups_for(*at).all(|group: GroupId| {
                 let mut desired: Vec<_> = self.map.replicas(group).collect();
                 desired.sort_unstable();
                 core.raft(group).map_or(!desired.contains(&at.node), |raft| {
@@ -94,7 +105,7 @@ impl Cluster {
 
     /// The users that a node has saved.
     pub fn users(&self, node: u32) -> &StoredUsers {
-        &self.machines[&addr(node, self.map.core_of(self.map.controller()).0)].users
+        &self.machines[&self.map.replica_at(self.map.controller(), NodeId::new(node))].users
     }
 
     /// Saves the users that a core has learned, and lets it use the saved ones.
@@ -109,23 +120,27 @@ impl Cluster {
         process.core.use_users(&machine.users);
     }
 
+    pub(super) fn cores_of(&self, node: u32) -> Range<u16> {
+        0..self.map.core_count_of(NodeId::new(node))
+    }
+
     pub(super) fn insert_machines(&mut self, node: u32) {
-        for core in 0..self.options.cores {
+        for core in self.cores_of(node) {
             let identity = Identity { cluster: 1, node: NodeId::new(node), core: core.into() };
             self.machines.insert(addr(node, core), Machine::new(identity, self.map.clone()));
         }
     }
 
     /// Saves and applies a configuration that one of the node's cores has learned.
-    pub(super) fn save_configuration(&mut self, node: u32, configuration: Arc<Configuration>) {
+    pub(super) fn save_configuration(&mut self, node: u32, configuration: Topology) {
         if !self.machines[&addr(node, 0)].saves_configurations {
             return;
         }
         if configuration.removed.contains(&node) {
             return self.kill(node);
         }
-        let map = ClusterMap::of(configuration);
-        for core in 0..self.options.cores {
+        let map = ClusterMap::of_topology(configuration);
+        for core in self.cores_of(node) {
             self.machine(addr(node, core)).map = map.clone();
             self.give(addr(node, core), Input::Layout(Arc::new(map.clone())));
         }

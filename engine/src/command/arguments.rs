@@ -11,13 +11,15 @@ pub(super) struct Arguments<'a> {
     pub(super) spec: &'a Spec,
     /// Only parsers that name a database themselves need it, see `decode::has_own_databases`.
     pub(super) selection: Selection,
+    /// The name as it was sent, which some errors repeat.
+    pub(super) name: &'a [u8],
     rest: &'a [&'a [u8]],
 }
 
 impl<'a> Arguments<'a> {
     /// `call[0]` is the name of the command.
     pub(super) fn new(spec: &'a Spec, selection: Selection, call: &'a [&'a [u8]]) -> Self {
-        Self { spec, selection, rest: &call[1..] }
+        Self { spec, selection, name: call[0], rest: &call[1..] }
     }
 
     /// The remaining arguments, which it does not take.

@@ -90,7 +90,7 @@ impl BlockingCommand {
 
     /// Whether it is a pop with a choice of keys.
     pub(crate) fn has_choice(&self) -> bool {
-        self.is_pop() && self.sources().nth(1).is_some()
+        self.is_pop() && self.0.awaited_keys().nth(1).is_some()
     }
 
     /// The most elements that it takes.
@@ -118,7 +118,7 @@ impl BlockingCommand {
             Op::ZMPop | Op::BZPop => Condition::SortedSet,
             _ => Condition::List,
         };
-        self.sources().map(|key| Want::new(key, condition)).collect()
+        self.0.awaited_keys().map(|key| Want::new(key, condition)).collect()
     }
 
     /// The non-blocking form, as if it were sent now.
@@ -141,7 +141,7 @@ impl BlockingCommand {
 
     /// A read that answers 0 if a pop would find nothing.
     pub(crate) fn probe(&self, at: WallMillis) -> Command {
-        Header::new(Op::Exists, self.0.slot, at).encode(&self.sources().collect::<Vec<_>>())
+        Header::new(Op::Exists, self.0.slot, at).encode(&self.0.awaited_keys().collect::<Vec<_>>())
     }
 
     /// Whether the reply to its non-blocking form says that there is nothing. Resolves each `$`.
@@ -158,11 +158,6 @@ impl BlockingCommand {
         }
         self.0 = self.header(view.at).encode(&args);
         true
-    }
-
-    /// The keys that it takes from.
-    fn sources(&self) -> impl Iterator<Item = &[u8]> {
-        self.0.keys().take(if self.0.op == Op::LMove { 1 } else { usize::MAX })
     }
 
     fn header(&self, at: WallMillis) -> Header {

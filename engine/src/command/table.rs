@@ -172,7 +172,7 @@ commands {
                 => "Holds the writes, or all commands, of the clients of all nodes.";
             "unpause" [Admin] () => "Ends a pause.";
             "no-evict" [Admin] (state: Bytes) => "Accepted; connections are never evicted.";
-            "no-touch" [] (state: Bytes) => "Accepted; keys have no access times.";
+            "no-touch" [] (state: Bytes) => "Keeps the connection's commands out of KV.HOTKEYS.";
             "reply" [] (mode: Bytes) => "Turns replies ON or OFF, or SKIPs the next.";
             "tracking" [] (state: Bytes)
                 "ON | OFF [REDIRECT client-id] [PREFIX prefix [PREFIX prefix ...]] [BCAST] [OPTIN] \
@@ -374,8 +374,8 @@ commands {
             "help" [] () => "Describes the subcommands.";
         };
     KvStatus "kv.status" "0.1.0" V0 Cluster Slow [Admin NoScript]
-        "Returns the shards that this core holds, and how far their moves are."
-        () scope(Node);
+        "Returns the shards that this core holds and its load, or the history of its node."
+        () "[HISTORY RECENT | DAY [unix-time-milliseconds]]" scope(Node);
     KvBackup "kv.backup" "0.1.0" V5 Cluster Slow [Admin NoScript]
         "Reads a shard for coracle backup."
         (step: Bytes, slot: Integer) "MARK | SEAL | OPEN | READ | KEEP | END slot [argument ...]"
@@ -1374,6 +1374,12 @@ additions {
     KvStatus "monitor" "1.0.0" V6 Server
         "Streams the commands that clients send to any node."
         "" [Admin NoScript Loading Stale] exactly ();
+    KvStatus "kv.hotkeys" "0.1.0" V6 Cluster
+        "Returns the keys that the clients of all nodes have used most lately."
+        "[COUNT count]" [ReadOnly NoScript SkipSlowLog];
+    KvStatus "kv.queues" "0.1.0" V6 Cluster
+        "Returns the keys on which the clients of all nodes have sent blocking commands lately."
+        "[COUNT count]" [ReadOnly NoScript SkipSlowLog];
     KvStatus "save" "1.0.0" V0 Server
         "Returns OK: every acknowledged write is on disk. It writes no dump file."
         "" [Admin NoScript] exactly ();

@@ -28,6 +28,21 @@ impl Command {
         self.view().steps().filter(CommandView::may_write).flat_map(|step| step.own_keys())
     }
 
+    /// Its declared keys without those of `WATCH`, each with whether it may be changed.
+    pub fn key_accesses(&self) -> impl Iterator<Item = (&[u8], bool)> {
+        let has_keys = !self.is_keyspace_wide();
+        let steps = self.view().steps().take_while(move |_| has_keys);
+        steps.filter(|step| !matches!(step.op, Op::Unchanged | Op::Version)).flat_map(|step| {
+            let may_write = step.may_write();
+            step.own_keys().map(move |key| (key, may_write))
+        })
+    }
+
+    /// The keys from which a blocking command takes elements.
+    pub fn awaited_keys(&self) -> impl Iterator<Item = &[u8]> {
+        self.keys().take(if self.op() == Op::LMove { 1 } else { usize::MAX })
+    }
+
     /// Has its events carry this number, which is not 0. Only a coordinator logs that, so the
     /// command takes longer. It needs feature level 6.
     pub fn set_writer(&mut self, writer: u64) {

@@ -106,24 +106,42 @@ impl Context {
         self.out.answer(task, outcome.into());
     }
 
-    /// The core of the same number on another node: it has the same groups.
-    pub(super) const fn peer_core(&self, node: NodeId) -> CoreAddr {
-        CoreAddr { node, core: self.config.addr.core }
+    /// See [`crate::ClusterMap::replica_at`].
+    #[inline]
+    pub(super) fn replica_at(&self, group: GroupId, node: NodeId) -> CoreAddr {
+        self.config.map.replica_at(group, node)
     }
 
-    /// The cores of the same number on all other nodes.
-    pub(super) fn peer_cores(&self) -> Vec<CoreAddr> {
+    /// The core of a node that would hold the controller.
+    pub(super) fn controller_at(&self, node: NodeId) -> CoreAddr {
+        self.replica_at(self.config.map.controller(), node)
+    }
+
+    /// On each other node, the core that would hold a group.
+    pub(super) fn cores_for(&self, group: GroupId) -> Vec<CoreAddr> {
         let nodes = self.config.map.nodes().iter().filter(|node| node.id != self.config.addr.node);
-        nodes.map(|node| self.peer_core(node.id)).collect()
+        nodes.map(|node| self.replica_at(group, node.id)).collect()
     }
 
-    /// See [`crate::Core::is_slow`].
-    pub(super) fn is_slow(&self, node: NodeId) -> bool {
-        if node == self.config.addr.node {
-            self.delays.own.is_slow
-        } else {
-            self.delays.is_slow(node)
-        }
+    /// [`Self::cores_for`] the controller.
+    pub(super) fn controller_cores(&self) -> Vec<CoreAddr> {
+        self.cores_for(self.config.map.controller())
+    }
+
+    /// Whether a core of another node can share groups with this one. Each node has such a core,
+    /// and several if the numbers of cores differ.
+    pub(super) fn is_peer_core(&self, other: CoreAddr) -> bool {
+        self.config.map.can_share_groups(self.config.addr, other)
+    }
+
+    /// All those cores, in ascending order.
+    pub(super) fn peer_cores(&self) -> Vec<CoreAddr> {
+        self.config.map.cores().filter(|&other| self.is_peer_core(other)).collect()
+    }
+
+    /// Whether this core or a peer core is slow; see [`crate::Core::is_slow`].
+    pub(super) fn is_slow(&self, at: CoreAddr) -> bool {
+        if at == self.config.addr { self.delays.own.is_slow } else { self.delays.is_slow(at) }
     }
 
     /// Whether a replica on this core lacks the key. It may be behind.
@@ -131,11 +149,6 @@ impl Context {
         let slot = SlotId::of_key(key);
         let group = self.groups.get(self.config.map.group_of_slot(slot));
         group.and_then(|it| it.store.bucket(slot)).is_some_and(|bucket| bucket.peek(key).is_none())
-    }
-
-    /// Whether this is the core of its node that would hold the controller.
-    pub(super) fn is_controller_core(&self) -> bool {
-        self.config.map.core_of(self.config.map.controller()) == self.config.addr.core
     }
 
     /// Whether the layout wants a replica of a group on this node.
@@ -148,7 +161,7 @@ impl Context {
     pub(super) fn is_replica(&self, group: GroupId, at: CoreAddr) -> bool {
         let map = &self.config.map;
         group <= map.controller()
-            && map.core_of(group) == at.core
+            && map.replica_at(group, at.node) == at
             && map.node(at.node).is_some()
             && (map.number() > 0 || self.groups.get(group).is_none_or(|it| it.has_member(at.node)))
     }
@@ -160,7 +173,7 @@ impl Context {
         let at = members.iter().position(|&node| node == here).map_or(0, |at| at + 1);
         let (before, after) = members.split_at(at);
         let others = after.iter().chain(before).filter(|&&node| node != here);
-        others.map(|&node| self.peer_core(node)).collect()
+        others.map(|&node| self.replica_at(group, node)).collect()
     }
 
     /// The leader to send commands to now, `None` while it is not known.
@@ -174,6 +187,11 @@ impl Context {
             }
             _ => hint.last,
         }
+    }
+
+    /// The core of that leader.
+    pub(super) fn leader_core(&self, group: GroupId) -> Option<CoreAddr> {
+        self.current_leader(group).map(|node| self.replica_at(group, node))
     }
 
     /// Bytes of the indexes of all groups, of the values in them, and of the value cache.
@@ -202,16 +220,16 @@ impl Context {
         Estimate::of(Replicas { groups: &self.groups, map: &self.config.map }, command)
     }
 
-    /// Whether another node has announced support for membership changes.
-    pub(super) fn is_dynamic(&self, node: NodeId) -> bool {
-        self.peers.version(self.peer_core(node)) >= PROTOCOL_DYNAMIC
+    /// Whether a core of another node has announced support for membership changes.
+    pub(super) fn is_dynamic(&self, at: CoreAddr) -> bool {
+        self.peers.version(at) >= PROTOCOL_DYNAMIC
     }
 
     /// Enables signals to other nodes, once all nodes support them.
     pub(super) fn update_signal_readers(&mut self) {
-        let nodes = self.peer_cores().into_iter().map(|peer| peer.node);
         let are_known = self.config.map.level() >= FeatureLevel::V1;
-        let readers: Vec<_> = nodes.filter(|&node| are_known && self.is_dynamic(node)).collect();
+        let mut readers = self.peer_cores();
+        readers.retain(|&to| are_known && self.is_dynamic(to));
         self.outgoing.signals().set_readers(&readers);
     }
 
@@ -234,7 +252,7 @@ impl Context {
 
         // A membership may name nodes that are removed, or not known here yet.
         effects.sends.retain(|(to, message)| {
-            map.node(to.node).is_some() || matches!(message, PeerMessage::ForwardReply { .. })
+            map.has_core(*to) || matches!(message, PeerMessage::ForwardReply { .. })
         });
         self.counters.divergences += effects.divergences.len() as u64;
     }

@@ -1,8 +1,9 @@
-//! How long the cores with the same groups take to answer and to write, and which of them are slow
+//! How long the cores that share groups take to answer and to write, and which of them are slow
 //! (`docs/internals/failover.md`).
 //!
 //! A core cannot measure its own stalls against others, so its peers judge it. It is *slow* while
-//! most of them find its *delay* far above the median. Times are of the boot clock, in ms.
+//! most of them find its *delay* far above the median. Each node has one voice in this, however
+//! many cores it has. Times are of the boot clock, in ms.
 //!
 //! Not here: the messages, and what a slow core does (`cluster::slowness`).
 
@@ -11,6 +12,7 @@ use std::collections::VecDeque;
 use coracle_control::Start;
 use coracle_raft::NodeId;
 
+use crate::CoreAddr;
 use crate::sorted::SortedMap;
 
 /// A delay is the median of so many samples, so one pause makes no core slow.
@@ -82,8 +84,7 @@ impl Disk {
 
 #[derive(Debug, Default)]
 struct Peer {
-    start: Option<Start>,
-    /// The shortest round trip since that start. It is the distance, and no part of the delay.
+    /// The shortest round trip since its start. It is the distance, and no part of the delay.
     distance_ms: Option<u64>,
     round_trips: Samples,
     disk: Disk,
@@ -98,7 +99,8 @@ struct Peer {
 /// The delays as one core sees them.
 #[derive(Debug, Default)]
 pub(super) struct Delays {
-    peers: SortedMap<NodeId, Peer>,
+    peers: SortedMap<CoreAddr, Peer>,
+    starts: SortedMap<NodeId, Start>,
     pub(super) own: Condition,
     disk: Disk,
     /// When each batch that is not durable yet was handed out.
@@ -131,14 +133,16 @@ impl Delays {
         self.own.write_ms = open_ms.max(std::mem::take(&mut self.longest_write_ms));
         self.disk.add(self.own.write_ms);
         self.tick_ms = now.saturating_sub(std::mem::replace(&mut self.sampled_at, now)) / ticks;
-        self.peers.retain(|&node, _| is_known(node));
-        self.peak_ms = self.fresh(now).map(|it| it.disk.peak_ms).fold(self.disk.peak_ms, u64::max);
+        self.peers.retain(|at, _| is_known(at.node));
+        self.starts.retain(|&node, _| is_known(node));
+        self.peak_ms =
+            self.fresh(now).map(|(_, it)| it.disk.peak_ms).fold(self.disk.peak_ms, u64::max);
         self.judge_itself(now);
     }
 
     /// Whether a peer is to be asked now. With one request at a time, a pause is one sample.
-    pub(super) fn ask(&mut self, node: NodeId, now: u64) -> bool {
-        let peer = self.peers.get_or_default(node);
+    pub(super) fn ask(&mut self, at: CoreAddr, now: u64) -> bool {
+        let peer = self.peers.get_or_default(at);
         let is_due = peer.asked.is_none_or(|(_, last)| now >= last + FRESH_MS);
         if is_due {
             peer.asked.get_or_insert((now, now)).1 = now;
@@ -146,8 +150,8 @@ impl Delays {
         is_due
     }
 
-    pub(super) fn answered(&mut self, node: NodeId, sent: u64, condition: Condition, now: u64) {
-        let peer = self.peers.get_or_default(node);
+    pub(super) fn answered(&mut self, at: CoreAddr, sent: u64, condition: Condition, now: u64) {
+        let peer = self.peers.get_or_default(at);
         if peer.asked.take_if(|(first, _)| (*first..=now).contains(&sent)).is_some() {
             let distance_ms = peer.distance_ms.unwrap_or(u64::MAX).min(now - sent);
             peer.distance_ms = Some(distance_ms);
@@ -158,29 +162,30 @@ impl Delays {
     }
 
     /// Takes a peer's opinion of this core.
-    pub(super) fn note_opinion(&mut self, node: NodeId, finds_slow: bool, now: u64) {
-        self.peers.get_or_default(node).accuses_until = if finds_slow { now + FRESH_MS } else { 0 };
+    pub(super) fn note_opinion(&mut self, at: CoreAddr, finds_slow: bool, now: u64) {
+        self.peers.get_or_default(at).accuses_until = if finds_slow { now + FRESH_MS } else { 0 };
         self.judge_itself(now);
     }
 
-    pub(super) fn link_lost(&mut self, node: NodeId) {
-        if let Some(peer) = self.peers.get_mut(&node) {
+    pub(super) fn link_lost(&mut self, at: CoreAddr) {
+        if let Some(peer) = self.peers.get_mut(&at) {
             (peer.asked, peer.fresh_until) = (None, 0);
         }
     }
 
     /// A node that has started again may be on another machine.
     pub(super) fn note_start(&mut self, node: NodeId, start: Start) {
-        let peer = self.peers.get_or_default(node);
-        if peer.start != Some(start) {
-            *peer = Peer { start: Some(start), ..Peer::default() };
+        if self.starts.insert(node, start) != Some(start) {
+            self.peers.retain(|at, _| at.node != node);
         }
     }
 
     /// The delay above which this core finds a peer slow.
     pub(super) fn threshold_ms(&self, now: u64) -> u64 {
-        let storing = self.fresh(now).filter(|peer| peer.condition.has_replicas);
-        let delays = storing.map(|it| it.round_trips.median().max(it.disk.samples.median()));
+        let storing: Vec<_> = self.fresh(now).filter(|(_, it)| it.condition.has_replicas).collect();
+        let delay = |it: &Peer| it.round_trips.median().max(it.disk.samples.median());
+        let nodes = storing.chunk_by(|one, other| one.0 == other.0);
+        let delays = nodes.filter_map(|cores| cores.iter().map(|(_, it)| delay(it)).min());
         let own = self.own.has_replicas.then(|| self.disk.samples.median());
         let mut delays: Vec<_> = delays.chain(own).collect();
         // A driver may advance the clock only once per tick.
@@ -190,8 +195,8 @@ impl Delays {
     /// Whether a peer's delay is above that. The work of a busy one would only move with its
     /// leaderships, so nothing but a stalled disk counts against it: writes that take far longer
     /// than any pause of the core.
-    pub(super) fn finds_slow(&self, node: NodeId, threshold_ms: u64) -> bool {
-        self.peers.get(&node).is_some_and(|peer| {
+    pub(super) fn finds_slow(&self, at: CoreAddr, threshold_ms: u64) -> bool {
+        self.peers.get(&at).is_some_and(|peer| {
             let (trip_ms, write_ms) = (peer.round_trips.median(), peer.disk.samples.median());
             match peer.condition.is_busy {
                 true => write_ms > threshold_ms.max(2 * peer.round_trips.longest()),
@@ -201,21 +206,21 @@ impl Delays {
     }
 
     /// The longest recent round trip to a peer, finished or not.
-    pub(super) fn round_trip_ms_max(&self, node: NodeId, now: u64) -> u64 {
-        self.peers.get(&node).map_or(0, |peer| {
+    pub(super) fn round_trip_ms_max(&self, at: CoreAddr, now: u64) -> u64 {
+        self.peers.get(&at).map_or(0, |peer| {
             let open_ms = peer.asked.map_or(0, |(first, _)| now.saturating_sub(first));
             open_ms.max(peer.distance_ms.unwrap_or(0) + peer.round_trips.longest())
         })
     }
 
     /// Whether a peer has last said that it is slow.
-    pub(super) fn is_slow(&self, node: NodeId) -> bool {
-        self.peers.get(&node).is_some_and(|peer| peer.condition.is_slow)
+    pub(super) fn is_slow(&self, at: CoreAddr) -> bool {
+        self.peers.get(&at).is_some_and(|peer| peer.condition.is_slow)
     }
 
     /// Whether a peer answers, and is not slow.
-    pub(super) fn is_well(&self, node: NodeId, now: u64) -> bool {
-        self.peers.get(&node).is_some_and(|it| now < it.fresh_until && !it.condition.is_slow)
+    pub(super) fn is_well(&self, at: CoreAddr, now: u64) -> bool {
+        self.peers.get(&at).is_some_and(|it| now < it.fresh_until && !it.condition.is_slow)
     }
 
     pub(super) fn has_slow_disk(&self) -> bool {
@@ -225,26 +230,34 @@ impl Delays {
     /// The ticks that writes have lately taken on the disks of a majority of `voters`; 0 if they
     /// are healthy, or if no other voter tells.
     #[inline]
-    pub(super) fn write_ticks<'a>(&self, voters: impl FnOnce() -> &'a [NodeId], now: u64) -> u64 {
+    pub(super) fn write_ticks(&self, voters: impl FnOnce() -> Vec<CoreAddr>, now: u64) -> u64 {
         if self.peak_ms < 2 * self.tick_ms || self.tick_ms == 0 {
             return 0;
         }
         let voters = voters();
-        let others = voters.iter().filter_map(|node| self.peers.get(node));
+        let others = voters.iter().filter_map(|at| self.peers.get(at));
         let peaks = others.filter(|it| now < it.fresh_until).map(|it| it.disk.peak_ms);
         let mut peaks: Vec<_> = peaks.chain([self.disk.peak_ms]).collect();
         peaks.sort_unstable();
         peaks.get(voters.len() / 2).map_or(0, |ms| ms / self.tick_ms)
     }
 
-    fn fresh(&self, now: u64) -> impl Iterator<Item = &Peer> {
-        self.peers.values().filter(move |peer| now < peer.fresh_until)
+    fn fresh(&self, now: u64) -> impl Iterator<Item = (NodeId, &Peer)> {
+        let all = self.peers.iter().map(|(at, peer)| (at.node, peer));
+        all.filter(move |(_, peer)| now < peer.fresh_until)
+    }
+
+    /// The number of nodes that have such a core.
+    fn count_nodes(&self, is_such: impl Fn(&Peer) -> bool) -> usize {
+        let mut last = None;
+        let cores = self.peers.iter().filter(|(_, peer)| is_such(peer));
+        cores.filter(|(at, _)| last.replace(at.node) != Some(at.node)).count()
     }
 
     fn judge_itself(&mut self, now: u64) {
-        let accusers = self.peers.values().filter(|peer| now < peer.accuses_until).count();
-        let (others, slow) =
-            (self.fresh(now).count(), self.fresh(now).filter(|it| it.condition.is_slow).count());
+        let accusers = self.count_nodes(|it| now < it.accuses_until);
+        let others = self.count_nodes(|it| now < it.fresh_until);
+        let slow = self.count_nodes(|it| now < it.fresh_until && it.condition.is_slow);
         // One accuser may itself be the cause. And most nodes must stay fit to lead and to serve.
         let is_accused = accusers >= 2
             && 2 * accusers > others
@@ -271,8 +284,26 @@ fn median(times: &mut [u64]) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::addr;
 
-    const PEERS: [NodeId; 2] = [NodeId::new(2), NodeId::new(3)];
+    const PEERS: [CoreAddr; 2] = [addr(2, 0), addr(3, 0)];
+
+    #[test]
+    fn a_node_with_many_cores_has_one_voice() {
+        let mut delays = Delays::default();
+        delays.own.has_replicas = true;
+        for now in (0..4000).step_by(200) {
+            for at in (0..8).map(|core| addr(2, core)).chain([addr(3, 0)]) {
+                let is_large = at.node.get() == 2;
+                let write_ms = if is_large { 150 } else { 1 };
+                delays.ask(at, now);
+                delays.answered(at, now, Condition { write_ms, ..delays.own }, now + 1);
+                delays.note_opinion(at, is_large, now);
+            }
+        }
+        assert!(!delays.own.is_slow, "one accuser");
+        assert!(delays.finds_slow(addr(2, 5), delays.threshold_ms(4000)));
+    }
 
     #[test]
     fn a_peer_is_slow_only_if_it_is_far_behind_the_others() {

@@ -77,6 +77,7 @@ impl Core {
     /// Whether a promise would keep its replica of a group from voting then.
     pub fn is_bound(&self, group: GroupId, boot_ms: u64) -> bool {
         let leader = self.ctx.groups.get(group).and_then(|group| group.seen_leadership().leader);
+        let leader = leader.map(|node| self.ctx.replica_at(group, node));
         self.ctx.config.has_leases && self.ctx.promises.bind(group, leader, boot_ms)
     }
 

@@ -1,6 +1,6 @@
 //! The state of a core's backpressure for memory; `maintenance::memory` has the rules.
 
-use coracle_raft::NodeId;
+use crate::CoreAddr;
 
 /// How much of a node's memory for data is left.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,8 +27,8 @@ pub(super) struct MemoryReports {
     pub(super) reserved_elsewhere_bytes: u64,
     /// The last report to other nodes.
     pub(super) level: MemoryLevel,
-    /// The nodes whose memory is not ample, each with the tick of its last report.
-    pub(super) short_nodes: Vec<(NodeId, MemoryLevel, u64)>,
+    /// The peer cores whose memory is not ample, each with the tick of its last report.
+    pub(super) short_cores: Vec<(CoreAddr, MemoryLevel, u64)>,
     /// The memory for data of the whole node, if its cores share it.
     pub(super) capacity_bytes: Option<u64>,
     /// This core's data when a write first overdrew a full node. `None` once all nodes have room.

@@ -153,20 +153,14 @@ impl Core {
         let hasher = RandomState::with_seeds(seed, 0x5EED, seed.rotate_left(32), 7);
         let (mut groups, mut absent, mut state) =
             (Groups::new(count), Absent::default(), StateQueue::default());
-        for id in config.map.groups_of(addr.core) {
+        for id in config.map.groups_for(addr) {
             if let Some(absence) = recovery.absence(id) {
                 absent.insert(id, absence);
                 continue;
             }
             let (log, found) = recovery.take(id, damaged.contains_key(&id), &hasher);
             state.keep_base(id, log.base, &log.membership);
-            groups.insert(Group::new(
-                id,
-                addr.core,
-                Raft::new(config.raft(id), log),
-                found,
-                hasher.clone(),
-            ));
+            groups.insert(Group::new(id, Raft::new(config.raft(id), log), found, hasher.clone()));
         }
         let divergences = groups.iter().filter_map(Group::remembered).collect();
         let ctx = Context {
@@ -187,8 +181,8 @@ impl Core {
             reads: PendingReads::new(hasher.clone()),
             drops: DropQueue::default(),
             out: Outbox::default(),
-            outgoing: Outgoing::new(addr.core, divergences),
-            read_rounds: ReadRounds::new(count, config.random("read rounds")),
+            outgoing: Outgoing::new(divergences),
+            read_rounds: ReadRounds::new(&config.map, config.random("read rounds")),
             polls: HeldPolls::default(),
             promises: Promises::default(),
             memos: Memos::default(),
@@ -568,13 +562,13 @@ impl Core {
             let first = [coming.next(), coming.next()];
             let mut ahead = Lookahead::new(&self.ctx.groups, first);
             for &id in &groups {
-                let Context { groups, outgoing, .. } = &mut self.ctx;
+                let Context { groups, outgoing, config, .. } = &mut self.ctx;
                 ahead.advance(groups, coming.next());
                 let raft = &mut groups[id].raft;
                 raft.persisted(number);
                 // That is all that a follower has to do, so it needs no turn.
                 if raft.role() == Role::Follower {
-                    raft.take_messages().for_each(|message| outgoing.send_raft(id, message));
+                    raft.take_messages().for_each(|it| outgoing.send_raft(&config.map, id, it));
                 }
                 groups.mark_as_needed(id);
             }

@@ -6,14 +6,12 @@
 
 use coracle_raft::GroupId;
 
-use crate::CoreAddr;
 use crate::core::context::Context;
 use crate::group::Group;
 
 /// Whether a shard has a leader that this core can reach, and has heard of lately.
 pub(super) fn has_leader(ctx: &Context, group: GroupId) -> bool {
-    let Some(node) = ctx.current_leader(group) else { return false };
-    let at = CoreAddr { node, core: ctx.config.map.core_of(group) };
+    let Some(at) = ctx.leader_core(group) else { return false };
     let age = ctx.ticks - ctx.peers.hint(group).told_at;
     at == ctx.config.addr
         || (ctx.peers.is_linked(at) && age <= 2 * u64::from(ctx.config.leads_interval_ticks))

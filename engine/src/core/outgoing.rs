@@ -2,12 +2,12 @@
 //!
 //! Not here: the outcomes of commands, which the core routes first (`request::Outbox`).
 
-use coracle_raft::{BatchSeq, GroupId, Message, NodeId};
+use coracle_raft::{BatchSeq, GroupId, Message};
 
 use crate::api::peer::PeerMessage;
 use crate::api::signal::Signal;
 use crate::group::signal_queue::SignalQueue;
-use crate::{CoreAddr, CoreId, Divergence, Effects, Load, RepairNews};
+use crate::{ClusterMap, CoreAddr, Divergence, Effects, Load, RepairNews};
 
 /// Messages, read requests and events that were produced since the last drain.
 pub(super) struct Outgoing {
@@ -21,10 +21,10 @@ pub(super) struct Outgoing {
 
 impl Outgoing {
     /// `divergences` are those that recovery found in the log.
-    pub(super) const fn new(core: CoreId, divergences: Vec<Divergence>) -> Self {
+    pub(super) const fn new(divergences: Vec<Divergence>) -> Self {
         Self {
             sends: Vec::new(),
-            signals: SignalQueue::new(core),
+            signals: SignalQueue::new(),
             loads: Vec::new(),
             repairs: Vec::new(),
             divergences,
@@ -48,13 +48,13 @@ impl Outgoing {
 
     /// Sends a Raft message, as a signal if it has that form and its receiver reads signals.
     #[inline]
-    pub(super) fn send_raft(&mut self, group: GroupId, message: Message) {
-        self.signals.send(group, message, &mut self.sends);
+    pub(super) fn send_raft(&mut self, map: &ClusterMap, group: GroupId, message: Message) {
+        self.signals.send(map, group, message, &mut self.sends);
     }
 
-    /// Returns false if the node does not read signals.
+    /// Returns false if the core does not read signals.
     #[inline]
-    pub(super) fn signal(&mut self, to: NodeId, signal: Signal) -> bool {
+    pub(super) fn signal(&mut self, to: CoreAddr, signal: Signal) -> bool {
         self.signals.push(to, signal)
     }
 

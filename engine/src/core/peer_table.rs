@@ -40,8 +40,8 @@ pub(super) struct PeerTable {
     links: HashMap<CoreAddr, Link, RandomState>,
     /// Indexed by group id.
     hints: Vec<LeaderHint>,
-    /// The nodes that answer pings.
-    answering: Vec<NodeId>,
+    /// The peer cores that answer pings.
+    answering: Vec<CoreAddr>,
 }
 
 impl PeerTable {
@@ -133,15 +133,15 @@ impl PeerTable {
     /// whether that changes the set.
     pub(super) fn update_answering(&mut self, cores: &[CoreAddr], since: u64) -> bool {
         let answers = |to: &&CoreAddr| self.links[*to].pong.is_some_and(|at| at >= since);
-        let answering: Vec<_> = cores.iter().filter(answers).map(|to| to.node).collect();
+        let answering: Vec<_> = cores.iter().filter(answers).copied().collect();
         let has_changed = answering != self.answering;
         self.answering = answering;
         has_changed
     }
 
-    /// The result of the last [`PeerTable::update_answering`] for a node.
-    pub(super) fn is_answering(&self, node: NodeId) -> bool {
-        self.answering.contains(&node)
+    /// The result of the last [`PeerTable::update_answering`] for a core.
+    pub(super) fn is_answering(&self, at: CoreAddr) -> bool {
+        self.answering.contains(&at)
     }
 
     /// Panics if the cluster has no such group.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use coracle_control::{CoreLoad, ShardLoad};
 use coracle_raft::GroupId;
 
 use crate::Database;
@@ -100,6 +101,15 @@ impl Core {
             sum.recalling += u64::from(!group.raft.remembers());
         }
         sum
+    }
+
+    /// The work of this core and of its replicas. The driver adds the times.
+    pub fn load(&self) -> CoreLoad {
+        let (mut load, shards) = (CoreLoad::default(), self.ctx.groups.shards());
+        load.commands = self.ctx.counters.commands;
+        load.shards = shards.map(|group| (group.id.get(), group.load())).collect();
+        load.shards.retain(|_, load| *load != ShardLoad::default());
+        load
     }
 
     /// The keys of each sharded database, by its number.

@@ -45,16 +45,15 @@ impl Core {
     }
 
     fn reaches_leader(&self, id: GroupId, accepts: impl Fn(CoreAddr) -> bool) -> bool {
-        let (ctx, map) = (&self.ctx, &self.ctx.config.map);
+        let ctx = &self.ctx;
         // A quiescent leader has applied all, and is not looked at.
         if ctx.groups.are_led(id) && (!ctx.groups.is_awake(id) || ctx.groups[id].may_serve()) {
             return true;
         }
         let patience = UNANNOUNCED_INTERVALS_MAX * u64::from(ctx.config.leads_interval_ticks);
         let is_announced = ctx.ticks - ctx.peers.hint(id).told_at <= patience;
-        let leader = ctx.current_leader(id).map(|node| CoreAddr { node, core: map.core_of(id) });
         let is_reached = |at| at != ctx.config.addr && self.is_reachable(at) && accepts(at);
-        is_announced && leader.is_some_and(is_reached)
+        is_announced && ctx.leader_core(id).is_some_and(is_reached)
     }
 
     /// Whether this core can stand in for another node: each replica here has caught up with its
@@ -73,7 +72,7 @@ impl Core {
     /// The groups whose replica here is missing, is behind, or does not vote yet.
     fn poll_lagging(&mut self) -> Vec<GroupId> {
         let ctx = &mut self.ctx;
-        let (map, core) = (Arc::clone(&ctx.config.map), ctx.config.addr.core);
+        let (map, me) = (Arc::clone(&ctx.config.map), ctx.config.addr);
         let mut is_done = |id: GroupId| {
             let is_desired = ctx.is_desired(id);
             let Some(group) = ctx.groups.get_mut(id) else {
@@ -86,14 +85,14 @@ impl Core {
             ctx.groups.mark(id);
             false
         };
-        map.groups_of(core).filter(|&id| !is_done(id)).collect()
+        map.groups_for(me).filter(|&id| !is_done(id)).collect()
     }
 
     /// How late the readings in [`Self::wall_clocks`] may have come, by recent round trips.
     pub fn wall_clocks_delay_ms(&self) -> u64 {
         let (ctx, now) = (&self.ctx, self.ctx.clocks.boot_ms());
-        let read = ctx.config.map.nodes().iter().filter(|node| ctx.clocks.knows(node.id));
-        read.map(|node| ctx.delays.round_trip_ms_max(node.id, now)).fold(0, u64::max)
+        let read = ctx.peer_cores().into_iter().filter(|at| ctx.clocks.knows(at.node));
+        read.map(|at| ctx.delays.round_trip_ms_max(at, now)).fold(0, u64::max)
     }
 
     /// The last known leader of a group, also of one without a replica here.

@@ -56,6 +56,7 @@ impl Group {
         rewind(&mut self.queue);
         rewind(&mut self.pending);
         turn.tally.applied += count as u64;
+        self.load.get_mut().elements += turn.tally.work + WORK_PER_TURN - work_end;
         if count > 0 {
             self.entry_locations.forget(self.applied);
             self.raft.applied(self.applied);
@@ -102,6 +103,8 @@ impl Group {
         }
         if !matches!(view.op, Op::Clock | Op::Time | Op::Check) {
             self.backups.last_write = index;
+            self.load.get_mut().entries += 1;
+            self.load.get_mut().bytes += command.payload().len() as u64;
         }
         match view.op {
             Op::Clock => return self.sweep(index, clock, view.sweep_limit(), turn),

@@ -20,7 +20,7 @@ use crate::planted::{Bug, planted};
 use crate::snapshot::consistency_state::{ConsistencyState, Standing};
 use crate::snapshot::state_queue::StateQueue;
 use crate::store::Bucket;
-use crate::{CoreAddr, Divergence, SlotId, WallMillis};
+use crate::{Divergence, SlotId, WallMillis};
 
 /// A new leader checks after this part of the interval.
 const FIRST_PART: u64 = 4;
@@ -97,7 +97,7 @@ impl Group {
         let me = self.raft.node();
         for node in self.members().into_iter().filter(|&node| node != me) {
             let message = PeerMessage::Digests(payload.clone());
-            turn.effects.sends.push((CoreAddr { node, core: self.core }, message));
+            turn.effects.sends.push((turn.map.replica_at(self.id, node), message));
         }
         turn.tally.checks += 1;
         if self.checks.take(me, report) {

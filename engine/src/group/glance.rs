@@ -47,6 +47,7 @@ impl Group {
         let seed = !seed ^ now.log.rotate_left(32);
         let occasion = Occasion { now, seed, is_local: true, allowance };
         let reply = read(&self.store, &mut values, &command.view(), occasion).ok()?;
+        self.count_reads(0, values.work);
         Some(Peek { reply, lookups: values.lookups, work: values.work })
     }
 

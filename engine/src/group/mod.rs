@@ -20,6 +20,7 @@ mod large_writes;
 mod latches;
 pub(crate) mod leadership;
 mod lifecycle;
+mod load;
 mod locked_reads;
 pub(crate) mod locks;
 mod log_release;
@@ -46,9 +47,11 @@ mod unapplied;
 pub(crate) mod unconfirmed;
 mod waiting_reads;
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 
 use ahash::RandomState;
+use coracle_control::ShardLoad;
 use coracle_raft::{
     Drain, Entry, EntryKind, GroupId, HardState, LogIndex, LogLocation, LogPosition, NodeId,
     Payload, ProposeError, Raft, Record, Role, Term,
@@ -81,7 +84,7 @@ use crate::snapshot::state_queue::BucketSnapshots;
 use crate::sorted::SortedSet;
 use crate::store::{DropQueue, Store};
 use crate::values::located::Wanted;
-use crate::{CoreId, Database, FeatureLevel, Load, Reply};
+use crate::{Database, FeatureLevel, Load, Reply};
 
 /// Committed entries taken from consensus ahead of the state machine.
 const QUEUE_BYTES_MAX: usize = 4 << 20;
@@ -130,7 +133,6 @@ pub(crate) struct GroupState {
 /// One group's replica on this core.
 pub(crate) struct Group {
     pub(crate) id: GroupId,
-    core: CoreId,
     pub(crate) raft: Raft,
     pub(crate) store: Store,
     reads: WaitingReads,
@@ -179,18 +181,14 @@ pub(crate) struct Group {
     seen: Leadership,
     /// The feature level was below 6 at its last turn, so its leader may be an earlier release.
     has_older_peers: bool,
+    /// In a cell, because some reads only borrow the group.
+    load: Cell<ShardLoad>,
     /// Whether it is in the core's list of groups to visit.
     dirty: bool,
 }
 
 impl Group {
-    pub(crate) fn new(
-        id: GroupId,
-        core: CoreId,
-        mut raft: Raft,
-        state: GroupState,
-        hasher: RandomState,
-    ) -> Self {
+    pub(crate) fn new(id: GroupId, mut raft: Raft, state: GroupState, hasher: RandomState) -> Self {
         let applied = raft.applied_index();
         let stamped_in = raft.term_of(applied).unwrap_or_default();
         let GroupState {
@@ -219,7 +217,6 @@ impl Group {
             receiver: SnapshotReceiver::new(id, hasher.clone()),
             hasher,
             id,
-            core,
             raft,
             store,
             reads: WaitingReads::default(),
@@ -227,6 +224,7 @@ impl Group {
             latches: Latches::default(),
             renewals: Renewals::default(),
             leap: LogIndex::ZERO,
+            load: Cell::default(),
             backups: Backups::default(),
             fences: Fences::default(),
             term_ends,
@@ -466,7 +464,7 @@ impl Group {
         }
         if !ready.messages.is_empty() {
             for message in ready.messages.drain(..) {
-                turn.signals.send(group, message, &mut turn.effects.sends);
+                turn.signals.send(turn.map, group, message, &mut turn.effects.sends);
             }
         }
         if ready.has_other_work() || self.sender.can_resume() {

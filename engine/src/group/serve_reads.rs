@@ -114,6 +114,7 @@ impl Group {
                 turn.tally.lookups += values.lookups;
             }
             turn.tally.work += values.work;
+            self.count_reads(1, values.work);
             match read {
                 Ok(reply) => {
                     self.reads.note_executed(&task);

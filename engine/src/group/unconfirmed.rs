@@ -117,6 +117,7 @@ impl Unconfirmed<'_> {
         let (group, now) = (self.group, self.now);
         let is_from_follower = self.knowledge == Knowledge::Follower;
         let glance = group.glance(slot, key, self.clocks).filter(|_| !self.is_changing(key))?;
+        group.count_reads(1, 0);
         let time = ShardTime { wall: now.wall(), log: now.ahead.map(|_| now.log) };
         // A handle of a collection costs no more than its kind.
         let need = if need >= Need::Value { Need::Whole } else { need };

@@ -4,7 +4,7 @@ use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 
-use coracle_control::{Configuration, FeatureLevel, Founders, Node, Role};
+use coracle_control::{Configuration, FeatureLevel, Founders, Node, Role, Topology};
 use coracle_raft::{GroupId, Membership, NodeId};
 
 use crate::{BucketId, CoreAddr, CoreId, Database, SlotId};
@@ -24,11 +24,11 @@ pub struct NodeInfo {
     pub peer_port: u16,
 }
 
-/// The layout of a cluster. Every node has the same number of cores.
+/// The layout of a cluster.
 ///
 /// Bucket `b` belongs to group `b * group_count / bucket_count`, so a group's slots are contiguous,
-/// and group `g` lives on core `g % core_count` of its nodes. That never changes. Which nodes those
-/// are can: [`ClusterMap::new`] spreads the groups evenly over the founders, and [`ClusterMap::of`]
+/// and group `g` lives on core `g % n` of a node with `n` cores. That never changes. The nodes of
+/// a group can: [`ClusterMap::new`] spreads the groups over the founders, and [`ClusterMap::of`]
 /// follows a configuration. The first of them that is to lead is the preferred leader of the group.
 /// The controller is the group after the last shard, and counts only where that is said.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,7 +44,7 @@ pub struct ClusterMap {
     founders: Founders,
     /// Roles and zones for the first configuration.
     roles: Vec<(NodeId, Role, Option<String>)>,
-    configuration: Arc<Configuration>,
+    topology: Topology,
     /// The nodes that the configuration is about to remove.
     leaving: Vec<NodeId>,
 }
@@ -135,14 +135,21 @@ impl ClusterMap {
             replicas: Vec::new(),
             founders: Founders::default(),
             roles: Vec::new(),
-            configuration: Arc::default(),
+            topology: Topology::default(),
             leaving: Vec::new(),
         };
         unplaced.with_roles(&[])
     }
 
-    /// The layout of a configuration, which must be valid and not the empty one.
+    /// The layout of a configuration, which must be valid and not the empty one. All nodes get the
+    /// founders' number of cores.
     pub fn of(configuration: Arc<Configuration>) -> Self {
+        Self::of_topology(configuration.into())
+    }
+
+    /// Like [`Self::of`], with each node's own number of cores.
+    pub fn of_topology(topology: Topology) -> Self {
+        let configuration = topology.configuration();
         assert!(configuration.number > 0, "configuration 0 has no layout");
         let info = |(&id, node): (&u32, &Node)| NodeInfo {
             id: NodeId::new(id),
@@ -167,7 +174,7 @@ impl ClusterMap {
             founders: configuration.founders.clone(),
             roles: Vec::new(),
             leaving: configuration.leaving().map(NodeId::new).collect(),
-            configuration,
+            topology,
         }
     }
 
@@ -203,17 +210,22 @@ impl ClusterMap {
 
     /// The number of its configuration; 0 for the layout of the first start.
     pub fn number(&self) -> u64 {
-        self.configuration.number
+        self.topology.number
     }
 
     /// The feature level that all nodes of the cluster support.
     pub fn level(&self) -> FeatureLevel {
-        if self.number() == 0 { FeatureLevel::V0 } else { self.configuration.level }
+        if self.number() == 0 { FeatureLevel::V0 } else { self.topology.level }
     }
 
     /// Its configuration; the empty one for the layout of the first start.
     pub const fn configuration(&self) -> &Arc<Configuration> {
-        &self.configuration
+        self.topology.configuration()
+    }
+
+    /// Its configuration, with the numbers of cores.
+    pub const fn topology(&self) -> &Topology {
+        &self.topology
     }
 
     /// The founders: the nodes of the first start.
@@ -285,7 +297,7 @@ impl ClusterMap {
         Ok(self)
     }
 
-    /// Whether another layout has the same numbers of buckets, groups and cores.
+    /// Whether another layout has the same numbers of buckets, groups and cores of founders.
     pub fn has_counts_of(&self, other: &Self) -> bool {
         let counts = |map: &Self| (map.core_count, map.bucket_count, map.group_count);
         counts(self) == counts(other)
@@ -301,9 +313,20 @@ impl ClusterMap {
         self.nodes.binary_search_by_key(&id, |node| node.id).ok().map(|at| &self.nodes[at])
     }
 
-    /// Cores per node.
+    /// Cores of each founder. Later nodes may differ: see [`Self::core_count_of`].
     pub const fn core_count(&self) -> u16 {
         self.core_count
+    }
+
+    /// Cores of a node. One that this layout does not know yet counts as a founder.
+    #[inline]
+    pub fn core_count_of(&self, node: NodeId) -> u16 {
+        self.topology.core_counts().get(&node.get()).copied().unwrap_or(self.core_count)
+    }
+
+    /// Whether this is a core of one of the nodes.
+    pub fn has_core(&self, at: CoreAddr) -> bool {
+        self.node(at.node).is_some() && at.core.0 < self.core_count_of(at.node)
     }
 
     /// Buckets of the cluster.
@@ -382,7 +405,23 @@ impl ClusterMap {
         (group(database.slots().start)..=group(database.slots().end - 1)).map(GroupId::new)
     }
 
-    /// The core that hosts a group, the same number on each of its nodes.
+    /// The core that hosts a group on a node, or would if the node had a replica.
+    #[inline]
+    pub fn replica_at(&self, group: GroupId, node: NodeId) -> CoreAddr {
+        CoreAddr { node, core: CoreId((group.get() % u32::from(self.core_count_of(node))) as u16) }
+    }
+
+    /// Whether two cores of different nodes can hold the same group, given enough groups. By the
+    /// Chinese remainder theorem, their numbers are then equal modulo the gcd of both counts.
+    pub fn can_share_groups(&self, one: CoreAddr, other: CoreAddr) -> bool {
+        let (mut gcd, mut rest) = (self.core_count_of(one.node), self.core_count_of(other.node));
+        while rest > 0 {
+            (gcd, rest) = (rest, gcd % rest);
+        }
+        one.node != other.node && one.core.0 % gcd == other.core.0 % gcd
+    }
+
+    /// The core that hosts a group on a founder. [`Self::replica_at`] is right for every node.
     pub fn core_of(&self, group: GroupId) -> CoreId {
         CoreId((group.get() % u32::from(self.core_count)) as u16)
     }
@@ -399,23 +438,31 @@ impl ClusterMap {
         self.replicas[group.get() as usize].iter().copied()
     }
 
-    /// Every group that a core of this number can hold, the controller included.
+    /// Every group that a core can hold, the controller included.
+    pub fn groups_for(&self, at: CoreAddr) -> impl Iterator<Item = GroupId> + use<> {
+        let count = self.core_count_of(at.node).into();
+        (u32::from(at.core.0)..=self.group_count).step_by(count).map(GroupId::new)
+    }
+
+    /// [`Self::groups_for`] a core of a founder.
     pub fn groups_of(&self, core: CoreId) -> impl Iterator<Item = GroupId> {
         (u32::from(core.0)..=self.group_count).step_by(self.core_count.into()).map(GroupId::new)
     }
 
     /// The groups that are to be on one core.
     pub fn groups_on(&self, at: CoreAddr) -> impl Iterator<Item = GroupId> {
-        (0..self.group_count)
-            .map(GroupId::new)
-            .filter(move |&g| self.core_of(g) == at.core && self.replicas(g).any(|n| n == at.node))
+        self.groups_for(at)
+            .filter(move |&g| g != self.controller() && self.replicas(g).any(|n| n == at.node))
     }
 
     /// Every core of every node.
     pub fn cores(&self) -> impl Iterator<Item = CoreAddr> {
-        self.nodes.iter().flat_map(|node| {
-            (0..self.core_count).map(|core| CoreAddr { node: node.id, core: CoreId(core) })
-        })
+        self.nodes.iter().flat_map(|node| self.cores_of(node.id))
+    }
+
+    /// The cores of one node.
+    pub fn cores_of(&self, node: NodeId) -> impl Iterator<Item = CoreAddr> + use<> {
+        (0..self.core_count_of(node)).map(move |core| CoreAddr { node, core: CoreId(core) })
     }
 }
 

@@ -175,7 +175,7 @@ impl Recovery {
 
     fn hosts(&self, group: GroupId) -> bool {
         group <= self.map.controller()
-            && self.map.core_of(group) == self.addr.core
+            && self.map.replica_at(group, self.addr.node) == self.addr
             && (self.map.number() > 0 || self.is_desired(group))
     }
 

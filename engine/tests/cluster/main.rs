@@ -18,6 +18,7 @@ mod collections;
 mod colocated;
 mod commands;
 mod connection_order;
+mod core_counts;
 mod cross_shard;
 mod databases;
 mod divergence;

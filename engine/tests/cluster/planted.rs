@@ -56,6 +56,20 @@ fn feeds_find_planted_bugs() {
 }
 
 #[test]
+fn mixed_cores_find_planted_bugs() {
+    use crate::core_counts::*;
+    check(&[
+        (Bug::RoundCoversNode, only_the_core_with_the_replica_confirms_a_read, "without a quorum"),
+        (
+            Bug::PromiseCoversNode,
+            the_shards_of_a_stalled_core_elect_while_its_sibling_renews_leases,
+            "no election",
+        ),
+        (Bug::TimeToEqualCores, times_to_live_run_on_across_a_failover, "wrong time to live"),
+    ]);
+}
+
+#[test]
 fn limits_find_planted_bugs() {
     use crate::all_or_nothing::*;
     check(&[

@@ -1,6 +1,6 @@
 //! The two clocks of a core: monotonic time since boot, and wall time.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use coracle_engine::WallMillis;
 use rustix::time::{ClockId, clock_gettime};
@@ -25,4 +25,9 @@ pub(super) fn boot_ms() -> u64 {
 pub(super) fn wall() -> WallMillis {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     WallMillis(u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX))
+}
+
+/// The CPU time that the calling thread has used.
+pub(crate) fn thread_cpu() -> Duration {
+    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }

@@ -41,6 +41,7 @@ mod event_loop;
 #[cfg(feature = "failpoints")]
 mod failpoints;
 mod histogram;
+mod history;
 mod keepalive;
 mod memory;
 mod monitoring;
@@ -59,6 +60,7 @@ mod users;
 mod worker_thread;
 mod write_trace;
 
+pub use history::{HistoryPoint, Resolution};
 pub use memory::HugePagePause;
 pub use monitoring::health_socket::check_health;
 pub use monitoring::{Console, LocalNode, Observation, Visit};

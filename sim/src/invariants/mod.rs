@@ -60,6 +60,8 @@ pub struct Invariants {
     configurations: Configurations,
     epochs: BTreeMap<CoreAddr, Epochs>,
     running: Vec<CoreAddr>,
+    /// The groups that each core can hold.
+    hosted: BTreeMap<CoreAddr, Vec<GroupId>>,
     /// All cores of one number hold the same groups.
     same_groups: bool,
     /// A reused buffer.
@@ -73,12 +75,14 @@ impl Invariants {
         let groups: Vec<_> = (0..=map.group_count()).map(GroupId::new).map(group).collect();
         let replicas = map.replicas(GroupId::new(0)).count();
         let same_groups = replicas == map.nodes().len();
-        let (configurations, epochs, running, entries) = Default::default();
-        Self { groups, configurations, epochs, running, same_groups, map: map.clone(), entries }
+        let (configurations, epochs, running, hosted, entries) = Default::default();
+        let map = map.clone();
+        Self { groups, configurations, epochs, running, hosted, same_groups, map, entries }
     }
 
     /// Checks core `at`, which has just been recovered from its disk.
     pub fn started(&mut self, at: CoreAddr, core: &Core) -> Result<(), Violation> {
+        self.hosted.insert(at, core.config().map.groups_for(at).collect());
         self.stopped(at);
         ownership::check(&self.map, &core.config().map, at)?;
         for (id, raft) in core.rafts() {
@@ -90,7 +94,7 @@ impl Invariants {
             let now = Seen::of(at, id, raft);
             group.start(replica_index, &now, log, &self.entries, raft.memberships())?;
         }
-        for id in self.map.groups_of(at.core).filter(|&id| core.raft(id).is_none()) {
+        for id in core.config().map.groups_for(at).filter(|&id| core.raft(id).is_none()) {
             let Some((group, replica_index)) = replica(&mut self.groups, id, at) else { continue };
             recovered::check_absent(group.disk(replica_index), at, id)?;
         }
@@ -102,7 +106,7 @@ impl Invariants {
     pub fn stopped(&mut self, at: CoreAddr) {
         self.running.retain(|&other| other != at);
         self.epochs.remove(&at);
-        for id in self.map.groups_of(at.core) {
+        for id in self.hosted.get(&at).cloned().unwrap_or_default() {
             if let Some((group, replica_index)) = replica(&mut self.groups, id, at) {
                 group.stop(replica_index);
             }
@@ -118,7 +122,7 @@ impl Invariants {
         if !self.running.contains(&at) {
             return self.started(at, core);
         }
-        for id in self.map.groups_of(at.core) {
+        for id in core.config().map.groups_for(at) {
             let Some((group, replica_index)) = replica(&mut self.groups, id, at) else { continue };
             let Some(raft) = core.raft(id) else {
                 group.absent(replica_index)?;

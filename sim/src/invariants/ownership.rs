@@ -35,7 +35,7 @@ pub(crate) fn check_replica(
     group: GroupId,
 ) -> Result<(), Violation> {
     let known = group <= map.controller()
-        && map.core_of(group) == at.core
+        && map.replica_at(group, at.node) == at
         && (map.number() > 0 || map.replicas(group).any(|node| node == at.node));
     if known {
         return Ok(());

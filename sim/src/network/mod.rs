@@ -83,7 +83,10 @@ pub(crate) enum Arrived {
 pub(crate) struct Network {
     pub(crate) links: Vec<Link>,
     plan: NetPlan,
-    hosts: usize,
+    /// The node of each host, in ascending order.
+    nodes: Vec<usize>,
+    /// For each link, the time before which no frame leaves.
+    stalled_until: Vec<Micros>,
     /// Partitions: blocked directions between nodes, by index, with the number of faults on each.
     cut: BTreeMap<(usize, usize), u32>,
     /// Additional delay of each node's messages.
@@ -93,13 +96,12 @@ pub(crate) struct Network {
     pub(crate) spared: BTreeSet<usize>,
     rng: Rng,
     buffer: FrameBuf,
-    cores: usize,
     pub(crate) frames: u64,
     pub(crate) frames_lost: u64,
 }
 
 impl Network {
-    pub(crate) fn new(seed: u64, plan: NetPlan, addrs: &[CoreAddr], cores: usize) -> Self {
+    pub(crate) fn new(seed: u64, plan: NetPlan, addrs: &[CoreAddr]) -> Self {
         let mut links = Vec::new();
         for &from in addrs {
             for &to in addrs {
@@ -121,17 +123,18 @@ impl Network {
                 });
             }
         }
+        let nodes: Vec<_> = addrs.iter().map(|addr| addr.node.get() as usize - 1).collect();
         Self {
+            stalled_until: vec![0; links.len()],
             links,
             plan,
-            hosts: addrs.len(),
             cut: BTreeMap::new(),
-            slow: vec![0; addrs.len() / cores],
+            slow: vec![0; nodes.last().map_or(0, |last| last + 1)],
+            nodes,
             corrupting: false,
             spared: BTreeSet::new(),
             rng: Rng::new(seed, "net"),
             buffer: FrameBuf::new(),
-            cores,
             frames: 0,
             frames_lost: 0,
         }
@@ -139,16 +142,16 @@ impl Network {
 
     /// The link between two hosts.
     pub(crate) const fn link(&self, from: usize, to: usize) -> usize {
-        from * self.hosts + to
+        from * self.nodes.len() + to
     }
 
     const fn ends(&self, link: usize) -> (usize, usize) {
-        (link / self.hosts, link % self.hosts)
+        (link / self.nodes.len(), link % self.nodes.len())
     }
 
     /// The hosts at the ends of all links between two nodes, both directions.
     pub(crate) fn links_between(&self, a: usize, b: usize) -> Vec<usize> {
-        let node = |host: usize| host / self.cores;
+        let node = |host: usize| self.nodes[host];
         (0..self.links.len())
             .filter(|&link| {
                 let (from, to) = self.ends(link);
@@ -179,7 +182,7 @@ impl Network {
         }
         for link in self.links_between(from, to) {
             let (a, b) = self.ends(link);
-            if (a / self.cores, b / self.cores) != (from, to) || self.links[link].held.is_empty() {
+            if (self.nodes[a], self.nodes[b]) != (from, to) || self.links[link].held.is_empty() {
                 continue;
             }
             let held = std::mem::take(&mut self.links[link].held);
@@ -199,7 +202,8 @@ impl Network {
 
     /// Whether a connection between two nodes has ended without its sender knowing it yet.
     pub(crate) fn is_half_open(&self, a: usize, b: usize) -> bool {
-        let hosts = |node: usize| node * self.cores..(node + 1) * self.cores;
+        let first = |node| self.nodes.partition_point(|&other| other < node);
+        let hosts = |node: usize| first(node)..first(node + 1);
         let is_broken = |from, to| self.links[self.link(from, to)].state == State::Broken;
         hosts(a).any(|a| hosts(b).any(|b| is_broken(a, b) || is_broken(b, a)))
     }
@@ -225,6 +229,13 @@ impl Network {
         self.cut.contains_key(&(from, to))
     }
 
+    /// Holds back the frames between two hosts, in both directions.
+    pub(crate) fn stall(&mut self, a: usize, b: usize, until: Micros) {
+        for link in [self.link(a, b), self.link(b, a)] {
+            self.stalled_until[link] = until.max(self.stalled_until[link]);
+        }
+    }
+
     pub(crate) fn set_slow(&mut self, node: usize, more: Micros) {
         self.slow[node] = more;
     }
@@ -232,7 +243,7 @@ impl Network {
     /// Whether a connection can be made now.
     fn reachable(&self, link: usize) -> bool {
         let (from, to) = self.ends(link);
-        self.is_joined(from / self.cores, to / self.cores)
+        self.is_joined(self.nodes[from], self.nodes[to])
     }
 
     /// Dials a link that is down, if that is possible now. Returns its hello frame.
@@ -328,7 +339,7 @@ impl Network {
 
     fn is_spared(&self, link: usize) -> bool {
         let (from, to) = self.ends(link);
-        let spared = |host: usize| self.spared.contains(&(host / self.cores));
+        let spared = |host: usize| self.spared.contains(&self.nodes[host]);
         spared(from) && spared(to)
     }
 
@@ -336,7 +347,7 @@ impl Network {
     pub(crate) fn travel(&mut self, frame: Frame, now: Micros) -> Travel {
         let link = frame.link;
         let (from, to) = self.ends(link);
-        let (from, to) = (from / self.cores, to / self.cores);
+        let (from, to) = (self.nodes[from], self.nodes[to]);
         if self.is_cut(from, to) {
             self.frames_lost += 1;
             if frame.datagram {
@@ -353,7 +364,7 @@ impl Network {
             if self.rng.chance(self.plan.spikes) {
                 way *= self.rng.between(2, 100);
             }
-            way += self.slow[from] + self.slow[to];
+            way += self.slow[from] + self.slow[to] + self.stalled_until[link].saturating_sub(now);
         }
         // Between spared nodes datagrams are not reordered either.
         if !frame.datagram || spared {

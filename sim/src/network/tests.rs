@@ -34,7 +34,7 @@ fn message(id: u64) -> PeerMessage {
 impl Rig {
     fn new(seed: u64, plan: NetPlan) -> Self {
         let addr = |node| CoreAddr { node: NodeId::new(node), core: CoreId(0) };
-        let mut net = Network::new(seed, plan, &[addr(1), addr(2), addr(3)], 1);
+        let mut net = Network::new(seed, plan, &[addr(1), addr(2), addr(3)]);
         let link = net.link(0, 1);
         let hello = net.connect(link, 0, true, &start_history()).expect("nothing is in the way");
         let mut rig = Self { net, link };

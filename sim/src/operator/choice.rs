@@ -46,10 +46,24 @@ impl World {
         };
         let id = node as u32 + 1;
         let node = Node { host: format!("h{id}"), role, start, ..like };
-        Some(Change::Register { id, node, cores: self.plan.cores })
+        Some(Change::Register { id, node, cores: self.plan.cores_of(id as usize - 1) })
     }
 
     fn draw_change(&mut self, known: &Configuration, plan: &ChangePlan) -> Option<Change> {
+        // A short run must soon have shards on nodes of different sizes.
+        let is_unused = |id: &u32| known.nodes[id].state == NodeState::Spare;
+        let spare = known.nodes.keys().copied().rfind(is_unused);
+        if let Some(new) = spare.filter(|_| !self.plan.spare_cores.is_empty())
+            && self.operators.rng.chance(0.8)
+        {
+            let old = self.operators.rng.between(1, self.plan.nodes.into()) as u32;
+            let replaces = self.operators.rng.chance(0.6);
+            return Some(if replaces {
+                Change::Replace { old, new }
+            } else {
+                Change::Add(vec![new])
+            });
+        }
         let ids = |is_meant: &dyn Fn(NodeState) -> bool| -> Vec<u32> {
             known.nodes.iter().filter(|(_, node)| is_meant(node.state)).map(|(&id, _)| id).collect()
         };

@@ -113,4 +113,7 @@ kinds! {
     Destroy "destroy",
     /// An operator changes the configuration, at the pace of the plan of changes.
     Reconfigure "reconfigure",
+    /// Some or all links of one core carry nothing for a while, and those of its siblings go on.
+    /// Only in runs with different numbers of cores.
+    StalledLinks "stalled-links",
 }

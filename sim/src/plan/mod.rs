@@ -10,6 +10,7 @@ mod collections;
 mod draw_backups;
 mod draw_collections;
 mod draw_colocated;
+mod draw_cores;
 mod draw_events;
 mod draw_failover;
 mod draw_pipelines;
@@ -149,6 +150,8 @@ pub struct Plan {
     pub nodes: u32,
     /// Cores per node.
     pub cores: u16,
+    /// Cores of each spare; empty if they are like the founders.
+    pub spare_cores: Vec<u16>,
     /// Number of groups, without the controller.
     pub groups: u32,
     /// Number of buckets.
@@ -404,6 +407,7 @@ impl Plan {
             has_colocation: false,
             has_redelivery: false,
             has_events: false,
+            spare_cores: Vec::new(),
             backups: None,
             pipelines: None,
         }
@@ -491,6 +495,9 @@ impl fmt::Display for Plan {
         f.write_str(if self.has_colocation { "; colocated databases" } else { "" })?;
         f.write_str(if self.has_redelivery { "; redelivery" } else { "" })?;
         f.write_str(if self.has_events { "; key events" } else { "" })?;
+        if !self.spare_cores.is_empty() {
+            write!(f, "; spares with {:?} cores", self.spare_cores)?;
+        }
         self.backups.iter().try_for_each(|it| write!(f, "; {it}"))?;
         self.pipelines.iter().try_for_each(|it| write!(f, "; {it}"))?;
         self.sessions.iter().try_for_each(|sessions| write!(f, "; {sessions}"))

@@ -65,6 +65,9 @@ pub enum Profile {
     Failover,
     /// One of the short profiles, chosen per seed, and each core follows key events.
     Events,
+    /// One of the short profiles, chosen per seed, on nodes with one, two and three cores. Links of
+    /// single cores stall.
+    Cores,
 }
 
 impl Profile {

@@ -59,12 +59,13 @@ export function duration(seconds) {
 /**
  * The local time of day, with the date unless that is today's.
  * @param {number} unixMs
+ * @param {number} precisionMs From a minute on, the seconds are left out.
  */
-export function time(unixMs) {
+export function time(unixMs, precisionMs = 1000) {
   const date = new Date(unixMs);
   const isToday = date.toDateString() === new Date().toDateString();
   const day = isToday
     ? ''
     : `${date.toLocaleDateString('en-GB', { day: 'numeric', month: 'short' })} `;
-  return day + date.toLocaleTimeString('en-GB');
+  return day + date.toLocaleTimeString('en-GB').slice(0, precisionMs < 60e3 ? 8 : 5);
 }

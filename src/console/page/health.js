@@ -1,6 +1,7 @@
 // The sentence on the cluster's health, what to do about it, and the main figures.
 
-import { command, el } from './dom.js';
+import { ctl } from './ctl.js';
+import { el } from './dom.js';
 import { capital, counted, duration, latency, nodes, number } from './format.js';
 
 /** A certificate is about to expire within this time, and a backup is old after that one. */
@@ -55,18 +56,6 @@ export function sentence(status, me) {
     ? `all shards serve while ${number(moving)} of them move`
     : 'all shards serve';
   return ['good', `${up}, ${serve}, and ${reserve}.`];
-}
-
-/**
- * `coracle ctl` for a node that answers.
- * @param {Cluster} cluster
- * @param {string} words
- */
-export function ctl(cluster, words) {
-  const address = Object.values(cluster.status.nodes).find((node) => node.up)?.address ?? '';
-  // A host is any text in a node's settings, and this goes to a shell.
-  const word = /^[\w.:-]+$/.test(address) ? address : `'${address.replaceAll("'", "'\\''")}'`;
-  return command(`coracle ctl ${words}${address && ` --endpoints ${word}`}`);
 }
 
 /**

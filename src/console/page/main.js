@@ -2,13 +2,16 @@
 
 import { eventList, slowCommands } from './activity.js';
 import { Refusal, logIn, messageOf, request } from './api.js';
-import { showCharts } from './charts.js';
+import { showClients } from './clients.js';
+import { connectAs } from './ctl.js';
 import { byId, el, show } from './dom.js';
 import { time } from './format.js';
 import { advice, figures, sentence } from './health.js';
+import { drawHistory, showHistory } from './history.js';
 import { forgetKeys, openKeys } from './keys.js';
 import { consoleOf, nodeTable } from './nodes.js';
 import { showShards } from './shards.js';
+import { forgetWorkload, showWorkload } from './workload.js';
 
 const PAUSE_MS = 2000;
 /** A poll of nodes that hang takes some seconds. An older result means that polling is stuck. */
@@ -36,19 +39,23 @@ async function refresh() {
 function enter(isLoggedIn) {
   login.hidden = isLoggedIn;
   byId('console').hidden = byId('tabs').hidden = !isLoggedIn;
-  const page = location.hash === '#keys' ? 'keys' : 'overview';
+  const page = ['keys', 'clients'].find((name) => location.hash === `#${name}`) ?? 'overview';
   for (const link of byId('tabs').querySelectorAll('a')) {
     link.ariaCurrent = link.hash === `#${page}` ? 'page' : null;
   }
   byId('overview').hidden = page !== 'overview' || !last?.cluster;
   byId('keys').hidden = page !== 'keys';
   if (isLoggedIn && page === 'keys') openKeys();
+  byId('clients').hidden = page !== 'clients';
+  showClients(isLoggedIn && page === 'clients');
+  if (isLoggedIn && !byId('overview').hidden) showWorkload();
 }
 
 function showLogin() {
   round++;
   last = null;
   forgetKeys();
+  forgetWorkload();
   for (const id of ['visitor', 'name', 'slow']) show(id);
   byId('logout').hidden = true;
   byId('login-warning').hidden = isSecureContext;
@@ -81,6 +88,7 @@ function nameOf({ name }) {
 /** @param {Overview} overview */
 function showOverview(overview) {
   const { visit, cluster } = overview;
+  connectAs(visit);
   enter(true);
   show('name', nameOf(visit));
   show(
@@ -99,7 +107,7 @@ function showOverview(overview) {
     return showSilence(new Error('Its last poll of the nodes has not ended.'));
   showHealth(...sentence(cluster.status, visit.node), advice(cluster));
   show('figures', figures(cluster));
-  showCharts(cluster);
+  showHistory(cluster);
   show('nodes', nodeTable(cluster));
   showShards(cluster);
   show('slow', slowCommands(overview));
@@ -145,9 +153,9 @@ byId('logout').addEventListener('click', () => {
 });
 addEventListener('hashchange', () => {
   if (login.hidden) enter(true);
-  if (last?.cluster) showCharts(last.cluster);
+  drawHistory();
 });
-addEventListener('resize', () => last?.cluster && showCharts(last.cluster));
+addEventListener('resize', drawHistory);
 document.addEventListener('visibilitychange', () => {
   if (!login.hidden) return;
   byId('overview').classList.add('stale');

@@ -31,6 +31,7 @@ export function nodeTable({ status, nodes }) {
     const health = node.up ? (node.health ?? 'ok') : 'down';
     const level = health === 'ok' ? 'good' : node.up ? 'warning' : 'bad';
     const state = health === 'ok' ? node.state : health.replace('_', ' ');
+    const loads = details.cores.flatMap((core) => core.busy_percent ?? []);
     const notes = [
       details.zone && `zone ${details.zone}`,
       node.version,
@@ -46,6 +47,7 @@ export function nodeTable({ status, nodes }) {
         'span.cores',
         {},
         details.cores.map((core, index) => coreBar(id, core, index)),
+        loads.length > 0 && el('small', { title: 'The busiest core' }, `${Math.max(...loads)} %`),
       ),
       node.up ? `${number(node.leads.length)} of ${number(node.replicas)}` : '–',
       number(node.keys),
@@ -73,14 +75,15 @@ export function nodeTable({ status, nodes }) {
 }
 
 /**
- * A core as a bar: the part of its replicas that lead.
+ * A core as a bar: the part of the time in which it runs.
  * @param {string} id
  * @param {NodeDetails['cores'][number]} core
  * @param {number} index
  */
-function coreBar(id, { replicas, leads }, index) {
-  const label = `Core ${index} leads ${leads} of ${counted(replicas, 'replica')}`;
-  const height = (20 * leads) / Math.max(replicas, 1);
+function coreBar(id, { replicas, leads, busy_percent: busy }, index) {
+  const load = busy === null ? '' : ` is ${busy} % busy, and`;
+  const label = `Core ${index}${load} leads ${leads} of ${counted(replicas, 'replica')}`;
+  const height = busy ? Math.max(busy / 5, 1) : 0;
   const bar = el('rect', { y: 20 - height, width: 10, height });
   return el(
     `svg.${colour(id)}`,

@@ -1,8 +1,8 @@
 // The map of shards, the shard that is chosen on it, and the moves that run.
 
+import { ctl } from './ctl.js';
 import { byId, el, show, table } from './dom.js';
 import { counted, duration, nodes, size } from './format.js';
-import { ctl } from './health.js';
 import { colour } from './nodes.js';
 
 const MOVES_SHOWN = 6;

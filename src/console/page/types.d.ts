@@ -12,6 +12,8 @@ interface Visit {
   name: string;
   node: number;
   user: string | null;
+  /** Those of `coracle ctl` for TLS and the user. */
+  flags: string[];
   now_ms: number;
   denials: { cluster: string | null; slow: string | null };
 }
@@ -63,7 +65,7 @@ interface NodeDetails {
   maxmemory_bytes: number | null;
   disk_bytes: number | null;
   certificate_expiry: number | null;
-  cores: { replicas: number; leads: number }[];
+  cores: { replicas: number; leads: number; busy_percent: number | null }[];
 }
 
 interface Shard {
@@ -81,6 +83,17 @@ interface Shard {
 interface Point {
   time_ms: number;
   kinds: Record<string, Figures | undefined>;
+  nodes: Record<string, Usage | undefined>;
+  elections: number;
+  lost: number[];
+  started: number[];
+}
+
+interface Usage {
+  cpu: number;
+  busiest_core: number;
+  memory: number;
+  disk: number;
 }
 
 interface Figures {
@@ -117,6 +130,72 @@ interface KeyPage {
   rows: string[][];
   next: string | null;
   groups: string[][];
+}
+
+interface Workload {
+  hot_keys: {
+    key: string;
+    database: number;
+    shard: number;
+    reads_per_second: number;
+    writes_per_second: number;
+  }[];
+  queues: {
+    name: string;
+    database: number;
+    length: number | null;
+    waiting: number;
+    idle_seconds: number;
+  }[];
+  queue_count: number;
+}
+
+interface ClientList {
+  /** With the fields of `CLIENT LIST`. */
+  clients: Record<string, string>[];
+  client_count: number;
+  clients_error: string | null;
+  users: {
+    name: string;
+    is_on: boolean;
+    passwords: number | null;
+    rules: string;
+    clients: number | null;
+  }[];
+  users_error: string | null;
+}
+
+/** What the charts show. Times are in milliseconds. */
+interface Period {
+  points: Point[];
+  marks: Mark[];
+  /** The point under the pointer. */
+  chosen: Point | null;
+  end: number;
+  span: number;
+  step: number;
+}
+
+interface Mark {
+  kind: 'lost' | 'started' | 'elections';
+  /** 0 for elections. */
+  node: number;
+  count: number;
+  from: number;
+  to: number;
+}
+
+interface Axis {
+  ticks: number[];
+  /** From 0 at the bottom to 1 at the top. */
+  share: (value: number) => number;
+  label: (value: number) => string;
+}
+
+interface Line {
+  name: string;
+  classes: string;
+  value: (point: Point) => number | undefined;
 }
 
 /** A string is always text, never markup. */

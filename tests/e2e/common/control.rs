@@ -79,7 +79,7 @@ impl Cluster {
 
     /// The reports of all cores that answer.
     pub fn reports(&self) -> Vec<CoreReport> {
-        let ports = |node: &Node| node.ports.core..node.ports.core + self.options.cores;
+        let ports = |node: &Node| node.ports.core..node.ports.peer;
         let all = self.nodes.iter().flat_map(ports).filter_map(|port| json(port, &["KV.STATUS"]));
         all.map(|json| serde_json::from_slice(&json).expect("a report")).collect()
     }

@@ -34,6 +34,7 @@ use std::time::{Duration, Instant};
 
 use coracle_engine::Reply;
 use rustix::process::{Pid, Signal, kill_process};
+use tempfile::NamedTempFile;
 
 use client::Client;
 pub(crate) use skip::skip;
@@ -67,6 +68,14 @@ impl Default for Options {
 }
 
 impl Options {
+    /// Adds a peer secret, without which there can be no users. The file must outlive the nodes.
+    pub fn with_peer_secret(mut self) -> (Self, NamedTempFile) {
+        let secret = NamedTempFile::new().expect("a file");
+        fs::write(&secret, "0123456789abcdef0123456789abcdef").expect("write");
+        self.flags.push(format!("--peer-secret-file={}", secret.path().display()));
+        (self, secret)
+    }
+
     /// One node, for what concerns only one.
     pub fn single() -> Self {
         Self { nodes: 1, ..Self::default() }
@@ -326,6 +335,11 @@ impl Cluster {
         }
         ports.into_iter().for_each(|ports| cluster.push_node(ports, &layout));
         cluster
+    }
+
+    /// Sets the number of cores of the nodes that are added from now on.
+    pub const fn set_cores(&mut self, cores: u16) {
+        self.options.cores = cores;
     }
 
     /// Prepares a node that joins through the others when it is started. Returns its index.

@@ -15,12 +15,12 @@ use crate::common::{Cluster, Node, Options, alone, wait_until};
 #[test]
 fn a_refused_node_changes_nothing() {
     let _alone = alone();
-    let mut cluster = Cluster::start(&Options { cores: 2, ..Options::single() });
+    let mut cluster = Cluster::start(&Options { cores: 2, groups: 2, ..Options::single() });
     cluster.join(2);
     cluster.change(&Change::Remove(vec![3]));
     let before = cluster.settle();
     let cases = [
-        ("--cores", "0", WRONG_IDENTITY, "it has 1, and every node of the cluster needs 2"),
+        ("--cores", "0,0,0", WRONG_IDENTITY, "has 3 cores, but it can use only 1 to 2"),
         ("--cluster", "other", WRONG_IDENTITY, "belongs to another cluster"),
         ("--shard-count", "5", WRONG_IDENTITY, "another number of shards"),
         ("--bucket-count", "65", WRONG_IDENTITY, "another number of buckets"),
@@ -30,6 +30,7 @@ fn a_refused_node_changes_nothing() {
         ("--id", "3", REMOVED, "an id is never used again"),
     ];
     for (flag, value, status, text) in cases {
+        cluster.set_cores(if flag == "--cores" { 3 } else { 2 });
         let index = cluster.add_node();
         let node = &mut cluster.nodes[index];
         node.set(flag, value);

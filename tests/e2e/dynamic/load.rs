@@ -1,5 +1,6 @@
 //! Writers that use a new key for each write, so that no later write hides a lost one.
 
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::JoinHandle;
@@ -29,18 +30,30 @@ pub(crate) struct Load {
 impl Load {
     /// Writes through the plain port of each node whenever that is open.
     pub(crate) fn start(nodes: &[Node]) -> Self {
+        Self::on(nodes.iter().map(|node| node.ports.plain), false)
+    }
+
+    /// Writes through the ports of cores, and follows `MOVED`.
+    pub(crate) fn of_cluster_clients(nodes: &[Node]) -> Self {
+        Self::on(nodes.iter().map(|node| node.ports.core), true)
+    }
+
+    fn on(ports: impl Iterator<Item = u16>, follows: bool) -> Self {
+        static LOADS: AtomicUsize = AtomicUsize::new(0);
+        let load = LOADS.fetch_add(1, Ordering::Relaxed);
         let acknowledged = Arc::new(AtomicUsize::new(0));
-        let writer = |node: &Node| {
-            let (port, count) = (node.ports.plain, Arc::downgrade(&acknowledged));
+        let writer = |port| {
+            let count = Arc::downgrade(&acknowledged);
             std::thread::spawn(move || {
                 let (mut outcome, mut client) = (Outcome::default(), None);
                 for number in (0_u64..).take_while(|_| count.strong_count() > 0) {
                     std::thread::sleep(PAUSE);
                     client = client.or_else(|| Client::connect(port).ok());
                     let Some(connected) = &mut client else { continue };
-                    let key = format!("{port}:{number}");
+                    let key = format!("{load}:{port}:{number}");
                     let value = stored::value(&key, 0, VALUE_BYTES);
-                    match connected.call(&[b"SET", key.as_bytes(), &value]) {
+                    let args = [b"SET", key.as_bytes(), &value];
+                    match if follows { follow(connected, &args) } else { connected.call(&args) } {
                         Ok(Reply::Status("OK")) => {
                             outcome.0.push(key);
                             if let Some(count) = count.upgrade() {
@@ -54,7 +67,7 @@ impl Load {
                 outcome
             })
         };
-        let load = Self { threads: nodes.iter().map(writer).collect(), acknowledged };
+        let load = Self { threads: ports.map(writer).collect(), acknowledged };
         load.wait_for_writes();
         load
     }
@@ -83,4 +96,17 @@ impl Load {
     pub(crate) fn check_flawless(self, node: &Node) {
         assert_eq!(self.check(node), [""; 0]);
     }
+}
+
+/// Sends a command where it is redirected to, as often as cluster clients do by default.
+fn follow(client: &mut Client, args: &[&[u8]]) -> io::Result<Reply> {
+    let mut reply = client.call(args)?;
+    for _ in 0..16 {
+        let Some(target) = text(&reply).strip_prefix("MOVED ").map(str::to_owned) else { break };
+        let port = target.rsplit(':').next().and_then(|port| port.parse().ok()).expect(&target);
+        let Ok(next) = Client::connect(port) else { break };
+        *client = next;
+        reply = client.call(args)?;
+    }
+    Ok(reply)
 }

@@ -2,6 +2,7 @@
 //! seven nodes, and some allow no failed command.
 
 mod addresses;
+mod cores;
 mod history;
 mod identity;
 mod load;

@@ -86,8 +86,8 @@ fn start(node: &mut Node, program: &str) {
 }
 
 /// Node 3 loses its disk before any other is upgraded, and node 2 goes back once. Afterwards a new
-/// node replaces node 1, and node 2 is killed. Clients of upgraded nodes get the order of their
-/// pipelines from the start.
+/// node with two cores replaces node 1, and node 2 is killed. Clients of upgraded nodes get the
+/// order of their pipelines from the start.
 fn upgrade_under_load(cluster: &mut Cluster, old: &str, level: FeatureLevel) {
     let samples = SAMPLES.iter().filter(|sample| sample.0 <= level);
     for (_, write, ..) in samples.clone() {
@@ -124,6 +124,7 @@ fn upgrade_under_load(cluster: &mut Cluster, old: &str, level: FeatureLevel) {
     wait_until("the level is raised", || cluster.configuration().level == FeatureLevel::NEWEST);
     pipelines.wait_for_all_nodes();
     assert_eq!(cluster.settle().shards, [1; 8]);
+    cluster.set_cores(2);
     cluster.join(1);
     cluster.change(&Change::Replace { old: 1, new: 4 });
     cluster.settle();

@@ -31,7 +31,7 @@ fn the_chart_is_valid_and_its_pods_lose_no_write() {
     let Some(programs) = Programs::find(TEST) else { return };
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("temp dir");
     // Never started: it only reserves ports.
-    let mut places = Cluster::prepare(&Options::single());
+    let mut places = Cluster::prepare(&Options { cores: 2, ..Options::single() });
     let server = ApiServer::start(programs, &dir.path().join("api"), places.free_ports());
     check_objects(&server);
     check_refusals(&server);
@@ -42,6 +42,7 @@ fn the_chart_is_valid_and_its_pods_lose_no_write() {
     release.back_up(TEST);
     release.replace_a_volume();
     release.scale();
+    release.change_cores();
 }
 
 /// All but the installer of the seccomp profile meets the strictest Pod Security Standard.

@@ -17,7 +17,7 @@ use crate::common::client::Client;
 use crate::common::{CORACLE, confine};
 
 /// Ordinals that have an address.
-pub(super) const ORDINALS: std::ops::RangeInclusive<u8> = 1..=4;
+pub(super) const ORDINALS: std::ops::RangeInclusive<u8> = 1..=5;
 
 pub(super) fn address(ordinal: u8) -> Ipv4Addr {
     Ipv4Addr::new(127, 0, 0, 100 + ordinal)

@@ -152,6 +152,20 @@ impl<'a> Release<'a> {
         self.check_writes(4);
     }
 
+    /// A new pod with two cores takes the place of the first one.
+    pub(super) fn change_cores(&mut self) {
+        let notes = self.upgrade("cores=2,nodes=5,keepPods=4");
+        assert!(notes.contains("coracle ctl node replace 1 5 --wait\n"), "{notes}");
+        let set = self.server.get("statefulset/coracle");
+        assert_eq!(set["spec"]["updateStrategy"]["rollingUpdate"]["partition"], 4);
+        self.start(5, "");
+        self.wait_for(5, "readinessProbe");
+        self.change("node replace 1 5");
+        self.assert_voters(&[2, 3, 5]);
+        assert!(succeed(&mut self.exec(5, "ctl query")).contains("2 on node 5"));
+        self.check_writes(5);
+    }
+
     /// Runs the DaemonSet's command, which must put the profile where the nodes name it.
     fn install_profile(&self, profile: &str) {
         fs::write(self.machine.keys("coracle-seccomp").join("seccomp.json"), profile)

@@ -3,6 +3,7 @@
 mod alerts;
 mod console;
 mod latency;
+mod load;
 pub(crate) mod prometheus;
 
 use std::collections::{BTreeMap, BTreeSet};

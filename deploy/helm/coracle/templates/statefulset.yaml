@@ -56,6 +56,11 @@ spec:
     start: {{ int .Values.firstId }}
   # No node is ready without the others.
   podManagementPolicy: Parallel
+  updateStrategy:
+    type: RollingUpdate
+    rollingUpdate:
+      # It counts from the first pod, whatever its number.
+      partition: {{ int .Values.keepPods }}
   selector:
     matchLabels: {{- $labels | nindent 6 }}
   # Nothing in the template depends on `nodes`, so scaling restarts no pod.

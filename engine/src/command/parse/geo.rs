@@ -100,7 +100,7 @@ pub(super) fn search(mut args: Arguments<'_>, header: Header) -> Parsed {
         check_storable(&search, "GEOSEARCHSTORE")?;
     }
     let missing = |choices| {
-        let name = args.spec.name;
+        let name = args.name.escape_ascii();
         Err(CommandError::other(format!("exactly one of {choices} can be specified for {name}")))
     };
     if !has_point && !search.has(FROM_MEMBER) {

@@ -24,6 +24,12 @@ impl Core {
         self.review_waiter(client);
     }
 
+    /// The keys on which clients of this core wait, with the number of those. A key may come more
+    /// than once.
+    pub fn awaited_keys(&self) -> impl Iterator<Item = (&[u8], usize)> {
+        self.blocking.lines.lengths()
+    }
+
     /// Keeps blocking commands from taking anything more, because the node is about to stop. They
     /// go on waiting. Returns whether none has a try under way, and all acknowledgements of held
     /// elements are stored.

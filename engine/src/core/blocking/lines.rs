@@ -58,6 +58,11 @@ impl Lines {
         }
     }
 
+    /// The key and the number of sleepers of each line.
+    pub(super) fn lengths(&self) -> impl Iterator<Item = (&[u8], usize)> {
+        self.lines.iter().map(|(want, line)| (want.key(), line.sleepers.len()))
+    }
+
     pub(super) fn oldest(&self, want: &Want) -> Option<u64> {
         self.lines.get(want)?.sleepers.first().copied()
     }

@@ -10,7 +10,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coracle_control::{ALIVE_SECONDS, Configuration, FeatureLevel, Start};
+use coracle_control::{ALIVE_SECONDS, Configuration, FeatureLevel, Start, Topology};
 use coracle_raft::{GroupId, NodeId, Term};
 
 use crate::command::{
@@ -35,7 +35,7 @@ const NOT_ALIVE_MS: u64 = ALIVE_SECONDS as u64 * 1000;
 #[derive(Debug, Default)]
 pub(in crate::core) struct Controller {
     /// A newer one that is not in use yet.
-    learned: Option<Arc<Configuration>>,
+    learned: Option<Topology>,
     /// It is to be handed out with the next drain.
     is_due: bool,
     /// A command of this core to the controller is not answered yet.
@@ -69,7 +69,7 @@ impl Controller {
         if !ctx.config.map.leaving().is_empty() && ctx.ticks.is_multiple_of(VACATED_TICKS) {
             self.tell_vacated(ctx);
         }
-        if !ctx.is_controller_core() {
+        if !ctx.config.is_controller_core() {
             return None;
         }
         let is_interval = ctx.ticks.is_multiple_of(u64::from(ctx.config.leads_interval_ticks));
@@ -86,11 +86,11 @@ impl Controller {
         }
         let group = group.filter(|_| !self.is_waiting)?;
         let (stored, at) = (newest_stored(&group.store), WallMillis(ctx.clocks.own()));
-        let command = if stored > self.newest(ctx) {
+        let command = if stored > self.newest(ctx).number {
             read_configuration(stored, at)
         } else if group.raft.can_read() && stored == ctx.config.map.number() {
             let next = self.next_configuration(ctx, is_interval)?;
-            store_configuration(&self.with_starts(ctx, next), at)
+            store_configuration(&ctx.config.map.topology().with(self.with_starts(ctx, next)), at)
         } else {
             return None;
         };
@@ -112,7 +112,7 @@ impl Controller {
     pub(in crate::core) fn store(
         &self,
         ctx: &Context,
-        next: Configuration,
+        next: Topology,
         at: WallMillis,
     ) -> Result<Command, Reply> {
         let (number, known) = (next.number, ctx.config.map.number());
@@ -124,28 +124,35 @@ impl Controller {
             format!("OUTDATED configuration {known} exists already: base the change on that one")
         } else if number - 1 > known {
             format!("TRYAGAIN this node knows configuration {known}, and not yet {}", number - 1)
-        } else if let Err(invalid) = next.may_follow(ctx.config.map.configuration()) {
-            format!("ERR {invalid}")
-        } else if next.encode().len() > VALUE_BYTES_MAX / 2 {
-            format!("ERR the configuration has more than {} bytes", VALUE_BYTES_MAX / 2)
         } else {
-            return Ok(store_configuration(&self.with_starts(ctx, next), at));
+            match next.following(ctx.config.map.topology()) {
+                Err(invalid) => format!("ERR {invalid}"),
+                Ok(next) if next.encode().len() > VALUE_BYTES_MAX / 2 => {
+                    format!("ERR the configuration has more than {} bytes", VALUE_BYTES_MAX / 2)
+                }
+                Ok(next) => {
+                    let completed = self.with_starts(ctx, Configuration::clone(&next));
+                    return Ok(store_configuration(&next.with(completed), at));
+                }
+            }
         };
         Err(Reply::Error(refusal))
     }
 
     /// Takes note of a configuration that the controller has stored.
     pub(in crate::core) fn learn(&mut self, ctx: &mut Context, json: &[u8]) {
-        let read = Configuration::decode(json).ok().filter(|it| it.number > self.newest(ctx));
-        let Some(next) = read.map(Arc::new) else { return };
-        let (map, theirs) = (&ctx.config.map, ClusterMap::of(Arc::clone(&next)));
+        let read = Topology::decode(json).ok().filter(|it| it.number > self.newest(ctx).number);
+        let Some(next) = read else { return };
+        let (map, theirs) = (&ctx.config.map, ClusterMap::of_topology(next.clone()));
         let is_ours = map.number() == 0 || next.cluster_id == map.configuration().cluster_id;
         if !is_ours || !theirs.has_counts_of(map) {
             ctx.counters.ignored_messages += 1;
             return;
         }
         // Their links end as soon as it is in use.
-        for to in ctx.peer_cores().into_iter().filter(|to| next.removed.contains(&to.node.get())) {
+        for to in
+            ctx.controller_cores().into_iter().filter(|to| next.removed.contains(&to.node.get()))
+        {
             message::send_control(ctx, to, &Control::Configuration(json.to_vec()));
         }
         (self.learned, self.is_due) = (Some(next), true);
@@ -153,7 +160,13 @@ impl Controller {
 
     /// The configuration that the driver is to save.
     pub(in crate::core) fn take_due(&mut self) -> Option<Arc<Configuration>> {
-        std::mem::take(&mut self.is_due).then(|| self.learned.clone())?
+        let due = std::mem::take(&mut self.is_due).then_some(self.learned.as_ref())??;
+        Some(Arc::clone(due.configuration()))
+    }
+
+    /// The newest configuration that this core knows, saved or not.
+    pub(super) fn newest<'a>(&'a self, ctx: &'a Context) -> &'a Topology {
+        self.learned.as_ref().unwrap_or(ctx.config.map.topology())
     }
 
     pub(in crate::core) const fn is_due(&self) -> bool {
@@ -168,7 +181,7 @@ impl Controller {
         self.starts.retain(|node, _| !map.configuration().removed.contains(&node.get()));
         self.alive_at.retain(|&node, _| map.node(node).is_some());
         self.followed.retain(|&node, _| map.node(node).is_some());
-        if ctx.is_controller_core() {
+        if ctx.config.is_controller_core() {
             self.tell_status(ctx);
         }
     }
@@ -176,7 +189,7 @@ impl Controller {
     /// Called for a new link to a core, which may be too far behind to know this node and to ask
     /// it.
     pub(in crate::core) fn linked(&self, ctx: &mut Context, to: CoreAddr) {
-        if ctx.is_controller_core() && to.core == ctx.config.addr.core {
+        if ctx.config.is_controller_core() && to == ctx.controller_at(to.node) {
             let is_first = ctx.config.map.number() == 0;
             message::send_control(
                 ctx,
@@ -199,7 +212,7 @@ impl Controller {
         }
         if number < ctx.config.map.number() {
             message::send_control(ctx, from, &configuration(ctx));
-        } else if number > self.newest(ctx) {
+        } else if number > self.newest(ctx).number {
             message::send_control(ctx, from, &self.status(ctx));
         }
     }
@@ -232,21 +245,17 @@ impl Controller {
         self.followed.get(&node).copied().unwrap_or(0)
     }
 
-    fn newest(&self, ctx: &Context) -> u64 {
-        self.learned.as_ref().map_or(ctx.config.map.number(), |learned| learned.number)
-    }
-
     fn status(&self, ctx: &Context) -> Control {
         let raft = ctx.groups.get(ctx.config.map.controller()).map(|group| &group.raft);
         let has_no_term =
             raft.is_none_or(|raft| raft.remembers() && raft.term() == Term::default());
-        let is_unborn = self.newest(ctx) == 0 && has_no_term;
+        let is_unborn = self.newest(ctx).number == 0 && has_no_term;
         Control::Status { number: ctx.config.map.number(), is_unborn }
     }
 
     fn tell_status(&self, ctx: &mut Context) {
         let status = self.status(ctx);
-        ctx.peer_cores().into_iter().for_each(|to| message::send_control(ctx, to, &status));
+        ctx.controller_cores().into_iter().for_each(|to| message::send_control(ctx, to, &status));
     }
 
     fn tell_last_backup(&mut self, ctx: &mut Context) {
@@ -254,13 +263,13 @@ impl Controller {
         let Some(unix_ms) = group.and_then(|group| last_backup_ms(&group.store)) else { return };
         self.last_backup_ms = Some(unix_ms);
         let message = Control::LastBackup { unix_ms };
-        ctx.peer_cores().into_iter().for_each(|to| message::send_control(ctx, to, &message));
+        ctx.controller_cores().into_iter().for_each(|to| message::send_control(ctx, to, &message));
     }
 
     fn tell_vacated(&mut self, ctx: &mut Context) {
         let map = &ctx.config.map;
         let Some(node) = ctx.current_leader(map.controller()) else { return };
-        let to = CoreAddr { node, core: map.core_of(map.controller()) };
+        let to = ctx.controller_at(node);
         let (number, groups) = (map.number(), moves::vacated(ctx));
         if to == ctx.config.addr {
             self.on_vacated(ctx, number, &groups);
@@ -279,7 +288,7 @@ impl Controller {
             return Some(Configuration { cluster_id, level, ..map.first_configuration() });
         }
         // A node that is down may come back with an earlier version than it has reported.
-        let are_all_up = || ctx.peer_cores().into_iter().all(|to| ctx.peers.is_linked(to));
+        let are_all_up = || ctx.controller_cores().into_iter().all(|to| ctx.peers.is_linked(to));
         if is_interval && lowest_level(ctx) > map.level() && are_all_up() {
             let (number, level) = (map.number() + 1, lowest_level(ctx));
             return Some(Configuration {
@@ -299,7 +308,7 @@ impl Controller {
         let (now, patience) =
             (ctx.clocks.boot_ms(), 2 * u64::from(ctx.config.leads_interval_ticks));
         let is_heard = |node| {
-            let link = ctx.peers.link(ctx.peer_core(node));
+            let link = ctx.peers.link(ctx.controller_at(node));
             link.is_none_or(|link| link.up && ctx.ticks - link.heard <= patience)
         };
         for node in ctx.config.map.nodes() {
@@ -319,7 +328,7 @@ impl Controller {
     fn with_starts(&self, ctx: &Context, mut next: Configuration) -> Configuration {
         for (&id, &met) in self.starts.iter() {
             let Some(node) = next.nodes.get_mut(&id.get()) else { continue };
-            let runs = id == ctx.config.addr.node || ctx.peers.is_linked(ctx.peer_core(id));
+            let runs = id == ctx.config.addr.node || ctx.peers.is_linked(ctx.controller_at(id));
             let is_newer =
                 |old: Start| if old.disk == met.disk { old.count < met.count } else { runs };
             if node.start.is_none_or(is_newer) {
@@ -336,7 +345,7 @@ fn tell_silent_nodes(ctx: &mut Context) {
     let patience = 2 * u64::from(ctx.config.leads_interval_ticks);
     let is_silent =
         |to: &CoreAddr| ctx.peers.link(*to).is_some_and(|it| ctx.ticks - it.heard > patience);
-    let silent: Vec<_> = ctx.peer_cores().into_iter().filter(is_silent).collect();
+    let silent: Vec<_> = ctx.controller_cores().into_iter().filter(is_silent).collect();
     if ctx.config.map.number() > 0 && !silent.is_empty() {
         let message = configuration(ctx);
         silent.into_iter().for_each(|to| message::send_control(ctx, to, &message));
@@ -346,11 +355,11 @@ fn tell_silent_nodes(ctx: &mut Context) {
 /// The lowest feature level that the nodes have reported to this process.
 fn lowest_level(ctx: &Context) -> FeatureLevel {
     let of = |to| feature_level(ctx.peers.version(to));
-    ctx.peer_cores().into_iter().map(of).fold(FeatureLevel::NEWEST, Ord::min)
+    ctx.controller_cores().into_iter().map(of).fold(FeatureLevel::NEWEST, Ord::min)
 }
 
 fn configuration(ctx: &Context) -> Control {
-    Control::Configuration(ctx.config.map.configuration().encode())
+    Control::Configuration(ctx.config.map.topology().encode())
 }
 
 /// Configurations are numbered from 1 without a gap, so their count is the newest number.

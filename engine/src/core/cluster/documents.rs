@@ -29,7 +29,7 @@ impl Core {
     pub fn document_versions(&self, document: Document) -> Vec<(NodeId, u64)> {
         let gossip = &self.gossip[document as usize];
         let nodes = self.ctx.config.map.nodes().iter().map(|node| node.id);
-        let reached = nodes.filter(|&node| self.is_reachable(self.ctx.peer_core(node)));
+        let reached = nodes.filter(|&node| self.is_reachable(self.ctx.controller_at(node)));
         reached.map(|node| (node, gossip.version_of(&self.ctx, node))).collect()
     }
 

@@ -43,12 +43,12 @@ impl Gossip {
 
     /// Returns a read of the controller; its outcome goes to [`Self::answered`].
     pub(super) fn tick(&mut self, ctx: &mut Context) -> Option<Command> {
-        if !ctx.is_controller_core() {
+        if !ctx.config.is_controller_core() {
             return None;
         }
         if ctx.ticks.is_multiple_of(u64::from(ctx.config.leads_interval_ticks)) {
             self.used_by.retain(|&node, _| ctx.config.map.node(node).is_some());
-            ctx.peer_cores().into_iter().for_each(|to| self.tell_version(ctx, to));
+            ctx.controller_cores().into_iter().for_each(|to| self.tell_version(ctx, to));
             // The driver may have failed to save it.
             self.is_due = self.learned.is_some();
         }
@@ -79,7 +79,7 @@ impl Gossip {
         if saved.version > self.used.version {
             self.used = saved.clone();
             self.learned.take_if(|learned| learned.version <= saved.version);
-            ctx.peer_cores().into_iter().for_each(|to| self.tell_version(ctx, to));
+            ctx.controller_cores().into_iter().for_each(|to| self.tell_version(ctx, to));
         }
     }
 
@@ -96,7 +96,7 @@ impl Gossip {
 
     /// Called for a new link to a core.
     pub(in crate::core) fn linked(&self, ctx: &mut Context, to: CoreAddr) {
-        if to.core == ctx.config.addr.core {
+        if to == ctx.controller_at(to.node) {
             self.tell_version(ctx, to);
         }
     }

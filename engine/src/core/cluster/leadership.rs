@@ -4,6 +4,7 @@
 
 use coracle_raft::{GroupId, NodeId, Progress, Role, SendState, TransferError};
 
+use crate::CoreAddr;
 use crate::core::context::Context;
 use crate::core::maintenance::disk_space;
 use crate::store::stable_hash;
@@ -90,10 +91,13 @@ impl Leaderships {
     /// Whether it makes sense to wait for this leadership to move.
     fn resign_group(&mut self, id: GroupId, ctx: &mut Context) -> bool {
         let group = &ctx.groups[id];
-        let fit =
-            |node| ctx.peers.is_linked(ctx.peer_core(node)) && !group.checks.has_diverged(node);
+        let fit = |node| {
+            ctx.peers.is_linked(ctx.replica_at(id, node)) && !group.checks.has_diverged(node)
+        };
         let followers = group.successors().filter(|&(node, _)| fit(node));
-        let merit = |&(node, progress): &(_, &Progress)| (!ctx.is_slow(node), progress.matched);
+        let merit = |&(node, progress): &(_, &Progress)| {
+            (!ctx.is_slow(ctx.replica_at(id, node)), progress.matched)
+        };
         let Some((to, progress)) = followers.max_by_key(merit) else {
             return false;
         };
@@ -116,8 +120,8 @@ impl Leaderships {
 
     /// Hands leadership to the preferred leader if that has been safe for long enough.
     fn hand_over(&mut self, id: GroupId, preferred: NodeId, ctx: &mut Context) {
-        let is_unfit =
-            ctx.is_slow(preferred) || disk_space::is_short_of_space(ctx, ctx.peer_core(preferred));
+        let is_unfit = ctx.is_slow(ctx.replica_at(id, preferred))
+            || disk_space::is_short_of_space(ctx, ctx.replica_at(id, preferred));
         let (now, balance) = (ctx.ticks, self.of(id));
         let group = &mut ctx.groups[id];
         let is_outdated = group.raft.membership().configuration > ctx.config.map.number();
@@ -150,12 +154,13 @@ impl Leaderships {
     }
 }
 
-/// Hastens the elections of the groups that a node leads, because a link to it has ended.
-pub(super) fn suspect(ctx: &mut Context, leader: NodeId) {
-    let me = ctx.config.addr.node;
+/// Hastens the elections of the groups that a core leads, because a link to it has ended.
+pub(super) fn suspect(ctx: &mut Context, lost: CoreAddr) {
+    let (me, leader) = (ctx.config.addr.node, lost.node);
     for id in ctx.groups.ids() {
         let raft = &ctx.groups[id].raft;
-        if raft.leader() == Some(leader) && raft.membership().is_voter(me) {
+        let follows = raft.leader() == Some(leader) && ctx.replica_at(id, leader) == lost;
+        if follows && raft.membership().is_voter(me) {
             let rivals = raft.membership().voters.iter().filter(|&&node| node != leader);
             let ahead = rivals.filter(|&&it| succession(ctx, id, it) < succession(ctx, id, me));
             let rank = ahead.count() as u32;
@@ -169,11 +174,11 @@ pub(super) fn suspect(ctx: &mut Context, leader: NodeId) {
 pub(super) fn shed_to_faster(ctx: &mut Context, id: GroupId) {
     let group = &ctx.groups[id];
     let fit = group.successors().filter(|&(node, progress)| {
-        ctx.delays.is_well(node, ctx.clocks.boot_ms())
+        ctx.delays.is_well(ctx.replica_at(id, node), ctx.clocks.boot_ms())
             && progress.state == SendState::Replicate
             && group.raft.commit().since(progress.matched) <= BEHIND_ENTRIES_MAX
             && !group.checks.has_diverged(node)
-            && !disk_space::is_short_of_space(ctx, ctx.peer_core(node))
+            && !disk_space::is_short_of_space(ctx, ctx.replica_at(id, node))
     });
     if let Some(to) = fit.map(|(node, _)| node).min_by_key(|&node| succession(ctx, id, node)) {
         shed_leadership_to(ctx, id, |node| node == to);
@@ -183,7 +188,7 @@ pub(super) fn shed_to_faster(ctx: &mut Context, id: GroupId) {
 /// Sorts the successors of a leader alike on all nodes, and differently in each group.
 fn succession(ctx: &Context, id: GroupId, node: NodeId) -> impl Ord + use<> {
     let lot = stable_hash(&node.get().to_le_bytes(), id.get().into());
-    (ctx.is_slow(node), node != ctx.config.map.preferred_leader(id), lot)
+    (ctx.is_slow(ctx.replica_at(id, node)), node != ctx.config.map.preferred_leader(id), lot)
 }
 
 /// At the start the preferred leader of a group does not wait for the others to time out.

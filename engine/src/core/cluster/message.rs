@@ -194,7 +194,7 @@ impl Control {
 
 /// Sends a control message, if the receiver's protocol version has them.
 pub(in crate::core) fn send_control(ctx: &mut Context, to: crate::CoreAddr, message: &Control) {
-    if to.node == ctx.config.addr.node || ctx.is_dynamic(to.node) {
+    if to.node == ctx.config.addr.node || ctx.is_dynamic(to) {
         ctx.outgoing.send(to, PeerMessage::Control(message.encode()));
     }
 }

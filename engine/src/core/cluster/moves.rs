@@ -159,7 +159,7 @@ impl Moves {
         // These would hand a leadership straight back.
         desired.sort_by_key(|&node| {
             group.checks.has_diverged(node)
-                || disk_space::is_short_of_space(ctx, ctx.peer_core(node))
+                || disk_space::is_short_of_space(ctx, ctx.replica_at(id, node))
         });
         let membership = raft.membership();
         let step = next_step(membership, &desired, raft.node(), &survey).or_else(|| {
@@ -244,8 +244,8 @@ fn poll(ctx: &mut Context, id: GroupId, desired: &[NodeId]) {
     let mut nodes = group.members();
     nodes.extend(desired.iter().filter(|&&node| !group.has_member(node)));
     for node in nodes {
-        if ctx.peers.is_linked(ctx.peer_core(node)) {
-            message::send_control(ctx, ctx.peer_core(node), &Control::Poll(poll));
+        if ctx.peers.is_linked(ctx.replica_at(id, node)) {
+            message::send_control(ctx, ctx.replica_at(id, node), &Control::Poll(poll));
         }
     }
 }

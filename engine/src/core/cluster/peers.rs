@@ -78,11 +78,11 @@ impl Core {
         if !ctx.peers.note_loss(addr) {
             return;
         }
-        if addr.core == ctx.config.addr.core {
+        if ctx.is_peer_core(addr) {
             ctx.clocks.forget(addr.node);
-            memory::note_memory(ctx, addr.node, MemoryLevel::Ample);
-            ctx.delays.link_lost(addr.node);
-            leadership::suspect(ctx, addr.node);
+            memory::note_memory(ctx, addr, MemoryLevel::Ample);
+            ctx.delays.link_lost(addr);
+            leadership::suspect(ctx, addr);
         }
         self.value_repairs.peer_lost(ctx, addr);
         self.entry_repairs.peer_lost(ctx, addr);
@@ -95,7 +95,7 @@ impl Core {
     /// Switches to a new layout. The leaders of the groups then move the replicas.
     pub(in crate::core) fn replace_layout(&mut self, map: Arc<ClusterMap>) {
         let ctx = &mut self.ctx;
-        assert!(map.has_counts_of(&ctx.config.map), "buckets, groups and cores stay as many");
+        assert!(map.has_counts_of(&ctx.config.map), "the counts of a cluster never change");
         if map.number() < ctx.config.map.number() {
             return;
         }

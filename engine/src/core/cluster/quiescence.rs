@@ -1,8 +1,8 @@
 //! Groups with nothing to do are quiescent: they get no ticks, and send no heartbeats of their own.
 //!
 //! Once per heartbeat interval a core lists its quiescent leaders to their followers, and pings the
-//! other nodes. A follower wakes when its group is missing from the lists, in time for its usual
-//! election timeout. Leaders wake when a node starts or stops answering pings, and then check their
+//! peer cores. A follower wakes when its group is missing from the lists, in time for its usual
+//! election timeout. Leaders wake when a core starts or stops answering pings, and then check their
 //! quorums as usual. Anything else that happens to a group wakes it too. The lists are complete
 //! each time, so a lost message or a restart leaves no group asleep without a leader.
 
@@ -23,7 +23,7 @@ impl Core {
     /// Handles the coalesced signals of another core.
     pub(in crate::core) fn signals(&mut self, from: CoreAddr, bytes: &[u8]) {
         let me = self.ctx.config.addr;
-        if from.core != me.core {
+        if !self.ctx.is_peer_core(from) {
             self.ctx.counters.ignored_messages += 1;
             return;
         }
@@ -35,7 +35,7 @@ impl Core {
             let signal = match signal {
                 AnySignal::Public(signal) => signal,
                 AnySignal::Read(signal) => {
-                    follower_reads::take_signal(&mut self.ctx, from.node, signal);
+                    follower_reads::take_signal(&mut self.ctx, from, signal);
                     continue;
                 }
             };
@@ -72,15 +72,16 @@ pub(in crate::core) fn tick_quiescence(ctx: &mut Context) {
             Activity::Leads { term, followers } => {
                 leads = true;
                 for &to in followers {
-                    ctx.outgoing.signal(to, Signal::Quiescent(id, *term));
+                    ctx.outgoing
+                        .signal(ctx.config.map.replica_at(id, to), Signal::Quiescent(id, *term));
                 }
             }
             Activity::Awake { .. } => leads |= ctx.groups.are_led(id),
             Activity::Follows { .. } => {}
         }
     }
-    for to in peer_cores.iter().filter(|_| leads) {
-        ctx.outgoing.signal(to.node, Signal::Ping);
+    for &to in peer_cores.iter().filter(|_| leads) {
+        ctx.outgoing.signal(to, Signal::Ping);
     }
 }
 
@@ -95,7 +96,8 @@ fn quiesce_leader(ctx: &mut Context, id: GroupId) {
 /// Whether a leader has a quorum, and has nothing to send to the followers that answer.
 fn may_quiesce(ctx: &Context, group: &Group) -> bool {
     let raft = &group.raft;
-    let answering = || raft.progress().filter(|(node, _)| ctx.peers.is_answering(*node));
+    let answers = |node| ctx.peers.is_answering(ctx.replica_at(group.id, node));
+    let answering = || raft.progress().filter(|&(node, _)| answers(node));
     ctx.config.map.level() >= FeatureLevel::V1
         && group.shared_time(&ctx.clocks).is_some()
         && group.is_idle()
@@ -110,7 +112,7 @@ fn take_signal(ctx: &mut Context, from: CoreAddr, signal: Signal) -> bool {
     let answer = match signal {
         Signal::Heartbeat(id, term, commit, round) => {
             let is_taken = take_heartbeat(ctx, id, from.node, term, commit, round);
-            return is_taken && ctx.outgoing.signal(from.node, Signal::Echo(id, term, round));
+            return is_taken && ctx.outgoing.signal(from, Signal::Echo(id, term, round));
         }
         Signal::Echo(..) | Signal::Accepted(..) => return false,
         Signal::Quiescent(id, term) => {
@@ -121,22 +123,23 @@ fn take_signal(ctx: &mut Context, from: CoreAddr, signal: Signal) -> bool {
             None
         }
         Signal::Round(round, epoch) => {
-            ctx.read_rounds.answer(from.node, (round, epoch), &ctx.groups, ctx.outgoing.signals());
+            ctx.read_rounds.answer(from, (round, epoch), &ctx.groups, ctx.outgoing.signals());
             None
         }
         Signal::Epoch(round, epoch) => {
-            ctx.read_rounds.on_epoch(from.node, round, epoch);
+            ctx.read_rounds.on_epoch(from, round, epoch);
             None
         }
         Signal::Follows(id, term, epoch) => {
-            ctx.read_rounds.on_follows(from.node, id, term, epoch);
+            ctx.read_rounds.on_follows(from, id, term, epoch);
             None
         }
-        Signal::Lease(round, at) => leases::promise(ctx, from.node)
-            .then(|| Signal::Promise(round, at, ctx.read_rounds.epoch())),
+        Signal::Lease(round, at) => {
+            leases::promise(ctx, from).then(|| Signal::Promise(round, at, ctx.read_rounds.epoch()))
+        }
         Signal::Promise(round, at, epoch) => {
             if let Some(now) = ctx.lease_clock() {
-                ctx.read_rounds.on_promise(from.node, (round, at), epoch, now);
+                ctx.read_rounds.on_promise(from, (round, at), epoch, now);
             }
             None
         }
@@ -147,7 +150,7 @@ fn take_signal(ctx: &mut Context, from: CoreAddr, signal: Signal) -> bool {
         }
     };
     if let Some(answer) = answer {
-        ctx.outgoing.signal(from.node, answer);
+        ctx.outgoing.signal(from, answer);
     }
     true
 }

@@ -1,6 +1,8 @@
 //! Creation and deletion of replicas as a core follows its configuration, see [`super`].
 
-use coracle_control::{Configuration, CoreReport};
+use std::sync::Arc;
+
+use coracle_control::{Configuration, CoreReport, Topology};
 use coracle_raft::{GroupId, LogIndex, Message, NodeId, Raft, Term};
 
 use crate::command::Command;
@@ -27,7 +29,20 @@ impl Core {
         next: Configuration,
         at: WallMillis,
     ) -> Result<Command, Reply> {
+        self.store_topology(next.into(), at)
+    }
+
+    /// Like [`Self::store_configuration`], but new nodes may have their own numbers of cores.
+    ///
+    /// # Errors
+    /// Also if `next` changes the number of a known node.
+    pub fn store_topology(&self, next: Topology, at: WallMillis) -> Result<Command, Reply> {
         self.controller.store(&self.ctx, next, at)
+    }
+
+    /// Adds the numbers of cores to a configuration that this core has handed out.
+    pub fn topology_of(&self, configuration: Arc<Configuration>) -> Topology {
+        self.controller.newest(&self.ctx).with(configuration)
     }
 
     /// The replicas and leaderships of this core. The driver adds the resources and the version.
@@ -69,7 +84,7 @@ impl Core {
     /// The newest configuration that this node and all that it reaches follow. Only the core that
     /// would hold the controller knows it.
     pub fn configuration_of_all(&self) -> u64 {
-        let reached = self.ctx.peer_cores().into_iter().filter(|&to| self.is_reachable(to));
+        let reached = self.ctx.controller_cores().into_iter().filter(|&to| self.is_reachable(to));
         let numbers = reached.map(|to| self.controller.followed_by(to.node));
         numbers.fold(self.ctx.config.map.number(), u64::min)
     }
@@ -133,7 +148,7 @@ impl Core {
                 self.controller.on_vacated(ctx, number, &groups);
             }
             Some(Control::Poll(poll)) if ctx.is_replica(poll.group, from) => {
-                self.replica_admission.answer(ctx, from.node, poll);
+                self.replica_admission.answer(ctx, from, poll);
             }
             Some(Control::Fitness(fitness)) => self.moves.answered(ctx, from.node, fitness),
             Some(Control::TermEndWanted { group, term }) => {
@@ -141,12 +156,12 @@ impl Core {
             }
             Some(Control::TermEnd { group, end }) => deposed::on_term_end(ctx, group, end),
             Some(Control::LastBackup { unix_ms }) => self.controller.last_backup_ms = Some(unix_ms),
-            Some(Control::Memory(level)) => memory::note_memory(ctx, from.node, level),
+            Some(Control::Memory(level)) => memory::note_memory(ctx, from, level),
             Some(Control::ConditionWanted { sent_ms, finds_slow }) => {
                 slowness::tell_condition(ctx, from, sent_ms, finds_slow);
             }
             Some(Control::Condition { sent_ms, condition }) => {
-                ctx.delays.answered(from.node, sent_ms, condition, ctx.clocks.boot_ms());
+                ctx.delays.answered(from, sent_ms, condition, ctx.clocks.boot_ms());
             }
             Some(Control::DocumentVersion(document, version)) => {
                 self.gossip[document as usize].on_version(ctx, from, version);
@@ -183,7 +198,8 @@ impl Core {
         let group = &ctx.groups[id];
         let is_in_doubt = group.raft.leader().is_none() || (!group.votes() && !ctx.is_desired(id));
         let leader = ctx.peers.hint(id).last;
-        if let Some(leader) = leader.filter(|&leader| is_in_doubt && ctx.is_dynamic(leader)) {
+        let can_answer = |node| ctx.is_dynamic(ctx.replica_at(id, node));
+        if let Some(leader) = leader.filter(|&leader| is_in_doubt && can_answer(leader)) {
             ctx.groups[id].raft.ask_membership(leader);
         }
     }
@@ -192,7 +208,7 @@ impl Core {
     pub(super) fn follow_configuration(&mut self) {
         self.controller.layout_replaced(&mut self.ctx);
         self.ctx.update_signal_readers();
-        self.ctx.read_rounds.retain(|node| self.ctx.config.map.node(node).is_some());
+        self.ctx.read_rounds.follow(&self.ctx.config.map);
         self.ctx.groups.ids().into_iter().for_each(|id| self.ctx.groups.mark(id));
         for (id, raft) in self.absent.take_doubtful(&self.ctx) {
             self.create_replica(id, raft);
@@ -212,7 +228,7 @@ impl Core {
         // Only a founder of the controller has had no predecessor for certain.
         let is_void = !raft.remembers();
         let state = GroupState { is_void, ..GroupState::empty(id, &ctx.config.map, &hasher) };
-        ctx.groups.insert(Group::new(id, ctx.config.addr.core, raft, state, hasher));
+        ctx.groups.insert(Group::new(id, raft, state, hasher));
         self.gc.groups_changed();
     }
 
@@ -231,7 +247,8 @@ impl Core {
         self.gc.groups_changed();
         ctx.read_rounds.next_epoch();
         let group = ctx.groups.remove(id);
-        ctx.promises.carry_over(id, group.seen_leadership().leader);
+        let leader = group.seen_leadership().leader.map(|node| ctx.replica_at(id, node));
+        ctx.promises.carry_over(id, leader);
         self.keyspace.scans.replica_deleted(&group);
         self.retired_term_ends.keep(&group);
         group.close(&mut ctx.out, &mut ctx.tally, &mut ctx.drops);

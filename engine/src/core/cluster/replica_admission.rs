@@ -1,12 +1,12 @@
 //! Admission of new replicas: limits how many a core fills at once, and reserves memory for them.
 
 use coracle_control::Obstacle;
-use coracle_raft::{GroupId, NodeId};
+use coracle_raft::GroupId;
 
-use crate::DiskSpace;
 use crate::core::cluster::message::{self, Control, Fitness, Poll};
 use crate::core::context::Context;
 use crate::sorted::SortedMap;
+use crate::{CoreAddr, DiskSpace};
 
 /// Replicas that one core fills at once.
 const FILLED_AT_ONCE: usize = 4;
@@ -28,13 +28,13 @@ pub(in crate::core) struct ReplicaAdmission {
 }
 
 impl ReplicaAdmission {
-    pub(in crate::core) fn answer(&mut self, ctx: &mut Context, leader: NodeId, poll: Poll) {
+    pub(in crate::core) fn answer(&mut self, ctx: &mut Context, leader: CoreAddr, poll: Poll) {
         let Poll { group, membership, memory_bytes } = poll;
         let can_vote = ctx.groups.get(group).is_some_and(|here| {
             here.raft.remembers()
                 && !here.raft.fails_to_apply()
                 && here.unknown_entry().is_none()
-                && here.raft.leader() == Some(leader)
+                && here.raft.leader() == Some(leader.node)
                 && here.raft.commit().since(here.applied()) <= UNAPPLIED_MAX
         });
         self.reserved.retain(|&id, reservation| id != group && reservation.until > ctx.ticks);
@@ -54,7 +54,7 @@ impl ReplicaAdmission {
             self.reserved.insert(group, Reservation { memory_bytes, until });
         }
         let fitness = Fitness { group, membership, can_vote, obstacle };
-        message::send_control(ctx, ctx.peer_core(leader), &Control::Fitness(fitness));
+        message::send_control(ctx, leader, &Control::Fitness(fitness));
     }
 
     pub(in crate::core) fn is_busy(&self, now: u64) -> bool {

@@ -85,7 +85,7 @@ impl Absent {
     ) -> Option<Raft> {
         let (id, me) = (ctx.config.map.controller(), ctx.config.addr.node);
         let is_supported =
-            is_unborn == Some(false) || ctx.peer_cores().iter().all(|to| ctx.is_dynamic(to.node));
+            is_unborn == Some(false) || ctx.cores_for(id).into_iter().all(|to| ctx.is_dynamic(to));
         let &Absence::Unfounded { is_in_doubt } = self.groups.get(&id)? else { return None };
         if !is_supported || self.is_resetting(id) {
             return None;

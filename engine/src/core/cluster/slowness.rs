@@ -11,10 +11,11 @@ use crate::planted::{Bug, planted};
 use crate::{CoreAddr, FeatureLevel};
 
 impl Core {
-    /// Whether the core of this number on a node is much slower than those of the other nodes, by
-    /// its CPU, its disk or its network. Such a core leads nothing that another one can lead.
+    /// Whether a core of a node that shares groups with this one, or this one itself, is much
+    /// slower than those of the other nodes, by its CPU, its disk or its network. Such a core leads
+    /// nothing that another one can lead.
     pub fn is_slow(&self, node: NodeId) -> bool {
-        self.ctx.is_slow(node)
+        self.ctx.config.map.cores_of(node).any(|at| self.ctx.is_slow(at))
     }
 
     /// Whether writes of this core's log keep taking a quarter of a second or more.
@@ -39,8 +40,8 @@ pub(in crate::core) fn tick_slowness(ctx: &mut Context) {
     }
     let threshold_ms = ctx.delays.threshold_ms(now);
     for to in ctx.peer_cores() {
-        if ctx.peers.is_linked(to) && ctx.delays.ask(to.node, now) {
-            let finds_slow = ctx.delays.finds_slow(to.node, threshold_ms);
+        if ctx.peers.is_linked(to) && ctx.delays.ask(to, now) {
+            let finds_slow = ctx.delays.finds_slow(to, threshold_ms);
             send_control(ctx, to, &Control::ConditionWanted { sent_ms: now, finds_slow });
         }
     }
@@ -50,7 +51,7 @@ pub(in crate::core) fn tick_slowness(ctx: &mut Context) {
 /// Answers a peer's request.
 pub(super) fn tell_condition(ctx: &mut Context, to: CoreAddr, sent_ms: u64, finds_slow: bool) {
     let was_slow = ctx.delays.own.is_slow;
-    ctx.delays.note_opinion(to.node, finds_slow, ctx.clocks.boot_ms());
+    ctx.delays.note_opinion(to, finds_slow, ctx.clocks.boot_ms());
     send_control(ctx, to, &Control::Condition { sent_ms, condition: ctx.delays.own });
     // A core that is starved of CPU time has few ticks.
     if !was_slow {
@@ -62,7 +63,9 @@ pub(super) fn tell_condition(ctx: &mut Context, to: CoreAddr, sent_ms: u64, find
 #[inline]
 pub(in crate::core) fn allow_for_disks(ctx: &mut Context, id: GroupId) {
     let raft = &mut ctx.groups[id].raft;
-    let ticks = ctx.delays.write_ticks(|| &raft.membership().voters, ctx.clocks.boot_ms());
+    let at = |&node| ctx.config.map.replica_at(id, node);
+    let voters = || raft.membership().voters.iter().map(at).collect();
+    let ticks = ctx.delays.write_ticks(voters, ctx.clocks.boot_ms());
     raft.set_write_ticks(ticks);
 }
 

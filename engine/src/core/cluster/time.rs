@@ -6,6 +6,7 @@ use crate::api::peer::PeerMessage;
 use crate::core::context::Context;
 use crate::core::peer_table::Link;
 use crate::group::Group;
+use crate::planted::{Bug, planted};
 use crate::store::LOG_TIME;
 use crate::{CoreAddr, DiskSpace, WallMillis};
 
@@ -94,15 +95,16 @@ fn all_read_log_time(ctx: &Context, id: GroupId) -> bool {
     ctx.groups[id]
         .members()
         .into_iter()
-        .all(|node| node == me || ctx.peers.version(ctx.peer_core(node)) >= LOG_TIME_VERSION)
+        .all(|node| node == me || ctx.peers.version(ctx.replica_at(id, node)) >= LOG_TIME_VERSION)
 }
 
-/// Sends the times to all cores with the same groups, or to `only` one of them.
+/// Sends the times to all peer cores, or to `only` one of them.
 pub(in crate::core) fn tell_times(ctx: &mut Context, only: Option<CoreAddr>) {
     let me = ctx.config.addr;
     let hears = |(to, link): (&CoreAddr, &Link)| {
         let is_meant = only.is_none_or(|only| only == *to);
-        let shares = to.core == me.core && to.node != me.node;
+        let shares =
+            ctx.is_peer_core(*to) && (to.core == me.core || !planted(Bug::TimeToEqualCores));
         (is_meant && shares && link.version >= LOG_TIME_VERSION).then_some(*to)
     };
     let hearers: Vec<_> = ctx.peers.links().filter_map(hears).collect();
@@ -117,15 +119,17 @@ pub(in crate::core) fn tell_times(ctx: &mut Context, only: Option<CoreAddr>) {
         let (term, log) = group.known_time(&ctx.clocks)?;
         Some((group.id, term, log))
     };
-    let groups = ctx.groups.iter().filter_map(known).collect();
-    let times = Times { wall: WallMillis(ctx.clocks.own()), groups }.encode();
-    ctx.outgoing.broadcast(hearers, &PeerMessage::Times(times));
+    let all: Vec<_> = ctx.groups.iter().filter_map(known).collect();
+    for to in hearers {
+        let shared = all.iter().filter(|&&(id, ..)| ctx.replica_at(id, to.node) == to);
+        let times = Times { wall: WallMillis(ctx.clocks.own()), groups: shared.copied().collect() };
+        ctx.outgoing.send(to, PeerMessage::Times(times.encode()));
+    }
 }
 
 /// Handles the times of another core.
 pub(super) fn on_peer_times(ctx: &mut Context, from: CoreAddr, bytes: &[u8]) {
-    let shares = from.core == ctx.config.addr.core && from.node != ctx.config.addr.node;
-    let Some(times) = Times::parse(bytes).filter(|_| shares) else {
+    let Some(times) = Times::parse(bytes).filter(|_| ctx.is_peer_core(from)) else {
         ctx.counters.ignored_messages += 1;
         return;
     };

@@ -199,7 +199,7 @@ impl DecisionDelivery {
         let patience = u64::from(config.leads_interval_ticks + config.heartbeat_ticks);
         let is_heard = |link: &Link| link.up && ctx.ticks - link.heard <= patience;
         let silent =
-            ctx.peer_cores().into_iter().filter(|&it| !ctx.peers.link(it).is_some_and(is_heard));
+            ctx.cores_for(id).into_iter().filter(|&it| !ctx.peers.link(it).is_some_and(is_heard));
         let silent: Vec<_> = silent.map(|it| u64::from(it.node.get()) & NODE_BITS).collect();
         if silent.is_empty() {
             return;

@@ -289,8 +289,7 @@ impl Core {
         if task.via == Via::Plain || reads_anywhere() {
             return None;
         }
-        let (node, core) = (self.ctx.current_leader(group)?, self.ctx.config.map.core_of(group));
-        Some(CoreAddr { node, core }).filter(|&to| to != self.ctx.config.addr)
+        self.ctx.leader_core(group).filter(|&to| to != self.ctx.config.addr)
     }
 
     pub(super) fn shard_answered(&mut self, id: u64, request: usize, outcome: TaskOutcome) {

@@ -1,7 +1,7 @@
 //! Backpressure when the disk of a core, or those of its followers, fill up.
 //!
 //! The driver measures how many bytes the log can still grow by, a [`SpaceGauge`] makes a level of
-//! it, and [`crate::Input::Space`] tells the core. Cores with the same groups tell each other, so
+//! it, and [`crate::Input::Space`] tells the core. Cores that share groups tell each other, so
 //! that a leader refuses what no majority could write down, before it is in anybody's log.
 
 use coracle_raft::{Body, EntryKind, GroupId, Message, SendState, TransferError};
@@ -73,7 +73,7 @@ pub(in crate::core) fn space_changed(ctx: &mut Context, space: DiskSpace) {
     report_space(ctx);
 }
 
-/// Reports this core's level to the cores with the same groups, while it is not ample.
+/// Reports this core's level to its peer cores, while it is not ample.
 pub(in crate::core) fn tick_space(ctx: &mut Context) {
     let reports = ctx.ticks.is_multiple_of(u64::from(ctx.config.leads_interval_ticks));
     if reports && ctx.space != DiskSpace::Ample {
@@ -82,9 +82,7 @@ pub(in crate::core) fn tick_space(ctx: &mut Context) {
 }
 
 fn report_space(ctx: &mut Context) {
-    let (here, space) = (ctx.config.addr, ctx.space);
-    let others = ctx.config.map.cores().filter(|to| to.core == here.core && to.node != here.node);
-    ctx.outgoing.broadcast(others, &PeerMessage::Space(space));
+    ctx.outgoing.broadcast(ctx.peer_cores(), &PeerMessage::Space(ctx.space));
 }
 
 /// Records the level that another core has reported.
@@ -113,7 +111,7 @@ fn space_of(ctx: &Context, addr: CoreAddr) -> DiskSpace {
 fn majority_has(ctx: &Context, id: GroupId, worst: DiskSpace) -> bool {
     let (mut replicas, mut with_space) = (0, 0);
     for &node in &ctx.groups[id].raft.membership().voters {
-        let addr = ctx.peer_core(node);
+        let addr = ctx.replica_at(id, node);
         let space = if addr == ctx.config.addr { ctx.space } else { space_of(ctx, addr) };
         replicas += 1;
         with_space += usize::from(space <= worst);
@@ -170,8 +168,8 @@ pub(in crate::core) fn shed_for_space(ctx: &mut Context, id: GroupId) -> bool {
     let followers = ctx.groups[id].successors().filter(|&(node, progress)| {
         progress.state == SendState::Replicate
             && raft.commit().since(progress.matched) <= BEHIND_ENTRIES_MAX
-            && ctx.peers.is_linked(ctx.peer_core(node))
-            && space_of(ctx, ctx.peer_core(node)) == DiskSpace::Ample
+            && ctx.peers.is_linked(ctx.replica_at(id, node))
+            && space_of(ctx, ctx.replica_at(id, node)) == DiskSpace::Ample
     });
     let Some((to, _)) = followers.max_by_key(|(_, progress)| progress.matched) else {
         return false;

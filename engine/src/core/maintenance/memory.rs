@@ -1,7 +1,7 @@
 //! Backpressure when the memory of a node, or that of a follower, is full.
 //!
 //! The cores of a node spend one [`MemoryBudget`]. Applying an entry never fails, so a full core
-//! tells the cores with the same groups, and their leaders refuse growth as if they were full.
+//! tells the peer cores, and their leaders refuse growth as if they were full.
 //!
 //! Workers add data before they can remove a job, and cannot be told from other clients. So their
 //! producers are stopped earlier: long lists do not grow into the last part of the budget.
@@ -20,7 +20,7 @@ use crate::core::maintenance::large_turns::LargeTurns;
 use crate::core::memory_reports::MemoryLevel;
 use crate::planted::{Bug, planted};
 use crate::store::Kind;
-use crate::{FeatureLevel, SlotId};
+use crate::{CoreAddr, FeatureLevel, SlotId};
 
 /// A core publishes no smaller change, so that most turns write nothing that other CPUs read.
 const PUBLISHED_STEP_BYTES: u64 = 16 << 10;
@@ -123,7 +123,7 @@ impl Core {
         self.set_memory_budget(
             budget.capacity_bytes().saturating_sub(others).saturating_add(cached),
         );
-        let parts = JOURNAL_PARTS * u64::from(self.ctx.config.map.core_count());
+        let parts = JOURNAL_PARTS * u64::from(self.ctx.config.core_count());
         self.set_journal_bytes_max((budget.capacity_bytes() / parts) as usize);
         report(&mut self.ctx, false);
         self.share_replay(budget);
@@ -193,8 +193,9 @@ fn short_node(ctx: &Context, id: GroupId, at_least: MemoryLevel) -> Option<NodeI
     if level(ctx) >= at_least {
         return Some(ctx.config.addr.node);
     }
-    let nodes = ctx.memory_reports.short_nodes.iter().filter(|it| it.1 >= at_least);
-    nodes.map(|&(node, ..)| node).find(|&node| ctx.groups[id].has_member(node))
+    let short = ctx.memory_reports.short_cores.iter().filter(|it| it.1 >= at_least);
+    let hosts = short.filter(|&&(at, ..)| ctx.replica_at(id, at.node) == at);
+    hosts.map(|(at, ..)| at.node).find(|&node| ctx.groups[id].has_member(node))
 }
 
 /// Whether a write that Redis runs at `maxmemory` may still add data. Without a bound, such scripts
@@ -226,17 +227,17 @@ fn reserve_bytes(capacity_bytes: u64) -> u64 {
 /// Repeats this core's report, and forgets those of silent nodes.
 pub(in crate::core) fn tick_memory(ctx: &mut Context) {
     let (now, interval) = (ctx.ticks, u64::from(ctx.config.leads_interval_ticks));
-    ctx.memory_reports.short_nodes.retain(|&(.., tick)| {
+    ctx.memory_reports.short_cores.retain(|&(.., tick)| {
         now - tick <= REPORTS_MISSED_MAX * interval || planted(Bug::DeadFollowerStaysFull)
     });
-    let levels = ctx.memory_reports.short_nodes.iter().map(|it| it.1);
+    let levels = ctx.memory_reports.short_cores.iter().map(|it| it.1);
     if levels.fold(level(ctx), Ord::max) < MemoryLevel::Full {
         ctx.memory_reports.overdraft_base_bytes = None;
     }
     report(ctx, now.is_multiple_of(interval));
 }
 
-/// Tells the cores with the same groups of a change, and if it `repeats`, that memory is short.
+/// Tells the peer cores of a change, and if it `repeats`, that memory is short.
 fn report(ctx: &mut Context, repeats: bool) {
     let level = level(ctx);
     let is_due = level != ctx.memory_reports.level || (level > MemoryLevel::Ample && repeats);
@@ -248,11 +249,11 @@ fn report(ctx: &mut Context, repeats: bool) {
     }
 }
 
-/// Records the level of another node.
-pub(in crate::core) fn note_memory(ctx: &mut Context, node: NodeId, level: MemoryLevel) {
-    let nodes = &mut ctx.memory_reports.short_nodes;
-    nodes.retain(|&(known, ..)| known != node);
-    nodes.extend((level > MemoryLevel::Ample).then_some((node, level, ctx.ticks)));
+/// Records the level of a peer core.
+pub(in crate::core) fn note_memory(ctx: &mut Context, at: CoreAddr, level: MemoryLevel) {
+    let cores = &mut ctx.memory_reports.short_cores;
+    cores.retain(|&(known, ..)| known != at);
+    cores.extend((level > MemoryLevel::Ample).then_some((at, level, ctx.ticks)));
 }
 
 #[cfg(test)]

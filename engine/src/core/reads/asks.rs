@@ -2,6 +2,7 @@
 
 use coracle_raft::{GroupId, LogIndex, Term};
 
+use crate::ClusterMap;
 use crate::api::signal::ReadSignal;
 use crate::core::groups::Groups;
 use crate::group::signal_queue::SignalQueue;
@@ -51,7 +52,13 @@ impl Asks {
 
     /// Looks at each replica once more: it must be in the leader's term after its reads arrived.
     /// Returns whether a leader was asked.
-    pub(super) fn send(&mut self, round: u64, groups: &Groups, signals: &mut SignalQueue) -> bool {
+    pub(super) fn send(
+        &mut self,
+        round: u64,
+        map: &ClusterMap,
+        groups: &Groups,
+        signals: &mut SignalQueue,
+    ) -> bool {
         let mut has_asked = false;
         for id in self.due.drain(..) {
             self.by_group[id.get() as usize].is_due = false;
@@ -59,9 +66,12 @@ impl Asks {
             let term = group.raft.term();
             if planted(Bug::FollowerAsksOldLeader) {
                 let ask = ReadSignal::Ask(id, Term::new(term.get().saturating_sub(1)), round);
-                group.members().into_iter().for_each(|node| signals.push_read(node, ask));
+                group
+                    .members()
+                    .into_iter()
+                    .for_each(|node| signals.push_read(map.replica_at(id, node), ask));
             } else if let Some(leader) = group.leader_to_ask() {
-                signals.push_read(leader, ReadSignal::Ask(id, term, round));
+                signals.push_read(map.replica_at(id, leader), ReadSignal::Ask(id, term, round));
                 has_asked = true;
             }
         }

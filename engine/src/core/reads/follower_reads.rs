@@ -1,22 +1,22 @@
 //! The exchange by which followers confirm their reads (`docs/internals/reads.md`).
 //!
 //! With each round a core asks the leaders for the commit indexes of all groups that it has reads
-//! for. The questions and answers are signals, so each node gets one message, and no group needs a
+//! for. The questions and answers are signals, so each core gets one message, and no group needs a
 //! turn for them.
 
-use coracle_raft::{GroupId, NodeId};
+use coracle_raft::GroupId;
 
 use crate::api::signal::ReadSignal;
 use crate::command::encoding::Op;
 use crate::core::context::Context;
 use crate::request::{Origin, Task};
-use crate::{FeatureLevel, ReadMode, SlotId, Via};
+use crate::{CoreAddr, FeatureLevel, ReadMode, SlotId, Via};
 
 /// Whether the follower of a group here can confirm a read in one exchange now.
 pub(in crate::core) fn is_possible(ctx: &Context, id: GroupId) -> bool {
     let leader = ctx.groups.get(id).and_then(|group| group.leader_for_read(ctx.ticks));
     ctx.config.map.level() >= FeatureLevel::V5
-        && leader.is_some_and(|node| ctx.peers.is_linked(ctx.peer_core(node)))
+        && leader.is_some_and(|node| ctx.peers.is_linked(ctx.replica_at(id, node)))
 }
 
 /// Whether a read is to be tried that way. One that has come back is not.
@@ -46,11 +46,11 @@ pub(super) fn patience_ticks(ctx: &Context) -> u8 {
     u8::try_from(ctx.config.heartbeat_ticks + 1).unwrap_or(u8::MAX)
 }
 
-pub(in crate::core) fn take_signal(ctx: &mut Context, from: NodeId, signal: ReadSignal) {
+pub(in crate::core) fn take_signal(ctx: &mut Context, from: CoreAddr, signal: ReadSignal) {
     match signal {
         ReadSignal::Ask(id, term, round) => {
             let found =
-                ctx.groups.get(id).and_then(|it| it.read_index_for(from, term, &ctx.clocks));
+                ctx.groups.get(id).and_then(|it| it.read_index_for(from.node, term, &ctx.clocks));
             let (index, time) = found.unwrap_or_default();
             ctx.outgoing.signals().push_read(from, ReadSignal::Index(id, term, round, index, time));
         }
@@ -61,7 +61,7 @@ pub(in crate::core) fn take_signal(ctx: &mut Context, from: NodeId, signal: Read
                 return;
             }
             groups.change_reads(id, |group| {
-                if group.read_index_arrived((from, term), (round, index, time), clocks) {
+                if group.read_index_arrived((from.node, term), (round, index, time), clocks) {
                     read_rounds.asks.note_index(id, round, index);
                 } else {
                     group.pause_follower_reads(*ticks);

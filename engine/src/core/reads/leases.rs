@@ -12,6 +12,7 @@
 
 use coracle_raft::{Body, GroupId, Message, NodeId};
 
+use crate::CoreAddr;
 use crate::config::{LEASE_DRIFT_PERCENT, PROMISE_MS};
 use crate::core::context::Context;
 use crate::core::groups::Activity;
@@ -20,7 +21,7 @@ use crate::sorted::SortedMap;
 
 /// How long a leader relies on a promise.
 const LEASE_MS: u64 = 200;
-/// The least time between two requests to a node.
+/// The least time between two requests to a core.
 const RENEWAL_MS: u64 = 50;
 /// How long after the last read a lease is renewed.
 const IDLE_MS: u64 = 10_000;
@@ -31,7 +32,7 @@ const _: () = assert!(
     "a lease must end before its promise"
 );
 
-/// The lease that another node has granted to the leaders of this core. Times are of the boot
+/// The lease that a peer core has granted to the leaders of this core. Times are of the boot
 /// clock.
 #[derive(Debug, Default)]
 pub(in crate::core) struct Lease {
@@ -85,15 +86,15 @@ impl Lease {
 pub(in crate::core) struct Promises {
     /// All of them, for what the last process may have promised. Unknown before the first tick.
     inherited: Option<u64>,
-    /// Those that follow a node.
-    by_leader: SortedMap<NodeId, u64>,
+    /// Those that follow a core.
+    by_leader: SortedMap<CoreAddr, u64>,
     /// Those that have followed one. This outlives a replica, because another may take its place.
     by_group: SortedMap<GroupId, u64>,
 }
 
 impl Promises {
     /// The replica of a group may not follow `leader` any longer. What it has promised stands.
-    pub(in crate::core) fn carry_over(&mut self, id: GroupId, leader: Option<NodeId>) {
+    pub(in crate::core) fn carry_over(&mut self, id: GroupId, leader: Option<CoreAddr>) {
         if let Some(&until) = leader.and_then(|leader| self.by_leader.get(&leader))
             && !planted(Bug::PromiseEndsWithTerm)
         {
@@ -103,7 +104,7 @@ impl Promises {
     }
 
     /// Whether the replica of a group, last seen to follow `leader`, has to elect nobody now.
-    pub(in crate::core) fn bind(&self, id: GroupId, leader: Option<NodeId>, now: u64) -> bool {
+    pub(in crate::core) fn bind(&self, id: GroupId, leader: Option<CoreAddr>, now: u64) -> bool {
         let current = leader.and_then(|leader| self.by_leader.get(&leader));
         self.inherited.is_none_or(|until| now < until)
             || current.into_iter().chain(self.by_group.get(&id)).any(|&until| now < until)
@@ -119,32 +120,40 @@ pub(in crate::core) fn tick_leases(ctx: &mut Context) {
 }
 
 /// Promises `leader` to elect nobody in the groups that it leads. Returns false if it cannot.
-pub(in crate::core) fn promise(ctx: &mut Context, leader: NodeId) -> bool {
+pub(in crate::core) fn promise(ctx: &mut Context, leader: CoreAddr) -> bool {
     if !ctx.config.has_leases || !may_promise(ctx, leader) {
         return false;
     }
     let (now, promises) = (ctx.clocks.boot_ms(), &mut ctx.promises.by_leader);
     promises.retain(|_, until| now < *until);
     promises.insert(leader, now + PROMISE_MS);
+    if planted(Bug::PromiseCoversNode) {
+        ctx.config
+            .map
+            .cores_of(leader.node)
+            .for_each(|it| _ = promises.insert(it, now + PROMISE_MS));
+    }
     true
 }
 
 /// A promise covers what the epoch stands for, so no replica may have left that behind, perhaps
-/// with a vote. And a node that has stopped leading one group must not keep that group from
+/// with a vote. And a core that has stopped leading one group must not keep that group from
 /// electing another by renewing the leases of the rest.
-fn may_promise(ctx: &Context, leader: NodeId) -> bool {
+fn may_promise(ctx: &Context, leader: CoreAddr) -> bool {
     let (timeout, interval) = (ctx.config.election_timeout_ticks, ctx.config.heartbeat_ticks);
     let patience = u64::from(((timeout - 1) / 2).max(interval));
-    let is_overdue = |followed: Option<NodeId>, silent_ticks: u64| {
-        followed == Some(leader) && silent_ticks > patience && !planted(Bug::PromisedForever)
+    let is_overdue = |id, followed: Option<NodeId>, silent_ticks: u64| {
+        followed.map(|node| ctx.replica_at(id, node)) == Some(leader)
+            && silent_ticks > patience
+            && !planted(Bug::PromisedForever)
     };
     ctx.groups.ids().into_iter().all(|id| match *ctx.groups.activity(id) {
         Activity::Leads { .. } => true,
-        Activity::Follows { leader, heard, .. } => !is_overdue(Some(leader), ctx.ticks - heard),
+        Activity::Follows { leader, heard, .. } => !is_overdue(id, Some(leader), ctx.ticks - heard),
         Activity::Awake { .. } => {
             let group = &ctx.groups[id];
             (!group.has_leadership_changed() || planted(Bug::PromisedAfterVote))
-                && !is_overdue(group.raft.leader(), group.raft.silent_ticks())
+                && !is_overdue(id, group.raft.leader(), group.raft.silent_ticks())
         }
     })
 }
@@ -154,7 +163,7 @@ fn may_promise(ctx: &Context, leader: NodeId) -> bool {
 pub(in crate::core) fn keep_promise(ctx: &mut Context, id: GroupId) {
     if ctx.config.has_leases {
         let group = &mut ctx.groups[id];
-        let leader = group.seen_leadership().leader;
+        let leader = group.seen_leadership().leader.map(|it| ctx.config.map.replica_at(id, it));
         let is_bound = ctx.promises.bind(id, leader, ctx.clocks.boot_ms());
         group.raft.withhold_vote(is_bound && !planted(Bug::PromiseBroken));
     }
@@ -167,7 +176,7 @@ pub(in crate::core) fn guard_leases(ctx: &mut Context, id: GroupId, message: &Me
         Body::Recovery | Body::MembershipQuery { is_lost: true, .. }
             if !planted(Bug::LeaseOutlivesDisk) =>
         {
-            ctx.read_rounds.void_lease(message.from);
+            ctx.read_rounds.void_leases(message.from);
         }
         _ => {}
     }

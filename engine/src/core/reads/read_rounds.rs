@@ -3,7 +3,7 @@
 //! A leader may serve a read if a quorum still followed it after the read arrived (thesis §6.4).
 //! Asking that group by group costs more than the reads themselves, and the answers rarely change.
 //! So each core counts the changes of terms and leaders among its replicas as its *epoch*. It lists
-//! the groups in which it follows a node once per epoch, and answers a round with the epoch alone.
+//! the groups in which it follows a core once per epoch, and answers a round with the epoch alone.
 //!
 //! The epoch changes before a new term is written to the log, and so before a vote or an
 //! acknowledgement of that term can leave the core.
@@ -11,6 +11,8 @@
 //! One round is in flight at a time, so the reads that arrive meanwhile share the next.
 //!
 //! With [leases](super::leases) a round also asks for a promise, which stands in for later answers.
+
+use std::sync::Arc;
 
 use coracle_raft::{GroupId, NodeId, Term, quorum_value};
 
@@ -23,16 +25,17 @@ use crate::group::signal_queue::SignalQueue;
 use crate::planted::{Bug, planted};
 use crate::request::Task;
 use crate::sorted::SortedMap;
+use crate::{ClusterMap, CoreAddr};
 
 /// No core has this epoch: a round that names it is answered with the list.
 const UNKNOWN_EPOCH: u64 = 0;
 
-/// The last answer of another node.
+/// The last answer of a peer core.
 #[derive(Debug, Default)]
 struct Follower {
     round: u64,
     epoch: u64,
-    /// By the number of the group: the term in which it follows this node during `epoch`.
+    /// By the number of the group: the term in which it follows this core during `epoch`.
     terms: Vec<Term>,
     /// A read waits for its answer to the next round.
     is_needed: bool,
@@ -49,6 +52,7 @@ impl Follower {
 /// The leader side and the follower side of one core's read rounds.
 #[derive(Debug)]
 pub(in crate::core) struct ReadRounds {
+    map: Arc<ClusterMap>,
     epoch: u64,
     /// Rounds up to this one belong to other processes.
     first: u64,
@@ -59,7 +63,7 @@ pub(in crate::core) struct ReadRounds {
     is_in_flight: bool,
     /// An answer has come since the waiting groups were looked at.
     has_news: bool,
-    followers: SortedMap<NodeId, Follower>,
+    followers: SortedMap<CoreAddr, Follower>,
     /// Groups with reads that wait for a round.
     waiting: Vec<GroupId>,
     /// By the number of the group: the newest round that it waits for, if it is in `waiting`.
@@ -70,9 +74,10 @@ pub(in crate::core) struct ReadRounds {
 
 impl ReadRounds {
     /// `random` keeps rounds and epochs apart from those before a restart.
-    pub(in crate::core) fn new(group_count: u32, random: u64) -> Self {
-        let first = (random >> 1) + 1;
+    pub(in crate::core) fn new(map: &Arc<ClusterMap>, random: u64) -> Self {
+        let (first, group_count) = ((random >> 1) + 1, map.group_count() + 1);
         Self {
+            map: Arc::clone(map),
             epoch: first,
             first,
             sent: first,
@@ -143,7 +148,9 @@ impl ReadRounds {
     /// Whether a lease confirms a read of this leader. `now` is given if leases are on.
     pub(super) fn use_lease(&mut self, group: &Group, now: Option<u64>) -> bool {
         let Some(now) = now else { return false };
-        other_voters(group).for_each(|node| self.followers.get_or_default(node).lease.need(now));
+        for at in other_voters(&self.map, group) {
+            self.followers.get_or_default(at).lease.need(now);
+        }
         self.has_lease(group, now)
     }
 
@@ -157,10 +164,10 @@ impl ReadRounds {
 
     /// Whether the leader of a group here may rely on a node to elect nobody now.
     pub(in crate::core) fn has_promise(&self, node: NodeId, group: &Group, now: u64) -> bool {
-        self.followers.get(&node).is_some_and(|it| it.follows(group) && it.lease.holds(now))
+        self.follower(group, node).is_some_and(|it| it.follows(group) && it.lease.holds(now))
     }
 
-    /// Lets the next round go to the nodes whose promises are to be renewed.
+    /// Lets the next round go to the cores whose promises are to be renewed.
     pub(super) fn renew_leases(&mut self, now: u64) {
         for follower in self.followers.values_mut().filter(|it| it.lease.is_due(now)) {
             follower.is_needed = true;
@@ -168,16 +175,16 @@ impl ReadRounds {
         }
     }
 
-    /// Voids the lease of a node that has lost its state.
-    pub(super) fn void_lease(&mut self, node: NodeId) {
-        if let Some(follower) = self.followers.get_mut(&node) {
+    /// Voids the leases of a node that has lost its state.
+    pub(super) fn void_leases(&mut self, node: NodeId) {
+        for (_, follower) in self.followers.iter_mut().filter(|(at, _)| at.node == node) {
             follower.lease.void(self.sent);
         }
     }
 
     pub(super) fn ask_voters(&mut self, group: &Group) {
-        for node in other_voters(group) {
-            self.followers.get_or_default(node).is_needed = true;
+        for at in other_voters(&self.map, group) {
+            self.followers.get_or_default(at).is_needed = true;
         }
         self.is_due = true;
     }
@@ -217,13 +224,13 @@ impl ReadRounds {
             return;
         }
         (self.sent, self.is_due) = (self.sent + 1, false);
-        self.is_in_flight = self.asks.send(self.sent, groups, signals);
-        for (&node, follower) in self.followers.iter_mut().filter(|(_, it)| it.is_needed) {
+        self.is_in_flight = self.asks.send(self.sent, &self.map, groups, signals);
+        for (&to, follower) in self.followers.iter_mut().filter(|(_, it)| it.is_needed) {
             (follower.is_needed, self.is_in_flight) = (false, true);
-            signals.push(node, Signal::Round(self.sent, known(follower)));
+            signals.push(to, Signal::Round(self.sent, known(follower)));
             if let Some(now) = now.filter(|&now| follower.lease.is_due(now)) {
                 follower.lease.asked(now);
-                signals.push(node, Signal::Lease(self.sent, now));
+                signals.push(to, Signal::Lease(self.sent, now));
             }
         }
     }
@@ -239,10 +246,10 @@ impl ReadRounds {
         self.send_with(None, groups, signals, |_| UNKNOWN_EPOCH);
     }
 
-    /// Answers the round of another node, which has the list of epoch `known`.
+    /// Answers the round of a peer core, which has the list of epoch `known`.
     pub(in crate::core) fn answer(
         &self,
-        to: NodeId,
+        to: CoreAddr,
         (round, known): (u64, u64),
         groups: &Groups,
         signals: &mut SignalQueue,
@@ -251,12 +258,13 @@ impl ReadRounds {
         if known == self.epoch {
             return;
         }
-        for group in groups.iter().filter(|group| group.seen_leadership().leader == Some(to)) {
+        let shared = groups.iter().filter(|group| self.map.replica_at(group.id, to.node) == to);
+        for group in shared.filter(|group| group.seen_leadership().leader == Some(to.node)) {
             signals.push(to, Signal::Follows(group.id, group.seen_leadership().term, self.epoch));
         }
     }
 
-    pub(in crate::core) fn on_epoch(&mut self, from: NodeId, round: u64, epoch: u64) {
+    pub(in crate::core) fn on_epoch(&mut self, from: CoreAddr, round: u64, epoch: u64) {
         self.note_answer(round);
         let Some(follower) = self.followers.get_mut(&from) else { return };
         if round <= follower.round.max(self.first) || round > self.sent {
@@ -267,12 +275,16 @@ impl ReadRounds {
             follower.lease.end();
         }
         (follower.round, follower.epoch) = (round, epoch);
+        if planted(Bug::RoundCoversNode) {
+            let siblings = self.followers.iter_mut().filter(|(at, _)| at.node == from.node);
+            siblings.filter(|(_, it)| it.round > 0).for_each(|(_, it)| it.round = round);
+        }
         self.has_news = true;
     }
 
     pub(in crate::core) fn on_follows(
         &mut self,
-        from: NodeId,
+        from: CoreAddr,
         id: GroupId,
         term: Term,
         epoch: u64,
@@ -286,7 +298,7 @@ impl ReadRounds {
 
     pub(in crate::core) fn on_promise(
         &mut self,
-        from: NodeId,
+        from: CoreAddr,
         (round, at): (u64, u64),
         epoch: u64,
         now: u64,
@@ -327,20 +339,27 @@ impl ReadRounds {
 
     /// The newest round that a quorum of a leader has answered in its term.
     pub(super) fn reached(&self, group: &Group) -> u64 {
-        quorum_value(group.raft.membership(), |node| match self.followers.get(&node) {
+        quorum_value(group.raft.membership(), |node| match self.follower(group, node) {
             _ if node == group.raft.node() => self.sent,
             Some(it) if it.follows(group) => it.round,
             _ => 0,
         })
     }
 
-    /// Forgets nodes that have left the cluster.
-    pub(in crate::core) fn retain(&mut self, stays: impl Fn(NodeId) -> bool) {
-        self.followers.retain(|&node, _| stays(node));
+    /// Takes a new layout, and forgets the cores that have left the cluster.
+    pub(in crate::core) fn follow(&mut self, map: &Arc<ClusterMap>) {
+        self.map = Arc::clone(map);
+        self.followers.retain(|&at, _| map.has_core(at));
+    }
+
+    /// Only the core that holds a replica can speak for it.
+    fn follower(&self, group: &Group, node: NodeId) -> Option<&Follower> {
+        self.followers.get(&self.map.replica_at(group.id, node))
     }
 }
 
-fn other_voters(group: &Group) -> impl Iterator<Item = NodeId> {
+fn other_voters(map: &ClusterMap, group: &Group) -> impl Iterator<Item = CoreAddr> {
     let (me, membership) = (group.raft.node(), group.raft.membership());
-    membership.voters.iter().chain(&membership.outgoing).copied().filter(move |&node| node != me)
+    let voters = membership.voters.iter().chain(&membership.outgoing);
+    voters.filter(move |&&node| node != me).map(|&node| map.replica_at(group.id, node))
 }

@@ -239,6 +239,7 @@ impl SpanningRead {
         for key in &mut self.keys[keys] {
             let group = &ctx.groups[key.group];
             let glance = group.glance(key.slot, key.bytes(command), &ctx.clocks)?;
+            group.count_reads(1, 0);
             if is_list {
                 string_bytes += glance.item.map_or(0, |item| item.value().len());
                 strings.push(match glance.item {

@@ -38,7 +38,7 @@ impl RetiredTermEnds {
 /// Asks all other nodes for the end of the term in which a replica has open proposals.
 pub(in crate::core) fn ask_for_term_end(ctx: &mut Context, id: GroupId) {
     if let Some(term) = ctx.groups[id].term_in_doubt().filter(|_| can_ask(ctx)) {
-        for to in ctx.peer_cores() {
+        for to in ctx.cores_for(id) {
             send_control(ctx, to, &Control::TermEndWanted { group: id, term });
         }
     }

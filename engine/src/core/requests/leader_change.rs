@@ -24,7 +24,7 @@ impl Core {
         now: Leadership,
         effects: &mut Effects,
     ) {
-        self.ctx.promises.carry_over(id, before.leader);
+        self.ctx.promises.carry_over(id, before.leader.map(|node| self.ctx.replica_at(id, node)));
         let is_first = self.ctx.peers.hint(id).last.is_none();
         if let Some(leader) = now.leader.filter(|_| now.leader != before.leader) {
             self.ctx.counters.leader_changes += 1;

@@ -50,9 +50,10 @@ impl Core {
             return self.park(group, task);
         }
         let Some(here) = self.ctx.groups.get(group) else {
-            let (me, core) = (self.ctx.config.addr, self.ctx.config.map.core_of(group));
-            if task.command.is_local_fetch() && !is_passed_on && core != me.core {
-                return self.forward(group, CoreAddr { core, ..me }, task);
+            let me = self.ctx.config.addr;
+            let sibling = self.ctx.replica_at(group, me.node);
+            if task.command.is_local_fetch() && !is_passed_on && sibling != me {
+                return self.forward(group, sibling, task);
             }
             return self.route_to_leader(group, None, task);
         };
@@ -307,8 +308,7 @@ impl Core {
             self.ctx.counters.forwards_refused += 1;
             return self.ctx.answer(&task, TaskOutcome::NotExecuted { hint: leader });
         }
-        let core = self.ctx.config.map.core_of(group);
-        let to = leader.map(|node| CoreAddr { node, core });
+        let to = leader.map(|node| self.ctx.replica_at(group, node));
         match to.filter(|&to| to != self.ctx.config.addr) {
             Some(to) if task.via == Via::Core => self.redirect(to, &task),
             Some(to) if self.ctx.peers.is_linked(to) => self.forward(group, to, task),
@@ -397,9 +397,8 @@ impl Core {
         };
         let (ctx, here) = (&self.ctx, self.ctx.config.addr);
         let group = ctx.config.map.group_of_slot(task.command.slot());
-        let core = ctx.config.map.core_of(group);
         let is_other = |&node: &NodeId| node != from.node && node != here.node;
-        let may_lead = |&node: &NodeId| ctx.is_replica(group, CoreAddr { node, core });
+        let may_lead = |&node: &NodeId| ctx.is_replica(group, ctx.replica_at(group, node));
         let hint = hint.filter(is_other).filter(may_lead);
         match hint {
             Some(_) => self.retry(task, hint),
@@ -417,8 +416,8 @@ fn is_too_long(key: &[u8]) -> bool {
 /// cluster is down: it may have spent its time waiting for locks, or for a hand-over.
 fn is_served(ctx: &Context, group: GroupId) -> bool {
     let is_recent = |tick| ctx.ticks - tick <= 2 * u64::from(ctx.config.leads_interval_ticks);
-    let (hint, core) = (ctx.peers.hint(group), ctx.config.map.core_of(group));
-    let is_linked = |node| ctx.peers.is_linked(CoreAddr { node, core });
+    let hint = ctx.peers.hint(group);
+    let is_linked = |node| ctx.peers.is_linked(ctx.replica_at(group, node));
     // A leader that has handed over hears of the next one a moment later.
     let has_led = |here: &Group| here.leads() || here.led_at().is_some_and(is_recent);
     ctx.groups.get(group).is_some_and(|here| has_led(here) && here.may_serve())

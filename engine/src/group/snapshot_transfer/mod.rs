@@ -5,13 +5,13 @@ use std::mem;
 
 use coracle_raft::{LogPosition, SnapshotPiece};
 
+use crate::CoreConfig;
 use crate::api::peer::PeerMessage;
 use crate::group::Group;
 use crate::group::snapshot_receiver::Received;
 use crate::group::snapshot_sender::{SnapshotSender, Source};
 use crate::group::turn::{Tally, Turn};
 use crate::store::{Bucket, DropQueue};
-use crate::{CoreAddr, CoreConfig};
 
 impl Group {
     /// Handles what Raft has to say about snapshots, and resumes the transfers that can advance.
@@ -72,7 +72,7 @@ impl Group {
         match self.receiver.receive(&piece, &self.store, self.applied, turn) {
             Received::Ignored => return,
             Received::Declined(held) => {
-                let leader = CoreAddr { node: piece.from, core: self.core };
+                let leader = turn.map.replica_at(self.id, piece.from);
                 return turn.effects.sends.push((leader, PeerMessage::BucketsHeld(held.encode())));
             }
             Received::Piece => {}

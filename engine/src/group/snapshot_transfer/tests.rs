@@ -18,7 +18,7 @@ use crate::snapshot::consistency_state::ConsistencyState;
 use crate::store::{Item, Pair, Store, Value};
 use crate::testing::map_of;
 use crate::values::cache::Cache;
-use crate::{ClusterMap, CoreId, FeatureLevel, LogWriter, SlotId};
+use crate::{ClusterMap, FeatureLevel, LogWriter, SlotId};
 
 const GROUP: GroupId = GroupId::new(0);
 const LEADER: NodeId = NodeId::new(1);
@@ -82,7 +82,7 @@ fn with_transfer(test: impl FnOnce(&mut SnapshotSender, &mut Source<'_>, &mut Tu
         contexts: &mut 0,
         effects: &mut Default::default(),
         out: &mut Default::default(),
-        signals: &mut SignalQueue::new(CoreId(0)),
+        signals: &mut SignalQueue::new(),
         tally: &mut Default::default(),
         polls: &mut Default::default(),
         cache: &mut Cache::new(0, RandomState::with_seed(1)),

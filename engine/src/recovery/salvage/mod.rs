@@ -5,7 +5,8 @@
 //!
 //! Contract: for one core number after the other, [`Salvage::add`] all directories, call
 //! [`Salvage::extract`], and [`Salvage::repair`] while values are lacking. Then
-//! [`Salvage::finish`].
+//! [`Salvage::finish`]. If the directories have different numbers of cores, the *parts* of
+//! [`Salvage::in_parts`] stand in for the cores.
 //!
 //! Not here: files (`backup`).
 
@@ -33,6 +34,7 @@ use crate::{ClusterMap, CoreId};
 /// The state of a salvage between its steps.
 pub struct Salvage {
     map: ClusterMap,
+    part_count: u16,
     candidates: BTreeMap<GroupId, Candidates>,
     shards: BTreeMap<GroupId, shard::Shard>,
     history: History,
@@ -41,14 +43,25 @@ pub struct Salvage {
 impl Salvage {
     /// Begins the salvage of a cluster with this layout.
     pub fn new(map: ClusterMap) -> Self {
+        Self::in_parts(map.core_count(), map)
+    }
+
+    /// Begins a salvage in which shard `s` belongs to part `s % part_count`. In each directory, one
+    /// core must have all shards of a part.
+    pub fn in_parts(part_count: u16, map: ClusterMap) -> Self {
         let (candidates, shards) = (BTreeMap::new(), BTreeMap::new());
-        Self { map, candidates, shards, history: History::default() }
+        Self { map, part_count, candidates, shards, history: History::default() }
     }
 
     /// Takes the replicas of one core of a directory. Of snapshots it keeps only those that are
     /// better than the ones so far. The parts of a log around a hole come as two recoveries.
-    pub fn add(&mut self, directory: usize, mut recovery: Recovery) {
-        for id in shards_of(&self.map, recovery.addr.core) {
+    pub fn add(&mut self, directory: usize, recovery: Recovery) {
+        self.add_part(recovery.addr.core, directory, recovery);
+    }
+
+    /// Like [`Self::add`], for those of the replicas that belong to one part.
+    pub fn add_part(&mut self, part: CoreId, directory: usize, mut recovery: Recovery) {
+        for id in self.shards_of(part) {
             self.candidates.entry(id).or_default().add(id, directory, &mut recovery);
         }
     }
@@ -63,7 +76,7 @@ impl Salvage {
         read: &mut ReadRecord<'_>,
         take: &mut TakeRecord<'_, E>,
     ) -> Result<(), E> {
-        for id in shards_of(&self.map, core) {
+        for id in self.shards_of(core) {
             let found = self.candidates.remove(&id).unwrap_or_default();
             let shard =
                 shard::Shard::extract((id, &self.map), found, &mut self.history, read, take);
@@ -74,7 +87,7 @@ impl Salvage {
 
     /// Whether keys of a core were left out, because their values are unreadable.
     pub fn lacks_values(&self, core: CoreId) -> bool {
-        let mut shards = shards_of(&self.map, core).filter_map(|id| self.shards.get(&id));
+        let mut shards = self.shards_of(core).filter_map(|id| self.shards.get(&id));
         shards.any(shard::Shard::lacks_values)
     }
 
@@ -119,8 +132,8 @@ impl Salvage {
         }
         Ok(report)
     }
-}
 
-fn shards_of(map: &ClusterMap, core: CoreId) -> impl Iterator<Item = GroupId> {
-    map.groups_of(core).filter(|&id| id != map.controller())
+    fn shards_of(&self, part: CoreId) -> impl Iterator<Item = GroupId> + use<> {
+        (part.0.into()..self.map.group_count()).step_by(self.part_count.into()).map(GroupId::new)
+    }
 }

@@ -30,7 +30,7 @@ const HELP: &[&str] = &[
     "NO-EVICT (ON|OFF)",
     "    Accepted; connections are never evicted.",
     "NO-TOUCH (ON|OFF)",
-    "    Accepted; keys have no access times.",
+    "    Keep this connection's commands out of KV.HOTKEYS.",
     "PAUSE <milliseconds> [WRITE|ALL]",
     "    Hold the writes, or all commands, of the clients of all nodes.",
     "REPLY (ON|OFF|SKIP)",

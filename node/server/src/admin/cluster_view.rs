@@ -54,12 +54,12 @@ fn runs(view: &NodeView<'_>) -> Vec<Run> {
         let is_known = |node: &NodeId| view.map.node(*node).is_some();
         let leader = (view.leader_of)(group).filter(is_known);
         let node = leader.unwrap_or_else(|| view.map.preferred_leader(group));
-        let owner = CoreAddr { node, core: view.map.core_of(group) };
+        let owner = view.map.replica_at(group, node);
         let (first, last) = group_slots(view.map, group);
         let mut replicas = Vec::new();
         if view.config.advertise_replicas {
             let voters = (view.voters)(group).into_iter().filter(is_known);
-            replicas.extend(voters.map(|node| CoreAddr { node, ..owner }));
+            replicas.extend(voters.map(|node| view.map.replica_at(group, node)));
             replicas.retain(|&addr| addr != owner && (view.is_reachable)(addr));
             replicas.sort_unstable();
         }
@@ -204,7 +204,8 @@ pub(super) fn nodes(view: &NodeView<'_>) -> Reply {
 
 /// A different number for each endpoint, as config epochs are in Redis.
 fn epoch(map: &ClusterMap, addr: CoreAddr) -> u64 {
-    u64::from(addr.node.get()) * u64::from(map.core_count()) + u64::from(addr.core.0)
+    let most = map.topology().core_counts().values().copied().fold(map.core_count(), u16::max);
+    u64::from(addr.node.get()) * u64::from(most) + u64::from(addr.core.0)
 }
 
 /// `CLUSTER INFO`. The state is `ok` as long as any group has a leader: clients stop using the
@@ -248,8 +249,7 @@ pub(super) fn led_now(view: &NodeView<'_>, stats: &NodeStats) -> (u64, u64) {
     }
     for group in (0..view.map.group_count()).map(GroupId::new) {
         if !stats.hosted.contains(&group) {
-            let core = view.map.core_of(group);
-            let is_up = |&node: &NodeId| (view.is_reachable)(CoreAddr { node, core });
+            let is_up = |&node: &NodeId| (view.is_reachable)(view.map.replica_at(group, node));
             let leader = (view.leader_of)(group).filter(is_up);
             led += u64::from(leader.is_some());
             placed += u64::from(leader == Some(view.map.preferred_leader(group)));

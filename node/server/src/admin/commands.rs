@@ -96,12 +96,14 @@ pub(crate) fn execute(
 
 /// Refuses a command that needs the help of all nodes while some of them are too old.
 fn once_upgraded(name: &str, outcome: Outcome, view: &NodeView<'_>) -> Outcome {
-    if view.map.level() >= FeatureLevel::V6 {
-        return outcome;
-    }
-    Outcome::Reply(Reply::Error(format!(
+    if view.map.level() >= FeatureLevel::V6 { outcome } else { Outcome::Reply(not_upgraded(name)) }
+}
+
+/// The refusal of a command that needs feature level 6.
+pub(crate) fn not_upgraded(name: &str) -> Reply {
+    Reply::Error(format!(
         "ERR {name} works once all nodes have started with this version; see 'coracle ctl status'"
-    )))
+    ))
 }
 
 fn answer(
@@ -132,6 +134,7 @@ fn answer(
         CommandId::Info => info::answer(&args[1..], state, view),
         CommandId::Function => function::answer(&args[1..]),
         CommandId::Cluster => cluster::answer(&args[1..], Visibility::of(state, view.config), view),
+        CommandId::KvStatus if args.len() > 1 => control::history(spec, &args[1..], view),
         CommandId::KvStatus => control::status(view),
         CommandId::ReadOnly => {
             state.read_mode = ReadMode::AnyReplica;

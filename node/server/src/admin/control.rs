@@ -1,11 +1,14 @@
 //! `KV.CONFIG` and `KV.STATUS`: the desired state of the cluster, and this core's actual one.
 
-use coracle_control::{Configuration, CoreReport};
+use coracle_control::{CoreLoad, CoreReport, Topology};
 use coracle_engine::Reply;
-use coracle_engine::command::{self, Command};
+use coracle_engine::command::{self, Command, Spec};
+use serde::Serialize;
 
 use super::node_view::NodeView;
 use super::replies::{help, unknown_sub, wrong_sub_arity};
+use crate::clock::{boot_ms, thread_cpu};
+use crate::history::Resolution;
 
 const HELP: &[&str] = &[
     "KV.CONFIG <subcommand> [<arg>]. Subcommands are:",
@@ -26,13 +29,13 @@ const HELP: &[&str] = &[
 pub(super) fn config(args: &[&[u8]], view: &NodeView<'_>) -> Result<Command, Reply> {
     let name = args[0].to_ascii_lowercase();
     match (&name[..], &args[1..]) {
-        (b"get", []) => Err(Reply::Bulk(view.map.configuration().encode())),
+        (b"get", []) => Err(Reply::Bulk(view.map.topology().encode())),
         (b"get", [number]) => match command::parse_integer(number).map(u64::try_from) {
-            Some(Ok(0)) => Err(Reply::Bulk(Configuration::default().encode())),
+            Some(Ok(0)) => Err(Reply::Bulk(Topology::default().encode())),
             Some(Ok(number)) => Ok(command::read_configuration(number, view.now)),
             _ => Err(Reply::error("ERR value is not an integer or out of range")),
         },
-        (b"set", [json]) => match Configuration::decode(json) {
+        (b"set", [json]) => match Topology::decode(json) {
             Ok(next) => (view.store_configuration)(next),
             Err(error) => Err(Reply::error(format!("ERR {error}").replace(char::is_control, " "))),
         },
@@ -54,11 +57,36 @@ pub(super) fn is_address_outdated(view: &NodeView<'_>) -> bool {
 
 /// Answers `KV.STATUS`.
 pub(super) fn status(view: &NodeView<'_>) -> Reply {
+    #[derive(Serialize)]
+    struct Status {
+        #[serde(flatten)]
+        report: CoreReport,
+        load: CoreLoad,
+    }
+    let mut load = (view.load)();
+    (load.started_ms, load.clock_us) = (view.started.0, boot_ms() * 1000);
+    load.cpu_us = thread_cpu().as_micros() as u64;
     let report = CoreReport {
         resources: (view.stats)().resources(view.me.core),
         forbids_founding: !view.config.allow_founding || !view.config.join.is_empty(),
         version: Some(env!("CARGO_PKG_VERSION").to_owned()),
         ..(view.report)()
     };
-    Reply::Bulk(serde_json::to_vec(&report).expect("plain fields become JSON"))
+    Reply::Bulk(serde_json::to_vec(&Status { report, load }).expect("plain fields become JSON"))
+}
+
+/// Answers `KV.STATUS HISTORY`. It has no name of its own, so that the users who could see the
+/// console's charts in earlier versions need no other rule.
+pub(super) fn history(spec: &Spec, args: &[&[u8]], view: &NodeView<'_>) -> Reply {
+    if !args[0].eq_ignore_ascii_case(b"history") || !(2..=3).contains(&args.len()) {
+        return command::wrong_arity(spec);
+    }
+    let is_named = |it: &Resolution| args[1].eq_ignore_ascii_case(it.name().as_bytes());
+    let from_ms = args.get(2).map_or(Some(0), |it| command::parse_integer(it)?.try_into().ok());
+    match [Resolution::Recent, Resolution::Day].into_iter().find(is_named).zip(from_ms) {
+        Some((series, from_ms)) => Reply::Bulk(view.timings.history.since(series, from_ms).into()),
+        None => {
+            Reply::error("ERR syntax error; HISTORY takes RECENT or DAY, and a Unix time in ms")
+        }
+    }
 }

@@ -26,6 +26,7 @@ pub(crate) fn check_in_transaction(spec: &Spec, args: &[&[u8]]) -> Result<(), Re
     }
     match spec.id {
         _ if spec.name == "monitor" => Err(Reply::error("ERR MONITOR is not allowed in MULTI")),
+        _ if matches!(spec.name, "kv.hotkeys" | "kv.queues") => Err(waits_for_cores()),
         CommandId::Client if is(1, "kill unblock pause unpause") => Err(waits_for_cores()),
         CommandId::Cluster if is(1, "digests") => Err(waits_for_cores()),
         CommandId::Acl if is(1, "setuser deluser") => Err(waits_for_cores()),

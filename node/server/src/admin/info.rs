@@ -125,7 +125,7 @@ fn server(w: &mut Writer<'_>) {
         w.line("coracle_join", view.config.join.join(","));
     }
     w.line("coracle_core", view.me.core.0);
-    w.line("coracle_cores", view.map.core_count());
+    w.line("coracle_cores", view.config.core_count());
     w.line("coracle_admin_port", view.config.admin_port.unwrap_or(0));
     w.line("coracle_log_lines_dropped", w.stats.dropped_log_lines);
 }

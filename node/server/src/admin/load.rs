@@ -40,11 +40,14 @@ pub(super) fn load(
         (b"abandon", []) if current.loading.is_none() => {
             Err(Reply::error("ERR no restore or import is under way"))
         }
-        (b"abandon", []) => (view.store_configuration)(Configuration {
-            number: current.number + 1,
-            loading: None,
-            ..Configuration::clone(current)
-        }),
+        (b"abandon", []) => (view.store_configuration)(
+            Configuration {
+                number: current.number + 1,
+                loading: None,
+                ..Configuration::clone(current)
+            }
+            .into(),
+        ),
         (b"attach", [loader]) => {
             state.loader = Some(positive(loader)?);
             Err(Reply::OK)

@@ -1,6 +1,6 @@
 //! Read access to the node, for the commands that it answers by itself.
 
-use coracle_control::{Configuration, CoreReport};
+use coracle_control::{CoreLoad, CoreReport, Topology};
 use coracle_engine::command::Command;
 use coracle_engine::{ClusterMap, CoreAddr, Reply, SlotId, WallClocks, WallMillis};
 use coracle_raft::{GroupId, NodeId};
@@ -49,8 +49,10 @@ pub(crate) struct NodeView<'a> {
     pub(crate) voters: &'a dyn Fn(GroupId) -> Vec<NodeId>,
     /// The replicas that this core holds and leads, for `KV.STATUS`.
     pub(crate) report: &'a dyn Fn() -> CoreReport,
+    /// Their work.
+    pub(crate) load: &'a dyn Fn() -> CoreLoad,
     /// Builds the command that stores the next configuration; the error is the reply.
-    pub(crate) store_configuration: &'a dyn Fn(Configuration) -> Result<Command, Reply>,
+    pub(crate) store_configuration: &'a dyn Fn(Topology) -> Result<Command, Reply>,
     /// Answers `KV.CONFIG ADMITS` for the frames of a handshake.
     pub(crate) dry_run: &'a dyn Fn(&[u8]) -> Reply,
     /// Whether a core can be reached, as far as this one knows.

@@ -76,6 +76,7 @@ impl Fixture {
             dry_run: &|_| Reply::OK,
             is_reachable: &|addr| addr.node != NodeId::new(3),
             wall_clocks: &|| WallClocks::Agree(vec![(NodeId::new(1), 2), (NodeId::new(2), -3000)]),
+            load: &Default::default,
             backend: coracle_ring::Backend::IoUring,
             keys_in_slot: &|slot| u64::from(slot.get()),
             keys_of_slot: &|slot, max| {

@@ -4,6 +4,7 @@ use coracle_engine::{Core, CoreAddr, WallMillis};
 
 use super::changes::Changes;
 use super::feeds::Feeds;
+use super::key_stats::KeyStats;
 use super::monitor::Monitors;
 use super::pubsub::PubSub;
 use super::tracking::table::Tracking;
@@ -36,6 +37,8 @@ pub(crate) struct Context<'a> {
     pub(crate) changes: &'a mut Changes,
     /// Its monitors, and the lines for those of all cores.
     pub(crate) monitors: &'a mut Monitors,
+    /// Its hot keys and queues.
+    pub(crate) key_stats: &'a mut KeyStats,
     /// Wall time of this turn.
     pub(crate) now: WallMillis,
 }

@@ -536,6 +536,9 @@ pub(super) fn submit(
     memory: &mut ClientMemory,
     context: &mut Context<'_>,
 ) {
+    if !connection.state.no_touch {
+        context.key_stats.note(&command, connection.large.bytes > 0, context.now);
+    }
     let before = connection.reservations.bytes();
     // To look up all keys of a large command would take too long. The engine asks for more room.
     let size = match connection.large.bytes {

@@ -8,10 +8,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use coracle_engine::command::{CommandId, Spec, parse_integer};
+use coracle_engine::command::{CommandId, Scope, Spec, parse_integer};
 use coracle_engine::{CoreId, Reply};
 
 use super::input::InputBuffer;
+use super::key_stats;
+use super::queued_names::QueuedNames;
 use super::state::ClientState;
 use crate::admin::{Event, SlowCommand, Timings, Verdict};
 use crate::clock::wall;
@@ -65,7 +67,18 @@ impl Meter {
     }
 
     #[cold]
-    fn slow(&self, spec: &Spec, usec: u64, request: &[u8], state: &ClientState) {
+    fn slow(
+        &self,
+        spec: &Spec,
+        usec: u64,
+        request: &[u8],
+        queued: &QueuedNames,
+        state: &ClientState,
+    ) {
+        // They wait for all cores, and an open console would push all else out of the log.
+        if key_stats::Query::is_one(spec) {
+            return;
+        }
         if usec > self.longest_us.get() {
             self.longest_us.set(usec);
             self.spike(Event::Command, usec);
@@ -75,6 +88,9 @@ impl Meter {
         let mut args = arguments(request);
         let shown = public_count(spec, &args);
         args.iter_mut().skip(shown).for_each(|arg| *arg = REDACTED.to_vec());
+        if matches!(spec.id, CommandId::Exec | CommandId::KvOnce) {
+            args.extend(queued.describe(arguments));
+        }
         let (unix_seconds, peer, name) = (wall().0 / 1000, state.peer.clone(), state.name.clone());
         self.timings.slowlog.push(SlowCommand { unix_seconds, usec, args, peer, name });
     }
@@ -104,6 +120,8 @@ pub(super) struct Call {
     /// Bytes of it in [`Calls::requests`].
     kept_bytes: u16,
     verdict: Verdict,
+    /// A transaction was open after it.
+    is_queued: bool,
 }
 
 impl Call {
@@ -119,11 +137,17 @@ pub(super) struct Calls {
     requests: InputBuffer,
     /// The one that is being taken.
     current: Call,
+    queued: QueuedNames,
 }
 
 impl Calls {
     pub(super) fn new(meter: Rc<Meter>) -> Self {
-        Self { meter, requests: InputBuffer::default(), current: Call::default() }
+        Self {
+            meter,
+            requests: InputBuffer::default(),
+            current: Call::default(),
+            queued: QueuedNames::default(),
+        }
     }
 
     /// Starts to time a command; `request` is its raw bytes.
@@ -157,7 +181,7 @@ impl Calls {
 
     /// Records that the command that is being taken was only queued. `EXEC` gets its time.
     pub(super) const fn queued(&mut self) {
-        self.current.verdict = Verdict::Untimed;
+        (self.current.verdict, self.current.is_queued) = (Verdict::Untimed, true);
     }
 
     /// Leaves the time until now out of the latency of the command that is being taken.
@@ -185,11 +209,17 @@ impl Calls {
 
     /// Adds the oldest answered command to the statistics, and to the slow log if it was slow.
     pub(super) fn finish(&mut self, call: Call, state: &ClientState) {
-        let (meter, Call { spec, usec, kept_bytes, verdict }) = (&*self.meter, call);
+        let (meter, Call { spec, usec, kept_bytes, verdict, is_queued }) = (&*self.meter, call);
         if let Some(spec) = spec {
+            let request = || &self.requests.rest()[..kept_bytes.into()];
             meter.timings.counters.count(meter.core, spec, verdict, usec);
             if meter.timings.slowlog.is_slow(usec) && state.user.is_authenticated() {
-                meter.slow(spec, usec, &self.requests.rest()[..kept_bytes.into()], state);
+                meter.slow(spec, usec, request(), &self.queued, state);
+            }
+            if !is_queued {
+                self.queued.clear();
+            } else if spec.scope != Scope::Transaction {
+                self.queued.push(spec, request());
             }
         }
         self.requests.consume(kept_bytes.into());
@@ -203,6 +233,7 @@ impl Calls {
     /// Releases the memory if no command is under way.
     pub(super) fn shrink(&mut self) {
         self.requests.shrink();
+        self.queued.shrink();
     }
 }
 

@@ -71,7 +71,7 @@ impl CoreMemory {
 pub(super) fn limit_loads(effects: &mut Effects, core: &Core, shared: &Shared) {
     for load in &mut effects.loads {
         let map = &core.config().map;
-        let groups = map.group_count().div_ceil(map.core_count().into());
+        let groups = map.group_count().div_ceil(core.config().core_count().into());
         let share = shared.config().replay_per_core_bytes() / u64::from(groups);
         load.bytes_max = load.bytes_max.min(share.max(LOAD_BYTES_MIN) as usize);
     }

@@ -30,7 +30,7 @@ use self::shutdown::Shutdown;
 use self::slowness::Slowness;
 use self::unknown_entries::UnknownEntries;
 use crate::clients::tracking::table::Tracking;
-use crate::clients::{self, Changes, Clients, Feeds, Meter, Monitors, PubSub, slot_of};
+use crate::clients::{self, Changes, Clients, Feeds, KeyStats, Meter, Monitors, PubSub, slot_of};
 use crate::clock::{boot_ms, wall};
 use crate::peers::{self, Peers};
 use crate::ring_key::{Kind, split};
@@ -66,6 +66,7 @@ pub(crate) struct EventLoop {
     changes: Changes,
     pubsub: PubSub,
     monitors: Monitors,
+    key_stats: KeyStats,
     feeds: Feeds,
     tracking: Tracking,
     peers: Peers,
@@ -123,6 +124,7 @@ impl EventLoop {
             held_clients: HeldClients::default(),
             changes: Changes::default(),
             monitors: Monitors::default(),
+            key_stats: KeyStats::default(),
             meter,
             peers,
             mailboxes,
@@ -324,7 +326,7 @@ impl EventLoop {
         }
         effects.jobs.drain(..).for_each(|job| self.script_tasks.push(Task::Job(job.into())));
         if let Some(configuration) = effects.configuration.take() {
-            self.shared.layouts().offer(News::Configuration(configuration));
+            self.shared.layouts().offer(News::Configuration(self.core.topology_of(configuration)));
         }
         effects.leaders.drain(..).for_each(|new| self.log_leader(&new));
         for found in effects.divergences.drain(..) {
@@ -413,6 +415,7 @@ impl EventLoop {
         let (me, pubsub, changes) = (self.me, &mut self.pubsub, &mut self.changes);
         let mut context = clients::Context {
             monitors: &mut self.monitors,
+            key_stats: &mut self.key_stats,
             core,
             me,
             peers,
@@ -479,6 +482,7 @@ impl EventLoop {
         self.pubsub.tick_sharing(self.me.core.0 == 0, &self.shared);
         self.storage.tick(&mut self.core);
         self.with_clients(now, Clients::tick);
+        self.key_stats.tick();
         self.meter.tick(self.shared.config().raft.tick_ms);
         // This goes on while the node stops: other nodes may hand leaderships back meanwhile.
         if self.shared.stop().phase() != Phase::Serving {
@@ -524,8 +528,7 @@ impl EventLoop {
         let version = self.shared.document(Document::Settings).version();
         self.feeds.set_classes(self.shared.notify_keyspace_events(), &mut self.core);
         self.shared.settings_sync().note_ready(self.me.core, version);
-        let map = &self.core.config().map;
-        if map.core_of(map.controller()) == self.me.core {
+        if self.core.config().is_controller_core() {
             self.shared.user_sync().exchange(&mut self.core);
             self.shared.settings_sync().exchange(&mut self.core);
         }

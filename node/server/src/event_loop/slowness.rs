@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant};
 
 use coracle_engine::Core;
-use rustix::time::{ClockId, clock_gettime};
+
+use crate::clock::thread_cpu;
 
 /// The time over which the use of the CPU is measured.
 const WINDOW: Duration = Duration::from_millis(500);
@@ -22,8 +23,7 @@ impl Slowness {
     pub(super) fn tick(&mut self, engine: &mut Core) {
         let now = Instant::now();
         if self.window.is_none_or(|(since, _)| now >= since + WINDOW) {
-            let used =
-                Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
+            let used = thread_cpu();
             let (since, before) = self.window.replace((now, used)).unwrap_or((now, used));
             engine.set_busy(used.saturating_sub(before) * BUSY_PARTS > now - since);
         }

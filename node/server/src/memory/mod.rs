@@ -95,7 +95,7 @@ struct State {
 
 impl NodeMemory {
     pub(crate) fn new(config: &Config) -> Self {
-        let (limit_bytes, cores) = (config.maxmemory_bytes, config.map.core_count());
+        let (limit_bytes, cores) = (config.maxmemory_bytes, config.core_count());
         let usage =
             Usage { limit_bytes, prefault_bytes: config.prefault_bytes, ..Usage::default() };
         // A node that joins may have adopted more cores since its start.

@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use coracle_control::Configuration;
+use coracle_control::{Configuration, Topology};
 use coracle_setup::config::Config;
 use hyper::{Request, Response};
 
@@ -59,6 +59,11 @@ impl LocalNode {
     /// Whether a client needs a password.
     pub fn needs_login(&self) -> bool {
         matches!(Identity::first(&self.0.users().current()), Identity::Anonymous)
+    }
+
+    /// The configuration that it follows, with the numbers of cores.
+    pub fn topology(&self) -> Topology {
+        self.0.layouts().current().topology().clone()
     }
 
     /// Reads what the cores have published.

@@ -10,6 +10,8 @@ mod console;
 pub(crate) mod health_socket;
 mod http;
 mod metrics;
+mod recorder;
 
 pub use self::console::{Console, LocalNode, Observation, Visit};
 pub(crate) use self::http::AdminPort;
+pub(crate) use self::recorder::record_history;

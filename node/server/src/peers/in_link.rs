@@ -114,8 +114,8 @@ impl LocalCore<'_> {
             return Err(misdirected(*me, hello.to));
         }
         let may_have_joined = hello.version >= PROTOCOL_DYNAMIC;
-        let known = (may_have_joined || map.node(hello.from.node).is_some())
-            && hello.from.core.0 < map.core_count();
+        let is_listed = map.node(hello.from.node).is_some();
+        let known = if is_listed { map.has_core(hello.from) } else { may_have_joined };
         if !known || hello.from.node == me.node {
             return Err(format!("{} is not another core of this cluster", hello.from));
         }

@@ -70,7 +70,7 @@ impl WorkerState {
 impl Scripts {
     /// Creates the pool. Nothing runs until threads call [`Scripts::work`].
     pub(crate) fn new(node: &Config) -> Self {
-        let (config, cores) = (node.scripts, node.map.core_count());
+        let (config, cores) = (node.scripts, node.core_count());
         let time = Duration::from_millis(u64::from(config.time_ms));
         Self {
             limits: Limits { time, memory_bytes: config.memory_bytes as usize },

@@ -30,7 +30,7 @@ use self::sample::Neighbours;
 use self::service::Pulse;
 use self::settings_sync::SettingsSync;
 use crate::admin::{ClientUse, CoreQueries, LoginDelays, NodeStats, ProcessUse, Settings, Timings};
-use crate::clock::wall;
+use crate::clock::{thread_cpu, wall};
 use crate::denials::Denials;
 use crate::memory::NodeMemory;
 use crate::offload::Pool;
@@ -57,6 +57,7 @@ struct Published {
     stats: Mutex<(CoreStats, ClientUse, DiskUse)>,
     lookups: Mutex<KeyLookups>,
     large_commands: AtomicU64,
+    cpu: Mutex<Duration>,
     executions: Mutex<ExecutionCounts>,
     redelivery: Mutex<RedeliveryCounts>,
     /// The groups that `stats` count.
@@ -119,22 +120,22 @@ impl Shared {
         handshakes: Arc<Handshakes>,
         log_drops: DroppedLines,
     ) -> Self {
-        let cluster_id = config.cluster_id();
+        let (cluster_id, core_count) = (config.cluster_id(), config.core_count());
         let timings = Arc::new(Timings::new(&config));
         Self {
-            cores: (0..map.core_count()).map(|_| Published::default()).collect(),
+            cores: (0..core_count).map(|_| Published::default()).collect(),
             settings: Settings::new(&config, Arc::clone(&timings)),
-            settings_sync: SettingsSync::new(map.core_count()),
+            settings_sync: SettingsSync::new(core_count),
             timings,
             scripts: Scripts::new(&config),
             users: CurrentUsers::new(config.password.as_ref()),
             memory: NodeMemory::new(&config),
             offload: Pool::new(),
             config,
-            stop: Stop::new(map.core_count()),
+            stop: Stop::new(core_count),
             denials: Denials::default(),
             login_delays: LoginDelays::default(),
-            core_queries: CoreQueries::new(map.core_count()),
+            core_queries: CoreQueries::new(core_count),
             layouts: Layouts::new(map),
             user_sync: UserSync::default(),
             has_peer: AtomicBool::new(false),
@@ -222,7 +223,7 @@ impl Shared {
         self.cores.iter().map(|core| core.clients.load(Ordering::Relaxed)).sum()
     }
 
-    /// Publishes a core's statistics; called once per tick.
+    /// Publishes a core's statistics; called once per tick, on its thread.
     pub(crate) fn publish(
         &self,
         id: CoreId,
@@ -233,6 +234,7 @@ impl Shared {
     ) {
         let published = &self.cores[usize::from(id.0)];
         published.clients.store(open, Ordering::Relaxed);
+        *lock(&published.cpu) = thread_cpu();
         *lock(&published.lookups) = core.key_lookups();
         published.large_commands.store(core.large_commands(), Ordering::Relaxed);
         *lock(&published.executions) = core.execution_counts();
@@ -252,8 +254,7 @@ impl Shared {
         if id.0 == 0 {
             self.publish_neighbours(core);
         }
-        let map = &core.config().map;
-        if id == map.core_of(map.controller()) {
+        if core.config().is_controller_core() {
             self.configuration_of_all.store(core.configuration_of_all(), Ordering::Relaxed);
             self.last_backup_ms.store(core.last_backup_ms().unwrap_or(0), Ordering::Relaxed);
         }

@@ -26,7 +26,7 @@ impl Replication {
             !configuration.has_manual_sets && (awaits_others || map.nodes().len() > 1);
         let (mut shards_short, mut has_one_copy) =
             (0, awaits_others && is_unfinished(configuration));
-        for shard in map.groups_of(core.config().addr.core).filter(|&it| it != map.controller()) {
+        for shard in map.groups_for(core.config().addr).filter(|&it| it != map.controller()) {
             let (voters, placed) = (core.voters(shard).len(), map.replicas(shard).count());
             let wanted =
                 if follows_factor { configuration.replication_factor.get() } else { placed };

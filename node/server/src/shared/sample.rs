@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use coracle_engine::{
-    ClusterMap, Core, CoreAddr, CoreId, CoreStats, ExecutionCounts, KeyLookups, RedeliveryCounts,
+    ClusterMap, Core, CoreAddr, CoreStats, ExecutionCounts, KeyLookups, RedeliveryCounts,
     WallClocks,
 };
 use coracle_raft::NodeId;
@@ -72,6 +72,8 @@ pub(crate) struct CoreSample {
     pub(crate) disk: DiskUse,
     /// Its readiness.
     pub(crate) service: Service,
+    /// The CPU time of its thread.
+    pub(crate) cpu: Duration,
     /// Time since that tick.
     pub(crate) age: Duration,
 }
@@ -119,8 +121,7 @@ impl Shared {
     /// Publishes which of the other nodes in `map` this one `reaches` with all their cores.
     pub(crate) fn publish_reach(&self, map: &ClusterMap, reaches: impl Fn(CoreAddr) -> bool) {
         let others = map.nodes().iter().map(|node| node.id).filter(|&id| id != self.node());
-        let is_reached =
-            |node| (0..map.core_count()).all(|core| reaches(CoreAddr { node, core: CoreId(core) }));
+        let is_reached = |node| map.cores_of(node).all(&reaches);
         let reached = &mut lock(&self.neighbours).reached;
         reached.clear();
         reached.extend(others.map(|node| (node, is_reached(node))));
@@ -205,6 +206,7 @@ impl Published {
             connections,
             disk,
             service,
+            cpu: *lock(&self.cpu),
             age,
         })
     }

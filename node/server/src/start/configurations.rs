@@ -41,11 +41,11 @@ pub(super) fn save(shared: &Shared, file: &ClusterFile, starts: &Starts) -> Fata
         if next.number <= layouts.number() || !next.nodes.contains_key(&me) {
             continue;
         }
-        match file.write(&next) {
+        match file.save(&next) {
             Ok(()) => {
                 was_full = false;
                 let (number, nodes) = (next.number, next.nodes.len());
-                layouts.publish(shared.config().map_of(next));
+                layouts.publish(shared.config().map_of_topology(next));
                 tracing::info!(target: "node", number, nodes, "new configuration");
             }
             Err(error) if error.is_full_disk => {
@@ -83,8 +83,10 @@ pub(super) fn announce(
         let map = shared.layouts().current();
         match announcer.step(shared.config(), &map, start_history, shared.has_peer())? {
             Progress::Done => return Ok(()),
-            Progress::Pending => {}
-            Progress::Learned(next) => shared.layouts().offer(News::Configuration(next.into())),
+            Progress::Pending | Progress::Learned(_) => {}
+        }
+        if let Some(next) = announcer.take_learned() {
+            shared.layouts().offer(News::Configuration(next));
         }
     }
 }

@@ -29,7 +29,8 @@ use self::listeners::{listen, listen_for_admin, listen_on};
 use self::recovery::recover;
 use crate::background::Background;
 use crate::event_loop::{EventLoop, Mailbox, Mailboxes};
-use crate::monitoring::{AdminPort, Console, LocalNode, health_socket};
+use crate::history::HistoryFile;
+use crate::monitoring::{AdminPort, Console, LocalNode, health_socket, record_history};
 use crate::peers::Peers;
 use crate::scripts;
 use crate::sentinel::{SentinelPort, Withdrawal};
@@ -88,13 +89,15 @@ pub fn run(
     let security = config.security.clone();
     spawn("reload".to_owned(), move || reload::watch(&security, &hangups))?;
     let handshakes =
-        Handshakes::start(map.core_count()).map_err(|error| Fatal::thread("TLS", &error))?;
+        Handshakes::start(config.core_count()).map_err(|error| Fatal::thread("TLS", &error))?;
     let shared = Arc::new(Shared::new(config, map, handshakes, log_drops));
     users::load(&shared, &data_dir.users_file())?;
     settings::load(&shared, &data_dir.settings_file());
     let node = Arc::clone(&shared);
     spawn("memory".to_owned(), move || node.memory().watch())?;
     start_monitoring(&shared, console)?;
+    let (node, file) = (Arc::clone(&shared), HistoryFile::new(data_dir.path()));
+    spawn("history".to_owned(), move || record_history(&node, file))?;
     let withdrawal = start_sentinel(&shared)?;
     start_workers(&shared)?;
     let threads = start_cores(&shared, data_dir, &ending)?;
@@ -181,7 +184,7 @@ fn start_sentinel(shared: &Arc<Shared>) -> Result<Option<Withdrawal>, Fatal> {
 /// Starts the threads that work for the cores. They are not pinned, so they can use any idle CPU.
 fn start_workers(shared: &Arc<Shared>) -> Result<(), Fatal> {
     // One more than there are cores, so that one reply of millions holds up no other.
-    for number in 0..=shared.config().map.core_count() {
+    for number in 0..=shared.config().core_count() {
         let node = Arc::clone(shared);
         spawn(format!("offload-{number}"), move || node.offload().work(&node))?;
     }
@@ -251,7 +254,7 @@ fn start_cores(
     ending: &Sender<Ending>,
 ) -> Result<Vec<JoinHandle<()>>, Fatal> {
     let map = shared.layouts().current();
-    let (count, pins) = (map.core_count(), shared.config().pins_cores());
+    let (count, pins) = (shared.config().core_count(), shared.config().pins_cores());
     let (mailbox, arriving) = sync_channel(usize::from(count));
     let mut threads = Vec::new();
     let mut waiting = Vec::new();
@@ -324,7 +327,7 @@ fn start_core(start: CoreStart) -> Result<EventLoop, Fatal> {
     let mailboxes = Mailboxes::new(me, mailboxes.recv().map_err(|_| gone())?);
 
     let config = shared.config();
-    prefault(config.prefault_bytes / u64::from(map.core_count()));
+    prefault(config.prefault_bytes / u64::from(config.core_count()));
     let (mut core, wal, newest) = recover(&shared, &map, me, &wal_dir, &starts)?;
     core.set_redelivery(&config.redeliver());
     for to in map.cores().filter(|to| to.node == me.node && *to != me) {

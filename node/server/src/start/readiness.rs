@@ -19,7 +19,7 @@ pub(super) fn report(shared: &Shared) {
         return;
     }
     let me = config.me();
-    let last_core = config.map.core_count() - 1;
+    let last_core = config.core_count() - 1;
     tracing::info!(
         target: "node",
         clients = %bound(config, me.plain_port),

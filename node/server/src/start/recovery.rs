@@ -52,7 +52,7 @@ pub(super) fn recover(
         Identity { cluster: shared.cluster_id(), node: me.node, core: u32::from(me.core.0) };
     let usual = config.wal.options(identity);
     // The controller comes on top, and every shard may move here.
-    let groups_max = usual.groups_max.max(map.groups_of(me.core).count());
+    let groups_max = usual.groups_max.max(map.groups_for(me).count());
     let replay_bytes = config.replay_per_core_bytes();
     let recovery_headers_max = usual.recovery_headers_max.min(replay_bytes as usize / HEADER_BYTES);
     let batch_bytes = config.memory_per_core_bytes() / BATCH_PART;
@@ -130,7 +130,7 @@ pub fn rehearse(
 /// Gives the recovery the findings about the log as a whole.
 fn complete(map: &ClusterMap, me: CoreAddr, report: &RecoveryReport, recovery: &mut Recovery) {
     recovery.log_ends_in(report.newest_segment);
-    for group in map.groups_of(me.core) {
+    for group in map.groups_for(me) {
         if report.is_damaged(group) {
             recovery.mark_damaged(group, "its part of the log is damaged");
         }

@@ -261,7 +261,7 @@ fn driver_config(config: &Config) -> coracle_driver::Config {
         log_bytes_max: log.bytes_max,
         checkpoint_bytes: checkpoint.bytes,
         checkpoint_period: checkpoint.period,
-        cores: config.map.core_count(),
+        cores: config.core_count(),
         disk_bytes_max: Some(config.maxdisk_bytes).filter(|&bytes| bytes > 0),
         ..coracle_driver::Config::default()
     }

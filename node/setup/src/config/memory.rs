@@ -16,7 +16,7 @@ const CORE_BYTES_DEFAULT: u64 = 1 << 30;
 impl Config {
     /// The valid values of `maxmemory`.
     pub fn maxmemory_range(&self) -> RangeInclusive<u64> {
-        u64::from(self.map.core_count()) * CORE_BYTES_MIN..=1 << 50
+        u64::from(self.core_count()) * CORE_BYTES_MIN..=1 << 50
     }
 
     /// The largest value cache under a `maxmemory` that may have changed since the start.

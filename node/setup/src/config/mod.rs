@@ -29,7 +29,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use coracle_control::{Configuration, Role};
+use coracle_control::{Configuration, Role, Topology};
 use coracle_engine::{ClusterMap, EventClasses, NodeInfo, PipelineOrder};
 use coracle_raft::NodeId;
 use coracle_text::{Unusable, read_secret};
@@ -326,7 +326,17 @@ impl Config {
     /// The layout under a configuration. The listed addresses apply until a node is added or
     /// removed.
     pub fn map_of(&self, configuration: Arc<Configuration>) -> ClusterMap {
-        self.listed.map_of(configuration, self.id)
+        self.map_of_topology(configuration.into())
+    }
+
+    /// Like [`Self::map_of`], with each node's own number of cores.
+    pub fn map_of_topology(&self, topology: Topology) -> ClusterMap {
+        self.listed.map_of(topology, self.id)
+    }
+
+    /// The number of cores of this node.
+    pub const fn core_count(&self) -> u16 {
+        self.map.core_count()
     }
 
     /// Whether the number of shards is not set, and is the default for new clusters, which earlier
@@ -334,11 +344,8 @@ impl Config {
     pub fn has_default_shards(&self) -> bool {
         /// The default of version 1 of the protocol between nodes.
         const EARLIER: u32 = 8;
-        let default = defaults::shards(
-            self.map.core_count(),
-            Some(self.map.bucket_count()),
-            self.has_table(),
-        );
+        let default =
+            defaults::shards(self.core_count(), Some(self.map.bucket_count()), self.has_table());
         self.listed.shards.is_none() && self.map.group_count() == default && default != EARLIER
     }
 
@@ -355,7 +362,7 @@ impl Config {
 
     /// One core's equal share of `maxmemory`, by which its buffers are sized.
     pub fn memory_per_core_bytes(&self) -> u64 {
-        self.maxmemory_bytes / u64::from(self.map.core_count())
+        self.maxmemory_bytes / u64::from(self.core_count())
     }
 
     /// Memory that the clients of one core may use for commands and replies.
@@ -380,7 +387,7 @@ impl Config {
             checkpoint.bytes = checkpoint.bytes.min(self.memory_per_core_bytes() / 4);
         }
         if self.maxdisk_bytes > 0 {
-            let share = self.maxdisk_bytes / u64::from(self.map.core_count()) / 8;
+            let share = self.maxdisk_bytes / u64::from(self.core_count()) / 8;
             checkpoint.bytes = checkpoint.bytes.min(share);
         }
         checkpoint
@@ -390,7 +397,7 @@ impl Config {
     pub fn wal_per_core(&self) -> WalConfig {
         let mut wal = self.wal;
         if self.maxdisk_bytes > 0 {
-            let share = self.maxdisk_bytes / u64::from(self.map.core_count());
+            let share = self.maxdisk_bytes / u64::from(self.core_count());
             wal.bytes_max = wal.bytes_max.min(share / 3 * 2);
         }
         wal
@@ -398,7 +405,7 @@ impl Config {
 
     /// Value cache of one core.
     pub fn value_cache_per_core_bytes(&self) -> u64 {
-        self.value_cache_bytes / u64::from(self.map.core_count())
+        self.value_cache_bytes / u64::from(self.core_count())
     }
 
     /// The first peer port that version 0.3.0 derives, if this node derives another.
@@ -411,7 +418,7 @@ impl Config {
     /// Every TCP address that this node listens on, with its purpose.
     pub fn listen_addresses(&self) -> Vec<(SocketAddr, &'static str)> {
         let me = self.me();
-        let cores = self.map.core_count();
+        let cores = self.core_count();
         let ports = std::iter::once((me.plain_port, "clients (plain)"))
             .chain((0..cores).map(|i| (me.core_port + i, "clients of one core")))
             .chain((0..cores).map(|i| (me.peer_port + i, "peers")))

@@ -94,15 +94,8 @@ impl Config {
         Ok(())
     }
 
-    /// Takes the name and the number of cores of a cluster where they are not set, and the defaults
-    /// that follow from the cores.
-    pub(crate) fn adopt(&mut self, cluster: String, cores: u16) -> Result<(), Fatal> {
-        if !self.is_set("cluster") {
-            self.cluster = cluster;
-        }
-        if self.has_set_cores() {
-            return Ok(());
-        }
+    /// Takes a number of cores from the cluster, and the defaults that follow from it.
+    pub(crate) fn adopt_cores(&mut self, cores: u16) -> Result<(), Fatal> {
         (self.given.core_count, self.listed.cores) = (Some(cores), cores);
         self.map = self.listed.first_map(self.map.bucket_count(), self.map.group_count())?;
         self.values = Values::new(&self.given);

@@ -46,7 +46,7 @@ impl Config {
 
     /// The ranges that depend on other settings. Constant ones are in the table.
     fn validate_ranges(&self) -> Result<(), Fatal> {
-        let cores = u64::from(self.map.core_count());
+        let cores = u64::from(self.core_count());
         let (least, most) = self.maxmemory_range().into_inner();
         size_in_range("maxmemory", self.maxmemory_bytes, least, most)?;
         let cache = "value_cache (at most half of maxmemory)";
@@ -79,9 +79,11 @@ impl Config {
 
     /// Ports of one node must not run into each other or past 65535.
     fn validate_ports(&self) -> Result<(), Fatal> {
-        let cores = self.map.core_count();
         let mut used: Vec<(&str, u32, u32, String)> = Vec::new();
         for node in self.map.nodes() {
+            // Only founders are known to be alike.
+            let is_alike = node.id == self.id || !self.listed.is_partial;
+            let cores = if is_alike { self.core_count() } else { 1 };
             let blocks = [
                 ("port", node.plain_port, 1),
                 ("core_port", node.core_port, cores),

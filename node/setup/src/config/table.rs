@@ -57,7 +57,7 @@ settings! { |given|
     /// CPUs to run on, one engine core each: 0,1 or 0-3 [default: by --core-count]
     pub(super) cores: CpuList = defaults::cpus(given.core_count);
     /// Number of cores, on the first CPUs that the process may use; fixed at the first start of the
-    /// cluster [default: 1; with --join, that of the cluster]
+    /// node [default: 1; with --join, that of most other nodes]
     pub(super) core_count: u16 = u16::try_from(cores.0.len()).unwrap_or(u16::MAX), range 1..=256;
     /// Whether each core stays on one CPU
     pub(super) pin: Switch = Switch::Auto;
@@ -143,7 +143,7 @@ settings! { |given|
     /// PEM file with its private key, not encrypted [default: the file of the certificate]
     pub(super) tls_key_file: PathBuf = tls_cert_file.clone();
     /// PEM file with the authorities that sign the certificates of nodes and clients
-    pub(super) tls_ca_file: PathBuf = PathBuf::new();
+    pub tls_ca_file: PathBuf = PathBuf::new();
     /// TLS on the ports for clients and on the admin port: off, optional or required
     /// [default: optional with a certificate, otherwise off]
     pub(super) tls_clients: Requirement = defaults::tls_clients(&tls_cert_file);

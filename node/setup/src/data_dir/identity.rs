@@ -25,6 +25,9 @@ const FORMAT_FIRST: u32 = 1;
 const FORMAT_NEWEST: u32 = format_for(FeatureLevel::NEWEST);
 /// The file that holds the identity.
 pub(super) const IDENTITY: &str = "identity.json";
+/// The advice for a node that is started with another number of cores.
+pub(crate) const CHANGING_CORES: &str = "To use another number, start a new node with it and \
+    --join, and run `coracle ctl node replace` (docs/operations/change-cores.md)";
 
 /// The format of a directory that may hold data of a feature level. From level 3 on each level has
 /// its own: versions up to level 1 skip log entries that they do not know, and check nothing but
@@ -92,7 +95,7 @@ impl Identity {
             cluster: cluster.to_owned(),
             cluster_id: format!("{cluster_id:032x}"),
             node: node.get(),
-            cores: map.core_count(),
+            cores: map.core_count_of(node),
             shards: map.bucket_count(),
             groups: map.group_count(),
             nodes: map.nodes().iter().map(|node| node.id.get()).collect(),
@@ -231,8 +234,18 @@ impl Identity {
         if self.node != wanted.node {
             return differs("node", self.node.to_string(), wanted.node.to_string(), other_dir);
         }
+        if self.cores != wanted.cores {
+            let fix = match is_unused {
+                true => format!("{fixed} (`cores` or `core_count`)"),
+                false => format!(
+                    "this is fixed when a node is first started; set it back (`cores` or \
+                     `core_count`). {CHANGING_CORES}"
+                ),
+            };
+            let (found, now) = (self.cores.to_string(), wanted.cores.to_string());
+            return differs("number of cores", found, now, &fix);
+        }
         let counts = [
-            ("number of cores", "`cores`", self.cores.into(), wanted.cores.into()),
             (
                 "number of shards",
                 "`bucket_count` or `shards`",

@@ -24,6 +24,7 @@ use std::sync::Arc;
 
 pub use self::cluster_file::ClusterFile;
 pub(crate) use self::files::chown_advice;
+pub(crate) use self::identity::CHANGING_CORES;
 pub use self::identity::{Identity, is_used};
 pub use self::offline::Offline;
 pub use self::settings_file::{SettingsFile, StoredSettings};

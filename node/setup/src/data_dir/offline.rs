@@ -3,7 +3,6 @@
 use std::fs::{File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use coracle_acl::Users;
 use coracle_control::Role;
@@ -79,7 +78,7 @@ impl Offline {
                 .map_err(|error| damaged(error.to_string()))?;
         // Logs can be read without the configuration; `starts_files` reports its damage.
         let saved = ClusterFile::new(path).read().ok().flatten();
-        let map = saved.map_or(map, |saved| ClusterMap::of(Arc::new(saved)));
+        let map = saved.map_or(map, ClusterMap::of_topology);
         Ok(Self {
             path: path.to_owned(),
             cluster: identity.cluster,

@@ -4,7 +4,7 @@
 use std::cell::LazyCell;
 use std::time::{Duration, Instant};
 
-use coracle_control::{Change, Configuration, Node};
+use coracle_control::{Change, Configuration, Node, Topology};
 use coracle_engine::ClusterMap;
 use coracle_net::peers::StartHistory;
 use coracle_net::provenance::{Foreign, Provenance};
@@ -27,6 +27,7 @@ pub struct Announcer {
     /// Why the last step has failed.
     logged: String,
     refused_at: Option<Instant>,
+    learned: Option<Topology>,
 }
 
 /// The result of a step.
@@ -42,7 +43,12 @@ pub enum Progress {
 
 impl Announcer {
     pub(super) const fn new(contacts: Contacts) -> Self {
-        Self { contacts, logged: String::new(), refused_at: None }
+        Self { contacts, logged: String::new(), refused_at: None, learned: None }
+    }
+
+    /// The configuration of the last [`Progress::Learned`], with the numbers of cores.
+    pub const fn take_learned(&mut self) -> Option<Topology> {
+        self.learned.take()
     }
 
     /// Makes one attempt. `map` is the current layout; `has_peer` says whether another node has
@@ -98,7 +104,10 @@ impl Announcer {
             Ok(stored)
         };
         let cause = match self.contacts.ask_any(&endpoints, ask) {
-            Ok(configuration) => return Ok(Progress::Learned(Box::new(configuration))),
+            Ok(learned) => {
+                let configuration = Configuration::clone(self.learned.insert(learned));
+                return Ok(Progress::Learned(Box::new(configuration)));
+            }
             // It was first started without `join`, and would serve its own data in silence.
             Err(Failure::Permanent(fatal)) if is_own_cluster(config, map) => return Err(fatal),
             Err(Failure::Permanent(fatal)) => {

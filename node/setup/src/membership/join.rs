@@ -1,7 +1,7 @@
 //! Joining a running cluster: a node fetches its counts and configuration, and registers as a
 //! spare.
 
-use coracle_control::{Change, Configuration, Node, NodeState, Start};
+use coracle_control::{Change, ChangeError, Configuration, Node, NodeState, Role, Start, Topology};
 use coracle_engine::ClusterMap;
 use coracle_net::peers::StartHistory;
 use coracle_raft::NodeId;
@@ -10,8 +10,9 @@ use super::contact::{Contact, Contacts, others, overtaken};
 use super::dry_run::DryRun;
 use super::numbering::Numbering;
 use crate::config::{Config, has_first_nodes, leads_home};
-use crate::data_dir::Identity;
+use crate::data_dir::{CHANGING_CORES, Identity};
 use crate::fatal::{Exit, Fatal};
+use crate::preflight;
 
 /// Asks the other nodes for their counts and their configuration, if this node holds nothing yet
 /// and its settings leave something open. `found` is the identity of its directory.
@@ -20,7 +21,7 @@ pub(super) fn fetch(
     found: Option<&Identity>,
     numbering: Numbering,
     contacts: &Contacts,
-) -> Result<Option<Configuration>, Fatal> {
+) -> Result<Option<Topology>, Fatal> {
     let endpoints = [config.join.clone(), others(config.map.nodes(), config)].concat();
     let has_begun = found.is_some_and(|found| found.has_joined);
     let joins = has_begun || !config.join.is_empty();
@@ -55,13 +56,19 @@ pub(super) fn fetch(
             check_id(config, config.id.get(), fetched, found.is_none())?;
             check_not_running(config, fetched, contacts)?;
         }
+        let has_id = numbering == Numbering::Given && fetched.nodes.contains_key(&config.id.get());
+        let fixed = has_id.then(|| fetched.cores_of(config.id.get()));
+        if found.is_none() && !config.has_table() && !config.has_set_cores() {
+            adopt_cores(config, fixed.unwrap_or_else(|| usual_cores(fetched)))?;
+        }
+        check_cores(config, fixed, fetched)?;
     }
     let buckets = fetched.as_ref().map_or(config.map.bucket_count(), |fetched| fetched.buckets);
     let shards = config.listed.shards.or(shards).unwrap_or(config.map.group_count());
     config.map = config.listed.first_map(buckets, shards)?;
     // Any other node has lost its disk, or has asked a node of an earlier cluster. Whether it may
     // take part is for most of its peers to say.
-    let is_expected = |fetched: &Configuration| {
+    let is_expected = |fetched: &Topology| {
         joins || fetched.nodes.get(&config.id.get()).is_some_and(|it| replaces_disk_of(config, it))
     };
     Ok(fetched.filter(is_expected))
@@ -75,7 +82,7 @@ pub(super) fn register(
     start_history: &StartHistory,
     numbering: Numbering,
     contacts: &Contacts,
-) -> Result<(u32, Configuration), Fatal> {
+) -> Result<(u32, Topology), Fatal> {
     contacts.retry(&config.join, |contact| {
         contact.check_joinable()?;
         let cluster = contact.configuration()?;
@@ -92,7 +99,7 @@ pub(super) fn register(
             let is_own = known.start.map_or(!start_history.replaces().is_empty(), is_own);
             return if is_own { Ok((id, cluster)) } else { Err(id_in_use(id, known).into()) };
         }
-        let map = &ClusterMap::of(cluster.clone().into());
+        let map = &ClusterMap::of_topology(cluster.clone());
         let dry_run = DryRun { config, id: NodeId::new(id), start_history, map, contacts };
         if let Err(refusal) = dry_run.ask(contact) {
             // Another node may have taken this id meanwhile, and then this disk looks wrong.
@@ -100,7 +107,7 @@ pub(super) fn register(
             return Err(if is_current { refusal } else { overtaken() });
         }
         let node = describe(config, Some(start_history.last()));
-        let change = Change::Register { id, node, cores: config.map.core_count() };
+        let change = Change::Register { id, node, cores: config.core_count() };
         let stored = contact.change(&cluster, &change)?;
         tracing::info!(target: "node", id, configuration = stored.number, "joined as a spare");
         Ok((id, stored))
@@ -133,7 +140,7 @@ pub(super) fn check_not_running(
     let stored = format!("{}:{}", known.host, known.plain_port);
     let has_moved = (&known.host, known.plain_port) != (&me.host, me.plain_port);
     // The address may have gone to another cluster of the same name.
-    let is_ours = |theirs: Configuration| theirs.cluster_id == configuration.cluster_id;
+    let is_ours = |theirs: Topology| theirs.cluster_id == configuration.cluster_id;
     let answers = || {
         contacts.connect(&stored).is_ok_and(|mut it| {
             it.info.get::<u32>("coracle_node") == Some(id) && it.configuration().is_ok_and(is_ours)
@@ -171,16 +178,56 @@ pub(super) fn check_host(config: &Config, cluster: &Configuration) -> Result<(),
     }
 }
 
+/// The number of cores that most active data nodes have; of two such numbers, the higher one.
+fn usual_cores(cluster: &Topology) -> u16 {
+    let holds_data = |node: &Node| node.state == NodeState::Active && node.role != Role::Ctrl;
+    let nodes = cluster.nodes.iter().filter(|(_, node)| holds_data(node));
+    let counts = nodes.map(|(&id, _)| cluster.cores_of(id));
+    let nodes_with = |count| counts.clone().filter(|&other| other == count).count();
+    counts.clone().max_by_key(|&count| (nodes_with(count), count)).unwrap_or(cluster.cores)
+}
+
+fn adopt_cores(config: &mut Config, count: u16) -> Result<(), Fatal> {
+    if count != config.core_count() {
+        config.adopt_cores(count)?;
+        let mut warnings = Vec::new();
+        preflight::cpus(config, &mut warnings)?;
+        warnings.iter().for_each(|warning| tracing::warn!(target: "node", "{warning}"));
+    }
+    Ok(())
+}
+
+/// `fixed` is the number that the cluster knows for this node's id.
+fn check_cores(config: &Config, fixed: Option<u16>, cluster: &Topology) -> Result<(), Fatal> {
+    const SET: &str = "list as many CPUs in `cores`, or set `core_count`";
+    let (id, here) = (config.id.get(), config.core_count());
+    let (what, cause, fix) = match (fixed, cluster.check_new_cores(here)) {
+        (Some(there), _) if there != here => (
+            "this node has another number of cores than before",
+            format!("it has {here}, and node {id} has entered the cluster with {there}"),
+            format!("{SET}. {CHANGING_CORES}"),
+        ),
+        (_, Ok(())) => return Ok(()),
+        (_, Err(ChangeError::Cores(_, there))) => (
+            "this node has another number of cores than the cluster",
+            format!("it has {here}, and every node of the cluster needs {there}"),
+            format!(
+                "{SET}; or first upgrade all nodes: numbers may differ from feature level 6 on"
+            ),
+        ),
+        (_, Err(error)) => (
+            "this node has more cores than the cluster has shards",
+            error.to_string(),
+            "lower `core_count`, or list fewer CPUs in `cores`".to_owned(),
+        ),
+    };
+    Err(Fatal::new(Exit::WrongIdentity, what, cause, fix))
+}
+
 fn check_counts(config: &Config, cluster: &Configuration) -> Result<(), Fatal> {
-    let (cores, listed) = (config.map.core_count(), &config.listed);
+    let listed = &config.listed;
     let buckets = listed.buckets.map(u32::from);
     let counts = [
-        (
-            "cores",
-            Some(cores.into()),
-            cluster.cores.into(),
-            "list as many CPUs in `cores`, or set `core_count`",
-        ),
         ("shards", listed.shards, cluster.shards.len() as u32, "unset `shard_count` (`groups`)"),
         ("buckets", buckets, cluster.buckets.into(), "unset `bucket_count` (`shards`)"),
     ];

@@ -15,9 +15,7 @@ mod join;
 mod numbering;
 mod search;
 
-use std::sync::Arc;
-
-use coracle_control::{Configuration, FeatureLevel};
+use coracle_control::{Configuration, FeatureLevel, Topology};
 use coracle_engine::ClusterMap;
 
 pub use self::announcer::{Announcer, Progress};
@@ -52,7 +50,10 @@ pub fn enter(config: &mut Config, outcome: Option<Outcome>) -> Result<Member, Fa
     let is_told_to_found = matches!(outcome, Some(Outcome::Founds));
     let preferred_id = match outcome {
         Some(Outcome::Joins { name, configuration, preferred_id }) => {
-            adopt(config, name, &configuration)?;
+            join::check_host(config, &configuration)?;
+            if !config.is_set("cluster") {
+                config.cluster = name;
+            }
             preferred_id
         }
         _ => None,
@@ -80,7 +81,7 @@ pub fn enter(config: &mut Config, outcome: Option<Outcome>) -> Result<Member, Fa
         None => founding::check(config, found.as_ref())?,
     }
     let mut identity = config.identity();
-    let outgrows_list = |saved: &Configuration| !config.join.is_empty() || !has_first_nodes(saved);
+    let outgrows_list = |saved: &Topology| !config.join.is_empty() || !has_first_nodes(saved);
     identity.has_joined = fetched.is_some() || saved.as_ref().is_some_and(outgrows_list);
     let data_dir = DataDir::open(&dir, &identity, &config.replaces_disk)?;
     preflight::check_directory_and_ports(config)?;
@@ -95,13 +96,13 @@ pub fn enter(config: &mut Config, outcome: Option<Outcome>) -> Result<Member, Fa
                 data_dir.renumber(id)?;
             }
         }
-        data_dir.cluster_file().write(&fetched)?;
+        data_dir.cluster_file().save(&fetched)?;
     } else if let Some(saved) = &saved {
         join::check_not_running(config, saved, &contacts)?;
     }
     // Read again: only now is it certain that no other process saves a newer one.
     let map = match data_dir.cluster_file().read_to_follow()? {
-        Some(configuration) => config.map_of(Arc::new(configuration)),
+        Some(topology) => config.map_of_topology(topology),
         None => config.map.clone(),
     };
     if let Some(own) = map.configuration().nodes.get(&config.id.get())
@@ -113,19 +114,6 @@ pub fn enter(config: &mut Config, outcome: Option<Outcome>) -> Result<Member, Fa
         );
     }
     Ok(Member { data_dir, map, announcer: Announcer::new(contacts) })
-}
-
-/// Takes what an empty node without a table leaves to its cluster.
-fn adopt(config: &mut Config, name: String, cluster: &Configuration) -> Result<(), Fatal> {
-    join::check_host(config, cluster)?;
-    let has_other_cores = config.map.core_count() != cluster.cores && !config.has_set_cores();
-    config.adopt(name, cluster.cores)?;
-    let mut warnings = Vec::new();
-    if has_other_cores {
-        preflight::cpus(config, &mut warnings)?;
-    }
-    warnings.iter().for_each(|warning| tracing::warn!(target: "node", "{warning}"));
-    Ok(())
 }
 
 /// Checks that this version may follow a configuration.
@@ -146,7 +134,7 @@ pub fn check_level(configuration: &Configuration) -> Result<(), Fatal> {
 }
 
 /// The saved configuration of a node that was not removed.
-fn saved(found: &Identity, config: &Config) -> Result<Option<Configuration>, Fatal> {
+fn saved(found: &Identity, config: &Config) -> Result<Option<Topology>, Fatal> {
     if found.is_removed {
         return Err(Fatal::removed(found.node));
     }

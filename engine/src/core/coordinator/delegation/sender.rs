@@ -11,7 +11,7 @@ use crate::core::coordinator::queues::Queued;
 use crate::core::coordinator::script_notes::Note;
 use crate::execute::passes::Evaluation;
 use crate::request::TaskOutcome;
-use crate::{CoreAddr, FeatureLevel, Reply, ShortScripts, SlotId, Via};
+use crate::{FeatureLevel, Reply, ShortScripts, SlotId, Via};
 
 /// Bytes of the commands of one delegation.
 const BYTES_MAX: usize = 256 << 10;
@@ -103,8 +103,7 @@ impl Attempt {
 }
 
 fn is_led_elsewhere(group: GroupId, ctx: &Context) -> bool {
-    let core = ctx.config.map.core_of(group);
-    ctx.current_leader(group).is_some_and(|node| CoreAddr { node, core } != ctx.config.addr)
+    ctx.leader_core(group).is_some_and(|at| at != ctx.config.addr)
 }
 
 /// A leader runs the scripts of others only on its core. So a long one stays on its client's node,

@@ -14,7 +14,7 @@ use crate::command::{self, Command};
 use crate::core::context::Context;
 use crate::core::requests::keyspace::{Step, first_slot};
 use crate::request::{Origin, TaskOutcome};
-use crate::{ClientId, CoreAddr, FeatureLevel, Reply, WallMillis};
+use crate::{ClientId, FeatureLevel, Reply, WallMillis};
 
 /// Rounds of questions without a pause: a healthy follower is only a write to its disk behind.
 /// After them, one shard is asked per tick.
@@ -202,8 +202,8 @@ impl Wait {
         // A leader remembers what a follower had when it died.
         let is_connected = |holder: &&Reply| {
             let &&Reply::Integer(node) = holder else { return false };
-            let (node, core) = (NodeId::new(node as u32), ctx.config.map.core_of(group));
-            node == ctx.config.addr.node || ctx.peers.is_linked(CoreAddr { node, core })
+            let node = NodeId::new(node as u32);
+            node == ctx.config.addr.node || ctx.peers.is_linked(ctx.replica_at(group, node))
         };
         let count = holders.iter().filter(is_connected).count() as u64;
         let position = self.shards.partition_point(|shard| shard.group < group);

@@ -1,7 +1,8 @@
 //! Edge cases of geo indexes. `area` tests that a search misses nothing.
 
-use crate::Reply;
+use crate::command::decode;
 use crate::execute::collections::tests::Shard;
+use crate::{Reply, WallMillis};
 
 fn list(members: &[&str]) -> Reply {
     Reply::Array(members.iter().map(|it| Reply::Bulk(it.as_bytes().into())).collect())
@@ -32,6 +33,14 @@ fn searches_cross_the_date_line_and_the_poles() {
         let args: Vec<_> = ["geosearch", "g"].into_iter().chain(options.split(' ')).collect();
         assert_eq!(shard.call(&args), list(want), "{options}");
     }
+}
+
+/// Seed 9107 of the comparison with Redis found the name in lower case.
+#[test]
+fn a_search_without_a_center_is_refused_under_the_name_that_was_sent() {
+    let args: Vec<_> = "GeoSearch g BYBOX 1 1 m ASC".split(' ').map(str::as_bytes).collect();
+    let want = "ERR exactly one of FROMMEMBER or FROMLONLAT can be specified for GeoSearch";
+    assert_eq!(decode(&args, WallMillis(0)).err(), Some(Reply::error(want)));
 }
 
 #[test]

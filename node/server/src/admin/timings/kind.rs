@@ -29,7 +29,7 @@ impl Kind {
         match spec.id {
             CommandId::Exec => Self::Transaction,
             // Exporters send `DBSIZE`.
-            CommandId::DbSize | CommandId::Script => Self::Other,
+            CommandId::DbSize | CommandId::KvStatus | CommandId::Script => Self::Other,
             _ if spec.scope == Scope::Script => Self::Script,
             // Unlike the flags, these categories leave out the commands of administrators.
             _ if spec.acl.contains(&"@write") => Self::Write,
@@ -53,7 +53,7 @@ mod tests {
             (Kind::Transaction, "exec"),
             (Kind::Script, "eval evalsha eval_ro"),
             (Kind::Other, "info ping auth slowlog cluster dbsize script multi watch publish wait"),
-            (Kind::Other, "kv.status kv.config kv.users kv.backup"),
+            (Kind::Other, "kv.status kv.hotkeys kv.config kv.users kv.backup"),
         ] {
             for name in names.split(' ') {
                 assert_eq!(Kind::of(lookup(name.as_bytes()).expect(name)), kind, "{name}");

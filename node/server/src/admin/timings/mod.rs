@@ -15,6 +15,7 @@ pub(crate) use self::counters::{CommandCounters, Verdict};
 pub(crate) use self::errors::ErrorCounters;
 pub(crate) use self::latency::{Event, Spikes};
 pub(crate) use self::slowlog::{SlowCommand, SlowLog};
+use crate::history::History;
 
 /// The latency statistics that the cores of a node share.
 pub(crate) struct Timings {
@@ -26,16 +27,19 @@ pub(crate) struct Timings {
     pub(crate) slowlog: SlowLog,
     /// The slowest events of each second.
     pub(crate) spikes: Spikes,
+    /// The load of the last day.
+    pub(crate) history: History,
 }
 
 impl Timings {
     /// Creates empty statistics, with the slow log's settings from `config`.
     pub(crate) fn new(config: &Config) -> Self {
         Self {
-            counters: CommandCounters::new(config.map.core_count()),
-            errors: ErrorCounters::new(config.map.core_count()),
+            counters: CommandCounters::new(config.core_count()),
+            errors: ErrorCounters::new(config.core_count()),
             slowlog: SlowLog::new(config.slowlog_slower_than_us, config.slowlog_max_len),
             spikes: Spikes::default(),
+            history: History::default(),
         }
     }
 }

@@ -23,9 +23,10 @@ impl Clients {
     /// Delivers the lines that have arrived, and polls for the next.
     pub(in crate::clients) fn tick_monitors(&mut self, ring: &mut Ring, context: &mut Context<'_>) {
         let (config, map) = (context.shared.config(), &context.core.config().map);
-        let memory = context.shared.memory().limit_bytes() as usize / usize::from(map.core_count());
+        let memory = context.shared.memory().limit_bytes() as usize
+            / usize::from(map.core_count_of(context.me.node));
         let monitors = &mut *context.monitors;
-        let core_count = (map.nodes().len() * usize::from(map.core_count())).max(1);
+        let core_count = map.cores().count().max(1);
         monitors.recorder.tick(BUFFER_BYTES_MAX.min(memory / BUFFERS_PART / core_count));
         monitors.open.retain(|&slot, _| {
             self.slots[slot].connection.as_ref().is_some_and(|it| it.state.is_monitor)

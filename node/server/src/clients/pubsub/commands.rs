@@ -12,6 +12,7 @@ use super::{Held, PubSub, QUERIES_MAX, Request, Waiter};
 use crate::admin;
 use crate::clients::connection::Connection;
 use crate::clients::context::Context;
+use crate::clients::key_stats;
 use crate::clients::preparation::hold_subscription;
 use crate::clients::state::ClientState;
 use crate::clients::stopping;
@@ -70,6 +71,7 @@ fn is_meant(state: &ClientState, spec: &Spec, args: &[impl AsRef<[u8]>], pubsub:
             let is_list = args.get(1).is_some_and(|it| it.as_ref().eq_ignore_ascii_case(b"list"));
             is_global && is_list && !state.transaction.takes(spec)
         }
+        CommandId::KvStatus => key_stats::Query::is_one(spec) && !state.transaction.takes(spec),
         _ => spec.is_pubsub(),
     }
 }
@@ -134,7 +136,7 @@ fn obstacle(connection: &mut Connection, spec: &Spec, pubsub: &PubSub) -> Option
         CommandId::Publish | CommandId::SPublish => {
             (connection.awaits_only_publications(), pubsub.has_room())
         }
-        CommandId::PubSub | CommandId::Client => (true, may_ask),
+        CommandId::PubSub | CommandId::Client | CommandId::KvStatus => (true, may_ask),
         _ => (connection.is_answered(), true),
     };
     if !is_turn {
@@ -196,12 +198,15 @@ fn check(spec: &Spec, args: &[&[u8]], pubsub: &PubSub) -> Result<(), Reply> {
     if !spec.accepts(args.len()) {
         return Err(command::wrong_arity(spec));
     }
+    if key_stats::Query::is_one(spec) && !pubsub.has_level_6 {
+        return Err(admin::not_upgraded(&spec.name.to_ascii_uppercase()));
+    }
     if !pubsub.is_enabled {
         return Err(Reply::error(NOT_UPGRADED));
     }
     let is_message = matches!(spec.id, CommandId::Publish | CommandId::SPublish);
     let (names, message) = args.split_at(args.len() - usize::from(is_message));
-    let message_max = if pubsub.has_fragments { MESSAGE_BYTES_MAX } else { VALUE_BYTES_MAX };
+    let message_max = if pubsub.has_level_6 { MESSAGE_BYTES_MAX } else { VALUE_BYTES_MAX };
     let (what, max) = if names.iter().any(|name| name.len() > KEY_BYTES_MAX) {
         ("a channel or pattern", KEY_BYTES_MAX)
     } else if message.iter().any(|message| message.len() > message_max) {
@@ -270,6 +275,8 @@ fn run(
             CommandId::PubSub => queries::request(spec, args),
             CommandId::Client => admin::list_filter(&args[2..])
                 .map(|_| Request::new("client|list", &args[2..], Merge::Clients)),
+            CommandId::KvStatus => key_stats::Query::parse(spec, &args[1..])
+                .map(|query| Request::new(spec.name, &[], Merge::Keys(query))),
             _ => Ok(pubsub.message_request(spec.name, args[1], args[2].into())),
         };
         return request.map_or_else(Outcome::Reply, Outcome::Broadcast);

@@ -135,6 +135,11 @@ impl Clients {
                     b"client|list" => self.list(&args, steps, context),
                     FIND | INVALIDATE => self.answer_for_target(&item, context.pubsub),
                     _ if name.starts_with(sharing::PREFIX) => sharing::answer(&item, context),
+                    _ if let Some(keys) =
+                        context.key_stats.answer(name, context.core, context.now) =>
+                    {
+                        keys
+                    }
                     _ => queries::answer(name, &args, &context.pubsub.index, steps),
                 };
                 *steps += answer.len();

@@ -139,8 +139,8 @@ pub(crate) struct PubSub {
     pause: Pause,
     /// The cluster has the feature level for it.
     is_enabled: bool,
-    /// It has that for fragments.
-    has_fragments: bool,
+    /// All cores take messages in fragments, and the queries of `key_stats`.
+    has_level_6: bool,
     /// Ticks for which commands still wait for the former.
     level_wait_ticks: u32,
     /// The message that is being delivered, if that takes several turns.
@@ -170,7 +170,7 @@ impl PubSub {
             broadcast: Broadcast::new(me, epoch, limits),
             outbox: Outbox::new(epoch),
             reassembly: Reassembly::new(limits.kept_ticks),
-            has_fragments: false,
+            has_level_6: false,
             index: Index::new(memory / 2),
             targets: BTreeMap::new(),
             sharing: Sharing::default(),
@@ -197,7 +197,7 @@ impl PubSub {
     /// Adapts to a new layout.
     pub(crate) fn follow(&mut self, map: &ClusterMap) {
         self.is_enabled = map.level() >= FeatureLevel::V4;
-        self.has_fragments = map.level() >= FeatureLevel::V6;
+        self.has_level_6 = map.level() >= FeatureLevel::V6;
         self.sharing.is_on = map.level() >= FeatureLevel::V6 && map.nodes().len() > 1;
         self.broadcast.set_cores(&map.cores().collect::<Vec<_>>());
     }
@@ -275,7 +275,7 @@ impl PubSub {
     }
 
     fn message_request(&self, name: &str, channel: &[u8], message: Cow<'_, [u8]>) -> Request {
-        if message.len() <= WHOLE_BYTES_MAX || !self.has_fragments {
+        if message.len() <= WHOLE_BYTES_MAX || !self.has_level_6 {
             return Request::new(name, &[channel, &message], Merge::Sum);
         }
         Request { long: message.into_owned(), ..Request::new(name, &[channel, b""], Merge::Sum) }

@@ -8,6 +8,7 @@ use coracle_engine::command::{self, CommandId, Spec};
 
 use crate::admin;
 use crate::broadcast::{Kind, push_string, strings};
+use crate::clients::key_stats;
 use crate::clients::subscriptions::{Index, Space};
 
 /// A message or a query, ready to be broadcast. Its body is a command, as a list of strings.
@@ -69,6 +70,8 @@ pub(super) enum Merge {
     NameCount,
     /// The lines of clients, in the order of their ids.
     Clients,
+    /// Hot keys or queues.
+    Keys(key_stats::Query),
 }
 
 impl Merge {
@@ -103,6 +106,7 @@ impl Merge {
                 Reply::Array(names.map(|name| Reply::Bulk(name.to_vec())).collect())
             }
             Self::NameCount => Reply::Integer(all.collect::<BTreeSet<_>>().len() as i64),
+            Self::Keys(query) => query.reply(answers),
             Self::Clients => {
                 let mut lines: Vec<_> = all.collect();
                 // A line begins with the id, and a shorter id is a lower one.

@@ -78,7 +78,7 @@ impl Clients {
     pub(in crate::clients) fn evict_tracked_keys(&mut self, context: &mut Context<'_>) {
         let count_max = match context.shared.tracking_keys_max() {
             0 => usize::MAX,
-            count => count.div_ceil(context.core.config().map.core_count().into()),
+            count => count.div_ceil(context.core.config().core_count().into()),
         };
         for _ in 0..EVICTIONS_MAX {
             let Some(key) = context.tracking.excess(count_max) else { return };

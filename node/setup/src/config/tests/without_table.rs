@@ -162,7 +162,7 @@ fn defaults_follow_the_cores_of_the_cluster() {
         |it: &Config| (it.cores.clone(), it.maxmemory_bytes, it.value_cache_bytes, it.scripts);
     for extra in ["", "maxmemory = \"1GiB\"\nscript_threads = 1", "value_cache = \"1MiB\""] {
         let mut joined = bare(&format!("join = [\"db1\"]\n{extra}")).expect(extra);
-        joined.adopt("shop".to_owned(), 4).expect(extra);
+        joined.adopt_cores(4).expect(extra);
         let restarted = bare(&format!("core_count = 4\n{extra}")).expect(extra);
         assert_eq!(sized(&joined), sized(&restarted), "{extra}");
     }
