@@ -47,6 +47,8 @@ pub(super) struct Condition {
     /// See [`Core::set_busy`](crate::Core::set_busy).
     pub(super) is_busy: bool,
     pub(super) is_slow: bool,
+    /// It has yet to apply much of the log that it found at its start.
+    pub(super) is_replaying: bool,
 }
 
 /// The latest samples of a time.
@@ -218,9 +220,16 @@ impl Delays {
         self.peers.get(&at).is_some_and(|peer| peer.condition.is_slow)
     }
 
-    /// Whether a peer answers, and is not slow.
+    /// Whether a peer has last said that it replays its log. Its log may match the leader's, but as
+    /// leader it would serve nothing until it has applied all.
+    pub(super) fn is_replaying(&self, at: CoreAddr) -> bool {
+        self.peers.get(&at).is_some_and(|peer| peer.condition.is_replaying)
+    }
+
+    /// Whether a peer answers, is not slow, and does not replay.
     pub(super) fn is_well(&self, at: CoreAddr, now: u64) -> bool {
         self.peers.get(&at).is_some_and(|it| now < it.fresh_until && !it.condition.is_slow)
+            && !self.is_replaying(at)
     }
 
     pub(super) fn has_slow_disk(&self) -> bool {

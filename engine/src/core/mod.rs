@@ -163,11 +163,13 @@ impl Core {
             groups.insert(Group::new(id, Raft::new(config.raft(id), log), found, hasher.clone()));
         }
         let divergences = groups.iter().filter_map(Group::remembered).collect();
+        let (replay, mut delays) = (Replay::new(&groups), Delays::default());
+        delays.own.is_replaying = replay.is_long(&groups);
         let ctx = Context {
             ticks: 0,
             clocks: Clocks::new(addr.node, &config.map),
             peers: PeerTable::new(&config, hasher.clone()),
-            delays: Delays::default(),
+            delays,
             space: DiskSpace::Ample,
             short_of_space_at: None,
             has_stalled: false,
@@ -213,7 +215,7 @@ impl Core {
             absent,
             checkpoints: Checkpoints::new(&recovery),
             gc: Gc::default(),
-            replay: Replay::new(&ctx.groups),
+            replay,
             scrub: Scrub::new(seed, &ctx.groups),
             value_repairs: ValueRepairs::new(seed.rotate_left(17)),
             value_lending: ValueLending::default(),

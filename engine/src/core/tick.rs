@@ -28,6 +28,7 @@ impl Core {
         let due = self.ctx.groups.tick(self.ctx.ticks.is_multiple_of(QUIESCENT_TICKS));
         // Ahead of their ticks, which may have a heartbeat to send.
         if self.ctx.ticks.is_multiple_of(u64::from(self.ctx.config.heartbeat_ticks)) {
+            self.ctx.delays.own.is_replaying = self.replay.is_long(&self.ctx.groups);
             slowness::tick_slowness(&mut self.ctx);
             quiescence::tick_quiescence(&mut self.ctx);
             self.ctx.read_rounds.repeat(&mut self.ctx.groups, self.ctx.outgoing.signals());

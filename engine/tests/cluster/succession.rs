@@ -178,3 +178,30 @@ fn hand_over_under_load(version: u16) {
         cluster.wait_for_leaders();
     }
 }
+
+/// The log of a restarted node matches long before it is applied. It got the leadership back by
+/// that alone, and clients waited for the rest of its replay.
+#[test]
+fn a_node_leads_again_only_after_its_replay() {
+    let version = PROTOCOL_DYNAMIC + FeatureLevel::NEWEST.get() - 1;
+    let options = ClusterOptions { groups: 1, buckets: 4, version, ..ClusterOptions::default() };
+    let mut cluster = Cluster::with_config(options, |config| config.balance_after_ticks = 20);
+    cluster.wait_for_leaders();
+    cluster.wait_for_log_time();
+    cluster.configuration();
+    cluster.run(PATIENCE * TICK);
+    let preferred = cluster.leader(0).expect("it was waited for");
+    let push = format!("RPUSH list {}", "v".repeat(2000));
+    for length in 1..=600 {
+        assert_eq!(cluster.call(preferred, &push), Reply::Integer(length));
+    }
+    cluster.kill(preferred.node.get());
+    answers(&mut cluster, preferred, &[]);
+
+    cluster.start(preferred.node.get());
+    cluster.delay_reads(preferred, true);
+    let leads = |cluster: &Cluster| cluster.leader(0) == Some(preferred);
+    assert!(!cluster.run_until(3 * PATIENCE * TICK, leads), "it leads while it replays");
+    cluster.delay_reads(preferred, false);
+    assert!(cluster.run_until(3 * PATIENCE * TICK, leads), "it never leads again");
+}

@@ -96,7 +96,7 @@ impl Leaderships {
         };
         let followers = group.successors().filter(|&(node, _)| fit(node));
         let merit = |&(node, progress): &(_, &Progress)| {
-            (!ctx.is_slow(ctx.replica_at(id, node)), progress.matched)
+            (!is_hampered(ctx, ctx.replica_at(id, node)), progress.matched)
         };
         let Some((to, progress)) = followers.max_by_key(merit) else {
             return false;
@@ -120,8 +120,8 @@ impl Leaderships {
 
     /// Hands leadership to the preferred leader if that has been safe for long enough.
     fn hand_over(&mut self, id: GroupId, preferred: NodeId, ctx: &mut Context) {
-        let is_unfit = ctx.is_slow(ctx.replica_at(id, preferred))
-            || disk_space::is_short_of_space(ctx, ctx.replica_at(id, preferred));
+        let at = ctx.replica_at(id, preferred);
+        let is_unfit = is_hampered(ctx, at) || disk_space::is_short_of_space(ctx, at);
         let (now, balance) = (ctx.ticks, self.of(id));
         let group = &mut ctx.groups[id];
         let is_outdated = group.raft.membership().configuration > ctx.config.map.number();
@@ -185,10 +185,17 @@ pub(super) fn shed_to_faster(ctx: &mut Context, id: GroupId) {
     }
 }
 
+/// Whether a core would keep clients waiting as a leader.
+fn is_hampered(ctx: &Context, at: CoreAddr) -> bool {
+    let is_here = at == ctx.config.addr;
+    ctx.is_slow(at)
+        || if is_here { ctx.delays.own.is_replaying } else { ctx.delays.is_replaying(at) }
+}
+
 /// Sorts the successors of a leader alike on all nodes, and differently in each group.
 fn succession(ctx: &Context, id: GroupId, node: NodeId) -> impl Ord + use<> {
     let lot = stable_hash(&node.get().to_le_bytes(), id.get().into());
-    (ctx.is_slow(ctx.replica_at(id, node)), node != ctx.config.map.preferred_leader(id), lot)
+    (is_hampered(ctx, ctx.replica_at(id, node)), node != ctx.config.map.preferred_leader(id), lot)
 }
 
 /// At the start the preferred leader of a group does not wait for the others to time out.

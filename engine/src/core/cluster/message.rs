@@ -116,7 +116,8 @@ impl Control {
                 (11, vec![*sent_ms, u64::from(*finds_slow)])
             }
             Self::Condition { sent_ms, condition: it } => {
-                let flags = [it.has_replicas, it.is_busy, it.is_slow].map(u64::from);
+                let flags =
+                    [it.has_replicas, it.is_busy, it.is_slow, it.is_replaying].map(u64::from);
                 (12, [*sent_ms, it.write_ms].into_iter().chain(flags).collect())
             }
             Self::DocumentVersion(Document::Users, version) => (8, vec![*version]),
@@ -182,9 +183,11 @@ impl Control {
             },
             (10, &[code]) => Self::Memory(*MemoryLevel::ALL.get(usize::try_from(code).ok()?)?),
             (11, &[sent_ms, slow]) => Self::ConditionWanted { sent_ms, finds_slow: slow != 0 },
-            (12, &[sent_ms, write_ms, replicas, busy, slow]) => {
-                let [has_replicas, is_busy, is_slow] = [replicas, busy, slow].map(|it| it != 0);
-                let condition = Condition { write_ms, has_replicas, is_busy, is_slow };
+            (12, &[sent_ms, write_ms, replicas, busy, slow, replays]) => {
+                let [has_replicas, is_busy, is_slow, is_replaying] =
+                    [replicas, busy, slow, replays].map(|it| it != 0);
+                let condition =
+                    Condition { write_ms, has_replicas, is_busy, is_slow, is_replaying };
                 Self::Condition { sent_ms, condition }
             }
             _ => return None,

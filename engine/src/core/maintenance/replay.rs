@@ -7,9 +7,12 @@
 use coracle_raft::{Body, GroupId, LogIndex, Message};
 
 use crate::core::groups::Groups;
+use crate::group::Group;
 
 /// A replay that applies nothing for so many ticks holds up no other group.
 const STALLED_TICKS: u64 = 20;
+/// A group applies so many entries in no time that clients would notice.
+const SHORT_ENTRIES: u64 = 256;
 
 /// The progress of a core in applying the entries that it found at its start.
 #[derive(Debug)]
@@ -43,6 +46,15 @@ impl Replay {
             (self.backlog, self.changed_at) = (backlog, now);
         }
         backlog > 0 && now - self.changed_at < STALLED_TICKS
+    }
+
+    /// Whether some group has much of its replay before it.
+    pub(in crate::core) fn is_long(&self, groups: &Groups) -> bool {
+        self.ends.iter().any(|&(id, end)| {
+            // A leader may have cut the log since.
+            let left = |it: &Group| end.min(it.raft.last_index()).since(it.applied());
+            groups.get(id).is_some_and(|it| it.may_serve() && left(it) > SHORT_ENTRIES)
+        })
     }
 
     /// Whether to drop a message of catch-up; its leader repeats it. A group that still replays
