@@ -90,6 +90,13 @@ fn known_whole(version: (u32, u32), call: &Call, ours: &Reply, redis: &Reply) ->
         (name, Error(_), _) if !is_valid(call) && is_about_the_key(name, redis) => {
             return Some(if is_invalid_store(call) { Known::InContents } else { Known::InReply });
         }
+        // Of a missing key Redis skips the radius, and names the next wrong argument.
+        ("GEORADIUSBYMEMBER" | "GEORADIUSBYMEMBER_RO", Error(error), Error(_)) => {
+            ["radius", "unsupported unit"]
+                .iter()
+                .any(|it| error.contains(it) && !text(redis).contains(it))
+        }
+        ("SETRANGE", Error(a), Error(b)) => a.contains("maximum") && b.starts_with("WRONGTYPE"),
         ("BITCOUNT", Error(_), Integer(0)) | ("BITPOS", Error(_), Integer(0 | -1)) => {
             version < (7, 4) && is_bad_argument(ours)
         }
@@ -110,6 +117,11 @@ fn known_whole(version: (u32, u32), call: &Call, ours: &Reply, redis: &Reply) ->
         ("XREAD" | "XREADGROUP", Error(a), Error(b)) => {
             version < (7, 2) && a.starts_with("ERR Unbalanced") && b.starts_with("ERR Unbalanced")
         }
+        // Redis 7.0 lacks these two checks.
+        ("XSETID", Error(error), Error(_)) => {
+            version < (7, 2) && error.contains("current max_deleted")
+        }
+        ("LPOS", Error(_), _) => version < (7, 2) && call.has(&i64::MIN.to_string()),
         // The version in the payload, and so its checksum.
         ("DUMP", Bulk(a), Bulk(b)) if a[0] == 0 => a[..a.len() - 10] == b[..b.len() - 10],
         // The encodings of collections differ. `payloads.rs` compares what they hold.

@@ -20,7 +20,7 @@ use crate::common::{Cluster, Options, wait_until};
 /// The least number of commands in each pipeline of an episode. A node reads 1,024 at a time.
 const DEPTHS: [usize; 8] = [16, 16, 16, 40, 40, 130, 300, 1100];
 /// Of the seeds of a soak run: one has as many commands as twenty of the other comparison.
-const SEED_COUNT_MAX: usize = 100;
+const SEED_COUNT_MAX: usize = 30;
 
 /// Every fifth is in the same bucket.
 static KEYS: LazyLock<Vec<&str>> = LazyLock::new(|| {

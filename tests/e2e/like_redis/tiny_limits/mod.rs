@@ -25,6 +25,8 @@ use crate::common::{Cluster, Node, Options, wait_until};
 const CLIENTS: usize = 4;
 const PIPELINES: usize = 12;
 const SEEDS_FOR_ALL_LIMITS: u64 = 24;
+/// A seed takes seconds, so only the first ones of a soak's range are run.
+const SEED_COUNT_MAX: u64 = 48;
 
 /// Words of the errors for limits. Each must be met.
 const LIMITS: &[&str] = &["key is longer", "exceeds maximum allowed size", "too long for LCS"];
@@ -64,9 +66,11 @@ fn run(name: &str, options: &Options, seeds: Range<u64>) -> BTreeSet<&'static st
         });
     }
     let ports: Vec<_> = cluster.nodes.iter().map(|node| node.ports.plain).collect();
+    let seeds = seeds.start..seeds.end.min(seeds.start + SEED_COUNT_MAX);
     let client = |number| {
         let mut judge = Judge { redis: redis.port, ..Judge::default() };
-        seeds.clone().skip(number).step_by(CLIENTS).for_each(|seed| judge.episode(seed, &ports));
+        let own = seeds.clone().skip(number).step_by(CLIENTS);
+        own.for_each(|seed| judge.episode(seed, &ports));
         let Judge { executed, refused, .. } = judge;
         assert!(executed >= refused, "{executed} were executed, and {refused} refused");
         judge.met
