@@ -30,8 +30,10 @@ pub(crate) fn run(context: &Context) -> Result<Outcome> {
     outcome.absorb(run_on(context, Kind::Changing)?);
     outcome.absorb(run_on(context, Kind::Failing)?);
     outcome.absorb(run_on(context, Kind::Secure)?);
-    outcome.absorb(run_queues(context, "queues_under_faults.py", "20000")?);
-    outcome.absorb(run_queues(context, "failover.py", "10000")?);
+    if context.soak_seed().is_some() || env::var_os("QUEUE_JOBS").is_some() {
+        outcome.absorb(run_queues(context, "queues_under_faults.py", "20000")?);
+        outcome.absorb(run_queues(context, "failover.py", "10000")?);
+    }
     Ok(outcome)
 }
 
@@ -71,17 +73,16 @@ fn skip_without_libraries(context: &Context, name: &str) -> Option<Outcome> {
     Some(outcome)
 }
 
-/// Runs a script that starts its own nodes, because it restarts them. In a soak run each library
-/// does `soak_jobs`, unless `QUEUE_JOBS` is set.
+/// Runs a script that starts its own nodes, because it restarts them. Each library does
+/// `soak_jobs`, unless `QUEUE_JOBS` is set.
 fn run_queues(context: &Context, name: &str, soak_jobs: &str) -> Result<Outcome> {
     if let Some(skipped) = skip_without_libraries(context, name) {
         return Ok(skipped);
     }
     say(format_args!("-- {name}"));
     let mut command = script_command(context, &environment::python(context), name);
-    let jobs = env::var_os("QUEUE_JOBS").or(context.soak_seed().map(|_| soak_jobs.into()));
-    let limit = if jobs.is_some() { SOAK_JOBS_LIMIT } else { 2 * SCRIPT_LIMIT };
-    process::run_counted(command.envs(jobs.map(|jobs| ("QUEUE_JOBS", jobs))), limit)
+    let jobs = env::var_os("QUEUE_JOBS").unwrap_or_else(|| soak_jobs.into());
+    process::run_counted(command.env("QUEUE_JOBS", jobs), SOAK_JOBS_LIMIT)
 }
 
 fn run_on(context: &Context, kind: Kind) -> Result<Outcome> {

@@ -40,7 +40,7 @@ pub(crate) fn system(context: &Context) -> Result<Outcome> {
 }
 
 pub(crate) fn logic(context: &Context) -> Result<Outcome> {
-    run(context, "logic")
+    run(context, if context.soak_seed().is_some() { "logic-soak" } else { "logic" })
 }
 
 pub(crate) fn doctests(context: &Context) -> Result<Outcome> {

@@ -25,20 +25,15 @@ const MIX_SECONDS: u64 = 120;
 const PROFILE_SECONDS: u64 = 20;
 /// Fresh seeds that are run twice, to see that nothing but the seed decides.
 const TWICE_SEEDS: u64 = 30;
+/// The same for the profiles with code of their own.
+const TWICE_PROFILES: &str = "transaction-moves collection-moves queue-moves backup-moves \
+    pipelines large colocated failover cores";
 
 pub(crate) fn stored_seeds(context: &Context) -> Result<Outcome> {
     let runs = [
         format!("regressions --last {NEWEST_REGRESSIONS}"),
         format!("regressions {PROFILES}"),
         "--seeds 0..4 --seconds 10 --doublecheck".to_owned(),
-        "--seeds 0..4 --seconds 4 --doublecheck --profile transaction-moves".to_owned(),
-        "--seeds 0..4 --seconds 4 --doublecheck --profile collection-moves".to_owned(),
-        "--seeds 0..2 --seconds 4 --doublecheck --profile queue-moves".to_owned(),
-        "--seeds 0..2 --seconds 4 --doublecheck --profile backup-moves".to_owned(),
-        "--seeds 0..2 --seconds 2 --doublecheck --profile pipelines".to_owned(),
-        "--seeds 0..4 --seconds 3 --doublecheck --profile large".to_owned(),
-        "--seeds 0..4 --seconds 3 --doublecheck --profile colocated".to_owned(),
-        "--seeds 0..2 --seconds 4 --doublecheck --profile failover".to_owned(),
     ];
     run_all(context, &runs)
 }
@@ -57,6 +52,10 @@ pub(crate) fn fresh_seeds(context: &Context) -> Result<Outcome> {
         ));
     }
     runs.push(format!("--seeds {first}..{} --doublecheck", first + TWICE_SEEDS));
+    for profile in TWICE_PROFILES.split(' ') {
+        let seeds = format!("{first}..{}", first + 4);
+        runs.push(format!("--seeds {seeds} --seconds 3 --doublecheck --profile {profile}"));
+    }
     run_all(context, &runs)
 }
 
