@@ -194,7 +194,8 @@ fn all_types_arrive_while_others_are_refused() {
 
     let meanwhile = || {
         for (node, &port) in cluster.nodes.iter().zip(&ports) {
-            let commands = "GET k,SET k v,DBSIZE,FLUSHALL,EVAL return 0,WATCH k,KV.SESSION";
+            let commands =
+                "GET k,SET k v,DBSIZE,FLUSHALL,EVAL return 0,WATCH k,KV.SESSION,KV.QUEUES";
             commands.split(',').for_each(|command| assert_refused(&mut node.client(), command));
             assert_refused(&mut node.core_client(), "GET k");
             assert_eq!(health(port), "loading");

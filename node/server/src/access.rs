@@ -159,7 +159,7 @@ impl Refusal<'_> {
 /// Whether a command is closed to all but the loader while the cluster is loading.
 pub(crate) fn is_closed_by_load(spec: &Spec) -> bool {
     match spec.scope {
-        Scope::Node => false,
+        Scope::Node => spec.has_flag("readonly") && !spec.has_flag("admin"),
         Scope::Transaction => matches!(spec.id, CommandId::Exec | CommandId::Watch),
         Scope::Script => spec.id != CommandId::Script,
         Scope::Data | Scope::Keyspace => !spec.has_flag("admin"),
