@@ -123,7 +123,7 @@ def nodes() -> None:
         with ExitStack() as stack:
             clusters = {
                 f"{count} nodes": stack.enter_context(launcher.coracle(count, program=program))
-                for count in size((3, 6, 9), (3, 4))
+                for count in size((3, 5, 9), (3, 4))
             }
             warm_up(clusters, LOADS["set-p16"])
             for load in (LOADS["set"], LOADS["set-p16"]):
