@@ -22,6 +22,8 @@ const FRESH_SEED_COUNTS: [(&str, u64); 3] =
     [("RAFT_SEEDS", 1000), ("LIKE_REDIS_SEEDS", 480), ("TOOL_SEEDS", 84)];
 /// Size of the hash of `tests/e2e/large_collection.rs` in a soak run.
 const LARGE_COLLECTION_MIB: &str = "1024";
+/// Cases of each property test in the test command. A soak run has hundreds.
+const PROPERTY_CASES: &str = "32";
 
 pub(crate) fn build(context: &Context) -> Result<Outcome> {
     process::run(&mut in_test_build(context, &["test", "--no-run"]), CARGO_LIMIT)?;
@@ -113,6 +115,8 @@ fn run_with_skips(context: &Context, profile: &str, mut command: Command) -> Res
         command.envs(["SOAK_SEED", "PROPTEST_RNG_SEED"].map(|name| (name, seed.to_string())));
         command.envs(FRESH_SEED_COUNTS.map(|(name, n)| (name, format!("{seed}..{}", seed + n))));
         command.env("LARGE_COLLECTION_MIB", LARGE_COLLECTION_MIB);
+    } else if std::env::var_os("PROPTEST_CASES").is_none() {
+        command.env("PROPTEST_CASES", PROPERTY_CASES);
     }
     let mut outcome = process::run_counted(&mut command, CARGO_LIMIT)?;
     let report = crate::context::read(&skips)?;

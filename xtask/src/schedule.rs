@@ -30,6 +30,8 @@ pub(crate) enum Lane {
     /// Gets only the CPU time that the normal lanes of its stage leave unused. That may be none,
     /// so its time limits start when those have ended.
     Idle(&'static [Step]),
+    /// Its steps run only if they are asked for by name.
+    OnRequest(&'static [Step]),
 }
 
 /// The stages of a command, each a list of lanes.
@@ -37,7 +39,7 @@ pub(crate) struct Plan(pub(crate) &'static [&'static [Lane]]);
 
 impl Lane {
     const fn steps(&self) -> &'static [Step] {
-        let (Self::Normal(steps) | Self::Idle(steps)) = self;
+        let (Self::Normal(steps) | Self::Idle(steps) | Self::OnRequest(steps)) = self;
         steps
     }
 }
@@ -48,9 +50,11 @@ impl Plan {
         self.0.iter().copied().flatten().flat_map(Lane::steps)
     }
 
-    /// Runs the steps in `only` and those that they need; all steps if it is empty.
+    /// Runs the steps in `only` and those that they need; the usual steps if it is empty.
     pub(crate) fn run(&self, context: &Context, only: &[&str]) -> Report {
-        let asked = self.steps().filter(|step| only.is_empty() || only.contains(&step.name));
+        let may_run = |lane: &&Lane| !(only.is_empty() && matches!(lane, Lane::OnRequest(_)));
+        let steps = self.0.iter().copied().flatten().filter(may_run).flat_map(Lane::steps);
+        let asked = steps.filter(|step| only.is_empty() || only.contains(&step.name));
         let wanted: Vec<_> = asked.flat_map(|step| step.needs.iter().chain([&step.name])).collect();
         let mut report = Report::new();
         for step in self.steps() {
@@ -131,15 +135,16 @@ mod tests {
     }
 
     const PLAN: Plan = Plan(&[
+        &[Lane::OnRequest(&[step("rare", &[])])],
         &[Lane::Normal(&[step("a", &[])]), Lane::Normal(&[step("b", &[])])],
         &[Lane::Idle(&[Step { run: |_| Err(anyhow!("no")), ..step("c", &[]) }, step("d", &["b"])])],
     ]);
 
     #[test]
     fn steps_bring_what_they_need_and_none_begins_after_a_failure() {
-        let cases: &[(&[&str], [&str; 4])] = &[
-            (&[], ["ok", "ok", "FAILED", "not reached"]),
-            (&["d"], ["not asked for", "ok", "not asked for", "ok"]),
+        let cases: &[(&[&str], [&str; 5])] = &[
+            (&[], ["not asked for", "ok", "ok", "FAILED", "not reached"]),
+            (&["d", "rare"], ["ok", "not asked for", "ok", "not asked for", "ok"]),
         ];
         for (only, want) in cases {
             assert_eq!(PLAN.run(&Context::at("."), only).states(), want, "{only:?}");

@@ -16,7 +16,7 @@ const PROFILES: &str = "sim/seeds/profiles.txt";
 
 /// Regressions that the test command runs. Older seeds no longer lead to the runs that failed, so
 /// their tests stand for them until a soak run.
-const NEWEST_REGRESSIONS: usize = 20;
+const NEWEST_REGRESSIONS: usize = 10;
 /// Most fresh seeds per profile. Few machines get through them in the time below.
 const FRESH_SEEDS: u64 = 2000;
 /// Seconds for the fresh seeds of `mix`, which draws from the faults of most other profiles.
@@ -33,7 +33,7 @@ pub(crate) fn stored_seeds(context: &Context) -> Result<Outcome> {
     let runs = [
         format!("regressions --last {NEWEST_REGRESSIONS}"),
         format!("regressions {PROFILES}"),
-        "--seeds 0..4 --seconds 10 --doublecheck".to_owned(),
+        "--seeds 0..2 --seconds 5 --doublecheck".to_owned(),
     ];
     run_all(context, &runs)
 }

@@ -31,16 +31,18 @@ pub(crate) const TEST: Plan = Plan(&[
         ]),
         Lane::Idle(&[
             step("clippy", "lints, warnings denied", &[], clippy),
-            step("product", "lints without the features of tests", &[], check_product),
             step("doc", "API documentation, warnings denied", &[], doc),
             step("doctest", "examples in the documentation", &["build"], rust_tests::doctests),
-            step("package", "every public crate can be packaged", &[], package),
             step("deny", "licences and advisories of dependencies", &[], deny::check_if_installed),
         ]),
         // A lane of its own, because the steps above often have work for only one CPU.
         Lane::Idle(&[
             step("sim", "simulated clusters, stored seeds", &["build"], simulator::stored_seeds),
             step("logic", "tests that only compute", &["build"], rust_tests::logic),
+        ]),
+        Lane::OnRequest(&[
+            step("product", "lints without the features of tests; on request", &[], check_product),
+            step("package", "every public crate can be packaged; on request", &[], package),
         ]),
     ],
 ]);
@@ -50,6 +52,7 @@ pub(crate) const TEST: Plan = Plan(&[
 pub(crate) const SOAK: Plan = Plan(&[&[Lane::Normal(&[
     ENVIRONMENT,
     step("deny", "licences and sources of dependencies", &[], deny::install_and_check),
+    step("package", "every public crate can be packaged", &[], package),
     step("semver", "public libraries against the newest release", &[], semver::check),
     BUILD,
     step("upgrade", "a rolling upgrade from each release", &[], rust_tests::upgrades),
@@ -103,6 +106,7 @@ fn check_product(context: &Context) -> Result<Outcome> {
 }
 
 fn build_product(context: &Context) -> Result<Outcome> {
+    check_product(context)?;
     cargo_check(context, &[&["build", "--locked"], &PRODUCT])
 }
 
