@@ -38,10 +38,16 @@ pub(crate) fn parse_double(text: &[u8]) -> Option<f64> {
 /// Parses an end of a range of scores, of which Redis accepts more: leading spaces, a number of
 /// any size, and an empty text, which is 0. Never NaN.
 pub(super) fn parse_double_leniently(text: &[u8]) -> Option<f64> {
+    let text = before_nul(text);
     if text.is_empty() {
         return Some(0.0);
     }
     read(text.trim_ascii_start()).map(|(number, _)| number)
+}
+
+/// What Redis sees of a text that it reads as a C string.
+pub(crate) fn before_nul(text: &[u8]) -> &[u8] {
+    text.split(|&byte| byte == 0).next().unwrap_or(text)
 }
 
 /// Reads the notations of C's `strtod` except NaN, and tells whether the number is in range.
@@ -120,7 +126,7 @@ mod tests {
         }
         let only_ends =
             [("", 0.0), (" 1", 1.0), ("1e999", INF), ("1e-999", 0.0), ("0xep-9999", 0.0)];
-        for (text, want) in only_ends {
+        for (text, want) in only_ends.into_iter().chain([("1\0x", 1.0), ("\0", 0.0)]) {
             assert_eq!(parse_double(text.as_bytes()), None, "{text}");
             assert_eq!(parse_double_leniently(text.as_bytes()), Some(want), "{text}");
         }
