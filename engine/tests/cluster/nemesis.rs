@@ -118,6 +118,13 @@ impl Run {
         self.calls.push(Call { token, node, key, write, floor });
     }
 
+    fn round(&mut self, seed: u64) {
+        self.send();
+        let steps = self.random.below(4);
+        self.cluster.run(steps);
+        self.collect(seed);
+    }
+
     /// Looks at the answers that have come.
     fn collect(&mut self, seed: u64) {
         let cluster = &self.cluster;
@@ -226,6 +233,10 @@ impl Run {
         if let Some(node) = self.down {
             self.cluster.start(node);
         }
+        // A replica that lost its log needs both others, which may never have been up together.
+        if self.forgetful.is_some() {
+            (0..400).for_each(|_| self.round(seed));
+        }
         let mut steps = 0;
         while !self.calls.is_empty() {
             self.cluster.run(10);
@@ -275,10 +286,7 @@ pub(super) fn run(seed: u64) -> [u64; 4] {
 
 fn play(mut run: Run, seed: u64) -> [u64; 4] {
     for round in 0..1500 {
-        run.send();
-        let steps = run.random.below(4);
-        run.cluster.run(steps);
-        run.collect(seed);
+        run.round(seed);
         if run.random.below(25) == 0 {
             run.disturb();
         }
@@ -306,6 +314,11 @@ fn counters_stay_exact_under_random_faults() {
 #[test]
 fn counters_stay_exact_while_a_node_forgets() {
     seeds(12, 60).chain(fresh_seeds()).for_each(run_forgetful);
+}
+
+#[test]
+fn a_shard_that_never_had_two_sound_replicas_serves_after_the_faults() {
+    run_forgetful(74_135_740);
 }
 
 pub(super) fn run_forgetful(seed: u64) {
