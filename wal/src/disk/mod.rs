@@ -5,6 +5,7 @@ mod bad_blocks;
 mod error;
 mod mem;
 mod real;
+mod removal;
 
 use std::io;
 use std::ops::Deref;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use coracle_ring::{AlignedBuf, FileMap};
 
 use super::error::is_full;
-use super::{Disk, write_all};
+use super::{Disk, removal, write_all};
 use crate::format::BLOCK_BYTES;
 
 /// A directory of the file system.
@@ -249,7 +249,7 @@ impl Disk for RealDisk {
 
     fn remove(&self, name: &str) -> io::Result<()> {
         self.check_writable()?;
-        std::fs::remove_file(self.dir.join(name))
+        removal::remove(&self.dir, name)
     }
 
     fn sync_dir(&self) -> io::Result<()> {
