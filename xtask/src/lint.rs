@@ -96,9 +96,8 @@ pub(crate) fn run(context: &Context) -> Result<Outcome> {
         outcome.tally += Tally::PASSED;
         let own = files.iter().filter(|(_, kind)| tool.kinds.contains(kind));
         let paths: Vec<_> = own.map(|(path, _)| path).collect();
-        // Mypy refuses two scripts of the same name. The others take longer to start than to check.
-        let together = if tool.name == "mypy" { 1 } else { paths.len().max(1) };
-        for paths in paths.chunks(together) {
+        // Tools take longer to start than to check, but mypy refuses two scripts of the same name.
+        for paths in paths.chunk_by(|a, b| tool.name != "mypy" || a.parent() == b.parent()) {
             let mut command = command().context("the tool has gone")?;
             outcome.count(process::run(command.args(paths), LINT_LIMIT));
         }

@@ -75,13 +75,18 @@ pub(crate) fn upgrades(context: &Context) -> Result<Outcome> {
 }
 
 /// A cargo command on the one build that all tests share.
-fn in_test_build(context: &Context, args: &[&str]) -> Command {
+pub(crate) fn in_test_build(context: &Context, args: &[&str]) -> Command {
     let mut command = context.cargo(args);
     command.args(["--workspace", "--locked"]);
-    if std::env::var_os("CARGO_INCREMENTAL").is_some_and(|value| value == "0") {
+    if is_built_once() {
         command.args(["--config", ".ci/profile.toml"]);
     }
     command
+}
+
+/// Whether no later run will reuse what this one compiles, as in CI.
+pub(crate) fn is_built_once() -> bool {
+    std::env::var_os("CARGO_INCREMENTAL").is_some_and(|value| value == "0")
 }
 
 fn binary_list(context: &Context) -> PathBuf {

@@ -4,9 +4,12 @@
 //! and the client scripts share. Tests of real nodes mostly wait for timers; whatever only computes
 //! runs beside them, in the CPU time that they leave.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use anyhow::Result;
 
 use crate::context::{Context, WITHOUT_PRIVATE_CRATES};
+use crate::output::say;
 use crate::process::CARGO_LIMIT;
 use crate::report::Outcome;
 use crate::schedule::{Lane, Plan, Step};
@@ -97,7 +100,23 @@ fn fmt(context: &Context) -> Result<Outcome> {
     cargo_check(context, &[&["fmt", "--all", "--check"]])
 }
 
+/// Runs clippy and rustdoc together, for whichever of the two steps comes first.
+fn lint_test_build(context: &Context) -> Result<Outcome> {
+    static HAS_RUN: AtomicBool = AtomicBool::new(false);
+    if HAS_RUN.swap(true, Ordering::Relaxed) {
+        say("rustdoc ran in one step with clippy");
+        return Ok(Outcome::default());
+    }
+    let mut command = rust_tests::in_test_build(context, &["build", "--all-targets"]);
+    command.args(["--config", "build.rustc-workspace-wrapper='.ci/lint-wrapper'"]);
+    process::run(&mut command, CARGO_LIMIT)?;
+    Ok(Outcome::passed())
+}
+
 fn clippy(context: &Context) -> Result<Outcome> {
+    if rust_tests::is_built_once() {
+        return lint_test_build(context);
+    }
     cargo_check(context, &[&["clippy", "--all-targets"], &EVERYTHING, &["--", "-D", "warnings"]])
 }
 
@@ -111,6 +130,9 @@ fn build_product(context: &Context) -> Result<Outcome> {
 }
 
 fn doc(context: &Context) -> Result<Outcome> {
+    if rust_tests::is_built_once() {
+        return lint_test_build(context);
+    }
     let mut command = context.cargo(&["doc", "--no-deps", "--lib"]);
     // With an example, dependencies have the features that they have under clippy, and cargo does
     // not check them again.
