@@ -25,6 +25,12 @@ impl Group {
         self.leader_to_ask().filter(|_| is_ready)
     }
 
+    /// Whether this follower will soon have the entries up to a read index. An empty replica does
+    /// not even know whether it votes.
+    pub(crate) fn keeps_up(&self, tick: u64) -> bool {
+        self.raft.remembers() && self.votes() && !self.reads.is_far_behind(self.applied, tick)
+    }
+
     /// Lets a read wait for the leader's answer to `round` of the core, for `ticks` at most.
     pub(crate) fn read_as_follower(&mut self, task: Task, round: u64, ticks: u8) {
         let task = Task { follower_ticks: ticks, settled: false, ..task };

@@ -406,6 +406,9 @@ impl Group {
                 out.reply(task.origin, TaskOutcome::given_up());
             }
             out.retries.extend(self.reads.stalled_at_follower(now));
+            if !self.leads() {
+                out.retries.extend(self.reads.left_to_leader(self.applied, now));
+            }
         }
     }
 

@@ -8,6 +8,7 @@ use std::mem;
 
 use coracle_raft::LogIndex;
 
+use crate::ReadMode;
 use crate::group::turn::rewind;
 use crate::planted::{Bug, planted};
 use crate::request::Task;
@@ -15,6 +16,8 @@ use crate::request::Task;
 /// How long a follower that was too slow leaves reads to its leader: half a second, with the
 /// default tick.
 const FORWARDING_TICKS: u64 = 20;
+/// How long reads wait for the entries of a follower before it counts as far behind.
+const LAG_TICKS_MAX: u64 = 20;
 
 /// A read and the entry it must see whatever the read index is.
 #[derive(Debug)]
@@ -54,6 +57,8 @@ pub(super) struct WaitingReads {
     pipelined_count: u64,
     /// The tick before which this follower leaves reads to its leader, because it was too slow.
     forwards_until: u64,
+    /// An index that reads have waited for at this follower, and the tick by which it is due.
+    awaited: (LogIndex, u64),
 }
 
 impl WaitingReads {
@@ -260,6 +265,25 @@ impl WaitingReads {
             self.pause_follower_reads(now);
         }
         stalled
+    }
+
+    /// Whether this follower still lacks entries that reads have waited for in vain.
+    pub(super) fn is_far_behind(&self, applied: LogIndex, now: u64) -> bool {
+        applied < self.awaited.0 && self.awaited.1 <= now
+    }
+
+    /// Takes out the reads that any replica may serve, if this follower is far behind. Called once
+    /// per tick.
+    pub(super) fn left_to_leader(&mut self, applied: LogIndex, now: u64) -> Vec<Task> {
+        if self.is_far_behind(applied, now) {
+            return self.extract(|task| task.read_mode == ReadMode::AnyReplica);
+        }
+        if applied >= self.awaited.0
+            && let Some((&index, _)) = self.blocked.last_key_value()
+        {
+            self.awaited = (index, now + LAG_TICKS_MAX);
+        }
+        Vec::new()
     }
 
     /// Takes out all reads that a follower was to confirm in one exchange.

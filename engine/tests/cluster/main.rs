@@ -30,6 +30,7 @@ mod follower_reads;
 mod incarnations;
 mod key_events;
 mod keyspace;
+mod lagging_replicas;
 mod large_collections;
 mod large_commands;
 mod late_steps;

@@ -158,9 +158,11 @@ impl Attempt {
                 return Ok(());
             }
             if shard.need == Need::Whole || work.ctx.config.map.level() < FeatureLevel::V4 {
-                // A replica that is behind has passed the read on to its leader.
-                let refusal = Failure::Refused(too_large(too_large_to_send(), work.ctx));
-                return Err(if is_local { Failure::Aborted } else { refusal });
+                // A replica that is behind has passed the read on to its leader. Only a large
+                // command need not wait for it.
+                let refusal = too_large(too_large_to_send(), work.ctx);
+                let waits = is_local && refusal != TaskOutcome::Large;
+                return Err(if waits { Failure::Aborted } else { Failure::Refused(refusal) });
             }
         }
         let (reading, limit) = (&mut self.reading, work.ctx.config.inflight_bytes_max);

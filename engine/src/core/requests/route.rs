@@ -175,7 +175,7 @@ impl Core {
         task.read_mode == ReadMode::AnyReplica
             && !task.is_pipelined
             && task.command.op() != Op::Backup
-            && group.votes()
+            && group.keeps_up(self.ctx.ticks)
             && group.raft.leader().is_some()
             && group.may_serve()
     }
