@@ -136,7 +136,7 @@ def _():
 
 @case("HAProxy moves clients without timeouts, and their scripts, to other nodes")
 def _():
-    with running(Coracle, 'redeliver = ["celery*"]') as (servers, application):
+    with running(Coracle, SETTINGS) as (servers, application):
         command = ["haproxy", "-db", "-f", machines.ROOT / "deploy/haproxy.cfg"]
         haproxy = Process("HAProxy", command, servers.folder / "haproxy.log")
         url = f"redis://:{PASSWORD}@127.0.0.1/100"
