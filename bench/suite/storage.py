@@ -143,7 +143,7 @@ def rebuild(is_lost: bool) -> None:
             shutil.rmtree(data)
         for segment in sorted(data.glob("core-0/*.seg"))[-4:]:
             with segment.open("r+b") as file:
-                file.seek(16 << 20)
+                file.seek(4 << 20)
                 file.write(bytes(3 << 20))
         with load.but(rate=RATE.value, seconds=SECONDS.value).started(cluster) as result:
             pause(2)
