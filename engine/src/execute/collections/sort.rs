@@ -160,10 +160,11 @@ impl<'a> Sort<'a> {
         match (self.by, self.flags & (ALPHA | UNSORTED) != 0) {
             (None, true) => all.sort_unstable_by(|a, b| self.directed(a.cmp(b))),
             (Some(by), true) => self.sort_as_text(&mut all, |it| weight(by, it))?,
-            (None, false) => self.sort_as_numbers(&mut all, |it| Ok(self.number(it)))?,
+            // An element with a NUL byte is refused, as in the entries that releases have logged.
+            (None, false) => self.sort_as_numbers(&mut all, |it| Ok(number(it)))?,
             (Some(by), false) => {
                 self.sort_as_numbers(&mut all, |it| {
-                    Ok(self.number(&weight(by, it)?.unwrap_or_default()))
+                    Ok(number(before_nul(&weight(by, it)?.unwrap_or_default())))
                 })?;
             }
         }
@@ -196,14 +197,6 @@ impl<'a> Sort<'a> {
             .sort_unstable_by(|a, b| self.directed(a.0.total_cmp(&b.0).then_with(|| a.1.cmp(b.1))));
         elements.iter_mut().zip(weighed).for_each(|(place, (_, element))| *place = element);
         Ok(())
-    }
-
-    /// As in Redis, spaces may lead, a NUL byte ends it, and an empty text is 0. So is −0.
-    fn number(&self, text: &[u8]) -> Option<f64> {
-        // Nodes below feature level 6 refuse a NUL byte, and their entries must keep that result.
-        let text = if self.flags & ORDERED == 0 { text } else { before_nul(text) };
-        let number = if text.is_empty() { 0.0 } else { parse_double(text.trim_ascii_start())? };
-        Some(number + 0.0)
     }
 
     const fn directed(&self, ascending: Ordering) -> Ordering {
@@ -265,9 +258,14 @@ fn searched<'a>(elements: impl Iterator<Item = &'a [u8]>, budget: &WorkBudget) -
     elements.map(|element| budget.search(element).map(|()| element)).collect()
 }
 
+/// As in Redis, spaces may lead, and an empty element is 0. So is −0.
+fn number(element: &[u8]) -> Option<f64> {
+    let number = if element.is_empty() { 0.0 } else { parse_double(element.trim_ascii_start())? };
+    Some(number + 0.0)
+}
+
 #[cfg(test)]
 mod tests {
-    use crate::FeatureLevel;
     use crate::execute::collections::tests::Shard;
 
     #[test]
@@ -293,17 +291,16 @@ mod tests {
     }
 
     #[test]
-    fn a_nul_byte_ends_a_number_from_feature_level_6_on() {
-        let mut shard = Shard::new();
-        shard.check(&[
+    fn a_nul_byte_ends_a_weight_but_no_element() {
+        Shard::new().check(&[
             ("RPUSH l a b c", "3"),
             ("MSET w_a 2\0x w_b 1 w_c \0\0", "OK"),
             ("SORT l BY w_*", "[c b a]"),
+            ("SORT l BY w_* STORE sorted", "3"),
             ("RPUSH n 2\0x 1", "2"),
-            ("SORT n STORE sorted", "2"),
+            ("SORT n", "-ERR One or more scores"),
+            ("SORT n STORE sorted", "-ERR One or more scores"),
         ]);
-        shard.level = FeatureLevel::V5;
-        shard.check(&[("SORT n STORE sorted", "-ERR One or more scores")]);
     }
 
     #[test]
