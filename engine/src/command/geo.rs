@@ -97,6 +97,9 @@ pub(crate) mod option {
     pub(crate) const WITH_COORD: u16 = 128;
     /// Store the distances as scores.
     pub(crate) const STORE_DIST: u16 = 256;
+    /// `FROMMEMBER` was repeated, so the member is a list: each name after its length as u32. From
+    /// feature level 6 on.
+    pub(crate) const MEMBER_LIST: u16 = 512;
 }
 
 /// The arguments of `GEOSEARCH` or `GEORADIUS`, without the keys.
@@ -122,6 +125,21 @@ impl<'a> Search<'a> {
     /// Whether it has any of these options.
     pub(crate) const fn has(&self, options: u16) -> bool {
         self.options & options != 0
+    }
+
+    /// The members that were named as the center. As in Redis, all must exist, and the last counts.
+    pub(crate) fn members(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        let mut rest = self.has(option::FROM_MEMBER).then_some(self.member);
+        let is_list = self.has(option::MEMBER_LIST);
+        std::iter::from_fn(move || {
+            if !is_list {
+                return rest.take();
+            }
+            let (&length, names) = rest?.split_first_chunk()?;
+            let (name, later) = names.split_at_checked(u32::from_le_bytes(length) as usize)?;
+            rest = Some(later);
+            Some(name)
+        })
     }
 
     /// Layout, little-endian: options u16, count u64, then longitude, latitude, both reaches and

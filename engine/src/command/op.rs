@@ -5,6 +5,8 @@ use crate::command::field::Fields;
 use crate::command::flags::{
     ANY_TYPE, ONE_DATABASE, ORDERED, STAYS_SPARSE, TIMED, hash, set, sort, splice, stream,
 };
+use crate::command::geo::Search;
+use crate::command::geo::option::MEMBER_LIST;
 use crate::command::holds::is_holds_key;
 use crate::command::limits::HYPERLOGLOG_BYTES;
 use crate::command::properties::{Access, Cost, Growth, Old, Properties, Role};
@@ -113,7 +115,7 @@ impl<'a> CommandView<'a> {
     /// The feature level from which all nodes know it and its parts.
     pub(crate) fn level(&self) -> FeatureLevel {
         if self.is_paged()
-            || self.steps().any(|step| step.flags & step.op.flags_of_level_6() != 0)
+            || self.steps().any(|step| step.has_option_of_level_6())
             || matches!(self.op, Op::Stage | Op::FinishPiece | Op::Renew | Op::Rows)
             || matches!(self.op, Op::Delegate | Op::Receipt | Op::Note)
             || matches!(self.op, Op::PopAndHold | Op::RenewHolds | Op::Requeue)
@@ -134,6 +136,15 @@ impl<'a> CommandView<'a> {
         let is_new_form = self.has_tag() || (self.op == Op::Set && self.flags & set::BUSY != 0);
         let form = if is_new_form { FeatureLevel::V1 } else { FeatureLevel::V0 };
         self.parts().map(|part| part.level()).fold(form.max(self.op.definition().level), Ord::max)
+    }
+
+    fn has_option_of_level_6(&self) -> bool {
+        match self.op {
+            Op::GeoSearch | Op::GeoSearchStore => {
+                Search::decode(self.arg(0)).is_some_and(|search| search.has(MEMBER_LIST))
+            }
+            op => self.flags & op.flags_of_level_6() != 0,
+        }
     }
 
     /// The databases that it uses. Its parts answer for themselves.

@@ -6,7 +6,7 @@ use crate::command::encoding::Header;
 use crate::command::error::CommandError;
 use crate::command::flags::zadd;
 use crate::command::geo::option::{
-    ANY, ASC, BOX, DESC, FROM_MEMBER, STORE_DIST, WITH_COORD, WITH_DIST, WITH_HASH,
+    ANY, ASC, BOX, DESC, FROM_MEMBER, MEMBER_LIST, STORE_DIST, WITH_COORD, WITH_DIST, WITH_HASH,
 };
 use crate::command::geo::{Point, Search};
 use crate::command::parse::Parsed;
@@ -79,9 +79,11 @@ pub(super) fn search(mut args: Arguments<'_>, header: Header) -> Parsed {
     let destination = if header.op == Op::GeoSearchStore { Some(args.bytes()?) } else { None };
     let (key, mut search) = (args.bytes()?, Search::default());
     let (mut has_point, mut has_circle) = (false, false);
+    let mut members = Vec::new();
     while !args.is_empty() {
         if !has_point && args.keyword("frommember") {
             search.member = args.bytes()?;
+            members.push(search.member);
             search.options |= FROM_MEMBER;
         } else if !search.has(FROM_MEMBER) && args.keyword("fromlonlat") {
             (search.point, has_point) = (point(args.array()?)?, true);
@@ -108,6 +110,14 @@ pub(super) fn search(mut args: Arguments<'_>, header: Header) -> Parsed {
     }
     if !has_circle && !search.has(BOX) {
         return missing("BYRADIUS and BYBOX");
+    }
+    let mut list = Vec::new();
+    if members.iter().any(|&member| member != search.member) {
+        for member in members {
+            let length = u32::try_from(member.len()).expect("requests are far below 4 GiB");
+            list.extend(length.to_le_bytes().iter().chain(member));
+        }
+        (search.member, search.options) = (&list, search.options | MEMBER_LIST);
     }
     let search = finish(search)?;
     Ok(header.encode(&[&[&search[..]], destination.as_slice(), &[key]].concat()))

@@ -7,9 +7,7 @@ mod tests;
 use crate::Reply;
 use crate::command::encoding::EncodedArgs;
 use crate::command::error::CommandError;
-use crate::command::geo::option::{
-    ANY, ASC, DESC, FROM_MEMBER, STORE_DIST, WITH_COORD, WITH_DIST, WITH_HASH,
-};
+use crate::command::geo::option::{ANY, ASC, DESC, STORE_DIST, WITH_COORD, WITH_DIST, WITH_HASH};
 use crate::command::geo::{LEVEL_MAX, Point, Search};
 use crate::command::span::Span;
 use crate::execute::collections::geo::area::{Area, distance_m};
@@ -114,9 +112,9 @@ fn find<'a>(
         return Ok(Vec::new());
     }
     let mut center = search.point;
-    if search.has(FROM_MEMBER) {
+    for member in search.members() {
         let missing = CommandError::other("could not decode requested zset member");
-        center = Point::of_score(set.score(search.member).ok_or(missing)?);
+        center = Point::of_score(set.score(member).ok_or(missing)?);
     }
     let count = usize::try_from(search.count).ok().filter(|&it| it > 0).unwrap_or(usize::MAX);
     let (area, mut hits) = (Area::new(center, search), Vec::new());

@@ -2,7 +2,7 @@
 
 use crate::command::decode;
 use crate::execute::collections::tests::Shard;
-use crate::{Reply, WallMillis};
+use crate::{FeatureLevel, Reply, WallMillis};
 
 fn list(members: &[&str]) -> Reply {
     Reply::Array(members.iter().map(|it| Reply::Bulk(it.as_bytes().into())).collect())
@@ -32,6 +32,29 @@ fn searches_cross_the_date_line_and_the_poles() {
     for (options, want) in cases {
         let args: Vec<_> = ["geosearch", "g"].into_iter().chain(options.split(' ')).collect();
         assert_eq!(shard.call(&args), list(want), "{options}");
+    }
+}
+
+/// Seed 1428955259 of the comparison with Redis: only the last `FROMMEMBER` was looked up.
+#[test]
+fn every_member_that_is_named_as_the_center_must_exist() {
+    let mut shard = Shard::new();
+    shard.run("geoadd g 0 0 a 90 0 bb");
+    let missing = Reply::error("ERR could not decode requested zset member");
+    for (start, [first, last], want) in [
+        ("geosearch g", ["a", "a"], list(&["a"])),
+        ("geosearch g", ["a", "bb"], list(&["bb"])),
+        ("geosearch g", ["none", "a"], missing.clone()),
+        ("geosearch g", ["a", ""], missing.clone()),
+        ("geosearch empty", ["none", "a"], list(&[])),
+        ("geosearchstore {g}to g", ["none", "a"], missing),
+        ("geosearchstore {g}to g", ["bb", "a"], Reply::Integer(1)),
+    ] {
+        let line = format!("{start} frommember {first} byradius 1 km frommember {last}");
+        assert_eq!(shard.call(&line.split(' ').collect::<Vec<_>>()), want, "{line}");
+        let args: Vec<_> = line.split(' ').map(str::as_bytes).collect();
+        let command = decode(&args, WallMillis(0)).unwrap();
+        assert_eq!(command.view().level() == FeatureLevel::V6, first != last, "{line}");
     }
 }
 
