@@ -212,7 +212,15 @@ impl World {
         let frames = self.frames;
         self.run(2 * PROBE_TICKS);
         assert_eq!(self.frames, frames, "idle cores send nothing");
-        assert_eq!(self.publish(), Some(vec![0, 1, 2, 3]));
+        let end = self.cores[0].broadcast.end();
+        let is_in_step = |core: &Core| core.broadcast.peers[&address(0)].sender.next == end;
+        let needs_probe = !self.cores.iter().all(is_in_step);
+        let number = self.send(0, Kind::Message);
+        self.settle();
+        if needs_probe {
+            self.run(PROBE_TICKS);
+        }
+        assert_eq!(self.items[number].answers, Some(vec![0, 1, 2, 3]));
     }
 
     fn random_step(&mut self, rng: &mut Rng, faults: u32) {
@@ -315,6 +323,24 @@ fn a_restart_closes_no_subscriber() {
     world.restart(3);
     world.send(3, Kind::Message);
     world.run(LIMITS.start_ticks / 2);
+    world.heal();
+    assert_eq!(world.losses, 0);
+}
+
+/// Seed 1428955863: a core that hears nothing of an idle stream while it starts learns its position
+/// only from the probe that follows the next message.
+#[test]
+fn the_first_message_after_an_unnoticed_restart_waits_for_one_probe() {
+    let mut world = World::new();
+    world.publish();
+    world.restart(3);
+    world.is_cut[3][0] = true;
+    world.run(LIMITS.start_ticks);
+    world.is_cut[3][0] = false;
+    world.run(2 * PROBE_TICKS);
+    assert_eq!(world.publish(), None);
+    world.run(PROBE_TICKS);
+    assert_eq!(world.items[1].answers, Some(vec![0, 1, 2, 3]));
     world.heal();
     assert_eq!(world.losses, 0);
 }
