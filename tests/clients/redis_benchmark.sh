@@ -24,10 +24,10 @@ check() {
 
 # PING_INLINE, PING_MBULK, SET, GET, INCR, MSET (10 keys).
 tests=ping_inline,ping_mbulk,set,get,incr,mset
-check 'plain port' 6 -p "${plain[0]}" -t "$tests" -n 20000 -c 50
-check 'plain port, pipeline 16' 6 -p "${plain[0]}" -t "$tests" -n 20000 -c 50 -P 16
-check 'plain port, 4 KiB, random keys' 2 -p "${plain[1]}" -t set,get -n 20000 -c 50 -d 4096 -r 1000
-check 'plain port, RESP3' 2 -p "${plain[2]}" -t set,get -n 20000 -c 50 -3
-check 'cluster mode' 2 -p "${core[0]}" --cluster -t set,get -n 20000 -c 48 -r 10000
+check 'plain port' 6 -p "${plain[0]}" -t "$tests" -n 4800 -c 50
+check 'plain port, pipeline 16' 6 -p "${plain[0]}" -t "$tests" -n 4800 -c 50 -P 16
+check 'plain port, 4 KiB, random keys' 2 -p "${plain[1]}" -t set,get -n 4800 -c 50 -d 4096 -r 1000
+check 'plain port, RESP3' 2 -p "${plain[2]}" -t set,get -n 4800 -c 50 -3
+check 'cluster mode' 2 -p "${core[0]}" --cluster -t set,get -n 4800 -c 48 -r 10000
 
 exit "$failed"

@@ -247,7 +247,8 @@ fn nothing_acknowledged_is_lost_with_epoll_either() {
 fn end_everywhere(io: &str) {
     let _alone = alone();
     let mut cluster = Cluster::start(&options(io));
-    for &failpoint in FAILPOINTS {
+    let step = if std::env::var_os("SOAK_SEED").is_some() { 1 } else { 3 };
+    for &failpoint in FAILPOINTS.iter().step_by(step) {
         eprintln!("case {}", failpoint.0);
         end_at(&mut cluster, failpoint);
     }

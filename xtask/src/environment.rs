@@ -26,11 +26,15 @@ const STAMP: &str = "installed.txt";
 /// Programs that Debian lacks or has in another version: a prefix, and the package with the
 /// versions that tests accept. Each has a prefix of its own, because Valkey's and Redis's files
 /// collide. `tests/e2e/common/conda.rs` finds them.
-const CONDA_PROGRAMS: [(&str, &str); 8] = [
+const CONDA_PROGRAMS: [(&str, &str); 4] = [
     ("rclone", "rclone>=1.70,<2"),
     ("valkey-server", "valkey-server>=9.1,<9.2"),
     ("redis-server", "redis-server>=8.8,<8.9"),
     ("redis-6", "redis-server>=6.2,<7"),
+];
+
+/// The same for the test of the Helm chart, which runs in the soak.
+const KUBERNETES_PROGRAMS: [(&str, &str); 4] = [
     ("helm", "kubernetes-helm>=4.2,<5"),
     ("kubectl", "kubernetes-client>=1.34,<1.35"),
     ("kube-apiserver", "kubernetes-server>=1.34,<1.35"),
@@ -89,7 +93,8 @@ pub(crate) fn prepare(context: &Context) -> Result<Outcome> {
     part("Chromium", browser(context));
     part("Python packages", python_packages(context));
     part("Node packages", node_packages(context));
-    for (name, package) in CONDA_PROGRAMS {
+    let kubernetes = KUBERNETES_PROGRAMS.iter().filter(|_| context.soak_seed().is_some());
+    for (name, package) in CONDA_PROGRAMS.iter().chain(kubernetes) {
         part(&format!("{name} from conda-forge"), conda_program(context, name, package));
     }
     Ok(outcome)

@@ -107,7 +107,10 @@ fn lint_test_build(context: &Context) -> Result<Outcome> {
         say("rustdoc ran in one step with clippy");
         return Ok(Outcome::default());
     }
-    let mut command = rust_tests::in_test_build(context, &["build", "--all-targets"]);
+    // `.ci/rustc-wrapper` lints the tests as it compiles them, which usually has happened already.
+    process::run(&mut rust_tests::in_test_build(context, &["test", "--no-run"]), CARGO_LIMIT)?;
+    let others = ["build", "--lib", "--bins", "--examples", "--bench=*"];
+    let mut command = rust_tests::in_test_build(context, &others);
     command.args(["--config", "build.rustc-workspace-wrapper='.ci/lint-wrapper'"]);
     process::run(&mut command, CARGO_LIMIT)?;
     Ok(Outcome::passed())

@@ -15,7 +15,7 @@ pub fn program_in(test: &str, prefix: &str, name: &str) -> Option<PathBuf> {
     if program.is_file() {
         return Some(program);
     }
-    let why = format!("no {prefix}; `cargo xtask test` installs it if it finds micromamba");
+    let why = format!("no {prefix}; `cargo xtask soak environment` installs it with micromamba");
     super::skip(test, &why);
     None
 }
