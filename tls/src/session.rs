@@ -44,20 +44,19 @@ impl Session {
     /// has the answer afterwards.
     ///
     /// # Errors
-    /// The connection is broken and must be closed. The text has cause and fix.
+    /// The connection is broken and must be closed. The text has cause and fix. `plain` has
+    /// received the text of all records before the faulty one.
     pub fn decrypt(&mut self, mut records: &[u8], plain: &mut Vec<u8>) -> io::Result<bool> {
         loop {
             let state = self.0.process_new_packets();
-            let state =
-                state.map_err(|it| io::Error::new(io::ErrorKind::InvalidData, explain(&it)))?;
-            let (mut reader, end) =
-                (self.0.reader(), plain.len() + state.plaintext_bytes_to_read());
-            while plain.len() < end {
-                let piece = reader.fill_buf()?;
+            let mut reader = self.0.reader();
+            while let Ok(piece @ [_, ..]) = reader.fill_buf() {
                 let length = piece.len();
                 append(plain, piece);
                 reader.consume(length);
             }
+            let state =
+                state.map_err(|it| io::Error::new(io::ErrorKind::InvalidData, explain(&it)))?;
             if records.is_empty() || state.peer_has_closed() {
                 return Ok(!state.peer_has_closed());
             }

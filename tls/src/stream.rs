@@ -86,16 +86,36 @@ impl Tls {
     /// Reads the socket once. An end without `close_notify` is an ordinary end, because the Redis
     /// protocol shows by itself whether a reply is complete.
     fn receive(&mut self, socket: &mut TcpStream) -> io::Result<()> {
+        // A broken session repeats its error, so one that was held back below is reported here.
+        self.session.decrypt(&[], &mut self.plain)?;
         let mut records = [0; STEP_BYTES];
-        let count = socket.read(&mut records)?;
-        self.is_open = count > 0 && self.session.decrypt(&records[..count], &mut self.plain)?;
+        let count = read_uninterrupted(socket, &mut records)?;
+        match self.session.decrypt(&records[..count], &mut self.plain) {
+            Ok(is_open) => self.is_open = is_open && count > 0,
+            // What precedes a faulty record is authentic, and may be all that the caller needs.
+            // Redis 8 sends a dump from a child process; the parent then closes with a record whose
+            // sequence number is outdated.
+            Err(_) if !self.plain.is_empty() => {}
+            Err(error) => return Err(error),
+        }
         Ok(())
+    }
+}
+
+/// A read with a timeout fails with `EINTR` even without a signal handler, when the process is
+/// suspended and resumed.
+fn read_uninterrupted(mut socket: impl Read, buffer: &mut [u8]) -> io::Result<usize> {
+    loop {
+        match socket.read(buffer) {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            result => return result,
+        }
     }
 }
 
 impl Read for Stream {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let Some(tls) = &mut self.tls else { return self.socket.read(buffer) };
+        let Some(tls) = &mut self.tls else { return read_uninterrupted(&self.socket, buffer) };
         while tls.read == tls.plain.len() && tls.is_open {
             tls.plain.clear();
             tls.read = 0;
@@ -116,6 +136,72 @@ impl Write for Stream {
     }
 
     fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+    use std::{fs, thread};
+
+    use rustls::ServerConnection;
+
+    use super::*;
+    use crate::issue::{Authority, Validity};
+    use crate::{Acceptor, Authorities, ClientCertificates, Connector, Identity};
+
+    /// A client and its server, after their handshake.
+    fn connected() -> io::Result<(Stream, Stream)> {
+        let (dir, day) = (tempfile::tempdir()?, Validity::days(1));
+        let (ca, file) = (Authority::new(day), dir.path().join("all.pem"));
+        let node = ca.node(&["db"], "db", day).expect("a valid name");
+        fs::write(&file, node.key + &node.certificate + &ca.own().certificate)?;
+        let connector = Connector::new(&Authorities::read(&file).expect("valid"), None);
+        let identity = Identity::read(&file, &file).expect("valid");
+        let config = Acceptor::new(&identity, ClientCertificates::Ignored).config();
+        let session = Session::new(ServerConnection::new(config).expect("valid"));
+        let listener = TcpListener::bind("127.0.0.1:0")?;
+        let socket = TcpStream::connect(listener.local_addr()?)?;
+        let server = thread::spawn(move || Stream::shake_hands(listener.accept()?.0, session));
+        Ok((connector.connect(socket, "db")?, server.join().expect("no panic")?))
+    }
+
+    /// A tool that was suspended during its handshake failed when it was resumed.
+    #[test]
+    fn a_read_is_repeated_after_a_signal_but_not_after_a_timeout() {
+        struct Failing(Vec<io::ErrorKind>);
+        impl Read for Failing {
+            fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
+                Err(self.0.remove(0).into())
+            }
+        }
+        let (signal, timeout) = (io::ErrorKind::Interrupted, io::ErrorKind::WouldBlock);
+        let result = read_uninterrupted(Failing(vec![signal, signal, timeout]), &mut [0]);
+        assert_eq!(result.map_err(|error| error.kind()), Err(timeout));
+    }
+
+    /// `import --from` lost the end of a dump that arrived together with the faulty record.
+    #[test]
+    fn text_before_a_faulty_record_is_read_and_text_behind_it_is_not() -> io::Result<()> {
+        for length in [0, 1, 5000, 20_000] {
+            let (mut client, mut server) = connected()?;
+            let session = &mut server.tls.as_mut().expect("it encrypts").session;
+            let (sent, mut records) = (vec![b'x'; length], Vec::new());
+            session.encrypt(&sent, &mut records);
+            session.encrypt(b"faulty", &mut records);
+            *records.last_mut().expect("a record") ^= 1;
+            session.encrypt(b"behind", &mut records);
+            server.socket.write_all(&records)?;
+
+            let mut received = Vec::new();
+            // The server stays silent, so neither error may wait for the socket.
+            for _ in 0..2 {
+                let error = client.read_to_end(&mut received).expect_err("a record is faulty");
+                assert_eq!(error.kind(), io::ErrorKind::InvalidData, "{length}: {error}");
+                assert!(received == sent, "{} of {length} bytes", received.len());
+            }
+        }
         Ok(())
     }
 }
