@@ -15,7 +15,7 @@ use smallvec::{SmallVec, smallvec};
 
 use crate::command::Command;
 use crate::command::field;
-use crate::command::flags::{ANY_TYPE, ORDERED, STAYS_SPARSE, TAGGED, TIMED};
+use crate::command::flags::{ANY_TYPE, ORDERED, STAYS_SPARSE, TAGGED, TIMED, TOUCHES};
 use crate::command::forward_tag::{FORWARD_TAG_BYTES, HAS_FORWARD_TAG};
 use crate::command::limits::STRING_BYTES_MAX;
 use crate::command::signature::{Arg, Signature};
@@ -172,6 +172,12 @@ impl Command {
     /// Sets [`STAYS_SPARSE`] in a `PFADD`, or in those of a transaction.
     pub(crate) fn keep_sparse(&mut self) {
         self.set_flag(Op::PfAdd, STAYS_SPARSE);
+    }
+
+    /// Sets [`TOUCHES`] wherever it has a meaning.
+    #[inline]
+    pub(crate) fn touch_unchanged(&mut self) {
+        self.set_flag_where(|op| matches!(op, Op::LTrim | Op::GetEx), TOUCHES);
     }
 
     /// Sets [`ORDERED`] wherever it has a meaning.

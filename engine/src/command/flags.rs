@@ -170,6 +170,11 @@ pub(crate) const ANY_TYPE: u8 = 1;
 /// while it fits into the index, as on nodes below feature level 6.
 pub(crate) const STAYS_SPARSE: u8 = 1;
 
+/// Flag of `Op::LTrim` and `Op::GetEx`: the key gets a new version even if the list keeps all its
+/// elements, or the expiry is the same, so that `WATCH` notices it as in Redis. Nodes below feature
+/// level 6 leave the version.
+pub(crate) const TOUCHES: u8 = 4;
+
 /// Flag of the operations of `Op::has_order`: a new field of a small hash comes last, and a small
 /// set of integers is returned in ascending order. Without it both are in the order of their
 /// cursors, as on nodes below feature level 6.

@@ -187,6 +187,7 @@ impl Command {
         if level >= FeatureLevel::V6 {
             self.allow_paging();
             self.keep_sparse();
+            self.touch_unchanged();
             self.keep_order();
         }
     }

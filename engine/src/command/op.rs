@@ -3,7 +3,7 @@
 use crate::command::encoding::CommandView;
 use crate::command::field::Fields;
 use crate::command::flags::{
-    ANY_TYPE, ONE_DATABASE, ORDERED, STAYS_SPARSE, TIMED, hash, set, sort, splice, stream,
+    ANY_TYPE, ONE_DATABASE, ORDERED, STAYS_SPARSE, TIMED, TOUCHES, hash, set, sort, splice, stream,
 };
 use crate::command::geo::Search;
 use crate::command::geo::option::MEMBER_LIST;
@@ -80,6 +80,7 @@ impl Op {
     const fn flags_of_level_6(self) -> u8 {
         match self {
             Self::PfAdd => STAYS_SPARSE,
+            Self::LTrim | Self::GetEx => TOUCHES,
             // Earlier versions could not read its lines in the saved reply of a session.
             Self::FixedReply => HELP,
             Self::HScan => hash::NO_VALUES,

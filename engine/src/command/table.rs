@@ -718,7 +718,8 @@ commands {
         { access: Read, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
     LTrim "ltrim" "1.0.0" V3 List Slow []
         "Removes the elements outside a range of indexes."
-        (key: Key, start: Integer, stop: Integer) op(LTrim = 88) => list::trim
+        (key: Key, start: Integer, stop: Integer)
+        op(LTrim = 88, (key: Key, start: Integer, stop: Integer, flags: Flags)) => list::trim
         { access: Write, on: Shard, old: Rows, growth: Never, cost: Constant, joins: true };
     LRem "lrem" "1.0.0" V3 List Slow []
         "Removes the first, the last or all occurrences of an element."

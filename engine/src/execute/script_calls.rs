@@ -165,6 +165,7 @@ impl Workspace {
         }
         if self.setting.level >= FeatureLevel::V6 {
             command.keep_sparse();
+            command.touch_unchanged();
             // For a script, `SORT` hides the order of a set, as in Redis.
             if !matches!(spec.id, CommandId::Sort | CommandId::SortRo) {
                 command.keep_order();

@@ -5,7 +5,7 @@ use std::ops::Range;
 use crate::command::decimal::{Decimal, sum_out_of_range};
 use crate::command::encoding::{CommandView, Op};
 use crate::command::error::CommandError;
-use crate::command::flags::{ROUNDS, TIMED, getex, set};
+use crate::command::flags::{ROUNDS, TIMED, TOUCHES, getex, set};
 use crate::command::parse_integer;
 use crate::execute::collections::restore;
 use crate::execute::keys::Keys;
@@ -133,6 +133,7 @@ pub(super) fn get_ex(keys: &mut Keys<'_>, key: &[u8], flags: u8, expiry: Expiry)
         let deadline = if flags & getex::PERSIST != 0 { Some(0) } else { keys.deadline(expiry) };
         match keys.entry(key)?.map(Entry::expires_at) {
             Some(old) if Some(old) != deadline => keys.set_expiry(key, deadline),
+            Some(1..) if flags & TOUCHES != 0 => keys.set_expiry(key, deadline),
             Some(1..) => keys.notify(EventName::Expire, key),
             _ => {}
         }

@@ -191,6 +191,8 @@ pub(crate) fn is_watched_otherwise(call: &Call) -> bool {
         "XREADGROUP" | "XACK" | "XCLAIM" | "XAUTOCLAIM" | "XGROUP" | "XSETID" => true,
         // Redis keeps the count in the value.
         "PFCOUNT" => true,
+        // With this time in the past Redis 7 creates a missing key. Redis 8.8 does not.
+        "SET" | "PUT" => (call.has("EXAT") || call.has("PXAT")) && call.has("1000"),
         _ => false,
     }
 }

@@ -13,6 +13,7 @@ mod redis;
 mod tiny_limits;
 mod tree;
 mod unordered;
+mod watch;
 mod wire;
 
 use std::collections::BTreeSet;

@@ -6,6 +6,7 @@ use smallvec::SmallVec;
 
 use crate::command::encoding::EncodedArgs;
 use crate::command::error::CommandError;
+use crate::command::flags::TOUCHES;
 use crate::command::flags::list::{AFTER, FROM_TAIL, IF_EXISTS, TO_TAIL};
 use crate::command::flags::random::HAS_COUNT;
 use crate::command::parse_integer;
@@ -177,11 +178,17 @@ pub(in crate::execute) fn trim(
     key: &[u8],
     start: i64,
     stop: i64,
+    flags: u8,
 ) -> CommandResult {
     let is_untouched = keys.edit(key, Kind::List, |list| {
         let kept = ranks(list.len(), start, stop);
         list.remove(kept.end..list.len());
         list.remove(0..kept.start);
+        if flags & TOUCHES != 0 && !list.is_changed() && !list.is_empty() {
+            // A coordinator logs only edits. These two are short, and cancel each other.
+            list.insert(0, b"");
+            list.remove(0..1);
+        }
         Ok(!list.is_changed() && !list.is_empty())
     })?;
     if is_untouched {

@@ -79,6 +79,7 @@ impl Shard {
         command.dump_any_type();
         if self.level >= FeatureLevel::V6 {
             command.keep_sparse();
+            command.touch_unchanged();
             command.keep_order();
         }
         let clock = self.store.clock().at(self.now_ms);
@@ -263,4 +264,23 @@ fn a_result_that_is_too_large_is_refused_before_it_is_computed() {
         ("SPOP s 250001", too_many),
         ("SCARD s", "250002"),
     ]);
+}
+
+/// Logged transactions compare versions, so the entries of released nodes must keep their effect.
+#[test]
+fn a_write_without_a_change_gives_a_new_version_only_from_level_6_on() {
+    for (create, write, read) in [
+        ("RPUSH k a b", "LTRIM k 0 -1", "LRANGE k 0 -1"),
+        ("SET k v PXAT 9000000", "GETEX k PXAT 9000000", "PEXPIRETIME k"),
+    ] {
+        for level in [FeatureLevel::V5, FeatureLevel::V6] {
+            let mut shard = Shard { level, ..Shard::new() };
+            shard.run(create);
+            let before = shard.run(read);
+            shard.run(write);
+            let item = shard.store.bucket(SlotId::of_key(b"k")).unwrap().peek(b"k").unwrap();
+            assert_eq!(item.version == shard.index, level == FeatureLevel::V6, "{write}");
+            assert_eq!(shard.run(read), before, "{write}");
+        }
+    }
 }
