@@ -108,7 +108,9 @@ fn scripts_that_a_core_declines_take_effect_once() {
             "redis.log(redis.LOG_WARNING, 'from the script')",
         ] {
             count += 1;
-            let body = format!("redis.call('INCR', 'a') {work} return redis.call('INCR', 'b')");
+            // Each text is new: a core does not try a script again that it has just declined.
+            let body =
+                format!("redis.call('INCR', 'a') {work} return redis.call('INCR', 'b') -- {count}");
             assert_eq!(eval(&mut client, &body), format!(":{count}"), "{work}");
             assert_eq!(text(&client.run("GET a")), count.to_string(), "{work}");
         }
