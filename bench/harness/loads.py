@@ -2,6 +2,7 @@
 
 import csv
 import json
+import math
 import signal
 import time
 from collections.abc import Callable, Iterator
@@ -121,8 +122,10 @@ def benchmark(
     words = f"redis-benchmark -h {HOST} -p {cluster.servers[node].port} --csv -n {requests}".split()
     before = cluster.cpu_seconds()
     *_, row = csv.DictReader(output([*words, *options.split(), *command]).splitlines())
+    rate = float(row["rps"])
     return {
-        "rate": float(row["rps"]),
+        # Its clock counts milliseconds, and a quick run can end within one.
+        "rate": rate if 0 < rate < math.inf else requests * 1000.0,
         "cpu_us": (cluster.cpu_seconds() - before) * 1e6 / requests,
         "p50_ms": float(row["p50_latency_ms"]),
         "p99_ms": float(row["p99_latency_ms"]),
