@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from .launcher import HOST, Cluster, Server
-from .options import Option, fail, size
+from .options import Option, Run, fail, size
 from .programs import PIPES, finish, loadgen, output, running
 from .turns import Sample, Turn
 
@@ -123,9 +123,13 @@ def benchmark(
     before = cluster.cpu_seconds()
     *_, row = csv.DictReader(output([*words, *options.split(), *command]).splitlines())
     rate = float(row["rps"])
-    return {
+    if not 0 < rate < math.inf:
+        if not Run.is_quick:
+            fail(f"redis-benchmark reports a rate of {rate}: give the load more requests")
         # Its clock counts milliseconds, and a quick run can end within one.
-        "rate": rate if 0 < rate < math.inf else requests * 1000.0,
+        rate = requests * 1000.0
+    return {
+        "rate": rate,
         "cpu_us": (cluster.cpu_seconds() - before) * 1e6 / requests,
         "p50_ms": float(row["p50_latency_ms"]),
         "p99_ms": float(row["p99_latency_ms"]),
