@@ -27,15 +27,7 @@ const RUSTDOC_FLAGS: &str = "-Z unstable-options --output-format=json --cap-lint
     --document-private-items --document-hidden-items";
 
 /// Findings that break no program: the lint, and the item as the tool names it.
-const ACCEPTED: &[(&str, &str)] = &[
-    // It is unsound, so its callers should get a warning.
-    ("type_method_marked_deprecated", "method coracle_ring::FileMap::of"),
-    // These are re-exports from `coracle-dial` now, and the tool sees only one crate at a time.
-    // `tests/tidy/released.rs` checks them.
-    ("struct_missing", "struct coracle_backup::Connection"),
-    ("module_missing", "mod coracle_setup::error_kind"),
-    ("enum_missing", "enum coracle_setup::error_kind::ErrorKind"),
-];
+const ACCEPTED: &[(&str, &str)] = &[];
 
 /// Runs one check for each library of the release.
 pub(crate) fn check(context: &Context) -> Result<Outcome> {

@@ -72,7 +72,7 @@ pub const VERSION: u16 = 1;
 
 /// The newest version of the peer protocol that this build speaks, which determines the kinds of
 /// frames and messages. The frame format is the same in all versions.
-pub const PROTOCOL: u16 = 8;
+pub const PROTOCOL: u16 = 9;
 
 /// The first version of the protocol with a provenance in the handshake.
 pub const PROTOCOL_PROVENANCE: u16 = 4;
