@@ -58,7 +58,7 @@ fn notation(reply: &Reply) -> Vec<u8> {
     }
 }
 
-fn expect_replies(node: &Node, folder: &Path, file: &str) {
+pub(super) fn expect_replies(node: &Node, folder: &Path, file: &str) {
     let (mut client, rows) = (node.client(), rows(folder, file));
     assert!(!rows.is_empty(), "{} lacks {file}", folder.display());
     for row in rows {
@@ -79,7 +79,7 @@ fn expect_replies(node: &Node, folder: &Path, file: &str) {
 }
 
 /// Digests also cover what no command shows. Old and new nodes compare them during an upgrade.
-fn expect_digests(node: &Node, folder: &Path) {
+pub(super) fn expect_digests(node: &Node, folder: &Path) {
     let json = coracle(&["ctl", "digest", "--timeout", "30", "-o", "json", "-u", &node.endpoint()]);
     let json: serde_json::Value = serde_json::from_str(&json).expect("JSON");
     let replicas = json["replicas"].as_array().expect("a list").iter();
@@ -89,13 +89,29 @@ fn expect_digests(node: &Node, folder: &Path) {
     assert_eq!(digests, rows(folder, "digests.txt"), "{}", folder.display());
 }
 
-/// The second start has the newest feature level from the beginning.
-fn open_twice(folder: &Path, nodes: u32, expect: impl Fn(&Cluster)) {
-    let mut cluster = prepare(nodes);
+pub(super) fn unpack(folder: &Path, nodes: u32) -> Cluster {
+    let cluster = prepare(nodes);
     for node in &cluster.nodes {
         extract(&folder.join(format!("node-{}.tar.gz", node.id)), &node.data_dir);
         check(node);
     }
+    cluster
+}
+
+/// Starts a new node, and restores the backup there.
+pub(super) fn restore(cluster: &mut Cluster, folder: &Path) {
+    let backup = cluster.dir().join("backup");
+    extract(&folder.join("backup.tar.gz"), &backup);
+    start(cluster, &[]);
+    let mut restore = Command::new(CORACLE);
+    restore.arg("restore").arg(backup).args(["--endpoints", &cluster.nodes[0].endpoint()]);
+    let output = restore.output().expect("it runs");
+    assert!(output.status.success(), "{output:?}");
+}
+
+/// The second start has the newest feature level from the beginning.
+pub(super) fn open_twice(folder: &Path, nodes: u32, expect: impl Fn(&Cluster)) {
+    let mut cluster = unpack(folder, nodes);
     let clock = clock_after_the_stop(&cluster);
     for _ in 0..2 {
         start(&mut cluster, &clock.environment());
@@ -131,13 +147,7 @@ fn entries_that_a_release_refused_are_refused_again_when_they_are_replayed() {
 fn the_backups_of_a_release_are_restored() {
     for folder in [recordings("types"), recordings("refused")].concat() {
         let mut cluster = prepare(1);
-        let backup = cluster.dir().join("backup");
-        extract(&folder.join("backup.tar.gz"), &backup);
-        start(&mut cluster, &[]);
-        let mut restore = Command::new(CORACLE);
-        restore.arg("restore").arg(backup).args(["--endpoints", &cluster.nodes[0].endpoint()]);
-        let output = restore.output().expect("it runs");
-        assert!(output.status.success(), "{output:?}");
+        restore(&mut cluster, &folder);
         expect_replies(&cluster.nodes[0], &folder, "state.txt");
     }
 }
