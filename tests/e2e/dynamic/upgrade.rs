@@ -32,6 +32,8 @@ const SAMPLES: &[(FeatureLevel, &str, &str, &str)] = &[
     (FeatureLevel::V3, "SADD set x", "SMEMBERS set", "x"),
     (FeatureLevel::V3, "ZADD ranks 2 x 1 y", "ZRANGE ranks 0 -1", "y x"),
     (FeatureLevel::V3, "XADD stream 1-1 field value", "XLEN stream", "1"),
+    (FeatureLevel::V6, "SETRANGE long 9000000 end", "GETRANGE long 9000000 -1", "end"),
+    (FeatureLevel::V6, "CONFIG SET timeout 3600", "CONFIG GET timeout", "timeout 3600"),
 ];
 
 /// When the last node is upgraded the feature level rises, and the release cannot come back.
@@ -150,9 +152,14 @@ fn check_mixed(cluster: &Cluster, level: FeatureLevel) {
         let reply = text(&upgraded.client().run("HSET hash early value"));
         assert!(reply.starts_with("TRYAGAIN "), "{reply}");
     }
-    if (FeatureLevel::V1..=FeatureLevel::V5).contains(&level) {
+    if (FeatureLevel::V1..=FeatureLevel::V6).contains(&level) {
+        let old = match level {
+            FeatureLevel::V6 => Some("0.4.0"),
+            FeatureLevel::V5 => Some("0.1.0"),
+            _ => None,
+        };
         let nodes = &Ctl(upgraded.ports.plain).json("status")["nodes"];
-        assert_eq!(nodes["1"]["version"].as_str(), (level == FeatureLevel::V5).then_some("0.1.0"));
+        assert_eq!(nodes["1"]["version"].as_str(), old);
         assert_eq!(nodes["3"]["version"], env!("CARGO_PKG_VERSION"));
     }
 }
