@@ -2,7 +2,7 @@
 
 `kills` kills three nodes of 64 shards in turn. `busy` counts the elections under full load,
 beside a busy loop for each CPU. `sentinel` runs the long form of
-tests/clients/failover.py on Coracle and on Redis. About fifteen minutes.
+tests/clients/failover.py on Coracle and on Redis. About twenty minutes.
 """
 
 import binascii

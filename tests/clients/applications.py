@@ -7,13 +7,14 @@ its number and the time to the file `ledger`. Only RQ's worker is restarted when
 
 import contextlib
 import itertools
+import re
 import shutil
 import subprocess
 import threading
 import time
 
-from cases import wait_until
-from machines import example
+from cases import equal, wait_until
+from machines import HOSTS, example
 from queues import JOBS, PATIENCE, PYTHON, Process
 
 # The suffix of a library's files, and the command of its worker.
@@ -22,20 +23,37 @@ LIBRARIES = {
     "Sidekiq": ("rb", "sidekiq --require ./with_sidekiq.rb --concurrency 5"),
     "BullMQ": ("js", "node with_bullmq.js"),
     "RQ": ("py", example("job-queues.md", "RQ", "console").replace("$ rq", "rq.cli")),
+    "node-redis": ("js", "node with_node_redis.js"),
     "Dramatiq": ("py", "dramatiq with_dramatiq --processes 1"),
+}
+# The settings of clients that are no job queues, and so have no example on that page.
+SETTINGS = {
+    "node-redis": """
+const connection = {
+  name: 'mymaster',
+  sentinelRootNodes: ['10.0.0.1', '10.0.0.2', '10.0.0.3'].map((host) => ({ host, port: 26379 })),
+  // It listens to only one Sentinel, which may hang.
+  sentinelClientOptions: { pingInterval: 1000, socket: { socketTimeout: 3000 } },
+  nodeClientOptions: { password: 'PASSWORD', database: 100 },
+};
+"""
 }
 SUPERVISOR = ["sh", "-c", 'while :; do "$@"; done', "supervisor"]
 INTERPRETERS = {"py": PYTHON, "rb": "ruby", "js": "node"}
 
 
 class Application:
-    def __init__(self, library, folder, more_settings=""):
+    def __init__(self, library, folder, more_settings="", sentinel=None):
+        """`sentinel` is one host that replaces the three of the example."""
         self.library, self.folder = library, folder / library
         self.suffix, self.worker_line = LIBRARIES[library]
         shutil.copytree(JOBS / "failover", self.folder)
         (self.folder / "ca.crt").symlink_to(folder / "ca.crt")
         (self.folder / "ledger").touch()
-        settings = example("job-queues.md", library) + more_settings
+        settings = (SETTINGS.get(library) or example("job-queues.md", library)) + more_settings
+        if sentinel:
+            settings, count = re.subn(f"{HOSTS[0]}.*{HOSTS[-1]}", sentinel, settings)
+            equal(count, 1, f"lists of hosts in the example of {library}")
         settings += "module.exports = connection;" if self.suffix == "js" else ""
         (self.folder / f"settings.{self.suffix}").write_text(settings)
         self.processes, self.sent, self.stored = [], 0, set()
@@ -53,7 +71,7 @@ class Application:
     def start_producer(self, rate, is_steady):
         """It sends up to `rate` jobs per second until `has_enough`. Unless it `is_steady`, it slows
         down for a worker that is behind, as on a busy machine."""
-        program = f"with_{self.library.lower()}.{self.suffix}"
+        program = f"with_{self.library.lower().replace('-', '_')}.{self.suffix}"
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
         child = self.start("producer", [INTERPRETERS[self.suffix], program, "produce"], **pipes)
 

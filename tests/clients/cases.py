@@ -58,10 +58,13 @@ def wait_until(what, condition, seconds=30, every=0.02):
         time.sleep(every)
 
 
-def run(client):
-    """Runs every case, then exits: 1 if one failed."""
+def run(client, part=""):
+    """Runs every case that has `part` in its name, then exits: 1 if one failed."""
+    chosen = [(name, function) for name, function in _cases if part in name]
+    if not chosen:
+        sys.exit("\n".join([f"no case has {part!r} in its name:", *dict(_cases)]))
     failed = False
-    for name, function in _cases:
+    for name, function in chosen:
         try:
             function()
             print(f"ok {client} {name}", flush=True)

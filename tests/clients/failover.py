@@ -4,18 +4,22 @@ It starts nodes of CORACLE_BINARY, and each fault hits the one with the most cli
 QUEUE_JOBS, each hits every machine in turn, and Celery, Sidekiq and BullMQ do at least so many
 jobs. Logs and data are kept if a case fails.
 
-`failover.py measure [REDIS_SERVER]` only prints the figures of that long form.
+`failover.py WORDS` runs the cases that have these words in their names.
+`failover.py measure [REDIS_SERVER]` only prints the figures of the long form.
 """
 
 import contextlib
 import os
 import shutil
+import subprocess
 import sys
 import tempfile
 import time
+from functools import partial
 from pathlib import Path
 
 import machines
+import reconnects
 import redis
 from applications import LIBRARIES, Application
 from cases import Skip, case, equal, run, true, wait_until
@@ -26,9 +30,28 @@ REFUSAL = machines.enter_private_network()
 JOBS = int(os.environ.get("QUEUE_JOBS", 0))
 SETTINGS = example("job-queues.md", "Connect")
 MEASURED = ["Celery", "Sidekiq", "BullMQ"]
-FAULTS = [Machine.stopped, Machine.killed, Machine.paused, Machine.cut_off]
+FAULTS = [
+    Machine.stopped,
+    Machine.killed,
+    Machine.paused,
+    Machine.cut_off_from_one,
+    Machine.cut_off,
+]
 # The least seconds of a fault in the long form: enough for Redis to fail over.
 FAULT_SECONDS = 10
+CALM_SECONDS = 300 if JOBS else 8
+HAPROXY_CFG = machines.ROOT / "deploy/haproxy.cfg"
+
+# Like the chart's Service, it gives each connection to another node that is ready.
+ONE_ADDRESS = """
+listen sentinels
+    bind 127.0.0.1:26379
+    balance roundrobin
+    timeout connect 1s
+    timeout client 1d
+    timeout server 1d
+    option httpchk GET /ready
+""" + "".join(f"    server {it} {it}:26379 check port 7379 inter 1s\n" for it in HOSTS)
 
 FILL_THE_NODES = """
 import itertools
@@ -49,8 +72,8 @@ def running(kind, *arguments, **options):
     print(f"logs and data are in {folder}", flush=True)
     with contextlib.ExitStack() as stack:
 
-        def application(library, more_settings="", starts=True):
-            it = Application(library, folder, more_settings)
+        def application(library, more_settings="", starts=True, sentinel=None):
+            it = Application(library, folder, more_settings, sentinel)
             stack.callback(it.stop)
             if starts:
                 it.start_worker()
@@ -64,17 +87,61 @@ def running(kind, *arguments, **options):
     shutil.rmtree(folder)
 
 
+@contextlib.contextmanager
+def haproxy(servers, configuration, **variables):
+    env = {"PATH": os.environ["PATH"]} | variables
+    command = ["haproxy", "-db", "-f", configuration]
+    process = Process("HAProxy", command, servers.folder / "haproxy.log", env=env)
+
+    def listens():
+        process.check_running()
+        return f"pid={process.child.pid}," in subprocess.check_output(["ss", "-tlnp"], text=True)
+
+    try:
+        wait_until("HAProxy listens", listens, every=0.1)
+        yield process
+        process.check_running()
+    finally:
+        process.kill()
+
+
+def wait_for_all_shards(connect):
+    """Jobs need only the shard of their database, which a broken link may spare."""
+
+    def are_served():
+        with contextlib.suppress(redis.RedisError):
+            # They stay open, so that a load balancer spreads them.
+            clients = [connect(db=0, socket_timeout=3) for _ in range(12)]
+            return all(it.mset({f"probe:{n}": n for n in range(64)}) for it in clients)
+
+    wait_until("new clients can write to all shards", are_served, PATIENCE, every=0.3)
+
+
+def stay_calm(servers, applications, seconds):
+    wait_for_work(applications)
+    reconnected, hosts = reconnects.watch(servers, applications, seconds)
+    equal(reconnected, [], "programs that have reconnected without a fault")
+    equal(len(hosts), 1, "nodes with clients")
+
+
 def wait_for_work(applications):
     for it in applications:
         it.wait_for_work()
 
 
-def survive(servers, applications, fault, machine, seconds=0):
-    """The applications must go on before the fault is repaired."""
+def survive(servers, applications, fault, machine, seconds=0, connect=None):
+    """The applications must go on before the fault is repaired. `connect` makes a client in their
+    way, if that is not by Sentinel."""
+    if fault is Machine.cut_off_from_one and isinstance(servers, Coracle):
+        # Otherwise nobody would miss the link. Leaderships return some time after a fault.
+        leads = partial(servers.leads_a_shard, machine.next)
+        wait_until("the peer leads a shard", leads, 2 * PATIENCE, every=0.3)
     began = time.time()
     with fault(machine):
         end = time.monotonic() + seconds
         wait_until("the fault has lasted", lambda: time.monotonic() > end)
+        if fault is Machine.cut_off_from_one:
+            wait_for_all_shards(connect or servers.master)
         wait_for_work(applications)
     servers.settle()
     wait_for_work(applications)
@@ -112,10 +179,11 @@ def count_lost(applications):
     return sum(len(it.missing()) for it in applications)
 
 
-@case("five libraries lose no job while their node is stopped, killed, paused and cut off")
+@case("six libraries lose no job while their node is stopped, killed, paused and cut off")
 def _():
     with running(Coracle, SETTINGS) as (servers, application):
         *others, dramatiq = applications = [application(it) for it in LIBRARIES]
+        stay_calm(servers, applications, CALM_SECONDS)
         survive_all(servers, applications)
         dramatiq.has_enough.set()
         dramatiq.feeder.join(PATIENCE)
@@ -125,33 +193,56 @@ def _():
         equal([it for it in dramatiq.missing() if f'"args":[{it}]' not in kept], [], "lost jobs")
 
 
+@case("libraries agree on a master behind one address for all Sentinels")
+def _():
+    with running(Coracle, SETTINGS) as (servers, application):
+        (servers.folder / "service.cfg").write_text(ONE_ADDRESS)
+        with haproxy(servers, servers.folder / "service.cfg"):
+            libraries = [*MEASURED, "RQ", "node-redis"]
+            applications = [application(it, sentinel="127.0.0.1") for it in libraries]
+            stay_calm(servers, applications, min(CALM_SECONDS, 30))
+            for fault in (Machine.stopped, Machine.killed):
+                survive(servers, applications, fault, busiest(servers))
+            equal(count_lost(applications), 0, "lost jobs")
+
+
 @case("three libraries fail over with TLS")
 def _():
     with running(Coracle, SETTINGS, tls=True) as (servers, application):
         applications = [application(it, example("failover.md", it)) for it in MEASURED]
         wait_for_work(applications)
-        survive(servers, applications, Machine.stopped, servers.machines[0])
+        survive(servers, applications, Machine.stopped, busiest(servers))
         equal(count_lost(applications), 0, "lost jobs")
 
 
 @case("HAProxy moves clients without timeouts, and their scripts, to other nodes")
 def _():
-    with running(Coracle, SETTINGS) as (servers, application):
-        command = ["haproxy", "-db", "-f", machines.ROOT / "deploy/haproxy.cfg"]
-        haproxy = Process("HAProxy", command, servers.folder / "haproxy.log")
+    with running(Coracle, SETTINGS) as (servers, application), haproxy(servers, HAPROXY_CFG):
         url = f"redis://:{PASSWORD}@127.0.0.1/100"
         plain = f"options = {{}}\napp = Celery(broker={url!r}, backend={url!r})\n"
         applications = [
             application("Celery", plain + "app.conf.broker_transport_options = options")
         ]
         wait_for_work(applications)
-        sha = servers.client("127.0.0.1").script_load("return 7")
-        for fault in FAULTS if JOBS else [Machine.killed, Machine.paused]:
-            survive(servers, applications, fault, busiest(servers))
+        connect = partial(servers.client, "127.0.0.1")
+        sha = connect().script_load("return 7")
+        for fault in FAULTS if JOBS else [Machine.killed, Machine.paused, Machine.cut_off_from_one]:
+            survive(servers, applications, fault, busiest(servers), connect=connect)
         equal([servers.client(it).evalsha(sha, 0) for it in ["127.0.0.1", *HOSTS]], [7] * 4)
         equal(count_lost(applications), 0, "lost jobs")
-        haproxy.check_running()
-        haproxy.kill()
+
+
+@case("HAProxy checks nodes that require TLS and client certificates")
+def _():
+    with (
+        running(Coracle, SETTINGS, tls=True, client_certificates="required") as (servers, _),
+        haproxy(servers, HAPROXY_CFG, CORACLE_CACERT=servers.folder / "ca.crt") as proxy,
+    ):
+        # Nodes begin as up, so only one that returns proves that a check has passed.
+        with servers.machines[0].killed():
+            wait_until("the node is dropped", lambda: "node1 is DOWN" in proxy.log.read_text())
+            wait_for_all_shards(partial(servers.client, "127.0.0.1"))
+        wait_until("the node is taken back", lambda: "node1 is UP" in proxy.log.read_text())
 
 
 @case("a Celery worker drains nodes that its producer has filled")
@@ -178,4 +269,7 @@ def measure(program=None):
 
 
 if __name__ == "__main__":
-    measure(*sys.argv[2:]) if sys.argv[1:2] == ["measure"] else run("failover")
+    if sys.argv[1:2] == ["measure"]:
+        measure(*sys.argv[2:])
+    else:
+        run("failover", " ".join(sys.argv[1:]))

@@ -97,21 +97,37 @@ class Machine:
         self.send(signal.SIGCONT)
 
     @contextlib.contextmanager
-    def cut_off(self):
-        """Its packets to the other machines vanish. Clients still reach it."""
-        others = [f"{it} dev eth0" for it in HOSTS if it != self.host]
+    def cut_off(self, hosts=HOSTS):
+        """Its packets to these other machines vanish. Clients still reach it."""
+        others = [f"{it} dev eth0" for it in hosts if it != self.host]
         ip(*(f"neigh replace {it} lladdr {UNUSED_MAC}" for it in others), inside=self.inside)
         yield
         ip(*(f"neigh del {it}" for it in others), inside=self.inside)
+
+    @contextlib.contextmanager
+    def cut_off_from_one(self):
+        """Only the link to the next machine fails, in both directions."""
+        with self.cut_off([self.next.host]), self.next.cut_off([self.host]):
+            yield
 
 
 class Servers:
     def __init__(self, folder):
         self.folder = folder
+        self.sentinels = [(it, 26379) for it in HOSTS]
         self.machines = [Machine(host, folder, self.prepare(host)) for host in HOSTS]
+        for at, machine in enumerate(self.machines):
+            machine.next = self.machines[(at + 1) % len(HOSTS)]
 
-    def client(self, host, **options):
-        return redis.Redis(host, password=PASSWORD, db=100, retry=None, **options)
+    def client(self, host, db=100, **options):
+        return redis.Redis(host, password=PASSWORD, db=db, retry=None, **options)
+
+    def master(self, **options):
+        """A client of the server that the Sentinels name. Each call asks another one first."""
+        self.sentinels.append(self.sentinels.pop(0))
+        quick = {"socket_timeout": 0.5, "socket_connect_timeout": 0.5, "retry": None}
+        sentinels = redis.Sentinel(self.sentinels, sentinel_kwargs=quick)
+        return self.client(sentinels.discover_master("mymaster")[0], **options)
 
     def remove(self):
         for machine in self.machines:
@@ -121,16 +137,18 @@ class Servers:
 class Coracle(Servers):
     """Founded as in the README. `settings` is TOML."""
 
-    def __init__(self, folder, settings, tls=False):
+    def __init__(self, folder, settings, tls=False, client_certificates="off"):
         self.binary = os.path.abspath(os.environ["CORACLE_BINARY"])
         self.folder, self.settings, self.tls = folder, settings, tls
         (folder / "password").touch(0o600)
         (folder / "password").write_text(PASSWORD)
         if tls:
             self.run("cert ca --dir .")
-            self.run(f"cert node {' '.join(HOSTS)} --name node --dir .")
+            self.run(f"cert node {' '.join(HOSTS)} 127.0.0.1 --name node --dir .")
+            self.run("cert client app --dir .")
             self.settings += '\n[tls]\ncert_file = "node.crt"\nkey_file = "node.key"\n'
             self.settings += 'ca_file = "ca.crt"\nclients = "required"\n'
+            self.settings += f'client_certificates = "{client_certificates}"\n'
         super().__init__(folder)
         self.ctl("init")
         self.settle()
@@ -144,6 +162,12 @@ class Coracle(Servers):
         )
         return [[self.binary, "node", "--config", f"{host}.toml"]]
 
+    def client(self, host, **options):
+        if self.tls:
+            files = {"ssl_ca_certs": "ca.crt", "ssl_certfile": "app.crt", "ssl_keyfile": "app.key"}
+            options |= {"ssl": True} | {key: self.folder / name for key, name in files.items()}
+        return super().client(host, **options)
+
     def run(self, line):
         command = [self.binary, *line.split()]
         result = subprocess.run(command, capture_output=True, text=True, cwd=self.folder)
@@ -151,8 +175,12 @@ class Coracle(Servers):
         return result.stdout
 
     def ctl(self, line):
-        access = "--requirepass-file password" + " --cacert ca.crt" * self.tls
+        access = "--requirepass-file password"
+        access += " --cacert ca.crt --cert app.crt --key app.key" * self.tls
         return self.run(f"ctl {line} {access} --endpoints {','.join(f'{it}:6379' for it in HOSTS)}")
+
+    def leads_a_shard(self, machine):
+        return self.client(machine.host).info()["coracle_groups_led"] > 0
 
     def settle(self):
         """`--wait` alone does not wait for the links of a node that was cut off."""
