@@ -31,7 +31,7 @@ impl FeatureLevel {
     /// Replicas have incarnations, followers report that their memory is full, and each node has
     /// its own number of cores.
     pub const V6: Self = Self(6);
-    /// The controller stores the masters that Sentinels name, and holds count their deliveries.
+    /// Nodes agree on the masters that Sentinels name, and holds count their deliveries.
     pub const V7: Self = Self(7);
     /// The level of this version.
     pub const NEWEST: Self = Self::V7;

@@ -64,6 +64,9 @@ mod store;
 pub mod testing;
 mod values;
 
+pub use api::failover::{
+    FailoverInput, FailoverView, MASTERS_MAX, Master, REPLICA_CLIENTS_MAX, Readiness,
+};
 pub use api::job::{Job, JobDone};
 pub use api::node_query::NodeQuery;
 pub use api::peer::{

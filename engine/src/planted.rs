@@ -450,6 +450,17 @@ coracle_raft::planted_bugs! {
         "Coordinated pushes may use the memory of workers (docs/internals/failover.md).";
     SlowNodeLeads "slow-node-leads"
         "A slow node keeps its leaderships (docs/internals/failover.md).";
+    EachNodeSucceeds "each-node-succeeds"
+        "Each node that misses the master appoints itself (docs/internals/sentinel.md).";
+    OldMasterNamed "old-master-named"
+        "A node that was away names a master before it has heard the others \
+         (docs/internals/sentinel.md).";
+    AnyMissingLeaderUnfits "any-missing-leader-unfits"
+        "A shard that is down for all makes all nodes unfit (docs/internals/sentinel.md).";
+    MasterReturns "master-returns"
+        "The best node becomes the master again whenever it is fit (docs/internals/sentinel.md).";
+    MasterLostWithOneLink "master-lost-with-one-link"
+        "A master is replaced although other nodes hear it (docs/internals/sentinel.md).";
     OnlyLeadersRecord "only-leaders-record"
         "Followers keep no events for the time when they lead \
          (docs/internals/key-events.md).";

@@ -1,5 +1,6 @@
 //! The interface between a core and its driver: [`Input`] events in, [`Effects`] out.
 
+pub(crate) mod failover;
 pub(crate) mod job;
 pub(crate) mod node_query;
 pub(crate) mod peer;

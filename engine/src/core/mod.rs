@@ -43,6 +43,7 @@ use crate::api::stats::CoreStats;
 use crate::command::documents::Document;
 use crate::core::blocking::{Blocking, leader};
 use crate::core::cluster::controller::Controller;
+use crate::core::cluster::failover::Failover;
 use crate::core::cluster::gossip::Gossip;
 use crate::core::cluster::leadership::Leaderships;
 use crate::core::cluster::moves::Moves;
@@ -114,6 +115,7 @@ pub struct Core {
     leaderships: Leaderships,
     controller: Controller,
     gossip: [Gossip; Document::ALL.len()],
+    failover: Failover,
     moves: Moves,
     replica_admission: ReplicaAdmission,
     absent: Absent,
@@ -210,6 +212,7 @@ impl Core {
             leaderships: Leaderships::new(count),
             controller: Controller::default(),
             gossip: Document::ALL.map(Gossip::new),
+            failover: Failover::default(),
             moves: Moves::default(),
             replica_admission: ReplicaAdmission::default(),
             absent,
@@ -250,6 +253,7 @@ impl Core {
                 time::tell_times(&mut self.ctx, Some(to));
                 self.controller.linked(&mut self.ctx, to);
                 self.gossip.iter().for_each(|gossip| gossip.linked(&mut self.ctx, to));
+                self.failover.tell(&mut self.ctx, to);
             }
             Input::PeerStart { node, start } => {
                 self.ctx.delays.note_start(node, start);

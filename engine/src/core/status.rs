@@ -13,7 +13,7 @@ use crate::core::peer_table::Link;
 use crate::core::repair::consistency_check;
 use crate::group::clocks::WallClocks;
 use crate::values::record::ValueRecord;
-use crate::{ClientId, CoreAddr, CoreConfig, DiskSpace, SlotId};
+use crate::{ClientId, CoreAddr, CoreConfig, Database, DiskSpace, SlotId};
 
 /// A core that says nothing for so many of its regular messages cannot be reached, though its link
 /// may stand: it is stopped, or cut off.
@@ -44,6 +44,11 @@ impl Core {
         shards.filter(|&id| !self.reaches_leader(id, &accepts)).count() as u64
     }
 
+    /// Whether none of those shards has keys of a database.
+    pub fn reaches_database(&self, database: Database, accepts: impl Fn(CoreAddr) -> bool) -> bool {
+        self.ctx.config.map.groups_of_database(database).all(|id| self.reaches_leader(id, &accepts))
+    }
+
     fn reaches_leader(&self, id: GroupId, accepts: impl Fn(CoreAddr) -> bool) -> bool {
         let ctx = &self.ctx;
         // A quiescent leader has applied all, and is not looked at.
@@ -53,7 +58,8 @@ impl Core {
         let patience = UNANNOUNCED_INTERVALS_MAX * u64::from(ctx.config.leads_interval_ticks);
         let is_announced = ctx.ticks - ctx.peers.hint(id).told_at <= patience;
         let is_reached = |at| at != ctx.config.addr && self.is_reachable(at) && accepts(at);
-        is_announced && ctx.leader_core(id).is_some_and(is_reached)
+        let leader = ctx.leader_core(id).filter(|at| !self.failover.is_unheard_by(ctx, at.node));
+        is_announced && leader.is_some_and(is_reached)
     }
 
     /// Whether this core can stand in for another node: each replica here has caught up with its

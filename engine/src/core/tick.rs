@@ -76,6 +76,7 @@ impl Core {
         self.tick_coordinator();
         self.tick_controller();
         self.tick_documents();
+        self.tick_failover();
     }
 
     fn tick_group(&mut self, id: GroupId, groups_behind_expiry: usize) {

@@ -41,6 +41,7 @@ mod levels;
 mod limits;
 mod locked_reads;
 mod lost;
+mod masters;
 mod memory;
 mod mixed_runs;
 mod moves;

@@ -588,6 +588,26 @@ fn small_scenarios_find_planted_bugs() {
 }
 
 #[test]
+fn sentinels_find_planted_bugs() {
+    use crate::masters::*;
+    check(&[
+        (
+            Bug::EachNodeSucceeds,
+            a_killed_master_has_one_successor_before_the_elections_end,
+            "not one successor",
+        ),
+        (Bug::OldMasterNamed, a_master_that_comes_back_names_only_its_successor, "an old master"),
+        (Bug::AnyMissingLeaderUnfits, shards_that_are_down_for_all_make_nobody_unfit, "are unfit"),
+        (Bug::MasterReturns, a_link_that_keeps_breaking_moves_the_master_once, "flaps"),
+        (
+            Bug::MasterLostWithOneLink,
+            a_master_that_reaches_all_leaders_outlasts_a_broken_link,
+            "disagrees",
+        ),
+    ]);
+}
+
+#[test]
 fn cuts_find_planted_bugs() {
     use backups::*;
     let written = a_cut_fails_if_a_shard_has_written_before_its_seal;

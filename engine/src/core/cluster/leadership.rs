@@ -193,7 +193,7 @@ fn is_hampered(ctx: &Context, at: CoreAddr) -> bool {
 }
 
 /// Sorts the successors of a leader alike on all nodes, and differently in each group.
-fn succession(ctx: &Context, id: GroupId, node: NodeId) -> impl Ord + use<> {
+pub(super) fn succession(ctx: &Context, id: GroupId, node: NodeId) -> impl Ord + use<> {
     let lot = stable_hash(&node.get().to_le_bytes(), id.get().into());
     (is_hampered(ctx, ctx.replica_at(id, node)), node != ctx.config.map.preferred_leader(id), lot)
 }

@@ -5,6 +5,7 @@ use coracle_control::Obstacle;
 use coracle_raft::{GroupId, LogIndex, LogPosition, Payload, Term};
 
 use crate::api::peer::PeerMessage;
+use crate::core::cluster::failover::report::Report;
 use crate::core::context::Context;
 use crate::core::delays::Condition;
 use crate::core::memory_reports::MemoryLevel;
@@ -15,7 +16,7 @@ use crate::{Document, StoredDocument};
 const OBSTACLES: [Option<Obstacle>; 4] =
     [None, Some(Obstacle::Busy), Some(Obstacle::Memory), Some(Obstacle::Disk)];
 
-/// A message between cores about configurations, shard moves, documents, memory and delays.
+/// A message between cores about configurations, shard moves, documents, and their state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::core) enum Control {
     /// The sender follows this configuration. `is_unborn`: it has never seen a term of the
@@ -65,6 +66,8 @@ pub(in crate::core) enum Control {
         sent_ms: u64,
         condition: Condition,
     },
+    /// Only to a node of feature level 7.
+    Failover(Report),
 }
 
 /// A leader asks a present or future member for its [`Fitness`].
@@ -120,6 +123,7 @@ impl Control {
                     [it.has_replicas, it.is_busy, it.is_slow, it.is_replaying].map(u64::from);
                 (12, [*sent_ms, it.write_ms].into_iter().chain(flags).collect())
             }
+            Self::Failover(report) => (15, report.encode()),
             Self::DocumentVersion(Document::Users, version) => (8, vec![*version]),
             Self::DocumentVersion(Document::Settings, version) => (13, vec![*version]),
             Self::Document { document, cluster_id, stored } => {
@@ -190,6 +194,7 @@ impl Control {
                     Condition { write_ms, has_replicas, is_busy, is_slow, is_replaying };
                 Self::Condition { sent_ms, condition }
             }
+            (15, words) => Self::Failover(Report::parse(words)?),
             _ => return None,
         })
     }
@@ -217,6 +222,7 @@ mod tests {
             Control::TermEndWanted { group, term: Term::new(2) },
             Control::TermEnd { group, end },
             Control::LastBackup { unix_ms: 5 },
+            Control::Failover(Report::default()),
             Control::Memory(MemoryLevel::Low),
             Control::ConditionWanted { sent_ms: 3, finds_slow: true },
             Control::Condition {

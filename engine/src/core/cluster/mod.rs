@@ -12,6 +12,7 @@
 
 pub(super) mod controller;
 mod documents;
+pub(super) mod failover;
 pub(super) mod gossip;
 pub(super) mod leadership;
 mod level_gate;

@@ -75,8 +75,12 @@ impl Core {
     /// The link to a core broke.
     pub(in crate::core) fn peer_lost(&mut self, addr: CoreAddr) {
         let ctx = &mut self.ctx;
+        let was_up = ctx.peers.is_linked(addr);
         if !ctx.peers.note_loss(addr) {
             return;
+        }
+        if was_up {
+            self.failover.link_lost(ctx, addr);
         }
         if ctx.is_peer_core(addr) {
             ctx.clocks.forget(addr.node);

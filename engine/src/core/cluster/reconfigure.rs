@@ -163,6 +163,7 @@ impl Core {
             Some(Control::Condition { sent_ms, condition }) => {
                 ctx.delays.answered(from, sent_ms, condition, ctx.clocks.boot_ms());
             }
+            Some(Control::Failover(report)) => self.failover.on_report(ctx, from.node, report),
             Some(Control::DocumentVersion(document, version)) => {
                 self.gossip[document as usize].on_version(ctx, from, version);
             }
