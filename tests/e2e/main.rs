@@ -58,6 +58,7 @@ mod scripts;
 mod scripts_and_multi;
 mod secure_tools;
 mod security;
+mod sentinel;
 mod start;
 mod status;
 mod tools;

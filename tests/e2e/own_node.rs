@@ -1,5 +1,5 @@
-//! What clients get when their own node stops, is cut off or is slow: Sentinel, planned stops,
-//! redelivery, and scripts on the next node.
+//! What clients get when their own node stops: planned stops, redelivery, and scripts on the next
+//! node.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
@@ -9,84 +9,6 @@ use coracle_engine::{Reply, SlotId};
 
 use crate::common::client::{Client, text, words};
 use crate::common::{Cluster, Node, Options, wait_until};
-
-const ASK: [&str; 3] = ["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster"];
-
-/// Three nodes, and their Sentinel ports, which know each other.
-fn with_sentinels(bug: &str) -> (Cluster, [u16; 3]) {
-    let mut cluster = Cluster::prepare(&Options::default());
-    let ports = [(); 3].map(|()| cluster.free_ports().plain);
-    for (node, port) in cluster.nodes.iter_mut().zip(ports) {
-        node.set("--sentinel-port", &port.to_string());
-        node.start_with(&[("PLANTED_BUG", bug)]);
-    }
-    for port in ports {
-        wait_until("it knows the others", || {
-            let others = ask(port, &["SENTINEL", "SENTINELS", "mymaster"]).unwrap_or_default();
-            let is_listed = |other: &u16| others.contains(&format!(" port {other} "));
-            ports.iter().all(|it| *it == port || is_listed(it)) && !others.contains("disconnected")
-        });
-    }
-    (cluster, ports)
-}
-
-fn ask(port: u16, command: &[&str]) -> Option<String> {
-    Some(words(&Client::connect(port).ok()?.call(command).ok()?))
-}
-
-fn subscriber(port: u16) -> Client {
-    let mut client = Client::connect(port).expect("it listens");
-    assert_eq!(words(&client.run("SUBSCRIBE +switch-master")), "subscribe +switch-master 1");
-    client
-}
-
-fn address(node: &Node) -> String {
-    node.endpoint().replace(':', " ")
-}
-
-#[test]
-fn sentinels_name_their_nodes_and_send_clients_away_from_one_that_stops() {
-    let (mut cluster, ports) = with_sentinels("");
-    let addresses: Vec<_> = cluster.nodes.iter().map(address).collect();
-    assert_eq!(ports.map(|port| ask(port, &ASK).expect("it is fit")), addresses[..]);
-    assert!(text(&cluster.nodes[0].client().run("SENTINEL MASTERS")).starts_with("ERR"));
-    let mut rude = Client::connect(ports[1]).expect("it listens");
-    rude.send_raw(b"*1\r\n$999999\r\n").expect("sent");
-    assert!(rude.read_to_close().expect("closed").starts_with(b"-ERR Protocol error"));
-
-    let subscribers = ports.map(subscriber);
-    assert!(cluster.nodes[0].terminate().success());
-    for (mut client, new) in subscribers.into_iter().zip([1, 1, 2]) {
-        let want = format!("message +switch-master mymaster {} {}", addresses[0], addresses[new]);
-        assert_eq!(words(&client.reply().expect("a message")), want);
-    }
-}
-
-/// Returns what a Sentinel subscriber of the node has got, if anything.
-fn cut_off(bug: &str) -> Option<Reply> {
-    let (mut cluster, ports) = with_sentinels(bug);
-    let (mut sentinel, listener) = (subscriber(ports[0]), subscriber(cluster.nodes[0].ports.plain));
-    let [mut worker, mut writer, mut operator] = [(); 3].map(|()| cluster.nodes[0].client());
-    worker.send(&["BLPOP", "queue", "0"]).expect("sent");
-    cluster.nodes[1..].iter_mut().for_each(Node::kill);
-    writer.send(&["SET", "key", "value"]).expect("sent");
-    for mut client in [worker, writer, listener] {
-        assert_eq!(client.read_to_close().expect("it is closed"), b"");
-    }
-    assert!(matches!(operator.run("KV.CONFIG GET 1"), Reply::Error(_)));
-    let message = sentinel.reply().ok();
-    if message.is_none() {
-        assert_eq!(ask(ports[0], &ASK), None);
-        cluster.nodes[1].start();
-        wait_until("it is fit again", || ask(ports[0], &ASK).is_some());
-    }
-    message
-}
-
-#[test]
-fn a_node_that_is_cut_off_closes_its_connections_and_calls_nobody() {
-    assert_eq!(cut_off(""), None);
-}
 
 /// Workers pop on one core, take their time, and record each job over a new connection to another.
 fn jobs_lost_in_a_stop(bug: &str) -> usize {
@@ -129,9 +51,8 @@ fn a_planned_stop_loses_no_popped_job() {
 
 #[cfg(feature = "failpoints")]
 #[test]
-fn stops_and_partitions_find_planted_bugs() {
+fn stops_find_planted_bugs() {
     assert!(jobs_lost_in_a_stop("each-core-stops-by-itself") > 0);
-    assert!(cut_off("cut-off-node-publishes").is_some());
 }
 
 /// The engine's tests have the rules. These are the parts that only a connection knows.

@@ -112,9 +112,13 @@ fn six_services_serve_with_and_without_the_seccomp_profile() {
             assert_eq!(status["nodes"][(at + 1).to_string()]["io"], launchers[at % 2].1);
         });
         assert_eq!(run(0, "cli get starts").as_deref(), Some(count), "a controller forwards");
-        let mut sentinel = Client::connect(sentinel_ports[3]).expect("it listens");
-        let master = words(&sentinel.run("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster"));
-        assert_eq!(master, format!("localhost {}", places.nodes[3].ports.plain));
+        wait_until("a Sentinel names a node", || {
+            let ask = ["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster"];
+            let master = Client::connect(sentinel_ports[3]).and_then(|mut it| it.call(&ask));
+            let mut nodes =
+                places.nodes[3..].iter().map(|it| format!("localhost {}", it.ports.plain));
+            master.is_ok_and(|master| nodes.any(|it| it == words(&master)))
+        });
         let stop = |it| kill_process(Pid::from_child(it), Signal::TERM).expect("signal a child");
         children[4..].iter().for_each(stop);
         wait_until("a node without a majority is unhealthy", || {

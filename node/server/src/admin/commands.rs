@@ -146,7 +146,7 @@ fn answer(
             Reply::OK
         }
         CommandId::Asking => Reply::OK,
-        CommandId::Role => info::role(view),
+        CommandId::Role => info::role(state, view),
         CommandId::SlowLog => view.timings.slowlog.answer(&args[1..]),
         CommandId::Latency => view.timings.spikes.answer(&args[1..], &view.timings.counters),
         CommandId::Time => time(view.now),
@@ -214,7 +214,7 @@ fn hello(args: &[&[u8]], state: &mut ClientState, view: &NodeView<'_>) -> Reply 
         (bulk("proto"), Reply::Integer(version)),
         (bulk("id"), number(state.id)),
         (bulk("mode"), bulk(Visibility::of(state, view.config).mode())),
-        (bulk("role"), bulk("master")),
+        (bulk("role"), bulk(info::master(state, view).map_or("master", |_| "replica"))),
         (bulk("modules"), Reply::Array(Vec::new())),
     ])
 }

@@ -4,7 +4,7 @@ use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use coracle_engine::{CoreAddr, CoreId, CoreStats, Database, Reply, Via, WallClocks};
+use coracle_engine::{CoreAddr, CoreId, CoreStats, Database, NodeInfo, Reply, Via, WallClocks};
 use coracle_setup::output::one_line;
 
 use super::cluster_mode::Visibility;
@@ -61,9 +61,21 @@ pub(super) fn answer(wanted: &[&[u8]], state: &ClientState, view: &NodeView<'_>)
 }
 
 /// Answers `ROLE`, in agreement with the section "Replication" of `INFO`.
-pub(super) fn role(view: &NodeView<'_>) -> Reply {
+pub(super) fn role(state: &ClientState, view: &NodeView<'_>) -> Reply {
     let offset = (view.stats)().sum(|core| core.applied_offset);
-    Reply::Array(vec![bulk("master"), number(offset), Reply::Array(Vec::new())])
+    Reply::Array(match master(state, view) {
+        None => vec![bulk("master"), number(offset), Reply::Array(Vec::new())],
+        Some(it) => {
+            let port = number(it.plain_port.into());
+            vec![bulk("slave"), bulk(&it.host), port, bulk("connected"), number(offset)]
+        }
+    })
+}
+
+/// The master, for a client that takes this node for a replica. To all others it is a master
+/// itself: it takes writes, and some clients would send none to a replica.
+pub(super) fn master<'a>(state: &ClientState, view: &NodeView<'a>) -> Option<&'a NodeInfo> {
+    view.map.node((view.master_for)(state.ip)?).filter(|_| state.via == Via::Plain)
 }
 
 /// Collects the lines of the sections.
@@ -298,10 +310,19 @@ fn stats(w: &mut Writer<'_>) {
     w.sum("coracle_fetches_open", |core| core.fetches_open);
 }
 
-/// Clients look for a master; every endpoint is one for the slots that it leads.
 fn replication(w: &mut Writer<'_>) {
     let offset = w.stats.sum(|core| core.applied_offset);
-    w.line("role", "master");
+    let master = master(w.state, w.view);
+    w.line("role", master.map_or("master", |_| "slave"));
+    if let Some(master) = master {
+        w.line("master_host", &master.host);
+        w.line("master_port", master.plain_port);
+        w.line("master_link_status", "up");
+        w.line("master_sync_in_progress", 0);
+        w.line("slave_repl_offset", offset);
+        w.line("slave_read_only", 0);
+    }
+    // With more, Redisson would wait for that many replicas after each lock.
     w.line("connected_slaves", 0);
     w.line("master_failover_state", "no-failover");
     w.line("master_replid", node_id(w.view));

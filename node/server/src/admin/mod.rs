@@ -33,6 +33,7 @@ pub(crate) use self::config::{SettingsChange, config_refusal};
 pub(crate) use self::core_queries::{CoreAnswer, CoreQueries, CoreQuery, Filter};
 pub(crate) use self::digests::{digest_rows, log_divergence};
 pub(crate) use self::in_transaction::{check_in_transaction, waits_for_cores};
+pub(crate) use self::login::Logins;
 pub(crate) use self::login_delays::LoginDelays;
 pub(crate) use self::node_view::{NodeView, REDIS_VERSION};
 pub(crate) use self::replies::{bulk, help, number, printable, unknown_sub};

@@ -1,5 +1,7 @@
 //! Read access to the node, for the commands that it answers by itself.
 
+use std::net::IpAddr;
+
 use coracle_control::{CoreLoad, CoreReport, Topology};
 use coracle_engine::command::Command;
 use coracle_engine::{ClusterMap, CoreAddr, Reply, SlotId, WallClocks, WallMillis};
@@ -57,6 +59,8 @@ pub(crate) struct NodeView<'a> {
     pub(crate) dry_run: &'a dyn Fn(&[u8]) -> Reply,
     /// Whether a core can be reached, as far as this one knows.
     pub(crate) is_reachable: &'a dyn Fn(CoreAddr) -> bool,
+    /// The master of this node, if a Sentinel has given it to this host as a replica.
+    pub(crate) master_for: &'a dyn Fn(IpAddr) -> Option<NodeId>,
     /// The clock skew between the nodes.
     pub(crate) wall_clocks: &'a dyn Fn() -> WallClocks,
     /// How the node does its I/O.

@@ -62,6 +62,7 @@ impl Fixture {
             me: self.config.core_addr(0),
             users: &CurrentUsers::new(self.config.password.as_ref()),
             is_peer_secret: &|text| text == b"peer-secret",
+            master_for: &|_| None,
             login_delays: &self.login_delays,
             denials: &self.denials,
             timings: &self.timings,

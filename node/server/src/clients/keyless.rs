@@ -23,7 +23,11 @@ pub(super) fn execute(
     state: &mut ClientState,
     context: &Context<'_>,
 ) -> Outcome {
-    with_view(context, |view| admin::execute(spec, args, state, view))
+    let outcome = with_view(context, |view| admin::execute(spec, args, state, view));
+    if spec.id == CommandId::Select {
+        context.shared.failover().note_database(state.selection.database());
+    }
+    outcome
 }
 
 /// Lends out what commands of the node can see.
@@ -48,6 +52,7 @@ pub(super) fn with_view<T>(context: &Context<'_>, look: impl FnOnce(&NodeView<'_
         load: &|| core.load(),
         store_configuration: &|next| core.store_topology(next, context.now),
         dry_run: &|frames| context.peers.dry_run(frames, context.shared),
+        master_for: &|host| context.shared.failover().master_for(host, context.me.node),
         wall_clocks: &|| core.wall_clocks(),
         backend: context.shared.backend(),
         is_reachable: &|addr| core.is_reachable(addr) && context.peers.reaches(addr),

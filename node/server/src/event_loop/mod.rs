@@ -6,6 +6,7 @@
 
 mod arrivals;
 mod clock_warnings;
+mod failover;
 mod held_clients;
 mod mailbox;
 mod memory;
@@ -77,6 +78,7 @@ pub(crate) struct EventLoop {
     listeners: Vec<ListenerId>,
     shared: Arc<Shared>,
     tick: Duration,
+    ticks: u64,
     effects: Effects,
     /// More work is known to wait than this turn took: do not sleep before the next.
     again: bool,
@@ -130,6 +132,7 @@ impl EventLoop {
             mailboxes,
             listeners,
             tick: Duration::from_millis(u64::from(config.raft.tick_ms)),
+            ticks: 0,
             shared,
             effects: Effects::default(),
             again: false,
@@ -181,6 +184,7 @@ impl EventLoop {
                 self.tick_documents(now)?;
                 self.on_tick(now);
             }
+            self.shared.failover().publish(&mut self.core);
             self.act(now);
             if self.shared.stop().phase() == Phase::Stopping
                 && self.finish_clients()
@@ -348,7 +352,8 @@ impl EventLoop {
             // Once for all of them: what this turn has done so far is part of their time.
             self.meter.set_time(Instant::now());
         }
-        let sends_away = self.service.is_cut_off && self.shared.config().sentinel_port().is_some();
+        let sends_away =
+            self.service.lacks_leaders && self.shared.config().sentinel_port().is_some();
         self.with_clients(now, |clients, ring, context| {
             if sends_away {
                 effects.replies.iter().for_each(|it| clients.close_if_unserved(it, ring, context));
@@ -472,9 +477,12 @@ impl EventLoop {
     }
 
     fn on_tick(&mut self, now: WallMillis) {
+        self.ticks += 1;
+        failover::tick(self.ticks, &mut self.core, &self.clients, &self.shared);
         // The core compares the two clocks, and the turn may have stalled since `now`.
         self.core.handle(Input::Boot(boot_ms()));
         self.core.handle(Input::Tick { at: wall() });
+        self.shared.failover().publish_tick(&mut self.core);
         self.with_peers(Peers::tick);
         self.slowness.tick(&mut self.core);
         let is_slow = |it: CoreAddr| it.node != self.me.node && self.core.is_slow(it.node);
@@ -499,7 +507,8 @@ impl EventLoop {
         clients.journal_bytes = self.core.journal_bytes() as u64;
         self.shared.publish(self.me.core, &self.core, self.clients.open(), clients, disk);
         self.service = self.shared.publish_service(&mut self.core, |addr| self.peers.reaches(addr));
-        if self.service.is_stranded && self.shared.config().sentinel_port().is_some() {
+        let is_unfit = self.service.is_stranded || self.service.is_partitioned;
+        if is_unfit && self.shared.config().sentinel_port().is_some() {
             self.with_clients(now, Clients::close_waiting);
         }
         self.shared.publish_times(self.me.core, &mut self.trace.samples);

@@ -1,57 +1,23 @@
 //! The commands of one Sentinel connection (Redis, "Sentinel client spec").
 //!
 //! The port shows only addresses, so it needs no login, and accepts any: most clients send none,
-//! and some send the password of the data.
+//! and some send the password of the data. Only `SENTINEL FAILOVER` checks it.
 
 use std::collections::BTreeSet;
 
+use coracle_acl::DEFAULT_USER;
 use coracle_engine::Reply;
 use coracle_engine::command::{self, ReplyShape};
 use coracle_net::resp::{self, Protocol};
 
-use super::view::{Node, View};
-use crate::admin::{REDIS_VERSION, bulk, help, number, printable, unknown_sub};
+use super::events::Event;
+use super::replies::{info, sentinel};
+use super::view::View;
+use crate::admin::{REDIS_VERSION, bulk, number, printable, unknown_sub};
 
-const SWITCH_CHANNEL: &str = "+switch-master";
 /// Channels of one connection, and as many patterns. Redis has fewer kinds of events.
 const SUBSCRIPTIONS_MAX: usize = 64;
 const NAME_BYTES_MAX: usize = 64;
-
-/// Fields that clients parse, and that have no meaning here.
-const CONSTANTS: [(&str, &str); 6] = [
-    ("link-pending-commands", "0"),
-    ("link-refcount", "1"),
-    ("last-ping-sent", "0"),
-    ("last-ok-ping-reply", "0"),
-    ("last-ping-reply", "0"),
-    ("down-after-milliseconds", "2000"),
-];
-const MASTER_CONSTANTS: [(&str, &str); 8] = [
-    ("info-refresh", "0"),
-    ("role-reported", "master"),
-    ("role-reported-time", "0"),
-    ("config-epoch", "0"),
-    ("num-slaves", "0"),
-    ("quorum", "1"),
-    ("failover-timeout", "10000"),
-    ("parallel-syncs", "1"),
-];
-
-const HELP: &[&str] = &[
-    "SENTINEL <subcommand> [<name>]. Subcommands are:",
-    "GET-MASTER-ADDR-BY-NAME <name>",
-    "    Return the host and the plain port of this node.",
-    "MASTER <name>, MASTERS",
-    "    Describe this node as the master.",
-    "SENTINELS <name>",
-    "    List the Sentinel ports of the other nodes.",
-    "REPLICAS <name>, SLAVES <name>",
-    "    Return an empty list: every node takes writes.",
-    "MYID",
-    "    Return the id of this node.",
-    "HELP",
-    "    Print this help. Nothing can be changed through this port.",
-];
 
 /// The state of one connection.
 #[derive(Default)]
@@ -60,6 +26,8 @@ pub(super) struct Conversation {
     protocol: Protocol,
     /// Channels, and patterns.
     subscriptions: [BTreeSet<Vec<u8>>; 2],
+    /// The user and the password of the last login, unchecked.
+    pub(super) login: Option<[Vec<u8>; 2]>,
     /// It is to be closed after the last reply.
     pub(super) has_quit: bool,
 }
@@ -89,10 +57,12 @@ impl Conversation {
             }
             ("ping", []) => Reply::Status("PONG"),
             ("ping" | "echo", [text]) => Reply::Bulk(text.to_vec()),
-            ("auth", [_] | [_, _]) => Reply::OK,
-            ("hello", args) => self.hello(args.first().copied()),
+            ("auth", [password]) => self.log_in(DEFAULT_USER.as_bytes(), password),
+            ("auth", [user, password]) => self.log_in(user, password),
+            ("hello", args) => self.hello(args),
             ("role", []) => {
-                Reply::Array(vec![bulk("sentinel"), Reply::Array(vec![bulk(&view.name)])])
+                let names = view.masters.iter().map(|it| bulk(&it.name)).collect();
+                Reply::Array(vec![bulk("sentinel"), Reply::Array(names)])
             }
             ("info", _) => info(view),
             ("sentinel", [sub, args @ ..]) => sentinel(sub, args, view),
@@ -125,9 +95,9 @@ impl Conversation {
         bytes
     }
 
-    /// The encoded messages for a `+switch-master` with this text.
-    pub(super) fn messages(&self, text: &str) -> Vec<u8> {
-        let ([channels, patterns], channel) = (&self.subscriptions, SWITCH_CHANNEL.as_bytes());
+    /// The encoded messages for an event.
+    pub(super) fn messages(&self, (name, text): &Event) -> Vec<u8> {
+        let ([channels, patterns], channel) = (&self.subscriptions, name.as_bytes());
         let matches =
             |it: &&Vec<u8>| command::matches_pattern(it, channel, &mut 10_000) == Some(true);
         let by_name = channels.contains(channel).then(|| vec![bulk("message")]);
@@ -135,7 +105,7 @@ impl Conversation {
             .iter()
             .filter(matches)
             .map(|it| vec![bulk("pmessage"), Reply::Bulk(it.clone())]);
-        let message = |head| Reply::Array([head, vec![bulk(SWITCH_CHANNEL), bulk(text)]].concat());
+        let message = |head| Reply::Array([head, vec![bulk(name), bulk(text)]].concat());
         self.pushes(&by_name.into_iter().chain(by_pattern).map(message).collect::<Vec<_>>())
     }
 
@@ -155,7 +125,7 @@ impl Conversation {
         if subscribes && (has_long || own.len() + new > SUBSCRIPTIONS_MAX) {
             return Err(Reply::Error(format!(
                 "ERR the Sentinel port takes {SUBSCRIPTIONS_MAX} channels of {NAME_BYTES_MAX} \
-                 bytes, and publishes only {SWITCH_CHANNEL}"
+                 bytes"
             )));
         }
         let confirm = |name, own: usize| {
@@ -173,13 +143,21 @@ impl Conversation {
         Ok(names.into_iter().map(change).collect())
     }
 
-    fn hello(&mut self, version: Option<&[u8]>) -> Reply {
-        self.protocol = match version {
+    fn log_in(&mut self, user: &[u8], password: &[u8]) -> Reply {
+        self.login = Some([user.to_vec(), password.to_vec()]);
+        Reply::OK
+    }
+
+    fn hello(&mut self, args: &[&[u8]]) -> Reply {
+        self.protocol = match args.first().copied() {
             None => self.protocol,
             Some(b"2") => Protocol::Resp2,
             Some(b"3") => Protocol::Resp3,
             Some(_) => return Reply::error("NOPROTO unsupported protocol version"),
         };
+        if let Some(login) = args.windows(3).find(|it| it[0].eq_ignore_ascii_case(b"auth")) {
+            self.log_in(login[1], login[2]);
+        }
         let fields = [
             ("server", bulk("redis")),
             ("version", bulk(REDIS_VERSION)),
@@ -190,68 +168,6 @@ impl Conversation {
         ];
         Reply::Map(fields.into_iter().map(|(name, value)| (bulk(name), value)).collect())
     }
-}
-
-fn sentinel(sub: &[u8], args: &[&[u8]], view: &View) -> Reply {
-    let is_known = args.first().is_some_and(|name| *name == view.name.as_bytes());
-    match (String::from_utf8_lossy(sub).to_ascii_lowercase().as_str(), args.len()) {
-        ("get-master-addr-by-name", 1) if !is_known => Reply::Null,
-        ("master" | "sentinels" | "replicas" | "slaves", 1) if !is_known => {
-            Reply::error("ERR No such master with that name")
-        }
-        ("get-master-addr-by-name", 1) => {
-            Reply::Array(vec![bulk(&view.me.host), bulk(&view.me.plain_port.to_string())])
-        }
-        ("master", 1) => master(view),
-        ("masters", 0) => Reply::Array(vec![master(view)]),
-        ("replicas" | "slaves", 1) => Reply::Array(Vec::new()),
-        ("sentinels", 1) => Reply::Array(other_sentinels(view).collect()),
-        ("myid", 0) => bulk(&view.me.run_id),
-        ("help", 0) => help(HELP),
-        (
-            known @ ("get-master-addr-by-name"
-            | "master"
-            | "masters"
-            | "replicas"
-            | "slaves"
-            | "sentinels"
-            | "myid"
-            | "help"),
-            _,
-        ) => Reply::Error(format!("ERR wrong number of arguments for 'sentinel|{known}' command")),
-        _ => unknown_sub("SENTINEL", sub),
-    }
-}
-
-fn master(view: &View) -> Reply {
-    let others = other_sentinels(view).count().to_string();
-    let more = [("flags", "master"), ("num-other-sentinels", &others)];
-    entry(&view.name, &view.me, view.me.plain_port, &[&more[..], &MASTER_CONSTANTS].concat())
-}
-
-fn other_sentinels(view: &View) -> impl Iterator<Item = Reply> {
-    view.others.iter().filter_map(|node| {
-        let flags = if node.is_well { "sentinel" } else { "s_down,sentinel,disconnected" };
-        Some(entry(&node.run_id, node, node.sentinel_port?, &[("flags", flags)]))
-    })
-}
-
-fn entry(name: &str, node: &Node, port: u16, more: &[(&str, &str)]) -> Reply {
-    let port = port.to_string();
-    let first = [("name", name), ("ip", &node.host), ("port", &port), ("runid", &node.run_id)];
-    let fields = first.iter().chain(more).chain(&CONSTANTS);
-    Reply::Map(fields.map(|(name, value)| (bulk(name), bulk(value))).collect())
-}
-
-fn info(view: &View) -> Reply {
-    let (Node { run_id, host, plain_port, .. }, name) = (&view.me, &view.name);
-    Reply::Verbatim(format!(
-        "# Server\r\nredis_version:{REDIS_VERSION}\r\nredis_mode:sentinel\r\n\
-         run_id:{run_id}\r\n\r\n\
-         # Sentinel\r\nsentinel_masters:1\r\n\
-         master0:name={name},status=ok,address={host}:{plain_port},slaves=0,sentinels={}\r\n",
-        other_sentinels(view).count() + 1
-    ))
 }
 
 #[cfg(test)]
@@ -271,9 +187,10 @@ mod tests {
             ("SENTINEL get-master-addr-by-name other", "*-1"),
             ("SENTINEL MASTERS", "*1 *40 $4 name $8 mymaster $2 ip $2 h1 $4 port $4 6379"),
             ("SENTINEL MASTER other", "-ERR No such master with that name"),
-            ("SENTINEL SLAVES mymaster", "*0"),
+            ("SENTINEL SLAVES mymaster", "*1 *42 $4 name $7 h2:6379 $2 ip $2 h2"),
             ("SENTINEL MASTER", "-ERR wrong number of arguments for 'sentinel|master'"),
-            ("SENTINEL FAILOVER mymaster", "-ERR unknown subcommand 'FAILOVER'"),
+            ("SENTINEL REMOVE mymaster", "-ERR unknown subcommand 'REMOVE'"),
+            ("SENTINEL CKQUORUM mymaster", "+OK 2 usable Sentinels."),
             ("ROLE", "*2 $8 sentinel *1 $8 mymaster"),
             ("GET\n key", "-ERR unknown command 'GET ' on the Sentinel port"),
             ("UNSUBSCRIBE", "*3 $11 unsubscribe $-1 :0"),
@@ -287,7 +204,7 @@ mod tests {
             ("SENTINEL get-master-addr-by-name other", "_"),
             ("SENTINEL SENTINELS mymaster", "*2 %11 $4 name $1 2 $2 ip $2 h2 $4 port $5 26379"),
         ];
-        let (mut conversation, view) = (Conversation::default(), View::example());
+        let (mut conversation, view) = (Conversation::default(), View::example(1, &[1, 2]));
         for (line, want) in dialogue {
             let words: Vec<_> = line.split(' ').map(str::as_bytes).collect();
             let reply = shown(&conversation.answer(&words, &view));
@@ -295,6 +212,9 @@ mod tests {
         }
         let both =
             ">3 $7 message $14 +switch-master $1 t >4 $8 pmessage $1 * $14 +switch-master $1 t ";
-        assert_eq!(shown(&conversation.messages("t")), both);
+        assert_eq!(shown(&conversation.messages(&("+switch-master", "t".into()))), both);
+        let alone =
+            conversation.answer(&[b"sentinel", b"ckquorum", b"mymaster"], &View::example(1, &[1]));
+        assert!(alone.starts_with(b"-NOQUORUM 1 usable"));
     }
 }

@@ -6,21 +6,21 @@ use std::future::poll_fn;
 use std::io;
 use std::pin::pin;
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 use std::task::Poll;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coracle_net::resp::Limits;
 use socket2::SockRef;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::{Builder, Runtime};
-use tokio::sync::watch;
+use tokio::sync::broadcast;
 use tokio::task::{self, JoinHandle, LocalSet};
 use tokio::time::{sleep, timeout};
 
 use super::commands::Conversation;
-use super::switches::Switches;
-use super::view::View;
+use super::monitor::{Monitor, Notice};
+use super::waits;
 use crate::keepalive::{CLIENT_IDLE, set_keepalive};
 use crate::shared::Shared;
 use crate::side_connection::SideConnection;
@@ -35,37 +35,25 @@ const LIMITS: Limits = Limits {
 };
 /// Time for a handshake, and for a client to take a reply.
 const STEP_TIME_MAX: Duration = Duration::from_secs(5);
-/// Time between two looks at the node.
-const LOOK_PAUSE: Duration = Duration::from_millis(100);
 /// Pause after a failed accept: without free files, the next one fails at once.
 const ACCEPT_PAUSE: Duration = Duration::from_secs(1);
-/// How long a stop waits for the last message to be sent.
-const WITHDRAWAL_MAX: Duration = Duration::from_millis(200);
-
-/// What all connections act on.
-#[derive(Clone, Default)]
-struct Notice {
-    /// The text of a `+switch-master`.
-    switch: Option<String>,
-    is_fit: bool,
-    is_withdrawn: bool,
-}
+/// How long a stop waits for a successor, and for the last messages to be sent.
+const WITHDRAWAL_MAX: Duration = Duration::from_secs(1);
 
 /// The Sentinel port of a node, open but not served yet.
 pub(crate) struct SentinelPort {
     runtime: Runtime,
     listeners: Vec<TcpListener>,
     shared: Arc<Shared>,
-    notices: watch::Sender<Notice>,
+    /// Dropped when the service has ended.
+    serving: mpsc::Sender<()>,
 }
 
 /// Ends the service of the port.
-pub(crate) struct Withdrawal(watch::Sender<Notice>);
+pub(crate) struct Withdrawal(mpsc::Receiver<()>);
 
 struct Port {
-    shared: Arc<Shared>,
-    notices: watch::Sender<Notice>,
-    view: RefCell<View>,
+    monitor: Monitor,
     last_id: Cell<u64>,
     /// The open connections, in the order in which they make room: subscribers last, and each kind
     /// by its ids.
@@ -86,58 +74,37 @@ impl SentinelPort {
             TcpListener::from_std(listener)
         };
         let listeners = listeners.into_iter().map(register).collect::<io::Result<_>>()?;
-        let notices = watch::Sender::default();
-        Ok((Self { runtime, listeners, shared, notices: notices.clone() }, Withdrawal(notices)))
+        let (serving, ended) = mpsc::channel();
+        Ok((Self { runtime, listeners, shared, serving }, Withdrawal(ended)))
     }
 
-    /// Serves on the calling thread until the process ends.
+    /// Serves on the calling thread until the node has withdrawn.
     pub(crate) fn serve(self) {
-        let Self { runtime, listeners, shared, notices } = self;
-        let (view, (last_id, tasks)) = (RefCell::new(View::of(&shared)), Default::default());
-        let (port, set) =
-            (Rc::new(Port { shared, notices, view, last_id, tasks }), LocalSet::new());
+        let Self { runtime, listeners, shared, serving } = self;
+        let (monitor, (last_id, tasks)) = (Monitor::new(shared), Default::default());
+        let (port, set) = (Rc::new(Port { monitor, last_id, tasks }), LocalSet::new());
         for listener in listeners {
             set.spawn_local(Rc::clone(&port).accept(listener));
         }
-        set.block_on(&runtime, port.follow_node());
+        set.block_on(&runtime, async {
+            port.monitor.run().await;
+            for task in port.tasks.take().into_values() {
+                _ = task.await;
+            }
+        });
+        drop(serving);
     }
 }
 
 impl Withdrawal {
     /// Sends subscribers to another node, and closes all connections.
     pub(crate) fn finish(self, shared: &Shared) {
-        let (view, end) = (View::of(shared), Instant::now() + WITHDRAWAL_MAX);
-        let fit = view.others.iter().filter(|node| node.is_well && node.sentinel_port.is_some());
-        // In a rolling restart by descending ids, the next higher one is done already.
-        let successor = fit.min_by_key(|node| (node.id < view.me.id, node.id));
-        let switch = successor.map(|node| view.switch(&view.me, node));
-        self.0.send_replace(Notice { switch, is_fit: false, is_withdrawn: true });
-        while !self.0.is_closed() && Instant::now() < end {
-            std::thread::sleep(Duration::from_millis(2));
-        }
+        shared.failover().withdraw();
+        _ = self.0.recv_timeout(WITHDRAWAL_MAX);
     }
 }
 
 impl Port {
-    async fn follow_node(&self) {
-        let mut switches = Switches::default();
-        loop {
-            let view = View::of(&self.shared);
-            let switch = switches.next(&view, Instant::now());
-            let is_fit = view.is_fit || (view.is_cut_off && is_planted!("cut-off-node-publishes"));
-            self.view.replace(view);
-            self.notices.send_if_modified(|notice| {
-                let is_news = !notice.is_withdrawn && (switch.is_some() || notice.is_fit != is_fit);
-                if is_news {
-                    tracing::info!(target: "net", is_fit, switch, "Sentinel clients are told");
-                    (notice.switch, notice.is_fit) = (switch, is_fit);
-                }
-                is_news
-            });
-            sleep(LOOK_PAUSE).await;
-        }
-    }
-
     async fn accept(self: Rc<Self>, listener: TcpListener) {
         loop {
             match listener.accept().await {
@@ -152,15 +119,12 @@ impl Port {
         }
     }
 
-    /// An unfit node gives no error: after one, some clients try no other Sentinel.
+    /// A closed port gives no error: after one, some clients try no other Sentinel.
     fn admit(self: &Rc<Self>, stream: TcpStream) {
-        let mut notices = self.notices.subscribe();
-        if !notices.borrow_and_update().is_fit {
-            return;
-        }
+        let Some(notices) = self.monitor.subscribe() else { return };
         // To refuse the new one would let silent clients keep all others from failing over.
         let tasks = &mut self.tasks.borrow_mut();
-        if tasks.len() >= self.shared.config().maxclients as usize {
+        if tasks.len() >= self.monitor.shared.config().maxclients as usize {
             tasks.pop_first().inspect(|(_, task)| task.abort());
         }
         self.last_id.update(|id| id + 1);
@@ -178,28 +142,32 @@ impl Port {
         &self,
         id: u64,
         stream: TcpStream,
-        mut notices: watch::Receiver<Notice>,
+        mut notices: broadcast::Receiver<Notice>,
     ) -> io::Result<()> {
         stream.set_nodelay(true)?;
-        let security = self.shared.config().security.current();
+        let client = stream.peer_addr()?;
+        let security = self.monitor.shared.config().security.current();
         // The handshake needs much more memory than an idle connection.
         let handshake = Box::pin(SideConnection::accept(stream, &security, LIMITS));
         let mut connection = timeout(STEP_TIME_MAX, handshake).await??;
         let mut conversation = Conversation::new(id);
         while !conversation.has_quit {
-            let bytes = match unless(notices.changed(), connection.command()).await.transpose()? {
-                Some(Ok(words)) => {
-                    let words: Vec<_> = words.iter().map(Vec::as_slice).collect();
-                    conversation.answer(&words, &self.view.borrow())
-                }
-                Some(Err(error)) => {
-                    conversation.has_quit = true;
-                    conversation.encode(&error.reply())
-                }
-                None => {
-                    let notice = notices.borrow_and_update();
-                    conversation.has_quit = !notice.is_fit;
-                    notice.switch.as_ref().map_or_else(Vec::new, |it| conversation.messages(it))
+            let bytes = match unless(notices.recv(), connection.command()).await {
+                Ok(command) => match command? {
+                    Ok(words) => {
+                        let words: Vec<_> = words.iter().map(Vec::as_slice).collect();
+                        let reply = waits::answer(&self.monitor, &mut conversation, &words, client);
+                        Box::pin(reply).await.ok_or(io::ErrorKind::TimedOut)?
+                    }
+                    Err(error) => {
+                        conversation.has_quit = true;
+                        conversation.encode(&error.reply())
+                    }
+                },
+                Err(notice) => {
+                    let Notice { events, stays_open } = notice.unwrap_or_default();
+                    conversation.has_quit = !stays_open;
+                    events.iter().flat_map(|it| conversation.messages(it)).collect()
                 }
             };
             if conversation.is_subscribed() {
@@ -213,11 +181,14 @@ impl Port {
 }
 
 /// The result of `work`, unless `interruption` ends first.
-async fn unless<T>(interruption: impl Future, work: impl Future<Output = T>) -> Option<T> {
+async fn unless<T, I>(
+    interruption: impl Future<Output = I>,
+    work: impl Future<Output = T>,
+) -> Result<T, I> {
     let (mut interruption, mut work) = (pin!(interruption), pin!(work));
     let poll = |context: &mut std::task::Context<'_>| match interruption.as_mut().poll(context) {
-        Poll::Ready(_) => Poll::Ready(None),
-        Poll::Pending => work.as_mut().poll(context).map(Some),
+        Poll::Ready(cause) => Poll::Ready(Err(cause)),
+        Poll::Pending => work.as_mut().poll(context).map(Ok),
     };
     poll_fn(poll).await
 }

@@ -28,6 +28,8 @@ pub(crate) enum Health {
     NoLeader,
     /// It holds no shard, and reaches no node to which it could forward.
     Isolated,
+    /// It misses leaders, and other nodes serve more. Only `/ready` says so.
+    Partitioned,
     /// It serves, but is much slower than the other nodes, and leaves its leaderships to them.
     Slow,
     /// It serves, but writes of its log take long. Those of the other nodes may too.
@@ -73,6 +75,15 @@ impl Health {
     /// leader while others have one, a restore, and slow disks. Those would take every node out of
     /// service.
     pub(crate) fn for_readiness(sample: &Sample) -> Self {
+        let is_partitioned = sample.cores.iter().flatten().any(|it| it.service.is_partitioned);
+        match Self::by_itself(sample) {
+            Self::Ok | Self::CatchingUp if is_partitioned => Self::Partitioned,
+            own => own,
+        }
+    }
+
+    /// The same before the node is compared with the others.
+    pub(crate) fn by_itself(sample: &Sample) -> Self {
         let services = || sample.cores.iter().flatten().map(|core| core.service);
         match Self::of(sample) {
             own @ (Self::Stopping | Self::Stalled | Self::Isolated) => own,
@@ -127,6 +138,10 @@ impl Health {
             }
             Self::Isolated => {
                 "isolated: the node holds no shard and reaches no other node; its log says why\n"
+            }
+            Self::Partitioned => {
+                "partitioned: the node misses leaders that other nodes may reach; `coracle ctl \
+                 status` shows nodes that are down and broken links\n"
             }
             Self::Slow => {
                 "slow: the node is much slower than the others, and has given up its leaderships; \

@@ -2,6 +2,7 @@
 //! statistics for `INFO` and the admin port. Nothing here is on the data path.
 
 mod document_sync;
+mod failover;
 mod health;
 mod layouts;
 mod replication;
@@ -26,6 +27,7 @@ use coracle_setup::logging::DroppedLines;
 use coracle_setup::password::PeerSecrets;
 
 use self::document_sync::DocumentSync;
+use self::failover::Failover;
 use self::sample::Neighbours;
 use self::service::Pulse;
 use self::settings_sync::SettingsSync;
@@ -110,6 +112,7 @@ pub(crate) struct Shared {
     denials: Denials,
     login_delays: LoginDelays,
     handshakes: Arc<Handshakes>,
+    failover: Failover,
     stop: Stop,
 }
 
@@ -132,6 +135,7 @@ impl Shared {
             memory: NodeMemory::new(&config),
             offload: Pool::new(),
             config,
+            failover: Failover::new(),
             stop: Stop::new(core_count),
             denials: Denials::default(),
             login_delays: LoginDelays::default(),
@@ -430,6 +434,11 @@ impl Shared {
 
     fn tls_counts(&self) -> TlsCounts {
         self.handshakes.stats().counts(self.config.security.current().generation)
+    }
+
+    /// The nodes that clients should use.
+    pub(crate) const fn failover(&self) -> &Failover {
+        &self.failover
     }
 
     /// The shutdown phase.

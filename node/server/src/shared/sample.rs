@@ -137,7 +137,8 @@ impl Shared {
         let published = &self.cores[usize::from(core.config().addr.core.0)].pulse;
         let failover_ticks = LEADERLESS_TIMEOUTS_MAX * self.config.raft.election_ticks;
         let before = *lock(published);
-        let pulse = Pulse::after(before, core, accepts, failover_ticks, &self.config);
+        let mut pulse = Pulse::after(before, core, accepts, failover_ticks, &self.config);
+        pulse.service.note_partition(self.failover.partition());
         *lock(published) = Some(pulse);
         pulse.service
     }

@@ -41,11 +41,23 @@ pub(crate) struct Service {
     pub(crate) is_cut_off: bool,
     /// That has lasted for longer than an election takes.
     pub(crate) is_stranded: bool,
+    /// It misses leaders, and other nodes may have a better answer than its errors.
+    pub(crate) lacks_leaders: bool,
+    /// It misses leaders, and the node is unfit for that.
+    pub(crate) is_partitioned: bool,
     /// See [`Core::is_slow`].
     pub(crate) is_slow: bool,
     /// See [`Core::has_slow_disk`].
     pub(crate) has_slow_disk: bool,
     pub(crate) replication: Replication,
+}
+
+impl Service {
+    /// Takes the state of the node, which is a few ticks older than that of the core.
+    pub(super) const fn note_partition(&mut self, (lacks_leaders, is_partitioned): (bool, bool)) {
+        self.lacks_leaders = self.is_cut_off || (lacks_leaders && self.shards_unavailable > 0);
+        self.is_partitioned = is_partitioned && self.shards_unavailable > 0;
+    }
 }
 
 /// The last tick of a core.

@@ -54,7 +54,7 @@ pub use size::ByteSize;
 use table::Given;
 pub use table::{SLOWLOG_LEN_MAX, Values};
 use types::Order;
-pub use types::{CpuList, FollowerReads, PlainPortMode};
+pub use types::{CpuList, FollowerReads, PlainPortMode, SentinelMode};
 
 /// Settings from the command line or from the environment. Without a value here, the
 /// configuration file decides, then the default.
@@ -297,6 +297,16 @@ impl Config {
     /// The name of the master that they ask for.
     pub fn sentinel_name(&self) -> &str {
         self.values.sentinel_name.trim()
+    }
+
+    /// All names that they can ask for: by default, only that one.
+    pub fn sentinel_names(&self) -> Vec<&str> {
+        self.values.sentinel_names.iter().map(|it| it.trim()).collect()
+    }
+
+    /// Which node they are sent to.
+    pub const fn sentinel_mode(&self) -> SentinelMode {
+        self.values.sentinel_mode
     }
 
     /// The glob patterns of the queues with redelivery. A blank behind a comma must not leave one

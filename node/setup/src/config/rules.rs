@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, Ipv6Addr};
 
+use coracle_engine::MASTERS_MAX;
 use coracle_engine::command::COMMAND_BYTES_MAX;
 use coracle_net::peers::REPLACED_MAX;
 use coracle_wal::Options;
@@ -30,18 +31,32 @@ impl Config {
                 "correct `id` (--id) or add the node to [[nodes]] (--node)",
             ));
         }
-        let name = self.sentinel_name();
-        if name.is_empty() || name.contains(|it: char| it.is_whitespace() || it.is_control()) {
-            return Err(Fatal::usage(
-                format!("`sentinel_name` is {name:?}"),
-                "it must be one word, because clients split the messages of Sentinel at blanks",
-                "set it to the name of the master in the settings of your clients",
-            ));
-        }
+        self.validate_sentinel_names()?;
         self.validate_ports()?;
         self.validate_ranges()?;
         logging::filter(&self.log)?;
         self.validate_exposure()
+    }
+
+    fn validate_sentinel_names(&self) -> Result<(), Fatal> {
+        let names = self.sentinel_names();
+        let is_word = |name: &&str| {
+            !name.is_empty() && !name.contains(|it: char| it.is_whitespace() || it.is_control())
+        };
+        let has_twice = (1..names.len()).any(|at| names[..at].contains(&names[at]));
+        let why = if !names.iter().all(is_word) {
+            "a name must be one word, because clients split the messages of Sentinel at blanks"
+                .into()
+        } else if has_twice || !(1..=MASTERS_MAX).contains(&names.len()) {
+            format!("it must have 1 to {MASTERS_MAX} names, and each only once")
+        } else {
+            return Ok(());
+        };
+        let what = match names[..] {
+            [name] if name == self.sentinel_name() => format!("`sentinel_name` is {name:?}"),
+            _ => format!("`sentinel_names` is {names:?}"),
+        };
+        Err(Fatal::usage(what, why, "use the name of the master in the settings of your clients"))
     }
 
     /// The ranges that depend on other settings. Constant ones are in the table.

@@ -30,8 +30,8 @@ use super::defaults;
 use super::row::{Row, in_range, settings};
 use super::size::{ByteSize, mib};
 use super::types::{
-    CpuList, Events, FollowerReads, Io, NodeEntry, Order, PlainPortMode, PortText, SettingType,
-    Switch, parse_role,
+    CpuList, Events, FollowerReads, Io, NodeEntry, Order, PlainPortMode, PortText, SentinelMode,
+    SettingType, Switch, parse_role,
 };
 use crate::data_dir::Hex;
 use crate::fatal::Fatal;
@@ -101,8 +101,14 @@ settings! { |given|
     /// Port for clients with the settings of Redis Sentinel, usually 26379; 0: off
     #[arg(value_name = "PORT")]
     pub(super) sentinel_port: u16 = 0;
-    /// Name of the master that those clients ask for
+    /// Which node a Sentinel names as the master; the same on every node
+    pub(super) sentinel_mode: SentinelMode = SentinelMode::Shared;
+    /// Name of the master that Sentinel clients ask for
     pub(super) sentinel_name: String = "mymaster".into();
+    /// Several such names, each with a master of its own; in the same order on every node
+    /// [default: --sentinel-name]
+    #[arg(value_name = "NAME", value_delimiter = ',')]
+    pub(super) sentinel_names: Vec<String> = vec![sentinel_name.clone()];
     /// Glob patterns of queues. What BLPOP or BRPOP takes from one returns unless its client
     /// acknowledges it; the same on every node [default: none]
     #[arg(value_name = "PATTERN", value_delimiter = ',')]

@@ -56,6 +56,7 @@ setting_types! {
     LogFormat: "FORMAT", word;
     Order: "ORDER", word;
     PlainPortMode: "MODE", word;
+    SentinelMode: "MODE", word;
     PeerTls: "MODE", word;
     Requirement: "MODE", word;
     Role: "ROLE", word;
@@ -100,6 +101,17 @@ pub enum PlainPortMode {
     Standalone,
     /// A node of a cluster
     Cluster,
+}
+
+/// Which node a Sentinel names as the master.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum SentinelMode {
+    /// The same one as all other Sentinels
+    Shared,
+    /// Its own
+    Local,
 }
 
 /// The values of `io`.

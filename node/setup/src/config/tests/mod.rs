@@ -282,6 +282,8 @@ fn the_settings_of_failover_are_checked() {
     for (text, want) in [
         ("sentinel_port = 7301\nadmin_port = 7301", "sentinel_port and admin_port overlap"),
         ("sentinel_name = 'my master'", "`sentinel_name` is"),
+        ("sentinel_names = ['a', 'b', 'a']", "`sentinel_names` is"),
+        ("sentinel_names = []", "`sentinel_names` is"),
     ] {
         let error = minimal(text).expect_err(text);
         assert!(error.what.contains(want), "{error}");

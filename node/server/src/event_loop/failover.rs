@@ -1,0 +1,37 @@
+//! Tells the engine whether this node is fit for clients, and what those use.
+
+use coracle_engine::{Core, Readiness};
+use coracle_setup::config::SentinelMode;
+
+use crate::clients::Clients;
+use crate::shared::{Health, Phase, Shared};
+
+/// Ticks between two looks at the databases of all connections.
+const DATABASES_TICKS: u64 = 50;
+
+/// Called before each tick of the engine.
+pub(super) fn tick(ticks: u64, core: &mut Core, clients: &Clients, shared: &Shared) {
+    let (config, failover) = (shared.config(), shared.failover());
+    if ticks.is_multiple_of(DATABASES_TICKS) {
+        clients.databases().for_each(|it| failover.note_database(it));
+    }
+    if !core.config().is_controller_core() {
+        return;
+    }
+    let is_due = ticks.is_multiple_of(config.raft.heartbeat_ticks.into());
+    let Some(mut input) = failover.exchange(core, is_due) else { return };
+    let mut sample = shared.sample();
+    // While it stops, workers may still need a connection to record their last jobs.
+    let stays = std::mem::replace(&mut sample.phase, Phase::Serving) == Phase::Serving;
+    input.readiness = match Health::by_itself(&sample) {
+        Health::Ok if stays => Readiness::Ready,
+        Health::Ok | Health::CatchingUp if !failover.is_withdrawn() => Readiness::Reluctant,
+        _ => Readiness::Unfit,
+    };
+    let cores = sample.cores.iter().flatten();
+    input.shards_unavailable = cores.map(|it| it.service.shards_unavailable).max();
+    if config.sentinel_port().is_some() && config.sentinel_mode() == SentinelMode::Shared {
+        input.master_count = config.sentinel_names().len();
+    }
+    core.set_failover(input);
+}

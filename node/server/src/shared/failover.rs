@@ -1,0 +1,160 @@
+//! The exchange between the core that takes part in the failover of clients, the other cores, and
+//! the Sentinel port (`docs/internals/sentinel.md`).
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use coracle_engine::{Core, Database, FailoverInput, FailoverView, REPLICA_CLIENTS_MAX};
+use coracle_raft::NodeId;
+use tokio::sync::Notify;
+
+/// How long a database counts as used, and a host as a client of replicas.
+const REMEMBERED: Duration = Duration::from_secs(60);
+
+#[derive(Default)]
+struct State {
+    view: FailoverView,
+    ticked_at: Option<Instant>,
+    /// Those of all nodes.
+    replica_clients: Vec<u64>,
+    own_replica_clients: BTreeMap<u64, Instant>,
+    databases: BTreeMap<Database, Instant>,
+    /// The epochs of the masters that `SENTINEL FAILOVER` wants replaced, by name.
+    to_replace: BTreeMap<usize, u64>,
+    is_withdrawn: bool,
+    /// The engine is to be told something before the next heartbeat interval.
+    is_urgent: bool,
+}
+
+pub(crate) struct Failover {
+    state: Mutex<State>,
+    /// By colocated database. `SELECT` sets them, so they take no lock.
+    selected: Vec<AtomicBool>,
+    /// Wakes the Sentinel port.
+    pub(crate) news: Notify,
+}
+
+impl Failover {
+    pub(super) fn new() -> Self {
+        let selected = Database::colocated().map(|_| AtomicBool::new(false)).collect();
+        Self { state: Mutex::default(), selected, news: Notify::new() }
+    }
+
+    /// The engine's view, and the time of its last tick.
+    pub(crate) fn view(&self) -> (FailoverView, Option<Instant>) {
+        let state = self.lock();
+        (state.view.clone(), state.ticked_at)
+    }
+
+    /// [`FailoverView::lacks_leaders`] and [`FailoverView::is_partitioned`].
+    pub(super) fn partition(&self) -> (bool, bool) {
+        let view = &self.lock().view;
+        (view.lacks_leaders, view.is_partitioned)
+    }
+
+    /// Publishes the view of a core, if it has changed.
+    pub(crate) fn publish(&self, core: &mut Core) {
+        if core.take_failover_news() {
+            let mut state = self.lock();
+            state.view.clone_from(core.failover_view());
+            state.replica_clients = core.replica_clients().collect();
+            self.news.notify_one();
+        }
+    }
+
+    /// The same after a tick, which shows that the view is current.
+    pub(crate) fn publish_tick(&self, core: &mut Core) {
+        if core.config().is_controller_core() {
+            self.publish(core);
+            self.lock().ticked_at = Some(Instant::now());
+        }
+    }
+
+    /// Notes that a client uses a database.
+    pub(crate) fn note_database(&self, database: Database) {
+        if let Some(number) = database.get().checked_sub(Database::COLOCATED.start) {
+            self.selected[usize::from(number)].store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Notes that a host has asked for the replicas. Returns whether that is news.
+    pub(crate) fn note_replica_client(&self, host: IpAddr) -> bool {
+        let (state, host) = (&mut *self.lock(), hash_of(host));
+        let clients = &mut state.own_replica_clients;
+        clients.insert(host, Instant::now());
+        if clients.len() > REPLICA_CLIENTS_MAX
+            && let Some((&oldest, _)) = clients.iter().min_by_key(|it| it.1)
+        {
+            clients.remove(&oldest);
+        }
+        let is_new = !state.replica_clients.contains(&host);
+        state.is_urgent |= is_new;
+        is_new
+    }
+
+    /// The master of node `me`, if a Sentinel has given that to this host as a replica.
+    pub(crate) fn master_for(&self, host: IpAddr, me: NodeId) -> Option<NodeId> {
+        let State { view, replica_clients, .. } = &*self.lock();
+        let is_replica = view.fit.contains(&me)
+            // A client may learn of this node's appointment before the node does.
+            && view.masters.iter().all(|it| it.node != me && it.is_confirmed)
+            && replica_clients.contains(&hash_of(host));
+        view.masters.first().filter(|_| is_replica).map(|it| it.node)
+    }
+
+    /// Asks for [`Core::replace_master`].
+    pub(crate) fn replace_master(&self, name: usize, epoch: u64) {
+        self.lock().to_replace.insert(name, epoch);
+    }
+
+    /// Makes the node unfit for good: it is about to close its connections.
+    pub(crate) fn withdraw(&self) {
+        let mut state = self.lock();
+        (state.is_withdrawn, state.is_urgent) = (true, true);
+        self.news.notify_one();
+    }
+
+    pub(crate) fn is_withdrawn(&self) -> bool {
+        self.lock().is_withdrawn
+    }
+
+    /// Passes on the requests of the port. Returns the part of the next input that
+    /// is kept here, if that `is_due` or urgent.
+    pub(crate) fn exchange(&self, core: &mut Core, is_due: bool) -> Option<FailoverInput> {
+        let (mut state, now) = (self.lock(), Instant::now());
+        while let Some((name, epoch)) = state.to_replace.pop_first() {
+            core.replace_master(name, epoch);
+        }
+        if !std::mem::take(&mut state.is_urgent) && !is_due {
+            return None;
+        }
+        let flags = Database::colocated().zip(&self.selected);
+        let selected = flags.filter(|(_, flag)| flag.swap(false, Ordering::Relaxed));
+        state.databases.extend(selected.map(|(database, _)| (database, now)));
+        let mut input = FailoverInput::default();
+        input.databases = recent(&mut state.databases, now);
+        input.replica_clients = recent(&mut state.own_replica_clients, now);
+        Some(input)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Forgets the old keys, and returns the others.
+fn recent<K: Copy + Ord>(times: &mut BTreeMap<K, Instant>, now: Instant) -> Vec<K> {
+    times.retain(|_, at| now - *at < REMEMBERED);
+    times.keys().copied().collect()
+}
+
+/// The same on all nodes.
+fn hash_of(host: IpAddr) -> u64 {
+    match host.to_canonical() {
+        IpAddr::V4(v4) => v4.to_bits().into(),
+        IpAddr::V6(v6) => ((v6.to_bits() >> 64) as u64).swap_bytes() ^ v6.to_bits() as u64,
+    }
+}
