@@ -11,7 +11,7 @@ use coracle_wal::{Identity, Options, Visitor, Wal};
 use crate::arrival::Arrival;
 use crate::disk::SimDisk;
 use crate::event::{Event, Step};
-use crate::failover::jobs;
+use crate::failover::{self, jobs};
 use crate::host::Seen;
 use crate::incarnations::Read;
 use crate::plan::{Fault, MS, SECOND};
@@ -265,6 +265,9 @@ impl World {
         self.nodes[node].leases.iter().for_each(|leases| leases.configure(&mut config));
         self.plan.pipelines.iter().for_each(|plan| plan.configure(&mut config));
         let mut core = Core::new(config, recovery);
+        if self.plan.has_redelivery {
+            core.set_failover(failover::input());
+        }
         core.set_redelivery(self.plan.has_redelivery.then_some(jobs::PATTERN).as_slice());
         core.hasten_redelivery();
         let knows_nothing = |raft: &Raft| {

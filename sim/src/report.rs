@@ -111,6 +111,8 @@ counters! {
     event_gaps,
     /// Runs in which a slow leader had to give way, and did.
     slow_leaders_replaced,
+    /// Masters that a single fault had to replace once, and did.
+    masters_replaced,
     /// Runs in which writes had to go on while all disks were slow, and did.
     slow_disks_survived,
     /// Commands in connection order that got a result.

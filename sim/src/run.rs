@@ -169,6 +169,7 @@ fn phases(world: &mut World) -> Step {
     world.settle()?;
     world.wake_sleepers()?;
     world.expect_progress_when_slow()?;
+    world.expect_stable_masters()?;
     world.drain_jobs()?;
     world.check_key_events()?;
     world.repeat_everything()?;
