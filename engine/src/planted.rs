@@ -440,6 +440,8 @@ coracle_raft::planted_bugs! {
          (docs/internals/leader-execution.md).";
     AnyCommandAcknowledges "any-command-acknowledges"
         "Any command of its connection ends a hold (docs/internals/failover.md).";
+    UnreadReplyAcknowledged "unread-reply-acknowledged"
+        "A pipelined pop ends the holds of the pops before it (docs/internals/failover.md).";
     AnyCloseAcknowledges "any-close-acknowledges"
         "Any orderly close of its connection ends a hold (docs/internals/failover.md).";
     RemotePopHoldsNothing "remote-pop-holds-nothing"

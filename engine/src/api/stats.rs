@@ -254,4 +254,6 @@ pub struct RedeliveryCounts {
     pub held: u64,
     /// Elements that it has returned to their queues since then.
     pub requeued: u64,
+    /// Elements that it has moved to lists of dead jobs since then.
+    pub dead: u64,
 }

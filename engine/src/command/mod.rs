@@ -70,6 +70,7 @@ pub use decode::{
 };
 pub use double::format_double;
 pub use glob::matches as matches_pattern;
+pub use holds::{HoldField, owning_queue, queue_of_holds};
 pub(crate) use limits::HYPERLOGLOG_BYTES;
 pub use limits::{
     COMMAND_BYTES_MAX, KEY_BYTES_MAX, MESSAGE_BYTES_MAX, REQUEST_BYTES_MAX, STRING_BYTES_MAX,
@@ -113,6 +114,8 @@ pub struct Command {
     writer: u64,
     /// See [`Command::report_script_reads`].
     reports_reads: bool,
+    /// See [`Command::set_move`].
+    is_move: bool,
 }
 
 impl Command {
@@ -131,6 +134,7 @@ impl Command {
             size: Size::Small,
             writer: 0,
             reports_reads: false,
+            is_move: false,
         }
     }
 
@@ -190,6 +194,17 @@ impl Command {
             self.touch_unchanged();
             self.keep_order();
         }
+    }
+
+    /// Has nodes that are short of memory take it, because it moves a job. Only the entries of a
+    /// coordinator can say so.
+    pub(crate) fn set_move(&mut self) {
+        self.is_move = true;
+        self.set_coordinated();
+    }
+
+    pub(crate) const fn is_move(&self) -> bool {
+        self.is_move
     }
 
     /// Whether the command has a session tag.

@@ -7,7 +7,7 @@ use crate::command::flags::{
 };
 use crate::command::geo::Search;
 use crate::command::geo::option::MEMBER_LIST;
-use crate::command::holds::is_holds_key;
+use crate::command::holds::{COUNTS_FAILURES, EXCUSES, is_holds_key};
 use crate::command::limits::HYPERLOGLOG_BYTES;
 use crate::command::properties::{Access, Cost, Growth, Old, Properties, Role};
 use crate::command::queued::HELP;
@@ -68,6 +68,34 @@ impl Op {
         matches!(self, Self::Dump)
     }
 
+    /// Whether it takes elements from a collection, and returns them.
+    pub(crate) const fn pops(self) -> bool {
+        matches!(self, Self::LPop | Self::LMPop | Self::BLPop | Self::LMove | Self::SPop)
+            || matches!(self, Self::ZPop | Self::ZMPop | Self::BZPop)
+    }
+
+    /// Whether it removes the elements that are among its arguments.
+    pub(crate) const fn removes_arguments(self) -> bool {
+        matches!(self, Self::ZRem | Self::LRem | Self::SRem)
+    }
+
+    /// Whether a client removes elements by it, in any way.
+    pub(crate) const fn removes_elements(self) -> bool {
+        self.pops()
+            || self.removes_arguments()
+            || matches!(self, Self::LTrim | Self::ZRemRange | Self::HDel | Self::XDel)
+    }
+
+    /// Whether it may add its arguments to a list.
+    pub(crate) const fn may_push_arguments(self) -> bool {
+        matches!(self, Self::LPush | Self::LInsert | Self::Script)
+    }
+
+    /// Whether it holds an element for redelivery.
+    pub(crate) const fn adds_hold(self) -> bool {
+        matches!(self, Self::PopAndHold)
+    }
+
     /// Whether it takes the flag [`ORDERED`].
     pub(super) const fn has_order(self) -> bool {
         matches!(self, Self::HSet | Self::HIncrBy | Self::HIncrByFloat)
@@ -115,6 +143,9 @@ impl<'a> CommandView<'a> {
 
     /// The feature level from which all nodes know it and its parts.
     pub(crate) fn level(&self) -> FeatureLevel {
+        if self.concerns_failed_deliveries() {
+            return FeatureLevel::V7;
+        }
         if self.is_paged()
             || self.steps().any(|step| step.has_option_of_level_6())
             || matches!(self.op, Op::Stage | Op::FinishPiece | Op::Renew | Op::Rows)
@@ -137,6 +168,14 @@ impl<'a> CommandView<'a> {
         let is_new_form = self.has_tag() || (self.op == Op::Set && self.flags & set::BUSY != 0);
         let form = if is_new_form { FeatureLevel::V1 } else { FeatureLevel::V0 };
         self.parts().map(|part| part.level()).fold(form.max(self.op.definition().level), Ord::max)
+    }
+
+    const fn concerns_failed_deliveries(&self) -> bool {
+        match self.op {
+            Op::PopAndHold | Op::Requeue => self.flags & COUNTS_FAILURES != 0,
+            Op::RenewHolds => self.flags & EXCUSES != 0,
+            op => matches!(op, Op::ForgetFailures),
+        }
     }
 
     fn has_option_of_level_6(&self) -> bool {

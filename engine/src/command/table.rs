@@ -676,12 +676,15 @@ commands {
         (key: Keys) "key [key ...] timeout" parse(blocking::pop)
         op(BLPop = 92, (key: Keys, flags: Flags)) => list::pop_one
         { access: Write, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false }
-        // Redelivery, see `holds`. Elements only move, so a full node takes all three.
+        // Redelivery, see `holds`. Elements only move, so a full node takes them all.
         op(PopAndHold = 93, (id: Bytes, acknowledged: Bytes, key: Keys, flags: Flags)) => holds::pop
         { access: Write, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false }
-        op(RenewHolds = 94, (key: Key, id: List)) => holds::renew
+        op(RenewHolds = 94, (key: Key, id: List, flags: Flags)) => holds::renew
         { access: Write, on: Shard, old: Rows, growth: Never, cost: Constant, joins: false }
-        op(Requeue = 95, (key: Key, queue: Key, id: Bytes, counter: Bytes)) => holds::requeue
+        op(Requeue = 95, (key: Key, queue: Key, id: Bytes, counter: Bytes, flags: Flags))
+        => holds::requeue
+        { access: Write, on: Shard, old: Rows, growth: Never, cost: Constant, joins: false }
+        op(ForgetFailures = 96, (key: Key, queue: Key, field: List)) => holds::forget_failures
         { access: Write, on: Shard, old: Rows, growth: Never, cost: Constant, joins: false };
     BRPop "brpop" "2.0.0" V4 List Slow [Blocking TimeoutLast NullList]
         "Removes and returns the tail of the first list that exists. Blocks until there is one."

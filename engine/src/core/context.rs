@@ -8,6 +8,7 @@ use coracle_raft::{BatchSeq, GroupId, NodeId};
 use crate::api::peer::{PROTOCOL_DYNAMIC, PeerMessage};
 use crate::api::stats::CoreStats;
 use crate::command::Command;
+use crate::command::holds::Protected;
 use crate::core::delays::Delays;
 use crate::core::groups::{Groups, Memo};
 use crate::core::memory_reports::MemoryReports;
@@ -64,6 +65,8 @@ pub(super) struct Context {
     pub(super) has_stalled: bool,
     /// See [`crate::Core::set_notifications`].
     pub(super) has_notifications: bool,
+    /// See [`crate::Core::set_redelivery`].
+    pub(super) protected: Protected,
     pub(super) memory_reports: MemoryReports,
     /// The next batch of the log.
     pub(super) next_batch: BatchSeq,

@@ -1,20 +1,46 @@
 //! The state of a core's backpressure for memory; `maintenance::memory` has the rules.
 
-use crate::CoreAddr;
+use std::cmp::Ordering;
+use std::sync::Arc;
 
-/// How much of a node's memory for data is left.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+use crate::CoreAddr;
+use crate::core::removed_jobs::RemovedJobs;
+use crate::store::backlog::Backlog;
+
+/// How much of a node's memory for data is left. The levels are ordered as they are listed, and
+/// their numbers are their codes in messages.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum MemoryLevel {
     #[default]
-    Ample,
-    /// Only the reserve for workers: long lists may not grow.
-    Low,
-    Full,
+    Ample = 0,
+    /// The reserve may soon apply, so all cores look out for moved jobs. From feature level 7 on.
+    Near = 3,
+    /// Only the reserve for workers: producers may not make long lists grow.
+    Low = 1,
+    Full = 2,
 }
 
 impl MemoryLevel {
     /// By their codes in messages.
-    pub(super) const ALL: [Self; 3] = [Self::Ample, Self::Low, Self::Full];
+    pub(super) const ALL: [Self; 4] = [Self::Ample, Self::Low, Self::Full, Self::Near];
+}
+
+impl Ord for MemoryLevel {
+    fn cmp(&self, other: &Self) -> Ordering {
+        let rank = |level: &Self| match level {
+            Self::Ample => 0,
+            Self::Near => 1,
+            Self::Low => 2,
+            Self::Full => 3,
+        };
+        rank(self).cmp(&rank(other))
+    }
+}
+
+impl PartialOrd for MemoryLevel {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
 }
 
 /// What a core has told others about its memory, and has heard about theirs.
@@ -23,6 +49,13 @@ pub(super) struct MemoryReports {
     /// This core's terms in the sums of the [`crate::MemoryBudget`].
     pub(super) used_bytes: u64,
     pub(super) reserved_bytes: u64,
+    pub(super) backlog: Backlog,
+    /// The backlog of the other cores of this node, and the tick in which it was read.
+    pub(super) backlog_elsewhere: (Backlog, u64),
+    pub(super) removed: Arc<RemovedJobs>,
+    /// The boot clock at the last tick in which a node was short of memory, until `removed` is
+    /// cleared.
+    pub(super) short_at_ms: Option<u64>,
     /// What the other cores of this node have set aside for replicas that move there.
     pub(super) reserved_elsewhere_bytes: u64,
     /// The last report to other nodes.

@@ -21,6 +21,7 @@ mod outgoing;
 mod overlap;
 mod peer_table;
 mod reads;
+mod removed_jobs;
 mod repair;
 mod requests;
 mod stats;
@@ -176,6 +177,7 @@ impl Core {
             short_of_space_at: None,
             has_stalled: false,
             has_notifications: false,
+            protected: Default::default(),
             memory_reports: MemoryReports::default(),
             next_batch: BatchSeq::new(1),
             persisted_batch: BatchSeq::default(),

@@ -16,7 +16,7 @@ pub(super) const fn of(view: &CommandView<'_>) -> EventName {
         Op::IncrByFloat => IncrByFloat,
         Op::PfAdd | Op::PfMerge => PfAdd,
         Op::HSet | Op::RenewHolds => HSet,
-        Op::HDel => HDel,
+        Op::HDel | Op::ForgetFailures => HDel,
         Op::HIncrBy => HIncrBy,
         Op::HIncrByFloat => HIncrByFloat,
         Op::LPush => push(flags),

@@ -201,7 +201,7 @@ impl Workspace {
         let (mut results, mut has_failed) = self.execute_batch(batch, run, is_late);
         // Nothing is ever undone: the batch is cut before a command that must write nothing.
         while has_failed && results.len() > 1 && !self.has_questions() && !self.pass.is_cancelled {
-            self = Self::new(self.setting, mem::take(&mut self.known));
+            self = Self::new(self.setting, self.protected.clone(), mem::take(&mut self.known));
             (results, has_failed) =
                 self.execute_batch(&batch[..results.len() - 1], run, &mut || false);
         }
@@ -322,7 +322,9 @@ impl Workspace {
             let seed = stable_hash(&(position as u64).to_le_bytes(), self.setting.seed);
             self.budget = WorkBudget::of(self.setting.allowance, seed);
             self.script = Running::new(seed, member.listings.clone(), member.answers.clone());
+            let needed_memory = self.pass.needs_memory;
             let result = self.execute_command(&member.command.view(), run);
+            self.pass.needs_memory &= needed_memory || !member.command.is_move();
             let publications = mem::take(&mut self.pass.publications);
             match result {
                 Ok(reply) => {

@@ -10,7 +10,7 @@ use crate::command::Command;
 use crate::command::encoding::{CommandView, Header, Op};
 use crate::command::error::CommandError;
 use crate::command::flags::list::{FROM_TAIL, TO_TAIL};
-use crate::command::holds::{self, counter_field};
+use crate::command::holds::{self, COUNTS_FAILURES, Counter, counter_field, failures_field};
 use crate::execute::fetch::Need;
 use crate::execute::passes::Question;
 use crate::execute::probe;
@@ -122,12 +122,17 @@ impl Workspace {
     fn pop_and_hold(&mut self, view: &CommandView<'_>) -> Option<Reply> {
         let first = holds::queues(view.keys()).find(|(queue, _)| self.copies.get(queue).is_some());
         let Some((queue, key)) = first else { return Some(Reply::Null) };
-        let popped = self.part(view, Op::BLPop, view.flags, queue, &[queue]);
+        let popped = self.part(view, Op::BLPop, view.flags & FROM_TAIL, queue, &[queue]);
         let key = key.filter(|_| !planted(Bug::RemotePopHoldsNothing));
         let (Some(key), Reply::Array(pair)) = (key, &popped) else { return Some(popped) };
         let (id, old, element) = (view.arg(0), view.arg(1), pair.last()?.as_bytes()?);
-        let held = self.part(view, Op::HSet, 0, key, &[key, id, element, &counter_field(id), b"0"]);
-        self.part(view, Op::HDel, 0, key, &[key, old, &counter_field(old)]);
+        let field = failures_field(element);
+        let failures = (view.flags & COUNTS_FAILURES != 0)
+            .then(|| self.part(view, Op::HGet, 0, key, &[key, &field]));
+        let counter = Counter::first(failures.as_ref().and_then(Reply::as_bytes)).encode();
+        let held =
+            self.part(view, Op::HSet, 0, key, &[key, id, element, &counter_field(id), &counter]);
+        self.part(view, Op::HDel, 0, key, &[key, old, &counter_field(old), &field]);
         matches!(held, Reply::Integer(_)).then_some(popped)
     }
 

@@ -7,6 +7,7 @@ use std::fmt;
 
 use crate::command::Script;
 use crate::command::encoding::CommandView;
+use crate::command::holds::{self, Protected};
 use crate::command::step::StepLimits;
 use crate::command::tiny_limits::effective;
 use crate::execute::copies::{Copies, KeyMap};
@@ -41,6 +42,7 @@ pub(crate) type Known = KeyMap<Found>;
 /// The keys of a script.
 pub struct Workspace {
     pub(super) setting: Setting,
+    pub(super) protected: Protected,
     pub(super) known: Known,
     pub(super) copies: Copies,
     pub(super) executor: Executor,
@@ -80,11 +82,12 @@ impl fmt::Debug for Workspace {
 }
 
 impl Workspace {
-    pub(crate) fn new(setting: Setting, known: Known) -> Self {
+    pub(crate) fn new(setting: Setting, protected: Protected, known: Known) -> Self {
         let mut copies = Copies::new(setting.fetch_ms);
         copies.reserve(known.len());
         Self {
             setting,
+            protected,
             known,
             copies,
             executor: Executor::new(setting.wall),
@@ -155,7 +158,16 @@ impl Workspace {
             () if view.has_key_patterns() => self.execute_sort(view),
             () => self.execute_on_copies(view),
         };
-        if self.budget.has_met_limit() { self.refuse(reply) } else { reply }
+        if self.budget.has_met_limit() {
+            return self.refuse(reply);
+        }
+        if self.protected.may_be_deleted_by(view.op)
+            && self.setting.level >= FeatureLevel::V6
+            && let Some(purge) = holds::purge(self.protected.deleted_by(view), view.at)
+        {
+            self.execute(&purge.view());
+        }
+        reply
     }
 
     /// Executes a command whose keys have all that it needs.

@@ -9,6 +9,7 @@ mod check;
 pub(crate) mod clocks;
 mod compaction;
 pub(crate) mod consistency;
+mod deleted_queues;
 pub(crate) mod entry_locations;
 mod entry_writes;
 mod fences;

@@ -6,6 +6,7 @@
 //! by a rule that depends on the log alone.
 
 mod absences;
+pub(crate) mod backlog;
 mod bucket;
 pub(crate) mod chunked_vec;
 mod clock;

@@ -1,6 +1,7 @@
 //! Memory accounting and key counts.
 
 use crate::planted::{Bug, planted};
+use crate::store::backlog::Backlog;
 use crate::store::item::Item;
 
 /// What an item costs beside a key and a value that do not fit into it: its allocation and its
@@ -24,6 +25,7 @@ pub(crate) struct Totals {
     pub(crate) data: usize,
     /// Bytes of the rows of collections, as a checkpoint has them; they are a part of `data`.
     pub(crate) collections: usize,
+    pub(crate) backlog: Backlog,
     pub(crate) keys: usize,
     /// Keys with an expiry.
     pub(crate) expiring: usize,
@@ -50,6 +52,7 @@ impl Totals {
         self.dirty += cost.dirty;
         self.data += cost.data;
         self.collections += cost.collections;
+        self.backlog.exchange(Backlog::default(), cost.backlog);
         self.keys += 1;
         self.expiring += cost.expiring;
         self.long += cost.long;
@@ -61,6 +64,7 @@ impl Totals {
         self.dirty -= cost.dirty;
         self.data -= cost.data;
         self.collections -= cost.collections;
+        self.backlog.exchange(cost.backlog, Backlog::default());
         self.keys -= 1;
         self.expiring -= cost.expiring;
         self.long -= cost.long;
@@ -72,6 +76,7 @@ impl Totals {
         self.dirty = self.dirty - before.dirty + after.dirty;
         self.data = self.data - before.data + after.data;
         self.collections = self.collections - before.collections + after.collections;
+        self.backlog.exchange(before.backlog, after.backlog);
         self.keys = self.keys - before.keys + after.keys;
         self.expiring = self.expiring - before.expiring + after.expiring;
         self.long = self.long - before.long + after.long;
@@ -97,7 +102,18 @@ impl Totals {
             (Self::index_bytes(item) + held + listed, key + value.len() + collections);
         let expiring = usize::from(item.expires_at != 0);
         let long = usize::from(value.string_len() > SHORT_BYTES);
-        Self { memory, dirty, data, collections, keys: 1, expiring, long, ..Self::default() }
+        let backlog = value.collection().map(|it| Backlog::of(it, memory)).unwrap_or_default();
+        Self {
+            memory,
+            dirty,
+            data,
+            collections,
+            backlog,
+            keys: 1,
+            expiring,
+            long,
+            ..Self::default()
+        }
     }
 
     /// About how many bytes a checkpoint copies of a bucket: all but the rows of collections, with

@@ -624,6 +624,11 @@ fn workers_and_slow_nodes_find_planted_bugs() {
     use crate::redelivery::*;
     check(&[
         (Bug::AnyCommandAcknowledges, only_an_acknowledged_element_stays_away, "lost or repeated"),
+        (
+            Bug::UnreadReplyAcknowledged,
+            only_what_a_client_can_have_read_is_acknowledged,
+            "lost or repeated",
+        ),
         (Bug::AnyCloseAcknowledges, only_an_acknowledged_element_stays_away, "lost or repeated"),
         (
             Bug::RemotePopHoldsNothing,

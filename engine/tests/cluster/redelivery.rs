@@ -9,12 +9,12 @@ use crate::cross_shard::{A, B, C, call, cluster_at, cluster_of, multi, run, tota
 use crate::databases;
 use crate::two_phase::leader_of;
 
-const SECOND: u64 = 200;
+pub(super) const SECOND: u64 = 200;
 /// Steps in which an abandoned element is back.
-const RETURN_STEPS: u64 = 13 * SECOND;
+pub(super) const RETURN_STEPS: u64 = 13 * SECOND;
 
 /// Three nodes and the spare 4. `A` and `B` have redelivery, and `C` has none.
-fn cluster() -> Cluster {
+pub(super) fn cluster() -> Cluster {
     let mut cluster = cluster_of(3, 1);
     cluster.add_spare(1);
     (1..=4).for_each(|node| cluster.core_mut(addr(node, 0)).set_redelivery(&["[bc]"]));
@@ -22,29 +22,29 @@ fn cluster() -> Cluster {
 }
 
 /// One connection.
-struct Worker {
-    node: u32,
-    database: u8,
-    last: Option<Token>,
+pub(super) struct Worker {
+    pub(super) node: u32,
+    pub(super) database: u8,
+    pub(super) last: Option<Token>,
 }
 
 impl Worker {
-    const fn on(node: u32) -> Self {
+    pub(super) const fn on(node: u32) -> Self {
         Self { node, database: 0, last: None }
     }
 
-    fn send(&mut self, cluster: &mut Cluster, line: &str) -> Token {
+    pub(super) fn send(&mut self, cluster: &mut Cluster, line: &str) -> Token {
         let (at, command) = (addr(self.node, 0), databases::command(cluster, self.database, line));
         let tokens = cluster.submit_all(at, Via::Plain, ReadMode::Leader, self.last, vec![command]);
         *self.last.insert(tokens[0])
     }
 
-    fn call(&mut self, cluster: &mut Cluster, line: &str) -> String {
+    pub(super) fn call(&mut self, cluster: &mut Cluster, line: &str) -> String {
         let token = self.send(cluster, line);
         show(&cluster.wait(token))
     }
 
-    fn end(self, cluster: &mut Cluster, how: &str) {
+    pub(super) fn end(self, cluster: &mut Cluster, how: &str) {
         let client = cluster.client_of(self.last.unwrap());
         let core = cluster.core_mut(addr(self.node, 0));
         match how {
@@ -57,7 +57,7 @@ impl Worker {
 }
 
 /// The number of fields, two for each hold.
-fn fields(cluster: &mut Cluster, queue: &str) -> String {
+pub(super) fn fields(cluster: &mut Cluster, queue: &str) -> String {
     call(cluster, 1, &format!("HLEN coracle:held:ardp:{queue}"))
 }
 
@@ -91,6 +91,33 @@ pub(super) fn only_an_acknowledged_element_stays_away() {
 }
 
 #[test]
+pub(super) fn only_what_a_client_can_have_read_is_acknowledged() {
+    let (mut cluster, mut worker) = (cluster(), Worker::on(4));
+    worker.call(&mut cluster, &format!("RPUSH {B} 3 4 5"));
+    worker.call(&mut cluster, &format!("RPUSH {A} 1 2"));
+    let client = cluster.client_of(worker.last.unwrap());
+    for unread in [1, 2, 3, 1, 2] {
+        worker.call(&mut cluster, &format!("BLPOP {A} {B} 0"));
+        cluster.core_mut(addr(4, 0)).set_unread_elements(client, unread);
+    }
+    worker.end(&mut cluster, "QUIT");
+    cluster.run(RETURN_STEPS);
+    let left = ["DBSIZE", &format!("SORT {B}")].map(|line| call(&mut cluster, 1, line));
+    assert_eq!(left, [":1", "[$4 $5]"], "jobs are lost or repeated");
+}
+
+#[test]
+fn a_pipeline_holds_a_bounded_number_of_elements() {
+    let (mut cluster, mut worker, pop) = (cluster(), Worker::on(1), format!("BLPOP {A} 0"));
+    worker.call(&mut cluster, &format!("RPUSH {A} 1 2"));
+    let client = cluster.client_of(worker.last.unwrap());
+    for (unread, want) in [(0, "[$b $1]"), (16_384, "-ERR nothing was popped"), (0, "[$b $2]")] {
+        cluster.core_mut(addr(1, 0)).set_unread_elements(client, unread);
+        assert!(worker.call(&mut cluster, &pop).starts_with(want), "{want}");
+    }
+}
+
+#[test]
 fn a_hold_lasts_as_long_as_its_node_and_then_goes_to_the_far_end() {
     for (database, pop) in [(0, "BLPOP"), (100, "BRPOP")] {
         let (mut cluster, pop) = (cluster(), format!("{pop} {A} 0"));
@@ -121,6 +148,21 @@ fn a_waiting_worker_gets_thousands_of_elements_back_after_all_nodes_have_crashed
     assert_eq!(Worker::on(2).call(&mut cluster, &format!("BLPOP {A} 30")), "[$b $job]");
     cluster.run(5 * SECOND);
     assert_eq!(call(&mut cluster, 1, &format!("LLEN {A}")), ":1499");
+}
+
+/// All their tries at once would overflow the queues of the coordinator.
+#[test]
+fn many_workers_on_many_queues_take_turns() {
+    let (mut cluster, queues) = (cluster(), String::from_iter((0..270).map(|n| format!("q{n} "))));
+    let pop = format!("BLPOP {queues}{A} 0");
+    let pops: Vec<_> = (0..150).map(|_| Worker::on(2).send(&mut cluster, &pop)).collect();
+    let blocked = |it: &Cluster| it.core(addr(2, 0)).stats().blocked_clients;
+    cluster.run_until(RETURN_STEPS, |it| blocked(it) == 150);
+    call(&mut cluster, 1, &format!("RPUSH {A}{}", " job".repeat(150)));
+    let asleep = |it: &Cluster| it.core(addr(2, 0)).awaited_keys().map(|it| it.1).max();
+    cluster.run_until(SECOND, |it| asleep(it) < Some(150));
+    assert!(asleep(&cluster) > Some(0), "all are woken at once");
+    pops.into_iter().for_each(|token| assert_eq!(show(&cluster.wait(token)), "[$b $job]"));
 }
 
 #[test]
@@ -185,7 +227,7 @@ fn a_key_of_another_type_loses_nothing() {
     worker.end(&mut cluster, "reset");
     call(&mut cluster, 1, &format!("SET {B} text"));
     cluster.run(RETURN_STEPS);
-    call(&mut cluster, 1, &format!("DEL {B}"));
+    call(&mut cluster, 1, &format!("GETDEL {B}"));
     cluster.run(2 * SECOND);
     assert_eq!(call(&mut cluster, 1, &format!("LLEN {B}")), ":1");
 }

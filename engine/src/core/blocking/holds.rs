@@ -8,9 +8,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 use std::sync::Arc;
 
-use crate::command::holds::{self, HoldId};
-use crate::command::{Command, glob};
-use crate::{ClientId, Database, RedeliveryCounts, Reply, Token, WallMillis};
+use crate::command::Command;
+use crate::command::holds::{self, COUNTS_FAILURES, Counter, EXCUSES, HoldId};
+use crate::planted::{Bug, planted};
+use crate::{ClientId, RedeliveryCounts, Reply, Token, WallMillis};
 
 /// The time between two visits to a queue.
 const PERIOD_MS: u64 = 1000;
@@ -30,8 +31,8 @@ const COUNTERS_MAX: usize = 1 << 16;
 const FIELD_BYTES_MAX: usize = 64;
 /// Bytes accounted for a queue, beside its key.
 const QUEUE_BYTES: usize = 512;
-/// Steps of a pattern on one name.
-const PATTERN_FUEL: u32 = 1_000_000;
+/// The same for a hold.
+const HOLD_BYTES: usize = 192;
 
 /// An element that a client has got.
 #[derive(Clone, Debug)]
@@ -40,10 +41,15 @@ pub(super) struct Hold {
     pub(super) id: HoldId,
 }
 
-/// A client with a hold, and what it has done since its pop.
+/// A client with holds, and what it has done since the pop of the last one.
 #[derive(Debug)]
 pub(super) struct Holder {
-    hold: Hold,
+    /// Oldest first, and at least one.
+    holds: VecDeque<Hold>,
+    /// See [`crate::Core::set_unread_elements`].
+    pub(super) unread: usize,
+    /// The node stops, and has asked for these holds to be excused.
+    is_excused: bool,
     pub(super) pop: Token,
     pub(super) has_written: bool,
     pub(super) has_failed: bool,
@@ -64,15 +70,20 @@ struct Queue {
     acknowledged: BTreeSet<HoldId>,
     counters: Counters,
     is_being_read: bool,
+    /// The read under way also removes stale counts of failures.
+    is_being_tidied: bool,
 }
 
 #[derive(Debug)]
 enum Request {
     Acknowledge(Vec<HoldId>),
     Renew,
+    Excuse,
     /// With the counters of the earlier pages.
     Read(Counters),
     Requeue,
+    Bury,
+    ForgetFailures,
 }
 
 /// The requests in flight by their numbers, and those that are still to be routed.
@@ -91,13 +102,20 @@ impl Requests {
     }
 
     fn acknowledge(&mut self, queue: &Arc<[u8]>, ids: &[HoldId], at: WallMillis) {
-        self.send(queue, Request::Acknowledge(ids.to_vec()), holds::acknowledge(queue, ids, at));
+        for ids in ids.chunks(IDS_MAX) {
+            self.send(
+                queue,
+                Request::Acknowledge(ids.to_vec()),
+                holds::acknowledge(queue, ids, at),
+            );
+        }
     }
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Holds {
-    pub(super) patterns: Vec<Box<[u8]>>,
+    /// See [`crate::Core::set_delivery_limit`].
+    pub(super) delivery_limit: u32,
     /// In place of [`PERIOD_MS`], for tests.
     pub(super) period_ms: Option<u64>,
     holders: BTreeMap<ClientId, Holder>,
@@ -110,12 +128,6 @@ pub(super) struct Holds {
 }
 
 impl Holds {
-    /// Whether the elements of a queue are held. In doubt they are.
-    pub(super) fn protects(&self, queue: &[u8]) -> bool {
-        let (name, mut fuel) = (Database::split(queue).1, PATTERN_FUEL);
-        self.patterns.iter().any(|it| glob::matches(it, name, &mut fuel).unwrap_or(true))
-    }
-
     /// Watches a queue while a pop waits for it, and for a while after [`Self::unwatch`].
     pub(super) fn watch(&mut self, key: &[u8], now_ms: u64) -> Arc<[u8]> {
         let key = self.queues.get_key_value(key).map_or_else(|| key.into(), |it| Arc::clone(it.0));
@@ -138,7 +150,13 @@ impl Holds {
         let queue = self.queue(&hold.queue);
         queue.live.insert(hold.id.clone(), queue.visits + RENEWAL_VISITS);
         self.counts.held += 1;
-        self.holders.insert(client, Holder { hold, pop, has_written: false, has_failed: false });
+        self.counts.holds += 1;
+        self.bytes += HOLD_BYTES;
+        let mut holds = self.holders.remove(&client).map(|it| it.holds).unwrap_or_default();
+        holds.push_back(hold);
+        let (unread, is_excused, has_written, has_failed) = Default::default();
+        self.holders
+            .insert(client, Holder { holds, unread, is_excused, pop, has_written, has_failed });
     }
 
     #[inline]
@@ -146,35 +164,80 @@ impl Holds {
         self.holders.get_mut(&client)
     }
 
-    /// Stops renewing the hold of a client, so that its element returns.
-    pub(super) fn abandon(&mut self, client: ClientId) -> Option<Hold> {
-        let Holder { hold, .. } = self.holders.remove(&client)?;
-        self.queue(&hold.queue).live.remove(&hold.id);
-        Some(hold)
+    /// The number of a client's holds.
+    pub(super) fn len_of(&self, client: ClientId) -> usize {
+        self.holders.get(&client).map_or(0, |it| it.holds.len())
     }
 
-    /// Ends the hold of a client. Each visit tries to delete it, until [`Self::deleted`].
-    pub(super) fn acknowledge(&mut self, client: ClientId) -> Option<Hold> {
-        let hold = self.abandon(client)?;
-        self.queue(&hold.queue).acknowledged.insert(hold.id.clone());
-        Some(hold)
+    pub(super) fn last_pop(&self, client: ClientId) -> Option<Token> {
+        self.holders.get(&client).map(|it| it.pop)
     }
 
-    /// Tries that at once.
-    pub(super) fn delete(&mut self, Hold { queue, id }: Hold, at: WallMillis) {
-        self.requests.acknowledge(&queue, &[id], at);
+    /// Stops renewing the holds of a client, so that their elements return.
+    pub(super) fn abandon(&mut self, client: ClientId) {
+        self.release(client, 0);
+    }
+
+    /// Ends the holds that a client can have read. Each visit tries to delete them, until
+    /// [`Self::deleted`].
+    pub(super) fn acknowledge(&mut self, client: ClientId) -> Vec<Hold> {
+        let holder = self.holder(client).filter(|_| !planted(Bug::UnreadReplyAcknowledged));
+        let unread = holder.map_or(0, |it| it.unread);
+        let ended = self.release(client, unread);
+        for hold in &ended {
+            self.queue(&hold.queue).acknowledged.insert(hold.id.clone());
+        }
+        ended
+    }
+
+    /// Takes the holds of a client, except for the `kept` newest ones.
+    fn release(&mut self, client: ClientId, kept: usize) -> Vec<Hold> {
+        let Some(Holder { holds, .. }) = self.holder(client) else { return Vec::new() };
+        let ended: Vec<_> = holds.drain(..holds.len().saturating_sub(kept)).collect();
+        if holds.is_empty() {
+            self.holders.remove(&client);
+        }
+        for hold in &ended {
+            self.queue(&hold.queue).live.remove(&hold.id);
+        }
+        self.counts.holds -= ended.len() as u64;
+        self.bytes -= HOLD_BYTES * ended.len();
+        ended
+    }
+
+    /// Tries at once to delete acknowledged holds.
+    pub(super) fn delete(&mut self, ended: impl IntoIterator<Item = Hold>, at: WallMillis) {
+        for (queue, ids) in by_queue(ended) {
+            self.requests.acknowledge(&queue, &ids, at);
+        }
+    }
+
+    /// Tries once for each hold to keep it from counting as a failed delivery.
+    pub(super) fn excuse(&mut self, at: WallMillis) {
+        let mut due = Vec::new();
+        for holder in self.holders.values_mut().filter(|it| !it.is_excused) {
+            holder.is_excused = true;
+            due.extend(holder.holds.iter().cloned());
+        }
+        for (queue, ids) in by_queue(due) {
+            for ids in ids.chunks(IDS_MAX) {
+                self.requests.send(&queue, Request::Excuse, holds::renew(&queue, ids, EXCUSES, at));
+            }
+        }
     }
 
     pub(super) fn deleted(&mut self, hold: &Hold) {
         self.queue(&hold.queue).acknowledged.remove(&hold.id);
     }
 
-    pub(super) fn has_undeleted(&self) -> bool {
+    /// Whether an acknowledgement or an excuse is still to be stored.
+    pub(super) fn has_unstored(&self) -> bool {
         self.queues.values().any(|queue| !queue.acknowledged.is_empty())
+            || self.requests.open.values().any(|it| matches!(it.1, Request::Excuse))
     }
 
-    pub(super) fn counts(&self) -> RedeliveryCounts {
-        RedeliveryCounts { holds: self.holders.len() as u64, ..self.counts }
+    pub(super) const fn counts(&self) -> RedeliveryCounts {
+        self.counts
     }
 
     pub(super) const fn has_unsent(&self) -> bool {
@@ -216,14 +279,14 @@ impl Holds {
         let queue = self.queues.get_mut(key).expect("a scheduled queue exists");
         queue.visits += 1;
         let acknowledged: Vec<_> = queue.acknowledged.iter().cloned().collect();
-        acknowledged.chunks(IDS_MAX).for_each(|ids| self.requests.acknowledge(key, ids, at));
+        self.requests.acknowledge(key, &acknowledged, at);
         let mut due = Vec::new();
         for (id, visit) in queue.live.iter_mut().filter(|it| *it.1 <= queue.visits) {
             *visit = queue.visits + RENEWAL_VISITS;
             due.push(id.clone());
         }
         for ids in due.chunks(IDS_MAX) {
-            self.requests.send(key, Request::Renew, holds::renew(key, ids, at));
+            self.requests.send(key, Request::Renew, holds::renew(key, ids, 0, at));
         }
         let is_watched = queue.waiters > 0 || queue.visits <= queue.watched_until;
         // Idle workers should cost no reads, but a replica that is far behind must not hide holds.
@@ -234,7 +297,7 @@ impl Holds {
                 || !queue.counters.is_empty()
                 || !looks_empty(&holds::holds_key(key)))
         {
-            queue.is_being_read = true;
+            (queue.is_being_read, queue.is_being_tidied) = (true, is_guess_checked);
             self.requests.send(
                 key,
                 Request::Read(Counters::new()),
@@ -244,15 +307,23 @@ impl Holds {
         is_watched || queue.is_being_read || !queue.live.is_empty() || !acknowledged.is_empty()
     }
 
-    /// Takes the reply to a request. Without one, a later visit makes up for it.
-    pub(super) fn answered(&mut self, number: u64, reply: Option<&Reply>, at: WallMillis) {
+    /// Takes the reply to a request. Without one, a later visit makes up for it. `limit` is the
+    /// delivery limit in force.
+    pub(super) fn answered(
+        &mut self,
+        number: u64,
+        reply: Option<&Reply>,
+        limit: Option<u32>,
+        at: WallMillis,
+    ) {
         let (key, request) = self.requests.open.remove(&number).expect("it is answered once");
         match (request, self.queues.get_mut(&key)) {
             (Request::Acknowledge(ids), Some(queue)) if reply.is_some() => {
                 ids.iter().for_each(|id| _ = queue.acknowledged.remove(id));
             }
-            (Request::Read(counters), _) => self.take_page(&key, counters, reply, at),
+            (Request::Read(counters), _) => self.take_page(&key, counters, reply, limit, at),
             (Request::Requeue, _) if reply == Some(&Reply::Integer(1)) => self.counts.requeued += 1,
+            (Request::Bury, _) if reply == Some(&Reply::Integer(1)) => self.counts.dead += 1,
             _ => {}
         }
     }
@@ -262,6 +333,7 @@ impl Holds {
         key: &Arc<[u8]>,
         mut read: Counters,
         page: Option<&Reply>,
+        limit: Option<u32>,
         at: WallMillis,
     ) {
         let queue = self.queues.get_mut(key).expect("a queue stays while it is read");
@@ -269,7 +341,15 @@ impl Holds {
             queue.is_being_read = false;
             return;
         };
-        for [id, counter] in counters {
+        let mut returned = Vec::new();
+        for [field, counter] in counters {
+            if queue.is_being_tidied
+                && holds::is_failures_field(field)
+                && field.len() <= FIELD_BYTES_MAX
+            {
+                returned.push(field);
+            }
+            let Some(id) = holds::counted_id(field) else { continue };
             let is_own = queue.live.contains_key(id) || queue.acknowledged.contains(id);
             if is_own || id.len().max(counter.len()) > FIELD_BYTES_MAX {
                 continue;
@@ -278,8 +358,13 @@ impl Holds {
             let reads = same.map_or(1, |(_, reads)| reads.saturating_add(1));
             read.insert(id.into(), (counter.into(), reads));
             if reads >= UNCHANGED_READS && self.requests.open.len() < REQUESTS_MAX {
-                self.requests.send(key, Request::Requeue, holds::requeue(key, id, counter, at));
+                let (request, command) = end_abandoned(key, [id, counter], limit, at);
+                self.requests.send(key, request, command);
             }
+        }
+        if !returned.is_empty() && self.requests.open.len() < REQUESTS_MAX {
+            let command = holds::forget_failures(key, &returned, at);
+            self.requests.send(key, Request::ForgetFailures, command);
         }
         if cursor == 0 || read.len() >= COUNTERS_MAX {
             (queue.counters, queue.is_being_read) = (read, false);
@@ -291,4 +376,26 @@ impl Holds {
     fn queue(&mut self, key: &[u8]) -> &mut Queue {
         self.queues.get_mut(key).expect("a queue stays while it has waiters or holds")
     }
+}
+
+/// Sends the element of a hold, given as its id and its counter, to its queue or to the dead jobs.
+fn end_abandoned(
+    queue: &[u8],
+    hold: [&[u8]; 2],
+    limit: Option<u32>,
+    at: WallMillis,
+) -> (Request, Command) {
+    match limit {
+        Some(limit) if Counter::parse(hold[1]).failures() >= limit.into() => {
+            (Request::Bury, holds::bury(queue, hold, at))
+        }
+        Some(_) => (Request::Requeue, holds::requeue(queue, hold, COUNTS_FAILURES, at)),
+        None => (Request::Requeue, holds::requeue(queue, hold, 0, at)),
+    }
+}
+
+fn by_queue(holds: impl IntoIterator<Item = Hold>) -> BTreeMap<Arc<[u8]>, Vec<HoldId>> {
+    let mut ids = BTreeMap::<_, Vec<_>>::new();
+    holds.into_iter().for_each(|hold| ids.entry(hold.queue).or_default().push(hold.id));
+    ids
 }

@@ -6,6 +6,7 @@ use crate::command::poll::{Want, poll};
 use crate::core::Core;
 use crate::core::blocking::waiter::{State, Try, Verdict, Waiter};
 use crate::core::blocking::{Blocking, leader};
+use crate::core::maintenance::memory;
 use crate::planted::{Bug, planted};
 use crate::request::{
     ClientCommand, Origin, Task, TaskOutcome, cross_slot, not_configured, not_upgraded, refused,
@@ -15,6 +16,9 @@ use crate::{ClientId, FeatureLevel, Reply, Unblock, Via, WallMillis};
 /// Ticks for which a line waits for the try of a waiter that it has woken. That try may be stuck on
 /// another shard, and must not hold up the waiters behind it.
 const PATIENCE_TICKS: u64 = 2;
+/// Keys of the wide tries under way. Thousands of tries would overflow the coordinator's queues,
+/// and be made again in every tick. First tries leave half of it to woken waiters.
+const WIDE_KEYS_MAX: usize = 32_768;
 
 impl Core {
     /// Keeps the unanswered blocking command of a client from waiting any longer. If a try of it is
@@ -32,12 +36,13 @@ impl Core {
 
     /// Keeps blocking commands from taking anything more, because the node is about to stop. They
     /// go on waiting. Returns whether none has a try under way, and all acknowledgements of held
-    /// elements are stored.
+    /// elements are stored. The other holds will not count as failed deliveries.
     pub fn pause_blocking(&mut self) -> bool {
+        self.excuse_holds();
         let Blocking { is_paused, waiters, holds, .. } = &mut self.blocking;
         *is_paused = true;
         let may_take = |it: &Waiter| matches!(it.state, State::Trying(kind) if kind != Try::Probe);
-        !waiters.values().any(may_take) && !holds.has_undeleted()
+        !waiters.values().any(may_take) && !holds.has_unstored()
     }
 
     /// Takes a blocking command, whose client has no other command in flight.
@@ -45,6 +50,10 @@ impl Core {
         let mut waiter = Waiter::new(&self.ctx, client, task);
         let refusal = self.blocking_refusal(task, waiter.bytes);
         if let Some(refusal) = refusal.or_else(|| self.hold_refusal(&waiter)) {
+            if waiter.command.is_pop() {
+                // Its holds may be what fills the core.
+                self.acknowledge(client.client);
+            }
             return self.ctx.answer(task, refusal);
         }
         self.blocking.last_id += 1;
@@ -81,23 +90,31 @@ impl Core {
         if task.via == Via::Core && ctx.spans_buckets(&task.command) {
             return Some(cross_slot());
         }
-        let limit = ctx.config.inflight_bytes_max;
+        let limit = memory::blocked_bytes_max(ctx);
         let Blocking { lines, holds, .. } = &self.blocking;
         (self.blocking.bytes + lines.polled_bytes() + holds.bytes + bytes > limit).then(|| {
             ctx.counters.refused_overload += 1;
             refused(format!(
                 "OOM the blocked commands of this core would take more than {limit} bytes; block \
-                 on fewer keys, or use more nodes"
+                 on fewer keys, raise 'maxmemory', or use more nodes"
             ))
         })
     }
 
     /// Makes the first try, or repeats it.
     fn start_trying(&mut self, id: u64) {
-        let Blocking { waiters, lines, .. } = &self.blocking;
+        let Blocking { waiters, lines, wide_keys, has_deferred, unsettled, .. } =
+            &mut self.blocking;
+        if waiters[&id].wide_keys(Try::Whole) > 0
+            && (*has_deferred || *wide_keys >= WIDE_KEYS_MAX / 2)
+        {
+            *has_deferred = true;
+            return unsettled.push(id);
+        }
         let looks_empty =
             |want: &Want| lines.is_polled(want) || self.ctx.is_missing_here(want.key());
-        self.try_waiter(id, waiters[&id].first_try(looks_empty));
+        let kind = waiters[&id].first_try(looks_empty);
+        self.try_waiter(id, kind);
     }
 
     fn try_waiter(&mut self, id: u64, kind: Try) {
@@ -233,7 +250,7 @@ impl Core {
         }
     }
 
-    /// Drops the waiter and the hold of a closed connection.
+    /// Drops the waiter and the holds of a closed connection.
     pub(in crate::core) fn forget_waiter(&mut self, client: ClientId) {
         self.blocking.holds.abandon(client);
         let Some(&id) = self.blocking.by_client.get(&client) else { return };
@@ -270,7 +287,10 @@ impl Core {
             self.blocking.lines.close_poll(id, true);
             return;
         };
-        for (want, count) in self.blocking.lines.close_poll(id, false).into_iter().zip(counts) {
+        // If nobody can be woken, the next poll would be answered at once, and in vain.
+        let is_crowded = self.blocking.wide_keys >= WIDE_KEYS_MAX;
+        for (want, count) in self.blocking.lines.close_poll(id, is_crowded).into_iter().zip(counts)
+        {
             if let Reply::Integer(count) = count {
                 self.wake(&want, count);
             }
@@ -282,13 +302,17 @@ impl Core {
         while elements > 0
             && let Some(id) = self.blocking.lines.oldest(want)
         {
-            self.blocking.lines.try_begins(want);
-            self.blocking.woken.push_back((self.ctx.ticks + PATIENCE_TICKS, id));
+            let is_crowded = self.blocking.wide_keys >= WIDE_KEYS_MAX;
             let waiter = self.blocking.waiter(id);
-            waiter.woken_by = Some(want.clone());
-            elements -= waiter.command.appetite();
             let position = waiter.wants.iter().position(|other| other == want);
             let kind = waiter.try_for(position.expect("it sleeps in the lines of its keys"));
+            if is_crowded && waiter.wide_keys(kind) > 0 {
+                return;
+            }
+            waiter.woken_by = Some(want.clone());
+            elements -= waiter.command.appetite();
+            self.blocking.lines.try_begins(want);
+            self.blocking.woken.push_back((self.ctx.ticks + PATIENCE_TICKS, id));
             self.try_waiter(id, kind);
         }
     }
@@ -309,6 +333,7 @@ impl Core {
                 self.end_if_due(id);
             }
         }
+        self.blocking.has_deferred = false;
         for id in mem::take(&mut self.blocking.unsettled) {
             match self.blocking.waiters.get(&id).map(|it| (it.state, it.has_found_nothing)) {
                 None | Some((State::Trying(_), _) | (State::Sleeping, true)) => {}

@@ -33,7 +33,7 @@ pub(super) struct Lines {
     lines: BTreeMap<Want, Line>,
     /// Lines that may need a poll.
     due: Vec<Want>,
-    /// Lines whose poll has failed. They are due in the next tick.
+    /// Lines whose poll has failed or was of no use. They are due in the next tick.
     delayed: Vec<Want>,
     last_poll: u64,
     polls: BTreeMap<u64, Vec<Want>>,
@@ -108,14 +108,14 @@ impl Lines {
         &self.polls[&poll]
     }
 
-    /// Ends a poll, and returns its lines. After a failure the next one waits for a tick.
-    pub(super) fn close_poll(&mut self, poll: u64, has_failed: bool) -> Vec<Want> {
+    /// Ends a poll, and returns its lines. With `delays` the next one waits for a tick.
+    pub(super) fn close_poll(&mut self, poll: u64, delays: bool) -> Vec<Want> {
         let wants = self.polls.remove(&poll).expect("a poll is answered once");
         for want in &wants {
             self.polled_bytes -= want_bytes(want);
             self.change(want, |line| line.is_polled = false);
         }
-        let next = if has_failed { &mut self.delayed } else { &mut self.due };
+        let next = if delays { &mut self.delayed } else { &mut self.due };
         next.extend(wants.iter().cloned());
         wants
     }

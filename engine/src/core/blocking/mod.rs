@@ -46,6 +46,10 @@ pub(super) struct Blocking {
     unsettled: Vec<u64>,
     /// The tick at which each woken waiter's line stops waiting for it.
     woken: VecDeque<(u64, u64)>,
+    /// The sum of [`Waiter::wide_keys`] over the tries under way.
+    wide_keys: usize,
+    /// A first try waits for those, and later ones must not pass it.
+    has_deferred: bool,
     /// Waiters that have found nothing.
     blocked: usize,
     bytes: usize,
@@ -75,11 +79,15 @@ impl Blocking {
     /// Changes the state of a waiter, and its places in lines with it.
     fn set_state(&mut self, id: u64, state: State) {
         let waiter = self.waiters.get_mut(&id).expect("the waiter has not ended");
-        if mem::replace(&mut waiter.state, state) == State::Sleeping {
-            self.lines.leave(id, &waiter.wants);
+        match mem::replace(&mut waiter.state, state) {
+            State::Sleeping => self.lines.leave(id, &waiter.wants),
+            State::Trying(kind) => self.wide_keys -= waiter.wide_keys(kind),
+            State::Gated { .. } | State::Resting => {}
         }
-        if state == State::Sleeping {
-            self.lines.join(id, &waiter.wants);
+        match state {
+            State::Sleeping => self.lines.join(id, &waiter.wants),
+            State::Trying(kind) => self.wide_keys += waiter.wide_keys(kind),
+            State::Gated { .. } | State::Resting => {}
         }
     }
 

@@ -15,6 +15,9 @@ use crate::reply::ErrorKind;
 use crate::request::{ClientCommand, Origin, Task, TaskOutcome};
 use crate::{ReadMode, Reply, Via, WallMillis};
 
+/// A pop on more keys is *wide*, if they are in several buckets.
+const NARROW_KEYS_MAX: usize = 16;
+
 /// A non-blocking command on behalf of a waiter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Try {
@@ -57,6 +60,8 @@ pub(super) enum Verdict {
 #[derive(Debug)]
 pub(super) struct Protection {
     pub(super) id: HoldId,
+    /// Further flags of its tries.
+    pub(super) flags: u8,
     /// Those of its keys that have redelivery.
     pub(super) queues: BTreeSet<Arc<[u8]>>,
     /// The client's last hold, which the first try ends if it takes from the same queue.
@@ -139,6 +144,12 @@ impl Waiter {
         if self.is_scattered && is_alone { Try::OneKey(position) } else { Try::Whole }
     }
 
+    /// The keys that a try of a wide pop gives to the coordinator; 0 for any other try.
+    pub(super) const fn wide_keys(&self, kind: Try) -> usize {
+        let is_wide = self.is_scattered && self.wants.len() > NARROW_KEYS_MAX;
+        if is_wide && !matches!(kind, Try::OneKey(_)) { self.wants.len() } else { 0 }
+    }
+
     pub(super) fn task(&self, ctx: &Context, id: u64, kind: Try) -> Task {
         let at = WallMillis(self.wall_offset_ms.wrapping_add(ctx.clocks.boot_ms()));
         let mut command: Command = match kind {
@@ -148,7 +159,7 @@ impl Waiter {
         };
         if let Some(it) = self.protection.as_ref().filter(|_| kind != Try::Probe) {
             let ids = [&*it.id, it.acknowledged.as_ref().map_or(&[][..], |hold| &hold.id)];
-            command = pop_and_hold(&command.view(), ids, |key| it.queues.contains(key));
+            command = pop_and_hold(&command.view(), ids, it.flags, |key| it.queues.contains(key));
         }
         if self.writer != 0 {
             command.set_writer(self.writer);

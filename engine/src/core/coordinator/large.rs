@@ -46,6 +46,7 @@ impl Attempt {
             map: Arc::clone(&ctx.config.map),
             node: ctx.config.addr.node,
             has_notifications: ctx.has_notifications,
+            protected: ctx.protected.clone(),
             wall: ctx.clocks.wall().max(command.task.at.0),
             room_bytes: work.queues.turn.room_bytes(ctx).0,
             locks_all: command.locks_all,

@@ -275,7 +275,8 @@ impl Attempt {
             allowance: Allowance::at(ctx.config.map.level()),
             bucket_count: ctx.config.map.bucket_count(),
         };
-        let workspace = Workspace::new(setting, mem::take(&mut reading.known));
+        let workspace =
+            Workspace::new(setting, ctx.protected.clone(), mem::take(&mut reading.known));
         let member = |it: &Queued| Member {
             command: it.task.command.clone(),
             listings: it.listings.clone(),

@@ -5,9 +5,10 @@
 //!
 //! Workers add data before they can remove a job, and cannot be told from other clients. So their
 //! producers are stopped earlier: long lists do not grow into the last part of the budget.
+//! That helps only if their backlog is a large part of the data.
 
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, OnceLock};
 
 use coracle_raft::{GroupId, NodeId};
@@ -18,8 +19,9 @@ use crate::core::cluster::message::{Control, send_control};
 use crate::core::context::Context;
 use crate::core::maintenance::large_turns::LargeTurns;
 use crate::core::memory_reports::MemoryLevel;
+use crate::core::removed_jobs::RemovedJobs;
 use crate::planted::{Bug, planted};
-use crate::store::Kind;
+use crate::store::backlog::{Backlog, is_long_list};
 use crate::{CoreAddr, FeatureLevel, SlotId};
 
 /// A core publishes no smaller change, so that most turns write nothing that other CPUs read.
@@ -35,10 +37,12 @@ const RESERVE_BYTES_MIN: u64 = 8 << 20;
 const UNRESERVED_BYTES: u64 = 12 << 20;
 /// The journals of a node take up to one of so many parts of the budget.
 const JOURNAL_PARTS: u64 = 32;
-/// A list is long above either size. Workers have short lists of their own, and a queue may hold
-/// only the ids of large jobs.
-const SHORT_LIST_BYTES_MAX: usize = 64 << 10;
-const SHORT_LIST_LEN_MAX: usize = 256;
+/// The reserve applies if the backlog is at least one of so many parts of the budget.
+const BACKLOG_PARTS: u64 = 8;
+/// Blocked commands may take one of so many parts of the budget, beside what is free.
+const BLOCKED_PARTS: u64 = 8;
+/// Removed jobs are remembered for so long after a shortage.
+const REMOVED_KEPT_MS: u64 = 60_000;
 
 /// The memory for data that the cores of one node share, see [`Core::share_memory`]. Value caches
 /// are no part of it.
@@ -48,6 +52,8 @@ pub struct MemoryBudget {
     used_bytes: AtomicU64,
     reserved_bytes: AtomicU64,
     replaying_cores: AtomicU64,
+    backlog: [AtomicUsize; 4],
+    removed: OnceLock<Arc<RemovedJobs>>,
     large: OnceLock<Arc<LargeTurns>>,
 }
 
@@ -59,6 +65,8 @@ impl MemoryBudget {
             used_bytes: AtomicU64::new(0),
             reserved_bytes: AtomicU64::new(0),
             replaying_cores: AtomicU64::new(0),
+            backlog: [const { AtomicUsize::new(0) }; 4],
+            removed: OnceLock::new(),
             large: OnceLock::new(),
         }
     }
@@ -115,7 +123,9 @@ impl Core {
         let (used, reserved) =
             (ctx.memory_bytes() - cached, self.replica_admission.reserved_bytes(ctx));
         let reports = &mut self.ctx.memory_reports;
-        reports.capacity_bytes = Some(budget.capacity_bytes());
+        if reports.capacity_bytes.replace(budget.capacity_bytes()).is_none() {
+            reports.removed = Arc::clone(budget.removed.get_or_init(Arc::default));
+        }
         reports.reserved_elsewhere_bytes =
             publish(&budget.reserved_bytes, &mut reports.reserved_bytes, reserved);
         let others = publish(&budget.used_bytes, &mut reports.used_bytes, used);
@@ -125,9 +135,23 @@ impl Core {
         );
         let parts = JOURNAL_PARTS * u64::from(self.ctx.config.core_count());
         self.set_journal_bytes_max((budget.capacity_bytes() / parts) as usize);
+        self.share_backlog(budget);
         report(&mut self.ctx, false);
         self.share_replay(budget);
         self.coordinator.large_turn().turns.get_or_insert_with(|| Arc::clone(budget.large()));
+    }
+
+    /// Once in a tick, so that most turns write nothing that other CPUs read.
+    fn share_backlog(&mut self, budget: &MemoryBudget) {
+        let Context { memory_reports: reports, groups, ticks, .. } = &mut self.ctx;
+        if reports.backlog_elsewhere.1 != *ticks {
+            let new = groups.totals().backlog;
+            let old = std::mem::replace(&mut reports.backlog, new);
+            let others = std::array::from_fn(|at| {
+                budget.backlog[at].fetch_add(new.0[at].wrapping_sub(old.0[at]), Relaxed) - old.0[at]
+            });
+            reports.backlog_elsewhere = (Backlog(others), *ticks);
+        }
     }
 
     fn share_replay(&mut self, budget: &MemoryBudget) {
@@ -177,15 +201,12 @@ pub(in crate::core) fn reserving_node(
     write: &CommandView<'_>,
 ) -> Option<NodeId> {
     let node = short_node(ctx, id, MemoryLevel::Low)?;
-    let is_long_list = |key| {
+    let is_long = |key| {
         let item = ctx.groups[id].store.bucket(SlotId::of_key(key)).and_then(|it| it.peek(key));
-        item.and_then(|item| item.value().collection()).is_some_and(|it| {
-            it.kind() == Kind::List
-                && (it.len() > SHORT_LIST_LEN_MAX || it.bytes() > SHORT_LIST_BYTES_MAX)
-        })
+        item.and_then(|item| item.value().collection()).is_some_and(|it| is_long_list(it))
     };
     let is_exempt = write.allows_oom() || ctx.config.map.configuration().loading.is_some();
-    (!is_exempt && write.pushed_keys().any(is_long_list)).then_some(node)
+    (!is_exempt && write.pushed_keys().any(is_long)).then_some(node)
 }
 
 #[inline]
@@ -207,15 +228,38 @@ pub(in crate::core) fn may_overdraw(ctx: &mut Context) -> bool {
     bytes.saturating_sub(base) < ctx.config.inflight_bytes_max
 }
 
+/// The memory that the blocked commands of this core may take.
+pub(in crate::core) fn blocked_bytes_max(ctx: &Context) -> usize {
+    let free = (ctx.config.memory_budget_bytes as u64).saturating_sub(ctx.memory_bytes());
+    let capacity = ctx.memory_reports.capacity_bytes;
+    let of_node = capacity.map_or(0, |it| free.saturating_add(it / BLOCKED_PARTS));
+    ctx.config.inflight_bytes_max.max((of_node / u64::from(ctx.config.core_count())) as usize)
+}
+
+/// The highest level of this core and its peers.
+#[inline]
+pub(in crate::core) fn worst_level(ctx: &Context) -> MemoryLevel {
+    ctx.memory_reports.short_cores.iter().map(|it| it.1).fold(level(ctx), Ord::max)
+}
+
 #[inline]
 fn level(ctx: &Context) -> MemoryLevel {
     let budget = ctx.config.memory_budget_bytes as u64;
-    let reserve = reserve_bytes(ctx.memory_reports.capacity_bytes.unwrap_or(budget));
+    let capacity = ctx.memory_reports.capacity_bytes.unwrap_or(budget);
+    let (reserve, large) = (reserve_bytes(capacity), capacity / BACKLOG_PARTS);
     match budget.saturating_sub(ctx.memory_bytes()) {
         0 => MemoryLevel::Full,
-        free if free <= reserve => MemoryLevel::Low,
+        free if free <= reserve && backlog_bytes(ctx) >= large => MemoryLevel::Low,
+        free if free <= 2 * reserve && backlog_bytes(ctx) >= large / 2 => MemoryLevel::Near,
         _ => MemoryLevel::Ample,
     }
+}
+
+/// Of the whole node.
+fn backlog_bytes(ctx: &Context) -> u64 {
+    let mut backlog = ctx.memory_reports.backlog_elsewhere.0;
+    backlog.exchange(Backlog::default(), ctx.groups.totals().backlog);
+    backlog.bytes(ctx.config.map.nodes().len()) as u64
 }
 
 #[inline]
@@ -230,16 +274,25 @@ pub(in crate::core) fn tick_memory(ctx: &mut Context) {
     ctx.memory_reports.short_cores.retain(|&(.., tick)| {
         now - tick <= REPORTS_MISSED_MAX * interval || planted(Bug::DeadFollowerStaysFull)
     });
-    let levels = ctx.memory_reports.short_cores.iter().map(|it| it.1);
-    if levels.fold(level(ctx), Ord::max) < MemoryLevel::Full {
-        ctx.memory_reports.overdraft_base_bytes = None;
+    let (worst, now_ms, reports) =
+        (worst_level(ctx), ctx.clocks.boot_ms(), &mut ctx.memory_reports);
+    if worst < MemoryLevel::Full {
+        reports.overdraft_base_bytes = None;
+    }
+    if worst > MemoryLevel::Ample {
+        reports.short_at_ms = Some(now_ms);
+    } else if reports.short_at_ms.take_if(|at| *at + REMOVED_KEPT_MS < now_ms).is_some() {
+        reports.removed.clear();
     }
     report(ctx, now.is_multiple_of(interval));
 }
 
 /// Tells the peer cores of a change, and if it `repeats`, that memory is short.
 fn report(ctx: &mut Context, repeats: bool) {
-    let level = level(ctx);
+    let level = match level(ctx) {
+        MemoryLevel::Near if ctx.config.map.level() < FeatureLevel::V7 => MemoryLevel::Ample,
+        level => level,
+    };
     let is_due = level != ctx.memory_reports.level || (level > MemoryLevel::Ample && repeats);
     if is_due && ctx.config.map.level() >= FeatureLevel::V6 {
         ctx.memory_reports.level = level;

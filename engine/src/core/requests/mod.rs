@@ -14,6 +14,7 @@ pub(super) mod keyspace;
 pub(super) mod lanes;
 pub(super) mod leader_change;
 mod mixed_run;
+mod moved_jobs;
 mod outcomes;
 mod pipeline;
 mod push_order;

@@ -193,10 +193,11 @@ impl Core {
             Admission::Refused(vote) => return self.ctx.answer(&task, vote),
         }
         let view = task.command.view();
-        let Context { config, groups, clocks, .. } = &mut self.ctx;
+        let Context { config, groups, clocks, protected, .. } = &mut self.ctx;
         if config.map.level() >= FeatureLevel::V6
             && view.slot != SlotId::CONTROLLER
-            && groups[id].is_too_large(&view, clocks)
+            && (groups[id].is_too_large(&view, clocks)
+                || groups[id].may_delete_holds(&view, protected))
         {
             return self.ctx.answer(&task, TaskOutcome::Large);
         }

@@ -2,7 +2,9 @@
 
 use crate::command::encoding::EncodedArgs;
 use crate::command::flags::list::FROM_TAIL;
-use crate::command::holds::{counter_field, is_from_tail, queues};
+use crate::command::holds::{
+    COUNTS_FAILURES, Counter, EXCUSES, counter_field, failures_field, is_from_tail, queues,
+};
 use crate::command::parse_integer;
 use crate::execute::collections::hash_rows;
 use crate::execute::event_names;
@@ -31,8 +33,15 @@ pub(in crate::execute) fn pop(
             keys.with_event(EventName::HSet).edit(holds, Kind::Hash, |rows| {
                 budget.change(1)?;
                 remove(rows, acknowledged);
-                put(rows, id, element.as_bytes().expect("it is a string"));
-                put(rows, &counter_field(id), b"0");
+                let element = element.as_bytes().expect("it is a string");
+                let mut counter = Counter::first(None);
+                if flags & COUNTS_FAILURES != 0 {
+                    let field = failures_field(element);
+                    counter = Counter::first(hash_rows::get(rows, &field));
+                    hash_rows::remove(rows, &field);
+                }
+                put(rows, id, element);
+                put(rows, &counter_field(id), &counter.encode());
                 Ok(())
             })?;
         }
@@ -49,14 +58,16 @@ pub(in crate::execute) fn renew(
     keys: &mut Keys<'_>,
     holds: &[u8],
     ids: EncodedArgs<'_>,
+    flags: u8,
 ) -> CommandResult {
     let budget = keys.budget();
     keys.edit(holds, Kind::Hash, |rows| {
         budget.change(ids.len())?;
         for field in ids.map(counter_field) {
             if let Some(old) = hash_rows::get(rows, &field) {
-                let new = parse_integer(old).unwrap_or(0).wrapping_add(1);
-                put(rows, &field, new.to_string().as_bytes());
+                let new = Counter::parse(old).renewed();
+                let new = if flags & EXCUSES == 0 { new } else { new.excused() };
+                put(rows, &field, &new.encode());
             }
         }
         Ok(Reply::OK)
@@ -71,6 +82,7 @@ pub(in crate::execute) fn requeue(
     queue: &[u8],
     id: &[u8],
     counter: &[u8],
+    flags: u8,
 ) -> CommandResult {
     let rows = keys.collection(holds, Kind::Hash)?;
     if hash_rows::get(rows, &counter_field(id)) != Some(counter)
@@ -89,7 +101,32 @@ pub(in crate::execute) fn requeue(
     }
     keys.with_event(EventName::HDel).edit(holds, Kind::Hash, |rows| {
         remove(rows, id);
+        if let Some(element) = element.as_ref().filter(|_| flags & COUNTS_FAILURES != 0) {
+            let (field, failures) = (failures_field(element), Counter::parse(counter).failures());
+            // Equal elements share the field. Their sum would condemn many that have failed once.
+            if failures > hash_rows::get(rows, &field).and_then(parse_integer).unwrap_or(0) {
+                put(rows, &field, failures.to_string().as_bytes());
+            }
+        }
         Ok(Reply::Integer(element.is_some().into()))
+    })
+}
+
+/// Removes the counts of elements that have left their queue without a hold, as by `LPOP`. Only an
+/// empty queue proves that.
+pub(in crate::execute) fn forget_failures(
+    keys: &mut Keys<'_>,
+    holds: &[u8],
+    queue: &[u8],
+    fields: EncodedArgs<'_>,
+) -> CommandResult {
+    if keys.entry(queue)?.is_some() {
+        return Ok(Reply::OK);
+    }
+    keys.budget().change(fields.len())?;
+    keys.edit(holds, Kind::Hash, |rows| {
+        fields.for_each(|field| hash_rows::remove(rows, field));
+        Ok(Reply::OK)
     })
 }
 

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use coracle_raft::{GroupId, NodeId};
 
 use self::pieces::Cutter;
+use crate::command::holds::Protected;
 use crate::command::step::StepLimits;
 use crate::command::tiny_limits::effective;
 use crate::command::transaction_id::TransactionId;
@@ -48,6 +49,7 @@ pub(crate) struct Brief {
     pub(crate) locks_all: bool,
     /// See [`Setting::has_notifications`].
     pub(crate) has_notifications: bool,
+    pub(crate) protected: Protected,
 }
 
 /// What the core is to do next.
@@ -148,8 +150,9 @@ impl Planner {
     }
 
     fn begin(&mut self, run: &mut ScriptRunner<'_>) -> Order {
-        let Brief { member, map, .. } = &self.brief;
-        let brief = Brief { member: member.clone(), map: Arc::clone(map), ..self.brief };
+        let Brief { member, map, protected, .. } = &self.brief;
+        let (member, protected) = (member.clone(), protected.clone());
+        let brief = Brief { member, protected, map: Arc::clone(map), ..self.brief };
         let Self { known, locked, .. } = mem::replace(self, Self::new(brief));
         self.brief.member.command.use_newest_forms(self.brief.map.level());
         let command = self.brief.member.command.clone();
@@ -221,7 +224,8 @@ impl Planner {
             allowance: Allowance::Large(self.room_bytes()),
             bucket_count: map.bucket_count(),
         };
-        let workspace = Workspace::new(setting, mem::take(&mut self.known));
+        let workspace =
+            Workspace::new(setting, self.brief.protected.clone(), mem::take(&mut self.known));
         let batch = std::slice::from_ref(&self.brief.member);
         let (mut pass, known) = workspace.evaluate(batch, run, &mut || false);
         self.known = known;

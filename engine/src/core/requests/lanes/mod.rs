@@ -60,6 +60,12 @@ pub(in crate::core) struct Pipeline {
     pub(in crate::core) is_leaving: bool,
     /// How its latest blocking command is to end, if it is not to wait.
     pub(in crate::core) unblock: Option<Unblock>,
+    /// The boot clock at its last command that removes elements.
+    pub(super) removed_at_ms: Option<u64>,
+    /// That command is a pop, which may block, so its reply sets the time again.
+    pub(super) awaits_element: bool,
+    /// The boot clock at its last script that may write.
+    pub(super) scripted_at_ms: Option<u64>,
 }
 
 impl Pipeline {
@@ -82,6 +88,9 @@ impl Pipeline {
             written: Written::default(),
             is_leaving: false,
             unblock: None,
+            removed_at_ms: None,
+            awaits_element: false,
+            scripted_at_ms: None,
         }
     }
 

@@ -64,6 +64,7 @@ impl Core {
             // It has no slot that a client could be redirected to.
             request.via = Via::Plain;
         }
+        self.note_move(request.client, &mut request.command);
         let bucket = self.bucket_of(&request);
         let (client, bytes) = (request.client, request.command.payload().len());
         if request.command.access() == Access::Write {

@@ -30,6 +30,9 @@ impl Core {
             return self.coordinator.discard(outcome);
         }
         self.note_for_hold(id, &outcome);
+        if id.access == Access::Write {
+            self.note_taken(id, &outcome);
+        }
         if matches!(outcome.kind(), Some(ErrorKind::Unavailable | ErrorKind::Uncertain)) {
             self.ctx.has_stalled = true;
         }
