@@ -1,6 +1,6 @@
 //! Whether a user may execute a command.
 
-use coracle_engine::command::{CommandId, Spec, decode_spec, lookup};
+use coracle_engine::command::{CommandId, Spec, decode_spec, lookup, owning_queue};
 use coracle_engine::{Reply, WallMillis};
 
 use crate::keys::{self, REACHES, Reach};
@@ -52,7 +52,7 @@ impl User {
 
     /// Whether the user's key rules allow reading a key.
     pub fn may_read(&self, key: &[u8]) -> bool {
-        self.keys.allow(key, Rights::Read)
+        self.keys.allow(owning_queue(key), Rights::Read)
     }
 
     /// Whether the user may publish or subscribe to a channel.
@@ -141,8 +141,13 @@ impl User {
         Ok(())
     }
 
+    /// The holds and the dead jobs of a queue have exactly its rights.
     #[inline]
     fn check_key(&self, key: &[u8], needed: Rights) -> Result<(), Denial> {
-        if self.keys.allow(key, needed) { Ok(()) } else { Err(Denial::Key(key.to_vec())) }
+        if self.keys.allow(owning_queue(key), needed) {
+            Ok(())
+        } else {
+            Err(Denial::Key(key.to_vec()))
+        }
     }
 }
