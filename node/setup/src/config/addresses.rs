@@ -30,7 +30,7 @@ pub(super) fn host(node: &NodeEntry) -> Result<String, Fatal> {
     } else if let Some(found) = lookalike(bare) {
         format!("it has {found}")
     } else if let Some(found) =
-        bare.chars().find(|c| "/,;@\"'\\".contains(*c) || *c == ' ' || c.is_control())
+        bare.chars().find(|c| "/,;@[]\"'\\".contains(*c) || *c == ' ' || c.is_control())
     {
         format!("it has the character {found:?}")
     } else {

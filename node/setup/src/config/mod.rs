@@ -13,6 +13,7 @@ mod file;
 mod listed;
 mod machine;
 mod memory;
+mod patterns;
 mod resolve;
 mod row;
 mod rules;
@@ -22,6 +23,7 @@ mod size;
 mod sources;
 mod table;
 mod types;
+mod uniform;
 
 use std::ffi::OsString;
 use std::net::{IpAddr, SocketAddr};
@@ -309,10 +311,9 @@ impl Config {
         self.values.sentinel_mode
     }
 
-    /// The glob patterns of the queues with redelivery. A blank behind a comma must not leave one
-    /// unprotected, so they are trimmed.
+    /// The glob patterns of the queues with redelivery.
     pub fn redeliver(&self) -> Vec<&str> {
-        self.values.redeliver.iter().map(|it| it.trim()).filter(|it| !it.is_empty()).collect()
+        self.values.redeliver.iter().map(String::as_str).collect()
     }
 
     /// A stable 128-bit number made from the cluster's name.

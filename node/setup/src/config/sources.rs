@@ -8,7 +8,7 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 
 use super::table::{Given, Values, row};
-use super::{ByteSize, Flags, Origin, Setting, defaults};
+use super::{ByteSize, Flags, Origin, Setting, defaults, patterns};
 use crate::data_dir::{Identity, is_used};
 use crate::fatal::Fatal;
 
@@ -57,6 +57,10 @@ impl Sources {
         // In Redis 0 is the default too.
         if sources.given.maxmemory.take_if(|size| *size == ByteSize(0)).is_some() {
             sources.origins.remove("maxmemory");
+        }
+        if let Some(list) = &mut sources.given.redeliver {
+            *list = patterns::parse(list);
+            sources.warnings.extend(list.iter().filter_map(|it| patterns::warning(it)));
         }
         sources.add_own_entry();
         sources.add_image_defaults(is_implied);

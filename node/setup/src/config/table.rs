@@ -113,6 +113,9 @@ settings! { |given|
     /// acknowledges it; the same on every node [default: none]
     #[arg(value_name = "PATTERN", value_delimiter = ',')]
     pub(super) redeliver: Vec<String> = Vec::new();
+    /// Failed deliveries after which such an element goes to the dead jobs of its queue; 0: never;
+    /// the same on every node
+    pub redeliver_limit: u16 = 5;
     /// A node of the cluster: 1=127.0.0.1:7001/7101/7201 (number, host, plain port, first core
     /// port, first peer port), optionally followed by /ROLE or /ROLE/ZONE; repeat for each node
     /// [default: none]
