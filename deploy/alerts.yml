@@ -102,6 +102,12 @@ groups:
         annotations:
           summary: "The last backup is {{ $value | humanizeDuration }} old. Check what runs coracle backup create."
 
+      - alert: CoracleDeadJobs
+        expr: increase(coracle_elements_dead_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Jobs have failed redeliver_limit deliveries. They wait in the lists coracle:dead:*; see docs/redelivery.md."
+
       # Established links hide an expired certificate until one of them breaks. One with a short
       # lifetime is not overdue until its renewal time.
       - alert: CoracleCertificateExpiresSoon

@@ -68,6 +68,17 @@ fn a_slow_script() {
     prometheus.expect_if_repeated(&["CoracleCommandsSlow"]);
 }
 
+#[test]
+fn a_dead_job() {
+    let flags = "--redeliver jobs --redeliver-limit 1";
+    let Some((cluster, prometheus)) = watched("a_dead_job", 1, flags) else { return };
+    let mut client = cluster.nodes[0].client();
+    client.run("LPUSH jobs malformed");
+    cluster.nodes[0].client().run("BRPOP jobs 0");
+    wait_until("it is dead", || client.run("LINDEX coracle:dead:bpbp:jobs 0") == bulk("malformed"));
+    prometheus.expect(&["CoracleDeadJobs"]);
+}
+
 /// Its links stay open, and no replica of its shards is left to miss a leader.
 #[test]
 fn a_whole_set_that_hangs() {

@@ -128,6 +128,8 @@ fn settings(view: &NodeView<'_>) -> Vec<(&'static str, String)> {
         ("pipeline-order", order_name(config.pipeline_order()).to_owned()),
         ("port", config.me().plain_port.to_string()),
         ("proto-max-bulk-len", coracle_engine::command::STRING_BYTES_MAX.to_string()),
+        ("redeliver", config.redeliver().join(",")),
+        ("redeliver-limit", config.values().redeliver_limit.to_string()),
         ("save", String::new()),
     ];
     for setting in Setting::all() {

@@ -367,6 +367,11 @@ fn histograms(w: &mut Writer<'_>) {
     }
 }
 
+/// Client libraries split a line of `INFO` at these characters.
+fn percent_encoded(value: &str) -> String {
+    value.replace('%', "%25").replace(':', "%3A").replace('=', "%3D")
+}
+
 fn cluster(w: &mut Writer<'_>) {
     let is_enabled = Visibility::of(w.state, w.view.config) >= Visibility::Nodes;
     w.line("cluster_enabled", u8::from(is_enabled));
@@ -379,6 +384,9 @@ fn cluster(w: &mut Writer<'_>) {
     let stored = w.view.settings.stored();
     w.line("coracle_settings_version", stored.version);
     stored.values.iter().for_each(|(name, value)| w.line(&format!("coracle_stored_{name}"), value));
+    for (key, value) in w.view.config.uniform_settings() {
+        w.line(&format!("coracle_uniform_{key}"), percent_encoded(&value));
+    }
     w.line("coracle_last_backup_time_ms", w.stats.last_backup_ms);
     w.line("coracle_groups", w.view.map.group_count());
     let (led, placed) = cluster_view::led_now(w.view, &w.stats);

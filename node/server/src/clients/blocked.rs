@@ -4,7 +4,7 @@
 //! noticed. One that cannot be received from any more must not wait, as its client may be gone.
 
 use coracle_engine::command::{Command, ReplyShape, Spec};
-use coracle_engine::{Core, Unblock};
+use coracle_engine::{Core, Token, Unblock};
 
 use super::connection::Connection;
 use super::pubsub::Held;
@@ -30,5 +30,21 @@ pub(super) fn begin(
 pub(super) fn check(connection: &Connection, core: &mut Core) {
     if connection.state.is_blocked && (connection.closing || !connection.is_receiving()) {
         core.unblock(connection.client(), Unblock::Disconnect);
+    }
+}
+
+impl Connection {
+    /// Takes the engine's reply to a command, ahead of [`Self::reply`].
+    #[inline]
+    pub(super) fn note_delivery(&mut self, token: Token, core: &Core) {
+        // A blocking command is always the last one.
+        if self.state.is_blocked && core.holds_element_of(self.client(), token) {
+            self.deliveries.add(self.next_sequence() - 1);
+        }
+    }
+
+    /// Tells the engine which elements the last command cannot acknowledge.
+    pub(super) fn report_unread(&mut self, core: &mut Core) {
+        core.set_unread_elements(self.client(), self.deliveries.count_unread());
     }
 }

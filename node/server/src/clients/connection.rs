@@ -13,6 +13,7 @@ use coracle_engine::{ClientId, Core, Reply, ReplySize, Token, WallMillis};
 use coracle_net::resp::{self, Limits, Parsed, ProtocolError, RequestParser};
 use coracle_ring::{Ring, SocketId};
 
+use super::deliveries::Deliveries;
 use super::feeds::Preparation;
 use super::input::InputBuffer;
 use super::large_replies::Chunks;
@@ -123,6 +124,8 @@ pub(super) struct Connection {
     pub(super) held: Option<Held>,
     /// The command that blocks it, which is authorized again if rights change.
     pub(super) blocking: Option<Held>,
+    /// The replies with its held elements.
+    pub(super) deliveries: Deliveries,
     /// The node itself has refused a command since the last one that blocked.
     pub(super) has_failed: bool,
     /// Its open transaction has a command that may write.
@@ -215,6 +218,7 @@ impl Connection {
             exclusive: false,
             held: None,
             blocking: None,
+            deliveries: Deliveries::default(),
             has_failed: false,
             has_queued_write: false,
             pops_until: first,

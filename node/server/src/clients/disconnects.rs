@@ -23,6 +23,7 @@ impl Clients {
             // A client also closes in reaction to the node, and then proves nothing.
             let is_forced = connection.closing || connection.is_gone || connection.has_failed;
             if is_orderly && is_done && !is_forced {
+                connection.report_unread(core);
                 core.client_closed(connection.client());
             }
             core.client_leaves(connection.client());

@@ -95,6 +95,7 @@ pub(super) fn take_commands(
             continue;
         }
         ranges.clear();
+        connection.deliveries.command = connection.deliveries.consumed + taken as u64;
         let consumed = match connection.parse(rest, ranges) {
             Ok(Some(Parsed::Complete { consumed })) => {
                 connection.calls.begin(&rest[..consumed]);
@@ -122,6 +123,7 @@ pub(super) fn take_commands(
         connection.timeouts.progressed = true;
         taken += consumed;
     }
+    connection.deliveries.consumed += taken as u64;
     taken
 }
 
@@ -284,6 +286,9 @@ pub(super) fn submit_decoded(
     {
         return connection.answer(refusal);
     }
+    if command.blocks() {
+        connection.report_unread(context.core);
+    }
     let shape = blocked::begin(connection, &command, spec, args);
     submit(connection, command, shape, memory, context);
     if pops::is_pop(spec) {
@@ -399,6 +404,7 @@ fn execute_keyless(
         }
         Outcome::ReplyThenClose(reply) => {
             if spec.id == CommandId::Quit {
+                connection.report_unread(context.core);
                 context.core.acknowledge(connection.client());
             }
             connection.answer(reply);

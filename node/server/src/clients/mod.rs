@@ -8,6 +8,7 @@ mod connection;
 mod context;
 mod core_queries;
 mod cut_off;
+mod deliveries;
 mod disconnects;
 mod dispatch;
 mod draining;
@@ -248,6 +249,7 @@ impl Clients {
         if !connection.closing && connection.overflow.is_none() {
             connection.note_activity();
         }
+        connection.deliveries.received += data.len() as u64;
         self.used.received_bytes += data.len() as u64;
         if connection.closing {
             connection.refused_bytes = connection.refused_bytes.saturating_sub(data.len());
@@ -329,6 +331,7 @@ impl Clients {
             let is_popping =
                 connection.state.is_blocked || connection.first < connection.pops_until;
             let has_popped = is_popping && !matches!(reply, Reply::Null | Reply::Error(_));
+            connection.note_delivery(token, context.core);
             let reply = client_ids::answered(connection, token, reply, context);
             keyless::complete(connection, Some(token), reply, context);
             self.popped_at = has_popped.then_some(self.ticks).or(self.popped_at);
@@ -438,6 +441,9 @@ impl Clients {
                 self.memory.pass_on(index, connection);
                 connection.set_receive(self.memory.receive(index, connection), ring);
             }
+            // A worker is silent while it runs its job, which would be repeated if it were closed.
+            let has_job = context.core.held_elements(connection.client()) > 0;
+            let idle_seconds = if has_job { 0 } else { idle_seconds };
             if let Some(why) = connection.check_timeouts(idle_seconds, self.memory.is_short()) {
                 let (core, client) = (context.me.core.0, &connection.state.peer);
                 if matches!(why, Overdue::Output | Overdue::Turn) {
@@ -488,6 +494,7 @@ impl Clients {
             if let Some(output) = connection.take_output() {
                 self.used.sent_bytes +=
                     output.iter().map(|it| it.bytes().len() as u64).sum::<u64>();
+                connection.deliveries.note_send(|| ring.unread_bytes(connection.socket));
                 connection.send(output, ring);
             }
             self.memory.count(index, connection, context.core);

@@ -214,6 +214,7 @@ impl Connection {
         // The client has a second from now on to read it.
         (self.sending, self.timeouts.active) = (true, true);
         self.reading.note_send();
+        self.deliveries.sent_until = self.first;
         self.encode_replies();
         Some(chunks)
     }

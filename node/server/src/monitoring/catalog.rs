@@ -149,6 +149,9 @@ const OF_CORES: &[(&str, &str, Number)] = &[
     ("coracle_elements_requeued_total", "Held elements that went back to their queues.", |c| {
         c.redelivery.requeued
     }),
+    ("coracle_elements_dead_total", "Held elements that went to lists of dead jobs.", |c| {
+        c.redelivery.dead
+    }),
     ("coracle_clients", "Open client connections.", |c| c.connections),
     ("coracle_clients_tls", "Open client connections with TLS.", |c| c.clients.encrypted),
     (

@@ -329,7 +329,12 @@ fn start_core(start: CoreStart) -> Result<EventLoop, Fatal> {
     let config = shared.config();
     prefault(config.prefault_bytes / u64::from(config.core_count()));
     let (mut core, wal, newest) = recover(&shared, &map, me, &wal_dir, &starts)?;
-    core.set_redelivery(&config.redeliver());
+    let (patterns, limit) = (config.redeliver(), config.values().redeliver_limit);
+    core.set_redelivery(&patterns);
+    core.set_delivery_limit(limit.into());
+    if me.core.0 == 0 && !patterns.is_empty() {
+        tracing::info!(target: "node", ?patterns, limit, "redelivery is on");
+    }
     for to in map.cores().filter(|to| to.node == me.node && *to != me) {
         core.handle(Input::PeerVersion { to, version: PROTOCOL });
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::io::Write;
 use std::mem;
 
+use coracle_engine::command::queue_of_holds;
 use coracle_engine::{Database, EventClasses, KeyEvent, Via};
 use coracle_net::resp::{self, Protocol};
 use coracle_raft::GroupId;
@@ -45,7 +46,7 @@ impl PubSub {
 }
 
 impl Clients {
-    /// Queues the notifications of an event. Returns the steps that it took.
+    /// Queues the notifications of an event; holds have none. Returns the steps that it took.
     pub(in crate::clients) fn notify(
         &mut self,
         event: &KeyEvent<'_>,
@@ -53,6 +54,9 @@ impl Clients {
         PubSub { index, backlog, .. }: &PubSub,
     ) -> usize {
         let ((database, key), name) = (Database::split(event.key), event.name.text().as_bytes());
+        if queue_of_holds(key).is_some() {
+            return 0;
+        }
         let (mut channel, mut steps) = (mem::take(&mut notifier.channel), 0);
         for (class, kind, subject, message) in [
             (EventClasses::KEYSPACE, "__keyspace@", key, name),
