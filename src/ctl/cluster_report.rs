@@ -39,6 +39,9 @@ pub(super) struct Condition {
     /// The Unix time of the cluster's last backup, if it knows of one.
     #[serde(skip)]
     pub(super) last_backup_ms: Option<u64>,
+    /// The settings that must be equal on all nodes. Older versions do not tell them.
+    #[serde(skip)]
+    pub(super) uniform_settings: BTreeMap<String, String>,
     /// By core. Older versions do not tell it.
     #[serde(skip)]
     pub(super) loads: BTreeMap<u16, CoreLoad>,
@@ -66,6 +69,9 @@ impl Condition {
                 self.users_version = value.parse().ok();
             } else if name == "coracle_last_backup_time_ms" {
                 self.last_backup_ms = value.parse().ok().filter(|&unix_ms| unix_ms > 0);
+            } else if let Some(key) = name.strip_prefix("coracle_uniform_") {
+                let value = value.replace("%3A", ":").replace("%3D", "=").replace("%25", "%");
+                self.uniform_settings.insert(key.to_owned(), value);
             } else if value.split(',').any(|field| field == "reachable=0") {
                 let id = name.strip_prefix("coracle_node").and_then(|id| id.parse::<u32>().ok());
                 self.unreachable.extend(id);
@@ -186,6 +192,18 @@ impl ClusterReport {
             condition.unreachable.iter().map(move |&to| [from.min(to), from.max(to)])
         });
         links.filter(|ends| ends.iter().all(|&id| self.is_up(id))).collect()
+    }
+
+    /// The settings that must be equal and are not, with the nodes that have each value.
+    pub(super) fn unequal_settings(&self) -> BTreeMap<String, BTreeMap<String, Vec<u32>>> {
+        let mut settings = BTreeMap::<_, BTreeMap<_, Vec<_>>>::new();
+        for (&id, condition) in &self.conditions {
+            for (key, value) in condition.uniform_settings.clone() {
+                settings.entry(key).or_default().entry(value).or_default().push(id);
+            }
+        }
+        settings.retain(|_, values| values.len() > 1);
+        settings
     }
 
     fn is_catching_up(&self, id: u32) -> bool {

@@ -38,6 +38,8 @@ pub(crate) struct Status {
     broken_links: BTreeSet<[u32; 2]>,
     /// The colocated databases whose keys are in several shards.
     split_databases: Vec<u32>,
+    /// By key and value, the nodes that differ in a setting that must be equal.
+    unequal_settings: BTreeMap<String, BTreeMap<String, Vec<u32>>>,
     shards: Vec<ShardStatus>,
     controller: ShardStatus,
 }
@@ -109,6 +111,7 @@ impl Status {
             nodes,
             broken_links: cluster.broken_links(),
             split_databases: split_databases(&cluster.configuration),
+            unequal_settings: cluster.unequal_settings(),
             shards,
             controller,
         }
@@ -158,6 +161,7 @@ impl Status {
             + &self.redundancy()
             + &self.epoll()
             + &self.split()
+            + &self.unequal_settings()
             + &self.backups()
     }
 
@@ -176,6 +180,16 @@ impl Status {
                 line(&format!("split over shards, and so slower: {}", named("database", split)))
             }
         }
+    }
+
+    fn unequal_settings(&self) -> String {
+        let lines = self.unequal_settings.iter().map(|(key, values)| {
+            let each =
+                values.iter().map(|(value, ids)| format!("{value} on {}", named("node", ids)));
+            let each = each.collect::<Vec<_>>().join("; ");
+            line(&format!("`{key}` must be the same on every node, but is {each}"))
+        });
+        lines.collect()
     }
 
     fn redundancy(&self) -> String {
