@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Args, ValueEnum};
-use coracle_backup::redis::{Exported, NewFile, export_mapped};
+use coracle_backup::redis::{Exported, NewFile, export_counting_jobs};
 use coracle_backup::{Backup, CreateOptions, DatabaseMap, Mapped, Target, create};
 use coracle_rdb::Version;
 use coracle_setup::fatal::Fatal;
@@ -55,7 +55,7 @@ pub(crate) fn run(args: &ExportArgs) -> Result<ExitCode, Fatal> {
     };
     let map = &args.databases.for_dump()?;
     let file = NewFile::create(&args.file, args.force, "replace it with --force")?;
-    let (exported, time_ms) = match &args.backup {
+    let ((exported, held_jobs), time_ms) = match &args.backup {
         Some(source) => convert(&Target::parse(source)?, args.at, map, file, version)?,
         None => from_cluster(args, map, file, version)?,
     };
@@ -63,6 +63,10 @@ pub(crate) fn run(args: &ExportArgs) -> Result<ExitCode, Fatal> {
     let (name, number) = (args.file.display().to_string(), version as u8);
     let count = counted(keys as usize, "key");
     let mut text = line(&format!("{name}: {count}, {}, RDB version {number}", size(bytes)));
+    if held_jobs > 0 {
+        let jobs = counted(held_jobs as usize, "held job");
+        text += &line(&format!("back in their queues: {jobs}, which may have run already"));
+    }
     let losses = [
         (dropped.stream_counters, "entries-added and max-deleted-entry-id", "stream"),
         (dropped.group_counters, "entries-read", "group"),
@@ -82,6 +86,7 @@ pub(crate) fn run(args: &ExportArgs) -> Result<ExitCode, Fatal> {
     let json = json!({
         "file": name,
         "keys": keys,
+        "held_jobs": held_jobs,
         "bytes": bytes,
         "rdb_version": number,
         "time_ms": time_ms,
@@ -103,7 +108,7 @@ fn from_cluster(
     map: &DatabaseMap,
     file: NewFile,
     version: Version,
-) -> Result<(Exported, u64), Fatal> {
+) -> Result<((Exported, u64), u64), Fatal> {
     let mut names = tempfile::Builder::new();
     let folder = names.prefix("coracle-").suffix(".partial").tempdir_in(file.folder());
     let folder = folder.map_err(|error| {
@@ -116,15 +121,15 @@ fn from_cluster(
     convert(&target, None, map, file, version)
 }
 
-/// Returns also the moment whose state the file has.
+/// Returns also the number of held jobs, and the moment whose state the file has.
 fn convert(
     target: &Target,
     at_ms: Option<u64>,
     map: &DatabaseMap,
     file: NewFile,
     version: Version,
-) -> Result<(Exported, u64), Fatal> {
+) -> Result<((Exported, u64), u64), Fatal> {
     let backup = Backup::open(target, at_ms)?;
     let keys = Mapped { source: &backup, map };
-    Ok((export_mapped(&keys, file, version, &Screen::new())?, backup.time_ms()))
+    Ok((export_counting_jobs(&keys, file, version, &Screen::new())?, backup.time_ms()))
 }

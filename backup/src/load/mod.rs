@@ -11,7 +11,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
 use coracle_control::{FeatureLevel, Loading};
-use coracle_engine::command::{matches_pattern, parse_integer};
+use coracle_engine::command::{matches_pattern, owning_queue, parse_integer};
 use coracle_engine::{Database, Reply};
 use coracle_rdb::Record;
 use coracle_setup::fatal::Fatal;
@@ -260,7 +260,7 @@ impl Run<'_> {
         let name = || named(record.database, &record.key);
         let mut steps = MATCH_STEPS_MAX;
         let pattern = self.options.pattern.as_ref();
-        match pattern.map_or(Some(true), |it| matches_pattern(it, &record.key, &mut steps)) {
+        match pattern.map_or(Some(true), |it| matches_key(it, &record.key, &mut steps)) {
             Some(true) if Database::numbered(record.database).is_none() => {
                 Err(Fatal::failed(format!("cannot write {}", name()), the_databases(), ""))
             }
@@ -322,4 +322,14 @@ fn stays_loading(mut fatal: Fatal) -> Fatal {
                       load, or send KV.LOAD ABANDON";
     }
     fatal
+}
+
+/// Whether a pattern matches a key, or the queue whose holds or dead jobs it has. `None` if that
+/// takes more than `steps`.
+pub(crate) fn matches_key(pattern: &[u8], key: &[u8], steps: &mut u32) -> Option<bool> {
+    let queue = owning_queue(key);
+    Some(
+        matches_pattern(pattern, key, steps)?
+            || (queue != key && matches_pattern(pattern, queue, steps)?),
+    )
 }

@@ -1,9 +1,12 @@
 //! Writes the keys of a backup as a dump.
 
+use std::io::Seek as _;
+
 use coracle_engine::Database;
-use coracle_rdb::{Dropped, Version, Writer};
+use coracle_rdb::{Dropped, Record, Value, Version, Writer};
 use coracle_setup::fatal::Fatal;
 
+use super::held_jobs::HeldJobs;
 use super::new_file::{NewFile, unwritable};
 use crate::{DatabaseMap, Mapped, Progress, Source};
 
@@ -18,7 +21,7 @@ pub struct Exported {
     pub dropped: Dropped,
 }
 
-/// Writes all keys of `source` to `file`.
+/// Writes all keys of `source` to `file`. Jobs that are held for redelivery go into their queues.
 ///
 /// # Errors
 /// If the source cannot be read, the file cannot be written, or a colocated database was given no
@@ -42,12 +45,57 @@ pub fn export_mapped(
     version: Version,
     progress: &dyn Progress,
 ) -> Result<Exported, Fatal> {
+    export_counting_jobs(source, file, version, progress).map(|(exported, _)| exported)
+}
+
+/// [`export_mapped`], which also returns the number of held jobs that it has put into their queues.
+///
+/// # Errors
+/// The same.
+pub fn export_counting_jobs(
+    source: &Mapped<'_>,
+    file: NewFile,
+    version: Version,
+    progress: &dyn Progress,
+) -> Result<(Exported, u64), Fatal> {
+    let mut held = HeldJobs::default();
     progress.begin("exporting", source.total_bytes());
+    let mut exported = write_dump(&file, version, source.map, |write| {
+        source.read(progress, &mut |record| held.collect(record).map_or(Ok(()), &mut *write))
+    })?;
+    // A queue may come before its holds. Most sources have none, and are read only once.
+    if held.has_jobs() {
+        progress.begin("returning held jobs", source.total_bytes());
+        exported = write_dump(&file, version, source.map, |write| {
+            source.read(progress, &mut |record| held.merge(record).map_or(Ok(()), &mut *write))?;
+            let rest = held.rest();
+            for hash in rest.iter().filter(|it| matches!(it.value, Value::Hash(_))) {
+                progress.warn(&format!(
+                    "held jobs stay in the hash {} of database {}, because their queue is no \
+                     list; push them to a queue yourself",
+                    hash.key.escape_ascii(),
+                    hash.database
+                ));
+            }
+            rest.into_iter().try_for_each(write)
+        })?;
+    }
+    file.publish().map(|_| (exported, held.returned))
+}
+
+/// Replaces the content of `file` with the records that `produce` passes on.
+fn write_dump(
+    file: &NewFile,
+    version: Version,
+    map: &DatabaseMap,
+    produce: impl FnOnce(&mut dyn FnMut(Record) -> Result<(), Fatal>) -> Result<(), Fatal>,
+) -> Result<Exported, Fatal> {
     let failed = |error| unwritable(file.path(), &error);
+    file.file().set_len(0).and_then(|()| file.file().rewind()).map_err(failed)?;
     let (mut writer, mut keys) = (Writer::new(file.file(), version), 0);
-    source.read(progress, &mut |record| {
+    produce(&mut |record| {
         let database = record.database;
-        if database as usize >= Database::COUNT && !source.map.is_chosen(database) {
+        if database as usize >= Database::COUNT && !map.is_chosen(database) {
             return Err(Fatal::usage(
                 format!("database {database} has keys, and no number for Redis"),
                 format!("Redis has {} databases by default, and would not start", Database::COUNT),
@@ -62,5 +110,5 @@ pub fn export_mapped(
     })?;
     let dropped = writer.finish().map_err(failed)?;
     let bytes = file.file().metadata().map_err(failed)?.len();
-    file.publish().map(|_| Exported { keys, bytes, dropped })
+    Ok(Exported { keys, bytes, dropped })
 }

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
-use coracle_engine::command::matches_pattern;
 use coracle_engine::{SLOT_COUNT, SlotId};
 use coracle_rdb::{Event, Record};
 use coracle_setup::fatal::Fatal;
@@ -12,6 +11,7 @@ use sha2::{Digest as _, Sha256};
 use super::dump::Dump;
 use super::server::origin;
 use super::survey::{Obstacle, Origin, Size, Survey};
+use crate::load::matches_key;
 use crate::{DatabaseMap, Progress, Source};
 
 /// Dumps that were read once and are whole. As a [`Source`] it leaves out what cannot be moved.
@@ -171,7 +171,7 @@ impl Surveyor<'_> {
 
     fn matches(&self, key: &[u8]) -> bool {
         let mut fuel = u32::MAX;
-        self.pattern.is_none_or(|it| matches_pattern(it, key, &mut fuel) == Some(true))
+        self.pattern.is_none_or(|it| matches_key(it, key, &mut fuel) == Some(true))
     }
 
     /// An earlier dump that has a key in the same slot, and the slot. To compare the keys

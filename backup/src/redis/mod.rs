@@ -6,13 +6,14 @@
 mod dump;
 mod export;
 mod fetch;
+mod held_jobs;
 mod import;
 mod new_file;
 mod server;
 mod survey;
 
 pub use dump::Dump;
-pub use export::{Exported, export, export_mapped};
+pub use export::{Exported, export, export_counting_jobs, export_mapped};
 pub use fetch::{Fetched, check_before_fetch, fetch};
 pub use import::Import;
 pub use new_file::NewFile;
