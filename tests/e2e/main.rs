@@ -49,6 +49,7 @@ mod own_node;
 mod pipelines;
 mod pubsub;
 mod readme;
+mod redelivery;
 mod redis_dumps;
 mod reference;
 mod repair;
