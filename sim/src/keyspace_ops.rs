@@ -82,7 +82,7 @@ pub(crate) fn spread(
     for command in keyspace_ops {
         let is_known = |name: &&Vec<u8>| {
             // Keys with an expiry are in no history, those of transactions in their own.
-            let name = name.strip_prefix(b"coracle:held:ardp:").unwrap_or(name);
+            let name = coracle_engine::command::owning_queue(name);
             first.contains_key(name) || is_expiring(name) || is_in_a_set(name)
         };
         if let Some(name) = command.did.names().into_iter().find(|name| !is_known(name)) {

@@ -269,6 +269,7 @@ impl World {
             core.set_failover(failover::input());
         }
         core.set_redelivery(self.plan.has_redelivery.then_some(jobs::PATTERN).as_slice());
+        core.set_delivery_limit(jobs::DELIVERY_LIMIT);
         core.hasten_redelivery();
         let knows_nothing = |raft: &Raft| {
             HardState { term: raft.term(), vote: raft.vote() } == HardState::FORGOTTEN

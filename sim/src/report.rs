@@ -105,6 +105,8 @@ counters! {
     jobs_repeated,
     /// Held elements that went back to their queues.
     jobs_requeued,
+    /// Held jobs that went to the dead jobs.
+    jobs_dead,
     /// Key events that feeds have delivered.
     events_delivered,
     /// Gaps in those feeds.
@@ -231,6 +233,7 @@ impl Counters {
     /// Adds the statistics of a core.
     pub(crate) fn add(&mut self, core: &Core) {
         self.jobs_requeued += core.redelivery_counts().requeued;
+        self.jobs_dead += core.redelivery_counts().dead;
         let (stats, counts) = (core.stats(), core.execution_counts());
         self.scripts_on_core += counts.scripts_on_core;
         self.scripts_declined += counts.scripts_declined;

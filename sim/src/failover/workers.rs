@@ -1,12 +1,13 @@
 //! Producers and workers. Every acknowledged job must end up recorded by a worker.
 //!
 //! Some workers record a job elsewhere, as Celery does. Others send a heartbeat and then the record
-//! on the connection of their pop, as RQ does. Both close in order after a failure.
+//! on the connection of their pop, as RQ does. Both close in order after a failure. One pipelines
+//! its pops, and an operator returns dead jobs to their queues.
 
 use coracle_engine::command::decode;
-use coracle_engine::{Core, Effects, Input, ReadMode, Reply, Request, Token, Via};
+use coracle_engine::{Core, Effects, FeatureLevel, Input, ReadMode, Reply, Request, Token, Via};
 
-use super::jobs::{Actor, QUEUES, Sent};
+use super::jobs::{Actor, DEAD, HELD, QUEUES, Sent};
 use crate::event::Step;
 use crate::host::WORKER;
 use crate::plan::{MS, SECOND};
@@ -18,6 +19,9 @@ use crate::world::World;
 const DRAIN_MAX: Micros = 60 * SECOND;
 /// The first so many actors are producers.
 const PRODUCERS: usize = 2;
+/// The places of two further actors.
+const PIPELINING: usize = 6;
+const OPERATOR: usize = 7;
 
 enum Action {
     Wait,
@@ -46,7 +50,15 @@ impl World {
                 self.jobs.last_number += 1;
                 let (serial, generation) = (self.jobs.last_number, self.hosts[host].generation);
                 let client = self.hosts[host].hold_connection(WORKER, serial);
-                *slot = Some(Actor { host, generation, serial, client, sent: None, reply: None });
+                *slot = Some(Actor {
+                    host,
+                    generation,
+                    serial,
+                    client,
+                    sent: None,
+                    reply: None,
+                    unread: Vec::new(),
+                });
             }
         }
         Ok(())
@@ -61,7 +73,7 @@ impl World {
         }
     }
 
-    /// Runs the workers until all jobs are recorded, and nothing is queued or held.
+    /// Runs the workers until all jobs are recorded, and nothing is queued, held or dead.
     pub(crate) fn drain_jobs(&mut self) -> Step {
         let end = self.now + DRAIN_MAX;
         self.jobs.is_draining = true;
@@ -79,7 +91,7 @@ impl World {
 
     fn has_jobs_left(&self) -> bool {
         let mut keys =
-            QUEUES.iter().flat_map(|it| [it.to_string(), format!("coracle:held:ardp:{it}")]);
+            QUEUES.iter().flat_map(|it| ["", HELD, DEAD].map(|prefix| format!("{prefix}{it}")));
         keys.any(|key| {
             let group = self.group_of(key.as_bytes());
             let members = self.members(group).into_iter().filter(|&it| self.is_whole(it));
@@ -94,6 +106,9 @@ impl World {
             return Ok(match index < PRODUCERS {
                 true if self.rng.chance(0.6) => Action::Wait,
                 true => Action::Send(Sent::Push(self.jobs.last_number)),
+                false if index == OPERATOR && self.rng.chance(0.8) => Action::Wait,
+                false if index == OPERATOR => Action::Send(Sent::Revive),
+                false if index == PIPELINING => Action::Send(Sent::PipelinedPop(self.rng.below(4))),
                 false => Action::Send(Sent::Pop),
             });
         };
@@ -104,6 +119,21 @@ impl World {
             (Sent::Push(job), Reply::Integer(_)) => {
                 self.jobs.pushed.insert(job);
                 Action::Wait
+            }
+            (Sent::Revive, Reply::Null) => Action::Wait,
+            (Sent::Revive, _) if let Some(job) = job_of(&reply) => {
+                self.jobs.revived.insert(job);
+                Action::Wait
+            }
+            (Sent::PipelinedPop(behind), Reply::Null | Reply::Array(_)) => {
+                actor.unread.extend(job_of(&reply));
+                match behind.checked_sub(1) {
+                    Some(behind) => Action::Send(Sent::PipelinedPop(behind)),
+                    None => self.read_pipeline(actor),
+                }
+            }
+            (Sent::Pop, _) if job_of(&reply).is_some_and(|it| self.ends_worker(it)) => {
+                Action::Reset
             }
             (Sent::Pop, Reply::Null) => Action::Send(Sent::Pop),
             (Sent::Pop, _) if let Some(job) = job_of(&reply) => match index.is_multiple_of(2) {
@@ -117,10 +147,29 @@ impl World {
         })
     }
 
-    fn record_job(&mut self, job: u64) -> Action {
+    /// Below feature level 7 such a job would return for ever.
+    fn ends_worker(&self, job: u64) -> bool {
+        let mut cores = self.hosts.iter().filter_map(|host| host.core.as_ref());
+        self.jobs.is_poison(job) && cores.any(|it| it.config().map.level() >= FeatureLevel::V7)
+    }
+
+    fn read_pipeline(&mut self, actor: &mut Actor) -> Action {
+        let jobs = std::mem::take(&mut actor.unread);
+        if jobs.iter().any(|&job| self.ends_worker(job)) {
+            return Action::Reset;
+        }
+        jobs.into_iter().for_each(|job| self.count_job(job));
+        Action::Wait
+    }
+
+    fn count_job(&mut self, job: u64) {
         let is_new = self.jobs.recorded.insert(job);
         self.counters.jobs_recorded += u64::from(is_new);
         self.counters.jobs_repeated += u64::from(!is_new);
+    }
+
+    fn record_job(&mut self, job: u64) -> Action {
+        self.count_job(job);
         match self.rng.below(20) {
             0 if self.faulty => Action::Close,
             1 => Action::Quit,
@@ -133,12 +182,17 @@ impl World {
         let (at, client) = (self.nodes[self.node_of(actor.host)].wall(self.now), actor.client);
         let host = &mut self.hosts[actor.host];
         let core = host.core.as_mut().expect("it has a tick");
+        core.set_unread_elements(client, actor.unread.len());
         match action {
             Action::Wait => return Some(actor),
             Action::Send(sent) => {
                 let line = match sent {
                     Sent::Push(job) => format!("LPUSH {} {job}", self.rng.pick(&QUEUES)),
-                    Sent::Pop => format!("BRPOP {} 0.5", QUEUES.join(" ")),
+                    Sent::Revive => {
+                        let queue = self.rng.pick(&QUEUES);
+                        format!("RPOPLPUSH {DEAD}{queue} {queue}")
+                    }
+                    Sent::Pop | Sent::PipelinedPop(_) => format!("BRPOP {} 0.5", QUEUES.join(" ")),
                     Sent::Heartbeat(_) | Sent::Record(_) => "INCR xworkers".to_owned(),
                 };
                 let words: Vec<_> = line.split(' ').map(str::as_bytes).collect();
@@ -159,5 +213,5 @@ impl World {
 
 fn job_of(popped: &Reply) -> Option<u64> {
     let shown = coracle_engine::testing::show(popped);
-    shown.strip_suffix(']')?.rsplit_once(" $")?.1.parse().ok()
+    shown.trim_end_matches(']').rsplit_once('$')?.1.parse().ok()
 }
