@@ -1,5 +1,5 @@
-//! Reads a list of glob patterns. Any text is a valid pattern, so a list in the notation of another
-//! source would silently match nothing. The entries of other lists are refused by their types.
+//! Reads a list of glob patterns or names. Any text is a valid one, so a list in the notation of
+//! another source would silently match nothing. Entries of other lists are refused by their types.
 
 use std::mem;
 
@@ -25,6 +25,11 @@ pub(super) fn parse(entries: &[String]) -> Vec<String> {
         }
     }
     patterns
+}
+
+/// The same for names, which have no separators.
+pub(super) fn names(entries: &[String]) -> Vec<String> {
+    split(unquoted(&entries.join(",")).trim_matches(['[', ']']), true)
 }
 
 /// A warning if a pattern may be meant as a list.
@@ -93,6 +98,13 @@ mod tests {
             let as_flag: Vec<_> = text.split(',').map(str::to_owned).collect();
             assert_eq!(parse(&as_flag), ["a*", "b[12]"], "{text}");
             assert_eq!(parse(&[text.to_owned()]), ["a*", "b[12]"], "{text}");
+        }
+    }
+
+    #[test]
+    fn names_have_the_same_notations() {
+        for text in ["a,b", "a b", r#"["a", "b"]"#, "[a b]"] {
+            assert_eq!(names(&[text.to_owned()]), ["a", "b"], "{text}");
         }
     }
 

@@ -62,6 +62,9 @@ impl Sources {
             *list = patterns::parse(list);
             sources.warnings.extend(list.iter().filter_map(|it| patterns::warning(it)));
         }
+        if let Some(list) = &mut sources.given.sentinel_names {
+            *list = patterns::names(list);
+        }
         sources.add_own_entry();
         sources.add_image_defaults(is_implied);
 

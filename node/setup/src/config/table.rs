@@ -101,12 +101,11 @@ settings! { |given|
     /// Port for clients with the settings of Redis Sentinel, usually 26379; 0: off
     #[arg(value_name = "PORT")]
     pub(super) sentinel_port: u16 = 0;
-    /// Which node a Sentinel names as the master; the same on every node
+    /// Which node a Sentinel names as the master
     pub(super) sentinel_mode: SentinelMode = SentinelMode::Shared;
     /// Name of the master that Sentinel clients ask for
     pub(super) sentinel_name: String = "mymaster".into();
-    /// Several such names, each with a master of its own; in the same order on every node
-    /// [default: --sentinel-name]
+    /// Several such names, each with its own master [default: --sentinel-name]
     #[arg(value_name = "NAME", value_delimiter = ',')]
     pub(super) sentinel_names: Vec<String> = vec![sentinel_name.clone()];
     /// Glob patterns of queues. What BLPOP or BRPOP takes from one returns unless its client

@@ -10,7 +10,8 @@ impl Config {
     pub fn uniform_settings(&self) -> Vec<(&'static str, String)> {
         let values = &self.values;
         vec![
-            ("sentinel_name", self.sentinel_name().to_owned().show()),
+            ("sentinel_name", self.sentinel_names().join(",").show()),
+            ("sentinel_mode", values.sentinel_mode.show()),
             ("redeliver", as_set(&values.redeliver)),
             ("redeliver_limit", values.redeliver_limit.show()),
             ("notify_keyspace_events", values.notify_keyspace_events.show()),
