@@ -58,7 +58,8 @@ fn stops_find_planted_bugs() {
 /// The engine's tests have the rules. These are the parts that only a connection knows.
 #[test]
 fn the_end_of_a_connection_decides_whether_its_element_returns() {
-    let flags = ["--redeliver", "other, jobs*"].map(str::to_owned).to_vec();
+    // Counts of deliveries would keep the hash of holds.
+    let flags = ["--redeliver", "other, jobs*", "--redeliver-limit=0"].map(str::to_owned).to_vec();
     let cluster = Cluster::start(&Options { flags, ..Options::single() });
     let mut client = cluster.nodes[0].client();
     let cases: [(&str, &[&str], &[u8]); 7] = [
