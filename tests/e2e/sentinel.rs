@@ -3,6 +3,7 @@
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 use coracle_engine::Reply;
 use socket2::{Domain, Socket, Type};
@@ -98,9 +99,9 @@ fn all_sentinels_name_one_master_and_announce_each_successor_once() {
             expect_switch(&cluster, &mut subscribers[at], [old, new]);
         }
         if fault == "pause" {
-            cluster.nodes[old].resume()
+            cluster.nodes[old].resume();
         } else {
-            cluster.nodes[old].start()
+            cluster.nodes[old].start();
         }
         let want = address(&cluster.nodes[new]);
         wait_until("it answers", || {
@@ -170,6 +171,25 @@ fn only_an_administrator_replaces_the_master() {
         assert!(reply.starts_with(want), "{login}: {reply}");
     }
     expect_switch(&cluster, &mut events, [old, master(&cluster, &ports, &[old])]);
+}
+
+/// Redisson closes the connection of a waiting pop up to a second after a switch.
+#[test]
+fn a_former_master_hands_out_no_element_while_its_clients_leave() {
+    let mut cluster = Cluster::prepare(&Options::default());
+    let ports: [_; 3] = start(&mut cluster, "");
+    let old = master(&cluster, &ports, &[]);
+    let [mut early, mut late] = [(); 2].map(|()| cluster.nodes[old].client());
+    early.send(&["BRPOP", "jobs", "0"]).expect("sent");
+    let began = Instant::now();
+    assert_eq!(ask(ports[old], FAIL_OVER).as_deref(), Some("OK"));
+    let new = master(&cluster, &ports, &[old]);
+    assert_eq!(cluster.nodes[new].client().run("LPUSH jobs job job"), Reply::Integer(2));
+    late.send(&["BRPOP", "jobs", "0.1"]).expect("sent");
+    for mut worker in [early, late] {
+        assert_eq!(words(&worker.reply().expect("a worker may stay")), "jobs job");
+        assert!(began.elapsed() >= Duration::from_secs(2));
+    }
 }
 
 /// Has the links between two groups of nodes carry nothing while the returned flag is set.

@@ -133,7 +133,7 @@ impl Counter {
         Self(self.0.wrapping_add(1))
     }
 
-    /// Its node stops as planned, so the element is not to blame if the hold is abandoned.
+    /// Its node sends clients away, so the element is not to blame if the hold is abandoned.
     pub(crate) const fn excused(self) -> Self {
         Self(self.0 | Self::EXCUSED)
     }

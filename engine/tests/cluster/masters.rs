@@ -7,6 +7,8 @@ use coracle_engine::{
 use coracle_raft::NodeId;
 
 const TICK: u64 = 10;
+/// Long enough to replace a master that runs.
+const SHORT: u64 = 8 * TICK;
 /// Longer than all timeouts in a row.
 const LONG: u64 = 300 * TICK;
 const PROTOCOL: u16 = PROTOCOL_DYNAMIC + FeatureLevel::NEWEST.get() - 1;
@@ -126,7 +128,7 @@ fn the_failure_of_another_node_changes_no_master() {
     let mut it = Sentinels::new(3);
     // Node 1 appoints, so it can do most harm.
     it.replace_master(1, 1);
-    let master = it.named(&[1, 2, 3], TICK)[1];
+    let master = it.named(&[1, 2, 3], SHORT).pop().unwrap();
     let faults: [fn(&mut Sentinels); 4] = [
         |it| it.cluster.kill(1),
         |it| it.cluster.pause(1, true),
@@ -139,9 +141,9 @@ fn the_failure_of_another_node_changes_no_master() {
         assert_eq!(it.named(&[2, 3], steps), [master]);
         it.cluster.heal();
         if it.cluster.is_up(1) {
-            it.cluster.pause(1, false)
+            it.cluster.pause(1, false);
         } else {
-            it.start(1)
+            it.start(1);
         }
         assert_eq!(it.named(&[1, 2, 3], LONG), [master]);
     }
@@ -175,7 +177,7 @@ pub(super) fn a_master_that_reaches_all_leaders_outlasts_a_broken_link() {
     it.tell(2, |input| input.readiness = Readiness::Reluctant);
     it.cluster.run(3 * TICK);
     it.tell(1, |input| input.master_count = 0);
-    assert_eq!(it.named(&[1, 2, 3], 3 * TICK), [1, 3]);
+    assert_eq!(it.named(&[1, 2, 3], SHORT), [1, 3]);
     it.cluster.cut(2, 3);
     assert_eq!(it.named(&[1, 2, 3], LONG), [3]);
 }
@@ -233,10 +235,10 @@ fn a_reluctant_master_stays_and_a_reluctant_node_is_the_last_choice() {
     ];
     for (node, readiness, want) in steps {
         it.tell(node, |input| input.readiness = readiness);
-        assert_eq!(it.named(&[1, 2, 3], 5 * TICK), want);
+        assert_eq!(it.named(&[1, 2, 3], SHORT), want);
     }
     it.replace_master(1, 3);
-    assert_eq!(it.named(&[1, 2, 3], 5 * TICK), [2], "no other node is fit");
+    assert_eq!(it.named(&[1, 2, 3], SHORT), [2], "no other node is fit");
 }
 
 #[test]
@@ -245,9 +247,9 @@ fn names_are_spread_and_requests_for_one_epoch_replace_one_master() {
     let before = it.view(2).masters.clone();
     assert_eq!(before.iter().map(|it| 1 << it.node.get()).sum::<u32>(), 0b1110);
     (2..=3).for_each(|node| it.replace_master(node, 1));
-    let named = it.named(&[1, 2, 3], TICK);
+    let named = it.named(&[1, 2, 3], SHORT);
     it.replace_master(1, 1);
-    assert_eq!((named.len(), it.named(&[1, 2, 3], TICK)), (2, vec![named[1]]));
+    assert_eq!((named.len(), it.named(&[1, 2, 3], SHORT)), (2, vec![named[1]]));
     assert_eq!(it.view(2).masters[1..], before[1..]);
 }
 

@@ -48,7 +48,7 @@ pub(super) struct Holder {
     holds: VecDeque<Hold>,
     /// See [`crate::Core::set_unread_elements`].
     pub(super) unread: usize,
-    /// The node stops, and has asked for these holds to be excused.
+    /// Its node sends clients away, and has asked for these holds to be excused.
     is_excused: bool,
     pub(super) pop: Token,
     pub(super) has_written: bool,

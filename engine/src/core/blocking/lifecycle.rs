@@ -34,15 +34,20 @@ impl Core {
         self.blocking.lines.lengths()
     }
 
-    /// Keeps blocking commands from taking anything more, because the node is about to stop. They
-    /// go on waiting. Returns whether none has a try under way, and all acknowledgements of held
-    /// elements are stored. The other holds will not count as failed deliveries.
+    /// Keeps blocking commands from taking anything more, because their clients are about to leave.
+    /// They go on waiting. Returns whether none has a try under way, and all acknowledgements of
+    /// held elements are stored. The other holds will not count as failed deliveries.
     pub fn pause_blocking(&mut self) -> bool {
         self.excuse_holds();
         let Blocking { is_paused, waiters, holds, .. } = &mut self.blocking;
         *is_paused = true;
         let may_take = |it: &Waiter| matches!(it.state, State::Trying(kind) if kind != Try::Probe);
         !waiters.values().any(may_take) && !holds.has_unstored()
+    }
+
+    /// Ends [`Core::pause_blocking`].
+    pub const fn resume_blocking(&mut self) {
+        self.blocking.is_paused = false;
     }
 
     /// Takes a blocking command, whose client has no other command in flight.

@@ -15,6 +15,13 @@ pub(super) fn tick(ticks: u64, core: &mut Core, clients: &Clients, shared: &Shar
     if ticks.is_multiple_of(DATABASES_TICKS) {
         clients.databases().for_each(|it| failover.note_database(it));
     }
+    // They close their connections without waiting for replies. Redisson also sends its pops again,
+    // and drops the second element if both are answered.
+    if failover.are_clients_leaving() {
+        core.pause_blocking();
+    } else if shared.stop().phase() == Phase::Serving {
+        core.resume_blocking();
+    }
     if !core.config().is_controller_core() {
         return;
     }

@@ -13,11 +13,15 @@ use tokio::sync::Notify;
 
 /// How long a database counts as used, and a host as a client of replicas.
 const REMEMBERED: Duration = Duration::from_secs(60);
+/// How long clients take to leave a former master. Redisson asks once per second.
+const DEPARTURE: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
 struct State {
     view: FailoverView,
     ticked_at: Option<Instant>,
+    /// When this node last ceased to be a master.
+    replaced_at: Option<Instant>,
     /// Those of all nodes.
     replica_clients: Vec<u64>,
     own_replica_clients: BTreeMap<u64, Instant>,
@@ -55,11 +59,26 @@ impl Failover {
         (view.lacks_leaders, view.is_partitioned)
     }
 
+    /// Whether this node has just ceased to be a master.
+    pub(crate) fn are_clients_leaving(&self) -> bool {
+        self.lock().replaced_at.is_some_and(|at| at.elapsed() < DEPARTURE)
+    }
+
     /// Publishes the view of a core, if it has changed.
     pub(crate) fn publish(&self, core: &mut Core) {
         if core.take_failover_news() {
             let mut state = self.lock();
-            state.view.clone_from(core.failover_view());
+            let (me, view) = (core.config().addr.node, core.failover_view());
+            if state
+                .view
+                .masters
+                .iter()
+                .zip(&view.masters)
+                .any(|(old, new)| old.node == me && new.node != me)
+            {
+                state.replaced_at = Some(Instant::now());
+            }
+            state.view.clone_from(view);
             state.replica_clients = core.replica_clients().collect();
             self.news.notify_one();
         }

@@ -64,9 +64,8 @@ impl Nodes {
     /// Whether a master is fit. When its link has just ended, peers that still say so are probably
     /// about to take that back.
     pub(super) fn confirms(&self, ctx: &Context, master: NodeId) -> bool {
-        let is_heard = self.reports(ctx).any(|(node, _)| node == master);
         self.contact(ctx, master) == Contact::Fit
-            && (is_heard || silence(ctx, master) > period(ctx))
+            && (self.hears(ctx, master) || silence(ctx, master) > period(ctx))
     }
 
     /// Names are spread over the nodes. The first goes to the node that will lead database 100,

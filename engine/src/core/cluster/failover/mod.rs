@@ -20,6 +20,8 @@ use crate::{CoreAddr, FailoverInput, FailoverView, Master};
 
 /// A core that has not run for this long was paused. The longest tick is 1 s.
 const PAUSE_MS: u64 = 1500;
+/// Ticks in which a former master answers its pops under way, before clients learn of the next.
+const HANDOVER_TICKS: u64 = 4;
 
 #[derive(Debug, Default)]
 pub(in crate::core) struct Failover {
@@ -34,6 +36,8 @@ pub(in crate::core) struct Failover {
     settled_at: u64,
     /// Before this tick it may have missed an appointment, because it was paused or cut off.
     informed_from: u64,
+    /// The tick at which the last handover ends.
+    handed_over_at: u64,
     /// The boot clock at the last update.
     updated_ms: Option<u64>,
     view: FailoverView,
@@ -111,7 +115,12 @@ impl Failover {
             self.has_news = true;
             self.tell_all(ctx);
         }
-        let view = self.view_now(ctx, lacks_leaders, is_informed);
+        let mut masters = self.view.masters.iter().zip(&self.nodes.own.masters);
+        if masters.any(|(old, new)| old.node != new.node && self.nodes.hears(ctx, old.node)) {
+            self.handed_over_at = ctx.ticks + HANDOVER_TICKS;
+        }
+        let view =
+            self.view_now(ctx, lacks_leaders, is_informed && ctx.ticks >= self.handed_over_at);
         self.has_news |= view != self.view;
         self.view = view;
     }
@@ -125,12 +134,12 @@ impl Failover {
         }
     }
 
-    fn view_now(&self, ctx: &Context, lacks_leaders: bool, is_informed: bool) -> FailoverView {
+    fn view_now(&self, ctx: &Context, lacks_leaders: bool, may_name: bool) -> FailoverView {
         let nodes = &self.nodes;
         let master = |&Appointment { epoch, node }| Master {
             node,
             epoch,
-            is_confirmed: is_informed && nodes.confirms(ctx, node),
+            is_confirmed: may_name && nodes.confirms(ctx, node),
         };
         FailoverView {
             lacks_leaders,

@@ -74,6 +74,11 @@ impl Nodes {
         peers.chain([(ctx.config.addr.node, &self.own)])
     }
 
+    /// Whether a node is one of those.
+    pub(super) fn hears(&self, ctx: &Context, node: NodeId) -> bool {
+        self.reports(ctx).any(|it| it.0 == node)
+    }
+
     /// A node's own word, or else that of those who hear it: one broken link loses no node.
     pub(super) fn contact(&self, ctx: &Context, node: NodeId) -> Contact {
         match self.own.contact(node) {
