@@ -594,7 +594,7 @@ fn sentinels_find_planted_bugs() {
         (
             Bug::EachNodeSucceeds,
             a_killed_master_has_one_successor_before_the_elections_end,
-            "not one successor",
+            "disagrees",
         ),
         (Bug::OldMasterNamed, a_master_that_comes_back_names_only_its_successor, "an old master"),
         (Bug::AnyMissingLeaderUnfits, shards_that_are_down_for_all_make_nobody_unfit, "are unfit"),
