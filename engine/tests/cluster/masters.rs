@@ -123,6 +123,18 @@ pub(super) fn a_master_that_comes_back_names_only_its_successor() {
     assert_eq!(it.named(&[1, 2, 3], LONG), [1], "an old master is named");
 }
 
+/// Seed 870102676 of the profile `failover`: it replaced its successor on its first reports.
+#[test]
+fn a_master_that_was_cut_off_only_just_long_enough_waits_for_newer_reports() {
+    let mut it = Sentinels::new(3);
+    it.split(&[1], &[2, 3]);
+    let successor = it.named(&[2, 3], 85 * TICK)[1];
+    assert_eq!(it.partitioned(), [0; 0]);
+    it.cluster.heal();
+    assert_eq!(it.named(&[1], 18 * TICK), [0; 0]);
+    assert_eq!(it.named(&[1, 2, 3], LONG), [successor]);
+}
+
 #[test]
 fn the_failure_of_another_node_changes_no_master() {
     let mut it = Sentinels::new(3);

@@ -102,7 +102,8 @@ impl Failover {
         }
         nodes.own.is_partitioned = ctx.ticks - self.served_at > patience(ctx);
         let was_paused = self.updated_ms.replace(now_ms).is_some_and(|it| now_ms > it + PAUSE_MS);
-        if was_paused || (is_cut_off && nodes.own.is_partitioned) {
+        // When a silence ends, old reports arrive first.
+        if was_paused || loses_split == Some(true) || (is_cut_off && nodes.own.is_partitioned) {
             self.informed_from = ctx.ticks + period(ctx);
         }
         let guesses = planted(Bug::OldMasterNamed);
