@@ -396,7 +396,14 @@ fn read_everything(world: &mut World) -> Step {
     let nodes: Vec<usize> = (0..world.nodes.len()).filter(|&node| world.is_whole(node)).collect();
     for node in nodes {
         world.open_hosts = world.hosts_of(node).collect();
-        read_all(world, prober, &keys)?;
+        match read_all(world, prober, &keys) {
+            // The policy can still replace a node whose links are slow to return.
+            Err(failure) if failure.kind == "progress" && world.is_removed(node) => {
+                let nodes = world.nodes_in_service().into_iter();
+                world.open_hosts = nodes.flat_map(|node| world.hosts_of(node)).collect();
+            }
+            result => result?,
+        }
     }
     Ok(())
 }
