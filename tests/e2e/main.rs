@@ -1,6 +1,7 @@
 //! End-to-end tests: the `coracle` binary as real processes, on loopback ports and a real disk.
 
 mod admin;
+mod admission;
 mod amnesia;
 mod back_pressure;
 mod backup;
