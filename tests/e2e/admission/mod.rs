@@ -1,6 +1,7 @@
 //! The rules that a command passes on its way into a node hold for every command.
 
 mod record;
+mod sizes;
 
 use crate::common::client::Client;
 

@@ -43,8 +43,9 @@ fn follow(connection: &mut Connection, users: &Users) -> bool {
         true => state.user.has_all_rights(),
         false => authorize(&state.user, call.spec, &call.args()).is_ok(),
     };
+    let large = connection.large.decoding.as_ref().map(|it| &it.head);
     has_channels(new, &state.subscriptions)
-        && connection.held.iter().chain(blocking).all(is_allowed)
+        && connection.held.iter().chain(large).chain(blocking).all(is_allowed)
 }
 
 fn has_channels(user: &User, subscriptions: &Subscriptions) -> bool {

@@ -252,7 +252,10 @@ pub(super) fn intercept(
     memory: &mut ClientMemory,
     context: &mut Context<'_>,
 ) -> bool {
-    if connection.stop.is_some() && stopping::refuse(connection, spec) {
+    if connection.stop.is_some()
+        && !tracking::is_caching(spec, args)
+        && stopping::refuse(connection, spec)
+    {
         return true;
     }
     if connection.state.loader != context.core.config().map.configuration().loader()
@@ -326,7 +329,10 @@ fn take_held(connection: &mut Connection, memory: &mut ClientMemory, context: &m
     {
         // The slow log is to name the command that was slow, and not those behind it.
         connection.calls.restart_current();
-        execute_in_turn(connection, held.spec, &held.args(), memory, context);
+        match connection.large.parked.take() {
+            Some((args, count)) => large_commands::begin(connection, args, count, memory, context),
+            None => execute_in_turn(connection, held.spec, &held.args(), memory, context),
+        }
         if connection.held.is_none() {
             connection.script_lookup = Lookup::None;
             connection.preparation = Preparation::None;
@@ -375,6 +381,9 @@ fn execute_here(
     }
     if connection.state.transaction.takes(spec) {
         return take_into_transaction(connection, spec, args, memory, context);
+    }
+    if !spec.accepts(args.len()) {
+        return connection.refuse_command(command::wrong_arity(spec));
     }
     if !logins::hold(connection, spec, args, context) {
         execute_keyless(connection, spec, args, context);

@@ -44,7 +44,7 @@ pub(super) fn take(
 }
 
 /// Goes on with a command of `count` arguments that has arrived.
-fn begin(
+pub(super) fn begin(
     connection: &mut Connection,
     args: Packed,
     count: usize,
@@ -73,12 +73,13 @@ fn begin(
     connection.state.note(spec.name, now);
     connection.large.bytes = bytes;
     connection.note_for_pause(spec);
-    if context.monitors.recorder.is_on() {
-        // It is not authorized yet, but the thread for that takes the arguments away.
-        context.monitors.recorder.command(&connection.state, spec, &args.first(HEAD_COUNT), count);
+    if super::scripts::hold_for_lookup(connection, spec, &head, context) {
+        connection.held.iter_mut().for_each(|held| held.is_abridged = true);
+        connection.large.parked = Some((args, count));
+        return;
     }
     let (head, user) = (Held::new(spec, &head), connection.state.user.clone());
-    decode_elsewhere(connection, head, move |shared| {
+    decode_elsewhere(connection, head, Some(count), move |shared| {
         let call = Call { spec, user, caller, now, is_queued };
         match is_queued {
             true => Outcome::Queued(call.validate(args, shared)),
@@ -97,7 +98,7 @@ pub(super) fn begin_exec(
 ) {
     let (head, user) = (Held::new(spec, &abridged(args)), connection.state.user.clone());
     connection.large.bytes = exec.bytes;
-    decode_elsewhere(connection, head, move |_| Outcome::Exec(exec.build(&user, now)));
+    decode_elsewhere(connection, head, None, move |_| Outcome::Exec(exec.build(&user, now)));
 }
 
 fn abridged<'a>(args: &[&'a [u8]]) -> Vec<&'a [u8]> {
@@ -122,10 +123,12 @@ fn on_core<'a>(spec: &Spec, args: &'a Packed, count: usize) -> Result<Vec<&'a [u
 
 fn decode_elsewhere(
     connection: &mut Connection,
-    head: Held,
+    mut head: Held,
+    count: Option<usize>,
     decode: impl FnOnce(&Shared) -> Outcome + Send + 'static,
 ) {
-    connection.large.decoding = Some(Box::new(Decoding { head, result: None }));
+    head.is_abridged = true;
+    connection.large.decoding = Some(Box::new(Decoding { head, count, result: None }));
     let (slot, id) = (connection.slot(), connection.state.id);
     connection.offload.run(move |shared| Finished::Decoded(slot, id, Decoded(decode(shared))));
 }
@@ -192,15 +195,22 @@ pub(super) fn resume(
 ) {
     let is_due = match connection.large.decoding.as_deref() {
         Some(Decoding { result: Some(Decoded(Outcome::Exec(_))), .. }) => true,
-        Some(Decoding { result: Some(_), head }) => !order::must_wait(connection, head.spec),
+        Some(Decoding { result: Some(_), head, .. }) => !order::must_wait(connection, head.spec),
         _ => false,
     };
-    let Some(Decoding { head, result: Some(Decoded(outcome)) }) =
+    let Some(Decoding { head, count, result: Some(Decoded(outcome)) }) =
         connection.large.decoding.take_if(|_| is_due).map(|it| *it)
     else {
         return;
     };
     let (spec, args, sequence) = (head.spec, head.args(), connection.next_sequence());
+    let is_denied = matches!(
+        outcome,
+        Outcome::Command(Err(Failure::Denied(_))) | Outcome::Queued(Err(Failure::Denied(_)))
+    );
+    if let Some(count) = count.filter(|_| !is_denied && context.monitors.recorder.is_on()) {
+        context.monitors.recorder.command(&connection.state, spec, &args, count);
+    }
     match outcome {
         Outcome::Exec(built) => {
             dispatch::submit_exec(connection, spec, &args, built, memory, context);

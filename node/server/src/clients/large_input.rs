@@ -86,7 +86,11 @@ fn prepare_argument(connection: &mut Connection, context: &Context<'_>) -> bool 
 pub(super) fn update_claim(connection: &mut Connection, context: &Context<'_>) {
     let has_exclusive = connection.has_exclusive();
     let (large, limits) = (&mut connection.large, &connection.limits);
-    if large.incoming.is_none() && large.decoding.is_none() && !has_exclusive {
+    if large.incoming.is_none()
+        && large.decoding.is_none()
+        && large.parked.is_none()
+        && !has_exclusive
+    {
         large.bytes = 0;
     }
     let next = large.incoming.as_ref().and_then(|it| it.next_length).unwrap_or(0);

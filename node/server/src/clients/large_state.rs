@@ -16,6 +16,8 @@ use crate::memory::Claim;
 pub(super) struct Large {
     pub(super) incoming: Option<Box<Incoming>>,
     pub(super) decoding: Option<Box<Decoding>>,
+    /// The arguments and their number, while other nodes are asked for its script.
+    pub(super) parked: Option<(Packed, usize)>,
     /// The memory of the command. An open transaction counts its own.
     pub(super) bytes: usize,
     pub(super) claim: Option<Claim>,
@@ -71,6 +73,8 @@ impl Large {
 /// A command that a thread is decoding, or that waits for its turn afterwards.
 pub(super) struct Decoding {
     pub(super) head: Held,
+    /// The number of its arguments, if monitors are still to see it.
+    pub(super) count: Option<usize>,
     pub(super) result: Option<Decoded>,
 }
 

@@ -73,7 +73,7 @@ pub(super) fn execute(
 
 /// Holds a command while the other nodes are asked for the scripts that it names and this one
 /// lacks. Returns whether it did.
-fn hold_for_lookup(
+pub(super) fn hold_for_lookup(
     connection: &mut Connection,
     spec: &'static Spec,
     args: &[&[u8]],
