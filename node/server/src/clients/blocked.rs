@@ -28,7 +28,7 @@ pub(super) fn begin(
 
 /// Ends the waiting of a connection that is closing, or is not received from.
 pub(super) fn check(connection: &Connection, core: &mut Core) {
-    if connection.state.is_blocked && (connection.closing || !connection.is_receiving()) {
+    if connection.state.is_blocked && (connection.life.is_closing() || !connection.is_receiving()) {
         core.unblock(connection.client(), Unblock::Disconnect);
     }
 }
@@ -39,7 +39,7 @@ impl Connection {
     pub(super) fn note_delivery(&mut self, token: Token, core: &Core) {
         // A blocking command is always the last one.
         if self.state.is_blocked && core.holds_element_of(self.client(), token) {
-            self.deliveries.add(self.next_sequence() - 1);
+            self.deliveries.add(self.replies.next_sequence() - 1);
         }
     }
 

@@ -7,6 +7,7 @@ use coracle_engine::{FeatureLevel, Input, Reply, Request, Token};
 
 use super::connection::Connection;
 use super::context::Context;
+use super::lifecycle::Closing;
 
 /// Submits `KV.SESSION`. No further command is taken meanwhile, so the user stays the same.
 pub(super) fn ask(connection: &mut Connection, command: Command, context: &mut Context<'_>) {
@@ -56,7 +57,9 @@ pub(super) fn check(
         // at it costs as much as one at a password.
         let delays = context.shared.login_delays();
         delays.failed(state.ip, id, context.now);
-        connection.closing |= delays.delay(state.ip, context.now).is_some();
+        if delays.delay(state.ip, context.now).is_some() {
+            connection.life.close(Closing::GuessedClientId);
+        }
     }
     let whose = if user == UserId::DEFAULT { "this cluster" } else { "this cluster and user" };
     Err(Reply::Error(format!("SESSIONUNKNOWN {id} is no client id of {whose}; use KV.SESSION")))

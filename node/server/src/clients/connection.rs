@@ -3,10 +3,8 @@
 //! Not here: what commands do (`engine`, `admin`), the way of a reply (`replies`), and the socket
 //! itself (`ring`).
 
-use std::collections::VecDeque;
 use std::ops::Range;
 use std::rc::Rc;
-use std::time::Instant;
 
 use coracle_engine::command::ReplyShape;
 use coracle_engine::{ClientId, Core, Reply, ReplySize, Token, WallMillis};
@@ -18,14 +16,13 @@ use super::feeds::Preparation;
 use super::input::InputBuffer;
 use super::large_replies::Chunks;
 use super::large_state::{Finished, Large};
+use super::lifecycle::{Closing, Lifecycle};
 use super::limits::SizeLimits;
 use super::memory::Usage;
 use super::meter::{Calls, Meter};
-use super::overflow::Overflow;
-use super::pending::Pending;
 use super::pubsub::{Held, Lookup, ScriptMessages};
 use super::pushes::{Backlog, Piece, Pushes};
-use super::reservations::Reservations;
+use super::reply_queue::{Answer, Pending, ReplyQueue};
 use super::state::ClientState;
 use super::timeouts::{Reading, Timeouts};
 use crate::offload::Offload;
@@ -40,22 +37,6 @@ const PENDING_RESUME: usize = PENDING_MAX / 2;
 const WAITING_BYTES_MAX: usize = 1 << 20;
 /// Bytes of messages that a subscriber may leave unread at any time, beside one long message.
 const MESSAGES_HARD_MAX: usize = 32 << 20;
-/// Bits of a token that number the commands of a connection slot; the rest name the slot.
-const SEQUENCE_BITS: u32 = 40;
-
-/// The slot of the connection table that a token belongs to.
-pub(crate) const fn slot_of(token: Token) -> usize {
-    (token.0 >> SEQUENCE_BITS) as usize
-}
-
-/// The state of a connection whose pipeline is stopped.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Stop {
-    /// The write that has failed.
-    pub(super) token: Token,
-    /// Its reply was handed to the kernel, so further input may be the client's reaction.
-    pub(super) is_reported: bool,
-}
 
 /// Flow control: how much the ring may receive from a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,6 +54,8 @@ pub(super) struct Connection {
     pub(super) tls: Option<Box<Channel>>,
     /// Protocol version, authentication, names.
     pub(super) state: ClientState,
+    pub(super) life: Lifecycle,
+    pub(super) replies: ReplyQueue,
     /// Bytes of commands that have not arrived completely, or were not taken yet.
     pub(super) input: InputBuffer,
     /// Minimum number of bytes that the command at the start of `input` still needs.
@@ -83,37 +66,18 @@ pub(super) struct Connection {
     pub(super) memory_paused: bool,
     /// The last value of [`Self::usage`] that was counted.
     pub(super) counted: Usage,
-    /// The room for the replies of `pending`.
-    pub(super) reservations: Reservations,
     /// It is in the queue of those that wait for room.
     pub(super) is_queued: bool,
     /// The engine has a gate for it, which must be opened.
     pub(super) has_gate: bool,
     /// A reply since the last turn was much longer than its reservation.
     pub(super) is_underestimated: bool,
-    /// Once this is set, no further command is executed.
-    pub(super) overflow: Option<Overflow>,
-    /// A write has failed, and the commands behind it are refused.
-    pub(super) stop: Option<Stop>,
     /// Whether the client reads its replies.
     pub(super) reading: Reading,
     /// The client has been silent for a second while it was its turn to send.
     pub(super) is_stalled: bool,
     /// Whether the connection is on the list of those to process at the end of the turn.
     pub(super) touched: bool,
-    /// Whether it will be closed once all commands that were taken are answered.
-    pub(super) closing: bool,
-    /// The client closed its sending side: nothing follows `input`.
-    pub(super) half_closed: bool,
-    /// A send has failed: no reply reaches the client any more.
-    pub(super) is_gone: bool,
-    /// It was refused in the middle of a command: its input is received and dropped until the
-    /// client has had time to read the reply.
-    pub(super) draining: bool,
-    /// Bytes of a refused argument or pipeline that may still arrive.
-    pub(super) refused_bytes: usize,
-    /// When a draining connection is closed, once the reply was sent.
-    pub(super) close_at: Option<Instant>,
     /// The kernel is executing a send.
     pub(super) sending: bool,
     /// Deadlines of the client.
@@ -130,8 +94,6 @@ pub(super) struct Connection {
     pub(super) has_failed: bool,
     /// Its open transaction has a command that may write.
     pub(super) has_queued_write: bool,
-    /// The sequence number after its last pop that does not block.
-    pub(super) pops_until: u64,
     /// Whether the other nodes were asked for the script of its held command.
     pub(super) script_lookup: Lookup,
     /// Whether the feeds are ready for its held command.
@@ -144,18 +106,7 @@ pub(super) struct Connection {
     pub(super) offload: Rc<Offload<Shared, Finished>>,
     receive: Receive,
     parser: RequestParser,
-    /// A command leaves it only with its reply, or as the last one of the connection.
-    pub(super) pending: VecDeque<Pending>,
     pub(super) limits: SizeLimits,
-    /// The sequence number after the last command that may wait for ever, like `WAIT`.
-    waits_until: u64,
-    /// Sequence number of the first pending command.
-    pub(super) first: u64,
-    slot: u64,
-    /// The last command is exclusive, see [`Self::expect_exclusive`].
-    pub(super) exclusive: bool,
-    /// The sequence number after the last command that publishes.
-    published_until: u64,
     /// Messages for a subscriber. They are sent between the replies of `output`.
     pub(super) pushes: Pushes,
     pub(super) output: Vec<u8>,
@@ -167,8 +118,7 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// A connection in table slot `slot`. `first` continues the numbers of the slot's earlier
-    /// connections, so that a late reply to one of those is told apart.
+    /// A connection in table slot `slot`. Its commands are numbered from `first` on.
     pub(super) fn new(
         socket: SocketId,
         state: ClientState,
@@ -181,27 +131,20 @@ impl Connection {
         Self {
             socket,
             tls: None,
+            life: Lifecycle::default(),
+            replies: ReplyQueue::new(slot, first, limits),
             input: InputBuffer::default(),
             missing_bytes: 0,
             paused: false,
             memory_paused: false,
             counted: Usage::default(),
-            reservations: Reservations::new(limits),
             is_queued: false,
             has_gate: false,
             is_underestimated: false,
-            overflow: None,
-            stop: None,
             reading: Reading::default(),
             is_stalled: false,
             receive: Receive::Nothing,
             touched: false,
-            closing: false,
-            half_closed: false,
-            is_gone: false,
-            draining: false,
-            refused_bytes: 0,
-            close_at: None,
             sending: false,
             timeouts: Timeouts::default(),
             calls: Calls::new(meter),
@@ -210,22 +153,15 @@ impl Connection {
             offload,
             chunks: Chunks::default(),
             state,
-            pending: VecDeque::new(),
             limits,
-            waits_until: first,
-            first,
-            slot: slot as u64,
-            exclusive: false,
             held: None,
             blocking: None,
             deliveries: Deliveries::default(),
             has_failed: false,
             has_queued_write: false,
-            pops_until: first,
             script_lookup: Lookup::None,
             preparation: Preparation::None,
             script_messages: ScriptMessages::Before(0),
-            published_until: first,
             pushes: Pushes::default(),
             output: Vec::new(),
             sent_bytes: 0,
@@ -233,19 +169,14 @@ impl Connection {
         }
     }
 
-    /// The sequence number that the next connection of this slot starts with.
-    pub(super) fn next_sequence(&self) -> u64 {
-        self.first + self.pending.len() as u64
-    }
-
     /// The id by which the engine knows this connection. Id 0 is that of `changes`.
     pub(super) fn client(&self) -> ClientId {
-        ClientId(u32::try_from(self.slot + 1).expect("a core has far fewer connections"))
+        ClientId(u32::try_from(self.slot() + 1).expect("a core has far fewer connections"))
     }
 
     /// Its place in the table of connections.
     pub(super) const fn slot(&self) -> usize {
-        self.slot as usize
+        self.replies.slot()
     }
 
     /// Finds the next command at the start of `input`. `None` if a large one begins there.
@@ -288,16 +219,14 @@ impl Connection {
     }
 
     /// Closes the connection after the pending commands, and executes none that it holds.
-    pub(super) fn drop_held(&mut self) {
+    pub(super) fn drop_held(&mut self, reason: Closing) {
         (self.held, self.large.decoding, self.state.login_due) = (None, None, None);
-        (self.closing, self.overflow) = (true, None);
+        self.life.close_unanswered(reason);
     }
 
     /// Stops taking commands after a protocol error, and starts to drain the input.
-    pub(super) const fn refuse(&mut self) {
-        self.closing = true;
-        self.draining = true;
-        self.refused_bytes = self.parser.refused_bytes();
+    pub(super) fn refuse(&mut self) {
+        self.life.close_draining(Closing::BadInput, self.parser.refused_bytes());
     }
 
     /// Updates the parser's size limits, which depend on whether the client is authenticated.
@@ -309,8 +238,8 @@ impl Connection {
     /// until then; the token names it.
     pub(super) fn expect(&mut self, shape: ReplyShape, bytes: usize) -> Token {
         let token = self.expect_sized(shape, ReplySize::known(bytes));
-        if self.gate() == Some(token) {
-            self.reservations.grant();
+        if self.replies.gate() == Some(token) {
+            self.replies.room_mut().grant();
         }
         token
     }
@@ -318,48 +247,17 @@ impl Connection {
     /// Takes a command whose reply needs room. If that is long, the command is at the gate.
     #[inline]
     pub(super) fn expect_sized(&mut self, shape: ReplyShape, size: ReplySize) -> Token {
-        let token = self.token(self.next_sequence());
         let (protocol, call) = (self.state.protocol, self.calls.take());
         let is_muted = self.state.replies.take_muted();
-        self.pending.push_back(Pending::new(protocol, shape, call, is_muted));
-        self.reservations.push(size);
-        token
-    }
-
-    /// The first command that has no room for its reply.
-    #[inline]
-    pub(super) fn gate(&self) -> Option<Token> {
-        self.reservations.gate().map(|(position, _)| self.token(self.first + position as u64))
-    }
-
-    /// Records that the last command may wait for ever.
-    pub(super) fn note_wait(&mut self) {
-        self.waits_until = self.next_sequence();
-    }
-
-    /// Whether such a command may come before this position, so that room for it would lie idle.
-    pub(super) const fn may_wait_before(&self, position: usize) -> bool {
-        position > 0 && self.first < self.waits_until
-    }
-
-    /// The place of a command among the pending ones. Unknown tokens belong to earlier connections
-    /// of the slot, whose clients are gone.
-    pub(super) fn position(&self, token: Token) -> Option<usize> {
-        // The number in a token wraps; one of an earlier connection gives a very large offset.
-        let offset = token.0.wrapping_sub(self.first) & ((1 << SEQUENCE_BITS) - 1);
-        usize::try_from(offset).ok().filter(|&offset| offset < self.pending.len())
+        self.replies
+            .push(Pending { answer: Answer::Missing, protocol, shape, call, is_muted }, size)
     }
 
     /// Takes an exclusive command, a core query or `SCRIPT LOAD`: the connection takes no further
     /// command until this one has its reply.
     pub(super) fn expect_exclusive(&mut self) -> Token {
-        self.exclusive = true;
+        self.replies.make_exclusive();
         self.expect(ReplyShape::Plain, 0)
-    }
-
-    /// Whether an exclusive command is waiting for its reply.
-    pub(super) const fn has_exclusive(&self) -> bool {
-        self.exclusive
     }
 
     /// Formats the connection's line of `CLIENT LIST`.
@@ -370,36 +268,15 @@ impl Connection {
 
     /// Drops the blocking command of this token, and answers no later one.
     pub(super) fn abandon(&mut self, token: Token) {
-        if self.state.is_blocked && token == self.token(self.next_sequence() - 1) {
-            self.pending.pop_back();
-            self.reservations.pop_back();
-            (self.state.is_blocked, self.closing, self.overflow) = (false, true, None);
+        if self.state.is_blocked && self.replies.abandon(token) {
+            self.state.is_blocked = false;
+            self.life.close_unanswered(Closing::Unanswerable);
         }
     }
 
     /// Whether the ring receives from the client.
     pub(super) fn is_receiving(&self) -> bool {
         self.receive != Receive::Nothing
-    }
-
-    /// Whether all commands that were executed have their replies.
-    pub(super) fn is_answered(&self) -> bool {
-        self.pending.is_empty()
-    }
-
-    /// Records that the last command publishes, and that all before it do so too or are answered.
-    pub(super) fn note_publication(&mut self) {
-        self.published_until = self.next_sequence();
-    }
-
-    /// Whether a command that publishes is unanswered.
-    pub(super) const fn is_publishing(&self) -> bool {
-        self.first < self.published_until
-    }
-
-    /// Whether no unanswered command does anything but publish.
-    pub(super) fn awaits_only_publications(&self) -> bool {
-        self.is_answered() || self.published_until == self.next_sequence()
     }
 
     /// Sends confirmations that have no place in the reply of their transaction.
@@ -412,9 +289,9 @@ impl Connection {
     /// Sends a piece of a message. As in Redis, a client's own message follows the reply to the
     /// command that has published it.
     pub(super) fn push_message(&mut self, piece: &Rc<Piece>) {
-        self.pushes.push(piece, self.published_until);
+        self.pushes.push(piece, self.replies.published_until());
         if self.chunks.is_empty() {
-            self.pushes.release(self.first, self.output.len());
+            self.pushes.release(self.replies.first_sequence(), self.output.len());
         }
     }
 
@@ -439,26 +316,26 @@ impl Connection {
     }
 
     fn is_full_of_replies(&self, unread_limit: usize) -> bool {
-        self.exclusive
+        self.replies.has_exclusive()
             || self.state.is_blocked
             || self.holds_command()
             || self.large.is_waiting()
             || self.state.tracker.as_ref().is_some_and(|it| it.is_parked())
             || self.state.transaction.needs_reply()
-            || self.pending.len() >= if unread_limit == 0 { 1 } else { PENDING_MAX }
+            || self.replies.len() >= if unread_limit == 0 { 1 } else { PENDING_MAX }
             || self.reply_bytes() >= unread_limit.max(1)
-            || self.reservations.is_full()
+            || self.replies.room().is_full()
     }
 
     /// Whether a full connection has drained enough to go on.
     pub(super) fn may_resume(&self, unread_limit: usize, core: &Core) -> bool {
-        self.overflow.is_some()
-            || (self.pending.len() <= PENDING_RESUME && !self.is_full(unread_limit / 2, core))
+        self.life.has_overflow()
+            || (self.replies.len() <= PENDING_RESUME && !self.is_full(unread_limit / 2, core))
     }
 
     /// Bytes of replies that are not sent yet, and of those that are expected.
     pub(super) const fn reply_bytes(&self) -> usize {
-        self.unread_bytes() + self.reservations.bytes()
+        self.unread_bytes() + self.replies.room().bytes()
     }
 
     /// Bytes of replies that wait for the client.
@@ -484,7 +361,7 @@ impl Connection {
 
     /// Records a second without activity, which may mark the client as stalled.
     pub(super) fn note_silence(&mut self) {
-        let may_send = self.receive != Receive::Nothing && self.pending.is_empty();
+        let may_send = self.receive != Receive::Nothing && self.replies.is_empty();
         self.is_stalled |= may_send && !self.sending && !self.reading.has_unsent();
     }
 
@@ -492,7 +369,7 @@ impl Connection {
     pub(super) fn release_buffers(&mut self) {
         self.input.shrink();
         self.calls.shrink();
-        self.reservations.restart();
+        self.replies.room_mut().restart();
         self.tls.iter_mut().for_each(|tls| tls.release());
         self.release_scripts();
         for buffer in [&mut self.output, &mut self.spare] {
@@ -505,7 +382,7 @@ impl Connection {
     /// Unpins its scripts, if no command can refer to them.
     pub(super) fn release_scripts(&mut self) {
         let is_open = self.state.transaction.queued().is_some();
-        if self.pending.is_empty() && !is_open && self.large.decoding.is_none() {
+        if self.replies.is_empty() && !is_open && self.large.decoding.is_none() {
             self.state.scripts.release();
         }
     }
@@ -515,7 +392,7 @@ impl Connection {
         let claimed = self.large.claimed_bytes();
         let commands = core.waiting_bytes(self.client()).max(self.large.bytes);
         let commands = (commands + self.state.transaction.bytes()).saturating_sub(claimed);
-        let (input, reserved) = (self.input.memory_bytes(), self.reservations.long_bytes());
+        let (input, reserved) = (self.input.memory_bytes(), self.replies.room().long_bytes());
         let total = input
             + self.spare.capacity()
             + self.reply_bytes()
@@ -525,7 +402,8 @@ impl Connection {
             + self.state.tracker.as_ref().map_or(0, |it| it.bytes())
             + self.tls.as_ref().map_or(0, |tls| tls.bytes())
             + self.state.scripts.bytes();
-        let is_output_full = self.output.len() >= self.limits.unread || self.has_large_reply();
+        let is_output_full =
+            self.output.len() >= self.limits.unread || self.replies.has_large_reply();
         let unread =
             if is_output_full { self.reply_bytes() - reserved } else { self.unread_bytes() };
         let unread = if unread > self.limits.long { unread } else { 0 };
@@ -538,11 +416,11 @@ impl Connection {
     /// sending; 0 without either, or if the node has granted its memory.
     pub(super) fn arriving_bytes(&self) -> usize {
         let transaction = &self.state.transaction;
-        let is_open = transaction.queued().is_some() && self.overflow.is_none();
+        let is_open = transaction.queued().is_some() && !self.life.has_overflow();
         let queued = if is_open { transaction.bytes() } else { 0 };
         let queued = queued + if self.large.is_arriving() { self.large.bytes } else { 0 };
         match self.paused || self.input.is_empty() {
-            _ if self.closing || self.large.claimed_bytes() > 0 => 0,
+            _ if self.life.is_closing() || self.large.claimed_bytes() > 0 => 0,
             true => queued,
             false => queued + self.input.len() + self.missing_bytes,
         }
@@ -550,14 +428,8 @@ impl Connection {
 
     /// Whether everything taken is answered and handed to the kernel.
     pub(super) fn is_drained(&self) -> bool {
-        let is_answered = self.pending.is_empty() && !self.holds_command();
-        let owes_refusals = self.overflow.as_ref().is_some_and(|it| it.owed > 0);
-        is_answered && !owes_refusals && !self.has_output() && !self.sending
-    }
-
-    /// The token of the command with this sequence number.
-    pub(super) fn token(&self, sequence: u64) -> Token {
-        Token((self.slot << SEQUENCE_BITS) | (sequence & ((1 << SEQUENCE_BITS) - 1)))
+        let is_answered = self.replies.is_empty() && !self.holds_command();
+        is_answered && !self.life.owes_refusals() && !self.has_output() && !self.sending
     }
 }
 
@@ -645,25 +517,9 @@ mod tests {
         let mut connection = connection(&mut small_ring());
         let token = connection.expect(ReplyShape::Plain, 0);
         connection.state.is_blocked = true;
-        connection.overflow.get_or_insert_default().owed = 3;
+        connection.life.overflow(3);
         assert!(connection.take_output().is_none());
         connection.abandon(token);
         assert!(connection.take_output().is_none() && connection.is_drained());
-    }
-
-    /// Commands are counted in fewer bits than there are: replies still find theirs.
-    #[test]
-    fn replies_find_their_commands_when_the_numbers_wrap() {
-        let mut connection = connection(&mut small_ring());
-        connection.slot = 5;
-        connection.first = (1 << SEQUENCE_BITS) - 2;
-        let late = connection.token(connection.first - 1);
-        for number in 0..4 {
-            let token = connection.expect_exclusive();
-            connection.reply(late, Reply::Integer(99));
-            assert_eq!(slot_of(token), 5);
-            connection.reply(token, Reply::Integer(number));
-        }
-        assert_eq!(connection.output, b":0\r\n:1\r\n:2\r\n:3\r\n");
     }
 }

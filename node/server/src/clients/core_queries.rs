@@ -6,6 +6,7 @@ use coracle_engine::{Core, Unblock};
 use coracle_ring::Ring;
 
 use super::connection::Connection;
+use super::lifecycle::Closing;
 use super::{Clients, Context};
 use crate::admin::{CoreAnswer, CoreQuery, Filter, digest_rows};
 
@@ -71,9 +72,9 @@ impl Clients {
 
     /// Closes a connection. If it waits for the reply of an exclusive command, it gets that first.
     pub(super) fn kill_one(&mut self, index: usize, ring: &mut Ring, context: &mut Context<'_>) {
-        match self.slots[index].connection.as_mut().filter(|it| it.has_exclusive()) {
+        match self.slots[index].connection.as_mut().filter(|it| it.replies.has_exclusive()) {
             Some(connection) => {
-                connection.closing = true;
+                connection.life.close(Closing::Killed);
                 context.pubsub.forget(connection);
                 self.touch(index);
             }

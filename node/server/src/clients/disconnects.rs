@@ -16,19 +16,19 @@ impl Clients {
     /// Complete commands are still executed.
     pub(crate) fn ended(&mut self, index: usize, is_orderly: bool, core: &mut Core) {
         if let Some(connection) = self.slots[index].connection.as_mut() {
-            let is_done = connection.is_answered()
+            let is_done = connection.replies.is_empty()
                 && !connection.holds_command()
                 && !connection.has_input()
                 && connection.state.transaction.queued().is_none();
             // A client also closes in reaction to the node, and then proves nothing.
-            let is_forced = connection.closing || connection.is_gone || connection.has_failed;
+            let is_forced =
+                connection.life.is_closing() || connection.life.is_gone() || connection.has_failed;
             if is_orderly && is_done && !is_forced {
                 connection.report_unread(core);
                 core.client_closed(connection.client());
             }
             core.client_leaves(connection.client());
-            connection.half_closed = true;
-            connection.draining = false;
+            connection.life.end_input();
             self.touch(index);
         }
     }
@@ -42,7 +42,7 @@ impl Clients {
         core: &mut Core,
     ) {
         let Some(connection) = self.slots[index].connection.as_mut() else { return };
-        if !std::mem::replace(&mut connection.is_gone, true) {
+        if connection.life.lose_client() {
             core.client_leaves(connection.client());
             // No later send may succeed, and the input must end after what the socket holds. If
             // this fails, a reset has seen to both.

@@ -8,12 +8,14 @@ use coracle_engine::{Input, ReadMode, Reply, ReplySize, Request, Via};
 use coracle_net::resp::Parsed;
 
 use super::changes::Change;
-use super::connection::{Connection, slot_of};
+use super::connection::Connection;
 use super::context::Context;
 use super::failure::Failure;
 use super::feeds::Preparation;
+use super::lifecycle::Closing;
 use super::memory::ClientMemory;
 use super::pubsub::{Held, Lookup, commands as pubsub};
+use super::reply_queue::slot_of;
 use super::state::ClientState;
 use super::tracking::commands as tracking;
 use super::transaction::{Step, is_end};
@@ -39,7 +41,7 @@ pub(super) fn take_buffered(
     let mut input = std::mem::take(&mut connection.input);
     let consumed = take_commands(connection, input.rest(), ranges, memory, context);
     input.consume(consumed);
-    connection.paused = connection.paused || (!connection.closing && input.advance());
+    connection.paused = connection.paused || (!connection.life.is_closing() && input.advance());
     connection.input = input;
 }
 
@@ -76,11 +78,11 @@ pub(super) fn take_commands(
     memory: &mut ClientMemory,
     context: &mut Context<'_>,
 ) -> usize {
-    if connection.overflow.is_some() {
+    if connection.life.has_overflow() {
         return count_refused(connection, input, ranges, memory, context);
     }
     let mut taken = 0;
-    while taken < input.len() && !connection.closing {
+    while taken < input.len() && !connection.life.is_closing() {
         if connection.is_full(memory.unread_limit(), context.core) {
             connection.paused = true;
             break;
@@ -137,7 +139,7 @@ fn count_refused(
     context: &mut Context<'_>,
 ) -> usize {
     let (mut taken, mut count) = (0, 0);
-    while taken < input.len() && !connection.closing {
+    while taken < input.len() && !connection.life.is_closing() {
         if connection.large.is_arriving() {
             taken += large_commands::take(connection, &input[taken..], memory, context);
             if connection.large.is_arriving() {
@@ -160,7 +162,7 @@ fn count_refused(
             Err(_) => connection.refuse(),
         }
     }
-    connection.overflow.get_or_insert_default().owed += count;
+    connection.life.overflow(count);
     taken
 }
 
@@ -252,7 +254,7 @@ pub(super) fn intercept(
     memory: &mut ClientMemory,
     context: &mut Context<'_>,
 ) -> bool {
-    if connection.stop.is_some()
+    if connection.life.stop().is_some()
         && !tracking::is_caching(spec, args)
         && stopping::refuse(connection, spec)
     {
@@ -278,7 +280,7 @@ pub(super) fn submit_decoded(
     memory: &mut ClientMemory,
     context: &mut Context<'_>,
 ) {
-    if connection.is_gone && skip_for_gone(connection, spec, &command) {
+    if connection.life.is_gone() && skip_for_gone(connection, spec, &command) {
         return;
     }
     if spec.id == CommandId::KvSession {
@@ -295,7 +297,7 @@ pub(super) fn submit_decoded(
     let shape = blocked::begin(connection, &command, spec, args);
     submit(connection, command, shape, memory, context);
     if pops::is_pop(spec) {
-        connection.pops_until = connection.next_sequence();
+        connection.replies.note_pop();
     }
 }
 
@@ -306,7 +308,9 @@ fn skip_for_gone(connection: &mut Connection, spec: &Spec, command: &Command) ->
     let is_skipped = command.blocks() || spec.has_flag("readonly");
     if is_skipped {
         connection.answer(Reply::Null);
-        connection.closing |= command.blocks();
+    }
+    if command.blocks() {
+        connection.life.close(Closing::ClientLeft);
     }
     is_skipped
 }
@@ -315,8 +319,8 @@ fn skip_for_gone(connection: &mut Connection, spec: &Spec, command: &Command) ->
 fn take_held(connection: &mut Connection, memory: &mut ClientMemory, context: &mut Context<'_>) {
     if context.pubsub.pauses_held(connection) {
         // As in Redis: a client that has given up may send the command again elsewhere.
-        if connection.half_closed {
-            connection.drop_held();
+        if connection.life.is_half_closed() {
+            connection.drop_held(Closing::ClientLeft);
         }
     } else if connection.large.decoding.is_some() {
         large_commands::resume(connection, memory, context);
@@ -362,7 +366,7 @@ fn refuse_unknown(connection: &mut Connection, args: &[&[u8]], context: &Context
     if is_http(args[0]) {
         let (core, client) = (context.me.core.0, &connection.state.peer);
         tracing::warn!(target: "net", core, client, "client closed: it speaks HTTP");
-        connection.closing = true;
+        connection.life.close(Closing::BadInput);
     } else {
         connection.refuse_command(command::unknown_command(args));
     }
@@ -417,12 +421,12 @@ fn execute_keyless(
                 context.core.acknowledge(connection.client());
             }
             connection.answer(reply);
-            connection.closing = true;
+            connection.life.close(Closing::Quit);
         }
         Outcome::Engine(command) => {
             let (client, token) = (connection.client(), connection.expect(ReplyShape::Plain, 0));
             if command.is_keyspace_wide() {
-                connection.note_wait();
+                connection.replies.note_wait();
             }
             // It has no slot that a client could be redirected to.
             let (via, read_mode, at) = (Via::Plain, ReadMode::Leader, context.now);
@@ -506,7 +510,7 @@ pub(super) fn submit_exec(
     context: &mut Context<'_>,
 ) {
     let checked = built.and_then(|built| {
-        if spec.id == CommandId::KvOnce && connection.stop.is_none() {
+        if spec.id == CommandId::KvOnce && connection.life.stop().is_none() {
             client_ids::check(connection, args, context)?;
         }
         Ok(built)
@@ -528,7 +532,7 @@ fn submit_step(
     memory: &mut ClientMemory,
     context: &mut Context<'_>,
 ) {
-    if connection.stop.is_none() {
+    if connection.life.stop().is_none() {
         return submit(connection, command, shape, memory, context);
     }
     let token = connection.expect(ReplyShape::Plain, 0);
@@ -554,19 +558,19 @@ pub(super) fn submit(
     if !connection.state.no_touch {
         context.key_stats.note(&command, connection.large.bytes > 0, context.now);
     }
-    let before = connection.reservations.bytes();
+    let before = connection.replies.room().bytes();
     // To look up all keys of a large command would take too long. The engine asks for more room.
     let size = match connection.large.bytes {
         1.. if !command.blocks() => ReplySize::known(connection.limits.long),
         _ => context.core.reply_size(&command),
     };
     let token = connection.expect_sized(shape, size);
-    memory.add(connection, connection.reservations.bytes() - before);
-    if connection.gate().is_some() {
+    memory.add(connection, connection.replies.room().bytes() - before);
+    if connection.replies.gate().is_some() {
         gates::reserve_or_close(connection, memory, context.core);
     }
     if command.is_keyspace_wide() {
-        connection.note_wait();
+        connection.replies.note_wait();
     }
     connection.state.transaction.sent(token);
     let (client, ClientState { via, read_mode, .. }) = (connection.client(), &connection.state);

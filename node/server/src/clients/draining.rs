@@ -25,14 +25,14 @@ pub(super) struct Deadline {
     at: Instant,
     /// Its slot in the table of connections.
     pub(super) index: usize,
-    /// [`Connection::refused_bytes`] when the time began.
+    /// The refused input that could still arrive when the time began.
     refused_bytes: usize,
 }
 
 impl Draining {
     /// Closes the sending side, so that the client sees the end of the replies.
     pub(super) fn begin(&mut self, index: usize, connection: &mut Connection, ring: &Ring) {
-        if connection.close_at.is_some() {
+        if connection.life.close_at().is_some() {
             return;
         }
         self.wait(index, connection);
@@ -45,8 +45,8 @@ impl Draining {
     }
 
     fn wait(&mut self, index: usize, connection: &mut Connection) {
-        let (at, refused_bytes) = (Instant::now() + DRAIN_TIME, connection.refused_bytes);
-        connection.close_at = Some(at);
+        let (at, refused_bytes) = (Instant::now() + DRAIN_TIME, connection.life.refused_bytes());
+        connection.life.linger_until(at);
         self.due.push_back(Deadline { at, index, refused_bytes });
     }
 
@@ -63,10 +63,11 @@ impl Draining {
         client: Option<&mut Connection>,
         ring: &Ring,
     ) -> bool {
-        let Some(client) = client.filter(|client| client.close_at == Some(deadline.at)) else {
+        let Some(client) = client.filter(|client| client.life.close_at() == Some(deadline.at))
+        else {
             return false;
         };
-        let is_sending = client.refused_bytes < deadline.refused_bytes;
+        let is_sending = client.life.refused_bytes() < deadline.refused_bytes;
         let is_busy = is_sending || ring.unsent_bytes(client.socket) > 0;
         if is_busy {
             self.wait(deadline.index, client);

@@ -64,6 +64,6 @@ impl Connection {
 
     /// Whether no part of a command has arrived that is still waiting or being dropped.
     const fn is_silent(&self) -> bool {
-        !self.has_input() && !self.closing
+        !self.has_input() && !self.life.is_closing()
     }
 }

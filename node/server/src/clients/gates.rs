@@ -12,7 +12,7 @@ pub(super) fn reserve_or_close(
     core: &mut Core,
 ) {
     memory.reserve(connection, core);
-    if let Some(gate) = connection.gate() {
+    if let Some(gate) = connection.replies.gate() {
         core.close_gate(connection.client(), gate);
         connection.has_gate = true;
     }
@@ -25,8 +25,8 @@ pub(super) fn update(connection: &mut Connection, memory: &mut ClientMemory, cor
     if std::mem::take(&mut connection.is_underestimated)
         && connection.reply_bytes() >= memory.unread_limit()
     {
-        connection.reservations.revoke(0);
-        if let Some(gate) = connection.gate() {
+        connection.replies.room_mut().revoke(0);
+        if let Some(gate) = connection.replies.gate() {
             core.recall_commands(connection.client(), gate);
             connection.has_gate = true;
         }
@@ -39,6 +39,6 @@ pub(super) fn update(connection: &mut Connection, memory: &mut ClientMemory, cor
 
 /// Lets the commands begin that have got their room.
 pub(super) fn open(connection: &mut Connection, core: &mut Core) {
-    connection.has_gate = connection.gate().is_some();
-    core.open_gate(connection.client(), connection.gate());
+    connection.has_gate = connection.replies.gate().is_some();
+    core.open_gate(connection.client(), connection.replies.gate());
 }

@@ -93,7 +93,7 @@ pub(super) fn complete(
             if has_pubsub || !effects.changes.is_empty() {
                 let token = token.unwrap_or_else(|| connection.expect(ReplyShape::Plain, 0));
                 for (position, change) in effects.changes.clone() {
-                    connection.exclusive = true;
+                    connection.replies.make_exclusive();
                     changes::begin((token, Some(position)), Change::Settings(change), context);
                 }
                 return effects.finish(connection, token, replies, context.pubsub);

@@ -203,7 +203,7 @@ pub(super) fn resume(
     else {
         return;
     };
-    let (spec, args, sequence) = (head.spec, head.args(), connection.next_sequence());
+    let (spec, args, sequence) = (head.spec, head.args(), connection.replies.next_sequence());
     let is_denied = matches!(
         outcome,
         Outcome::Command(Err(Failure::Denied(_))) | Outcome::Queued(Err(Failure::Denied(_)))
@@ -236,9 +236,9 @@ pub(super) fn resume(
     // The claim covers the command until it is answered, so the next one has to wait.
     if connection.large.claimed_bytes() > 0
         && !connection.state.is_blocked
-        && connection.is_unanswered(sequence)
+        && connection.replies.is_unanswered(sequence)
     {
-        connection.exclusive = true;
+        connection.replies.make_exclusive();
     } else {
         connection.large.bytes = 0;
     }

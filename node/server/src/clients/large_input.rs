@@ -61,10 +61,10 @@ pub(super) fn take(
 
 /// Makes room for the next argument, or refuses the command. Returns false if it has to wait.
 fn prepare_argument(connection: &mut Connection, context: &Context<'_>) -> bool {
-    if let Some(overflow) = &mut connection.overflow
+    if connection.life.has_overflow()
         && let Some(incoming) = &mut connection.large.incoming
     {
-        overflow.owed += usize::from(incoming.args.take().is_some());
+        connection.life.overflow(incoming.args.take().is_some().into());
         (incoming.next_length, connection.large.bytes) = (None, 0);
     }
     if connection.large.incoming.as_ref().is_none_or(|it| it.next_length.is_none()) {
@@ -84,7 +84,7 @@ fn prepare_argument(connection: &mut Connection, context: &Context<'_>) -> bool 
 /// Adapts the claim to what the connection holds, and to the argument that it is about to receive.
 #[inline]
 pub(super) fn update_claim(connection: &mut Connection, context: &Context<'_>) {
-    let has_exclusive = connection.has_exclusive();
+    let has_exclusive = connection.replies.has_exclusive();
     let (large, limits) = (&mut connection.large, &connection.limits);
     if large.incoming.is_none()
         && large.decoding.is_none()
@@ -118,18 +118,16 @@ pub(super) fn update_claim(connection: &mut Connection, context: &Context<'_>) {
 fn drop_command(connection: &mut Connection, refusal: Reply) {
     let incoming = connection.large.incoming.as_mut().expect("a command is arriving");
     (incoming.args, incoming.next_length, connection.large.bytes) = (None, None, 0);
-    match &mut connection.overflow {
-        Some(overflow) => overflow.owed += 1,
-        None => {
-            connection.calls.begin(&incoming.start);
-            connection.refuse_command(refusal);
-        }
+    if connection.life.has_overflow() {
+        return connection.life.overflow(1);
     }
+    connection.calls.begin(&incoming.start);
+    connection.refuse_command(refusal);
 }
 
 fn break_off(connection: &mut Connection, error: &ProtocolError) {
     (connection.large.incoming, connection.large.bytes) = (None, 0);
-    if connection.overflow.is_none() {
+    if !connection.life.has_overflow() {
         connection.answer(error.reply());
     }
     connection.refuse();

@@ -129,13 +129,13 @@ impl ClientMemory {
     /// whether the connection waits in the queue; otherwise it waits only for its own replies.
     pub(super) fn reserve(&mut self, connection: &mut Connection, core: &Core) -> bool {
         let index = connection.slot();
-        while let Some((position, bytes)) = connection.reservations.gate() {
+        while let Some((position, bytes)) = connection.replies.room().gate() {
             self.recount(connection, core);
             let own =
                 if position == 0 { connection.unread_bytes() } else { connection.reply_bytes() };
             let is_long = bytes > self.limits.long;
             if own >= self.unread_limit().max(1)
-                || (is_long && connection.may_wait_before(position))
+                || (is_long && connection.replies.may_wait_before(position))
             {
                 break;
             }
@@ -150,7 +150,7 @@ impl ClientMemory {
                 }
                 return true;
             }
-            connection.reservations.grant();
+            connection.replies.room_mut().grant();
             self.leave_queue(connection);
         }
         self.leave_queue(connection);
@@ -194,7 +194,7 @@ impl ClientMemory {
 
     /// How much may be received from a connection now.
     pub(super) fn receive(&self, index: usize, connection: &Connection) -> Receive {
-        if connection.closing {
+        if connection.life.is_closing() {
             // It is dropped. The client may not read its last replies before it has sent it.
             Receive::All
         } else if connection.large.is_waiting() {
@@ -223,10 +223,12 @@ impl ClientMemory {
         let bytes = connection.input.len();
         let has_room = self.used.buffered < self.max / 2 && bytes < self.limits.read_ahead;
         match connection.state.is_blocked {
-            _ if connection.half_closed => false,
+            _ if connection.life.is_half_closed() => false,
             true => has_room || bytes < BLOCKED_INPUT_BYTES,
             // The held command may be behind a `WAIT`, which ends only with its client.
-            false if connection.holds_command() && connection.may_wait_before(1) => has_room,
+            false if connection.holds_command() && connection.replies.may_wait_before(1) => {
+                has_room
+            }
             false => {
                 has_room && !self.is_short() && connection.unread_bytes() >= self.limits.unread / 2
             }

@@ -112,7 +112,7 @@ fn micros(time: Duration) -> u64 {
 
 /// One command that is being timed.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Call {
+pub(super) struct Timing {
     /// `None` for an unknown command.
     spec: Option<&'static Spec>,
     /// When it was taken; once it is answered, how long it took.
@@ -124,7 +124,7 @@ pub(super) struct Call {
     is_queued: bool,
 }
 
-impl Call {
+impl Timing {
     pub(super) const fn spec(&self) -> Option<&'static Spec> {
         self.spec
     }
@@ -136,7 +136,7 @@ pub(super) struct Calls {
     /// The first bytes of each, in their order.
     requests: InputBuffer,
     /// The one that is being taken.
-    current: Call,
+    current: Timing,
     queued: QueuedNames,
 }
 
@@ -145,7 +145,7 @@ impl Calls {
         Self {
             meter,
             requests: InputBuffer::default(),
-            current: Call::default(),
+            current: Timing::default(),
             queued: QueuedNames::default(),
         }
     }
@@ -156,7 +156,7 @@ impl Calls {
         self.requests.extend(kept);
         debug_assert_eq!(self.current.kept_bytes, 0, "each command gets a reply");
         let (usec, kept_bytes) = (self.meter.now_us.get(), kept.len() as u16);
-        self.current = Call { usec, kept_bytes, ..Call::default() };
+        self.current = Timing { usec, kept_bytes, ..Timing::default() };
     }
 
     /// Records which command is being timed.
@@ -165,7 +165,7 @@ impl Calls {
     }
 
     /// Takes the current call, to be kept with its reply.
-    pub(super) fn take(&mut self) -> Call {
+    pub(super) fn take(&mut self) -> Timing {
         std::mem::take(&mut self.current)
     }
 
@@ -175,7 +175,7 @@ impl Calls {
     }
 
     /// Gives a blocking command no latency: it may have waited for other clients.
-    pub(super) fn unblocked(&self, call: &mut Call) {
+    pub(super) fn unblocked(&self, call: &mut Timing) {
         (call.usec, call.verdict) = (self.meter.now_us.get(), Verdict::Untimed);
     }
 
@@ -190,7 +190,7 @@ impl Calls {
     }
 
     /// Records the latency and the outcome of a command.
-    pub(super) fn answered(&self, call: &mut Call, reply: &Reply) {
+    pub(super) fn answered(&self, call: &mut Timing, reply: &Reply) {
         if let Some(core) = self.answered_large(call, reply) {
             count_errors(&self.meter.timings, core, reply);
         }
@@ -198,7 +198,7 @@ impl Calls {
 
     /// The same in constant time. For a transaction it returns the core for [`count_errors`].
     #[inline]
-    pub(super) fn answered_large(&self, call: &mut Call, reply: &Reply) -> Option<CoreId> {
+    pub(super) fn answered_large(&self, call: &mut Timing, reply: &Reply) -> Option<CoreId> {
         call.usec = self.meter.now_us.get().saturating_sub(call.usec);
         if let Reply::Error(text) = reply {
             call.verdict = Verdict::of(reply);
@@ -208,8 +208,8 @@ impl Calls {
     }
 
     /// Adds the oldest answered command to the statistics, and to the slow log if it was slow.
-    pub(super) fn finish(&mut self, call: Call, state: &ClientState) {
-        let (meter, Call { spec, usec, kept_bytes, verdict, is_queued }) = (&*self.meter, call);
+    pub(super) fn finish(&mut self, call: Timing, state: &ClientState) {
+        let (meter, Timing { spec, usec, kept_bytes, verdict, is_queued }) = (&*self.meter, call);
         if let Some(spec) = spec {
             let request = || &self.requests.rest()[..kept_bytes.into()];
             meter.timings.counters.count(meter.core, spec, verdict, usec);

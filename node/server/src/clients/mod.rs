@@ -25,6 +25,7 @@ mod large_commands;
 mod large_input;
 mod large_replies;
 mod large_state;
+mod lifecycle;
 mod limits;
 mod logins;
 mod memory;
@@ -34,7 +35,6 @@ mod muting;
 mod order;
 mod overflow;
 mod packed;
-mod pending;
 mod planned_stop;
 mod pops;
 mod preparation;
@@ -42,9 +42,11 @@ mod pubsub;
 mod pushes;
 mod queued_names;
 mod replies;
+mod reply_queue;
 mod reservations;
 mod rights;
 mod scripts;
+mod sharing_memory;
 pub(crate) mod state;
 mod stopping;
 mod subscriptions;
@@ -57,16 +59,16 @@ use std::ops::Range;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
 
-use coracle_engine::{ClientId, Core, Input, Publication, Reply, RoomRequest, Token, Via};
+use coracle_engine::{ClientId, Core, Input, Publication, Reply, Token, Via};
 use coracle_ring::{Chunk, Ring, SocketId};
 use coracle_tls::Session;
 
-use self::connection::{Connection, Stop};
+use self::connection::Connection;
 use self::dispatch::{take_buffered, take_commands, take_waiting};
 use self::draining::Draining;
 use self::large_replies::small_bytes;
+use self::lifecycle::Closing;
 use self::memory::ClientMemory;
-use self::overflow::Overflow;
 use self::state::ClientState;
 use self::timeouts::Overdue;
 use crate::admin::ClientUse;
@@ -77,7 +79,6 @@ use crate::shared::Shared;
 use crate::tls::{Channel, Sent, send_at_once};
 
 pub(crate) use self::changes::Changes;
-pub(crate) use self::connection::slot_of;
 pub(crate) use self::context::Context;
 pub(crate) use self::feeds::Feeds;
 pub(crate) use self::key_stats::KeyStats;
@@ -85,6 +86,7 @@ pub(crate) use self::large_state::Finished;
 pub(crate) use self::meter::Meter;
 pub(crate) use self::monitor::Monitors;
 pub(crate) use self::pubsub::PubSub;
+pub(crate) use self::reply_queue::slot_of;
 
 /// An incomplete command is extended by at least this many bytes before it is parsed again, so that
 /// a request that trickles in is not parsed byte by byte.
@@ -246,24 +248,23 @@ impl Clients {
     fn take_input(&mut self, index: usize, mut data: &[u8], context: &mut Context<'_>) {
         let Some(connection) = self.slots[index].connection.as_mut() else { return };
         // Input that is only dropped must not keep the replies of a client that never reads.
-        if !connection.closing && connection.overflow.is_none() {
+        if !connection.life.is_closing() && !connection.life.has_overflow() {
             connection.note_activity();
         }
         connection.deliveries.received += data.len() as u64;
         self.used.received_bytes += data.len() as u64;
-        if connection.closing {
-            connection.refused_bytes = connection.refused_bytes.saturating_sub(data.len());
-            return;
+        if connection.life.is_closing() {
+            return connection.life.drop_input(data.len());
         }
         let memory = &mut self.memory;
         let mut ranges = std::mem::take(&mut self.ranges);
         while !data.is_empty() {
-            if connection.closing {
+            if connection.life.is_closing() {
                 break;
             }
             if connection.paused {
                 if connection.reading.has_stopped() && memory.is_input_full(connection) {
-                    connection.overflow.get_or_insert_default();
+                    connection.life.overflow(0);
                 }
                 connection.input.keep(data);
                 break;
@@ -288,8 +289,12 @@ impl Clients {
     pub(crate) fn close(&mut self, index: usize, ring: &mut Ring, context: &mut Context<'_>) {
         let slot = &mut self.slots[index];
         let Some(mut connection) = slot.connection.take() else { return };
+        if let Some(why) = connection.life.closing().filter(|&it| it != Closing::ClientLeft) {
+            let (core, client) = (context.me.core.0, &connection.state.peer);
+            tracing::debug!(target: "net", core, client, ?why, "client closed");
+        }
         tracking::commands::end(&mut connection, context);
-        slot.next_sequence = connection.next_sequence();
+        slot.next_sequence = connection.replies.next_sequence();
         self.memory.release(index, &mut connection);
         context.pubsub.forget(&mut connection);
         let client = connection.client();
@@ -317,7 +322,7 @@ impl Clients {
     /// Stops the pipeline behind a write whose reply the engine is about to deliver.
     pub(crate) fn stop_pipeline(&mut self, token: Token) {
         if let Some(connection) = self.connection_of(token) {
-            connection.stop = Some(Stop { token, is_reported: false });
+            connection.life.stop_behind(token);
         }
     }
 
@@ -328,8 +333,7 @@ impl Clients {
         }
         let index = slot_of(token);
         if let Some(connection) = self.connection_of(token) {
-            let is_popping =
-                connection.state.is_blocked || connection.first < connection.pops_until;
+            let is_popping = connection.state.is_blocked || connection.replies.is_popping();
             let has_popped = is_popping && !matches!(reply, Reply::Null | Reply::Error(_));
             connection.note_delivery(token, context.core);
             let reply = client_ids::answered(connection, token, reply, context);
@@ -432,7 +436,7 @@ impl Clients {
                 connection.reading.check(ring.unsent_bytes(connection.socket), connection.sending);
             }
             if connection.is_drained() && !connection.has_input() {
-                connection.closing |= connection.overflow.as_mut().is_some_and(Overflow::ends);
+                connection.life.note_all_answered();
             }
             if !connection.timeouts.active {
                 connection.release_buffers();
@@ -454,8 +458,8 @@ impl Clients {
                 self.close(index, ring, context);
             } else if connection.paused
                 || connection.has_gate
-                || connection.closing
-                || connection.stop.is_some()
+                || connection.life.is_closing()
+                || connection.life.stop().is_some()
             {
                 // Memory may not be short any more, or the client may have stopped reading.
                 self.touch(index);
@@ -483,7 +487,9 @@ impl Clients {
             if is_waiting || connection.holds_command() {
                 self.due_at_tick.insert(index);
             }
-            connection.closing |= connection.half_closed && !connection.paused;
+            if connection.life.is_half_closed() && !connection.paused {
+                connection.life.close(Closing::ClientLeft);
+            }
             stopping::review(connection, ring);
             // The engine may begin its commands in the next turn, which makes room.
             let may_begin = !connection.has_gate && connection.fills_engine(context.core);
@@ -500,12 +506,12 @@ impl Clients {
             self.memory.count(index, connection, context.core);
             connection.set_receive(self.memory.receive(index, connection), ring);
             blocked::check(connection, context.core);
-            let is_done = connection.closing && connection.is_drained();
+            let is_done = connection.life.is_closing() && connection.is_drained();
             let may_be_reset =
-                || !connection.half_closed && ring.unsent_bytes(connection.socket) > 0;
+                || !connection.life.is_half_closed() && ring.unsent_bytes(connection.socket) > 0;
             if connection.is_slow_subscriber() {
                 self.close_slow_subscriber(index, ring, context);
-            } else if is_done && !connection.draining && !may_be_reset() {
+            } else if is_done && !connection.life.is_draining() && !may_be_reset() {
                 self.close(index, ring, context);
             } else if is_done {
                 self.draining.begin(index, connection, ring);
@@ -517,68 +523,10 @@ impl Clients {
         self.share_memory(ring, context);
     }
 
-    /// Evicts connections while memory is scarce, and resumes paused ones when there is room.
-    fn share_memory(&mut self, ring: &mut Ring, context: &mut Context<'_>) {
-        while self.memory.is_scarce() {
-            let evictable = self.slots.iter().enumerate().filter_map(|(index, slot)| {
-                Some((self.memory.evictable_bytes(slot.connection.as_ref()?)?, index))
-            });
-            let Some((bytes, index)) = evictable.max() else { break };
-            if let Some(connection) = &self.slots[index].connection {
-                let (core, client) = (context.me.core.0, &connection.state.peer);
-                tracing::debug!(target: "net", core, client, bytes, "client closed: out of memory");
-            }
-            self.used.evicted += 1;
-            self.close(index, ring, context);
-        }
-        while let Some(index) = self.memory.next() {
-            let connection = self.slots[index].connection.as_mut();
-            if let Some(connection) = connection.filter(|connection| connection.memory_paused) {
-                self.memory.resume(index, connection);
-                self.update_receive(index, ring);
-            }
-        }
-        self.serve_queue(context.core);
-        let is_short = self.memory.is_short();
-        if !std::mem::replace(&mut self.was_short, is_short) && is_short {
-            // Each of those that are silent now could otherwise fill all buffers of the ring.
-            (0..self.slots.len()).for_each(|index| self.update_receive(index, ring));
-        }
-    }
-
-    /// Corrects the reservations that the engine has found to be wrong.
-    fn take_room_requests(&mut self, core: &mut Core) {
-        for RoomRequest { client, token, bytes, .. } in core.take_room_requests() {
-            let index = slot_of(token);
-            let Some(connection) = self.slots[index].connection.as_mut() else {
-                core.open_gate(client, None);
-                continue;
-            };
-            if let Some(position) = connection.position(token) {
-                connection.reservations.correct(position, bytes);
-            }
-            connection.has_gate = true;
-            self.touch(index);
-        }
-    }
-
-    /// Gives the room that has become free to the connections that wait for it.
-    fn serve_queue(&mut self, core: &mut Core) {
-        while let Some(index) = self.memory.first_queued() {
-            let connection = self.slots[index].connection.as_mut().expect("a queued one is open");
-            if self.memory.reserve(connection, core) {
-                break;
-            }
-            gates::open(connection, core);
-            self.touch(index);
-        }
-        self.memory.report_room(core);
-    }
-
     /// The connection of an unanswered command, unless it is closed.
     fn connection_of(&mut self, token: Token) -> Option<&mut Connection> {
         let connection = self.slots.get_mut(slot_of(token))?.connection.as_mut();
-        connection.filter(|connection| connection.position(token).is_some())
+        connection.filter(|connection| connection.replies.position(token).is_some())
     }
 
     fn update_receive(&mut self, index: usize, ring: &mut Ring) {

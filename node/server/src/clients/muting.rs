@@ -5,6 +5,7 @@ use coracle_engine::command::{CommandId, Spec};
 use coracle_setup::error_kind::ErrorKind;
 
 use super::connection::Connection;
+use super::lifecycle::Closing;
 use super::state::ReplyMode;
 
 /// Whether a command is a `CLIENT REPLY` to be executed at once. It must not be refused in a
@@ -29,8 +30,8 @@ impl Connection {
     /// a lost write, and a later reply would suggest that all before it were executed.
     #[cold]
     pub(super) fn fail_muted(&mut self) {
-        self.pending.iter_mut().for_each(|pending| pending.is_muted = true);
+        self.replies.mute();
         self.state.replies = ReplyMode::Off;
-        self.drop_held();
+        self.drop_held(Closing::MutedFailure);
     }
 }

@@ -48,14 +48,14 @@ impl Reach {
 pub(super) fn must_wait(connection: &Connection, spec: &Spec) -> bool {
     let state = &connection.state;
     let is_plain_data = spec.scope == Scope::Data && spec.id != CommandId::KvOnce;
-    if (is_plain_data && !connection.is_publishing()) || connection.is_answered() {
+    if (is_plain_data && !connection.replies.is_publishing()) || connection.replies.is_empty() {
         return false;
     }
     let is_ordered = state.order == PipelineOrder::Connection;
     match Reach::of(spec, &state.transaction) {
         Reach::Connection | Reach::Subscribers => false,
         Reach::Pipeline => state.via == Via::Plain,
-        Reach::Keys => is_ordered && connection.is_publishing(),
+        Reach::Keys => is_ordered && connection.replies.is_publishing(),
         Reach::Node => is_ordered,
     }
 }

@@ -3,6 +3,7 @@
 use coracle_engine::Core;
 use coracle_ring::Ring;
 
+use super::lifecycle::Closing;
 use super::{Clients, pops};
 
 /// The time that a worker has to record its last element.
@@ -16,18 +17,19 @@ impl Clients {
         let record_ticks = RECORD_MS.div_ceil(tick_ms) as usize;
         core.pause_blocking()
             && self.popped_at.is_none_or(|tick| self.ticks > tick + record_ticks)
-            && !open.any(|connection| connection.first < connection.pops_until)
+            && !open.any(|connection| connection.replies.is_popping())
     }
 
     /// Lets no connection take another command, and closes each once it has its replies.
     pub(crate) fn finish(&mut self, ring: &Ring) {
         for index in 0..self.slots.len() {
             if let Some(connection) = self.slots[index].connection.as_mut() {
-                connection.closing = true;
                 connection.held.take_if(|held| pops::is_pop(held.spec));
                 // Unread input would cause a reset, which discards replies.
-                connection.draining =
-                    !connection.half_closed && ring.unread_bytes(connection.socket) > 0;
+                match ring.unread_bytes(connection.socket) {
+                    0 => connection.life.close(Closing::NodeStops),
+                    _ => connection.life.close_draining(Closing::NodeStops, 0),
+                }
                 self.touch(index);
             }
         }

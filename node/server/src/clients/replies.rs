@@ -11,13 +11,13 @@ use super::large_replies::{Chunks, OnKeys, estimate_bytes, small_bytes};
 use super::large_state::Finished;
 use super::meter::count_errors;
 use super::muting::is_outage;
-use super::pending::{Answer, Pending};
+use super::reply_queue::{Answer, Pending};
 
 impl Connection {
     /// Answers a command that was executed here.
     pub(super) fn answer(&mut self, reply: Reply) {
         self.has_failed |= matches!(reply, Reply::Error(_));
-        if self.pending.is_empty() {
+        if self.replies.is_empty() {
             self.finish_at_once(&reply);
             if !self.state.replies.take_muted() {
                 resp::encode_reply(&reply, self.state.protocol, &mut self.output);
@@ -26,7 +26,7 @@ impl Connection {
             }
         } else {
             self.expect(ReplyShape::Plain, 0);
-            self.keep_reply(self.pending.len() - 1, reply);
+            self.keep_reply(self.replies.len() - 1, reply);
         }
     }
 
@@ -46,7 +46,7 @@ impl Connection {
 
     /// Counts a command that is answered without ever being pending.
     fn finish_at_once(&mut self, reply: &Reply) {
-        self.first += 1;
+        self.replies.pass();
         let mut call = self.calls.take();
         self.calls.answered(&mut call, reply);
         self.calls.finish(call, &self.state);
@@ -54,19 +54,16 @@ impl Connection {
 
     /// Keeps a part of the reply to an `EXEC`. [`Self::reply`] then takes a list of the rest.
     pub(super) fn reply_in_part(&mut self, token: Token, on_keys: OnKeys) {
-        let position = self.position(token).expect("the EXEC is pending");
-        self.pending[position].answer = Answer::Partial(Box::new(on_keys));
+        let position = self.replies.position(token).expect("the EXEC is pending");
+        self.replies.at(position).answer = Answer::Partial(Box::new(on_keys));
     }
 
     /// Fills in the reply to an earlier command.
     pub(super) fn reply(&mut self, token: Token, reply: Reply) {
-        let Some(offset) = self.position(token) else { return };
-        let pending_count = self.pending.len();
-        // An exclusive command is always the last one.
-        self.exclusive &= offset + 1 < pending_count;
-        // So is a blocking one.
-        if offset + 1 == pending_count && std::mem::take(&mut self.state.is_blocked) {
-            self.calls.unblocked(&mut self.pending[offset].call);
+        let Some(offset) = self.replies.position(token) else { return };
+        // A blocking command is always the last one.
+        if self.replies.note_reply(offset) && std::mem::take(&mut self.state.is_blocked) {
+            self.calls.unblocked(&mut self.replies.at(offset).call);
             self.blocking = None;
         }
         let reply = self.state.transaction.answered(token, reply);
@@ -77,7 +74,7 @@ impl Connection {
     /// Returns whether the reply is much longer than its reservation.
     #[inline]
     fn keep_reply(&mut self, position: usize, mut reply: Reply) -> bool {
-        let pending = &mut self.pending[position];
+        let pending = self.replies.at(position);
         let bytes = match small_bytes(&reply, &self.limits) {
             Some(bytes) if matches!(pending.answer, Answer::Missing) => {
                 if pending.protocol == Protocol::Resp2 && pending.shape != ReplyShape::Plain {
@@ -89,14 +86,14 @@ impl Connection {
             }
             _ => self.encode_elsewhere(position, reply),
         };
-        self.reservations.answered(position, bytes)
+        self.replies.room_mut().answered(position, bytes)
     }
 
     /// Hands a large reply to a thread. Returns an estimate of its memory.
     #[cold]
     fn encode_elsewhere(&mut self, position: usize, reply: Reply) -> usize {
-        let token = self.token(self.first + position as u64);
-        let pending = &mut self.pending[position];
+        let token = self.replies.token_at(position);
+        let pending = self.replies.at(position);
         let (reply, rest) = match (std::mem::replace(&mut pending.answer, Answer::Encoding), reply)
         {
             (Answer::Missing, reply) => (reply, None),
@@ -125,18 +122,18 @@ impl Connection {
 
     /// Takes a large reply back from its thread.
     pub(super) fn encoded(&mut self, token: Token, chunks: Chunks) {
-        let Some(position) = self.position(token) else { return };
-        self.reservations.resize(position, chunks.bytes());
-        self.pending[position].answer = Answer::Encoded(Box::new(chunks));
+        let Some(position) = self.replies.position(token) else { return };
+        self.replies.room_mut().resize(position, chunks.bytes());
+        self.replies.at(position).answer = Answer::Encoded(Box::new(chunks));
         self.encode_replies();
     }
 
     /// Encodes the oldest replies until the output is full. Many can share one stored value.
     pub(super) fn encode_replies(&mut self) {
         while self.output.len() < self.limits.unread
-            && !self.state.tracker.as_ref().is_some_and(|it| it.holds_reply(self.first))
-            && let Some(Pending { answer, protocol, shape, is_muted, .. }) =
-                self.pending.front_mut()
+            && let first = self.replies.first_sequence()
+            && !self.state.tracker.as_ref().is_some_and(|it| it.holds_reply(first))
+            && let Some(Pending { answer, protocol, shape, is_muted, .. }) = self.replies.oldest()
         {
             match answer {
                 Answer::Ready(reply) if *is_muted => {
@@ -153,7 +150,7 @@ impl Connection {
                 Answer::Encoded(chunks) => {
                     self.chunks = std::mem::take(chunks);
                     *answer = Answer::Sending;
-                    return self.reservations.resize(0, 0);
+                    return self.replies.room_mut().resize(0, 0);
                 }
                 _ => return,
             }
@@ -162,23 +159,8 @@ impl Connection {
 
     #[inline]
     fn finish_oldest(&mut self) {
-        let pending = self.pending.pop_front().expect("it was answered");
-        self.calls.finish(pending.call, &self.state);
-        self.reservations.pop_front();
-        self.first += 1;
-        self.pushes.release(self.first, self.output.len());
-    }
-
-    /// Whether the command with this sequence number has been taken, and lacks its reply.
-    pub(super) fn is_unanswered(&self, sequence: u64) -> bool {
-        let pending = self.position(self.token(sequence)).map(|it| &self.pending[it].answer);
-        matches!(pending, Some(Answer::Missing))
-    }
-
-    /// Whether the oldest reply is large, so that all others wait for the client to read it.
-    pub(super) fn has_large_reply(&self) -> bool {
-        let oldest = self.pending.front().map(|pending| &pending.answer);
-        matches!(oldest, Some(Answer::Encoding | Answer::Sending))
+        self.calls.finish(self.replies.pop().call, &self.state);
+        self.pushes.release(self.replies.first_sequence(), self.output.len());
     }
 
     pub(super) const fn has_output(&self) -> bool {
@@ -190,12 +172,8 @@ impl Connection {
         if self.sending {
             return None;
         }
-        if self.overflow.is_some()
-            && self.pending.is_empty()
-            && !self.holds_command()
-            && let Some(overflow) = &mut self.overflow
-        {
-            overflow.answer(&mut self.output, self.stop.is_some());
+        if self.life.has_overflow() && self.replies.is_empty() && !self.holds_command() {
+            self.life.encode_refusals(&mut self.output);
         }
         let chunks = if self.has_output() {
             self.sent_bytes = self.output.len();
@@ -214,7 +192,7 @@ impl Connection {
         // The client has a second from now on to read it.
         (self.sending, self.timeouts.active) = (true, true);
         self.reading.note_send();
-        self.deliveries.sent_until = self.first;
+        self.deliveries.sent_until = self.replies.first_sequence();
         self.encode_replies();
         Some(chunks)
     }

@@ -10,7 +10,8 @@ use coracle_engine::{PipelineOrder, Reply, Token};
 use coracle_ring::Ring;
 use coracle_setup::error_kind::ErrorKind;
 
-use super::connection::{Connection, Stop};
+use super::connection::Connection;
+use super::lifecycle::Closing;
 use super::order::Reach;
 
 /// Stops the pipeline if the node itself is about to give such a reply: to the last command, which
@@ -25,9 +26,8 @@ pub(super) fn stop_if_failed(connection: &mut Connection, token: Option<Token>, 
 
 /// As [`stop_if_failed`], whatever the reply is.
 pub(super) fn stop(connection: &mut Connection, token: Option<Token>) {
-    if connection.state.order == PipelineOrder::Connection {
-        let token = token.unwrap_or_else(|| connection.token(connection.next_sequence()));
-        connection.stop.get_or_insert(Stop { token, is_reported: false });
+    if connection.state.order == PipelineOrder::Connection && connection.life.stop().is_none() {
+        connection.life.stop_behind(token.unwrap_or_else(|| connection.replies.next_token()));
     }
 }
 
@@ -49,39 +49,36 @@ pub(super) fn refuse(connection: &mut Connection, spec: &Spec) -> bool {
 #[inline]
 pub(super) fn review(connection: &mut Connection, ring: &Ring) {
     end_if_over(connection);
-    let Some(mut stop) = connection.stop else { return };
+    let Some(stop) = connection.life.stop() else { return };
     let socket = connection.socket;
     let is_in_command = !connection.paused && connection.has_input();
-    if connection.overflow.is_some() {
+    if connection.life.has_overflow() {
         // A client that sends before it reads gets a reply to each command. One that keeps up with
         // its replies is closed at once, since it gets only refusals until it reconnects.
         let is_quiet = !connection.has_input() || (is_in_command && connection.is_stalled);
         if is_quiet
-            && !connection.closing
+            && !connection.life.is_closing()
             && connection.is_drained()
             && ring.unread_bytes(socket) + ring.unsent_bytes(socket) == 0
         {
-            (connection.closing, connection.draining) = (true, !connection.half_closed);
-            connection.refused_bytes = usize::MAX;
+            connection.life.close_draining(Closing::Overflow, usize::MAX);
         }
     } else if is_in_command || (!stop.is_reported && ring.unread_bytes(socket) > 0) {
-        connection.overflow.get_or_insert_default();
-    } else {
-        stop.is_reported |= !connection.sending && connection.position(stop.token).is_none();
-        connection.stop = Some(stop);
+        connection.life.overflow(0);
+    } else if !connection.sending && connection.replies.position(stop.token).is_none() {
+        connection.life.report_stop();
     }
 }
 
 /// Lets further commands count as new, if the failure is sent and all input is refused.
 #[inline]
 pub(super) fn end_if_over(connection: &mut Connection) {
-    if connection.stop.is_some_and(|stop| stop.is_reported)
+    if connection.life.stop().is_some()
         && !connection.sending
-        && connection.overflow.is_none()
         && !connection.holds_command()
         && !connection.has_input()
+        && connection.life.end_stop()
     {
-        connection.stop = None;
         connection.state.transaction.stop();
     }
 }

@@ -164,7 +164,7 @@ impl Connection {
         let is_stuck = self.reading.has_stopped() && !self.timeouts.active;
         let is_subscriber = self.state.is_monitor || self.state.subscriptions.any();
         // One that costs little may stay, unless idle clients are to be closed.
-        let must_read = self.closing
+        let must_read = self.life.is_closing()
             || self.paused
             || self.unread_bytes() >= if is_short { self.limits.long } else { self.limits.unread }
             || (idle_max_seconds > 0 && !is_subscriber);
@@ -179,7 +179,7 @@ impl Connection {
                 && self.large.holds_up_others(),
             over_output_limit: (is_stuck && must_read)
                 || self.unread_message_bytes() >= MESSAGES_SOFT_MAX,
-            draining: self.draining && (!is_owed || self.reading.has_stopped()),
+            draining: self.life.is_draining() && (!is_owed || self.reading.has_stopped()),
         };
         self.timeouts.check(state, idle_max_seconds)
     }

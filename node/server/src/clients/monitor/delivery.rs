@@ -71,7 +71,7 @@ impl Clients {
             let rounds = monitors.arrived.iter().map(|(after, _)| *after);
             if let Some(since) = rounds.filter(|&after| after >= monitor.since).min()
                 && let Some(piece) = pieces.entry(since).or_insert_with(|| monitors.merge(since))
-                && !connection.closing
+                && !connection.life.is_closing()
             {
                 connection.push_message(piece);
             }

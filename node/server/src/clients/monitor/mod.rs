@@ -57,7 +57,7 @@ impl Monitors {
         }
         let unanswered = Some(connection.expect_exclusive());
         // No line may come before the reply.
-        connection.note_publication();
+        connection.replies.note_publication();
         self.open.insert(connection.slot(), Monitor { since: self.round + 1, unanswered });
     }
 

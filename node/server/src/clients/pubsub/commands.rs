@@ -131,13 +131,13 @@ fn in_subscribed_mode(
 fn obstacle(connection: &mut Connection, spec: &Spec, pubsub: &PubSub) -> Option<Obstacle> {
     let may_ask = pubsub.has_room() && pubsub.open_queries < QUERIES_MAX;
     let (is_turn, has_room) = match spec.id {
-        CommandId::Exec => (connection.is_answered(), may_ask),
+        CommandId::Exec => (connection.replies.is_empty(), may_ask),
         _ if connection.state.transaction.takes(spec) => (true, true),
         CommandId::Publish | CommandId::SPublish => {
-            (connection.awaits_only_publications(), pubsub.has_room())
+            (connection.replies.awaits_only_publications(), pubsub.has_room())
         }
         CommandId::PubSub | CommandId::Client | CommandId::KvStatus => (true, may_ask),
-        _ => (connection.is_answered(), true),
+        _ => (connection.replies.is_empty(), true),
     };
     if !is_turn {
         return Some(Obstacle::Connection);
@@ -182,7 +182,7 @@ fn execute(
                 Merge::Sum => {
                     let bytes = request.body.len() + request.long.len();
                     let token = connection.expect(ReplyShape::Plain, bytes);
-                    connection.note_publication();
+                    connection.replies.note_publication();
                     token
                 }
                 _ => connection.expect_exclusive(),
@@ -351,7 +351,7 @@ impl Effects {
         replies: Vec<Reply>,
         pubsub: &mut PubSub,
     ) {
-        connection.note_publication();
+        connection.replies.note_publication();
         if !self.confirmations.is_empty() {
             connection.push_confirmations(&self.confirmations, &pubsub.backlog);
         }

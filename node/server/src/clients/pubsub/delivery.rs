@@ -236,7 +236,7 @@ impl Clients {
         for &index in slots {
             let connection = self.slots[index].connection.as_mut().expect("a subscriber is open");
             // It would never be drained.
-            if connection.closing {
+            if connection.life.is_closing() {
                 continue;
             }
             let protocol = connection.state.protocol;

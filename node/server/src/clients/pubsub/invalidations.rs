@@ -90,7 +90,7 @@ impl Clients {
             return;
         };
         tracker.is_redirect_broken = true;
-        if connection.state.protocol == Protocol::Resp3 && !connection.closing {
+        if connection.state.protocol == Protocol::Resp3 && !connection.life.is_closing() {
             let name = Reply::Bulk(b"tracking-redir-broken".to_vec());
             let push = Reply::Array(vec![name, Reply::Integer(target.cast_signed())]);
             connection.push_confirmations(&[push], &pubsub.backlog);
@@ -117,7 +117,7 @@ impl Clients {
         let (protocol, is_subscriber) =
             (connection.state.protocol, connection.state.subscriptions.any());
         let head: &[&[u8]] = match protocol {
-            _ if connection.closing => return,
+            _ if connection.life.is_closing() => return,
             Protocol::Resp3 => &[b"invalidate"],
             Protocol::Resp2 if is_target && is_subscriber => &[b"message", b"__redis__:invalidate"],
             // It could not tell a message from a reply.

@@ -134,7 +134,7 @@ impl Clients {
         for &index in slots {
             let connection = self.slots[index].connection.as_mut().expect("a subscriber is open");
             let (protocol, via) = (connection.state.protocol, connection.state.via);
-            if connection.closing || (via == Via::Core && !notifier.is_for_core_port) {
+            if connection.life.is_closing() || (via == Via::Core && !notifier.is_for_core_port) {
                 continue;
             }
             notifier.delivered += 1;

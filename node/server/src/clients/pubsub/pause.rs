@@ -14,7 +14,7 @@ use super::{PubSub, Waiter};
 use crate::admin::PauseChange;
 use crate::broadcast::Kind;
 use crate::clients::connection::Connection;
-use crate::clients::pending::Answer;
+use crate::clients::reply_queue::Answer;
 use crate::clients::{Clients, Context};
 use crate::clock::boot_ms;
 
@@ -37,10 +37,10 @@ impl Connection {
 
     /// Its unanswered commands that may write, except one that blocks.
     fn writes_in_flight(&self) -> impl Iterator<Item = Token> {
-        let count = self.pending.len().saturating_sub(self.state.is_blocked.into());
-        (self.first..).zip(&self.pending).take(count).filter_map(|(sequence, pending)| {
+        let count = self.replies.len().saturating_sub(self.state.is_blocked.into());
+        self.replies.iter().take(count).filter_map(|(token, pending)| {
             let spec = pending.call.spec().filter(|_| matches!(pending.answer, Answer::Missing))?;
-            (spec.id == CommandId::Exec || may_write(spec)).then(|| self.token(sequence))
+            (spec.id == CommandId::Exec || may_write(spec)).then_some(token)
         })
     }
 }

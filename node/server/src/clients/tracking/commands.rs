@@ -95,7 +95,7 @@ pub(in crate::clients) fn submit(
 
 /// Tracks the last command of a connection, and hands it to the engine.
 pub(super) fn begin(connection: &mut Connection, mut request: Request, context: &mut Context<'_>) {
-    let (slot, until) = (connection.slot(), connection.next_sequence());
+    let (slot, until) = (connection.slot(), connection.replies.next_sequence());
     let (state, command) = (&mut connection.state, &mut request.command);
     let tracker = state.tracker.as_mut().expect("it is a tracker");
     // To go through all its keys would take too long.
@@ -138,7 +138,8 @@ pub(super) fn take_script_reads(
     (token, read): (Token, &[Box<[u8]>]),
     context: &mut Context<'_>,
 ) {
-    let sequence = connection.first + connection.position(token).expect("it is pending") as u64;
+    let sequence = connection.replies.first_sequence()
+        + connection.replies.position(token).expect("it is pending") as u64;
     let Some(tracker) = &mut connection.state.tracker else { return };
     let Some((_, command)) = tracker.scripts.iter().find(|it| it.0 == sequence) else { return };
     let mut undeclared: HashSet<_> = read.iter().map(|key| &**key).collect();

@@ -96,7 +96,11 @@ impl Clients {
         self.send_invalidations(index, false, context);
         let Some(connection) = self.slots[index].connection.as_mut() else { return false };
         let Some(tracker) = &mut connection.state.tracker else { return false };
-        while tracker.scripts.pop_front_if(|it| it.0 < connection.first).is_some() {}
+        while tracker
+            .scripts
+            .pop_front_if(|it| it.0 < connection.replies.first_sequence())
+            .is_some()
+        {}
         let parked = tracker.parked.take_if(|it| context.feeds.is_over(&mut it.1, context.core));
         let is_waiting = tracker.is_waiting();
         if let Some((request, _)) = parked {
@@ -148,7 +152,7 @@ impl Clients {
                 return true;
             }
             // A read under way may see this change. The client then expects to hear of the next.
-            let is_reading = reader.until > connection.first;
+            let is_reading = reader.until > connection.replies.first_sequence();
             if !(std::mem::replace(&mut reader.is_invalidated, true) && is_reading) {
                 tracker.invalidate(&[Database::split(key).1], context.feeds.now_ms());
                 context.feeds.waiting.insert(reader.slot);
@@ -174,7 +178,9 @@ impl Clients {
         let Some(mut tracker) = connection.state.tracker.take() else { return };
         let (writes, Context { feeds, core, tracking, .. }) = (&mut tracker.writes, context);
         let before = writes.len();
-        for write in writes.iter_mut().take_while(|it| !connection.is_unanswered(it.sequence)) {
+        for write in
+            writes.iter_mut().take_while(|it| !connection.replies.is_unanswered(it.sequence))
+        {
             write.wait.get_or_insert_with(|| feeds.wait_for(&write.shards, PATIENCE_MS, core));
         }
         while tracking.flush.is_none()
@@ -198,7 +204,7 @@ impl Clients {
         while let Some(connection) = self.slots[index].connection.as_mut()
             && let Some(tracker) = &mut connection.state.tracker
             && (is_last || context.pubsub.can_send_to(tracker.options.redirect))
-            && let answered = if is_last { u64::MAX } else { connection.first }
+            && let answered = if is_last { u64::MAX } else { connection.replies.first_sequence() }
             && let Some(keys) = tracker.next_due(answered, context.feeds.now_ms())
         {
             let (client, target) = ((index, connection.state.id), tracker.options.redirect);
