@@ -1,6 +1,6 @@
 //! The macros that expand the table. `table.rs` explains the notation of a row.
 
-/// Defines `CommandId`, `Op`, the static tables, and the macros `with_parsers` and `with_handlers`.
+/// Defines the ids, `Op`, the static tables, and the macros `with_parsers` and `with_handlers`.
 ///
 /// Those two hand the functions that the rows name to a macro of the caller, so that the table
 /// imports neither the parsers nor the store.
@@ -12,12 +12,12 @@ macro_rules! declare {
             [$entry_access:ident $entry_role:ident $entry_old:ident] $entry_args:tt;
         )* }
         commands { $(
-            $id:ident $name:literal $since:literal $level:ident
+            $id:ident $(as $kin:ident)? $name:literal $since:literal $level:ident
             $family:ident $speed:ident [$($mark:ident)*]
             $summary:literal
             $args:tt $($syntax:literal)?
             $(tips[$($tip:literal)*])?
-            $(scope($scope:ident))?
+            $(scope($scope:ident) $({ $($stated:tt)* })?)?
             $(parse($parser_module:ident::$parser:ident))?
             $(like($target:ident $(, $flags:expr)?))?
             $(
@@ -25,28 +25,26 @@ macro_rules! declare {
                 { access: $access:ident $(, $property:ident: $value:expr)* }
             )*
             $(subcommands { $(
-                $sub:literal [$($sub_mark:ident)*] $sub_args:tt $($sub_syntax:literal)?
+                $sub_id:ident $sub:literal [$($sub_mark:ident)*] $sub_args:tt
+                $($sub_syntax:literal)? $({ $($sub_stated:tt)* })?
                 => $sub_summary:literal;
             )* })?
             ;
         )* }
-        additions { $(
-            $kin:ident $new_name:literal $new_since:literal $new_level:ident $new_family:ident
-            $new_summary:literal $new_syntax:literal [$($new_mark:ident)*] $(exactly $new_args:tt)?
-            $(
-                parse($new_parser_module:ident::$new_parser:ident)
-                op($new_op:ident = $new_code:literal, $new_stored:tt)
-                => $new_module:ident::$new_handler:ident
-                { access: $new_access:ident $(, $new_property:ident: $new_value:expr)* }
-            )?
-            ;
-        )* }
     ) => {
         /// Names of commands. Programs may match it exhaustively, so a new command shares the id of
-        /// a similar one, and differs in [`Spec::name`] and [`Spec::index`].
+        /// a similar one, and differs in [`Spec::row_id`].
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum CommandId {
+            $( $(#[cfg(false)] #[doc = stringify!($kin)])? #[doc = $summary] $id, )*
+        }
+
+        /// Names each command and each subcommand.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+        #[non_exhaustive]
+        pub enum RowId {
             $( #[doc = $summary] $id, )*
+            $($($( #[doc = $sub_summary] $sub_id, )*)?)*
         }
 
         /// The operation of an encoded command. These codes are stored in the log: never reuse or
@@ -56,7 +54,6 @@ macro_rules! declare {
         pub(crate) enum Op {
             $( $(#[$doc])* $entry = $entry_code, )*
             $($( #[doc = $summary] $op = $code, )*)*
-            $($( #[doc = $new_summary] $new_op = $new_code, )?)*
         }
 
         impl Op {
@@ -65,7 +62,6 @@ macro_rules! declare {
                 match code {
                     $( $entry_code => Some(Self::$entry), )*
                     $($( $code => Some(Self::$op), )*)*
-                    $($( $new_code => Some(Self::$new_op), )?)*
                     _ => None,
                 }
             }
@@ -90,17 +86,14 @@ macro_rules! declare {
                 signature: signature!($($stored)? $args),
                 level: FeatureLevel::$level,
             }; )*)*
-            $($( all[$new_code] = Definition {
-                properties: Properties { access: $new_access $(, $new_property: $new_value)* },
-                signature: signature!($new_stored),
-                level: FeatureLevel::$new_level,
-            }; )?)*
             all
         };
 
-        /// By [`CommandId`].
-        const FIRST_ROWS: &[Row] = &[ $( Row {
-            id: CommandId::$id,
+        /// By [`Spec::index`].
+        pub(super) const ROWS: &[Row] = &[ $( Row {
+            row_id: RowId::$id,
+            id: first!($(CommandId::$kin,)? CommandId::$id),
+            stated: stated!($($($($stated)*)?)?),
             name: $name,
             name_words: 1,
             since: $since,
@@ -118,61 +111,50 @@ macro_rules! declare {
             flags: first!($($($flags,)?)? 0),
         }, )* ];
 
-        /// By [`Spec::index`].
-        pub(super) const ROWS: &[Row] = &[ $( FIRST_ROWS[CommandId::$id as usize], )* $( Row {
-            name: $new_name,
-            since: $new_since,
-            level: FeatureLevel::$new_level,
-            family: Family::$new_family,
-            marks: Marks::NONE$(.with(Mark::$new_mark))*,
-            summary: $new_summary,
-            signature: first!(
-                $(signature!($new_args),)? FIRST_ROWS[CommandId::$kin as usize].signature
-            ),
-            has_options: stringify!($($new_args)?).is_empty(),
-            syntax: $new_syntax,
-            op: first!($(Some(Op::$new_op),)? None),
-            ..FIRST_ROWS[CommandId::$kin as usize]
-        }, )* ];
-
         /// All commands.
-        pub static SPECS: &[Spec] = &[
-            $( spec!(ROWS[CommandId::$id as usize]), )*
-            $( spec!(ROWS[row_index(CommandId::$kin, $new_name)]), )*
+        pub static SPECS: &[Spec] = &[ $( spec!(ROWS[RowId::$id as usize]), )* ];
+
+        /// By the [`Spec::index`] of the command that they belong to.
+        pub(super) static SUBCOMMANDS: &[&[Spec]] =
+            &[ $( &[ $($( spec!(SUB_ROWS[RowId::$sub_id as usize - ROWS.len()]), )*)? ], )* ];
+
+        /// The ids of those.
+        pub(super) static SUBCOMMAND_IDS: &[&[RowId]] = &[ $( &[ $($( RowId::$sub_id, )*)? ], )* ];
+
+        /// By [`RowId`].
+        pub(super) static TREATMENTS: &[Treatment] = &[
+            $( ROWS[RowId::$id as usize].treatment(), )*
+            $($($( SUB_ROWS[RowId::$sub_id as usize - ROWS.len()].treatment(), )*)?)*
         ];
 
         /// The position in [`ROWS`] of a command, or of the command of a subcommand.
         #[inline]
         pub(super) const fn row_index(id: CommandId, name: &str) -> usize {
-            let mut index = FIRST_ROWS.len();
-            while index < ROWS.len() {
-                let row = &ROWS[index];
-                if row.id as usize == id as usize && row.name.eq_ignore_ascii_case(name) {
-                    return index;
-                }
-                index += 1;
+            match id {
+                $($( CommandId::$kin if ROWS[RowId::$id as usize].covers(name) => {
+                    RowId::$id as usize
+                } )?)*
+                _ => id as usize,
             }
-            id as usize
         }
 
-        /// By the [`CommandId`] of the command that they belong to.
-        pub(super) static SUBCOMMANDS: &[&[Spec]] = &[ $( &[ $($( spec!(Row {
+        const SUB_ROWS: &[Row] = &[ $($($( Row {
+            row_id: RowId::$sub_id,
+            stated: stated!($($($sub_stated)*)?),
             name: concat!($name, "|", $sub),
             name_words: 2,
-            marks: ROWS[CommandId::$id as usize].marks$(.with(Mark::$sub_mark))*,
+            marks: ROWS[RowId::$id as usize].marks$(.with(Mark::$sub_mark))*,
             summary: $sub_summary,
             signature: signature!($sub_args),
             has_options: Option::<&str>::is_some(&first!($(Some($sub_syntax),)? None)),
             syntax: first!($($sub_syntax,)? syntax!($sub_args)),
-            ..ROWS[CommandId::$id as usize]
-        }), )*)? ], )* ];
+            ..ROWS[RowId::$id as usize]
+        }, )*)?)* ];
 
-        /// Calls a macro with `Id => module::parser,` for each row that names a parser. Additions
-        /// come first, with their name behind the id.
+        /// Calls a macro with `Id => module::parser,` for each row that names a parser.
         macro_rules! with_parsers {
             ($callback:ident) => {
                 $callback! {
-                    $($( $kin $new_name => $new_parser_module::$new_parser, )?)*
                     $($( $id => $parser_module::$parser, )?)*
                 }
             };
@@ -185,7 +167,6 @@ macro_rules! declare {
             ($callback:ident) => {
                 $callback! {
                     $($( $op $access $module::$handler [$($stored)? $args], )*)*
-                    $($( $new_op $new_access $new_module::$new_handler [$new_stored], )?)*
                 }
             };
         }
@@ -197,6 +178,16 @@ macro_rules! declare {
 macro_rules! first {
     ($first:expr $(, $rest:expr)*) => {
         $first
+    };
+}
+
+/// The part of its `Treatment` that a row states.
+macro_rules! stated {
+    () => {
+        None
+    };
+    (reach: $reach:ident, in_multi: $in_multi:ident, paused_by: $paused_by:ident) => {
+        Some((Reach::$reach, InMulti::$in_multi, PausedBy::$paused_by))
     };
 }
 
@@ -232,4 +223,4 @@ macro_rules! spec {
     }};
 }
 
-pub(super) use {declare, first, signature, spec, syntax};
+pub(super) use {declare, first, signature, spec, stated, syntax};

@@ -3,7 +3,10 @@
 use crate::FeatureLevel;
 use crate::command::row::{Family, Row};
 use crate::command::spec::Spec;
-use crate::command::table::{ROWS, SPECS, SUBCOMMANDS, row_index};
+use crate::command::table::{
+    ROWS, RowId, SPECS, SUBCOMMAND_IDS, SUBCOMMANDS, TREATMENTS, row_index,
+};
+use crate::command::treatment::Treatment;
 
 /// Slots of the hash table. At most half are used, which keeps probe sequences short.
 const LOOKUP_SLOTS: usize = (2 * ROWS.len()).next_power_of_two();
@@ -14,14 +17,33 @@ const FREE: u16 = u16::MAX;
 /// Open addressing over [`SPECS`], made at compile time.
 static LOOKUP: [u16; LOOKUP_SLOTS] = lookup_table();
 
+impl RowId {
+    /// How a node treats the command or subcommand.
+    #[inline]
+    pub fn treatment(self) -> &'static Treatment {
+        &TREATMENTS[self as usize]
+    }
+}
+
 impl Spec {
+    /// The id that no other command or subcommand has.
+    #[inline]
+    pub fn row_id(&self) -> RowId {
+        let (index, row) = (self.index(), self.row());
+        if self.name.len() == row.name.len() {
+            return row.row_id;
+        }
+        let position = SUBCOMMANDS[index].iter().position(|sub| sub.name == self.name);
+        position.map_or(row.row_id, |it| SUBCOMMAND_IDS[index][it])
+    }
+
     /// Its position in [`SPECS`]; for a subcommand, that of its command.
     #[inline]
     pub const fn index(&self) -> usize {
         row_index(self.id, self.name)
     }
 
-    /// Whether it is `KV.ORDER`, which has no id of its own.
+    /// Whether it is `KV.ORDER`.
     pub fn is_kv_order(&self) -> bool {
         self.name == "kv.order"
     }
@@ -38,11 +60,14 @@ impl Spec {
     }
 
     /// The subcommands, with names such as `client|list`; empty if there are none.
+    #[inline]
     pub fn subcommands(&self) -> &'static [Self] {
-        if self.name.contains('|') { &[] } else { SUBCOMMANDS[self.id as usize] }
+        let all = SUBCOMMANDS[self.index()];
+        if all.is_empty() || self.name.contains('|') { &[] } else { all }
     }
 
     /// Finds a subcommand by its own name, such as `list`, in any case.
+    #[inline]
     pub fn subcommand(&self, name: &[u8]) -> Option<&'static Self> {
         let own_name = |sub: &'static Self| &sub.name.as_bytes()[self.name.len() + 1..];
         self.subcommands().iter().find(|sub| own_name(sub).eq_ignore_ascii_case(name))
@@ -111,6 +136,16 @@ mod tests {
         let long = [b'g'; 4096];
         for name in [&b""[..], b"ge", b"gett", b"\x47\x45\x14", b"flushal", &long] {
             assert!(lookup(name).is_none(), "{name:?}");
+        }
+    }
+
+    /// This also holds only if the rows that borrow a `CommandId` come last.
+    #[test]
+    fn each_row_has_an_id_of_its_own() {
+        for (position, spec) in
+            SPECS.iter().chain(SPECS.iter().flat_map(Spec::subcommands)).enumerate()
+        {
+            assert_eq!(spec.row_id() as usize, position, "{}", spec.name);
         }
     }
 

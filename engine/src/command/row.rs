@@ -4,7 +4,8 @@ use crate::FeatureLevel;
 use crate::command::properties::{Access, Growth, Properties, Role};
 use crate::command::signature::{ANY, Signature};
 use crate::command::spec::{Scope, Spec};
-use crate::command::table::{CommandId, Op};
+use crate::command::table::{CommandId, Op, RowId};
+use crate::command::treatment::{InMulti, PausedBy, Reach, Treatment};
 
 /// The data type that a command works on, or its topic. It gives the group in the documentation and
 /// an ACL category.
@@ -64,8 +65,8 @@ pub(super) enum Speed {
     Slow,
 }
 
-/// A flag of `COMMAND`, an ACL category or a [`ReplyShape`](super::ReplyShape) that does not follow
-/// from the rest of a row.
+/// A flag of `COMMAND`, an ACL category, a [`ReplyShape`](super::ReplyShape) or a part of a
+/// [`Treatment`] that does not follow from the rest of a row.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Mark {
     /// Only for a command without an operation of its own.
@@ -96,6 +97,10 @@ pub(super) enum Mark {
     NullListIfOptions,
     LastNullList,
     StreamList,
+    Pop,
+    NeedsSettings,
+    /// A read that Redis pauses like a write.
+    MayReplicate,
 }
 
 /// A set of marks as bits.
@@ -117,7 +122,10 @@ impl Marks {
 /// One command or subcommand, as the table declares it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Row {
+    pub(super) row_id: RowId,
     pub(super) id: CommandId,
+    /// `None` for a command on keys.
+    pub(super) stated: Option<(Reach, InMulti, PausedBy)>,
     pub(super) name: &'static str,
     /// Words of the name: 2 for a subcommand.
     pub(super) name_words: u32,
@@ -173,6 +181,32 @@ impl Row {
             since: self.since,
             syntax: self.syntax,
             summary: self.summary,
+        }
+    }
+
+    pub(super) const fn treatment(&self) -> Treatment {
+        let marks = self.marks;
+        let (reach, in_multi, paused_by) = match (self.stated, self.scope) {
+            (Some(stated), _) => stated,
+            (None, None | Some(Scope::Data | Scope::Keyspace)) => {
+                let writes = self.writes_and_reads().0 || marks.has(Mark::MayReplicate);
+                (
+                    Reach::Keys,
+                    InMulti::Committed,
+                    if writes { PausedBy::Write } else { PausedBy::All },
+                )
+            }
+            _ => panic!("a command of the node states `reach`, `in_multi` and `paused_by`"),
+        };
+        let (is_pop, needs_settings) = (marks.has(Mark::Pop), marks.has(Mark::NeedsSettings));
+        Treatment { reach, in_multi, paused_by, is_pop, needs_settings }
+    }
+
+    /// Whether a name is that of this command, or of one of its subcommands.
+    pub(super) const fn covers(&self, name: &str) -> bool {
+        match name.as_bytes().split_at_checked(self.name.len()) {
+            Some((start, [] | [b'|', ..])) => start.eq_ignore_ascii_case(self.name.as_bytes()),
+            _ => false,
         }
     }
 

@@ -5,7 +5,8 @@
 //!
 //! | part | meaning |
 //! |---|---|
-//! | `Id "name" "since"` | the [`CommandId`], the name, and the version of Redis that added it |
+//! | `Id "name" "since"` | the [`RowId`], the name, and the version of Redis that added it |
+//! | `Id as Older "name" "since"` | the same for a new row, which borrows a [`CommandId`] |
 //! | `V0` | the [`FeatureLevel`] that the cluster needs for it |
 //! | `String Fast [marks]` | its [`Family`], [`Speed`] and [`Mark`]s |
 //! | `"summary"` | one sentence for `COMMAND DOCS` |
@@ -13,23 +14,25 @@
 //! | `"syntax"` | all arguments as Redis writes them, if more may follow |
 //! | `tips[…]` | command tips for cluster clients |
 //! | `scope(Node)` | the [`Scope`], if it does not follow from the operation |
+//! | `{ reach: …, … }` | the [`Treatment`], unless it is a command on keys |
 //! | `parse(module::function)` | a parser in `parse/`, for options and conversions |
 //! | `like(Op, flags)` | it is encoded as an operation that is defined elsewhere |
 //! | `op(Op = code) => module::function` | its own operation, with a handler in `execute/` |
 //! | `op(Op = code, (name: Kind, …))` | the same, if the handler takes other arguments |
 //! | `{ access: …, … }` | the [`Properties`] of that operation; the parser may choose others |
-//! | `subcommands { … }` | name, further marks, arguments and summary of each |
+//! | `subcommands { … }` | id, name, further marks, arguments, treatment and summary of each |
 //!
 //! Arity, key positions, the flags of `COMMAND`, ACL categories and the validation of encoded
 //! commands follow from these.
 
 use crate::FeatureLevel;
-use crate::command::declare::{declare, first, signature, spec, syntax};
+use crate::command::declare::{declare, first, signature, spec, stated, syntax};
 use crate::command::flags::{self, IF_ABSENT, ONE_DATABASE, SINGLE, set, ttl};
 use crate::command::properties::{Definition, Properties};
 use crate::command::row::{Family, Mark, Marks, Names, Row, Speed};
 use crate::command::signature::{Arg, Signature};
 use crate::command::spec::{Scope, Spec};
+use crate::command::treatment::{InMulti, PausedBy, Reach, Treatment};
 
 declare! {
 // Log entries and reads that are no command on keys: `Op = code [Access Role Old] (arguments)`.
@@ -133,178 +136,269 @@ commands {
     Ping "ping" "1.0.0" V0 Connection Fast []
         "Returns the server's liveliness response."
         () "[message]" tips["request_policy:all_shards" "response_policy:all_succeeded"]
-        scope(Node);
+        scope(Node) { reach: Connection, in_multi: AfterCommit, paused_by: All };
     Echo "echo" "1.0.0" V0 Connection Fast [Loading Stale]
         "Returns the given string."
-        (message: Bytes) scope(Node);
+        (message: Bytes) scope(Node) { reach: Connection, in_multi: AfterCommit, paused_by: All };
     Hello "hello" "6.0.0" V0 Connection Fast [NoScript Loading Stale NoAuth AllowBusy]
         "Handshakes with the server."
-        () "[protover [AUTH username password] [SETNAME clientname]]" scope(Node);
+        () "[protover [AUTH username password] [SETNAME clientname]]" scope(Node)
+        { reach: Connection, in_multi: Refused, paused_by: Nothing };
     Auth "auth" "1.0.0" V0 Connection Fast [NoScript Loading Stale NoAuth AllowBusy]
         "Authenticates the connection."
-        (password: Bytes) "[username] password" scope(Node);
+        (password: Bytes) "[username] password" scope(Node)
+        { reach: Connection, in_multi: AfterCommit, paused_by: Nothing };
     Quit "quit" "1.0.0" V0 Connection Fast [NoScript Loading Stale NoAuth AllowBusy]
         "Closes the connection."
-        () "" scope(Node);
+        () "" scope(Node) { reach: Pipeline, in_multi: AtOnce, paused_by: All };
     Reset "reset" "6.2.0" V0 Connection Fast [NoScript Loading Stale NoAuth AllowBusy]
         "Resets the connection."
-        () scope(Node);
+        () scope(Node) { reach: Pipeline, in_multi: AtOnce, paused_by: All };
     Select "select" "1.0.0" V0 Connection Fast [Loading Stale]
         "Changes the selected database. The ports of cores have only database 0."
-        (index: Integer) scope(Node);
+        (index: Integer) scope(Node) { reach: Connection, in_multi: AfterCommit, paused_by: All };
     Client "client" "2.4.0" V0 Connection Slow [NoScript Loading Stale]
         "Inspects and changes client connections."
         (subcommand: Bytes) "subcommand [arguments ...]" scope(Node)
+        { reach: Node, in_multi: AfterCommit, paused_by: All }
         subcommands {
-            "id" [] () => "Returns the id of the connection.";
-            "getname" [] () => "Returns the name of the connection.";
-            "setname" [] (name: Bytes) => "Sets the name of the connection.";
-            "setinfo" [] (attribute: Bytes, value: Bytes)
+            ClientId "id" [] () { reach: Node, in_multi: AfterCommit, paused_by: All }
+                => "Returns the id of the connection.";
+            ClientGetName "getname" [] () { reach: Node, in_multi: AfterCommit, paused_by: All }
+                => "Returns the name of the connection.";
+            ClientSetName "setname" [] (name: Bytes)
+                { reach: Node, in_multi: AfterCommit, paused_by: All }
+                => "Sets the name of the connection.";
+            ClientSetInfo "setinfo" [] (attribute: Bytes, value: Bytes)
+                { reach: Node, in_multi: AfterCommit, paused_by: All }
                 => "Sets the name or version of the client library.";
-            "info" [] () => "Describes the connection.";
-            "list" [Admin] () "[TYPE NORMAL | PUBSUB] [ID id [id ...]]"
+            ClientInfo "info" [] () { reach: Node, in_multi: AfterCommit, paused_by: All }
+                => "Describes the connection.";
+            ClientList "list" [Admin] () "[TYPE NORMAL | PUBSUB] [ID id [id ...]]"
+                { reach: AllCores, in_multi: AfterCommit, paused_by: All }
                 => "Lists the connections of all nodes; on a core's port, of this node.";
-            "kill" [Admin] (filter: Bytes) "ip:port | filter value [filter value ...]"
+            ClientKill "kill" [Admin] (filter: Bytes) "ip:port | filter value [filter value ...]"
+                { reach: Node, in_multi: WaitsForCores, paused_by: All }
                 => "Closes connections of this node.";
-            "unblock" [Admin] (id: Integer) "client-id [TIMEOUT | ERROR]"
+            ClientUnblock "unblock" [Admin] (id: Integer) "client-id [TIMEOUT | ERROR]"
+                { reach: Node, in_multi: WaitsForCores, paused_by: All }
                 => "Ends the blocking command of a connection of this node.";
-            "pause" [Admin] (timeout: Integer) "timeout [WRITE | ALL]"
+            ClientPause "pause" [Admin] (timeout: Integer) "timeout [WRITE | ALL]"
+                { reach: Node, in_multi: WaitsForCores, paused_by: All }
                 => "Holds the writes, or all commands, of the clients of all nodes.";
-            "unpause" [Admin] () => "Ends a pause.";
-            "no-evict" [Admin] (state: Bytes) => "Accepted; connections are never evicted.";
-            "no-touch" [] (state: Bytes) => "Keeps the connection's commands out of KV.HOTKEYS.";
-            "reply" [] (mode: Bytes) => "Turns replies ON or OFF, or SKIPs the next.";
-            "tracking" [] (state: Bytes)
+            ClientUnpause "unpause" [Admin] ()
+                { reach: Node, in_multi: WaitsForCores, paused_by: Nothing } => "Ends a pause.";
+            ClientNoEvict "no-evict" [Admin] (state: Bytes)
+                { reach: Node, in_multi: AfterCommit, paused_by: All }
+                => "Accepted; connections are never evicted.";
+            ClientNoTouch "no-touch" [] (state: Bytes)
+                { reach: Node, in_multi: AfterCommit, paused_by: All }
+                => "Keeps the connection's commands out of KV.HOTKEYS.";
+            ClientReply "reply" [] (mode: Bytes)
+                { reach: Connection, in_multi: AfterCommit, paused_by: All }
+                => "Turns replies ON or OFF, or SKIPs the next.";
+            ClientTracking "tracking" [] (state: Bytes)
                 "ON | OFF [REDIRECT client-id] [PREFIX prefix [PREFIX prefix ...]] [BCAST] [OPTIN] \
-                 [OPTOUT] [NOLOOP]"
+                 [OPTOUT] [NOLOOP]" { reach: Node, in_multi: AfterCommit, paused_by: All }
                 => "Turns invalidations for a client-side cache on or off.";
-            "caching" [] (mode: Bytes) => "Says whether the keys of the next command are tracked.";
-            "getredir" [] () => "Returns the id of the connection that gets the invalidations.";
-            "trackinginfo" [] () => "Describes the tracking of the connection.";
-            "help" [] () => "Describes the subcommands.";
+            ClientCaching "caching" [] (mode: Bytes)
+                { reach: Connection, in_multi: AfterCommit, paused_by: All }
+                => "Says whether the keys of the next command are tracked.";
+            ClientGetRedir "getredir" [] () { reach: Node, in_multi: AfterCommit, paused_by: All }
+                => "Returns the id of the connection that gets the invalidations.";
+            ClientTrackingInfo "trackinginfo" [] ()
+                { reach: Node, in_multi: AfterCommit, paused_by: All }
+                => "Describes the tracking of the connection.";
+            ClientHelp "help" [] () { reach: Node, in_multi: AfterCommit, paused_by: All }
+                => "Describes the subcommands.";
         };
     Command "command" "2.8.13" V0 Server Slow [Loading Stale AclConnection]
         "Returns detailed information about all commands."
         () "[COUNT | DOCS [name ...] | GETKEYS command ... | INFO [name ...] | LIST]"
         tips["nondeterministic_output_order"] scope(Node)
+        { reach: Node, in_multi: Report, paused_by: All }
         subcommands {
-            "count" [] () => "Returns the number of commands.";
-            "list" [] () "[FILTERBY MODULE name | ACLCAT category | PATTERN pattern]"
+            CommandCount "count" [] () { reach: Node, in_multi: Report, paused_by: All }
+                => "Returns the number of commands.";
+            CommandList "list" [] () "[FILTERBY MODULE name | ACLCAT category | PATTERN pattern]"
+                { reach: Node, in_multi: Report, paused_by: All }
                 => "Returns the names of commands.";
-            "info" [] () "[name ...]" => "Returns the properties of commands.";
-            "docs" [] () "[name ...]" => "Returns the documentation of commands.";
-            "getkeys" [] (command: Bytes) "command [arg ...]"
+            CommandInfo "info" [] () "[name ...]" { reach: Node, in_multi: Report, paused_by: All }
+                => "Returns the properties of commands.";
+            CommandDocs "docs" [] () "[name ...]" { reach: Node, in_multi: Report, paused_by: All }
+                => "Returns the documentation of commands.";
+            CommandGetKeys "getkeys" [] (command: Bytes) "command [arg ...]"
+                { reach: Node, in_multi: Report, paused_by: All }
                 => "Returns the keys of a command line.";
-            "help" [] () => "Describes the subcommands.";
+            CommandHelp "help" [] () { reach: Node, in_multi: Report, paused_by: All }
+                => "Describes the subcommands.";
         };
     Info "info" "1.0.0" V0 Server Slow [Loading Stale AclDangerous]
         "Returns information and statistics about the server."
         () "[section ...]"
         tips["nondeterministic_output" "request_policy:all_shards" "response_policy:special"]
-        scope(Node);
-    Config "config" "2.0.0" V0 Server Slow [Admin NoScript Loading Stale]
+        scope(Node) { reach: Node, in_multi: AfterCommit, paused_by: All };
+    Config "config" "2.0.0" V0 Server Slow [Admin NoScript Loading Stale NeedsSettings]
         "Reads and changes the configuration."
         (subcommand: Bytes) "GET pattern ... | SET name value ... | UNSET name ..." scope(Node)
+        { reach: Node, in_multi: AfterCommit, paused_by: All }
         subcommands {
-            "get" [] (parameter: Bytes) "parameter [parameter ...]"
+            ConfigGet "get" [] (parameter: Bytes) "parameter [parameter ...]"
+                { reach: Node, in_multi: AfterCommit, paused_by: All }
                 => "Returns the settings whose names match.";
-            "set" [] (parameter: Bytes, value: Bytes) "parameter value [parameter value ...]"
+            ConfigSet "set" [] (parameter: Bytes, value: Bytes)
+                "parameter value [parameter value ...]"
+                { reach: Node, in_multi: AfterCommit, paused_by: All }
                 => "Stores settings for the whole cluster.";
-            "unset" [] (parameter: List) => "Removes stored settings, so that the files count.";
-            "resetstat" [] () => "Resets the statistics of commands and errors.";
-            "help" [] () => "Describes the subcommands.";
+            ConfigUnset "unset" [] (parameter: List)
+                { reach: Node, in_multi: AfterCommit, paused_by: All }
+                => "Removes stored settings, so that the files count.";
+            ConfigResetStat "resetstat" [] () { reach: Node, in_multi: AfterCommit, paused_by: All }
+                => "Resets the statistics of commands and errors.";
+            ConfigHelp "help" [] () { reach: Node, in_multi: AfterCommit, paused_by: All }
+                => "Describes the subcommands.";
         };
     Acl "acl" "6.0.0" V0 Server Slow [NoScript Loading Stale]
         "Describes and changes the users of the cluster."
         (subcommand: Bytes) "subcommand [arguments ...]" scope(Node)
+        { reach: Node, in_multi: Report, paused_by: All }
         subcommands {
-            "setuser" [Admin] (username: Bytes) "username [rule ...]"
+            AclSetUser "setuser" [Admin] (username: Bytes) "username [rule ...]"
+                { reach: Node, in_multi: WaitsForCores, paused_by: All }
                 => "Creates or changes a user on all nodes.";
-            "deluser" [Admin] (username: List) => "Deletes users and closes their connections.";
-            "getuser" [Admin] (username: Bytes) => "Returns the rules of a user.";
-            "list" [Admin] () => "Returns all users with their rules.";
-            "users" [Admin] () => "Returns the names of all users.";
-            "whoami" [] () => "Returns the user of the connection.";
-            "cat" [] () "[category]" => "Returns the categories, or the commands of one.";
-            "genpass" [] () "[bits]" => "Returns a random password.";
-            "dryrun" [Admin] (username: Bytes, command: Bytes) "username command [arg ...]"
+            AclDelUser "deluser" [Admin] (username: List)
+                { reach: Node, in_multi: WaitsForCores, paused_by: All }
+                => "Deletes users and closes their connections.";
+            AclGetUser "getuser" [Admin] (username: Bytes)
+                { reach: Node, in_multi: Report, paused_by: All } => "Returns the rules of a user.";
+            AclList "list" [Admin] () { reach: Node, in_multi: Report, paused_by: All }
+                => "Returns all users with their rules.";
+            AclUsers "users" [Admin] () { reach: Node, in_multi: Report, paused_by: All }
+                => "Returns the names of all users.";
+            AclWhoAmI "whoami" [] () { reach: Node, in_multi: Report, paused_by: All }
+                => "Returns the user of the connection.";
+            AclCat "cat" [] () "[category]" { reach: Node, in_multi: Report, paused_by: All }
+                => "Returns the categories, or the commands of one.";
+            AclGenPass "genpass" [] () "[bits]" { reach: Node, in_multi: Report, paused_by: All }
+                => "Returns a random password.";
+            AclDryRun "dryrun" [Admin] (username: Bytes, command: Bytes)
+                "username command [arg ...]" { reach: Node, in_multi: Report, paused_by: All }
                 => "Tells whether a user may execute a command.";
-            "log" [Admin] () "[count | RESET]"
+            AclLog "log" [Admin] () "[count | RESET]"
+                { reach: Node, in_multi: Report, paused_by: All }
                 => "Returns or forgets the commands and logins that this node has denied.";
-            "load" [Admin] () => "Returns an error: use coracle ctl acl import.";
-            "save" [Admin] () => "Returns an error: every change is stored at once.";
-            "help" [] () => "Describes the subcommands.";
+            AclLoad "load" [Admin] () { reach: Node, in_multi: Report, paused_by: All }
+                => "Returns an error: use coracle ctl acl import.";
+            AclSave "save" [Admin] () { reach: Node, in_multi: Report, paused_by: All }
+                => "Returns an error: every change is stored at once.";
+            AclHelp "help" [] () { reach: Node, in_multi: Report, paused_by: All }
+                => "Describes the subcommands.";
         };
     Cluster "cluster" "3.0.0" V0 Cluster Slow [Stale]
         "Describes the cluster."
         (subcommand: Bytes) "subcommand [arguments ...]" tips["nondeterministic_output"]
-        scope(Node)
+        scope(Node) { reach: Node, in_multi: Report, paused_by: All }
         subcommands {
-            "slots" [] () => "Returns the slot ranges with their endpoints.";
-            "shards" [] () => "Returns the endpoints with their slots.";
-            "nodes" [] () => "Returns all endpoints and the slots they lead.";
-            "info" [] () => "Returns the state of the cluster.";
-            "myid" [] () => "Returns the id of the endpoint that answers.";
-            "myshardid" [] () => "Returns the shard id of the endpoint that answers.";
-            "keyslot" [] (key: Bytes) => "Returns the hash slot of a key.";
-            "countkeysinslot" [] (slot: Integer)
+            ClusterSlots "slots" [] () { reach: Node, in_multi: Report, paused_by: All }
+                => "Returns the slot ranges with their endpoints.";
+            ClusterShards "shards" [] () { reach: Node, in_multi: Report, paused_by: All }
+                => "Returns the endpoints with their slots.";
+            ClusterNodes "nodes" [] () { reach: Node, in_multi: Report, paused_by: All }
+                => "Returns all endpoints and the slots they lead.";
+            ClusterInfo "info" [] () { reach: Node, in_multi: Report, paused_by: All }
+                => "Returns the state of the cluster.";
+            ClusterMyId "myid" [] () { reach: Node, in_multi: Report, paused_by: All }
+                => "Returns the id of the endpoint that answers.";
+            ClusterMyShardId "myshardid" [] () { reach: Node, in_multi: Report, paused_by: All }
+                => "Returns the shard id of the endpoint that answers.";
+            ClusterKeySlot "keyslot" [] (key: Bytes)
+                { reach: Node, in_multi: Report, paused_by: All }
+                => "Returns the hash slot of a key.";
+            ClusterCountKeysInSlot "countkeysinslot" [] (slot: Integer)
+                { reach: Node, in_multi: Report, paused_by: All }
                 => "Counts the keys of a slot in this core's replica.";
-            "getkeysinslot" [] (slot: Integer, count: Integer)
+            ClusterGetKeysInSlot "getkeysinslot" [] (slot: Integer, count: Integer)
+                { reach: Node, in_multi: Report, paused_by: All }
                 => "Returns up to 1000 keys of a slot from this core's replica.";
-            "replicas" [Admin] (node: Bytes)
+            ClusterReplicas "replicas" [Admin] (node: Bytes)
+                { reach: Node, in_multi: Report, paused_by: All }
                 => "Returns an empty list: every endpoint is a master.";
-            "slaves" [Admin] (node: Bytes) => "The old name of CLUSTER REPLICAS.";
-            "count-failure-reports" [Admin] (node: Bytes)
+            ClusterSlaves "slaves" [Admin] (node: Bytes)
+                { reach: Node, in_multi: Report, paused_by: All }
+                => "The old name of CLUSTER REPLICAS.";
+            ClusterCountFailureReports "count-failure-reports" [Admin] (node: Bytes)
+                { reach: Node, in_multi: Report, paused_by: All }
                 => "Returns 0: failures are detected per Raft group.";
-            "digests" [Admin] () "[NOW]" => "Returns the results of the last consistency checks.";
-            "help" [] () => "Describes the subcommands.";
+            ClusterDigests "digests" [Admin] () "[NOW]"
+                { reach: Node, in_multi: WaitsForCores, paused_by: All }
+                => "Returns the results of the last consistency checks.";
+            ClusterHelp "help" [] () { reach: Node, in_multi: Report, paused_by: All }
+                => "Describes the subcommands.";
         };
     ReadOnly "readonly" "3.0.0" V0 Cluster Fast [Loading Stale AclConnection]
         "Lets any replica answer this connection's reads, still linearizable."
-        () scope(Node);
+        () scope(Node) { reach: Connection, in_multi: AfterCommit, paused_by: All };
     ReadWrite "readwrite" "3.0.0" V0 Cluster Fast [Loading Stale AclConnection]
         "Sends this connection's reads to leaders again."
-        () scope(Node);
+        () scope(Node) { reach: Connection, in_multi: AfterCommit, paused_by: All };
     Asking "asking" "3.0.0" V0 Cluster Fast [AclConnection]
         "Accepted for compatibility; slots never redirect with ASK."
-        () scope(Node);
+        () scope(Node) { reach: Connection, in_multi: AfterCommit, paused_by: All };
 
     // Pub/sub.
-    Subscribe "subscribe" "2.0.0" V4 PubSub Slow [NoScript Loading Stale]
+    Subscribe "subscribe" "2.0.0" V4 PubSub Slow [NoScript Loading Stale NeedsSettings]
         "Listens for messages that are published to channels."
-        (channel: List) scope(Node);
+        (channel: List) scope(Node)
+        { reach: Subscriptions, in_multi: AfterCommit, paused_by: All };
     Unsubscribe "unsubscribe" "2.0.0" V4 PubSub Slow [NoScript Loading Stale]
         "Stops listening to the given channels, or to all."
-        (channel: Rest) scope(Node);
-    PSubscribe "psubscribe" "2.0.0" V4 PubSub Slow [NoScript Loading Stale]
+        (channel: Rest) scope(Node)
+        { reach: Subscriptions, in_multi: AfterCommit, paused_by: All };
+    PSubscribe "psubscribe" "2.0.0" V4 PubSub Slow [NoScript Loading Stale NeedsSettings]
         "Listens for messages on all channels that match patterns."
-        (pattern: List) scope(Node);
+        (pattern: List) scope(Node)
+        { reach: Subscriptions, in_multi: AfterCommit, paused_by: All };
     PUnsubscribe "punsubscribe" "2.0.0" V4 PubSub Slow [NoScript Loading Stale]
         "Stops listening to the given patterns, or to all."
-        (pattern: Rest) scope(Node);
+        (pattern: Rest) scope(Node)
+        { reach: Subscriptions, in_multi: AfterCommit, paused_by: All };
     SSubscribe "ssubscribe" "7.0.0" V4 PubSub Slow [NoScript Loading Stale]
         "Listens for messages that are published to shard channels."
-        (shardchannel: List) scope(Node);
+        (shardchannel: List) scope(Node)
+        { reach: Subscriptions, in_multi: AfterCommit, paused_by: All };
     SUnsubscribe "sunsubscribe" "7.0.0" V4 PubSub Slow [NoScript Loading Stale]
         "Stops listening to the given shard channels, or to all."
-        (shardchannel: Rest) scope(Node);
+        (shardchannel: Rest) scope(Node)
+        { reach: Subscriptions, in_multi: AfterCommit, paused_by: All };
     Publish "publish" "2.0.0" V4 PubSub Fast [Loading Stale]
         "Sends a message to a channel's subscribers on all nodes, and counts them."
-        (channel: Bytes, message: Bytes) scope(Node);
+        (channel: Bytes, message: Bytes) scope(Node)
+        { reach: Subscribers, in_multi: AfterCommit, paused_by: Write };
     SPublish "spublish" "7.0.0" V4 PubSub Fast [Loading Stale]
         "Sends a message to a shard channel's subscribers on all nodes, and counts them."
-        (shardchannel: Bytes, message: Bytes) scope(Node);
+        (shardchannel: Bytes, message: Bytes) scope(Node)
+        { reach: Subscribers, in_multi: AfterCommit, paused_by: Write };
     PubSub "pubsub" "2.8.0" V4 PubSub Slow [Loading Stale]
         "Describes the subscriptions of all nodes."
         (subcommand: Bytes) "subcommand [arguments ...]" scope(Node)
+        { reach: AllCores, in_multi: AfterCommit, paused_by: All }
         subcommands {
-            "channels" [] () "[pattern]" => "Returns the channels that have subscribers.";
-            "numsub" [] () "[channel ...]" => "Counts the subscribers of channels.";
-            "numpat" [] () => "Counts the distinct patterns that have subscribers.";
-            "shardchannels" [] () "[pattern]"
+            PubSubChannels "channels" [] () "[pattern]"
+                { reach: AllCores, in_multi: AfterCommit, paused_by: All }
+                => "Returns the channels that have subscribers.";
+            PubSubNumSub "numsub" [] () "[channel ...]"
+                { reach: AllCores, in_multi: AfterCommit, paused_by: All }
+                => "Counts the subscribers of channels.";
+            PubSubNumPat "numpat" [] () { reach: AllCores, in_multi: AfterCommit, paused_by: All }
+                => "Counts the distinct patterns that have subscribers.";
+            PubSubShardChannels "shardchannels" [] () "[pattern]"
+                { reach: AllCores, in_multi: AfterCommit, paused_by: All }
                 => "Returns the shard channels that have subscribers.";
-            "shardnumsub" [] () "[shardchannel ...]" => "Counts the subscribers of shard channels.";
-            "help" [] () => "Describes the subcommands.";
+            PubSubShardNumSub "shardnumsub" [] () "[shardchannel ...]"
+                { reach: AllCores, in_multi: AfterCommit, paused_by: All }
+                => "Counts the subscribers of shard channels.";
+            PubSubHelp "help" [] () { reach: AllCores, in_multi: AfterCommit, paused_by: All }
+                => "Describes the subcommands.";
         };
 
     // The whole keyspace.
@@ -337,45 +431,69 @@ commands {
     // Monitoring and administration.
     Time "time" "2.6.0" V0 Server Fast [Loading Stale]
         "Returns the server's time."
-        () tips["nondeterministic_output"] scope(Node);
+        () tips["nondeterministic_output"] scope(Node)
+        { reach: Node, in_multi: AfterCommit, paused_by: All };
     Role "role" "2.8.12" V0 Server Fast [NoScript Loading Stale AclAdmin]
         "Returns the replication role, which is master on every node."
-        () scope(Node);
+        () scope(Node) { reach: Node, in_multi: AfterCommit, paused_by: All };
     SlowLog "slowlog" "2.2.12" V0 Server Slow [Admin Loading Stale]
         "Returns or forgets the newest slow commands of this node."
         (subcommand: Bytes) "GET [count] | LEN | RESET"
         tips["request_policy:all_nodes" "nondeterministic_output"] scope(Node)
+        { reach: Node, in_multi: Report, paused_by: All }
         subcommands {
-            "get" [] () "[count]" => "Returns the newest slow commands of this node.";
-            "len" [] () => "Returns the number of entries in the slow log.";
-            "reset" [] () => "Empties the slow log.";
-            "help" [] () => "Describes the subcommands.";
+            SlowLogGet "get" [] () "[count]" { reach: Node, in_multi: Report, paused_by: All }
+                => "Returns the newest slow commands of this node.";
+            SlowLogLen "len" [] () { reach: Node, in_multi: Report, paused_by: All }
+                => "Returns the number of entries in the slow log.";
+            SlowLogReset "reset" [] () { reach: Node, in_multi: Report, paused_by: All }
+                => "Empties the slow log.";
+            SlowLogHelp "help" [] () { reach: Node, in_multi: Report, paused_by: All }
+                => "Describes the subcommands.";
         };
     Latency "latency" "2.8.13" V0 Server Slow [Admin NoScript Loading Stale]
         "Returns latency spikes and histograms of this node."
         (subcommand: Bytes) "subcommand [arguments ...]"
         tips["request_policy:all_nodes" "nondeterministic_output"] scope(Node)
+        { reach: Node, in_multi: Report, paused_by: All }
         subcommands {
-            "latest" [] () => "Returns the newest and the longest spike of each event.";
-            "history" [] (event: Bytes) => "Returns the newest spikes of an event.";
-            "reset" [] () "[event ...]" => "Forgets the spikes of some or all events.";
-            "histogram" [] () "[command ...]" => "Returns the latency distribution of commands.";
-            "doctor" [] () => "Describes the spikes in words.";
-            "help" [] () => "Describes the subcommands.";
+            LatencyLatest "latest" [] () { reach: Node, in_multi: Report, paused_by: All }
+                => "Returns the newest and the longest spike of each event.";
+            LatencyHistory "history" [] (event: Bytes)
+                { reach: Node, in_multi: Report, paused_by: All }
+                => "Returns the newest spikes of an event.";
+            LatencyReset "reset" [] () "[event ...]"
+                { reach: Node, in_multi: Report, paused_by: All }
+                => "Forgets the spikes of some or all events.";
+            LatencyHistogram "histogram" [] () "[command ...]"
+                { reach: Node, in_multi: Report, paused_by: All }
+                => "Returns the latency distribution of commands.";
+            LatencyDoctor "doctor" [] () { reach: Node, in_multi: Report, paused_by: All }
+                => "Describes the spikes in words.";
+            LatencyHelp "help" [] () { reach: Node, in_multi: Report, paused_by: All }
+                => "Describes the subcommands.";
         };
     KvConfig "kv.config" "0.1.0" V0 Cluster Slow [Admin NoScript]
         "Reads or stores a configuration of the cluster."
         (subcommand: Bytes) "subcommand [argument]" scope(Node)
+        { reach: Node, in_multi: Refused, paused_by: Nothing }
         subcommands {
-            "get" [] () "[number]"
+            KvConfigGet "get" [] () "[number]"
+                { reach: Node, in_multi: Refused, paused_by: Nothing }
                 => "Returns this node's configuration, or a numbered one from the controller.";
-            "set" [] (json: Bytes) => "Stores the next configuration.";
-            "admits" [] (handshake: Bytes) => "Tells a node whether its links would be admitted.";
-            "help" [] () => "Describes the subcommands.";
+            KvConfigSet "set" [] (json: Bytes)
+                { reach: Node, in_multi: Refused, paused_by: Nothing }
+                => "Stores the next configuration.";
+            KvConfigAdmits "admits" [] (handshake: Bytes)
+                { reach: Node, in_multi: Refused, paused_by: Nothing }
+                => "Tells a node whether its links would be admitted.";
+            KvConfigHelp "help" [] () { reach: Node, in_multi: Refused, paused_by: Nothing }
+                => "Describes the subcommands.";
         };
     KvStatus "kv.status" "0.1.0" V0 Cluster Slow [Admin NoScript]
         "Returns the shards that this core holds and its load, or the history of its node."
-        () "[HISTORY RECENT | DAY [unix-time-milliseconds]]" scope(Node);
+        () "[HISTORY RECENT | DAY [unix-time-milliseconds]]" scope(Node)
+        { reach: Node, in_multi: Report, paused_by: All };
     KvBackup "kv.backup" "0.1.0" V5 Cluster Slow [Admin NoScript]
         "Reads a shard for coracle backup."
         (step: Bytes, slot: Integer) "MARK | SEAL | OPEN | READ | KEEP | END slot [argument ...]"
@@ -383,49 +501,66 @@ commands {
     KvLoad "kv.load" "0.1.0" V5 Cluster Slow [Admin NoScript Loading]
         "Serves a restore or an import, or abandons one."
         (subcommand: Bytes) "subcommand [argument]" scope(Node)
+        { reach: Node, in_multi: Refused, paused_by: All }
         subcommands {
-            "abandon" [] () => "Ends an unfinished restore or import, and keeps its keys.";
-            "attach" [] (loader: Integer) => "Makes the connection one of a loader.";
-            "followed" [] () => "Returns the newest configuration that all reachable nodes follow.";
-            "progress" [] () "[text]" => "Returns or stores the progress of a loader.";
-            "sessions" [] () => "Returns how many client ids the cluster has handed out.";
-            "help" [] () => "Describes the subcommands.";
+            KvLoadAbandon "abandon" [] () { reach: Node, in_multi: Refused, paused_by: All }
+                => "Ends an unfinished restore or import, and keeps its keys.";
+            KvLoadAttach "attach" [] (loader: Integer)
+                { reach: Node, in_multi: Refused, paused_by: All }
+                => "Makes the connection one of a loader.";
+            KvLoadFollowed "followed" [] () { reach: Node, in_multi: Refused, paused_by: All }
+                => "Returns the newest configuration that all reachable nodes follow.";
+            KvLoadProgress "progress" [] () "[text]"
+                { reach: Node, in_multi: Refused, paused_by: All }
+                => "Returns or stores the progress of a loader.";
+            KvLoadSessions "sessions" [] () { reach: Node, in_multi: Refused, paused_by: All }
+                => "Returns how many client ids the cluster has handed out.";
+            KvLoadHelp "help" [] () { reach: Node, in_multi: Refused, paused_by: All }
+                => "Describes the subcommands.";
         };
     KvNoteBackup "kv.notebackup" "0.1.0" V5 Cluster Slow [Admin NoScript Loading]
         "Stores the Unix time of the last backup, for monitoring."
-        (milliseconds: Integer) scope(Node);
+        (milliseconds: Integer) scope(Node) { reach: Node, in_multi: Refused, paused_by: All };
     KvUsers "kv.users" "0.1.0" V5 Cluster Slow [Admin NoScript Loading]
         "Stores the users of an ACL file."
         (subcommand: Bytes) "subcommand [file]" scope(Node)
+        { reach: Node, in_multi: AfterCommit, paused_by: Write }
         op(MSetIfNewer = 231, (value: Pairs)) => string::mset_if_newer
         { access: Write, on: Shard, old: Short, growth: Replaces, cost: Constant, joins: false }
         subcommands {
-            "check" [] (file: Bytes) => "Tells whether these users could be stored.";
-            "import" [] (file: Bytes) => "Stores these users in one change, and keeps the others.";
-            "help" [] () => "Describes the subcommands.";
+            KvUsersCheck "check" [] (file: Bytes)
+                { reach: Node, in_multi: WaitsForCores, paused_by: Write }
+                => "Tells whether these users could be stored.";
+            KvUsersImport "import" [] (file: Bytes)
+                { reach: Node, in_multi: WaitsForCores, paused_by: Write }
+                => "Stores these users in one change, and keeps the others.";
+            KvUsersHelp "help" [] () { reach: Node, in_multi: AfterCommit, paused_by: Write }
+                => "Describes the subcommands.";
         };
     Wait "wait" "3.0.0" V0 Delivery Slow [Blocking AclConnection]
         "Blocks until the given number of replicas have the earlier writes of the connection."
         (numreplicas: Integer, timeout: Integer)
-        tips["request_policy:all_shards" "response_policy:agg_min"] scope(Node);
+        tips["request_policy:all_shards" "response_policy:agg_min"] scope(Node)
+        { reach: Node, in_multi: AfterCommit, paused_by: All };
 
     // Transactions.
     Multi "multi" "1.2.0" V0 Transactions Fast [NoScript Loading Stale AllowBusy]
         "Starts a transaction: the commands that follow are executed together by EXEC."
-        () scope(Transaction);
+        () scope(Transaction) { reach: Connection, in_multi: AtOnce, paused_by: All };
     Exec "exec" "1.2.0" V0 Transactions Slow [NoScript Loading Stale SkipSlowLog]
         "Executes all commands of a transaction atomically."
-        () scope(Transaction);
+        () scope(Transaction) { reach: Keys, in_multi: AtOnce, paused_by: Queued };
     Discard "discard" "2.0.0" V0 Transactions Fast [NoScript Loading Stale AllowBusy]
         "Discards a transaction."
-        () scope(Transaction);
+        () scope(Transaction) { reach: Connection, in_multi: AtOnce, paused_by: All };
     Watch "watch" "2.2.0" V0 Transactions Fast [NoScript Loading Stale AllowBusy]
         "Makes the next transaction do nothing if one of these keys changes before it."
-        (key: Keys) scope(Transaction) op(Version = 29) => generic::versions
+        (key: Keys) scope(Transaction) { reach: Keys, in_multi: AtOnce, paused_by: All }
+        op(Version = 29) => generic::versions
         { access: Read, on: Shard, old: Metadata, growth: Never, cost: Constant, joins: false };
     Unwatch "unwatch" "2.2.0" V0 Transactions Fast [NoScript Loading Stale AllowBusy]
         "Forgets about watched keys."
-        () scope(Transaction);
+        () scope(Transaction) { reach: Connection, in_multi: AfterCommit, paused_by: All };
 
     // Strings.
     Get "get" "1.0.0" V0 String Fast []
@@ -649,15 +784,15 @@ commands {
     RPushX "rpushx" "2.2.0" V3 List Fast []
         "Adds elements at the tail of a list only when the list exists."
         (key: Key, element: List) like(LPush, flags::list::TO_TAIL | flags::list::IF_EXISTS);
-    LPop "lpop" "1.0.0" V3 List Fast [NullListIfOptions]
+    LPop "lpop" "1.0.0" V3 List Fast [NullListIfOptions Pop]
         "Removes and returns the first elements of a list."
         (key: Key) "key [count]" parse(list::pop)
         op(LPop = 81, (key: Key, count: Integer, flags: Flags)) => list::pop
         { access: Write, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
-    RPop "rpop" "1.0.0" V3 List Fast [NullListIfOptions]
+    RPop "rpop" "1.0.0" V3 List Fast [NullListIfOptions Pop]
         "Removes and returns the last elements of a list."
         (key: Key) "key [count]" parse(list::pop) like(LPop, flags::list::FROM_TAIL);
-    LMPop "lmpop" "7.0.0" V3 List Slow [MovableKeys NullList]
+    LMPop "lmpop" "7.0.0" V3 List Slow [MovableKeys NullList Pop]
         "Removes and returns elements at one end of the first list that exists."
         (numkeys: Integer, key: Bytes, end: Bytes)
         "numkeys key [key ...] LEFT | RIGHT [COUNT count]" parse(list::pop_first)
@@ -755,7 +890,7 @@ commands {
         "Moves a member from one set to another."
         (source: Key, destination: Key, member: Bytes) op(SMove = 102) => set::move_member
         { access: Write, on: Shard, old: Rows, growth: Never, cost: Constant, joins: false };
-    SPop "spop" "1.0.0" V3 Set Fast []
+    SPop "spop" "1.0.0" V3 Set Fast [Pop]
         "Removes and returns random members of a set."
         (key: Key) "key [count]" tips["nondeterministic_output"] parse(set::pop)
         op(SPop = 103, (key: Key, count: Integer, flags: Flags)) => set::pop
@@ -910,15 +1045,15 @@ commands {
     ZRemRangeByLex "zremrangebylex" "2.8.9" V3 SortedSet Slow []
         "Removes the members in a lexicographical range."
         (key: Key, min: Bytes, max: Bytes) parse(sorted_set::span) like(ZRemRange);
-    ZPopMin "zpopmin" "5.0.0" V3 SortedSet Fast [FlatPairs]
+    ZPopMin "zpopmin" "5.0.0" V3 SortedSet Fast [FlatPairs Pop]
         "Removes and returns the members with the lowest scores."
         (key: Key) "key [count]" parse(sorted_set::pop)
         op(ZPop = 130, (key: Key, count: Integer, flags: Flags)) => sorted_set::pop
         { access: Write, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
-    ZPopMax "zpopmax" "5.0.0" V3 SortedSet Fast [FlatPairs]
+    ZPopMax "zpopmax" "5.0.0" V3 SortedSet Fast [FlatPairs Pop]
         "Removes and returns the members with the highest scores."
         (key: Key) "key [count]" parse(sorted_set::pop) like(ZPop, flags::zset::REV);
-    ZMPop "zmpop" "7.0.0" V3 SortedSet Slow [MovableKeys NullList]
+    ZMPop "zmpop" "7.0.0" V3 SortedSet Slow [MovableKeys NullList Pop]
         "Pops members from the first of several sorted sets that has any."
         (numkeys: Integer, key: Bytes, end: Bytes) "numkeys key [key ...] MIN | MAX [COUNT count]"
         parse(sorted_set::pop_first)
@@ -1112,16 +1247,17 @@ commands {
         => stream::group
         { access: Write, on: Shard, old: Rows, growth: Appends, cost: Constant, joins: false }
         subcommands {
-            "create" [] (key: Key, group: Bytes, id: Bytes)
+            XGroupCreate "create" [] (key: Key, group: Bytes, id: Bytes)
                 "key group id | $ [MKSTREAM] [ENTRIESREAD count]" => "Creates a consumer group.";
-            "setid" [] (key: Key, group: Bytes, id: Bytes) "key group id | $ [ENTRIESREAD count]"
+            XGroupSetId "setid" [] (key: Key, group: Bytes, id: Bytes)
+                "key group id | $ [ENTRIESREAD count]"
                 => "Sets the id after which a group continues.";
-            "destroy" [] (key: Key, group: Bytes) => "Deletes a consumer group.";
-            "createconsumer" [] (key: Key, group: Bytes, consumer: Bytes)
+            XGroupDestroy "destroy" [] (key: Key, group: Bytes) => "Deletes a consumer group.";
+            XGroupCreateConsumer "createconsumer" [] (key: Key, group: Bytes, consumer: Bytes)
                 => "Adds a consumer to a group.";
-            "delconsumer" [] (key: Key, group: Bytes, consumer: Bytes)
+            XGroupDelConsumer "delconsumer" [] (key: Key, group: Bytes, consumer: Bytes)
                 => "Deletes a consumer with its pending entries.";
-            "help" [] () => "Describes the subcommands.";
+            XGroupHelp "help" [] () => "Describes the subcommands.";
         };
     XAck "xack" "5.0.0" V3 Stream Fast []
         "Removes entries from the pending entries of a group."
@@ -1157,10 +1293,11 @@ commands {
         op(XInfo = 173, (key: Key, subcommand: Bytes, rest: Rest)) => stream::info
         { access: Read, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false }
         subcommands {
-            "stream" [] (key: Key) "key [FULL [COUNT count]]" => "Describes a stream.";
-            "groups" [] (key: Key) => "Describes the consumer groups of a stream.";
-            "consumers" [] (key: Key, group: Bytes) => "Describes the consumers of a group.";
-            "help" [] () => "Describes the subcommands.";
+            XInfoStream "stream" [] (key: Key) "key [FULL [COUNT count]]" => "Describes a stream.";
+            XInfoGroups "groups" [] (key: Key) => "Describes the consumer groups of a stream.";
+            XInfoConsumers "consumers" [] (key: Key, group: Bytes)
+                => "Describes the consumers of a group.";
+            XInfoHelp "help" [] () => "Describes the subcommands.";
         };
 
     // HyperLogLogs, in strings.
@@ -1169,7 +1306,7 @@ commands {
         (key: Key, element: Rest)
         op(PfAdd = 190, (key: Key, flags: Flags, element: Rest)) => hyperloglog::add
         { access: Write, on: Shard, old: Bytes, growth: ToRegisters, cost: Constant, joins: false };
-    PfCount "pfcount" "2.8.9" V3 HyperLogLog Slow []
+    PfCount "pfcount" "2.8.9" V3 HyperLogLog Slow [MayReplicate]
         "Estimates the number of distinct elements in the union of HyperLogLogs."
         (key: Keys) op(PfCount = 191) => hyperloglog::count
         { access: Read, on: Shard, old: Bytes, growth: Never, cost: Linear, joins: false };
@@ -1301,58 +1438,77 @@ commands {
         op(Describe = 55, (key: Key, flags: Flags)) => generic::describe
         { access: Read, on: Shard, old: Rows, growth: Never, cost: Constant, joins: false }
         subcommands {
-            "encoding" [] (key: Key)
+            ObjectEncoding "encoding" [] (key: Key)
                 => "Returns the encoding that Redis would choose for a value.";
-            "refcount" [] (key: Key) => "Returns 1: keys never share a value.";
-            "idletime" [] (key: Key) => "Returns an error: accesses are not tracked.";
-            "freq" [] (key: Key) => "Returns an error: accesses are not tracked.";
-            "help" [] () => "Describes the subcommands.";
+            ObjectRefCount "refcount" [] (key: Key) => "Returns 1: keys never share a value.";
+            ObjectIdleTime "idletime" [] (key: Key)
+                => "Returns an error: accesses are not tracked.";
+            ObjectFreq "freq" [] (key: Key) => "Returns an error: accesses are not tracked.";
+            ObjectHelp "help" [] () => "Describes the subcommands.";
         };
     Memory "memory" "4.0.0" V1 Server Slow []
         "Returns the bytes that a key and its value take."
         (subcommand: Bytes, key: OptionalKey) "USAGE key [SAMPLES count] | HELP"
         parse(generic::memory) like(Describe)
         subcommands {
-            "usage" [] (key: Key) "key [SAMPLES count]"
+            MemoryUsage "usage" [] (key: Key) "key [SAMPLES count]"
                 => "Returns the bytes that a key and its value take.";
-            "help" [] () => "Describes the subcommands.";
+            MemoryHelp "help" [] () => "Describes the subcommands.";
         };
 
     // Scripts. The argument `numkeys` says how many keys follow it.
     Eval "eval" "2.6.0" V1 Scripting Slow [NoScript Stale SkipMonitor MovableKeys]
         "Executes a Lua script as one transaction on the given keys."
-        (script: Bytes, numkeys: Integer) "script numkeys [key ...] [arg ...]" scope(Script);
+        (script: Bytes, numkeys: Integer) "script numkeys [key ...] [arg ...]" scope(Script)
+        { reach: Keys, in_multi: Committed, paused_by: Write };
     EvalSha "evalsha" "2.6.0" V1 Scripting Slow [NoScript Stale SkipMonitor MovableKeys]
         "Executes a Lua script that the cluster has cached."
-        (sha1: Bytes, numkeys: Integer) "sha1 numkeys [key ...] [arg ...]" scope(Script);
+        (sha1: Bytes, numkeys: Integer) "sha1 numkeys [key ...] [arg ...]" scope(Script)
+        { reach: Keys, in_multi: Committed, paused_by: Write };
     EvalRo "eval_ro" "7.0.0" V1 Scripting Slow [ReadOnly NoScript Stale SkipMonitor MovableKeys]
         "Executes a Lua script that only reads."
-        (script: Bytes, numkeys: Integer) "script numkeys [key ...] [arg ...]" scope(Script);
+        (script: Bytes, numkeys: Integer) "script numkeys [key ...] [arg ...]" scope(Script)
+        { reach: Keys, in_multi: Committed, paused_by: All };
     EvalShaRo "evalsha_ro" "7.0.0" V1 Scripting Slow
         [ReadOnly NoScript Stale SkipMonitor MovableKeys]
         "Executes a cached Lua script that only reads."
-        (sha1: Bytes, numkeys: Integer) "sha1 numkeys [key ...] [arg ...]" scope(Script);
+        (sha1: Bytes, numkeys: Integer) "sha1 numkeys [key ...] [arg ...]" scope(Script)
+        { reach: Keys, in_multi: Committed, paused_by: All };
     Script "script" "2.6.0" V0 Scripting Slow [NoScript]
         "Manages cached and running scripts."
         (subcommand: Bytes) "LOAD script | EXISTS sha1 ... | FLUSH [ASYNC | SYNC] | KILL"
         tips["request_policy:all_nodes"] scope(Script)
+        { reach: Node, in_multi: AfterCommit, paused_by: All }
         subcommands {
-            "load" [] (script: Bytes) => "Compiles a script and caches it on all nodes.";
-            "exists" [] (sha1: Bytes) "sha1 [sha1 ...]"
+            ScriptLoad "load" [] (script: Bytes)
+                { reach: Node, in_multi: AfterCommit, paused_by: All }
+                => "Compiles a script and caches it on all nodes.";
+            ScriptExists "exists" [] (sha1: Bytes) "sha1 [sha1 ...]"
+                { reach: Node, in_multi: AfterCommit, paused_by: All }
                 => "Tells which scripts are cached.";
-            "flush" [] () "[ASYNC | SYNC]" => "Empties the script caches of all nodes.";
-            "kill" [] () => "Stops the scripts that run on this node.";
-            "debug" [] () "[YES | SYNC | NO]" => "Not supported; always an error.";
-            "help" [] () => "Describes the subcommands.";
+            ScriptFlush "flush" [] () "[ASYNC | SYNC]"
+                { reach: Node, in_multi: AfterCommit, paused_by: All }
+                => "Empties the script caches of all nodes.";
+            ScriptKill "kill" [] () { reach: Node, in_multi: AfterCommit, paused_by: All }
+                => "Stops the scripts that run on this node.";
+            ScriptDebug "debug" [] () "[YES | SYNC | NO]"
+                { reach: Node, in_multi: Unsupported, paused_by: All }
+                => "Not supported; always an error.";
+            ScriptHelp "help" [] () { reach: Node, in_multi: AfterCommit, paused_by: All }
+                => "Describes the subcommands.";
         };
     Function "function" "7.0.0" V0 Scripting Slow [NoScript]
         "Answers as a server without functions."
         (subcommand: Bytes) "LIST [LIBRARYNAME pattern] [WITHCODE] | FLUSH [ASYNC | SYNC]"
-        scope(Node)
+        scope(Node) { reach: Node, in_multi: Unsupported, paused_by: All }
         subcommands {
-            "list" [] () "[LIBRARYNAME pattern] [WITHCODE]" => "Returns an empty list.";
-            "flush" [Write] () "[ASYNC | SYNC]" => "Does nothing: there are no functions.";
-            "help" [] () => "Describes the subcommands.";
+            FunctionList "list" [] () "[LIBRARYNAME pattern] [WITHCODE]"
+                { reach: Node, in_multi: AfterCommit, paused_by: All } => "Returns an empty list.";
+            FunctionFlush "flush" [Write] () "[ASYNC | SYNC]"
+                { reach: Node, in_multi: AfterCommit, paused_by: All }
+                => "Does nothing: there are no functions.";
+            FunctionHelp "help" [] () { reach: Node, in_multi: AfterCommit, paused_by: All }
+                => "Describes the subcommands.";
         };
 
     // Sessions.
@@ -1365,41 +1521,41 @@ commands {
         "Executes a write once, and answers its retries with the saved reply."
         (key: Key, client: Integer, number: Integer, acknowledged: Integer, command: Bytes)
         "key client number acknowledged command [argument ...]" scope(Data);
-}
 
-// Commands without a `CommandId` of their own, which takes no new variant. Each has the id, the
-// arguments and the scope of an older row: `Id "name" "since" V0 Family "summary" "syntax"
-// [marks]`. One on keys also has `parse`, `op` and properties. `exactly (arguments)` replaces the
-// arguments, and allows no options.
-additions {
-    Asking "kv.order" "0.1.0" V0 Connection
+    // `CommandId` takes no new variant, so these and all later rows borrow one.
+    KvOrder as Asking "kv.order" "0.1.0" V0 Connection Fast [NoScript Loading Stale]
         "Sets or returns which commands of the connection take effect in the order sent."
-        "[CONNECTION | BUCKET]" [NoScript Loading Stale];
-    KvStatus "monitor" "1.0.0" V6 Server
+        () "[CONNECTION | BUCKET]" scope(Node)
+        { reach: Pipeline, in_multi: Refused, paused_by: All };
+    Monitor as KvStatus "monitor" "1.0.0" V6 Server Slow
+        [Admin NoScript Loading Stale NeedsSettings]
         "Streams the commands that clients send to any node."
-        "" [Admin NoScript Loading Stale] exactly ();
-    KvStatus "kv.hotkeys" "0.1.0" V6 Cluster
+        () scope(Node) { reach: Node, in_multi: Refused, paused_by: All };
+    KvHotKeys as KvStatus "kv.hotkeys" "0.1.0" V6 Cluster Slow [ReadOnly NoScript SkipSlowLog]
         "Returns the keys that the clients of all nodes have used most lately."
-        "[COUNT count]" [ReadOnly NoScript SkipSlowLog];
-    KvStatus "kv.queues" "0.1.0" V6 Cluster
+        () "[COUNT count]" scope(Node)
+        { reach: AllCores, in_multi: WaitsForCores, paused_by: All };
+    KvQueues as KvStatus "kv.queues" "0.1.0" V6 Cluster Slow [ReadOnly NoScript SkipSlowLog]
         "Returns the keys on which the clients of all nodes have sent blocking commands lately."
-        "[COUNT count]" [ReadOnly NoScript SkipSlowLog];
-    KvStatus "save" "1.0.0" V0 Server
+        () "[COUNT count]" scope(Node)
+        { reach: AllCores, in_multi: WaitsForCores, paused_by: All };
+    Save as KvStatus "save" "1.0.0" V0 Server Slow [Admin NoScript]
         "Returns OK: every acknowledged write is on disk. It writes no dump file."
-        "" [Admin NoScript] exactly ();
-    KvStatus "bgsave" "1.0.0" V0 Server
+        () scope(Node) { reach: Node, in_multi: AfterCommit, paused_by: All };
+    BgSave as KvStatus "bgsave" "1.0.0" V0 Server Slow [Admin NoScript]
         "Like SAVE, it is complete at once and writes no dump file."
-        "[SCHEDULE]" [Admin NoScript];
-    Role "lastsave" "1.0.0" V0 Server
+        () "[SCHEDULE]" scope(Node) { reach: Node, in_multi: AfterCommit, paused_by: All };
+    LastSave as Role "lastsave" "1.0.0" V0 Server Fast [Loading Stale AclAdmin]
         "Returns the current Unix time: every acknowledged write is on disk."
-        "" [Loading Stale AclAdmin] exactly ();
-    Wait "waitaof" "7.2.0" V0 Delivery
+        () scope(Node) { reach: Node, in_multi: AfterCommit, paused_by: All };
+    WaitAof as Wait "waitaof" "7.2.0" V0 Delivery Slow [NoScript Blocking AclConnection]
         "Like WAIT, whose replicas have the writes on disk. Returns 1 and their number."
-        "numlocal numreplicas timeout" [NoScript Blocking AclConnection]
-        exactly (numlocal: Integer, numreplicas: Integer, timeout: Integer);
-    Rename "kv.rename" "0.1.0" V6 Generic
+        (numlocal: Integer, numreplicas: Integer, timeout: Integer)
+        tips["request_policy:all_shards" "response_policy:agg_min"] scope(Node)
+        { reach: Node, in_multi: AfterCommit, paused_by: All };
+    KvRename as Rename "kv.rename" "0.1.0" V6 Generic Slow [NoScript]
         "Renames a collection of any size within its slot, and sets its expiry."
-        "key newkey [NX] [PXAT unix-time-milliseconds]" [NoScript]
+        (key: Key, newkey: Key) "key newkey [NX] [PXAT unix-time-milliseconds]"
         parse(restore::rename)
         op(RenameInSlot = 199, (key: Key, newkey: Key, flags: Flags, expiry: Expiry))
         => restore::rename

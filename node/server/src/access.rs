@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use coracle_acl::{DEFAULT_USER, Denial, User, UserId, Users};
-use coracle_engine::command::{CommandId, Scope, Selection, Spec};
+use coracle_engine::command::{RowId, Scope, Selection, Spec};
 use coracle_engine::{Reply, WallMillis};
 
 use crate::denials::{Denials, Denied, Place, Reason};
@@ -160,8 +160,8 @@ impl Refusal<'_> {
 pub(crate) fn is_closed_by_load(spec: &Spec) -> bool {
     match spec.scope {
         Scope::Node => spec.has_flag("readonly") && !spec.has_flag("admin"),
-        Scope::Transaction => matches!(spec.id, CommandId::Exec | CommandId::Watch),
-        Scope::Script => spec.id != CommandId::Script,
+        Scope::Transaction => matches!(spec.row_id(), RowId::Exec | RowId::Watch),
+        Scope::Script => spec.row_id() != RowId::Script,
         Scope::Data | Scope::Keyspace => !spec.has_flag("admin"),
     }
 }

@@ -33,6 +33,7 @@ mod access;
 mod admin;
 mod background;
 mod broadcast;
+mod call;
 mod clients;
 mod clock;
 mod command_text;

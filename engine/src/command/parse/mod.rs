@@ -27,19 +27,17 @@ use crate::command::arguments::{Arguments, integer};
 use crate::command::encoding::Header;
 use crate::command::error::CommandError;
 use crate::command::signature::Arg;
-use crate::command::table::{CommandId, with_parsers};
+use crate::command::table::{RowId, with_parsers};
 
 pub(super) type Parsed = Result<Command, CommandError>;
 
 macro_rules! dispatch {
-    ($( $id:ident $($name:literal)? => $module:ident::$parser:ident, )*) => {
+    ($( $id:ident => $module:ident::$parser:ident, )*) => {
         /// Calls the parser of the command.
         #[inline]
         pub(super) fn parse(args: Arguments<'_>, header: Header) -> Parsed {
-            match args.spec.id {
-                $( CommandId::$id $(if args.spec.name == $name)? => {
-                    $module::$parser(args, header)
-                } )*
+            match args.spec.row().row_id {
+                $( RowId::$id => $module::$parser(args, header), )*
                 _ => declared(args, header),
             }
         }

@@ -1,12 +1,13 @@
 //! The subcommands of `ACL` that change no user.
 
 use coracle_acl::{User, categories, commands_of};
-use coracle_engine::command::{self, Spec, parse_integer};
+use coracle_engine::command::{RowId, parse_integer};
 use coracle_engine::{Reply, WallMillis};
 
 use super::node_view::NodeView;
-use super::replies::{bulk, help, number, printable, unknown_sub};
+use super::replies::{bulk, help, misuse, number, printable};
 use crate::access::{Identity, authorize};
+use crate::call::Call;
 use crate::clients::state::ClientState;
 use crate::denials::{Entry, Place, Reason};
 use crate::users::fill_randomly;
@@ -40,40 +41,36 @@ const HELP: &[&str] = &[
 /// Bits of a generated password.
 const PASSWORD_BITS_MAX: usize = 4096;
 
-/// Answers `ACL`; `args[0]` is that name.
-pub(super) fn answer(
-    spec: &Spec,
-    args: &[&[u8]],
-    state: &ClientState,
-    view: &NodeView<'_>,
-) -> Reply {
-    let Some(sub) = spec.subcommand(args[1]) else { return unknown_sub("ACL", args[1]) };
+/// Answers `ACL`.
+pub(super) fn answer(call: &Call<'_>, state: &ClientState, view: &NodeView<'_>) -> Reply {
     let users = view.users.current();
-    match (sub.name, &args[2..]) {
-        ("acl|whoami", []) => bulk(state.user.name()),
-        ("acl|users", []) => Reply::Array(users.iter().map(|user| bulk(user.name())).collect()),
-        ("acl|list", []) => Reply::Array(users.iter().map(|user| bulk(&user.to_line())).collect()),
-        ("acl|getuser", [name]) => users.find(name).map_or(Reply::Null, |user| describe(user)),
-        ("acl|cat", []) => Reply::Array(categories().map(bulk).collect()),
-        ("acl|cat", [name]) => category(name),
-        ("acl|genpass", []) => generate_password(b"256"),
-        ("acl|genpass", [bits]) => generate_password(bits),
-        ("acl|dryrun", [name, call @ ..]) if !call.is_empty() => match users.find(name) {
-            Some(user) => dry_run(&Identity::of(user), call),
+    match (call.id, call.rest()) {
+        (RowId::AclWhoAmI, []) => bulk(state.user.name()),
+        (RowId::AclUsers, []) => Reply::Array(users.iter().map(|user| bulk(user.name())).collect()),
+        (RowId::AclList, []) => {
+            Reply::Array(users.iter().map(|user| bulk(&user.to_line())).collect())
+        }
+        (RowId::AclGetUser, [name]) => users.find(name).map_or(Reply::Null, |user| describe(user)),
+        (RowId::AclCat, []) => Reply::Array(categories().map(bulk).collect()),
+        (RowId::AclCat, [name]) => category(name),
+        (RowId::AclGenPass, []) => generate_password(b"256"),
+        (RowId::AclGenPass, [bits]) => generate_password(bits),
+        (RowId::AclDryRun, [name, args @ ..]) => match users.find(name) {
+            Some(user) => dry_run(&Identity::of(user), args),
             None => Reply::Error(format!("ERR User '{}' not found", printable(name))),
         },
-        ("acl|log", []) => log(b"10", view),
-        ("acl|log", [count]) => log(count, view),
-        ("acl|load", []) => Reply::error(
+        (RowId::AclLog, []) => log(b"10", view),
+        (RowId::AclLog, [count]) => log(count, view),
+        (RowId::AclLoad, []) => Reply::error(
             "ERR Coracle stores users in the cluster, and has no ACL file; read one with 'coracle \
              ctl acl import'",
         ),
-        ("acl|save", []) => Reply::error(
+        (RowId::AclSave, []) => Reply::error(
             "ERR Coracle stores each change of users at once, and has no ACL file; write one with \
              'coracle ctl acl export'",
         ),
-        ("acl|help", []) => help(HELP),
-        _ => command::wrong_arity(sub),
+        (RowId::AclHelp, []) => help(HELP),
+        _ => misuse(call),
     }
 }
 
@@ -111,15 +108,14 @@ fn generate_password(bits: &[u8]) -> Reply {
     Reply::Bulk(digits.iter().map(|byte| b"0123456789abcdef"[usize::from(byte % 16)]).collect())
 }
 
-fn dry_run(user: &Identity, call: &[&[u8]]) -> Reply {
-    let Some(spec) = command::lookup(call[0]) else {
-        return Reply::Error(format!("ERR Command '{}' not found", printable(call[0])));
+fn dry_run(user: &Identity, args: &[&[u8]]) -> Reply {
+    let Some(call) = Call::find(args) else {
+        return Reply::Error(format!("ERR Command '{}' not found", printable(args[0])));
     };
-    let row = call.get(1).and_then(|name| spec.subcommand(name)).unwrap_or(spec);
-    if !row.accepts(call.len()) {
-        return command::wrong_arity(row);
+    if let Err(refusal) = call.check_arity() {
+        return refusal;
     }
-    authorize(user, spec, call).map_or_else(|refusal| refusal.explain(), |()| Reply::OK)
+    authorize(user, call.spec, args).map_or_else(|refusal| refusal.explain(), |()| Reply::OK)
 }
 
 fn log(count: &[u8], view: &NodeView<'_>) -> Reply {

@@ -1,10 +1,12 @@
 //! `CLIENT`: properties of the current connection, and queries about all connections.
 
+use coracle_engine::command::RowId;
 use coracle_engine::{Reply, Unblock, WallMillis, command};
 
 use super::core_queries::{ClientType, CoreQuery, Filter};
 use super::node_view::NodeView;
-use super::replies::{bulk, help, number, printable, unknown_sub, wrong_sub_arity};
+use super::replies::{bulk, help, misuse, number, printable};
+use crate::call::Call;
 use crate::clients::state::{ClientState, ReplyMode, valid_name};
 use crate::clients::tracking::tracker;
 
@@ -58,83 +60,67 @@ pub(crate) enum PauseChange {
     End,
 }
 
-/// Answers `CLIENT`; `args[0]` is the subcommand.
-pub(super) fn answer(args: &[&[u8]], state: &mut ClientState, view: &NodeView<'_>) -> Reply {
-    let name = args[0].to_ascii_lowercase();
-    match (&name[..], &args[1..]) {
-        (b"id", []) => number(state.id),
-        (b"getname", []) if state.name.is_empty() => Reply::Null,
-        (b"getname", []) => bulk(&state.name),
-        (b"setname", [name]) => match valid_name("Client names", name) {
+/// Answers `CLIENT`.
+pub(super) fn answer(call: &Call<'_>, state: &mut ClientState, view: &NodeView<'_>) -> Reply {
+    match (call.id, call.rest()) {
+        (RowId::ClientId, []) => number(state.id),
+        (RowId::ClientGetName, []) if state.name.is_empty() => Reply::Null,
+        (RowId::ClientGetName, []) => bulk(&state.name),
+        (RowId::ClientSetName, [name]) => match valid_name("Client names", name) {
             Ok(name) => {
                 state.name = name;
                 Reply::OK
             }
             Err(refusal) => refusal,
         },
-        (b"setinfo", [what, value]) => set_info(what, value, state),
-        (b"info", []) => Reply::Verbatim(format!("{}\n", state.line(view.now, 0, 0))),
-        (b"reply", [mode]) => set_replies(mode, state),
-        (b"no-evict", [mode]) => switch(&mut state.no_evict, mode),
-        (b"no-touch", [mode]) => switch(&mut state.no_touch, mode),
+        (RowId::ClientSetInfo, [what, value]) => set_info(what, value, state),
+        (RowId::ClientInfo, []) => Reply::Verbatim(format!("{}\n", state.line(view.now, 0, 0))),
+        (RowId::ClientReply, [mode]) => set_replies(mode, state),
+        (RowId::ClientNoEvict, [mode]) => switch(&mut state.no_evict, mode),
+        (RowId::ClientNoTouch, [mode]) => switch(&mut state.no_touch, mode),
         // It gets here only in a transaction of a connection without tracking.
-        (b"tracking", [mode, ..]) if mode.eq_ignore_ascii_case(b"off") => Reply::OK,
-        (b"tracking", [_, ..]) => syntax(),
-        (b"caching", [word]) => {
+        (RowId::ClientTracking, [mode, ..]) if mode.eq_ignore_ascii_case(b"off") => Reply::OK,
+        (RowId::ClientTracking, [_, ..]) => syntax(),
+        (RowId::ClientCaching, [word]) => {
             tracker::caching(state.tracker.as_deref_mut(), word, state.commands)
         }
-        (b"getredir", []) => Reply::Integer(tracker::redirection(state.tracker.as_deref())),
-        (b"trackinginfo", []) => tracker::info(state.tracker.as_deref(), state.commands),
-        (b"help", []) => help(HELP),
-        (
-            b"id" | b"getname" | b"setname" | b"setinfo" | b"info" | b"no-evict" | b"no-touch"
-            | b"reply" | b"pause" | b"unpause" | b"tracking" | b"caching" | b"getredir"
-            | b"trackinginfo" | b"help",
-            _,
-        ) => wrong_sub_arity("client", &name),
-        _ => unknown_sub("CLIENT", args[0]),
-    }
-}
-
-/// The core query for `CLIENT LIST` and `CLIENT KILL`; `None` for other subcommands.
-pub(super) fn core_query(
-    args: &[&[u8]],
-    state: &ClientState,
-    view: &NodeView<'_>,
-) -> Option<Result<CoreQuery, Reply>> {
-    let is = |name: &str| args[0].eq_ignore_ascii_case(name.as_bytes());
-    match &args[1..] {
-        options if is("list") => Some(list_filter(options).map(CoreQuery::List)),
-        [] if is("kill") => Some(Err(wrong_sub_arity("client", b"kill"))),
-        [addr] if is("kill") => {
-            let addr = Some(String::from_utf8_lossy(addr).into_owned());
-            Some(Ok(CoreQuery::KillOne(Filter { addr, ..Filter::default() })))
+        (RowId::ClientGetRedir, []) => {
+            Reply::Integer(tracker::redirection(state.tracker.as_deref()))
         }
-        options if is("kill") => Some(kill(options, state.id, view).map(CoreQuery::Kill)),
-        options if is("unblock") => Some(unblock(options)),
-        _ => None,
+        (RowId::ClientTrackingInfo, []) => tracker::info(state.tracker.as_deref(), state.commands),
+        (RowId::ClientHelp, []) => help(HELP),
+        _ => misuse(call),
     }
 }
 
-/// `None` for other subcommands, and for a wrong number of arguments. `Err` is the reply.
-pub(super) fn pause(args: &[&[u8]], now: WallMillis) -> Option<Result<PauseChange, Reply>> {
-    let is = |at: usize, word: &[u8]| args[at].eq_ignore_ascii_case(word);
-    let is_all = match args.len() {
-        1 if is(0, b"unpause") => return Some(Ok(PauseChange::End)),
-        _ if !is(0, b"pause") => return None,
-        2 => true,
-        3 if is(2, b"all") || is(2, b"write") => is(2, b"all"),
-        3 => return Some(Err(Reply::error("ERR CLIENT PAUSE mode must be WRITE or ALL"))),
-        _ => return None,
+/// The core query for `CLIENT KILL`. The error is the reply.
+pub(super) fn kill_query(
+    options: &[&[u8]],
+    own: u64,
+    view: &NodeView<'_>,
+) -> Result<CoreQuery, Reply> {
+    let [addr] = options else { return kill(options, own, view).map(CoreQuery::Kill) };
+    let addr = Some(String::from_utf8_lossy(addr).into_owned());
+    Ok(CoreQuery::KillOne(Filter { addr, ..Filter::default() }))
+}
+
+/// Parses `CLIENT PAUSE`. The error is the reply.
+pub(super) fn pause(call: &Call<'_>, now: WallMillis) -> Result<PauseChange, Reply> {
+    let is_all = match call.rest() {
+        [_] => true,
+        [_, mode] if mode.eq_ignore_ascii_case(b"all") => true,
+        [_, mode] if mode.eq_ignore_ascii_case(b"write") => false,
+        [_, _] => return Err(Reply::error("ERR CLIENT PAUSE mode must be WRITE or ALL")),
+        _ => return Err(misuse(call)),
     };
-    Some(match command::parse_integer(args[1]) {
+    match command::parse_integer(call.args[2]) {
         None => Err(Reply::error("ERR timeout is not an integer or out of range")),
         Some(..0) => Err(Reply::error("ERR timeout is negative")),
         Some(millis) if millis.checked_add_unsigned(now.0).is_none() => {
             Err(Reply::error("ERR timeout is out of range"))
         }
         Some(millis) => Ok(PauseChange::Begin { millis: millis.cast_unsigned(), is_all }),
-    })
+    }
 }
 
 fn set_replies(mode: &[u8], state: &mut ClientState) -> Reply {
@@ -148,15 +134,15 @@ fn set_replies(mode: &[u8], state: &mut ClientState) -> Reply {
     Reply::OK
 }
 
-fn unblock(options: &[&[u8]]) -> Result<CoreQuery, Reply> {
-    let how = match options {
+pub(super) fn unblock(call: &Call<'_>) -> Result<CoreQuery, Reply> {
+    let how = match call.rest() {
         [_] => Unblock::Timeout,
         [_, how] if how.eq_ignore_ascii_case(b"timeout") => Unblock::Timeout,
         [_, how] if how.eq_ignore_ascii_case(b"error") => Unblock::Error,
         [_, _] => return Err(Reply::error("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")),
-        _ => return Err(wrong_sub_arity("client", b"unblock")),
+        _ => return Err(misuse(call)),
     };
-    let id = command::parse_integer(options[0]);
+    let id = command::parse_integer(call.args[2]);
     let id = id.ok_or_else(|| Reply::error("ERR value is not an integer or out of range"))?;
     Ok(CoreQuery::Unblock(id.cast_unsigned(), how))
 }

@@ -2,15 +2,15 @@
 //!
 //! Not here: the topology that the replies describe (`cluster_view`).
 
+use coracle_engine::command::RowId;
 use coracle_engine::{Reply, SLOT_COUNT, SlotId, command};
 
 use super::cluster_mode::Visibility;
 use super::cluster_view;
 use super::core_queries::CoreQuery;
 use super::node_view::NodeView;
-use super::replies::{
-    bulk, help, number, printable, unknown_argument, unknown_sub, wrong_sub_arity,
-};
+use super::replies::{bulk, help, misuse, number, printable, unknown_argument};
+use crate::call::Call;
 
 /// Keys in one answer of `CLUSTER GETKEYSINSLOT`.
 const SLOT_KEYS_MAX: usize = 1000;
@@ -48,49 +48,38 @@ const HELP: &[&str] = &[
     "    Print this help.",
 ];
 
-/// Answers `CLUSTER`; `args[0]` is the subcommand.
-pub(super) fn answer(args: &[&[u8]], visibility: Visibility, view: &NodeView<'_>) -> Reply {
-    let name = args[0].to_ascii_lowercase();
-    match (&name[..], &args[1..]) {
-        (b"slots" | b"shards", []) if visibility < Visibility::Slots => Reply::error(DISABLED),
-        (b"nodes" | b"info", []) if visibility < Visibility::Nodes => Reply::error(DISABLED),
-        (b"slots", []) => cluster_view::slots(view),
-        (b"shards", []) => cluster_view::shards(view),
-        (b"nodes", []) => cluster_view::nodes(view),
-        (b"info", []) => cluster_view::info(view),
-        (b"myid", []) => bulk(&cluster_view::endpoint_id(view, view.me)),
-        (b"myshardid", []) => bulk(&cluster_view::shard_id(view, view.me)),
-        (b"keyslot", [key]) => number(u64::from(SlotId::of_key(key).get())),
-        (b"countkeysinslot", [slot]) => match parse_slot(slot) {
+/// Answers `CLUSTER`.
+pub(super) fn answer(call: &Call<'_>, visibility: Visibility, view: &NodeView<'_>) -> Reply {
+    match (call.id, call.rest()) {
+        (RowId::ClusterSlots | RowId::ClusterShards, []) if visibility < Visibility::Slots => {
+            Reply::error(DISABLED)
+        }
+        (RowId::ClusterNodes | RowId::ClusterInfo, []) if visibility < Visibility::Nodes => {
+            Reply::error(DISABLED)
+        }
+        (RowId::ClusterSlots, []) => cluster_view::slots(view),
+        (RowId::ClusterShards, []) => cluster_view::shards(view),
+        (RowId::ClusterNodes, []) => cluster_view::nodes(view),
+        (RowId::ClusterInfo, []) => cluster_view::info(view),
+        (RowId::ClusterMyId, []) => bulk(&cluster_view::endpoint_id(view, view.me)),
+        (RowId::ClusterMyShardId, []) => bulk(&cluster_view::shard_id(view, view.me)),
+        (RowId::ClusterKeySlot, [key]) => number(u64::from(SlotId::of_key(key).get())),
+        (RowId::ClusterCountKeysInSlot, [slot]) => match parse_slot(slot) {
             Ok(slot) => number((view.keys_in_slot)(slot)),
             Err(refusal) => refusal,
         },
-        (b"getkeysinslot", [slot, count]) => match parse_slot(slot) {
+        (RowId::ClusterGetKeysInSlot, [slot, count]) => match parse_slot(slot) {
             Ok(slot) => keys_of_slot(slot, count, view),
             Err(refusal) => refusal,
         },
-        (b"replicas" | b"slaves", [id]) => {
+        (RowId::ClusterReplicas | RowId::ClusterSlaves, [id]) => {
             known_endpoint(id, view).unwrap_or_else(|| Reply::Array(Vec::new()))
         }
-        (b"count-failure-reports", [id]) => known_endpoint(id, view).unwrap_or(Reply::Integer(0)),
-        (b"help", []) => help(HELP),
-        (
-            b"slots"
-            | b"shards"
-            | b"nodes"
-            | b"info"
-            | b"myid"
-            | b"myshardid"
-            | b"keyslot"
-            | b"countkeysinslot"
-            | b"getkeysinslot"
-            | b"replicas"
-            | b"slaves"
-            | b"count-failure-reports"
-            | b"help",
-            _,
-        ) => wrong_sub_arity("cluster", &name),
-        _ => unknown_sub("CLUSTER", args[0]),
+        (RowId::ClusterCountFailureReports, [id]) => {
+            known_endpoint(id, view).unwrap_or(Reply::Integer(0))
+        }
+        (RowId::ClusterHelp, []) => help(HELP),
+        _ => misuse(call),
     }
 }
 
@@ -117,18 +106,14 @@ fn parse_slot(text: &[u8]) -> Result<SlotId, Reply> {
     SlotId::new(raw).ok_or_else(invalid)
 }
 
-/// The core query for `CLUSTER DIGESTS [NOW]`; `None` for other subcommands.
-pub(super) fn core_query(args: &[&[u8]]) -> Option<Result<CoreQuery, Reply>> {
-    let (name, rest) = args.split_first()?;
-    if !name.eq_ignore_ascii_case(b"digests") {
-        return None;
-    }
-    Some(match rest {
+/// The core query for `CLUSTER DIGESTS [NOW]`.
+pub(super) fn digests(call: &Call<'_>) -> Result<CoreQuery, Reply> {
+    match call.rest() {
         [] => Ok(CoreQuery::Digests { now: false }),
         [word] if word.eq_ignore_ascii_case(b"now") => Ok(CoreQuery::Digests { now: true }),
         [word] => Err(unknown_argument(word)),
-        _ => Err(wrong_sub_arity("cluster", b"digests")),
-    })
+        _ => Err(misuse(call)),
+    }
 }
 
 #[cfg(test)]
@@ -137,11 +122,12 @@ mod tests {
 
     #[test]
     fn digests_are_asked_of_all_cores() {
-        let digests = |now| Some(Ok(CoreQuery::Digests { now }));
-        assert_eq!(core_query(&[b"digests"]), digests(false));
-        assert_eq!(core_query(&[b"DIGESTS", b"Now"]), digests(true));
-        assert_eq!(core_query(&[b"slots"]), None);
-        assert!(matches!(core_query(&[b"digests", b"x"]), Some(Err(Reply::Error(_)))));
-        assert!(matches!(core_query(&[b"digests", b"now", b"y"]), Some(Err(Reply::Error(_)))));
+        let query = |line: &str| {
+            let args: Vec<_> = line.split(' ').map(str::as_bytes).collect();
+            digests(&Call::find(&args).unwrap())
+        };
+        assert_eq!(query("cluster digests"), Ok(CoreQuery::Digests { now: false }));
+        assert_eq!(query("cluster DIGESTS Now"), Ok(CoreQuery::Digests { now: true }));
+        assert!(query("cluster digests x").is_err() && query("cluster digests now y").is_err());
     }
 }

@@ -4,7 +4,7 @@
 //! In: a command with its arguments, the connection's [`ClientState`], a [`NodeView`] of the node.
 //! Out: an [`Outcome`]. Nothing here touches a socket, a file or the store.
 
-use coracle_engine::command::{self, Command, CommandId, Spec, Wait};
+use coracle_engine::command::{self, Command, RowId, Wait};
 use coracle_engine::{FeatureLevel, PipelineOrder, ReadMode, Reply, Via, WallMillis};
 use coracle_net::resp::Protocol;
 
@@ -16,6 +16,7 @@ use super::node_view::{NodeView, REDIS_VERSION};
 use super::replies::{bulk, number, printable};
 use super::user_changes::UserChange;
 use super::{acl, client, cluster, config, control, function, info, load, login};
+use crate::call::Call;
 use crate::clients::state::{ClientState, first_read_mode, order_name, valid_name};
 
 /// The result of a command, and what happens to the connection after it.
@@ -39,59 +40,83 @@ pub(crate) enum Outcome {
     Monitor,
 }
 
-/// Executes an authorized command of node scope. `args[0]` is its name, `spec` its table row.
-pub(crate) fn execute(
-    spec: &'static Spec,
-    args: &[&[u8]],
-    state: &mut ClientState,
-    view: &NodeView<'_>,
-) -> Outcome {
-    if !spec.accepts(args.len()) {
-        return Outcome::Reply(command::wrong_arity(spec));
+impl From<Reply> for Outcome {
+    fn from(reply: Reply) -> Self {
+        Self::Reply(reply)
     }
-    if spec.id == CommandId::Quit {
-        return Outcome::ReplyThenClose(Reply::OK);
-    }
-    if spec.name == "monitor" {
-        return once_upgraded("MONITOR", Outcome::Monitor, view);
-    }
-    if spec.id == CommandId::KvConfig {
-        return control::config(&args[1..], view).map_or_else(Outcome::Reply, Outcome::Engine);
-    }
-    if spec.id == CommandId::Config {
-        return config::execute(&args[1..], view)
-            .map_or_else(Outcome::Reply, Outcome::SettingsChange);
-    }
-    if spec.id == CommandId::KvLoad {
-        return load::load(&args[1..], state, view).map_or_else(Outcome::Reply, Outcome::Engine);
-    }
-    if spec.id == CommandId::KvNoteBackup {
-        return load::note_backup(args[1], view).map_or_else(Outcome::Reply, Outcome::Engine);
-    }
-    if let Some(change) = UserChange::parse(spec.id, &args[1..]) {
-        return change.map_or_else(Outcome::Reply, Outcome::UserChange);
-    }
-    if spec.id == CommandId::Wait {
-        let command = Wait::of_call(args).map(|wait| wait.command_for(spec, view.now));
-        return command.map_or_else(Outcome::Reply, Outcome::Engine);
-    }
-    if spec.id == CommandId::Client
-        && let Some(query) = client::core_query(&args[1..], state, view)
-    {
-        return query.map_or_else(Outcome::Reply, Outcome::CoreQuery);
-    }
-    if spec.id == CommandId::Client
-        && let Some(change) = client::pause(&args[1..], view.now)
-    {
-        let outcome = change.map_or_else(Outcome::Reply, Outcome::Pause);
-        return once_upgraded("CLIENT PAUSE", outcome, view);
-    }
-    if spec.id == CommandId::Cluster
-        && let Some(query) = cluster::core_query(&args[1..])
-    {
-        return query.map_or_else(Outcome::Reply, Outcome::CoreQuery);
-    }
-    Outcome::Reply(answer(spec, args, state, view))
+}
+
+/// Executes a command of the node that has been admitted.
+pub(crate) fn execute(call: &Call<'_>, state: &mut ClientState, view: &NodeView<'_>) -> Outcome {
+    handle(call, state, view).unwrap_or_else(Outcome::Reply)
+}
+
+/// The error is a reply that needs nothing else.
+fn handle(call: &Call<'_>, state: &mut ClientState, view: &NodeView<'_>) -> Result<Outcome, Reply> {
+    use RowId as Id;
+    call.check_arity()?;
+    let rest = call.rest();
+    Ok(match (call.spec.row_id(), call.id) {
+        (_, Id::AclSetUser | Id::AclDelUser) | (Id::KvUsers, _) => {
+            Outcome::UserChange(UserChange::parse(call)?)
+        }
+        (Id::Acl, _) => acl::answer(call, state, view).into(),
+        (Id::Asking | Id::Save, _) => Reply::OK.into(),
+        (Id::Auth, _) => login::auth(rest, state, view).into(),
+        (Id::BgSave, _) => background_save(rest).into(),
+        (_, Id::ClientKill) => Outcome::CoreQuery(client::kill_query(rest, state.id, view)?),
+        (_, Id::ClientList) => Outcome::CoreQuery(CoreQuery::List(client::list_filter(rest)?)),
+        (_, Id::ClientUnblock) => Outcome::CoreQuery(client::unblock(call)?),
+        (_, Id::ClientPause) => {
+            once_upgraded("CLIENT PAUSE", Outcome::Pause(client::pause(call, view.now)?), view)
+        }
+        (_, Id::ClientUnpause) => {
+            once_upgraded("CLIENT PAUSE", Outcome::Pause(PauseChange::End), view)
+        }
+        (Id::Client, _) => client::answer(call, state, view).into(),
+        (_, Id::ClusterDigests) => Outcome::CoreQuery(cluster::digests(call)?),
+        (Id::Cluster, _) => cluster::answer(call, Visibility::of(state, view.config), view).into(),
+        (Id::Command, _) => command::docs::answer(call.args).into(),
+        (Id::Config, _) => Outcome::SettingsChange(config::execute(call, view)?),
+        (Id::Function, _) => function::answer(call).into(),
+        (Id::Hello, _) => hello(rest, state, view).into(),
+        (Id::Info, _) => info::answer(rest, state, view).into(),
+        (Id::KvConfig, _) => Outcome::Engine(control::config(call, view)?),
+        (Id::KvLoad, _) => Outcome::Engine(load::load(call, state, view)?),
+        (Id::KvNoteBackup, _) => Outcome::Engine(load::note_backup(rest[0], view)?),
+        (Id::KvOrder, _) => order(rest, state).into(),
+        (Id::KvStatus, _) if rest.is_empty() => control::status(view).into(),
+        (Id::KvStatus, _) => control::history(call.spec, rest, view).into(),
+        (Id::LastSave, _) => number(view.now.0 / 1000).into(),
+        (Id::Latency, _) => view.timings.spikes.answer(call, &view.timings.counters).into(),
+        (Id::Monitor, _) => once_upgraded("MONITOR", Outcome::Monitor, view),
+        (Id::Ping | Id::Echo, _) => ping(call).into(),
+        (Id::Quit, _) => Outcome::ReplyThenClose(Reply::OK),
+        (Id::ReadOnly, _) => {
+            state.read_mode = ReadMode::AnyReplica;
+            Reply::OK.into()
+        }
+        (Id::ReadWrite, _) => {
+            // ioredis sends it when an endpoint begins to lead, and still reads other shards there.
+            state.read_mode = first_read_mode(view.config);
+            Reply::OK.into()
+        }
+        (Id::Reset, _) => {
+            state.reset(view.config, &view.users.current());
+            Reply::Status("RESET").into()
+        }
+        (Id::Role, _) => info::role(state, view).into(),
+        (Id::Select, _) => {
+            state.selection = state.selection.select(rest[0])?;
+            Reply::OK.into()
+        }
+        (Id::SlowLog, _) => view.timings.slowlog.answer(call).into(),
+        (Id::Time, _) => time(view.now).into(),
+        (Id::Wait | Id::WaitAof, _) => {
+            Outcome::Engine(Wait::of_call(call.args)?.command_for(call.spec, view.now))
+        }
+        _ => Reply::error(format!("ERR '{}' is not answered by a node", call.spec.name)).into(),
+    })
 }
 
 /// Refuses a command that needs the help of all nodes while some of them are too old.
@@ -106,51 +131,11 @@ pub(crate) fn not_upgraded(name: &str) -> Reply {
     ))
 }
 
-fn answer(
-    spec: &'static Spec,
-    args: &[&[u8]],
-    state: &mut ClientState,
-    view: &NodeView<'_>,
-) -> Reply {
-    match spec.id {
-        CommandId::Ping => match args {
-            [_] => Reply::Status("PONG"),
-            [_, message] => Reply::Bulk(message.to_vec()),
-            _ => command::wrong_arity(spec),
-        },
-        CommandId::Echo => Reply::Bulk(args[1].to_vec()),
-        CommandId::Hello => hello(&args[1..], state, view),
-        CommandId::Auth => login::auth(&args[1..], state, view),
-        CommandId::Acl => acl::answer(spec, args, state, view),
-        CommandId::Reset => {
-            state.reset(view.config, &view.users.current());
-            Reply::Status("RESET")
-        }
-        CommandId::Select => select(args[1], state),
-        _ if matches!(spec.name, "save" | "bgsave" | "lastsave") => save(spec, args, view.now),
-        _ if spec.is_kv_order() => order(&args[1..], state),
-        CommandId::Client => client::answer(&args[1..], state, view),
-        CommandId::Command => command::docs::answer(args),
-        CommandId::Info => info::answer(&args[1..], state, view),
-        CommandId::Function => function::answer(&args[1..]),
-        CommandId::Cluster => cluster::answer(&args[1..], Visibility::of(state, view.config), view),
-        CommandId::KvStatus if args.len() > 1 => control::history(spec, &args[1..], view),
-        CommandId::KvStatus => control::status(view),
-        CommandId::ReadOnly => {
-            state.read_mode = ReadMode::AnyReplica;
-            Reply::OK
-        }
-        CommandId::ReadWrite => {
-            // ioredis sends it when an endpoint begins to lead, and still reads other shards there.
-            state.read_mode = first_read_mode(view.config);
-            Reply::OK
-        }
-        CommandId::Asking => Reply::OK,
-        CommandId::Role => info::role(state, view),
-        CommandId::SlowLog => view.timings.slowlog.answer(&args[1..]),
-        CommandId::Latency => view.timings.spikes.answer(&args[1..], &view.timings.counters),
-        CommandId::Time => time(view.now),
-        _ => Reply::error(format!("ERR '{}' is not answered by a node", spec.name)),
+fn ping(call: &Call<'_>) -> Reply {
+    match call.rest() {
+        [] => Reply::Status("PONG"),
+        [message] => Reply::Bulk(message.to_vec()),
+        _ => command::wrong_arity(call.spec),
     }
 }
 
@@ -219,14 +204,6 @@ fn hello(args: &[&[u8]], state: &mut ClientState, view: &NodeView<'_>) -> Reply 
     ])
 }
 
-fn select(index: &[u8], state: &mut ClientState) -> Reply {
-    match state.selection.select(index) {
-        Ok(selection) => state.selection = selection,
-        Err(refusal) => return refusal,
-    }
-    Reply::OK
-}
-
 /// `KV.ORDER [CONNECTION | BUCKET]`.
 fn order(args: &[&[u8]], state: &mut ClientState) -> Reply {
     let is = |word: &[u8]| matches!(args, [arg] if arg.eq_ignore_ascii_case(word));
@@ -247,13 +224,11 @@ fn order(args: &[&[u8]], state: &mut ClientState) -> Reply {
 }
 
 /// Every write is on disk before it is acknowledged, so a save is complete at any moment.
-fn save(spec: &Spec, args: &[&[u8]], now: WallMillis) -> Reply {
+fn background_save(options: &[&[u8]]) -> Reply {
     let started = Reply::Status("Background saving started");
-    match (spec.name, &args[1..]) {
-        ("save", _) => Reply::OK,
-        ("lastsave", _) => number(now.0 / 1000),
-        (_, []) => started,
-        (_, [option]) if option.eq_ignore_ascii_case(b"schedule") => started,
+    match options {
+        [] => started,
+        [option] if option.eq_ignore_ascii_case(b"schedule") => started,
         _ => Reply::error("ERR syntax error"),
     }
 }

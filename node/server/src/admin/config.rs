@@ -1,13 +1,15 @@
 //! `CONFIG`: settings under the names that Redis clients ask for. Those of `settings` are stored
 //! for the whole cluster, and `maxmemory` can be set on one node. Others need a restart.
 
+use coracle_engine::command::RowId;
 use coracle_engine::{Database, Document, Reply, matches_name};
 use coracle_setup::config::{ByteSize, Config};
 use coracle_setup::data_dir::StoredSettings;
 
 use super::node_view::NodeView;
-use super::replies::{bulk, help, printable, unknown_sub, wrong_sub_arity};
+use super::replies::{bulk, help, misuse, printable};
 use super::settings::Setting;
+use crate::call::Call;
 use crate::clients::state::order_name;
 use crate::memory::NodeMemory;
 
@@ -73,12 +75,11 @@ impl SettingsChange {
     }
 }
 
-/// Executes `CONFIG`; `args[0]` is the subcommand. `Err` is the reply if nothing is to be stored.
-pub(super) fn execute(args: &[&[u8]], view: &NodeView<'_>) -> Result<SettingsChange, Reply> {
-    let name = args[0].to_ascii_lowercase();
-    Err(match (&name[..], &args[1..]) {
-        (b"get", patterns @ [_, ..]) => get(patterns, view),
-        (b"set", pairs @ [_, _, ..]) if pairs.len().is_multiple_of(2) => {
+/// Executes `CONFIG`. `Err` is the reply if nothing is to be stored.
+pub(super) fn execute(call: &Call<'_>, view: &NodeView<'_>) -> Result<SettingsChange, Reply> {
+    Err(match (call.id, call.rest()) {
+        (RowId::ConfigGet, patterns @ [_, ..]) => get(patterns, view),
+        (RowId::ConfigSet, pairs @ [_, _, ..]) if pairs.len().is_multiple_of(2) => {
             let change = parse_set(pairs, view)?;
             if can_store(view) && !change.values.is_empty() {
                 return Ok(change);
@@ -89,24 +90,20 @@ pub(super) fn execute(args: &[&[u8]], view: &NodeView<'_>) -> Result<SettingsCha
             change.finish(view.memory);
             Reply::OK
         }
-        (b"unset", names @ [_, ..]) => return parse_unset(names),
-        (b"resetstat", []) => {
+        (RowId::ConfigUnset, names @ [_, ..]) => return parse_unset(names),
+        (RowId::ConfigResetStat, []) => {
             view.timings.counters.reset();
             view.timings.errors.reset();
             view.denials.reset_counts();
             Reply::OK
         }
-        (b"help", []) => help(HELP),
-        (b"get" | b"set" | b"unset" | b"resetstat" | b"help", _) => {
-            wrong_sub_arity("config", &name)
-        }
-        _ => unknown_sub("CONFIG", args[0]),
+        (RowId::ConfigHelp, []) => help(HELP),
+        _ => misuse(call),
     })
 }
 
-/// The error that `CONFIG SET` would give, if that is the subcommand in `args[0]`.
-pub(crate) fn config_refusal(args: &[&[u8]], view: &NodeView<'_>) -> Option<Reply> {
-    let (_, pairs) = args.split_first().filter(|(name, _)| name.eq_ignore_ascii_case(b"set"))?;
+/// The error that `CONFIG SET` would give for these arguments.
+pub(crate) fn config_refusal(pairs: &[&[u8]], view: &NodeView<'_>) -> Option<Reply> {
     parse_set(pairs, view).err()
 }
 

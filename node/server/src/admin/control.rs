@@ -2,11 +2,12 @@
 
 use coracle_control::{CoreLoad, CoreReport, Topology};
 use coracle_engine::Reply;
-use coracle_engine::command::{self, Command, Spec};
+use coracle_engine::command::{self, Command, RowId, Spec};
 use serde::Serialize;
 
 use super::node_view::NodeView;
-use super::replies::{help, unknown_sub, wrong_sub_arity};
+use super::replies::{help, misuse};
+use crate::call::Call;
 use crate::clock::{boot_ms, thread_cpu};
 use crate::history::Resolution;
 
@@ -25,24 +26,21 @@ const HELP: &[&str] = &[
 ];
 
 /// Translates `KV.CONFIG` into a command for the controller. `Err` is the reply if it needs none.
-/// `args[0]` is the subcommand.
-pub(super) fn config(args: &[&[u8]], view: &NodeView<'_>) -> Result<Command, Reply> {
-    let name = args[0].to_ascii_lowercase();
-    match (&name[..], &args[1..]) {
-        (b"get", []) => Err(Reply::Bulk(view.map.topology().encode())),
-        (b"get", [number]) => match command::parse_integer(number).map(u64::try_from) {
+pub(super) fn config(call: &Call<'_>, view: &NodeView<'_>) -> Result<Command, Reply> {
+    match (call.id, call.rest()) {
+        (RowId::KvConfigGet, []) => Err(Reply::Bulk(view.map.topology().encode())),
+        (RowId::KvConfigGet, [number]) => match command::parse_integer(number).map(u64::try_from) {
             Some(Ok(0)) => Err(Reply::Bulk(Topology::default().encode())),
             Some(Ok(number)) => Ok(command::read_configuration(number, view.now)),
             _ => Err(Reply::error("ERR value is not an integer or out of range")),
         },
-        (b"set", [json]) => match Topology::decode(json) {
+        (RowId::KvConfigSet, [json]) => match Topology::decode(json) {
             Ok(next) => (view.store_configuration)(next),
             Err(error) => Err(Reply::error(format!("ERR {error}").replace(char::is_control, " "))),
         },
-        (b"admits", [frames]) => Err((view.dry_run)(frames)),
-        (b"help", []) => Err(help(HELP)),
-        (b"get" | b"set" | b"admits" | b"help", _) => Err(wrong_sub_arity("kv.config", &name)),
-        _ => Err(unknown_sub("KV.CONFIG", args[0])),
+        (RowId::KvConfigAdmits, [frames]) => Err((view.dry_run)(frames)),
+        (RowId::KvConfigHelp, []) => Err(help(HELP)),
+        _ => Err(misuse(call)),
     }
 }
 

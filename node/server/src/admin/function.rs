@@ -2,8 +2,13 @@
 //! test suites flush them before they begin.
 
 use coracle_engine::Reply;
+use coracle_engine::command::RowId;
 
-use super::replies::{help, printable, unknown_argument, unknown_sub, wrong_sub_arity};
+use super::replies::{help, misuse, printable, unknown_argument};
+use crate::call::Call;
+
+/// The other subcommands of Redis.
+const MISSING: [&[u8]; 6] = [b"load", b"delete", b"dump", b"restore", b"kill", b"stats"];
 
 const HELP: &[&str] = &[
     "FUNCTION <subcommand> [<arg> ...]. Coracle has no functions; use EVAL. Subcommands are:",
@@ -15,23 +20,23 @@ const HELP: &[&str] = &[
     "    Print this help.",
 ];
 
-/// Answers `FUNCTION`; `args[0]` is the subcommand.
-pub(super) fn answer(args: &[&[u8]]) -> Reply {
-    let name = args[0].to_ascii_lowercase();
+/// Answers `FUNCTION`.
+pub(super) fn answer(call: &Call<'_>) -> Reply {
     let is_mode =
         |mode: &[u8]| mode.eq_ignore_ascii_case(b"sync") || mode.eq_ignore_ascii_case(b"async");
-    match (&name[..], &args[1..]) {
-        (b"list", options) => list(options),
-        (b"flush", []) => Reply::OK,
-        (b"flush", [mode]) if is_mode(mode) => Reply::OK,
-        (b"flush", [_]) => Reply::error("ERR FUNCTION FLUSH only supports SYNC|ASYNC option"),
-        (b"help", []) => help(HELP),
-        (b"flush" | b"help", _) => wrong_sub_arity("function", &name),
-        (b"load" | b"delete" | b"dump" | b"restore" | b"kill" | b"stats", _) => {
-            let name = printable(&name).to_uppercase();
+    match (call.id, call.rest()) {
+        (RowId::FunctionList, options) => list(options),
+        (RowId::FunctionFlush, []) => Reply::OK,
+        (RowId::FunctionFlush, [mode]) if is_mode(mode) => Reply::OK,
+        (RowId::FunctionFlush, [_]) => {
+            Reply::error("ERR FUNCTION FLUSH only supports SYNC|ASYNC option")
+        }
+        (RowId::FunctionHelp, []) => help(HELP),
+        (RowId::Function, [name, ..]) if MISSING.iter().any(|it| name.eq_ignore_ascii_case(it)) => {
+            let name = printable(name).to_uppercase();
             Reply::error(format!("ERR FUNCTION {name} is not supported by Coracle; use EVAL"))
         }
-        _ => unknown_sub("FUNCTION", args[0]),
+        _ => misuse(call),
     }
 }
 

@@ -2,12 +2,13 @@
 //! (`docs/internals/loading.md`).
 
 use coracle_control::Configuration;
-use coracle_engine::command::{self, Command};
+use coracle_engine::command::{self, Command, RowId};
 use coracle_engine::{FeatureLevel, Reply};
 
 use super::node_view::NodeView;
-use super::replies::{help, number, unknown_sub, wrong_sub_arity};
+use super::replies::{help, misuse, number};
 use crate::access::refusal_by_load;
+use crate::call::Call;
 use crate::clients::state::ClientState;
 
 const PROGRESS_BYTES_MAX: usize = 1024;
@@ -29,18 +30,17 @@ const HELP: &[&str] = &[
 ];
 
 /// Translates `KV.LOAD` into a command for the controller. `Err` is the reply if it needs none.
-/// `args[0]` is the subcommand.
 pub(super) fn load(
-    args: &[&[u8]],
+    call: &Call<'_>,
     state: &mut ClientState,
     view: &NodeView<'_>,
 ) -> Result<Command, Reply> {
-    let (name, current) = (args[0].to_ascii_lowercase(), view.map.configuration());
-    match (&name[..], &args[1..]) {
-        (b"abandon", []) if current.loading.is_none() => {
+    let current = view.map.configuration();
+    match (call.id, call.rest()) {
+        (RowId::KvLoadAbandon, []) if current.loading.is_none() => {
             Err(Reply::error("ERR no restore or import is under way"))
         }
-        (b"abandon", []) => (view.store_configuration)(
+        (RowId::KvLoadAbandon, []) => (view.store_configuration)(
             Configuration {
                 number: current.number + 1,
                 loading: None,
@@ -48,28 +48,25 @@ pub(super) fn load(
             }
             .into(),
         ),
-        (b"attach", [loader]) => {
+        (RowId::KvLoadAttach, [loader]) => {
             state.loader = Some(positive(loader)?);
             Err(Reply::OK)
         }
-        (b"followed", []) => Err(number((view.stats)().configuration_of_all)),
-        (b"progress", []) => Ok(command::read_load_progress(view.now)),
-        (b"progress", [_]) if state.loader.is_none() => {
+        (RowId::KvLoadFollowed, []) => Err(number((view.stats)().configuration_of_all)),
+        (RowId::KvLoadProgress, []) => Ok(command::read_load_progress(view.now)),
+        (RowId::KvLoadProgress, [_]) if state.loader.is_none() => {
             Err(Reply::error("ERR only a loader stores progress"))
         }
-        (b"progress", [_]) if state.loader != current.loader() => {
+        (RowId::KvLoadProgress, [_]) if state.loader != current.loader() => {
             Err(refusal_by_load(state.loader))
         }
-        (b"progress", [text]) if text.len() > PROGRESS_BYTES_MAX => {
+        (RowId::KvLoadProgress, [text]) if text.len() > PROGRESS_BYTES_MAX => {
             Err(Reply::Error(format!("ERR the progress has more than {PROGRESS_BYTES_MAX} bytes")))
         }
-        (b"progress", [text]) => Ok(command::store_load_progress(text, view.now)),
-        (b"sessions", []) => Ok(command::read_client_count(view.now)),
-        (b"help", []) => Err(help(HELP)),
-        (b"abandon" | b"attach" | b"followed" | b"progress" | b"sessions" | b"help", _) => {
-            Err(wrong_sub_arity("kv.load", &name))
-        }
-        _ => Err(unknown_sub("KV.LOAD", args[0])),
+        (RowId::KvLoadProgress, [text]) => Ok(command::store_load_progress(text, view.now)),
+        (RowId::KvLoadSessions, []) => Ok(command::read_client_count(view.now)),
+        (RowId::KvLoadHelp, []) => Err(help(HELP)),
+        _ => Err(misuse(call)),
     }
 }
 

@@ -1,10 +1,16 @@
 //! Reply constructors that several commands share.
 
 use coracle_engine::Reply;
+use coracle_engine::command::wrong_arity;
 
-pub(super) fn wrong_sub_arity(command: &str, sub: &[u8]) -> Reply {
-    let sub = printable(sub);
-    Reply::error(format!("ERR wrong number of arguments for '{command}|{sub}' command"))
+use crate::call::Call;
+
+/// The error for a call that no handler takes: its subcommand is unknown, or has other arguments.
+pub(crate) fn misuse(call: &Call<'_>) -> Reply {
+    match call.has_unknown_subcommand() {
+        true => unknown_sub(&call.spec.name.to_ascii_uppercase(), call.args[1]),
+        false => wrong_arity(call.row),
+    }
 }
 
 pub(crate) fn unknown_sub(command: &str, sub: &[u8]) -> Reply {

@@ -12,6 +12,7 @@ use super::node_view::REDIS_VERSION;
 use super::replies::bulk;
 use super::*;
 use crate::access::authorize;
+use crate::call::Call;
 use crate::clients::state::ClientState;
 use crate::clients::state::tests::state;
 use crate::denials::{Denials, Place};
@@ -89,13 +90,13 @@ impl Fixture {
 
     fn outcome(&self, state: &mut ClientState, line: &str) -> Outcome {
         let args: Vec<&[u8]> = line.split_whitespace().map(str::as_bytes).collect();
-        let spec = command::lookup(args[0]).expect(line);
-        if let Err(refusal) = authorize(&state.user, spec, &args) {
+        let call = Call::find(&args).expect(line);
+        if let Err(refusal) = authorize(&state.user, call.spec, &args) {
             let reply =
                 refusal.report(&self.denials, Place::Connection, String::new, WallMillis(0));
             return Outcome::Reply(reply);
         }
-        self.with_leaders(&|_| Some(NodeId::new(1)), |view| execute(spec, &args, state, view))
+        self.with_leaders(&|_| Some(NodeId::new(1)), |view| execute(&call, state, view))
     }
 
     fn run(&self, state: &mut ClientState, line: &str) -> Reply {

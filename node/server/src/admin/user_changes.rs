@@ -4,10 +4,11 @@
 
 use coracle_acl::{Change, User, Users, parse_file};
 use coracle_engine::Reply;
-use coracle_engine::command::{CommandId, lookup};
+use coracle_engine::command::{RowId, lookup};
 use coracle_setup::password::PeerSecrets;
 
-use super::replies::{help, number, unknown_sub, wrong_sub_arity};
+use super::replies::{help, misuse, number};
+use crate::call::Call;
 
 const HELP: &[&str] = &[
     "KV.USERS <subcommand> [<arg>]. Subcommands are:",
@@ -36,26 +37,19 @@ pub(crate) struct Changed {
 }
 
 impl UserChange {
-    /// `None` for any other command. `args[0]` is the subcommand. `Err` is the reply.
-    pub(super) fn parse(id: CommandId, args: &[&[u8]]) -> Option<Result<Self, Reply>> {
-        if !matches!(id, CommandId::Acl | CommandId::KvUsers) {
-            return None;
-        }
-        let name = args.first()?.to_ascii_lowercase();
+    /// `Err` is the reply.
+    pub(super) fn parse(call: &Call<'_>) -> Result<Self, Reply> {
         let owned = |words: &[&[u8]]| words.iter().map(|word| word.to_vec()).collect();
-        let change = match (id, &name[..], &args[1..]) {
-            (CommandId::Acl, b"setuser", [user, rules @ ..]) => {
-                Ok(Change::SetUser { name: user.to_vec(), rules: owned(rules) })
+        let change = match (call.id, call.rest()) {
+            (RowId::AclSetUser, [user, rules @ ..]) => {
+                Change::SetUser { name: user.to_vec(), rules: owned(rules) }
             }
-            (CommandId::Acl, b"deluser", names @ [_, ..]) => Ok(Change::DelUser(owned(names))),
-            (CommandId::Acl, b"setuser" | b"deluser", _) => Err(wrong_sub_arity("acl", &name)),
-            (CommandId::Acl, ..) => return None,
-            (_, b"check" | b"import", [file]) => import(file),
-            (_, b"help", []) => Err(help(HELP)),
-            (_, b"check" | b"import" | b"help", _) => Err(wrong_sub_arity("kv.users", &name)),
-            _ => Err(unknown_sub("KV.USERS", args[0])),
+            (RowId::AclDelUser, names) => Change::DelUser(owned(names)),
+            (RowId::KvUsersCheck | RowId::KvUsersImport, [file]) => import(file)?,
+            (RowId::KvUsersHelp, _) => return Err(help(HELP)),
+            _ => return Err(misuse(call)),
         };
-        Some(change.map(|change| Self { change, is_check: name == b"check" }))
+        Ok(Self { change, is_check: call.id == RowId::KvUsersCheck })
     }
 
     /// Checks that the newest users would have let `sender` log in and make the change. A node that
@@ -126,8 +120,8 @@ mod tests {
     use super::*;
 
     fn parsed(line: &str) -> UserChange {
-        let args: Vec<_> = line.split(' ').map(str::as_bytes).collect();
-        UserChange::parse(CommandId::Acl, &args).expect("a change").expect("valid")
+        let args: Vec<_> = ["ACL"].into_iter().chain(line.split(' ')).map(str::as_bytes).collect();
+        UserChange::parse(&Call::find(&args).expect("a command")).expect("valid")
     }
 
     /// A node that has missed a change has admitted and authorized the sender by older users.

@@ -470,8 +470,9 @@ pub(super) fn take_into_transaction(
     }
     // Redis has many more settings, and after the commit it would be too late to refuse one.
     if spec.id == CommandId::Config
+        && args.get(1).is_some_and(|it| it.eq_ignore_ascii_case(b"set"))
         && let Some(refusal) =
-            keyless::with_view(context, |view| admin::config_refusal(&args[1..], view))
+            keyless::with_view(context, |view| admin::config_refusal(&args[2..], view))
     {
         return connection.refuse_command(refusal);
     }

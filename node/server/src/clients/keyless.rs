@@ -23,7 +23,8 @@ pub(super) fn execute(
     state: &mut ClientState,
     context: &Context<'_>,
 ) -> Outcome {
-    let outcome = with_view(context, |view| admin::execute(spec, args, state, view));
+    let call = crate::call::Call::find(args).expect("it was looked up");
+    let outcome = with_view(context, |view| admin::execute(&call, state, view));
     if spec.id == CommandId::Select {
         context.shared.failover().note_database(state.selection.database());
     }

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use coracle_engine::command::{CommandId, Scope, Spec, parse_integer};
+use coracle_engine::command::{RowId, Scope, Spec, parse_integer};
 use coracle_engine::{CoreId, Reply};
 
 use super::input::InputBuffer;
@@ -88,7 +88,7 @@ impl Meter {
         let mut args = arguments(request);
         let shown = public_count(spec, &args);
         args.iter_mut().skip(shown).for_each(|arg| *arg = REDACTED.to_vec());
-        if matches!(spec.id, CommandId::Exec | CommandId::KvOnce) {
+        if matches!(spec.row_id(), RowId::Exec | RowId::KvOnce) {
             args.extend(queued.describe(arguments));
         }
         let (unix_seconds, peer, name) = (wall().0 / 1000, state.peer.clone(), state.name.clone());
@@ -204,7 +204,8 @@ impl Calls {
             call.verdict = Verdict::of(reply);
             self.meter.timings.errors.count(self.meter.core, text);
         }
-        call.spec.is_some_and(|spec| spec.id == CommandId::Exec).then_some(self.meter.core)
+        let is_exec = |it: &Spec| it.scope == Scope::Transaction && it.row_id() == RowId::Exec;
+        call.spec.is_some_and(is_exec).then_some(self.meter.core)
     }
 
     /// Adds the oldest answered command to the statistics, and to the slow log if it was slow.

@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use coracle_engine::command::{CommandId, SPECS, Spec};
+use coracle_engine::command::{RowId, SPECS, Spec};
 use coracle_engine::{CoreId, Reply};
 use coracle_setup::error_kind::ErrorKind;
 
@@ -145,7 +145,7 @@ impl CommandCounters {
         for spec in SPECS {
             let totals @ Totals(row) = self.total(spec);
             // It waits for as long as its client asks, and its own counters include that time.
-            if spec.id == CommandId::Wait {
+            if matches!(spec.row_id(), RowId::Wait | RowId::WaitAof) {
                 all[Kind::Other as usize].add_counts(0, totals.calls());
                 continue;
             }

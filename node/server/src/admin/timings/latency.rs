@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use coracle_engine::Reply;
+use coracle_engine::command::RowId;
 
 use super::counters::CommandCounters;
-use crate::admin::replies::{bulk, help, number, unknown_sub, wrong_sub_arity};
+use crate::admin::replies::{bulk, help, misuse, number};
+use crate::call::Call;
 
 /// Seconds that are kept of each event, as in Redis.
 const SAMPLES_MAX: usize = 160;
@@ -81,28 +83,26 @@ impl Spikes {
         samples.drain(..samples.len().saturating_sub(SAMPLES_MAX));
     }
 
-    /// Answers `LATENCY`; `args[0]` is the subcommand.
-    pub(crate) fn answer(&self, args: &[&[u8]], counters: &CommandCounters) -> Reply {
-        let name = args[0].to_ascii_lowercase();
-        match (&name[..], &args[1..]) {
-            (b"latest", []) => self.latest(),
-            (b"history", [name]) => {
+    /// Answers `LATENCY`.
+    pub(crate) fn answer(&self, call: &Call<'_>, counters: &CommandCounters) -> Reply {
+        match (call.id, call.rest()) {
+            (RowId::LatencyLatest, []) => self.latest(),
+            (RowId::LatencyHistory, [name]) => {
                 let events = self.events();
                 let meant = events.iter().filter(|(event, _)| event.is_named(name));
                 let samples = meant.flat_map(|(_, series)| &series.samples);
                 Reply::Array(samples.map(|it| Reply::Array(it.map(number).into())).collect())
             }
-            (b"reset", names) => {
+            (RowId::LatencyReset, names) => {
                 let is_meant = |event: &Event, _: &mut Series| {
                     names.is_empty() || names.iter().any(|name| event.is_named(name))
                 };
                 number(self.events().extract_if(.., is_meant).count() as u64)
             }
-            (b"histogram", names) => histograms(names, counters),
-            (b"doctor", []) => self.doctor(),
-            (b"help", []) => help(HELP),
-            (b"latest" | b"history" | b"doctor" | b"help", _) => wrong_sub_arity("latency", &name),
-            _ => unknown_sub("LATENCY", args[0]),
+            (RowId::LatencyHistogram, names) => histograms(names, counters),
+            (RowId::LatencyDoctor, []) => self.doctor(),
+            (RowId::LatencyHelp, []) => help(HELP),
+            _ => misuse(call),
         }
     }
 
@@ -157,15 +157,23 @@ mod tests {
         for second in 1..=200 {
             [20, 30, 10].into_iter().for_each(|ms| spikes.add(Event::Command, second, ms));
         }
-        let Reply::Array(history) = spikes.answer(&[b"history", b"command"], &counters) else {
+        let Reply::Array(history) =
+            spikes.answer(&Call::find(&[b"latency", b"history", b"command"]).unwrap(), &counters)
+        else {
             panic!("a list")
         };
         assert_eq!(history.len(), SAMPLES_MAX);
         assert_eq!(history[0], Reply::Array(vec![number(41), number(30)]));
         let latest = Reply::Array(vec![bulk("command"), number(200), number(30), number(900)]);
         assert_eq!(spikes.latest(), Reply::Array(vec![latest]));
-        assert_eq!(spikes.answer(&[b"reset", b"log-write"], &counters), number(0));
-        assert_eq!(spikes.answer(&[b"reset"], &counters), number(1));
+        assert_eq!(
+            spikes.answer(&Call::find(&[b"latency", b"reset", b"log-write"]).unwrap(), &counters),
+            number(0)
+        );
+        assert_eq!(
+            spikes.answer(&Call::find(&[b"latency", b"reset"]).unwrap(), &counters),
+            number(1)
+        );
         assert_eq!(spikes.latest(), Reply::Array(Vec::new()));
     }
 }

@@ -5,10 +5,12 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use coracle_engine::Reply;
+use coracle_engine::command::RowId;
 use coracle_engine::command::parse_integer;
 use crossbeam::utils::CachePadded;
 
-use crate::admin::replies::{bulk, help, number, unknown_sub, wrong_sub_arity};
+use crate::admin::replies::{bulk, help, misuse, number};
+use crate::call::Call;
 
 const HELP: &[&str] = &[
     "SLOWLOG <subcommand> [<arg>]. Subcommands are:",
@@ -83,23 +85,22 @@ impl SlowLog {
         list.truncate(*max_len as usize);
     }
 
-    /// Answers `SLOWLOG`; `args[0]` is the subcommand.
-    pub(crate) fn answer(&self, args: &[&[u8]]) -> Reply {
-        let name = args[0].to_ascii_lowercase();
-        match (&name[..], &args[1..]) {
-            (b"get", []) => self.newest(10),
-            (b"get", [count]) => match parse_integer(count).filter(|&count| count >= -1) {
+    /// Answers `SLOWLOG`.
+    pub(crate) fn answer(&self, call: &Call<'_>) -> Reply {
+        match (call.id, call.rest()) {
+            (RowId::SlowLogGet, []) => self.newest(10),
+            (RowId::SlowLogGet, [count]) => match parse_integer(count).filter(|&count| count >= -1)
+            {
                 Some(count) => self.newest(usize::try_from(count).unwrap_or(usize::MAX)),
                 None => Reply::error("ERR count should be greater than or equal to -1"),
             },
-            (b"len", []) => number(self.entries().list.len() as u64),
-            (b"reset", []) => {
+            (RowId::SlowLogLen, []) => number(self.entries().list.len() as u64),
+            (RowId::SlowLogReset, []) => {
                 self.entries().list.clear();
                 Reply::OK
             }
-            (b"help", []) => help(HELP),
-            (b"get" | b"len" | b"reset" | b"help", _) => wrong_sub_arity("slowlog", &name),
-            _ => unknown_sub("SLOWLOG", args[0]),
+            (RowId::SlowLogHelp, []) => help(HELP),
+            _ => misuse(call),
         }
     }
 
