@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use coracle_acl::{DEFAULT_USER, Denial, User, UserId, Users};
-use coracle_engine::command::{RowId, Scope, Selection, Spec};
+use coracle_engine::command::{Reach, Selection, Spec};
 use coracle_engine::{Reply, WallMillis};
 
 use crate::denials::{Denials, Denied, Place, Reason};
@@ -158,12 +158,8 @@ impl Refusal<'_> {
 
 /// Whether a command is closed to all but the loader while the cluster is loading.
 pub(crate) fn is_closed_by_load(spec: &Spec) -> bool {
-    match spec.scope {
-        Scope::Node => spec.has_flag("readonly") && !spec.has_flag("admin"),
-        Scope::Transaction => matches!(spec.row_id(), RowId::Exec | RowId::Watch),
-        Scope::Script => spec.row_id() != RowId::Script,
-        Scope::Data | Scope::Keyspace => !spec.has_flag("admin"),
-    }
+    let shows_keys = spec.row_id().treatment().reach == Reach::Keys || spec.has_flag("readonly");
+    shows_keys && !spec.has_flag("admin")
 }
 
 /// The reply to such a command on a connection whose `loader` is not that of the cluster.

@@ -54,14 +54,14 @@ pub(crate) fn execute(call: &Call<'_>, state: &mut ClientState, view: &NodeView<
 /// The error is a reply that needs nothing else.
 fn handle(call: &Call<'_>, state: &mut ClientState, view: &NodeView<'_>) -> Result<Outcome, Reply> {
     use RowId as Id;
-    call.check_arity()?;
     let rest = call.rest();
     Ok(match (call.spec.row_id(), call.id) {
         (_, Id::AclSetUser | Id::AclDelUser) | (Id::KvUsers, _) => {
             Outcome::UserChange(UserChange::parse(call)?)
         }
         (Id::Acl, _) => acl::answer(call, state, view).into(),
-        (Id::Asking | Id::Save, _) => Reply::OK.into(),
+        // `UNWATCH` gets here behind an `EXEC`, which has forgotten the watched keys.
+        (Id::Asking | Id::Save | Id::Unwatch, _) => Reply::OK.into(),
         (Id::Auth, _) => login::auth(rest, state, view).into(),
         (Id::BgSave, _) => background_save(rest).into(),
         (_, Id::ClientKill) => Outcome::CoreQuery(client::kill_query(rest, state.id, view)?),

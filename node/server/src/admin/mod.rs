@@ -13,7 +13,6 @@ mod control;
 mod core_queries;
 mod digests;
 mod function;
-mod in_transaction;
 mod info;
 mod load;
 mod login;
@@ -32,11 +31,12 @@ pub(crate) use self::commands::{Outcome, execute, not_upgraded};
 pub(crate) use self::config::{SettingsChange, config_refusal};
 pub(crate) use self::core_queries::{CoreAnswer, CoreQueries, CoreQuery, Filter};
 pub(crate) use self::digests::{digest_rows, log_divergence};
-pub(crate) use self::in_transaction::{check_in_transaction, waits_for_cores};
 pub(crate) use self::login::Logins;
 pub(crate) use self::login_delays::LoginDelays;
 pub(crate) use self::node_view::{NodeView, REDIS_VERSION};
-pub(crate) use self::replies::{bulk, help, number, printable, unknown_sub};
+pub(crate) use self::replies::{
+    bulk, help, misuse, number, printable, unknown_sub, waits_for_cores,
+};
 pub(crate) use self::settings::Settings;
 pub(crate) use self::stats::{ClientUse, NodeStats, ProcessUse, PubSubUse};
 pub(crate) use self::timings::{Event, SlowCommand, Timings, Verdict};

@@ -18,6 +18,11 @@ pub(crate) fn unknown_sub(command: &str, sub: &[u8]) -> Reply {
     Reply::error(format!("ERR unknown subcommand '{sub}'. Try {command} HELP."))
 }
 
+/// The error for a command whose reply `EXEC` cannot wait for.
+pub(crate) fn waits_for_cores() -> Reply {
+    Reply::error("ERR this subcommand waits for other cores; send it outside of MULTI")
+}
+
 pub(super) fn unknown_argument(word: &[u8]) -> Reply {
     Reply::error(format!("ERR unknown argument '{}'", printable(word)))
 }

@@ -96,6 +96,9 @@ impl Fixture {
                 refusal.report(&self.denials, Place::Connection, String::new, WallMillis(0));
             return Outcome::Reply(reply);
         }
+        if let Err(refusal) = call.check_arity() {
+            return refusal.into();
+        }
         self.with_leaders(&|_| Some(NodeId::new(1)), |view| execute(&call, state, view))
     }
 

@@ -3,24 +3,19 @@
 //! Such a connection takes no further command, but its input is still received: only so its end is
 //! noticed. One that cannot be received from any more must not wait, as its client may be gone.
 
-use coracle_engine::command::{Command, ReplyShape, Spec};
+use coracle_engine::command::{Command, ReplyShape};
 use coracle_engine::{Core, Token, Unblock};
 
 use super::connection::Connection;
-use super::pubsub::Held;
+use crate::call::{Call, KeptCall};
 
 /// Prepares a connection for a command that is about to be submitted, and returns the shape of its
 /// reply.
-pub(super) fn begin(
-    connection: &mut Connection,
-    command: &Command,
-    spec: &'static Spec,
-    args: &[&[u8]],
-) -> ReplyShape {
-    let shape = ReplyShape::of(spec, args);
+pub(super) fn begin(connection: &mut Connection, command: &Command, call: &Call<'_>) -> ReplyShape {
+    let shape = ReplyShape::of(call.spec, call.args);
     connection.state.is_blocked = command.blocks();
     if command.blocks() {
-        (connection.blocking, connection.has_failed) = (Some(Held::new(spec, args)), false);
+        (connection.blocking, connection.has_failed) = (Some(KeptCall::new(call)), false);
     }
     // The timeout of `BLMOVE` is a null list too, unlike its null in a transaction.
     if command.blocks() && shape == ReplyShape::Plain { ReplyShape::NullList } else { shape }

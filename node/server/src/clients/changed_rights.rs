@@ -4,14 +4,15 @@ use coracle_acl::{User, Users};
 use coracle_ring::Ring;
 
 use super::connection::Connection;
-use super::pubsub::Held;
 use super::subscriptions::{Space, Subscriptions};
 use super::{Clients, Context};
 use crate::access::{Identity, authorize};
+use crate::call::Call;
 
 impl Clients {
     /// Gives all connections the rights that their users have now, if those have changed. Closes
-    /// those whose user is deleted, or that wait for something that it may no longer have.
+    /// those whose user is deleted, or that are blocked on or subscribed to what it has lost. A
+    /// command that has not begun passes admission again.
     pub(crate) fn follow_users(&mut self, ring: &mut Ring, context: &mut Context<'_>) {
         let generation = context.shared.users().generation();
         if std::mem::replace(&mut self.users_generation, generation) == generation {
@@ -37,15 +38,18 @@ fn follow(connection: &mut Connection, users: &Users) -> bool {
         state.user = Identity::Anonymous;
         return false;
     };
+    let has_changed = old != new;
     state.user = Identity::of(new);
+    if !has_changed {
+        return true;
+    }
+    state.rights_generation = state.rights_generation.wrapping_add(1);
     let blocking = connection.blocking.as_ref().filter(|_| state.is_blocked);
-    let is_allowed = |call: &Held| match call.is_abridged {
+    let is_allowed = |call: &Call<'_>| match call.is_abridged {
         true => state.user.has_all_rights(),
-        false => authorize(&state.user, call.spec, &call.args()).is_ok(),
+        false => authorize(&state.user, call.spec, call.args).is_ok(),
     };
-    let large = connection.large.decoding.as_ref().map(|it| &it.head);
-    has_channels(new, &state.subscriptions)
-        && connection.held.iter().chain(large).chain(blocking).all(is_allowed)
+    has_channels(new, &state.subscriptions) && blocking.is_none_or(|it| it.lend(is_allowed))
 }
 
 fn has_channels(user: &User, subscriptions: &Subscriptions) -> bool {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use coracle_acl::{User, Users};
-use coracle_engine::command::{self, Command, Spec};
+use coracle_engine::command::{self, Command};
 use coracle_engine::{
     ClientId, Document, Input, ReadMode, Reply, Request, StoredDocument, Token, Via,
 };
@@ -82,13 +82,6 @@ struct Applied {
     /// `None` if nothing has to be stored.
     next: Option<StoredDocument>,
     reply: Reply,
-}
-
-/// Whether a command has to wait until a starting node knows the feature level and the settings.
-#[inline]
-pub(super) fn must_wait(spec: &Spec, context: &Context<'_>) -> bool {
-    context.shared.settings_sync().is_in_doubt()
-        && matches!(spec.name, "config" | "monitor" | "subscribe" | "psubscribe")
 }
 
 /// Takes a change. [`take_finished`] returns its reply.

@@ -12,7 +12,6 @@ use coracle_net::resp::{self, Limits, Parsed, ProtocolError, RequestParser};
 use coracle_ring::{Ring, SocketId};
 
 use super::deliveries::Deliveries;
-use super::feeds::Preparation;
 use super::input::InputBuffer;
 use super::large_replies::Chunks;
 use super::large_state::{Finished, Large};
@@ -20,11 +19,13 @@ use super::lifecycle::{Closing, Lifecycle};
 use super::limits::SizeLimits;
 use super::memory::Usage;
 use super::meter::{Calls, Meter};
-use super::pubsub::{Held, Lookup, ScriptMessages};
+use super::pubsub::ScriptMessages;
 use super::pushes::{Backlog, Piece, Pushes};
 use super::reply_queue::{Answer, Pending, ReplyQueue};
 use super::state::ClientState;
 use super::timeouts::{Reading, Timeouts};
+use super::waiting::Waiting;
+use crate::call::KeptCall;
 use crate::offload::Offload;
 use crate::shared::Shared;
 use crate::tls::Channel;
@@ -84,20 +85,13 @@ pub(super) struct Connection {
     pub(super) timeouts: Timeouts,
     /// Measures the latency of its commands.
     pub(super) calls: Calls,
-    /// A command that was taken, and waits for its turn.
-    pub(super) held: Option<Held>,
+    pub(super) waiting: Option<Waiting>,
     /// The command that blocks it, which is authorized again if rights change.
-    pub(super) blocking: Option<Held>,
+    pub(super) blocking: Option<KeptCall>,
     /// The replies with its held elements.
     pub(super) deliveries: Deliveries,
     /// The node itself has refused a command since the last one that blocked.
     pub(super) has_failed: bool,
-    /// Its open transaction has a command that may write.
-    pub(super) has_queued_write: bool,
-    /// Whether the other nodes were asked for the script of its held command.
-    pub(super) script_lookup: Lookup,
-    /// Whether the feeds are ready for its held command.
-    pub(super) preparation: Preparation,
     /// Whether messages of its scripts may be under way.
     pub(super) script_messages: ScriptMessages,
     /// Its large command or transaction.
@@ -154,14 +148,11 @@ impl Connection {
             chunks: Chunks::default(),
             state,
             limits,
-            held: None,
+            waiting: None,
             blocking: None,
             deliveries: Deliveries::default(),
             has_failed: false,
-            has_queued_write: false,
-            script_lookup: Lookup::None,
-            preparation: Preparation::None,
-            script_messages: ScriptMessages::Before(0),
+            script_messages: ScriptMessages::default(),
             pushes: Pushes::default(),
             output: Vec::new(),
             sent_bytes: 0,
@@ -215,12 +206,12 @@ impl Connection {
 
     /// Whether a command was taken, and is neither pending nor answered yet.
     pub(super) const fn holds_command(&self) -> bool {
-        self.held.is_some() || self.large.decoding.is_some()
+        self.waiting.is_some()
     }
 
     /// Closes the connection after the pending commands, and executes none that it holds.
-    pub(super) fn drop_held(&mut self, reason: Closing) {
-        (self.held, self.large.decoding, self.state.login_due) = (None, None, None);
+    pub(super) fn drop_waiting(&mut self, reason: Closing) {
+        self.waiting = None;
         self.life.close_unanswered(reason);
     }
 
@@ -381,8 +372,7 @@ impl Connection {
 
     /// Unpins its scripts, if no command can refer to them.
     pub(super) fn release_scripts(&mut self) {
-        let is_open = self.state.transaction.queued().is_some();
-        if self.replies.is_empty() && !is_open && self.large.decoding.is_none() {
+        if self.replies.is_empty() && !self.state.transaction.is_open() {
             self.state.scripts.release();
         }
     }
@@ -393,11 +383,12 @@ impl Connection {
         let commands = core.waiting_bytes(self.client()).max(self.large.bytes);
         let commands = (commands + self.state.transaction.bytes()).saturating_sub(claimed);
         let (input, reserved) = (self.input.memory_bytes(), self.replies.room().long_bytes());
+        let kept = self.waiting.iter().map(Waiting::call).chain(&self.blocking);
         let total = input
             + self.spare.capacity()
             + self.reply_bytes()
             + commands
-            + self.held.iter().chain(&self.blocking).map(Held::bytes).sum::<usize>()
+            + kept.map(KeptCall::bytes).sum::<usize>()
             + self.calls.bytes()
             + self.state.tracker.as_ref().map_or(0, |it| it.bytes())
             + self.tls.as_ref().map_or(0, |tls| tls.bytes())

@@ -3,7 +3,7 @@
 //! Not here: what may be queued, and the commands without keys (`transaction`).
 
 use coracle_engine::command::{
-    self, Command, CommandId, Once, ReplyShape, Scope, Selection, Spec, Watched, transaction,
+    self, Command, Once, ReplyShape, RowId, Scope, Selection, Spec, Watched, transaction,
     transaction_once,
 };
 use coracle_engine::{Database, Reply, WallMillis};
@@ -14,16 +14,17 @@ use crate::access::{Caller, Identity, authorize};
 use crate::scripts;
 
 /// Decodes a command on keys or a script as if it were sent `now`: times to live count from then.
+#[inline]
 pub(super) fn decode(
     caller: Caller,
     spec: &Spec,
     args: &[&[u8]],
     now: WallMillis,
-) -> Result<Command, Reply> {
-    match spec.scope {
-        Scope::Script => scripts::decode(caller, spec, args),
-        _ => command::decode_in(caller.selection, spec, args, now),
-    }
+) -> Result<Command, Failure> {
+    Ok(match spec.scope {
+        Scope::Script => scripts::decode(caller, spec, args)?,
+        _ => command::decode_in(caller.selection, spec, args, now)?,
+    })
 }
 
 /// As [`decode`], for a part of a transaction. An error fails all of that.
@@ -32,15 +33,15 @@ pub(super) fn decode_queued(
     spec: &Spec,
     args: &[&[u8]],
     now: WallMillis,
-) -> Result<Command, Reply> {
-    match spec.scope {
-        Scope::Script => scripts::decode_queued(caller, spec, args),
-        _ => command::decode_queued(caller.selection, spec, args, now),
-    }
+) -> Result<Command, Failure> {
+    Ok(match spec.scope {
+        Scope::Script => scripts::decode_queued(caller, spec, args)?,
+        _ => command::decode_queued(caller.selection, spec, args, now)?,
+    })
 }
 
-pub(super) fn is_named(name: &[u8], id: CommandId) -> bool {
-    command::lookup(name).is_some_and(|spec| spec.id == id)
+pub(super) fn is_named(name: &[u8], id: RowId) -> bool {
+    command::lookup(name).is_some_and(|spec| spec.row_id() == id)
 }
 
 /// Validated commands that wait for `EXEC`.
@@ -87,6 +88,11 @@ pub(crate) struct Exec {
 }
 
 impl Exec {
+    /// Whether the engine has no part in it.
+    pub(super) const fn is_empty(&self) -> bool {
+        self.queue.len == 0 && self.watched.is_empty() && self.once.is_none()
+    }
+
     /// Makes the command for the engine, and the shape of its reply. The queued commands are
     /// authorized again, because rights may have changed since.
     pub(super) fn build(
@@ -121,9 +127,6 @@ impl Exec {
                 let args = once.first(usize::MAX);
                 self.in_session(&Once::parse(&args)?, &commands, has_script, now)?
             }
-            None if commands.is_empty() && self.watched.is_empty() => {
-                return Err(Reply::Array(Vec::new()).into());
-            }
             None => transaction(&self.watched, &commands, now),
         };
         Ok((command, ReplyShape::Transaction(shapes.into())))
@@ -141,7 +144,7 @@ impl Exec {
                 "EXECABORT Transaction discarded because of: wrong number of arguments",
             ));
         };
-        if is_named(name, CommandId::Discard) {
+        if is_named(name, RowId::Discard) {
             // No key has this version: unless the reply is saved already, it becomes that of a
             // failed `WATCH`.
             self.watched = vec![Watched { key: once.key.to_vec(), version: -1 }];

@@ -1,13 +1,13 @@
-//! Refusals that threads hand back to a core.
+//! Why the node refuses a command.
 
 use coracle_acl::Denial;
 use coracle_engine::Reply;
 
 use crate::access::Refusal;
 
-/// Why a command cannot be made of its arguments. Unlike a [`Refusal`], it can leave its thread.
-#[derive(Debug)]
-pub(super) enum Failure {
+/// Unlike a [`Refusal`], it can leave its thread.
+#[derive(Clone, Debug)]
+pub(crate) enum Failure {
     Denied(Denial),
     Answered(Reply),
 }

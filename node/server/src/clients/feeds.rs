@@ -23,24 +23,6 @@ pub(super) struct Wait {
     until_ms: u64,
 }
 
-/// How far a connection is with what its held command needs before it may be confirmed.
-#[derive(Debug, Default)]
-pub(super) enum Preparation {
-    #[default]
-    None,
-    /// The cores are asked for the target of a `REDIRECT`. The wait follows.
-    Searching(Wait),
-    Waiting(Wait),
-    NoTarget,
-    Done,
-}
-
-impl Preparation {
-    pub(super) const fn is_open(&self) -> bool {
-        matches!(self, Self::Searching(_) | Self::Waiting(_))
-    }
-}
-
 #[derive(Debug)]
 pub(crate) struct Feeds {
     /// The value of `notify-keyspace-events`; none if that causes no notification.

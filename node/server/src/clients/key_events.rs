@@ -4,7 +4,6 @@
 use coracle_engine::{EventBatch, EventClasses, EventName};
 use coracle_ring::Ring;
 
-use super::feeds::Preparation;
 use super::pubsub::keyspace::Notifier;
 use super::{Clients, Context};
 
@@ -80,16 +79,14 @@ impl Clients {
         *steps < TURN_STEPS
     }
 
-    /// Returns whether the held command of a connection has to wait longer.
+    /// Returns whether the command of a connection has to wait longer.
     fn prepare(&mut self, index: usize, context: &Context<'_>) -> bool {
-        let Some(connection) = self.slots[index].connection.as_mut() else { return false };
-        if let Preparation::Waiting(wait) = &mut connection.preparation
-            && context.feeds.is_over(wait, context.core)
-        {
-            connection.preparation = Preparation::Done;
+        let connection = self.slots[index].connection.as_mut();
+        let Some(waiting) = connection.and_then(|it| it.waiting.as_mut()) else { return false };
+        if waiting.end_feeds_if(|wait| context.feeds.is_over(wait, context.core)) {
             self.touch(index);
             return false;
         }
-        connection.preparation.is_open()
+        waiting.awaits_feeds()
     }
 }

@@ -1,31 +1,90 @@
 //! Commands without keys, which the node executes itself: alone, or as parts of a transaction.
 
-use coracle_engine::command::{CommandId, ReplyShape, Spec};
-use coracle_engine::{Reply, Token};
+use coracle_engine::command::{ReplyShape, RowId, Scope};
+use coracle_engine::{Input, ReadMode, Reply, Request, Token, Via};
 use coracle_script::Sha;
 
 use super::changes::{self, Change};
 use super::connection::Connection;
 use super::context::Context;
 use super::large_replies::OnKeys;
+use super::lifecycle::Closing;
 use super::pubsub::commands as pubsub;
-use super::rights;
 use super::state::ClientState;
+use super::tracking::commands as tracking;
 use super::transaction::Keyless;
+use super::{refusals, stopping};
 use crate::access::authorize;
 use crate::admin::{self, NodeView, Outcome};
+use crate::call::Call;
 use crate::scripts::Action;
 
-/// Executes a command of the node.
-pub(super) fn execute(
-    spec: &'static Spec,
-    args: &[&[u8]],
-    state: &mut ClientState,
-    context: &Context<'_>,
-) -> Outcome {
-    let call = crate::call::Call::find(args).expect("it was looked up");
-    let outcome = with_view(context, |view| admin::execute(&call, state, view));
-    if spec.id == CommandId::Select {
+/// Executes a command that concerns the node itself.
+pub(super) fn run(connection: &mut Connection, call: &Call<'_>, context: &mut Context<'_>) {
+    if matches!(call.id, RowId::Reset | RowId::Quit) {
+        pubsub::unsubscribe_all(connection, context.pubsub);
+    }
+    if call.id == RowId::Reset {
+        tracking::end(connection, context);
+    }
+    let order = connection.state.order;
+    let outcome = execute(call, &mut connection.state, context);
+    if connection.state.order != order {
+        context.core.set_pipeline_order(connection.client(), connection.state.order);
+    }
+    if !call.spec.has_flag("fast") {
+        connection.calls.read_clock();
+    }
+    connection.update_limits();
+    match outcome {
+        Outcome::Reply(reply) => {
+            stopping::stop_if_failed(connection, None, &reply);
+            connection.answer(reply);
+        }
+        Outcome::ReplyThenClose(reply) => {
+            if call.id == RowId::Quit {
+                connection.report_unread(context.core);
+                context.core.acknowledge(connection.client());
+            }
+            connection.answer(reply);
+            connection.life.close(Closing::Quit);
+        }
+        Outcome::Engine(command) => {
+            let (client, token) = (connection.client(), connection.expect(ReplyShape::Plain, 0));
+            if command.is_keyspace_wide() {
+                connection.replies.note_wait();
+            }
+            // It has no slot that a client could be redirected to.
+            let (via, read_mode, at) = (Via::Plain, ReadMode::Leader, context.now);
+            let request = Request { client, token, via, read_mode, at, command };
+            context.core.handle(Input::Request(request));
+        }
+        Outcome::UserChange(change) => {
+            let sender = connection.state.user.user().cloned().expect("it was authorized");
+            let waiter = (connection.expect_exclusive(), None);
+            changes::begin(waiter, Change::Users(change, sender), context);
+        }
+        Outcome::SettingsChange(change) => {
+            let waiter = (connection.expect_exclusive(), None);
+            changes::begin(waiter, Change::Settings(change), context);
+        }
+        Outcome::Monitor => context.monitors.add(connection),
+        Outcome::Pause(change) => {
+            context.pubsub.change_pause(connection.expect_exclusive(), change, context.now);
+        }
+        Outcome::CoreQuery(query) => {
+            let token = connection.expect_exclusive();
+            if !context.shared.core_queries().ask(query, context.me.core, token) {
+                connection.reply(token, admin::CoreQueries::refusal());
+            }
+        }
+    }
+}
+
+/// Calls its handler.
+pub(super) fn execute(call: &Call<'_>, state: &mut ClientState, context: &Context<'_>) -> Outcome {
+    let outcome = with_view(context, |view| admin::execute(call, state, view));
+    if call.id == RowId::Select {
         context.shared.failover().note_database(state.selection.database());
     }
     outcome
@@ -132,32 +191,37 @@ fn execute_part(
     effects: &mut pubsub::Effects,
     context: &mut Context<'_>,
 ) -> Reply {
-    let args: Vec<&[u8]> = command.args.iter().map(|arg| &**arg).collect();
-    if let Err(refusal) = authorize(&connection.state.user, command.spec, &args) {
-        return rights::report(refusal, &connection.state, context);
-    }
-    let delay = || context.shared.login_delays().delay(connection.state.ip, context.now);
-    if command.spec.id == CommandId::Auth && delay().is_some() {
-        return Reply::error(
-            "ERR logins from this address have to wait; send AUTH outside of MULTI",
-        );
+    let state = &connection.state;
+    if let Err(refusal) = command.call.lend(|call| authorize(&state.user, call.spec, call.args)) {
+        return refusals::explain(refusal.into(), state, context);
     }
     if command.is_broadcast() {
         return pubsub::execute_part(connection, command, effects, context.pubsub);
     }
+    let Keyless { call, position, reply, .. } = command;
     // A script that has compiled is cached again, because a `SCRIPT FLUSH` may have come between.
-    let is_final =
-        |it: &Reply| command.spec.id != CommandId::Script || matches!(it, Reply::Error(_));
-    if let Some(reply) = command.reply.filter(is_final) {
-        return reply;
+    let is_final = |it: &Reply| call.id() != RowId::ScriptLoad || matches!(it, Reply::Error(_));
+    reply.filter(is_final).unwrap_or_else(|| {
+        call.lend(|call| answer_part(call, position, &mut connection.state, effects, context))
+    })
+}
+
+fn answer_part(
+    call: &Call<'_>,
+    position: usize,
+    state: &mut ClientState,
+    effects: &mut pubsub::Effects,
+    context: &mut Context<'_>,
+) -> Reply {
+    let delay = || context.shared.login_delays().delay(state.ip, context.now);
+    if call.id == RowId::Auth && delay().is_some() {
+        return Reply::error(
+            "ERR logins from this address have to wait; send AUTH outside of MULTI",
+        );
     }
-    if command.spec.id == CommandId::Unwatch {
-        // `EXEC` has forgotten the watched keys.
-        return Reply::OK;
-    }
-    if command.spec.id == CommandId::Script {
+    if call.spec.scope == Scope::Script {
         let scripts = context.shared.scripts();
-        return match scripts.manage(command.spec, &args) {
+        return match scripts.manage(call) {
             Action::Answer(reply) => reply,
             Action::FlushOthers => {
                 if context.pubsub.shares_scripts() {
@@ -168,15 +232,15 @@ fn execute_part(
             Action::Load(body) => scripts.keep(&body).map_or_else(|refusal| refusal, Sha::reply),
         };
     }
-    match execute(command.spec, &args, &mut connection.state, context) {
-        Outcome::Reply(mut reply) if command.spec.id == CommandId::Config => {
+    match execute(call, state, context) {
+        Outcome::Reply(mut reply) if call.id == RowId::ConfigGet => {
             let config = context.shared.config();
             effects.changes.iter().for_each(|(_, change)| change.show_in(&mut reply, config));
             reply
         }
         Outcome::Reply(reply) => reply,
         Outcome::SettingsChange(change) => {
-            effects.changes.push((command.position, change));
+            effects.changes.push((position, change));
             Reply::OK
         }
         _ => admin::waits_for_cores(),

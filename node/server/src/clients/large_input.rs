@@ -1,7 +1,7 @@
 //! Receives commands that are too large for the input buffer, and claims the node's memory for them
 //! and for large transactions.
 //!
-//! Not here: what happens to such a command once it is complete (`large_commands`).
+//! Not here: what happens to such a command once it is complete (`dispatch`).
 
 use std::time::Instant;
 
@@ -14,6 +14,7 @@ use super::context::Context;
 use super::large_state::Incoming;
 use super::meter::KEPT_BYTES_MAX;
 use super::packed::{ARGUMENT_BYTES, Packed};
+use super::waiting::Waiting;
 use crate::memory::Claim;
 
 /// What an argument adds to the size of a command, beside its bytes.
@@ -84,13 +85,10 @@ fn prepare_argument(connection: &mut Connection, context: &Context<'_>) -> bool 
 /// Adapts the claim to what the connection holds, and to the argument that it is about to receive.
 #[inline]
 pub(super) fn update_claim(connection: &mut Connection, context: &Context<'_>) {
-    let has_exclusive = connection.replies.has_exclusive();
+    let is_taken = connection.replies.has_exclusive()
+        || connection.waiting.as_ref().is_some_and(Waiting::is_large);
     let (large, limits) = (&mut connection.large, &connection.limits);
-    if large.incoming.is_none()
-        && large.decoding.is_none()
-        && large.parked.is_none()
-        && !has_exclusive
-    {
+    if large.incoming.is_none() && !is_taken {
         large.bytes = 0;
     }
     let next = large.incoming.as_ref().and_then(|it| it.next_length).unwrap_or(0);
@@ -98,7 +96,7 @@ pub(super) fn update_claim(connection: &mut Connection, context: &Context<'_>) {
     large.is_waiting = false;
     if bytes <= limits.large_bytes {
         large.claim = None;
-    } else if bytes > large.claimed_bytes() && !has_exclusive && large.decoding.is_none() {
+    } else if bytes > large.claimed_bytes() && !is_taken {
         let claims = context.shared.memory().claims();
         let claim = large.claim.get_or_insert_with(|| Claim::new(claims));
         match claim.grow(bytes.next_multiple_of(limits.claim_step), Instant::now()) {

@@ -1,23 +1,17 @@
 //! The state of a connection's large command, and what threads return for it.
 
 use coracle_engine::Token;
-use coracle_engine::command::{Command, ReplyShape};
 use coracle_net::resp::RequestStream;
 
-use super::failure::Failure;
 use super::large_replies::Chunks;
 use super::packed::Packed;
-use super::pubsub::Held;
-use super::transaction::Cost;
+use super::waiting::Returned;
 use crate::memory::Claim;
 
 /// The large command or transaction of a connection, from its first bytes to its reply.
 #[derive(Default)]
 pub(super) struct Large {
     pub(super) incoming: Option<Box<Incoming>>,
-    pub(super) decoding: Option<Box<Decoding>>,
-    /// The arguments and their number, while other nodes are asked for its script.
-    pub(super) parked: Option<(Packed, usize)>,
     /// The memory of the command. An open transaction counts its own.
     pub(super) bytes: usize,
     pub(super) claim: Option<Claim>,
@@ -70,27 +64,10 @@ impl Large {
     }
 }
 
-/// A command that a thread is decoding, or that waits for its turn afterwards.
-pub(super) struct Decoding {
-    pub(super) head: Held,
-    /// The number of its arguments, if monitors are still to see it.
-    pub(super) count: Option<usize>,
-    pub(super) result: Option<Decoded>,
-}
-
-/// What a thread has made.
-pub(crate) struct Decoded(pub(super) Outcome);
-
-pub(super) enum Outcome {
-    Command(Result<Command, Failure>),
-    Queued(Result<(Packed, Cost), Failure>),
-    Exec(Result<(Command, ReplyShape), Failure>),
-}
-
 /// The result of a thread's work for a connection.
 pub(crate) enum Finished {
     /// A large reply.
     Encoded(Token, Chunks),
     /// A large command of the connection with this slot and id.
-    Decoded(usize, u64, Decoded),
+    Command(usize, u64, Returned),
 }

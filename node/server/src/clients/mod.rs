@@ -1,5 +1,6 @@
 //! The client connections of one core: accepting, receiving, sending, backpressure and closing.
 
+mod admission;
 mod blocked;
 mod changed_rights;
 mod changes;
@@ -27,24 +28,24 @@ mod large_replies;
 mod large_state;
 mod lifecycle;
 mod limits;
-mod logins;
 mod memory;
 mod meter;
 mod monitor;
+mod multi;
 mod muting;
-mod order;
+mod on_keys;
 mod overflow;
 mod packed;
+mod parsing;
 mod planned_stop;
-mod pops;
 mod preparation;
 mod pubsub;
 mod pushes;
 mod queued_names;
+mod refusals;
 mod replies;
 mod reply_queue;
 mod reservations;
-mod rights;
 mod scripts;
 mod sharing_memory;
 pub(crate) mod state;
@@ -53,6 +54,7 @@ mod subscriptions;
 mod timeouts;
 pub(crate) mod tracking;
 mod transaction;
+mod waiting;
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -64,13 +66,14 @@ use coracle_ring::{Chunk, Ring, SocketId};
 use coracle_tls::Session;
 
 use self::connection::Connection;
-use self::dispatch::{take_buffered, take_commands, take_waiting};
 use self::draining::Draining;
 use self::large_replies::small_bytes;
 use self::lifecycle::Closing;
 use self::memory::ClientMemory;
+use self::parsing::{take_buffered, take_commands, take_waiting};
 use self::state::ClientState;
 use self::timeouts::Overdue;
+use self::waiting::Waiting;
 use crate::admin::ClientUse;
 use crate::memory::HeldBytes;
 use crate::offload::Offload;
@@ -362,13 +365,8 @@ impl Clients {
                     connection.encoded(token, chunks);
                     self.touch(slot_of(token));
                 }
-                Finished::Decoded(index, id, decoded) => {
-                    let connection = self.slots[index].connection.as_mut();
-                    let Some(connection) = connection.filter(|it| it.state.id == id) else {
-                        continue;
-                    };
-                    large_commands::decoded(connection, decoded);
-                    self.touch(index);
+                Finished::Command(index, id, returned) => {
+                    self.wake((index, id), |waiting| waiting.take_from_thread(returned));
                 }
             }
         }
@@ -521,6 +519,15 @@ impl Clients {
         self.touched = touched;
         self.ranges = ranges;
         self.share_memory(ring, context);
+    }
+
+    /// Tells the waiting command of the client with this slot and id of an event, if it has one.
+    fn wake(&mut self, (index, id): (usize, u64), tell: impl FnOnce(&mut Waiting)) {
+        let connection = self.slots[index].connection.as_mut().filter(|it| it.state.id == id);
+        if let Some(waiting) = connection.and_then(|it| it.waiting.as_mut()) {
+            tell(waiting);
+            self.touch(index);
+        }
     }
 
     /// The connection of an unanswered command, unless it is closed.

@@ -1,22 +1,11 @@
 //! `CLIENT REPLY OFF` and `SKIP`: commands are executed as usual, and their replies are dropped.
 
 use coracle_engine::Reply;
-use coracle_engine::command::{CommandId, Spec};
 use coracle_setup::error_kind::ErrorKind;
 
 use super::connection::Connection;
 use super::lifecycle::Closing;
 use super::state::ReplyMode;
-
-/// Whether a command is a `CLIENT REPLY` to be executed at once. It must not be refused in a
-/// stopped pipeline, or the client would get replies that it does not expect.
-#[inline]
-pub(super) fn is_switch(connection: &Connection, spec: &Spec, args: &[&[u8]]) -> bool {
-    spec.id == CommandId::Client
-        && args.get(1).is_some_and(|name| name.eq_ignore_ascii_case(b"reply"))
-        && !connection.state.transaction.takes(spec)
-        && !connection.state.subscriptions.any()
-}
 
 /// Whether a reply reports a failure of the cluster, which one Redis server would not have had.
 pub(super) fn is_outage(reply: &Reply) -> bool {
@@ -32,6 +21,6 @@ impl Connection {
     pub(super) fn fail_muted(&mut self) {
         self.replies.mute();
         self.state.replies = ReplyMode::Off;
-        self.drop_held(Closing::MutedFailure);
+        self.drop_waiting(Closing::MutedFailure);
     }
 }

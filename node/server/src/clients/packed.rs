@@ -16,6 +16,12 @@ pub(super) struct Packed {
 }
 
 impl Packed {
+    pub(super) fn of(args: &[&[u8]]) -> Self {
+        let mut packed = Self::default();
+        packed.push(args);
+        packed
+    }
+
     pub(super) fn push(&mut self, args: &[&[u8]]) {
         self.begin_command(args.len());
         for arg in args {

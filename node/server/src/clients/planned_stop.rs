@@ -3,8 +3,8 @@
 use coracle_engine::Core;
 use coracle_ring::Ring;
 
+use super::Clients;
 use super::lifecycle::Closing;
-use super::{Clients, pops};
 
 /// The time that a worker has to record its last element.
 const RECORD_MS: u32 = 1000;
@@ -24,7 +24,7 @@ impl Clients {
     pub(crate) fn finish(&mut self, ring: &Ring) {
         for index in 0..self.slots.len() {
             if let Some(connection) = self.slots[index].connection.as_mut() {
-                connection.held.take_if(|held| pops::is_pop(held.spec));
+                connection.waiting.take_if(|it| it.call().treatment().is_pop);
                 // Unread input would cause a reset, which discards replies.
                 match ring.unread_bytes(connection.socket) {
                     0 => connection.life.close(Closing::NodeStops),

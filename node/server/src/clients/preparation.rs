@@ -1,79 +1,61 @@
 //! Holds a subscription to notifications, or `CLIENT TRACKING ON`, until the feeds of all shards
 //! are up to date. The client then gets every later event, and no earlier one.
 
-use coracle_engine::command::{CommandId, Spec};
+use coracle_engine::command::RowId;
 use coracle_engine::{EventClasses, FeatureLevel, Reply};
 
 use super::connection::Connection;
 use super::context::Context;
-use super::feeds::{Preparation, Wait, all_shards};
-use super::pubsub::Held;
+use super::failure::Failure;
+use super::feeds::{Wait, all_shards};
 use super::subscriptions::{Space, may_get_events};
-use super::transaction::Transaction;
+use super::waiting::{Preparation, Progress, Reason};
+use crate::call::Call;
 
 /// Longer than an election.
 const PATIENCE_MS: u64 = 3000;
 
-/// Holds or refuses a command that subscribes to notifications, unless the feeds are ready for it.
-/// Returns whether it did.
-pub(super) fn hold_subscription(
-    connection: &mut Connection,
-    spec: &'static Spec,
-    args: &[&[u8]],
+/// Has a command or transaction that subscribes to notifications wait for the feeds. The failure
+/// says that they have not begun.
+pub(super) fn for_subscriptions(
+    connection: &Connection,
+    call: &Call<'_>,
+    progress: &Progress,
     context: &mut Context<'_>,
-) -> bool {
-    let transaction = &mut connection.state.transaction;
-    let is_meant = match spec.id {
-        CommandId::Exec => transaction.keyless_calls().any(|(spec, args)| subscribes(spec, &args)),
-        _ => subscribes(spec, args) && !transaction.takes(spec),
-    };
-    if !is_meant {
-        return false;
+) -> Result<Result<(), Failure>, Reason> {
+    let mut queued = connection.state.transaction.keyless_calls();
+    if !subscribes(call) && !queued.any(|it| it.lend(subscribes)) {
+        return Ok(Ok(()));
     }
     context.feeds.subscribe(context.core);
     // Pub/sub by itself needs no shard. The feeds run all the same, for a later `CONFIG SET`.
     if context.feeds.classes() == EventClasses::NONE {
-        return false;
+        return Ok(Ok(()));
     }
-    if matches!(connection.preparation, Preparation::None) {
-        let wait = wait_for_all(context);
-        hold(connection, (spec, args), Preparation::Waiting(wait), context);
-        return true;
+    if progress.preparation == Preparation::None {
+        return Err(Reason::Feeds(wait_for_all(context)));
     }
     // A feed that is only late loses nothing.
-    if all_shards(context.core).iter().all(|&it| context.core.event_lag_ticks(it).is_some()) {
-        return false;
-    }
-    if spec.id == CommandId::Exec {
-        *transaction = Transaction::default();
-    }
-    connection.answer(refusal(context));
-    true
+    let has_begun = |&it: &_| context.core.event_lag_ticks(it).is_some();
+    Ok(if all_shards(context.core).iter().all(has_begun) {
+        Ok(())
+    } else {
+        Err(refusal(context).into())
+    })
 }
 
-fn subscribes(spec: &Spec, args: &[&[u8]]) -> bool {
-    let space = match spec.id {
-        CommandId::Subscribe => Space::Channels,
-        CommandId::PSubscribe => Space::Patterns,
+fn subscribes(call: &Call<'_>) -> bool {
+    let space = match call.id {
+        RowId::Subscribe => Space::Channels,
+        RowId::PSubscribe => Space::Patterns,
         _ => return false,
     };
-    args[1..].iter().any(|name| may_get_events(space, name))
+    call.rest().iter().any(|name| may_get_events(space, name))
 }
 
 /// The wait for all shards, which are followed.
 pub(super) fn wait_for_all(context: &mut Context<'_>) -> Wait {
     context.feeds.wait_for(&all_shards(context.core), PATIENCE_MS, context.core)
-}
-
-/// The command comes again when its preparation is no longer open.
-pub(super) fn hold(
-    connection: &mut Connection,
-    (spec, args): (&'static Spec, &[&[u8]]),
-    preparation: Preparation,
-    context: &mut Context<'_>,
-) {
-    (connection.held, connection.preparation) = (Some(Held::new(spec, args)), preparation);
-    context.feeds.waiting.insert(connection.slot());
 }
 
 pub(super) fn has_level(context: &Context<'_>) -> bool {

@@ -7,7 +7,6 @@ use std::fmt::Write;
 use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::os::fd::AsFd;
-use std::time::Instant;
 
 use coracle_acl::{UserId, Users};
 use coracle_engine::command::Selection;
@@ -58,8 +57,8 @@ pub(crate) struct ClientState {
     pub(crate) protocol: Protocol,
     /// The user that its commands are authorized for.
     pub(crate) user: Identity,
-    /// Until when its login is held back.
-    pub(crate) login_due: Option<Instant>,
+    /// Counts the changes of its user.
+    pub(crate) rights_generation: u32,
     /// Its `KV.SESSION` that is not answered yet.
     pub(crate) asks_client_id: Option<Token>,
     /// The last client id that was found to belong to its user.
@@ -141,7 +140,7 @@ impl ClientState {
             id,
             protocol: Protocol::Resp2,
             user: Identity::first(users),
-            login_due: None,
+            rights_generation: 0,
             asks_client_id: None,
             checked_client_id: None,
             loader: None,

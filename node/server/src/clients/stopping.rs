@@ -5,14 +5,12 @@
 //! commands that arrive after the stop depend on them. If the client is still sending, the end of
 //! its pipeline is unknown. Then the rest is refused as after an `overflow`, and it is closed.
 
-use coracle_engine::command::Spec;
 use coracle_engine::{PipelineOrder, Reply, Token};
 use coracle_ring::Ring;
 use coracle_setup::error_kind::ErrorKind;
 
 use super::connection::Connection;
 use super::lifecycle::Closing;
-use super::order::Reach;
 
 /// Stops the pipeline if the node itself is about to give such a reply: to the last command, which
 /// has `token`, or else to the one that is being taken.
@@ -29,20 +27,6 @@ pub(super) fn stop(connection: &mut Connection, token: Option<Token>) {
     if connection.state.order == PipelineOrder::Connection && connection.life.stop().is_none() {
         connection.life.stop_behind(token.unwrap_or_else(|| connection.replies.next_token()));
     }
-}
-
-/// Refuses a command of a stopped connection, and returns whether it did. Those of a transaction
-/// go on, so that it ends where the client expects, and fail with its `EXEC`.
-#[cold]
-pub(super) fn refuse(connection: &mut Connection, spec: &Spec) -> bool {
-    let transaction = &mut connection.state.transaction;
-    transaction.stop();
-    let is_refused = !transaction.takes(spec)
-        && !matches!(Reach::of(spec, transaction), Reach::Connection | Reach::Pipeline);
-    if is_refused {
-        connection.answer(Reply::stopped());
-    }
-    is_refused
 }
 
 /// Decides how a stop goes on. To be called just before the connection's output is taken.

@@ -4,15 +4,18 @@
 use std::collections::BTreeSet;
 
 use coracle_engine::command::{
-    self, COMMAND_BYTES_MAX, Command, CommandId, MESSAGE_BYTES_MAX, REQUEST_BYTES_MAX, Scope,
-    Selection, Spec, Wait, Watched,
+    self, COMMAND_BYTES_MAX, Command, InMulti, MESSAGE_BYTES_MAX, PausedBy, REQUEST_BYTES_MAX,
+    Reach, RowId, Selection, Treatment, Wait, Watched,
 };
 use coracle_engine::{Publication, Reply, Token, WallMillis};
 
 use super::exec::{self, Exec, Queue, is_named};
+use super::failure::Failure;
 use super::packed::{ARGUMENT_BYTES, Packed};
 use crate::access::Caller;
-use crate::admin;
+use crate::call::{Call, KeptCall};
+
+pub(super) const ABORTED: &str = "EXECABORT Transaction discarded because of previous errors.";
 
 /// What the encoding of a transaction adds: for its header and a session, for each command, and for
 /// each watched key.
@@ -28,7 +31,7 @@ const KEYLESS_BYTES_MAX: usize = 2 * MESSAGE_BYTES_MAX;
 const KEYLESS_ARGUMENT_BYTES: usize = 48;
 /// Bytes of watched keys. The core goes through them in one turn, too.
 const WATCHED_BYTES_MAX: usize = COMMAND_BYTES_MAX;
-/// How many of them may be [reports](is_report). This bounds the reply before anything is executed.
+/// How many of them may be [reports](InMulti::Report). This bounds the reply beforehand.
 const REPORTS_MAX: usize = 64;
 /// What a `WAIT` in a transaction becomes. As in Redis it waits for no replica, and counts those
 /// that have the writes before the transaction; so it is asked when it is queued.
@@ -41,24 +44,23 @@ pub(crate) struct Keyless {
     pub(crate) position: usize,
     /// The commands on keys before it.
     pub(crate) steps: usize,
-    /// Its row in the table of commands.
-    pub(crate) spec: &'static Spec,
-    /// Its name and arguments.
-    pub(crate) args: Vec<Box<[u8]>>,
+    pub(crate) call: KeptCall,
     /// Its reply, if that is known before `EXEC`.
     pub(crate) reply: Option<Reply>,
 }
 
 impl Keyless {
     /// Whether pub/sub executes it.
-    pub(crate) fn is_broadcast(&self) -> bool {
-        self.spec.is_pubsub() || is_query(self.spec, &self.args)
+    pub(crate) const fn is_broadcast(&self) -> bool {
+        is_broadcast(self.call.treatment())
     }
 
     /// The message of a `PUBLISH` or `SPUBLISH`.
     pub(crate) fn into_publication(self) -> Publication {
-        let [_, channel, message] = self.args.try_into().expect("its arity was checked");
-        Publication { channel, message, is_sharded: self.spec.id == CommandId::SPublish }
+        let is_sharded = self.call.id() == RowId::SPublish;
+        let [_, channel, message] =
+            self.call.into_args().try_into().expect("its arity was checked");
+        Publication { channel, message, is_sharded }
     }
 }
 
@@ -78,13 +80,13 @@ impl Cost {
     }
 
     /// Counts more. The error names the limit.
-    fn grow(&mut self, more: Self) -> Result<(), Reply> {
+    fn grow(&mut self, more: Self) -> Result<(), Failure> {
         self.arguments += more.arguments;
         self.bytes += more.bytes;
         if FRAME_BYTES + self.bytes <= REQUEST_BYTES_MAX {
             return Ok(());
         }
-        Err(Reply::Error(format!(
+        Err(limit(format!(
             "ERR the transaction is larger than {REQUEST_BYTES_MAX} bytes, counting about 40 more \
              for each command and watched key; split it"
         )))
@@ -111,6 +113,8 @@ pub(crate) struct Transaction {
     selection: Option<Selection>,
     /// The commands on keys, and the watched keys.
     size: Cost,
+    /// A queued command may write.
+    may_write: bool,
     /// A command was refused, so `EXEC` will execute none.
     failed: bool,
     /// Why it has failed, if no command has been told yet.
@@ -132,26 +136,13 @@ fn bytes_of(args: &[&[u8]]) -> usize {
     args.iter().map(|arg| arg.len()).sum()
 }
 
-const fn is_message(spec: &Spec) -> bool {
-    matches!(spec.id, CommandId::Publish | CommandId::SPublish)
+fn limit(text: String) -> Failure {
+    Reply::Error(text).into()
 }
 
-/// Whether a command without keys may have a reply that is far longer than its arguments.
-const fn is_report(spec: &Spec) -> bool {
-    use CommandId::{Acl, Cluster, Command, KvStatus, Latency, SlowLog};
-    matches!(spec.id, Acl | Cluster | Command | KvStatus | Latency | SlowLog)
-}
-
-/// Whether all cores answer a command without keys, whose arity is right.
-pub(super) fn is_query(spec: &Spec, args: &[impl AsRef<[u8]>]) -> bool {
-    spec.id == CommandId::PubSub
-        || (spec.id == CommandId::Client && args[1].as_ref().eq_ignore_ascii_case(b"list"))
-}
-
-/// Whether a command executes the open transaction: `EXEC`, or `KV.ONCE` with `EXEC` or `DISCARD`.
-pub(super) fn is_end(spec: &Spec, args: &[&[u8]]) -> bool {
-    let ends = |name: &&[u8]| is_named(name, CommandId::Exec) || is_named(name, CommandId::Discard);
-    spec.id == CommandId::Exec || (spec.id == CommandId::KvOnce && args.get(5).is_some_and(ends))
+/// Whether pub/sub executes a command.
+pub(super) const fn is_broadcast(treatment: &Treatment) -> bool {
+    matches!(treatment.reach, Reach::Subscribers | Reach::Subscriptions | Reach::AllCores)
 }
 
 /// The connection's next action for a command of a transaction.
@@ -161,15 +152,36 @@ pub(crate) enum Step {
     Answer(Reply),
     /// Execute this command instead.
     Submit(Command),
-    /// Execute this transaction.
+    /// Compile and cache this script.
+    Load(Box<[u8]>),
+    /// Execute this transaction, which stays open until [`Transaction::end`].
     Execute(Box<Exec>),
 }
 
+const QUEUED: Step = Step::Answer(Reply::Status("QUEUED"));
+
 impl Transaction {
-    /// Whether a command belongs to this transaction, instead of being executed at once.
-    pub(crate) fn takes(&self, spec: &Spec) -> bool {
-        let at_once = matches!(spec.id, CommandId::Quit | CommandId::Reset);
-        spec.scope == Scope::Transaction || (self.queue.is_some() && !at_once)
+    pub(crate) const fn is_open(&self) -> bool {
+        self.queue.is_some()
+    }
+
+    pub(super) const fn may_write(&self) -> bool {
+        self.may_write
+    }
+
+    /// Whether a command is to be queued.
+    #[inline]
+    pub(super) fn queues(&self, call: &Call<'_>) -> bool {
+        self.is_open() && call.treatment.in_multi != InMulti::AtOnce && !self.is_ended_by(call)
+    }
+
+    /// Whether a command executes it: `EXEC`, or `KV.ONCE` with `EXEC` or `DISCARD`.
+    #[inline]
+    pub(super) fn is_ended_by(&self, call: &Call<'_>) -> bool {
+        let ends = |name: &&[u8]| is_named(name, RowId::Exec) || is_named(name, RowId::Discard);
+        self.is_open()
+            && (call.id == RowId::Exec
+                || (call.id == RowId::KvOnce && call.args.get(5).is_some_and(ends)))
     }
 
     /// Number of queued commands; `None` outside of `MULTI`.
@@ -177,9 +189,9 @@ impl Transaction {
         self.queue.as_ref().map(|queue| queue.len() + self.keyless.len())
     }
 
-    /// The queued commands without keys, with their arguments.
-    pub(crate) fn keyless_calls(&self) -> impl Iterator<Item = (&'static Spec, Vec<&[u8]>)> {
-        self.keyless.iter().map(|it| (it.spec, it.args.iter().map(|arg| &**arg).collect()))
+    /// The queued commands without keys.
+    pub(crate) fn keyless_calls(&self) -> impl Iterator<Item = &KeptCall> {
+        self.keyless.iter().map(|it| &it.call)
     }
 
     /// The caller of the next command, given that of the connection.
@@ -206,16 +218,16 @@ impl Transaction {
     /// Fails the transaction between two commands. The next one gets `refusal`.
     pub(crate) fn abort(&mut self, refusal: Reply) {
         if !self.needs_reply() {
-            self.refusal = Some(self.fail(refusal));
+            self.fail();
+            self.refusal = Some(refusal);
         }
     }
 
     /// Fails the transaction, and frees what it holds.
-    fn fail(&mut self, refusal: Reply) -> Reply {
+    fn fail(&mut self) {
         self.queue.iter_mut().for_each(Queue::discard);
         (self.keyless, self.watched) = Default::default();
         (self.size, self.keyless_bytes, self.failed) = (Cost::default(), 0, true);
-        refusal
     }
 
     /// Fails an open transaction, because its pipeline is stopped.
@@ -229,157 +241,132 @@ impl Transaction {
         self.queue.is_some() && !self.unwatched.is_empty()
     }
 
-    /// Queues or executes a command of `caller` for which [`Transaction::takes`] is true.
+    /// Queues or executes an admitted command of `caller`. An error is a refusal like any other.
     pub(crate) fn take(
         &mut self,
         caller: Caller,
-        spec: &'static Spec,
-        args: &[&[u8]],
+        call: &Call<'_>,
         now: WallMillis,
-    ) -> Step {
-        if !spec.accepts(args.len()) {
-            self.refused();
-            if spec.id == CommandId::Exec && self.queue.is_some() {
-                *self = Self::default();
-                let text = "EXECABORT Transaction discarded because of: wrong number of arguments";
-                return Step::Answer(Reply::error(text));
-            }
-            return Step::Answer(command::wrong_arity(spec));
-        }
-        let (is_open, caller) = (self.queue.is_some(), self.caller(caller));
-        let selection = caller.selection;
-        let refusal = match spec.id {
-            CommandId::Multi if is_open => "ERR MULTI calls can not be nested",
-            CommandId::Watch if is_open => "ERR WATCH inside MULTI is not allowed",
-            CommandId::Exec if !is_open => "ERR EXEC without MULTI",
-            CommandId::Discard if !is_open => "ERR DISCARD without MULTI",
-            CommandId::Exec => return self.execute(None),
-            CommandId::KvOnce if is_end(spec, args) => return self.execute(Some(args)),
-            CommandId::Watch => return self.watch(selection, spec, args, now),
-            CommandId::Multi => {
+    ) -> Result<Step, Failure> {
+        let (is_open, caller) = (self.is_open(), self.caller(caller));
+        Ok(Step::Answer(match call.id {
+            _ if self.queues(call) => return self.push(caller, call, now),
+            RowId::Multi if is_open => Reply::error("ERR MULTI calls can not be nested"),
+            RowId::Watch if is_open => Reply::error("ERR WATCH inside MULTI is not allowed"),
+            RowId::Exec if !is_open => Reply::error("ERR EXEC without MULTI"),
+            RowId::Discard if !is_open => Reply::error("ERR DISCARD without MULTI"),
+            RowId::Exec => return self.execute(None),
+            RowId::KvOnce => return self.execute(Some(call.args)),
+            RowId::Watch => return self.watch(caller.selection, call, now).map(Step::Submit),
+            RowId::Multi => {
                 self.queue = Some(Queue::default());
-                return Step::Answer(Reply::OK);
+                Reply::OK
             }
-            // The reply to `HELLO` could change its protocol halfway; the others need the engine.
-            CommandId::Hello
-            | CommandId::KvConfig
-            | CommandId::KvLoad
-            | CommandId::KvNoteBackup => {
-                return Step::Answer(self.push(caller, spec, args, now));
-            }
-            _ if spec.is_kv_order() => return Step::Answer(self.push(caller, spec, args, now)),
-            CommandId::Wait if Wait::of_call(args).is_ok() => {
-                let queued = self.push_ahead(spec, args);
-                return queued.map_or_else(Step::Answer, |()| {
-                    Step::Submit(QUEUED_WAIT.command_for(spec, now))
-                });
-            }
-            CommandId::Select if is_open => {
-                // `EXEC` reports a wrong index, and the commands behind it keep their database.
-                self.selection = Some(selection.select(args[1]).unwrap_or(selection));
-                return Step::Answer(self.push_keyless(spec, args));
-            }
-            CommandId::Script => return Step::Answer(self.push_keyless(spec, args)),
-            id if is_open && (spec.scope == Scope::Node || id == CommandId::Unwatch) => {
-                return Step::Answer(self.push_keyless(spec, args));
-            }
-            CommandId::Discard | CommandId::Unwatch => {
+            RowId::Discard | RowId::Unwatch => {
                 *self = Self::default();
-                return Step::Answer(Reply::OK);
+                Reply::OK
             }
-            _ => return Step::Answer(self.push(caller, spec, args, now)),
-        };
-        Step::Answer(Reply::error(refusal))
+            other => unreachable!("{other:?} is no command of transactions"),
+        }))
     }
 
     /// Keeps a command for `EXEC`.
-    fn push(
+    fn push(&mut self, caller: Caller, call: &Call<'_>, now: WallMillis) -> Result<Step, Failure> {
+        let Call { spec, args, .. } = *call;
+        match call.id {
+            RowId::KvOnce => {
+                call.check_arity()?;
+                Err(Reply::error("SESSIONCOMMAND in a transaction, KV.ONCE goes before EXEC only")
+                    .into())
+            }
+            _ if call.treatment.in_multi == InMulti::Committed => {
+                let command =
+                    exec::decode_queued(caller, spec, args, now).inspect_err(|_| self.fail())?;
+                self.keep(caller, call, Cost::of(args, &command), |queue| queue.push(args))
+            }
+            RowId::Wait | RowId::WaitAof if Wait::of_call(args).is_ok() => {
+                self.push_ahead(call).map(|()| Step::Submit(QUEUED_WAIT.command_for(spec, now)))
+            }
+            RowId::Select => {
+                // `EXEC` reports a wrong index, and the commands behind it keep their database.
+                self.selection = Some(caller.selection.select(args[1]).unwrap_or(caller.selection));
+                self.push_keyless(call)
+            }
+            _ => self.push_keyless(call),
+        }
+    }
+
+    /// Keeps a large command that has been decoded without an error.
+    pub(super) fn push_validated(
         &mut self,
         caller: Caller,
-        spec: &'static Spec,
-        args: &[&[u8]],
-        now: WallMillis,
-    ) -> Reply {
-        let checked = match spec.scope {
-            Scope::Data if spec.id == CommandId::KvOnce => {
-                Err(Reply::error("SESSIONCOMMAND in a transaction, KV.ONCE goes before EXEC only"))
-            }
-            _ => exec::decode_queued(caller, spec, args, now),
-        };
-        match checked {
-            Ok(command) => self.keep(caller, Cost::of(args, &command), |queue| queue.push(args)),
-            Err(refusal) => self.fail(refusal),
-        }
+        call: &Call<'_>,
+        (args, cost): (Packed, Cost),
+    ) -> Result<Step, Failure> {
+        self.keep(self.caller(caller), call, cost, |queue| queue.append(args))
     }
 
-    /// Keeps a command for `EXEC` that has been decoded without an error. Returns its reply.
-    pub(super) fn push_validated(&mut self, caller: Caller, command: Packed, cost: Cost) -> Reply {
-        self.keep(self.caller(caller), cost, |queue| queue.append(command))
-    }
-
-    fn keep(&mut self, caller: Caller, cost: Cost, push: impl FnOnce(&mut Packed)) -> Reply {
+    fn keep(
+        &mut self,
+        caller: Caller,
+        call: &Call<'_>,
+        cost: Cost,
+        push: impl FnOnce(&mut Packed),
+    ) -> Result<Step, Failure> {
         if let Some(refusal) = self.refusal.take() {
-            return refusal;
+            return Err(refusal.into());
         }
+        self.may_write |= call.treatment.paused_by == PausedBy::Write;
         let queue = self.queue.get_or_insert_default().push(caller.selection);
         if !self.failed {
             push(queue);
-            if let Err(refusal) = self.size.grow(cost) {
-                return self.fail(refusal);
-            }
+            self.size.grow(cost).inspect_err(|_| self.fail())?;
         }
-        Reply::Status("QUEUED")
+        Ok(QUEUED)
     }
 
-    /// Keeps a command without keys for `EXEC`.
-    fn push_keyless(&mut self, spec: &'static Spec, args: &[&[u8]]) -> Reply {
-        if let Err(refusal) = self.admit_keyless(spec, args) {
-            self.failed = true;
-            return refusal;
-        }
+    fn push_keyless(&mut self, call: &Call<'_>) -> Result<Step, Failure> {
+        self.count_keyless(call).map_err(limit)?;
+        self.may_write |= call.treatment.paused_by == PausedBy::Write;
         let position = self.queued().unwrap_or(0);
-        let args = args.iter().map(|&arg| arg.into()).collect();
         let steps = self.queue.as_ref().map_or(0, Queue::len);
-        self.keyless.push(Keyless { position, steps, spec, args, reply: None });
-        Reply::Status("QUEUED")
+        self.keyless.push(Keyless { position, steps, call: KeptCall::new(call), reply: None });
+        Ok(QUEUED)
     }
 
     /// Keeps a command without keys whose reply the caller asks for now, as `EXEC` cannot wait.
-    pub(super) fn push_ahead(&mut self, spec: &'static Spec, args: &[&[u8]]) -> Result<(), Reply> {
-        let reply = self.push_keyless(spec, args);
-        self.is_asking = !matches!(reply, Reply::Error(_));
-        if self.is_asking { Ok(()) } else { Err(reply) }
+    pub(super) fn push_ahead(&mut self, call: &Call<'_>) -> Result<(), Failure> {
+        self.push_keyless(call).map(|_| self.is_asking = true)
     }
 
-    /// Counts a command without keys. After the commit it would be too late to refuse it.
-    fn admit_keyless(&mut self, spec: &Spec, args: &[&[u8]]) -> Result<(), Reply> {
-        let bytes = self.keyless_bytes + bytes_of(args) + KEYLESS_ARGUMENT_BYTES * args.len();
+    /// The error names the limit that the command exceeds.
+    fn count_keyless(&mut self, call: &Call<'_>) -> Result<(), String> {
+        let bytes = self.keyless_bytes + bytes_of(call.args) + KEYLESS_ARGUMENT_BYTES * call.count;
         if bytes > KEYLESS_BYTES_MAX {
-            return Err(Reply::Error(format!(
+            return Err(format!(
                 "ERR the messages and other commands without keys of a transaction may have \
                  {KEYLESS_BYTES_MAX} bytes; split it"
-            )));
+            ));
         }
         self.keyless_bytes = bytes;
-        if is_message(spec) {
+        if call.treatment.reach == Reach::Subscribers {
             let text =
                 || format!("ERR a transaction may publish {MESSAGES_MAX} messages; split it");
             let count = self.keyless.len().saturating_sub(self.keyless_count);
-            return if count < MESSAGES_MAX { Ok(()) } else { Err(Reply::Error(text())) };
+            return if count < MESSAGES_MAX { Ok(()) } else { Err(text()) };
         }
         self.keyless_count += 1;
         if self.keyless_count > KEYLESS_MAX {
-            let text = format!("ERR a transaction may have {KEYLESS_MAX} commands without keys");
-            return Err(Reply::Error(text));
+            return Err(format!("ERR a transaction may have {KEYLESS_MAX} commands without keys"));
         }
-        self.report_count += usize::from(is_report(spec));
+        self.report_count += usize::from(call.treatment.in_multi == InMulti::Report);
         if self.report_count > REPORTS_MAX {
-            return Err(Reply::Error(format!(
+            return Err(format!(
                 "ERR a transaction may have {REPORTS_MAX} calls of ACL, CLUSTER, COMMAND, \
                  KV.STATUS, LATENCY and SLOWLOG; split it"
-            )));
+            ));
         }
-        admin::check_in_transaction(spec, args)
+        Ok(())
     }
 
     /// Takes out the commands without keys if this is the answer to their `EXEC`. `token` is `None`
@@ -401,7 +388,8 @@ impl Transaction {
     /// Takes out the messages of the `EXEC` that the engine is executing, if it has any.
     pub(crate) fn take_publications(&mut self) -> Option<(Token, Vec<Publication>)> {
         let token = self.token.filter(|_| self.is_executing())?;
-        let messages = self.keyless.drain(..).filter(|it| is_message(it.spec));
+        let messages =
+            self.keyless.drain(..).filter(|it| it.call.treatment().reach == Reach::Subscribers);
         let all: Vec<_> = messages.map(Keyless::into_publication).collect();
         (!all.is_empty()).then_some((token, all))
     }
@@ -411,29 +399,27 @@ impl Transaction {
         !self.keyless.is_empty() && self.queue.is_none()
     }
 
-    /// Ends the transaction. `once` has the arguments of `KV.ONCE`, if that ends it.
-    fn execute(&mut self, once: Option<&[&[u8]]>) -> Step {
-        let mut ended = std::mem::take(self);
-        if let Err(refusal) = ended.check(once) {
-            return Step::Answer(refusal);
-        }
-        let gaps = ended.keyless.iter().map(|it| it.position).collect();
-        (self.keyless, self.keyless_bytes) = (ended.keyless, ended.keyless_bytes);
-        let once = once.map(|args| {
-            let mut packed = Packed::default();
-            packed.push(args);
-            packed
-        });
-        let (queue, watched) = (ended.queue.unwrap_or_default(), ended.watched);
-        let (arguments, bytes) = (ended.size.arguments, ended.size.memory_bytes());
-        Step::Execute(Box::new(Exec { queue, watched, gaps, once, arguments, bytes }))
+    /// Takes out what the engine executes. `once` has the arguments of `KV.ONCE`, if that ends it.
+    fn execute(&mut self, once: Option<&[&[u8]]>) -> Result<Step, Failure> {
+        self.check(once)?;
+        let gaps = self.keyless.iter().map(|it| it.position).collect();
+        let queue = self.queue.replace(Queue::default()).expect("it is open");
+        let (watched, size) = (std::mem::take(&mut self.watched), std::mem::take(&mut self.size));
+        let (once, arguments, bytes) = (once.map(Packed::of), size.arguments, size.memory_bytes());
+        Ok(Step::Execute(Box::new(Exec { queue, watched, gaps, once, arguments, bytes })))
+    }
+
+    /// Ends a transaction that is executed. Its commands without keys stay for the answer.
+    pub(super) fn end(&mut self) {
+        let Self { keyless, keyless_bytes, .. } = std::mem::take(self);
+        (self.keyless, self.keyless_bytes) = (keyless, keyless_bytes);
     }
 
     /// Checks that the transaction may be executed.
-    fn check(&mut self, once: Option<&[&[u8]]>) -> Result<(), Reply> {
+    fn check(&mut self, once: Option<&[&[u8]]>) -> Result<(), Failure> {
         let refusal = match once {
-            _ if self.is_stopped => return Err(Reply::stopped()),
-            _ if self.failed => "EXECABORT Transaction discarded because of previous errors.",
+            _ if self.is_stopped => return Err(Reply::stopped().into()),
+            _ if self.failed => ABORTED,
             _ if self.lacks_watch() => "EXECABORT Transaction discarded because WATCH has failed.",
             // A saved reply does not tell whether the first attempt has sent the messages.
             Some(_) if self.has_pubsub() => {
@@ -446,40 +432,40 @@ impl Transaction {
             }
             None => return Ok(()),
         };
-        Err(self.refusal.take().unwrap_or_else(|| Reply::error(refusal)))
+        Err(self.refusal.take().unwrap_or_else(|| Reply::error(refusal)).into())
+    }
+
+    /// Records a `WATCH` that is refused, so that no transaction goes ahead without its keys.
+    pub(super) fn miss_watch(&mut self, selection: Selection, call: &Call<'_>) {
+        if !self.is_open() && call.count > 1 && self.watch(selection, call, WallMillis(0)).is_ok() {
+            self.watching.clear();
+        }
     }
 
     /// Asks for the versions of keys. The connection takes no other command until they are known.
     fn watch(
         &mut self,
         selection: Selection,
-        spec: &Spec,
-        args: &[&[u8]],
+        call: &Call<'_>,
         now: WallMillis,
-    ) -> Step {
-        let (keys, each) = (&args[1..], WATCH_FRAME_BYTES + selection.database().key(b"").len());
+    ) -> Result<Command, Failure> {
+        let (keys, each) = (call.rest(), WATCH_FRAME_BYTES + selection.database().key(b"").len());
         let cost = Cost { arguments: keys.len(), bytes: each * keys.len() + bytes_of(keys) };
         let grown = match FRAME_BYTES + self.size.bytes + cost.bytes <= WATCHED_BYTES_MAX {
             true => self.size.grow(cost),
-            false => Err(Reply::Error(format!(
+            false => Err(limit(format!(
                 "ERR the watched keys are larger than {WATCHED_BYTES_MAX} bytes, counting \
                  {WATCH_FRAME_BYTES} more for each; watch fewer"
             ))),
         };
-        match grown.and_then(|()| command::decode_in(selection, spec, args, now)) {
-            Ok(command) => {
-                self.watching = command.keys().map(<[u8]>::to_vec).collect();
-                // Cluster clients expect `WATCH` to be redirected, and go on using the connection.
-                if selection != Selection::CLUSTER {
-                    self.unwatched.extend(self.watching.iter().cloned());
-                }
-                Step::Submit(command)
-            }
-            Err(refusal) => {
-                self.failed = true;
-                Step::Answer(refusal)
-            }
+        let decode = |()| Ok(command::decode_in(selection, call.spec, call.args, now)?);
+        let command = grown.and_then(decode).inspect_err(|_| self.failed = true)?;
+        self.watching = command.keys().map(<[u8]>::to_vec).collect();
+        // Cluster clients expect `WATCH` to be redirected, and go on using the connection.
+        if selection != Selection::CLUSTER {
+            self.unwatched.extend(self.watching.iter().cloned());
         }
+        Ok(command)
     }
 
     /// Whether later commands must wait for the engine's answer: to `WATCH`, to a queued `WAIT`, or
@@ -519,38 +505,47 @@ impl Transaction {
 mod tests {
     use coracle_acl::{UserId, Users};
     use coracle_engine::Database;
-    use coracle_engine::command::ReplyShape;
+    use coracle_engine::command::{ReplyShape, Scope};
 
-    use super::super::failure::Failure;
     use super::*;
     use crate::access::Identity;
 
     const CALLER: Caller =
         Caller { user: UserId::DEFAULT, selection: Selection::of(Database::FIRST) };
 
-    fn build(step: Step, now: u64) -> Result<(Command, ReplyShape), Reply> {
+    fn build(step: Result<Step, Failure>, now: u64) -> Result<(Command, ReplyShape), Reply> {
         let user = Identity::first(&Users::unstored(&[], [0; 32]));
-        match step {
-            Step::Answer(reply) => Err(reply),
+        let built = step.and_then(|step| match step {
+            Step::Answer(reply) => Err(reply.into()),
             Step::Submit(command) => Ok((command, ReplyShape::Plain)),
-            Step::Execute(exec) => exec.build(&user, WallMillis(now)).map_err(|it| match it {
-                Failure::Answered(reply) => reply,
-                Failure::Denied(denial) => panic!("{denial:?}"),
-            }),
-        }
+            Step::Execute(exec) if !exec.is_empty() => exec.build(&user, WallMillis(now)),
+            Step::Execute(_) | Step::Load(_) => Err(Reply::Array(Vec::new()).into()),
+        });
+        built.map_err(|it| match it {
+            Failure::Answered(reply) => reply,
+            Failure::Denied(denial) => panic!("{denial:?}"),
+        })
     }
 
     /// The reply to a line; `*` if the engine gets a command.
     fn run(transaction: &mut Transaction, line: &str) -> String {
         let args: Vec<_> = line.split(' ').map(str::as_bytes).collect();
-        let Some(spec) = command::lookup(args[0]) else {
+        let Some(call) = &Call::find(&args) else {
             transaction.refused();
             return "unknown".to_owned();
         };
-        if !transaction.takes(spec) {
+        let is_end = transaction.is_ended_by(call);
+        if !transaction.queues(call) && !is_end && call.spec.scope != Scope::Transaction {
             return "at once".to_owned();
         }
-        match build(transaction.take(CALLER, spec, &args, WallMillis(1)), 1) {
+        let step = transaction.take(CALLER, call, WallMillis(1));
+        match step {
+            Ok(_) if is_end => transaction.end(),
+            Ok(_) => {}
+            Err(_) if is_end => *transaction = Transaction::default(),
+            Err(_) => transaction.refused(),
+        }
+        match build(step, 1) {
             Err(Reply::Status(text)) => text.to_owned(),
             Err(Reply::Error(text)) => text,
             Err(other) => format!("{other:?}"),
@@ -583,10 +578,6 @@ mod tests {
             ("EXEC", "Array([])"),
             ("MULTI", "OK"),
             ("SET a b", "QUEUED"),
-            ("EXEC x", "EXECABORT Transaction discarded because of: wrong number"),
-            ("EXEC x", "ERR wrong number of arguments for 'exec'"),
-            ("MULTI", "OK"),
-            ("SET a b", "QUEUED"),
             ("DISCARD", "OK"),
             ("GET a", "at once"),
             ("UNWATCH", "OK"),
@@ -596,7 +587,7 @@ mod tests {
     /// If a client sends a whole transaction at once, it must not be executed in part.
     #[test]
     fn one_refused_command_stops_the_transaction() {
-        for refused in ["NOSUCH a", "GET", "OBJECT x a", "FLUSHDB", "ECHO", "HELLO 3"] {
+        for refused in ["NOSUCH a", "GET", "OBJECT x a", "FLUSHDB"] {
             let mut transaction = Transaction::default();
             run(&mut transaction, "MULTI");
             assert_eq!(run(&mut transaction, "SET a b"), "QUEUED");
@@ -636,15 +627,10 @@ mod tests {
             let mut transaction = Transaction::default();
             let mut take = |line: &str, now| {
                 let args: Vec<_> = line.split(' ').map(str::as_bytes).collect();
-                transaction.take(
-                    CALLER,
-                    command::lookup(args[0]).expect(line),
-                    &args,
-                    WallMillis(now),
-                )
+                transaction.take(CALLER, &Call::find(&args).expect(line), WallMillis(now))
             };
-            take("MULTI", queued_at);
-            take("SET a b EX 10", queued_at);
+            take("MULTI", queued_at).unwrap();
+            take("SET a b EX 10", queued_at).unwrap();
             build(take("EXEC", 20_000), 20_000)
         };
         assert!(exec(1).is_ok());

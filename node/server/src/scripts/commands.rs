@@ -3,12 +3,14 @@
 use std::sync::Arc;
 
 use coracle_engine::Reply;
-use coracle_engine::command::{self, Command, CommandId, Script, Selection, Spec};
+use coracle_engine::command::{self, Command, RowId, Script, Selection, Spec};
 use coracle_script::{Flags, SCRIPT_BYTES_MAX, Sha};
 
 use super::cache::Origin;
 use super::{Scripts, lock};
 use crate::access::Caller;
+use crate::admin::misuse;
+use crate::call::Call;
 
 const HELP: &[&str] = &[
     "SCRIPT <subcommand> [<arg> ...]. Subcommands are:",
@@ -45,9 +47,6 @@ pub(crate) fn decode(caller: Caller, spec: &Spec, args: &[&[u8]]) -> Result<Comm
 
 /// As [`decode`], in a transaction. Only a limit is an error; any other becomes the script's reply.
 pub(crate) fn decode_queued(caller: Caller, spec: &Spec, args: &[&[u8]]) -> Result<Command, Reply> {
-    if !spec.accepts(args.len()) {
-        return Err(command::wrong_arity(spec));
-    }
     match parse(caller, spec, args) {
         Ok(script) => script.command_in(caller.selection, caller.user.0),
         Err(Reply::Error(text)) if args[1].len() <= SCRIPT_BYTES_MAX => {
@@ -66,8 +65,8 @@ pub(crate) fn unresolved<'a>(spec: &Spec, args: &[&'a [u8]]) -> Vec<&'a [u8]> {
     args
 }
 
-const fn is_by_digest(spec: &Spec) -> bool {
-    matches!(spec.id, CommandId::EvalSha | CommandId::EvalShaRo)
+fn is_by_digest(spec: &Spec) -> bool {
+    matches!(spec.row_id(), RowId::EvalSha | RowId::EvalShaRo)
 }
 
 fn parse<'a>(caller: Caller, spec: &Spec, args: &[&'a [u8]]) -> Result<Script<'a>, Reply> {
@@ -76,7 +75,7 @@ fn parse<'a>(caller: Caller, spec: &Spec, args: &[&'a [u8]]) -> Result<Script<'a
         return Err(no_script());
     }
     let flags = Flags::of(args[1])?;
-    let is_read_only = matches!(spec.id, CommandId::EvalRo | CommandId::EvalShaRo);
+    let is_read_only = matches!(spec.row_id(), RowId::EvalRo | RowId::EvalShaRo);
     if flags.no_cluster && caller.selection == Selection::CLUSTER {
         return Err(Reply::error("ERR Can not run script on cluster, 'no-cluster' flag is set."));
     }
@@ -106,9 +105,6 @@ impl Scripts {
     /// The digest and the cached text for `EVALSHA`. `EVAL` has its own, which is cached here and
     /// now: the next command of the pipeline may name it.
     pub(crate) fn resolve(&self, spec: &Spec, args: &[&[u8]]) -> Result<(Sha, Arc<[u8]>), Reply> {
-        if !spec.accepts(args.len()) {
-            return Err(command::wrong_arity(spec));
-        }
         key_count(args)?;
         if !is_by_digest(spec) {
             return self.cache(args[1]);
@@ -128,30 +124,34 @@ impl Scripts {
         Ok((sha, lock(&self.cache).insert(sha, body, Origin::Eval)))
     }
 
-    /// Executes `SCRIPT`; `args[0]` is that name.
-    pub(crate) fn manage(&self, spec: &Spec, args: &[&[u8]]) -> Action {
-        let [_, name, rest @ ..] = args else { return Action::Answer(command::wrong_arity(spec)) };
-        let name = String::from_utf8_lossy(&name[..name.len().min(128)]);
+    /// Executes `SCRIPT`.
+    pub(crate) fn manage(&self, call: &Call<'_>) -> Action {
+        let rest = call.rest();
         let is_mode =
             |mode: &[u8]| mode.eq_ignore_ascii_case(b"sync") || mode.eq_ignore_ascii_case(b"async");
-        Action::Answer(match (name.to_ascii_lowercase().as_str(), rest) {
-            ("load", [body]) => return self.load(body),
-            ("exists", [_, ..]) => Reply::Array(rest.iter().map(|sha| self.exists(sha)).collect()),
-            ("flush", [] | [_]) if rest.iter().copied().all(is_mode) => {
+        Action::Answer(match (call.id, rest) {
+            (RowId::ScriptLoad, [body]) => return self.load(body),
+            (RowId::ScriptExists, [_, ..]) => {
+                Reply::Array(rest.iter().map(|sha| self.exists(sha)).collect())
+            }
+            (RowId::ScriptFlush, [] | [_]) if rest.iter().copied().all(is_mode) => {
                 self.flush();
                 return Action::FlushOthers;
             }
-            ("flush", _) => Reply::error("ERR SCRIPT FLUSH only support SYNC|ASYNC option"),
-            ("kill", []) => match self.workers.iter().filter(|worker| worker.kill()).count() {
-                0 => Reply::error("NOTBUSY No scripts in execution right now."),
-                _ => Reply::OK,
-            },
-            ("help", []) => Reply::Array(HELP.iter().map(|line| Reply::Status(line)).collect()),
-            ("debug", _) => Reply::error("ERR SCRIPT DEBUG is not supported by Coracle"),
-            (known @ ("load" | "exists" | "kill" | "help"), _) => {
-                Reply::Error(format!("ERR wrong number of arguments for 'script|{known}' command"))
+            (RowId::ScriptFlush, _) => {
+                Reply::error("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
             }
-            _ => Reply::Error(format!("ERR unknown subcommand '{name}'. Try SCRIPT HELP.")),
+            (RowId::ScriptKill, []) => {
+                match self.workers.iter().filter(|worker| worker.kill()).count() {
+                    0 => Reply::error("NOTBUSY No scripts in execution right now."),
+                    _ => Reply::OK,
+                }
+            }
+            (RowId::ScriptHelp, []) => {
+                Reply::Array(HELP.iter().map(|line| Reply::Status(line)).collect())
+            }
+            (RowId::ScriptDebug, _) => Reply::error("ERR SCRIPT DEBUG is not supported by Coracle"),
+            _ => misuse(call),
         })
     }
 

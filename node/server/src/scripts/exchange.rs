@@ -1,10 +1,11 @@
 //! Cached scripts on their way between nodes. Each is a byte for its origin, and its text.
 
-use coracle_engine::command::{CommandId, Spec};
+use coracle_engine::command::RowId;
 use coracle_script::Sha;
 
 use super::cache::Origin;
 use super::{Scripts, lock};
+use crate::call::Call;
 
 /// Bytes of the scripts of one exchange, which must fit into a frame.
 const BYTES_MAX: usize = 12 << 20;
@@ -13,13 +14,11 @@ const COUNT_MAX: usize = 65_536;
 
 impl Scripts {
     /// The scripts that an `EVALSHA` or `SCRIPT EXISTS` names, and that this node lacks.
-    pub(crate) fn missing(&self, spec: &Spec, args: &[&[u8]]) -> Vec<Sha> {
-        let named = match (spec.id, args) {
-            (CommandId::EvalSha | CommandId::EvalShaRo, [_, _, ..]) => &args[1..2],
-            (CommandId::Script, [_, name, rest @ ..]) if name.eq_ignore_ascii_case(b"exists") => {
-                rest
-            }
-            _ => &[],
+    pub(crate) fn missing(&self, call: &Call<'_>) -> Vec<Sha> {
+        let named = match call.id {
+            RowId::EvalSha | RowId::EvalShaRo => &call.args[1..2],
+            RowId::ScriptExists => call.rest(),
+            _ => return Vec::new(),
         };
         let (digests, cache) = (named.iter().filter_map(|it| Sha::parse(it)), lock(&self.cache));
         digests.filter(|&sha| cache.origin(sha).is_none()).take(COUNT_MAX).collect()

@@ -14,7 +14,7 @@ use coracle_ring::Ring;
 use super::fragments::FRAGMENT;
 use super::invalidations::{FIND, INVALIDATE};
 use super::queries::{self, answer_of};
-use super::script_messages::{ScriptMessage, ScriptMessages};
+use super::script_messages::ScriptMessage;
 use super::{Delivery, PubSub, pause_state, script_queries, sharing};
 use crate::admin;
 use crate::broadcast::{Event, Item, strings};
@@ -66,13 +66,7 @@ impl Clients {
             self.take_answers(waiter, &answers, context);
         }
         if context.pubsub.has_room() && !context.pubsub.is_starting() {
-            for index in std::mem::take(&mut context.pubsub.held) {
-                let connection = self.slots[index].connection.as_mut();
-                if let Some(held) = connection.and_then(|it| it.held.as_mut()) {
-                    held.is_listed = false;
-                    self.touch(index);
-                }
-            }
+            std::mem::take(&mut context.pubsub.held).into_iter().for_each(|it| self.touch(it));
         }
     }
 
@@ -87,7 +81,7 @@ impl Clients {
         let Some(connection) = self.connection_of(token) else {
             return pubsub.publish(publication);
         };
-        connection.script_messages = ScriptMessages::Sent;
+        connection.script_messages.note_sent();
         pubsub.script_messages.push_back(ScriptMessage { token, step, publication });
     }
 

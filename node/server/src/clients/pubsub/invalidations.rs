@@ -9,7 +9,6 @@ use super::delivery::Reason;
 use super::queries::answer_of;
 use super::{PubSub, Waiter};
 use crate::broadcast::{Item, Kind, strings};
-use crate::clients::feeds::Preparation;
 use crate::clients::{Clients, Context};
 
 /// Asks for the connection with an id, and makes it a target.
@@ -64,16 +63,6 @@ impl Clients {
             senders.insert(item.sender());
         }
         vec![1]
-    }
-
-    pub(super) fn end_target_search(&mut self, (index, id): (usize, u64), is_found: bool) {
-        let connection = self.slots[index].connection.as_mut();
-        let Some(connection) = connection.filter(|it| it.state.id == id) else { return };
-        connection.preparation = match std::mem::take(&mut connection.preparation) {
-            Preparation::Searching(wait) if is_found => Preparation::Waiting(wait),
-            _ => Preparation::NoTarget,
-        };
-        self.touch(index);
     }
 
     /// Tells a tracker that an invalidation has not reached its target.

@@ -23,7 +23,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::rc::Rc;
 use std::time::Instant;
 
-use coracle_engine::command::Spec;
+use coracle_engine::command::Reach;
 use coracle_engine::{
     ClusterMap, CoreAddr, FeatureLevel, NodeQuery, PeerMessage, Publication, Reply, Token,
 };
@@ -70,14 +70,6 @@ enum Waiter {
     Pause(Token, Instant),
 }
 
-/// The search on other nodes for the scripts of a connection's held command.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Lookup {
-    None,
-    Open,
-    Answered,
-}
-
 /// The state of [`sharing`].
 #[derive(Default)]
 struct Sharing {
@@ -88,31 +80,6 @@ struct Sharing {
     has_asked_all: bool,
     /// Requests that are not sent yet, with the ids of their clients, by their slots.
     lookups: BTreeMap<usize, (u64, Vec<u8>)>,
-}
-
-/// A command that cannot be executed yet. Its connection takes no other meanwhile.
-pub(super) struct Held {
-    pub(super) spec: &'static Spec,
-    args: Vec<Box<[u8]>>,
-    /// It is on the list of those that wait for the core.
-    is_listed: bool,
-    /// It is large, and these are only its first arguments.
-    pub(super) is_abridged: bool,
-}
-
-impl Held {
-    pub(super) fn new(spec: &'static Spec, args: &[&[u8]]) -> Self {
-        let args = args.iter().map(|&arg| arg.into()).collect();
-        Self { spec, args, is_listed: false, is_abridged: false }
-    }
-
-    pub(super) fn args(&self) -> Vec<&[u8]> {
-        self.args.iter().map(|arg| &**arg).collect()
-    }
-
-    pub(super) fn bytes(&self) -> usize {
-        self.args.iter().map(|arg| arg.len() + size_of_val(arg)).sum()
-    }
 }
 
 /// A message whose delivery has begun.
@@ -154,7 +121,7 @@ pub(crate) struct PubSub {
     /// The replies of transactions that wait for the answers to so many of their commands.
     transactions: BTreeMap<Token, (Vec<Reply>, usize)>,
     /// The slots of connections whose next command waits for room, or for the start.
-    held: Vec<usize>,
+    held: BTreeSet<usize>,
     published: u64,
     delivered: u64,
     closed_slow: u64,
@@ -184,7 +151,7 @@ impl PubSub {
             script_messages: VecDeque::new(),
             script_queries: VecDeque::new(),
             transactions: BTreeMap::new(),
-            held: Vec::new(),
+            held: BTreeSet::new(),
             published: 0,
             delivered: 0,
             closed_slow: 0,
@@ -257,6 +224,26 @@ impl PubSub {
             closed_slow: self.closed_slow,
             closed_lost: self.closed_lost,
         }
+    }
+
+    pub(super) const fn is_enabled(&self) -> bool {
+        self.is_enabled
+    }
+
+    /// Whether a command may go on, behind the `earlier` messages of its connection's scripts.
+    pub(super) fn takes(&self, reach: Reach, earlier: &ScriptMessages) -> bool {
+        !self.is_starting()
+            && match reach {
+                Reach::Subscribers => self.has_room(),
+                Reach::AllCores => self.has_room() && self.open_queries < QUERIES_MAX,
+                Reach::Subscriptions => earlier.are_delivered(self),
+                _ => true,
+            }
+    }
+
+    /// Has the connection in this slot looked at once that may have changed.
+    pub(super) fn wake_with_room(&mut self, slot: usize) {
+        self.held.insert(slot);
     }
 
     /// Whether commands have to wait, because the core has only just started.

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use coracle_engine::command::{CommandId, Spec};
+use coracle_engine::command::PausedBy;
 use coracle_engine::{Reply, Token, WallMillis};
 
 use super::pause_state::{Pause, State};
@@ -21,61 +21,23 @@ use crate::clock::boot_ms;
 /// How long `CLIENT PAUSE` waits for earlier writes.
 const DRAIN_MAX: Duration = Duration::from_secs(5);
 
-/// Whether `CLIENT PAUSE … WRITE` holds a command other than `EXEC`.
-fn may_write(spec: &Spec) -> bool {
-    use CommandId::{Eval, EvalSha, PfCount, Publish, SPublish};
-    matches!(spec.id, Eval | EvalSha | PfCount | Publish | SPublish) || spec.has_flag("write")
-}
-
 impl Connection {
-    /// Keeps track of whether the open transaction writes. Called for each command that arrives.
-    #[inline]
-    pub(in crate::clients) fn note_for_pause(&mut self, spec: &Spec) {
-        self.has_queued_write =
-            self.state.transaction.queued().is_some() && (self.has_queued_write || may_write(spec));
-    }
-
     /// Its unanswered commands that may write, except one that blocks.
     fn writes_in_flight(&self) -> impl Iterator<Item = Token> {
         let count = self.replies.len().saturating_sub(self.state.is_blocked.into());
         self.replies.iter().take(count).filter_map(|(token, pending)| {
             let spec = pending.call.spec().filter(|_| matches!(pending.answer, Answer::Missing))?;
-            (spec.id == CommandId::Exec || may_write(spec)).then_some(token)
+            let paused_by = spec.row_id().treatment().paused_by;
+            matches!(paused_by, PausedBy::Write | PausedBy::Queued).then_some(token)
         })
     }
 }
 
 impl PubSub {
-    /// Whether a pause holds this command.
+    /// During a pause, whether it holds all commands.
     #[inline]
-    pub(in crate::clients) fn pauses(
-        &self,
-        connection: &Connection,
-        spec: &Spec,
-        args: &[impl AsRef<[u8]>],
-    ) -> bool {
-        let State { until_ms, is_all, .. } = self.pause.state;
-        until_ms > 0
-            && spec.accepts(args.len())
-            && match spec.id {
-                // No restart of one node ends a pause, so an operator must be able to. Nodes that
-                // start ask the others for the configuration.
-                CommandId::Auth | CommandId::Hello | CommandId::KvConfig => false,
-                CommandId::Client => {
-                    is_all
-                        && !matches!(args, [_, it] if it.as_ref().eq_ignore_ascii_case(b"unpause"))
-                }
-                CommandId::Exec => is_all || connection.has_queued_write,
-                _ => is_all || may_write(spec),
-            }
-    }
-
-    /// Whether a pause is the reason why a connection holds a command.
-    #[inline]
-    pub(in crate::clients) fn pauses_held(&self, connection: &Connection) -> bool {
-        let large = connection.large.decoding.as_ref().filter(|it| it.result.is_some());
-        let held = connection.held.as_ref().or(large.map(|it| &it.head));
-        held.is_some_and(|held| self.pauses(connection, held.spec, &held.args))
+    pub(in crate::clients) fn pause(&self) -> Option<bool> {
+        (self.pause.state.until_ms > 0).then_some(self.pause.state.is_all)
     }
 
     /// Executes the command with this token.
@@ -139,7 +101,8 @@ impl Clients {
             pubsub.share(Kind::Query, state.encode(), Waiter::Nobody);
         }
         let waiting = self.due_at_tick.iter().filter_map(|&it| self.slots[it].connection.as_ref());
-        self.used.paused = waiting.filter(|it| pubsub.pauses_held(it)).count() as u64;
+        self.used.paused =
+            waiting.flat_map(|it| &it.waiting).filter(|it| it.is_paused()).count() as u64;
     }
 
     /// Takes the state of a core. The answer is empty unless earlier writes are in flight here.

@@ -4,10 +4,11 @@
 use std::collections::BTreeSet;
 
 use coracle_engine::Reply;
-use coracle_engine::command::{self, CommandId, Spec};
+use coracle_engine::command::{self, RowId};
 
 use crate::admin;
 use crate::broadcast::{Kind, push_string, strings};
+use crate::call::Call;
 use crate::clients::key_stats;
 use crate::clients::subscriptions::{Index, Space};
 
@@ -119,24 +120,23 @@ impl Merge {
 }
 
 /// The query for a call of `PUBSUB`. The error is the reply, also that of `HELP`.
-pub(super) fn request(spec: &Spec, args: &[&[u8]]) -> Result<Request, Reply> {
-    let sub = spec.subcommand(args[1]).ok_or_else(|| admin::unknown_sub("PUBSUB", args[1]))?;
-    let merge = match (sub.name, &args[2..]) {
-        ("pubsub|channels" | "pubsub|shardchannels", [] | [_]) => Merge::Names,
-        ("pubsub|numsub" | "pubsub|shardnumsub", names) => {
+pub(super) fn request(call: &Call<'_>) -> Result<Request, Reply> {
+    let merge = match (call.id, call.rest()) {
+        (RowId::PubSubChannels | RowId::PubSubShardChannels, [] | [_]) => Merge::Names,
+        (RowId::PubSubNumSub | RowId::PubSubShardNumSub, names) => {
             Merge::Counts(names.iter().map(|name| name.to_vec()).collect())
         }
-        ("pubsub|numpat", []) => Merge::NameCount,
-        ("pubsub|help", []) => return Err(admin::help(HELP)),
-        _ => return Err(command::wrong_arity(sub)),
+        (RowId::PubSubNumPat, []) => Merge::NameCount,
+        (RowId::PubSubHelp, []) => return Err(admin::help(HELP)),
+        _ => return Err(admin::misuse(call)),
     };
-    Ok(Request::new(sub.name, &args[2..], merge))
+    Ok(Request::new(call.row.name, call.rest(), merge))
 }
 
 /// The query for the number that a `PUBLISH` or `SPUBLISH` to a channel would return.
-pub(super) fn receivers(spec: &Spec, channel: &[u8]) -> Request {
-    let name = if spec.id == CommandId::Publish { RECEIVERS } else { "pubsub|shardnumsub" };
-    Request::new(name, &[channel], Merge::Receivers)
+pub(super) fn receivers(call: &Call<'_>) -> Request {
+    let name = if call.id == RowId::Publish { RECEIVERS } else { "pubsub|shardnumsub" };
+    Request::new(name, &call.rest()[..1], Merge::Receivers)
 }
 
 /// This core's answer to a subcommand of `PUBSUB`. Adds the steps of matching to `steps`.

@@ -1,6 +1,8 @@
 //! The messages of committed scripts. Each is sent with the reply to its command, so that those of
 //! a transaction find their places among its `PUBLISH` commands.
 
+use std::cell::Cell;
+
 use coracle_engine::{Publication, Token};
 
 use super::PubSub;
@@ -15,23 +17,25 @@ pub(super) struct ScriptMessage {
 
 /// How far the messages of a connection's scripts have got. A script's reply does not wait for
 /// them, but a change of subscriptions must.
-#[derive(Clone, Copy)]
-pub(in crate::clients) enum ScriptMessages {
-    /// Some were sent since the last such change.
-    Sent,
-    /// All are before this position of the broadcast.
-    Before(u64),
+#[derive(Default)]
+pub(in crate::clients) struct ScriptMessages {
+    /// Some were sent since `end` was looked up.
+    has_new: Cell<bool>,
+    /// The others are before this position of the broadcast.
+    end: Cell<u64>,
 }
 
 impl ScriptMessages {
-    pub(super) fn are_delivered(&mut self, pubsub: &PubSub) -> bool {
-        if matches!(self, Self::Sent) && !pubsub.outbox.is_empty() {
-            return false;
-        }
+    pub(super) fn note_sent(&mut self) {
+        self.has_new.set(true);
+    }
+
+    pub(super) fn are_delivered(&self, pubsub: &PubSub) -> bool {
         let open = pubsub.broadcast.unfinished();
-        let end = if let Self::Before(end) = *self { end } else { open.end };
-        *self = Self::Before(end);
-        end <= open.start
+        if pubsub.outbox.is_empty() && self.has_new.take() {
+            self.end.set(open.end);
+        }
+        !self.has_new.get() && self.end.get() <= open.start
     }
 }
 

@@ -1,12 +1,13 @@
 //! Answers what scripts ask of their node: `INFO` at once, and `PUBSUB` and the receivers of a
 //! message by a query to all cores.
 
-use coracle_engine::command::{CommandId, lookup};
+use coracle_engine::command::Reach;
 use coracle_engine::{NodeQuery, Reply};
 
 use super::queries::{self, Merge};
 use super::{PubSub, QUERIES_MAX, Waiter};
 use crate::admin::Outcome;
+use crate::call::Call;
 use crate::clients::state::ClientState;
 use crate::clients::{Context, keyless};
 
@@ -37,17 +38,17 @@ pub(super) fn begin(context: &mut Context<'_>) {
 
 fn ask(query: NodeQuery, context: &mut Context<'_>) {
     let args = query.args();
-    let spec = lookup(args[0]).expect("the engine has looked it up");
-    let request = match spec.id {
-        CommandId::PubSub => queries::request(spec, &args),
-        CommandId::Publish | CommandId::SPublish => Ok(queries::receivers(spec, args[1])),
+    let call = &Call::find(&args).expect("the engine has looked it up");
+    let request = match call.treatment.reach {
+        Reach::AllCores => queries::request(call),
+        Reach::Subscribers => Ok(queries::receivers(call)),
         _ => {
             // The script runs even if its client has left.
             let (config, users) = (context.shared.config(), context.shared.users().current());
             let (via, nowhere) = (query.via(), Default::default());
             let state =
                 &mut ClientState::with_addresses(0, via, nowhere, context.now, config, &users);
-            let Outcome::Reply(reply) = keyless::execute(spec, &args, state, context) else {
+            let Outcome::Reply(reply) = keyless::execute(call, state, context) else {
                 unreachable!("INFO waits for nothing")
             };
             Err(reply)

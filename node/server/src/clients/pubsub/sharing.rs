@@ -13,8 +13,9 @@ use coracle_script::Sha;
 
 use super::fragments::Outgoing;
 use super::queries::answer_of;
-use super::{Lookup, PubSub, Waiter, script_queries};
+use super::{PubSub, Waiter, script_queries};
 use crate::broadcast::{Item, Kind, strings};
+use crate::clients::waiting::Waiting;
 use crate::clients::{Clients, Context};
 use crate::shared::Shared;
 
@@ -105,13 +106,7 @@ impl Clients {
         match waiter {
             Waiter::Scripts(client) => {
                 answers.iter().for_each(|it| context.shared.scripts().import(strings(it)));
-                if let Some((index, id)) = client
-                    && let Some(connection) = self.slots[index].connection.as_mut()
-                    && connection.state.id == id
-                {
-                    connection.script_lookup = Lookup::Answered;
-                    self.touch(index);
-                }
+                client.into_iter().for_each(|it| self.wake(it, Waiting::end_script_lookup));
             }
             Waiter::Script(query, merge) => script_queries::finish(query, merge, answers, context),
             Waiter::SentinelPorts => {
@@ -123,7 +118,8 @@ impl Clients {
                 }
             }
             Waiter::TargetSearch(client) => {
-                self.end_target_search(client, answers.iter().any(|it| !it.is_empty()));
+                let is_found = answers.iter().any(|it| !it.is_empty());
+                self.wake(client, |waiting| waiting.end_target_search(is_found));
             }
             Waiter::Redirect(client, target) if answers.iter().all(Vec::is_empty) => {
                 self.report_broken(client, target, context.pubsub);

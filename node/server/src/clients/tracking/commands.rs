@@ -5,61 +5,47 @@
 
 use std::collections::HashSet;
 
-use coracle_engine::command::{Access, Command, CommandId, Spec};
+use coracle_engine::command::{Access, Command, RowId};
 use coracle_engine::{Core, Database, Input, Reply, Request, SlotId, Token};
 use coracle_raft::GroupId;
 
 use super::options::{Mode, Options};
 use super::table::Reader;
 use super::tracker::{OwnWrite, Tracker};
+use crate::call::Call;
 use crate::clients::connection::Connection;
 use crate::clients::context::Context;
-use crate::clients::feeds::{Preparation, all_shards};
+use crate::clients::feeds::all_shards;
 use crate::clients::preparation;
+use crate::clients::state::ClientState;
+use crate::clients::waiting::{Begun, Preparation, Progress, Reason};
 
 /// The longest wait of a read for its feeds, and of a reply for its events.
 pub(super) const PATIENCE_MS: u64 = 1000;
 
-/// Whether a command concerns only the next one of its connection, and so waits for no other.
-pub(in crate::clients) fn is_caching(spec: &Spec, args: &[&[u8]]) -> bool {
-    is_subcommand(spec, args, b"caching")
+/// Sees every admitted command, because `CLIENT CACHING` applies to a whole transaction.
+#[inline]
+pub(in crate::clients) fn note(state: &mut ClientState, call: &Call<'_>) {
+    use RowId::{Client, Discard, Exec, KvOnce, Multi};
+    if let Some(tracker) = state.tracker.as_mut().filter(|it| it.caching_for == state.commands) {
+        let stays_open = state.transaction.is_open() && !matches!(call.id, Exec | Discard | KvOnce);
+        tracker.caching_for +=
+            u64::from(stays_open || matches!(call.spec.row_id(), Client | Multi));
+    }
 }
 
-/// Sees every authorized command, and executes or holds `CLIENT TRACKING`. Returns whether it did.
-#[inline]
-pub(in crate::clients) fn intercept(
+/// Executes `CLIENT TRACKING`.
+pub(in crate::clients) fn execute(
     connection: &mut Connection,
-    spec: &'static Spec,
-    args: &[&[u8]],
+    call: &Call<'_>,
+    progress: &Progress,
     context: &mut Context<'_>,
-) -> bool {
-    use CommandId::{Client, Discard, Exec, KvOnce, Multi, Reset};
-    let state = &mut connection.state;
-    if state.tracker.is_none() && spec.id != Client {
-        return false;
+) -> Begun {
+    match switch(connection, call.rest(), progress.preparation, context) {
+        Ok(begun) => begun.map(|()| connection.answer(Reply::OK))?,
+        Err(refusal) => connection.answer(refusal),
     }
-    let is_queued =
-        state.transaction.queued().is_some() && !matches!(spec.id, Exec | Discard | KvOnce);
-    // `CLIENT CACHING` applies to a whole transaction.
-    if let Some(tracker) = state.tracker.as_mut().filter(|it| it.caching_for == state.commands) {
-        tracker.caching_for += u64::from(is_queued || matches!(spec.id, Client | Multi));
-    }
-    let is_switch = is_subcommand(spec, args, b"tracking");
-    if is_queued && state.tracker.is_some() && (is_switch || is_caching(spec, args)) {
-        let text = "ERR a transaction is tracked as a whole; send this subcommand before MULTI";
-        connection.refuse_command(Reply::error(text));
-        return true;
-    }
-    if is_switch && !is_queued {
-        match switch(connection, &args[2..], context) {
-            Ok(None) => connection.answer(Reply::OK),
-            Ok(Some(needed)) => preparation::hold(connection, (spec, args), needed, context),
-            Err(refusal) => connection.answer(refusal),
-        }
-    } else if spec.id == Reset && args.len() == 1 {
-        end(connection, context);
-    }
-    is_switch && !is_queued
+    Ok(())
 }
 
 /// Ends the tracking of a connection.
@@ -187,12 +173,13 @@ fn track_reads(
 fn switch(
     connection: &mut Connection,
     args: &[&[u8]],
+    prepared: Preparation,
     context: &mut Context<'_>,
-) -> Result<Option<Preparation>, Reply> {
+) -> Result<Begun, Reply> {
     let (slot, old) = (connection.slot(), connection.state.tracker.as_ref().map(|it| &it.options));
     let Some(options) = Options::parse(args, old)? else {
         end(connection, context);
-        return Ok(None);
+        return Ok(Ok(()));
     };
     if !context.tracking.has_room(old, &options) {
         return Err(Reply::error(
@@ -203,16 +190,16 @@ fn switch(
     // A new cluster reaches its feature level in a moment, and then its feeds begin.
     let needs_feeds = options.mode == Mode::Broadcast || !preparation::has_level(context);
     let shards = if needs_feeds { all_shards(context.core) } else { Vec::new() };
-    match (&connection.preparation, options.redirect) {
+    match (prepared, options.redirect) {
         (Preparation::None, target) if needs_feeds || target.is_some() => {
             let none = context.feeds.track(shards, 0, context.core);
             let wait = if needs_feeds { preparation::wait_for_all(context) } else { none };
-            let Some(target) = target else { return Ok(Some(Preparation::Waiting(wait))) };
+            let Some(target) = target else { return Ok(Err(Reason::Feeds(wait))) };
             if !preparation::has_level(context) {
                 return Err(preparation::refusal(context));
             }
             context.pubsub.find_target(target, (slot, connection.state.id));
-            return Ok(Some(Preparation::Searching(wait)));
+            return Ok(Err(Reason::TargetSearch(wait)));
         }
         (Preparation::NoTarget, _) => {
             return Err(Reply::error("ERR The client ID you want redirect to does not exist"));
@@ -224,11 +211,7 @@ fn switch(
     context.tracking.join(slot, &options);
     let tracker = connection.state.tracker.get_or_insert_with(|| Box::new(Tracker::new()));
     (tracker.options, tracker.is_redirect_broken) = (options, false);
-    Ok(None)
-}
-
-fn is_subcommand(spec: &Spec, args: &[&[u8]], name: &[u8]) -> bool {
-    spec.id == CommandId::Client && args.len() > 2 && args[1].eq_ignore_ascii_case(name)
+    Ok(Ok(()))
 }
 
 fn shard_of(key: &[u8], core: &Core) -> GroupId {

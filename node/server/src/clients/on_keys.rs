@@ -1,0 +1,127 @@
+//! Hands admitted commands on keys and scripts to the engine.
+
+use coracle_engine::command::{Command, ReplyShape, RowId, Scope, Spec};
+use coracle_engine::{Input, Reply, ReplySize, Request};
+
+use super::connection::Connection;
+use super::context::Context;
+use super::lifecycle::Closing;
+use super::memory::ClientMemory;
+use super::reply_queue::slot_of;
+use super::state::ClientState;
+use super::tracking::commands as tracking;
+use super::waiting::{Begun, Body, Progress};
+use super::{blocked, client_ids, exec, gates, large_commands, refusals, scripts};
+use crate::call::Call;
+
+/// Decodes and submits a command that is no part of a transaction.
+#[inline]
+pub(super) fn run(
+    connection: &mut Connection,
+    call: &Call<'_>,
+    progress: &mut Progress,
+    memory: &mut ClientMemory,
+    context: &mut Context<'_>,
+) -> Begun {
+    let (caller, now) = (connection.state.caller(), context.now);
+    let decoded = if progress.body.is_some() {
+        let Body::Command(decoded) = large_commands::decode(connection, call, progress, context)?
+        else {
+            unreachable!("no transaction begins while a command waits")
+        };
+        decoded
+    } else if call.spec.scope == Scope::Script {
+        let decode =
+            |_: &mut Connection, call: &Call<'_>| exec::decode(caller, call.spec, call.args, now);
+        scripts::with_text(connection, call, progress, context, decode)?
+    } else {
+        exec::decode(caller, call.spec, call.args, now)
+    };
+    match decoded {
+        Ok(command) => submit_decoded(connection, call, command, memory, context),
+        Err(failure) => refusals::refuse(connection, call, failure, context),
+    }
+    Ok(())
+}
+
+#[inline]
+fn submit_decoded(
+    connection: &mut Connection,
+    call: &Call<'_>,
+    command: Command,
+    memory: &mut ClientMemory,
+    context: &mut Context<'_>,
+) {
+    if connection.life.is_gone() && skip_for_gone(connection, call.spec, &command) {
+        return;
+    }
+    if call.id == RowId::KvSession {
+        return client_ids::ask(connection, command, context);
+    }
+    if call.id == RowId::KvOnce
+        && let Err(refusal) = client_ids::check(connection, call.args, context)
+    {
+        return connection.answer(refusal);
+    }
+    if command.blocks() {
+        connection.report_unread(context.core);
+    }
+    let shape = blocked::begin(connection, &command, call);
+    submit(connection, command, shape, memory, context);
+    if call.treatment.is_pop {
+        connection.replies.note_pop();
+    }
+}
+
+/// Leaves out a command of a client that is gone, if it is of no use without its reply. Returns
+/// whether it did. A blocking pop would lose its element, and what follows may depend on it.
+#[cold]
+fn skip_for_gone(connection: &mut Connection, spec: &Spec, command: &Command) -> bool {
+    let is_skipped = command.blocks() || spec.has_flag("readonly");
+    if is_skipped {
+        connection.answer(Reply::Null);
+    }
+    if command.blocks() {
+        connection.life.close(Closing::ClientLeft);
+    }
+    is_skipped
+}
+
+/// Hands a command to the engine, where it waits until its reply of this shape has room.
+pub(super) fn submit(
+    connection: &mut Connection,
+    command: Command,
+    shape: ReplyShape,
+    memory: &mut ClientMemory,
+    context: &mut Context<'_>,
+) {
+    if !connection.state.no_touch {
+        context.key_stats.note(&command, connection.large.bytes > 0, context.now);
+    }
+    let before = connection.replies.room().bytes();
+    // To look up all keys of a large command would take too long. The engine asks for more room.
+    let size = match connection.large.bytes {
+        1.. if !command.blocks() => ReplySize::known(connection.limits.long),
+        _ => context.core.reply_size(&command),
+    };
+    let token = connection.expect_sized(shape, size);
+    memory.add(connection, connection.replies.room().bytes() - before);
+    if connection.replies.gate().is_some() {
+        gates::reserve_or_close(connection, memory, context.core);
+    }
+    if command.is_keyspace_wide() {
+        connection.replies.note_wait();
+    }
+    connection.state.transaction.sent(token);
+    let (client, ClientState { via, read_mode, .. }) = (connection.client(), &connection.state);
+    let request =
+        Request { client, token, via: *via, read_mode: *read_mode, at: context.now, command };
+    if connection.state.tracker.is_some() {
+        return tracking::submit(connection, request, context);
+    }
+    let proposals = context.core.proposals();
+    context.core.handle(Input::Request(request));
+    if context.core.proposals() > proposals {
+        context.trace.proposed(token, slot_of(token));
+    }
+}
