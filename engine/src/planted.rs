@@ -347,6 +347,8 @@ coracle_raft::planted_bugs! {
         "A pipeline goes on behind a write whose outcome is unknown (docs/internals/pipelines.md).";
     RefusalOvertaken "refusal-overtaken"
         "A pipeline goes on behind a write that was refused for now (docs/internals/pipelines.md).";
+    WritePassesRefusal "write-passes-refusal"
+        "A write is executed behind a refused read, or a limit (docs/internals/pipelines.md).";
     FallbackPassesCut "fallback-passes-cut"
         "Commands leave a failed batch, and the rest of their run stays in the queue \
          (docs/internals/pipelines.md).";

@@ -136,11 +136,12 @@ pub enum Reply {
     Verbatim(String),
 }
 
-pub(crate) const STOPPED: &str = "TRYAGAIN not executed, because an earlier write of this \
-                                  connection has failed; send the commands again in their order";
+pub(crate) const STOPPED: &str = "TRYAGAIN not executed, because an earlier write or read of \
+                                  this connection has failed; send the commands again in their \
+                                  order";
 
 impl Reply {
-    /// The refusal of a command that was received behind a write that has stopped its pipeline.
+    /// The refusal of a command that was received behind one that has stopped its pipeline.
     pub fn stopped() -> Self {
         Self::error(STOPPED)
     }
@@ -222,8 +223,10 @@ pub(crate) enum ErrorKind {
     Transient,
     /// Not executed, and the engine has stopped trying: `CLUSTERDOWN` and any other `TRYAGAIN`.
     Unavailable,
-    /// Not executed, for a reason that may hold for another attempt or not: `OOM`, `MOVED`, ….
+    /// Not executed, as in Redis, and another attempt may fare better or not: `OOM`, `MOVED`, ….
     Refused,
+    /// Not executed, where Redis would have executed it: a size, a full disk, a missing feature.
+    Limit,
     /// It may have been executed, and its result is not known: `UNCERTAIN`.
     Uncertain,
     /// Executed as a part of a transaction whose replies are too long together.

@@ -9,7 +9,7 @@ use crate::command::row::{Family, Mark};
 use crate::command::selection::Selection;
 use crate::command::tag::{SessionTag, TAG_BYTES};
 use crate::command::tiny_limits::effective;
-use crate::command::{Command, CommandId, Once, Scope, Spec, lookup, parse};
+use crate::command::{Command, CommandId, DecodeError, Once, Scope, Spec, lookup, parse};
 use crate::{Database, Reply, SlotId, WallMillis};
 
 /// Bytes of the arguments that make one row, such that a log entry has room for it and any key.
@@ -37,19 +37,29 @@ pub fn decode_in(
     args: &[&[u8]],
     at: WallMillis,
 ) -> Result<Command, Reply> {
+    try_decode(selection, spec, args, at).map_err(|error| error.reply)
+}
+
+/// [`decode_in`], with an error that tells whether it is a limit.
+pub fn try_decode(
+    selection: Selection,
+    spec: &Spec,
+    args: &[&[u8]],
+    at: WallMillis,
+) -> Result<Command, DecodeError> {
     if !spec.accepts(args.len()) {
-        return Err(wrong_arity(spec));
+        return Err(wrong_arity(spec).into());
     }
     if spec.scope == Scope::Node || (spec.scope == Scope::Transaction && spec.first_key == 0) {
-        return Err(Reply::error(format!("ERR '{}' has no keys", spec.name)));
+        return Err(Reply::error(format!("ERR '{}' has no keys", spec.name)).into());
     }
     if spec.scope == Scope::Script {
-        return Err(Reply::error(format!("ERR '{}' needs the scripts of a node", spec.name)));
+        return Err(Reply::error(format!("ERR '{}' needs the scripts of a node", spec.name)).into());
     }
     if spec.id == CommandId::KvOnce {
-        return decode_once_in(selection, &Once::parse(args)?, at);
+        return try_decode_once(selection, &Once::parse(args)?, at);
     }
-    encode(selection, spec, args, at, None).map_err(Reply::from)
+    encode(selection, spec, args, at, None).map_err(DecodeError::from)
 }
 
 /// [`decode_in`] for a command on keys or on the keyspace that a script calls with the right arity.
@@ -73,19 +83,30 @@ pub fn decode_once_in(
     once: &Once<'_>,
     at: WallMillis,
 ) -> Result<Command, Reply> {
+    try_decode_once(selection, once, at).map_err(|error| error.reply)
+}
+
+fn try_decode_once(
+    selection: Selection,
+    once: &Once<'_>,
+    at: WallMillis,
+) -> Result<Command, DecodeError> {
     let args = once.command;
     let spec = args.first().and_then(|name| lookup(name)).ok_or_else(|| unknown_command(args))?;
     if matches!(spec.id, CommandId::Exec | CommandId::Discard) {
-        return Err(Reply::Error(format!("ERR {} without MULTI", spec.name.to_ascii_uppercase())));
+        return Err(
+            Reply::Error(format!("ERR {} without MULTI", spec.name.to_ascii_uppercase())).into()
+        );
     }
     if spec.scope != Scope::Data || !spec.has_flag("write") || spec.id == CommandId::KvOnce {
         return Err(Reply::Error(format!(
             "SESSIONCOMMAND '{}' is not a write on keys; send it without KV.ONCE",
             spec.name
-        )));
+        ))
+        .into());
     }
     if !spec.accepts(args.len()) {
-        return Err(wrong_arity(spec));
+        return Err(wrong_arity(spec).into());
     }
     let command = encode(selection, spec, args, at, Some(once.tag))?;
     if command.blocks() {
@@ -93,7 +114,8 @@ pub fn decode_once_in(
             "SESSIONCOMMAND a session cannot hold a '{}' that blocks; send it without KV.ONCE, or \
              use its non-blocking form",
             spec.name
-        )));
+        ))
+        .into());
     }
     once.check_key(command.view().first_key().map(|key| Database::split(key).1))?;
     Ok(command)

@@ -12,6 +12,7 @@ pub(crate) mod cursor;
 pub(crate) mod decimal;
 mod declare;
 mod decode;
+mod decode_error;
 pub(crate) mod delegation;
 pub mod docs;
 pub(crate) mod documents;
@@ -67,8 +68,10 @@ pub use controller::{
 };
 pub(crate) use decode::{ROW_BYTES_MAX, decode_call};
 pub use decode::{
-    decode, decode_in, decode_once, decode_once_in, decode_spec, unknown_command, wrong_arity,
+    decode, decode_in, decode_once, decode_once_in, decode_spec, try_decode, unknown_command,
+    wrong_arity,
 };
+pub use decode_error::DecodeError;
 pub use double::format_double;
 pub use glob::matches as matches_pattern;
 pub use holds::{HoldField, owning_queue, queue_of_holds};
@@ -81,7 +84,7 @@ pub use lookup::lookup;
 pub use once::Once;
 pub(crate) use once::already_acknowledged;
 pub use properties::Access;
-pub use queued::{decode_queued, fixed_error};
+pub use queued::{decode_queued, fixed_error, try_decode_queued};
 pub use script::{Script, script};
 pub use selection::Selection;
 pub use shape::ReplyShape;
@@ -94,6 +97,7 @@ pub(crate) use transaction::{absence, absent_since, batch, mixed_run};
 pub use treatment::{InMulti, PausedBy, Reach, Treatment};
 pub(crate) use unsupported::is_for_scripts_of_redis;
 pub use unsupported::is_of_redis;
+pub use unsupported::is_of_redis as is_missing_on_keys;
 pub use wait::Wait;
 
 use crate::command::encoding::{CommandView, Op};

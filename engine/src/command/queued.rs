@@ -5,7 +5,9 @@
 
 use crate::command::encoding::{CommandView, Header, Op};
 use crate::command::error::CommandError;
-use crate::command::{Command, CommandId, Scope, Selection, Spec, decode_call, wrong_arity};
+use crate::command::{
+    Command, CommandId, DecodeError, Scope, Selection, Spec, decode_call, wrong_arity,
+};
 use crate::{Reply, SlotId, WallMillis};
 
 /// Flag of [`Op::FixedReply`]: its text is the lines of a help, and no error.
@@ -21,16 +23,27 @@ pub fn decode_queued(
     args: &[&[u8]],
     at: WallMillis,
 ) -> Result<Command, Reply> {
+    try_decode_queued(selection, spec, args, at).map_err(|error| error.reply)
+}
+
+/// [`decode_queued`], with an error that tells whether it is a limit.
+pub fn try_decode_queued(
+    selection: Selection,
+    spec: &Spec,
+    args: &[&[u8]],
+    at: WallMillis,
+) -> Result<Command, DecodeError> {
     if !spec.accepts(args.len()) {
-        return Err(wrong_arity(spec));
+        return Err(wrong_arity(spec).into());
     }
     // A core's port lists only the shards that it leads, which no coordinator does.
     let lists = spec.lists_keys() && selection != Selection::CLUSTER;
     if !lists && (spec.scope != Scope::Data || spec.id == CommandId::KvOnce) {
-        return Err(Reply::Error(format!(
-            "ERR '{}' is not allowed in a transaction; send it outside of MULTI",
+        return Err(CommandError::limit(format!(
+            "'{}' is not allowed in a transaction; send it outside of MULTI",
             spec.name
-        )));
+        ))
+        .into());
     }
     match decode_call(selection, spec, args, if lists { WallMillis(0) } else { at }) {
         Ok(read) if lists => {

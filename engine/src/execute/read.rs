@@ -54,7 +54,12 @@ pub(crate) fn read(
     let budget = WorkBudget::of(allowance, seed);
     let reply = dispatch::read(Items::Shared(bucket), values, view, (store.clock(), now), &budget);
     values.work += budget.work();
-    if budget.is_exceeded() { Err(ReadBlocked::Large) } else { reply }
+    // Between cores an error is only its text, so the core of the client is to meet a limit itself.
+    if budget.is_exceeded() || (budget.has_met_limit() && allowance == Allowance::Step) {
+        Err(ReadBlocked::Large)
+    } else {
+        reply
+    }
 }
 
 impl PartialReply {

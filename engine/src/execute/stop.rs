@@ -28,7 +28,7 @@ pub(crate) enum ReadBlocked {
     Cold(PartialReply),
     /// A value is unreadable on this replica for now, see [`crate::group::missing_values`].
     ValueMissing,
-    /// It is more than a step, so no core answers it.
+    /// It is more than a step, or meets a limit, so its coordinator is to execute it.
     Large,
 }
 

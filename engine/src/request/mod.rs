@@ -5,7 +5,7 @@ pub(crate) mod room;
 mod wire;
 
 pub(crate) use self::outcome::{
-    TaskOutcome, contended, cross_slot, disk_full, not_configured, not_served, not_upgraded,
+    TaskOutcome, contended, cross_slot, disk_full, limit, not_configured, not_served, not_upgraded,
     out_of_memory, overloaded, queue_too_long, read_lost, refused, skipped, stopped, unreadable,
 };
 pub use self::room::RoomRequest;
@@ -119,6 +119,16 @@ impl ClientCommand {
                 }
                 _ => outcome.has_unknown() && !planted(Bug::UncertainRunContinues),
             }
+    }
+
+    /// Whether this outcome stops the pipeline at its next write, which may rely on the command.
+    #[inline]
+    pub(crate) fn stops_next_write(&self, outcome: &TaskOutcome) -> bool {
+        let is_refused = match outcome.kind() {
+            None | Some(ErrorKind::Refused) => false,
+            Some(kind) => kind == ErrorKind::Limit || self.access == Access::Read,
+        };
+        is_refused && self.is_ordered && !planted(Bug::WritePassesRefusal)
     }
 }
 

@@ -13,6 +13,8 @@ pub(super) const NOT_CONFIGURED: &str =
 /// The prefix of the refusals of an overloaded core.
 pub(super) const OVERLOADED: &str = "TRYAGAIN server is overloaded: ";
 
+pub(super) const DISK_FULL: &str = "OOM command not allowed when the disk is full: ";
+
 /// The result of a task inside one core: an [`Outcome`](crate::Outcome) whose errors have kinds.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum TaskOutcome {
@@ -66,6 +68,14 @@ impl TaskOutcome {
         match (reply, kind) {
             (Reply::Error(text), Some(kind)) => Self::failed(kind, text),
             (reply, _) => Self::Done(reply),
+        }
+    }
+
+    /// Takes an error without a kind for a limit. For callers that get no error of Redis.
+    pub(crate) fn into_limit(self) -> Self {
+        match self {
+            Self::Done(Reply::Error(text)) => limit(text),
+            other => other,
         }
     }
 
@@ -164,7 +174,7 @@ pub(crate) fn skipped() -> TaskOutcome {
     TaskOutcome::failed(ErrorKind::Transient, OUT_OF_ORDER)
 }
 
-/// The command was not executed, because an earlier write has stopped its pipeline.
+/// The command was not executed, because an earlier one has stopped its pipeline.
 pub(crate) fn stopped() -> TaskOutcome {
     TaskOutcome::failed(ErrorKind::Unavailable, STOPPED)
 }
@@ -201,13 +211,18 @@ pub(crate) fn refused(text: impl Into<Box<str>>) -> TaskOutcome {
     TaskOutcome::failed(ErrorKind::Refused, text)
 }
 
+/// A refusal that Redis would not give.
+pub(crate) fn limit(text: impl Into<Box<str>>) -> TaskOutcome {
+    TaskOutcome::failed(ErrorKind::Limit, text)
+}
+
 pub(crate) fn cross_slot() -> TaskOutcome {
-    refused("CROSSSLOT Keys in request don't hash to the same slot")
+    limit("CROSSSLOT Keys in request don't hash to the same slot")
 }
 
 /// A value that the command needs cannot be read from the local disk. Nothing was executed.
 pub(crate) fn unreadable(why: &str) -> TaskOutcome {
-    refused(format!("UNREADABLE this replica cannot read the value: {why}"))
+    limit(format!("UNREADABLE this replica cannot read the value: {why}"))
 }
 
 /// The command was not appended: the memory of a node with a replica is used up.
@@ -231,9 +246,10 @@ pub(crate) fn queue_too_long(node: NodeId) -> TaskOutcome {
 /// The command was not appended: the disks have no space for it. Clients know the code: it is
 /// definite, and the same command may succeed later.
 pub(crate) fn disk_full(adds_data: bool) -> TaskOutcome {
-    refused(if adds_data {
-        "OOM command not allowed when the disk is full: delete something, or add space"
+    let advice = if adds_data {
+        "delete something, or add space"
     } else {
-        "OOM command not allowed when the disk is full: no write is taken until there is space"
-    })
+        "no write is taken until there is space"
+    };
+    limit([DISK_FULL, advice].concat())
 }

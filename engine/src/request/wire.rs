@@ -5,7 +5,7 @@
 //! forwarded commands. Scripts run where their client is, so no text of theirs gets here.
 
 use crate::reply::{ErrorKind, OUT_OF_ORDER};
-use crate::request::outcome::{NOT_CONFIGURED, OVERLOADED, TaskOutcome};
+use crate::request::outcome::{DISK_FULL, NOT_CONFIGURED, OVERLOADED, TaskOutcome};
 use crate::{Outcome, Reply};
 
 /// A number follows. To earlier versions it is one more refusal of an overloaded core.
@@ -15,7 +15,7 @@ const LARGE: &str = "TRYAGAIN server is overloaded: the command is too large for
 const LOCKED: &str = "TRYAGAIN server is overloaded: a long transaction has locked the keys";
 
 /// The first prefix that matches gives the kind. Nodes of earlier versions send these texts.
-const PREFIXES: [(&str, Option<ErrorKind>); 12] = [
+const PREFIXES: [(&str, Option<ErrorKind>); 15] = [
     (OVERLOADED, Some(ErrorKind::Transient)),
     (OUT_OF_ORDER, Some(ErrorKind::Transient)),
     (NOT_CONFIGURED, Some(ErrorKind::Transient)),
@@ -23,6 +23,9 @@ const PREFIXES: [(&str, Option<ErrorKind>); 12] = [
     ("CLUSTERDOWN ", Some(ErrorKind::Unavailable)),
     ("UNCERTAIN ", Some(ErrorKind::Uncertain)),
     ("ERR executed, but", Some(ErrorKind::ReplyTooLong)),
+    (DISK_FULL, Some(ErrorKind::Limit)),
+    ("UNREADABLE ", Some(ErrorKind::Limit)),
+    ("CROSSSLOT ", Some(ErrorKind::Limit)),
     ("ERR ", None),
     ("WRONGTYPE ", None),
     ("NOGROUP ", None),
@@ -152,7 +155,8 @@ mod tests {
             ("CLUSTERDOWN Hash slot not served", Some(Unavailable)),
             ("UNCERTAIN outcome unknown: a snapshot holds its result", Some(Uncertain)),
             ("ERR executed, but the transaction answers with more than", Some(ReplyTooLong)),
-            ("OOM command not allowed when the disk is full", Some(Refused)),
+            ("OOM command not allowed when the disk is full: delete something", Some(Limit)),
+            ("OOM command not allowed when used memory > 'maxmemory'", Some(Refused)),
             ("ERR malformed command", None),
         ];
         for (text, kind) in cases {

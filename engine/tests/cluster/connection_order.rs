@@ -15,13 +15,13 @@ use crate::shared_batches::{TICK, committed, key, replies};
 const DEADLINE: u64 = 100 * TICK;
 
 #[derive(Clone, Copy)]
-struct Connection {
+pub(crate) struct Connection {
     node: u32,
     first: Token,
 }
 
 impl Connection {
-    fn open(cluster: &mut Cluster, node: u32) -> Self {
+    pub(crate) fn open(cluster: &mut Cluster, node: u32) -> Self {
         let first = cluster.submit(addr(node, 0), &[b"EXISTS", b"nothing"]);
         cluster.wait(first);
         let client = cluster.client_of(first);
@@ -30,7 +30,7 @@ impl Connection {
     }
 
     /// `EVAL` is followed by a script that declares a key which it does not use.
-    fn send(self, cluster: &mut Cluster, lines: &[String]) -> Vec<Token> {
+    pub(crate) fn send(self, cluster: &mut Cluster, lines: &[String]) -> Vec<Token> {
         let parse = |line: &String| match line.strip_prefix("EVAL ") {
             Some(body) => eval(cluster, body, &["declared"], false),
             None => command(cluster, line),
@@ -44,14 +44,14 @@ impl Connection {
         cluster.submit_all(at, Via::Plain, ReadMode::Leader, Some(self.first), commands)
     }
 
-    fn call(self, cluster: &mut Cluster, lines: &[String]) -> Vec<String> {
+    pub(crate) fn call(self, cluster: &mut Cluster, lines: &[String]) -> Vec<String> {
         let tokens = self.send(cluster, lines);
         replies(cluster, tokens)
     }
 }
 
 /// Commands in which `#` is a key, each in the shard after that of the one before.
-fn spread(cluster: &Cluster, line: &str, count: usize) -> Vec<String> {
+pub(crate) fn spread(cluster: &Cluster, line: &str, count: usize) -> Vec<String> {
     (0..count).map(|n| line.replace('#', &key(cluster, n as u32 % 4, n / 4))).collect()
 }
 
@@ -138,10 +138,10 @@ fn an_error_in_a_batch_concerns_only_its_command() {
     let mut cluster = cluster_of(3, 1);
     let (client, mut lines) = (Connection::open(&mut cluster, 1), spread(&cluster, "INCR #", 8));
     lines.insert(4, format!("LPUSH {} x", key(&cluster, 0, 0)));
-    lines.insert(6, "EVAL SET lost 1;STOP".to_owned());
+    lines.push("EVAL SET lost 1;STOP".to_owned());
     let got = client.call(&mut cluster, &lines);
     let codes: Vec<_> = got.iter().map(|reply| code(reply)).collect();
-    assert_eq!(codes, [":1", ":1", ":1", ":1", "-WRONGTYPE", ":1", "-ERR", ":1", ":1", ":1"]);
+    assert_eq!(codes, [":1", ":1", ":1", ":1", "-WRONGTYPE", ":1", ":1", ":1", ":1", "-ERR"]);
 
     (1..=3).for_each(|node| cluster.core_mut(addr(node, 0)).set_memory_budget(1));
     cluster.run(10 * TICK);

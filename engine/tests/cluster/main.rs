@@ -59,6 +59,7 @@ mod read_rounds;
 mod rebuild;
 mod redelivery;
 mod refetch;
+mod refusals;
 mod repair;
 mod reserve;
 mod restore;

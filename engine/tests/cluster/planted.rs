@@ -113,6 +113,11 @@ fn hot_counters_find_planted_bugs() {
     check(&[(Bug::TurnstileSkipped, hot_counters_through_all_nodes_take_turns, "conflicts")]);
 }
 
+#[test]
+fn refusals_find_planted_bugs() {
+    check(&[(Bug::WritePassesRefusal, crate::refusals::no_write_passes_a_limit, "a write passes")]);
+}
+
 /// One for each step of the proofs in `docs/internals/reads.md`.
 #[test]
 fn follower_reads_find_planted_bugs() {

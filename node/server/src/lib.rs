@@ -41,6 +41,7 @@ mod denials;
 mod event_loop;
 #[cfg(feature = "failpoints")]
 mod failpoints;
+mod failure;
 mod histogram;
 mod history;
 mod keepalive;

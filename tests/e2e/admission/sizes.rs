@@ -104,6 +104,8 @@ fn a_paused_command_that_loses_its_right_is_not_executed() {
             assert!(reply.is_err(), "{command}: {reply:?}");
             assert_eq!(scene.admin.run("EXISTS own"), Reply::Integer(0));
         }
+        let kept = scene.change_in_pause("SADD own #", "-get").reply();
+        assert_eq!(kept.expect("it still has the right"), Reply::Integer(1));
     });
 }
 

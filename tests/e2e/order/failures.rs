@@ -74,8 +74,8 @@ fn received_commands_are_refused(client: &mut Client) {
     behind_a_failure(client, "TIME; SELECT 3; WATCH kept", "!; OK; !");
     assert!(pipeline(client, "CLIENT INFO; SELECT 0")[0].contains(" db=3 "));
     check(client, "MULTI; PUBLISH news early; EXEC", "OK; QUEUED; EXECABORT*");
-    // A failed read stops nothing.
-    check(client, "GET kept; PUBLISH other m", "*; 0");
+    check(client, "GET kept; PUBSUB NUMPAT; PUBLISH news early", "*; 0; TRYAGAIN not executed*");
+    check(client, "PUBLISH other m", "0");
 }
 
 fn a_transaction_without_its_watch_is_a_failed_write(client: &mut Client) {
@@ -84,7 +84,8 @@ fn a_transaction_without_its_watch_is_a_failed_write(client: &mut Client) {
     check(client, &format!("WATCH job; {rest}"), &format!("*; {want}"));
     check(client, "WATCH job", "*");
     check(client, rest, want);
-    check(client, "WATCH job; MULTI; DISCARD; PUBLISH other m", "*; OK; OK; 0");
+    check(client, "WATCH job; MULTI; DISCARD", "*; OK; OK");
+    check(client, "MULTI; PUBLISH other m; EXEC", "OK; QUEUED; 0");
 }
 
 fn unread_input_ends_the_connection(node: &Node) {

@@ -3,6 +3,7 @@
 mod applications;
 mod disconnects;
 mod failures;
+mod limits;
 mod node_commands;
 
 use crate::common::client::{Client, words};

@@ -9,7 +9,8 @@ use crate::core::blocking::{Blocking, leader};
 use crate::core::maintenance::memory;
 use crate::planted::{Bug, planted};
 use crate::request::{
-    ClientCommand, Origin, Task, TaskOutcome, cross_slot, not_configured, not_upgraded, refused,
+    self, ClientCommand, Origin, Task, TaskOutcome, cross_slot, not_configured, not_upgraded,
+    refused,
 };
 use crate::{ClientId, FeatureLevel, Reply, Unblock, Via, WallMillis};
 
@@ -99,7 +100,7 @@ impl Core {
         let Blocking { lines, holds, .. } = &self.blocking;
         (self.blocking.bytes + lines.polled_bytes() + holds.bytes + bytes > limit).then(|| {
             ctx.counters.refused_overload += 1;
-            refused(format!(
+            request::limit(format!(
                 "OOM the blocked commands of this core would take more than {limit} bytes; block \
                  on fewer keys, raise 'maxmemory', or use more nodes"
             ))

@@ -8,7 +8,7 @@ use crate::core::Core;
 use crate::core::blocking::holds::Hold;
 use crate::core::blocking::waiter::{Protection, Waiter};
 use crate::planted::{Bug, planted};
-use crate::request::{ClientCommand, Origin, Task, TaskOutcome};
+use crate::request::{ClientCommand, Origin, Task, TaskOutcome, limit};
 use crate::{ClientId, Database, FeatureLevel, RedeliveryCounts, Reply, Token, WallMillis};
 
 /// Holds of one client. Each is renewed every two seconds.
@@ -115,7 +115,7 @@ impl Core {
         } else {
             return None;
         };
-        Some(Reply::Error(text).into())
+        Some(limit(text))
     }
 
     /// Takes a new waiter as its client's acknowledgement, and has it hold its own element.

@@ -35,7 +35,7 @@ use crate::execute::passes::{Evaluation, Executed};
 use crate::group::long_transactions::RENEWAL_TICKS;
 use crate::planted::{Bug, planted};
 use crate::reply::ErrorKind;
-use crate::request::{Origin, Task, TaskOutcome, read_lost};
+use crate::request::{Origin, Task, TaskOutcome, limit, read_lost};
 use crate::sorted::SortedMap;
 use crate::{FeatureLevel, ReadMode, Reply, SlotId};
 
@@ -469,11 +469,20 @@ impl Attempt {
             (self.batch[0].task.command, self.batch[0].is_begun) = (shorter, false);
             self.made_progress(work);
         } else if !self.has_tag() {
-            return self.fail(&refusal, work);
+            return self.fail(&self.as_limit(refusal), work);
         } else if self.batch[0].ending.replace(refusal).is_some() {
             return self.recall(work);
         }
         self.give_back(may_pass, work);
+    }
+
+    /// Of all final refusals, Redis has only that of a command that needs memory at `maxmemory`.
+    fn as_limit(&self, refusal: TaskOutcome) -> TaskOutcome {
+        let needs_memory = self.evaluation.as_ref().is_none_or(|it| it.needs_memory);
+        match refusal {
+            TaskOutcome::Failed(ErrorKind::Refused, text) if !needs_memory => limit(text),
+            other => other.into_limit(),
+        }
     }
 
     /// Whether a shard has given up its request during an outage, as it does for locks that cannot
@@ -501,7 +510,9 @@ impl Attempt {
             TaskOutcome::Done(Reply::Array(mut saved)) if saved.len() == 1 => {
                 saved.remove(0).into()
             }
-            TaskOutcome::Done(Reply::Null) => self.batch[0].ending.take().expect("it is refused"),
+            TaskOutcome::Done(Reply::Null) => {
+                self.batch[0].ending.take().expect("it is refused").into_limit()
+            }
             failure => failure,
         };
         self.fail(&outcome, work);
@@ -531,7 +542,10 @@ impl Attempt {
                     .publications
                     .extend(publications.into_iter().map(|it| (client.token, it)));
             }
-            work.queues.answer(command, reply, work.ctx);
+            let is_limit = evaluation.has_failed || command.ending.is_some();
+            let outcome =
+                if is_limit { TaskOutcome::Done(reply).into_limit() } else { reply.into() };
+            work.queues.answer(command, outcome, work.ctx);
         }
         self.made_progress(work);
         self.give_back(false, work);

@@ -19,7 +19,7 @@ use crate::core::coordinator::large_state::{LargeCommand, Window};
 use crate::execute::large::{Brief, Order, Planner};
 use crate::execute::passes::Member;
 use crate::planted::{Bug, planted};
-use crate::request::{TaskOutcome, contended, refused};
+use crate::request::{TaskOutcome, contended};
 use crate::{Job, Reply};
 
 /// Requests that are under way at once, and their bytes, unless one alone has more.
@@ -245,8 +245,7 @@ impl Attempt {
             return self.give_back(true, work);
         }
         work.ctx.counters.refused_memory += 1;
-        let refusal = if let Reply::Error(text) = reply { refused(text) } else { reply.into() };
-        self.refuse(refusal, work);
+        self.refuse(TaskOutcome::Done(reply).into_limit(), work);
     }
 
     /// Ahead of the end of an attempt: the reply that was not sent is for a job to free.

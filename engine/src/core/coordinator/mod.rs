@@ -189,7 +189,7 @@ impl Core {
         let too_many =
             || (has_many_keys && allowance == Allowance::Log).then(|| too_many_keys().into());
         if let Some(refusal) = self.coordination_refusal(task).or_else(too_many) {
-            self.ctx.answer(task, refusal);
+            self.ctx.answer(task, refusal.into_limit());
             return None;
         }
         if is_large || has_many_keys {

@@ -530,10 +530,12 @@ impl Queues {
         ctx: &mut Context,
     ) {
         let (origin, outcome) = (command.task.origin, outcome.into());
-        // A delegation has one receipt, so none of its commands is left for another batch.
-        if matches!(origin, Origin::Client(id) if id.is_stopped_by(&outcome))
-            || matches!(origin, Origin::Delegated(_))
-        {
+        let evicts_later = match origin {
+            Origin::Client(id) => id.is_stopped_by(&outcome) || id.stops_next_write(&outcome),
+            // A delegation has one receipt, so none of its commands is left for another batch.
+            _ => matches!(origin, Origin::Delegated(_)),
+        };
+        if evicts_later {
             self.stopped.extend(command.client());
         }
         ctx.out.reply(origin, outcome);

@@ -153,7 +153,7 @@ pub(super) const fn must_split(outcome: &TaskOutcome) -> bool {
     matches!(
         outcome,
         TaskOutcome::Done(Reply::Error(_))
-            | TaskOutcome::Failed(ErrorKind::Refused, _)
+            | TaskOutcome::Failed(ErrorKind::Refused | ErrorKind::Limit, _)
             | TaskOutcome::Large
     )
 }

@@ -79,6 +79,10 @@ impl Core {
                     self.route(Task::new(origin, command, at, deadline));
                 }
             }
+            // Its parser has found all errors that Redis has.
+            Step::Done(origin @ Origin::Client(_), outcome) => {
+                self.ctx.out.reply(origin, outcome.into_limit())
+            }
             Step::Done(origin, outcome) => self.ctx.out.reply(origin, outcome),
         }
     }

@@ -8,9 +8,9 @@ use coracle_engine::command::{
 };
 use coracle_engine::{Database, Reply, WallMillis};
 
-use super::failure::Failure;
 use super::packed::Packed;
 use crate::access::{Caller, Identity, authorize};
+use crate::failure::Failure;
 use crate::scripts;
 
 /// Decodes a command on keys or a script as if it were sent `now`: times to live count from then.
@@ -23,7 +23,7 @@ pub(super) fn decode(
 ) -> Result<Command, Failure> {
     Ok(match spec.scope {
         Scope::Script => scripts::decode(caller, spec, args)?,
-        _ => command::decode_in(caller.selection, spec, args, now)?,
+        _ => command::try_decode(caller.selection, spec, args, now)?,
     })
 }
 
@@ -36,7 +36,7 @@ pub(super) fn decode_queued(
 ) -> Result<Command, Failure> {
     Ok(match spec.scope {
         Scope::Script => scripts::decode_queued(caller, spec, args)?,
-        _ => command::decode_queued(caller.selection, spec, args, now)?,
+        _ => command::try_decode_queued(caller.selection, spec, args, now)?,
     })
 }
 

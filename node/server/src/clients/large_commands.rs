@@ -12,13 +12,13 @@ use coracle_net::resp::Limits;
 use super::connection::Connection;
 use super::context::Context;
 use super::exec::{self, Exec};
-use super::failure::Failure;
 use super::large_state::Finished;
 use super::packed::Packed;
 use super::transaction::{Cost, Transaction};
 use super::waiting::{Body, Progress, Reason, Returned};
 use crate::access::authorize;
 use crate::call::Call;
+use crate::failure::Failure;
 use crate::scripts;
 use crate::shared::Shared;
 
@@ -53,7 +53,7 @@ pub(super) fn on_core<'a>(call: &Call<'_>, args: &'a Packed) -> Result<Vec<&'a [
         () if lengths.sum::<usize>() > command_bytes_max => format!("{command_bytes_max} bytes"),
         () => return Ok(args),
     };
-    Err(Reply::Error(format!("ERR '{}' may have at most {limit}", spec.name)).into())
+    Err(Failure::Limit(Reply::Error(format!("ERR '{}' may have at most {limit}", spec.name))))
 }
 
 pub(super) fn take_body(progress: &mut Progress) -> Option<Body> {
@@ -159,7 +159,7 @@ fn with_text<T>(
         match shared.scripts().resolve(spec, &args) {
             Ok((_, text)) => args[1] = body.insert(text),
             Err(_) if is_queued => args = scripts::unresolved(spec, &args),
-            Err(refusal) => return Err(refusal.into()),
+            Err(refusal) => return Err(refusal),
         }
     }
     then(&args)

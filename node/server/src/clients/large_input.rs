@@ -14,6 +14,7 @@ use super::context::Context;
 use super::large_state::Incoming;
 use super::meter::KEPT_BYTES_MAX;
 use super::packed::{ARGUMENT_BYTES, Packed};
+use super::refusals::refuse_for_limit;
 use super::waiting::Waiting;
 use crate::memory::Claim;
 
@@ -52,6 +53,7 @@ pub(super) fn take(
             Ok(true) => break,
         }
     }
+    send_refusal(connection);
     let incoming = connection.large.incoming.take().expect("a command is arriving");
     connection.reset_parser();
     if incoming.args.is_some() {
@@ -112,18 +114,30 @@ pub(super) fn update_claim(connection: &mut Connection, context: &Context<'_>) {
     }
 }
 
-/// Answers the arriving command at once, and drops the rest of it.
+/// Refuses the arriving command, and drops the rest of it. Outside of a transaction the reply waits
+/// for that rest: only then is it known whether a write behind it was sent in ignorance.
 fn drop_command(connection: &mut Connection, refusal: Reply) {
     let incoming = connection.large.incoming.as_mut().expect("a command is arriving");
     (incoming.args, incoming.next_length, connection.large.bytes) = (None, None, 0);
+    incoming.refusal = Some(refusal);
+    if connection.state.transaction.is_open() {
+        send_refusal(connection);
+    }
+}
+
+/// Answers a command that is being dropped, if there is one.
+pub(super) fn send_refusal(connection: &mut Connection) {
+    let Some(incoming) = &mut connection.large.incoming else { return };
+    let Some(refusal) = incoming.refusal.take() else { return };
     if connection.life.has_overflow() {
         return connection.life.overflow(1);
     }
     connection.calls.begin(&incoming.start);
-    connection.refuse_command(refusal);
+    refuse_for_limit(connection, refusal);
 }
 
 fn break_off(connection: &mut Connection, error: &ProtocolError) {
+    send_refusal(connection);
     (connection.large.incoming, connection.large.bytes) = (None, 0);
     if !connection.life.has_overflow() {
         connection.answer(error.reply());

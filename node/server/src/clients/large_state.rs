@@ -1,6 +1,6 @@
 //! The state of a connection's large command, and what threads return for it.
 
-use coracle_engine::Token;
+use coracle_engine::{Reply, Token};
 use coracle_net::resp::RequestStream;
 
 use super::large_replies::Chunks;
@@ -25,6 +25,8 @@ pub(super) struct Incoming {
     pub(super) stream: RequestStream,
     /// `None` once it is refused: the rest is dropped.
     pub(super) args: Option<Packed>,
+    /// The refusal, until it is sent.
+    pub(super) refusal: Option<Reply>,
     pub(super) count: usize,
     /// Its size so far, as the limit counts it.
     pub(super) size: usize,

@@ -28,11 +28,19 @@ pub(super) enum Closing {
     NodeStops,
 }
 
+/// The first command that is refused behind one that has failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum StopsAt {
+    NextWrite,
+    NextCommand,
+}
+
 /// The state of a connection whose pipeline is stopped.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Stop {
     /// The command that has failed.
     pub(super) token: Token,
+    pub(super) from: StopsAt,
     /// Its reply was handed to the kernel, so further input may be the client's reaction.
     pub(super) is_reported: bool,
 }
@@ -119,9 +127,10 @@ impl Lifecycle {
         self.is_gone
     }
 
-    /// Refuses the commands behind one that has failed.
-    pub(super) const fn stop_behind(&mut self, token: Token) {
-        self.stop = Some(Stop { token, is_reported: false });
+    /// Refuses the commands behind one that has failed. A stop never becomes weaker.
+    pub(super) fn stop_behind(&mut self, token: Token, from: StopsAt) {
+        let from = self.stop.map_or(from, |earlier| earlier.from.max(from));
+        self.stop = Some(Stop { token, from, is_reported: false });
     }
 
     pub(super) const fn stop(&self) -> Option<Stop> {
@@ -183,7 +192,9 @@ mod tests {
     fn a_stop_ends_only_if_it_is_reported_and_the_end_of_its_pipeline_is_known() {
         for has_overflow in [false, true] {
             let mut life = Lifecycle::default();
-            life.stop_behind(Token(1));
+            life.stop_behind(Token(1), StopsAt::NextCommand);
+            life.stop_behind(Token(2), StopsAt::NextWrite);
+            assert_eq!(life.stop().map(|it| it.from), Some(StopsAt::NextCommand));
             assert!(!life.end_stop());
             life.report_stop();
             if has_overflow {

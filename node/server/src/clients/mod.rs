@@ -15,7 +15,6 @@ mod dispatch;
 mod draining;
 mod encryption;
 mod exec;
-mod failure;
 mod feeds;
 mod gates;
 mod input;
@@ -68,7 +67,7 @@ use coracle_tls::Session;
 use self::connection::Connection;
 use self::draining::Draining;
 use self::large_replies::small_bytes;
-use self::lifecycle::Closing;
+use self::lifecycle::{Closing, StopsAt};
 use self::memory::ClientMemory;
 use self::parsing::{take_buffered, take_commands, take_waiting};
 use self::state::ClientState;
@@ -322,10 +321,15 @@ impl Clients {
         }
     }
 
-    /// Stops the pipeline behind a write whose reply the engine is about to deliver.
-    pub(crate) fn stop_pipeline(&mut self, token: Token) {
-        if let Some(connection) = self.connection_of(token) {
-            connection.life.stop_behind(token);
+    /// Stops the pipelines behind the failures that the engine is about to deliver.
+    pub(crate) fn stop_pipelines(&mut self, core: &mut Core) {
+        let (refused, failed) = (core.take_refused_commands(), core.take_stopped_pipelines());
+        for (tokens, from) in [(refused, StopsAt::NextWrite), (failed, StopsAt::NextCommand)] {
+            for token in tokens {
+                self.connection_of(token)
+                    .into_iter()
+                    .for_each(|it| stopping::stop(it, Some(token), from));
+            }
         }
     }
 
@@ -457,6 +461,7 @@ impl Clients {
             } else if connection.paused
                 || connection.has_gate
                 || connection.life.is_closing()
+                || connection.large.is_arriving()
                 || connection.life.stop().is_some()
             {
                 // Memory may not be short any more, or the client may have stopped reading.

@@ -7,7 +7,7 @@ use coracle_engine::command::{Command, InMulti, ReplyShape, RowId, Scope};
 
 use super::connection::Connection;
 use super::context::Context;
-use super::failure::Failure;
+use super::lifecycle::StopsAt;
 use super::memory::ClientMemory;
 use super::on_keys::submit;
 use super::pubsub::commands as pubsub;
@@ -17,6 +17,7 @@ use super::{client_ids, keyless, large_commands, preparation, refusals, scripts,
 use crate::access::authorize;
 use crate::admin;
 use crate::call::Call;
+use crate::failure::Failure;
 use crate::scripts::{Action, Task};
 
 /// Queues a command.
@@ -86,19 +87,22 @@ fn check_keyless(
     }
     // Redis has many more settings.
     let refusal = || keyless::with_view(context, |view| admin::config_refusal(call.rest(), view));
-    (call.id == RowId::ConfigSet).then(refusal).flatten().map_or(Ok(()), |it| Err(it.into()))
+    (call.id == RowId::ConfigSet)
+        .then(refusal)
+        .flatten()
+        .map_or(Ok(()), |it| Err(Failure::Limit(it)))
 }
 
 /// Checks the commands without keys together, and their rights again, which may have changed.
 fn check_end(connection: &mut Connection, context: &Context<'_>) -> Result<(), Failure> {
     let state = &connection.state;
-    pubsub::check_transaction(state, context.pubsub)?;
+    pubsub::check_transaction(state, context.pubsub).map_err(Failure::Limit)?;
     for kept in state.transaction.keyless_calls().take_while(|_| !state.user.has_all_rights()) {
         kept.lend(|call| authorize(&state.user, call.spec, call.args))?;
     }
     if state.transaction.lacks_watch() {
         // Its error is `EXECABORT`, but like a refused write it may succeed if it is sent again.
-        stopping::stop(connection, None);
+        stopping::stop(connection, None, StopsAt::NextCommand);
     }
     Ok(())
 }

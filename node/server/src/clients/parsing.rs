@@ -39,6 +39,10 @@ pub(super) fn take_waiting(
     let may_resume = |connection: &Connection, memory: &ClientMemory, context: &Context<'_>| {
         connection.paused && connection.may_resume(memory.unread_limit(), context.core)
     };
+    // The rest of a refused command may never come.
+    if connection.is_stalled || connection.life.is_half_closed() {
+        large_input::send_refusal(connection);
+    }
     dispatch::resume(connection, memory, context);
     large_input::update_claim(connection, context);
     if !may_resume(connection, memory, context) {

@@ -6,11 +6,11 @@ use coracle_engine::{EventClasses, FeatureLevel, Reply};
 
 use super::connection::Connection;
 use super::context::Context;
-use super::failure::Failure;
 use super::feeds::{Wait, all_shards};
 use super::subscriptions::{Space, may_get_events};
 use super::waiting::{Preparation, Progress, Reason};
 use crate::call::Call;
+use crate::failure::Failure;
 
 /// Longer than an election.
 const PATIENCE_MS: u64 = 3000;

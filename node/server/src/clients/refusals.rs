@@ -1,17 +1,17 @@
 //! What follows when the node refuses a command: for its reply, its transaction and its pipeline.
 
 use coracle_engine::Reply;
-use coracle_engine::command::{self, PausedBy};
+use coracle_engine::command::{self, PausedBy, Reach, RowId};
 
 use super::connection::Connection;
 use super::context::Context;
-use super::failure::Failure;
-use super::lifecycle::Closing;
+use super::lifecycle::{Closing, StopsAt};
 use super::state::ClientState;
 use super::stopping;
 use crate::access::Refusal;
 use crate::call::Call;
 use crate::denials::Place;
+use crate::failure::Failure;
 
 /// Answers a command that has not begun. That fails an open transaction, and ends it if the client
 /// takes it for ended.
@@ -22,16 +22,33 @@ pub(super) fn refuse(
     failure: Failure,
     context: &Context<'_>,
 ) {
+    let is_limit = matches!(failure, Failure::Limit(_));
     let reply = explain(failure, &connection.state, context);
     let transaction = &mut connection.state.transaction;
     let may_write = transaction.is_open() || call.treatment.paused_by == PausedBy::Write;
     if transaction.is_ended_by(call) {
         *transaction = Default::default();
     }
+    if is_limit && call.id == RowId::Watch {
+        transaction.meet_limit();
+    }
     if may_write {
         stopping::stop_if_failed(connection, None, &reply);
     }
-    connection.refuse_command(reply);
+    match is_limit && (may_write || call.treatment.reach == Reach::Keys) {
+        true => refuse_for_limit(connection, reply),
+        false => connection.refuse_command(reply),
+    }
+}
+
+/// Answers a command on keys that Redis would have executed. Within a transaction it is the refusal
+/// of `EXEC` that stops the pipeline.
+pub(super) fn refuse_for_limit(connection: &mut Connection, reply: Reply) {
+    match connection.state.transaction.is_open() {
+        true => connection.state.transaction.meet_limit(),
+        false => stopping::stop(connection, None, StopsAt::NextWrite),
+    }
+    connection.answer(reply);
 }
 
 /// As [`refuse`], for a command that itself lacks a right.
@@ -56,6 +73,10 @@ pub(super) fn refuse_unknown(connection: &mut Connection, args: &[&[u8]], contex
         let (core, client) = (context.me.core.0, &connection.state.peer);
         tracing::warn!(target: "net", core, client, "client closed: it speaks HTTP");
         connection.life.close(Closing::BadInput);
+    } else if command::is_missing_on_keys(args[0])
+        || (connection.state.transaction.is_open() && command::is_of_redis(args[0]))
+    {
+        refuse_for_limit(connection, command::unknown_command(args));
     } else {
         connection.refuse_command(command::unknown_command(args));
     }
@@ -64,7 +85,7 @@ pub(super) fn refuse_unknown(connection: &mut Connection, args: &[&[u8]], contex
 /// The reply for a failure. A missing right is recorded.
 pub(super) fn explain(failure: Failure, state: &ClientState, context: &Context<'_>) -> Reply {
     let refusal = match (failure, state.user.user()) {
-        (Failure::Answered(reply), _) => return reply,
+        (Failure::Answered(reply) | Failure::Limit(reply), _) => return reply,
         (Failure::Denied(denial), Some(user)) => Refusal::Denied(user, denial),
         (Failure::Denied(_), None) => Refusal::NoLogin,
     };

@@ -18,10 +18,11 @@ impl Connection {
     pub(super) fn answer(&mut self, reply: Reply) {
         self.has_failed |= matches!(reply, Reply::Error(_));
         if self.replies.is_empty() {
+            let has_stopped = self.is_stopped_by_oldest();
             self.finish_at_once(&reply);
             if !self.state.replies.take_muted() {
                 resp::encode_reply(&reply, self.state.protocol, &mut self.output);
-            } else if is_outage(&reply) {
+            } else if has_stopped || is_outage(&reply) {
                 self.fail_muted();
             }
         } else {
@@ -42,6 +43,11 @@ impl Connection {
         // They are pushes, which are never muted.
         self.state.replies.take_muted();
         resp::encode_pushes(confirmations, self.state.protocol, &mut self.output);
+    }
+
+    /// Whether the next reply to leave is a failure that has stopped the pipeline.
+    fn is_stopped_by_oldest(&self) -> bool {
+        self.life.stop().is_some_and(|stop| stop.token == self.replies.token_at(0))
     }
 
     /// Counts a command that is answered without ever being pending.
@@ -137,7 +143,7 @@ impl Connection {
         {
             match answer {
                 Answer::Ready(reply) if *is_muted => {
-                    if is_outage(reply) {
+                    if is_outage(reply) || self.is_stopped_by_oldest() {
                         self.fail_muted();
                     }
                     self.finish_oldest();

@@ -4,9 +4,9 @@ use coracle_engine::Reply;
 
 use super::connection::Connection;
 use super::context::Context;
-use super::failure::Failure;
 use super::waiting::{Begun, Preparation, Progress, Reason};
 use crate::call::Call;
+use crate::failure::Failure;
 use crate::scripts::{self, Action, Task};
 
 /// Executes `SCRIPT` outside of a transaction.
@@ -44,7 +44,7 @@ pub(super) fn with_text<T>(
         Err(refusal) => {
             look_up(connection, call, progress, context)?;
             if !connection.state.transaction.is_open() {
-                return Ok(Err(refusal.into()));
+                return Ok(Err(refusal));
             }
             let args = &scripts::unresolved(call.spec, call.args);
             return Ok(then(connection, &Call { args, ..*call }));

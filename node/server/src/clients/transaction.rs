@@ -10,10 +10,10 @@ use coracle_engine::command::{
 use coracle_engine::{Publication, Reply, Token, WallMillis};
 
 use super::exec::{self, Exec, Queue, is_named};
-use super::failure::Failure;
 use super::packed::{ARGUMENT_BYTES, Packed};
 use crate::access::Caller;
 use crate::call::{Call, KeptCall};
+use crate::failure::Failure;
 
 pub(super) const ABORTED: &str = "EXECABORT Transaction discarded because of previous errors.";
 
@@ -117,6 +117,8 @@ pub(crate) struct Transaction {
     may_write: bool,
     /// A command was refused, so `EXEC` will execute none.
     failed: bool,
+    /// Redis would not have refused that command.
+    has_met_limit: bool,
     /// Why it has failed, if no command has been told yet.
     refusal: Option<Reply>,
     /// That is because a write before the transaction has failed.
@@ -137,7 +139,7 @@ fn bytes_of(args: &[&[u8]]) -> usize {
 }
 
 fn limit(text: String) -> Failure {
-    Reply::Error(text).into()
+    Failure::Limit(Reply::Error(text))
 }
 
 /// Whether pub/sub executes a command.
@@ -215,11 +217,16 @@ impl Transaction {
         self.failed |= self.queue.is_some();
     }
 
+    /// Records a limit that fails the open transaction, or after `WATCH` the next one.
+    pub(super) const fn meet_limit(&mut self) {
+        (self.failed, self.has_met_limit) = (true, true);
+    }
+
     /// Fails the transaction between two commands. The next one gets `refusal`.
     pub(crate) fn abort(&mut self, refusal: Reply) {
         if !self.needs_reply() {
             self.fail();
-            self.refusal = Some(refusal);
+            (self.refusal, self.has_met_limit) = (Some(refusal), true);
         }
     }
 
@@ -432,7 +439,8 @@ impl Transaction {
             }
             None => return Ok(()),
         };
-        Err(self.refusal.take().unwrap_or_else(|| Reply::error(refusal)).into())
+        let reply = self.refusal.take().unwrap_or_else(|| Reply::error(refusal));
+        Err(if self.has_met_limit { Failure::Limit(reply) } else { reply.into() })
     }
 
     /// Records a `WATCH` that is refused, so that no transaction goes ahead without its keys.
@@ -458,8 +466,8 @@ impl Transaction {
                  {WATCH_FRAME_BYTES} more for each; watch fewer"
             ))),
         };
-        let decode = |()| Ok(command::decode_in(selection, call.spec, call.args, now)?);
-        let command = grown.and_then(decode).inspect_err(|_| self.failed = true)?;
+        let decode = |()| Ok(command::try_decode(selection, call.spec, call.args, now)?);
+        let command = grown.and_then(decode).inspect_err(|_| self.meet_limit())?;
         self.watching = command.keys().map(<[u8]>::to_vec).collect();
         // Cluster clients expect `WATCH` to be redirected, and go on using the connection.
         if selection != Selection::CLUSTER {
@@ -522,7 +530,7 @@ mod tests {
             Step::Execute(_) | Step::Load(_) => Err(Reply::Array(Vec::new()).into()),
         });
         built.map_err(|it| match it {
-            Failure::Answered(reply) => reply,
+            Failure::Answered(reply) | Failure::Limit(reply) => reply,
             Failure::Denied(denial) => panic!("{denial:?}"),
         })
     }

@@ -5,11 +5,11 @@ use std::time::Instant;
 
 use coracle_engine::command::{Command, ReplyShape};
 
-use super::failure::Failure;
 use super::feeds::Wait;
 use super::packed::Packed;
 use super::transaction::Cost;
 use crate::call::KeptCall;
+use crate::failure::Failure;
 
 /// What a command waits for.
 #[derive(Debug)]

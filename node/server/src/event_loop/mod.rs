@@ -336,10 +336,7 @@ impl EventLoop {
         for found in effects.divergences.drain(..) {
             admin::log_divergence(self.me.core.0, &found);
         }
-        self.core
-            .take_stopped_pipelines()
-            .into_iter()
-            .for_each(|it| self.clients.stop_pipeline(it));
+        self.clients.stop_pipelines(&mut self.core);
         effects.disconnects.drain(..).for_each(|token| self.clients.disconnect(token));
         for (message, &step) in effects.publications.drain(..).zip(self.core.publication_steps()) {
             if step == Workspace::TRACE_STEP {

@@ -11,6 +11,7 @@ use super::{Scripts, lock};
 use crate::access::Caller;
 use crate::admin::misuse;
 use crate::call::Call;
+use crate::failure::Failure;
 
 const HELP: &[&str] = &[
     "SCRIPT <subcommand> [<arg> ...]. Subcommands are:",
@@ -41,18 +42,22 @@ pub(crate) enum Action {
 
 /// Builds the command that runs a script for `caller`. `args[1]` is its source or a reference to
 /// it, also for `EVALSHA`.
-pub(crate) fn decode(caller: Caller, spec: &Spec, args: &[&[u8]]) -> Result<Command, Reply> {
-    parse(caller, spec, args)?.command_in(caller.selection, caller.user.0)
+pub(crate) fn decode(caller: Caller, spec: &Spec, args: &[&[u8]]) -> Result<Command, Failure> {
+    parse(caller, spec, args)?.command_in(caller.selection, caller.user.0).map_err(Failure::Limit)
 }
 
 /// As [`decode`], in a transaction. Only a limit is an error; any other becomes the script's reply.
-pub(crate) fn decode_queued(caller: Caller, spec: &Spec, args: &[&[u8]]) -> Result<Command, Reply> {
+pub(crate) fn decode_queued(
+    caller: Caller,
+    spec: &Spec,
+    args: &[&[u8]],
+) -> Result<Command, Failure> {
     match parse(caller, spec, args) {
-        Ok(script) => script.command_in(caller.selection, caller.user.0),
+        Ok(script) => script.command_in(caller.selection, caller.user.0).map_err(Failure::Limit),
         Err(Reply::Error(text)) if args[1].len() <= SCRIPT_BYTES_MAX => {
             Ok(command::fixed_error(&text))
         }
-        Err(limit) => Err(limit),
+        Err(limit) => Err(Failure::Limit(limit)),
     }
 }
 
@@ -104,13 +109,18 @@ fn key_count(args: &[&[u8]]) -> Result<usize, Reply> {
 impl Scripts {
     /// The digest and the cached text for `EVALSHA`. `EVAL` has its own, which is cached here and
     /// now: the next command of the pipeline may name it.
-    pub(crate) fn resolve(&self, spec: &Spec, args: &[&[u8]]) -> Result<(Sha, Arc<[u8]>), Reply> {
+    pub(crate) fn resolve(&self, spec: &Spec, args: &[&[u8]]) -> Result<(Sha, Arc<[u8]>), Failure> {
         key_count(args)?;
         if !is_by_digest(spec) {
-            return self.cache(args[1]);
+            let is_long = args[1].len() > SCRIPT_BYTES_MAX;
+            return self.cache(args[1]).map_err(if is_long {
+                Failure::Limit
+            } else {
+                Failure::from
+            });
         }
         let cached = |sha| Some((sha, lock(&self.cache).get(sha)?));
-        Sha::parse(args[1]).and_then(cached).ok_or_else(no_script)
+        Sha::parse(args[1]).and_then(cached).ok_or_else(|| no_script().into())
     }
 
     /// Caches a script without compiling it.

@@ -73,6 +73,9 @@ pub(super) struct Sent {
     pub(super) is_early: bool,
     /// The worst end of an earlier write that was unanswered when it arrived.
     pub(super) behind: Option<Stop>,
+    /// A read, or a command that met a limit, was refused while this one was under way: whether
+    /// one of those was an earlier command.
+    pub(super) follows_refusal: Option<bool>,
     /// The time of its reply, and the reply.
     pub(super) reply: Option<(u64, Reply)>,
 }

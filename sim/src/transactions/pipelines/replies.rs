@@ -18,6 +18,7 @@ impl World {
     /// Takes the replies of a drain that are for clients in connection order.
     pub(crate) fn pipeline_replies(&mut self, host: usize, effects: &Effects) -> Step {
         let stopped = self.running_core(host).take_stopped_pipelines();
+        let refused = self.running_core(host).take_refused_commands();
         if effects.replies.is_empty() {
             return Ok(());
         }
@@ -27,6 +28,7 @@ impl World {
             own.sort_by_key(|(token, _)| *token);
             let closes = effects.disconnects.iter().any(is_own);
             for (token, reply) in own {
+                self.note_refusal(client, *token, reply, refused.contains(token));
                 self.note_reply(client, *token, reply, stopped.contains(token), closes)?;
             }
             // A connection delivers its replies in order.
@@ -53,6 +55,20 @@ impl World {
             if stop != Some(Stop::Refused) {
                 self.record_unknown(sent);
             }
+        }
+    }
+
+    /// Marks the commands that are under way with one whose refusal no later write may pass.
+    fn note_refusal(&mut self, client: usize, token: Token, reply: &Reply, is_listed: bool) {
+        let text = if let Reply::Error(text) = reply { text.as_str() } else { "" };
+        // A read that was lost may have been executed with the writes behind it.
+        let is_definite = text.contains("disk is full")
+            || (Stop::of(reply) == Some(Stop::Refused) && !text.contains("was lost"));
+        for sent in
+            self.pipelines.clients[client].sent.iter_mut().filter(|_| is_definite || is_listed)
+        {
+            sent.follows_refusal =
+                sent.follows_refusal.max(Some(is_definite && sent.token > token));
         }
     }
 
@@ -115,12 +131,19 @@ impl World {
             if sent.behind == Some(Stop::Refused) {
                 return fails(self, STOPS, "is executed behind a refused write");
             }
+            let writes = matches!(&sent.awaited, Awaited::Request(it) if it.transaction.writes());
+            if writes && sent.follows_refusal == Some(true) {
+                return fails(self, STOPS, "is a write, and is executed behind a refusal");
+            }
             if !self.take_pipelined_result(client, &sent.awaited, reply)? {
                 return fails(self, "answers", "has a reply of the wrong type");
             }
             self.counters.pipelined_commands += 1;
-        } else if *reply == Reply::stopped() && sent.behind.is_none() {
-            return fails(self, STOPS, "is stopped though no earlier write has failed");
+        } else if *reply == Reply::stopped()
+            && sent.behind.is_none()
+            && sent.follows_refusal.is_none()
+        {
+            return fails(self, STOPS, "is stopped though no command has failed");
         } else if self.may_refuse(&sent, error) {
             self.counters.refused += 1;
             let state = &mut self.pipelines.clients[client];

@@ -162,6 +162,7 @@ impl World {
             may_write: command.access() == Access::Write,
             is_early: cores.any(|core| core.config().map.number() == 0),
             behind: None,
+            follows_refusal: None,
             reply: None,
         });
         let request = Request { client: id, token, via: Via::Plain, read_mode, at, command };

@@ -19,6 +19,7 @@ use coracle_raft::Term;
 use hashbrown::HashMap;
 use hashbrown::hash_map::Entry;
 
+use crate::command::Access;
 use crate::command::step::Size;
 use crate::core::requests::claims::{Claim, Claims, Turn};
 use crate::core::requests::keyspace::Written;
@@ -155,6 +156,25 @@ impl Pipeline {
         tokens
     }
 
+    /// Takes out the first write behind a refused command, and all that follow that.
+    #[cold]
+    pub(super) fn stop_at_next_write(&mut self, refused: &ClientCommand) -> Vec<Token> {
+        // No write is in flight behind a read. Those behind a write are coming back.
+        self.runs.is_stopped |= refused.access == Access::Write;
+        self.runs.followers = Followers::None;
+        let (writes, mut taken) = (|it: &Request| it.command.view().may_write(), Vec::new());
+        for lane in self.lanes.values_mut() {
+            let first = lane.queue.iter().position(|it| writes(&it.request));
+            taken
+                .extend(lane.queue.drain(first.unwrap_or(lane.queue.len())..).map(|it| it.request));
+        }
+        let first = if taken.is_empty() { self.behind.iter().position(writes) } else { Some(0) };
+        taken.extend(self.behind.drain(first.unwrap_or(self.behind.len())..));
+        self.lanes.retain(|_, lane| lane.count > 0 || !lane.queue.is_empty());
+        self.waiting_bytes -= taken.iter().map(|it| it.command.payload().len()).sum::<usize>();
+        taken.into_iter().map(|request| request.token).collect()
+    }
+
     /// Counts a write that later pushes wait for. In connection order they do anyway.
     #[inline]
     fn epoch(&mut self, bucket: BucketId, request: &Request) -> u64 {
@@ -260,6 +280,8 @@ pub(in crate::core) struct Pipelines {
     returned_bytes: usize,
     /// Writes that have stopped their pipelines, until the driver takes them.
     pub(super) stopped: Vec<Token>,
+    /// The same for commands that stop them at their next write.
+    pub(super) refused: Vec<Token>,
     /// Writes that the last drain has taken from their pipelines and appended.
     pub(super) proposed: Vec<Token>,
     hasher: RandomState,
@@ -273,6 +295,7 @@ impl Pipelines {
             delayed: Vec::new(),
             returned_bytes: 0,
             stopped: Vec::new(),
+            refused: Vec::new(),
             proposed: Vec::new(),
             hasher,
         }

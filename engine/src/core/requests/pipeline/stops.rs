@@ -1,5 +1,6 @@
 //! Failures in connection order. A write that may succeed if it is sent again *stops* its pipeline:
-//! nothing that was received behind it is executed without it.
+//! nothing that was received behind it is executed without it. Any other refusal that Redis would
+//! not give stops the pipeline at its next write.
 
 use crate::command::encoding::Op;
 use crate::command::{Access, Command};
@@ -16,6 +17,14 @@ impl Core {
     /// that is in a log already, and the driver must do the same with what it has received.
     pub fn take_stopped_pipelines(&mut self) -> Vec<Token> {
         std::mem::take(&mut self.pipelines.stopped)
+    }
+
+    /// Takes the commands whose refusals stop their pipelines at the next write: in connection
+    /// order, reads that fail, and commands that meet a limit. If the core has that write, it is
+    /// among the [stopped pipelines](Self::take_stopped_pipelines). Otherwise the driver must
+    /// refuse it.
+    pub fn take_refused_commands(&mut self) -> Vec<Token> {
+        std::mem::take(&mut self.pipelines.refused)
     }
 
     /// Answers a client's command, and all that wait behind it if it stops its pipeline.
@@ -36,13 +45,20 @@ impl Core {
         if matches!(outcome.kind(), Some(ErrorKind::Unavailable | ErrorKind::Uncertain)) {
             self.ctx.has_stalled = true;
         }
-        let stops = id.is_stopped_by(&outcome);
+        let (stops, stops_write) = (id.is_stopped_by(&outcome), id.stops_next_write(&outcome));
         effects.replies.push((id.token, outcome.into_reply()));
-        if stops {
+        let refused = if stops {
             self.pipelines.stopped.push(id.token);
-            let refused = self.pipelines.of(id.client).stop();
-            effects.replies.extend(refused.into_iter().map(|token| (token, Reply::stopped())));
-        }
+            self.pipelines.of(id.client).stop()
+        } else if stops_write {
+            let refused = self.pipelines.of(id.client).stop_at_next_write(id);
+            self.pipelines.refused.push(id.token);
+            self.pipelines.stopped.extend(refused.first());
+            refused
+        } else {
+            return;
+        };
+        effects.replies.extend(refused.into_iter().map(|token| (token, Reply::stopped())));
     }
 
     /// Routes commands at their leader, where each may follow earlier ones of its pipeline. Behind

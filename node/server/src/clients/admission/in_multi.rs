@@ -7,12 +7,12 @@ use coracle_script::SCRIPT_BYTES_MAX;
 
 use crate::admin::{misuse, waits_for_cores};
 use crate::call::Call;
-use crate::clients::failure::Failure;
 use crate::clients::state::{ClientState, NAME_BYTES_MAX};
+use crate::failure::Failure;
 
 pub(super) fn check(call: &Call<'_>, state: &ClientState) -> Result<(), Failure> {
     match refusal(call, state) {
-        Some(refusal) => Err(refusal.into()),
+        Some(refusal) => Err(Failure::Limit(refusal)),
         // Redis too refuses an unknown subcommand when it is queued.
         None if call.has_unknown_subcommand() => Err(misuse(call).into()),
         None => Ok(()),

@@ -16,8 +16,7 @@ use coracle_engine::command::{PausedBy, Reach, RowId, Scope};
 use coracle_engine::{PipelineOrder, Reply, Via};
 use coracle_net::resp::Protocol;
 
-use super::failure::Failure;
-use super::lifecycle::Lifecycle;
+use super::lifecycle::{Lifecycle, StopsAt};
 use super::pubsub::ScriptMessages;
 use super::reply_queue::ReplyQueue;
 use super::state::ClientState;
@@ -25,6 +24,7 @@ use super::transaction::{ABORTED, is_broadcast};
 use super::waiting::{Body, Preparation, Progress, Reason};
 use crate::access::{authorize, is_closed_by_load, refusal_by_load};
 use crate::call::Call;
+use crate::failure::Failure;
 
 /// What becomes of a command.
 #[derive(Debug)]
@@ -190,12 +190,13 @@ impl<N: NodeState> Admission<'_, N> {
     /// Commands that arrive after a stop depend on those that change only the connection.
     #[inline]
     fn check_stop(&self) -> Check {
-        match self.sender.life.stop() {
-            Some(_) if !matches!(self.reach, Reach::Connection | Reach::Pipeline) => {
-                refuse(Reply::stopped())
-            }
-            _ => Ok(()),
-        }
+        // Such an `EXEC` has a refusal of its own.
+        let is_aborted = || self.is_end && self.sender.state.transaction.lacks_watch();
+        let is_refused = self.sender.life.stop().is_some_and(|stop| {
+            !matches!(self.reach, Reach::Connection | Reach::Pipeline)
+                && (stop.from == StopsAt::NextCommand || (self.may_write() && !is_aborted()))
+        });
+        if is_refused { refuse(Reply::stopped()) } else { Ok(()) }
     }
 
     #[inline]

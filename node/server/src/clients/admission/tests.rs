@@ -44,7 +44,8 @@ impl Scene {
             match word {
                 "busy" => drop(push(&mut replies)),
                 "publishing" => replies.note_publication(),
-                "stopped" => life.stop_behind(Token(0)),
+                "stopped" => life.stop_behind(Token(0), StopsAt::NextCommand),
+                "limited" => life.stop_behind(Token(0), StopsAt::NextWrite),
                 "waited" => (progress.authorized_at, progress.was_allowed) = (Some(0), true),
                 "prepared" => progress.preparation = Preparation::Done,
                 "large" => progress.body = Some(Box::new(Body::Arguments(Packed::default(), None))),
@@ -119,6 +120,22 @@ fn a_call_that_has_waited_is_authorized_again_if_its_user_has_changed() {
         ("reader waited decoded", "GET k", "Close"),
         ("waited decoded", "DEL k", "Run(Engine)"),
         ("waited decoded paused", "DEL k", "Paused"),
+    ]);
+}
+
+#[test]
+fn a_limit_stops_only_what_may_write() {
+    for line in
+        ["DEL k", "EVAL x 0", "PUBLISH c m", "BLPOP k 0", "FLUSHDB", "KV.ONCE k 1 1 0 DEL k"]
+    {
+        check(&[("limited", line, "TRYAGAIN"), ("limited large", line, "TRYAGAIN")]);
+    }
+    check(&[
+        ("limited multi written", "EXEC", "TRYAGAIN"),
+        ("limited multi", "EXEC", "Run"),
+        ("limited multi", "DEL k", "Queue"),
+        ("limited", "GET k", "Run"),
+        ("limited", "INFO", "Run"),
     ]);
 }
 

@@ -11,12 +11,12 @@ use crate::admin;
 use crate::call::Call;
 use crate::clients::connection::Connection;
 use crate::clients::context::Context;
-use crate::clients::failure::Failure;
 use crate::clients::state::ClientState;
 use crate::clients::subscriptions::Space;
 use crate::clients::transaction::Keyless;
 use crate::clients::waiting::{Begun, Progress};
 use crate::clients::{key_stats, preparation, refusals};
+use crate::failure::Failure;
 
 const NOT_UPGRADED: &str = "TRYAGAIN pub/sub works once all nodes have started with this version; \
                             see 'coracle ctl status'";
@@ -87,7 +87,7 @@ pub(in crate::clients) fn check(
     check_sizes(call, pubsub)
         .and_then(|()| check_room(call, state, pubsub, 0))
         .map(drop)
-        .map_err(Failure::from)
+        .map_err(Failure::Limit)
 }
 
 fn check_sizes(call: &Call<'_>, pubsub: &PubSub) -> Result<(), Reply> {

@@ -16,6 +16,7 @@ use crate::call::Call;
 use crate::clients::connection::Connection;
 use crate::clients::context::Context;
 use crate::clients::feeds::all_shards;
+use crate::clients::lifecycle::StopsAt;
 use crate::clients::preparation;
 use crate::clients::state::ClientState;
 use crate::clients::waiting::{Begun, Preparation, Progress, Reason};
@@ -52,7 +53,9 @@ pub(in crate::clients) fn execute(
 pub(in crate::clients) fn end(connection: &mut Connection, context: &mut Context<'_>) {
     let Some(tracker) = connection.state.tracker.take() else { return };
     context.tracking.leave(connection.slot(), &tracker.options);
-    if let Some((request, _)) = tracker.parked {
+    if let Some((request, _)) = tracker.parked
+        && !is_stopped(connection, &request)
+    {
         context.core.handle(Input::Request(request));
     }
     connection.encode_replies();
@@ -77,6 +80,12 @@ pub(in crate::clients) fn submit(
         }
     }
     begin(connection, request, context);
+}
+
+/// Whether a command was parked behind one that has failed meanwhile, and must not pass it.
+pub(super) fn is_stopped(connection: &Connection, parked: &Request) -> bool {
+    let writes = parked.command.access() == Access::Write;
+    connection.life.stop().is_some_and(|stop| writes || stop.from == StopsAt::NextCommand)
 }
 
 /// Tracks the last command of a connection, and hands it to the engine.

@@ -1,6 +1,6 @@
 //! Turns events into invalidations, and sends those behind the replies that they must follow.
 
-use coracle_engine::{Database, EventName, KeyEvent};
+use coracle_engine::{Database, EventName, KeyEvent, Reply};
 use coracle_raft::GroupId;
 use coracle_ring::Ring;
 
@@ -104,7 +104,10 @@ impl Clients {
         let parked = tracker.parked.take_if(|it| context.feeds.is_over(&mut it.1, context.core));
         let is_waiting = tracker.is_waiting();
         if let Some((request, _)) = parked {
-            commands::begin(connection, request, context);
+            match commands::is_stopped(connection, &request) {
+                true => self.reply(request.token, Reply::stopped(), context),
+                false => commands::begin(connection, request, context),
+            }
             self.touch(index);
         }
         is_waiting

@@ -2,6 +2,7 @@
 
 use coracle_acl::Denial;
 use coracle_engine::Reply;
+use coracle_engine::command::DecodeError;
 
 use crate::access::Refusal;
 
@@ -9,7 +10,10 @@ use crate::access::Refusal;
 #[derive(Clone, Debug)]
 pub(crate) enum Failure {
     Denied(Denial),
+    /// An error that Redis also gives, or that concerns no key.
     Answered(Reply),
+    /// A limit of Coracle, or a missing feature. No write behind the command may be executed.
+    Limit(Reply),
 }
 
 impl From<Refusal<'_>> for Failure {
@@ -18,6 +22,12 @@ impl From<Refusal<'_>> for Failure {
             Refusal::Denied(_, denial) => Self::Denied(denial),
             Refusal::NoLogin => Self::Answered(refusal.explain()),
         }
+    }
+}
+
+impl From<DecodeError> for Failure {
+    fn from(error: DecodeError) -> Self {
+        if error.is_limit { Self::Limit(error.reply) } else { Self::Answered(error.reply) }
     }
 }
 

@@ -1,0 +1,79 @@
+//! No write passes a refusal that Redis would not give (`docs/internals/pipelines.md`).
+
+use coracle_driver::testing::Cluster;
+use coracle_engine::testing::{addr, show};
+use coracle_engine::{DiskSpace, Reply};
+
+use crate::connection_order::{Connection, spread};
+use crate::cross_shard::{call, cluster_of};
+use crate::shared_batches::TICK;
+
+/// Keys that make the commands a lane, stretches, overlapped writes or a batch, by their number.
+const SHAPES: [(&str, usize); 4] = [("{k}#", 1), ("{k}#", 12), ("#", 1), ("#", 12)];
+
+/// Sends a command between deletions, through each node. Those behind it must not be executed.
+fn check(nodes: u32, refused: &str, want: &str, fault: fn(&mut Cluster, u32, bool)) {
+    let cluster = &mut cluster_of(nodes, 1);
+    call(cluster, 1, "SET k 1");
+    let switch = |cluster: &mut Cluster, is_on| {
+        (1..=nodes).for_each(|node| fault(cluster, node, is_on));
+        cluster.run(10 * TICK);
+    };
+    for (node, (key, count)) in (1..=nodes).flat_map(|node| SHAPES.map(|it| (node, it))) {
+        let [sets, mut lines, reads] =
+            [format!("SET {key} 1"), format!("DEL {key}"), format!("EXISTS {key}")]
+                .map(|line| spread(cluster, &line, 2 * count));
+        let client = Connection::open(cluster, node);
+        client.call(cluster, &sets);
+        lines.insert(count, refused.to_owned());
+        switch(cluster, true);
+        let got = client.call(cluster, &lines);
+        switch(cluster, false);
+        let case = format!("{refused} through node {node}, {key}: {got:?}");
+        assert!(got[count].starts_with(want), "{case}");
+        assert_eq!(got[count + 1..], vec![show(&Reply::stopped()); count], "a write passes {case}");
+        assert_eq!(
+            client.call(cluster, &reads),
+            [[":0"].repeat(count), [":1"].repeat(count)].concat(),
+            "{case}"
+        );
+    }
+}
+
+#[test]
+pub(crate) fn no_write_passes_a_limit() {
+    for refused in
+        ["OBJECT IDLETIME k", "EVAL SET lost 1;STOP", "EVAL SET lost 1;OBJECT IDLETIME k"]
+    {
+        [1, 4].into_iter().for_each(|nodes| check(nodes, refused, "-ERR", |_, _, _| ()));
+    }
+}
+
+#[test]
+fn no_deletion_passes_a_write_that_a_full_disk_refuses() {
+    let fill = |cluster: &mut Cluster, node, is_on| {
+        cluster.set_disk_space(node, if is_on { DiskSpace::Low } else { DiskSpace::Ample });
+    };
+    for refused in ["SET k 2", "MSET k 2 a 2 b 2", "EVAL SET k 2"] {
+        [1, 4].into_iter().for_each(|nodes| check(nodes, refused, "-OOM", fill));
+    }
+}
+
+#[test]
+fn reads_go_on_until_the_next_write() {
+    let cluster = &mut cluster_of(3, 1);
+    call(cluster, 1, "SET k 1");
+    for node in 1..=3 {
+        let client = Connection::open(cluster, node);
+        let lines = ["OBJECT IDLETIME k", "EXISTS k", "EXISTS other", "DEL k", "EXISTS k"];
+        let tokens = client.send(cluster, &lines.map(str::to_owned));
+        let got: Vec<_> = tokens.iter().map(|&it| cluster.wait(it)).collect();
+        assert_eq!(
+            got[1..],
+            [Reply::Integer(1), Reply::Integer(0), Reply::stopped(), Reply::stopped()]
+        );
+        let core = cluster.core_mut(addr(node, 0));
+        assert_eq!(core.take_refused_commands(), [tokens[0]]);
+        assert_eq!(core.take_stopped_pipelines(), [tokens[3]]);
+    }
+}
