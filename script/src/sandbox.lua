@@ -240,6 +240,10 @@ local on_first_use = {
       local why = "Script attempted to access nonexistent global variable '" .. tostring(name)
       -- Redis has these two, so the script must not keep what it has written so far.
       if name == 'load' or name == 'loadstring' then native.refuse(why .. "'") end
+      -- Newer servers have these. The engine knows this note, as that of a newer command.
+      if name == 'os' or name == 'server' then
+        error(why .. "' (it is not supported by Coracle)", 2)
+      end
       error(why .. "'", 2)
     end
     globals[name] = value

@@ -41,6 +41,7 @@ mod log_size;
 mod maxmemory;
 mod memory;
 mod monitoring;
+mod newer_servers;
 mod old_data;
 mod old_peers;
 mod once;

@@ -37,10 +37,14 @@ fn cores_and_groups_name_no_operation_on_keys() {
     check("ask for a property of the operation, see engine/src/command/op.rs", &findings);
 }
 
-/// Between cores an error is only its text, and two modules restore its kind.
+/// Between cores and in Lua an error is only its text, and three modules restore its kind.
 #[test]
 fn errors_are_not_recognized_by_their_text() {
-    const PARSERS: [&str; 2] = ["engine/src/request/wire.rs", "net/src/frame/outcome.rs"];
+    const PARSERS: [&str; 3] = [
+        "engine/src/execute/script_calls.rs",
+        "engine/src/request/wire.rs",
+        "net/src/frame/outcome.rs",
+    ];
     const SEARCHES: [&str; 4] = ["starts_with(", "strip_prefix(", "ends_with(", "contains("];
     let is_search = |line: &str| {
         let has =

@@ -3,6 +3,7 @@
 use crate::command::error::CommandError;
 use crate::command::selection::Selection;
 use crate::command::spec::Spec;
+use crate::command::unsupported::option_error;
 
 /// The arguments of one call that are not parsed yet. The arity has been checked, so those that the
 /// row declares are there; any other that is missing is a syntax error.
@@ -72,6 +73,15 @@ impl<'a> Arguments<'a> {
             words.iter().find(|(word, _)| next.eq_ignore_ascii_case(word.as_bytes()))?;
         self.rest = rest;
         Some(*meaning)
+    }
+
+    /// The syntax error for a next argument that is no option of Coracle.
+    pub(super) fn unknown_option(&self) -> CommandError {
+        option_error(
+            self.spec,
+            self.rest.first().copied().unwrap_or_default(),
+            CommandError::Syntax,
+        )
     }
 
     /// Refuses further arguments.

@@ -48,7 +48,7 @@ pub fn try_decode(
     at: WallMillis,
 ) -> Result<Command, DecodeError> {
     if !spec.accepts(args.len()) {
-        return Err(wrong_arity(spec).into());
+        return Err(super::arity_error(spec, args, CommandError::WrongArity(spec.name)).into());
     }
     if spec.scope == Scope::Node || (spec.scope == Scope::Transaction && spec.first_key == 0) {
         return Err(Reply::error(format!("ERR '{}' has no keys", spec.name)).into());
@@ -106,7 +106,7 @@ fn try_decode_once(
         .into());
     }
     if !spec.accepts(args.len()) {
-        return Err(wrong_arity(spec).into());
+        return Err(super::arity_error(spec, args, CommandError::WrongArity(spec.name)).into());
     }
     let command = encode(selection, spec, args, at, Some(once.tag))?;
     if command.blocks() {
@@ -179,7 +179,7 @@ pub fn unknown_command(args: &[&[u8]]) -> Reply {
         shown.push_str(&cut(arg, rest));
         shown.push_str("' ");
     }
-    if super::unsupported::is_of_redis(name.as_bytes()) {
+    if super::is_of_redis(name.as_bytes()) || super::is_newer(name.as_bytes()) {
         shown.push_str(super::unsupported::NOTE);
     }
     let text = format!("ERR unknown command '{name}', with args beginning with: {shown}");

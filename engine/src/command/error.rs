@@ -9,6 +9,9 @@ use crate::command::limits::{
 };
 use crate::command::tiny_limits::effective;
 
+/// The end of the text of every [`CommandError::Missing`]. The sandbox of scripts uses it too.
+pub(crate) const MISSING: &str = "is not supported by Coracle)";
+
 /// Why a command fails. It has changed nothing, and sending it again unchanged does not help.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum CommandError {
@@ -41,6 +44,9 @@ pub(crate) enum CommandError {
     Other(Cow<'static, str>),
     /// A limit that only one command has, or a feature that Coracle lacks: its whole text.
     Limit(String),
+    /// A command or option that is newer than Redis 7.2: its whole text. It is a limit, but a
+    /// script may catch it, because libraries find out that way what their server has.
+    Missing(String),
     /// A `HELP` subcommand. It names no key, so its parser ends with these lines as the reply.
     Help(&'static [&'static str]),
 }
@@ -61,6 +67,12 @@ impl CommandError {
         if is_limit { Self::Limit(self.to_string()) } else { self }
     }
 
+    /// Makes a [`CommandError::Missing`] of the error that Redis 7.2 gives for `feature`.
+    #[cold]
+    pub(crate) fn missing(self, feature: &[u8]) -> Self {
+        Self::Missing(format!("{self} ('{}' {MISSING}", excerpt(feature)))
+    }
+
     /// Whether Redis would have executed the command. No application expects such an error, so it
     /// refuses the whole transaction or script.
     pub(crate) const fn is_limit(&self) -> bool {
@@ -72,6 +84,7 @@ impl CommandError {
                 | Self::ElementTooLong
                 | Self::CommandTooLong(_)
                 | Self::Limit(_)
+                | Self::Missing(_)
         )
     }
 
@@ -125,7 +138,7 @@ impl fmt::Display for CommandError {
                 f.write_str("WRONGTYPE Operation against a key holding the wrong kind of value")
             }
             Self::Coded(text) => f.write_str(text),
-            Self::Limit(text) => f.write_str(text),
+            Self::Limit(text) | Self::Missing(text) => f.write_str(text),
             Self::Other(text) => write!(f, "ERR {text}"),
             Self::Help(lines) => f.write_str(&lines.join(" ")),
         }

@@ -95,9 +95,8 @@ pub use tag::{CLIENT_CHECK_BITS, SessionLimits, SessionTag, is_client_id};
 pub use transaction::{Watched, transaction, transaction_once};
 pub(crate) use transaction::{absence, absent_since, batch, mixed_run};
 pub use treatment::{InMulti, PausedBy, Reach, Treatment};
-pub(crate) use unsupported::is_for_scripts_of_redis;
-pub use unsupported::is_of_redis;
-pub use unsupported::is_of_redis as is_missing_on_keys;
+pub(crate) use unsupported::{arity_error, is_for_scripts_of_redis, is_newer};
+pub use unsupported::{is_missing_on_keys, is_of_redis};
 pub use wait::Wait;
 
 use crate::command::encoding::{CommandView, Op};

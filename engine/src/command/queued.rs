@@ -6,7 +6,7 @@
 use crate::command::encoding::{CommandView, Header, Op};
 use crate::command::error::CommandError;
 use crate::command::{
-    Command, CommandId, DecodeError, Scope, Selection, Spec, decode_call, wrong_arity,
+    Command, CommandId, DecodeError, Scope, Selection, Spec, arity_error, decode_call,
 };
 use crate::{Reply, SlotId, WallMillis};
 
@@ -34,7 +34,7 @@ pub fn try_decode_queued(
     at: WallMillis,
 ) -> Result<Command, DecodeError> {
     if !spec.accepts(args.len()) {
-        return Err(wrong_arity(spec).into());
+        return Err(arity_error(spec, args, CommandError::WrongArity(spec.name)).into());
     }
     // A core's port lists only the shards that it leads, which no coordinator does.
     let lists = spec.lists_keys() && selection != Selection::CLUSTER;

@@ -357,7 +357,7 @@ impl Workspace {
                 Op::Script => {
                     self.script.begin(&step);
                     self.pass.step = replies.len();
-                    run(step.script(), self)
+                    run(step.script(), self).inspect(|reply| self.end_script(reply))
                 }
                 Op::Version if self.setting.level >= FeatureLevel::V6 => Ok(self.watch(&step)),
                 Op::FixedReply => Ok(step.fixed_reply()),

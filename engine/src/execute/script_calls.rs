@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use crate::command::encoding::CommandView;
-use crate::command::error::{CommandError, excerpt};
+use crate::command::error::{CommandError, MISSING, excerpt};
 use crate::command::{
     CommandId, KEY_BYTES_MAX, MESSAGE_BYTES_MAX, Scope, Selection, Spec, VALUE_BYTES_MAX,
-    decode_call, is_for_scripts_of_redis, lookup, wrong_arity,
+    arity_error, decode_call, is_for_scripts_of_redis, is_newer, lookup, wrong_arity,
 };
 use crate::execute::listings::Listing;
 use crate::execute::passes::NodeAnswers;
@@ -131,10 +131,13 @@ impl Workspace {
             if is_for_scripts_of_redis(name) {
                 return self.refuse(unsupported(name).into());
             }
-            return Reply::error("ERR Unknown Redis command called from script");
+            let error = CommandError::other("Unknown Redis command called from script");
+            return self.fail_call(if is_newer(name) { error.missing(name) } else { error });
         };
         if !spec.accepts(args.len()) {
-            return Reply::error("ERR Wrong number of args calling Redis command from script");
+            let error =
+                CommandError::other("Wrong number of args calling Redis command from script");
+            return self.fail_call(arity_error(spec, args, error));
         }
         let result = match spec.scope {
             _ if spec.has_flag("noscript") || spec.id == CommandId::KvOnce => {
@@ -143,10 +146,23 @@ impl Workspace {
             Scope::Data => self.call_on_keys(spec, args, source),
             _ => self.call_without_keys(spec, args),
         };
-        match result {
-            Ok(reply) => reply,
-            Err(error) if error.is_limit() => self.refuse(error.into()),
-            Err(error) => error.into(),
+        result.unwrap_or_else(|error| self.fail_call(error))
+    }
+
+    #[cold]
+    fn fail_call(&mut self, error: CommandError) -> Reply {
+        let may_be_caught = !error.is_limit() || matches!(error, CommandError::Missing(_));
+        if may_be_caught { error.into() } else { self.refuse(error.into()) }
+    }
+
+    /// Refuses a script that has raised or returned a [`CommandError::Missing`], instead of doing
+    /// without the feature. In Lua an error is only its text, which a script may put into its own.
+    #[inline]
+    pub(super) fn end_script(&mut self, reply: &Reply) {
+        if let Reply::Error(text) = reply
+            && text.contains(MISSING)
+        {
+            self.refuse(Reply::error(text.trim_end_matches('.')));
         }
     }
 

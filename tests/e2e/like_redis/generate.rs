@@ -107,6 +107,10 @@ impl Generator {
             3 => call.push(junk),
             _ => {}
         }
+        // Valkey executes this form, so it aborts a transaction of which Redis executes the rest.
+        if call.len() == 3 && call[0].eq_ignore_ascii_case(b"bitcount") {
+            call.push(b"-1".into());
+        }
         call
     }
 

@@ -8,7 +8,7 @@ mod from;
 mod page;
 mod producers;
 mod round_trip;
-mod server;
+pub(crate) mod server;
 mod tls;
 
 use std::path::Path;

@@ -13,7 +13,7 @@ use crate::common::{Cluster, Options, Ports, conda, skip, wait_until};
 
 /// Which server. Each writes another version of RDB.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     Redis6,
     /// That of the system, which may be any from 7.0 on.
     Redis7,
@@ -40,7 +40,7 @@ impl Kind {
 }
 
 /// A server on loopback that is killed when this is dropped.
-pub(super) struct Server {
+pub(crate) struct Server {
     pub(super) ports: Ports,
     pub(super) dir: TempDir,
     child: Child,
@@ -48,7 +48,7 @@ pub(super) struct Server {
 }
 
 impl Server {
-    pub(super) fn start(test: &str, kind: Kind) -> Option<Self> {
+    pub(crate) fn start(test: &str, kind: Kind) -> Option<Self> {
         Self::start_with(test, kind, None, "")
     }
 
@@ -85,7 +85,7 @@ impl Server {
         Some(server)
     }
 
-    pub(super) fn client(&self) -> Client {
+    pub(crate) fn client(&self) -> Client {
         Client::connect(self.ports.plain).expect("the server runs")
     }
 

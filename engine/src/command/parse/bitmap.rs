@@ -75,7 +75,13 @@ pub(super) fn fields(mut args: Arguments<'_>, header: Header) -> Parsed {
 pub(super) fn count(mut args: Arguments<'_>, header: Header) -> Parsed {
     let key = args.bytes()?;
     if !matches!(args.rest().len(), 0 | 2 | 3) {
-        return Err(CommandError::Syntax);
+        return Err(match args.rest() {
+            // Valkey takes a start without an end.
+            [start] if integer(start).is_ok() => {
+                CommandError::Syntax.missing(b"BITCOUNT key start")
+            }
+            _ => CommandError::Syntax,
+        });
     }
     let (start, end) = (args.integer_or(0)?, args.integer_or(-1)?);
     Ok(header.with_flags(unit(args)?).encode(&[key, &start.to_le_bytes(), &end.to_le_bytes()]))
@@ -106,7 +112,7 @@ pub(super) fn position(mut args: Arguments<'_>, mut header: Header) -> Parsed {
 pub(super) fn combine(mut args: Arguments<'_>, header: Header) -> Parsed {
     use combine::{AND, NOT, OR, XOR};
     let operation = args.choice(&[("and", AND), ("or", OR), ("xor", XOR), ("not", NOT)]);
-    let operation = operation.ok_or(CommandError::Syntax)?;
+    let operation = operation.ok_or_else(|| args.unknown_option())?;
     if operation == NOT && args.rest().len() != 2 {
         return Err(CommandError::other("BITOP NOT must be called with a single source key."));
     }

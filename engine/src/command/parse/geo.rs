@@ -137,7 +137,7 @@ fn result_option(args: &mut Arguments<'_>, search: &mut Search<'_>) -> Result<()
     } else if let Some(order) = args.choice(&[("asc", ASC), ("desc", DESC)]) {
         search.options = search.options & !(ASC | DESC) | order;
     } else {
-        search.options |= args.choice(SWITCHES).ok_or(CommandError::Syntax)?;
+        search.options |= args.choice(SWITCHES).ok_or_else(|| args.unknown_option())?;
     }
     Ok(())
 }

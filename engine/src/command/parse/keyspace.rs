@@ -92,7 +92,7 @@ pub(super) fn scan_options<'a>(
         } else if header.op == Op::HScan && args.keyword("novalues") {
             header.flags |= hash::NO_VALUES;
         } else {
-            return Err(CommandError::Syntax);
+            return Err(args.unknown_option());
         }
     }
     Ok((count, wanted))

@@ -135,7 +135,7 @@ pub(super) fn range(mut args: Arguments<'_>, mut header: Header) -> Parsed {
             header.flags |= zset::REV;
         } else {
             let option = args.choice(&[("byscore", By::Score), ("bylex", By::Member)]);
-            by = Some(option.filter(|_| by.is_none()).ok_or(CommandError::Syntax)?);
+            by = Some(option.filter(|_| by.is_none()).ok_or_else(|| args.unknown_option())?);
         }
     }
     let by = by.unwrap_or(By::Rank);
@@ -207,7 +207,8 @@ pub(super) fn combine(mut args: Arguments<'_>, mut header: Header) -> Parsed {
             }
         } else if has_weights && args.keyword("aggregate") {
             let flag = args.choice(&[("sum", 0), ("min", MIN), ("max", MAX)]);
-            header.flags = header.flags & !(MIN | MAX) | flag.ok_or(CommandError::Syntax)?;
+            header.flags =
+                header.flags & !(MIN | MAX) | flag.ok_or_else(|| args.unknown_option())?;
         } else if destination.is_none() && args.keyword("withscores") {
             header.flags |= WITH_SCORES;
         } else {

@@ -16,6 +16,7 @@ use crate::command::flags::stream::{
 use crate::command::parse::generic::check_subcommand;
 use crate::command::parse::{Parsed, blocking};
 use crate::command::stream_id::{NewId, StreamId};
+use crate::command::unsupported::option_error;
 use crate::command::{CommandId, parse_integer};
 
 const GROUP_HELP: &[&str] = &[
@@ -62,7 +63,8 @@ pub(super) fn add(mut args: Arguments<'_>, mut header: Header) -> Parsed {
             break;
         }
     }
-    let id = args.rest().first().map(|text| NewId::parse(text)).transpose()?;
+    let parse_id = |text| NewId::parse(text).map_err(|error| option_error(args.spec, text, error));
+    let id = args.rest().first().copied().map(parse_id).transpose()?;
     trimming.check(false)?;
     if args.rest().len() < 3 || args.rest().len().is_multiple_of(2) {
         return Err(CommandError::WrongArity(args.spec.name));
@@ -84,7 +86,7 @@ pub(super) fn trim(mut args: Arguments<'_>, header: Header) -> Parsed {
     let key = args.bytes()?;
     let mut trimming = Trimming::default();
     while trimming.take_option(&mut args)? {}
-    args.finish()?;
+    args.finish().map_err(|_| args.unknown_option())?;
     trimming.check(true)?;
     let limit = trimming.limit.unwrap_or(0).to_le_bytes();
     Ok(header.with_flags(trimming.strategy).encode(&[key, trimming.threshold, &limit]))
@@ -193,7 +195,7 @@ pub(super) fn read(mut args: Arguments<'_>, mut header: Header) -> Parsed {
             only_in_group(has_group, "NOACK")?;
             header.flags |= NO_ACK;
         } else {
-            return Err(CommandError::Syntax);
+            return Err(args.unknown_option());
         }
     }
     let (keys, ids) = args.rest().split_at(args.rest().len() / 2);

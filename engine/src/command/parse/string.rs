@@ -28,7 +28,7 @@ pub(super) fn set(mut args: Arguments<'_>, mut header: Header) -> Parsed {
         } else {
             // The same option again replaces the first, as in Redis.
             let fits = |unit: &Unit| lacks(set::KEEP_TTL) && expiry.is_none_or(|it| it.0 == *unit);
-            let unit = Unit::take(&mut args).filter(fits).ok_or(CommandError::Syntax)?;
+            let unit = Unit::take(&mut args).filter(fits).ok_or_else(|| args.unknown_option())?;
             expiry = Some((unit, args.bytes()?));
         }
     }
