@@ -117,6 +117,10 @@ impl Source for Mapped<'_> {
         self.source.origin()
     }
 
+    fn has_standalone_databases(&self) -> Option<bool> {
+        self.source.has_standalone_databases()
+    }
+
     fn total_bytes(&self) -> u64 {
         self.source.total_bytes()
     }

@@ -95,6 +95,10 @@ impl Source for Backup<'_> {
         format!("backup {number} of cluster {cluster_id} from {}", catalog::time_text(time_ms))
     }
 
+    fn has_standalone_databases(&self) -> Option<bool> {
+        Some(self.manifest.standalone_databases)
+    }
+
     fn total_bytes(&self) -> u64 {
         self.parts.iter().fold(0, |sum, part| part.record_bytes().saturating_add(sum))
     }

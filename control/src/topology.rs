@@ -1,4 +1,4 @@
-//! A configuration together with the number of cores of each node.
+//! A configuration together with the fields that earlier clients do not know.
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
@@ -19,6 +19,8 @@ pub struct Topology {
     /// The counts that are not the founders', by node. Those of removed nodes stay, because such a
     /// node still runs for a moment, and what was promised to its cores still holds.
     core_counts: BTreeMap<u32, u16>,
+    /// `None` in a cluster that has never stated it, and from a client that leaves it as it is.
+    standalone_databases: Option<bool>,
 }
 
 impl Topology {
@@ -39,12 +41,27 @@ impl Topology {
         &self.core_counts
     }
 
+    /// Whether a client that has selected a database other than 0 is told of no cluster. Programs
+    /// name their keys by that answer, so it belongs to the data and not to a version.
+    pub fn has_standalone_databases(&self) -> bool {
+        self.standalone_databases == Some(true)
+    }
+
+    /// Sets [`Self::has_standalone_databases`]. Below feature level 7 it stays false.
+    #[must_use]
+    pub fn with_standalone_databases(self, are_standalone: bool) -> Self {
+        Self {
+            standalone_databases: (self.level >= FeatureLevel::V7).then_some(are_standalone),
+            ..self
+        }
+    }
+
     /// Another configuration of the same cluster, with the counts that this one knows for it.
     #[must_use]
     pub fn with(&self, configuration: impl Into<Arc<Configuration>>) -> Self {
         let (configuration, mut core_counts) = (configuration.into(), self.core_counts.clone());
         core_counts.retain(|&id, _| has_used(&configuration, id));
-        Self { configuration, core_counts }
+        Self { configuration, core_counts, ..*self }
     }
 
     /// Like [`Configuration::changed`], but a new node may have its own number of cores.
@@ -73,16 +90,17 @@ impl Topology {
         }
     }
 
-    /// Checks that a client may store this after `before`, and adds the counts that it lacks.
+    /// Checks that a client may store this after `before`, and adds the fields that it lacks.
     pub fn following(mut self, before: &Self) -> Result<Self, InvalidConfiguration> {
         self.may_follow(before)?;
         let is_kept = |(&id, &cores)| !has_used(before, id) || before.cores_of(id) == cores;
         require(self.core_counts.iter().all(is_kept), "a node keeps its number of cores")?;
         self.core_counts.extend(&before.core_counts);
+        self.standalone_databases = self.standalone_databases.or(before.standalone_databases);
         Ok(self)
     }
 
-    /// Encodes it as the JSON of the configuration, with a field for the counts if there are any.
+    /// Encodes it as the JSON of the configuration, with the further fields that are set.
     pub fn encode(&self) -> Vec<u8> {
         #[derive(Serialize)]
         struct Encoded<'a> {
@@ -90,9 +108,11 @@ impl Topology {
             configuration: &'a Configuration,
             #[serde(skip_serializing_if = "BTreeMap::is_empty")]
             core_counts: &'a BTreeMap<u32, u16>,
+            #[serde(skip_serializing_if = "Option::is_none")]
+            standalone_databases: &'a Option<bool>,
         }
-        let Self { configuration, core_counts } = self;
-        let encoded = Encoded { configuration, core_counts };
+        let Self { configuration, core_counts, standalone_databases } = self;
+        let encoded = Encoded { configuration, core_counts, standalone_databases };
         serde_json::to_vec(&encoded).expect("plain fields become JSON")
     }
 
@@ -100,14 +120,17 @@ impl Topology {
     pub fn decode(bytes: &[u8]) -> Result<Self, InvalidConfiguration> {
         // A second pass, because serde cannot read numbers as keys in a flattened struct.
         #[derive(Deserialize)]
-        struct Counts {
+        struct Further {
+            standalone_databases: Option<bool>,
             #[serde(default)]
             core_counts: BTreeMap<u32, u16>,
         }
         let configuration = Arc::new(Configuration::decode(bytes)?);
-        let Counts { core_counts } =
+        let Further { standalone_databases, core_counts } =
             serde_json::from_slice(bytes).map_err(InvalidConfiguration::of)?;
-        let read = Self { configuration, core_counts };
+        let read = Self { configuration, core_counts, standalone_databases };
+        let is_understood = standalone_databases.is_none() || read.level >= FeatureLevel::V7;
+        require(is_understood, "standalone databases need feature level 7")?;
         for (&id, &cores) in &read.core_counts {
             require(has_used(&read, id), "a number of cores is that of an unknown node")?;
             read.check_new_cores(cores).map_err(InvalidConfiguration::of)?;
@@ -119,7 +142,11 @@ impl Topology {
 /// A cluster whose nodes all have the founders' number of cores.
 impl<C: Into<Arc<Configuration>>> From<C> for Topology {
     fn from(configuration: C) -> Self {
-        Self { configuration: configuration.into(), core_counts: BTreeMap::new() }
+        Self {
+            configuration: configuration.into(),
+            core_counts: BTreeMap::new(),
+            standalone_databases: None,
+        }
     }
 }
 

@@ -9,14 +9,14 @@ use clap::Args;
 use coracle_backup::redis::{
     Dump, Import, NewFile, NodeMemory, Server, Survey, check_before_fetch, fetch,
 };
-use coracle_backup::{LoadOptions, Loaded, Progress as _, load};
-use coracle_dial::{Access, Password, Secret};
+use coracle_backup::{Cluster, LoadOptions, Loaded, Progress as _, load};
+use coracle_dial::{Access, Info, Password, Secret};
 use coracle_setup::fatal::Fatal;
 use serde_json::json;
 
 use super::flags::{Common, Databases};
 use super::screen::Screen;
-use crate::text::{counted, line, size, table};
+use crate::text::{counted, line, named, size, table};
 
 #[derive(Args, Debug)]
 pub(crate) struct ImportArgs {
@@ -83,7 +83,10 @@ pub(crate) fn run(args: &ImportArgs) -> Result<ExitCode, Fatal> {
         load(cluster, &import, &options, &screen).map(Some)
     });
     let done = loaded.as_ref().ok().and_then(Option::as_ref);
-    args.common.print(&done.map(result).unwrap_or_default(), &to_json(&survey, done));
+    let exposed = done.and(cluster.as_ref()).and_then(|it| databases_in_cluster_mode(it, &survey));
+    let exposed = exposed.unwrap_or_default();
+    let text = done.map(result).unwrap_or_default() + &advice(&exposed);
+    args.common.print(&text, &to_json(&survey, done, &exposed));
     loaded.map(|_| ExitCode::SUCCESS)
 }
 
@@ -216,7 +219,29 @@ fn result(loaded: &Loaded) -> String {
     line(&text)
 }
 
-fn to_json(survey: &Survey, loaded: Option<&Loaded>) -> serde_json::Value {
+/// The imported databases whose clients are told of a cluster; `None` if no node says.
+fn databases_in_cluster_mode(cluster: &Cluster, survey: &Survey) -> Option<Vec<u32>> {
+    let (mut connection, mut found) = (cluster.connect().ok()?, Vec::new());
+    for &database in survey.databases.keys() {
+        connection.call(&[b"SELECT", database.to_string().as_bytes()]).ok()?;
+        let info = Info::of(&connection.call(&[b"INFO", b"cluster"]).ok()?);
+        found.extend((info.text("cluster_enabled") != Some("0")).then_some(database));
+    }
+    Some(found)
+}
+
+fn advice(exposed: &[u32]) -> String {
+    if exposed.is_empty() {
+        return String::new();
+    }
+    line(&format!(
+        "Clients of {} can see a cluster. Some, such as JuiceFS, then look for other keys than on \
+         a single server: for those, set plain_port_mode = \"standalone\" on all nodes.",
+        named("database", exposed)
+    ))
+}
+
+fn to_json(survey: &Survey, loaded: Option<&Loaded>, exposed: &[u32]) -> serde_json::Value {
     let unsupported = survey.obstacles.iter().map(|(obstacle, found)| {
         json!({
             "what": obstacle.to_string(),
@@ -232,6 +257,7 @@ fn to_json(survey: &Survey, loaded: Option<&Loaded>) -> serde_json::Value {
         "data_bytes": survey.data_bytes,
         "memory_bytes": survey.memory_bytes,
         "unsupported": unsupported.collect::<Vec<_>>(),
+        "databases_in_cluster_mode": exposed,
         "imported": loaded.map(|it| json!({
             "keys": it.keys,
             "bytes": it.bytes,

@@ -10,6 +10,7 @@ mod backup_targets;
 mod bad_input;
 mod blocking;
 mod clocks;
+mod cluster_mode;
 mod collections;
 mod colocated;
 mod commands;

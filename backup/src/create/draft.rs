@@ -2,6 +2,7 @@
 
 use std::hash::{BuildHasher as _, RandomState};
 
+use coracle_control::Topology;
 use coracle_engine::backup::EntryId;
 use coracle_rdb::Record;
 use coracle_setup::fatal::{Exit, Fatal};
@@ -23,6 +24,7 @@ pub(crate) struct Draft<'a> {
     /// They go into its manifest.
     pub(super) users: Option<SavedUsers>,
     pub(super) settings: Option<SavedSettings>,
+    pub(super) standalone_databases: bool,
     run: Run,
     /// A manifest may refer to its objects.
     is_published: bool,
@@ -46,6 +48,7 @@ impl<'a> Draft<'a> {
             writers,
             users: None,
             settings: None,
+            standalone_databases: false,
             run,
             is_published: false,
         })
@@ -114,7 +117,9 @@ impl<'a> Draft<'a> {
         objects.retain(|object, _| used.contains(object.as_str()));
         let name = Name { number: self.run.number, time_ms: summary.time_ms };
         let (users, settings) = (self.users.clone(), self.settings.clone());
-        let manifest = Manifest { summary, buckets, index, objects, users, settings };
+        let standalone_databases = self.standalone_databases;
+        let manifest =
+            Manifest { summary, buckets, index, objects, users, settings, standalone_databases };
         self.lock.check()?;
         // Also if storing it seems to fail.
         self.is_published = true;
@@ -164,8 +169,9 @@ pub(crate) struct RecordWriter<'a> {
 
 impl<'a> RecordWriter<'a> {
     /// Takes the lock of the target, which must have no backups of another cluster.
-    pub(crate) fn new(target: &'a Target, cluster_id: u32) -> Result<Self, Fatal> {
-        let draft = Draft::new(target)?;
+    pub(crate) fn new(target: &'a Target, cluster: &Topology) -> Result<Self, Fatal> {
+        let (mut draft, cluster_id) = (Draft::new(target)?, cluster.cluster_id);
+        draft.standalone_databases = cluster.has_standalone_databases();
         draft.check_owner(cluster_id)?;
         draft.remove_leftovers()?;
         Ok(Self { draft, cluster_id, layer: LayerWriter::default(), body: Vec::new() })

@@ -61,6 +61,9 @@ pub(crate) struct Manifest {
     pub(crate) users: Option<SavedUsers>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) settings: Option<SavedSettings>,
+    /// As in the configuration of its cluster.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) standalone_databases: bool,
 }
 
 /// Every version has `format`.

@@ -3,7 +3,7 @@
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::{Duration, Instant};
 
-use coracle_control::{Configuration, FeatureLevel, Loading};
+use coracle_control::{Configuration, FeatureLevel, Loading, Topology};
 use coracle_dial::configuration::{self, Configurations as _, Stored};
 use coracle_dial::{Batch, Retry};
 use coracle_engine::{Database, Reply};
@@ -114,6 +114,16 @@ impl<'a> Hold<'a> {
         };
         self.save(&mut link, State::Running, confirmed)?;
         Ok(Ok(confirmed))
+    }
+
+    /// Changes what the cluster will tell its clients, if its feature level allows that.
+    pub(super) fn set_standalone_databases(&self, wanted: bool) -> Result<(), Fatal> {
+        store(self.cluster, |newest| {
+            require_loader(newest, Some(self.loading.loader))?;
+            let next = newest.clone().with_standalone_databases(wanted);
+            let differs = next.has_standalone_databases() != newest.has_standalone_databases();
+            Ok(differs.then_some(next))
+        })
     }
 
     pub(super) fn link(&self) -> Result<Link<'a>, Fatal> {
@@ -249,18 +259,29 @@ fn require_empty(key_count: i64) -> Result<(), Fatal> {
 
 /// Stores a configuration with `loading`, unless the loader has changed from `from`.
 fn change(cluster: &Cluster, from: Option<u64>, loading: Option<&Loading>) -> Result<(), Fatal> {
+    store(cluster, |newest| {
+        // An attempt whose outcome was unknown may have been stored.
+        if newest.loading.as_ref() == loading && loading.is_some() {
+            return Ok(None);
+        }
+        require_loader(newest, from)?;
+        Ok(Some(Configuration { loading: loading.cloned(), ..Configuration::clone(newest) }.into()))
+    })
+}
+
+/// Stores what `edit` makes of the newest configuration, if anything, under the next number.
+fn store(
+    cluster: &Cluster,
+    edit: impl Fn(&Topology) -> Result<Option<Topology>, Fatal>,
+) -> Result<(), Fatal> {
     const WHAT: &str = "cannot change the configuration of the cluster";
     let retry = Retry::within(TIMEOUT);
     loop {
-        let newest = cluster.newest_configuration()?;
-        // An attempt whose outcome was unknown may have been stored.
-        if newest.loading.as_ref() == loading && loading.is_some() {
-            return Ok(());
-        }
-        require_loader(&newest, from)?;
-        let next = Configuration { number: newest.number + 1, loading: loading.cloned(), ..newest };
+        let Some(next) = edit(&cluster.newest_topology()?)? else { return Ok(()) };
+        let next =
+            next.with(Configuration { number: next.number + 1, ..Configuration::clone(&next) });
         let stored = cluster.with_client(|client| {
-            client.store_configuration(&next.clone().into()).map_err(|error| match error {
+            client.store_configuration(&next).map_err(|error| match error {
                 configuration::Error::Client(error) => unanswered(error),
                 configuration::Error::Refused(text) => unexpected(WHAT, Reply::Error(text)),
                 other => Fatal::failed(WHAT, other.into_cause(), "use the version of the nodes"),

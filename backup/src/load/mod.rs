@@ -41,6 +41,12 @@ pub trait Source {
         None
     }
 
+    /// Whether its clients were told of no cluster outside of database 0, if that is known.
+    /// Programs have named their keys by that answer, so the cluster that it fills gives the same.
+    fn has_standalone_databases(&self) -> Option<bool> {
+        None
+    }
+
     /// What one read passes to [`Progress::advance`] in total.
     fn total_bytes(&self) -> u64;
 
@@ -99,12 +105,17 @@ pub fn load(
     require_plain_port(cluster)?;
     let run = Run { cluster, source, options, progress, clock: Clock::of(cluster)? };
     if options.pattern.is_some() {
+        run.warn_of_other_answers()?;
         return run.copy();
     }
     let (id, origin, now_ms) = (source.id(), source.origin(), run.clock.now_ms());
     let hold =
         Hold::take(cluster, (&id, origin.as_deref()), options.paused_at_ms, now_ms, progress)?;
     let confirmed = hold.prepare().map_err(stays_loading)??;
+    if let Some(wanted) = source.has_standalone_databases() {
+        hold.set_standalone_databases(wanted).map_err(stays_loading)?;
+    }
+    run.warn_of_other_answers().map_err(stays_loading)?;
     run.fill(&hold, confirmed).map_err(stays_loading)
 }
 
@@ -151,6 +162,20 @@ pub(crate) fn the_databases() -> String {
 }
 
 impl Run<'_> {
+    /// A cluster that goes on serving keeps its answers, and so does one of an earlier version.
+    fn warn_of_other_answers(&self) -> Result<(), Fatal> {
+        let Some(wanted) = self.source.has_standalone_databases() else { return Ok(()) };
+        if self.cluster.newest_topology()?.has_standalone_databases() != wanted {
+            let mode = if wanted { "standalone" } else { "cluster" };
+            self.progress.warn(&format!(
+                "outside of database 0, this cluster and that of the backup answer CLUSTER INFO \
+                 differently. Programs that ask, such as JuiceFS, find their keys only with \
+                 plain_port_mode = \"{mode}\""
+            ));
+        }
+        Ok(())
+    }
+
     fn copy(&self) -> Result<Loaded, Fatal> {
         let newest = self.cluster.newest_configuration()?;
         require_loader(&newest, None)?;

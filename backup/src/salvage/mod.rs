@@ -31,7 +31,7 @@ pub fn create(
     progress: &dyn Progress,
 ) -> Result<(Report, Option<Summary>), Fatal> {
     let directories = Directories::open(paths, progress)?;
-    let mut writer = RecordWriter::new(target, directories.map.configuration().cluster_id)?;
+    let mut writer = RecordWriter::new(target, directories.map.topology())?;
     let found = read(&directories, progress, &mut |record| writer.add(&record))?;
     let mut doubts = found.shards.iter().flat_map(|shard| &shard.doubts);
     if doubts.any(|doubt| matches!(doubt, Doubt::UnknownEntry(_))) {

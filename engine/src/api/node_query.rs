@@ -1,6 +1,7 @@
 //! What scripts ask of the node that drives their core.
 
 use crate::Via;
+use crate::command::Selection;
 use crate::execute::passes::NodeCall;
 
 /// A call of a script for the driver, see
@@ -10,6 +11,7 @@ pub struct NodeQuery {
     pub(crate) attempt: u64,
     pub(crate) call: NodeCall,
     pub(crate) via: Via,
+    pub(crate) selection: Selection,
 }
 
 impl NodeQuery {
@@ -22,5 +24,10 @@ impl NodeQuery {
     /// The kind of port that the script has come through.
     pub const fn via(&self) -> Via {
         self.via
+    }
+
+    /// The database of the script's connection.
+    pub const fn selection(&self) -> Selection {
+        self.selection
     }
 }

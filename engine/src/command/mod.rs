@@ -239,6 +239,12 @@ impl Command {
             || (self.op == Op::Exec && self.view().parts().any(|part| part.op == Op::Script))
     }
 
+    /// The database in which its first script begins.
+    pub(crate) fn first_script_selection(&self) -> Selection {
+        let script = self.view().steps().find(|step| step.op == Op::Script);
+        script.map_or(Selection::CLUSTER, |it| it.script_selection())
+    }
+
     /// Whether it may use keys that it does not declare.
     #[inline]
     pub(crate) fn has_undeclared_keys(&self) -> bool {

@@ -16,6 +16,7 @@ use coracle_control::{Change, Configuration, FeatureLevel};
 use coracle_engine::Reply;
 use coracle_engine::testing::show;
 
+use crate::cluster_mode::shows_cluster;
 use crate::common::client::{Client, text};
 use crate::common::clock::Clock;
 use crate::common::stored::info;
@@ -324,6 +325,10 @@ fn everything_is_there_after_an_upgrade() {
         cluster.wait_until_ready();
         read_back(&cluster, &keys);
         read_configuration(&cluster, &release);
+        for node in &mut cluster.nodes {
+            node.wait_for_configuration(1);
+            assert!(shows_cluster(node, 5));
+        }
         // The session has ended long ago. The keys are read again below: nothing is executed twice.
         for (reply, saved) in retry(&cluster.nodes[0], &release) {
             assert!(reply == saved || reply.starts_with("-SESSIONEXPIRED"), "{reply}, not {saved}");
@@ -403,5 +408,6 @@ fn a_backup_is_made_from_the_directories_of_a_release() {
         assert!(output.status.success(), "{output:?}");
         let keys: Vec<_> = rows(&release, "keys.txt").iter().map(|it| Key::parse(it)).collect();
         read_back(&new, &keys);
+        assert!(shows_cluster(&new.nodes[0], 5));
     }
 }

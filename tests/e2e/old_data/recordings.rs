@@ -15,6 +15,7 @@ use super::{
     check, clock_after_the_stop, compare_replicas, coracle, expect_no_worries, extract, is_final,
     releases, rows,
 };
+use crate::cluster_mode::shows_cluster;
 use crate::common::{CORACLE, Cluster, Node, Options, wait_until};
 
 const PEER_SECRET: &str = "fixture-peers-0123456789abcdef";
@@ -107,6 +108,7 @@ pub(super) fn restore(cluster: &mut Cluster, folder: &Path) {
     restore.arg("restore").arg(backup).args(["--endpoints", &cluster.nodes[0].endpoint()]);
     let output = restore.output().expect("it runs");
     assert!(output.status.success(), "{output:?}");
+    assert!(shows_cluster(&cluster.nodes[0], 5));
 }
 
 /// The second start has the newest feature level from the beginning.
@@ -119,6 +121,7 @@ pub(super) fn open_twice(folder: &Path, nodes: u32, expect: impl Fn(&Cluster)) {
             expect_replies(node, folder, "state.txt");
             expect_replies(node, folder, "retries.txt");
             expect_no_worries(node);
+            assert!(shows_cluster(node, 5));
         }
         expect(&cluster);
         cluster.nodes.iter_mut().for_each(Node::kill);

@@ -52,6 +52,8 @@ pub(in crate::core) struct Controller {
     followed: SortedMap<NodeId, u64>,
     /// The Unix time of the last backup in milliseconds, once the controller's leader has told it.
     pub(in crate::core) last_backup_ms: Option<u64>,
+    /// See [`crate::Core::set_new_founder`].
+    pub(super) is_new_founder: bool,
 }
 
 /// Whether no known node has led the controller lately, counted from the start of this core.
@@ -90,7 +92,11 @@ impl Controller {
             read_configuration(stored, at)
         } else if group.raft.can_read() && stored == ctx.config.map.number() {
             let next = self.next_configuration(ctx, is_interval)?;
-            store_configuration(&ctx.config.map.topology().with(self.with_starts(ctx, next)), at)
+            let mut next = ctx.config.map.topology().with(self.with_starts(ctx, next));
+            if stored == 0 && self.is_new_founder {
+                next = next.with_standalone_databases(true);
+            }
+            store_configuration(&next, at)
         } else {
             return None;
         };

@@ -45,6 +45,13 @@ impl Core {
         self.controller.newest(&self.ctx).with(configuration)
     }
 
+    /// Tells whether a first configuration would be that of a new cluster, which then
+    /// [has standalone databases](Topology::has_standalone_databases). A cluster of the first
+    /// release also gets its first one when it is upgraded.
+    pub const fn set_new_founder(&mut self, is_new: bool) {
+        self.controller.is_new_founder = is_new;
+    }
+
     /// The replicas and leaderships of this core. The driver adds the resources and the version.
     pub fn report(&self) -> CoreReport {
         let (ctx, groups) = (&self.ctx, self.ctx.groups.iter());

@@ -36,7 +36,8 @@ impl Attempt {
         self.unanswered += calls.len();
         for (position, call) in calls {
             let via = self.batch[position].task.via;
-            work.shared.node_queries.push(NodeQuery { attempt: self.id, call, via });
+            let selection = self.batch[position].task.command.first_script_selection();
+            work.shared.node_queries.push(NodeQuery { attempt: self.id, call, via, selection });
         }
     }
 

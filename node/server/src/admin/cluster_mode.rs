@@ -3,9 +3,10 @@
 //! A client that detects a cluster leaves for the ports of cores, and loses databases and commands
 //! on several slots. Cluster clients ask the same questions of their seed, and need the answers.
 
-use coracle_engine::Via;
+use coracle_engine::{Database, Via};
 use coracle_setup::config::{Config, PlainPortMode};
 
+use super::node_view::NodeView;
 use crate::clients::state::ClientState;
 
 /// Parts of the names of clients that look for a cluster whatever `redis_mode` says.
@@ -24,10 +25,12 @@ pub(super) enum Visibility {
 }
 
 impl Visibility {
-    pub(super) fn of(state: &ClientState, config: &Config) -> Self {
-        match (state.via, config.plain_port_mode()) {
+    pub(super) fn of(state: &ClientState, view: &NodeView<'_>) -> Self {
+        let has_selected = state.selection.database() != Database::FIRST;
+        match (state.via, view.config.plain_port_mode()) {
             (Via::Core, _) | (_, PlainPortMode::Cluster) => Self::Mode,
             (_, PlainPortMode::Standalone) => Self::Nothing,
+            _ if has_selected && has_standalone_databases(view) => Self::Nothing,
             _ if is_probing(&state.name) || is_probing(&state.lib_name) => Self::Slots,
             _ => Self::Nodes,
         }
@@ -42,6 +45,14 @@ impl Visibility {
 /// The setting `cluster-enabled` of `CONFIG GET`.
 pub(super) fn cluster_enabled(config: &Config) -> &'static str {
     if config.plain_port_mode() == PlainPortMode::Standalone { "no" } else { "yes" }
+}
+
+/// A node answers before it has a configuration, and its answer must not change with that.
+fn has_standalone_databases(view: &NodeView<'_>) -> bool {
+    match view.map.number() {
+        0 => view.config.is_new_founder(),
+        _ => view.map.topology().has_standalone_databases(),
+    }
 }
 
 fn is_probing(name: &str) -> bool {

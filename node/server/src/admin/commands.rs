@@ -75,7 +75,7 @@ fn handle(call: &Call<'_>, state: &mut ClientState, view: &NodeView<'_>) -> Resu
         }
         (Id::Client, _) => client::answer(call, state, view).into(),
         (_, Id::ClusterDigests) => Outcome::CoreQuery(cluster::digests(call)?),
-        (Id::Cluster, _) => cluster::answer(call, Visibility::of(state, view.config), view).into(),
+        (Id::Cluster, _) => cluster::answer(call, Visibility::of(state, view), view).into(),
         (Id::Command, _) => command::docs::answer(call.args).into(),
         (Id::Config, _) => Outcome::SettingsChange(config::execute(call, view)?),
         (Id::Function, _) => function::answer(call).into(),
@@ -198,7 +198,7 @@ fn hello(args: &[&[u8]], state: &mut ClientState, view: &NodeView<'_>) -> Reply 
         (bulk("version"), bulk(REDIS_VERSION)),
         (bulk("proto"), Reply::Integer(version)),
         (bulk("id"), number(state.id)),
-        (bulk("mode"), bulk(Visibility::of(state, view.config).mode())),
+        (bulk("mode"), bulk(Visibility::of(state, view).mode())),
         (bulk("role"), bulk(info::master(state, view).map_or("master", |_| "replica"))),
         (bulk("modules"), Reply::Array(Vec::new())),
     ])

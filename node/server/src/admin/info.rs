@@ -122,7 +122,7 @@ fn server(w: &mut Writer<'_>) {
     };
     w.line("redis_version", REDIS_VERSION);
     w.line("coracle_version", env!("CARGO_PKG_VERSION"));
-    w.line("redis_mode", Visibility::of(w.state, view.config).mode());
+    w.line("redis_mode", Visibility::of(w.state, view).mode());
     w.line("os", std::env::consts::OS);
     w.line("arch_bits", usize::BITS);
     w.line("multiplexing_api", w.view.backend);
@@ -373,7 +373,7 @@ fn percent_encoded(value: &str) -> String {
 }
 
 fn cluster(w: &mut Writer<'_>) {
-    let is_enabled = Visibility::of(w.state, w.view.config) >= Visibility::Nodes;
+    let is_enabled = Visibility::of(w.state, w.view) >= Visibility::Nodes;
     w.line("cluster_enabled", u8::from(is_enabled));
     w.line("coracle_health", w.stats.health);
     w.line("coracle_io", w.view.backend);

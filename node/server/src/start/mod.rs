@@ -332,6 +332,7 @@ fn start_core(start: CoreStart) -> Result<EventLoop, Fatal> {
     let (patterns, limit) = (config.redeliver(), config.values().redeliver_limit);
     core.set_redelivery(&patterns);
     core.set_delivery_limit(limit.into());
+    core.set_new_founder(config.is_new_founder());
     if me.core.0 == 0 && !patterns.is_empty() {
         tracing::info!(target: "node", ?patterns, limit, "redelivery is on");
     }

@@ -1,6 +1,6 @@
 //! The cluster as the settings list it, and the layout that results with a configuration.
 
-use coracle_control::{Configuration, Role, Topology};
+use coracle_control::{Configuration, FeatureLevel, Role, Topology};
 use coracle_engine::{ClusterMap, NodeInfo};
 use coracle_raft::NodeId;
 
@@ -19,6 +19,8 @@ pub(crate) struct Listed {
     pub(super) has_table: bool,
     /// Derived ports also depend on the hundreds of the plain port.
     pub(super) has_spread_ports: bool,
+    /// As the identity of the data directory has it, or will have it.
+    pub(super) first_level: Option<FeatureLevel>,
     pub(super) cores: u16,
     /// The number of buckets, if it is set.
     pub(crate) buckets: Option<u16>,

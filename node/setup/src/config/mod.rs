@@ -331,7 +331,14 @@ impl Config {
         let mut identity = Identity::new(&self.cluster, self.cluster_id(), self.id, &self.map);
         identity.has_no_table = !self.has_table();
         identity.has_spread_ports = self.listed.has_spread_ports;
+        identity.first_level = self.listed.first_level;
         identity
+    }
+
+    /// Whether the cluster of this node is a new one, if it has no configuration. Otherwise an
+    /// earlier version may have served it.
+    pub const fn is_new_founder(&self) -> bool {
+        self.listed.first_level.is_some() && self.replaces_disk.is_empty()
     }
 
     /// The layout under a configuration. The listed addresses apply until a node is added or

@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 use std::time::Duration;
 
+use coracle_control::FeatureLevel;
 use coracle_engine::NodeInfo;
 use coracle_raft::NodeId;
 
@@ -186,6 +187,10 @@ fn listed(sources: &mut Sources, values: &Values) -> Result<Listed, Fatal> {
         has_table,
         has_spread_ports: !has_table
             && sources.stored.as_ref().is_none_or(|it| it.has_spread_ports),
+        first_level: sources
+            .stored
+            .as_ref()
+            .map_or(Some(FeatureLevel::NEWEST), |it| it.first_level),
         cores: values.core_count,
         buckets: sources.is_set("bucket_count").then_some(values.bucket_count),
         shards: sources.is_set("shard_count").then_some(values.shard_count),

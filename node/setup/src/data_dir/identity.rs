@@ -73,6 +73,9 @@ pub struct Identity {
     /// Derived ports also depend on the hundreds of the plain port. Earlier versions lack that.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub(crate) has_spread_ports: bool,
+    /// The feature level of the version that has made the directory. Those below 7 leave it out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) first_level: Option<FeatureLevel>,
     /// A configuration has been saved.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub(crate) has_configuration: bool,
@@ -103,6 +106,7 @@ impl Identity {
             has_joined: false,
             has_no_table: false,
             has_spread_ports: false,
+            first_level: None,
             has_configuration: false,
             random_cluster_id: None,
             has_users: false,

@@ -48,6 +48,7 @@ fn ask(query: NodeQuery, context: &mut Context<'_>) {
             let (via, nowhere) = (query.via(), Default::default());
             let state =
                 &mut ClientState::with_addresses(0, via, nowhere, context.now, config, &users);
+            state.selection = query.selection();
             let Outcome::Reply(reply) = keyless::execute(call, state, context) else {
                 unreachable!("INFO waits for nothing")
             };
