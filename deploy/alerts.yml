@@ -31,6 +31,13 @@ groups:
         annotations:
           summary: "{{ $value }} shards have no leader that {{ $labels.instance }} reaches. Run coracle ctl status."
 
+      - alert: CoracleShardStuck
+        expr: coracle_shard_stuck == 1
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "Shard {{ $labels.shard }} has a leader, {{ $labels.instance }}, but commits nothing. Check the disks and logs of its nodes."
+
       - alert: CoracleTooFewReplicas
         expr: max by (job) (sum by (job, instance) (coracle_shards_underreplicated)) > 0
         for: 5m

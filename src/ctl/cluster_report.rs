@@ -42,6 +42,9 @@ pub(super) struct Condition {
     /// The settings that must be equal on all nodes. Older versions do not tell them.
     #[serde(skip)]
     pub(super) uniform_settings: BTreeMap<String, String>,
+    /// The shards that it leads, and that commit nothing. Older versions do not tell them.
+    #[serde(skip)]
+    pub(super) stuck_shards: BTreeSet<u32>,
     /// By core. Older versions do not tell it.
     #[serde(skip)]
     pub(super) loads: BTreeMap<u16, CoreLoad>,
@@ -69,6 +72,8 @@ impl Condition {
                 self.users_version = value.parse().ok();
             } else if name == "coracle_last_backup_time_ms" {
                 self.last_backup_ms = value.parse().ok().filter(|&unix_ms| unix_ms > 0);
+            } else if name == "coracle_stuck_shards" {
+                self.stuck_shards = value.split(' ').filter_map(|it| it.parse().ok()).collect();
             } else if let Some(key) = name.strip_prefix("coracle_uniform_") {
                 let value = value.replace("%3A", ":").replace("%3D", "=").replace("%25", "%");
                 self.uniform_settings.insert(key.to_owned(), value);
@@ -304,6 +309,9 @@ impl ClusterReport {
             return [vec![why.to_owned()], down(target)].concat();
         };
         let mut problems = down(&report.voters);
+        if self.conditions.get(leader).is_some_and(|it| it.stuck_shards.contains(&shard)) {
+            problems.push(format!("node {leader} leads but commits nothing"));
+        }
         // During a move, a new voter may have reported just before it was filled and promoted.
         let rebuilt =
             report.voters.iter().filter(|&&id| !report.is_moving && self.is_filling(id, shard));

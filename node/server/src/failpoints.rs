@@ -59,6 +59,13 @@ pub(crate) fn sending(message: &PeerMessage) {
     }
 }
 
+/// Whether a test wants a message to get lost, so that a leader with a majority cannot commit.
+pub(crate) fn is_lost(message: &PeerMessage) -> bool {
+    let PeerMessage::Raft { message, .. } = message else { return false };
+    let Body::Append { entries, .. } = &message.body else { return false };
+    entries.iter().any(|it| it.payload.len() > 64 << 10) && is_planted!("long-entries-are-lost")
+}
+
 /// Whether a test wants all size limits to be so small that little data reaches them.
 pub(crate) fn has_tiny_limits() -> bool {
     std::env::var_os("TINY_LIMITS").is_some()

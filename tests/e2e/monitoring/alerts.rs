@@ -166,6 +166,20 @@ fn a_slow_disk() {
     prometheus.expect(&[]);
 }
 
+#[cfg(feature = "failpoints")]
+#[test]
+fn a_stuck_shard() {
+    if !Prometheus::is_installed("a_stuck_shard") {
+        return;
+    }
+    let (mut cluster, ports) = super::with_stuck_shard();
+    let prometheus = Prometheus::watch(&ports);
+    prometheus.expect(&["CoracleShardStuck"]);
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    cluster.nodes.iter_mut().for_each(Node::start);
+    prometheus.expect(&[]);
+}
+
 #[test]
 fn an_old_backup() {
     let Some((cluster, prometheus)) = watched("an_old_backup", 1, "") else { return };

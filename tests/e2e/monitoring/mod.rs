@@ -199,6 +199,37 @@ fn metrics_count_what_clients_do() {
     assert!(sum(port, "process_resident_memory_bytes") > 1e6);
 }
 
+/// A cluster in which node 1 leads shard 3, and cannot replicate its last entry.
+#[cfg(feature = "failpoints")]
+fn with_stuck_shard() -> (Cluster, Vec<u16>) {
+    let flags = vec!["--raft-leaders=1".to_owned()];
+    let (mut cluster, ports) = prepare(&Options { flags, ..Options::default() });
+    for node in &mut cluster.nodes {
+        node.start_with(&[("PLANTED_BUG", "long-entries-are-lost")]);
+    }
+    wait_until_healthy(&ports);
+    let mut client = cluster.nodes[0].client();
+    wait_until("it leads all", || client.info::<u32>("coracle_groups_led") == 4);
+    let reply = client.call(&["SET", "a", &"v".repeat(100_000)]).expect("a reply");
+    assert!(matches!(reply, Reply::Error(_)), "{reply:?}");
+    (cluster, ports)
+}
+
+#[cfg(feature = "failpoints")]
+#[test]
+fn status_and_metrics_name_a_stuck_shard_but_no_busy_or_idle_one() {
+    let (cluster, ports) = with_stuck_shard();
+    let (mut client, endpoint) = (cluster.nodes[0].client(), cluster.nodes[1].endpoint());
+    wait_until("the status names it", || {
+        (0..20).for_each(|_| drop(client.run("INCR b")));
+        let status = Command::new(CORACLE).args(["ctl", "status", "-u", &endpoint]).output();
+        String::from_utf8_lossy(&status.expect("it runs").stdout)
+            .contains("unhealthy shard 3: node 1 leads but commits nothing")
+    });
+    assert_eq!(sum(ports[0], "coracle_shard_stuck{shard=\"3\"}"), 1.0);
+    assert_eq!(sum(ports[0], "coracle_shard_stuck"), 1.0);
+}
+
 #[test]
 fn health_and_readiness_follow_the_majority() {
     let (mut cluster, ports) = prepare(&Options::default());

@@ -395,6 +395,7 @@ fn cluster(w: &mut Writer<'_>) {
     w.sum("coracle_groups_hosted", |core| core.groups);
     w.sum("coracle_groups_led", |core| core.leaders);
     w.sum("coracle_groups_leaderless", |core| core.leaderless);
+    w.line("coracle_stuck_shards", w.stats.stuck_groups.join(" "));
     for (number, core) in w.stats.cores.iter().enumerate() {
         // Writing to a string cannot fail.
         let _ = write!(

@@ -22,6 +22,8 @@ pub(crate) struct NodeStats {
     pub(crate) databases: Vec<BTreeMap<Database, DatabaseStats>>,
     /// The groups with a replica on this node.
     pub(crate) hosted: BTreeSet<GroupId>,
+    /// The numbers of those that it leads, and that commit nothing.
+    pub(crate) stuck_groups: Vec<String>,
     /// The hits and misses of the reads of all cores.
     pub(crate) lookups: KeyLookups,
     /// The large commands that all cores have executed.

@@ -319,6 +319,8 @@ impl EventLoop {
         memory::limit_loads(&mut effects, &self.core, &self.shared);
         self.storage.execute(&mut effects);
         self.storage.submit(&mut self.ring);
+        #[cfg(feature = "failpoints")]
+        effects.sends.retain(|(_, message)| !crate::failpoints::is_lost(message));
         for (to, message) in effects.sends.drain(..) {
             #[cfg(feature = "failpoints")]
             crate::failpoints::sending(&message);

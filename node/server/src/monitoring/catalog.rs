@@ -3,6 +3,7 @@
 //! in deploy/ in step with this.
 
 use coracle_engine::{ClusterMap, DiskSpace, WallMillis};
+use coracle_raft::GroupId;
 use coracle_setup::config::Config;
 use coracle_setup::output::printable;
 
@@ -16,6 +17,8 @@ pub(super) struct Node<'a> {
     pub(super) sample: &'a Sample,
     pub(super) config: &'a Config,
     pub(super) map: &'a ClusterMap,
+    /// See [`Shared::led_groups`].
+    pub(super) led: &'a [(GroupId, bool)],
     pub(super) process: ProcessUse,
     pub(super) started: WallMillis,
 }
@@ -371,13 +374,25 @@ fn of_node(&Node { sample, config, process, started, .. }: &Node<'_>) -> Vec<Fam
     ]
 }
 
-fn of_cluster(&Node { sample, map, config, .. }: &Node<'_>) -> Vec<Family> {
+fn of_cluster(&Node { sample, map, config, led, .. }: &Node<'_>) -> Vec<Family> {
     let peers = sample.peers.iter().map(|&(peer, is_reached)| Series {
         labels: vec![("peer", peer.get().to_string())],
         value: f64::from(is_reached),
     });
+    let name = |id: GroupId| {
+        if id == map.controller() { "controller".to_owned() } else { id.get().to_string() }
+    };
+    let stuck = led.iter().map(|&(id, is_stuck)| Series {
+        labels: vec![("shard", name(id))],
+        value: f64::from(is_stuck),
+    });
     vec![
         single("coracle_shards", "Shards of the cluster.", Some(map.group_count().into())),
+        Family {
+            name: "coracle_shard_stuck",
+            help: "1 if a shard that is led here has waiting entries and commits none.",
+            series: stuck.collect(),
+        },
         single(
             "coracle_configuration",
             "Number of the newest configuration that this node has saved.",

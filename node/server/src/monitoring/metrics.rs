@@ -22,6 +22,7 @@ pub(super) fn render(shared: &Shared) -> String {
         sample: &shared.sample(),
         config: shared.config(),
         map: &shared.layouts().current(),
+        led: &Vec::from_iter(shared.led_groups()),
         process: ProcessUse::now(),
         started: shared.started(),
     };
@@ -99,7 +100,7 @@ mod tests {
 
     fn text(config: &Config, sample: &Sample) -> String {
         let (process, started) = (ProcessUse::default(), WallMillis(1500));
-        let node = Node { sample, config, map: &config.map, process, started };
+        let node = Node { sample, config, map: &config.map, led: &[], process, started };
         encode(Scrape { numbers: catalog::families(&node), histograms: Vec::new() })
     }
 

@@ -1,6 +1,7 @@
 //! The state that the cores of one node share: configuration, shutdown phase, core queries, and
 //! statistics for `INFO` and the admin port. Nothing here is on the data path.
 
+mod commits;
 mod document_sync;
 mod failover;
 mod health;
@@ -72,6 +73,7 @@ struct Published {
     leaderless_ticks: AtomicU32,
     /// `None` until the first tick of the core.
     pulse: Mutex<Option<Pulse>>,
+    commits: Mutex<commits::Commits>,
 }
 
 /// Commands per second, measured over about one second.
@@ -372,6 +374,11 @@ impl Shared {
             process: ProcessUse::now(),
             health,
             tls: self.tls_counts(),
+            stuck_groups: self
+                .led_groups()
+                .filter(|it| it.1)
+                .map(|it| it.0.get().to_string())
+                .collect(),
             configuration_of_all: self.configuration_of_all.load(Ordering::Relaxed),
             last_backup_ms: self.last_backup_ms.load(Ordering::Relaxed),
         }

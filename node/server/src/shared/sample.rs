@@ -10,7 +10,7 @@ use coracle_engine::{
     ClusterMap, Core, CoreAddr, CoreStats, ExecutionCounts, KeyLookups, RedeliveryCounts,
     WallClocks,
 };
-use coracle_raft::NodeId;
+use coracle_raft::{GroupId, NodeId};
 use coracle_ring::Backend;
 
 use super::service::{Pulse, Service};
@@ -134,13 +134,22 @@ impl Shared {
         core: &mut Core,
         accepts: impl Fn(CoreAddr) -> bool,
     ) -> Service {
-        let published = &self.cores[usize::from(core.config().addr.core.0)].pulse;
+        let Published { pulse: published, commits, .. } =
+            &self.cores[usize::from(core.config().addr.core.0)];
+        lock(commits).tick(core);
         let failover_ticks = LEADERLESS_TIMEOUTS_MAX * self.config.raft.election_ticks;
         let before = *lock(published);
         let mut pulse = Pulse::after(before, core, accepts, failover_ticks, &self.config);
         pulse.service.note_partition(self.failover.partition());
         *lock(published) = Some(pulse);
         pulse.service
+    }
+
+    /// The groups that this node leads, and whether each has been stuck for as long as a failover
+    /// may take.
+    pub(crate) fn led_groups(&self) -> impl Iterator<Item = (GroupId, bool)> {
+        let failover_ticks = LEADERLESS_TIMEOUTS_MAX * self.config.raft.election_ticks;
+        self.cores.iter().flat_map(move |core| lock(&core.commits).led(failover_ticks))
     }
 
     /// Records what another node has said about its Sentinel port.
