@@ -1,6 +1,7 @@
 //! Rules about the source itself that no compiler checks: layers, purity, sizes, leftovers.
 
 mod engine;
+mod errors;
 mod generated;
 mod imports;
 mod released;
