@@ -15,6 +15,7 @@ mod context;
 mod deny;
 mod dist;
 mod environment;
+mod fuzz;
 mod install;
 mod lint;
 mod output;

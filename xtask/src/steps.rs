@@ -14,7 +14,8 @@ use crate::process::CARGO_LIMIT;
 use crate::report::Outcome;
 use crate::schedule::{Lane, Plan, Step};
 use crate::{
-    benchmarks, clients, deny, dist, environment, lint, process, rust_tests, semver, simulator,
+    benchmarks, clients, deny, dist, environment, fuzz, lint, process, rust_tests, semver,
+    simulator,
 };
 
 /// The test command. Its seeds are fixed, and it asserts no speed.
@@ -62,6 +63,7 @@ pub(crate) const SOAK: Plan = Plan(&[&[Lane::Normal(&[
     step("system", "tests with their wall-clock limits", TOOLS_AND_BUILD, rust_tests::system),
     step("logic", "tests with long loops and fresh seeds", &["build"], rust_tests::logic),
     step("sim", "simulated clusters, fresh seeds", &["build"], simulator::fresh_seeds),
+    step("fuzz", "parsers, with inputs that coverage guides", &[], fuzz::run),
     step("bench", "every bench once, without measuring", &[], rust_tests::benches),
     step("product", "binaries without the features of tests", &[], build_product),
     step("dist", "the Debian package: install, upgrade, remove", &[], dist::check),
