@@ -74,6 +74,9 @@ fn a_newer_command_or_option_aborts_the_whole_unless_a_script_catches_it() {
             assert!(reply.starts_with(error) && reply.ends_with("nothing was written"), "{reply}");
             assert!(!has_written(client), "{call}");
         }
+        for call in ["CLIENT LIST USER a", "CLIENT LIST ID 1 MAXAGE 5", "BGSAVE CANCEL"] {
+            assert!(transaction(client, call).starts_with("EXECABORT "), "{call}");
+        }
         for call in MISTAKES.split("; ") {
             assert!(
                 transaction(client, call).starts_with("1 ERR ") && has_written(client),

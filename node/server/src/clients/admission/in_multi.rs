@@ -43,8 +43,25 @@ fn refusal(call: &Call<'_>, state: &ClientState) -> Option<Reply> {
         }
         (_, RowId::ClientTracking) if is(b"on") => waits_for_cores(),
         (_, RowId::ClientReply) if is(b"off") || is(b"skip") => unsupported(),
+        (_, RowId::ClientList) if has_newer_filter(call.rest()) => {
+            Reply::error("ERR syntax error; Coracle lists clients by one TYPE, or by ID")
+        }
+        (_, RowId::BgSave) if call.count == 2 && call.args[1].eq_ignore_ascii_case(b"cancel") => {
+            unsupported()
+        }
         (_, RowId::ClientSetName | RowId::ClientSetInfo) => at_most("a name", NAME_BYTES_MAX)?,
         (_, RowId::ScriptLoad) => at_most("a script", SCRIPT_BYTES_MAX)?,
         _ => return None,
     })
+}
+
+/// Whether `CLIENT LIST` has filters that only Valkey knows, or combines.
+fn has_newer_filter(options: &[&[u8]]) -> bool {
+    let is_word = |arg: &&[u8]| arg.first().is_some_and(u8::is_ascii_alphabetic);
+    match options {
+        [] | [_] => false,
+        [name, _, rest @ ..] if name.eq_ignore_ascii_case(b"type") => rest.len() > 1,
+        [name, ids @ .., _] if name.eq_ignore_ascii_case(b"id") => ids.iter().any(is_word),
+        _ => true,
+    }
 }
