@@ -41,6 +41,11 @@ impl Command {
         Self { timeout, ..self }
     }
 
+    /// The bytes that its wants repeat: the name of a consumer group, for each stream.
+    pub(crate) fn repeated_bytes(&self) -> usize {
+        if self.op == Op::XReadGroup { self.view().arg(0).len() * self.keys().count() } else { 0 }
+    }
+
     /// Whether it may add elements to a list, a sorted set or a stream.
     #[inline]
     pub(crate) fn may_push(&self) -> bool {

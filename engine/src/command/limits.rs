@@ -8,6 +8,9 @@ pub const VALUE_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Largest command in a log entry, in bytes: one value of the largest size, or many that together
 /// are hardly more, so that it always fits in a peer frame. This is a part of the log format.
 pub const COMMAND_BYTES_MAX: usize = VALUE_BYTES_MAX + 1024 * 1024;
+/// Largest log entry, and largest request to another core, in bytes: a command with the headers and
+/// tags that it gets on its way. A peer frame and a log segment must hold that much.
+pub const ENTRY_BYTES_MAX: usize = COMMAND_BYTES_MAX + 1024;
 /// Longest string in bytes.
 pub const STRING_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// Largest encoded command or transaction of a client, in bytes. Beyond [`COMMAND_BYTES_MAX`] a

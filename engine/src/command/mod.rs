@@ -77,8 +77,8 @@ pub use glob::matches as matches_pattern;
 pub use holds::{HoldField, owning_queue, queue_of_holds};
 pub(crate) use limits::HYPERLOGLOG_BYTES;
 pub use limits::{
-    COMMAND_BYTES_MAX, KEY_BYTES_MAX, MESSAGE_BYTES_MAX, REQUEST_BYTES_MAX, STRING_BYTES_MAX,
-    VALUE_BYTES_MAX,
+    COMMAND_BYTES_MAX, ENTRY_BYTES_MAX, KEY_BYTES_MAX, MESSAGE_BYTES_MAX, REQUEST_BYTES_MAX,
+    STRING_BYTES_MAX, VALUE_BYTES_MAX,
 };
 pub use lookup::lookup;
 pub use once::Once;

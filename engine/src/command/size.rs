@@ -4,7 +4,7 @@
 use crate::command::encoding::{CommandView, Op};
 use crate::command::step::{Size, StepLimits};
 use crate::command::tiny_limits::effective;
-use crate::command::{COMMAND_BYTES_MAX, Command, VALUE_BYTES_MAX};
+use crate::command::{COMMAND_BYTES_MAX, Command, ENTRY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::{FeatureLevel, SlotId};
 
 impl Command {
@@ -46,6 +46,15 @@ impl Command {
 
     pub(crate) const fn size(&self) -> Size {
         self.size
+    }
+
+    /// Whether a log entry and a peer frame hold it.
+    #[inline]
+    pub(crate) fn fits_entry(&self) -> bool {
+        // Tiny limits shrink only the requests that coordinators cut to size.
+        let is_cut = matches!(self.op, Op::Apply | Op::Prepare | Op::Stage | Op::Fetch | Op::Probe);
+        let shrunk = if is_cut { COMMAND_BYTES_MAX - effective(COMMAND_BYTES_MAX) } else { 0 };
+        self.payload.len() <= ENTRY_BYTES_MAX - shrunk
     }
 
     /// Whether going through its parts and keys may take more than a step.

@@ -8,9 +8,11 @@ use ahash::AHasher;
 use coracle_raft::LogIndex;
 use indexmap::IndexMap;
 
-use crate::command::encoding::{Header, Op};
+use crate::command::VALUE_BYTES_MAX;
+use crate::command::encoding::{CommandView, Header, Op};
 use crate::command::flags::{TIMED, set, splice};
 use crate::command::step::StepLimits;
+use crate::command::tiny_limits::effective;
 use crate::execute::carried_expiry::{CarriedExpiries, ShardTime};
 use crate::execute::change::{Change, Rows};
 use crate::execute::fetch::{Found, Probed};
@@ -19,6 +21,8 @@ use crate::{SlotId, WallMillis};
 
 /// The version of a copy that a command has changed. No log entry has this index.
 pub(super) const WRITTEN: LogIndex = LogIndex::new(i64::MAX as u64);
+/// Bytes of a rename in its entry, beside its two keys.
+const RENAME_BYTES: usize = 4 + CommandView::AROUND_PAIR;
 
 /// Keys in the order of their insertion, which is the same in every run. A tree would spend most of
 /// the time of a large script on comparing prefixes. The hash needs no secret: on a core the map
@@ -30,6 +34,7 @@ pub(super) struct Copies {
     keys: KeyMap<Copied>,
     /// Bytes of all strings and edits.
     bytes: usize,
+    key_bytes: usize,
     /// Memory of the collections that commands have built, and of what edits have copied.
     tree_bytes: usize,
     carried: CarriedExpiries,
@@ -64,6 +69,7 @@ impl Copies {
         Self {
             keys: KeyMap::default(),
             bytes: 0,
+            key_bytes: 0,
             tree_bytes: 0,
             carried,
             garbage: Garbage::default(),
@@ -80,6 +86,7 @@ impl Copies {
         let Found { version, expires_at, time, .. } = *found;
         self.carried.insert(expires_at, time);
         self.bytes += found.value.len();
+        self.key_bytes += key.len();
         let old_bytes = found.collection.as_ref().map_or(0, |it| it.bytes());
         let item = (version > 0).then(|| Item {
             pair: match &found.collection {
@@ -155,6 +162,10 @@ impl Copies {
     /// Bytes of all strings and edits.
     pub(super) const fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    pub(super) const fn key_bytes(&self) -> usize {
+        self.key_bytes
     }
 
     /// Memory of the trees of collections that only the copies have, about.
@@ -262,19 +273,23 @@ impl Copies {
     }
 
     /// Finds the collections that have only got another key in their bucket, and need no copy.
+    /// Renames take effect in one entry, so those that it does not hold are left to be copied.
     fn take_renames(&mut self, bucket_count: u16) -> Vec<Change> {
         let has_left = |it: &Copied| it.item.is_none() || it.has_new_value;
         let left = self.keys.iter().filter(|(_, it)| has_left(it));
         let mut sources: BTreeMap<_, _> =
             left.filter_map(|(key, it)| Some((it.old_address?, key.clone()))).collect();
         let (mut renames, mut emptied) = (Vec::new(), Vec::new());
+        let mut room_bytes = effective(VALUE_BYTES_MAX);
         let bucket_of = |key: &[u8]| SlotId::of_key(key).bucket(bucket_count);
         for (key, copied) in self.keys.iter_mut().filter(|it| it.1.has_new_value) {
             let Some(item) = &copied.item else { continue };
             let Some(at) = item.value().collection().map(address) else { continue };
             if sources.get(&at).is_some_and(|old| old != key && bucket_of(old) == bucket_of(key))
                 && let Some(old) = sources.remove(&at)
+                && let Some(left) = room_bytes.checked_sub(RENAME_BYTES + old.len() + key.len())
             {
+                room_bytes = left;
                 let header = copied.expiring(Op::RenameInSlot, &old, &self.carried);
                 renames.push(Change::Command(header.encode(&[&old, key])));
                 // Nothing else is to be logged for it.

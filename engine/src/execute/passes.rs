@@ -74,7 +74,7 @@ pub(super) struct Pass {
     pub(super) step: usize,
     /// The messages of the command that runs, each with that position.
     pub(super) publications: Vec<(usize, Publication)>,
-    /// Bytes of all messages, and of the calls without an answer.
+    /// Bytes of all messages and questions, and of the calls without an answer.
     pub(super) bytes: usize,
     /// Bytes of the replies that the running transaction has so far.
     pub(super) reply_bytes: usize,

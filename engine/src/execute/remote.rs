@@ -152,6 +152,10 @@ impl Workspace {
         let (shared, streams) = args.split_at(args.len() - 2 * view.keys().count());
         let (mut found, mut last_ids, mut has_failed) = (Vec::new(), Vec::new(), false);
         for (position, stream) in streams.chunks(2).enumerate() {
+            // Each part repeats the names of the group and the consumer.
+            if let Err(refusal) = self.check_size() {
+                return Some(self.refuse(refusal));
+            }
             match self.part(view, view.op, view.flags, stream[0], &[shared, stream].concat()) {
                 Reply::Map(entries) => found.extend(entries),
                 // The try of a blocking read that has found nothing.

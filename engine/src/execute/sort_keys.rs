@@ -67,13 +67,8 @@ impl Workspace {
             let key = pattern.key(database, element);
             self.budget.search(key.as_deref().unwrap_or_default())?;
             let Some(key) = key else { continue };
-            if !self.copies.covers(&key) {
-                // Its copy and its question hold the name, which is in no argument.
-                self.pass.bytes += 2 * key.len();
-                self.touch(&key, wanted);
-            }
+            self.touch(&key, wanted);
             if let Some(need) = self.lack(&key, pattern) {
-                self.pass.bytes += size_of::<Question>() + key.len();
                 self.ask(Question::Key(key.into(), need));
                 has_all = false;
             }

@@ -21,11 +21,13 @@ use crate::{FeatureLevel, Reply};
 
 /// Keys of one command below feature level 6: a core goes through them in one turn.
 const KEYS_MAX: usize = 100_000;
-/// Bytes of strings and edits of a command that is not large, and of the collections that it writes
-/// whole.
+/// Bytes of keys, strings and edits of a command that is not large, and of the collections that it
+/// writes whole.
 pub(super) const BYTES_MAX: usize = 32 << 20;
 /// Memory that a key takes in a pass: its copy, its question and its change.
 const KEY_BYTES: usize = 512;
+/// How often its name is held beside that: in its copy, its item, a condition or lock, and a piece.
+const NAME_COPIES: usize = 4;
 /// Keys that a command may have to get all rows of those that were not fetched. The next command
 /// is likely to want them, but not if this one deletes thousands.
 const GENEROUS_KEYS_MAX: usize = 16;
@@ -200,6 +202,9 @@ impl Workspace {
     }
 
     pub(super) fn ask(&mut self, question: Question) {
+        if let Question::Key(key, _) = &question {
+            self.pass.bytes += size_of::<Question>() + key.len();
+        }
         self.pass.questions.push((self.pass.position, question));
     }
 
@@ -216,6 +221,7 @@ impl Workspace {
         copies.bytes()
             + copies.tree_bytes()
             + KEY_BYTES * copies.key_count()
+            + NAME_COPIES * copies.key_bytes()
             + pass.bytes
             + pass.reply_bytes
     }
@@ -230,7 +236,9 @@ impl Workspace {
             > keys_max(allowance)
         {
             too_many_keys()
-        } else if self.copies.bytes() + self.pass.bytes > effective(BYTES_MAX) {
+        } else if self.copies.bytes() + self.copies.key_bytes() + self.pass.bytes
+            > effective(BYTES_MAX)
+        {
             Reply::Error(format!(
                 "ERR the values of the transaction grew beyond {BYTES_MAX} bytes, and it was not \
                  executed; use fewer keys at once"

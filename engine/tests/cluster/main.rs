@@ -41,6 +41,7 @@ mod leases;
 mod levels;
 mod limits;
 mod locked_reads;
+mod long_keys;
 mod lost;
 mod masters;
 mod memory;

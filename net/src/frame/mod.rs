@@ -87,6 +87,10 @@ const _: () = assert!(
 
 /// Maximum length of a frame that is sent or accepted, including headers.
 pub const FRAME_BYTES_MAX: usize = 16 * 1024 * 1024;
+const _: () = assert!(
+    coracle_engine::command::ENTRY_BYTES_MAX + HEADER_BYTES_MAX < FRAME_BYTES_MAX,
+    "an entry that no frame holds would stop its shard"
+);
 
 /// Longest rkyv header: 1 MiB is about 30,000 log entries, or 16,000 messages without entries.
 pub const HEADER_BYTES_MAX: usize = 1024 * 1024;

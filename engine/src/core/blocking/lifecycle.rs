@@ -3,6 +3,7 @@
 use std::mem;
 
 use crate::command::poll::{Want, poll};
+use crate::command::step::Size;
 use crate::core::Core;
 use crate::core::blocking::waiter::{State, Try, Verdict, Waiter};
 use crate::core::blocking::{Blocking, leader};
@@ -53,6 +54,12 @@ impl Core {
 
     /// Takes a blocking command, whose client has no other command in flight.
     pub(in crate::core) fn block(&mut self, client: ClientCommand, task: &Task) {
+        // Before the waiter allocates them: they can be thousands of times the command.
+        if let repeated @ 1.. = task.command.repeated_bytes()
+            && let Some(refusal) = self.blocking_refusal(task, repeated)
+        {
+            return self.ctx.answer(task, refusal);
+        }
         let mut waiter = Waiter::new(&self.ctx, client, task);
         let refusal = self.blocking_refusal(task, waiter.bytes);
         if let Some(refusal) = refusal.or_else(|| self.hold_refusal(&waiter)) {
@@ -138,7 +145,8 @@ impl Core {
             return self.blocking.set_state(id, State::Gated { kind, until });
         }
         self.blocking.set_state(id, State::Trying(kind));
-        match self.ctx.spans_buckets(&task.command) || task.command.is_tracked() {
+        let is_large = task.command.size() == Size::Large;
+        match is_large || self.ctx.spans_buckets(&task.command) || task.command.is_tracked() {
             true => self.coordinate(&task),
             false => self.route(task),
         }

@@ -38,8 +38,9 @@ const BATCH_KEYS_MAX: usize = 4096;
 const BATCH_BYTES_MAX: usize = 4 << 20;
 /// Attempts at one command that may end in a conflict.
 const CONFLICTS_MAX: u32 = 32;
-/// Keys of a lock set.
+/// Keys of a lock set, and their bytes. Every batch of its queue logs them.
 const LOCK_SET_MAX: usize = 256;
+const LOCK_SET_BYTES_MAX: usize = 1 << 20;
 /// How long a key stays in a lock set: a second, with the default tick.
 const LOCK_SET_TICKS: u64 = 40;
 /// Bytes accounted for each key of a command, beside two copies of the key.
@@ -240,7 +241,9 @@ pub(super) struct Queue {
 impl Queue {
     /// Adds keys to the lock set, unless they are too many for that.
     pub(super) fn lock_first(&mut self, keys: &[Box<[u8]>], now: u64) -> bool {
-        let fits = self.lock_set.len() + keys.len() <= LOCK_SET_MAX;
+        let bytes = || self.lock_set.keys().chain(keys).map(|key| key.len()).sum::<usize>();
+        let fits =
+            self.lock_set.len() + keys.len() <= LOCK_SET_MAX && bytes() <= LOCK_SET_BYTES_MAX;
         if fits {
             self.lock_set.extend(keys.iter().map(|key| (key.clone(), now + LOCK_SET_TICKS)));
         }

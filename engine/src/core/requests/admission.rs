@@ -1,12 +1,34 @@
-//! Admission control: refuses commands that need a higher feature level or name an unknown session,
-//! and applies backpressure when too many writes or reads are in flight.
+//! Admission control: refuses commands that are too long, need a higher feature level or name an
+//! unknown session, and applies backpressure when too many writes or reads are in flight.
 
-use crate::FeatureLevel;
 use crate::command::encoding::Op;
+use crate::command::error::CommandError;
 use crate::command::step::Size;
-use crate::command::{Command, is_client_id};
+use crate::command::{Command, ENTRY_BYTES_MAX, is_client_id};
 use crate::core::context::Context;
-use crate::request::{Task, TaskOutcome, not_configured, not_upgraded, overloaded, refused};
+use crate::request::{
+    Origin, Task, TaskOutcome, not_configured, not_upgraded, overloaded, refused,
+};
+use crate::{FeatureLevel, Reply};
+
+/// The outcome of a request that no log entry or peer frame holds. A coordinator makes a large
+/// command of it, which it cuts up. A piece or a decision cannot be cut any further.
+#[cold]
+pub(super) fn oversized(ctx: &Context, task: &Task) -> TaskOutcome {
+    let can_be_cut = matches!(
+        task.origin,
+        Origin::Coordinated { .. } | Origin::Waiter(_) | Origin::Forwarded { .. }
+    ) && !matches!(task.command.op(), Op::Stage | Op::Decide);
+    if can_be_cut && ctx.config.map.level() >= FeatureLevel::V6 {
+        return TaskOutcome::Large;
+    }
+    let limit = CommandError::limit(format_args!(
+        "not executed: the command needs a request of {} bytes to one shard, which exceeds maximum \
+         allowed size of {ENTRY_BYTES_MAX}; use shorter names, or fewer keys at once",
+        task.command.payload().len()
+    ));
+    Reply::from(limit).into()
+}
 
 /// The refusal of a command that must reach no log and no other node, if it is one.
 pub(super) fn version_refusal(ctx: &Context, command: &Command) -> Option<TaskOutcome> {

@@ -131,9 +131,13 @@ impl Core {
         }
     }
 
-    /// Refuses what no store may see, whichever core sent it.
+    /// Refuses what no store may see, whichever core sent it. All that is appended or forwarded for
+    /// a client comes by here, so this is what bounds entries and requests.
     fn check(&self, task: &Task) -> Option<TaskOutcome> {
         let (command, map) = (&task.command, &self.ctx.config.map);
+        if !command.fits_entry() {
+            return Some(admission::oversized(&self.ctx, task));
+        }
         let view = command.view();
         if (command.is_keyspace_wide() && view.op != Op::Keys)
             || matches!(view.op, Op::Resolve | Op::Renew | Op::Delegate)

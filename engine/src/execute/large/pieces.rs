@@ -6,7 +6,7 @@ use std::mem;
 use coracle_raft::GroupId;
 
 use crate::command::Command;
-use crate::command::encoding::{Header, Op};
+use crate::command::encoding::{CommandView, Header, Op};
 use crate::command::flags::{set, splice};
 use crate::command::step::StepLimits;
 use crate::command::transaction_id::TransactionId;
@@ -45,7 +45,7 @@ impl<'a> Cutter<'a> {
     pub(super) fn push(&mut self, change: Change) {
         match change {
             Change::Command(part) => {
-                // The renames of a bucket take effect together.
+                // The renames of a bucket take effect together. The pass has bounded their bytes.
                 let is_rename = |it: &Command| it.view().renames();
                 let joins = is_rename(&part) && self.parts.last().is_some_and(is_rename);
                 self.make_room(part.slot(), if joins { None } else { Some(part.payload().len()) });
@@ -53,7 +53,11 @@ impl<'a> Cutter<'a> {
                 self.parts.push(part);
             }
             Change::Splice(header, key, rows) => {
-                self.make_room(header.slot, Some(0));
+                let first_bytes = match &rows {
+                    Rows::Whole(all) => all.row(0).len(),
+                    Rows::Edits(edits) => first_row_bytes(edits),
+                };
+                self.make_room(header.slot, Some(first_bytes));
                 let replaces = matches!(rows, Rows::Whole(_));
                 let mut splice = Splice { header, key: &key, replaces, edits: Vec::new() };
                 match &rows {
@@ -61,6 +65,7 @@ impl<'a> Cutter<'a> {
                     Rows::Edits(edits) => self.edits(&mut splice, edits),
                 }
                 self.parts.push(splice.take_part(true));
+                self.bytes += CommandView::AROUND_PAIR + key.len();
             }
         }
     }
@@ -99,11 +104,15 @@ impl<'a> Cutter<'a> {
             rows.extend((0..count).map_while(|_| take_row(&mut edits)));
             // A piece that left no row would remove the key, and its expiry.
             let must_follow = may_be_empty && removed == 0;
-            if !must_follow && self.is_full(rows.first().map_or(0, |row| row.len())) {
+            may_be_empty = rank == 0 && count == 0;
+            let next_bytes = match may_be_empty {
+                true => first_row_bytes(edits),
+                false => rows.first().map_or(0, |row| row.len()),
+            };
+            if !must_follow && self.is_full(next_bytes) {
                 self.cut(splice);
             }
             self.edit(splice, (rank, removed), rows.iter().copied());
-            may_be_empty = rank == 0 && count == 0;
         }
     }
 
@@ -140,6 +149,12 @@ impl<'a> Cutter<'a> {
         }
         self.close();
     }
+}
+
+/// The length of the first row that the first of these edits inserts; 0 without one.
+fn first_row_bytes(mut edits: &[u8]) -> usize {
+    let [_rank, _removed, count] = [(); 3].map(|()| take_number(&mut edits));
+    count.filter(|&it| it > 0).and_then(|_| take_row(&mut edits)).map_or(0, <[u8]>::len)
 }
 
 /// The open part of a splice.

@@ -5,6 +5,7 @@ use std::mem;
 use crate::command::Command;
 use crate::command::encoding::{CommandView, Op};
 use crate::command::step::StepLimits;
+use crate::command::tiny_limits::effective;
 use crate::command::two_phase::{self, LOCAL, MAY_PROBE, WATCHES, WITH_LOG_TIME, WITH_ROWS};
 use crate::execute::fetch::{Need, ShardState};
 use crate::execute::large::{Order, Phase, Planner};
@@ -17,6 +18,8 @@ use crate::{Reply, SlotId};
 pub(super) const KNOWN_BYTES: usize = 256;
 /// Into how many pages a page is cut whose values are too long.
 const SPLIT_COUNT: usize = 8;
+/// Bytes of the keys of a page.
+const PAGE_BYTES: usize = 1 << 20;
 
 impl Planner {
     /// Adds the requests for so much of these keys, which may repeat.
@@ -36,7 +39,10 @@ impl Planner {
         let may_write = self.brief.member.command.view().may_write();
         for shard in wanted.chunk_by(|a, b| a.0 == b.0) {
             let has_replica = self.brief.map.replicas(shard[0].0).any(|it| it == self.brief.node);
-            for page in shard.chunks(StepLimits::current().piece_items) {
+            let mut rest = shard;
+            while !rest.is_empty() {
+                let page;
+                (page, rest) = rest.split_at(page_len(rest.iter().map(|it| it.2)));
                 let with_rows = page.iter().any(|it| it.1 >= Need::Rows);
                 let flags = (u8::from(may_write) * WITH_LOG_TIME)
                     | (u8::from(self.brief.member.command.is_watch()) * WATCHES)
@@ -134,4 +140,14 @@ impl Planner {
         }
         Ok(())
     }
+}
+
+/// How many of these keys make the next page.
+fn page_len<'a>(keys: impl Iterator<Item = &'a [u8]>) -> usize {
+    let mut bytes = 0;
+    let fits = |key: &&[u8]| {
+        bytes += key.len();
+        bytes <= effective(PAGE_BYTES)
+    };
+    keys.take(StepLimits::current().piece_items).take_while(fits).count().max(1)
 }

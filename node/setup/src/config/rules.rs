@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv6Addr};
 
 use coracle_engine::MASTERS_MAX;
-use coracle_engine::command::COMMAND_BYTES_MAX;
+use coracle_engine::command::{COMMAND_BYTES_MAX, ENTRY_BYTES_MAX};
 use coracle_net::peers::REPLACED_MAX;
 use coracle_wal::Options;
 
@@ -174,7 +174,7 @@ impl WalConfig {
     /// Whether segments of `segment_bytes` take the largest command.
     fn takes_commands(segment_bytes: u64) -> bool {
         let options = Options { segment_bytes, ..Options::default() };
-        options.validate().is_ok() && options.payload_bytes_max() >= COMMAND_BYTES_MAX
+        options.validate().is_ok() && options.payload_bytes_max() >= ENTRY_BYTES_MAX
     }
 
     fn validate_segment_size(&self) -> Result<(), Fatal> {

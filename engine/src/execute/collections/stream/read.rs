@@ -20,6 +20,8 @@ use crate::store::Collection;
 
 /// So many bytes of names count as one more changed element.
 const NAME_BYTES_PER_CHANGE: usize = 128;
+/// A name is in two rows, in one of them escaped, and a coordinator has those again as edits.
+const NAME_COPIES: usize = 6;
 
 const ONLY_IN_GROUP: &str = "The > ID can be specified only when calling XREADGROUP using the \
     GROUP <group> <consumer> option.";
@@ -159,6 +161,7 @@ impl Reader<'_> {
             let group = stream.group(self.group).ok_or_else(missing)?;
             // The names are sent once, and written to each stream.
             budget.change(1 + (self.group.len() + self.consumer.len()) / NAME_BYTES_PER_CHANGE)?;
+            budget.hold(NAME_COPIES * (self.group.len() + self.consumer.len()))?;
             let plan = plans.entry(key).or_insert_with(|| Plan::new(group));
             let entries = if let Some(last_seen) = history_start(id.bytes)? {
                 let pending = self.pending(stream, group, last_seen).into_iter().flatten();
