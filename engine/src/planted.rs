@@ -390,6 +390,9 @@ coracle_raft::planted_bugs! {
     ReplayUsesNewLimit "replay-uses-new-limit"
         "Applying an entry has the limits of a large command, and executes what was refused \
          (docs/internals/decisions/limits.md).";
+    JudgedByStoreAlone "judged-by-store-alone"
+        "A leader appends a write that fits its store, whatever the entries before it will do \
+         (docs/internals/large-commands.md).";
     LargeOvertaken "large-overtaken"
         "Later reads of a pipeline pass one that is too large for a step \
          (docs/internals/large-commands.md).";

@@ -496,7 +496,7 @@ impl<'a> CommandView<'a> {
     }
 
     /// The keys among its own arguments.
-    pub(super) fn own_keys(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+    pub(crate) fn own_keys(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         let Signature { first_key, key_count, key_step, has_counted_keys, .. } = *self.signature();
         let count = if has_counted_keys { self.counted_keys() } else { key_count as usize };
         self.args().skip(first_key as usize).step_by(key_step.into()).take(count)

@@ -222,6 +222,11 @@ impl Core {
         Some(position.index)
     }
 
+    /// The last entry that has met a limit when it was applied here.
+    pub const fn entry_at_limit(&self) -> Option<(GroupId, LogIndex)> {
+        self.ctx.tally.entry_at_limit
+    }
+
     /// Whether a group has log time as far as its replica here has applied the log; true without
     /// one.
     pub fn has_log_time(&self, group: GroupId) -> bool {

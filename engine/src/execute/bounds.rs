@@ -2,7 +2,7 @@
 //!
 //! A bucket undoes nothing, so it gets only transactions that cannot meet a limit halfway. A
 //! coordinator executes the others on copies, which it can discard. It also gets every write that
-//! may be more than a step.
+//! may meet a limit at all, or be more than a step.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,13 +11,16 @@ use crate::command::encoding::{CommandView, Op};
 use crate::command::properties::Old;
 use crate::command::step::StepLimits;
 use crate::command::tiny_limits::effective;
-use crate::command::{VALUE_BYTES_MAX, absent_since};
+use crate::command::{ROW_BYTES_MAX, VALUE_BYTES_MAX, absent_since};
 use crate::execute::REPLY_BYTES_MAX;
+use crate::execute::collections::worst_case;
 use crate::execute::copies::Copies;
 use crate::execute::executor::Executor;
 use crate::execute::fetch::Found;
+use crate::execute::growth::Growth;
+use crate::execute::transaction::OLD_BYTES_MAX;
 use crate::execute::work_budget::{Allowance, CHANGED_MAX, WorkBudget};
-use crate::store::{Bucket, Kind, LogClock};
+use crate::store::{Bucket, LogClock, SHORT_BYTES};
 
 /// Bytes of elements that fit a step, and as many may be on their way.
 const STEP_BYTES: usize = 1 << 20;
@@ -42,8 +45,9 @@ fn content_bytes_max(part: &CommandView<'_>) -> Option<usize> {
     Some(match part.op {
         Op::Get | Op::GetRange | Op::GetDel | Op::GetEx => one_value,
         Op::Set if part.old() == Old::Returned => one_value,
-        Op::HGet | Op::LIndex | Op::LMove => one_value,
-        Op::LPop if part.number(1) <= 1 => one_value,
+        // An element from a dump may be a little longer than one from an argument.
+        Op::HGet | Op::LIndex | Op::LMove => effective(ROW_BYTES_MAX),
+        Op::LPop if part.number(1) <= 1 => effective(ROW_BYTES_MAX),
         // A field takes more than half as much in the command as its number in the reply.
         Op::BitField | Op::BitFieldRead => 2 * part.bytes().len(),
         // Replicas differ in what they know of missing keys, so no entry may depend on that.
@@ -59,40 +63,6 @@ fn content_bytes_max(part: &CommandView<'_>) -> Option<usize> {
     })
 }
 
-/// The most that the entries before a write add to a key.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Growth {
-    bytes: usize,
-    elements: usize,
-    /// Another collection takes its place.
-    is_replaced: bool,
-}
-
-impl Growth {
-    /// By few entries, which have so many bytes.
-    pub(crate) fn of_bytes(bytes: usize) -> Self {
-        Self { bytes, ..Self::default() }
-    }
-
-    /// For each key of a write.
-    pub(crate) fn by_key<'a>(
-        write: &CommandView<'a>,
-        earlier: &[CommandView<'_>],
-    ) -> BTreeMap<&'a [u8], Self> {
-        let mut all: BTreeMap<_, _> = write.keys().map(|key| (key, Self::default())).collect();
-        let steps = earlier.iter().flat_map(CommandView::steps);
-        for step in steps.filter(|it| it.adds_memory() || it.renames()) {
-            for key in step.keys() {
-                let Some(growth) = all.get_mut(key) else { continue };
-                growth.bytes += step.bytes().len() + step.written_end();
-                growth.elements += step.arg_count();
-                growth.is_replaced |= step.renames();
-            }
-        }
-        all
-    }
-}
-
 /// Whether the work of a command without parts can exceed a step although its arguments are few.
 #[inline]
 pub(crate) fn depends_on_data(step: &CommandView<'_>) -> bool {
@@ -105,39 +75,83 @@ pub(crate) fn depends_on_data(step: &CommandView<'_>) -> bool {
     }
 }
 
-/// Whether a write or a transaction may exceed a step on a bucket, after its keys have grown.
-pub(crate) fn exceeds_step(
+/// Whether a command without parts restores more than applying an entry may.
+#[inline]
+pub(crate) fn has_excessive_dump(step: &CommandView<'_>) -> bool {
+    matches!(step.op, Op::Restore | Op::AppendPiece) && !worst_case::dump_fits(step)
+}
+
+/// Whether a write or a transaction certainly meets no limit on a bucket, after its keys have
+/// grown, and that growth is less than a step.
+pub(crate) fn fits(
     bucket: &Bucket,
     write: &CommandView<'_>,
-    now: LogClock,
-    growth: &dyn Fn(&[u8]) -> Growth,
+    growth: &impl Fn(&[u8]) -> Growth,
 ) -> bool {
-    let (limits, value_max) = (StepLimits::current(), effective(VALUE_BYTES_MAX));
+    if write.op == Op::Exec || uses_bytes(write) {
+        // No part of a transaction or a mixed run depends on a collection.
+        return strings_fit(bucket, write, growth);
+    }
+    let is_modest = |it: Growth| {
+        !it.is_replaced
+            && it.arguments <= StepLimits::current().changed
+            && it.bytes <= effective(STEP_BYTES)
+    };
+    write.keys().map(growth).all(is_modest) && worst_case::fits(bucket, write, growth)
+}
+
+/// No string may be or become a long one, and a transaction has all of them in memory at once.
+fn strings_fit(
+    bucket: &Bucket,
+    write: &CommandView<'_>,
+    growth: &impl Fn(&[u8]) -> Growth,
+) -> bool {
+    let (totals, value_max) = (bucket.totals(), effective(VALUE_BYTES_MAX));
+    let stored = |key| bucket.peek(key).map_or(0, |item| item.value().string_len());
     // A transaction appends less than its own length, at the most that it writes to.
     let appended = || write.bytes().len() + write.steps().map(|it| it.written_end()).sum::<usize>();
-    let (mut appended_bytes, has_long) = (None, bucket.totals().collections > value_max);
-    let collection = |key| bucket.get(key, now).and_then(|item| item.value().collection());
-    write.steps().filter(depends_on_data).any(|step| {
-        let is_large = |key| {
-            let Growth { bytes, elements, is_replaced } = growth(key);
-            if is_replaced
-                || (has_long && collection(key).is_some_and(|it| it.kind() == Kind::String))
-            {
-                return true;
+    let looks_up = totals.long > 0 && (write.op == Op::Exec || totals.collections > value_max);
+    let (mut appended_bytes, mut old_bytes) = (None, 0);
+    for step in write.steps().filter(uses_bytes) {
+        let (appends, end) = (step.op == Op::Append, step.written_end());
+        for key in step.own_keys() {
+            let (growth, len) =
+                (growth(key), if looks_up || appends { stored(key) } else { SHORT_BYTES });
+            let grown = growth.string_len(len);
+            let last_len =
+                if appends { grown + *appended_bytes.get_or_insert_with(appended) } else { len };
+            if growth.is_replaced || last_len > value_max {
+                return false;
             }
-            if step.op == Op::Append {
-                let len = bucket.peek(key).map_or(0, |item| item.value().len());
-                return len + bytes + *appended_bytes.get_or_insert_with(appended) > value_max;
-            }
-            !uses_bytes(&step) && (elements > limits.changed || bytes > effective(STEP_BYTES))
-        };
-        let is_small = |key| {
-            collection(key)
-                .is_none_or(|it| it.len() <= limits.changed && it.bytes() <= effective(STEP_BYTES))
-        };
-        step.keys().any(is_large)
-            || (!uses_bytes(&step) && !step.keys().all(is_small) && fails_trial(bucket, &step, now))
-    })
+            old_bytes += grown.max(end).min(value_max);
+        }
+    }
+    if old_bytes <= effective(OLD_BYTES_MAX) {
+        return true;
+    }
+    // Each key counts only once.
+    let mut lengths = BTreeMap::new();
+    for step in write.steps().filter(uses_bytes) {
+        for key in step.own_keys() {
+            let len = lengths.entry(key).or_insert_with(|| growth(key).string_len(stored(key)));
+            *len = step.written_end().max(*len).min(value_max);
+        }
+    }
+    lengths.values().sum::<usize>() <= effective(OLD_BYTES_MAX)
+}
+
+/// Whether a write exceeds a step on the collections that a bucket has now.
+pub(crate) fn exceeds_step(bucket: &Bucket, write: &CommandView<'_>, now: LogClock) -> bool {
+    let is_small = |key| {
+        let rows = bucket.get(key, now).and_then(|item| item.value().collection());
+        rows.is_none_or(|it| {
+            it.len() <= StepLimits::current().changed && it.bytes() <= effective(STEP_BYTES)
+        })
+    };
+    write.op != Op::Exec
+        && !uses_bytes(write)
+        && !write.keys().all(is_small)
+        && fails_trial(bucket, write, now)
 }
 
 const fn uses_bytes(step: &CommandView<'_>) -> bool {

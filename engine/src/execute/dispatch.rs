@@ -36,7 +36,10 @@ pub(super) fn read(
     }
     match result {
         Ok(reply) | Err(Stop::Reply(reply)) => Ok(reply),
-        Err(Stop::Limit(reply)) => Ok(budget.note_limit(reply)),
+        Err(Stop::Limit(reply)) => {
+            values.note_limit(view.op);
+            Ok(budget.note_limit(reply))
+        }
         Err(Stop::Blocked(blocked)) => Err(blocked),
     }
 }
@@ -70,7 +73,10 @@ pub(super) fn write(
 ) -> Reply {
     match call_write(&mut Keys::for_write(items, values, command, budget), &command.view) {
         Ok(reply) | Err(Stop::Reply(reply)) => reply,
-        Err(Stop::Limit(reply)) => budget.note_limit(reply),
+        Err(Stop::Limit(reply)) => {
+            values.note_limit(command.view.op);
+            budget.note_limit(reply)
+        }
         Err(Stop::Blocked(blocked)) => unreachable!("a write is blocked: {blocked:?}"),
     }
 }

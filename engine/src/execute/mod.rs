@@ -15,6 +15,7 @@ mod event_names;
 mod executor;
 pub(crate) mod fetch;
 mod generic;
+pub(crate) mod growth;
 mod keys;
 pub(crate) mod large;
 mod lcs;

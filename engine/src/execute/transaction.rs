@@ -43,12 +43,14 @@ pub(super) fn execute(
         return Ok(Reply::Null);
     }
     let Some(old) = gather(bucket, values, &command)? else {
+        values.note_limit(Op::Exec);
         return Ok(Reply::error(format!(
             "ERR the transaction needs more than {OLD_BYTES_MAX} bytes of old values and was not \
              executed; use fewer keys at once"
         )));
     };
     let (lookups, work, events) = (&mut values.lookups, &mut values.work, &mut values.events);
+    let has_met_limit = &mut values.has_met_limit;
     let mut values = Values::new(values.cache, values.raft, &old);
     values.events = std::mem::take(events);
     // Only a replica that needs the reply executes the reads, so they share nothing with writes.
@@ -73,6 +75,7 @@ pub(super) fn execute(
         }
     }
     *lookups += values.lookups;
+    *has_met_limit = values.has_met_limit || bytes > effective(REPLY_BYTES_MAX);
     *events = values.events;
     *work += reads.work() + writes.work();
     Ok(fit(results, taken_bytes, kinds))

@@ -19,9 +19,9 @@ const SCANNED_BYTES_MAX: usize = 512 << 20;
 /// Elements that an entry may change one by one.
 pub(super) const CHANGED_MAX: usize = 250_000;
 /// Elements that an entry may look at or return.
-const SEARCHED_MAX: usize = 4_000_000;
+pub(super) const SEARCHED_MAX: usize = 4_000_000;
 /// So many bytes of an element count as one more element.
-const ELEMENT_BYTES: usize = 128;
+pub(super) const ELEMENT_BYTES: usize = 128;
 
 /// Bytes of strings that a step may go through.
 const STEP_SCANNED_BYTES: usize = 64 << 20;

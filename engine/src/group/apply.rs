@@ -258,6 +258,10 @@ impl Group {
                 let result =
                     execute::apply(&mut self.store, bucket, &mut values, applied, &mut kinds);
                 mem::swap(&mut values.events, turn.events);
+                #[cfg(any(test, feature = "testing"))]
+                if values.has_met_limit {
+                    turn.tally.entry_at_limit = Some((self.id, index));
+                }
                 let Values { work, lookups, .. } = values;
                 self.record_events(index, turn);
                 match result {

@@ -1,54 +1,85 @@
-//! The leader keeps writes out of the log that may be more than a step when they are applied
-//! (`docs/internals/large-commands.md`). Their coordinators take them.
+//! The leader keeps writes out of the log that may meet a limit when they are applied, or be more
+//! than a step (`docs/internals/large-commands.md`). Their coordinators take them.
 //!
-//! It goes by the store, and by a bound on what the entries on their way can add to a key. A write
-//! that it misjudges meets the frozen limits, and changes nothing.
+//! It goes by the store, and by a bound on what the entries on their way can add to a key. It has
+//! appended all of those itself: a new leader holds writes until it has applied what it inherits.
 
 use crate::command::encoding::CommandView;
 use crate::command::tiny_limits::effective;
-use crate::execute::bounds::{self, Growth};
+use crate::execute::bounds;
+use crate::execute::growth::{Growth, Leap};
 use crate::group::Group;
 use crate::group::clocks::Clocks;
+use crate::group::leaps::Survey;
+use crate::group::turn::Tally;
+use crate::planted::{Bug, planted};
+use crate::request::Outbox;
+use crate::store::Bucket;
 
-/// Unapplied entries of up to so many bytes are not looked through.
+/// Unapplied entries of up to so many bytes need not be looked through. They make no long string.
 const BACKLOG_BYTES: usize = 256 << 10;
 
 impl Group {
-    /// Whether a write that would be appended now may exceed a step.
-    #[inline]
-    pub(crate) fn is_too_large(&mut self, write: &CommandView<'_>, clocks: &Clocks) -> bool {
-        let (mut depends, mut leaps) = (false, write.renames());
-        if !write.op.is_two_phase() {
-            for step in write.steps() {
-                depends |= bounds::depends_on_data(&step);
-                leaps |= step.renames() || step.written_end() > effective(BACKLOG_BYTES);
-            }
+    /// Whether a write that would be appended now may meet a limit, or exceed a step.
+    pub(crate) fn is_too_large(
+        &mut self,
+        (write, survey): (&CommandView<'_>, Survey),
+        clocks: &Clocks,
+        out: &mut Outbox,
+        tally: &mut Tally,
+    ) -> bool {
+        // Entries that were committed since the last turn are in no count of bytes until then.
+        if self.has_untaken_entries() {
+            self.take_committed(out, tally);
         }
-        if depends && self.exceeds_step(write, clocks) {
-            return true;
-        }
-        if leaps {
-            self.leap = self.raft.last_index().next();
-        }
-        false
+        let Some(bucket) = self.store.bucket(write.slot) else { return false };
+        let fits_after = |growth| bounds::fits(bucket, write, &|_| growth);
+        survey.is_excessive
+            || !(self.rough_growth(bucket, write).is_some_and(fits_after)
+                || self.fits_after_each_entry(bucket, write))
+            || bounds::exceeds_step(bucket, write, self.now(clocks))
     }
 
-    fn exceeds_step(&self, write: &CommandView<'_>, clocks: &Clocks) -> bool {
-        let Some(bucket) = self.store.bucket(write.slot) else { return false };
-        let (backlog, now) = (self.raft.uncommitted_bytes() + self.queue_bytes, self.now(clocks));
-        let is_bounded = backlog <= effective(BACKLOG_BYTES)
-            && self.leap <= self.applied
+    /// Records the leaps of the write that was appended last.
+    #[inline]
+    pub(crate) fn note_leaps(&mut self, survey: Survey) {
+        self.leaps.note(survey, self.raft.last_index(), self.applied);
+    }
+
+    /// One bound for all keys of a write, if there is one without a look at the entries.
+    fn rough_growth(&self, bucket: &Bucket, write: &CommandView<'_>) -> Option<Growth> {
+        if planted(Bug::JudgedByStoreAlone) {
+            return Some(Growth::default());
+        }
+        let bytes = self.raft.uncommitted_bytes() + self.queue_bytes;
+        let is_bounded = bytes <= effective(BACKLOG_BYTES)
+            && !self.has_untaken_entries()
             && self.blocked.is_empty()
             && !(self.locks.has_releases()
                 && write.keys().any(|it| self.newest_lock(it).is_some()));
-        if is_bounded {
-            return bounds::exceeds_step(bucket, write, now, &|_| Growth::of_bytes(backlog));
-        }
+        // A moved element is in the bucket, in a prepared transaction, or in those entries.
+        let movable = || bucket.totals().collections + bucket.transactions().bytes();
+        let awaits = |leap| self.leaps.has_after(leap, self.applied);
+        is_bounded.then(|| Growth {
+            bytes,
+            arguments: 0,
+            moved_bytes: if awaits(Leap::Moves) { movable() } else { 0 },
+            padded_len: self.leaps.padded_len_after(self.applied),
+            is_replaced: awaits(Leap::Replaces),
+            is_rewound: awaits(Leap::Rewinds),
+        })
+    }
+
+    fn fits_after_each_entry(&self, bucket: &Bucket, write: &CommandView<'_>) -> bool {
         let earlier =
             self.unapplied_commands(|op, slot| op.is_two_phase() || bucket.has_slot(slot));
-        let Some(mut earlier) = earlier else { return true };
+        let Some(mut earlier) = earlier else { return false };
         earlier.extend(bucket.transactions().prepared().values().map(|it| it.command.view()));
         let growth = Growth::by_key(write, &earlier);
-        bounds::exceeds_step(bucket, write, now, &|key| growth[key])
+        bounds::fits(bucket, write, &|key| growth[key])
+    }
+
+    fn has_untaken_entries(&self) -> bool {
+        self.applied.get() + (self.queue.len() as u64) < self.raft.commit().get()
     }
 }

@@ -20,6 +20,7 @@ pub(crate) mod journal;
 mod large_writes;
 mod latches;
 pub(crate) mod leadership;
+pub(crate) mod leaps;
 mod lifecycle;
 mod load;
 mod locked_reads;
@@ -69,6 +70,7 @@ use crate::group::fences::Fences;
 use crate::group::journal::Journal;
 use crate::group::latches::Latches;
 use crate::group::leadership::Leadership;
+use crate::group::leaps::Leaps;
 use crate::group::locks::Locks;
 use crate::group::log_time::LogTime;
 use crate::group::long_transactions::Renewals;
@@ -140,8 +142,7 @@ pub(crate) struct Group {
     locks: Locks,
     latches: Latches,
     renewals: Renewals,
-    /// The last proposal that may make a key far larger than the entry is.
-    leap: LogIndex,
+    leaps: Leaps,
     backups: Backups,
     fences: Fences,
     term_ends: TermEnds,
@@ -224,7 +225,7 @@ impl Group {
             locks: Locks::default(),
             latches: Latches::default(),
             renewals: Renewals::default(),
-            leap: LogIndex::ZERO,
+            leaps: Leaps::default(),
             load: Cell::default(),
             backups: Backups::default(),
             fences: Fences::default(),

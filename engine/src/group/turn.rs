@@ -27,6 +27,9 @@ pub(super) const WORK_PER_TURN: u64 = 200_000;
 /// Counters of one core that groups add to.
 #[derive(Debug, Default)]
 pub(crate) struct Tally {
+    /// The last entry that has met a limit when it was applied.
+    #[cfg(any(test, feature = "testing"))]
+    pub(crate) entry_at_limit: Option<(coracle_raft::GroupId, coracle_raft::LogIndex)>,
     pub(crate) committed: u64,
     pub(crate) applied: u64,
     pub(crate) reads_served: u64,

@@ -28,6 +28,7 @@ mod expiry;
 mod failover;
 mod faults;
 mod follower_reads;
+mod growing_keys;
 mod incarnations;
 mod key_events;
 mod keyspace;

@@ -74,6 +74,11 @@ fn limits_find_planted_bugs() {
     use crate::all_or_nothing::*;
     check(&[
         (Bug::LimitCaughtByPcall, a_limit_undoes_a_script, "half of it"),
+        (
+            Bug::JudgedByStoreAlone,
+            crate::growing_keys::a_transaction_follows_a_string_that_becomes_long,
+            "meets a limit",
+        ),
         (Bug::UnboundedExecLogged, a_limit_undoes_a_transaction, "half of it"),
         (
             Bug::ReplayUsesNewLimit,

@@ -13,6 +13,7 @@ use crate::core::maintenance::{disk_space, memory};
 use crate::core::reads::follower_reads;
 use crate::core::requests::{admission, back_pressure, mixed_run};
 use crate::group::Group;
+use crate::group::leaps::Survey;
 use crate::group::locks::Admission;
 use crate::planted::{Bug, planted};
 use crate::request::{
@@ -197,10 +198,12 @@ impl Core {
             Admission::Refused(vote) => return self.ctx.answer(&task, vote),
         }
         let view = task.command.view();
-        let Context { config, groups, clocks, protected, .. } = &mut self.ctx;
+        let survey = Survey::of(&view);
+        let Context { config, groups, clocks, protected, out, tally, .. } = &mut self.ctx;
         if config.map.level() >= FeatureLevel::V6
             && view.slot != SlotId::CONTROLLER
-            && (groups[id].is_too_large(&view, clocks)
+            && ((survey.is_in_doubt
+                && groups[id].is_too_large((&view, survey), clocks, out, tally))
                 || groups[id].may_delete_holds(&view, protected))
         {
             return self.ctx.answer(&task, TaskOutcome::Large);
@@ -253,6 +256,7 @@ impl Core {
         match ctx.groups[id].propose(task, early, deadline, &mut ctx.tally) {
             Ok(()) => {
                 ctx.counters.proposals += 1;
+                ctx.groups[id].note_leaps(survey);
                 ctx.groups.mark_for_batch(id);
                 if ctx.groups[id].has_commands_to_release() {
                     self.release_held(id);

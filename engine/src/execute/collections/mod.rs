@@ -19,6 +19,7 @@ mod shared;
 pub(super) mod sort;
 pub(super) mod sorted_set;
 pub(super) mod stream;
+pub(super) mod worst_case;
 
 #[cfg(test)]
 pub(super) mod tests;

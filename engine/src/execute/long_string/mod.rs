@@ -27,6 +27,11 @@ pub(super) fn is_long(len: usize) -> bool {
     len > effective(VALUE_BYTES_MAX)
 }
 
+/// Tiny limits leave rows so long that the shortest long string is a step, as it is otherwise.
+fn row_bytes() -> usize {
+    effective(ROW_BYTES).max(128)
+}
+
 /// A range of the bytes, row by row.
 pub(super) fn chunks(rows: &Collection, range: Range<usize>) -> impl Iterator<Item = &[u8]> {
     let ranks = ranks_of(&range);
@@ -62,7 +67,7 @@ pub(super) fn write<'a>(
     // Before the rows are listed, which takes too long for a core if they are many.
     budget.check_reply(len - old_len)?;
     let patches = patches(old_len..len, parts);
-    let patched_bytes = patches.len() * effective(ROW_BYTES);
+    let patched_bytes = patches.len() * row_bytes();
     budget.allocate(patched_bytes)?;
     if was_long {
         // The edits hold the rows once more.
@@ -99,7 +104,7 @@ pub(super) fn check_len(keys: &Keys<'_>, len: usize) -> Result<(), CommandError>
 }
 
 fn rows_of(bytes: &[u8]) -> Collection {
-    Collection::from_rows(Kind::String, bytes.chunks(effective(ROW_BYTES)))
+    Collection::from_rows(Kind::String, bytes.chunks(row_bytes()))
 }
 
 fn patches<'a>(added: Range<usize>, parts: impl Iterator<Item = (usize, &'a [u8])>) -> Patches<'a> {
@@ -131,13 +136,13 @@ fn apply(rows: &mut Editor<'_>, len: usize, patches: Patches<'_>) {
 
 /// The rows that hold a range of bytes.
 fn ranks_of(range: &Range<usize>) -> Range<usize> {
-    let row_bytes = effective(ROW_BYTES);
+    let row_bytes = row_bytes();
     if range.is_empty() { 0..0 } else { range.start / row_bytes..range.end.div_ceil(row_bytes) }
 }
 
 /// The part of a range of bytes that lies in one of its rows, as offsets in that row.
 fn within(rank: usize, range: &Range<usize>) -> Range<usize> {
-    let (first, row_bytes) = (rank * effective(ROW_BYTES), effective(ROW_BYTES));
+    let (first, row_bytes) = (rank * row_bytes(), row_bytes());
     range.start.saturating_sub(first)..(range.end - first).min(row_bytes)
 }
 

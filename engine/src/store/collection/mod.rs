@@ -26,7 +26,7 @@ pub(crate) use self::garbage::Garbage;
 pub use self::limits::TreeLimits;
 #[cfg(any(test, feature = "testing"))]
 pub use self::limits::set_tree_limits;
-pub(crate) use self::rows::{Collection, Kind};
+pub(crate) use self::rows::{Collection, Kind, STRING_WEIGHT};
 
 #[cfg(test)]
 mod tests;

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::ops::Range;
 
+use crate::store::collection::encoding::take_row;
 use crate::store::collection::leaf::Packed;
 use crate::store::collection::tree::{Change, Summary, Tree};
 
@@ -10,6 +11,8 @@ use crate::store::collection::tree::{Change, Summary, Tree};
 const COLLECTION_BYTES: usize = 80;
 /// Rows that are put into a tree at once when it is built.
 const BATCH_ROWS: usize = 4096;
+/// What a string of a stream's entry adds to a reply. In its row it may take a single byte.
+pub(crate) const STRING_WEIGHT: usize = 16;
 
 /// The type of a collection. The codes are stored in the log and in checkpoints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,6 +52,8 @@ impl Kind {
 #[derive(Clone)]
 pub(crate) struct Collection {
     kind: Kind,
+    /// See [`Collection::row_weight_max`].
+    row_weight_max: u32,
     pub(super) tree: Option<Tree>,
 }
 
@@ -69,7 +74,7 @@ impl Eq for Collection {}
 
 impl Collection {
     pub(crate) const fn new(kind: Kind) -> Self {
-        Self { kind, tree: None }
+        Self { kind, row_weight_max: 0, tree: None }
     }
 
     /// Moves the leaf with this rank to a new allocation. Returns where the next leaf begins.
@@ -125,6 +130,12 @@ impl Collection {
         self.summary().packed_bytes()
     }
 
+    /// No row takes more bytes in a reply, apart from a fixed overhead. Rows that were removed may
+    /// still count, so it differs between replicas, and no result may depend on it.
+    pub(crate) const fn row_weight_max(&self) -> usize {
+        self.row_weight_max as usize
+    }
+
     /// An estimate of its memory, the same on every replica.
     pub(crate) const fn memory_bytes(&self) -> usize {
         COLLECTION_BYTES + self.summary().memory_bytes()
@@ -174,6 +185,10 @@ impl Collection {
     pub(super) fn splice(&mut self, mut ranks: Range<usize>, rows: &[&[u8]], change: &mut Change) {
         assert!(ranks.start <= ranks.end, "ranks {ranks:?} are reversed");
         assert!(ranks.end <= self.len(), "ranks {ranks:?} of {} rows", self.len());
+        for row in rows {
+            let weight = if self.kind == Kind::Stream { entry_weight(row) } else { row.len() };
+            self.row_weight_max = self.row_weight_max.max(weight as u32);
+        }
         if let Some(all) = self.tree.take_if(|tree| tree.summary.rows == ranks.len()) {
             change.release(all);
         }
@@ -244,3 +259,17 @@ impl DoubleEndedIterator for Rows<'_> {
 }
 
 impl ExactSizeIterator for Rows<'_> {}
+
+/// A bound on the bytes that a row of a stream takes in a reply.
+#[inline]
+fn entry_weight(row: &[u8]) -> usize {
+    /// The strings of an entry follow its tag and its id.
+    const HEAD_BYTES: usize = 17;
+    /// Up to this length it is not worth counting them.
+    const SHORT_BYTES: usize = 256;
+    if row.len() <= SHORT_BYTES {
+        return STRING_WEIGHT * row.len();
+    }
+    let mut strings = &row[HEAD_BYTES..];
+    row.len() + STRING_WEIGHT * std::iter::from_fn(|| take_row(&mut strings)).count()
+}
