@@ -32,6 +32,8 @@ pub(crate) const PIPELINED: usize = usize::MAX - 2;
 pub(crate) const WORKER: usize = usize::MAX - 3;
 /// The same for the clients of a run with key events.
 pub(crate) const LISTENER: usize = usize::MAX - 4;
+/// The same for those of a run with growing keys.
+pub(crate) const GROWER: usize = usize::MAX - 5;
 
 /// Ticks of a core after which it must have answered a command: the time until it gives up finding
 /// a leader, that until it gives up waiting for the leader's answer, and a little more.

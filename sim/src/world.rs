@@ -389,6 +389,7 @@ impl World {
                 self.tick_pipelines(host)?;
                 self.tick_workers(host)?;
                 self.tick_listener(host);
+                self.grow_keys(host);
                 if let Some(late) = self.hosts[host].tick() {
                     let text = format!("{} never answers {late:?}", self.hosts[host].addr);
                     return Err(self.failure("answers", text));

@@ -13,6 +13,7 @@ mod draw_colocated;
 mod draw_cores;
 mod draw_events;
 mod draw_failover;
+mod draw_limits;
 mod draw_pipelines;
 mod draw_sessions;
 mod draw_steps;
@@ -202,6 +203,8 @@ pub struct Plan {
     pub has_redelivery: bool,
     /// Cores follow key events.
     pub has_events: bool,
+    /// Clients take a few keys across tiny limits together.
+    pub has_growing_keys: bool,
 }
 
 impl Fault {
@@ -407,6 +410,7 @@ impl Plan {
             has_colocation: false,
             has_redelivery: false,
             has_events: false,
+            has_growing_keys: false,
             spare_cores: Vec::new(),
             backups: None,
             pipelines: None,
@@ -491,6 +495,7 @@ impl fmt::Display for Plan {
         self.leases.iter().try_for_each(|leases| write!(f, "; {leases}"))?;
         self.transactions.iter().try_for_each(|it| write!(f, "; {it}"))?;
         self.collections.iter().try_for_each(|it| write!(f, "; {it}"))?;
+        f.write_str(if self.has_growing_keys { "; growing keys" } else { "" })?;
         f.write_str(if self.has_small_steps { "; small steps" } else { "" })?;
         f.write_str(if self.has_colocation { "; colocated databases" } else { "" })?;
         f.write_str(if self.has_redelivery { "; redelivery" } else { "" })?;

@@ -68,6 +68,8 @@ pub enum Profile {
     /// One of the short profiles, chosen per seed, on nodes with one, two and three cores. Links of
     /// single cores stall.
     Cores,
+    /// As `transaction-moves` with tiny limits, which clients cross together on a few keys.
+    Limits,
 }
 
 impl Profile {
