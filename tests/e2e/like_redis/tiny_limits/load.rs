@@ -38,6 +38,13 @@ const SCRIPT: &str = "local replies, at = {}, 1 while at <= #ARGV do \
     replies[#replies + 1] = redis.CALL(unpack(ARGV, at + 1, at + ARGV[at])) \
     at = at + ARGV[at] + 1 end return replies";
 
+/// The longest key under tiny limits.
+const KEY_BYTES: usize = 128;
+
+/// Scripts on the `ARGV[2]` keys that begin with `ARGV[1]`, which they do not declare.
+const ON_EACH: &str = "local all = {} for i = 101, 100 + ARGV[2] do local key = ARGV[1]..i \
+    all[i - 100] = redis.pcall(CALL) end return all";
+
 /// Commands that take effect together or not at all: one, or those from `MULTI` to `EXEC`.
 pub(super) type Unit = Vec<Call>;
 
@@ -60,7 +67,7 @@ impl Load {
     }
 
     /// Fills all keys to around the limits.
-    pub(super) fn first_pipeline(&mut self) -> Vec<Unit> {
+    pub(super) fn first_pipeline(&mut self, times_max: usize) -> Vec<Unit> {
         let mut units = Vec::new();
         for (kind, key) in self.keys().collect::<Vec<_>>() {
             let forms: &[&str] = match kind {
@@ -72,7 +79,7 @@ impl Load {
                 'z' => &["ZADD # $pairs"],
                 _ => &["XGROUP CREATE # g 0 MKSTREAM", "XADD # 1-* f $value"],
             };
-            let forms = forms.repeat(self.rng.usize(1..8));
+            let forms = forms.repeat(self.rng.usize(1..=times_max));
             units.extend(forms.iter().map(|form| vec![self.fill(&form.replace('#', &key))]));
         }
         units
@@ -90,15 +97,37 @@ impl Load {
         }
     }
 
+    /// Units on so many of the longest keys that their names alone may exceed a log entry. Each
+    /// must be answered before the next is sent.
+    pub(super) fn long_key_units(&mut self) -> Vec<Unit> {
+        let seed = self.seed;
+        let head = if self.rng.u8(..4) == 0 { format!("{seed}w") } else { format!("{{{seed}}}w") };
+        let (prefix, count) = (format!("{head:-<0$}", KEY_BYTES - 3), self.rng.usize(40..160));
+        let script = |inner: &str| {
+            let words = ["EVAL", &ON_EACH.replace("CALL", inner), "0", &prefix, &count.to_string()];
+            vec![words.map(Vec::from).into()]
+        };
+        let numbers = 100..100 + count;
+        let renames = numbers.clone().map(|it| format!("RENAME {prefix}{} {prefix}{it}", it + 1));
+        let keys = Vec::from_iter(numbers.map(|it| format!("{prefix}{it}"))).join(" ");
+        vec![
+            script("'RPUSH', key, i, 2, 3, 4, 5"),
+            match self.rng.bool() {
+                true => script("'RENAME', key, ARGV[1]..(i - 1)"),
+                false => transaction(renames.map(|line| call(&line))),
+            },
+            vec![call(&format!("BLPOP {keys} 0.01"))],
+            script("'LINDEX', key, 0"),
+            vec![call(&format!("DEL {keys}"))],
+        ]
+    }
+
     fn unit(&mut self) -> Unit {
         self.is_in_one_bucket = self.rng.bool();
         let forms: Vec<_> = FORMS.split("; ").chain(OUTER_FORMS.split("; ")).collect();
         match self.rng.u8(..4) {
             0 => vec![self.script(true)],
-            1 => {
-                let parts = (0..self.rng.usize(1..6)).map(|_| self.one_of(&forms));
-                [call("MULTI")].into_iter().chain(parts).chain([call("EXEC")]).collect()
-            }
+            1 => transaction((0..self.rng.usize(1..6)).map(|_| self.one_of(&forms))),
             _ => vec![self.one_of(&forms)],
         }
     }
@@ -151,11 +180,16 @@ impl Load {
         }]
     }
 
-    /// The first two keys of each kind share a hash tag.
+    /// The first two keys of each kind share a hash tag. Every third seed has the longest keys.
     fn key(&self, kind: char, number: usize) -> String {
-        match number {
+        let key = match number {
             0 | 1 => format!("{{{}}}{kind}{number}", self.seed),
             _ => format!("{}{kind}", self.seed),
-        }
+        };
+        if self.seed.is_multiple_of(3) { format!("{key:-<KEY_BYTES$}") } else { key }
     }
+}
+
+pub(super) fn transaction(parts: impl Iterator<Item = Call>) -> Unit {
+    [call("MULTI")].into_iter().chain(parts).chain([call("EXEC")]).collect()
 }

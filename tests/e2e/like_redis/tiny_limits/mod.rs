@@ -4,6 +4,7 @@
 //!
 //! Coracle gets a pipeline first. Redis then gets whatever Coracle has not refused.
 
+mod crowd;
 mod load;
 mod readers;
 
@@ -11,6 +12,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use coracle_engine::FeatureLevel;
+use crowd::Crowd;
 use load::{Load, Unit};
 use readers::Reader;
 
@@ -27,6 +29,8 @@ const PIPELINES: usize = 12;
 const SEEDS_FOR_ALL_LIMITS: u64 = 24;
 /// A seed takes seconds, so only the first ones of a soak's range are run.
 const SEED_COUNT_MAX: u64 = 48;
+/// With `LIKE_REDIS_SHORT`, all seeds of a range are run, with so many pipelines on smaller keys.
+const SHORT_PIPELINES: usize = 3;
 
 /// Words of the errors for limits. Each must be met.
 const LIMITS: &[&str] = &["key is longer", "exceeds maximum allowed size", "too long for LCS"];
@@ -50,6 +54,12 @@ fn six_nodes_do_what_redis_does_or_nothing() {
     run("six_nodes", &Options { nodes: 6, cores: 1, ..Options::default() }, seeds(100..108));
 }
 
+/// The last node gets half of all pipelines.
+#[test]
+fn a_node_without_a_replica_does_what_redis_does_or_nothing() {
+    run("no_replica", &Options { nodes: 4, groups: 1, ..Options::default() }, seeds(200..204));
+}
+
 /// Returns the refusals that were met; none if the test is skipped.
 fn run(name: &str, options: &Options, seeds: Range<u64>) -> BTreeSet<&'static str> {
     let mut cluster = Cluster::prepare(options);
@@ -65,10 +75,19 @@ fn run(name: &str, options: &Options, seeds: Range<u64>) -> BTreeSet<&'static st
             info.contains(&format!("coracle_feature_level:{}", FeatureLevel::NEWEST))
         });
     }
-    let ports: Vec<_> = cluster.nodes.iter().map(|node| node.ports.plain).collect();
-    let seeds = seeds.start..seeds.end.min(seeds.start + SEED_COUNT_MAX);
+    let mut ports: Vec<_> = cluster.nodes.iter().map(|node| node.ports.plain).collect();
+    if options.groups == 1 {
+        let last = cluster.nodes.last().expect("there are nodes");
+        assert_eq!(info(&mut last.client(), "coracle_groups_hosted"), 0, "it has a replica");
+        ports.extend([last.ports.plain; 2]);
+    }
+    let is_short = std::env::var_os("LIKE_REDIS_SHORT").is_some();
+    let seeds = match is_short {
+        true => seeds,
+        false => seeds.start..seeds.end.min(seeds.start + SEED_COUNT_MAX),
+    };
     let client = |number| {
-        let mut judge = Judge { redis: redis.port, ..Judge::default() };
+        let mut judge = Judge { redis: redis.port, is_short, ..Judge::default() };
         let own = seeds.clone().skip(number).step_by(CLIENTS);
         own.for_each(|seed| judge.episode(seed, &ports));
         let Judge { executed, refused, .. } = judge;
@@ -81,13 +100,17 @@ fn run(name: &str, options: &Options, seeds: Range<u64>) -> BTreeSet<&'static st
     });
     let large = |node: &Node| info(&mut node.client(), "coracle_large_commands");
     let large: u64 = cluster.nodes.iter().map(large).sum();
-    assert!(large > 20 * (seeds.end - seeds.start), "only {large} commands were large");
+    assert!(
+        large > if is_short { 5 } else { 20 } * (seeds.end - seeds.start),
+        "only {large} commands were large"
+    );
     met
 }
 
 #[derive(Default)]
 struct Judge {
     redis: u16,
+    is_short: bool,
     seed: u64,
     met: BTreeSet<&'static str>,
     executed: usize,
@@ -98,20 +121,54 @@ impl Judge {
     fn episode(&mut self, seed: u64, ports: &[u16]) {
         self.seed = seed;
         let mut load = Load::new(seed);
-        for number in 0..PIPELINES {
-            let units = if number == 0 { load.first_pipeline() } else { load.pipeline() };
+        let (pipelines, fills) = if self.is_short { (SHORT_PIPELINES, 2) } else { (PIPELINES, 7) };
+        for number in 0..pipelines {
+            let units = if number == 0 { load.first_pipeline(fills) } else { load.pipeline() };
             let reader = [Reader::Fast, Reader::Slow, Reader::Late][load.rng.usize(..3)];
             let refused = self.pipeline(reader, ports[load.rng.usize(..ports.len())], &units).len();
             self.executed += units.len() - refused;
             self.refused += refused;
         }
         for (kind, key) in load.keys() {
-            let mut reads = self.reads_of(kind, &key);
-            wait_until("the contents are compared", || {
-                reads = self.pipeline(Reader::Fast, ports[0], &reads);
-                reads.is_empty()
-            });
+            self.insist(ports[0], self.reads_of(kind, &key));
         }
+        for unit in load.long_key_units() {
+            self.insist(ports[load.rng.usize(..ports.len())], vec![unit]);
+        }
+        for crowd in Crowd::all(seed, &mut load.rng) {
+            self.insist(ports[0], crowd.setup);
+            std::thread::scope(|scope| {
+                for units in &crowd.clients {
+                    let (port, judge) = (ports[load.rng.usize(..ports.len())], &*self);
+                    // In one pipeline, all would be in the log before the first leap.
+                    scope.spawn(move || units.iter().for_each(|it| judge.among_others(port, it)));
+                }
+            });
+            self.insist(ports[0], crowd.reads);
+        }
+    }
+
+    /// Compares units that no limit may refuse.
+    fn insist(&mut self, port: u16, mut units: Vec<Unit>) {
+        wait_until(&format!("seed {} has its units executed", self.seed), || {
+            units = self.pipeline(Reader::Fast, port, &units);
+            units.is_empty()
+        });
+    }
+
+    /// Sends a unit whose reply depends on other clients. Only an overload may refuse it.
+    fn among_others(&self, port: u16, unit: &Unit) {
+        let replies = Reader::Fast.exchange(port, unit);
+        let last = &replies[unit.len() - 1];
+        let why = replies.iter().find_map(refusal).filter(|_| last.kind == b'-');
+        if why.is_some_and(|it| OVERLOADS.contains(&it)) {
+            return;
+        }
+        if let Some(error) = last.items.iter().chain([last]).find(|it| it.kind == b'-') {
+            let shown: Vec<_> = unit.iter().map(|it| format!("{:.80}", show(it))).collect();
+            panic!("seed {}: {} for {shown:?}", self.seed, error.text.escape_ascii());
+        }
+        Reader::Fast.exchange(self.redis, unit);
     }
 
     /// Compares the replies to a pipeline. Returns the units that Coracle has refused.
