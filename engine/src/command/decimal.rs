@@ -88,6 +88,11 @@ impl Decimal {
         (sum.abs() < LIMIT).then_some(Self(sum))
     }
 
+    /// Whether it has no more digits before its point.
+    pub(crate) const fn has_at_most(self, digits: u32) -> bool {
+        self.0.abs() < 10i128.pow(SCALE + digits)
+    }
+
     /// The shortest way to write it, without an exponent.
     pub(crate) fn to_text(self) -> String {
         let (whole, fraction) = (self.0.unsigned_abs() / ONE as u128, self.0.abs() % ONE);

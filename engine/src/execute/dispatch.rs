@@ -37,7 +37,7 @@ pub(super) fn read(
     match result {
         Ok(reply) | Err(Stop::Reply(reply)) => Ok(reply),
         Err(Stop::Limit(reply)) => {
-            values.note_limit(view.op);
+            values.has_met_limit = true;
             Ok(budget.note_limit(reply))
         }
         Err(Stop::Blocked(blocked)) => Err(blocked),
@@ -74,7 +74,7 @@ pub(super) fn write(
     match call_write(&mut Keys::for_write(items, values, command, budget), &command.view) {
         Ok(reply) | Err(Stop::Reply(reply)) => reply,
         Err(Stop::Limit(reply)) => {
-            values.note_limit(command.view.op);
+            values.has_met_limit = true;
             budget.note_limit(reply)
         }
         Err(Stop::Blocked(blocked)) => unreachable!("a write is blocked: {blocked:?}"),

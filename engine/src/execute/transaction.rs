@@ -43,7 +43,7 @@ pub(super) fn execute(
         return Ok(Reply::Null);
     }
     let Some(old) = gather(bucket, values, &command)? else {
-        values.note_limit(Op::Exec);
+        values.has_met_limit = true;
         return Ok(Reply::error(format!(
             "ERR the transaction needs more than {OLD_BYTES_MAX} bytes of old values and was not \
              executed; use fewer keys at once"

@@ -26,7 +26,7 @@ pub(crate) struct Values<'a> {
     pub(crate) work: u64,
     /// What the writes have done to keys. A caller that wants it puts in a list that records.
     pub(crate) events: EventList,
-    /// See [`Values::note_limit`].
+    /// A command has met a limit, which tests allow no log entry.
     pub(crate) has_met_limit: bool,
 }
 
@@ -35,13 +35,6 @@ impl<'a> Values<'a> {
     pub(crate) fn new(cache: &'a mut Cache, raft: Option<&'a Raft>, fetched: &'a Fetched) -> Self {
         let (lookups, events) = Default::default();
         Self { cache, raft, fetched, lookups, work: 0, events, has_met_limit: false }
-    }
-
-    /// Records that a command has met a limit, which tests allow no log entry. The range of
-    /// decimals is the exception: a leader cannot bound a sum.
-    #[cold]
-    pub(super) const fn note_limit(&mut self, op: Op) {
-        self.has_met_limit |= !matches!(op, Op::IncrByFloat | Op::HIncrByFloat);
     }
 
     /// The value of an item. A record in memory that holds another value counts as absent, so the

@@ -7,6 +7,7 @@
 use crate::command::encoding::CommandView;
 use crate::command::tiny_limits::effective;
 use crate::execute::bounds;
+use crate::execute::collections::decimal_range;
 use crate::execute::growth::{Growth, Leap};
 use crate::group::Group;
 use crate::group::clocks::Clocks;
@@ -32,11 +33,24 @@ impl Group {
         if self.has_untaken_entries() {
             self.take_committed(out, tally);
         }
+        survey.is_excessive
+            || (survey.adds_decimal && !self.sums_fit(write))
+            || (survey.depends_on_data && self.outgrows_keys(write, clocks))
+    }
+
+    fn sums_fit(&mut self, write: &CommandView<'_>) -> bool {
+        let is_moderate =
+            !self.leaps.has_extreme_after(&self.raft, self.applied) && self.awaits_only_log(write);
+        let Some(bucket) = self.store.bucket(write.slot) else { return true };
+        let earlier = if is_moderate { Some(Vec::new()) } else { self.earlier_commands(bucket) };
+        earlier.is_some_and(|earlier| decimal_range::fits(bucket, write, &earlier))
+    }
+
+    fn outgrows_keys(&self, write: &CommandView<'_>, clocks: &Clocks) -> bool {
         let Some(bucket) = self.store.bucket(write.slot) else { return false };
         let fits_after = |growth| bounds::fits(bucket, write, &|_| growth);
-        survey.is_excessive
-            || !(self.rough_growth(bucket, write).is_some_and(fits_after)
-                || self.fits_after_each_entry(bucket, write))
+        !(self.rough_growth(bucket, write).is_some_and(fits_after)
+            || self.fits_after_each_entry(bucket, write))
             || bounds::exceeds_step(bucket, write, self.now(clocks))
     }
 
@@ -54,9 +68,7 @@ impl Group {
         let bytes = self.raft.uncommitted_bytes() + self.queue_bytes;
         let is_bounded = bytes <= effective(BACKLOG_BYTES)
             && !self.has_untaken_entries()
-            && self.blocked.is_empty()
-            && !(self.locks.has_releases()
-                && write.keys().any(|it| self.newest_lock(it).is_some()));
+            && self.awaits_only_log(write);
         // A moved element is in the bucket, in a prepared transaction, or in those entries.
         let movable = || bucket.totals().collections + bucket.transactions().bytes();
         let awaits = |leap| self.leaps.has_after(leap, self.applied);
@@ -71,12 +83,23 @@ impl Group {
     }
 
     fn fits_after_each_entry(&self, bucket: &Bucket, write: &CommandView<'_>) -> bool {
-        let earlier =
-            self.unapplied_commands(|op, slot| op.is_two_phase() || bucket.has_slot(slot));
-        let Some(mut earlier) = earlier else { return false };
-        earlier.extend(bucket.transactions().prepared().values().map(|it| it.command.view()));
+        let Some(earlier) = self.earlier_commands(bucket) else { return false };
         let growth = Growth::by_key(write, &earlier);
         bounds::fits(bucket, write, &|key| growth[key])
+    }
+
+    /// All that may change a bucket before the next entry, if the log has it in memory.
+    fn earlier_commands<'a>(&'a self, bucket: &'a Bucket) -> Option<Vec<CommandView<'a>>> {
+        let mut earlier =
+            self.unapplied_commands(|op, slot| op.is_two_phase() || bucket.has_slot(slot))?;
+        earlier.extend(bucket.transactions().prepared().values().map(|it| it.command.view()));
+        Some(earlier)
+    }
+
+    /// Whether no blocked entry and no prepared transaction changes the keys of a write before it.
+    fn awaits_only_log(&self, write: &CommandView<'_>) -> bool {
+        self.blocked.is_empty()
+            && !(self.locks.has_releases() && write.keys().any(|it| self.newest_lock(it).is_some()))
     }
 
     fn has_untaken_entries(&self) -> bool {

@@ -1,16 +1,20 @@
 //! What a leader remembers of its proposals, so that it rarely has to look through them.
 
-use coracle_raft::LogIndex;
+use std::mem;
+
+use coracle_raft::{LogIndex, Raft, Term};
 
 use crate::command::encoding::{CommandView, Op};
 use crate::execute::bounds;
+use crate::execute::collections::decimal_range;
 use crate::execute::growth::Leap;
 
 /// What the arguments of a write tell its leader.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Survey {
     /// It may be too large for its keys.
-    pub(crate) is_in_doubt: bool,
+    pub(super) depends_on_data: bool,
+    pub(super) adds_decimal: bool,
     /// It is too large whatever they hold.
     pub(super) is_excessive: bool,
     /// By [`Leap`].
@@ -25,6 +29,9 @@ pub(super) struct Leaps {
     last: [LogIndex; Leap::COUNT],
     /// No entry that is not applied pads a string to more.
     padded_len: usize,
+    /// How far the entries were searched for numbers that are extreme, and in which term.
+    searched: (Term, LogIndex),
+    last_extreme: LogIndex,
 }
 
 impl Survey {
@@ -38,10 +45,17 @@ impl Survey {
         survey
     }
 
+    /// Whether the write needs a closer look.
+    #[inline]
+    pub(crate) const fn is_in_doubt(self) -> bool {
+        self.is_excessive | self.depends_on_data | self.adds_decimal
+    }
+
     #[inline]
     fn add(&mut self, step: &CommandView<'_>) {
         self.is_excessive |= bounds::has_excessive_dump(step);
-        self.is_in_doubt |= self.is_excessive || bounds::depends_on_data(step);
+        self.depends_on_data |= bounds::depends_on_data(step);
+        self.adds_decimal |= decimal_range::adds_decimal(step);
         if let Some(leap) = Leap::of(step) {
             self.leaps[leap as usize] = true;
             self.padded_len = self.padded_len.max(step.written_end());
@@ -60,6 +74,23 @@ impl Leaps {
         for (last, _) in self.last.iter_mut().zip(survey.leaps).filter(|it| it.1) {
             *last = index;
         }
+    }
+
+    /// Whether an entry that is not applied may store a number that is extreme. Each is searched
+    /// at most once, and only on demand, so that other writes pay nothing.
+    pub(super) fn has_extreme_after(&mut self, raft: &Raft, applied: LogIndex) -> bool {
+        let (term, searched) = mem::replace(&mut self.searched, (raft.term(), raft.last_index()));
+        let done = if term == raft.term() { searched.max(applied) } else { applied };
+        for index in (done.next().get()..=raft.last_index().get()).map(LogIndex::new) {
+            let is_extreme = raft.recent_entry(index).is_none_or(|entry| {
+                let command = CommandView::parse(entry.payload.bytes());
+                command.is_some_and(|it| it.steps().any(|it| decimal_range::may_store_extreme(&it)))
+            });
+            if is_extreme {
+                self.last_extreme = index;
+            }
+        }
+        self.last_extreme > applied
     }
 
     pub(super) fn has_after(&self, leap: Leap, applied: LogIndex) -> bool {

@@ -103,6 +103,31 @@ fn a_consumer_gets_more_than_it_would_from_the_store() {
     check(&["XADD @x 1 f $1500", "XGROUP CREATE @x g 0"], &[], &claim);
 }
 
+#[test]
+fn a_sum_beyond_the_range_of_decimals_is_refused_before_the_log() {
+    let mut cluster = tiny_cluster(FeatureLevel::NEWEST);
+    let (of_string, of_field) = ("INCRBYFLOAT @k 1", "HINCRBYFLOAT @k f 1");
+    for (earlier, last) in [
+        ("SET @k 1e300", of_string),
+        ("APPEND @k 999999999999999999999", of_string),
+        ("HSET @k f 0x10", of_field),
+        ("HSET @k f 1e30;HGETALL @k", of_field),
+        ("HSET @k f 1e30;INCR other", of_field),
+        ("SET @k 9e19", "INCRBYFLOAT @k 9.5e20"),
+    ] {
+        for delay in 0..12 {
+            fill(&mut cluster, &[]);
+            let leader = leader(&cluster);
+            let first = send(&mut cluster, leader, earlier);
+            cluster.run(delay);
+            let replies = [first, send(&mut cluster, leader, last)].map(|it| cluster.wait(it));
+            let met = cluster.core(addr(leader, 0)).entry_at_limit();
+            assert_eq!(met, None, "{earlier}, after {delay} steps: {replies:?}");
+        }
+        assert!(call(&mut cluster, 1, &expand(last)).starts_with("-ERR"), "{earlier}");
+    }
+}
+
 /// A zero byte of a name takes two in its row, and no snapshot could carry a row of any length.
 #[test]
 fn a_name_whose_row_no_entry_holds_is_refused() {
@@ -128,6 +153,10 @@ fn workers_on_long_collections_need_no_coordinator() {
         "LPOP @l 10",
         "ZADD @z 2000 new",
         "ZREMRANGEBYSCORE @z 0 5",
+        "HSET @h f 1.5 name text",
+        "HINCRBYFLOAT @h f 0.25",
+        "APPEND @text 1",
+        "INCRBYFLOAT @sum -1e9",
         "XADD @x * f v",
         "XREADGROUP GROUP g c STREAMS @x >",
         "XAUTOCLAIM @x g c 0 0 COUNT 10",

@@ -27,7 +27,7 @@ pub(super) fn oversized(ctx: &Context, task: &Task) -> TaskOutcome {
          allowed size of {ENTRY_BYTES_MAX}; use shorter names, or fewer keys at once",
         task.command.payload().len()
     ));
-    Reply::from(limit).into()
+    TaskOutcome::from(Reply::from(limit)).into_limit()
 }
 
 /// The refusal of a command that must reach no log and no other node, if it is one.

@@ -202,7 +202,7 @@ impl Core {
         let Context { config, groups, clocks, protected, out, tally, .. } = &mut self.ctx;
         if config.map.level() >= FeatureLevel::V6
             && view.slot != SlotId::CONTROLLER
-            && ((survey.is_in_doubt
+            && ((survey.is_in_doubt()
                 && groups[id].is_too_large((&view, survey), clocks, out, tally))
                 || groups[id].may_delete_holds(&view, protected))
         {

@@ -4,6 +4,7 @@
 //! A handler's result depends only on the rows, its arguments and the time of its command. One that
 //! fails has changed nothing: it builds its reply and spends its budget before the first change.
 
+pub(crate) mod decimal_range;
 pub(super) mod geo;
 pub(super) mod hash;
 mod hash_rows;

@@ -145,3 +145,16 @@ pub(crate) fn edit_from_nothing(collection: &Collection) -> Vec<u8> {
     encode_rows(collection, 0, usize::MAX, &mut edit);
     edit
 }
+
+/// The rows that recorded edits insert, up to one that is malformed.
+pub(crate) fn added_rows(mut edits: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let mut left = 0;
+    std::iter::from_fn(move || {
+        while left == 0 {
+            let [_rank, _removed, added] = [(); 3].map(|()| take_number(&mut edits));
+            left = added?;
+        }
+        left -= 1;
+        take_row(&mut edits)
+    })
+}

@@ -14,7 +14,7 @@ mod limits;
 mod rows;
 mod tree;
 
-pub(crate) use self::editor::{Editor, edit_from_nothing};
+pub(crate) use self::editor::{Editor, added_rows, edit_from_nothing};
 pub(crate) use self::encoding::{
     decode_rows, encode_rows, put_number, put_row, take_number, take_row,
 };
