@@ -81,7 +81,7 @@ impl Core {
             }
             // Its parser has found all errors that Redis has.
             Step::Done(origin @ Origin::Client(_), outcome) => {
-                self.ctx.out.reply(origin, outcome.into_limit())
+                self.ctx.out.reply(origin, outcome.into_limit());
             }
             Step::Done(origin, outcome) => self.ctx.out.reply(origin, outcome),
         }

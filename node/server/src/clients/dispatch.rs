@@ -125,7 +125,7 @@ fn enter(
     match verdict {
         Verdict::Run(Handler::Engine) => on_keys::run(connection, call, progress, memory, context)?,
         Verdict::Run(Handler::Transaction) => {
-            multi::control(connection, call, progress, memory, context)?
+            multi::control(connection, call, progress, memory, context)?;
         }
         Verdict::Run(Handler::PubSub) => pubsub::execute(connection, call, progress, context)?,
         Verdict::Run(Handler::Tracking) => tracking::execute(connection, call, progress, context)?,
@@ -164,7 +164,7 @@ fn wait(
         Reason::Authorizing => large_commands::authorize_elsewhere(connection, &mut progress),
         Reason::Broadcast => context.pubsub.wake_with_room(connection.slot()),
         Reason::TargetSearch(_) | Reason::Feeds(_) => {
-            context.feeds.waiting.extend([connection.slot()])
+            context.feeds.waiting.extend([connection.slot()]);
         }
         _ => {}
     }

@@ -124,7 +124,7 @@ fn follow(
             connection.answer(reply);
         }
         Ok(Step::Submit(command)) => {
-            submit(connection, command, ReplyShape::Plain, memory, context)
+            submit(connection, command, ReplyShape::Plain, memory, context);
         }
         Ok(Step::Load(body)) => {
             let token = connection.expect_exclusive();
