@@ -207,7 +207,6 @@ fn long_messages_reach_other_nodes_in_their_place() {
     wait_for_all_cores(node);
     let script = b"redis.call('PUBLISH', 'c', ARGV[1]) redis.call('PUBLISH', 'c', 'script')";
     let commands: [&[&[u8]]; 8] = [
-        &[b"PUBLISH", b"c", &long[..=MESSAGE_BYTES_MAX]],
         &[b"PUBLISH", b"c", &long[..MESSAGE_BYTES_MAX]],
         &[b"PUBLISH", b"c", b"short"],
         &[b"MULTI"],
@@ -215,10 +214,11 @@ fn long_messages_reach_other_nodes_in_their_place() {
         &[b"EVAL", script, b"0", two_mib],
         &[b"PUBLISH", b"c", b"last"],
         &[b"EXEC"],
+        &[b"PUBLISH", b"c", &long[..=MESSAGE_BYTES_MAX]],
     ];
     commands.iter().for_each(|command| publisher.send(command).expect("the node reads"));
     let refusal = "ERR 'publish' may have at most 33554432 bytes in an argument";
-    for want in [refusal, "2", "2", "OK", "QUEUED", "QUEUED", "QUEUED", "2 _ 2"] {
+    for want in ["2", "2", "OK", "QUEUED", "QUEUED", "QUEUED", "2 _ 2", refusal] {
         assert_eq!(next(&mut publisher), want);
     }
     let messages =

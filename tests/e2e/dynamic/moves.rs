@@ -1,6 +1,6 @@
 //! Shards move under load, and while nodes die.
 
-use coracle_control::{Change, Configuration};
+use coracle_control::{Change, Configuration, Topology};
 use coracle_engine::Reply;
 
 use super::load::Load;
@@ -131,6 +131,8 @@ fn only_the_next_configuration_is_stored() {
     }
     assert_ne!(set(&Configuration { number: 2, ..first.clone() }.encode()), "OK");
     for want in [Configuration::default(), first, next] {
+        // A program that does not know this field cannot remove it.
+        let want = Topology::from(want).with_standalone_databases(true);
         assert_eq!(
             client.run(&format!("KV.CONFIG GET {}", want.number)),
             Reply::Bulk(want.encode())

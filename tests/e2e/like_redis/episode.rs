@@ -166,13 +166,22 @@ impl<'a> Episode<'a> {
     /// Sends Coracle all steps at once, then Redis one after the other, and compares the replies.
     pub(crate) fn pipeline(&mut self, steps: &[Step]) -> Result<(), End> {
         let calls: Vec<_> = steps.iter().map(Step::calls).collect();
-        let answers = self.ours.pipeline(&calls.concat());
+        // That is a limit, which would stop the pipeline. No error of Redis may.
+        let is_limit = |call: &Call| {
+            call.has("IDLETIME") && call.iter().any(|it| it.eq_ignore_ascii_case(b"object"))
+        };
+        let parts = calls.split_inclusive(|step| step.iter().any(is_limit));
+        let answers = Vec::from_iter(parts.flat_map(|part| self.ours.pipeline(&part.concat())));
         let mut at = 0;
         for (step, calls) in steps.iter().zip(&calls) {
             match self.compare_step(step, &answers[at..at + calls.len()]) {
                 Err(End::Differs(how)) => {
                     let (first, count) = (calls[0].word(0), answers.len());
-                    return Err(End::Differs(format!("{first} at {at} of {count}: {how}")));
+                    let error =
+                        answers[..at].iter().rfind(|it| matches!(it.reply, Reply::Error(_)));
+                    let error = error.map_or_else(String::new, |it| text(&it.reply));
+                    let how = format!("{first} at {at} of {count}: {how}\n  last error: {error}");
+                    return Err(End::Differs(how));
                 }
                 other => other?,
             }

@@ -421,9 +421,10 @@ fn command_lists_the_whole_table() {
 #[test]
 fn every_node_command_has_an_answer() {
     let fixture = Fixture::new("");
-    for spec in
-        command::SPECS.iter().filter(|it| it.scope == command::Scope::Node && !it.is_pubsub())
-    {
+    for spec in command::SPECS.iter().filter(|it| it.scope == command::Scope::Node) {
+        if spec.is_pubsub() || spec.row_id().treatment().reach == command::Reach::AllCores {
+            continue;
+        }
         let line = format!("{}{}", spec.name, " 0".repeat(spec.arity.unsigned_abs() as usize - 1));
         let outcome = fixture.outcome(&mut state(Via::Plain, &fixture.config), &line);
         let (Outcome::Reply(reply) | Outcome::ReplyThenClose(reply)) = outcome else { continue };

@@ -63,6 +63,7 @@ impl World {
         let text = if let Reply::Error(text) = reply { text.as_str() } else { "" };
         // A read that was lost may have been executed with the writes behind it.
         let is_definite = text.contains("disk is full")
+            || text == scripts::KILLED
             || (Stop::of(reply) == Some(Stop::Refused) && !text.contains("was lost"));
         for sent in
             self.pipelines.clients[client].sent.iter_mut().filter(|_| is_definite || is_listed)
@@ -98,7 +99,8 @@ impl World {
 
         let sent = &self.pipelines.clients[client].sent[at];
         let fails = |kind, what| Err(self.pipeline_failure(kind, client, sent, what));
-        if self.pipeline_plan().is_calm && Stop::of(reply).is_some() {
+        let follows_limit = sent.follows_refusal == Some(true) && *reply == Reply::stopped();
+        if self.pipeline_plan().is_calm && Stop::of(reply).is_some() && !follows_limit {
             return fails("progress", "fails without any fault");
         }
         if is_listed && stop.is_none() {
