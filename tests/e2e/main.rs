@@ -20,6 +20,7 @@ mod ctl;
 mod ctl_cluster;
 mod databases;
 mod demo;
+mod dns;
 mod dynamic;
 mod exactly_once;
 mod failover;

@@ -5,6 +5,8 @@
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
+use super::resolver::Resolved;
+
 /// Addresses of one host that are tried.
 const ADDRESSES_MAX: usize = 16;
 
@@ -58,8 +60,18 @@ impl Addresses {
         (&self.host, self.port)
     }
 
-    /// Stores the result of a DNS lookup.
-    pub(super) fn found(&mut self, mut found: Vec<SocketAddr>) {
+    /// Stores the result of a DNS lookup. After a failure, the address that worked last is tried
+    /// even if a lookup since then has left it out, but then after the others.
+    pub(super) fn resolved(&mut self, resolved: &Resolved) {
+        self.found(resolved.addresses.clone());
+        let Some(why) = &resolved.failure else { return };
+        self.failures.push((None, why.clone()));
+        if let Some(proven) = self.proven.filter(|proven| !self.left.contains(proven)) {
+            self.left.insert(0, proven);
+        }
+    }
+
+    fn found(&mut self, mut found: Vec<SocketAddr>) {
         let mut seen = Vec::new();
         found.retain(|address| {
             let is_new = !seen.contains(address);
@@ -154,6 +166,24 @@ mod tests {
         assert!(addresses.to_string().ends_with("; localhost: name unknown"));
         addresses.found(vec![six]);
         assert_eq!(addresses.to_string(), "localhost at [::1]:7: refused", "what is tried now");
+    }
+
+    #[test]
+    fn only_a_failed_lookup_brings_back_the_address_that_worked() {
+        let (old, new) = (address("127.0.0.1:7"), address("127.0.0.2:7"));
+        let mut addresses = Addresses::new("db".to_owned(), 7);
+        addresses.found(vec![old]);
+        addresses.next();
+        addresses.works();
+        let down = Some("down");
+        for (known, failure, want) in
+            [(old, down, &[old][..]), (new, None, &[new]), (new, down, &[new, old])]
+        {
+            let failure = failure.map(str::to_owned);
+            addresses.resolved(&Resolved { addresses: vec![known], failure });
+            assert_eq!(std::iter::from_fn(|| addresses.next()).collect::<Vec<_>>(), want);
+        }
+        assert_eq!(addresses.to_string(), "db: down");
     }
 
     /// An address needs no name service, and is tried again and again.

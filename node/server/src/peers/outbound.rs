@@ -45,26 +45,15 @@ impl Peers {
         self.out_links.dialling(index, socket);
     }
 
-    /// Dials the links whose hosts have been looked up.
+    /// Dials the links whose hosts have been looked up, or that have waited long enough for that.
     pub(super) fn dial_resolved(&mut self, context: &mut Context<'_>) {
-        while let Some(((index, found), has_changed)) = self.resolver.next() {
-            let (core, to) = (self.me.core.0, self.out_links.target(index));
-            match found {
-                _ if self.out_links.is_retired(index) => {}
-                Ok(found) => {
-                    if let Some(address) = self.out_links.found(index, found) {
-                        self.dial(index, address, context);
-                    }
-                }
-                Err(error) => {
-                    if has_changed {
-                        tracing::warn!(
-                            target: "net", core, %to, %error,
-                            "cannot look up the host of a peer; it is tried again"
-                        );
-                    }
-                    self.lose(index, &error.to_string(), context);
-                }
+        while let Some((index, resolved)) = self.resolver.next() {
+            if self.out_links.is_retired(index) {
+                continue;
+            }
+            match self.out_links.found(index, &resolved) {
+                Some(address) => self.dial(index, address, context),
+                None => self.lose(index, &resolved.failure.unwrap_or_default(), context),
             }
         }
     }
@@ -176,6 +165,7 @@ impl Peers {
         for (from, message) in self.out_links.tick() {
             context.core.handle(Input::Peer { from, message });
         }
+        self.dial_resolved(context);
     }
 
     /// Handles bytes from an outbound link.

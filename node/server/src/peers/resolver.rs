@@ -1,59 +1,75 @@
 //! DNS lookups for peers that are configured by name.
 //!
 //! A name is looked up before each attempt to connect: the name service may be down when a node
-//! starts, and a peer may come back at another address. As a lookup may take seconds, each has a
-//! thread of its own.
+//! starts, and a peer may come back at another address. A link gets exactly one answer for each
+//! question, with the last known addresses if the lookup fails or hangs. A later result only serves
+//! the next question, so it cannot disturb a link that is up.
 
-use std::collections::HashSet;
-use std::io;
-use std::net::{SocketAddr, ToSocketAddrs as _};
-use std::sync::mpsc::{Receiver, Sender, channel};
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Instant;
 
-use coracle_ring::Waker;
+use coracle_ring::{HostName, Waker};
 
-/// The number of a link, and the result of the lookup for it.
-type Found = (usize, io::Result<Vec<SocketAddr>>);
-
-/// Lookups for the links of a core.
+/// Lookups for the links of a core. Links to the same host share them.
 pub(super) struct Resolver {
     waker: Waker,
-    results: (Sender<Found>, Receiver<Found>),
-    /// Links whose last lookup failed.
-    failed: HashSet<usize>,
+    hosts: BTreeMap<String, Host>,
+}
+
+struct Host {
+    name: HostName,
+    /// The links that wait for an answer, with their ports.
+    waiting: Vec<(usize, u16)>,
+    /// The last answer was a failure, which has been logged.
+    is_failing: bool,
+}
+
+/// The answer to the question of a link.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Resolved {
+    pub(super) addresses: Vec<SocketAddr>,
+    /// Why the addresses, if any, are those of an earlier lookup.
+    pub(super) failure: Option<String>,
 }
 
 impl Resolver {
     /// Creates a resolver that wakes the core whenever a lookup has ended.
-    pub(super) fn new(waker: Waker) -> Self {
-        Self { waker, results: channel(), failed: HashSet::new() }
+    pub(super) const fn new(waker: Waker) -> Self {
+        Self { waker, hosts: BTreeMap::new() }
     }
 
     /// Begins to look up the host of a link.
-    pub(super) fn look_up(&self, link: usize, host: String, port: u16) {
-        let (waker, done) = (self.waker.clone(), self.results.0.clone());
-        let look_up = move || {
-            let found = (host.as_str(), port).to_socket_addrs().and_then(|found| {
-                let none = || io::Error::new(io::ErrorKind::NotFound, "the name has no address");
-                let found: Vec<_> = found.collect();
-                if found.is_empty() { Err(none()) } else { Ok(found) }
-            });
-            // The receiver is gone once the event loop has ended.
-            let _ = done.send((link, found));
-            waker.wake();
-        };
-        if let Err(error) = std::thread::Builder::new().name("names".to_owned()).spawn(look_up) {
-            let _ = self.results.0.send((link, Err(error)));
-        }
+    pub(super) fn look_up(&mut self, link: usize, host: String, port: u16) {
+        let host = self.hosts.entry(host).or_insert_with_key(|host| Host {
+            name: HostName::new((host.clone(), 0), self.waker.clone()),
+            waiting: Vec::new(),
+            is_failing: false,
+        });
+        host.name.look_up(Instant::now());
+        host.waiting.push((link, port));
     }
 
-    /// A lookup that has ended, and whether its link begins or ceases to fail with it.
-    pub(super) fn next(&mut self) -> Option<(Found, bool)> {
-        let found = self.results.1.try_recv().ok()?;
-        let has_changed = match found.1 {
-            Ok(_) => self.failed.remove(&found.0),
-            Err(_) => self.failed.insert(found.0),
-        };
-        Some((found, has_changed))
+    /// A link whose wait is over, and its answer. Call it at each tick too: a lookup that hangs
+    /// wakes nobody.
+    pub(super) fn next(&mut self) -> Option<(usize, Resolved)> {
+        let mut asked = self.hosts.iter_mut().filter(|(_, it)| !it.waiting.is_empty());
+        asked.find_map(|(host, Host { name, waiting, is_failing })| {
+            let failure = name.poll(Instant::now())?.err();
+            let ((link, port), mut addresses) = (waiting.pop()?, name.addresses().to_vec());
+            addresses.iter_mut().for_each(|address| address.set_port(port));
+            if !std::mem::replace(is_failing, failure.is_some())
+                && let Some(error) = &failure
+            {
+                let meanwhile =
+                    if addresses.is_empty() { "" } else { ", and its last address is dialled" };
+                tracing::warn!(
+                    target: "net", host, %error,
+                    "cannot look up the host of a peer; it is tried again{meanwhile}"
+                );
+            }
+            Some((link, Resolved { addresses, failure }))
+        })
     }
 }
 
@@ -61,34 +77,27 @@ impl Resolver {
 mod tests {
     use std::time::Duration;
 
-    use coracle_ring::{Event, Ring, RingConfig};
+    use coracle_ring::{Ring, RingConfig};
 
     use super::*;
 
-    /// Lookups of good and bad names end, each with a wake-up, and a failure counts as a change
-    /// once.
     #[test]
-    fn lookups_wake_the_core() {
+    fn each_link_gets_one_answer_with_its_own_port() {
         let mut ring = Ring::new(RingConfig::default()).expect("a ring");
         let mut resolver = Resolver::new(ring.waker());
-        let mut ask = |link: usize, host: &str| {
-            resolver.look_up(link, host.to_owned(), 7);
-            loop {
-                let mut events = Vec::new();
-                ring.wait(Some(Duration::from_secs(60)), &mut events).expect("events");
-                if let Some(((of, found), has_changed)) = resolver.next() {
-                    assert_eq!(of, link);
-                    return (found.map_err(drop), has_changed);
-                }
-                assert!(events.iter().any(|event| matches!(event, Event::Woken)), "{events:?}");
-            }
-        };
-        let here = || Ok(vec![SocketAddr::from(([127, 0, 0, 1], 7))]);
-        assert_eq!(ask(3, "127.0.0.1"), (here(), false));
+        resolver.look_up(0, "127.0.0.1".to_owned(), 7);
+        resolver.look_up(1, "127.0.0.1".to_owned(), 8);
         // A label has at most 63 letters (RFC 1035, 2.3.4), so no name service is asked.
-        let bad = "x".repeat(64);
-        assert_eq!(ask(3, &bad), (Err(()), true));
-        assert_eq!(ask(3, &bad), (Err(()), false));
-        assert_eq!(ask(3, "127.0.0.1"), (here(), true));
+        resolver.look_up(2, "x".repeat(64), 9);
+        let mut answers = BTreeMap::new();
+        while answers.len() < 3 {
+            ring.wait(Some(Duration::from_secs(60)), &mut Vec::new()).expect("events");
+            answers.extend(std::iter::from_fn(|| resolver.next()));
+        }
+        for (link, port) in [(0, 7), (1, 8)] {
+            assert_eq!(answers[&link].addresses, [SocketAddr::from(([127, 0, 0, 1], port))]);
+        }
+        assert!(answers[&2].addresses.is_empty() && answers[&2].failure.is_some());
+        assert_eq!(resolver.next(), None);
     }
 }

@@ -20,6 +20,7 @@ use coracle_setup::membership::{REDIAL_TICKS_MAX, redial_ticks_max};
 use coracle_tls::Session;
 
 use super::addresses::Addresses;
+use super::resolver::Resolved;
 use crate::tls::{Channel, Sent};
 
 /// Bytes that may wait for one link; beyond that, entries and values are dropped, because their
@@ -248,9 +249,9 @@ impl OutLinks {
     }
 
     /// Stores the result of the DNS lookup for link `index`. Returns the address to dial.
-    pub(super) fn found(&mut self, index: usize, found: Vec<SocketAddr>) -> Option<SocketAddr> {
+    pub(super) fn found(&mut self, index: usize, resolved: &Resolved) -> Option<SocketAddr> {
         let addresses = &mut self.links[index].addresses;
-        addresses.found(found);
+        addresses.resolved(resolved);
         addresses.next()
     }
 
