@@ -303,7 +303,7 @@ impl<S: StateMachine> Member<S> {
         if leader.is_none() || !raft.remembers() {
             needed.extend(context.network.peers());
         }
-        context.network.tick(&needed, context.now, &mut self.ring)?;
+        context.network.tick(&needed, context.now, &mut self.ring);
         self.commands.expire(context);
         self.reads.tick(context);
         self.changes.tick(&self.steps, context);

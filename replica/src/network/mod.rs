@@ -5,10 +5,10 @@
 
 mod handshake;
 mod link;
+mod route;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
-use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
+use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
 use coracle_engine::PeerMessage;
@@ -16,9 +16,9 @@ use coracle_raft::NodeId;
 use coracle_ring::{Event, Key, Ring, SocketId};
 
 use self::link::{Link, Received};
+use self::route::Route;
 use crate::error::Failure;
 use crate::options::{MEMBERS_MAX, Members, Options};
-use crate::worker::Worker;
 
 const REDIAL_PAUSE: Duration = Duration::from_millis(100);
 /// How long the address of a non-member is kept and dialled after its last use.
@@ -31,9 +31,8 @@ struct Peer {
     address: String,
     outbound: Option<Key>,
     inbound: Option<Key>,
-    is_resolving: bool,
-    /// Number of connection attempts; selects among the addresses of a host name.
-    attempts: usize,
+    /// For an address with a host name, from the first attempt on.
+    route: Option<Route>,
     dial_at: Instant,
     used: Instant,
     problem: Option<String>,
@@ -46,7 +45,6 @@ pub(crate) struct Network {
     last_key: Key,
     /// Sockets to close at the next flush.
     closing: Vec<SocketId>,
-    resolver: Worker<(NodeId, io::Result<Vec<SocketAddr>>)>,
 }
 
 impl Network {
@@ -63,7 +61,6 @@ impl Network {
             links: BTreeMap::new(),
             last_key: 0,
             closing: Vec::new(),
-            resolver: Worker::start("replica-names", ring.waker())?,
         })
     }
 
@@ -133,12 +130,7 @@ impl Network {
     }
 
     /// Closes dead links, forgets peers that are not needed, and dials the others.
-    pub(crate) fn tick(
-        &mut self,
-        needed: &BTreeSet<NodeId>,
-        now: Instant,
-        ring: &mut Ring,
-    ) -> Result<(), Failure> {
+    pub(crate) fn tick(&mut self, needed: &BTreeSet<NodeId>, now: Instant, ring: &mut Ring) {
         let links = self.links.iter_mut();
         let dead: Vec<_> =
             links.filter_map(|(&key, (_, link))| Some((key, link.tick(now)?))).collect();
@@ -148,23 +140,15 @@ impl Network {
             if needed.contains(&id) || peer.inbound.is_some() {
                 peer.used = now;
             }
-            if peer.outbound.is_some() || peer.is_resolving || now < peer.dial_at {
+            if peer.outbound.is_some() || now < peer.dial_at {
                 continue;
             }
             if now - peer.used > KEPT_FOR {
                 self.peers.remove(&id);
-            } else if let Ok(address) = peer.address.parse() {
-                self.dial(id, Ok(vec![address]), ring);
             } else {
-                peer.is_resolving = true;
-                let name = peer.address.clone();
-                self.resolver.run(move || Ok((id, name.to_socket_addrs().map(Iterator::collect))));
+                self.dial(id, now, ring);
             }
         }
-        while let Some((id, resolved)) = self.resolver.poll()? {
-            self.dial(id, resolved, ring);
-        }
-        Ok(())
     }
 
     pub(crate) fn flush(&mut self, ring: &mut Ring) {
@@ -191,28 +175,34 @@ impl Network {
             address: String::new(),
             outbound: None,
             inbound: None,
-            is_resolving: false,
-            attempts: 0,
+            route: None,
             dial_at: now,
             used: now,
             problem: None,
         });
+        if peer.address != address {
+            peer.route = None;
+        }
         (peer.address, peer.used) = (address.to_owned(), now);
         peer
     }
 
-    fn dial(&mut self, id: NodeId, resolved: io::Result<Vec<SocketAddr>>, ring: &mut Ring) {
+    fn dial(&mut self, id: NodeId, now: Instant, ring: &mut Ring) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
-        peer.is_resolving = false;
-        match resolved {
-            Ok(found) if !found.is_empty() => {
+        let new = || Route::new(peer.address.clone(), ring.waker());
+        let next = match peer.address.parse() {
+            Ok(address) => Some(Ok(address)),
+            Err(_) => peer.route.get_or_insert_with(new).next(now),
+        };
+        match next {
+            Some(Ok(address)) => {
                 self.last_key += 1;
-                let socket = ring.connect(self.last_key, found[peer.attempts % found.len()]);
+                let socket = ring.connect(self.last_key, address);
                 self.links.insert(self.last_key, (socket, Link::new(Some(id))));
-                (peer.outbound, peer.attempts) = (Some(self.last_key), peer.attempts + 1);
+                peer.outbound = Some(self.last_key);
             }
-            Ok(_) => peer.failed(id, "its name has no address"),
-            Err(error) => peer.failed(id, &error.to_string()),
+            Some(Err(reason)) => peer.failed(id, &reason),
+            None => {}
         }
     }
 
@@ -251,6 +241,9 @@ impl Network {
         {
             peer.inbound.take_if(|inbound| *inbound == key);
             if link.is_outbound {
+                if let Some(route) = peer.route.as_mut().filter(|_| link.is_open()) {
+                    route.worked();
+                }
                 peer.failed(id, reason);
             }
         }
