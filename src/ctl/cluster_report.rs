@@ -36,6 +36,8 @@ pub(super) struct Condition {
     pub(super) unreachable: BTreeSet<u32>,
     /// The version of the users that it has; 0 without stored users.
     pub(super) users_version: Option<u64>,
+    /// The state of its `requirepass_file`. Older versions do not tell it.
+    pub(super) password_file: Option<String>,
     /// The Unix time of the cluster's last backup, if it knows of one.
     #[serde(skip)]
     pub(super) last_backup_ms: Option<u64>,
@@ -70,6 +72,8 @@ impl Condition {
                 self.io = Some(value.to_owned());
             } else if name == "coracle_users_version" {
                 self.users_version = value.parse().ok();
+            } else if name == "coracle_password_file" {
+                self.password_file = Some(value.to_owned());
             } else if name == "coracle_last_backup_time_ms" {
                 self.last_backup_ms = value.parse().ok().filter(|&unix_ms| unix_ms > 0);
             } else if name == "coracle_stuck_shards" {

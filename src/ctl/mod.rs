@@ -18,6 +18,7 @@ mod findings;
 mod health;
 mod init;
 mod logs;
+mod password_file;
 mod plan;
 mod poll;
 mod query;

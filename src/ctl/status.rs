@@ -9,6 +9,7 @@ use coracle_engine::{ClusterMap, Database};
 use serde::Serialize;
 
 use super::cluster_report::{ClusterReport, Condition, Shard};
+use super::password_file;
 use super::rates::{Rates, Speed};
 use super::redundancy::{self, Replicas};
 use crate::text::{counted, duration, line, named, ranges, size, table, wide_table, word};
@@ -156,12 +157,14 @@ impl Status {
         };
         let moves = if phase.is_some() { ", moving" } else { "" };
         let ails = if problems.is_empty() { "" } else { ", unhealthy" };
+        let files = self.nodes.iter().map(|(&id, it)| (id, it.condition.password_file.as_deref()));
         line(&format!("configuration {config}: {counts}"))
             + &line(&format!("controller: {controller}{moves}{ails}"))
             + &self.redundancy()
             + &self.epoll()
             + &self.split()
             + &self.unequal_settings()
+            + &password_file::notes(files)
             + &self.backups()
     }
 

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use coracle_acl::Users;
 use coracle_setup::password::Password;
+use coracle_setup::security::PasswordFile;
 use rustix::rand::{GetRandomFlags, getrandom};
 
 /// The users that all cores follow.
@@ -36,6 +37,17 @@ impl CurrentUsers {
     pub(crate) fn publish(&self, users: Users) {
         *self.lock() = Arc::new(users);
         self.generation.fetch_add(1, Ordering::Release);
+    }
+
+    /// Gives `default` the passwords of its file, unless users are stored.
+    pub(crate) fn follow(&self, file: &PasswordFile) {
+        let Some(password) = file.password() else { return };
+        // One lock for the check and the change: stored users may be published at any moment.
+        let mut current = self.lock();
+        if current.version() == 0 && current.default_user().passwords() != password.hashes() {
+            *current = Arc::new(unstored(Some(&password)));
+            self.generation.fetch_add(1, Ordering::Release);
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, Arc<Users>> {

@@ -11,7 +11,8 @@ use hmac_sha256::{HMAC, Hash};
 /// dump shows the text.
 #[derive(Clone)]
 pub struct Password {
-    hash: PasswordHash,
+    /// Its own hash, then those of older passwords that are accepted in its place.
+    hashes: Vec<PasswordHash>,
     peer_key: PeerKey,
 }
 
@@ -117,12 +118,19 @@ impl PeerKey {
 impl Password {
     /// Keeps the hashes of `text`.
     pub fn new(text: &[u8]) -> Self {
-        Self { hash: PasswordHash::of(text), peer_key: PeerKey::of(text) }
+        Self { hashes: vec![PasswordHash::of(text)], peer_key: PeerKey::of(text) }
+    }
+
+    /// The same password, but it also matches whatever `older` does.
+    pub(crate) fn beside(mut self, older: &Self) -> Self {
+        let own = self.hashes[0];
+        self.hashes.extend(older.hashes.iter().filter(|&&hash| hash != own));
+        self
     }
 
     /// The passwords of the user `default`, until users are stored.
     pub const fn hashes(&self) -> &[PasswordHash] {
-        std::slice::from_ref(&self.hash)
+        self.hashes.as_slice()
     }
 
     /// The key that nodes with this password have.
@@ -132,7 +140,8 @@ impl Password {
 
     /// Whether `candidate` is the password. The time taken depends on the candidate alone.
     pub fn matches(&self, candidate: &[u8]) -> bool {
-        PasswordHash::of(candidate) == self.hash
+        let hash = PasswordHash::of(candidate);
+        self.hashes.iter().fold(false, |found, own| found | (*own == hash))
     }
 }
 

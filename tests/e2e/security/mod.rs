@@ -5,6 +5,7 @@ mod files;
 mod load;
 mod nodes;
 mod page;
+mod password;
 mod recorder;
 mod rotation;
 

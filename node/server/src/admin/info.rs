@@ -381,6 +381,7 @@ fn cluster(w: &mut Writer<'_>) {
     w.line("coracle_address_outdated", u8::from(is_address_outdated(w.view)));
     w.line("coracle_feature_level", w.view.map.level());
     w.line("coracle_users_version", w.view.users.current().version());
+    w.line("coracle_password_file", w.view.config.security.password_file().word());
     let stored = w.view.settings.stored();
     w.line("coracle_settings_version", stored.version);
     stored.values.iter().for_each(|(name, value)| w.line(&format!("coracle_stored_{name}"), value));

@@ -86,12 +86,12 @@ pub fn run(
     let (hangup, hangups) = sync_channel(1);
     watch_signals(ending.clone(), hangup)?;
     drop(exit_on_signal);
-    let security = config.security.clone();
-    spawn("reload".to_owned(), move || reload::watch(&security, &hangups))?;
     let handshakes =
         Handshakes::start(config.core_count()).map_err(|error| Fatal::thread("TLS", &error))?;
     let shared = Arc::new(Shared::new(config, map, handshakes, log_drops));
     users::load(&shared, &data_dir.users_file())?;
+    let node = Arc::clone(&shared);
+    spawn("reload".to_owned(), move || reload::watch(&node, &hangups))?;
     settings::load(&shared, &data_dir.settings_file());
     let node = Arc::clone(&shared);
     spawn("memory".to_owned(), move || node.memory().watch())?;

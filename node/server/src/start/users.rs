@@ -9,6 +9,8 @@ use crate::shared::Shared;
 
 /// Puts the saved users in force. Called before any client is accepted.
 pub(super) fn load(shared: &Shared, file: &UsersFile) -> Result<(), Fatal> {
+    // The password may have changed while the node has waited for its cluster.
+    shared.users().follow(shared.config().security.password_file());
     let (saved, is_separate) = (file.read()?, shared.peer_secrets().is_separate());
     let may_have_users = saved.is_some() || is_separate;
     if let Some(users) = saved {

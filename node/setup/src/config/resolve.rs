@@ -17,7 +17,7 @@ use super::{
 };
 use crate::fatal::Fatal;
 use crate::password::Password;
-use crate::security::LiveSecurity;
+use crate::security::{LiveSecurity, PasswordFile};
 
 /// The settings that a node's own entry in a table of nodes replaces.
 const ADDRESS: [&str; 4] = ["host", "port", "core_port", "peer_port"];
@@ -32,15 +32,16 @@ pub(super) fn resolve(
     let values = Values::new(&sources.given);
     let listed = listed(&mut sources, &values)?;
     let join = values.join.iter().map(|text| addresses::endpoint(text, listed.has_table));
-    let (login, password_line) = security::login(
+    let (login, password_path, password_line) = security::login(
         &mut sources,
         flags.requirepass.take(),
         environment("CORACLE_REQUIREPASS"),
     )?;
     let password = login.as_ref().map(|login| Password::new(&login.0));
+    let password_file = PasswordFile::new(password.clone(), password_path);
     let (tls, warnings) = (security::settings(&values)?, &mut sources.warnings);
     let mut config = Config {
-        security: LiveSecurity::load(Box::new(flags), tls, password.clone(), warnings)?,
+        security: LiveSecurity::load(Box::new(flags), tls, password_file, warnings)?,
         password,
         login,
         join: join.collect::<Result<_, _>>()?,

@@ -11,13 +11,14 @@ use crate::fatal::Fatal;
 use crate::password::Login;
 use crate::security::{SecuritySettings, Source};
 
-/// The client password, and its line for `check-config`. `variable` is `CORACLE_REQUIREPASS`, which
-/// wins only over the file.
+/// The client password, the file that it is from, and its line for `check-config`. `variable` is
+/// `CORACLE_REQUIREPASS`, which wins only over the file.
 pub(super) fn login(
     sources: &mut Sources,
     flag: Option<Login>,
     variable: Option<OsString>,
-) -> Result<(Option<Login>, Setting), Fatal> {
+) -> Result<(Option<Login>, Option<PathBuf>, Setting), Fatal> {
+    let mut path = None;
     let (text, origin) = match (variable, sources.origin("requirepass_file")) {
         _ if let Some(Login(text)) = flag => {
             let warning = "every user of this machine can see the password of --requirepass; \
@@ -37,7 +38,8 @@ pub(super) fn login(
             (Some(text.into_encoded_bytes()), Origin::Environment)
         }
         (_, origin) => {
-            (sources.given.requirepass_file.as_deref().map(read_password).transpose()?, origin)
+            path.clone_from(&sources.given.requirepass_file);
+            (path.as_deref().map(read_password).transpose()?, origin)
         }
     };
     if let Some(text) = &text {
@@ -49,7 +51,7 @@ pub(super) fn login(
         }
     }
     let value = if text.is_some() { "(hidden)" } else { "(none)" }.to_owned();
-    Ok((text.map(Login), Setting { key: "requirepass", value, origin }))
+    Ok((text.map(Login), path, Setting { key: "requirepass", value, origin }))
 }
 
 /// The validated settings of TLS and the peer secrets. An empty path means no file.

@@ -1,7 +1,9 @@
 //! The certificates, modes of TLS and peer secrets that a node uses, and their reloading.
 //!
-//! They are replaced only as a whole, and only if all of them are usable.
+//! They are replaced only as a whole, and only if all of them are usable. The client password is
+//! followed apart from them, so that a bad certificate locks no client out.
 
+mod password_file;
 mod settings;
 
 use std::fs::File;
@@ -9,12 +11,14 @@ use std::io::Read as _;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
+use coracle_acl::User;
 use coracle_text::{Unusable, read_secrets};
 use coracle_tls::{
     Acceptor, Authorities, ClientCertificates, Connector, FileError, Identity, Peers,
 };
 use hmac_sha256::Hash;
 
+pub use self::password_file::PasswordFile;
 pub use self::settings::{PeerTls, Requirement};
 pub(crate) use self::settings::{SecuritySettings, Source};
 use crate::fatal::Fatal;
@@ -65,7 +69,7 @@ pub struct LiveSecurity(Arc<Live>);
 struct Live {
     current: RwLock<Arc<Security>>,
     source: Box<dyn Source>,
-    password: Option<Password>,
+    password: PasswordFile,
     /// Held during a reload, which reads files. So no core may take it.
     loaded: Mutex<Loaded>,
     /// Why the last reload has failed.
@@ -176,11 +180,11 @@ impl LiveSecurity {
     pub(crate) fn load(
         source: Box<dyn Source>,
         settings: SecuritySettings,
-        password: Option<Password>,
+        password: PasswordFile,
         warnings: &mut Vec<String>,
     ) -> Result<Self, Fatal> {
         let in_use = Fingerprint::of(&settings);
-        let first = Security::load(&settings, password.as_ref(), 1, warnings)?;
+        let first = Security::load(&settings, password.password().as_ref(), 1, warnings)?;
         let loaded = Mutex::new(Loaded { settings, in_use, config_error: None });
         let (current, failure) = (RwLock::new(Arc::new(first)), Mutex::default());
         Ok(Self(Arc::new(Live { current, source, password, loaded, failure })))
@@ -194,6 +198,19 @@ impl LiveSecurity {
     /// Whether the files hold something that could not be put into use.
     pub fn has_failed(&self) -> bool {
         self.0.failure.lock().unwrap_or_else(PoisonError::into_inner).is_some()
+            || self.0.password.is_unusable()
+    }
+
+    /// The client password in use, and the state of its file.
+    pub fn password_file(&self) -> &PasswordFile {
+        &self.0.password
+    }
+
+    /// Accepts the password that its file holds now, and `on_request` no older one any more. Logs
+    /// what has changed, and blocks for half a second if the file has. `stored` is the user
+    /// `default` if users are stored; the file has no effect then.
+    pub fn reload_password(&self, on_request: bool, stored: Option<&User>) {
+        self.0.password.reload(on_request, stored, &self.current().peer_secrets);
     }
 
     /// Uses what has changed in the files that the settings name, and logs the outcome. The
@@ -243,8 +260,8 @@ impl LiveSecurity {
         }
         let (before, mut warnings) = (self.current(), Vec::new());
         let generation = before.generation + 1;
-        let password = self.0.password.as_ref();
-        let next = Security::load(&loaded.settings, password, generation, &mut warnings)?;
+        let password = self.0.password.password();
+        let next = Security::load(&loaded.settings, password.as_ref(), generation, &mut warnings)?;
         if before.peer_secrets.is_separate() && !next.peer_secrets.is_separate() {
             warnings.push(
                 "the nodes have no secret of their own now, so clients can act as nodes".into(),

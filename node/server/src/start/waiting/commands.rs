@@ -23,7 +23,6 @@ use crate::side_connection::SideConnection;
 /// What all connections share.
 pub(super) struct Commands {
     search: Arc<Search>,
-    password: Option<Password>,
     security: LiveSecurity,
     delays: LoginDelays,
     /// One `KV.INIT` runs at a time, on a thread of its own.
@@ -39,7 +38,6 @@ impl Commands {
     pub(super) fn new(config: &Config, search: Arc<Search>) -> Self {
         Self {
             search,
-            password: config.password.clone(),
             security: config.security.clone(),
             delays: LoginDelays::default(),
             init: Arc::new(Semaphore::new(1)),
@@ -53,7 +51,7 @@ impl Commands {
     /// Answers the commands of one connection until it ends.
     pub(super) async fn converse(&self, stream: TcpStream) -> io::Result<()> {
         let mut caller =
-            Caller { ip: stream.peer_addr()?.ip(), is_logged_in: self.password.is_none() };
+            Caller { ip: stream.peer_addr()?.ip(), is_logged_in: self.password().is_none() };
         let mut connection =
             SideConnection::accept(stream, &self.security(), Limits::BEFORE_AUTH).await?;
         loop {
@@ -71,9 +69,13 @@ impl Commands {
         }
     }
 
+    fn password(&self) -> Option<Password> {
+        self.security.password_file().password()
+    }
+
     async fn answer(&self, name: &[u8], args: &[Vec<u8>], caller: &mut Caller) -> Reply {
         match (&name.to_ascii_uppercase()[..], args) {
-            (b"AUTH", [_]) if self.password.is_none() => {
+            (b"AUTH", [_]) if self.password().is_none() => {
                 Reply::error("ERR AUTH <password> called without any password configured")
             }
             (b"AUTH", [password]) => self.log_in(b"default", password, caller).await,
@@ -95,7 +97,7 @@ impl Commands {
             tokio::time::sleep(delay).await;
         }
         let is_right = match user {
-            b"default" => self.password.as_ref().is_none_or(|it| it.matches(password)),
+            b"default" => self.password().is_none_or(|it| it.matches(password)),
             b"node" => self.security().peer_secrets.admits(password),
             _ => false,
         };

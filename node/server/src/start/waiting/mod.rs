@@ -91,6 +91,7 @@ pub fn wait_for_cluster(config: &Config, search: Search) -> Result<Outcome, Fata
             config.security.reload(on_request);
             reloaded_at = Instant::now();
         }
+        config.security.reload_password(on_request, None);
         std::thread::sleep(PAUSE);
     }
 }
