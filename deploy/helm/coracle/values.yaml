@@ -1,15 +1,28 @@
-# docs/operations/kubernetes.md says how to install and run this chart.
+# docs/operations/kubernetes.md says how to install and run this chart, and
+# docs/operations/chart-values.md how to fit it to an application or a platform.
+
+# Do not set this. It tells these defaults from those that --reuse-values keeps of an older chart.
+valuesVersion: 1
+
+# With false, the chart makes no objects. It is for the `condition` of a dependency.
+enabled: true
+# NAME, with which all names begin, is RELEASE-coracle. The first replaces `coracle`, the second all
+# of it. Volumes are found by name, so do not change it after the installation.
+nameOverride: ""
+fullnameOverride: ""
 
 # An image built from the project's Dockerfile. None is published.
 image:
   repository: coracle
-  # Default: the appVersion of the chart.
+  # Default: the appVersion of the chart. Quote a tag such as 1.10, which YAML reads as 1.1.
   tag: ""
+  # sha256:..., in place of the tag.
+  digest: ""
   pullPolicy: IfNotPresent
-  # Names of Secrets.
+  # Names of Secrets. Those of `imagePullSecrets` and `global.imagePullSecrets` are added.
   pullSecrets: []
 
-# The number of pods, at least 3. Drain nodes before you lower it.
+# The number of pods: 1 for development, or at least 3. Drain nodes before you lower it.
 nodes: 3
 # The ordinal of the first pod. The ordinal of a pod is the id of its node.
 firstId: 1
@@ -19,13 +32,19 @@ cores: 2
 # number of cores (docs/operations/change-cores.md).
 keepPods: 0
 # When a Job founds the cluster: onInstall, always or never. On an existing cluster it does nothing.
+# onInstall includes the upgrade from one node to more.
 init: onInstall
 
 # Further settings of the nodes, by their names in docs/settings.md:
 #   maxmemory: 8GiB
-#   raft.lease_reads: true
-#   redeliver: "celery*"
+#   raft: {lease_reads: true}
+#   redeliver: ["celery*", "rq:*"]
 settings: {}
+
+# For the nodes, as in the spec of a pod. extraEnv may also be a table of names and values.
+extraEnv: null
+extraVolumes: []
+extraVolumeMounts: []
 
 auth:
   # A Secret with the keys `password` and `peer-secret`. Default: NAME-auth.
@@ -57,6 +76,20 @@ resources:
     memory: 3Gi
   limits:
     memory: 3Gi
+
+# For nodes and Jobs. null removes a field, and `enabled: false` all ids, as OpenShift requires.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  # Otherwise each start would open all files to the group.
+  fsGroupChangePolicy: OnRootMismatch
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities:
+    drop: [ALL]
 
 # The default profiles of container runtimes forbid io_uring, so nodes use epoll under them.
 seccomp:
@@ -92,6 +125,50 @@ backup:
       memory: 256Mi
     limits:
       memory: 1Gi
+  extraEnv: null
+  extraVolumes: []
+  extraVolumeMounts: []
+
+# Objects for the Prometheus Operator. Its Prometheus may select them by `labels`.
+metrics:
+  serviceMonitor:
+    enabled: false
+    # Default: that of the release.
+    namespace: ""
+    labels: {}
+    annotations: {}
+    # Default: those of Prometheus.
+    interval: ""
+    scrapeTimeout: ""
+    honorLabels: false
+    podTargetLabels: []
+    relabelings: []
+    metricRelabelings: []
+    # With tls.secret, `ca` and `serverName` have defaults.
+    tlsConfig: {}
+  # The alerts of files/alerts.yml. They cover all clusters that a Prometheus scrapes.
+  prometheusRule:
+    enabled: false
+    namespace: ""
+    labels: {}
+    annotations: {}
+    # Further rules.
+    rules: []
+
+# Nodes and Jobs can always reach the nodes and DNS, and backups S3.
+networkPolicy:
+  enabled: false
+  # With false, or with clientsFrom, other clients need the label NAME-client: "true".
+  allowExternal: true
+  # Who may reach the ports for clients, as in the `from` of a rule.
+  clientsFrom: []
+  # The same for the admin port. Default: the pods of all namespaces.
+  metricsFrom: []
+  # Whole rules: into the nodes, and out of nodes and Jobs.
+  extraIngress: []
+  extraEgress: []
+  labels: {}
+  annotations: {}
 
 # For so long a pod that is deleted serves on, until the service sends it no new connections.
 preStopSeconds: 5
@@ -99,6 +176,7 @@ preStopSeconds: 5
 # The service for clients.
 service:
   type: ClusterIP
+  labels: {}
   annotations: {}
 
 # For clients with the settings of Redis Sentinel, inside the Kubernetes cluster (docs/failover.md).
@@ -117,8 +195,20 @@ ports:
 # One pod for each value of the topology key: required, preferred or none.
 antiAffinity: required
 topologyKey: kubernetes.io/hostname
+# In addition to antiAffinity. Pods other than nodes get only its nodeAffinity.
+affinity: {}
+# Their labelSelector defaults to the nodes.
+topologySpreadConstraints: []
 nodeSelector: {}
 tolerations: []
 priorityClassName: ""
+
+# For all objects and pods.
+commonLabels: {}
+commonAnnotations: {}
+# For all pods.
+podLabels: {}
+# For the pods of nodes.
 podAnnotations: {}
+
 clusterDomain: cluster.local

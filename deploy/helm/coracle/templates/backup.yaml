@@ -1,4 +1,4 @@
-{{- if .Values.backup.enabled }}
+{{- if and (include "coracle.enabled" .) .Values.backup.enabled }}
 {{- $backup := .Values.backup }}
 {{- if eq (empty $backup.claim) (empty $backup.s3.url) }}
 {{- fail "backups need one target: set either backup.claim or backup.s3.url" }}
@@ -6,32 +6,29 @@
 {{- if and $backup.s3.url (not $backup.s3.secret) }}
 {{- fail "backups to S3 need credentials: set backup.s3.secret" }}
 {{- end }}
-{{- $name := include "coracle.name" . }}
-{{- $labels := include "coracle.labels" (list . "backup") -}}
+{{- $name := include "coracle.name" . -}}
 apiVersion: batch/v1
 kind: CronJob
 metadata:
   name: {{ $name }}-backup
-  labels: {{- $labels | nindent 4 }}
+  {{- include "coracle.metadata" (list . "backup" dict) | nindent 2 }}
 spec:
   schedule: {{ quote $backup.schedule }}
   # A target takes one writer at a time.
   concurrencyPolicy: Forbid
   jobTemplate:
+    metadata:
+      {{- include "coracle.metadata" (list . "backup" dict) | nindent 6 }}
     spec:
       backoffLimit: 3
       activeDeadlineSeconds: {{ $backup.deadlineSeconds | default 21600 | int }}
       template:
         metadata:
-          labels: {{- $labels | nindent 12 }}
+          {{- include "coracle.podMetadata" (list . "backup" dict) | nindent 10 }}
         spec:
-          {{- include "coracle.pod" . | nindent 10 }}
+          {{- include "coracle.jobPod" . | nindent 10 }}
           # The pod of a failed attempt stays, with its log.
           restartPolicy: Never
-          securityContext:
-            {{- include "coracle.user" . | nindent 12 }}
-            seccompProfile:
-              type: RuntimeDefault
           containers:
             - name: backup
               {{- include "coracle.container" . | nindent 14 }}
@@ -39,9 +36,14 @@ spec:
                 - backup
                 - create
                 - {{ $backup.s3.url | default (printf "/backups/%s" $name) | quote }}
-                - --keep={{ $backup.keep }}
+                - --keep={{ include "coracle.text" $backup.keep }}
               env:
                 {{- include "coracle.jobEnv" . | nindent 16 }}
+                {{- $taken := list "CORACLE_ENDPOINTS" "CORACLE_REQUIREPASS_FILE" "CORACLE_USER" }}
+                {{- if .Values.tls.secret }}{{ $taken = append $taken "CORACLE_CACERT" }}{{ end }}
+                {{- with include "coracle.extraEnv" (list $backup.extraEnv $taken) }}
+                {{- nindent 16 . }}
+                {{- end }}
                 {{- with $backup.user }}
                 - name: CORACLE_USER
                   value: {{ quote . }}
@@ -60,6 +62,7 @@ spec:
                 - name: backups
                   mountPath: /backups
                 {{- end }}
+                {{- with $backup.extraVolumeMounts }}{{ toYaml . | nindent 16 }}{{ end }}
           volumes:
             {{- $secret := $backup.secret | default (include "coracle.authSecret" .) }}
             {{- include "coracle.jobSecrets" (list . $secret) | nindent 12 }}
@@ -67,5 +70,8 @@ spec:
             - name: backups
               persistentVolumeClaim:
                 claimName: {{ quote . }}
+            {{- end }}
+            {{- with $backup.extraVolumes }}
+            {{- include "coracle.extraVolumes" (list . (list "secrets" "backups")) | nindent 12 }}
             {{- end }}
 {{- end }}

@@ -1,10 +1,12 @@
-{{- $labels := include "coracle.labels" (list . "node") -}}
+{{- if include "coracle.enabled" . }}
+{{- $selector := include "coracle.selector" (list . "node") -}}
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: {{ include "coracle.name" . }}
-  labels: {{- $labels | nindent 4 }}
+  {{- include "coracle.metadata" (list . "node" dict) | nindent 2 }}
 spec:
   maxUnavailable: 1
   selector:
-    matchLabels: {{- $labels | nindent 6 }}
+    matchLabels: {{- $selector | nindent 6 }}
+{{- end }}

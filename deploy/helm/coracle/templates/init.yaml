@@ -1,24 +1,23 @@
-{{- if or (eq .Values.init "always") (and (eq .Values.init "onInstall") .Release.IsInstall) }}
-{{- $labels := include "coracle.labels" (list . "init") -}}
+{{- /* A single node founds its cluster alone. When it grows, the Job adds the next two. */}}
+{{- if and (include "coracle.enabled" .) (gt (int .Values.nodes) 1) }}
+{{- $grows := eq (int (include "coracle.installed" . | fromJson).replicas) 1 }}
+{{- $isDue := or .Release.IsInstall $grows }}
+{{- if or (eq .Values.init "always") (and (eq .Values.init "onInstall") $isDue) -}}
 # Not a hook: `helm install --wait` would run that only after the pods are ready, which needs it.
 apiVersion: batch/v1
 kind: Job
 metadata:
   # A Job cannot be changed.
   name: {{ include "coracle.name" . }}-init-{{ .Release.Revision }}
-  labels: {{- $labels | nindent 4 }}
+  {{- include "coracle.metadata" (list . "init" dict) | nindent 2 }}
 spec:
   backoffLimit: 20
   template:
     metadata:
-      labels: {{- $labels | nindent 8 }}
+      {{- include "coracle.podMetadata" (list . "init" dict) | nindent 6 }}
     spec:
-      {{- include "coracle.pod" . | nindent 6 }}
+      {{- include "coracle.jobPod" . | nindent 6 }}
       restartPolicy: OnFailure
-      securityContext:
-        {{- include "coracle.user" . | nindent 8 }}
-        seccompProfile:
-          type: RuntimeDefault
       containers:
         - name: init
           {{- include "coracle.container" . | nindent 10 }}
@@ -33,4 +32,5 @@ spec:
               readOnly: true
       volumes:
         {{- include "coracle.jobSecrets" (list . (include "coracle.authSecret" .)) | nindent 8 }}
+{{- end }}
 {{- end }}

@@ -1,12 +1,12 @@
-{{- if .Values.seccomp.installer.enabled }}
+{{- if and (include "coracle.enabled" .) .Values.seccomp.installer.enabled }}
 {{- $name := printf "%s-seccomp" (include "coracle.name" .) }}
-{{- $labels := include "coracle.labels" (list . "seccomp") }}
+{{- $selector := include "coracle.selector" (list . "seccomp") }}
 {{- $profile := .Files.Get "files/seccomp.json" -}}
 apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ $name }}
-  labels: {{- $labels | nindent 4 }}
+  {{- include "coracle.metadata" (list . "seccomp" dict) | nindent 2 }}
 data:
   seccomp.json: {{ quote $profile }}
 ---
@@ -14,21 +14,20 @@ apiVersion: apps/v1
 kind: DaemonSet
 metadata:
   name: {{ $name }}
-  labels: {{- $labels | nindent 4 }}
+  {{- include "coracle.metadata" (list . "seccomp" dict) | nindent 2 }}
 spec:
   selector:
-    matchLabels: {{- $labels | nindent 6 }}
+    matchLabels: {{- $selector | nindent 6 }}
   # All at once, so that a new profile is in place before the nodes restart.
   updateStrategy:
     rollingUpdate:
       maxUnavailable: 100%
   template:
     metadata:
-      labels: {{- $labels | nindent 8 }}
-      annotations:
-        coracle/profile-checksum: {{ sha256sum $profile | quote }}
+      {{- $checksum := dict "coracle/profile-checksum" (sha256sum $profile) }}
+      {{- include "coracle.podMetadata" (list . "seccomp" $checksum) | nindent 6 }}
     spec:
-      {{- include "coracle.pod" . | nindent 6 }}
+      {{- include "coracle.helperPod" . | nindent 6 }}
       # As process 1, `sleep` ignores SIGTERM.
       terminationGracePeriodSeconds: 1
       securityContext:
@@ -39,7 +38,8 @@ spec:
           type: RuntimeDefault
       containers:
         - name: install
-          {{- include "coracle.container" . | nindent 10 }}
+          {{- include "coracle.image" . | nindent 10 }}
+          securityContext: {{- include "coracle.unprivileged" . | nindent 12 }}
           # By a rename, so that no container starts with half a profile.
           command:
             - sh

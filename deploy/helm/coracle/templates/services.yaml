@@ -1,16 +1,14 @@
-{{- $labels := include "coracle.labels" (list . "node") -}}
+{{- if include "coracle.enabled" . }}
+{{- $selector := include "coracle.selector" (list . "node") -}}
 # For clients: any node that is ready.
 apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "coracle.name" . }}
-  labels: {{- $labels | nindent 4 }}
-  {{- with .Values.service.annotations }}
-  annotations: {{- toYaml . | nindent 4 }}
-  {{- end }}
+  {{- include "coracle.metadata" (list . "node" .Values.service) | nindent 2 }}
 spec:
   type: {{ .Values.service.type }}
-  selector: {{- $labels | nindent 4 }}
+  selector: {{- $selector | nindent 4 }}
   ports:
     - name: client
       port: {{ int .Values.ports.client }}
@@ -26,14 +24,15 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "coracle.name" . }}-nodes
-  labels: {{- $labels | nindent 4 }}
+  {{- include "coracle.metadata" (list . "node" dict) | nindent 2 }}
 spec:
   clusterIP: None
   # Nodes must find each other to become ready.
   publishNotReadyAddresses: true
-  selector: {{- $labels | nindent 4 }}
+  selector: {{- $selector | nindent 4 }}
   ports:
     - name: client
       port: {{ int .Values.ports.client }}
     - name: admin
       port: {{ int .Values.ports.admin }}
+{{- end }}

@@ -1,12 +1,22 @@
+{{- if include "coracle.enabled" . }}
+{{- include "coracle.reserveName" . }}
 {{- $name := include "coracle.name" . }}
-{{- $labels := include "coracle.labels" (list . "node") }}
+{{- $isAlone := eq (int .Values.nodes) 1 }}
+{{- if eq (int .Values.nodes) 2 }}
+{{- fail "two nodes stop when either fails: set nodes to 1, or to at least 3" }}
+{{- end }}
+{{- if and $isAlone (gt (int (include "coracle.installed" . | fromJson).replicas) 1) }}
+{{- fail "nodes cannot go back to 1, which is no majority: restore a backup into a new release" }}
+{{- end }}
+{{- $selector := include "coracle.selector" (list . "node") }}
 {{- $host := printf "$(POD_NAME).%s" (include "coracle.domain" .) }}
 {{- $scheme := ternary "HTTP" "HTTPS" (empty .Values.tls.secret) }}
 {{- $ports := .Values.ports }}
 {{- $pause := hasKey .Values "preStopSeconds" | ternary .Values.preStopSeconds 5 | int }}
-{{- $seccomp := .Values.seccomp.type }}
-{{- if and .Values.seccomp.installer.enabled (eq $seccomp "RuntimeDefault") }}
-{{- $seccomp = "Localhost" }}
+{{- $seccomp := pick .Values.seccomp "type" }}
+{{- if and .Values.seccomp.installer.enabled (eq $seccomp.type "RuntimeDefault")
+  | or (eq $seccomp.type "Localhost") }}
+{{- $seccomp = dict "type" "Localhost" "localhostProfile" .Values.seccomp.profile }}
 {{- end }}
 {{- /* The tools that `kubectl exec` runs read `endpoints`, `cacert` and `requirepass_file`. */}}
 {{- $settings := dict
@@ -32,23 +42,30 @@
   "tls.peers" .Values.tls.peers
   "cacert" "/etc/coracle/ca.crt") }}
 {{- end }}
-{{- /* An upgrade with --reuse-values may have no such table. */}}
 {{- if (.Values.sentinel).enabled }}
 {{- $settings = merge $settings (dict
   "sentinel_port" .Values.sentinel.port
   "sentinel_name" .Values.sentinel.name) }}
 {{- end }}
-{{- range $key, $value := .Values.settings }}
-{{- if and (hasKey $settings $key) (ne $key "bind") | or (has $key (list "id" "replaces_disk")) }}
+{{- $variables := dict }}
+{{- range $key, $value := $settings }}
+{{- $_ := set $variables (include "coracle.variable" $key) $value }}
+{{- end }}
+{{- $taken := concat (keys $variables) (list "POD_NAME" "CORACLE_ID" "CORACLE_REPLACES_DISK") }}
+{{- range $key, $value := include "coracle.settings" . | fromJson }}
+{{- $variable := include "coracle.variable" $key }}
+{{- if and (has $variable $taken) (ne $key "bind") }}
 {{- fail (printf "settings.%s cannot be set: the chart sets it for each pod" $key) }}
 {{- end }}
-{{- $_ := set $settings $key $value }}
+{{- $_ := set $variables $variable $value }}
 {{- end }}
+{{- $taken = concat $taken (keys $variables) }}
+{{- if $isAlone }}{{ $_ := unset $variables "CORACLE_JOIN" }}{{ end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $name }}
-  labels: {{- $labels | nindent 4 }}
+  {{- include "coracle.metadata" (list . "node" dict) | nindent 2 }}
 spec:
   serviceName: {{ $name }}-nodes
   replicas: {{ int .Values.nodes }}
@@ -62,14 +79,11 @@ spec:
       # It counts from the first pod, whatever its number.
       partition: {{ int .Values.keepPods }}
   selector:
-    matchLabels: {{- $labels | nindent 6 }}
-  # Nothing in the template depends on `nodes`, so scaling restarts no pod.
+    matchLabels: {{- $selector | nindent 6 }}
+  # From three nodes on, the template does not depend on `nodes`, so scaling restarts no pod.
   template:
     metadata:
-      labels: {{- $labels | nindent 8 }}
-      {{- with .Values.podAnnotations }}
-      annotations: {{- toYaml . | nindent 8 }}
-      {{- end }}
+      {{- include "coracle.podMetadata" (list . "node" .Values.podAnnotations) | nindent 6 }}
     spec:
       {{- include "coracle.pod" . | nindent 6 }}
       {{- with .Values.priorityClassName }}
@@ -77,25 +91,16 @@ spec:
       {{- end }}
       # A node hands over its leaderships and writes checkpoints before it ends.
       terminationGracePeriodSeconds: {{ add 30 $pause }}
-      securityContext:
-        {{- include "coracle.user" . | nindent 8 }}
-        seccompProfile:
-          type: {{ $seccomp }}
-          {{- if eq $seccomp "Localhost" }}
-          localhostProfile: {{ quote .Values.seccomp.profile }}
-          {{- end }}
-      {{- if ne .Values.antiAffinity "none" }}
-      affinity:
-        podAntiAffinity:
-          {{- $selector := dict "matchLabels" (fromYaml $labels) }}
-          {{- $term := dict "topologyKey" .Values.topologyKey "labelSelector" $selector }}
-          {{- if eq .Values.antiAffinity "required" }}
-          requiredDuringSchedulingIgnoredDuringExecution: {{- toYaml (list $term) | nindent 12 }}
-          {{- else }}
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm: {{- toYaml $term | nindent 16 }}
-          {{- end }}
+      securityContext: {{- include "coracle.podSecurityContext" (list . $seccomp) | nindent 8 }}
+      {{- with include "coracle.affinity" . }}
+      affinity: {{- nindent 8 . }}
+      {{- end }}
+      {{- with .Values.topologySpreadConstraints }}
+      topologySpreadConstraints:
+        {{- range . }}
+        {{- $pods := .labelSelector | default (dict "matchLabels" (fromYaml $selector)) }}
+        {{- set (deepCopy .) "labelSelector" $pods | list | toYaml | nindent 8 }}
+        {{- end }}
       {{- end }}
       containers:
         - name: node
@@ -115,10 +120,13 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.annotations['coracle/replaces-disk']
-            {{- range $key, $value := $settings }}
-            - name: CORACLE_{{ $key | upper | replace "." "_" }}
-              {{- /* As JSON, a large number has no exponent. */}}
-              value: {{ kindIs "string" $value | ternary $value (toJson $value) | quote }}
+            {{- /* Before the settings, which can then refer to them as $(NAME). */}}
+            {{- with include "coracle.extraEnv" (list .Values.extraEnv $taken) }}
+            {{- nindent 12 . }}
+            {{- end }}
+            {{- range $variable, $value := $variables }}
+            - name: {{ $variable }}
+              value: {{ include "coracle.text" $value | quote }}
             {{- end }}
           ports:
             - name: client
@@ -160,6 +168,7 @@ spec:
             - name: secrets
               mountPath: /etc/coracle
               readOnly: true
+            {{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
       volumes:
         - name: secrets
           projected:
@@ -178,6 +187,10 @@ spec:
                     - {key: tls.key, path: tls.key}
               {{- include "coracle.trust" $ | nindent 14 }}
               {{- end }}
+        {{- with .Values.extraVolumes }}
+        {{- include "coracle.extraVolumes" (list . (list "data" "secrets")) | nindent 8 }}
+        {{- end }}
+  # Kubernetes refuses any change here, so claims get no `commonLabels`.
   volumeClaimTemplates:
     - metadata:
         name: data
@@ -189,3 +202,4 @@ spec:
         resources:
           requests:
             storage: {{ quote .Values.storage.size }}
+{{- end }}
