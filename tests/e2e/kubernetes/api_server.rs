@@ -6,6 +6,7 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
+use super::objects::Objects;
 use crate::common::process::{Process, succeed};
 use crate::common::{CORACLE, Ports, conda, wait_until};
 
@@ -109,12 +110,60 @@ impl ApiServer {
         serde_json::from_str(&text).expect("JSON")
     }
 
+    /// The YAML of the release `app`, for the text of a values file.
+    pub(super) fn template(&self, chart: impl AsRef<Path>, values: &str) -> String {
+        succeed(self.helm("template app --values -").arg(chart.as_ref()).stdin(self.input(values)))
+    }
+
+    /// The same as valid objects.
+    pub(super) fn render(&self, chart: impl AsRef<Path>, values: &str) -> Objects {
+        self.validate(&self.template(chart, values))
+    }
+
     /// Has the server check these objects without storing them. Unknown fields and warnings fail.
-    pub(super) fn validate(&self, objects: &str) {
-        let path = self.dir.join("objects.yaml");
-        fs::write(&path, objects).expect("write");
-        let line = "apply --validate=strict --dry-run=server --warnings-as-errors --filename -";
-        succeed(self.kubectl(line).stdin(File::open(path).expect("open")));
+    pub(super) fn validate(&self, objects: &str) -> Objects {
+        let line = "apply --validate=strict --dry-run=server --warnings-as-errors --filename - \
+                    --output json";
+        let text = succeed(self.kubectl(line).stdin(self.input(objects)));
+        let all: Value = serde_json::from_str(&text).expect("JSON");
+        Objects(all["items"].as_array().cloned().unwrap_or_else(|| vec![all]))
+    }
+
+    /// Makes the server warn of pods that miss this Pod Security Standard.
+    pub(super) fn require(&self, standard: &str) {
+        let label = format!("pod-security.kubernetes.io/warn={standard}");
+        succeed(&mut self.kubectl(&format!("label --overwrite namespace {NAMESPACE} {label}")));
+    }
+
+    /// Defines the kinds of the Prometheus Operator, without their schemas.
+    pub(super) fn define_monitoring(&self) {
+        for kind in ["ServiceMonitor", "PrometheusRule"] {
+            let plural = format!("{}s", kind.to_lowercase());
+            let any = json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true});
+            let schema = json!({"openAPIV3Schema": any});
+            let definition = json!({
+                "apiVersion": "apiextensions.k8s.io/v1",
+                "kind": "CustomResourceDefinition",
+                "metadata": {"name": format!("{plural}.monitoring.coreos.com")},
+                "spec": {
+                    "group": "monitoring.coreos.com",
+                    "scope": "Namespaced",
+                    "names": {"kind": kind, "plural": plural},
+                    "versions": [{"name": "v1", "served": true, "storage": true, "schema": schema}],
+                },
+            });
+            succeed(self.kubectl("create --filename -").stdin(self.input(&definition.to_string())));
+            wait_until("the kind is served", || {
+                let output = self.kubectl(&format!("get {plural}")).output();
+                output.expect("run kubectl").status.success()
+            });
+        }
+    }
+
+    fn input(&self, text: &str) -> File {
+        let path = self.dir.join("input.yaml");
+        fs::write(&path, text).expect("write");
+        File::open(path).expect("open")
     }
 
     fn client(&self, program: &Path, line: &str) -> Command {

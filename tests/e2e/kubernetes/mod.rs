@@ -1,13 +1,19 @@
 //! The Helm chart in deploy/helm, against a real API server. No kubelet runs: pods are processes.
 
 mod api_server;
+mod dependency;
+mod network;
+mod objects;
 mod pods;
 mod release;
+mod upgrade;
+mod values;
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 
-use self::api_server::{ApiServer, NAMESPACE, Programs};
+use self::api_server::{ApiServer, Programs};
 use self::release::Release;
 use crate::common::process::succeed;
 use crate::common::{Cluster, Options};
@@ -20,29 +26,65 @@ fn read(name: &str) -> String {
 
 /// Helm reads no file outside of a chart.
 #[test]
-fn the_chart_has_the_seccomp_profile() {
-    assert_eq!(read(&format!("{CHART}/files/seccomp.json")), read("container/seccomp.json"));
+fn the_chart_has_copies_of_the_seccomp_profile_and_the_alerts() {
+    for (folder, name) in [("container", "seccomp.json"), ("deploy", "alerts.yml")] {
+        let (original, copy) = (format!("{folder}/{name}"), format!("{CHART}/files/{name}"));
+        assert!(read(&original) == read(&copy), "run: cp {original} {copy}");
+    }
+}
+
+#[test]
+fn the_chart_is_valid_and_its_pods_lose_no_write() {
+    const TEST: &str = "kubernetes::the_chart_is_valid_and_its_pods_lose_no_write";
+    with_server(TEST, |server, dir, places| {
+        let mut release = Release::install(server, dir, places);
+        release.restart_under_load();
+        release.back_up(TEST);
+        release.replace_a_volume();
+        release.scale();
+        release.change_cores();
+    });
+}
+
+#[test]
+fn the_chart_is_valid_with_one_node_that_grows() {
+    const TEST: &str = "kubernetes::the_chart_is_valid_with_one_node_that_grows";
+    with_server(TEST, |server, dir, places| {
+        let mut release = Release::install_one(server, dir, places);
+        release.check_own_settings();
+        release.back_up(TEST);
+        release.grow_to_three();
+    });
 }
 
 /// One test, because an API server takes seconds to start.
 #[test]
-fn the_chart_is_valid_and_its_pods_lose_no_write() {
-    const TEST: &str = "kubernetes::the_chart_is_valid_and_its_pods_lose_no_write";
-    let Some(programs) = Programs::find(TEST) else { return };
+fn the_chart_is_valid_with_the_usual_values() {
+    with_server("kubernetes::the_chart_is_valid_with_the_usual_values", |server, dir, _| {
+        server.define_monitoring();
+        check_objects(server);
+        check_refusals(server);
+        let everything = server.render(CHART, &read("tests/e2e/kubernetes/everything.yaml"));
+        server.require("restricted");
+        values::check_labels(&everything);
+        values::check_pods(&everything);
+        values::check_monitoring(server, &everything);
+        values::check_images(server);
+        values::check_removed_ids(server);
+        values::check_settings(server);
+        network::check_policies(server, &everything);
+        dependency::check_aliases(server, &dir.join("app"));
+        upgrade::check_from_release(server);
+    });
+}
+
+/// `body` also gets a folder, and a cluster that is never started: it only reserves ports.
+fn with_server(test: &str, body: impl FnOnce(&ApiServer, &Path, &mut Cluster)) {
+    let Some(programs) = Programs::find(test) else { return };
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("temp dir");
-    // Never started: it only reserves ports.
     let mut places = Cluster::prepare(&Options { cores: 2, ..Options::single() });
     let server = ApiServer::start(programs, &dir.path().join("api"), places.free_ports());
-    check_objects(&server);
-    check_refusals(&server);
-
-    let (ports, admin) = (places.free_ports(), places.free_ports().plain);
-    let mut release = Release::install(&server, dir.path(), ports, admin);
-    release.restart_under_load();
-    release.back_up(TEST);
-    release.replace_a_volume();
-    release.scale();
-    release.change_cores();
+    body(&server, dir.path(), &mut places);
 }
 
 /// All but the installer of the seccomp profile meets the strictest Pod Security Standard.
@@ -54,8 +96,7 @@ fn check_objects(server: &ApiServer) {
     for (values, standard) in
         [("", "restricted"), (&without_installer, "restricted"), (everything, "privileged")]
     {
-        let label = format!("pod-security.kubernetes.io/warn={standard}");
-        succeed(&mut server.kubectl(&format!("label --overwrite namespace {NAMESPACE} {label}")));
+        server.require(standard);
         succeed(&mut server.helm(&format!("lint --strict {CHART} {values}")));
         server.validate(&succeed(&mut server.helm(&format!("template {name} {CHART} {values}"))));
     }
@@ -68,12 +109,23 @@ fn check_refusals(server: &ApiServer) {
         ("nodes=2", "nodes"),
         ("settings.replaces_disk=2f48", "settings.replaces_disk cannot be set"),
         ("settings.data_dir=/tmp", "settings.data_dir cannot be set"),
+        ("tls.secret=a,settings.tls.peers=dial", "settings.tls.peers cannot be set"),
+        ("nodes=1,settings.join={a}", "settings.join cannot be set"),
+        ("settings.raft.lease.reads=true", "lease"),
+        ("extraEnv.CORACLE_ID=7", "extraEnv cannot set CORACLE_ID"),
+        ("extraVolumes[0].name=data", "has a volume named data"),
+        ("fullnameOverride=My_Queue", "fullnameOverride"),
+        ("image.digest=abc", "digest"),
+        ("cores=1 --set-json image.tag=20270101120000123", "put it in quotes"),
         ("backup.enabled=true", "either backup.claim or backup.s3.url"),
         ("backup.enabled=true,backup.s3.url=s3://a/b", "set backup.s3.secret"),
     ] {
-        let output = server.helm(&format!("template {CHART} --set {values}")).output();
-        let output = output.expect("run helm");
-        let error = String::from_utf8_lossy(&output.stderr);
-        assert!(!output.status.success() && error.contains(want), "{values}: {error}");
+        assert_refused(&mut server.helm(&format!("template {CHART} --set {values}")), want);
     }
+}
+
+fn assert_refused(helm: &mut Command, want: &str) {
+    let output = helm.output().expect("run helm");
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && error.contains(want), "{helm:?}: {error}");
 }

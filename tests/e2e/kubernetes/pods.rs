@@ -13,6 +13,7 @@ use coracle_tls::{Authorities, Connector};
 use serde_json::Value;
 
 use super::api_server::NAMESPACE;
+use super::objects::{items, named, text};
 use crate::common::client::Client;
 use crate::common::{CORACLE, confine};
 
@@ -21,18 +22,6 @@ pub(super) const ORDINALS: std::ops::RangeInclusive<u8> = 1..=5;
 
 pub(super) fn address(ordinal: u8) -> Ipv4Addr {
     Ipv4Addr::new(127, 0, 0, 100 + ordinal)
-}
-
-fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_else(|| panic!("{value} is no string"))
-}
-
-fn items(list: &Value) -> &[Value] {
-    list.as_array().map_or(&[], Vec::as_slice)
-}
-
-fn named<'a>(list: &'a Value, name: &Value) -> &'a Value {
-    items(list).iter().find(|it| it["name"] == *name).unwrap_or_else(|| panic!("no {name}"))
 }
 
 /// What Kubernetes knows of a pod beyond its template.

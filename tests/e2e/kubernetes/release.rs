@@ -8,12 +8,12 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use super::CHART;
 use super::api_server::ApiServer;
 use super::pods::{Machine, ORDINALS, Pod, address};
+use super::{CHART, assert_refused};
 use crate::common::process::{Process, succeed};
 use crate::common::s3::S3Server;
-use crate::common::{CORACLE, Ports, wait_until};
+use crate::common::{CORACLE, Cluster, Ports, wait_until};
 
 /// An installed chart with TLS, and its nodes.
 pub(super) struct Release<'a> {
@@ -27,30 +27,9 @@ pub(super) struct Release<'a> {
 
 impl<'a> Release<'a> {
     /// Starts the pods, of which none is ready before the Job has founded the cluster.
-    pub(super) fn install(server: &'a ApiServer, dir: &Path, ports: Ports, admin: u16) -> Self {
-        let Ports { plain, core, peer } = ports;
-        let values = json!({
-            "cores": 1,
-            "ports": {"client": plain, "core": core, "peer": peer, "admin": admin},
-            "settings": {"shard_count": 4, "bucket_count": 64, "wal.segment_size": 16 << 20},
-            "tls": {"secret": "coracle-tls", "trust": {"configMap": "cas", "key": "bundle.pem"}},
-            "seccomp": {"installer": {"enabled": true}},
-            "backup": {"enabled": true, "claim": "backups"},
-        });
-        fs::write(dir.join("values.json"), values.to_string()).expect("write");
-        let mut install = server.helm(&format!("install coracle {CHART} --values"));
-        succeed(install.arg(dir.join("values.json")));
-
+    pub(super) fn install(server: &'a ApiServer, dir: &Path, places: &mut Cluster) -> Self {
+        let mut release = Self::prepare(server, dir, places, "");
         let set = server.get("statefulset/coracle");
-        let profile = &server.get("configmap/coracle-seccomp")["data"]["seccomp.json"];
-        let profile = profile.as_str().expect("a profile");
-        let machine = Machine::new(dir, &set, profile);
-        let template = set["spec"]["template"].clone();
-        let mut release =
-            Self { server, dir: dir.to_owned(), machine, template, pods: BTreeMap::new() };
-        release.install_profile(profile);
-        release.create_secrets();
-
         assert_eq!([&set["spec"]["ordinals"]["start"], &set["spec"]["replicas"]], [1, 3]);
         (1..=3).for_each(|ordinal| release.start(ordinal, ""));
         for ordinal in 1..=3 {
@@ -62,6 +41,50 @@ impl<'a> Release<'a> {
         (1..=3).for_each(|ordinal| release.wait_for(ordinal, "readinessProbe"));
         release.assert_voters(&[1, 2, 3]);
         release
+    }
+
+    /// Starts a single pod, which needs no Job, and writes a key.
+    pub(super) fn install_one(server: &'a ApiServer, dir: &Path, places: &mut Cluster) -> Self {
+        let flags = "--values tests/e2e/kubernetes/one-node.yaml";
+        let mut release = Self::prepare(server, dir, places, flags);
+        fs::write(release.machine.keys("own").join("node.toml"), "timeout = 4321").expect("write");
+        assert_eq!(server.get("jobs")["items"], json!([]));
+        release.start(1, "");
+        release.wait_for(1, "readinessProbe");
+        succeed(&mut release.exec(1, "cli set first kept"));
+        release
+    }
+
+    /// The node reads the settings, variables and volume of one-node.yaml, and ignores a link.
+    pub(super) fn check_own_settings(&self) {
+        let told = succeed(self.exec(1, "node check-config").env("CORACLE_SERVICE_PORT", "6379"));
+        let told = told.split_whitespace().collect::<Vec<_>>().join(" ");
+        for want in [
+            "raft.lease_reads = true",
+            r#"redeliver = ["celery*", "rq:*", "q[a,b]"]"#,
+            r#"maxmemory = "8GiB""#,
+            "slowlog_log_slower_than = 25000000",
+            "timeout = 4321",
+        ] {
+            assert!(told.contains(want), "{want}: {told}");
+        }
+        assert!(!told.contains("did you mean"), "{told}");
+    }
+
+    /// A Job adds the new pods. Once they are ready, the first one is replaced.
+    pub(super) fn grow_to_three(&mut self) {
+        self.upgrade("nodes=3");
+        (2..=3).for_each(|ordinal| self.start(ordinal, ""));
+        let init = &self.server.get("jobs")["items"][0]["spec"]["template"];
+        succeed(&mut self.machine.container(init, Pod::default()));
+        (2..=3).for_each(|ordinal| self.wait_for(ordinal, "readinessProbe"));
+        self.stop(1);
+        assert!(succeed(&mut self.exec(2, "cli get first")).contains("kept"));
+        self.start(1, "");
+        self.wait_for(1, "readinessProbe");
+        self.assert_voters(&[1, 2, 3]);
+        let back = format!("upgrade coracle {CHART} --reuse-values --set nodes=1");
+        assert_refused(&mut self.server.helm(&back), "cannot go back to 1");
     }
 
     /// Changes a setting and the profile, and replaces each pod as soon as the one before is ready.
@@ -164,6 +187,34 @@ impl<'a> Release<'a> {
         self.assert_voters(&[2, 3, 5]);
         assert!(succeed(&mut self.exec(5, "ctl query")).contains("2 on node 5"));
         self.check_writes(5);
+    }
+
+    /// Installs the chart and what its pods need.
+    fn prepare(server: &'a ApiServer, dir: &Path, places: &mut Cluster, flags: &str) -> Self {
+        let Ports { plain, core, peer } = places.free_ports();
+        let admin = places.free_ports().plain;
+        let values = json!({
+            "cores": 1,
+            "ports": {"client": plain, "core": core, "peer": peer, "admin": admin},
+            "settings": {"shard_count": 4, "bucket_count": 64, "wal.segment_size": 16 << 20},
+            "tls": {"secret": "coracle-tls", "trust": {"configMap": "cas", "key": "bundle.pem"}},
+            "seccomp": {"installer": {"enabled": true}},
+            "backup": {"enabled": true, "claim": "backups"},
+        });
+        fs::write(dir.join("values.json"), values.to_string()).expect("write");
+        let mut install = server.helm(&format!("install coracle {CHART} {flags} --values"));
+        succeed(install.arg(dir.join("values.json")));
+
+        let set = server.get("statefulset/coracle");
+        let profile = &server.get("configmap/coracle-seccomp")["data"]["seccomp.json"];
+        let profile = profile.as_str().expect("a profile");
+        let machine = Machine::new(dir, &set, profile);
+        let template = set["spec"]["template"].clone();
+        let release =
+            Self { server, dir: dir.to_owned(), machine, template, pods: BTreeMap::new() };
+        release.install_profile(profile);
+        release.create_secrets();
+        release
     }
 
     /// Runs the DaemonSet's command, which must put the profile where the nodes name it.
