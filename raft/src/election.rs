@@ -285,7 +285,7 @@ impl Raft {
         // After a restart little is known to be committed, so several may be open.
         let settled = self.memberships.partition_point(|(at, _)| *at <= commit).saturating_sub(1);
         let is_voter = |(_, membership): &(_, Membership)| membership.is_voter(id);
-        self.remembers() && self.memberships.range(settled..).any(is_voter)
+        self.remembers() && !self.is_halted && self.memberships.range(settled..).any(is_voter)
     }
 
     /// Leader stickiness: whether a leader was heard from so recently that no other may be elected.

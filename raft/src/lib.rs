@@ -31,11 +31,13 @@
 
 mod catch_up;
 mod config;
+mod conflict;
 mod crc;
 mod deprecated;
 mod election;
 mod error;
 mod followers;
+mod forks;
 mod invariants;
 mod loads;
 mod log;
@@ -63,6 +65,7 @@ mod timing;
 mod types;
 
 pub use config::{Config, ConfigError, ReadPolicy};
+pub use conflict::{Conflict, ConflictKind};
 #[expect(deprecated, reason = "exported for old programs")]
 pub use deprecated::Place;
 pub use error::{MembershipError, ProposeError, TransferError};

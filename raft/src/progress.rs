@@ -41,6 +41,11 @@ pub struct Progress {
     pub(crate) moved_at: u64,
     /// Responses to rounds before this one are ignored: the follower has lost its state since.
     pub(crate) since: u64,
+    /// The leader's round when `matched` last rose. The follower had that entry before it got any
+    /// later round, which tells a late rejection from one by a follower that has lost the entry.
+    pub(crate) matched_in: u64,
+    /// See [`crate::ConflictKind::FollowerHasMore`].
+    pub(crate) is_forked: bool,
     /// Last index and size in bytes of each in-flight message, oldest first.
     inflight: ShortList<(LogIndex, usize), 4>,
     inflight_bytes: usize,
@@ -59,6 +64,8 @@ impl Progress {
             load_after: 0,
             moved_at: now,
             since: 0,
+            matched_in: 0,
+            is_forked: false,
             inflight: ShortList::default(),
             inflight_bytes: 0,
         }

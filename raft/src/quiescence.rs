@@ -43,10 +43,10 @@ impl Raft {
     ) -> bool {
         let is_usual =
             self.term == term && self.leader == Some(from) && self.is_hard_state_durable();
-        if !is_usual || !self.follow(from, round) {
+        if !is_usual || commit > self.log.last() || !self.follow(from, round) {
             return false;
         }
-        self.commit_to(commit.min(self.log.last()));
+        self.commit_to(commit);
         true
     }
 }

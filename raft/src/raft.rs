@@ -11,9 +11,9 @@ use crate::read::Reads;
 use crate::recovery::DurableState;
 use crate::rng::Rng;
 use crate::{
-    BatchSeq, Body, Config, ConfigError, Drain, Entry, EntryKind, HardState, LogIndex, LogPosition,
-    Membership, Message, NodeId, Payload, ProposeError, ReadPolicy, Ready, Recovered, Term,
-    queue_ends,
+    BatchSeq, Body, Config, ConfigError, Conflict, Drain, Entry, EntryKind, HardState, LogIndex,
+    LogPosition, Membership, Message, NodeId, Payload, ProposeError, ReadPolicy, Ready, Recovered,
+    Term, queue_ends,
 };
 
 /// A replica's role in its term (Raft paper §5.1), including the PreVote phase (thesis §9.6).
@@ -139,6 +139,9 @@ pub struct Raft {
     pub(crate) durable_state: DurableState,
     pub(crate) queries: MembershipQueries,
     pub(crate) catch_up: CatchUp,
+    pub(crate) conflicts: Vec<Conflict>,
+    /// See [`crate::ConflictKind::LeaderLacksEntries`].
+    pub(crate) is_halted: bool,
 }
 
 impl Raft {
@@ -223,6 +226,8 @@ impl Raft {
             durable_state,
             queries: MembershipQueries::default(),
             catch_up: CatchUp::Unknown,
+            conflicts: Vec::new(),
+            is_halted: false,
             config,
         })
     }
@@ -258,7 +263,7 @@ impl Raft {
     /// Processes a message from another replica. Any message is safe; invalid ones are ignored.
     pub fn step(&mut self, message: Message) {
         let addressed = message.to == self.config.id && message.from != self.config.id;
-        if !addressed || message.term.get() > NUMBER_MAX || self.removed_in().is_some() {
+        if !addressed || message.term.get() > NUMBER_MAX || self.has_left() {
             return;
         }
         match message.body {

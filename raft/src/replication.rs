@@ -4,9 +4,9 @@
 use crate::planted::{Bug, planted};
 use crate::raft::{NUMBER_MAX, Needs, Raft, Role};
 use crate::{
-    AppendOutcome, Body, Drain, Entry, EntryKind, LoadRange, LogIndex, LogPosition, Membership,
-    MembershipChange, MembershipError, NodeId, Payload, Progress, ProposeError, SendState, Term,
-    quorum_value,
+    AppendOutcome, Body, ConflictKind, Drain, Entry, EntryKind, LoadRange, LogIndex, LogPosition,
+    Membership, MembershipChange, MembershipError, NodeId, Payload, Progress, ProposeError,
+    SendState, Term, quorum_value,
 };
 
 /// A snapshot transfer that is silent for this many election timeouts is started again.
@@ -128,7 +128,7 @@ impl Raft {
         commit: LogIndex,
         round: u64,
     ) {
-        if !self.is_plausible(prev, &entries) {
+        if !self.is_plausible(prev, &entries) || self.halts_at(from, prev, &entries) {
             return;
         }
         let last_new = prev.index.plus(entries.len() as u64);
@@ -194,16 +194,16 @@ impl Raft {
             }
             before = next;
         }
-        // No entry below the commit index can differ: this is not from a leader of our group.
-        entries.iter().all(|entry| {
-            entry.index > self.log.commit()
-                || self.log.term_of(entry.index).is_none_or(|term| term == entry.term)
-        })
+        true
     }
 
     pub(crate) fn handle_heartbeat(&mut self, from: NodeId, commit: LogIndex, round: u64) {
         // The leader caps it at what it knows this log to agree with.
-        self.commit_to(commit.min(self.log.last()));
+        if commit <= self.log.last() {
+            self.commit_to(commit);
+        } else {
+            self.deny_entry(from, commit, round);
+        }
         self.send_after(Needs::HardState, from, Body::HeartbeatResponse { round });
     }
 
@@ -222,6 +222,9 @@ impl Raft {
         match outcome {
             AppendOutcome::Accepted { matched } if matched <= last => {
                 let is_news = progress.accept(matched, round, now);
+                if is_news {
+                    progress.matched_in = self.round;
+                }
                 self.send_due |= progress.next <= last;
                 if is_news && matched > self.log.commit() {
                     self.advance_commit();
@@ -229,6 +232,13 @@ impl Raft {
                 if self.transfer.is_some_and(|(to, _)| to == from) {
                     self.finish_transfer();
                 }
+            }
+            AppendOutcome::Rejected { prev, .. }
+                if prev <= progress.matched && round > progress.matched_in =>
+            {
+                let matched = progress.matched;
+                self.record_conflict(ConflictKind::FollowerForgot, from, matched);
+                self.forget_progress(from);
             }
             AppendOutcome::Rejected { prev, hint } => {
                 let stale = match progress.state {
@@ -245,14 +255,19 @@ impl Raft {
                     self.send_due = true;
                 }
             }
-            AppendOutcome::Accepted { .. } => {}
+            AppendOutcome::Accepted { matched } => {
+                progress.probe(last.next(), now);
+                progress.is_forked = true;
+                self.record_conflict(ConflictKind::FollowerHasMore, from, matched);
+            }
         }
     }
 
-    /// Whether this replica is the leader and the response does not predate the follower's loss of
-    /// state.
+    /// Whether this replica is the leader, and the response neither predates the follower's loss of
+    /// state nor comes from the other side of a fork.
     pub(crate) fn is_answer(&self, from: NodeId, round: u64) -> bool {
-        self.role == Role::Leader && self.progress.get(from).is_none_or(|p| round >= p.since)
+        self.role == Role::Leader
+            && self.progress.get(from).is_none_or(|p| round >= p.since && !p.is_forked)
     }
 
     pub(crate) fn handle_heartbeat_response(&mut self, from: NodeId, round: u64) {
@@ -318,7 +333,7 @@ impl Raft {
     /// The replica enters that term first: a leader of an earlier one may lack the entry (Raft
     /// paper §5.4.2), and must not be told that the logs match up to the commit index.
     pub fn learn_commit(&mut self, position: LogPosition, known_in: Term) {
-        if !self.remembers() || self.removed_in().is_some() || known_in.get() > NUMBER_MAX {
+        if !self.remembers() || self.has_left() || known_in.get() > NUMBER_MAX {
             return;
         }
         if known_in > self.term {
@@ -410,7 +425,9 @@ impl Raft {
                 let progress = self.progress.get(node).expect("sending removes no follower");
                 let limit = if capped { progress.matched } else { self.log.last() };
                 let commit = self.log.commit().min(limit);
-                self.send(node, Body::Heartbeat { commit, round: self.round });
+                if !progress.is_forked {
+                    self.send(node, Body::Heartbeat { commit, round: self.round });
+                }
             }
         }
         if pulse {
@@ -429,6 +446,7 @@ impl Raft {
             let probing = progress.state == SendState::Probe;
             if !progress.has_room(config.inflight_messages_max, config.inflight_bytes_max)
                 || progress.loading.is_some()
+                || progress.is_forked
                 || (progress.next > self.log.last() && !probing)
             {
                 return sent;

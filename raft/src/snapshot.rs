@@ -81,7 +81,7 @@ impl Raft {
     pub(crate) fn handle_snapshot_wanted(&mut self, from: NodeId, first: LogIndex) {
         let Some(progress) = self.progress.get_mut(from) else { return };
         let has_begun = matches!(progress.state, SendState::Snapshot { .. });
-        if has_begun || first > self.log.applied() {
+        if has_begun || progress.is_forked || first > self.log.applied() {
             return;
         }
         progress.asked_in = Some(self.round);
@@ -154,6 +154,9 @@ impl Raft {
         let Ok(membership) = Membership::decode(membership.bytes()) else { return };
         let possible = 1..=NUMBER_MAX;
         if base.term > self.term || !possible.contains(&base.index.get()) {
+            return;
+        }
+        if self.halts_at(from, base, &[]) {
             return;
         }
         if !self.takes_pieces(base) {

@@ -2,6 +2,7 @@
 
 mod arbitrary;
 mod common;
+mod conflicts;
 mod limits;
 mod lost;
 mod paper;
