@@ -288,6 +288,11 @@ impl<D: Disk> Driver<D> {
         }
     }
 
+    /// See [`Wal::set_trailer`]. If it `is_urgent`, an idle log writes it within two ticks.
+    pub fn set_trailer(&mut self, bytes: &[u8], is_urgent: bool) {
+        self.log.set_trailer(bytes, is_urgent);
+    }
+
     /// Runs the periodic work: disk space checks, scheduling of checkpoints, and the idle
     /// watermark.
     pub fn tick(&mut self, core: &mut Core, now: Duration) {
@@ -396,6 +401,7 @@ impl<D: Disk> Driver<D> {
 
     /// During shutdown: whether a write is still pending or in flight.
     pub fn is_finishing(&mut self) -> bool {
+        self.log.wal.flush_trailer();
         let has_more = self.log.wal.idle_watermark() || self.restate_log_start();
         self.log.wal.inflight() > 0 || has_more
     }

@@ -157,6 +157,14 @@ impl<D: Disk> LogDriver<D> {
         self.wal.release_values_before(self.wal.log_start().number());
     }
 
+    /// See [`Wal::set_trailer`]. If it `is_urgent`, [`Self::settle`] writes it.
+    pub fn set_trailer(&mut self, bytes: &[u8], is_urgent: bool) {
+        self.wal.set_trailer(bytes);
+        if is_urgent {
+            self.wal.flush_trailer();
+        }
+    }
+
     /// Makes an idle log persist its watermark, so that damage at its end is not mistaken for a
     /// torn write. Returns whether a write is still pending or in flight.
     pub fn settle(&mut self) -> bool {

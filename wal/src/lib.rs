@@ -93,7 +93,7 @@ pub use format::{
     SEGMENT_HEADER_BYTES, SegmentId,
 };
 pub use identity::Identity;
-pub use log::{SegmentDone, SegmentTask, Wal, WriteOp};
+pub use log::{SegmentDone, SegmentTask, TRAILER_BYTES_MAX, Wal, WriteOp};
 pub use options::{Options, OptionsError};
 pub use read::{Decoded, ReadOp, ScanCandidate, ScanRead, Scanned, ValueRead};
 pub use recovery::{

@@ -57,4 +57,7 @@ coracle_raft::planted_bugs! {
     RecoveryWithoutSync "recovery-without-sync"
         "Recovery takes what a killed process has written and not synced for durable \
          (docs/internals/wal-format.md).";
+    PositionBeforeDurable "position-before-durable"
+        "The end of the records is reported before they are durable, so peers take a power loss \
+         for a rollback (docs/internals/old-copies.md).";
 }

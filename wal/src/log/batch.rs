@@ -4,6 +4,7 @@ use coracle_raft::{BatchSeq, GroupId, LogIndex};
 use coracle_ring::AlignedBuf;
 
 use super::groups::Extent;
+use super::trailer::Trailer;
 use crate::format::{
     BATCH_HEADER_BYTES, BatchHeader, Lsn, RECORD_HEADER_BYTES, RecordHeader, SegmentHeader,
     SegmentId, aligned, record_seed,
@@ -165,9 +166,16 @@ impl Batch {
 
     /// Seals the batch by writing its header. `durable` is the watermark to record, `prev` the
     /// start of the previous batch.
-    pub(super) fn seal(mut self, id: u64, durable: Lsn, prev: Lsn) -> (WriteOp, InFlight) {
+    pub(super) fn seal(
+        mut self,
+        id: u64,
+        durable: Lsn,
+        prev: Lsn,
+        trailer: &mut Trailer,
+    ) -> (WriteOp, InFlight) {
         let len = aligned(self.used as u64) as usize;
         self.buffer[self.used..len].fill(0);
+        trailer.put(&mut self.buffer[self.used..len], self.seed);
         let header = BatchHeader {
             salt: self.salt,
             lsn: self.lsn,

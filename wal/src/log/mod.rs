@@ -8,6 +8,7 @@
 //! | `groups` | per group: what is needed of the log, and where the entries are |
 //! | `segment` | one segment, and the blocking work on its file |
 //! | `space` | prepares segments ahead of use and releases old ones |
+//! | `trailer` | bytes of the caller in the padding of batches |
 //!
 //! To *restate* is to write the newest term, vote and base of every group again at the start of a
 //! segment, so that older segments are not needed for them.
@@ -17,6 +18,7 @@ mod groups;
 mod header_copies;
 mod segment;
 mod space;
+mod trailer;
 mod writer;
 
 use std::collections::VecDeque;
@@ -27,7 +29,9 @@ use coracle_raft::{BatchSeq, GroupId};
 use coracle_ring::AlignedBuf;
 
 use self::batch::{Batch, InFlight};
+use self::trailer::Trailer;
 use crate::format::{BLOCK_BYTES, Lsn, RecordKind, SegmentId};
+use crate::planted::{Bug, planted};
 use crate::{Disk, Options};
 
 pub use self::batch::WriteOp;
@@ -35,6 +39,8 @@ pub(crate) use self::groups::{Extent, Group, GroupMap, Run};
 pub(crate) use self::header_copies::{HeaderCopies, Part, WINDOW_BYTES, decode, from_segment};
 pub(crate) use self::segment::{Retired, Segment};
 pub use self::segment::{SegmentDone, SegmentTask};
+pub use self::trailer::TRAILER_BYTES_MAX;
+pub(crate) use self::trailer::trailer_in;
 
 /// One core's write-ahead log, open for writing.
 ///
@@ -108,6 +114,8 @@ pub struct Wal<D: Disk> {
     /// Number before that of the first record of a new group.
     first_seq: u64,
     payload_bytes_max: usize,
+    trailer: Trailer,
+    found_end: Lsn,
 }
 
 /// A release of log space that takes effect once the log is durable up to a position.
@@ -128,6 +136,8 @@ pub(crate) struct Recovered<F> {
     /// The end of the log, and of the last batch with records.
     pub(crate) durable: Lsn,
     pub(crate) data_end: Lsn,
+    /// See [`Wal::found_end`].
+    pub(crate) found_end: Lsn,
     /// The highest watermark recorded in a batch.
     pub(crate) recorded: Lsn,
     /// Start of the last batch; the next one links back to it.
@@ -190,6 +200,8 @@ impl<D: Disk> Wal<D> {
             unpromised: None,
             first_seq: recovered.first_seq,
             payload_bytes_max: options.payload_bytes_max(),
+            trailer: Trailer::default(),
+            found_end: recovered.found_end,
             options,
         };
         for segment in recovered.uses {
@@ -221,6 +233,24 @@ impl<D: Disk> Wal<D> {
     /// Everything before this position is on disk.
     pub const fn durable(&self) -> Lsn {
         self.durable
+    }
+
+    /// The end of the durable records. Unlike [`Wal::durable`], it does not move with a write that
+    /// only persists the watermark or the trailer, and is 0 until a group has a record.
+    pub fn records_end(&self) -> Lsn {
+        if self.groups.is_empty() {
+            Lsn::ZERO
+        } else if planted(Bug::PositionBeforeDurable) {
+            self.position()
+        } else {
+            self.data_end
+        }
+    }
+
+    /// Where the log ended when it was opened, including a torn write that was cut off: that may
+    /// have been a complete one with bit rot.
+    pub const fn found_end(&self) -> Lsn {
+        self.found_end
     }
 
     /// A lower bound for the position of the next record, exact or slightly before it.

@@ -115,12 +115,14 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Opens an empty batch to persist the watermark, if the log is idle and no batch on disk says
-    /// that the last records are durable. Returns whether there is something to write.
+    /// that the last records are durable, or after [`Wal::flush_trailer`]. Returns whether there is
+    /// something to write.
     ///
     /// Recovery needs the watermark to distinguish corruption from a torn write: only a bad batch
     /// below it counts as damage.
     pub fn idle_watermark(&mut self) -> bool {
-        if self.latched || !self.is_idle() || self.recorded >= self.data_end {
+        let is_due = self.recorded < self.data_end || self.trailer.is_due;
+        if self.latched || !self.is_idle() || !is_due {
             return false;
         }
         self.ensure_room(0);
@@ -154,7 +156,7 @@ impl<D: Disk> Wal<D> {
         let batch = self.closed.pop_front()?;
         self.next_id += 1;
         let prev = std::mem::replace(&mut self.prev, batch.lsn());
-        let (op, flight) = batch.seal(self.next_id, self.durable, prev);
+        let (op, flight) = batch.seal(self.next_id, self.durable, prev, &mut self.trailer);
         self.inflight.push_back(flight);
         Some(op)
     }

@@ -14,7 +14,7 @@ use super::report::{Damage, DamageKind, RecoveryReport};
 use super::scan::scan_segment;
 use super::survey::{Span, SpanKind, Survey};
 use super::{evidence, log_start, restore};
-use crate::format::{RECORD_HEADER_BYTES, RecordKind};
+use crate::format::{Lsn, RECORD_HEADER_BYTES, RecordKind};
 use crate::options::RECOVERY_HEADERS_MAX;
 use crate::read::records::{Piece, self_located};
 use crate::{Disk, Identity, LoadError, RecoverError};
@@ -86,6 +86,16 @@ impl<'a, D: Disk> Examination<'a, D> {
     /// What [`recover`](crate::recover) would report.
     pub const fn report(&self) -> &RecoveryReport {
         &self.report
+    }
+
+    /// What [`Wal::trailer`](crate::Wal::trailer) would return.
+    pub fn trailer(&self) -> &[u8] {
+        &self.reader.trailer.1
+    }
+
+    /// What [`Wal::found_end`](crate::Wal::found_end) would return.
+    pub fn found_end(&self) -> Lsn {
+        self.report.end.max(self.survey.traces_end)
     }
 
     /// The core that the log belongs to, from the first segment with a valid header.

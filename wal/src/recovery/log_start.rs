@@ -47,6 +47,7 @@ pub(super) fn survey<D: Disk>(
             survey.spans.iter().filter_map(|span| Some((span.batch()?.durable, span.segment)));
         let first_of_highest = recorded.max_by_key(|&(durable, at)| (durable, Reverse(at)));
         (survey.watermark, survey.watermark_segment) = first_of_highest.unwrap_or_default();
+        survey.traces_end = survey.spans.last().map_or(Lsn::ZERO, Span::end_lsn);
         report.torn = cut_torn_tail(&mut survey, reader.disk);
         // A log start in a torn write does not count: try an older segment.
         let is_in_log =
@@ -60,7 +61,7 @@ pub(super) fn survey<D: Disk>(
     survey.headers = headers.filter_map(|(at, headers)| Some((at, headers?))).collect();
     report.watermark = survey.watermark;
     if report.torn.is_none() {
-        report.torn = find_torn_write(reader, &survey)?;
+        report.torn = find_torn_write(reader, &mut survey)?;
     }
     fill_report(reader, &survey, report);
     Ok(survey)

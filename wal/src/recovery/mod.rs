@@ -88,6 +88,7 @@ pub fn recover_into<D: Disk>(
     let copies = restore::last_batch(&mut reader, &survey, options.copied_parts_max())?;
     let disk = disk.clone();
     let mut wal = repair::open(disk, options, &survey, groups, &evidence, copies, &mut report)?;
+    wal.restore_trailer(std::mem::take(&mut reader.trailer.1));
     repair::cut_tail(&mut wal, &survey)?;
     Ok((wal, report))
 }

@@ -9,7 +9,7 @@ use std::thread::JoinHandle;
 use coracle_ring::AlignedBuf;
 
 use super::survey::{SegmentFile, Span, SpanKind, Survey};
-use crate::format::BLOCK_BYTES;
+use crate::format::{BLOCK_BYTES, Lsn};
 use crate::read::records::{Frame, Piece, pieces};
 use crate::{Disk, RecoverError};
 
@@ -89,6 +89,8 @@ pub(super) struct Reader<'a, D: Disk> {
     bytes_read: u64,
     /// Number of headers that may still be cached.
     pub(super) headers_left: usize,
+    /// The newest trailer that a scan has met, and the start of its batch.
+    pub(super) trailer: (Lsn, Vec<u8>),
 }
 
 impl<'a, D: Disk> Reader<'a, D> {
@@ -104,6 +106,7 @@ impl<'a, D: Disk> Reader<'a, D> {
             known: BTreeSet::new(),
             bytes_read: 0,
             headers_left: headers_max,
+            trailer: (Lsn::ZERO, Vec::new()),
         }
     }
 

@@ -84,6 +84,7 @@ pub(super) fn open<D: Disk>(
         log_start,
         durable: report.end,
         data_end: if survey.spans.is_empty() { Lsn::ZERO } else { report.end },
+        found_end: report.end.max(survey.traces_end),
         recorded: recorded.max().unwrap_or_default(),
         prev,
         header_copies,

@@ -12,6 +12,7 @@ use crate::format::{
     BATCH_HEADER_BYTES, BLOCK_BYTES, BatchHeader, FORMAT_VERSION, Lsn, RecordHeader, SegmentHeader,
     SegmentHeaderError, SegmentId, aligned, record_seed,
 };
+use crate::log::trailer_in;
 use crate::planted::{Bug, planted};
 use crate::read::records::{Frame, is_whole};
 use crate::{Disk, Identity, RecoverError};
@@ -217,6 +218,7 @@ pub(super) fn scan_segment<D: Disk>(
     };
     let mut spans: Vec<Span> = Vec::new();
     let (mut hole, mut headers) = (None, Vec::new());
+    let mut trailer = (Lsn::ZERO, Vec::new());
     let mut offset = BLOCK;
     while (offset as usize) < segment.readable_bytes() {
         let lsn = segment.first_lsn.plus(offset);
@@ -238,7 +240,12 @@ pub(super) fn scan_segment<D: Disk>(
         }
         let frame = Frame { salt: header.salt, lsn, len: batch.len as usize, verified: false };
         headers.clear();
-        let bytes = reader.bytes(segments, at, offset, frame.len)?;
+        let bytes = reader.bytes(segments, at, offset, aligned(frame.len as u64) as usize)?;
+        let (bytes, padding) = bytes.split_at(frame.len.min(bytes.len()));
+        if let Some(found) = trailer_in(padding, record_seed(header.salt, lsn)) {
+            trailer.0 = lsn;
+            found.clone_into(&mut trailer.1);
+        }
         let kind = if is_whole(bytes, &frame, &batch, &mut headers) {
             cache.iter_mut().for_each(|cache| cache.add(offset, &headers));
             cache.take_if(|cache| cache.len() > reader.headers_left);
@@ -249,6 +256,9 @@ pub(super) fn scan_segment<D: Disk>(
         let end = offset + aligned(u64::from(batch.len));
         spans.push(span(offset..end, kind));
         offset = end;
+    }
+    if trailer.0 > reader.trailer.0 {
+        reader.trailer = trailer;
     }
     reader.headers_left -= cache.as_ref().map_or(0, HeaderCache::len);
     Ok((spans, cache))
@@ -386,7 +396,7 @@ const TORN_SEARCH_BYTES: usize = 4 * BLOCK_BYTES;
 /// Looks after the end of the log for remains of a torn write whose batch header is not on disk.
 pub(super) fn find_torn_write<D: Disk>(
     reader: &mut Reader<'_, D>,
-    survey: &Survey,
+    survey: &mut Survey,
 ) -> Result<Option<Torn>, RecoverError> {
     let (last, end) = survey.spans.last().map_or((0, BLOCK), |span| (span.segment, span.end));
     for (at, offset) in [(last, end), (last + 1, BLOCK)] {
@@ -397,6 +407,7 @@ pub(super) fn find_torn_write<D: Disk>(
         let bytes = reader.bytes(&survey.segments, at, offset, TORN_SEARCH_BYTES + BLOCK_BYTES)?;
         let seed = record_seed(header.salt, segment.first_lsn.plus(offset));
         if has_record(bytes, seed, left) {
+            survey.traces_end = segment.first_lsn.plus(offset + TORN_SEARCH_BYTES as u64);
             let file = reader.disk.display(&segment.name);
             return Ok(Some(Torn { file, offset, batches_dropped: 0 }));
         }

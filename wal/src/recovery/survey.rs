@@ -80,6 +80,8 @@ pub(super) struct Survey {
     pub(super) log_start: usize,
     /// From the start of the log proper to the end of the log, in order.
     pub(super) spans: Vec<Span>,
+    /// The end of the last trace of a write, also of one that is cut off.
+    pub(super) traces_end: Lsn,
     /// Everything before this position was durable.
     pub(super) watermark: Lsn,
     /// Index of the first segment with a batch that records the watermark. It may be after the end

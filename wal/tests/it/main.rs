@@ -12,5 +12,6 @@ mod recovery;
 #[path = "../../../tests/e2e/common/skip.rs"]
 mod skip;
 mod small;
+mod trailer;
 mod values;
 mod writer;
