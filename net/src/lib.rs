@@ -1,7 +1,8 @@
 //! An internal crate of the `coracle` binary and `coracle-replica`: wire protocols, without I/O.
 //!
 //! It has codecs for the Redis protocol ([`resp`]) and for peer frames ([`frame`]), and the checks
-//! that decide which peers are refused ([`admission`], [`peers`], [`layout`], [`provenance`]).
+//! that decide which peers are refused ([`admission`], [`peers`], [`layout`], [`provenance`],
+//! [`rollback`]).
 //!
 //! ```
 //! use coracle_net::frame::{Decoder, FrameBuf, Incoming, encode_challenge};
@@ -39,3 +40,4 @@ pub mod peers;
 pub mod planted;
 pub mod provenance;
 pub mod resp;
+pub mod rollback;

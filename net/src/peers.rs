@@ -13,8 +13,8 @@
 //! that it has forgotten its promises and acts accordingly (`raft/src/recovery.rs`), so it is
 //! admitted.
 //!
-//! Not detected: an old copy if no peer has seen a start since it was made. Nodes that this
-//! core has never seen are checked against the configuration ([`crate::admission`]).
+//! A copy that has all starts is left to [`crate::rollback`]. Nodes that this core has never seen
+//! are checked against the configuration ([`crate::admission`]).
 //!
 //! Not here: files and sockets. The caller makes [`KnownPeers`] durable.
 
@@ -116,6 +116,11 @@ impl StartHistory {
     pub fn other_disk_in(&self, node: NodeId, configuration: &Configuration) -> Option<StaleDisk> {
         let listed = configuration.nodes.get(&node.get())?.start?;
         self.check(node, listed).err().filter(|_| listed.disk != self.disk)
+    }
+
+    /// Whether the disk would remember a start with this count. It forgets its oldest ones.
+    pub(crate) const fn would_remember(&self, start: Start) -> bool {
+        self.count.saturating_sub(start.count) < self.nonces.len() as u64
     }
 
     fn remembers(&self, start: &Start) -> bool {
@@ -236,6 +241,15 @@ impl KnownPeers {
         self.version += 1;
         self.entries.insert(node, Entry { start, version: self.version });
         Ok(Verdict::Unsaved)
+    }
+
+    /// Counts a change of what the caller persists together with the starts. Hellos of `node` are
+    /// [`Verdict::Unsaved`] until that is durable.
+    pub fn amend(&mut self, node: NodeId) {
+        self.version += 1;
+        if let Some(entry) = self.entries.get_mut(&node) {
+            entry.version = self.version;
+        }
     }
 
     /// The last known start of every node, for the caller to persist.
@@ -365,9 +379,8 @@ mod tests {
         }
     }
 
-    /// The limit that the documentation of the module names.
     #[test]
-    fn a_copy_is_not_detected_if_no_later_start_was_seen() {
+    fn starts_alone_do_not_show_a_copy_that_has_all_of_them() {
         let mut copy = start_history(&[1, 2]);
         let mut peers = peers_knowing(&copy);
         copy.start(9);

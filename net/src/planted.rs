@@ -12,4 +12,13 @@ coracle_raft::planted_bugs! {
     RefusalsOfFounders "refusals-of-founders"
         "A refused node counts the refusals among the nodes of the first start, not among the \
          current ones.";
+    VoteBeforeAnswers "vote-before-answers"
+        "A starting node makes links before all peers have answered \
+         (docs/internals/old-copies.md).";
+    EndsForgotten "ends-forgotten"
+        "Each start takes the end of the log for that of all earlier starts, so an old copy passes \
+         at its second start (docs/internals/old-copies.md).";
+    ForkUnnoticed "fork-unnoticed"
+        "Nodes that have worked with different copies of a third node's disk make links \
+         (docs/internals/old-copies.md).";
 }

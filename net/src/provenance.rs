@@ -59,10 +59,7 @@ impl Provenance {
         let is_proof = |stale: &StaleDisk| match stale {
             // Of two replacements in a row, a configuration may have missed the first.
             StaleDisk::OtherDisk { .. } => starts.replaces().is_empty(),
-            // A disk forgets its oldest starts.
-            StaleDisk::OldCopy { known, found, .. } => {
-                found.saturating_sub(known.count) < starts.nonces().len() as u64
-            }
+            StaleDisk::OldCopy { known, .. } => starts.would_remember(*known),
         };
         let stale = self.start.and_then(|start| starts.check(me, start).err());
         if let Some(stale) = stale.filter(is_proof) {

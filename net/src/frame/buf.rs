@@ -33,6 +33,8 @@ pub struct FrameBuf {
     spare: Vec<Vec<u8>>,
     /// Working space of the encoder, kept for its allocations.
     pub(super) tables: Tables,
+    /// The position for the frames that are being encoded.
+    pub(super) lsn: u64,
 }
 
 /// Buffers kept for reuse.

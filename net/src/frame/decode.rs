@@ -18,6 +18,7 @@ use super::{
 };
 use crate::layout::Layout;
 use crate::provenance::Provenance;
+use crate::rollback::{Evidence, Timeline};
 
 /// A received frame.
 #[derive(Clone, Debug, PartialEq)]
@@ -64,6 +65,10 @@ pub struct Decoder {
     blobs: Vec<Arc<[u8]>>,
     /// The bytes received so far of the next blob.
     open: Vec<u8>,
+    // `Incoming` is exhaustive, so later kinds of frames are kept beside it.
+    evidence: Option<Evidence>,
+    timeline: Option<Timeline>,
+    durable_lsn: u64,
 }
 
 /// Which part of a frame comes next.
@@ -83,6 +88,8 @@ enum TailKind {
 /// Buffers larger than this are not reused.
 const KEPT_BYTES_MAX: usize = 64 * 1024;
 
+const WRONG_LENGTH: FrameError = FrameError::BadHeader("wrong length of a frame of the handshake");
+
 impl Decoder {
     /// A decoder at the beginning of a link.
     pub fn new() -> Self {
@@ -94,6 +101,9 @@ impl Decoder {
             wire: MessagesV1::default(),
             blobs: Vec::new(),
             open: Vec::new(),
+            evidence: None,
+            timeline: None,
+            durable_lsn: 0,
         }
     }
 
@@ -118,6 +128,21 @@ impl Decoder {
             (None, Some(error)) => Err(error.clone()),
             (None, None) => Ok(None),
         }
+    }
+
+    /// The evidence that has come ahead of a greeting.
+    pub const fn take_evidence(&mut self) -> Option<Evidence> {
+        self.evidence.take()
+    }
+
+    /// The timeline that has come ahead of a layout.
+    pub const fn take_timeline(&mut self) -> Option<Timeline> {
+        self.timeline.take()
+    }
+
+    /// How far the sender has said that its log is durable; 0 if it has not.
+    pub const fn durable_lsn(&self) -> u64 {
+        self.durable_lsn
     }
 
     /// Takes what the current stage can use from the front of `input`; whether it got to the next
@@ -208,11 +233,20 @@ impl Decoder {
             Kind::Messages => {
                 let wire = rkyv::access::<ArchivedMessagesV1, _>(header).map_err(invalid)?;
                 self.wire.copy_from(wire);
+                self.durable_lsn = self.durable_lsn.max(fixed.lsn);
                 TailKind::Messages
             }
             kind => {
                 expect_tail(0, fixed.tail_bytes)?;
-                self.ready.push_back(read_greetings(kind, header)?);
+                match kind {
+                    Kind::Evidence => {
+                        self.evidence = Some(Evidence::decode(header).ok_or(WRONG_LENGTH)?);
+                    }
+                    Kind::Timeline => {
+                        self.timeline = Some(Timeline::decode(header).ok_or(WRONG_LENGTH)?);
+                    }
+                    _ => self.ready.push_back(read_greetings(kind, header)?),
+                }
                 return Ok(Stage::START);
             }
         };
@@ -252,7 +286,7 @@ impl Stage {
 
 /// Makes a frame of a header that no tail follows.
 fn read_greetings(kind: Kind, header: &[u8]) -> Result<Incoming, FrameError> {
-    let wrong_length = |_| FrameError::BadHeader("wrong length of a frame of the handshake");
+    let wrong_length = |_| WRONG_LENGTH;
     Ok(match kind {
         Kind::Hello => {
             let wire = rkyv::access::<ArchivedHelloV1, _>(header).map_err(invalid)?;
@@ -280,8 +314,8 @@ fn read_greetings(kind: Kind, header: &[u8]) -> Result<Incoming, FrameError> {
             let [] = <[u8; 0]>::try_from(header).map_err(wrong_length)?;
             Incoming::Handover
         }
-        Kind::Refusal | Kind::Messages => {
-            return Err(FrameError::BadHeader("a frame without its tail"));
+        Kind::Refusal | Kind::Messages | Kind::Evidence | Kind::Timeline => {
+            return Err(FrameError::BadHeader("a frame that does not stand alone"));
         }
     })
 }

@@ -5,7 +5,7 @@ use coracle_raft::Body;
 use rkyv::rancor::Panic;
 use rkyv::util::AlignedVec;
 
-use super::fixed::{FIXED_BYTES, Kind, padded, push_headers};
+use super::fixed::{FIXED_BYTES, Kind, padded, push_headers_at};
 use super::messages::{Tables, payloads_of};
 use super::wire::{
     ArchivedBlobV1, ArchivedEntryV1, ArchivedForwardV1, ArchivedLedV1, ArchivedMessagesV1,
@@ -23,6 +23,13 @@ const SPLIT_BYTES: usize = 1024 * 1024;
 /// A message that no frame can hold is left out and reported; all others are encoded. An oversized
 /// reply to a forwarded command is replaced by an error reply.
 pub fn encode(messages: &[PeerMessage], frame: &mut FrameBuf) -> Result<(), TooLong> {
+    encode_at(0, messages, frame)
+}
+
+/// As [`encode`], and says that the sender's log is durable up to `lsn`, even without messages.
+/// Peers below [`super::PROTOCOL_ROLLBACK`] take only 0, which says nothing.
+pub fn encode_at(lsn: u64, messages: &[PeerMessage], frame: &mut FrameBuf) -> Result<(), TooLong> {
+    frame.lsn = lsn;
     let mut tables = std::mem::take(&mut frame.tables);
     let result = encode_all(messages, &mut tables, frame);
     tables.clear();
@@ -63,7 +70,8 @@ fn encode_all(
 
 /// Appends one frame. The answers among `messages` are the first ones staged.
 fn flush(messages: &[PeerMessage], tables: &mut Tables, frame: &mut FrameBuf) {
-    if messages.is_empty() {
+    let lsn = frame.lsn;
+    if messages.is_empty() && lsn == 0 {
         return;
     }
     tables.fill(messages);
@@ -71,7 +79,7 @@ fn flush(messages: &[PeerMessage], tables: &mut Tables, frame: &mut FrameBuf) {
     let mut header = std::mem::take(&mut tables.header);
     header.clear();
     let header = to_rkyv(&tables.wire, header);
-    frame.append(|out| push_headers(Kind::Messages, &header, tail_bytes, out));
+    frame.append(|out| push_headers_at(lsn, Kind::Messages, &header, tail_bytes, out));
     tables.header = header;
     let mut replies = tables.replies();
     for message in messages {

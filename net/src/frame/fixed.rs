@@ -11,7 +11,7 @@ pub(crate) const FIXED_BYTES: usize = 32;
 /// Bytes of the fixed header that the checksum covers; the checksum follows.
 const COVERED_BYTES: usize = 28;
 /// Bytes of the fixed header in use; zeros follow up to `COVERED_BYTES`.
-const USED_BYTES: usize = 16;
+const USED_BYTES: usize = 24;
 /// The rkyv header is padded to a multiple of this.
 const HEADER_ALIGN: usize = 16;
 
@@ -32,6 +32,8 @@ pub(crate) enum Kind {
     Admission,
     Provenance,
     Handover,
+    Evidence,
+    Timeline,
 }
 
 impl Kind {
@@ -47,6 +49,8 @@ impl Kind {
             Self::Admission => 8,
             Self::Provenance => 9,
             Self::Handover => 10,
+            Self::Evidence => 11,
+            Self::Timeline => 12,
         }
     }
 
@@ -62,6 +66,8 @@ impl Kind {
             8 => Some(Self::Admission),
             9 => Some(Self::Provenance),
             10 => Some(Self::Handover),
+            11 => Some(Self::Evidence),
+            12 => Some(Self::Timeline),
             _ => None,
         }
     }
@@ -73,6 +79,8 @@ pub(crate) struct Fixed {
     pub(crate) kind: Kind,
     pub(crate) header_bytes: usize,
     pub(crate) tail_bytes: usize,
+    /// How far the log of the sender is durable; 0 if it does not say.
+    pub(crate) lsn: u64,
     /// The sender's checksum over this header and the rkyv header.
     pub(crate) checksum: u32,
     /// CRC32C of the bytes covered in this header alone.
@@ -93,26 +101,32 @@ pub(crate) const fn padded(len: usize) -> usize {
 
 /// Appends the fixed header, the rkyv header and its padding.
 pub(crate) fn push_headers(kind: Kind, header: &[u8], tail_bytes: usize, out: &mut Vec<u8>) {
+    push_headers_at(0, kind, header, tail_bytes, out);
+}
+
+/// The same, for a sender whose log is durable up to `lsn`.
+pub(crate) fn push_headers_at(
+    lsn: u64,
+    kind: Kind,
+    header: &[u8],
+    tail_bytes: usize,
+    out: &mut Vec<u8>,
+) {
     let frame_bytes = FIXED_BYTES + padded(header.len()) + tail_bytes;
     assert!(header.len() <= HEADER_BYTES_MAX, "rkyv header of {} bytes", header.len());
     assert!(frame_bytes <= FRAME_BYTES_MAX, "frame of {frame_bytes} bytes");
-    let mut fixed = [0u8; COVERED_BYTES];
-    let fields = MAGIC
-        .into_iter()
-        .chain(VERSION.to_le_bytes())
-        .chain(kind.code().to_le_bytes())
-        .chain((header.len() as u32).to_le_bytes())
-        .chain((tail_bytes as u32).to_le_bytes());
-    for (target, byte) in fixed.iter_mut().zip(fields) {
-        *target = byte;
-    }
+    let version_and_kind = u32::from(VERSION) | u32::from(kind.code()) << 16;
+    let (magic, low, high) = (u32::from_le_bytes(MAGIC), lsn as u32, (lsn >> 32) as u32);
+    let words = [magic, version_and_kind, header.len() as u32, tail_bytes as u32, low, high, 0];
+    let words: [[u8; 4]; COVERED_BYTES / 4] = words.map(u32::to_le_bytes);
+    let fixed = words.as_flattened();
     const PADDING: [u8; HEADER_ALIGN] = [0; HEADER_ALIGN];
     let padding = PADDING.get(..padded(header.len()) - header.len()).unwrap_or_default();
-    let checksum = crc32c::crc32c(&fixed);
+    let checksum = crc32c::crc32c(fixed);
     let checksum = crc32c::crc32c_append(checksum, header);
     let checksum = crc32c::crc32c_append(checksum, padding);
     out.reserve(FIXED_BYTES + padded(header.len()));
-    out.extend_from_slice(&fixed);
+    out.extend_from_slice(fixed);
     out.extend_from_slice(&checksum.to_le_bytes());
     out.extend_from_slice(header);
     out.extend_from_slice(padding);
@@ -146,6 +160,7 @@ pub(crate) fn read_fixed(bytes: &[u8; FIXED_BYTES]) -> Result<Fixed, FrameError>
         kind,
         header_bytes: u32_at(covered, 8) as usize,
         tail_bytes: u32_at(covered, 12) as usize,
+        lsn: u64::from(u32_at(covered, 16)) | u64::from(u32_at(covered, 20)) << 32,
         checksum: u32_at(checksum, 0),
         own_checksum: crc32c::crc32c(covered),
     };

@@ -14,6 +14,7 @@ use super::{FrameBuf, FrameError, REFUSAL_BYTES_MAX};
 use crate::layout::Layout;
 use crate::peers::{REPLACED_MAX, STARTS_MAX, Start, StartHistory};
 use crate::provenance::Provenance;
+use crate::rollback::{Evidence, Timeline};
 
 /// The first frame on a link. The dialling core identifies itself and the core that it wants to
 /// reach.
@@ -136,6 +137,16 @@ pub fn encode_provenance(provenance: &Provenance, frame: &mut FrameBuf) {
     };
     let header = to_rkyv(&wire, rkyv::util::AlignedVec::new());
     frame.append(|out| push_headers(Kind::Provenance, &header, 0, out));
+}
+
+/// Appends a frame with `evidence`. Only for peers with [`super::PROTOCOL_ROLLBACK`] or later.
+pub fn encode_evidence(evidence: &Evidence, frame: &mut FrameBuf) {
+    frame.append(|out| push_headers(Kind::Evidence, &evidence.encode(), 0, out));
+}
+
+/// Appends a frame with `timeline`. Only for peers with [`super::PROTOCOL_ROLLBACK`] or later.
+pub fn encode_timeline(timeline: &Timeline, frame: &mut FrameBuf) {
+    frame.append(|out| push_headers(Kind::Timeline, &timeline.encode(), 0, out));
 }
 
 /// Appends an admission: messages are accepted. Only for peers with protocol version 2 or later.

@@ -10,22 +10,26 @@
 //! | 6 | 2 | kind, see below |
 //! | 8 | 4 | bytes of the rkyv header, without padding |
 //! | 12 | 4 | bytes of the tail |
-//! | 16 | 12 | zeros |
+//! | 16 | 8 | messages, from protocol 9 on: the LSN up to which the sender's log is durable, or 0 |
+//! | 24 | 4 | zeros |
 //! | 28 | 4 | CRC32C of bytes 0..28 and of the padded rkyv header |
 //!
 //! Kinds are 1 hello, 2 refusal, 3 messages, 4 challenge, 5 proof, 6 greeting, 7 layout,
-//! 8 admission, 9 provenance and 10 handover. In place of the rkyv header a challenge has 16 bytes,
-//! a proof 32, and an admission and a handover none.
+//! 8 admission, 9 provenance, 10 handover, 11 evidence and 12 timeline. In place of the rkyv header
+//! a challenge has 16 bytes, a proof 32, an admission and a handover none, and the last two have
+//! the bytes of [`crate::rollback`].
 //!
 //! The dialling side sends, and the dialled side only answers. The handshake:
 //!
 //! | dials | is dialled | from [`PROTOCOL`] |
 //! |---|---|---|
 //! | hello | | 1 |
+//! | | evidence | 9 |
 //! | | greeting: identifies the dialled core | 2 |
 //! | | challenge | 1 |
 //! | proof | | 1 |
 //! | provenance | | 4 |
+//! | timeline, if the two can share a group | | 9 |
 //! | handover, if the link replaces another | | 7 |
 //! | layout | | 2 |
 //! | messages, without waiting | | 1 |
@@ -59,12 +63,12 @@ mod wire_handshake;
 
 pub use buf::{FrameBuf, Part};
 pub use decode::{Decoder, Incoming};
-pub use encode::encode;
+pub use encode::{encode, encode_at};
 pub use error::{FrameError, TooLong};
 pub use hello::{
     Challenge, Greeting, Hello, Proof, Refusal, RefusalKind, encode_admission, encode_challenge,
-    encode_greeting, encode_handover, encode_hello, encode_layout, encode_proof, encode_provenance,
-    encode_refusal,
+    encode_evidence, encode_greeting, encode_handover, encode_hello, encode_layout, encode_proof,
+    encode_provenance, encode_refusal, encode_timeline,
 };
 
 /// The format version that this build writes, and the newest it reads.
@@ -79,6 +83,9 @@ pub const PROTOCOL_PROVENANCE: u16 = 4;
 
 /// The first version of the protocol in which a link can replace another.
 pub const PROTOCOL_HANDOVER: u16 = 7;
+
+/// The first version of the protocol with evidence, timelines and positions.
+pub const PROTOCOL_ROLLBACK: u16 = 9;
 
 const _: () = assert!(
     coracle_engine::feature_level(PROTOCOL).get() == coracle_engine::FeatureLevel::NEWEST.get(),

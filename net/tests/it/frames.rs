@@ -496,8 +496,8 @@ fn strangers_are_told_apart() {
     assert_eq!(error.hint_reply(), None);
     assert_eq!(with(4, &[2, 0]), FrameError::UnknownVersion { version: 2, known: 1 });
     assert_eq!(with(4, &[0, 0]), FrameError::UnknownVersion { version: 0, known: 1 });
-    assert_eq!(with(6, &[11]), FrameError::BadHeader("unknown kind of frame"));
-    assert_eq!(with(20, &[1]), FrameError::BadHeader("reserved bytes are not zero"));
+    assert_eq!(with(6, &[13]), FrameError::BadHeader("unknown kind of frame"));
+    assert_eq!(with(24, &[1]), FrameError::BadHeader("reserved bytes are not zero"));
     assert!(matches!(with(28, &[0, 0]), FrameError::BadChecksum { what: "frame header", .. }));
 }
 
