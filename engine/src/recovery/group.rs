@@ -138,6 +138,22 @@ impl GroupRecovery {
         last: u64,
     ) -> Option<String> {
         let base = self.base.index;
+        if let Some(why) = self.missing_log_files(me, last) {
+            return Some(why);
+        }
+        if let Some(first) = self.runs.first().filter(|first| first.index > base.next()) {
+            return Some(format!("entries between {base} and {} are missing", first.index));
+        }
+        if base == LogIndex::ZERO {
+            return None;
+        }
+        let missing = buckets_of(id, map)
+            .find(|bucket| self.buckets.get(bucket).is_none_or(|f| f.bucket.base.index < base))?;
+        Some(format!("bucket {} has no snapshot at or after {base}", missing.0))
+    }
+
+    /// What shows that the log once went on beyond its end in the segment `last`, if anything.
+    pub(super) fn missing_log_files(&self, me: NodeId, last: u64) -> Option<String> {
         // What a checkpoint shows was in the log, and durable, before it was written.
         for Found { bucket, .. } in self.buckets.values() {
             let (LogPosition { term, index }, known) = (bucket.base, self.hard_state.term);
@@ -148,7 +164,7 @@ impl GroupRecovery {
                 ));
             }
             // An interrupted snapshot leaves the same, but nobody sends one to a lone replica.
-            let end = self.last.max(base);
+            let end = self.last.max(self.base.index);
             if index > end && self.is_alone(me) {
                 return Some(format!(
                     "a checkpoint holds entry {index}, but the log ends with {end}: files of the \
@@ -165,15 +181,7 @@ impl GroupRecovery {
         if self.had_log && self.is_blank() {
             return Some("only its checkpoints are left: files of the log are missing".to_owned());
         }
-        if let Some(first) = self.runs.first().filter(|first| first.index > base.next()) {
-            return Some(format!("entries between {base} and {} are missing", first.index));
-        }
-        if base == LogIndex::ZERO {
-            return None;
-        }
-        let missing = buckets_of(id, map)
-            .find(|bucket| self.buckets.get(bucket).is_none_or(|f| f.bucket.base.index < base))?;
-        Some(format!("bucket {} has no snapshot at or after {base}", missing.0))
+        None
     }
 
     /// Whether `me` is a voter and the only member.

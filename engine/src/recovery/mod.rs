@@ -63,6 +63,8 @@ pub struct Recovery {
     /// The last segment of the log, if the driver has said so.
     last_segment: u64,
     is_replacement: bool,
+    /// See [`Self::on_old_copy`].
+    is_old_copy: bool,
 }
 
 impl Recovery {
@@ -102,6 +104,7 @@ impl Recovery {
             newest_segment: 0,
             last_segment: 0,
             is_replacement: false,
+            is_old_copy: false,
         }
     }
 
@@ -225,12 +228,42 @@ impl Recovery {
     /// Comes after all records.
     pub fn log_ends_in(&mut self, segment: u64) {
         self.last_segment = segment;
-        // A checkpoint names a segment, unless it was written before the core's first record.
-        let is_lost = segment == 0 && self.files.values().any(|&values_from| values_from > 0);
+        let is_lost = self.is_log_lost();
         for group in self.groups.values_mut() {
             group.had_log |= is_lost;
             group.drop_doubtful_sections();
         }
+    }
+
+    /// Says whether the files are an old copy. A salvage uses them, but does not count on them to
+    /// have all that their node has acknowledged.
+    #[must_use]
+    pub const fn on_old_copy(mut self, is_old_copy: bool) -> Self {
+        self.is_old_copy = is_old_copy;
+        self
+    }
+
+    fn is_log_lost(&self) -> bool {
+        // A checkpoint names a segment, unless it was written before the core's first record.
+        self.last_segment == 0 && self.files.values().any(|&values_from| values_from > 0)
+    }
+
+    /// If checkpoints show that the last files of the log are missing, marks all groups as damaged:
+    /// any of them may have had records there. Returns whether they do. Comes after
+    /// [`Self::log_ends_in`].
+    pub fn distrust_short_log(&mut self) -> bool {
+        let (damaged, last) = (self.damaged(), self.last_segment.max(self.newest_segment));
+        let shows_it = self.groups.iter().any(|(id, group)| {
+            // Damage within the log makes a group's records end early too.
+            let is_unexplained = damaged.contains_key(id) && !self.damaged.contains_key(id);
+            is_unexplained && group.missing_log_files(self.addr.node, last).is_some()
+        });
+        let is_short = shows_it || self.is_log_lost();
+        for id in self.map.groups_for(self.addr).filter(|id| is_short && !damaged.contains_key(id))
+        {
+            self.mark_damaged(id, "files of the log are missing");
+        }
+        is_short
     }
 
     /// The newest segment with a record.

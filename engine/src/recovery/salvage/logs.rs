@@ -19,6 +19,8 @@ pub type ReadRecord<'a> = dyn FnMut(usize, LogLocation) -> Option<Record> + 'a;
 pub(super) struct Replica {
     pub(super) directory: usize,
     pub(super) node: NodeId,
+    /// It is neither damaged nor being filled, but may be an old copy.
+    pub(super) is_sound: bool,
     /// It has all entries that it has acknowledged.
     pub(super) is_intact: bool,
     pub(super) log: GroupRecovery,
@@ -105,7 +107,7 @@ impl Logs {
         let of = |voters: &Vec<NodeId>| {
             let counts = |it: &&Replica| {
                 let is_in_term = it.last().term == term && it.log.hard_state.term == term;
-                it.is_intact && is_in_term && voters.contains(&it.node)
+                it.is_sound && is_in_term && voters.contains(&it.node)
             };
             let mut ends: Vec<_> = self.replicas.iter().filter(counts).map(Replica::last).collect();
             ends.sort_unstable_by_key(|&it| Reverse(it));
@@ -119,8 +121,8 @@ impl Logs {
         self.replicas[0].directory
     }
 
-    pub(super) fn has_intact_replica(&self) -> bool {
-        self.replicas.iter().any(|it| it.is_intact)
+    pub(super) fn has_sound_replica(&self) -> bool {
+        self.replicas.iter().any(|it| it.is_sound)
     }
 
     fn holder(&self, index: LogIndex) -> Option<&Replica> {

@@ -71,7 +71,15 @@ impl Candidates {
             }
         }
         log.tail.clear();
-        self.replicas.push(Replica { directory, node, is_intact, log, used_to: LogIndex::ZERO });
+        let (is_sound, is_intact) = (is_intact, is_intact && !recovery.is_old_copy);
+        self.replicas.push(Replica {
+            directory,
+            node,
+            is_sound,
+            is_intact,
+            log,
+            used_to: LogIndex::ZERO,
+        });
     }
 }
 
@@ -111,7 +119,7 @@ impl Shard {
         let logs = Logs::join(id, replicas, committed);
         let doubts = &mut shard.report.doubts;
         doubts.extend(logs.unheard.clone().map(Doubt::Unheard));
-        if !logs.has_intact_replica() {
+        if !logs.has_sound_replica() {
             doubts.extend(damaged.is_empty().then_some(Doubt::Remains));
             doubts.extend(damaged.into_iter().map(|(at, why)| Doubt::Damaged(at, why)));
         }

@@ -98,8 +98,14 @@ impl Disk {
         let (group, mut recovery) = (GroupId::new(shard), self.recover());
         let log = recovery.groups.remove(&group).expect("a log");
         let used_to = LogIndex::ZERO;
-        let replica =
-            logs::Replica { directory: 0, node: NodeId::new(1), is_intact: true, log, used_to };
+        let replica = logs::Replica {
+            is_sound: true,
+            directory: 0,
+            node: NodeId::new(1),
+            is_intact: true,
+            log,
+            used_to,
+        };
         let (logs, mut replay) = (
             logs::Logs::join(group, vec![replica], BTreeSet::new()),
             Replay::new(group, &map(), 0),
