@@ -58,6 +58,12 @@ groups:
         annotations:
           summary: "Replicas on {{ $labels.instance }} differ from others. Run coracle ctl digest."
 
+      - alert: CoracleConflict
+        expr: sum by (job, instance) (coracle_forked + increase(coracle_conflicts_total[1h])) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} and another node conflict about acknowledged writes. Empty no data directory, and read its log."
+
       - alert: CoracleDamageFound
         expr: increase(coracle_values_damaged_total[1h]) + increase(coracle_entries_fetched_total[1h]) + increase(coracle_entry_loads_failed_total[1h]) > 0 or (coracle_damaged_at_start == 1 and time() - process_start_time_seconds < 3600)
         labels: {severity: warning}

@@ -219,6 +219,10 @@ impl ClusterReport {
         self.conditions.get(&id).is_some_and(|it| it.health.as_deref() == Some("catching_up"))
     }
 
+    fn is_forked(&self, id: u32) -> bool {
+        self.conditions.get(&id).is_some_and(|it| it.health.as_deref() == Some("forked"))
+    }
+
     pub(super) fn holds(&self, id: u32, shard: u32) -> bool {
         self.cores(id).iter().any(|core| core.replicas.contains(&shard))
     }
@@ -238,7 +242,7 @@ impl ClusterReport {
         let is_cut_off = misses(&id, leader) || misses(leader, &id);
         let is_behind = self.is_filling(id, report.shard) || self.is_catching_up(id);
         let is_unfit = self.has_stopped(id, report.shard) || report.diverged.contains(&id);
-        self.is_up(id) && !is_cut_off && !is_behind && !is_unfit
+        self.is_up(id) && !is_cut_off && !is_behind && !is_unfit && !self.is_forked(id)
     }
 
     pub(super) fn shard(&self, shard: u32) -> Shard {
@@ -331,6 +335,9 @@ impl ClusterReport {
         };
         let broken = self.broken_links().into_iter().filter(is_needed);
         problems.extend(broken.map(|[a, b]| format!("no link between nodes {a} and {b}")));
+        if report.voters.iter().any(|&id| self.is_forked(id)) {
+            problems.push("its replicas may have forked".to_owned());
+        }
         let diverged = report.diverged.iter();
         problems.extend(diverged.map(|id| format!("node {id} differs from the majority")));
         if report.is_undecided {

@@ -269,6 +269,10 @@ impl Status {
                 "slow_disk" => {
                     line(&format!("node {id} has a slow disk: writes take 250 ms or more"))
                 }
+                "forked" => line(&format!(
+                    "node {id} is on one side of a fork, with a conflict about committed writes: \
+                     empty no data directory, and read its log"
+                )),
                 _ => line(&format!("node {id} is not ready: {health}")),
             }));
         }

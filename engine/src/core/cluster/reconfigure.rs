@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use coracle_control::{Configuration, CoreReport, Topology};
-use coracle_raft::{GroupId, LogIndex, Message, NodeId, Raft, Term};
+use coracle_raft::{Conflict, GroupId, LogIndex, Message, NodeId, Raft, Term};
 
 use crate::command::Command;
 use crate::core::Core;
@@ -79,6 +79,12 @@ impl Core {
     /// index of that entry. They store and vote, but apply and serve nothing.
     pub fn unknown_entries(&self) -> impl Iterator<Item = (GroupId, LogIndex)> {
         self.ctx.groups.iter().filter_map(|group| Some((group.id, group.unknown_entry()?)))
+    }
+
+    /// The [conflicts](coracle_raft::Raft::conflicts) that the replicas here have found.
+    pub fn conflicts(&self) -> impl Iterator<Item = (GroupId, Conflict)> {
+        let groups = self.ctx.groups.iter();
+        groups.flat_map(|group| group.raft.conflicts().iter().map(|&it| (group.id, it)))
     }
 
     /// Whether no known node has led the controller for some election timeouts. Only then does a

@@ -25,7 +25,10 @@ impl EventLoop {
         fd: OwnedFd,
         now: WallMillis,
     ) -> Result<(), Fatal> {
-        let Some(fd) = self.held_clients.admit(kind, fd, &self.shared) else { return Ok(()) };
+        let Some(fd) = self.held_clients.admit(kind, fd, self.peers.standing(), &self.shared)
+        else {
+            return Ok(());
+        };
         let config = self.shared.config();
         let security = config.security.current();
         let port = match kind {

@@ -1,6 +1,9 @@
-//! Connections that arrive before a starting node knows the newest users.
+//! Connections that arrive before a starting node knows the newest users, or before its peers have
+//! said what they know about its disk.
 
 use std::os::fd::OwnedFd;
+
+use coracle_net::rollback::Standing;
 
 use crate::ring_key::Kind;
 use crate::shared::Shared;
@@ -18,21 +21,28 @@ pub(super) struct HeldClients {
 }
 
 impl HeldClients {
-    /// Returns the connection if it may be served now.
-    pub(super) fn admit(&mut self, kind: Kind, fd: OwnedFd, shared: &Shared) -> Option<OwnedFd> {
+    /// Returns the connection if it may be served now. A node that is refused closes it.
+    pub(super) fn admit(
+        &mut self,
+        kind: Kind,
+        fd: OwnedFd,
+        standing: Standing,
+        shared: &Shared,
+    ) -> Option<OwnedFd> {
         let is_client = matches!(kind, Kind::PlainListener | Kind::CoreListener);
-        if !is_client || !shared.user_sync().holds_clients() {
+        if !is_client || (standing >= Standing::Alone && !shared.user_sync().holds_clients()) {
             return Some(fd);
         }
-        if self.held.len() < HELD_MAX {
+        if self.held.len() < HELD_MAX && standing != Standing::Refused {
             self.held.push((kind, fd));
         }
         None
     }
 
     /// The connections that need not wait any longer.
-    pub(super) fn release(&mut self, shared: &Shared) -> Vec<(Kind, OwnedFd)> {
-        if shared.user_sync().holds_clients() { Vec::new() } else { std::mem::take(&mut self.held) }
+    pub(super) fn release(&mut self, standing: Standing, shared: &Shared) -> Vec<(Kind, OwnedFd)> {
+        let waits = standing == Standing::Asking || shared.user_sync().holds_clients();
+        if waits { Vec::new() } else { std::mem::take(&mut self.held) }
     }
 
     /// Whether all connections must be closed, because old users have admitted them.

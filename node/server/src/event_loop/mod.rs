@@ -182,6 +182,7 @@ impl EventLoop {
                 // Missed ticks are not made up for: for this node that time did not pass.
                 next_tick = instant + self.tick;
                 self.tick_documents(now)?;
+                self.with_peers(Peers::tick_conflicts)?;
                 self.on_tick(now);
             }
             self.shared.failover().publish(&mut self.core);
@@ -318,6 +319,9 @@ impl EventLoop {
         self.core.share_memory(self.shared.memory().data());
         memory::limit_loads(&mut effects, &self.core, &self.shared);
         self.storage.execute(&mut effects);
+        if let Some((bytes, is_urgent)) = self.peers.take_trailer() {
+            self.storage.set_trailer(bytes, is_urgent);
+        }
         self.storage.submit(&mut self.ring);
         #[cfg(feature = "failpoints")]
         effects.sends.retain(|(_, message)| !crate::failpoints::is_lost(message));
@@ -370,6 +374,7 @@ impl EventLoop {
         self.effects = effects;
         self.again |= self.storage.upkeep(&mut self.core);
         self.run_pubsub(now);
+        self.peers.set_position(self.storage.position());
         self.with_peers(Peers::flush);
         self.with_clients(now, Clients::flush);
         self.memory.publish(self.me.core, self.clients.held(), &self.shared);
@@ -505,7 +510,9 @@ impl EventLoop {
         clients.tracking = self.tracking.usage();
         clients.journal_bytes = self.core.journal_bytes() as u64;
         self.shared.publish(self.me.core, &self.core, self.clients.open(), clients, disk);
-        self.service = self.shared.publish_service(&mut self.core, |addr| self.peers.reaches(addr));
+        self.service = self
+            .shared
+            .publish_service(&mut self.core, self.peers.forks(), |addr| self.peers.reaches(addr));
         let is_unfit = self.service.is_stranded || self.service.is_partitioned;
         if is_unfit && self.shared.config().sentinel_port().is_some() {
             self.with_clients(now, Clients::close_waiting);
@@ -543,7 +550,7 @@ impl EventLoop {
         if self.held_clients.take_logout(&self.shared) {
             self.with_clients(now, Clients::close_all);
         }
-        for (kind, fd) in self.held_clients.release(&self.shared) {
+        for (kind, fd) in self.held_clients.release(self.peers.standing(), &self.shared) {
             self.accepted(kind, fd, now)?;
         }
         Ok(())

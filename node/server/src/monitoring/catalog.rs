@@ -62,6 +62,14 @@ const OF_CORES: &[(&str, &str, Number)] = &[
         "Replicas on a new or damaged disk that do not vote yet.",
         |c| c.stats.recalling,
     ),
+    (
+        "coracle_forked",
+        "1 while this core and another node are on different sides of a fork.",
+        |c| c.service.is_forked.into(),
+    ),
+    ("coracle_conflicts_total", "Signs that a node has lost acknowledged entries unawares.", |c| {
+        c.service.conflicts
+    }),
     ("coracle_replicas_diverged", "Replicas that differ from a majority of their shard.", |c| {
         c.stats.diverged
     }),

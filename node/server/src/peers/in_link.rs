@@ -9,6 +9,7 @@ use coracle_engine::{
 use coracle_net::frame::{Challenge, Decoder, Hello, Proof};
 use coracle_net::layout::{Difference, Layout, has_roles};
 use coracle_net::provenance::{Foreign, Provenance};
+use coracle_net::rollback::Position;
 use coracle_raft::NodeId;
 use coracle_ring::SocketId;
 use coracle_setup::config::Config;
@@ -36,6 +37,8 @@ pub(super) struct InLink {
     pub(super) deadline_ticks: u32,
     /// What the peer's configuration says about this node; older versions do not tell.
     pub(super) provenance: Provenance,
+    /// The last position of the peer on this link, once it is admitted.
+    pub(super) heard: Option<Position>,
     /// Messages of a newcomer, which are processed when it is admitted.
     pub(super) held: Vec<PeerMessage>,
 }
@@ -69,6 +72,14 @@ impl InLink {
     /// Whether the link waits for the handover of an older one from this core.
     pub(super) fn succeeds(&self, from: CoreAddr) -> bool {
         self.is_successor && matches!(&self.stage, Stage::Waiting(hello) if hello.from == from)
+    }
+
+    /// The position of the peer, if it has sent a new one.
+    pub(super) fn take_position(&mut self) -> Option<Position> {
+        let lsn = self.decoder.durable_lsn();
+        let heard = self.heard.as_mut().filter(|heard| heard.lsn < lsn)?;
+        heard.lsn = lsn;
+        Some(*heard)
     }
 
     /// Whether the peer waits to be admitted.

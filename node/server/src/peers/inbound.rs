@@ -21,6 +21,7 @@ use coracle_net::frame::{
 use coracle_net::layout::Layout;
 use coracle_net::peers::{StaleDisk, Verdict};
 use coracle_net::provenance::Provenance;
+use coracle_net::rollback::Position;
 use coracle_raft::NodeId;
 use coracle_ring::{Chunk, SocketId};
 use coracle_setup::config::has_first_nodes;
@@ -29,6 +30,7 @@ use coracle_tls::Session;
 use rustix::rand::GetRandomFlags;
 
 use super::addresses::OUTDATED_DNS;
+use super::forks::FORKED;
 use super::in_link::{InLink, LocalCore, Stage, check_version, foreign, wrong_secret};
 use super::{Context, Peers};
 use crate::broadcast;
@@ -88,6 +90,7 @@ impl Peers {
             stage: Stage::Connected,
             deadline_ticks: HANDSHAKE_TICKS,
             provenance: Provenance::default(),
+            heard: None,
             held: Vec::new(),
         });
         context.ring.receive(socket);
@@ -158,6 +161,9 @@ impl Peers {
             match (std::mem::replace(&mut link.stage, Stage::Connected), frame) {
                 (Stage::Admitted(from), Incoming::Messages(mut messages)) => {
                     link.stage = Stage::Admitted(from);
+                    if let Some(position) = link.take_position() {
+                        self.known_starts.hear(position);
+                    }
                     let frames = messages.extract_if(.., |message| broadcast::is_frame(message));
                     self.broadcasts.extend(frames.map(|frame| (from, frame)));
                     context.core.handle_messages(from, messages);
@@ -217,10 +223,18 @@ impl Peers {
     /// Answers a hello: names this core, and asks the peer to prove that it belongs to this
     /// cluster.
     fn challenge(&mut self, index: usize, hello: Hello, context: &mut Context<'_>) {
+        let mut frame = FrameBuf::new();
+        if hello.version >= frame::PROTOCOL_ROLLBACK
+            && hello.cluster_id == context.shared.cluster_id()
+        {
+            frame::encode_evidence(&self.evidence_for(&hello), &mut frame);
+        }
+        if self.inquiry.is_some() {
+            self.out_links.dial_soon(hello.from);
+        }
         let Some(link) = self.in_links[index].as_mut() else { return };
         let mut challenge = Challenge::default();
         let filled = rustix::rand::getrandom(&mut challenge, GetRandomFlags::empty());
-        let mut frame = FrameBuf::new();
         if hello.version >= PROTOCOL_GREETS {
             let start = self.start_history.last();
             let greeting = Greeting { version: PROTOCOL, from: self.me, start };
@@ -339,15 +353,33 @@ impl Peers {
         // A removed node has no address to answer at, and an old copy may not store its own.
         let refusal = self.known_starts.refusal(own, node, &hello.incarnations);
         let is_old_copy = matches!(refusal, Some(Refused::Disk(StaleDisk::OldCopy { .. })));
-        if self.map.node(node).is_some() && !is_old_copy && !self.is_at_own_address(hello) {
+        if refusal.is_none()
+            && self.known_starts.witness.is_forked_from(node, hello.incarnations.disk())
+        {
+            self.refuse(index, FORKED, context);
+            return Ok(());
+        }
+        let is_unreached =
+            self.map.node(node).is_some() && !is_old_copy && !self.is_at_own_address(hello);
+        if is_unreached || (refusal.is_none() && self.inquiry.is_some()) {
             context.ring.pause_receive(socket);
             self.out_links.dial_soon(from);
             return Ok(());
         }
+        self.admit_reached(index, context)
+    }
+
+    /// The same for a peer that need not wait for this node any longer.
+    fn admit_reached(&mut self, index: usize, context: &mut Context<'_>) -> Result<(), Fatal> {
+        let timeline = self.in_links[index].as_mut().and_then(|link| link.decoder.take_timeline());
+        let Some(link) = self.in_links[index].as_ref() else { return Ok(()) };
+        let Stage::Waiting(hello) = &link.stage else { return Ok(()) };
+        let (from, node, socket) = (hello.from, hello.from.node, link.socket);
         let (greets, start) = (hello.version >= PROTOCOL_GREETS, hello.incarnations.last());
         let is_successor = link.is_successor;
         let has_older = self.in_links.iter().flatten().any(|link| link.from() == Some(from));
-        match self.known_starts.check(self.map.configuration(), node, &hello.incarnations) {
+        match self.known_starts.check(self.map.configuration(), from, &hello.incarnations, timeline)
+        {
             // The admission makes the peer end its older link, and this one is read after that.
             Ok(Verdict::Known) if is_successor && has_older => {
                 context.ring.pause_receive(socket);
@@ -364,6 +396,7 @@ impl Peers {
                 }
                 let Some(link) = self.in_links[index].as_mut() else { return Ok(()) };
                 link.stage = Stage::Admitted(from);
+                link.heard = Some(Position { core: from, start, lsn: 0 });
                 context.core.handle(Input::PeerStart { node, start });
                 for message in std::mem::take(&mut link.held) {
                     context.core.handle(Input::Peer { from, message });
@@ -428,7 +461,7 @@ impl Peers {
             _ => return self.close_inbound(index, context),
         };
         if is_at_own_address {
-            // Its start could not be recorded yet.
+            // Its start could not be recorded yet, or this node is not cleared.
             return self.close_inbound(index, context);
         }
         let (me, node) = (self.me.node.get(), from.node.get());
@@ -497,6 +530,20 @@ impl Peers {
         }
     }
 
+    /// Closes the admitted links of the nodes for which `is_meant` holds.
+    pub(super) fn close_inbound_of(
+        &mut self,
+        is_meant: impl Fn(NodeId) -> bool,
+        context: &mut Context<'_>,
+    ) {
+        for index in 0..self.in_links.len() {
+            let from = self.in_links[index].as_ref().and_then(InLink::from);
+            if from.is_some_and(|from| is_meant(from.node)) {
+                self.close_inbound(index, context);
+            }
+        }
+    }
+
     /// Stops taking messages from a peer, and tells the engine, as replies may have been in flight.
     fn revoke(&mut self, index: usize, context: &mut Context<'_>) {
         let Some(link) = self.in_links[index].as_mut() else { return };
@@ -504,6 +551,7 @@ impl Peers {
             return;
         };
         context.core.handle(Input::PeerLost(from));
+        self.known_starts.has_lost_link = true;
         // It would wait for a handover in vain, and the peer has to learn of the loss too.
         let succeeds = |link: &mut InLink| link.succeeds(from);
         for successor in self.in_links.iter_mut().filter_map(|link| link.take_if(succeeds)) {

@@ -1,16 +1,18 @@
-//! The last known starts of the other nodes, and the file that keeps them. The file
-//! is written on a thread of its own, as the event loop must not wait for the disk.
+//! The last known starts of the other nodes, how far they got, and the files that keep them. These
+//! are written on a thread of their own, as the event loop must not wait for the disk.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 
 use coracle_control::Configuration;
+use coracle_engine::CoreAddr;
 use coracle_net::admission::{Refused, admit};
 use coracle_net::peers::{KnownPeers, Start, StartHistory, Verdict};
+use coracle_net::rollback::{Position, Timeline, Witness};
 use coracle_raft::NodeId;
 use coracle_ring::Waker;
-use coracle_setup::data_dir::PeersFile;
+use coracle_setup::data_dir::{PeersFile, TimelinesFile};
 use coracle_setup::fatal::Fatal;
 
 /// Pause before the file is written again after a full disk.
@@ -20,9 +22,15 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 type Saved = (u64, Result<(), Fatal>);
 
 /// The known starts of one core.
-pub(super) struct KnownStarts {
+pub(crate) struct KnownStarts {
     peers: KnownPeers,
-    file: Arc<PeersFile>,
+    pub(super) witness: Witness,
+    /// The positions as bytes, and whether they have changed since.
+    trailer: Vec<u8>,
+    has_heard: bool,
+    /// A peer may have ended, and this core may not write again before it does too.
+    pub(super) has_lost_link: bool,
+    files: Arc<(PeersFile, TimelinesFile)>,
     waker: Waker,
     /// A version is being written; one at a time.
     is_saving: bool,
@@ -32,11 +40,19 @@ pub(super) struct KnownStarts {
 }
 
 impl KnownStarts {
-    /// Reads the file. `waker` wakes the core whenever it has been written.
-    pub(super) fn read(file: PeersFile, waker: Waker) -> Result<Self, Fatal> {
+    /// Reads the starts. `waker` wakes the core whenever the files have been written.
+    pub(crate) fn read(
+        files: (PeersFile, TimelinesFile),
+        witness: Witness,
+        waker: Waker,
+    ) -> Result<Self, Fatal> {
         Ok(Self {
-            peers: file.read()?,
-            file: Arc::new(file),
+            peers: files.0.read()?,
+            witness,
+            trailer: Vec::new(),
+            has_heard: false,
+            has_lost_link: false,
+            files: Arc::new(files),
             waker,
             is_saving: false,
             retry_at: None,
@@ -44,14 +60,44 @@ impl KnownStarts {
         })
     }
 
-    /// Checks a hello of `node` and records its start, see [`admit`].
+    /// Checks a hello of `from`, and records its start and its timeline, see [`admit`].
     pub(super) fn check(
         &mut self,
         configuration: &Configuration,
-        node: NodeId,
+        from: CoreAddr,
         start_history: &StartHistory,
+        timeline: Option<Timeline>,
     ) -> Result<Verdict, Refused> {
-        admit(&mut self.peers, configuration, node, start_history)
+        let verdict = admit(&mut self.peers, configuration, from.node, start_history)?;
+        if !self.witness.meet(from, start_history.disk(), timeline) {
+            return Ok(verdict);
+        }
+        self.peers.amend(from.node);
+        Ok(Verdict::Unsaved)
+    }
+
+    /// Records a position that an admitted peer has sent.
+    pub(super) fn hear(&mut self, position: Position) {
+        self.has_heard |= self.witness.hear(position);
+    }
+
+    /// The positions, if they have changed or are worth a write, and whether they are.
+    pub(super) fn take_trailer(&mut self) -> Option<(&[u8], bool)> {
+        if !std::mem::take(&mut self.has_heard) && !self.has_lost_link {
+            return None;
+        }
+        self.witness.trailer(&mut self.trailer);
+        Some((&self.trailer, std::mem::take(&mut self.has_lost_link)))
+    }
+
+    /// Begins to save a fork that `node` has shown.
+    pub(super) fn save_fork(&mut self, node: NodeId) -> Result<(), Fatal> {
+        self.peers.amend(node);
+        self.save()
+    }
+
+    pub(super) fn timelines_file(&self) -> &TimelinesFile {
+        &self.files.1
     }
 
     /// The error that [`Self::check`] would return. Nothing is recorded.
@@ -69,7 +115,7 @@ impl KnownStarts {
         self.peers.last_start(node)
     }
 
-    /// Begins to write the file if it is out of date and is not being written already.
+    /// Begins to write the files if they are out of date and are not being written already.
     pub(super) fn save(&mut self) -> Result<(), Fatal> {
         let is_too_soon = self.retry_at.is_some_and(|at| Instant::now() < at);
         if self.is_saving || is_too_soon || self.peers.is_saved() {
@@ -77,11 +123,13 @@ impl KnownStarts {
         }
         self.retry_at = None;
         let (version, starts) = (self.peers.version(), self.peers.starts().collect::<Vec<_>>());
-        let (file, waker, done) =
-            (Arc::clone(&self.file), self.waker.clone(), self.results.0.clone());
+        let records = self.witness.records().clone();
+        let (files, waker, done) =
+            (Arc::clone(&self.files), self.waker.clone(), self.results.0.clone());
         let write = move || {
+            let written = files.1.write(&records).and_then(|()| files.0.write(&starts));
             // The receiver is gone once the event loop has ended.
-            let _ = done.send((version, file.write(&starts)));
+            let _ = done.send((version, written));
             waker.wake();
         };
         let thread = std::thread::Builder::new().name("peer-book".to_owned()).spawn(write);

@@ -28,6 +28,7 @@ impl Peers {
     ) -> Result<(), Fatal> {
         let removed = self.map.nodes().iter().filter(|node| map.node(node.id).is_none());
         self.departing.extend(removed.map(|node| (node.id, Instant::now() + DEPARTURE)));
+        self.known_starts.witness.forget(|node| map.configuration().removed.contains(&node.get()));
         self.map = map;
         let listed = &context.shared.config().map;
         for index in self.out_links.misaddressed(&self.map, listed) {
@@ -113,12 +114,7 @@ impl Peers {
                     self.retire(index, context);
                 }
             }
-            for index in 0..self.in_links.len() {
-                let from = self.in_links[index].as_ref().and_then(|link| link.from());
-                if from.is_some_and(|from| from.node == node) {
-                    self.close_inbound(index, context);
-                }
-            }
+            self.close_inbound_of(|from| from == node, context);
         }
     }
 }

@@ -8,7 +8,9 @@
 //! Not here: what messages mean (`engine`) and their bytes (`net::frame`).
 
 mod addresses;
+mod conflicts;
 mod dry_run;
+mod forks;
 mod in_link;
 mod inbound;
 mod known_starts;
@@ -17,6 +19,7 @@ mod out_links;
 mod outbound;
 mod renewal;
 mod resolver;
+mod rollback;
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -25,13 +28,14 @@ use std::time::Instant;
 use coracle_engine::{ClusterMap, Core, CoreAddr, PeerMessage};
 use coracle_net::admission::Refusals;
 use coracle_net::peers::StartHistory;
+use coracle_net::rollback::{Inquiry, Standing};
 use coracle_raft::NodeId;
 use coracle_ring::Ring;
-use coracle_setup::data_dir::PeersFile;
 use coracle_setup::fatal::Fatal;
 
+use self::conflicts::Conflicts;
 use self::in_link::InLink;
-use self::known_starts::KnownStarts;
+pub(crate) use self::known_starts::KnownStarts;
 use self::out_links::OutLinks;
 use self::renewal::Renewal;
 use self::resolver::Resolver;
@@ -48,6 +52,10 @@ pub(crate) struct Peers {
     /// The starts of this node.
     start_history: Arc<StartHistory>,
     known_starts: KnownStarts,
+    /// Until the node is cleared. It has no links meanwhile.
+    inquiry: Option<Inquiry>,
+    standing: Standing,
+    conflicts: Conflicts,
     out_links: OutLinks,
     in_links: Vec<Option<InLink>>,
     /// Frames of the broadcast that have arrived. They are not for the engine.
@@ -81,20 +89,28 @@ pub(crate) struct Context<'a> {
 }
 
 impl Peers {
-    /// Creates the links, none of them connected. `start_history` are the starts of this node;
-    /// `file` keeps the last known starts of the others.
+    /// Creates the links, none of them connected. `start_history` are the starts of this node.
     pub(crate) fn new(
         me: CoreAddr,
         shared: &Shared,
         map: Arc<ClusterMap>,
         start_history: Arc<StartHistory>,
-        file: PeersFile,
+        mut known_starts: KnownStarts,
         ring: &Ring,
-    ) -> Result<Self, Fatal> {
-        Ok(Self {
+    ) -> Self {
+        known_starts.witness.forget(|node| map.configuration().removed.contains(&node.get()));
+        // A first start has nothing to forget.
+        let is_first = start_history.count() == 1;
+        let standing = if is_first { Standing::Cleared } else { Standing::Asking };
+        shared.standings().publish(me.core, standing);
+        Self {
             me,
             start_history,
-            known_starts: KnownStarts::read(file, ring.waker())?,
+            known_starts,
+
+            inquiry: (!is_first).then(|| Inquiry::new(shared.config().raft.tick_ms)),
+            standing,
+            conflicts: Conflicts::default(),
             out_links: OutLinks::new(me, &map, &shared.config().map, shared.cluster_id()),
             map,
             departing: Vec::new(),
@@ -109,7 +125,7 @@ impl Peers {
             removed_by: HashSet::new(),
             refusals_sent: Notices::default(),
             refusals_received: Notices::default(),
-        })
+        }
     }
 
     /// Queues a message for a core of another node; it leaves with the next [`Self::flush`].
@@ -128,18 +144,19 @@ impl Peers {
         self.out_links.reaches(core)
     }
 
-    /// Takes the results of background work: starts that are durable now, and hosts that were
-    /// looked up.
+    /// Takes the results of background work: starts that are durable now, hosts that were looked
+    /// up, and the inquiries of other cores.
     pub(crate) fn take_finished(&mut self, context: &mut Context<'_>) -> Result<(), Fatal> {
         if self.known_starts.take_saved()? {
             self.retry_waiting(|_| true, context)?;
         }
         self.dial_resolved(context);
-        Ok(())
+        self.follow_inquiry(context)
     }
 
     /// Advances the timers of all links by a tick.
     pub(crate) fn tick(&mut self, context: &mut Context<'_>) {
+        self.tick_inquiry();
         self.tick_outbound(context);
         self.tick_inbound(context);
         self.tick_departing(context);

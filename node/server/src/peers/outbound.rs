@@ -6,10 +6,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use coracle_engine::{ClusterMap, Input};
-use coracle_net::frame::{Incoming, Refusal, RefusalKind};
+use coracle_engine::{ClusterMap, Input, PROTOCOL_FIRST};
+use coracle_net::frame::{Challenge, Incoming, Refusal, RefusalKind};
 use coracle_raft::NodeId;
 use coracle_ring::{Chunk, Ring, SocketId};
+use coracle_setup::data_dir::old_copy_advice;
 use coracle_setup::fatal::{Exit, Fatal};
 use coracle_tls::Session;
 use socket2::SockRef;
@@ -194,6 +195,10 @@ impl Peers {
                     return Ok(());
                 }
                 Ok(Some(Incoming::Greeting(greeting))) => {
+                    if !self.judge(index, greeting, context)? {
+                        self.end_forked(index, context);
+                        return Ok(());
+                    }
                     self.out_links.greeted(index, greeting);
                     self.retry_waiting(|from| from == to, context)?;
                 }
@@ -205,11 +210,10 @@ impl Peers {
                         self.disconnect(index, &text, context);
                         return Ok(());
                     }
-                    let proof = context.shared.peer_secrets().prove(&challenge);
-                    self.out_links.prove(index, &proof, &self.map);
-                    if !self.out_links.is_spare(index) {
-                        context.core.handle(Input::PeerVersion { to, version });
+                    if version == PROTOCOL_FIRST {
+                        self.answered(to, false);
                     }
+                    self.prove(index, &challenge, context);
                 }
                 Ok(Some(Incoming::Admission)) => {
                     self.out_links.admitted(index);
@@ -221,7 +225,7 @@ impl Peers {
                     self.refused_as_removed(index, &text, context);
                 }
                 Ok(Some(Incoming::Refusal(Refusal { kind, text }))) => {
-                    self.refused(index, &text);
+                    self.refused(index, self.explain_refusal(to, &text).as_ref().unwrap_or(&text));
                     if kind == RefusalKind::StaleDisk {
                         self.refused_for_disk(to.node, text, &Arc::clone(&self.map))?;
                     }
@@ -233,6 +237,19 @@ impl Peers {
                     return Ok(());
                 }
             }
+        }
+    }
+
+    /// Answers a challenge, or keeps it until this node is cleared.
+    pub(super) fn prove(&mut self, index: usize, challenge: &Challenge, context: &mut Context<'_>) {
+        let (to, version) = (self.out_links.target(index), self.out_links.version(index));
+        if self.withholds_proof(to) {
+            return self.out_links.keep_challenge(index, *challenge);
+        }
+        let proof = context.shared.peer_secrets().prove(challenge);
+        self.out_links.prove(index, &proof, &self.known_starts.witness.timeline(), &self.map);
+        if !self.out_links.is_spare(index) {
+            context.core.handle(Input::PeerVersion { to, version });
         }
     }
 
@@ -280,16 +297,26 @@ impl Peers {
         if !self.refusing_nodes.are_majority(self.me.node, nodes, configuration) {
             return Ok(());
         }
+        let fix = match self
+            .inquiry
+            .as_ref()
+            .filter(|it| map.cores_of(node).any(|at| it.is_refused_by(at)))
+        {
+            Some(_) => &old_copy_advice(self.start_history.disk()),
+            None => {
+                "start it with its own, newest data directory, or have it built anew as said above"
+            }
+        };
         Err(Fatal::new(
             Exit::WrongIdentity,
             "most other nodes refuse this one because of its data directory",
             text,
-            "start it with its own, newest data directory, or have it built anew as said above",
+            fix,
         ))
     }
 
     /// Closes a link that is up.
-    fn disconnect(&mut self, index: usize, why: &str, context: &mut Context<'_>) {
+    pub(super) fn disconnect(&mut self, index: usize, why: &str, context: &mut Context<'_>) {
         let Some(socket) = self.out_links.socket(index) else { return };
         context.ring.close(socket);
         if self.out_links.is_spare(index) {
@@ -329,6 +356,9 @@ impl Peers {
         }
         for (from, message) in self.out_links.lost(index, why) {
             context.core.handle(Input::Peer { from, message });
+        }
+        if let Some(inquiry) = self.inquiry.as_mut().filter(|_| self.out_links.backs_off(index)) {
+            inquiry.failed(self.out_links.target(index));
         }
     }
 }

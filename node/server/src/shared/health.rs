@@ -34,6 +34,10 @@ pub(crate) enum Health {
     Slow,
     /// It serves, but writes of its log take long. Those of the other nodes may too.
     SlowDisk,
+    /// A peer takes its disk for an old copy, so it takes no part.
+    OldCopy,
+    /// It and another node may each have acknowledged writes that the other lacks.
+    Forked,
     /// A core hangs.
     Stalled,
     /// It hands over its leaderships, and ends.
@@ -43,6 +47,12 @@ pub(crate) enum Health {
 impl Health {
     /// The first state that applies, the most serious first.
     pub(crate) fn of(sample: &Sample) -> Self {
+        let is_forked = sample.cores.iter().flatten().any(|core| core.service.is_forked);
+        if is_forked { Self::Forked } else { Self::of_service(sample) }
+    }
+
+    /// The same without forks, one side of which may still serve.
+    fn of_service(sample: &Sample) -> Self {
         let cores = || sample.cores.iter().flatten();
         let any_has = |leaders| cores().any(|core| core.service.leaders == leaders);
         let only_forwards = cores().all(|core| core.stats.groups == 0);
@@ -50,6 +60,8 @@ impl Health {
             Self::Stopping
         } else if cores().any(|core| core.age >= SILENCE_MAX) {
             Self::Stalled
+        } else if sample.is_refused {
+            Self::OldCopy
         } else if sample.cores.iter().any(Option::is_none) {
             Self::Starting
         } else if only_forwards && !sample.peers.iter().any(|&(_, is_reached)| is_reached) {
@@ -85,8 +97,8 @@ impl Health {
     /// The same before the node is compared with the others.
     pub(crate) fn by_itself(sample: &Sample) -> Self {
         let services = || sample.cores.iter().flatten().map(|core| core.service);
-        match Self::of(sample) {
-            own @ (Self::Stopping | Self::Stalled | Self::Isolated) => own,
+        match Self::of_service(sample) {
+            own @ (Self::OldCopy | Self::Stopping | Self::Stalled | Self::Isolated) => own,
             _ if sample.cores.iter().any(Option::is_none) => Self::Starting,
             _ if services().any(|it| it.replication.is_founding) => Self::Founding,
             Self::NoLeader if services().any(|it| it.is_cut_off) => Self::NoLeader,
@@ -150,6 +162,14 @@ impl Health {
             Self::SlowDisk => {
                 "slow_disk: writes of the log keep taking 250 ms or more; check the limits of the \
                  disk, and what else uses it\n"
+            }
+            Self::OldCopy => {
+                "old_copy: another node knows a later state of this node's disk; its log says what \
+                 to do\n"
+            }
+            Self::Forked => {
+                "forked: nodes conflict about committed writes, after one has run on an old copy; \
+                 empty no data directory, and read the logs\n"
             }
             Self::Stalled => "stalled: a core has not run for 5 s; check the CPUs and the disk\n",
             Self::Stopping => "stopping: the node hands over its leaderships and ends\n",

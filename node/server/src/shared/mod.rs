@@ -10,6 +10,7 @@ mod replication;
 mod sample;
 mod service;
 mod settings_sync;
+mod standings;
 mod stop;
 mod user_sync;
 
@@ -32,6 +33,7 @@ use self::failover::Failover;
 use self::sample::Neighbours;
 use self::service::Pulse;
 use self::settings_sync::SettingsSync;
+use self::standings::Standings;
 use crate::admin::{ClientUse, CoreQueries, LoginDelays, NodeStats, ProcessUse, Settings, Timings};
 use crate::clock::{thread_cpu, wall};
 use crate::denials::Denials;
@@ -91,6 +93,7 @@ pub(crate) struct Shared {
     user_sync: UserSync,
     settings_sync: SettingsSync,
     has_peer: AtomicBool,
+    standings: Standings,
     was_damaged: AtomicBool,
     uses_epoll: AtomicBool,
     cluster_id: u128,
@@ -145,6 +148,7 @@ impl Shared {
             layouts: Layouts::new(map),
             user_sync: UserSync::default(),
             has_peer: AtomicBool::new(false),
+            standings: Standings::new(core_count),
             was_damaged: AtomicBool::new(false),
             uses_epoll: AtomicBool::new(false),
             cluster_id,
@@ -181,6 +185,10 @@ impl Shared {
             Document::Users => &self.user_sync.document,
             _ => &self.settings_sync.document,
         }
+    }
+
+    pub(crate) const fn standings(&self) -> &Standings {
+        &self.standings
     }
 
     /// Whether another node has admitted this one since it started.

@@ -10,6 +10,7 @@ use coracle_engine::{
     ClusterMap, Core, CoreAddr, CoreStats, ExecutionCounts, KeyLookups, RedeliveryCounts,
     WallClocks,
 };
+use coracle_net::rollback::Standing;
 use coracle_raft::{GroupId, NodeId};
 use coracle_ring::Backend;
 
@@ -34,6 +35,8 @@ pub(crate) struct Sample {
     pub(crate) clock_error_ms: Option<i64>,
     /// The start has found damage in logs or checkpoints.
     pub(crate) was_damaged: bool,
+    /// A peer takes the disk for an old copy.
+    pub(crate) is_refused: bool,
     /// A restore or an import is under way.
     pub(crate) is_loading: bool,
     /// The Unix time of the cluster's last backup; 0 if none is known.
@@ -105,6 +108,7 @@ impl Shared {
             clocks_agree,
             clock_error_ms,
             was_damaged: self.was_damaged.load(Ordering::Relaxed),
+            is_refused: self.standings.of_node() == Standing::Refused,
             is_loading: self.layouts.current().configuration().loading.is_some(),
             last_backup_ms: self.last_backup_ms.load(Ordering::Relaxed),
             tls: self.tls_counts(),
@@ -132,6 +136,7 @@ impl Shared {
     pub(crate) fn publish_service(
         &self,
         core: &mut Core,
+        forks: (bool, u64),
         accepts: impl Fn(CoreAddr) -> bool,
     ) -> Service {
         let Published { pulse: published, commits, .. } =
@@ -141,6 +146,7 @@ impl Shared {
         let before = *lock(published);
         let mut pulse = Pulse::after(before, core, accepts, failover_ticks, &self.config);
         pulse.service.note_partition(self.failover.partition());
+        (pulse.service.is_forked, pulse.service.conflicts) = forks;
         *lock(published) = Some(pulse);
         pulse.service
     }
@@ -233,6 +239,7 @@ impl Sample {
             clocks_agree: None,
             clock_error_ms: None,
             was_damaged: false,
+            is_refused: false,
             is_loading: false,
             last_backup_ms: 0,
             tls: TlsCounts::default(),

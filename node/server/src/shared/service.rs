@@ -49,6 +49,10 @@ pub(crate) struct Service {
     pub(crate) is_slow: bool,
     /// See [`Core::has_slow_disk`].
     pub(crate) has_slow_disk: bool,
+    /// It knows of a fork.
+    pub(crate) is_forked: bool,
+    /// The conflicts that it has found since its start.
+    pub(crate) conflicts: u64,
     pub(crate) replication: Replication,
 }
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use coracle_net::provenance::Provenance;
+use coracle_net::rollback::Standing;
 use coracle_setup::data_dir::{ClusterFile, Starts};
 use coracle_setup::fatal::Fatal;
 use coracle_setup::membership::{Announcer, Progress, check_level};
@@ -80,6 +81,10 @@ pub(super) fn announce(
         std::thread::sleep(PAUSE);
         // The cores may still be reading their logs.
         let Some(start_history) = starts.counted() else { continue };
+        match shared.standings().of_node() {
+            Standing::Refused | Standing::Asking => continue,
+            standing => announcer.set_alone(standing == Standing::Alone),
+        }
         let map = shared.layouts().current();
         match announcer.step(shared.config(), &map, start_history, shared.has_peer())? {
             Progress::Done => return Ok(()),

@@ -16,9 +16,10 @@ use std::time::{Duration, Instant};
 
 use coracle_engine::{ClusterMap, CoreAddr, CoreId, Input};
 use coracle_net::frame::PROTOCOL;
+use coracle_net::rollback::Witness;
 use coracle_ring::{Backend, Ring, RingConfig};
 use coracle_setup::config::Config;
-use coracle_setup::data_dir::{DataDir, PeersFile, Starts};
+use coracle_setup::data_dir::{DataDir, PeersFile, Starts, TimelinesFile};
 use coracle_setup::fatal::{Exit, Fatal};
 use coracle_setup::logging::DroppedLines;
 use coracle_setup::membership::Announcer;
@@ -31,7 +32,7 @@ use crate::background::Background;
 use crate::event_loop::{EventLoop, Mailbox, Mailboxes};
 use crate::history::HistoryFile;
 use crate::monitoring::{AdminPort, Console, LocalNode, health_socket, record_history};
-use crate::peers::Peers;
+use crate::peers::{KnownStarts, Peers};
 use crate::scripts;
 use crate::sentinel::{SentinelPort, Withdrawal};
 use crate::shared::{POPS_MAX, Phase, RESIGN_MAX, Shared};
@@ -66,6 +67,7 @@ struct CoreStart {
     shared: Arc<Shared>,
     wal_dir: std::path::PathBuf,
     peers_file: PeersFile,
+    timelines_file: TimelinesFile,
     starts: Arc<Starts>,
     mailbox: SyncSender<(CoreId, Arc<Mailbox>)>,
     mailboxes: Receiver<Vec<Arc<Mailbox>>>,
@@ -268,6 +270,7 @@ fn start_cores(
             shared: Arc::clone(shared),
             wal_dir: data_dir.core_dir(core),
             peers_file: data_dir.peers_file(core),
+            timelines_file: data_dir.timelines_file(core),
             starts: Arc::clone(data_dir.starts()),
             mailbox: mailbox.clone(),
             mailboxes,
@@ -314,6 +317,7 @@ fn start_core(start: CoreStart) -> Result<EventLoop, Fatal> {
         shared,
         wal_dir,
         peers_file,
+        timelines_file,
         starts,
         mailbox: announce,
         mailboxes,
@@ -328,7 +332,9 @@ fn start_core(start: CoreStart) -> Result<EventLoop, Fatal> {
 
     let config = shared.config();
     prefault(config.prefault_bytes / u64::from(config.core_count()));
-    let (mut core, wal, newest) = recover(&shared, &map, me, &wal_dir, &starts)?;
+    let (mut core, wal, newest, records) =
+        recover(&shared, &map, me, &wal_dir, &starts, &timelines_file)?;
+    let trailer = wal.trailer().to_vec();
     let (patterns, limit) = (config.redeliver(), config.values().redeliver_limit);
     core.set_redelivery(&patterns);
     core.set_delivery_limit(limit.into());
@@ -350,7 +356,9 @@ fn start_core(start: CoreStart) -> Result<EventLoop, Fatal> {
     for (node, start) in peers_file.read()?.starts() {
         core.handle(Input::PeerStart { node, start });
     }
-    let peers = Peers::new(me, &shared, map, start_history, peers_file, &ring)?;
+    let witness = Witness::new(records, &trailer, &start_history);
+    let known = KnownStarts::read((peers_file, timelines_file), witness, ring.waker())?;
+    let peers = Peers::new(me, &shared, map, start_history, known, &ring);
     tracing::info!(target: "node", core = me.core.0, cpu, io = %ring.backend(), "core is up");
     Ok(EventLoop::new(ring, core, storage, peers, mailboxes, listeners, shared))
 }

@@ -10,8 +10,9 @@ use std::time::Instant;
 
 use coracle_driver::RecoveryVisitor;
 use coracle_engine::{ClusterMap, Core, CoreAddr, CoreConfig, Recovery};
+use coracle_net::rollback::{Records, Timeline};
 use coracle_raft::GroupId;
-use coracle_setup::data_dir::Starts;
+use coracle_setup::data_dir::{Starts, TimelinesFile};
 use coracle_setup::fatal::{Exit, Fatal};
 use coracle_wal::{CheckpointReport, Identity, OpenError, Options, RealDisk, RecoveryReport, Wal};
 
@@ -30,15 +31,16 @@ const HEADER_BYTES: usize = 64;
 /// The end of the log whose entries stay in memory, if the core has room for it.
 const TAIL_BYTES_MAX: u64 = 32 << 20;
 
-/// Reads the files of a core. Returns the core, its log, and its newest checkpoint. On a disk that
-/// replaces a lost one, groups without any data are rebuilt from other replicas.
+/// Reads the files of a core. Returns the core, its log, its newest checkpoint, and its timelines.
+/// On a disk that replaces a lost one, groups without any data are rebuilt from other replicas.
 pub(super) fn recover(
     shared: &Shared,
     map: &ClusterMap,
     me: CoreAddr,
     dir: &Path,
     starts: &Starts,
-) -> Result<(Core, Wal<RealDisk>, Option<Newest>), Fatal> {
+    timelines: &TimelinesFile,
+) -> Result<(Core, Wal<RealDisk>, Option<Newest>, Records), Fatal> {
     let config = shared.config();
     let disk = match RealDisk::open(dir, config.wal.direct_io) {
         Err(OpenError::DirectRefused { filesystem, .. }) if !config.requires_direct_io() => {
@@ -81,7 +83,10 @@ pub(super) fn recover(
     }
     starts.check_log(report.records)?;
     complete(map, me, &report, &mut recovery);
+    // Replicas that know of their loss break no promise, so peers need not refuse them.
+    let end = if recovery.distrust_short_log() { Timeline::OPEN } else { wal.found_end().get() };
     refuse_damage(map, me, &recovery, &report)?;
+    let records = record_end(starts, end, timelines)?;
     let core = Core::new(core_config(shared, map, me), recovery);
     tracing::info!(
         target: "wal",
@@ -97,7 +102,23 @@ pub(super) fn recover(
             "replicas are built anew from their groups, and do not vote yet"
         );
     }
-    Ok((core, wal, newest))
+    Ok((core, wal, newest, records))
+}
+
+/// Records where the log ended before this start.
+fn record_end(starts: &Starts, end: u64, file: &TimelinesFile) -> Result<Records, Fatal> {
+    let mut records = file.read()?;
+    if let Some(before) = starts.before() {
+        records.end_starts(before, end);
+    }
+    match file.write(&records) {
+        // An older version has reserved no space for the file.
+        Err(error) if error.is_full_disk => {
+            tracing::warn!(target: "node", %error, "the end of the last start is not recorded yet");
+        }
+        written => written?,
+    }
+    Ok(records)
 }
 
 /// The groups that would be rebuilt if the node were started now, and why. Changes nothing.
@@ -107,7 +128,9 @@ pub fn unfit(
     disk: &RealDisk,
     identity: Identity,
 ) -> Result<BTreeMap<GroupId, String>, Fatal> {
-    Ok(rehearse(map, me, disk, identity)?.damaged())
+    let mut recovery = rehearse(map, me, disk, identity)?;
+    recovery.distrust_short_log();
+    Ok(recovery.damaged())
 }
 
 /// What a core would recover if the node were started now. Changes nothing.

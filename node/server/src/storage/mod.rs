@@ -154,6 +154,16 @@ impl Storage {
         self.driver.tick(core, self.began.elapsed());
     }
 
+    /// The end of the durable records.
+    pub(super) fn position(&self) -> u64 {
+        self.driver.wal().records_end().get()
+    }
+
+    /// See [`Driver::set_trailer`].
+    pub(super) fn set_trailer(&mut self, bytes: &[u8], is_urgent: bool) {
+        self.driver.set_trailer(bytes, is_urgent);
+    }
+
     /// Disk usage of the log.
     pub(super) fn disk_use(&self) -> DiskUse {
         self.driver.disk_use()

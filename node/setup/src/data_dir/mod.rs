@@ -3,7 +3,8 @@
 //! `LOCK` is locked by the running process and names it; `identity.json` says which node of
 //! which cluster wrote here and with which fixed counts; `starts.json` and `peers-0.json`, … are
 //! described in `starts`, `cluster.json` in `cluster_file`, `users.json` in `users_file`, `LEASES`
-//! in `promises`, `settings.json` in `settings_file`; `core-0`, `core-1`, … hold the logs.
+//! in `promises`, `settings.json` in `settings_file`, `timelines-0.json`, … and `old-copy.json` in
+//! `timelines`; `core-0`, `core-1`, … hold the logs.
 
 mod cluster_file;
 mod files;
@@ -14,6 +15,7 @@ mod promises;
 mod sealed;
 mod settings_file;
 mod starts;
+mod timelines;
 mod users_file;
 
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -29,6 +31,7 @@ pub use self::identity::{Identity, is_used};
 pub use self::offline::Offline;
 pub use self::settings_file::{SettingsFile, StoredSettings};
 pub use self::starts::{Hex, PeersFile, Starts};
+pub use self::timelines::{TimelinesFile, old_copy_advice};
 pub use self::users_file::UsersFile;
 
 use self::files::{LOCK, core_dir, create_private, disk, exists, holds_files, sync_dir};
@@ -71,6 +74,7 @@ impl DataDir {
             }
         }
         let starts = Starts::open(path, replaces_disk)?;
+        starts.before().map_or(Ok(()), |it| timelines::check_not_marked(path, it.last()))?;
         for core in 0..wanted.cores {
             let dir = core_dir(path, core);
             // A joining node counts its start before it has logs. It promises nothing before it has
@@ -134,6 +138,11 @@ impl DataDir {
     /// The file in which a core keeps the last known starts of the other nodes.
     pub fn peers_file(&self, core: u16) -> PeersFile {
         PeersFile::new(&self.path, core)
+    }
+
+    /// The file in which a core keeps how far its own starts and those of its peers have got.
+    pub fn timelines_file(&self, core: u16) -> TimelinesFile {
+        TimelinesFile::new(&self.path, core)
     }
 }
 

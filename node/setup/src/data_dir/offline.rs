@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 use coracle_acl::Users;
 use coracle_control::Role;
 use coracle_engine::{ClusterMap, NodeInfo};
+use coracle_net::peers::{KnownPeers, StartHistory};
+use coracle_net::rollback::Records;
 use coracle_raft::NodeId;
 use coracle_wal::Identity as LogIdentity;
 
@@ -15,6 +17,7 @@ use super::files::{LOCK, core_dir, disk};
 use super::identity::{IDENTITY, Identity};
 use super::settings_file::{SETTINGS, SettingsFile, StoredSettings};
 use super::starts::{PeersFile, STARTS, Starts};
+use super::timelines::TimelinesFile;
 use super::users_file::{USERS, UsersFile};
 use crate::fatal::{Exit, Fatal};
 
@@ -106,6 +109,8 @@ impl Offline {
             let path = file.path();
             let read = file.read().map(|_| path.exists());
             files.push((path, read));
+            let file = TimelinesFile::new(&self.path, core);
+            files.extend(file.read().err().map(|damage| (file.path(), Err(damage))));
         }
         if let Some(read) = ClusterFile::new(&self.path).read().transpose() {
             files.push((self.path.join(CLUSTER), read.map(|_| true)));
@@ -117,6 +122,13 @@ impl Offline {
             files.push((self.path.join(SETTINGS), read.map(|_| true)));
         }
         files
+    }
+
+    /// The starts of the node, and what a core knows about those of the others, if all is readable.
+    pub fn starts(&self, core: u16) -> Option<(StartHistory, KnownPeers, Records)> {
+        let history = Starts::open(&self.path, &[]).ok()?.before()?.clone();
+        let peers = PeersFile::new(&self.path, core).read().ok()?;
+        Some((history, peers, TimelinesFile::new(&self.path, core).read().ok()?))
     }
 
     /// The settings that the node has saved, as [`SettingsFile::read`] returns them.

@@ -8,7 +8,7 @@ use coracle_text::decode;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::files::{disk, replace};
+use super::files::{disk, replace, write_beside};
 use crate::fatal::Fatal;
 
 /// The content of a file, and the CRC32C of that content as JSON without spaces: with one wrong
@@ -47,6 +47,15 @@ pub(super) fn read<T: Serialize + DeserializeOwned>(
 
 pub(super) fn write(dir: &Path, name: &str, content: &impl Serialize) -> Result<(), Fatal> {
     replace(dir, name, text_of(content).as_bytes())
+}
+
+/// Reserves the space for the file with one more start in it, so that a node starts on a full disk.
+pub(super) fn reserve(dir: &Path, name: &str, content: &impl Serialize) {
+    const START_BYTES_MAX: usize = 128;
+    let longer = vec![b' '; text_of(content).len() + START_BYTES_MAX];
+    if let Err(error) = write_beside(dir, name, &longer) {
+        tracing::warn!(target: "node", %error, "no space is kept for the next start");
+    }
 }
 
 pub(super) fn text_of(content: &impl Serialize) -> String {

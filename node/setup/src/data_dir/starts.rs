@@ -13,8 +13,7 @@ use coracle_net::peers::{KnownPeers, Start, StartHistory};
 use coracle_raft::NodeId;
 use serde::{Deserialize, Serialize};
 
-use super::files::write_beside;
-use super::sealed::{read, text_of, write};
+use super::sealed::{read, reserve, write};
 use crate::fatal::{Exit, Fatal};
 
 /// The file with this node's starts.
@@ -83,6 +82,11 @@ impl Starts {
         self.before.is_some()
     }
 
+    /// The starts before this process.
+    pub const fn before(&self) -> Option<&StartHistory> {
+        self.before.as_ref()
+    }
+
     /// Records this start durably, once per process; every call returns the same. To be called when
     /// nothing can prevent the start any more, and before anything is sent: peers that miss many
     /// starts in a row refuse the node.
@@ -110,11 +114,7 @@ impl Starts {
             nonces: start_history.nonces().iter().copied().map(Hex).collect(),
         };
         write(&self.dir, STARTS, &stored)?;
-        // One more start takes less than that.
-        let longer = vec![b' '; text_of(&stored).len() + 64];
-        if let Err(error) = write_beside(&self.dir, STARTS, &longer) {
-            tracing::warn!(target: "node", %error, "no space is kept for the next start");
-        }
+        reserve(&self.dir, STARTS, &stored);
         tracing::info!(
             target: "node",
             disk = format!("{:016x}", start_history.disk()),

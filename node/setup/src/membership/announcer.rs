@@ -28,6 +28,7 @@ pub struct Announcer {
     logged: String,
     refused_at: Option<Instant>,
     learned: Option<Topology>,
+    is_alone: bool,
 }
 
 /// The result of a step.
@@ -43,12 +44,18 @@ pub enum Progress {
 
 impl Announcer {
     pub(super) const fn new(contacts: Contacts) -> Self {
-        Self { contacts, logged: String::new(), refused_at: None, learned: None }
+        Self { contacts, logged: String::new(), refused_at: None, learned: None, is_alone: false }
     }
 
     /// The configuration of the last [`Progress::Learned`], with the numbers of cores.
     pub const fn take_learned(&mut self) -> Option<Topology> {
         self.learned.take()
+    }
+
+    /// Says whether no peer has answered the node's inquiry, so that its disk may be an old copy.
+    /// It then learns from other nodes, but stores nothing through them.
+    pub const fn set_alone(&mut self, is_alone: bool) {
+        self.is_alone = is_alone;
     }
 
     /// Makes one attempt. `map` is the current layout; `has_peer` says whether another node has
@@ -99,6 +106,10 @@ impl Announcer {
                 return Err(Failure::Transient(format!("{what}: {cause}")));
             }
             dry_run.ask(contact)?;
+            if self.is_alone && contact.info.get::<u32>("coracle_node") != Some(config.id.get()) {
+                let cause = "no other node answers at its peer port; check the network";
+                return Err(Failure::Transient(cause.to_owned()));
+            }
             let stored = contact.change(&theirs, &change)?;
             tracing::info!(target: "node", "this node's address, zone and disk are announced");
             Ok(stored)

@@ -3,22 +3,21 @@
 //!
 //! Not here: sockets (`outbound`).
 
+mod handshake;
+mod positions;
 mod replacement;
 
 use std::collections::BTreeMap;
-use std::io;
 use std::net::SocketAddr;
 
-use coracle_engine::{ClusterMap, CoreAddr, Outcome, PROTOCOL_FIRST, PeerMessage};
-use coracle_net::frame::{self, Decoder, FrameBuf, Greeting, Hello, Part, Proof};
-use coracle_net::layout::Layout;
-use coracle_net::peers::{Start, StartHistory};
-use coracle_net::provenance::Provenance;
+use coracle_engine::{ClusterMap, CoreAddr, Outcome, PeerMessage};
+use coracle_net::frame::{self, Challenge, Decoder, FrameBuf, Greeting, Part};
+use coracle_net::peers::Start;
 use coracle_raft::{Body, NodeId};
 use coracle_ring::{Chunk, SocketId};
 use coracle_setup::membership::{REDIAL_TICKS_MAX, redial_ticks_max};
-use coracle_tls::Session;
 
+use self::positions::Told;
 use super::addresses::Addresses;
 use super::resolver::Resolved;
 use crate::tls::{Channel, Sent};
@@ -90,6 +89,10 @@ pub(super) struct OutLink {
     decoder: Decoder,
     /// The greeting of the core that has answered; nodes of version 1 send none.
     greeting: Option<Greeting>,
+    /// The challenge of the other end, while this node withholds its proof.
+    challenge: Option<Challenge>,
+    /// `None` if the other end takes no positions.
+    told: Option<Told>,
     backoff_ticks: u32,
     wait_ticks_max: u32,
     /// For a node that answered soon the last time: how many attempts it has left unanswered since.
@@ -125,6 +128,8 @@ pub(super) struct OutLinks {
     /// The link that is being made to replace another, or the one that was replaced. It is retired
     /// in between.
     spare: Option<usize>,
+    /// How far the log of this core is durable.
+    position: u64,
 }
 
 impl OutLinks {
@@ -136,7 +141,7 @@ impl OutLinks {
         cluster_id: u128,
     ) -> Self {
         let (links, by_address) = (Vec::new(), BTreeMap::new());
-        let mut links = Self { me, cluster_id, links, by_address, spare: None };
+        let mut links = Self { me, cluster_id, links, by_address, spare: None, position: 0 };
         links.connect_all(map, listed);
         links
     }
@@ -228,8 +233,9 @@ impl OutLinks {
                 })
             }
             State::Up { socket, sending, handshake } => {
-                if handshake.is_proven() && !link.messages.is_empty() {
-                    link.encode_messages();
+                // A successor carries nothing yet, and a predecessor nothing any more.
+                if handshake.is_proven() && self.spare != Some(index) {
+                    link.encode_messages(self.position);
                 }
                 if sending || is_unread || link.queued.is_empty() {
                     return None;
@@ -262,6 +268,11 @@ impl OutLinks {
         {
             *wait_ticks = 0;
         }
+    }
+
+    /// Whether a link has tried all addresses of its host, and pauses.
+    pub(super) fn backs_off(&self, index: usize) -> bool {
+        matches!(self.links[index].state, State::Down { wait_ticks: 1.. })
     }
 
     /// Records the socket with which link `index` is being dialled.
@@ -313,11 +324,12 @@ impl OutLinks {
                     *left_ticks + DIAL_TICKS_USUAL < DIAL_TICKS
                 }
                 State::Up { handshake: Handshake::Unproven { left_ticks }, .. } => {
-                    *left_ticks = left_ticks.saturating_sub(1);
+                    *left_ticks = left_ticks.saturating_sub(link.challenge.is_none().into());
                     true
                 }
                 State::Up { .. } | State::Retired => false,
             };
+            link.told.iter_mut().for_each(Told::tick);
             // Nodes of version 1 do not confirm that they accept messages, but refuse them at once.
             if link.greeting.is_none() && !link.refused {
                 link.admit();
@@ -327,102 +339,6 @@ impl OutLinks {
             }
         }
         refused
-    }
-
-    /// Marks a link as connected, and queues its hello, which waits for [`Self::open`].
-    pub(super) fn connected(
-        &mut self,
-        index: usize,
-        socket: SocketId,
-        start_history: StartHistory,
-    ) {
-        let link = &mut self.links[index];
-        if let State::Dialling { left_ticks, .. } = link.state {
-            link.unanswered = (left_ticks + NEAR_TICKS > DIAL_TICKS).then_some(0);
-        }
-        let handshake = Handshake::Unproven { left_ticks: DIAL_TICKS };
-        link.state = State::Up { socket, sending: true, handshake };
-        link.decoder = Decoder::new();
-        let hello = Hello {
-            version: frame::PROTOCOL,
-            cluster_id: self.cluster_id,
-            from: self.me,
-            to: link.to,
-            incarnations: start_history,
-        };
-        link.frame.clear();
-        frame::encode_hello(&hello, &mut link.frame);
-        (link.queued, link.queued_bytes) = (Vec::new(), 0);
-        link.queue_frame();
-    }
-
-    /// Records the generation of the security settings with which a link has connected.
-    pub(super) fn set_generation(&mut self, index: usize, generation: u64) {
-        self.links[index].generation = generation;
-    }
-
-    /// Lets a connected link send, after the handshake of TLS if it has a session.
-    pub(super) fn open(&mut self, index: usize, session: Option<Session>) {
-        let link = &mut self.links[index];
-        link.tls = session.map(Channel::new);
-        if let State::Up { sending, .. } = &mut link.state {
-            *sending = false;
-        }
-    }
-
-    /// Passes received bytes to the decoder of a link. `buffer` is for their plain text.
-    pub(super) fn receive(
-        &mut self,
-        index: usize,
-        data: &[u8],
-        buffer: &mut Vec<u8>,
-    ) -> io::Result<()> {
-        let link = &mut self.links[index];
-        let is_decrypted = link.tls.as_mut().map(|tls| tls.decrypt(data, buffer)).transpose()?;
-        link.decoder.push(if is_decrypted.is_some() { buffer } else { data });
-        Ok(())
-    }
-
-    /// The decoder for the answers of the other end.
-    pub(super) fn decoder(&mut self, index: usize) -> &mut Decoder {
-        &mut self.links[index].decoder
-    }
-
-    /// Records the greeting of the other end, which is the expected core.
-    pub(super) fn greeted(&mut self, index: usize, greeting: Greeting) {
-        self.links[index].greeting = Some(greeting);
-    }
-
-    /// The newest protocol version that the other end reads. Only version 1 does not name itself.
-    pub(super) fn version(&self, index: usize) -> u16 {
-        self.links[index].greeting.map_or(PROTOCOL_FIRST, |greeting| greeting.version)
-    }
-
-    /// Queues the proof that answers the other end's challenge. Messages are sent after it.
-    pub(super) fn prove(&mut self, index: usize, proof: &Proof, map: &ClusterMap) {
-        let version = self.version(index);
-        let link = &mut self.links[index];
-        if let State::Up { handshake: handshake @ Handshake::Unproven { .. }, .. } = &mut link.state
-        {
-            *handshake = Handshake::Proven;
-            frame::encode_proof(proof, &mut link.frame);
-            if version >= frame::PROTOCOL_PROVENANCE {
-                let provenance = Provenance::of(map.configuration(), link.to.node);
-                frame::encode_provenance(&provenance, &mut link.frame);
-            }
-            if self.spare == Some(index) {
-                frame::encode_handover(&mut link.frame);
-            }
-            if link.greeting.is_some() {
-                frame::encode_layout(&Layout::of(map), &mut link.frame);
-            }
-            link.queue_frame();
-        }
-    }
-
-    /// Records that the other end accepts messages.
-    pub(super) fn admitted(&mut self, index: usize) {
-        if self.is_spare(index) { self.take_over(index) } else { self.links[index].admit() }
     }
 
     /// Whether another core accepts messages. The cores of one node live and die together.
@@ -436,7 +352,9 @@ impl OutLinks {
     pub(super) fn unreachable_at(&self, node: NodeId) -> Option<&Addresses> {
         let of_node = self.by_address.iter().filter(|(to, _)| to.node == node);
         let mut links = of_node.map(|(_, &index)| &self.links[index]);
-        let is_away = |link: &&OutLink| !link.is_admitted() && link.refusal.is_none();
+        let is_away = |link: &&OutLink| {
+            !link.is_admitted() && link.refusal.is_none() && link.challenge.is_none()
+        };
         links.find(is_away).map(|link| &link.addresses)
     }
 
@@ -496,7 +414,7 @@ impl OutLinks {
         refuse(link, &mut refused);
         link.queued.clear();
         link.queued_bytes = 0;
-        (link.greeting, link.tls) = (None, None);
+        (link.greeting, link.tls, link.challenge, link.told) = (None, None, None, None);
         if std::mem::take(&mut link.refused) {
             link.backoff_ticks = BACKOFF_TICKS.1;
         } else {
@@ -531,6 +449,8 @@ impl OutLink {
             generation: 0,
             decoder: Decoder::new(),
             greeting: None,
+            challenge: None,
+            told: None,
             backoff_ticks: BACKOFF_TICKS.0,
             wait_ticks_max: BACKOFF_TICKS.1,
             unanswered: None,
@@ -543,8 +463,14 @@ impl OutLink {
         }
     }
 
-    fn encode_messages(&mut self) {
-        if let Err(error) = frame::encode(&self.messages, &mut self.frame) {
+    fn encode_messages(&mut self, position: u64) {
+        let has_messages = !self.messages.is_empty();
+        if !self.told.as_mut().is_some_and(|it| it.advance(position, has_messages)) && !has_messages
+        {
+            return;
+        }
+        let lsn = self.told.map_or(0, |told| told.lsn);
+        if let Err(error) = frame::encode_at(lsn, &self.messages, &mut self.frame) {
             // The others were sent; the sender of this one repeats it, or it times out.
             tracing::error!(target: "net", to = %self.to, %error, "message dropped");
         }
@@ -603,6 +529,7 @@ mod tests {
     use coracle_engine::command::decode;
     use coracle_engine::testing::{addr, map_of};
     use coracle_engine::{Forward, WallMillis};
+    use coracle_net::peers::StartHistory;
     use coracle_ring::{Ring, RingConfig};
 
     use super::*;

@@ -74,9 +74,7 @@ impl OutLinks {
         let old = std::mem::replace(in_use, spare);
         self.spare = Some(old);
         let old = &mut self.links[old];
-        if !old.messages.is_empty() {
-            old.encode_messages();
-        }
+        old.encode_messages(self.position);
         frame::encode_handover(&mut old.frame);
         old.queue_frame();
     }
