@@ -11,6 +11,7 @@ use coracle_setup::data_dir::Offline;
 use coracle_setup::fatal::{Exit, Fatal};
 use coracle_wal::{Examination, Found, Identity, RealDisk, RecoveryReport};
 
+use super::copies::Knowledge;
 use crate::{Progress, SavedSettings, SavedUsers};
 
 /// Directories of distinct nodes of one cluster. No node can start on them meanwhile.
@@ -78,6 +79,7 @@ impl Directories {
             let is_known = self.map.core_count_of(identity.node) == dir.cores;
             let map = if is_known { &self.map } else { &dir.map };
             Log {
+                dir,
                 map,
                 disk: RealDisk::read_only(&dir.core_dir(core)),
                 identity,
@@ -110,10 +112,22 @@ fn check_pair(a: &Offline, b: &Offline) -> Result<(), Fatal> {
 
 /// The log and the checkpoints of one core of one node.
 pub(super) struct Log<'a> {
+    dir: &'a Offline,
     map: &'a ClusterMap,
     disk: RealDisk,
     identity: Identity,
     core: CoreId,
+}
+
+/// For each log with its reader, whether another directory shows it to be an old copy.
+pub(super) fn old_copies(
+    logs: &[Log<'_>],
+    readers: &[Option<Examination<'_, RealDisk>>],
+) -> Result<Vec<bool>, Fatal> {
+    let both = logs.iter().zip(readers);
+    let all: Vec<_> =
+        both.map(|(log, it)| Knowledge::read(log.dir, log.addr(), it.as_ref()?)).collect();
+    all.iter().map(|it| it.as_ref().map_or(Ok(false), |it| it.is_outdated(&all))).collect()
 }
 
 impl Log<'_> {

@@ -4,6 +4,7 @@
 //!
 //! Not here: the choice of replicas, and the outcome of transactions (`coracle_engine::salvage`).
 
+mod copies;
 mod directories;
 mod report;
 
@@ -13,7 +14,7 @@ use coracle_engine::CoreId;
 use coracle_engine::salvage::{self, Doubt, Salvage, TakeRecord};
 use coracle_setup::fatal::{Exit, Fatal};
 
-use self::directories::Directories;
+use self::directories::{Directories, old_copies};
 pub use self::report::{Report, Shard, Transaction};
 use crate::create::RecordWriter;
 use crate::{Progress, Summary, Target};
@@ -22,8 +23,8 @@ use crate::{Progress, Summary, Target};
 /// unless `allow_missing` is set.
 ///
 /// # Errors
-/// If a node runs on a directory, they are not of distinct nodes of one cluster, a newer version
-/// has written them, or the target fails.
+/// If a node runs on a directory, they are not of distinct nodes of one cluster and one side of a
+/// fork, a newer version has written them, or the target fails.
 pub fn create(
     paths: &[PathBuf],
     target: &Target,
@@ -63,14 +64,15 @@ fn read(
     // Half of the time goes into reading the logs, and half into the keys.
     progress.begin("reading", 2 * parts().map(bytes).sum::<u64>());
     for part in parts() {
-        let (logs, mut readers) = (directories.logs(part), Vec::new());
-        for (at, log) in logs.iter().enumerate() {
-            let mut reader = log.examine(progress)?;
-            salvage.add_part(part, at, log.recover(progress)?);
+        let logs = directories.logs(part);
+        let mut readers: Vec<_> =
+            logs.iter().map(|log| log.examine(progress)).collect::<Result<_, _>>()?;
+        let are_old = old_copies(&logs, &readers)?;
+        for (at, (log, reader)) in logs.iter().zip(&mut readers).enumerate() {
+            salvage.add_part(part, at, log.recover(progress)?.on_old_copy(are_old[at]));
             if let Some(rest) = reader.as_mut().and_then(|it| log.behind_damage(it, progress)) {
                 salvage.add_part(part, at, rest);
             }
-            readers.push(reader);
             progress.advance(log.file_bytes());
         }
         let read = &mut |at: usize, location| readers[at].as_mut()?.value(location).ok();
