@@ -123,6 +123,13 @@ pub enum Failure {
     /// The member was removed from the cluster.
     #[error("this member was removed; to add it again, start it on an empty directory")]
     Removed,
+    /// A leader lacks commands that are committed in this directory, which keeps them.
+    #[error(
+        "{0} has committed commands that the leader lacks, because another member has run on an \
+         old copy of its directory; keep it, or give those commands up by starting this member on \
+         an empty one"
+    )]
+    Forked(PathBuf),
     /// The operating system refused an operation. Remove the cause and start again.
     #[error("cannot {action}: {reason}")]
     System {

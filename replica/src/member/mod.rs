@@ -4,6 +4,8 @@
 mod applier;
 mod changes;
 mod commands;
+mod commits;
+mod conflicts;
 mod context;
 mod first_start;
 mod reads;
@@ -22,6 +24,8 @@ use coracle_ring::{Backend, Event, Ring, RingConfig, Waker};
 use self::applier::Applier;
 use self::changes::Changes;
 use self::commands::Commands;
+use self::commits::Commits;
+use self::conflicts::Conflicts;
 use self::context::Context;
 use self::first_start::FirstStart;
 use self::reads::Reads;
@@ -49,6 +53,8 @@ pub(crate) struct Member<S: StateMachine> {
     commands: Commands<S::Output>,
     changes: Changes,
     steps: Steps,
+    commits: Commits,
+    conflicts: Conflicts,
     first_start: FirstStart,
     context: Context,
     log: Log,
@@ -75,17 +81,20 @@ impl<S: StateMachine> Member<S> {
         let mut ring = ring.map_err(|error| Failure::system("set up I/O", error))?;
         tracing::info!("I/O goes through {}", ring.backend());
         let directory = Directory::lock(&options)?;
+        directory.check_not_forked()?;
         let found = recovery::inspect(&directory, &options, &state)?;
         let mut network = Network::listen(&options, &mut ring)?;
         network.learn(&found.addresses);
         network.learn(&options.members);
         let log = Log::new(recovery::open_log(&directory, &options)?, ring.waker())?;
-        let context = Context::new(options, found.recovered, found.founding, network);
+        let mut context = Context::new(options, found.recovered, found.founding, network);
         Ok(Self {
             reads: Reads::default(),
             commands: Commands::new(),
             changes: Changes::default(),
             steps: Steps::default(),
+            commits: Commits::restore(log.wal().trailer(), &mut context.raft),
+            conflicts: Conflicts::default(),
             first_start: FirstStart::new(context.now),
             applier: Applier::new(state, found.snapshot_bytes, &directory, &context, ring.waker())?,
             transfers: Transfers::new(directory.path(SNAPSHOT), ring.waker())?,
@@ -123,6 +132,7 @@ impl<S: StateMachine> Member<S> {
             if self.context.raft.removed_in().is_some() {
                 return Err(Failure::Removed);
             }
+            self.conflicts.check(&self.context.raft, &self.directory)?;
             let requests = inbox.try_iter().take(REQUESTS_PER_TURN);
             requests.for_each(|request| self.handle_request(request));
             if self.context.now >= self.tick_at {
@@ -130,6 +140,8 @@ impl<S: StateMachine> Member<S> {
             }
             if self.context.founding.is_some() {
                 self.turn()?;
+                let trailer = self.commits.trailer(&self.context.raft);
+                self.log.set_trailer(trailer, self.stop_by.is_some());
             }
             self.log.submit(&mut self.ring)?;
             self.context.network.flush(&mut self.ring);
@@ -352,6 +364,9 @@ impl<S: StateMachine> Member<S> {
         let context = &mut self.context;
         let group = context.group();
         for message in ready.messages {
+            for message in self.commits.probes(&message) {
+                context.network.send(message.to, PeerMessage::Raft { group, message });
+            }
             context.network.send(message.to, PeerMessage::Raft { group, message });
         }
         ready.reads.into_iter().for_each(|state| self.reads.handle_index(state));
@@ -402,7 +417,9 @@ impl<S: StateMachine> Member<S> {
             id: id.get(),
             address: addresses.remove(&id.get()).unwrap_or_default(),
             is_voter: membership.is_voter(id),
-            problem: network.problem(id).or_else(|| self.first_start.problem(id, &self.context)),
+            problem: conflicts::problem(raft, id)
+                .or_else(|| network.problem(id))
+                .or_else(|| self.first_start.problem(id, &self.context)),
         };
         let role = match raft.role() {
             coracle_raft::Role::Leader => Role::Leader,

@@ -13,6 +13,8 @@ pub(crate) const MEMBER: &str = "member";
 pub(crate) const LOG: &str = "log";
 pub(crate) const SNAPSHOT: &str = "snapshot";
 pub(crate) const INCOMING: &str = "incoming.tmp";
+/// An empty file, see [`Failure::Forked`].
+const FORKED: &str = "forked";
 const DRAFTS: [&str; 3] = ["member.tmp", "snapshot.tmp", INCOMING];
 const MAGIC: [u8; 8] = *b"CORAMEMB";
 
@@ -70,6 +72,17 @@ impl Directory {
         let path = self.path(MEMBER);
         let written = file::write(&path, MAGIC, &header.0, |_| Ok(()));
         written.map(drop).map_err(|error| Failure::file(&path, error))
+    }
+
+    /// Keeps members from starting here: a leader's snapshot would replace the log unnoticed.
+    pub(crate) fn mark_forked(&self) -> Result<(), Failure> {
+        let path = self.path(FORKED);
+        let made = File::create(&path).and_then(|_| file::sync_parent(&path));
+        made.map_err(|error| Failure::file(&path, error))
+    }
+
+    pub(crate) fn check_not_forked(&self) -> Result<(), Failure> {
+        if self.has(FORKED)? { Err(Failure::Forked(self.path.clone())) } else { Ok(()) }
     }
 
     /// Removes temporary files left by a crash. Any that remain are overwritten later.

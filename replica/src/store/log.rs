@@ -48,6 +48,10 @@ impl Log {
         self.driver.wal()
     }
 
+    pub(crate) fn set_trailer(&mut self, bytes: &[u8], is_urgent: bool) {
+        self.driver.set_trailer(bytes, is_urgent);
+    }
+
     /// Time until the next batch may be sealed; `None` while the disk is busy.
     pub(crate) fn next_batch_in(&self, raft: &Raft) -> Option<Duration> {
         // With many uncommitted bytes the disk is to be kept busy, as for a large batch.

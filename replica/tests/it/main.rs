@@ -9,6 +9,7 @@ mod common;
 mod confine;
 mod examples;
 mod members;
+mod old_copies;
 mod old_data;
 mod options;
 mod relay;
