@@ -62,6 +62,8 @@ pub(crate) enum Arrival {
         version: u64,
         starts: Vec<(NodeId, Start)>,
     },
+    /// This host has answered a hello.
+    Evidence(usize),
     /// A node refuses this one.
     PeerRefused {
         by: usize,

@@ -34,7 +34,7 @@ impl World {
         }
     }
 
-    fn send_remote(&mut self, host: usize, target: usize, messages: Vec<PeerMessage>) {
+    pub(crate) fn send_remote(&mut self, host: usize, target: usize, messages: Vec<PeerMessage>) {
         let link = self.net.link(host, target);
         self.dial(host, target);
         if self.net.is_down(link) {
@@ -51,6 +51,7 @@ impl World {
             }
             return;
         }
+        self.net.links[link].told = self.position_for(host, target);
         for frame in self.net.encode(link, messages) {
             self.travel(frame);
         }
@@ -90,7 +91,7 @@ impl World {
 
     /// Handles a frame that has reached its host.
     pub(crate) fn take_frame(&mut self, host: usize, frame: Frame) -> Step {
-        let (link, sent) = (frame.link, frame.sent);
+        let (link, sent, position) = (frame.link, frame.sent, frame.position);
         match self.net.arrive(frame) {
             Arrived::Messages(from, mut messages) => {
                 let sender = self.node_of_addr(from);
@@ -99,6 +100,8 @@ impl World {
                     let others =
                         messages.extract_if(.., |it| !matches!(it, PeerMessage::Control(_)));
                     self.net.links[link].withheld.extend(others);
+                } else if let Some(position) = position {
+                    self.hear_position(host, position);
                 }
                 self.net.works(link);
                 if let Some(core) = &mut self.hosts[host].core {

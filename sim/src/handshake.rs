@@ -39,6 +39,7 @@ impl World {
         }
         let start = state.start_history.as_ref().expect("just made").last();
         self.hosts_of(node).for_each(|host| self.tell_start(host, id_of(node), start));
+        self.hosts_of(node).for_each(|host| self.start_witness(host));
     }
 
     /// Dials if the link is down and may be dialled.
@@ -49,6 +50,9 @@ impl World {
             return;
         }
         let peer_is_up = self.nodes[self.node_of(target)].up;
+        if !self.net.may_connect(link, self.now, peer_is_up) || !self.may_link(host, target) {
+            return;
+        }
         let node = self.node_of(host);
         let Some(start_history) = &self.nodes[node].start_history else { return };
         if let Some(hello) = self.net.connect(link, self.now, peer_is_up, start_history) {
@@ -75,9 +79,21 @@ impl World {
             self.net.links[link].newcomer = Some(hello.clone());
             return self.greet(link, sender, host);
         }
+        let known = &self.hosts[host].acquaintances;
+        if known.witness.is_forked_from(from.node, start.disk) {
+            self.break_link(link);
+            return Ok(());
+        }
+        let is_welcome = || {
+            admit(&mut known.book.clone(), map.configuration(), from.node, &hello.incarnations)
+                .is_ok()
+        };
+        if known.inquiry.is_some() && is_welcome() {
+            return Ok(());
+        }
         let book = &mut self.hosts[host].acquaintances.book;
         match admit(book, map.configuration(), from.node, &hello.incarnations) {
-            Ok(_) if self.is_amnesiac(from) => {
+            Ok(_) if self.is_amnesiac(from) && !self.is_restoring => {
                 let text = format!("{from} may have forgotten promises, and {to} lets it in");
                 return Err(self.failure("amnesia", text));
             }
@@ -86,6 +102,9 @@ impl World {
             }
             Ok(Verdict::Known) => {
                 self.tell_start(host, from.node, start);
+                let timeline = self.hosts[sender].acquaintances.witness.timeline();
+                let timeline = map.can_share_groups(from, to).then_some(timeline);
+                self.hosts[host].acquaintances.witness.meet(from, start.disk, timeline);
                 let withheld = std::mem::take(&mut self.net.links[link].withheld);
                 if let Some(core) = &mut self.hosts[host].core {
                     withheld
@@ -201,7 +220,10 @@ impl World {
             let text = format!("{} {does} when {count} of {others} nodes refuse it", id_of(node));
             return Err(self.failure("refusal", text));
         }
-        if !gives_up && !self.holds_up_spares(node, &map) {
+        // A node that waits learns no configuration in which the refusals would be a majority.
+        let is_stopped =
+            self.hosts[host].acquaintances.inquiry.is_some() && !self.faulty && !self.is_restoring;
+        if !gives_up && !is_stopped && !self.holds_up_spares(node, &map) {
             return Ok(Ok(()));
         }
         let state = &mut self.nodes[node];

@@ -11,6 +11,7 @@ use coracle_engine::{
 };
 use coracle_net::peers::{Start, StartHistory};
 use coracle_net::resp::{self, Limits, Parsed, Protocol, RequestParser};
+use coracle_net::rollback::Witness;
 use coracle_raft::{GroupId, LogIndex, NodeId, Raft, Role, Term};
 use coracle_wal::Identity;
 
@@ -329,9 +330,11 @@ impl Host {
 pub(crate) struct Copy {
     pub(crate) start_history: Option<StartHistory>,
     pub(crate) configuration: Option<Arc<Configuration>>,
-    /// Of each core: its log, and what it knows of other nodes.
-    pub(crate) cores: Vec<(SimDisk, Vec<(NodeId, Start)>)>,
+    pub(crate) cores: Vec<CoreCopy>,
 }
+
+/// The log of a core, and what it knows of other nodes.
+pub(crate) type CoreCopy = (SimDisk, Vec<(NodeId, Start)>, Witness);
 
 /// One node.
 pub(crate) struct Node {
@@ -363,6 +366,8 @@ pub(crate) struct Node {
     pub(crate) damaged: bool,
     /// It has another disk than before, or an old copy of it.
     pub(crate) amnesiac: bool,
+    /// A peer has proven that it runs on an old copy.
+    pub(crate) is_rolled_back: bool,
     /// Number of the disk that the others knew before.
     pub(crate) lost_disk: Option<u64>,
     /// How many starts of that disk the present one remembers.
@@ -409,6 +414,7 @@ impl Node {
             copy: None,
             damaged: false,
             amnesiac: false,
+            is_rolled_back: false,
             lost_disk: None,
             starts_kept: 0,
             replaces: Vec::new(),

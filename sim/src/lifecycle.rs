@@ -2,6 +2,7 @@
 
 use coracle_driver::{Newest, RecoveryVisitor};
 use coracle_engine::{Core, CoreConfig, Effects, Recovery};
+use coracle_net::rollback::Timeline;
 use coracle_raft::{
     Entry, EntryKind, GroupId, HardState, Incarnation, LogLocation, LogPosition, Payload, Raft,
     Record,
@@ -229,6 +230,11 @@ impl World {
         recovery.log_ends_in(report.newest_segment);
         for group in map.groups_for(addr).filter(|&group| report.is_damaged(group)) {
             recovery.mark_damaged(group, "its part of the log is damaged");
+        }
+        let end =
+            if recovery.distrust_short_log() { Timeline::OPEN } else { wal.found_end().get() };
+        if let Some(before) = &self.nodes[node].start_history {
+            self.hosts[host].acquaintances.end_starts(before, end);
         }
         let damaged = recovery.damaged();
         read.sections_in_use.extend(recovery.sections_in_use());

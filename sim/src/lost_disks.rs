@@ -1,6 +1,7 @@
 //! Disk loss: the victim's disks are wiped or replaced by an old copy, and later by new ones.
 
 use coracle_net::peers::{REPLACED_MAX, Start, StartHistory};
+use coracle_net::rollback::Witness;
 
 use crate::disk::SimDisk;
 use crate::host::Copy;
@@ -19,7 +20,8 @@ impl World {
         if !self.is_known_to_all(node, |start| start.disk == disk) {
             return false;
         }
-        let cores = self.hosts_of(node).map(|_| (SimDisk::new(), Vec::new())).collect();
+        let cores =
+            self.hosts_of(node).map(|_| (SimDisk::new(), Vec::new(), Witness::default())).collect();
         self.replace_disks(node, Copy { start_history: None, configuration: None, cores }, down)
     }
 
@@ -38,17 +40,25 @@ impl World {
             return false;
         }
         self.crash(node, Crash::Process);
-        let core = |host: usize| {
-            let host = &self.hosts[host];
-            (host.disk.copy(), host.acquaintances.durable.clone())
-        };
-        let cores = self.hosts_of(node).map(core).collect();
-        let state = &mut self.nodes[node];
-        let (start_history, configuration) =
-            (state.start_history.clone(), state.configuration.clone());
-        state.copy = Some(Copy { start_history, configuration, cores });
+        self.nodes[node].copy = Some(self.copy_disks(node));
         self.plan_start(node, down);
         true
+    }
+
+    pub(crate) fn copy_disks(&self, node: usize) -> Copy {
+        let core = |host: usize| {
+            let host = &self.hosts[host];
+            (
+                host.disk.copy(),
+                host.acquaintances.durable.clone(),
+                host.acquaintances.witness.clone(),
+            )
+        };
+        let cores = self.hosts_of(node).map(core).collect();
+        let state = &self.nodes[node];
+        let (start_history, configuration) =
+            (state.start_history.clone(), state.configuration.clone());
+        Copy { start_history, configuration, cores }
     }
 
     /// Whether every core of every other node durably knows a start like this of the node: it has
@@ -65,7 +75,7 @@ impl World {
 
     /// Whether the operator will give a node new disks once it is refused for good.
     pub(crate) fn gets_disks(&self, node: usize) -> bool {
-        self.nodes[node].amnesiac && !self.plan.seed.is_multiple_of(4)
+        self.nodes[node].amnesiac && !self.is_restoring && !self.plan.seed.is_multiple_of(4)
     }
 
     fn replace_disks(&mut self, node: usize, disks: Copy, down: Micros) -> bool {
@@ -74,9 +84,17 @@ impl World {
             return false;
         }
         self.crash(node, Crash::Power);
-        for (host, (disk, durable)) in self.hosts_of(node).zip(disks.cores) {
+        self.put_disks(node, disks);
+        self.plan_start(node, down);
+        true
+    }
+
+    /// Gives other disks to a node that is down.
+    pub(crate) fn put_disks(&mut self, node: usize, disks: Copy) {
+        for (host, (disk, durable, witness)) in self.hosts_of(node).zip(disks.cores) {
             let state = &mut self.hosts[host];
             (state.disk, state.acquaintances.durable) = (disk, durable);
+            state.acquaintances.witness = witness;
             let addr = state.addr;
             let groups = self.groups_for(host);
             self.invariants.forgot(addr, &groups);
@@ -87,8 +105,6 @@ impl World {
         state.starts_kept = disks.start_history.as_ref().map_or(0, StartHistory::count);
         (state.start_history, state.configuration) = (disks.start_history, disks.configuration);
         (state.damaged, state.amnesiac) = (true, true);
-        self.plan_start(node, down);
-        true
     }
 
     /// Gives a node that is refused for good new disks, and tells it which ones they replace, as an
@@ -106,6 +122,7 @@ impl World {
         for host in self.hosts_of(node) {
             let state = &mut self.hosts[host];
             (state.disk, state.acquaintances.durable) = (SimDisk::new(), Vec::new());
+            state.acquaintances.witness = Witness::default();
             state.incarnations = IncarnationModel::default();
             let addr = state.addr;
             self.trace.node(self.now, addr, "DiskReplaced", "the node knows".to_owned());

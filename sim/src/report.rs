@@ -201,6 +201,12 @@ counters! {
     disks_replaced,
     /// Nodes that ended for good because the others refused their disk.
     refusals,
+    /// Disks of nodes that were replaced by copies made while they ran.
+    volumes_restored,
+    /// Starts that ended because a peer had heard of a later position.
+    rollbacks_found,
+    /// Runs in which an old copy has served without committed writes, while all who knew were away.
+    forks,
     /// Times a disk became fuller or emptier.
     space_changes,
     /// Commands refused because disks were full.

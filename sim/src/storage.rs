@@ -126,6 +126,10 @@ impl Storage {
         self.driver.wal()
     }
 
+    pub(crate) fn set_trailer(&mut self, bytes: &[u8], is_urgent: bool) {
+        self.driver.set_trailer(bytes, is_urgent);
+    }
+
     /// The records since the last [`Storage::execute`].
     pub(crate) fn appended(&self) -> &[Record] {
         &self.appended

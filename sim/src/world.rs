@@ -91,6 +91,8 @@ pub(crate) struct World {
     pub(crate) keepers: BTreeSet<usize>,
     /// Whether new faults happen.
     pub(crate) faulty: bool,
+    /// The last phase has begun, in which volumes are restored and the configuration stays.
+    pub(crate) is_restoring: bool,
     /// Whether all commands of the client that probes were done.
     pub(crate) probed: bool,
     /// The last timestamp of the history; no two operations get the same one.
@@ -162,6 +164,7 @@ impl World {
             phases: Vec::new(),
             recovery: None,
             keepers: BTreeSet::new(),
+            is_restoring: false,
             probed: false,
             ns: 0,
             plan,
@@ -384,6 +387,7 @@ impl World {
                 if is_measured {
                     self.outage_measured();
                 }
+                self.tick_rollback(host)?;
                 self.dial_all(host);
                 self.keep_sleepers(host);
                 self.tick_pipelines(host)?;
@@ -422,6 +426,7 @@ impl World {
             Arrival::PeerEnded { link, epoch } => {
                 self.net.receiver_knows(link, epoch);
                 core.handle(Input::PeerLost(self.net.links[link].from));
+                self.update_trailer(host, true);
             }
             Arrival::NotSent { to, id } => {
                 let message =
@@ -439,6 +444,7 @@ impl World {
             Arrival::BookSaved { version, starts } => {
                 self.book_saved(host, version, starts)?;
             }
+            Arrival::Evidence(target) => return self.take_evidence(host, target),
             Arrival::PeerRefused { by, why } => return self.peer_refused(host, by, why),
         }
         Ok(Ok(()))
@@ -475,7 +481,7 @@ impl World {
         self.check_leases(host, &effects.sends)?;
         self.check_versions(&effects.sends)?;
         self.note_incarnations(host, &effects.checkpoint)?;
-        if let Some(learned) = effects.configuration.take() {
+        if let Some(learned) = effects.configuration.take().filter(|_| !self.is_restoring) {
             self.save_configuration(host, learned)?;
         }
         if let Some(storage) = &mut self.hosts[host].storage {
@@ -483,7 +489,7 @@ impl World {
         }
         let addr = self.hosts[host].addr;
         effects.divergences.retain(|found| self.phantom_key != Some(found.group));
-        if let Some(found) = effects.divergences.first() {
+        if let Some(found) = effects.divergences.first().filter(|_| !self.is_restoring) {
             let violation = DIGESTS.broken(addr, found.group, format!("{found:?}"));
             return Err(self.violation(&violation));
         }

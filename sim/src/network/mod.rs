@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use coracle_engine::{CoreAddr, PeerMessage};
 use coracle_net::frame::{self, Decoder, FrameBuf, Hello, Incoming};
 use coracle_net::peers::StartHistory;
+use coracle_net::rollback::Position;
 
 use crate::plan::{MS, NetPlan};
 use crate::queue::Micros;
@@ -37,6 +38,8 @@ pub(crate) struct Link {
     pub(crate) newcomer: Option<Hello>,
     /// Its other messages, which wait until it is admitted.
     pub(crate) withheld: Vec<PeerMessage>,
+    /// The position that the sender puts into its frames.
+    pub(crate) told: Option<Position>,
     /// Frames that arrived after the pending hello.
     waiting: Vec<Frame>,
     due: Micros,
@@ -61,6 +64,7 @@ pub(crate) struct Frame {
     pub(crate) epoch: u64,
     /// When it was last put on its way.
     pub(crate) sent: Micros,
+    pub(crate) position: Option<Position>,
     bytes: Vec<u8>,
     datagram: bool,
     /// The original messages, if the bytes were corrupted.
@@ -116,6 +120,7 @@ impl Network {
                     hello: None,
                     newcomer: None,
                     withheld: Vec::new(),
+                    told: None,
                     waiting: Vec::new(),
                     due: 0,
                     held: Vec::new(),
@@ -246,6 +251,11 @@ impl Network {
         self.is_joined(self.nodes[from], self.nodes[to])
     }
 
+    pub(crate) fn may_connect(&self, link: usize, now: Micros, peer_is_up: bool) -> bool {
+        let is_due = matches!(self.links[link].state, State::Down { until } if until <= now);
+        is_due && peer_is_up && self.reachable(link)
+    }
+
     /// Dials a link that is down, if that is possible now. Returns its hello frame.
     pub(crate) fn connect(
         &mut self,
@@ -254,8 +264,7 @@ impl Network {
         peer_is_up: bool,
         start_history: &StartHistory,
     ) -> Option<Frame> {
-        let State::Down { until } = self.links[link].state else { return None };
-        if now < until || !peer_is_up || !self.reachable(link) {
+        if !self.may_connect(link, now, peer_is_up) {
             return None;
         }
         let (from, to) = (self.links[link].from, self.links[link].to);
@@ -269,11 +278,12 @@ impl Network {
         state.state = State::Up;
         state.decoder = Decoder::new();
         state.greeted = false;
-        state.newcomer = None;
+        (state.newcomer, state.told) = (None, None);
         state.end_handshake();
         state.due = now;
         state.held.clear();
-        Some(Frame { link, sent: 0, epoch: state.epoch, bytes, datagram: false, damaged: None })
+        let epoch = state.epoch;
+        Some(Frame { link, sent: 0, epoch, position: None, bytes, datagram: false, damaged: None })
     }
 
     /// Whether the link is down and its sender knows it.
@@ -299,7 +309,7 @@ impl Network {
             return Vec::new();
         }
         let mut frames = Vec::new();
-        if self.plan.datagrams {
+        if self.plan.datagrams && !messages.is_empty() {
             let is_raft =
                 |m: &PeerMessage| matches!(m, PeerMessage::Raft { .. } | PeerMessage::Signals(_));
             let (single, stream): (Vec<_>, Vec<_>) = messages.into_iter().partition(is_raft);
@@ -316,17 +326,19 @@ impl Network {
     }
 
     fn frame(&mut self, link: usize, messages: Vec<PeerMessage>, datagram: bool) -> Frame {
-        frame::encode(&messages, &mut self.buffer).expect("simulated messages are small");
+        let position = self.links[link].told;
+        let lsn = position.map_or(0, |position| position.lsn);
+        frame::encode_at(lsn, &messages, &mut self.buffer).expect("simulated messages are small");
         let mut bytes = self.take_bytes();
         self.frames += 1;
         let mut damaged = None;
-        let corrupt = self.corrupting && !self.is_spared(link);
+        let corrupt = self.corrupting && !self.is_spared(link) && !messages.is_empty();
         if corrupt && self.rng.chance(self.plan.corrupt) {
             let at = self.rng.below(bytes.len() as u64) as usize;
             bytes[at] ^= (self.rng.next() as u8).max(1);
             damaged = Some(messages);
         }
-        Frame { link, sent: 0, epoch: self.links[link].epoch, bytes, datagram, damaged }
+        Frame { link, sent: 0, epoch: self.links[link].epoch, position, bytes, datagram, damaged }
     }
 
     fn take_bytes(&mut self) -> Vec<u8> {
@@ -426,7 +438,9 @@ impl Network {
             }
         };
         match (ended, frame.damaged) {
-            (Ok(None), None) if !received.is_empty() => Arrived::Messages(link.from, received),
+            (Ok(None), None) if !received.is_empty() || frame.position.is_some() => {
+                Arrived::Messages(link.from, received)
+            }
             (Ok(None), Some(sent)) if sent == received => Arrived::Messages(link.from, received),
             // What came whole before the damage may be used or not.
             (_, Some(sent)) if sent.starts_with(&received) => Arrived::Refused,
@@ -541,6 +555,7 @@ impl Frame {
     fn copy(&self) -> Self {
         Self {
             sent: self.sent,
+            position: self.position,
             link: self.link,
             epoch: self.epoch,
             bytes: self.bytes.clone(),

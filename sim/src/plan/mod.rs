@@ -15,6 +15,7 @@ mod draw_events;
 mod draw_failover;
 mod draw_limits;
 mod draw_pipelines;
+mod draw_restores;
 mod draw_sessions;
 mod draw_steps;
 mod fault;
@@ -205,6 +206,8 @@ pub struct Plan {
     pub has_events: bool,
     /// Clients take a few keys across tiny limits together.
     pub has_growing_keys: bool,
+    /// In the end, volumes are restored from copies of any moment.
+    pub has_restores: bool,
 }
 
 impl Fault {
@@ -411,6 +414,7 @@ impl Plan {
             has_redelivery: false,
             has_events: false,
             has_growing_keys: false,
+            has_restores: false,
             spare_cores: Vec::new(),
             backups: None,
             pipelines: None,
@@ -496,6 +500,7 @@ impl fmt::Display for Plan {
         self.transactions.iter().try_for_each(|it| write!(f, "; {it}"))?;
         self.collections.iter().try_for_each(|it| write!(f, "; {it}"))?;
         f.write_str(if self.has_growing_keys { "; growing keys" } else { "" })?;
+        f.write_str(if self.has_restores { "; restores" } else { "" })?;
         f.write_str(if self.has_small_steps { "; small steps" } else { "" })?;
         f.write_str(if self.has_colocation { "; colocated databases" } else { "" })?;
         f.write_str(if self.has_redelivery { "; redelivery" } else { "" })?;

@@ -70,6 +70,8 @@ pub enum Profile {
     Cores,
     /// As `transaction-moves` with tiny limits, which clients cross together on a few keys.
     Limits,
+    /// As `moves`. Then the volumes of one node or of all are restored from copies of any moment.
+    Restores,
 }
 
 impl Profile {

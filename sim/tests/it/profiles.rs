@@ -19,6 +19,17 @@ fn short_runs_move_shards_and_exchange_nodes() {
 }
 
 #[test]
+fn restored_volumes_are_refused_or_cause_forks() {
+    let options = Options { profile: Profile::Restores, ..MOVES };
+    let mut all = Counters::default();
+    for outcome in (0..24).map(|seed| run(seed, &options, None)) {
+        assert!(outcome.failure.is_none(), "seed {}: {:?}", outcome.seed, outcome.failure);
+        all.merge(&outcome.counters);
+    }
+    assert!(all.volumes_restored >= 24 && all.rollbacks_found >= 8 && all.forks > 0, "{all:?}");
+}
+
+#[test]
 fn groups_grow_to_five_voters_and_shrink_again() {
     let options = Options { profile: Profile::Replicas, seconds: 5, ..MOVES };
     let mut all = Counters::default();
