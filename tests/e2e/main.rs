@@ -44,6 +44,7 @@ mod maxmemory;
 mod memory;
 mod monitoring;
 mod newer_servers;
+mod old_copies;
 mod old_data;
 mod old_peers;
 mod once;

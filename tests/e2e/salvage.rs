@@ -33,15 +33,21 @@ const TYPES: [(&str, &str); 9] = [
 ];
 
 /// A directory in which those of the nodes are `node-1` and so on, and commands run.
-struct Desk(tempfile::TempDir);
+pub(crate) struct Desk(tempfile::TempDir);
 
 /// The status, stdout and stderr of a command.
 type Told = (i32, String, String);
 
 impl Desk {
-    fn new(cluster: &Cluster) -> Self {
+    pub(crate) fn new(cluster: &Cluster) -> Self {
+        Self::of(cluster.nodes.iter().map(|node| node.data_dir.clone()))
+    }
+
+    pub(crate) fn of(dirs: impl Iterator<Item = PathBuf>) -> Self {
         let desk = Self(tempfile::tempdir().expect("a directory"));
-        cluster.nodes.iter().for_each(|node| desk.link(node, &format!("node-{}", node.id)));
+        for (id, dir) in (1..).zip(dirs) {
+            symlink(dir, desk.0.path().join(format!("node-{id}"))).expect("a link");
+        }
         desk
     }
 
@@ -49,7 +55,7 @@ impl Desk {
         symlink(&node.data_dir, self.0.path().join(name)).expect("a link");
     }
 
-    fn run(&self, line: &str, cluster: Option<&Cluster>) -> Told {
+    pub(crate) fn run(&self, line: &str, cluster: Option<&Cluster>) -> Told {
         let mut command = Command::new(CORACLE);
         command.env_clear().current_dir(&self.0).args(line.split(' '));
         command.envs(cluster.map(|it| ("CORACLE_ENDPOINTS", it.nodes[0].endpoint())));
@@ -74,7 +80,7 @@ impl Desk {
     }
 
     /// The strings in a backup.
-    fn strings(&self, target: &str) -> BTreeMap<String, String> {
+    pub(crate) fn strings(&self, target: &str) -> BTreeMap<String, String> {
         let (target, mut all) = (Target::folder(&self.0.path().join(target)), BTreeMap::new());
         let read = Backup::open(&target, None).expect("a backup").read(&(), &mut |record| {
             if let coracle_rdb::Value::String(value) = record.value {
@@ -87,9 +93,17 @@ impl Desk {
         all
     }
 
-    /// Runs the commands below a heading of the page. Returns their output.
     fn follow(&self, heading: &str, cluster: Option<&Cluster>) -> String {
-        let page = include_str!("../../docs/operations/disasters.md");
+        self.follow_page(include_str!("../../docs/operations/disasters.md"), heading, cluster)
+    }
+
+    /// Runs the commands below a heading of a page. Returns their output.
+    pub(crate) fn follow_page(
+        &self,
+        page: &str,
+        heading: &str,
+        cluster: Option<&Cluster>,
+    ) -> String {
         let section = page.split("\n## ").find(|it| it.starts_with(heading)).expect("a heading");
         let lines = section.lines().filter_map(|line| line.trim().strip_prefix("$ coracle "));
         let told: Vec<_> = lines.map(|line| self.run(line, cluster)).collect();
@@ -124,7 +138,7 @@ fn compact(cluster: &Cluster) {
 
 /// Makes transfers until the node is gone. Each leaves a receipt beside both accounts. Returns the
 /// receipts of those that were acknowledged.
-fn transfer(mut client: Client, teller: u64, count: &AtomicUsize) -> Vec<String> {
+pub(crate) fn transfer(mut client: Client, teller: u64, count: &AtomicUsize) -> Vec<String> {
     let (mut random, mut acknowledged) = (fastrand::Rng::with_seed(teller), Vec::new());
     for number in 0.. {
         let [from, to] = [(); 2].map(|()| format!("account:{}", random.usize(..ACCOUNTS)));
@@ -146,7 +160,7 @@ fn transfer(mut client: Client, teller: u64, count: &AtomicUsize) -> Vec<String>
 }
 
 /// The sum of all accounts, and the receipts whose counterpart is missing.
-fn audit(strings: &BTreeMap<String, String>) -> (i64, Vec<&str>) {
+pub(crate) fn audit(strings: &BTreeMap<String, String>) -> (i64, Vec<&str>) {
     let accounts = strings.iter().filter(|(key, _)| key.starts_with("account:"));
     let mut halves = BTreeMap::new();
     for key in strings.keys().filter(|key| key.contains("receipt:")) {

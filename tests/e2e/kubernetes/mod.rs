@@ -41,6 +41,7 @@ fn the_chart_is_valid_and_its_pods_lose_no_write() {
         release.restart_under_load();
         release.back_up(TEST);
         release.replace_a_volume();
+        release.restore_snapshots();
         release.scale();
         release.change_cores();
     });

@@ -158,6 +158,33 @@ impl<'a> Release<'a> {
         self.wait_for(1, "readinessProbe");
     }
 
+    /// Follows volume-snapshots.md, with this release on empty volumes as the new cluster.
+    pub(super) fn restore_snapshots(&mut self) {
+        let page = include_str!("../../../docs/operations/volume-snapshots.md");
+        let block = |kind| page.split("```").find_map(|it| it.strip_prefix(kind)).expect(kind);
+        for ordinal in 1..=3 {
+            self.stop(ordinal);
+            let [own, copy] = ["data-coracle", "snapshot"]
+                .map(|it| self.machine.volume(&format!("{it}-{ordinal}")));
+            fs::rename(own, copy).expect("move");
+        }
+        let values = self.dir.join("snapshots.yaml");
+        fs::write(&values, block("yaml")).expect("write");
+        self.upgrade(&format!("init=always,backup.s3.url= --values {}", values.display()));
+        (1..=3).for_each(|ordinal| self.start(ordinal, ""));
+        let init = &self.server.get("jobs")["items"][0]["spec"]["template"];
+        succeed(&mut self.machine.container(init, Pod::default()));
+        let job = self.server.get("cronjob/coracle-backup")["spec"]["jobTemplate"].take();
+        for line in block("json").trim().lines() {
+            let mut pod = job["spec"]["template"].clone();
+            pod["spec"]["containers"][0]["args"] = serde_json::from_str(line).expect("a list");
+            succeed(&mut self.machine.container(&pod, Pod::default()));
+        }
+        (1..=3).for_each(|ordinal| self.wait_for(ordinal, "readinessProbe"));
+        self.check_writes(1);
+        self.upgrade("init=never");
+    }
+
     /// Adds a fourth pod, takes it away, and brings it back with its volume.
     pub(super) fn scale(&mut self) {
         let before = self.template.clone();

@@ -181,6 +181,17 @@ fn a_stuck_shard() {
 }
 
 #[test]
+fn a_fork() {
+    if !Prometheus::is_installed("a_fork") {
+        return;
+    }
+    let (mut cluster, ports) = crate::old_copies::forked(true, Node::kill);
+    let prometheus = Prometheus::watch(&ports[1..2]);
+    cluster.nodes[0].start();
+    prometheus.expect(&["CoracleConflict", "CoracleNodeUnhealthy", "CoraclePeerUnreachable"]);
+}
+
+#[test]
 fn an_old_backup() {
     let Some((cluster, prometheus)) = watched("an_old_backup", 1, "") else { return };
     for (hours, alerts) in [(27, &["CoracleBackupTooOld"][..]), (25, &[])] {
