@@ -471,16 +471,25 @@ const fn entry_kind_of_byte(byte: u8) -> Option<EntryKind> {
     }
 }
 
+#[inline]
 pub(crate) fn put_u16(out: &mut [u8], at: usize, value: u16) {
-    out[at..at + 2].copy_from_slice(&value.to_le_bytes());
+    put(out, at, value.to_le_bytes());
 }
 
+#[inline]
 pub(crate) fn put_u32(out: &mut [u8], at: usize, value: u32) {
-    out[at..at + 4].copy_from_slice(&value.to_le_bytes());
+    put(out, at, value.to_le_bytes());
 }
 
+#[inline]
 pub(crate) fn put_u64(out: &mut [u8], at: usize, value: u64) {
-    out[at..at + 8].copy_from_slice(&value.to_le_bytes());
+    put(out, at, value.to_le_bytes());
+}
+
+/// A copy of a slice is a call of `memcpy`, unless both happen to be in one codegen unit.
+#[inline]
+fn put<const N: usize>(out: &mut [u8], at: usize, bytes: [u8; N]) {
+    *out[at..].first_chunk_mut().expect("a field is inside its header") = bytes;
 }
 
 pub(crate) fn u16_at<const N: usize>(bytes: &[u8; N], at: usize) -> u16 {
