@@ -278,6 +278,26 @@ fn a_fork_is_found_without_the_copy() {
     expect_both_sides(&mut cluster);
 }
 
+#[test]
+fn a_majority_of_copies_ends_when_the_third_node_returns() {
+    let (mut cluster, ports) = start(3, 1);
+    snapshot(&cluster.nodes);
+    cluster.wait_until_ready();
+    put(&cluster.nodes[0], "earlier");
+    expect(&cluster.nodes[0], "earlier");
+    assert!(cluster.nodes[0].terminate().success());
+    cluster.nodes[1..].iter_mut().for_each(swap);
+    cluster.nodes[1..].iter_mut().for_each(Node::start);
+    wait_until_healthy(&ports[1..]);
+    put(&cluster.nodes[1], "later");
+    cluster.nodes[0].start();
+    for node in &mut cluster.nodes[1..] {
+        expect_refusal(node);
+        node.log_with("the cluster may have forked");
+    }
+    expect_both_sides(&mut cluster);
+}
+
 /// As with peers of an older version, which record no timelines.
 #[test]
 fn replicas_find_a_fork_by_their_entries() {

@@ -41,21 +41,24 @@ impl<'a> Knowledge<'a> {
         let mut is_outdated = false;
         for other in all.iter().flatten().filter(|other| other.core != self.core) {
             let refusal = other.peers.clone().check(self.core.node, &self.history).err();
-            let evidence =
+            let mut evidence =
                 other.witness.evidence(self.core, &self.history, refusal.map(Refused::Disk));
-            match self.witness.clone().judge(self.core, other.core, other.history.disk(), &evidence)
-            {
-                Finding::Nothing => {}
-                Finding::RolledBack { .. } | Finding::OtherStart => is_outdated = true,
-                Finding::NewFork(_) | Finding::Fork => {
-                    let [own, other] = [self, other].map(|it| it.dir.path.display());
-                    return Err(Fatal::new(
-                        Exit::WrongIdentity,
-                        format!("{own} and {other} are on different sides of a fork"),
-                        "each may have writes that the other lacks, at the same places of the log",
-                        "make a backup of each side: docs/operations/volume-snapshots.md#a-fork",
-                    ));
-                }
+            let judge = |it: &_| {
+                self.witness.clone().judge(self.core, other.core, other.history.disk(), it)
+            };
+            is_outdated |=
+                matches!(judge(&evidence), Finding::RolledBack { .. } | Finding::OtherStart);
+            // An old copy may have worked with another one.
+            evidence.positions.retain(|position| position.core != self.core);
+            evidence.knows_other_start = false;
+            if judge(&evidence) != Finding::Nothing {
+                let [own, other] = [self, other].map(|it| it.dir.path.display());
+                return Err(Fatal::new(
+                    Exit::WrongIdentity,
+                    format!("{own} and {other} are on different sides of a fork"),
+                    "each may have writes that the other lacks, at the same places of the log",
+                    "make a backup of each side: docs/operations/volume-snapshots.md#a-fork",
+                ));
             }
         }
         Ok(is_outdated)

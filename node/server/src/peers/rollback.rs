@@ -61,12 +61,16 @@ impl Peers {
     fn rolled_back(&self, peer: CoreAddr, heard: Position, end: u64) -> Fatal {
         let (me, core, peer) = (self.me.node.get(), self.me.core.0, peer.node.get());
         let (start, lsn) = (heard.start.count, heard.lsn);
-        let cause = format!(
+        let mut cause = format!(
             "node {me}'s disk is an old copy of the one that this cluster knows, or has lost the \
              end of a log: node {peer} has heard that core {core} got to byte {lsn} in start \
              {start}, which ends at byte {end} here; it may have forgotten votes and acknowledged \
              writes, and must not take part"
         );
+        if self.inquiry.is_none() {
+            cause += "; it has done so while that node was away, so expect a conflict: the cluster \
+                      may have forked, and no data directory must be emptied yet";
+        }
         self.known_starts.timelines_file().mark_old_copy(self.start_history.last(), cause)
     }
 
