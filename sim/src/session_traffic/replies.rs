@@ -109,7 +109,8 @@ impl World {
                 self.sessions.of(client).acknowledge(0);
                 self.try_again(client, number, request);
             }
-            _ if request.form == Form::Plain && self.is_excused(reply, group, sent) => {}
+            // A write reads its keys first if it goes to a coordinator.
+            _ if self.is_excused(reply, group, sent) => self.try_again(client, number, request),
             _ => {
                 request.is_uncertain |= !self.refused(client, error).map_err(named)?;
                 self.try_again(client, number, request);
