@@ -67,7 +67,7 @@ mod values;
 pub use api::failover::{
     FailoverInput, FailoverView, MASTERS_MAX, Master, REPLICA_CLIENTS_MAX, Readiness,
 };
-pub use api::job::{Job, JobDone};
+pub use api::job::{Exchange, Job, JobDone, WaitId};
 pub use api::node_query::NodeQuery;
 pub use api::peer::{
     EntriesAnswer, EntriesWanted, Forward, PROTOCOL_DYNAMIC, PROTOCOL_FIRST, PeerMessage,

@@ -252,6 +252,16 @@ coracle_raft::planted_bugs! {
     WatchFailsUncommitted "watch-fails-uncommitted"
         "A transaction is told that a watched key has changed, by a command of its batch that is \
          not committed (docs/internals/transactions.md).";
+    WaitOutlivesAttempt "wait-outlives-attempt"
+        "A script that still waits for an aborted attempt takes the job of a later one \
+         (docs/internals/scripts.md).";
+    StaleErrorReported "stale-error-reported"
+        "The error of a script counts although its keys have changed (docs/internals/scripts.md).";
+    ScriptWaitsForDeadShard "script-waits-for-dead-shard"
+        "A script holds up its queue while it waits for a shard without a leader \
+         (docs/internals/scripts.md).";
+    TimeNotRevised "time-not-revised"
+        "A script keeps its `TIME` although it has read a newer key (docs/internals/scripts.md).";
     GuessNotChecked "guess-not-checked"
         "A pass counts although a key that it took to be missing exists \
          (docs/internals/transactions.md).";

@@ -14,6 +14,9 @@ pub const REPLY_BYTES_MAX: usize = 16 << 20;
 /// Maximum nesting depth of tables in a reply.
 pub const REPLY_DEPTH_MAX: usize = 64;
 
+/// See [`Budget::end_for_host`].
+pub(crate) const ENDED_FOR_HOST: &str = "a command of the script was refused";
+
 /// Calls of [`Budget::step`] between two checks.
 const STEPS_PER_CHECK: u32 = 16;
 
@@ -93,13 +96,25 @@ pub(crate) struct Budget {
     late_at: Cell<Option<Duration>>,
     stopped: Cell<Option<Stopped>>,
     steps: Cell<u32>,
+    /// See [`Host::patience`](crate::Host::patience).
+    pub(crate) patience: Cell<Option<usize>>,
 }
 
 impl Budget {
     pub(crate) fn new(limits: Limits, kill: Arc<AtomicBool>, cpu_clock: Option<CpuClock>) -> Self {
-        let (stopped, steps, reply_bytes_max, late_at) = Default::default();
+        let (stopped, steps, reply_bytes_max, late_at, patience) = Default::default();
         let (limits, started) = (Cell::new(limits), Cell::new(Instant::now()));
-        Self { limits, reply_bytes_max, kill, started, cpu_clock, late_at, stopped, steps }
+        Self {
+            limits,
+            reply_bytes_max,
+            kill,
+            started,
+            cpu_clock,
+            late_at,
+            stopped,
+            steps,
+            patience,
+        }
     }
 
     /// Begins a run, whose time counts from `started`.
@@ -108,6 +123,7 @@ impl Budget {
             self.late_at.set(None);
         }
         self.limits.set(limits);
+        self.patience.set(None);
         self.reply_bytes_max.set(reply_bytes_max);
     }
 
@@ -126,6 +142,17 @@ impl Budget {
         } else {
             Ok(())
         }
+    }
+
+    /// As [`Budget::check`], after some hundred instructions.
+    pub(crate) fn check_instructions(&self) -> mlua::Result<()> {
+        self.patience.set(self.patience.get().map(|left| left.saturating_sub(1)));
+        if self.patience.get() == Some(0) { Err(self.end_for_host()) } else { self.check() }
+    }
+
+    /// Stops the run for a reason that its host knows.
+    pub(crate) fn end_for_host(&self) -> mlua::Error {
+        self.refuse(ENDED_FOR_HOST)
     }
 
     /// A thread that has only waited for its CPU is not to stop a short script. Its CPU time takes

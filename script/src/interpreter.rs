@@ -12,7 +12,7 @@ use coracle_engine::command::{COMMAND_BYTES_MAX, REQUEST_BYTES_MAX, ReplyShape, 
 use mlua::chunk::ChunkMode;
 use mlua::{Error, Function, Lua, LuaOptions, RegistryKey, StdLib, Table, Value};
 
-use crate::budget::{Budget, CpuClock, Limits, REPLY_BYTES_MAX, Stopped};
+use crate::budget::{Budget, CpuClock, ENDED_FOR_HOST, Limits, REPLY_BYTES_MAX, Stopped};
 use crate::convert::{Converter, argument_text, number, type_name};
 use crate::library::{self, Run, SCRIPT_NAME, cause};
 use crate::receivers::uses_receiver_counts;
@@ -54,6 +54,12 @@ pub trait Host {
     fn is_refused(&self) -> bool {
         false
     }
+    /// After a call: for how many times 200 instructions the script may go on without another.
+    fn patience(&self) -> Option<usize> {
+        None
+    }
+    /// The script has been stopped for exceeding that.
+    fn interrupt(&mut self) {}
     /// Takes a line of `redis.log`.
     fn log(&mut self, level: LogLevel, line: &str);
     /// The seed of `math.random`, asked for once per run. A host that repeats a run gives the same
@@ -98,7 +104,7 @@ pub struct Interpreter {
     reply_bytes_max: usize,
     kill: Arc<AtomicBool>,
     cpu_clock: Option<CpuClock>,
-    /// Created on demand, and dropped after a run that was stopped or that panicked.
+    /// Created on demand, and dropped after a run that has exceeded a limit or panicked.
     machine: Option<Machine>,
 }
 
@@ -160,7 +166,13 @@ impl Interpreter {
         call: Call<'_>,
         host: &mut dyn Host,
     ) -> Result<Reply, Stopped> {
-        self.with_machine(call.started, |machine| machine.run(sha, call, host))
+        self.with_machine(call.started, |machine| {
+            let result = machine.run(sha, call, host);
+            if machine.run.budget.patience.get() == Some(0) {
+                host.interrupt();
+            }
+            result
+        })
     }
 
     fn with_machine<T>(
@@ -182,14 +194,16 @@ impl Interpreter {
             (machine.lua.set_memory_limit(before.saturating_add(self.limits.memory_bytes)))
                 .and_then(|_| machine.run.budget.check())
                 .and_then(|()| act(&mut machine));
-        if let Some(why) = machine.run.budget.end() {
-            return Err(why);
-        }
-        let result = match result.as_ref().map_err(cause) {
-            Ok(_) => result.map_err(|error| failed(&error)),
-            Err(Error::SyntaxError { message, .. }) => Err(Stopped::Syntax(cut(message))),
-            Err(Error::MemoryError(_)) => return Err(Stopped::Memory(self.limits.memory_bytes)),
-            Err(other) => return Err(failed(other)),
+        let result = match (machine.run.budget.end(), result.as_ref().map_err(cause)) {
+            // It has unwound as for any error, and may soon run again.
+            (Some(Stopped::Failed(why)), _) if why == ENDED_FOR_HOST => Err(Stopped::Failed(why)),
+            (Some(why), _) => return Err(why),
+            (_, Ok(_)) => result.map_err(|error| failed(&error)),
+            (_, Err(Error::SyntaxError { message, .. })) => Err(Stopped::Syntax(cut(message))),
+            (_, Err(Error::MemoryError(_))) => {
+                return Err(Stopped::Memory(self.limits.memory_bytes));
+            }
+            (_, Err(other)) => return Err(failed(other)),
         };
         let is_tidy = machine.lua.used_memory() <= before + GARBAGE_BYTES_MAX;
         if machine.compiled_bytes <= COMPILED_BYTES_MAX
@@ -262,8 +276,9 @@ impl Machine {
                             false => execute(host, args, run.is_resp3.get()),
                         })?;
                     if host.is_refused() {
-                        return Err(run.budget.refuse("a command of the script was refused"));
+                        return Err(run.budget.end_for_host());
                     }
+                    run.budget.patience.set(host.patience());
                     let converter = Converter::new(lua, &run.budget, run.is_resp3.get());
                     let value = run.budget.build(lua, reply.bytes(), || converter.value(&reply))?;
                     return Ok((value, matches!(reply, Reply::Error(_))));

@@ -159,7 +159,9 @@ pub(crate) fn install(lua: &Lua, run: &Rc<Run>) -> Result<Function> {
     let enter = lua.load(include_str!("sandbox.lua")).set_name("@sandbox").call(native.table)?;
     let run = Rc::clone(run);
     let triggers = HookTriggers::new().every_nth_instruction(CHECK_INSTRUCTIONS);
-    lua.set_global_hook(triggers, move |_, _| run.budget.check().map(|()| VmState::Continue))?;
+    lua.set_global_hook(triggers, move |_, _| {
+        run.budget.check_instructions().map(|()| VmState::Continue)
+    })?;
     Ok(enter)
 }
 

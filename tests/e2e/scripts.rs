@@ -306,6 +306,53 @@ fn an_endless_script_delays_nobody_and_can_be_killed() {
     assert!(cluster.nodes[0].terminate().success(), "the script does not hold up a stop");
 }
 
+/// A script that never stops asking for one more key.
+const SEARCH: &str = "local key = ARGV[1] \
+                      while not redis.call('GET', key) do key = redis.sha1hex(key) end";
+
+/// The only thread is not kept by a script that waits for a lock.
+#[test]
+fn a_waiting_script_gives_way_and_can_be_killed() {
+    let cluster = single("--script-threads 1 --script-time-ms 60000");
+    let [mut large, mut waiting, mut other] = [(); 3].map(|()| cluster.nodes[0].client());
+    let locks = "for n = 1, 20000 do redis.call('RPUSH', KEYS[1], n) end \
+                 redis.log(redis.LOG_WARNING, 'it has the lock') while true do end";
+    large.send(&["EVAL", locks, "1", "locked"]).expect("the node reads");
+    cluster.nodes[0].log_with("it has the lock");
+    let waits = "redis.log(redis.LOG_WARNING, 'it waits') return redis.call('LLEN', 'locked')";
+    waiting.send(&["EVAL", &format!("{SET_THEN}{waits}"), "1", "k"]).expect("the node reads");
+    cluster.nodes[0].log_with("it waits");
+    let on_a_thread = "return #redis.call('SINTER', 'a', 'b')";
+    assert_eq!(eval(&mut other, on_a_thread, &[], &[]), Reply::Integer(0));
+    assert_eq!(other.run("SCRIPT KILL"), Reply::OK);
+    for client in [&mut waiting, &mut large] {
+        assert_error(&client.reply().expect("a reply"), "killed");
+    }
+    assert_eq!(other.run("EXISTS k locked"), Reply::Integer(0));
+    wait_until("no script is left", || other.run("SCRIPT KILL") != Reply::OK);
+}
+
+#[test]
+fn only_time_ends_a_script_that_needs_ever_more_keys() {
+    let cluster = single("--script-time-ms 100");
+    let client = &mut cluster.nodes[0].client();
+    assert_error(&eval(client, &format!("{SET_THEN}{SEARCH}"), &["k"], &["a"]), "script_time_ms");
+    assert_eq!(client.run("GET k"), Reply::Null);
+}
+
+/// The first reads use up its waits. With the guess that follows, its loop makes no call or end.
+#[test]
+fn a_script_does_not_spin_on_a_guess() {
+    let cluster = single("--script-time-ms 600000");
+    let client = &mut cluster.nodes[0].client();
+    client.run("SET start 27");
+    let body = "redis.call('SINTER', 'a', 'b') for n = 1, 50 do redis.call('GET', 'k' .. n) end \
+                local n, steps = tonumber(redis.call('GET', 'start') or 0), 0 \
+                while n ~= 1 do n, steps = n % 2 == 0 and n / 2 or 3 * n + 1, steps + 1 end \
+                return steps";
+    assert_eq!(eval(client, body, &[], &[]), Reply::Integer(111));
+}
+
 /// The plain port retries what an overloaded core refuses, which it knows by these words.
 #[test]
 fn a_script_that_answers_like_an_overloaded_core_runs_once() {

@@ -19,6 +19,7 @@ mod faults;
 mod machine;
 mod reconfigure;
 mod scripts;
+mod waiting_scripts;
 mod watch;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -117,6 +118,7 @@ pub struct Cluster {
     outbox: VecDeque<CoreAddr>,
     watch: Option<Box<dyn Watch>>,
     interpreters: BTreeMap<NodeId, scripts::CoreInterpreter>,
+    waiting_scripts: waiting_scripts::WaitingScripts,
     divergences: Vec<(CoreAddr, Divergence)>,
 }
 
@@ -151,6 +153,7 @@ impl Cluster {
             outbox: VecDeque::new(),
             watch: None,
             interpreters: BTreeMap::new(),
+            waiting_scripts: Default::default(),
             divergences: Vec::new(),
             options,
         };
@@ -355,7 +358,8 @@ impl Cluster {
             *slot = Some(reply);
         }
         for job in effects.jobs.drain(..) {
-            let (generation, done) = (self.machines[&at].generation, job.run(&mut scripts::run));
+            let generation = self.machines[&at].generation;
+            let done = self.waiting_scripts.run((at, generation), job);
             let event =
                 Event::Arrival { at, generation, arrival: Arrival::Input(Input::JobDone(done)) };
             self.schedule((at, at), self.options.disk_steps.clone(), event);

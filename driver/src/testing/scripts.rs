@@ -1,7 +1,9 @@
 //! A minimal script language for tests: commands separated by semicolons, answered with an array.
 //!
 //! The command `STOP` ends a script as a limit would, and `LONG` takes too long for a core. The
-//! word `$` is the last string that a command has answered, or `nil`.
+//! word `$` is the last string that a command has answered, or `nil`. `NEED` raises an error if it
+//! is `nil`, and `UNTIL word` repeats the command before it until it is that word. `EACH prefix`
+//! needs the key of each element of the last reply.
 
 use std::sync::Arc;
 
@@ -10,6 +12,9 @@ use coracle_engine::{Declined, Reply, ShortRun, ShortScripts, Workspace};
 use coracle_raft::NodeId;
 
 use crate::testing::Cluster;
+
+/// Replies after which a loop is too long for a core.
+const SHORT_MAX: usize = 1000;
 
 /// The interpreter of a node's cores.
 pub(super) struct CoreInterpreter {
@@ -54,8 +59,32 @@ fn interpret(
     mut call: impl FnMut(&[&[u8]]) -> Reply,
 ) -> Option<Reply> {
     let (mut replies, mut last) = (Vec::new(), Vec::new());
-    for line in body.split(|&byte| byte == b';') {
+    let (lines, mut next) = (Vec::from_iter(body.split(|&byte| byte == b';')), 0);
+    let missing = || Some(Reply::error("ERR a value is missing"));
+    while let Some(&line) = lines.get(next) {
+        next += 1;
+        if let Some(word) = line.strip_prefix(b"UNTIL ") {
+            let is_long = is_on_core && replies.len() > SHORT_MAX;
+            if is_long || matches!(replies.last(), Some(Reply::Error(_))) {
+                return None;
+            }
+            next -= if word == last { 0 } else { 2 };
+            continue;
+        }
+        if let Some(prefix) = line.strip_prefix(b"EACH ") {
+            let Some(Reply::Array(ids)) = replies.last().cloned() else { return None };
+            for id in ids {
+                let Reply::Bulk(id) = id else { return None };
+                match call(&[b"GET", &[prefix, &id].concat()]) {
+                    value @ Reply::Bulk(_) => replies.push(value),
+                    _ => return missing(),
+                }
+            }
+            continue;
+        }
         match line {
+            b"NEED" if last == b"nil" => return missing(),
+            b"NEED" => continue,
             b"LONG" if !is_on_core => continue,
             b"LONG" | b"STOP" => return None,
             _ => {}

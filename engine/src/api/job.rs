@@ -1,13 +1,17 @@
 //! Jobs: slow commands, such as scripts, which the driver executes off the core's thread.
 
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
 use crate::Reply;
 use crate::execute::large::{Order, Planner};
 use crate::execute::passes::{Evaluation, Member};
+use crate::execute::questions::{Answer, Wait};
 use crate::execute::workspace::{Known, ScriptRunner, Workspace};
+use crate::planted::{Bug, planted};
 
 /// Commands with copies of their keys. It may be run on any thread, and changes nothing: the core
 /// writes the result if the keys are still the same, and otherwise hands out another job. It also
-/// does that if a script has used keys that were not fetched.
+/// does that once it has fetched the keys that a script has lacked.
 #[derive(Debug)]
 pub struct Job {
     pub(crate) id: u64,
@@ -36,8 +40,27 @@ pub struct JobDone {
 #[derive(Debug)]
 pub(crate) enum JobResult {
     Pass(Box<Evaluation>, Known),
+    Wait(Box<Wait>, Known),
     Large(Box<(Box<Planner>, Order)>),
-    Freed,
+    Nothing,
+}
+
+/// Names a batch whose script waits, among those of its core.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct WaitId(pub(crate) u64);
+
+/// Takes an interim result to the job's core, and returns the next job that
+/// [answers](Job::answers) it. It may return `None` at any time: that job is then to be run like
+/// any other, and the script begins again.
+pub type Exchange = dyn FnMut(WaitId, JobDone) -> Option<Job> + Send;
+
+/// What a job shares with the source of its pass.
+#[derive(Default)]
+struct Link {
+    exchange: Option<Box<Exchange>>,
+    planner: Option<Box<Planner>>,
+    /// The core has the fetched keys, and expects nothing more of this job.
+    has_left: bool,
 }
 
 impl Job {
@@ -59,20 +82,107 @@ impl Job {
         run: &mut ScriptRunner<'_>,
         is_late: &mut dyn FnMut() -> bool,
     ) -> JobDone {
+        self.run_with(run, is_late, None)
+    }
+
+    /// As [`Job::run_until`], but a script that lacks a key waits for it and goes on. Otherwise it
+    /// runs again for each such key, so the time for a chain grows with the square of its length.
+    pub fn run_waiting(
+        self,
+        run: &mut ScriptRunner<'_>,
+        is_late: &mut dyn FnMut() -> bool,
+        exchange: Box<Exchange>,
+    ) -> JobDone {
+        self.run_with(run, is_late, Some(exchange))
+    }
+
+    /// Whether it has what that script waits for.
+    pub fn answers(&self, wait: WaitId) -> bool {
+        self.id == wait.0 || (self.id > wait.0 && planted(Bug::WaitOutlivesAttempt))
+    }
+
+    fn run_with(
+        self,
+        run: &mut ScriptRunner<'_>,
+        is_late: &mut dyn FnMut() -> bool,
+        exchange: Option<Box<Exchange>>,
+    ) -> JobDone {
+        let (id, can_wait) = (self.id, exchange.is_some());
+        let link = Arc::new(Mutex::new(Link { exchange, ..Link::default() }));
+        let mut evaluate = |batch: &[Member], mut workspace: Workspace| {
+            if can_wait {
+                let (link, count) = (Arc::clone(&link), batch.len());
+                let source = move |wait, known| lock(&link).wait(id, count, wait, known);
+                workspace.source = Some(Box::new(source));
+            }
+            Some(workspace.evaluate(batch, run, is_late)).filter(|_| !lock(&link).has_left)
+        };
         let result = match self.work {
-            JobWork::Pass(batch, workspace) => {
-                let (evaluation, known) = workspace.evaluate(&batch, run, is_late);
-                JobResult::Pass(Box::new(evaluation), known)
-            }
-            JobWork::Large(mut planner) => {
-                let order = planner.step(run);
-                JobResult::Large(Box::new((planner, order)))
-            }
+            JobWork::Pass(batch, workspace) => evaluate(&batch, workspace)
+                .map(|(evaluation, known)| JobResult::Pass(Box::new(evaluation), known)),
+            JobWork::Large(planner) => plan(planner, &link, evaluate),
             JobWork::Free(planner, reply) => {
                 drop((planner, reply));
-                JobResult::Freed
+                None
             }
         };
-        JobDone { id: self.id, result }
+        JobDone { id, result: result.unwrap_or(JobResult::Nothing) }
     }
+}
+
+/// Makes the passes of a large command, up to its next order.
+fn plan(
+    mut planner: Box<Planner>,
+    link: &Mutex<Link>,
+    mut evaluate: impl FnMut(&[Member], Workspace) -> Option<(Evaluation, Known)>,
+) -> Option<JobResult> {
+    let mut order = planner.step();
+    while order.is_none() {
+        let (batch, workspace) = ([planner.brief.member.clone()], planner.begin_pass());
+        lock(link).planner = Some(planner);
+        let (pass, known) = evaluate(&batch, workspace)?;
+        planner = lock(link).planner.take().expect("each wait has returned it");
+        order = planner.end_pass(pass, known);
+    }
+    Some(JobResult::Large(Box::new((planner, order?))))
+}
+
+impl Link {
+    /// The source of a pass with `count` commands.
+    fn wait(&mut self, id: u64, count: usize, wait: Wait, known: Known) -> Option<Answer> {
+        let (workspace, node_answers, is_same_batch) = match self.planner.take() {
+            None => match self.ask(id, JobResult::Wait(Box::new(wait), known))? {
+                JobWork::Pass(batch, next) => {
+                    (next, batch[0].answers.clone(), batch.len() == count)
+                }
+                _ => unreachable!("a pass is answered by a pass"),
+            },
+            Some(mut planner) => {
+                let mut next = planner.take_wait(wait, known);
+                while let Some(order) = next {
+                    planner = match self.ask(id, JobResult::Large(Box::new((planner, order))))? {
+                        JobWork::Large(planner) => planner,
+                        _ => unreachable!("a large command is answered by its planner"),
+                    };
+                    next = planner.step();
+                }
+                let planner = self.planner.insert(planner);
+                (planner.begin_pass(), planner.brief.member.answers.clone(), true)
+            }
+        };
+        let (setting, known) = workspace.into_parts();
+        Some(Answer { setting, known, node_answers, is_same_batch })
+    }
+
+    fn ask(&mut self, id: u64, result: JobResult) -> Option<JobWork> {
+        let exchange = self.exchange.as_mut().expect("only then has a pass a source");
+        let job = exchange(WaitId(id), JobDone { id, result });
+        self.has_left = job.is_none();
+        job.map(|job| job.work)
+    }
+}
+
+/// Only the job's own thread takes it: a workspace owns its source, and must stay `Send`.
+fn lock(link: &Mutex<Link>) -> MutexGuard<'_, Link> {
+    link.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -2,7 +2,7 @@
 
 use crate::Via;
 use crate::command::Selection;
-use crate::execute::passes::NodeCall;
+use crate::execute::questions::NodeCall;
 
 /// A call of a script for the driver, see
 /// [`Workspace::allow_node_queries`](crate::Workspace::allow_node_queries).

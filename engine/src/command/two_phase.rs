@@ -158,15 +158,21 @@ pub(crate) fn recall(key: &[u8], tag: SessionTag, fingerprint: u32) -> Command {
         .encode(&[key, &tag.encode(fingerprint)])
 }
 
-/// The part that asks for a version of a key: 0 for none, or that of an unbroken absence.
-pub(crate) fn condition(key: &[u8], version: i64) -> Command {
-    Header::new(Op::Unchanged, SlotId::of_key(key), WallMillis(0))
+/// The part that asks for a version of a key: 0 for none, or that of an unbroken absence. From
+/// feature level 7 on its stamp is the `TIME` of its script in microseconds, if that has asked.
+pub(crate) fn condition(key: &[u8], version: i64, told_us: u64) -> Command {
+    Header::new(Op::Unchanged, SlotId::of_key(key), WallMillis(told_us))
         .encode(&[key, &version.to_le_bytes()])
 }
 
 /// The part that locks a key, whatever it holds.
 pub(crate) fn lock(key: &[u8]) -> Command {
-    Header::new(Op::Exists, SlotId::of_key(key), WallMillis(0)).encode(&[key])
+    lock_at(key, 0)
+}
+
+/// The same, with the stamp of a [`condition`].
+pub(crate) fn lock_at(key: &[u8], told_us: u64) -> Command {
+    Header::new(Op::Exists, SlotId::of_key(key), WallMillis(told_us)).encode(&[key])
 }
 
 /// Its answer is a [`Vote`].

@@ -34,7 +34,7 @@ pub(super) struct CarriedExpiries {
     /// By expiry: the Unix time of the shard that had it.
     sources: BTreeMap<u64, u64>,
     /// All shards were fetched within so many milliseconds.
-    fetch_ms: u64,
+    pub(super) fetch_ms: u64,
 }
 
 impl CarriedExpiries {

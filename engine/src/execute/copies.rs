@@ -76,6 +76,11 @@ impl Copies {
         }
     }
 
+    /// More keys were read, and all within so many milliseconds.
+    pub(super) const fn set_fetch_ms(&mut self, fetch_ms: u64) {
+        self.carried.fetch_ms = fetch_ms;
+    }
+
     /// Makes room for the copies of so many keys.
     pub(super) fn reserve(&mut self, count: usize) {
         self.keys.reserve(count);

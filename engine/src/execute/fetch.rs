@@ -4,7 +4,7 @@
 //! the values that were asked for. The numbers are one string of 8 bytes each, little-endian: the
 //! wall clock, the kinds of other transactions' locks, and then version and expiry of each key.
 //! With the flag [`WITH_LOG_TIME`] two more follow: whether the shard has log time, and what it
-//! is.
+//! is. From feature level 7 on those two may be followed by [`Found::told_us`], and 0.
 //!
 //! After the values, each key that holds a collection has a list: the key's number, the kind, and
 //! the rows. They are encoded, or a handle if the answer stays on the node, or null if they are not
@@ -79,6 +79,8 @@ pub(crate) struct Found {
     pub(crate) collection: Option<Arc<Collection>>,
     /// When its shard was read.
     pub(crate) time: ShardTime,
+    /// No script that has used it was told a later `TIME`, in microseconds.
+    pub(crate) told_us: u64,
     /// What was asked for.
     pub(crate) need: Need,
     /// The number of its fetch within the attempt, if that was a consistent snapshot.
@@ -91,6 +93,8 @@ pub(crate) struct Found {
     pub(crate) must_stay_absent: bool,
     /// For a remote collection: what its leader has answered last.
     pub(crate) probed: Vec<Probed>,
+    /// How often it has answered.
+    pub(crate) probe_count: u8,
 }
 
 impl Found {
@@ -150,7 +154,7 @@ pub(super) fn fetch(
 ) -> Result<Reply, ReadBlocked> {
     let (mut numbers, mut replies) = (vec![now.wall(), 0], vec![Reply::Null]);
     let (mut missing, mut bytes, holder) = (Vec::new(), 0, view.txn_id());
-    let mut collections = Vec::new();
+    let (mut collections, mut told_us) = (Vec::new(), 0);
     let keys: Vec<_> = view.keys().map(|key| (SlotId::of_key(key), key)).collect();
     prefetch_keys(keys.iter().filter_map(|&(slot, key)| Some((store.bucket(slot)?, slot, key))));
     numbers.reserve(2 * keys.len() + 1);
@@ -174,6 +178,7 @@ pub(super) fn fetch(
             None => [bucket.removal(key).get().wrapping_neg(), 0],
         });
         bytes += KEY_BYTES;
+        told_us = store.told_times.get(key, now.wall()).max(told_us);
         if number < view.counted_keys() {
             bytes += item.map_or(0, |item| item.value().len());
             let reply = item.map_or(Ok(Reply::Null), |item| values.reply(item));
@@ -198,6 +203,11 @@ pub(super) fn fetch(
     }
     if view.flags & WITH_LOG_TIME != 0 {
         numbers.extend([now.ahead.is_some().into(), now.log]);
+    } else if told_us > 0 {
+        numbers.extend([0, 0]);
+    }
+    if told_us > 0 {
+        numbers.extend([told_us, 0]);
     }
     replies[0] = Reply::Bulk(numbers.into_iter().flat_map(u64::to_le_bytes).collect());
     replies.append(&mut collections);
@@ -284,9 +294,10 @@ impl ShardState {
         };
         let log = pairs.clone().nth(count).and_then(|[has_log, log]| (has_log != 0).then_some(log));
         let time = ShardTime { wall, log };
+        let told_us = pairs.clone().nth(count + 1).map_or(0, |[told_us, _]| told_us);
         let found = |[version, expires_at]: [u64; 2]| {
             let version = version.cast_signed();
-            Ok(Found { version, expires_at, value: next()?, time, ..Found::default() })
+            Ok(Found { version, expires_at, value: next()?, time, told_us, ..Found::default() })
         };
         let keys: Vec<_> = pairs.take(count).map(found).collect::<Result<_, Reply>>()?;
         let bytes = keys.iter().map(|found| found.value.len()).sum();

@@ -10,7 +10,7 @@ use crate::command::Command;
 use crate::command::encoding::{CommandView, Op};
 use crate::command::error::CommandError;
 use crate::execute::listings::{END, Filter, Listing, bytes_of, cursor_of, start_of};
-use crate::execute::passes::Question;
+use crate::execute::questions::Question;
 use crate::execute::value::Entry;
 use crate::execute::workspace::Workspace;
 use crate::{Database, FeatureLevel, Reply};

@@ -33,11 +33,15 @@ pub(crate) mod passes;
 pub(crate) mod plain_sets;
 pub(crate) mod poll;
 pub(crate) mod probe;
+pub(crate) mod questions;
 pub(crate) mod read;
+mod read_ahead;
 mod remote;
 pub(crate) mod scan;
 mod script_calls;
+pub(crate) mod script_clock;
 mod script_trace;
+pub(crate) mod setting;
 mod sort_keys;
 mod stop;
 mod string;
@@ -45,6 +49,7 @@ pub(crate) mod transaction;
 pub(crate) mod two_phase;
 mod value;
 pub(crate) mod values;
+mod waits;
 mod watches;
 pub(crate) mod work_budget;
 pub(crate) mod workspace;
@@ -78,6 +83,9 @@ pub(crate) fn apply(
     command: LogCommand<'_>,
     kinds: &mut ErrorKinds,
 ) -> Result<Reply, Vec<Wanted>> {
+    if matches!(command.view.op, Op::Apply | Op::Prepare | Op::Stage) {
+        store.told_times.note(&command.view, command.clock.wall());
+    }
     store.change(bucket_index, |bucket| {
         if command.index <= bucket.base.index && !planted(Bug::EntryAppliedTwice) {
             // What it answered was known where the snapshot was taken.

@@ -1,9 +1,9 @@
 //! The calls of a script that only its node can answer: `INFO`, `PUBSUB`, and the number of
-//! receivers of a message. Each is asked once in an attempt, between two passes.
+//! receivers of a message. Each is asked once in an attempt.
 
 use crate::command::error::CommandError;
 use crate::command::{CommandId, Spec, VALUE_BYTES_MAX};
-use crate::execute::passes::{NodeCall, Question};
+use crate::execute::questions::{NodeCall, Question};
 use crate::execute::workspace::Workspace;
 use crate::{FeatureLevel, Reply};
 
@@ -41,7 +41,13 @@ impl Workspace {
     fn ask_node(&mut self, spec: &Spec, args: &[&[u8]]) -> Option<Reply> {
         let call: NodeCall =
             [spec.name.as_bytes()].iter().chain(args).map(|&it| it.into()).collect();
-        let answer = self.script.answers.as_ref().and_then(|it| it.get(&call)).cloned();
+        let answer_of = |it: &Self| it.script.answers.as_ref()?.get(&call).cloned();
+        let mut answer = answer_of(self);
+        if answer.is_none() && self.should_wait() {
+            self.wait(vec![Question::Node(call.clone())], Vec::new());
+            answer = answer_of(self);
+        }
+        self.pass.progress.answered_calls += usize::from(answer.is_some());
         if answer.is_none() && self.pass.node_calls.insert(call.clone()) {
             self.pass.bytes += 2 * call.iter().map(|it| size_of_val(it) + it.len()).sum::<usize>();
             self.ask(Question::Node(call));

@@ -1,7 +1,7 @@
 //! A *pass* executes the commands of a batch in order, on fresh copies of what has been fetched.
 //!
-//! Where it needs something unknown it notes a *question*, assumes that the answer is empty, and
-//! goes on. So the coordinator can ask all questions at once, and no script waits for a shard.
+//! Where it needs something unknown it has a *question*. It either `waits` for the answer, or
+//! *guesses* that this is empty and goes on, so that the coordinator can ask many at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -15,13 +15,15 @@ use crate::events::EventList;
 use crate::execute::REPLY_BYTES_MAX;
 use crate::execute::change::Change;
 use crate::execute::copies::{Copies, KeyMap};
-use crate::execute::fetch::Need;
 use crate::execute::listings::{Listing, Scans};
 use crate::execute::lookups::KeyLookups;
 use crate::execute::notes::Notes;
+use crate::execute::questions::{NodeAnswers, NodeCall, Question, Wait};
+use crate::execute::read_ahead::ReadAhead;
 use crate::execute::script_calls::Running;
+use crate::execute::setting::Setting;
 use crate::execute::work_budget::{Allowance, WorkBudget};
-use crate::execute::workspace::{BYTES_MAX, Known, ScriptRunner, Setting, Workspace, keys_max};
+use crate::execute::workspace::{BYTES_MAX, Known, ScriptRunner, Workspace, keys_max};
 use crate::planted::{Bug, planted};
 use crate::store::{Collection, stable_hash};
 use crate::{FeatureLevel, Publication, Reply};
@@ -31,33 +33,12 @@ pub(super) const FULL_BYTES: usize = 4 << 20;
 /// The same for work, in elements that are looked at. Replicas apply the edits in one turn.
 const FULL_WORK: u64 = 200_000;
 
-/// Passes of one attempt at one command.
-pub(crate) const PASSES_MAX: u32 = 100;
-
-/// A call that the driver answers: its name in lower case, and its arguments.
-pub(crate) type NodeCall = Vec<Box<[u8]>>;
-/// What the node has answered to an attempt.
-pub(crate) type NodeAnswers = BTreeMap<NodeCall, Reply>;
-
 /// A command of a batch.
 #[derive(Clone, Debug)]
 pub(crate) struct Member {
     pub(crate) command: Command,
     pub(crate) listings: Vec<Arc<Listing>>,
     pub(crate) answers: Option<Arc<NodeAnswers>>,
-}
-
-/// Something that a pass needs, and has not got.
-#[derive(Debug)]
-pub(crate) enum Question {
-    /// A key, or more of it.
-    Key(Box<[u8]>, Need),
-    /// The results of these commands on a remote collection.
-    Probe(Box<[u8]>, Vec<Command>),
-    /// The reply to a command on the whole keyspace.
-    Listing(Command),
-    /// The reply to a call that the driver answers.
-    Node(NodeCall),
 }
 
 /// The state of a pass, beside its copies.
@@ -67,6 +48,17 @@ pub(super) struct Pass {
     pub(super) position: usize,
     pub(super) questions: Vec<(usize, Question)>,
     pub(super) remote: BTreeMap<Box<[u8]>, RemoteCalls>,
+    /// Those among them whose replies were guessed.
+    pub(super) unanswered_calls: usize,
+    /// See [`Evaluation::wait`].
+    pub(super) wait: Option<Box<Wait>>,
+    pub(super) is_interrupted: bool,
+    pub(super) progress: Progress,
+    pub(super) read_ahead: ReadAhead,
+    /// In a large command, the memory of what was fetched since the pass began.
+    pub(super) awaited_bytes: usize,
+    /// See [`Evaluation::told_us`].
+    pub(super) told_us: u64,
     pub(super) scans: Scans,
     /// The calls among the questions.
     pub(super) node_calls: BTreeSet<NodeCall>,
@@ -93,6 +85,28 @@ pub(super) struct Pass {
     notes: Option<Notes>,
     /// See [`Evaluation::script_reads`].
     script_reads: BTreeMap<usize, KeyMap<()>>,
+}
+
+/// Tells a pass that gets on from one that runs in circles.
+#[derive(Debug, Default)]
+pub(super) struct Progress {
+    pub(super) calls: usize,
+    pub(super) calls_at_last_key: usize,
+    /// Calls that a leader or the node has answered.
+    pub(super) answered_calls: usize,
+    /// Keys and such calls, and how many there were without a guess.
+    pub(super) used: usize,
+    pub(super) used_before_guess: usize,
+    /// Its keys are not all of one confirmed snapshot.
+    pub(super) is_mixed: bool,
+    snapshot: Option<usize>,
+}
+
+impl Progress {
+    #[inline]
+    pub(super) fn note_snapshot(&mut self, number: Option<usize>) {
+        self.is_mixed |= number.is_none_or(|it| *self.snapshot.get_or_insert(it) != it);
+    }
 }
 
 /// The commands of one pass on one remote collection.
@@ -122,6 +136,12 @@ pub(crate) struct Evaluation {
     pub(crate) touched: Vec<Box<[u8]>>,
     /// Each with the position of the command that has raised it.
     pub(crate) questions: Vec<(usize, Question)>,
+    /// The pass has ended here. Nothing else of it counts.
+    pub(crate) wait: Option<Box<Wait>>,
+    /// The last command has failed only because it was [interrupted](Workspace::interrupt).
+    pub(crate) is_interrupted: bool,
+    /// The last reply to `TIME`, in microseconds; 0 if no script has asked.
+    pub(crate) told_us: u64,
     /// All questions are keys, and the pass counts if they turn out to be missing.
     pub(crate) is_guess: bool,
     /// The replies hold even if the keys were never all as fetched at the same time.
@@ -157,6 +177,9 @@ impl Evaluation {
             changes: Ok(Vec::new()),
             touched: Vec::new(),
             questions: Vec::new(),
+            wait: None,
+            is_interrupted: false,
+            told_us: 0,
             is_guess: false,
             is_certain: true,
             has_failed: false,
@@ -185,8 +208,8 @@ impl Pass {
         }
     }
 
-    pub(super) fn has_unanswered_calls(&self) -> bool {
-        self.remote.values().any(|calls| calls.unanswered_from.is_some())
+    pub(super) const fn has_unanswered_calls(&self) -> bool {
+        self.unanswered_calls > 0
     }
 }
 
@@ -201,7 +224,8 @@ impl Workspace {
         let (mut results, mut has_failed) = self.execute_batch(batch, run, is_late);
         // Nothing is ever undone: the batch is cut before a command that must write nothing.
         while has_failed && results.len() > 1 && !self.has_questions() && !self.pass.is_cancelled {
-            self = Self::new(self.setting, self.protected.clone(), mem::take(&mut self.known));
+            let (source, script) = (self.source, self.script);
+            self = Self { source, script, ..Self::new(self.setting, self.protected, self.known) };
             (results, has_failed) =
                 self.execute_batch(&batch[..results.len() - 1], run, &mut || false);
         }
@@ -214,6 +238,10 @@ impl Workspace {
                 }
                 Question::Probe(..) | Question::Listing(_) | Question::Node(_) => false,
             });
+        // Real values may keep a script within the limits that its guesses have exceeded.
+        let has_many_keys = self.room_bytes().is_none()
+            && self.copies.key_count() > keys_max(self.setting.allowance);
+        let is_excused = self.setting.waiting.is_some() && self.has_questions() && !has_many_keys;
         let gets_expiry = |key| self.copies.expiry_source(key).is_some();
         let needs_round = self.pass.needs_round
             || self.known.iter().any(|(key, found)| found.is_from_follower && gets_expiry(key));
@@ -234,6 +262,7 @@ impl Workspace {
             (keys, self.check_changes(&changes).map(|()| changes))
         };
         let is_exceeded = (has_failed || changes.is_err()) && self.budget.is_exceeded();
+        let (is_guess, is_exceeded) = (is_guess && !is_exceeded, is_exceeded && !is_excused);
         let Pass { mut questions, remote, is_cancelled, is_watch_broken, needs_memory, .. } =
             self.pass;
         questions.extend(remote.into_iter().filter_map(|(key, calls)| {
@@ -248,6 +277,9 @@ impl Workspace {
             changes,
             touched,
             questions,
+            wait: self.pass.wait,
+            is_interrupted: self.pass.is_interrupted,
+            told_us: self.pass.told_us,
             is_guess,
             is_certain,
             has_failed,
@@ -286,8 +318,10 @@ impl Workspace {
         Ok(())
     }
 
-    fn has_questions(&self) -> bool {
-        !self.pass.questions.is_empty() || self.pass.has_unanswered_calls()
+    pub(super) const fn has_questions(&self) -> bool {
+        !self.pass.questions.is_empty()
+            || self.pass.has_unanswered_calls()
+            || self.pass.wait.is_some()
     }
 
     /// Returns the results, and whether the last command has failed, so that it must write nothing.
@@ -298,6 +332,7 @@ impl Workspace {
         is_late: &mut dyn FnMut() -> bool,
     ) -> (Vec<Executed>, bool) {
         let (mut results, mut reply_bytes, mut work) = (Vec::with_capacity(batch.len()), 0, 0);
+        self.copies.reserve(self.known.len());
         let has_writer = || batch.iter().any(|it| it.command.writer() != 0);
         if self.setting.level >= FeatureLevel::V6
             && (self.setting.has_notifications || has_writer())
@@ -321,7 +356,8 @@ impl Workspace {
             }
             let seed = stable_hash(&(position as u64).to_le_bytes(), self.setting.seed);
             self.budget = WorkBudget::of(self.setting.allowance, seed);
-            self.script = Running::new(seed, member.listings.clone(), member.answers.clone());
+            let answers = self.script.answers.take().or_else(|| member.answers.clone());
+            self.script = Running::new(seed, member.listings.clone(), answers);
             let needed_memory = self.pass.needs_memory;
             let result = self.execute_command(&member.command.view(), run);
             self.pass.needs_memory &= needed_memory || !member.command.is_move();
@@ -357,7 +393,11 @@ impl Workspace {
                 Op::Script => {
                     self.script.begin(&step);
                     self.pass.step = replies.len();
-                    run(step.script(), self).inspect(|reply| self.end_script(reply))
+                    let script = step.script();
+                    if self.can_wait() {
+                        self.pass.read_ahead.add(script.args.iter().copied());
+                    }
+                    run(script, self).inspect(|reply| self.end_script(reply))
                 }
                 Op::Version if self.setting.level >= FeatureLevel::V6 => Ok(self.watch(&step)),
                 Op::FixedReply => Ok(step.fixed_reply()),
@@ -404,13 +444,6 @@ impl Workspace {
 
 fn is_above_step(reply: &Reply) -> bool {
     reply.bytes_up_to(effective(REPLY_BYTES_MAX) + 1) > effective(REPLY_BYTES_MAX)
-}
-
-pub(crate) fn too_many_passes(passes: u32) -> Reply {
-    Reply::Error(format!(
-        "ERR not executed: after {passes} runs the script still uses keys that it has not \
-         declared, each found through the one before; pass them as KEYS, or split the script"
-    ))
 }
 
 pub(crate) fn too_long_to_save() -> Reply {

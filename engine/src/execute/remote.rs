@@ -12,12 +12,16 @@ use crate::command::error::CommandError;
 use crate::command::flags::list::{FROM_TAIL, TO_TAIL};
 use crate::command::holds::{self, COUNTS_FAILURES, Counter, counter_field, failures_field};
 use crate::execute::fetch::Need;
-use crate::execute::passes::Question;
 use crate::execute::probe;
+use crate::execute::questions::Question;
 use crate::execute::workspace::Workspace;
 use crate::planted::{Bug, planted};
 use crate::store::Kind;
 use crate::{FeatureLevel, Reply, SlotId};
+
+/// A script that repeats a short write, such as a pop, gets so many more of them probed for each.
+const REPEATS_AHEAD: usize = 3;
+const REPEATED_BYTES_MAX: usize = 1024;
 
 impl Workspace {
     /// Whether a key has a collection without its rows.
@@ -28,9 +32,11 @@ impl Workspace {
     /// Executes a command that needs the rows of a remote collection.
     pub(super) fn execute_remotely(&mut self, view: &CommandView<'_>) -> Reply {
         let remote: Vec<_> = view.keys().filter(|key| self.is_remote(key)).collect();
+        // The work of a large command is for this node's thread, not for the core of the leader.
+        let is_divisible = self.room_bytes().is_none()
+            && (probe::accepts(view, remote[0]) || has_parts_on_single_keys(view.op));
         let reply = match view.op {
-            // Its work is for this node's thread, not for the core of the leader.
-            _ if self.room_bytes().is_some() => None,
+            _ if !is_divisible => None,
             _ if probe::accepts(view, remote[0]) => Some(self.replay(view, remote[0])),
             Op::LMove => self.move_element(view),
             Op::SMove => self.move_member(view),
@@ -47,18 +53,25 @@ impl Workspace {
             _ => None,
         };
         reply.unwrap_or_else(|| {
-            remote.into_iter().for_each(|key| self.ask(Question::Key(key.into(), Need::Whole)));
+            let questions = remote.into_iter().map(|key| Question::Key(key.into(), Need::Whole));
+            if !is_divisible && self.should_wait() {
+                self.wait(questions.collect(), Vec::new());
+                return self.execute(view);
+            }
+            questions.for_each(|question| self.ask(question));
             self.assume_empty(view)
         })
     }
 
     fn replay(&mut self, view: &CommandView<'_>, key: &[u8]) -> Reply {
+        let should_wait = self.should_wait();
         let calls = self.pass.remote.entry(key.into()).or_default();
         let probed = self.known[key].probed.get(calls.commands.len());
         let is_same = |command: &Command| command.payload().bytes() == view.bytes();
         match probed.filter(|it| calls.unanswered_from.is_none() && is_same(&it.command)) {
             Some(probed) => {
                 calls.commands.push(probed.command.clone());
+                self.pass.progress.answered_calls += 1;
                 self.copies.replay(key, probed);
                 self.pass.note(&probed.events);
                 let reply = probed.reply.clone();
@@ -73,8 +86,18 @@ impl Workspace {
             }
             None => {
                 let payload = Payload::new(view.bytes(), crc32c::crc32c(view.bytes()));
-                self.pass.bytes += payload.len();
-                calls.commands.push(Command::parse(payload).expect("it was checked"));
+                let command = Command::parse(payload).expect("it was checked");
+                if should_wait {
+                    let mut commands = calls.commands.clone();
+                    let is_cheap = view.may_write() && view.bytes().len() <= REPEATED_BYTES_MAX;
+                    let repeats = commands.iter().rev().take_while(|it| is_cheap && is_same(it));
+                    commands.resize(commands.len() + 1 + REPEATS_AHEAD * repeats.count(), command);
+                    self.wait(vec![Question::Probe(key.into(), commands)], Vec::new());
+                    return self.execute(view);
+                }
+                self.pass.bytes += view.bytes().len();
+                self.pass.unanswered_calls += 1;
+                calls.commands.push(command);
                 calls.unanswered_from.get_or_insert(self.pass.position);
                 self.assume_empty(view)
             }
@@ -173,4 +196,9 @@ impl Workspace {
             (true, true) => Reply::Null,
         })
     }
+}
+
+const fn has_parts_on_single_keys(op: Op) -> bool {
+    matches!(op, Op::LMove | Op::SMove | Op::LMPop | Op::ZMPop | Op::BLPop | Op::BZPop)
+        || matches!(op, Op::PopAndHold | Op::XRead | Op::XReadGroup)
 }

@@ -9,7 +9,7 @@ use crate::command::{
     arity_error, decode_call, is_for_scripts_of_redis, is_newer, lookup, wrong_arity,
 };
 use crate::execute::listings::Listing;
-use crate::execute::passes::NodeAnswers;
+use crate::execute::questions::NodeAnswers;
 use crate::execute::workspace::{KeySource, Workspace};
 use crate::store::stable_hash;
 use crate::{Database, FeatureLevel, Publication, Reply, WallMillis};
@@ -85,8 +85,8 @@ impl Workspace {
         self.script.selection.database()
     }
 
-    /// The seed for the random numbers of the running script. A script is run again until all keys
-    /// that it uses are fetched, so it must make the same choices each time.
+    /// The seed for the random numbers of the running script. A script may run again with more
+    /// keys, so it must make the same choices each time.
     pub const fn seed(&self) -> u64 {
         self.script.seed
     }
@@ -123,6 +123,9 @@ impl Workspace {
         args: &[&[u8]],
         source: Option<&mut KeySource<'_>>,
     ) -> Reply {
+        if self.setting.waiting.is_some() {
+            self.check_progress();
+        }
         if let Some(refusal) = self.pass.refusal.clone().or_else(|| self.check_size().err()) {
             return self.refuse(refusal);
         }
@@ -209,7 +212,11 @@ impl Workspace {
             self.read_keys(&view, source);
         }
         self.pass.note_call(&view);
-        Ok(self.execute(&view))
+        let reply = self.execute(&view);
+        if self.can_wait() {
+            self.note_elements(&view, &reply);
+        }
+        Ok(reply)
     }
 
     fn call_without_keys(&mut self, spec: &Spec, args: &[&[u8]]) -> Result<Reply, CommandError> {
@@ -227,13 +234,17 @@ impl Workspace {
             (CommandId::Time, _) => {
                 self.pass.needs_round |= self.setting.is_wall_of_follower;
                 let now = self.setting.time_us + self.pass.position as u64;
+                self.pass.told_us = now;
                 let text = |number: u64| Reply::Bulk(number.to_string().into_bytes());
                 Reply::Array(vec![text(now / 1_000_000), text(now % 1_000_000)])
             }
             // No replica has the writes of a script that has not ended.
             (CommandId::Wait, _) => Reply::Integer(0),
             _ if spec.lists_keys() => {
-                self.list(&decode_call(self.script.selection, spec, args, WallMillis(0))?.view())?
+                let command = decode_call(self.script.selection, spec, args, WallMillis(0))?;
+                let reply = self.list(&command.view())?;
+                self.pass.read_ahead.add_reply(&reply);
+                reply
             }
             (CommandId::Publish | CommandId::SPublish, [_, channel, message]) => {
                 self.check_level(FeatureLevel::V4, "this command works")?;

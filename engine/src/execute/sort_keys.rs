@@ -7,10 +7,13 @@ use crate::command::encoding::CommandView;
 use crate::command::sort::{Column, Pattern};
 use crate::execute::collections::sort::{Sort, element_count, elements, is_sortable};
 use crate::execute::fetch::Need;
-use crate::execute::passes::Question;
+use crate::execute::questions::Question;
 use crate::execute::value::Entry;
 use crate::execute::workspace::Workspace;
 use crate::store::Kind;
+
+/// Keys that a script waits for at once.
+const AWAITED_MAX: usize = 1024;
 
 impl Workspace {
     /// Executes a `SORT` with patterns, whose declared keys have their copies.
@@ -63,7 +66,13 @@ impl Workspace {
     ) -> Result<bool, Reply> {
         let wanted = if pattern.field.is_some() { Need::Whole } else { Need::Value };
         let mut has_all = true;
-        for element in elements {
+        for (position, element) in elements.iter().enumerate() {
+            if position % AWAITED_MAX == 0 && self.can_wait() {
+                let next = elements[position..].iter().take(AWAITED_MAX);
+                let keys: Vec<_> = next.filter_map(|it| pattern.key(database, it)).collect();
+                self.await_keys(keys.iter().map(|key| &**key), (wanted, wanted));
+                self.pass.refusal.clone().map_or(Ok(()), Err)?;
+            }
             let key = pattern.key(database, element);
             self.budget.search(key.as_deref().unwrap_or_default())?;
             let Some(key) = key else { continue };

@@ -4,7 +4,7 @@ use crate::Reply;
 use crate::command::absent_since;
 use crate::command::encoding::{CommandView, Op};
 use crate::execute::fetch::Need;
-use crate::execute::passes::Question;
+use crate::execute::questions::Question;
 use crate::execute::version;
 use crate::execute::workspace::Workspace;
 

@@ -6,15 +6,17 @@
 use std::fmt;
 
 use crate::command::Script;
-use crate::command::encoding::CommandView;
+use crate::command::encoding::{CommandView, Op};
 use crate::command::holds::{self, Protected};
 use crate::command::step::StepLimits;
 use crate::command::tiny_limits::effective;
 use crate::execute::copies::{Copies, KeyMap};
 use crate::execute::executor::Executor;
 use crate::execute::fetch::{Found, Need};
-use crate::execute::passes::{Pass, Question};
+use crate::execute::passes::Pass;
+use crate::execute::questions::{Question, Source};
 use crate::execute::script_calls::Running;
+use crate::execute::setting::Setting;
 use crate::execute::work_budget::{Allowance, WorkBudget};
 use crate::store::Kind;
 use crate::{FeatureLevel, Reply};
@@ -29,7 +31,7 @@ const KEY_BYTES: usize = 512;
 /// How often its name is held beside that: in its copy, its item, a condition or lock, and a piece.
 const NAME_COPIES: usize = 4;
 /// Keys that a command may have to get all rows of those that were not fetched. The next command
-/// is likely to want them, but not if this one deletes thousands.
+/// is likely to want them, but not if this one looks at thousands, or deletes them.
 const GENEROUS_KEYS_MAX: usize = 16;
 
 /// Runs a script on its keys. With `Err`, which is the reply, the whole command writes nothing.
@@ -52,29 +54,7 @@ pub struct Workspace {
     /// Each command of a batch has its own.
     pub(super) budget: WorkBudget,
     pub(super) script: Running,
-}
-
-/// The circumstances of one attempt, which are the same in all its passes.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Setting {
-    /// A Unix time at which none of the keys has expired.
-    pub(crate) wall: u64,
-    /// That time is only a follower's.
-    pub(crate) is_wall_of_follower: bool,
-    /// What `TIME` says in the first command, in microseconds. Each later one gets one more.
-    pub(crate) time_us: u64,
-    /// All keys were read within so many milliseconds.
-    pub(crate) fetch_ms: u64,
-    /// Differs from attempt to attempt, for random choices.
-    pub(crate) seed: u64,
-    /// The feature level of the cluster.
-    pub(crate) level: FeatureLevel,
-    /// Neither replies nor changes depend on what the keys hold, so nothing was fetched.
-    pub(crate) is_blind: bool,
-    /// The names of events are logged, as far as the feature level allows it.
-    pub(crate) has_notifications: bool,
-    pub(crate) allowance: Allowance,
-    pub(crate) bucket_count: u16,
+    pub(crate) source: Option<Source>,
 }
 
 impl fmt::Debug for Workspace {
@@ -85,18 +65,22 @@ impl fmt::Debug for Workspace {
 
 impl Workspace {
     pub(crate) fn new(setting: Setting, protected: Protected, known: Known) -> Self {
-        let mut copies = Copies::new(setting.fetch_ms);
-        copies.reserve(known.len());
         Self {
             setting,
             protected,
             known,
-            copies,
+            copies: Copies::new(setting.fetch_ms),
             executor: Executor::new(setting.wall),
             pass: Pass::default(),
             budget: WorkBudget::of(setting.allowance, 0),
             script: Running::default(),
+            source: None,
         }
+    }
+
+    /// What a pass that has not begun was given.
+    pub(crate) fn into_parts(self) -> (Setting, Known) {
+        (self.setting, self.known)
     }
 
     /// In a large command, the bytes of memory that it may take.
@@ -132,6 +116,12 @@ impl Workspace {
     /// Executes one command that has no parts and is no script.
     pub(super) fn execute(&mut self, view: &CommandView<'_>) -> Reply {
         let (need, wanted) = needs_of(view);
+        if self.can_wait() {
+            self.await_keys(view.keys(), (need, wanted));
+        }
+        if let Some(refusal) = &self.pass.refusal {
+            return refusal.clone();
+        }
         let (mut is_short, mut is_remote) = (false, false);
         for (position, key) in view.keys().enumerate() {
             self.touch(key, wanted);
@@ -191,7 +181,10 @@ impl Workspace {
             return;
         }
         match self.known.get(key) {
-            Some(found) => self.copies.add(key, found),
+            Some(found) => {
+                self.pass.progress.note_snapshot(found.snapshot);
+                self.copies.add(key, found);
+            }
             None => {
                 self.copies.add(key, &Found::default());
                 if !self.setting.is_blind {
@@ -224,6 +217,7 @@ impl Workspace {
             + NAME_COPIES * copies.key_bytes()
             + pass.bytes
             + pass.reply_bytes
+            + pass.awaited_bytes
     }
 
     pub(super) fn check_size(&self) -> Result<(), Reply> {
@@ -260,7 +254,8 @@ impl Workspace {
 
 /// What a command needs of its keys, and what is asked for if one was not fetched.
 fn needs_of(view: &CommandView<'_>) -> (Need, Need) {
-    let (need, is_generous) = (Need::of(view), view.keys().nth(GENEROUS_KEYS_MAX).is_none());
+    let is_generous = view.op != Op::Del && view.keys().nth(GENEROUS_KEYS_MAX).is_none();
+    let need = Need::of(view);
     (need, if is_generous { need.max(Need::Rows) } else { need })
 }
 

@@ -121,8 +121,8 @@ impl Unconfirmed<'_> {
         let time = ShardTime { wall: now.wall(), log: now.ahead.map(|_| now.log) };
         // A handle of a collection costs no more than its kind.
         let need = if need >= Need::Value { Need::Whole } else { need };
-        let found =
-            Found { version: glance.version, time, need, is_from_follower, ..Found::default() };
+        let (version, told_us) = (glance.version, group.store.told_times.get(key, time.wall));
+        let found = Found { version, time, told_us, need, is_from_follower, ..Found::default() };
         let Some(item) = glance.item else { return Some(Found { need: Need::Whole, ..found }) };
         if is_from_follower && item.expires_at != 0 {
             return None;

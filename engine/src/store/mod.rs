@@ -25,6 +25,7 @@ mod sessions;
 mod staged;
 mod table;
 mod tables;
+mod told_times;
 mod totals;
 mod transactions;
 mod views;
@@ -72,6 +73,7 @@ pub(crate) struct Store {
     totals: Totals,
     /// What the buckets have let go of since [`Store::hand_over_garbage`].
     garbage: Garbage,
+    pub(crate) told_times: told_times::ToldTimes,
 }
 
 impl Store {
@@ -82,7 +84,8 @@ impl Store {
         let buckets = ids.into_iter().map(|id| Bucket::new(id, map, hasher.clone())).collect();
         let bucket_count = map.bucket_count();
         let (clock, totals) = (LogClock::default(), Totals::default());
-        Self { buckets, bucket_count, first_bucket, clock, totals, garbage: Garbage::default() }
+        let (garbage, told_times) = Default::default();
+        Self { buckets, bucket_count, first_bucket, clock, totals, garbage, told_times }
     }
 
     /// The log clock after the last applied entry.

@@ -32,6 +32,9 @@ fn cluster_with_remote_collections() -> Cluster {
 #[test]
 pub(super) fn scripts_use_keys_that_they_do_not_declare() {
     let mut cluster = cluster_of(3, 1);
+    // On its core, a node without replicas has to guess.
+    cluster.add_spare(1);
+    cluster.run_scripts_on_cores(4, 0);
     call(&mut cluster, 1, &format!("MSET {A} {B} {B} {C} {C} 5"));
     for (body, keys, want) in [
         (format!("GET {A};GET $;INCR $"), &[A][..], format!("[${B} ${C} :6]")),
@@ -39,7 +42,7 @@ pub(super) fn scripts_use_keys_that_they_do_not_declare() {
         (format!("GET {A2};DEL {A2} {C};EXISTS {A} {C}"), &[], "[$new :2 :1]".to_owned()),
         (format!("SELECT 0;RENAME {A} {C};GET {C}"), &[], format!("[+OK +OK ${B}]")),
     ] {
-        assert_eq!(script(&mut cluster, 2, &body, keys), want, "wrong: {body}");
+        assert_eq!(script(&mut cluster, 4, &body, keys), want, "wrong: {body}");
     }
     assert_eq!(call(&mut cluster, 3, &format!("MGET {A} {A2} {C}")), format!("[_ _ ${B}]"));
     assert_nothing_is_left(&mut cluster);
@@ -54,18 +57,17 @@ fn undeclared_keys_wait_for_their_feature_level() {
 }
 
 #[test]
-fn a_script_that_needs_too_many_passes_writes_nothing() {
+fn a_driver_that_cannot_wait_runs_a_script_again_for_each_link() {
     let mut cluster = cluster_of(1, 1);
     let chain: String = (0..120).map(|link| format!(" k{link} k{}", link + 1)).collect();
     call(&mut cluster, 1, &format!("MSET{chain}"));
     let walk = |links| format!("INCR {A};GET k0{}", ";GET $".repeat(links));
     let (long, short) = (walk(110), walk(20));
-    // They share a batch, which is cut.
     let tokens = [&short, &long, &short].map(|body| begin(&mut cluster, 1, body, &[A]));
-    let [first, failed, last] = tokens.map(|token| show(&cluster.wait(token)));
+    let [first, long, last] = tokens.map(|token| show(&cluster.wait(token)));
     assert!(first.starts_with("[:1 ") && first.ends_with(" $k21]"), "{first}");
-    assert!(failed.starts_with("-ERR not executed: after 100 runs"), "{failed}");
-    assert!(last.starts_with("[:2 "), "{last}");
+    assert!(long.starts_with("[:2 ") && long.ends_with(" $k111]"), "{long}");
+    assert!(last.starts_with("[:3 "), "{last}");
 }
 
 #[test]

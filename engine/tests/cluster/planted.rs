@@ -221,6 +221,19 @@ fn transactions_find_planted_bugs() {
 }
 
 #[test]
+fn waiting_scripts_find_planted_bugs() {
+    use crate::script_waits as waits;
+    let lost_shard = waits::others_pass_a_script_that_waits_for_a_lost_shard;
+    check(&[
+        (Bug::WaitOutlivesAttempt, lost_shard as fn(), "held up"),
+        (Bug::ScriptWaitsForDeadShard, lost_shard, "held up"),
+        (Bug::UndeclaredKeyUnchecked, waits::a_key_that_was_waited_for_is_a_condition, "stale"),
+        (Bug::StaleErrorReported, waits::an_error_counts_only_if_the_keys_still_hold, "stale"),
+        (Bug::TimeNotRevised, waits::scripts_on_one_key_are_told_rising_times, "goes back"),
+    ]);
+}
+
+#[test]
 fn batches_and_passes_find_planted_bugs() {
     let extends = batches::a_batch_writes_other_buckets_of_a_shard_that_it_has_locked;
     let between = passes::a_write_between_two_passes_is_seen_whole_or_not_at_all;

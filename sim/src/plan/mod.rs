@@ -16,6 +16,7 @@ mod draw_failover;
 mod draw_limits;
 mod draw_pipelines;
 mod draw_restores;
+mod draw_scripts;
 mod draw_sessions;
 mod draw_steps;
 mod fault;
@@ -198,6 +199,8 @@ pub struct Plan {
     pub pipelines: Option<PipelinePlan>,
     /// Steps and pieces have a few rows.
     pub has_small_steps: bool,
+    /// Many scripts find their keys as they go.
+    pub has_walks: bool,
     /// Most key sets are in colocated databases.
     pub has_colocation: bool,
     /// Workers pop jobs with redelivery.
@@ -411,6 +414,7 @@ impl Plan {
             collections: None,
             has_small_steps: false,
             has_colocation: false,
+            has_walks: false,
             has_redelivery: false,
             has_events: false,
             has_growing_keys: false,
@@ -502,6 +506,7 @@ impl fmt::Display for Plan {
         f.write_str(if self.has_growing_keys { "; growing keys" } else { "" })?;
         f.write_str(if self.has_restores { "; restores" } else { "" })?;
         f.write_str(if self.has_small_steps { "; small steps" } else { "" })?;
+        f.write_str(if self.has_walks { "; walking scripts" } else { "" })?;
         f.write_str(if self.has_colocation { "; colocated databases" } else { "" })?;
         f.write_str(if self.has_redelivery { "; redelivery" } else { "" })?;
         f.write_str(if self.has_events { "; key events" } else { "" })?;

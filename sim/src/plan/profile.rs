@@ -72,6 +72,9 @@ pub enum Profile {
     Limits,
     /// As `moves`. Then the volumes of one node or of all are restored from copies of any moment.
     Restores,
+    /// One of the short profiles with transactions, chosen per seed, with scripts whose next key
+    /// depends on what they have read, and which fail on a missing one.
+    Scripts,
 }
 
 impl Profile {

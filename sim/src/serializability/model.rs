@@ -20,6 +20,17 @@ pub(crate) enum Value {
     },
 }
 
+impl Value {
+    /// One of `count` positions; 0 if there are none.
+    pub(crate) fn choice(self, count: usize) -> usize {
+        let number = match self {
+            Self::Number(number) => number.unsigned_abs() as usize,
+            Self::Text { id, .. } => id as usize,
+        };
+        number % 997 % count.max(1)
+    }
+}
+
 /// A time to live.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Ttl {
@@ -60,6 +71,13 @@ pub(crate) enum Command {
         from: Key,
         to: Key,
     },
+    /// A script: reads the first key, and each value [chooses](Value::choice) the next among the
+    /// rest. It fails on a missing one, and its error has the values so far. Otherwise it answers
+    /// all, and if it `swaps`, it exchanges the first and the last.
+    Walk {
+        keys: Vec<Key>,
+        swaps: bool,
+    },
     /// A command on collections, or on keys of any type.
     Call(Call),
 }
@@ -95,6 +113,7 @@ impl Command {
             | Self::Del(keys)
             | Self::Exists(keys)
             | Self::List(keys)
+            | Self::Walk { keys, .. }
             | Self::Clear(keys) => keys.clone(),
             Self::MSet(pairs) | Self::MSetNx(pairs) => pairs.iter().map(|pair| pair.0).collect(),
             Self::Transfer { from, to, .. } | Self::Mirror { from, to } => vec![*from, *to],
@@ -106,6 +125,7 @@ impl Command {
         match self {
             Self::Get(_) | Self::Ttl(_) | Self::MGet(_) | Self::Exists(_) | Self::List(_) => false,
             Self::Call(call) => call.writes(),
+            Self::Walk { swaps, .. } => *swaps,
             _ => true,
         }
     }
@@ -115,7 +135,7 @@ impl Command {
     }
 
     pub(crate) const fn is_script(&self) -> bool {
-        matches!(self, Self::Transfer { .. } | Self::Mirror { .. })
+        matches!(self, Self::Transfer { .. } | Self::Mirror { .. } | Self::Walk { .. })
     }
 }
 
@@ -217,7 +237,24 @@ impl State {
                 self.0[to] = self.value(from).map(|value| (Content::String(value), Ttl::None));
                 Answer::Value(self.value(to))
             }
+            Command::Walk { ref keys, swaps } => self.walk(keys.clone(), swaps),
         }
+    }
+
+    fn walk(&mut self, mut rest: Vec<Key>, swaps: bool) -> Answer {
+        let (mut seen, mut next) = (Vec::new(), 0);
+        while !rest.is_empty() {
+            let key = rest.remove(next);
+            let Some(value) = self.value(key) else {
+                return Answer::Values(seen.iter().map(|&(_, it)| Some(it)).collect());
+            };
+            seen.push((key, value));
+            next = value.choice(rest.len());
+        }
+        if let (true, &[(first, a), .., (last, b)]) = (swaps, &seen[..]) {
+            self.set_all(&[(first, b), (last, a)]);
+        }
+        Answer::Values(seen.iter().map(|&(_, it)| Some(it)).collect())
     }
 
     fn add(&mut self, key: Key, by: i64) -> Option<i64> {

@@ -3,8 +3,13 @@
 use coracle_engine::command::{Command, Script, Selection, decode_in, lookup};
 use coracle_engine::{Reply, WallMillis, Workspace};
 
+use super::wire;
+
 pub(super) const TRANSFER: &str = "transfer";
 pub(super) const MIRROR: &str = "mirror";
+pub(super) const WALK: &str = "walk";
+/// How the error of [`WALK`] begins. The values that it has read follow.
+pub(super) const MISSING: &str = "ERR a value is missing after";
 /// Calls the commands in its arguments, each after its length, and returns their replies.
 const CALL: &str = "call";
 const CALL_AND_DIE: &str = "call and die";
@@ -62,7 +67,7 @@ pub(super) fn run(script: &Script<'_>, call: &mut Call<'_>) -> Result<Reply, Rep
     let body = body.unwrap_or_default();
     match (body, &script.keys[..], &script.args[..]) {
         (TRANSFER, [from, to], [amount]) => {
-            let balance = value(call, from).and_then(|bytes| number(&bytes));
+            let balance = value(call, from)?.and_then(|bytes| number(&bytes));
             let is_covered = balance >= number(amount);
             if is_covered {
                 call(&[b"DECRBY", from, amount]);
@@ -71,13 +76,14 @@ pub(super) fn run(script: &Script<'_>, call: &mut Call<'_>) -> Result<Reply, Rep
             Ok(Reply::Integer(is_covered.into()))
         }
         (MIRROR, [from, to], []) => {
-            let value = value(call, from);
+            let value = value(call, from)?;
             match &value {
                 Some(value) => call(&[b"SET", to, value]),
                 None => call(&[b"DEL", to]),
             };
             Ok(value.map_or(Reply::Null, Reply::Bulk))
         }
+        (WALK, _, [swaps, keys @ ..]) => walk(call, keys.to_vec(), *swaps == b"1"),
         (CALL | CALL_AND_DIE, _, mut rest) => {
             let mut replies = Vec::new();
             while let [count, more @ ..] = rest {
@@ -97,11 +103,31 @@ pub(super) fn run(script: &Script<'_>, call: &mut Call<'_>) -> Result<Reply, Rep
     }
 }
 
-fn value(call: &mut Call<'_>, key: &[u8]) -> Option<Vec<u8>> {
+/// See [`Walk`](crate::serializability::Command::Walk).
+fn walk(call: &mut Call<'_>, mut rest: Vec<&[u8]>, swaps: bool) -> Result<Reply, Reply> {
+    let (mut seen, mut next) = (Vec::<(_, Vec<u8>)>::new(), 0);
+    while !rest.is_empty() {
+        let key = rest.remove(next);
+        let Some(found) = value(call, key)? else {
+            let values = seen.iter().map(|(_, it)| String::from_utf8_lossy(it));
+            return Ok(Reply::Error(values.fold(MISSING.to_owned(), |all, it| all + " " + &it)));
+        };
+        next = wire::value(&found).map_or(0, |it| it.choice(rest.len()));
+        seen.push((key, found));
+    }
+    if let (true, [(first, a), .., (last, b)]) = (swaps, &seen[..]) {
+        call(&[b"MSET", first, b, last, a]);
+    }
+    Ok(Reply::Array(seen.into_iter().map(|(_, it)| Reply::Bulk(it)).collect()))
+}
+
+fn value(call: &mut Call<'_>, key: &[u8]) -> Result<Option<Vec<u8>>, Reply> {
     match call(&[b"GET", key]) {
-        Reply::Bulk(bytes) => Some(bytes),
-        Reply::Value(slice) => Some(slice.bytes().to_vec()),
-        Reply::Null => None,
+        Reply::Bulk(bytes) => Ok(Some(bytes)),
+        Reply::Value(slice) => Ok(Some(slice.bytes().to_vec())),
+        Reply::Null => Ok(None),
+        // The script is refused or interrupted.
+        error @ Reply::Error(_) => Err(error),
         other => panic!("GET in a script is answered {other:?}"),
     }
 }

@@ -208,6 +208,7 @@ impl World {
 
     pub(super) fn workload(&mut self, at: usize) -> Workload<'_> {
         let (set, values) = (&self.transactions.sets[at], &mut self.transactions.values);
-        Workload { at, set, load: &self.plan.load, values, rng: &mut self.rng }
+        let has_walks = self.plan.has_walks;
+        Workload { at, set, has_walks, load: &self.plan.load, values, rng: &mut self.rng }
     }
 }

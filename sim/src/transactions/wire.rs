@@ -15,6 +15,7 @@ pub(super) const LONG_MS: i64 = 10_000_000_000;
 /// How the errors begin that are results of commands, not refusals.
 const RESULTS: &[&str] = &[
     "ERR value is not",
+    scripts::MISSING,
     "WRONGTYPE",
     "NOGROUP",
     "BUSYGROUP",
@@ -29,8 +30,13 @@ type Args = Vec<Vec<u8>>;
 impl Request {
     /// Encodes the request's next attempt.
     pub(super) fn attempt(&self, set: &KeySet, tag: Option<SessionTag>) -> Attempt {
-        let mut commands: Vec<Args> =
-            self.transaction.commands.iter().map(|command| set.args(command)).collect();
+        let declares_all = matches!(self.transaction.pipeline, Some(Pipeline::Bucket(_)));
+        let mut commands: Vec<Args> = self
+            .transaction
+            .commands
+            .iter()
+            .map(|command| set.args(command, declares_all))
+            .collect();
         let names: Vec<_> = self.transaction.keys().map(|key| set.names[key].clone()).collect();
         let is_killed = self.shape == Shape::KilledScript;
         if is_killed || self.shape == Shape::Script {
@@ -90,7 +96,7 @@ impl KeySet {
         [name.into()].into_iter().chain(keys.iter().map(|&key| self.names[key].clone())).collect()
     }
 
-    fn args(&self, command: &Command) -> Args {
+    fn args(&self, command: &Command, declares_all: bool) -> Args {
         let keys = command.keys();
         let with = |name, rest: Args| [self.on_keys(name, &keys), rest].concat();
         let pairs = |name: &str, pairs: &[(Key, Value)]| {
@@ -120,6 +126,16 @@ impl KeySet {
             Command::Clear(_) => unreachable!("other clients flush"),
             Command::Transfer { amount, .. } => script(scripts::TRANSFER, vec![decimal(amount)]),
             Command::Mirror { .. } => script(scripts::MIRROR, Vec::new()),
+            Command::Walk { swaps, .. } => {
+                let args = self.on_keys(if swaps { "1" } else { "0" }, &keys);
+                let declared = if declares_all { keys.len() } else { keys[0] % 2 };
+                let mut walk =
+                    scripts::eval(scripts::WALK, self.number, &args[1..][..declared], &args);
+                if !swaps && keys[1] % 2 == 0 {
+                    walk[0] = b"EVAL_RO".to_vec();
+                }
+                walk
+            }
             Command::Call(ref call) => {
                 let name = |word: &String| key_of(word).map(|key| self.names[key].clone());
                 call.words()
@@ -198,6 +214,10 @@ fn answer(command: &Command, reply: &Reply) -> Option<Answer> {
                 _ => None,
             };
             Answer::Values(replies.iter().map(one).collect::<Option<_>>()?)
+        }
+        (Command::Walk { .. }, Reply::Error(text)) => {
+            let seen = text.strip_prefix(scripts::MISSING)?.split_whitespace();
+            Answer::Values(seen.map(|it| value(it.as_bytes()).map(Some)).collect::<Option<_>>()?)
         }
         (_, Reply::Error(text)) if text.starts_with("ERR value is not") => Answer::NotANumber,
         _ => return None,

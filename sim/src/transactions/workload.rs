@@ -11,6 +11,7 @@ pub(super) struct Workload<'a> {
     pub(super) at: usize,
     pub(super) set: &'a KeySet,
     pub(super) load: &'a LoadPlan,
+    pub(super) has_walks: bool,
     pub(super) values: &'a mut u32,
     pub(super) rng: &'a mut Rng,
 }
@@ -21,6 +22,12 @@ impl Workload<'_> {
             Kind::Bank if !self.set.is_open => {
                 let balance = |key| (key, Value::Number(OPENING_BALANCE));
                 vec![Command::MSetNx(self.all().into_iter().map(balance).collect())]
+            }
+            Kind::Bank | Kind::Registers | Kind::Expiring
+                if self.has_walks && self.rng.chance(0.35) =>
+            {
+                let keys = self.all().into_iter().take(KEYS_MAX).collect();
+                vec![Command::Walk { keys, swaps: self.rng.chance(0.5) }]
             }
             _ if self.rng.chance(0.35) => return self.read(),
             Kind::Bank => self.transfer(),
@@ -93,6 +100,7 @@ impl Workload<'_> {
         let shape = match self.rng.below(50) {
             0 if is_plain => Shape::KilledScript,
             1..10 if is_plain => Shape::Script,
+            10..30 if is_plain && self.has_walks => Shape::Script,
             15.. if commands.len() == 1 => Shape::Alone,
             _ => Shape::Multi,
         };

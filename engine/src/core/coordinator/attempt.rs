@@ -388,6 +388,7 @@ impl Attempt {
             return self.retry_large(false, work);
         }
         work.ctx.counters.transaction_conflicts += 1;
+        self.expect_known_keys();
         if planted(Bug::WatchFailsUncommitted) {
             self.answer_failed_watches(work);
         }
@@ -521,6 +522,9 @@ impl Attempt {
     /// Answers all commands with the results of the last pass.
     pub(super) fn succeed(&mut self, work: &mut Work<'_>) {
         let evaluation = self.evaluation.take().expect("a pass has counted");
+        if evaluation.is_interrupted {
+            return self.repeat_uninterrupted(work);
+        }
         work.ctx.tally.lookups += evaluation.lookups;
         work.ctx.tally.large_commands += u64::from(self.window.is_some());
         if self.has_guests() {
@@ -577,6 +581,7 @@ impl Attempt {
         }
         self.release(work);
         self.keep_leftovers();
+        self.expect_known_keys();
         if self.batch.is_empty() {
             work.queues.get(self.queue).known.clear();
         }

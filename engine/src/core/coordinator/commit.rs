@@ -90,8 +90,9 @@ impl Attempt {
                 || changes.is_empty()
                 || self.batch.iter().any(|it| it.task.command.keys().any(|own| own == key))
         };
+        let told_us = if ctx.config.map.level() >= FeatureLevel::V7 { pass.told_us } else { 0 };
         let conditions = pass.touched.iter().filter(|key| is_checked(key)).filter_map(|key| {
-            Some(two_phase::condition(key, self.reading.known.get(key)?.condition()))
+            Some(two_phase::condition(key, self.reading.known.get(key)?.condition(), told_us))
         });
         let conditions: Vec<_> = conditions.collect();
         // The bucket of a session decides, so it must be prepared.

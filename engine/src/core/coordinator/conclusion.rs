@@ -1,6 +1,7 @@
 //! The end of an attempt's reads: a pass counts, and it remains to show that its keys held what it
 //! has read.
 
+use crate::Reply;
 use crate::command::two_phase;
 use crate::core::coordinator::attempt::{Ask, Attempt, Failure, Stage, Work};
 use crate::core::coordinator::plan::{Plan, ShardKeys};
@@ -19,6 +20,12 @@ impl Attempt {
             }
             return self.repeat_with_rounds(work);
         }
+        if self.evaluation.as_ref().is_some_and(|pass| pass.told_us != 0 && !pass.has_failed)
+            && self.reading.revise_time(false)
+        {
+            let is_overtaken = self.reading.clock.is_overtaken();
+            return if is_overtaken { self.retry(None, work) } else { self.evaluate(work) };
+        }
         if !self.answer_delegations(work) {
             return;
         }
@@ -35,6 +42,8 @@ impl Attempt {
         let is_certain = pass.is_certain && !reading.own.has_follower_keys;
         let is_final = is_certain || is_consistent || reading.is_blind;
         let is_trusted = planted(Bug::ReadsNotVerified)
+            || (planted(Bug::StaleErrorReported)
+                && matches!(pass.results[0].reply, Reply::Error(_)))
             || (reading.own.is_used && planted(Bug::UnwrittenBatchUnconfirmed));
         if is_trusted || (is_final && !reading.own.has_unconfirmed_leaders()) {
             return self.succeed(work);

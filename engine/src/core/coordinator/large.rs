@@ -16,11 +16,12 @@ use crate::command::two_phase;
 use crate::core::context::Context;
 use crate::core::coordinator::attempt::{Ask, Attempt, Failure, Stage, Work};
 use crate::core::coordinator::large_state::{LargeCommand, Window};
+use crate::execute::fetch::{Found, Need};
 use crate::execute::large::{Brief, Order, Planner};
 use crate::execute::passes::Member;
 use crate::planted::{Bug, planted};
 use crate::request::{TaskOutcome, contended};
-use crate::{Job, Reply};
+use crate::{Job, Reply, SlotId};
 
 /// Requests that are under way at once, and their bytes, unless one alone has more.
 const READS_MAX: usize = 4;
@@ -50,12 +51,18 @@ impl Attempt {
             wall: ctx.clocks.wall().max(command.task.at.0),
             room_bytes: work.queues.turn.room_bytes(ctx).0,
             locks_all: command.locks_all,
+            runs_long: command.runs_long,
         };
+        let lessons = command.lessons.take();
         let large = self.large_command();
         large.until.get_or_insert(after(DEADLINES, ctx));
         match &mut large.planner {
             Some(planner) => planner.restart(brief),
             None => large.planner = Some(Box::new(Planner::new(brief))),
+        }
+        if let Some(lessons) = lessons {
+            let planner = self.planner();
+            (planner.expected, planner.effort) = *lessons;
         }
         self.plan(work);
     }
@@ -97,6 +104,7 @@ impl Attempt {
             Order::Lock => Stage::Locking,
             Order::Read => {
                 self.window().reading_since_ms.get_or_insert(work.ctx.clocks.boot_ms());
+                read_own_replicas(self.planner(), work.ctx);
                 Stage::Fetching
             }
             Order::Stage => Stage::Preparing,
@@ -256,6 +264,22 @@ impl Attempt {
         {
             planner.evaluation = planner.evaluation.take().or(self.evaluation.take());
         }
+    }
+}
+
+/// Answers a wait without its requests, if this core's replicas can. The attempt is bound to no
+/// term, so even a leader counts as a follower, whose time may be wrong.
+fn read_own_replicas(planner: &mut Planner, ctx: &mut Context) {
+    let read = |(key, need): &(Box<[u8]>, Need)| {
+        let slot = SlotId::of_key(key);
+        let replica =
+            ctx.groups.get(ctx.config.map.group_of_slot(slot))?.unconfirmed(&ctx.clocks)?;
+        let found = replica.read((slot, key), *need, &mut ctx.cache)?;
+        (found.expires_at == 0).then_some(Found { is_from_follower: true, ..found })
+    };
+    planner.found = planner.awaited.iter().map(read).collect::<Option<_>>().unwrap_or_default();
+    if !planner.found.is_empty() {
+        planner.requests.clear();
     }
 }
 

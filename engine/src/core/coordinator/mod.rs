@@ -13,6 +13,7 @@
 //! | `shared_state` | what all attempts share |
 //! | `attempt` | one attempt at a batch: its locks, and what follows a failure |
 //! | `reading` | its fetches and passes |
+//! | `waits` | its scripts that wait on a thread |
 //! | `node_queries` | the calls of its scripts that the driver answers |
 //! | `own_replicas`, `own_reads` | its reads without a round, and its latches |
 //! | `short_passes`, `script_notes` | its scripts on the core's own thread |
@@ -54,6 +55,7 @@ mod sharing;
 mod short_passes;
 mod timers;
 mod turnstile;
+mod waits;
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -300,7 +302,8 @@ impl Core {
         self.advance_attempt(id, |attempt, work| match result {
             JobResult::Pass(pass, known) => attempt.evaluated(*pass, known, work),
             JobResult::Large(step) => attempt.planned(step.0, step.1, work),
-            JobResult::Freed => {}
+            JobResult::Wait(wait, known) => attempt.take_wait(*wait, known, work),
+            JobResult::Nothing => {}
         });
     }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::core::Core;
 use crate::core::coordinator::attempt::{Attempt, Failure, Stage, Work};
 use crate::execute::REPLY_BYTES_MAX;
-use crate::execute::passes::NodeCall;
+use crate::execute::questions::NodeCall;
 use crate::{NodeQuery, Reply};
 
 impl Core {

@@ -15,6 +15,8 @@ pub(super) struct OwnReads {
     pub(super) has_follower_keys: bool,
     /// The earliest Unix time of those followers.
     pub(super) follower_wall: Option<u64>,
+    /// The leading keys of those known that it has latched.
+    pub(super) latched_count: usize,
     /// The shards that were led here when it first looked.
     leaders: SortedMap<GroupId, Knowledge>,
     /// By shard: the last applied index that it has read at, and the number of that snapshot.

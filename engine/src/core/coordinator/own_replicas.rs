@@ -49,7 +49,7 @@ impl<'a> OwnReplicas<'a> {
         only: Option<GroupId>,
         ctx: &'a mut Context,
     ) -> Self {
-        Self { only, pass_wall: reading.wall.unwrap_or(0), ..Self::new(reading, ctx) }
+        Self { only, pass_wall: reading.pass_wall, ..Self::new(reading, ctx) }
     }
 
     /// `None` if the key has to be fetched.
@@ -64,6 +64,7 @@ impl<'a> OwnReplicas<'a> {
             return None;
         }
         reading.bytes += found.value.len();
+        reading.clock.note(&found);
         if found.is_from_follower {
             let wall = reading.own.follower_wall.get_or_insert(found.time.wall);
             (*wall, reading.own.has_follower_keys) = (found.time.wall.min(*wall), true);
@@ -182,7 +183,9 @@ impl Attempt {
     /// Latches these keys, and all that are known.
     fn latch(&mut self, keys: &[Box<[u8]>], ctx: &mut Context) {
         if let Some(group) = self.led_shard(ctx) {
-            let keys = keys.iter().chain(self.reading.known.keys()).map(|key| &**key);
+            let Reading { known, own, .. } = &mut self.reading;
+            let first = std::mem::replace(&mut own.latched_count, known.len());
+            let keys = keys.iter().chain(known[first..].keys()).map(|key| &**key);
             let now = ctx.ticks;
             ctx.groups[group].latch(self.id, keys, now);
             self.latched = Some(group);

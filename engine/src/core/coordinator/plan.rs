@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use coracle_raft::GroupId;
 
 use crate::command::Command;
+use crate::core::context::Context;
+use crate::core::outages::has_leader;
 use crate::execute::fetch::Need;
 use crate::sorted::SortedMap;
 use crate::{ClusterMap, SlotId};
@@ -47,6 +49,12 @@ impl<'a> Plan<'a> {
 
     pub(super) fn add_all(&mut self, keys: impl IntoIterator<Item = &'a Box<[u8]>>) {
         keys.into_iter().for_each(|key| self.add(key, Need::Metadata));
+    }
+
+    /// Adds keys that a script may do without, unless it would have to wait for an election.
+    pub(super) fn add_expected(&mut self, keys: &'a [(Box<[u8]>, Need)], ctx: &Context) {
+        let is_served = |key: &[u8]| has_leader(ctx, ctx.config.map.group_of_key(key));
+        keys.iter().filter(|it| is_served(&it.0)).for_each(|(key, need)| self.add(key, *need));
     }
 
     pub(super) fn has(&self, key: &[u8]) -> bool {

@@ -25,6 +25,7 @@ use crate::core::coordinator::sharing::Sharing;
 use crate::core::outages::{has_leader, is_down};
 use crate::execute::large::Planner;
 use crate::execute::listings::Listing;
+use crate::execute::questions::{Effort, Expected};
 use crate::planted::{Bug, planted};
 use crate::request::{Origin, Task, TaskOutcome, contended, not_served, not_upgraded};
 use crate::{ClientId, FeatureLevel};
@@ -92,6 +93,10 @@ pub(super) struct Queued {
     pub(super) locks_all: bool,
     /// Its script is not run on the core.
     pub(super) needs_thread: bool,
+    /// See [`Waiting::runs_long`](crate::execute::setting::Waiting::runs_long).
+    pub(super) runs_long: bool,
+    /// What the waits of its last attempt have found and cost.
+    pub(super) lessons: Option<Box<(Expected, Effort)>>,
     /// It reads no follower without a round.
     pub(super) needs_round: bool,
     /// Its leader has returned it, so it is not delegated again.
@@ -140,6 +145,8 @@ impl Queued {
             conflicts: 0,
             locks_all: false,
             needs_thread: false,
+            runs_long: false,
+            lessons: None,
             needs_round: command.needs_leaders(),
             is_returned: false,
             listings: Vec::new(),

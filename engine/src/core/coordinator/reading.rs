@@ -26,19 +26,25 @@ use crate::execute::REPLY_BYTES_MAX;
 use crate::execute::fetch::{Need, Probed, ShardState, too_large_to_send, too_long_to_fetch};
 use crate::execute::listings::Listing;
 use crate::execute::node_calls::due_calls;
-use crate::execute::passes::{
-    Evaluation, Member, NodeAnswers, PASSES_MAX, Question, too_many_passes,
-};
+use crate::execute::passes::{Evaluation, Member};
+use crate::execute::questions::{Effort, NodeAnswers, Question};
+use crate::execute::script_clock::ScriptClock;
+use crate::execute::setting::Setting;
 use crate::execute::work_budget::Allowance;
-use crate::execute::workspace::{Known, Setting, Workspace, keys_max, too_many_keys};
+use crate::execute::workspace::{Known, Workspace, keys_max, too_many_keys};
 use crate::execute::{plain_sets, probe};
 use crate::planted::{Bug, planted};
 use crate::reply::ErrorKind;
 use crate::request::{TaskOutcome, overloaded};
 use crate::{FeatureLevel, Job, Reply};
 
-/// Passes after which a batch is cut before the first command that still raises questions.
-const SHARED_PASSES_MAX: u32 = 8;
+/// Guesses after which a batch is cut before the first command that still raises questions. A
+/// script that is alone then leaves the core for a thread, where it can wait.
+const GUESSES_MAX: u32 = 8;
+/// Probes of one collection after which it is fetched: each repeats the commands of all before it.
+const PROBES_MAX: u8 = 64;
+/// How far the time at which a command has arrived may be from that of the cluster.
+const ARRIVAL_ERROR_MS: u64 = 2;
 /// Different reads of the whole keyspace by one command.
 const LISTINGS_MAX: usize = 256;
 /// How long a shard is fetched from this node's replica: a second, with the default tick.
@@ -61,25 +67,41 @@ pub(super) struct Reading {
     /// Its scripts run on the core.
     pub(super) is_short: bool,
     pub(super) fetches: usize,
-    passes: u32,
+    guesses: u32,
+    /// Those of its passes on threads.
+    pub(super) effort: Effort,
+    /// The position of the last command that has waited.
+    pub(super) waiter: Option<usize>,
     /// The earliest Unix time of all fetches: every fetched key lives then.
     pub(super) wall: Option<u64>,
     /// The first pass had only a follower's time.
     is_wall_of_follower: bool,
-    /// What `TIME` says in all passes.
-    time_us: Option<u64>,
+    pub(super) clock: ScriptClock,
+    /// The Unix time of the last pass, and whether a script has asked for it.
+    pub(super) pass_wall: u64,
+    is_time_told: bool,
     /// The boot clock at the start of the first fetch.
     began_ms: u64,
     /// The tick in which the last pass was handed out.
     evaluating_since: u64,
-    /// The ticks that the passes before it have taken.
-    evaluated_ticks: u64,
+    /// The ticks that the passes and waits before it have taken.
+    pub(super) evaluated_ticks: u64,
 }
 
 impl Reading {
     /// Takes the time of a shard at its leader, or as a round has brought it.
     pub(super) fn note_wall(&mut self, wall: u64) {
         self.wall = Some(self.wall.map_or(wall, |other| other.min(wall)));
+    }
+
+    /// Whether a question is a probe that is to become a fetch.
+    pub(super) fn is_probed_out(&self, question: &Question) -> bool {
+        matches!(question, Question::Probe(key, _) if self.known[key].probe_count >= PROBES_MAX)
+    }
+
+    /// See [`ScriptClock::revise`].
+    pub(super) fn revise_time(&mut self, is_early: bool) -> bool {
+        !planted(Bug::TimeNotRevised) && (!is_early || self.clock.is_fresh()) && self.clock.revise()
     }
 
     /// The ticks that all passes have taken, while one runs.
@@ -102,9 +124,15 @@ impl Attempt {
         self.reading.is_short = !self.batch.iter().any(|it| work.shared.needs_thread(it, work.ctx));
         self.reading.began_ms = work.ctx.clocks.boot_ms();
         self.choose_own_reads(work);
-        let shards = match self.reading.is_blind || self.reads_on_first_use(work.ctx) {
-            true => Vec::new(),
-            false => self.declared().into_shards(&work.ctx.config.map),
+        let shards = match self.batch[0].lessons.take() {
+            _ if self.reading.is_blind || self.reads_on_first_use(work.ctx) => Vec::new(),
+            None => self.declared().into_shards(&work.ctx.config.map),
+            Some(lessons) => {
+                (self.reading.waiter, self.reading.evaluating_since) = (Some(0), work.ctx.ticks);
+                let (only, mut plan) = (self.delegated_shard(), self.declared());
+                plan.add_expected(if only.is_none() { &lessons.0 } else { &[] }, work.ctx);
+                plan.into_shards(&work.ctx.config.map)
+            }
         };
         if shards.is_empty() {
             return self.evaluate(work);
@@ -182,6 +210,7 @@ impl Attempt {
             found.need = if position < shard.with_values { shard.need } else { Need::Metadata };
             found.is_local = flags & LOCAL != 0;
             found.snapshot = (!state.has_locks).then_some(number);
+            reading.clock.note(&found);
             reading.known.insert(key, found);
         }
         if state.is_contested { Err(Failure::Conflict(shard.group)) } else { Ok(()) }
@@ -200,7 +229,7 @@ impl Attempt {
         let found = self.reading.known.get_mut(key).expect("it was fetched");
         let bytes = |all: &[Probed]| all.iter().map(Probed::bytes).sum::<usize>();
         self.reading.bytes = self.reading.bytes + bytes(&probed) - bytes(&found.probed);
-        found.probed = probed;
+        (found.probed, found.probe_count) = (probed, found.probe_count + 1);
         match self.reading.bytes <= 2 * effective(REPLY_BYTES_MAX) {
             true => Ok(()),
             false => Err(Failure::Refused(too_large(probe::too_much(), ctx))),
@@ -230,6 +259,9 @@ impl Attempt {
 
     pub(super) fn evaluate(&mut self, work: &mut Work<'_>) {
         (self.stage, self.evaluation) = (Stage::Evaluating, None);
+        if self.reading.waiter.is_some() {
+            self.count_pass_time(work);
+        }
         self.reading.evaluating_since = work.ctx.ticks;
         if self.reading.is_blind
             && !work.ctx.has_notifications
@@ -256,24 +288,38 @@ impl Attempt {
 
     pub(super) fn begin_pass(&mut self, work: &mut Work<'_>) -> (Vec<Member>, Workspace) {
         let (reading, ctx) = (&mut self.reading, &*work.ctx);
-        reading.passes += 1;
+        if mem::take(&mut reading.is_time_told) {
+            reading.revise_time(true);
+        }
+        let has_script = self.batch.iter().any(|it| it.task.command.has_script());
         let of_follower = reading.own.follower_wall.filter(|_| reading.wall.is_none());
         reading.is_wall_of_follower |= of_follower.is_some();
         let at = self.batch[self.batch.len() - 1].task.at.0;
-        let wall = *reading.wall.get_or_insert(of_follower.unwrap_or(at));
-        let count = self.batch.len() as u64;
+        // The command may have waited, and the clock of this node may be wrong.
+        let now = || Some(ctx.clocks.wall()).filter(|it| it.abs_diff(at) > ARRIVAL_ERROR_MS);
+        let first = || of_follower.or_else(|| has_script.then(now)?).unwrap_or(at);
+        let earliest = *reading.wall.get_or_insert_with(first);
+        // Either reading of the clock may be almost a millisecond behind.
+        let fetch_ms = ctx.clocks.boot_ms() - reading.began_ms + 1;
+        let unique = |wall, least_us| work.shared.time_us(wall, least_us, self.batch.len() as u64);
+        let (wall, time_us) = match has_script {
+            true => reading.clock.choose((earliest, fetch_ms), unique),
+            false => (earliest, 0),
+        };
+        reading.pass_wall = wall;
+        let waiting = || reading.effort.waiting(self.batch.len() > 1, self.batch[0].runs_long);
         let setting = Setting {
             wall,
             is_wall_of_follower: reading.is_wall_of_follower,
-            time_us: *reading.time_us.get_or_insert_with(|| work.shared.time_us(wall, count)),
-            // Either reading of the clock may be almost a millisecond behind.
-            fetch_ms: ctx.clocks.boot_ms() - reading.began_ms + 1,
+            time_us,
+            fetch_ms,
             seed: self.txn_id.coordinator ^ self.txn_id.number,
             level: ctx.config.map.level(),
             is_blind: reading.is_blind,
             has_notifications: ctx.has_notifications,
             allowance: Allowance::at(ctx.config.map.level()),
             bucket_count: ctx.config.map.bucket_count(),
+            waiting: (has_script && !reading.is_short).then(waiting),
         };
         let workspace =
             Workspace::new(setting, ctx.protected.clone(), mem::take(&mut reading.known));
@@ -285,15 +331,25 @@ impl Attempt {
         (self.batch.iter().map(member).collect(), workspace)
     }
 
-    pub(super) fn evaluated(&mut self, mut pass: Evaluation, known: Known, work: &mut Work<'_>) {
-        self.reading.known = known;
-        // Scripts have a time limit of their own.
-        let ticks = work.ctx.ticks - self.reading.evaluating_since;
+    /// Adds the time of a pass or a wait to the deadlines: scripts have a time limit of their own.
+    pub(super) fn count_pass_time(&mut self, work: &mut Work<'_>) {
+        let now = work.ctx.ticks;
+        let ticks = now - mem::replace(&mut self.reading.evaluating_since, now);
         self.reading.evaluated_ticks += ticks;
-        if self.reading.passes <= SHARED_PASSES_MAX {
-            self.batch.iter_mut().for_each(|command| command.task.deadline += ticks);
-        }
+        self.batch.iter_mut().for_each(|command| command.task.deadline += ticks);
         self.made_progress(work);
+    }
+
+    pub(super) fn evaluated(&mut self, mut pass: Evaluation, known: Known, work: &mut Work<'_>) {
+        if let Some(wait) = pass.wait.take().filter(|_| !pass.is_cancelled) {
+            return self.take_wait(*wait, known, work);
+        }
+        self.reading.known = known;
+        self.count_pass_time(work);
+        // The batch may have been cut while a script waited that was then cancelled.
+        if pass.results.len() > self.batch.len() {
+            return self.evaluate(work);
+        }
         self.cut(pass.results.len(), work);
         if pass.is_cancelled {
             let (command, result) = self.batch.pop().zip(pass.results.pop()).expect("it has run");
@@ -338,19 +394,24 @@ impl Attempt {
             self.cut(position, work);
             return self.evaluate(work);
         }
-        if self.reading.passes >= SHARED_PASSES_MAX && self.batch.len() > 1 {
+        (self.reading.guesses, self.reading.is_time_told) =
+            (self.reading.guesses + 1, pass.told_us != 0);
+        let calls = |it: &Question| if let Question::Probe(_, all) = it { all.len() } else { 1 };
+        self.reading.effort.count_guess(pass.questions.iter().map(|it| calls(&it.1)).sum());
+        if self.reading.guesses >= GUESSES_MAX && self.batch.len() > 1 {
             self.cut(first.max(1), work);
             return self.evaluate(work);
         }
-        let is_late = self.reading.passes > SHARED_PASSES_MAX
-            && self.batch[0].task.deadline <= work.ctx.ticks;
-        if self.reading.passes >= PASSES_MAX || is_late {
-            return self.refuse(too_many_passes(self.reading.passes).into(), work);
+        if self.reading.guesses >= GUESSES_MAX
+            && self.reading.is_short
+            && self.batch[0].task.command.has_script()
+        {
+            return self.leave_core(Note::NeedsThread, work);
         }
         if let Some(calls) = due_calls(&pass.questions) {
             return self.ask_node(calls, work);
         }
-        if let Err(refusal) = self.ask_questions(&mut pass.questions, work) {
+        if let Err(refusal) = self.ask_questions(&mut pass.questions, &[], work) {
             return self.refuse(refusal, work);
         }
         self.evaluation = Some(pass).filter(|pass| pass.is_guess);
@@ -360,7 +421,7 @@ impl Attempt {
     /// Whether a command in connection order asks for a shard that is down. Its queue then refuses
     /// it, as if it had declared a key there.
     #[cold]
-    fn meets_outage(&mut self, questions: &[(usize, Question)], ctx: &Context) -> bool {
+    pub(super) fn meets_outage(&mut self, questions: &[(usize, Question)], ctx: &Context) -> bool {
         let (is_down, mut has_met) = (|&group: &GroupId| outages::is_down(ctx, group), false);
         for (position, question) in questions {
             let down = match question {
@@ -389,13 +450,20 @@ impl Attempt {
     }
 
     /// Leaves the questions that are keys in their list. With an error, nothing was asked.
-    fn ask_questions(
+    pub(super) fn ask_questions(
         &mut self,
         questions: &mut Vec<(usize, Question)>,
+        ahead: &[(Box<[u8]>, Need)],
         work: &mut Work<'_>,
     ) -> Result<(), TaskOutcome> {
         let (map, mut plan, mut probes) =
             (work.ctx.config.map.clone(), Plan::default(), Vec::new());
+        for (_, question) in questions.iter_mut().filter(|it| self.reading.is_probed_out(&it.1)) {
+            if let Question::Probe(key, _) = question {
+                *question = Question::Key(mem::take(key), Need::Whole);
+            }
+        }
+        plan.add_expected(ahead, work.ctx);
         let others: Vec<_> =
             questions.extract_if(.., |(_, it)| !matches!(it, Question::Key(..))).collect();
         for (position, question) in &*questions {
@@ -422,7 +490,7 @@ impl Attempt {
             }
         }
         self.stage = Stage::Fetching;
-        let dice = (self.reading.wall.unwrap_or_default(), self.txn_id.number << 32);
+        let dice = (self.reading.pass_wall, self.txn_id.number << 32);
         for (key, commands) in probes {
             let probe = two_phase::probe(&key, self.reading.known[&key].version, dice, &commands);
             self.ask(Ask::Probe { key, commands }, probe, work);

@@ -50,9 +50,10 @@ pub(super) struct Shared {
 
 impl Shared {
     /// The first of `count` microseconds for `TIME`. Scripts use them as unique names, so a core
-    /// repeats none, and begins at a random place in each millisecond.
-    pub(super) fn time_us(&mut self, wall: u64, count: u64) -> u64 {
+    /// repeats none, and begins at a random place in each millisecond, but not before `least_us`.
+    pub(super) fn time_us(&mut self, wall: u64, least_us: u64, count: u64) -> u64 {
         let now = wall * 1000 + stable_hash(&self.txn_number.to_le_bytes(), self.name) % 500;
+        let now = now.max(least_us);
         let was_set_back = self.next_time_us > now + 1_000_000;
         let first = if was_set_back { now } else { now.max(self.next_time_us) };
         self.next_time_us = first + count;

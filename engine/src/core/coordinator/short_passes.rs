@@ -66,7 +66,7 @@ impl Attempt {
     }
 
     /// The first command is declined. The copies that it has changed are gone with the pass.
-    fn leave_core(&mut self, why: Note, work: &mut Work<'_>) {
+    pub(super) fn leave_core(&mut self, why: Note, work: &mut Work<'_>) {
         if why == Note::NeedsThread {
             work.shared.notes.add(&self.batch[0].task.command, why, work.ctx);
         }

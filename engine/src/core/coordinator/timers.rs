@@ -8,6 +8,7 @@ use crate::core::context::Context;
 use crate::core::coordinator::attempt::{Attempt, Stage, Work};
 use crate::core::outages::has_leader;
 use crate::group::long_transactions::RENEWAL_TICKS;
+use crate::planted::{Bug, planted};
 use crate::request::not_served;
 
 impl Attempt {
@@ -56,7 +57,11 @@ impl Attempt {
     }
 
     fn has_long_pass(&self, now: u64) -> bool {
-        self.stage == Stage::Evaluating && self.reading.evaluating_ticks(now) >= RENEWAL_TICKS
+        match self.stage {
+            Stage::Evaluating => self.reading.evaluating_ticks(now) >= RENEWAL_TICKS,
+            // A wait counts only once it is answered, or no shard would ever be given up.
+            _ => self.waiter().is_some() && self.reading.evaluated_ticks >= RENEWAL_TICKS,
+        }
     }
 
     /// Whether an inquiry is to be repeated, or a shard is slow or has no leader. The locks and the
@@ -67,6 +72,7 @@ impl Attempt {
                 Stage::Inquiring => self.unanswered == 0,
                 // Its requests wait for a new leader: to begin again would cost more.
                 _ if self.window.is_some() => false,
+                _ if self.waiter().is_some() && planted(Bug::ScriptWaitsForDeadShard) => false,
                 Stage::Locking
                 | Stage::LockingAtOnce
                 | Stage::Fetching

@@ -22,16 +22,20 @@ use crate::command::transaction_id::TransactionId;
 use crate::command::two_phase::{self, ALLOWS_OOM, NOTED, WAITS};
 use crate::command::{COMMAND_BYTES_MAX, Command};
 use crate::execute::change::Change;
-use crate::execute::fetch::Need;
+use crate::execute::fetch::{Found, Need};
 use crate::execute::node_calls::due_calls;
-use crate::execute::passes::{
-    Evaluation, Member, NodeCall, PASSES_MAX, Question, too_long_to_save, too_many_passes,
-};
+use crate::execute::passes::{Evaluation, Member, too_long_to_save};
+use crate::execute::questions::{Effort, Expected, NodeCall, Question, Wait, expected_of};
+use crate::execute::script_clock::ScriptClock;
+use crate::execute::setting::Setting;
 use crate::execute::work_budget::{Allowance, out_of_memory};
-use crate::execute::workspace::{Known, ScriptRunner, Setting, Workspace};
+use crate::execute::workspace::{Known, Workspace};
 use crate::sorted::SortedMap;
 use crate::store::stable_hash;
-use crate::{ClusterMap, Reply, SlotId};
+use crate::{ClusterMap, FeatureLevel, Reply, SlotId};
+
+/// Keys of a wait that the core looks for on its own replicas.
+const AWAITED_MAX: usize = 16;
 
 /// The circumstances of one attempt at a large command.
 #[derive(Debug)]
@@ -47,6 +51,8 @@ pub(crate) struct Brief {
     pub(crate) room_bytes: usize,
     /// It locks all keys that are declared, or were used by the attempt before.
     pub(crate) locks_all: bool,
+    /// See [`Waiting::runs_long`](crate::execute::setting::Waiting::runs_long).
+    pub(crate) runs_long: bool,
     /// See [`Setting::has_notifications`].
     pub(crate) has_notifications: bool,
     pub(crate) protected: Protected,
@@ -85,6 +91,15 @@ pub(crate) struct Planner {
     pub(crate) fetch_ms: u64,
     /// The last pass, if it counts or is a guess.
     pub(crate) evaluation: Option<Evaluation>,
+    /// The keys of all requests, if the core may read them on its own replicas instead.
+    pub(crate) awaited: Expected,
+    /// What it has found there.
+    pub(crate) found: Vec<Found>,
+    /// The keys that the attempt before has fetched.
+    pub(crate) expected: Expected,
+    pub(crate) effort: Effort,
+    /// The error of a script that has run out of memory, while its keys are verified.
+    refusal: Option<Reply>,
     phase: Phase,
     known: Known,
     /// Memory of what was fetched.
@@ -94,10 +109,9 @@ pub(crate) struct Planner {
     piece_counts: SortedMap<GroupId, u32>,
     is_blind: bool,
     fetches: usize,
-    passes: u32,
     /// The earliest Unix time of all fetches: every fetched key lives then.
     wall: Option<u64>,
-    time_us: Option<u64>,
+    clock: ScriptClock,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,6 +130,11 @@ impl Planner {
             answers: Vec::new(),
             fetch_ms: 0,
             evaluation: None,
+            awaited: Vec::new(),
+            found: Vec::new(),
+            expected: Vec::new(),
+            effort: Effort::default(),
+            refusal: None,
             phase: Phase::New,
             known: Known::default(),
             known_bytes: 0,
@@ -123,9 +142,8 @@ impl Planner {
             piece_counts: SortedMap::new(),
             is_blind: false,
             fetches: 0,
-            passes: 0,
             wall: None,
-            time_us: None,
+            clock: ScriptClock::default(),
         }
     }
 
@@ -134,28 +152,33 @@ impl Planner {
         (self.brief, self.phase) = (brief, Phase::New);
     }
 
-    /// Takes the answers to the last order, and gives the next one.
-    pub(crate) fn step(&mut self, run: &mut ScriptRunner<'_>) -> Order {
+    /// Takes the answers to the last order, and gives the next one. Here and below, `None` means
+    /// that a pass is due.
+    pub(crate) fn step(&mut self) -> Option<Order> {
         match self.phase {
-            Phase::New => self.begin(run),
-            Phase::Locking => self.fetch_declared(run),
+            Phase::New => self.begin(),
+            Phase::Locking => self.fetch_declared(),
             Phase::Fetching | Phase::Verifying => match self.take_answers() {
-                Err(order) => order,
-                Ok(()) if !self.requests.is_empty() => Order::Read,
-                Ok(()) if self.phase == Phase::Verifying => Order::Answer,
-                Ok(()) if self.has_guessed_right() => self.conclude(),
-                Ok(()) => self.evaluate(run),
+                Err(order) => Some(order),
+                Ok(()) if !self.requests.is_empty() => Some(Order::Read),
+                Ok(()) if self.phase == Phase::Verifying => Some(self.answer()),
+                Ok(()) if self.has_guessed_right() => self.accept(),
+                Ok(()) => None,
             },
         }
     }
 
-    fn begin(&mut self, run: &mut ScriptRunner<'_>) -> Order {
+    fn begin(&mut self) -> Option<Order> {
         let Brief { member, map, protected, .. } = &self.brief;
         let (member, protected) = (member.clone(), protected.clone());
         let brief = Brief { member, protected, map: Arc::clone(map), ..self.brief };
-        let Self { known, locked, .. } = mem::replace(self, Self::new(brief));
+        let Self { known, locked, expected, effort, .. } = mem::replace(self, Self::new(brief));
         self.brief.member.command.use_newest_forms(self.brief.map.level());
         let command = self.brief.member.command.clone();
+        if command.has_undeclared_keys() {
+            self.expected = if known.is_empty() { expected } else { expected_of(&known) };
+            self.effort = effort;
+        }
         let view = command.view();
         self.is_blind = view.steps().all(|step| step.is_blind());
         // A writer that takes long would hardly find its keys unchanged. Many keys are rarely hot.
@@ -167,15 +190,15 @@ impl Planner {
             self.locked.dedup();
         }
         if self.locked.is_empty() {
-            return self.fetch_declared(run);
+            return self.fetch_declared();
         }
         self.phase = Phase::Locking;
         let locks = self.locked.iter().map(|key| Change::Command(two_phase::lock(key))).collect();
         self.cut(WAITS, locks);
-        Order::Lock
+        Some(Order::Lock)
     }
 
-    fn fetch_declared(&mut self, run: &mut ScriptRunner<'_>) -> Order {
+    fn fetch_declared(&mut self) -> Option<Order> {
         self.phase = Phase::Fetching;
         if !self.is_blind {
             let command = self.brief.member.command.clone();
@@ -183,14 +206,10 @@ impl Planner {
                 let need = Need::of(&step);
                 step.keys().map(move |key| (key, need))
             });
-            // What the attempt before has used, this one is likely to use.
-            let locked = mem::take(&mut self.locked);
-            let has_more = command.has_undeclared_keys();
-            let used = locked.iter().filter(|_| has_more).map(|key| (&**key, Need::Rows));
-            self.ask_for(needs.chain(used).collect());
-            self.locked = locked;
+            let expected = mem::take(&mut self.expected);
+            self.ask_for(needs.chain(expected.iter().map(|(key, need)| (&**key, *need))).collect());
         }
-        if self.requests.is_empty() { self.evaluate(run) } else { Order::Read }
+        (!self.requests.is_empty()).then_some(Order::Read)
     }
 
     fn has_guessed_right(&self) -> bool {
@@ -206,16 +225,21 @@ impl Planner {
         self.brief.room_bytes.saturating_sub(self.known_bytes)
     }
 
-    fn evaluate(&mut self, run: &mut ScriptRunner<'_>) -> Order {
-        (self.evaluation, self.passes) = (None, self.passes + 1);
-        let Brief { txn_id, ref map, wall, .. } = self.brief;
+    /// The workspace has the fetched keys until the pass ends or waits.
+    pub(crate) fn begin_pass(&mut self) -> Workspace {
+        self.evaluation = None;
+        let Brief { txn_id, ref map, wall, runs_long, ref member, .. } = self.brief;
         let (wall, seed) = (*self.wall.get_or_insert(wall), txn_id.coordinator ^ txn_id.number);
         // Other commands of the core take the first half of a millisecond.
-        let time_us = wall * 1000 + 500 + stable_hash(b"time", seed) % 500;
+        let unique =
+            |wall, least: u64| least.max(wall * 1000 + 500 + stable_hash(b"time", seed) % 500);
+        let has_script = member.command.has_script();
+        let (wall, time_us) =
+            if has_script { self.clock.choose((wall, self.fetch_ms), unique) } else { (wall, 0) };
         let setting = Setting {
             is_wall_of_follower: false,
             wall,
-            time_us: *self.time_us.get_or_insert(time_us),
+            time_us,
             fetch_ms: self.fetch_ms,
             seed,
             level: map.level(),
@@ -223,42 +247,83 @@ impl Planner {
             has_notifications: self.brief.has_notifications,
             allowance: Allowance::Large(self.room_bytes()),
             bucket_count: map.bucket_count(),
+            waiting: has_script.then(|| self.effort.waiting(false, runs_long)),
         };
-        let workspace =
-            Workspace::new(setting, self.brief.protected.clone(), mem::take(&mut self.known));
-        let batch = std::slice::from_ref(&self.brief.member);
-        let (mut pass, known) = workspace.evaluate(batch, run, &mut || false);
+        Workspace::new(setting, self.brief.protected.clone(), mem::take(&mut self.known))
+    }
+
+    pub(crate) fn take_wait(&mut self, wait: Wait, known: Known) -> Option<Order> {
         self.known = known;
-        if pass.is_cancelled || pass.is_exceeded {
-            let reply = pass.results.swap_remove(0).reply;
-            return if pass.is_cancelled {
-                Order::Refuse(reply)
-            } else {
-                Order::RefuseForMemory(reply)
-            };
+        let mut keys = Vec::new();
+        for question in wait.questions {
+            match question {
+                Question::Key(key, need) => keys.push((key, need)),
+                Question::Node(call) => {
+                    self.effort.count_wait(true);
+                    return Some(Order::AskNode(vec![(0, call)]));
+                }
+                _ => unreachable!("a large command waits for no listing or probe"),
+            }
+        }
+        self.ask_for(keys.iter().chain(&wait.ahead).map(|(key, need)| (&**key, *need)).collect());
+        if wait.ahead.is_empty() {
+            // A locked key has no condition, which would show that a replica was behind.
+            let may_be_stale = !self.brief.locks_all
+                && keys.len() <= AWAITED_MAX
+                && keys.iter().all(|(key, _)| !self.known.contains_key(key));
+            match may_be_stale {
+                true => self.awaited = keys,
+                false => self.effort.count_wait(true),
+            }
+        }
+        (!self.requests.is_empty()).then_some(Order::Read)
+    }
+
+    pub(crate) fn end_pass(&mut self, mut pass: Evaluation, known: Known) -> Option<Order> {
+        if let Some(wait) = pass.wait.take().filter(|_| !pass.is_cancelled) {
+            return self.take_wait(*wait, known);
+        }
+        self.known = known;
+        if pass.is_cancelled {
+            return Some(Order::Refuse(pass.results.swap_remove(0).reply));
+        }
+        if pass.is_exceeded {
+            self.refusal = Some(pass.results.swap_remove(0).reply);
+            let may_be_stale = self.brief.member.command.has_script() && !self.brief.locks_all;
+            return Some(if may_be_stale { self.verify(&pass.touched) } else { self.answer() });
         }
         if pass.questions.is_empty() {
             self.evaluation = Some(pass);
-            return self.conclude();
+            return self.accept();
         }
-        if self.passes >= PASSES_MAX {
-            return Order::Refuse(too_many_passes(self.passes));
-        }
+        self.effort.count_guess(pass.questions.len());
         if let Some(calls) = due_calls(&pass.questions) {
-            return Order::AskNode(calls);
+            return Some(Order::AskNode(calls));
         }
         let mut keys = Vec::new();
         for (_, question) in &pass.questions {
             match question {
                 Question::Key(key, need) => keys.push((&**key, *need)),
-                Question::Listing(command) => return Order::List(command.clone()),
+                Question::Listing(command) => return Some(Order::List(command.clone())),
                 Question::Node(_) => {}
                 Question::Probe(..) => unreachable!("a large command fetches all rows"),
             }
         }
         self.ask_for(keys);
         self.evaluation = Some(pass).filter(|pass| pass.is_guess);
-        Order::Read
+        Some(Order::Read)
+    }
+
+    /// A pass has all its answers. It counts unless its time is wrong.
+    fn accept(&mut self) -> Option<Order> {
+        let pass = self.evaluation.as_ref().expect("a pass has ended");
+        if pass.needs_round {
+            Some(Order::Retry)
+        } else if pass.told_us != 0 && !pass.has_failed && self.clock.revise() {
+            self.clock.is_overtaken().then_some(Order::Retry)
+        } else {
+            Some(self.conclude())
+        }
     }
 
     /// A pass counts. Finds the cheapest way to show that its keys held what it has read.
@@ -274,12 +339,20 @@ impl Planner {
         if has_tag || !changes.is_empty() || !self.locked.is_empty() {
             return self.stage(&touched, changes);
         }
+        if pass.is_certain { Order::Answer } else { self.verify(&touched) }
+    }
+
+    fn answer(&mut self) -> Order {
+        self.refusal.take().map_or(Order::Answer, Order::RefuseForMemory)
+    }
+
+    fn verify(&mut self, touched: &[Box<[u8]>]) -> Order {
         let mut snapshots = touched.iter().map(|key| self.known.get(key)?.snapshot);
         let is_consistent = snapshots
             .next()
             .is_none_or(|first| first.is_some() && snapshots.all(|other| other == first));
-        if pass.is_certain || is_consistent {
-            return Order::Answer;
+        if is_consistent {
+            return self.answer();
         }
         self.phase = Phase::Verifying;
         self.release_values();
@@ -295,15 +368,18 @@ impl Planner {
         if needed > self.room_bytes() {
             return Order::RefuseForMemory(out_of_memory(needed, self.room_bytes()).into());
         }
-        // Nothing changes a key that was locked before it was fetched.
-        let exposed = touched.iter().filter(|key| self.locked.binary_search(key).is_err());
-        let conditions = exposed
-            .filter_map(|key| Some(two_phase::condition(key, self.known.get(key)?.condition())));
+        let Evaluation { needs_memory, told_us, .. } =
+            *self.evaluation.as_ref().expect("it counts");
+        let told_us = if self.brief.map.level() >= FeatureLevel::V7 { told_us } else { 0 };
+        let conditions = touched.iter().filter_map(|key| match self.locked.binary_search(key) {
+            // Nothing changes a key that was locked before it was fetched.
+            Ok(_) => (told_us != 0).then(|| two_phase::lock_at(key, told_us)),
+            Err(_) => Some(two_phase::condition(key, self.known.get(key)?.condition(), told_us)),
+        });
         // The bucket of a session decides, so it must have a piece.
         let command = &self.brief.member.command;
         let session = command.keys().take(command.has_tag().into()).map(two_phase::lock);
         let parts = conditions.chain(session).map(Change::Command).chain(changes).collect();
-        let needs_memory = self.evaluation.as_ref().expect("a pass counts").needs_memory;
         self.cut(u8::from(!needs_memory) * ALLOWS_OOM, parts);
         Order::Stage
     }

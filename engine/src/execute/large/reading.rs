@@ -7,7 +7,7 @@ use crate::command::encoding::{CommandView, Op};
 use crate::command::step::StepLimits;
 use crate::command::tiny_limits::effective;
 use crate::command::two_phase::{self, LOCAL, MAY_PROBE, WATCHES, WITH_LOG_TIME, WITH_ROWS};
-use crate::execute::fetch::{Need, ShardState};
+use crate::execute::fetch::{Found, Need, ShardState};
 use crate::execute::large::{Order, Phase, Planner};
 use crate::execute::work_budget::out_of_memory;
 use crate::store::collection::decode_rows;
@@ -61,6 +61,14 @@ impl Planner {
 
     /// Takes the answers that have come. They may call for further requests.
     pub(super) fn take_answers(&mut self) -> Result<(), Order> {
+        if !self.awaited.is_empty() {
+            self.effort.count_wait(self.found.is_empty());
+        }
+        let awaited = mem::take(&mut self.awaited).into_iter();
+        for ((key, _), found) in awaited.zip(mem::take(&mut self.found)) {
+            self.known_bytes += found.value.len();
+            self.insert(&key, found);
+        }
         for (request, reply) in mem::take(&mut self.answers) {
             match reply {
                 None => self.split(&request)?,
@@ -106,12 +114,21 @@ impl Planner {
         for (position, (key, mut found)) in keys.enumerate() {
             found.need = if position < request.counted_keys() { need } else { Need::Metadata };
             found.is_local = request.flags & LOCAL != 0;
-            found.snapshot = (!state.has_locks).then_some(self.fetches);
-            if self.known.insert(key.into(), found).is_none() {
-                self.known_bytes += KNOWN_BYTES + key.len();
-            }
+            // The keys that it has locked stay as they are, so they count as one snapshot.
+            found.snapshot = match self.locked.binary_search_by(|it| (**it).cmp(key)) {
+                Ok(_) => Some(0),
+                Err(_) => (!state.has_locks).then_some(self.fetches),
+            };
+            self.insert(key, found);
         }
         if state.is_contested { Err(Order::Retry) } else { Ok(()) }
+    }
+
+    fn insert(&mut self, key: &[u8], found: Found) {
+        self.clock.note(&found);
+        if self.known.insert(key.into(), found).is_none() {
+            self.known_bytes += KNOWN_BYTES + key.len();
+        }
     }
 
     fn take_rows(&mut self, request: &CommandView<'_>, reply: Reply) -> Result<(), Order> {

@@ -36,7 +36,7 @@ use crate::clock::{boot_ms, wall};
 use crate::peers::{self, Peers};
 use crate::ring_key::{Kind, split};
 use crate::scripts::on_core::CoreInterpreter;
-use crate::scripts::{Done, Task, TaskQueue};
+use crate::scripts::{Done, TaskQueue};
 use crate::shared::{News, Phase, Service, Shared};
 use crate::storage::Storage;
 use crate::tls::Handshaker;
@@ -334,7 +334,7 @@ impl EventLoop {
                 self.peers.push(to, message);
             }
         }
-        effects.jobs.drain(..).for_each(|job| self.script_tasks.push(Task::Job(job.into())));
+        effects.jobs.drain(..).for_each(|job| self.script_tasks.push_job(job));
         if let Some(configuration) = effects.configuration.take() {
             self.shared.layouts().offer(News::Configuration(self.core.topology_of(configuration)));
         }
@@ -467,14 +467,15 @@ impl EventLoop {
 
     /// Takes the results of the script workers.
     fn take_script_results(&mut self, now: WallMillis) {
-        for _ in 0..SCRIPT_RESULTS_TURN_MAX {
+        for count in 0..SCRIPT_RESULTS_TURN_MAX {
             match self.script_tasks.pop() {
                 Some(Done::Job(done)) => self.core.handle(Input::JobDone(done)),
                 Some(Done::Reply(token, reply)) => self.with_clients(now, |clients, _, context| {
                     clients.script_loaded(token, reply, context);
                 }),
                 Some(Done::Compiled(sha, bytecode)) => self.interpreter.compiled(sha, bytecode),
-                None => return,
+                None if count == 0 => return,
+                None => return self.script_tasks.check_waiters(&mut self.core),
             }
         }
         self.again = true;
@@ -494,6 +495,7 @@ impl EventLoop {
         self.pubsub.tick_sharing(self.me.core.0 == 0, &self.shared);
         self.storage.tick(&mut self.core);
         self.with_clients(now, Clients::tick);
+        self.script_tasks.check_waiters(&mut self.core);
         self.key_stats.tick();
         self.meter.tick(self.shared.config().raft.tick_ms);
         // This goes on while the node stops: other nodes may hand leaderships back meanwhile.

@@ -152,7 +152,8 @@ impl Scripts {
                 Reply::error("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
             }
             (RowId::ScriptKill, []) => {
-                match self.workers.iter().filter(|worker| worker.kill()).count() {
+                let waiting = usize::from(self.kills.kill());
+                match waiting + self.workers.iter().filter(|worker| worker.kill()).count() {
                     0 => Reply::error("NOTBUSY No scripts in execution right now."),
                     _ => Reply::OK,
                 }

@@ -9,9 +9,10 @@ mod exchange;
 pub(crate) mod on_core;
 mod references;
 mod task_queue;
+mod waiters;
 mod worker;
 
-use std::sync::atomic::{AtomicBool, AtomicIsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -22,6 +23,7 @@ use crossbeam::channel::{Receiver, Sender, bounded};
 
 use self::cache::Cache;
 use self::task_queue::{Order, TASKS_AWAY_MAX};
+use self::waiters::{Kills, Waiters};
 use crate::command_text::ScriptTrace;
 
 pub(crate) use self::commands::{Action, decode, decode_queued, unresolved};
@@ -40,6 +42,9 @@ pub(crate) struct Scripts {
     /// The same for the jobs of large commands, which only the last worker takes.
     large_queue: (Sender<Order>, Receiver<Order>),
     workers: Vec<WorkerState>,
+    /// Those that take from `queue`, and have no task.
+    idle_workers: Arc<AtomicUsize>,
+    kills: Arc<Kills>,
     /// The cores that record commands for monitors.
     tracing_cores: AtomicIsize,
 }
@@ -77,6 +82,8 @@ impl Scripts {
             cache: Mutex::new(Cache::new(config.cache_bytes as usize)),
             queue: bounded(usize::from(cores) * TASKS_AWAY_MAX),
             large_queue: bounded(usize::from(cores) * TASKS_AWAY_MAX),
+            idle_workers: Arc::new(AtomicUsize::new(config.threads as usize)),
+            kills: Arc::default(),
             tracing_cores: AtomicIsize::new(0),
             lends_memory: node.lends_memory_to_scripts(),
             workers: (0..=config.threads).map(|_| WorkerState::default()).collect(),
@@ -85,7 +92,8 @@ impl Scripts {
 
     /// Creates the task queue of the core that `waker` wakes.
     pub(crate) fn task_queue(&self, waker: Waker) -> TaskQueue {
-        TaskQueue::new(self.queue.0.clone(), self.large_queue.0.clone(), waker)
+        let waiters = Waiters::new(Arc::clone(&self.kills), self.limits.time);
+        TaskQueue::new(self.queue.0.clone(), self.large_queue.0.clone(), waiters, waker)
     }
 
     /// The trace for a run that begins, if there are monitors.

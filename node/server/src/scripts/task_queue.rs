@@ -3,10 +3,12 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use coracle_engine::{Job, JobDone, Reply, Token};
+use coracle_engine::{Core, Job, JobDone, Reply, Token, WaitId};
 use coracle_ring::Waker;
 use coracle_script::{Bytecode, Sha};
 use crossbeam::channel::{Receiver, Sender, bounded};
+
+use super::waiters::{Handoff, Waiters};
 
 /// Tasks of one core that can be with the workers; further ones wait in its [`TaskQueue`].
 pub(super) const TASKS_AWAY_MAX: usize = 256;
@@ -37,16 +39,19 @@ pub(super) struct Order {
     pub(super) home: Arc<Home>,
 }
 
+/// A result. With a wait it is an interim one, and its task goes on.
+type Delivery = (Done, Option<(WaitId, Arc<Handoff>)>);
+
 /// The return channel from the workers to a core.
 pub(super) struct Home {
-    results: Sender<Done>,
+    results: Sender<Delivery>,
     waker: Waker,
 }
 
 impl Home {
-    pub(super) fn deliver(&self, done: Done) {
-        // There is room for the result of every task. It fails only if the core has ended.
-        if self.results.send(done).is_ok() {
+    pub(super) fn deliver(&self, delivery: Delivery) {
+        // There is room for two results of every task. It fails only if the core has ended.
+        if self.results.send(delivery).is_ok() {
             self.waker.wake();
         }
     }
@@ -57,7 +62,8 @@ pub(crate) struct TaskQueue {
     queue: Sender<Order>,
     large_queue: Sender<Order>,
     home: Arc<Home>,
-    results: Receiver<Done>,
+    results: Receiver<Delivery>,
+    waiters: Waiters,
     away: usize,
     /// All but a few belong to commands of clients, so the limits of connections bound them.
     waiting: VecDeque<Task>,
@@ -65,10 +71,27 @@ pub(crate) struct TaskQueue {
 
 impl TaskQueue {
     /// Creates the queue of the core that `waker` wakes.
-    pub(super) fn new(queue: Sender<Order>, large_queue: Sender<Order>, waker: Waker) -> Self {
-        let (sender, results) = bounded(TASKS_AWAY_MAX);
+    pub(super) fn new(
+        queue: Sender<Order>,
+        large_queue: Sender<Order>,
+        waiters: Waiters,
+        waker: Waker,
+    ) -> Self {
+        let (sender, results) = bounded(2 * TASKS_AWAY_MAX);
         let home = Arc::new(Home { results: sender, waker });
-        Self { queue, large_queue, home, results, away: 0, waiting: VecDeque::new() }
+        Self { queue, large_queue, home, results, waiters, away: 0, waiting: VecDeque::new() }
+    }
+
+    /// Hands a job to the script that waits for it, or else to the workers.
+    pub(crate) fn push_job(&mut self, job: Job) {
+        if let Some(job) = self.waiters.hand_over(Box::new(job)) {
+            self.push(Task::Job(job));
+        }
+    }
+
+    /// See [`Waiters::check`]. It is due with each tick, and after the results of a turn.
+    pub(crate) fn check_waiters(&mut self, core: &mut Core) {
+        self.waiters.check(core);
     }
 
     /// Hands a task to the workers, now or when they have finished others.
@@ -88,7 +111,11 @@ impl TaskQueue {
         if self.away == 0 {
             return None;
         }
-        let done = self.results.try_recv().ok()?;
+        let (done, wait) = self.results.try_recv().ok()?;
+        if let Some((id, handoff)) = wait {
+            self.waiters.add(id, handoff);
+            return Some(done);
+        }
         self.away -= 1;
         if let Some(task) = self.waiting.pop_front() {
             self.push(task);

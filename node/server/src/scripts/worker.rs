@@ -2,18 +2,20 @@
 
 use std::cell::Cell;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use coracle_acl::UserId;
 use coracle_engine::command::{Script, lookup};
-use coracle_engine::{Job, JobDone, Reply, Workspace};
+use coracle_engine::{Exchange, Job, JobDone, Reply, Workspace};
 use coracle_script::{Call, Flags, Host, Interpreter, LogLevel, REPLY_BYTES_MAX, Sha, Stopped};
 use coracle_setup::fatal::contain_panic;
 
 use super::cache::Origin;
 use super::commands::no_script;
 use super::references::referenced;
-use super::task_queue::{Done, Order, Task};
+use super::task_queue::{Done, Home, Order, Task};
+use super::waiters::Handoff;
 use super::{Scripts, WorkerState, lock};
 use crate::access::{Identity, authorize};
 use crate::clock::wall;
@@ -30,6 +32,9 @@ const HEAP_PART: usize = 2;
 const REPLY_PART: usize = 3;
 /// A pass begins no further command after this time: its batch may hold locks.
 const BATCH_TIME: Duration = Duration::from_millis(20);
+/// A waiting script keeps a thread that others need for this multiple of the time up to its first
+/// wait. That is what it has lost by giving way before, so such losses stay a fraction.
+const KEEP_FACTOR: u32 = 4;
 
 impl Scripts {
     /// Serves as worker `number` until the process ends. Nobody waits for that: a script that is
@@ -39,16 +44,38 @@ impl Scripts {
         let state = &self.workers[number];
         let interpreter = Interpreter::new(self.limits, Arc::clone(&state.kill));
         let mut worker = Worker { scripts: self, users, denials, state, interpreter };
-        let queue = if number + 1 == self.workers.len() { &self.large_queue } else { &self.queue };
-        for Order { task, home } in &queue.1 {
-            home.deliver(match task {
-                Task::Job(job) => Done::Job(worker.run(*job)),
+        let is_large = number + 1 == self.workers.len();
+        for Order { task, home } in if is_large { &self.large_queue.1 } else { &self.queue.1 } {
+            self.idle_workers.fetch_sub(usize::from(!is_large), Ordering::Relaxed);
+            let done = match task {
+                Task::Job(job) => Done::Job(worker.run(*job, self.exchange(&home, is_large))),
                 Task::Load(token, body) => Done::Reply(token, worker.load(&body)),
                 Task::Compile(sha, body) => {
                     Done::Compiled(sha, worker.interpret(|lua| lua.bytecode(&body)).ok())
                 }
-            });
+            };
+            self.idle_workers.fetch_add(usize::from(!is_large), Ordering::Relaxed);
+            home.deliver((done, None));
         }
+    }
+
+    /// Lets the scripts of a job that begins now wait for their core. A large command keeps its
+    /// thread, since no other may begin.
+    fn exchange(&self, home: &Arc<Home>, is_large: bool) -> Box<Exchange> {
+        let (home, handoff) = (Arc::clone(home), Arc::new(Handoff::new(&self.kills)));
+        let (queue, idle) = (self.queue.0.clone(), Arc::clone(&self.idle_workers));
+        let (began, mut keep_time) = (Instant::now(), None);
+        Box::new(move |id, done| {
+            let keep_time = *keep_time.get_or_insert_with(|| KEEP_FACTOR * began.elapsed());
+            let is_needed = || !is_large && queue.len() > idle.load(Ordering::Relaxed);
+            let must_leave = || is_needed() && began.elapsed() >= keep_time;
+            // A core on the same CPU may answer each wait before this thread looks again.
+            if must_leave() {
+                handoff.put(None);
+            }
+            home.deliver((Done::Job(done), Some((id, Arc::clone(&handoff)))));
+            handoff.take(must_leave).map(|job| *job)
+        })
     }
 }
 
@@ -61,7 +88,7 @@ struct Worker<'a> {
 }
 
 impl Worker<'_> {
-    fn run(&mut self, job: Job) -> JobDone {
+    fn run(&mut self, job: Job, exchange: Box<Exchange>) -> JobDone {
         // The scripts of one command share their time limit.
         let (began, started) = (Instant::now(), Cell::new(None));
         let state = self.state;
@@ -72,10 +99,11 @@ impl Worker<'_> {
             }
             self.run_script(&script, started.get().unwrap_or(began), workspace)
         };
-        let done = job.run_until(&mut run, &mut || {
+        let mut is_late = || {
             started.set(None);
             began.elapsed() >= BATCH_TIME
-        });
+        };
+        let done = job.run_waiting(&mut run, &mut is_late, exchange);
         state.set_running(false);
         done
     }
@@ -197,6 +225,14 @@ impl Host for Keys<'_> {
         self.workspace.is_refused()
     }
 
+    fn patience(&self) -> Option<usize> {
+        self.workspace.patience()
+    }
+
+    fn interrupt(&mut self) {
+        self.workspace.interrupt();
+    }
+
     fn seed(&self) -> u64 {
         self.workspace.seed()
     }
@@ -255,7 +291,8 @@ mod tests {
         core.handle(Input::Request(Request { client, token, via, read_mode, at, command }));
         let mut effects = Effects::default();
         core.drain(Drain::All, &mut NoLog, &mut effects);
-        core.handle(Input::JobDone(worker.run(effects.jobs.pop().expect("a job"))));
+        let job = effects.jobs.pop().expect("a job");
+        core.handle(Input::JobDone(worker.run(job, Box::new(|_, _| unreachable!("no keys")))));
         core.drain(Drain::All, &mut NoLog, &mut effects);
         effects.replies.pop().expect("a reply").1
     }
