@@ -18,6 +18,8 @@ use crate::common::client::text;
 
 /// Pipelines, transactions, scripts and writes of a session in one episode.
 const STEPS: usize = 24;
+/// In the comparison of contents.
+const KEYS_PER_PIPELINE: usize = 100;
 
 /// What transactions hold beside commands on keys.
 const IN_TRANSACTIONS: &[&str] = &[
@@ -409,14 +411,17 @@ impl<'a> Episode<'a> {
     pub(crate) fn compare_contents(&mut self) -> Result<(), End> {
         for database in DATABASE_NUMBERS {
             self.both(&[call(&format!("SELECT {database}")), call("KEYS *"), call("DBSIZE")])?;
-            for key in self.theirs.call(&call("KEYS *")).tree().texts() {
-                self.compare_key(key)?;
+            for keys in self.theirs.call(&call("KEYS *")).tree().texts().chunks(KEYS_PER_PIPELINE) {
+                let mut reads = Vec::new();
+                keys.iter().try_for_each(|key| self.compare_key(key, &mut reads))?;
+                self.both(&reads)?;
             }
         }
         Ok(())
     }
 
-    fn compare_key(&mut self, key: &[u8]) -> Result<(), End> {
+    /// Compares a HyperLogLog at once. For any other key it adds the commands to `reads`.
+    fn compare_key(&mut self, key: &[u8], reads: &mut Vec<Call>) -> Result<(), End> {
         let on_key = |line: &str| -> Call {
             line.split(' ')
                 .map(|word| if word == "@" { key } else { word.as_bytes() }.into())
@@ -430,11 +435,13 @@ impl<'a> Episode<'a> {
             "stream" => "XINFO STREAM @ FULL COUNT 0",
             _ => "GET @",
         };
-        self.both(&[on_key("TYPE @"), on_key("PEXPIRETIME @")])?;
+        let properties = [on_key("TYPE @"), on_key("PEXPIRETIME @")];
         let registers = self.theirs.call(&on_key("PFDEBUG GETREG @"));
         if matches!(registers.reply, Reply::Error(_)) {
-            return self.both(&[on_key(read)]);
+            reads.extend(properties.into_iter().chain([on_key(read)]));
+            return Ok(());
         }
+        self.both(&properties)?;
         // Redis must find the same registers in Coracle's bytes of a HyperLogLog.
         let value = self.ours.call(&on_key("GET @")).tree().text;
         self.theirs.call(&[on_key("SET @"), vec![value]].concat());

@@ -10,6 +10,7 @@ mod mirror;
 mod payloads;
 mod pipelines;
 mod redis;
+mod scripts;
 mod tiny_limits;
 mod tree;
 mod unordered;
