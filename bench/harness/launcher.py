@@ -1,5 +1,6 @@
 """Starts clusters on this machine, on free ports and in temporary folders, and stops them."""
 
+import json
 import os
 import random
 import socket
@@ -98,8 +99,8 @@ class Server:
         return self.info().get("process_id") == str(self.process.pid)
 
     def cpu_seconds(self) -> float:
-        stat = Path(f"/proc/{self.process.pid}/stat").read_text().rpartition(")")[2].split()
-        return (int(stat[11]) + int(stat[12])) / os.sysconf("SC_CLK_TCK")
+        """By the clock that clock_getcpuclockid(3) names. `/proc` counts in steps of 10 ms."""
+        return time.clock_gettime(~self.process.pid << 3 | 2)
 
     def resident_mib(self) -> float:
         return memory_mib(self.process.pid, "VmRSS")
@@ -165,6 +166,18 @@ class Cluster:
             return shards != "0" and info["coracle_groups_with_preferred_leader"] == shards
 
         self.until("leaders", lambda: all(it.is_up() and is_led(it) for it in self.servers))
+
+    def until_colocated(self) -> None:
+        """Waits until every node of Coracle has the feature level of colocated databases."""
+        self.until(
+            "database 100", lambda: all(it.call("MOVE nothing 100") == "0" for it in self.servers)
+        )
+
+    def without_database_100(self) -> Server:
+        """The last node without a replica of shard 0, which has that database."""
+        config = json.loads(self.first.call("KV.CONFIG GET"))
+        replicas = config["sets"][str(config["shards"][0])]
+        return [it for n, it in enumerate(self.servers, 1) if n not in replicas][-1]
 
 
 @contextmanager

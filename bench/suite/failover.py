@@ -96,7 +96,7 @@ def redelivery(stack: ExitStack) -> None:
     settings = {"without redelivery": [], "with redelivery": ['redeliver = ["celery*"]']}
     clusters = {side: stack.enter_context(launcher.coracle(3, it)) for side, it in settings.items()}
     for cluster in clusters.values():
-        cluster.until("database 100", partial(job_queues.has_database_100, cluster.first))
+        cluster.until_colocated()
     launcher.settle()
     for db in size([100, 0], [100]):
         places = {

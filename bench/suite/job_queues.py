@@ -104,8 +104,7 @@ def start(stack: ExitStack) -> dict[str, Place]:
     places = {f"Redis {redis.first.info()['redis_version']}": Place(redis)}
     for count, name in [(1, "one node"), (3, "three nodes")]:
         cluster = stack.enter_context(launcher.coracle(count))
-        for server in cluster.servers:
-            cluster.until("database 100", partial(has_database_100, server))
+        cluster.until_colocated()
         places[f"{name}, database 100"] = Place(cluster, 100)
         if count > 1:
             places[f"{name}, database 100, a follower"] = Place(cluster, 100, node=1)
@@ -115,10 +114,6 @@ def start(stack: ExitStack) -> dict[str, Place]:
             places[f"{name}, database 0, other build"] = Place(stack.enter_context(old))
     launcher.settle()
     return places
-
-
-def has_database_100(server: launcher.Server) -> bool:
-    return server.call("MOVE nothing 100") == "0"
 
 
 def can_run(part: str) -> bool:

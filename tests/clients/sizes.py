@@ -1,8 +1,8 @@
 """Libraries with data of production size, each beside a producer and a worker that keep running.
 
-It starts three nodes of CORACLE_BINARY, unless --server names servers without queued jobs.
-Libraries have their default settings, apart from redis-py's timeout in `rq-empty` and
-`redis-py-pipeline`. Its five seconds would make them tests of the machine's speed.
+It starts nodes of CORACLE_BINARY, unless --server names servers without queued jobs.
+Libraries have their default settings, apart from redis-py's timeout in the large operations.
+Its five seconds would make them tests of the machine's speed.
 """
 
 import argparse
@@ -29,7 +29,7 @@ from cases import case, equal, run, true
 from celery import chord
 
 sys.path += [str(queues.JOBS), str(Path(__file__).resolve().parents[2] / "bench")]
-from harness import launcher  # noqa: E402
+from harness import launcher, scripts  # noqa: E402
 
 T = TypeVar("T")
 # Takes the size, and returns the seconds of the large operation.
@@ -155,17 +155,41 @@ def pipeline(count: int) -> float:
     return seconds
 
 
+def script(make: Callable[[str, int], scripts.Script], count: int) -> float:
+    client, made = connect(), make(os.environ["QUEUE_NAME"], count)
+    for at in range(0, len(made.fill), BATCH):
+        batch = client.pipeline(transaction=False)
+        for command in made.fill[at : at + BATCH]:
+            batch.execute_command(*command)
+        batch.execute()
+    result, seconds = timed(lambda: client.execute_command(*made.call))
+    equal(result, made.result, "result")
+    return seconds
+
+
+def popping_script(count: int) -> float:
+    seconds = script(scripts.popping, count)
+    equal(connect().llen(os.environ["QUEUE_NAME"]), 0, "remaining jobs")
+    return seconds
+
+
 # The library of the producer and the worker, the size, and the scenario.
 SCENARIOS: dict[str, tuple[str, int, Scenario]] = {
     "bullmq-clean": ("BullMQ", 50_000, partial(bullmq, "clean")),
     "bullmq-remove-on-complete": ("BullMQ", 50_000, partial(bullmq, "remove-on-complete")),
     "bullmq-drain": ("BullMQ", 50_000, partial(bullmq, "drain")),
+    "bullmq-drain-chain": ("BullMQ", 60, partial(bullmq, "drain-chain")),
     "bullmq-obliterate": ("BullMQ", 50_000, partial(bullmq, "obliterate")),
     "bullmq-flow": ("BullMQ", 10_000, partial(bullmq, "flow")),
     "rq-empty": ("RQ", 60_000, rq_empty),
+    # Their list is just too long for a node without the replica to fetch with the key.
+    "rq-empty-short": ("RQ", 3000, rq_empty),
     "celery-result": ("Celery", 20_000_000, celery_result),
     "celery-chord": ("Celery", 200, celery_chord),
     "redis-py-pipeline": ("BullMQ", 10_000, pipeline),
+    "script-listed": ("BullMQ", 100_000, partial(script, scripts.listed)),
+    "script-chain": ("BullMQ", 20_000, partial(script, scripts.chain)),
+    "script-popping": ("BullMQ", 20_000, popping_script),
 }
 
 
@@ -203,12 +227,24 @@ def play(name: str, size: int, urls: list[str]) -> None:
     )
 
 
+@contextmanager
+def nodes(binary: str, are_five: bool) -> Iterator[list[str]]:
+    """Yields their endpoints. Of five, the first lacks database 100, and a part of database 0."""
+    count, cores = (5, 2) if are_five else (3, 1)
+    with launcher.coracle(count, program=os.path.abspath(binary), cores=cores) as cluster:
+        cluster.until_colocated()
+        own = cluster.without_database_100() if are_five else cluster.first
+        yield [own.endpoint, *(it.endpoint for it in cluster.servers if it is not own)]
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     add = parser.add_argument
     add("names", nargs="*", metavar="NAME[=SIZE]", help=f"run only these: {' '.join(SCENARIOS)}")
     add("--scale", type=float, default=1, help="a factor for the default sizes")
     add("--server", action="append", metavar="HOST:PORT", help="may be given up to three times")
+    add("--five-nodes", action="store_true", help="with two cores each, in place of three with one")
+    add("--database", type=int, default=0, help="the database of all clients")
     given = parser.parse_intermixed_args()
     sizes = {}
     for name, _, size in (it.partition("=") for it in given.names or SCENARIOS):
@@ -218,13 +254,12 @@ def main() -> None:
     with ExitStack() as stack:
         if not (endpoints := given.server):
             binary = os.environ.get("CORACLE_BINARY") or parser.error("set CORACLE_BINARY")
-            cluster = stack.enter_context(launcher.coracle(3, program=os.path.abspath(binary)))
-            endpoints = [it.endpoint for it in cluster.servers]
-        urls = [f"redis://{it}/0" for it in endpoints]
+            endpoints = stack.enter_context(nodes(binary, given.five_nodes))
+        urls = [f"redis://{it}/{given.database}" for it in endpoints]
         for name, size in sizes.items():
             case(f"{name}={size}")(partial(play, name, size, urls))
         try:
-            run("sizes")
+            run(f"sizes (servers: {len(urls)}, database {given.database})")
         except SystemExit as end:
             stack.close()
             # The destructors of Celery's results would connect again while Python shuts down.

@@ -22,7 +22,7 @@ const SCRIPT_LIMIT: Duration = Duration::from_secs(5 * 60);
 /// Longest that the jobs of a soak run may take.
 const SOAK_JOBS_LIMIT: Duration = Duration::from_secs(60 * 60);
 
-/// Longest that all scenarios of `sizes.py` may take.
+/// Longest that all scenarios of `sizes.py` may take on one cluster.
 const SIZES_LIMIT: Duration = Duration::from_secs(60 * 60);
 
 pub(crate) fn run(context: &Context) -> Result<Outcome> {
@@ -60,8 +60,12 @@ pub(crate) fn sizes(context: &Context) -> Result<Outcome> {
     if let Some(skipped) = skip_without_libraries(context, NAME) {
         return Ok(skipped);
     }
-    let mut command = script_command(context, &environment::python(context), NAME);
-    process::run_counted(&mut command, SIZES_LIMIT)
+    let mut outcome = Outcome::default();
+    for args in [&[][..], &["--five-nodes"], &["--five-nodes", "--database=100"]] {
+        let mut command = script_command(context, &environment::python(context), NAME);
+        outcome.absorb(process::run_counted(command.args(args), SIZES_LIMIT)?);
+    }
+    Ok(outcome)
 }
 
 fn skip_without_libraries(context: &Context, name: &str) -> Option<Outcome> {

@@ -3,15 +3,15 @@
 'use strict';
 const assert = require('node:assert/strict');
 const { setTimeout: sleep } = require('node:timers/promises');
-const { FlowProducer, Queue } = require('bullmq');
+const { FlowProducer, Queue, Worker } = require('bullmq');
 const Redis = require('ioredis');
 
 const BATCH = 1000;
 const HOUR_MS = 3_600_000;
 const PATIENCE_MS = 600_000;
 const NAME = process.env.QUEUE_NAME;
-const { hostname: host, port } = new URL(process.env.QUEUE_URL);
-const connection = { host, port: Number(port) };
+const { hostname: host, port, pathname } = new URL(process.env.QUEUE_URL);
+const connection = { host, port: Number(port), db: Number(pathname.slice(1)) };
 const redis = new Redis(connection);
 
 // With the default length, the events of a flow can displace some that the producer has not read.
@@ -88,6 +88,14 @@ const scenarios = {
     await assertOldJobsAreGone(ids);
   },
 
+  /** For the benchmark `scripts`, which has no producer and no worker. */
+  async 'clean-alone'(count) {
+    const worker = new Worker(NAME, async ({ data }) => data.number, { connection });
+    await resultOf(await busy.add('echo', { number: 7 }));
+    await worker.close();
+    await scenarios.clean(count);
+  },
+
   async 'remove-on-complete'(count) {
     const ids = await addCompleted(count);
     // It keeps exactly as many jobs as the producer has completed so far, so all old ones must go.
@@ -116,6 +124,18 @@ const scenarios = {
     assert.deepEqual(left, added.slice(-left.length));
     assert.equal(await countStored(queue, left), left.length);
     assert.equal(await countStored(queue, [...ids, ...added.slice(0, -left.length)]), 0);
+  },
+
+  /** Each job is the only child of the next, so the script finds them one by one. */
+  async 'drain-chain'(count) {
+    const queue = new Queue(`${NAME}-chain`, { connection });
+    const ids = oldIds(count);
+    const job = { name: 'echo', queueName: queue.name };
+    const [flow] = ids.reduce((children, jobId) => [{ ...job, opts: { jobId }, children }], []);
+    await new FlowProducer({ connection }).add(flow);
+    assert.equal(await countStored(queue, ids), count);
+    await timed(() => queue.drain());
+    assert.equal(await countStored(queue, [...ids, 'wait', 'waiting-children']), 0);
   },
 
   async obliterate(count) {
