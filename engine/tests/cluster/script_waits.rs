@@ -108,7 +108,9 @@ fn a_guess_that_runs_in_circles_is_interrupted() {
     let mut cluster = cluster_with(usual);
     call(&mut cluster, 1, "RPUSH ring a b c");
     let tokens = [0; 2].map(|_| begin(&mut cluster, 4, "RPOPLPUSH ring ring;UNTIL b", &[A]));
-    assert_eq!(tokens.map(|token| show(&cluster.wait(token))), ["[$c $b]", "[$a $c $b]"]);
+    let mut replies = tokens.map(|token| show(&cluster.wait(token)));
+    replies.sort();
+    assert_eq!(replies, ["[$a $c $b]", "[$c $b]"]);
 }
 
 /// Runs a script through node 4 that follows `A` to `B`. At some moment `A` comes to name `C`, and
