@@ -15,6 +15,8 @@ const BURSTS: &[&[&str]] = &[
     &["DEL @b;SETBIT @b 132000 1;INCR xother", "INCR @n;SETBIT @b 7 1"],
     &["SET @a 1", "SETRANGE @a 16000 x", "APPEND @a $900"],
     &["SETRANGE @a 16000 x", "SETRANGE @b 16000 x", "SETBIT @a 1 1;SETBIT @b 1 1"],
+    &["SET @a $16000;APPEND @a $300", "APPEND @a $90;INCR xother", "SETBIT @a 7 1"],
+    &["SET @b $200;APPEND @b 1", "SETRANGE @b 120 $20;INCR xother", "GETEX @b;SETBIT @b 7 1"],
     &["RENAME @a @b", "GETSET @b 1"],
     &["RPUSH @l 1 2 $11000", "LTRIM @l -9 -1", "LPOP @m 9"],
     &["LMOVE @l @m RIGHT LEFT", "LTRIM @l 2 -1", "LPOP @l 7"],

@@ -207,6 +207,11 @@ impl Delays {
         })
     }
 
+    /// The round trip to a peer when nobody is busy.
+    pub(super) fn distance_ms(&self, at: CoreAddr) -> Option<u64> {
+        self.peers.get(&at)?.distance_ms
+    }
+
     /// The longest recent round trip to a peer, finished or not.
     pub(super) fn round_trip_ms_max(&self, at: CoreAddr, now: u64) -> u64 {
         self.peers.get(&at).map_or(0, |peer| {

@@ -64,6 +64,8 @@ pub(super) struct MemoryReports {
     pub(super) short_cores: Vec<(CoreAddr, MemoryLevel, u64)>,
     /// The memory for data of the whole node, if its cores share it.
     pub(super) capacity_bytes: Option<u64>,
+    /// Batches split the strings that they edit. It is decided in each tick.
+    pub(super) splits_strings: bool,
     /// This core's data when a write first overdrew a full node. `None` once all nodes have room.
     pub(super) overdraft_base_bytes: Option<usize>,
 }

@@ -45,7 +45,8 @@ pub(super) fn write_fields(
     if end == 0 {
         return read_fields(keys, key, fields, flags);
     }
-    let old_len = keys.string(key)?.map_or(0, StringValue::len);
+    let old = keys.string(key)?;
+    let old_len = old.map_or(0, StringValue::len);
     let (len, mut has_changed) = (old_len.max(end), false);
     let mut step = |value: &mut [u8], field: &Field| {
         let (old, reply) = (load(value, field), step(value, field));
@@ -53,8 +54,8 @@ pub(super) fn write_fields(
         has_changed |= has_written && (len > old_len || load(value, field) != old);
         reply
     };
-    let reply = if long_string::is_long(len) {
-        Some(write_long(keys, key, len, fields, flags, step)?)
+    let reply = if long_string::edits_rows(keys, old, len) {
+        Some(write_rows(keys, key, len, fields, flags, step)?)
     } else {
         keys.edit_string(key, len, |value| reply(flags, fields.map(|field| step(value, &field))))
     };
@@ -65,7 +66,7 @@ pub(super) fn write_fields(
 }
 
 /// Collects the bytes that the fields change, so that each row is written once.
-fn write_long(
+fn write_rows(
     keys: &mut Keys<'_>,
     key: &[u8],
     len: usize,
@@ -73,8 +74,12 @@ fn write_long(
     flags: u8,
     mut step: impl FnMut(&mut [u8], &Field) -> Reply,
 ) -> CommandResult {
-    long_string::check_len(keys, len)?;
-    keys.budget().change(fields.clone().count())?;
+    if long_string::is_long(len) {
+        long_string::check_len(keys, len)?;
+    }
+    if !keys.is_applied() {
+        keys.budget().change(fields.clone().count())?;
+    }
     let (old, mut changed) = (keys.bytes(keys.string(key)?)?, BTreeMap::new());
     let execute = |field| {
         let (start, field) = in_window(field);

@@ -108,9 +108,10 @@ fn strings_fit(
 ) -> bool {
     let (totals, value_max) = (bucket.totals(), effective(VALUE_BYTES_MAX));
     let stored = |key| bucket.peek(key).map_or(0, |item| item.value().string_len());
+    let has_rows = |key| bucket.peek(key).is_some_and(|item| item.value().long_string().is_some());
     // A transaction appends less than its own length, at the most that it writes to.
     let appended = || write.bytes().len() + write.steps().map(|it| it.written_end()).sum::<usize>();
-    let looks_up = totals.long > 0 && (write.op == Op::Exec || totals.collections > value_max);
+    let looks_up = totals.long > 0 && (write.op == Op::Exec || totals.collections > value_max / 2);
     let (mut appended_bytes, mut old_bytes) = (None, 0);
     for step in write.steps().filter(uses_bytes) {
         let (appends, end) = (step.op == Op::Append, step.written_end());
@@ -118,8 +119,12 @@ fn strings_fit(
             let (growth, len) =
                 (growth(key), if looks_up || appends { stored(key) } else { SHORT_BYTES });
             let grown = growth.string_len(len);
-            let last_len =
-                if appends { grown + *appended_bytes.get_or_insert_with(appended) } else { len };
+            let last_len = match appends {
+                true => grown + *appended_bytes.get_or_insert_with(appended),
+                // A short splice can make a split string a long one.
+                false if len + growth.bytes > value_max && has_rows(key) => len + growth.bytes,
+                false => len,
+            };
             if growth.is_replaced || last_len > value_max {
                 return false;
             }

@@ -29,9 +29,20 @@ const RENAME_BYTES: usize = 4 + CommandView::AROUND_PAIR;
 /// has only the keys of a step.
 pub(crate) type KeyMap<V> = IndexMap<Box<[u8]>, V, BuildHasherDefault<AHasher>>;
 
+/// What becomes of a string that is worth [splitting](super::long_string) when it is edited.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum StringEdits {
+    /// It stays one value.
+    Whole,
+    Split,
+    /// Nothing: only the reply is wanted.
+    Discarded,
+}
+
 /// The copies of the keys that a pass has touched. Their values are in memory.
 pub(super) struct Copies {
     keys: KeyMap<Copied>,
+    pub(super) string_edits: StringEdits,
     /// Bytes of all strings and edits.
     bytes: usize,
     key_bytes: usize,
@@ -57,6 +68,8 @@ struct Copied {
     old_address: Option<usize>,
     /// Bytes of that collection.
     old_bytes: usize,
+    /// See [`Copies::count_rows`].
+    row_bytes: u32,
     /// Its edits have made that collection larger.
     has_grown: bool,
     time: ShardTime,
@@ -68,6 +81,7 @@ impl Copies {
         let carried = CarriedExpiries::new(fetch_ms);
         Self {
             keys: KeyMap::default(),
+            string_edits: StringEdits::Whole,
             bytes: 0,
             key_bytes: 0,
             tree_bytes: 0,
@@ -113,6 +127,7 @@ impl Copies {
             edits,
             old_address,
             old_bytes,
+            row_bytes: 0,
             has_grown,
             time,
         };
@@ -202,8 +217,9 @@ impl Copies {
     }
 
     pub(super) fn remove(&mut self, key: &[u8]) -> Option<Item> {
-        let old = self.keys.get_mut(key)?.item.take()?;
-        self.bytes -= old.value().len();
+        let copied = self.keys.get_mut(key)?;
+        let old = copied.item.take()?;
+        self.bytes -= old.value().len() + std::mem::take(&mut copied.row_bytes) as usize;
         self.tree_bytes = self.tree_bytes.saturating_sub(own_tree_bytes(&old));
         // The workspace's own collections are freed at once, however many it makes.
         if let Some(shared) = old.value().collection().filter(|it| Arc::strong_count(it) > 1) {
@@ -233,6 +249,16 @@ impl Copies {
         copied.item.take_if(|item| item.is_emptied());
         copied.was_created |= copied.has_new_value && copied.item.is_some();
         result
+    }
+
+    /// Counts rows of a string that were written and are in no edit, up to the length of the
+    /// string. So they fill a batch as one value would.
+    pub(super) fn count_rows(&mut self, key: &[u8], bytes: usize) {
+        let copied = self.keys.get_mut(key).expect("it has a copy");
+        let len = copied.item.as_ref().map_or(0, |item| item.value().string_len());
+        let added = bytes.min(len - copied.row_bytes as usize);
+        copied.row_bytes += u32::try_from(added).expect("strings are bounded");
+        self.bytes += added;
     }
 
     /// Changes the string of an existing key.

@@ -60,6 +60,14 @@ impl Need {
                 Self::Whole
             }
             () if step.needs_rows() => Self::Rows,
+            // Their strings may be in rows, which would take a second fetch.
+            () if matches!(
+                step.op,
+                Op::BitField | Op::BitFieldRead | Op::SetRange | Op::Append
+            ) =>
+            {
+                Self::Rows
+            }
             () if step.needs_values() => Self::Value,
             () => Self::Metadata,
         }

@@ -25,7 +25,7 @@ impl Leap {
     pub(crate) const COUNT: usize = 4;
 
     /// That of a command without parts, or of the changes of a coordinator as a whole. Those log
-    /// each byte of a new long string, so only a look at their parts takes that for a leap.
+    /// each byte that a string gains, so only a look at their parts takes that for a leap.
     #[inline]
     pub(crate) const fn of(step: &CommandView<'_>) -> Option<Self> {
         Some(match step.op {

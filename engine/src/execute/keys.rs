@@ -11,8 +11,10 @@ use coracle_raft::{LogIndex, LogLocation, Payload};
 use crate::command::encoding::CommandView;
 use crate::command::error::CommandError;
 use crate::events::EventList;
-use crate::execute::copies::Copies;
+use crate::execute::copies::{Copies, StringEdits};
+pub(super) use crate::execute::items::Items;
 use crate::execute::log_command::LogCommand;
+use crate::execute::long_string::is_long;
 use crate::execute::lookups::KeyLookups;
 use crate::execute::operands::{Argument, Expiry};
 use crate::execute::partial_reply::PartialReply;
@@ -26,32 +28,6 @@ use crate::store::{
 };
 use crate::values::located::Located;
 use crate::{Database, EventName, Reply};
-
-/// Where the items of the keys are.
-pub(super) enum Items<'a> {
-    /// A bucket, for a read.
-    Shared(&'a Bucket),
-    /// A bucket, for a write.
-    Bucket(&'a mut Bucket),
-    /// A coordinator's copies.
-    Copies(&'a mut Copies),
-    /// The items that a read saw before it waited for the disk, sorted by key.
-    Snapshot(&'a [Item]),
-}
-
-impl Items<'_> {
-    #[inline]
-    pub(super) fn get(&self, key: &[u8], clock: LogClock) -> Option<&Item> {
-        match self {
-            Self::Shared(bucket) => bucket.get(key, clock),
-            Self::Bucket(bucket) => bucket.get(key, clock),
-            Self::Copies(copies) => copies.get(key),
-            Self::Snapshot(items) => {
-                items.binary_search_by_key(&key, |item| item.key()).ok().map(|at| &items[at])
-            }
-        }
-    }
-}
 
 /// How a value gets to another key.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -155,6 +131,17 @@ impl<'a> Keys<'a> {
         matches!(self.items, Items::Bucket(_))
     }
 
+    pub(super) const fn string_edits(&self) -> StringEdits {
+        if let Items::Copies(it) = &self.items { it.string_edits } else { StringEdits::Whole }
+    }
+
+    /// See [`Copies::count_rows`].
+    pub(super) fn count_rows(&mut self, key: &[u8], bytes: usize) {
+        if let Items::Copies(copies) = &mut self.items {
+            copies.count_rows(key, bytes);
+        }
+    }
+
     /// A key as replies and errors show it.
     pub(super) fn name<'k>(&self, key: &'k [u8]) -> &'k [u8] {
         Database::split(key).1
@@ -203,8 +190,8 @@ impl<'a> Keys<'a> {
     /// on all replicas.
     #[inline]
     pub(super) fn reply(&self, value: Option<StringValue<'_>>) -> CommandResult {
-        if let Some(long) = value.filter(|it| it.rows().is_some()) {
-            return Ok(self.bytes(value)?.reply(0..long.len(), self.budget)?);
+        if let Some(in_rows) = value.filter(|it| it.rows().is_some()) {
+            return long_string::reply(self, in_rows);
         }
         let Some(StringValue(item)) = value.filter(|_| self.needs_reply) else {
             return Ok(Reply::Null);
@@ -239,13 +226,15 @@ impl<'a> Keys<'a> {
     /// bucket must not change anything afterwards, because the bytes may be unreadable on this
     /// replica alone; it uses [`Keys::edit_string`].
     pub(super) fn bytes<'v>(&self, value: Option<StringValue<'v>>) -> Result<Bytes<'v>, Stop> {
-        self.has_read_bytes.set(true);
+        self.has_read_bytes.update(|before| before || value.is_none_or(|it| it.rows().is_none()));
         let Some(StringValue(item)) = value else { return Ok(Bytes::Borrowed(&[])) };
         let slice = match item.value() {
             ValueRef::Memory(bytes) => return Ok(Bytes::Borrowed(bytes)),
             ValueRef::Missing(_) => return Err(Stop::Reply(unknown_here())),
             // The leader keeps such writes out of the log: they may take any time.
-            ValueRef::Collection(_) if self.is_applied() => Err(CommandError::ValueTooLong)?,
+            ValueRef::Collection(it) if self.is_applied() && is_long(it.bytes()) => {
+                Err(CommandError::ValueTooLong)?
+            }
             ValueRef::Collection(rows) => return Ok(Bytes::Rows(rows)),
             ValueRef::Log(located) => self.values.borrow_mut().slice(item, located),
         };
@@ -322,7 +311,7 @@ impl<'a> Keys<'a> {
     ) -> Result<(), Stop> {
         let Origin { payload, location, index } = self.origin();
         let Argument { position, bytes } = value;
-        if long_string::is_long(bytes.len()) && !self.is_applied() {
+        if is_long(bytes.len()) && !self.is_applied() {
             return long_string::set(self, key, bytes, expires_at);
         }
         let in_log =
@@ -370,8 +359,8 @@ impl<'a> Keys<'a> {
         bytes
     }
 
-    /// Pads a string with zeros to `len` bytes, and changes it. It creates a missing key. For a
-    /// long string there is [`long_string::write`].
+    /// Pads a string with zeros to `len` bytes, and changes it. It creates a missing key. The
+    /// result is one value; [`long_string::write`] leaves rows.
     ///
     /// If this replica cannot read the old bytes, only the length changes and the result is `None`.
     /// So nothing may be changed afterwards. The row must say `old: Bytes`.
@@ -387,7 +376,9 @@ impl<'a> Keys<'a> {
         };
         let mut bytes = match self.items.get(key, self.clock) {
             None => Vec::with_capacity(len),
-            Some(old) if old.value().located().is_some() => self.values.get_mut().copy(old, len),
+            Some(old) if matches!(old.value(), ValueRef::Log(_) | ValueRef::Collection(_)) => {
+                self.values.get_mut().copy(old, len)
+            }
             Some(_) => {
                 let result = self.update_value(key, |value| match value {
                     Value::Memory(bytes) => Some(edit(bytes)),

@@ -16,6 +16,7 @@ mod executor;
 pub(crate) mod fetch;
 mod generic;
 pub(crate) mod growth;
+mod items;
 mod keys;
 pub(crate) mod large;
 mod lcs;

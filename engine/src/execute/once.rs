@@ -8,6 +8,7 @@ use crate::command::encoding::{CommandView, Op};
 use crate::command::field::Fields;
 use crate::execute::REPLY_BYTES_MAX;
 use crate::execute::log_command::LogCommand;
+use crate::execute::value::{Entry, StringValue};
 use crate::store::{Attempt, Bucket, REPLY_BYTES};
 use crate::values::located::Wanted;
 
@@ -50,7 +51,10 @@ fn element_bytes(view: &CommandView<'_>, reply: &Reply) -> usize {
 /// every replica knows.
 fn reply_bytes_max(bucket: &Bucket, command: &LogCommand<'_>) -> usize {
     let view = &command.view;
-    let old = |key| bucket.get(key, command.clock).map_or(0, |item| item.value().len());
+    let old = |key| {
+        let string = bucket.get(key, command.clock).and_then(|item| Entry(item).string());
+        string.filter(|it| !it.is_long()).map_or(0, StringValue::len)
+    };
     if view.op != Op::Exec {
         return REPLY_BYTES
             + field_bytes(view)

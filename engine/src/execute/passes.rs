@@ -79,6 +79,8 @@ pub(super) struct Pass {
     pub(super) lacks_level: bool,
     /// See [`Evaluation::needs_round`].
     pub(super) needs_round: bool,
+    /// A write on a key that was not fetched was left out, so the pass cannot count.
+    pub(super) has_skipped: bool,
     /// A watched key has changed.
     is_watch_broken: bool,
     /// `None` unless somebody needs them.
@@ -230,6 +232,7 @@ impl Workspace {
                 self.execute_batch(&batch[..results.len() - 1], run, &mut || false);
         }
         let is_guess = !has_failed
+            && !self.pass.has_skipped
             && !self.pass.has_unanswered_calls()
             && self.pass.questions.iter().all(|(_, question)| match question {
                 // A carried expiry is translated by the clocks of its shard.

@@ -38,7 +38,7 @@ const WORK_MAX: usize = 4_000_000;
 
 /// Whether a leader can execute a command on the collection of this key.
 pub(super) fn accepts(view: &CommandView<'_>, key: &[u8]) -> bool {
-    // Of the writes to a long string, these change nothing but its rows.
+    // Of the writes to a string in rows, these change nothing but its rows.
     let edits_string = matches!(view.op, Op::Append | Op::SetRange | Op::BitField);
     view.op.properties().on == Role::Shard
         && (view.needs_rows() || edits_string || (view.needs_values() && !view.may_write()))

@@ -22,6 +22,8 @@ pub(crate) struct Setting {
     pub(crate) is_blind: bool,
     /// The names of events are logged, as far as the feature level allows it.
     pub(crate) has_notifications: bool,
+    /// Edits may [split](super::long_string) strings.
+    pub(crate) splits_strings: bool,
     pub(crate) allowance: Allowance,
     pub(crate) bucket_count: u16,
     /// `None` on a core and without scripts, where every answer is guessed.

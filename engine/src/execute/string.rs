@@ -142,11 +142,13 @@ pub(super) fn get_ex(keys: &mut Keys<'_>, key: &[u8], flags: u8, expiry: Expiry)
 }
 
 pub(super) fn append(keys: &mut Keys<'_>, key: &[u8], suffix: Argument<'_>) -> CommandResult {
-    let Some(start) = keys.string(key)?.map(StringValue::len) else {
+    let Some(old) = keys.string(key)? else {
         keys.set_string(key, suffix, 0)?;
         return Ok(Reply::count(suffix.bytes.len()));
     };
-    overwrite(keys, key, start, start, suffix.bytes)
+    let (start, len) = (old.len(), old.len() + suffix.bytes.len());
+    let in_rows = long_string::edits_rows(keys, Some(old), len);
+    overwrite(keys, key, (len, in_rows), start, suffix.bytes)
 }
 
 pub(super) fn set_range(
@@ -155,28 +157,29 @@ pub(super) fn set_range(
     offset: i64,
     part: &[u8],
 ) -> CommandResult {
-    let len = keys.string(key)?.map_or(0, StringValue::len);
+    let old = keys.string(key)?;
+    let len = old.map_or(0, StringValue::len);
     if part.is_empty() {
         return Ok(Reply::count(len));
     }
     let start = usize::try_from(offset).map_err(|_| CommandError::OffsetOutOfRange)?;
-    overwrite(keys, key, len, start, part)
+    let len = len.max(start.saturating_add(part.len()));
+    let in_rows = long_string::edits_rows(keys, old, len);
+    overwrite(keys, key, (len, in_rows), start, part)
 }
 
-/// Writes `part` at `start` into a value of `len` bytes, and replies with the new length.
+/// Writes `part` at `start` into a value that then has `len` bytes, and replies with that.
 fn overwrite(
     keys: &mut Keys<'_>,
     key: &[u8],
-    len: usize,
+    (len, in_rows): (usize, bool),
     start: usize,
     part: &[u8],
 ) -> CommandResult {
-    let end = start.saturating_add(part.len());
-    let len = len.max(end);
-    if long_string::is_long(len) {
+    if in_rows {
         long_string::write(keys, key, len, std::iter::once((start, part)))?;
     } else {
-        keys.edit_string(key, len, |value| value[start..end].copy_from_slice(part));
+        keys.edit_string(key, len, |value| value[start..][..part.len()].copy_from_slice(part));
     }
     Ok(Reply::count(len))
 }

@@ -32,7 +32,7 @@ impl<'a> Entry<'a> {
         self.rows().filter(|it| it.kind() != Kind::String)
     }
 
-    /// Its collection, or the rows of its long string.
+    /// Its collection, or the rows of its string.
     #[inline]
     pub(super) fn rows(self) -> Option<&'a Collection> {
         self.0.value().collection().map(|it| &**it)
@@ -64,10 +64,14 @@ impl<'a> StringValue<'a> {
         self.0.value().string_len()
     }
 
-    /// Its rows, if it is a long string.
+    /// Its rows, if it is a long or a split string.
     #[inline]
     pub(super) fn rows(self) -> Option<&'a Collection> {
         self.0.value().long_string()
+    }
+
+    pub(super) fn is_long(self) -> bool {
+        self.rows().is_some_and(|rows| long_string::is_long(rows.bytes()))
     }
 
     /// Its bytes, if it is so short that every replica keeps it in the index.
@@ -101,7 +105,7 @@ pub(super) enum Bytes<'a> {
     Borrowed(&'a [u8]),
     /// In a record of the log.
     Shared(Slice),
-    /// In the rows of a long string. They count against the budget as they are used; those of other
+    /// In the rows of a string. They count against the budget as they are used; those of other
     /// strings were counted before the command.
     Rows(&'a Collection),
 }
@@ -114,6 +118,15 @@ impl Bytes<'_> {
     /// All of them, unless they are in rows.
     pub(super) fn contiguous(&self) -> Option<&[u8]> {
         self.whole().ok()
+    }
+
+    /// All of them in one part; none of a long string.
+    pub(super) fn unless_long(&self) -> Cow<'_, [u8]> {
+        match self.whole() {
+            Ok(bytes) => Cow::Borrowed(bytes),
+            Err(rows) if long_string::is_long(rows.bytes()) => Cow::Borrowed(&[]),
+            Err(rows) => Cow::Owned(long_string::joined(rows)),
+        }
     }
 
     /// A range of them, in one or more parts.
@@ -131,7 +144,7 @@ impl Bytes<'_> {
         array
     }
 
-    /// A range of them in one part. Those of a long string are copied.
+    /// A range of them in one part. Those in rows are copied.
     pub(super) fn part(
         &self,
         range: Range<usize>,

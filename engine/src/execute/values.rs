@@ -78,7 +78,8 @@ impl<'a> Values<'a> {
                 let slice = slice.expect("values are read and checked before the command");
                 copy.extend_from_slice(slice.bytes());
             }
-            ValueRef::Missing(_) | ValueRef::Collection(_) => {
+            ValueRef::Collection(rows) => rows.range(0..rows.len()).for_each(|it| copy.extend(it)),
+            ValueRef::Missing(_) => {
                 unreachable!("only known bytes are copied")
             }
         }

@@ -10,9 +10,10 @@ use crate::command::encoding::{CommandView, Op};
 use crate::command::holds::{self, Protected};
 use crate::command::step::StepLimits;
 use crate::command::tiny_limits::effective;
-use crate::execute::copies::{Copies, KeyMap};
+use crate::execute::copies::{Copies, KeyMap, StringEdits};
 use crate::execute::executor::Executor;
 use crate::execute::fetch::{Found, Need};
+use crate::execute::long_string::is_worth_splitting;
 use crate::execute::passes::Pass;
 use crate::execute::questions::{Question, Source};
 use crate::execute::script_calls::Running;
@@ -65,11 +66,15 @@ impl fmt::Debug for Workspace {
 
 impl Workspace {
     pub(crate) fn new(setting: Setting, protected: Protected, known: Known) -> Self {
+        let mut copies = Copies::new(setting.fetch_ms);
+        if setting.splits_strings {
+            copies.string_edits = StringEdits::Split;
+        }
         Self {
             setting,
             protected,
             known,
-            copies: Copies::new(setting.fetch_ms),
+            copies,
             executor: Executor::new(setting.wall),
             pass: Pass::default(),
             budget: WorkBudget::of(setting.allowance, 0),
@@ -133,6 +138,13 @@ impl Workspace {
                 return self.refuse(refusal);
             }
             let Some(item) = self.copies.original(key).filter(|_| need > Need::Metadata) else {
+                // A guess is not worth building a large string, which probably exists.
+                if !self.pass.questions.is_empty()
+                    && is_worth_splitting(view.written_end())
+                    && !self.known.contains_key(key)
+                {
+                    (is_short, self.pass.has_skipped) = (true, true);
+                }
                 continue;
             };
             let is_long = item.value().collection().is_some_and(|it| it.kind() == Kind::String);
@@ -204,6 +216,7 @@ impl Workspace {
     /// The reply that a command has if all its keys are missing. It changes nothing.
     pub(super) fn assume_empty(&mut self, view: &CommandView<'_>) -> Reply {
         let mut empty = Copies::new(0);
+        empty.string_edits = StringEdits::Discarded;
         view.keys().for_each(|key| empty.add(key, &Found::default()));
         self.executor.execute(&mut empty, view, &self.budget)
     }

@@ -13,6 +13,13 @@ const AGREEMENT_MS: u64 = 500;
 /// is furthest ahead came soonest.
 const READINGS: usize = 4;
 
+/// A majority confirms this node's clock if that is so near, beside the delay of the readings.
+const CONFIRMED_MS: u64 = 25;
+/// For so many ticks a majority that seems to fall behind is taken for late readings.
+const CONFIRMED_TICKS: u32 = 80;
+/// Both clocks of a node are read in whole milliseconds, so their distance varies by so much.
+pub(super) const ROUNDING_MS: u64 = 1;
+
 /// The offset of a wall clock from this node's boot clock, by its newest readings.
 #[derive(Clone, Copy, Debug)]
 struct Readings([i64; READINGS]);
@@ -44,11 +51,13 @@ pub(crate) struct Clocks {
     /// Milliseconds of this node's boot clock.
     pub(super) boot: u64,
     walls: SortedMap<NodeId, Readings>,
+    /// The ticks for which this node's clock still counts as confirmed.
+    confirmed_ticks: u32,
 }
 
 impl Clocks {
     pub(crate) fn new(me: NodeId, map: &ClusterMap) -> Self {
-        Self { me, active: active_nodes(map), boot: 0, walls: SortedMap::new() }
+        Self { me, active: active_nodes(map), boot: 0, walls: SortedMap::new(), confirmed_ticks: 0 }
     }
 
     /// Adopts the nodes of a new layout.
@@ -70,12 +79,38 @@ impl Clocks {
     pub(crate) fn read(&mut self, node: NodeId, wall: WallMillis) {
         let ahead = wall.0.cast_signed().saturating_sub_unsigned(self.boot);
         if node == self.me {
+            let was_set = wall.0.abs_diff(self.own()) > ROUNDING_MS;
+            self.confirmed_ticks = if was_set { 0 } else { self.confirmed_ticks.saturating_sub(1) };
             self.walls.insert(node, Readings([ahead; READINGS]));
         } else {
             let readings = self.walls.get_or_insert_with(node, || Readings([ahead; READINGS]));
             readings.0.rotate_right(1);
             readings.0[0] = ahead;
         }
+    }
+
+    /// Compares this node's clock with the majority's, whose readings may be `delay_ms` late.
+    pub(crate) fn confirm(&mut self, delay_ms: u64) {
+        let (own, agreed) = (self.own(), self.agreed().filter(|_| self.knows(self.me)));
+        let Some(agreed) = agreed.filter(|it| it.saturating_sub(own) <= CONFIRMED_MS) else {
+            self.confirmed_ticks = 0;
+            return;
+        };
+        let excess = own.saturating_sub(agreed).saturating_sub(CONFIRMED_MS);
+        if excess <= delay_ms.min(AGREEMENT_MS) {
+            self.confirmed_ticks = CONFIRMED_TICKS;
+        }
+    }
+
+    /// The Unix time by this node's clock, if a majority confirms it. No delay or jitter of the
+    /// network is in it.
+    pub(super) fn confirmed(&self) -> Option<u64> {
+        (self.confirmed_ticks > 0).then(|| self.own())
+    }
+
+    /// The best Unix time that a majority stands behind.
+    pub(super) fn trusted(&self) -> Option<u64> {
+        self.confirmed().or_else(|| self.agreed())
     }
 
     /// Drops the readings of a node whose link is lost.
@@ -123,7 +158,7 @@ impl Clocks {
 
     /// The Unix time by this node's own clock, unless a majority has another one.
     pub(crate) fn wall(&self) -> u64 {
-        self.agreed().unwrap_or_else(|| self.own())
+        self.trusted().unwrap_or_else(|| self.own())
     }
 
     /// See [`crate::Core::wall_clocks`].

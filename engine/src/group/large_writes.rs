@@ -17,7 +17,8 @@ use crate::planted::{Bug, planted};
 use crate::request::Outbox;
 use crate::store::Bucket;
 
-/// Unapplied entries of up to so many bytes need not be looked through. They make no long string.
+/// Unapplied entries of up to so many bytes need not be looked through. They make a long string
+/// only of a split one that is nearly as long.
 const BACKLOG_BYTES: usize = 256 << 10;
 
 impl Group {

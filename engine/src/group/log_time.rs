@@ -66,6 +66,35 @@ pub(super) struct LogTime {
     time_proposed: LogPosition,
     /// The newest clock entry left keys that are due.
     is_behind_expiry: bool,
+    pub(super) mending: Mending,
+}
+
+/// When a leader puts small errors of its Unix time right.
+#[derive(Debug, Default)]
+pub(super) struct Mending {
+    /// The end of the log at the last comparison. A group whose log still ends there is idle.
+    pub(super) compared_at: LogIndex,
+    /// No earlier than this, by the boot clock.
+    pub(super) not_before: u64,
+    /// There is an error, which waits for a write.
+    pub(super) is_due: bool,
+    pub(super) is_disk_full: bool,
+}
+
+/// A correction of Unix time, which its leader shows from the moment that it proposes it.
+#[derive(Clone, Copy, Debug)]
+struct Correction {
+    ahead: i64,
+    /// Unix time stands still at this until the corrected one has caught up.
+    floor: u64,
+}
+
+impl Correction {
+    #[cold]
+    fn clock_at(self, log: u64) -> LogClock {
+        let least = self.floor.cast_signed().saturating_sub_unsigned(log);
+        LogClock { log, ahead: Some(self.ahead.max(least)) }
+    }
 }
 
 /// Log time between the entries that carry it.
@@ -80,6 +109,7 @@ struct Running {
     is_own: bool,
     /// The other replicas have been told the time of this one.
     is_told: bool,
+    correction: Option<Correction>,
 }
 
 impl LogTime {
@@ -100,6 +130,8 @@ impl LogTime {
         } else if leads_in.is_some() && !self.is_settled(leads_in) {
             // What is known may be the time of an earlier leader, and ahead of the last one's.
             shown
+        } else if let Some(correction) = self.running.correction.filter(|_| leads_in.is_some()) {
+            correction.clock_at(shown.log.max(self.at(clocks.boot)))
         } else {
             shown.at(self.at(clocks.boot))
         }
@@ -117,7 +149,9 @@ impl LogTime {
 
     /// Sets log time to `log`, as leader of `term`.
     pub(super) const fn settle(&mut self, term: Term, log: u64, boot: u64) {
-        self.running = Running { term, log, since: boot, is_own: true, is_told: false };
+        self.running =
+            Running { term, log, since: boot, is_own: true, is_told: false, correction: None };
+        self.mending.not_before = 0;
         self.waited_ticks = 0;
     }
 
@@ -182,6 +216,16 @@ impl LogTime {
 
     pub(super) const fn note_time_proposed(&mut self, position: LogPosition) {
         self.time_proposed = position;
+    }
+
+    /// Shows a correction that was just proposed, but no Unix time before `floor`.
+    pub(super) const fn begin_correction(&mut self, ahead: i64, floor: u64) {
+        self.running.correction = Some(Correction { ahead, floor });
+    }
+
+    /// Ends an applied correction if the log clock has caught up with what was shown.
+    pub(super) fn end_correction(&mut self, wall: u64) {
+        self.running.correction.take_if(|it| it.floor <= wall);
     }
 
     /// Whether an [`Op::Time`] of `term` is not yet applied.

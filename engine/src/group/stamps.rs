@@ -6,13 +6,17 @@ use coracle_raft::{LogIndex, Term};
 use crate::command::encoding::{Header, Op, restamped};
 use crate::command::flags::TIMED;
 use crate::group::Group;
-use crate::group::clocks::Clocks;
+use crate::group::clocks::{Clocks, ROUNDING_MS};
 use crate::request::Task;
 use crate::store::LogClock;
 use crate::{SlotId, WallMillis};
 
-/// A difference from the majority's wall clock that is put right.
+/// A difference from the majority's wall clock that is put right at once, also in an idle group.
 const WALL_ERROR_MS: u64 = 50;
+/// The least time between two corrections of less than that.
+const MENDING_INTERVAL_MS: u64 = 1000;
+/// Unix time stands still for up to so long instead of going back. Beyond it, clocks were set.
+const STANDSTILL_MS_MAX: u64 = 2 * WALL_ERROR_MS;
 
 /// Set in the distance of the wall clock from log time when log time has stood still for an unknown
 /// time: it does not measure the next outage. Its other bits count milliseconds, in steps of two.
@@ -36,7 +40,20 @@ const CORE_SWEEP_KEYS: usize = 4096;
 impl Group {
     /// The log clock, extrapolated to now.
     pub(crate) fn now(&self, clocks: &Clocks) -> LogClock {
-        self.time.now(self.store.clock(), self.leads_in(), clocks)
+        match self.leads_in() {
+            Some(_) if !self.gives_time() => self.unsettled_now(clocks),
+            leads_in => self.time.now(self.store.clock(), leads_in, clocks),
+        }
+    }
+
+    /// A new leader without expiring keys serves reads before it knows log time. They must not get
+    /// the Unix time of its last entry.
+    #[cold]
+    fn unsettled_now(&self, clocks: &Clocks) -> LogClock {
+        let now = self.time.now(self.store.clock(), self.leads_in(), clocks);
+        let wall = clocks.trusted().filter(|_| self.store.totals().expiring == 0).unwrap_or(0);
+        let least = wall.cast_signed().saturating_sub_unsigned(now.log);
+        LogClock { ahead: now.ahead.map(|ahead| ahead.max(least)), ..now }
     }
 
     /// Whether this replica leads, and has settled what time it is in its term.
@@ -75,13 +92,17 @@ impl Group {
     /// Makes a write ready for the log, at its leader: it gets a stamp if it needs one, and sees no
     /// key that is past its time. `Err` if it must wait until it is known what time it is.
     pub(crate) fn stamp(&mut self, mut task: Task, clocks: &Clocks) -> Result<Task, Task> {
-        let now = self.now(clocks);
+        let now = self.time.now(self.store.clock(), self.leads_in(), clocks);
         let Some(header) = task.command.payload().bytes().first_chunk::<24>() else {
             return Ok(task);
         };
         let [_, stamp, expires_at] = header.as_chunks().0 else { return Ok(task) };
         let (is_timed, has_tag) = (header[1] & TIMED != 0, task.command.has_tag());
         if is_timed && self.gives_time() {
+            // The conditions of a transaction were checked by the time as it is.
+            if self.time.mending.is_due && !task.command.op().is_two_phase() {
+                self.mend_wall_time(clocks, true);
+            }
             task.command = restamped(&task.command, self.time.at(clocks.boot));
         } else if ((is_timed || has_tag) && !self.can_stamp()) || self.awaits_time() {
             return Err(task);
@@ -115,7 +136,9 @@ impl Group {
     }
 
     fn settle(&mut self, log: u64, clocks: &Clocks) {
-        let log = self.store.clock().at(log).log;
+        // Only an even distance from the wall clock can be logged, see `UNSURE`.
+        let odd = clocks.confirmed().map_or(0, |wall| (wall ^ log) & 1);
+        let log = self.store.clock().at(log.saturating_sub(odd)).log;
         self.time.settle(self.raft.term(), log, clocks.boot);
     }
 
@@ -125,19 +148,19 @@ impl Group {
             && let Some(log) = self.time.inherited(clocks.boot)
         {
             self.settle(log, clocks);
+            self.mend_wall_time(clocks, true);
         }
     }
 
     /// Maintains log time; called once per tick. Returns whether the wall clocks have settled it.
     pub(crate) fn tick_time(&mut self, clocks: &Clocks, may_write: bool) -> bool {
+        self.time.mending.is_disk_full = !may_write;
         if !self.leads() {
             self.time.stop_waiting();
             return false;
         }
         let is_measured = self.find_time(clocks, may_write);
-        if may_write {
-            self.mend_wall_time(clocks);
-        }
+        self.mend_wall_time(clocks, self.time.mending.compared_at != self.raft.last_index());
         is_measured
     }
 
@@ -204,21 +227,35 @@ impl Group {
         Some(wall.saturating_add_signed(ahead.saturating_neg()))
     }
 
-    /// As leader: corrects the distance of log time from the wall clock.
-    fn mend_wall_time(&mut self, clocks: &Clocks) {
-        let now = self.now(clocks);
+    /// As leader: corrects the distance of log time from the wall clock. Small errors are measured
+    /// only by its own clock, and wait until the group `is_writing` anyway.
+    fn mend_wall_time(&mut self, clocks: &Clocks, is_writing: bool) {
+        let now = self.store.clock().at(self.time.at(clocks.boot));
         let is_pending = self.time.has_pending_time(self.raft.term(), self.applied);
+        self.time.mending.is_due = false;
         if !self.gives_time() || now.ahead.is_none() || is_pending {
             return;
         }
-        let Some(wall) = clocks.agreed() else { return };
-        let is_late = now.wall() > wall;
+        self.time.end_correction(now.wall());
+        let mending = &mut self.time.mending;
+        let Some(wall) = clocks.trusted().filter(|_| !mending.is_disk_full) else { return };
+        let error = now.wall().abs_diff(wall);
+        if clocks.confirmed().is_some() && clocks.boot >= mending.not_before {
+            (mending.compared_at, mending.is_due) = (self.raft.last_index(), error > ROUNDING_MS);
+        }
         let is_unsure = now.ahead.is_some_and(|ahead| ahead & UNSURE != 0);
-        let is_off = is_unsure || now.wall().abs_diff(wall) > WALL_ERROR_MS;
+        let is_off = is_unsure || error > WALL_ERROR_MS || (mending.is_due && is_writing);
         // Keys that are dead by now are removed first: they would live again.
-        if is_off && !(is_late && self.time.is_behind_expiry()) {
-            let ahead = wall.cast_signed().saturating_sub_unsigned(now.log);
-            self.propose_time(now.log, ahead & !UNSURE);
+        if !is_off || (now.wall() > wall && self.time.is_behind_expiry()) {
+            return;
+        }
+        let ahead = wall.cast_signed().saturating_sub_unsigned(now.log) & !UNSURE;
+        let floor = if error <= STANDSTILL_MS_MAX { self.now(clocks).wall() } else { 0 };
+        if self.propose_time(now.log, ahead) {
+            self.time.begin_correction(ahead, floor);
+            // One by the readings of others is not exact, and the next need not wait.
+            let pause_ms = clocks.confirmed().map_or(0, |_| MENDING_INTERVAL_MS);
+            self.time.mending.not_before = clocks.boot + pause_ms;
         }
     }
 

@@ -153,8 +153,8 @@ fn an_error_in_a_batch_concerns_only_its_command() {
 }
 
 #[test]
-fn edits_of_a_long_string_do_not_log_all_of_it() {
-    let mut cluster = cluster_of(3, 1);
+fn edits_of_a_string_that_is_not_split_do_not_log_all_of_it() {
+    let mut cluster = cluster_at(FeatureLevel::V6, 3, 1);
     call(&mut cluster, 1, "SETBIT bits 800000 1");
     let mut lines = spread(&cluster, "INCR #", 12);
     lines.insert(6, "SETBIT bits 1 1".to_owned());

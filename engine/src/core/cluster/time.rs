@@ -57,6 +57,7 @@ impl Times {
 
 /// Advances and announces log time; called once per tick.
 pub(in crate::core) fn tick_times(ctx: &mut Context, groups: &[GroupId]) {
+    confirm_clock(ctx);
     let may_write = ctx.space < DiskSpace::Out;
     for &id in groups {
         let is_measured = ctx.groups[id].tick_time(&ctx.clocks, may_write);
@@ -71,6 +72,13 @@ pub(in crate::core) fn tick_times(ctx: &mut Context, groups: &[GroupId]) {
     if ctx.ticks.is_multiple_of(u64::from(ctx.config.leads_interval_ticks)) {
         tell_times(ctx, None);
     }
+}
+
+/// Only distance counts as delay: a node that is slow for a while must not excuse a wrong clock.
+fn confirm_clock(ctx: &mut Context) {
+    let distances = ctx.peers.links().filter_map(|(&at, _)| ctx.delays.distance_ms(at));
+    let round_trip_ms = distances.max().unwrap_or(0);
+    ctx.clocks.confirm(round_trip_ms);
 }
 
 /// Starts log time, if needed, before a write in a group led here. The others are told at the same
@@ -134,6 +142,7 @@ pub(super) fn on_peer_times(ctx: &mut Context, from: CoreAddr, bytes: &[u8]) {
         return;
     };
     ctx.clocks.read(from.node, times.wall);
+    confirm_clock(ctx);
     for (group, term, log) in times.groups {
         match ctx.groups.get_mut(group) {
             Some(group) => group.on_peer_time(term, log, &ctx.clocks),

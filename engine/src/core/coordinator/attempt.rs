@@ -449,6 +449,9 @@ impl Attempt {
     /// reply if there is one, and otherwise keeps a late attempt from being executed. Other
     /// refusals are not saved: the session is only read, which needs no room.
     pub(super) fn refuse(&mut self, refusal: TaskOutcome, work: &mut Work<'_>) {
+        if refusal == TaskOutcome::Large && self.splits_one_by_one(work.ctx) {
+            return self.give_back(false, work);
+        }
         let may_pass = match refusal.kind() {
             Some(ErrorKind::Unavailable) => !self.has_waited_in_vain(work.ctx),
             kind => kind == Some(ErrorKind::Transient) && refusal != TaskOutcome::Large,

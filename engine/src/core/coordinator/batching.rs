@@ -11,7 +11,7 @@ use crate::{Database, FeatureLevel, SlotId};
 /// See [`names`].
 pub(super) type Names = SmallVec<[u64; 2]>;
 
-/// Bytes of a guest, and of a string that a guest may edit: a batch logs whole values.
+/// Bytes of a guest, and of a string that a guest may edit while a batch would log all of it.
 pub(super) const GUEST_BYTES_MAX: usize = 64 << 10;
 
 /// Whether a coordinated command may be in a queue with others. A decision saves one reply of a
@@ -34,7 +34,8 @@ pub(in crate::core) fn may_be_guest(command: &Command, ctx: &Context) -> bool {
         && !command.blocks()
         && !command.has_tag()
         && command.slot() != SlotId::CONTROLLER
-        && command.payload().len().max(command.view().written_end()) <= GUEST_BYTES_MAX
+        && command.payload().len() <= GUEST_BYTES_MAX
+        && (command.view().written_end() <= GUEST_BYTES_MAX || ctx.memory_reports.splits_strings)
         && (level >= FeatureLevel::NEWEST || level >= command.view().level().max(FeatureLevel::V4))
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::mem;
 
 use crate::command::Access;
+use crate::core::context::Context;
 use crate::core::coordinator::attempt::{Attempt, Stage, Work};
 use crate::core::coordinator::batching::GUEST_BYTES_MAX;
 use crate::core::coordinator::queues::{Queued, SHORT_RUN};
@@ -47,8 +48,22 @@ impl Attempt {
         self.give_back(false, work);
     }
 
-    /// Takes out the runs that edit a large value, from that command on. Alone it would log only
-    /// the edit.
+    /// After a batch was too large: whether its guests get a batch each, in which they split their
+    /// strings. If they left, each later batch would fetch those in vain too.
+    pub(super) fn splits_one_by_one(&mut self, ctx: &Context) -> bool {
+        let (is_useful, mut keys) =
+            (ctx.memory_reports.splits_strings && self.batch.len() > 1, BTreeSet::new());
+        for it in self.batch.iter_mut().filter(|it| is_useful && it.is_guest) {
+            let view = it.task.command.view();
+            if view.written_end() > GUEST_BYTES_MAX && keys.insert(view.key().to_vec()) {
+                (it.is_alone, it.is_begun) = (true, false);
+            }
+        }
+        !keys.is_empty()
+    }
+
+    /// Takes out the runs that edit a large value, from that command on, unless that splits it.
+    /// Alone it would log only the edit.
     pub(super) fn cut_long_edits(&mut self, work: &mut Work<'_>) {
         let known = &self.reading.known;
         let edits_long = |it: &Queued| {
@@ -61,6 +76,7 @@ impl Attempt {
                     .any(|key| known.get(key).is_some_and(|it| it.value.len() > GUEST_BYTES_MAX))
         };
         if self.reading.bytes > GUEST_BYTES_MAX
+            && !work.ctx.memory_reports.splits_strings
             && known.values().any(|it| it.value.len() > GUEST_BYTES_MAX)
         {
             let mut clients = BTreeSet::new();

@@ -47,6 +47,7 @@ impl Attempt {
             map: Arc::clone(&ctx.config.map),
             node: ctx.config.addr.node,
             has_notifications: ctx.has_notifications,
+            splits_strings: ctx.memory_reports.splits_strings,
             protected: ctx.protected.clone(),
             wall: ctx.clocks.wall().max(command.task.at.0),
             room_bytes: work.queues.turn.room_bytes(ctx).0,

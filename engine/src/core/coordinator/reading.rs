@@ -317,6 +317,7 @@ impl Attempt {
             level: ctx.config.map.level(),
             is_blind: reading.is_blind,
             has_notifications: ctx.has_notifications,
+            splits_strings: ctx.memory_reports.splits_strings,
             allowance: Allowance::at(ctx.config.map.level()),
             bucket_count: ctx.config.map.bucket_count(),
             waiting: (has_script && !reading.is_short).then(waiting),

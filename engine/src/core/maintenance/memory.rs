@@ -284,7 +284,18 @@ pub(in crate::core) fn tick_memory(ctx: &mut Context) {
     } else if reports.short_at_ms.take_if(|at| *at + REMOVED_KEPT_MS < now_ms).is_some() {
         reports.removed.clear();
     }
+    ctx.memory_reports.splits_strings = may_split_strings(ctx);
     report(ctx, now.is_multiple_of(interval));
+}
+
+/// Whether batches may split the strings that they edit. Those then stay in memory, so half of it
+/// must be free: strings that need the disk must not fill a node.
+fn may_split_strings(ctx: &Context) -> bool {
+    let budget = ctx.config.memory_budget_bytes as u64;
+    let free = budget.saturating_sub(ctx.memory_bytes());
+    ctx.config.map.level() >= FeatureLevel::V7
+        && free >= ctx.memory_reports.capacity_bytes.unwrap_or(budget) / 2
+        && worst_level(ctx) == MemoryLevel::Ample
 }
 
 /// Tells the peer cores of a change, and if it `repeats`, that memory is short.

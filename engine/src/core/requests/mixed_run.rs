@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::command::encoding::CommandView;
+use crate::command::encoding::{CommandView, Op};
 use crate::command::properties::Growth::{Appends, Never};
 use crate::command::tiny_limits::effective;
 use crate::command::{Access, Command, VALUE_BYTES_MAX};
@@ -122,7 +122,8 @@ fn reply_bound(ctx: &Context, group: &Group, command: &Command) -> Option<usize>
     let mut lengths: BTreeMap<_, _> = shown().map(stored).collect();
     // Prepared transactions are not in their order, so what is appended counts last.
     let steps = || earlier.iter().flat_map(CommandView::steps);
-    let appends = |step: &CommandView<'_>| step.op.properties().growth == Appends;
+    let appends =
+        |step: &CommandView<'_>| step.op.properties().growth == Appends || step.op == Op::Splice;
     for step in steps().filter(|it| !appends(it)).chain(steps().filter(appends)) {
         grow(&mut lengths, &step);
     }
@@ -140,6 +141,7 @@ fn grow(lengths: &mut BTreeMap<&[u8], usize>, step: &CommandView<'_>) {
     for key in step.keys() {
         let Some(length) = lengths.get_mut(key) else { continue };
         *length = match step.op.properties().growth {
+            _ if step.op == Op::Splice => *length + step.bytes().len(),
             Never => *length,
             Appends => *length + step.bytes().len(),
             _ => step.written_end().min(VALUE_BYTES_MAX).max(step.bytes().len()).max(*length),

@@ -55,6 +55,8 @@ pub(crate) struct Brief {
     pub(crate) runs_long: bool,
     /// See [`Setting::has_notifications`].
     pub(crate) has_notifications: bool,
+    /// See [`Setting::splits_strings`].
+    pub(crate) splits_strings: bool,
     pub(crate) protected: Protected,
 }
 
@@ -245,6 +247,7 @@ impl Planner {
             level: map.level(),
             is_blind: self.is_blind,
             has_notifications: self.brief.has_notifications,
+            splits_strings: self.brief.splits_strings,
             allowance: Allowance::Large(self.room_bytes()),
             bucket_count: map.bucket_count(),
             waiting: has_script.then(|| self.effort.waiting(false, runs_long)),

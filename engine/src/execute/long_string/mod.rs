@@ -1,22 +1,29 @@
-//! *Long strings*, which exceed one value. Each is a collection whose rows are its bytes in order,
-//! and all rows but the last are full. So a change logs only the rows that it touches.
+//! Strings in rows. Each is a collection whose rows are its bytes in order, and all rows but the
+//! last are full. So a coordinator gets one in constant time, and logs only what it changes.
 //!
-//! Only a coordinator makes or changes one, on its copies. A bucket gets the resulting edits.
+//! A *long string* exceeds one value. Only a coordinator makes or changes one, on its copies.
+//!
+//! A *split string* would fit one value, but a coordinator has put it into rows to edit it. Log
+//! entries use it like any other string, and meet no further limit. From feature level 7 on.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
+use crate::Reply;
 use crate::command::error::CommandError;
 use crate::command::tiny_limits::effective;
 use crate::command::{STRING_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::execute::copies::StringEdits;
 use crate::execute::keys::Keys;
-use crate::execute::stop::Stop;
-use crate::execute::value::Entry;
+use crate::execute::stop::{CommandResult, Stop};
+use crate::execute::value::{Entry, StringValue};
 use crate::store::{Collection, Editor, Garbage, Kind};
 
 /// Bytes of a full row. This is a part of the formats of the log and of checkpoints.
 const ROW_BYTES: usize = 4096;
+/// Bytes of a string that is logged whole after an edit. A dense HyperLogLog has fewer.
+const WHOLE_BYTES_MAX: usize = 16 << 10;
 
 /// For each row that changes, the offsets in it and the bytes to write there.
 type Patches<'a> = BTreeMap<usize, Vec<(usize, &'a [u8])>>;
@@ -25,6 +32,24 @@ type Patches<'a> = BTreeMap<usize, Vec<(usize, &'a [u8])>>;
 #[inline]
 pub(super) fn is_long(len: usize) -> bool {
     len > effective(VALUE_BYTES_MAX)
+}
+
+/// Whether a string of so many bytes is split by an edit.
+#[inline]
+pub(super) fn is_worth_splitting(len: usize) -> bool {
+    len > effective(WHOLE_BYTES_MAX).max(row_bytes())
+}
+
+/// Whether an edit that leaves `len` bytes in a key goes through [`write()`].
+#[inline]
+pub(super) fn edits_rows(keys: &Keys<'_>, old: Option<StringValue<'_>>, len: usize) -> bool {
+    old.is_some_and(|it| it.rows().is_some())
+        || (is_worth_splitting(len) && (is_long(len) || keys.string_edits() != StringEdits::Whole))
+}
+
+/// All bytes in one part.
+pub(super) fn joined(rows: &Collection) -> Vec<u8> {
+    Vec::from_iter(rows.range(0..rows.len())).concat()
 }
 
 /// Tiny limits leave rows so long that the shortest long string is a step, as it is otherwise.
@@ -36,6 +61,15 @@ fn row_bytes() -> usize {
 pub(super) fn chunks(rows: &Collection, range: Range<usize>) -> impl Iterator<Item = &[u8]> {
     let ranks = ranks_of(&range);
     rows.range(ranks.clone()).zip(ranks).map(move |(row, rank)| &row[within(rank, &range)])
+}
+
+/// A whole string in rows as the reply.
+pub(super) fn reply(keys: &Keys<'_>, value: StringValue<'_>) -> CommandResult {
+    match value.rows().filter(|rows| !is_long(rows.bytes())) {
+        Some(split) if keys.needs_reply() => Ok(Reply::Bulk(joined(split))),
+        Some(_) => Ok(Reply::Null),
+        None => Ok(keys.bytes(Some(value))?.reply(0..value.len(), keys.budget())?),
+    }
 }
 
 /// Makes these bytes the value of a key, whatever it held.
@@ -52,38 +86,51 @@ pub(super) fn set(
     Ok(())
 }
 
-/// Pads the string of a key with zeros to `len` bytes, which make it a long one, and writes each
-/// part at its offset. The key may be missing, and keeps its expiry.
+/// Pads the string of a key with zeros to `len` bytes, writes each part at its offset, and leaves
+/// it in rows. The key may be missing, and keeps its expiry.
 pub(super) fn write<'a>(
     keys: &mut Keys<'_>,
     key: &[u8],
     len: usize,
     parts: impl Iterator<Item = (usize, &'a [u8])>,
 ) -> Result<(), Stop> {
-    check_len(keys, len)?;
-    let (old, budget) = (keys.string(key)?, keys.budget());
-    let expires_at = keys.entry(key)?.map_or(0, Entry::expires_at);
-    let (old_len, was_long) = old.map_or((0, false), |it| (it.len(), it.rows().is_some()));
+    if is_long(len) {
+        check_len(keys, len)?;
+    }
+    let (old, budget, way) = (keys.string(key)?, keys.budget(), keys.string_edits());
+    if way == StringEdits::Discarded {
+        return Ok(());
+    }
+    let (old_len, has_rows) = old.map_or((0, false), |it| (it.len(), it.rows().is_some()));
     // Before the rows are listed, which takes too long for a core if they are many.
     budget.check_reply(len - old_len)?;
-    let patches = patches(old_len..len, parts);
+    let mut patches = patches(old_len..len, parts);
+    if patches.is_empty() {
+        // The key gets a new version and an event all the same.
+        patches.insert(0, Vec::new());
+    }
     let patched_bytes = patches.len() * row_bytes();
-    budget.allocate(patched_bytes)?;
-    if was_long {
-        // The edits hold the rows once more.
+    if !keys.is_applied() {
+        budget.allocate(patched_bytes)?;
+    }
+    if has_rows {
+        // The edits may hold the rows once more.
         budget.hold(patched_bytes)?;
+        // Either shows that the cluster has feature level 7.
+        let logs_patches = way == StringEdits::Split || !is_long(old_len);
         keys.edit(key, Kind::String, |rows| {
-            apply(rows, len, patches);
+            apply(rows, len, patches, logs_patches);
             Ok(())
         })?;
+        keys.count_rows(key, if logs_patches { patched_bytes } else { 0 });
     } else {
-        let short = keys.bytes(old)?;
-        let mut rows = Arc::new(rows_of(short.contiguous().expect("it is not long")));
-        apply(&mut Editor::new(&mut rows, &mut Garbage::default(), None), len, patches);
+        let expires_at = keys.entry(key)?.map_or(0, Entry::expires_at);
+        let mut rows = Arc::new(rows_of(keys.bytes(old)?.contiguous().expect("it has no rows")));
+        apply(&mut Editor::new(&mut rows, &mut Garbage::default(), None), len, patches, false);
         keys.store(key, Arc::unwrap_or_clone(rows));
+        keys.silently(|keys| keys.set_expiry(key, Some(expires_at)));
+        keys.count_rows(key, if is_long(len) { 0 } else { len });
     }
-    // This also gives the key a new version if no row has changed.
-    keys.silently(|keys| keys.set_expiry(key, Some(expires_at)));
     Ok(())
 }
 
@@ -120,17 +167,24 @@ fn patches<'a>(added: Range<usize>, parts: impl Iterator<Item = (usize, &'a [u8]
     patches
 }
 
-fn apply(rows: &mut Editor<'_>, len: usize, patches: Patches<'_>) {
+fn apply(rows: &mut Editor<'_>, len: usize, patches: Patches<'_>, logs_patches: bool) {
     let mut row = Vec::new();
     for (rank, parts) in patches {
         let exists = rank < rows.len();
         row.clear();
         row.extend_from_slice(if exists { rows.row(rank) } else { &[] });
-        row.resize(within(rank, &(0..len)).end, 0);
+        let (mut first, row_len) = (row.len(), within(rank, &(0..len)).end);
+        let mut end = if row_len > row.len() { row_len } else { 0 };
+        row.resize(row_len, 0);
         for (start, bytes) in parts {
             row[start..][..bytes.len()].copy_from_slice(bytes);
+            (first, end) = (first.min(start), end.max(start + bytes.len()));
         }
-        if exists { rows.replace(rank, &row) } else { rows.insert(rank, &row) }
+        match exists {
+            true if logs_patches => rows.patch(rank, &row, first.min(end)..end),
+            true => rows.replace(rank, &row),
+            false => rows.insert(rank, &row),
+        }
     }
 }
 

@@ -1,7 +1,8 @@
 //! Changes of a collection, and their record, by which a coordinator's changes reach the replicas.
 //!
 //! An *edit* is a rank, the number of rows that are removed there, the number that are inserted,
-//! and those rows.
+//! and those rows. From feature level 7 on it may be a *patch*, which changes a part of one row: it
+//! has [`PATCH`] for the number removed, and one row with an offset and the bytes to write there.
 
 use std::ops::{Deref, Range};
 use std::sync::Arc;
@@ -13,6 +14,8 @@ use crate::store::collection::garbage::Garbage;
 use crate::store::collection::rows::Collection;
 use crate::store::collection::tree::Change;
 
+/// Marks a patch. No collection has so many rows.
+const PATCH: usize = u32::MAX as usize;
 /// Rows that [`Editor::rewrite_without`] replaces by one edit.
 const REWRITTEN_ROWS: usize = 512;
 /// Writing so many bytes again takes less time than one more edit.
@@ -61,6 +64,21 @@ impl<'a> Editor<'a> {
         self.splice(rank..rank + 1, &[row]);
     }
 
+    /// As [`Editor::replace`], but records only the bytes in `changed`. The old row must have all
+    /// the others, and be no longer.
+    pub(crate) fn patch(&mut self, rank: usize, row: &[u8], changed: Range<usize>) {
+        let mut edits = self.edits.take();
+        if let Some(edits) = &mut edits {
+            let mut patch = Vec::new();
+            put_number(changed.start, &mut patch);
+            patch.extend_from_slice(&row[changed]);
+            [rank, PATCH, 1].into_iter().for_each(|number| put_number(number, *edits));
+            put_row(&patch, edits);
+        }
+        self.replace(rank, row);
+        self.edits = edits;
+    }
+
     /// Removes rows, in logarithmic time.
     pub(crate) fn remove(&mut self, ranks: Range<usize>) {
         self.splice(ranks, &[]);
@@ -90,13 +108,24 @@ impl<'a> Editor<'a> {
         let mut rows = Vec::new();
         while !edits.is_empty() {
             let (rank, removed) = (take_number(&mut edits)?, take_number(&mut edits)?);
-            let end = rank.checked_add(removed).filter(|&end| end <= self.len())?;
             rows.clear();
             for _ in 0..take_number(&mut edits)? {
                 rows.push(take_row(&mut edits)?);
             }
-            self.splice(rank..end, &rows);
+            match (rank.checked_add(removed)?, &rows[..]) {
+                (end, _) if end <= self.len() => self.splice(rank..end, &rows),
+                (_, [patch]) if removed == PATCH => self.replay_patch(rank, patch)?,
+                _ => return None,
+            }
         }
+        Some(())
+    }
+
+    fn replay_patch(&mut self, rank: usize, mut patch: &[u8]) -> Option<()> {
+        let old = (rank < self.len()).then(|| self.row(rank))?;
+        let (before, rest) = old.split_at_checked(take_number(&mut patch)?)?;
+        let row = [before, patch, rest.get(patch.len()..).unwrap_or_default()].concat();
+        self.replace(rank, &row);
         Some(())
     }
 

@@ -23,7 +23,7 @@ pub(crate) enum Kind {
     Set = 3,
     SortedSet = 4,
     Stream = 5,
-    /// A string that is longer than one value. From feature level 6 on.
+    /// A string in rows. From feature level 6 on.
     String = 6,
 }
 

@@ -32,7 +32,7 @@ use self::slowness::Slowness;
 use self::unknown_entries::UnknownEntries;
 use crate::clients::tracking::table::Tracking;
 use crate::clients::{self, Changes, Clients, Feeds, KeyStats, Meter, Monitors, PubSub, slot_of};
-use crate::clock::{boot_ms, wall};
+use crate::clock::{boot_and_wall, boot_ms, wall};
 use crate::peers::{self, Peers};
 use crate::ring_key::{Kind, split};
 use crate::scripts::on_core::CoreInterpreter;
@@ -485,8 +485,9 @@ impl EventLoop {
         self.ticks += 1;
         failover::tick(self.ticks, &mut self.core, &self.clients, &self.shared);
         // The core compares the two clocks, and the turn may have stalled since `now`.
-        self.core.handle(Input::Boot(boot_ms()));
-        self.core.handle(Input::Tick { at: wall() });
+        let (boot, at) = boot_and_wall();
+        self.core.handle(Input::Boot(boot));
+        self.core.handle(Input::Tick { at });
         self.shared.failover().publish_tick(&mut self.core);
         self.with_peers(Peers::tick);
         self.slowness.tick(&mut self.core);

@@ -36,6 +36,13 @@ const SCENES: &[Scene] = &[
         leaps: &["SETRANGE @a 16000 x", "SETBIT @b 128000 1"],
         reads: &["GET @a", "GET @b"],
     },
+    // A bitmap is split, and then edited by entries and by coordinators.
+    Scene {
+        setup: &["SET @a $9000"],
+        usual: &["SETBIT @a $bit 1;INCR %n", "SETBIT @a $bit 1", "INCR @n;SETBIT @a $bit 1"],
+        leaps: &["SETRANGE @a 16380 x", "SETRANGE @a 16390 x;INCR %n"],
+        reads: &["GET @a"],
+    },
     // A log becomes a long string.
     Scene {
         setup: &["SET @a $9000"],

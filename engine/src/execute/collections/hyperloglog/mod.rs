@@ -9,6 +9,7 @@
 mod estimate;
 mod format;
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use estimate::{cardinality, register_of};
@@ -16,7 +17,6 @@ use format::{EMPTY, Sketch, raise, to_sparse};
 
 use crate::command::HYPERLOGLOG_BYTES;
 use crate::command::encoding::EncodedArgs;
-use crate::command::error::CommandError;
 use crate::command::flags::STAYS_SPARSE;
 use crate::execute::keys::Keys;
 use crate::execute::operands::KeyList;
@@ -39,14 +39,16 @@ pub(in crate::execute) fn add(
     elements: EncodedArgs<'_>,
 ) -> CommandResult {
     let old = keys.string(key)?;
-    if old.is_some_and(|old| elements.len() == 0 || old.rows().is_some()) {
-        sketch_of(&keys.bytes(old)?)?;
+    if old.is_some_and(|old| elements.len() == 0 || old.is_long()) {
+        Sketch::parse(&content(&keys.bytes(old)?))?;
         return Ok(Reply::Integer(0));
     }
     let stays_sparse = flags & STAYS_SPARSE != 0;
     let short = old.map_or(Some(EMPTY), StringValue::short);
     let bytes = short.map(Bytes::Borrowed).or_else(|| keys.deciding_bytes(key));
-    let sparse = match bytes.as_ref().map(sketch_of).transpose()?.filter(|it| !it.is_dense()) {
+    let bytes = bytes.as_ref().map(content);
+    let sparse = match bytes.as_deref().map(Sketch::parse).transpose()?.filter(|it| !it.is_dense())
+    {
         Some(sparse) if stays_sparse || short.is_some() => sparse,
         sparse => {
             let converted = sparse.map(Sketch::to_dense).transpose()?;
@@ -97,7 +99,8 @@ pub(in crate::execute) fn count(keys: &Keys<'_>, mut sources: KeyList<'_>) -> Co
     let key = sources.next().expect("checked by parse");
     let Some(value) = keys.string(key)? else { return Ok(Reply::Integer(0)) };
     let bytes = keys.bytes(Some(value))?;
-    let sketch = sketch_of(&bytes)?;
+    let bytes = content(&bytes);
+    let sketch = Sketch::parse(&bytes)?;
     Ok(Reply::Integer(sketch.cached_cardinality().map_or_else(|| cardinality(sketch), Ok)?))
 }
 
@@ -115,7 +118,8 @@ fn union(keys: &Keys<'_>, sources: KeyList<'_>) -> Result<(Vec<u8>, bool), Stop>
     for key in sources {
         if let Some(value) = keys.string(key)? {
             let bytes = keys.bytes(Some(value))?;
-            let sketch = sketch_of(&bytes)?;
+            let bytes = content(&bytes);
+            let sketch = Sketch::parse(&bytes)?;
             keys.budget().search_bytes(MERGE_WEIGHT * bytes.len())?;
             sketch.merge_into(&mut dense)?;
             has_dense |= sketch.is_dense();
@@ -124,9 +128,10 @@ fn union(keys: &Keys<'_>, sources: KeyList<'_>) -> Result<(Vec<u8>, bool), Stop>
     Ok((dense, has_dense))
 }
 
-/// No long string is a HyperLogLog.
-fn sketch_of<'a>(bytes: &'a Bytes<'_>) -> Result<Sketch<'a>, CommandError> {
-    Sketch::parse(bytes.contiguous().unwrap_or_default())
+/// What is parsed of a string. No long one is a HyperLogLog, and no other is copied in vain.
+fn content<'a>(bytes: &'a Bytes<'_>) -> Cow<'a, [u8]> {
+    let is_other = bytes.contiguous().is_none() && !EMPTY.starts_with(&bytes.array::<4>(0));
+    if is_other { Cow::Borrowed(&[]) } else { bytes.unless_long() }
 }
 
 #[cfg(test)]
