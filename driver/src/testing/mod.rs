@@ -19,7 +19,6 @@ mod faults;
 mod machine;
 mod reconfigure;
 mod scripts;
-mod waiting_scripts;
 mod watch;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -34,6 +33,7 @@ use coracle_engine::{
 use coracle_raft::NodeId;
 use coracle_wal::SegmentId;
 
+pub use self::scripts::{JobRunner, run_script};
 pub use self::watch::Watch;
 use crate::testing::events::Event;
 use crate::testing::machine::{Arrival, Machine, Process};
@@ -118,7 +118,7 @@ pub struct Cluster {
     outbox: VecDeque<CoreAddr>,
     watch: Option<Box<dyn Watch>>,
     interpreters: BTreeMap<NodeId, scripts::CoreInterpreter>,
-    waiting_scripts: waiting_scripts::WaitingScripts,
+    job_runner: JobRunner,
     divergences: Vec<(CoreAddr, Divergence)>,
 }
 
@@ -153,7 +153,7 @@ impl Cluster {
             outbox: VecDeque::new(),
             watch: None,
             interpreters: BTreeMap::new(),
-            waiting_scripts: Default::default(),
+            job_runner: Box::new(|_, job| job.run(&mut run_script)),
             divergences: Vec::new(),
             options,
         };
@@ -359,7 +359,7 @@ impl Cluster {
         }
         for job in effects.jobs.drain(..) {
             let generation = self.machines[&at].generation;
-            let done = self.waiting_scripts.run((at, generation), job);
+            let done = (self.job_runner)(at, job);
             let event =
                 Event::Arrival { at, generation, arrival: Arrival::Input(Input::JobDone(done)) };
             self.schedule((at, at), self.options.disk_steps.clone(), event);

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use coracle_engine::command::Script;
-use coracle_engine::{Declined, Reply, ShortRun, ShortScripts, Workspace};
+use coracle_engine::{CoreAddr, Declined, Job, JobDone, Reply, ShortRun, ShortScripts, Workspace};
 use coracle_raft::NodeId;
 
 use crate::testing::Cluster;
@@ -16,12 +16,20 @@ use crate::testing::Cluster;
 /// Replies after which a loop is too long for a core.
 const SHORT_MAX: usize = 1000;
 
+/// Executes the jobs of all cores.
+pub type JobRunner = Box<dyn FnMut(CoreAddr, Job) -> JobDone + Send>;
+
 /// The interpreter of a node's cores.
 pub(super) struct CoreInterpreter {
     users_version: u64,
 }
 
 impl Cluster {
+    /// Replaces the usual runner, whose scripts begin again whenever they lack a key.
+    pub fn run_jobs_with(&mut self, runner: JobRunner) {
+        self.job_runner = runner;
+    }
+
     /// From now on a node runs short scripts on its cores, by this version of the users.
     pub fn run_scripts_on_cores(&mut self, node: u32, users_version: u64) {
         self.interpreters.insert(NodeId::new(node), CoreInterpreter { users_version });
@@ -48,7 +56,8 @@ impl ShortScripts for CoreInterpreter {
     fn learn(&mut self, _: &[u8]) {}
 }
 
-pub(super) fn run(script: Script<'_>, keys: &mut Workspace) -> Result<Reply, Reply> {
+/// Runs a script of this language in a job.
+pub fn run_script(script: Script<'_>, keys: &mut Workspace) -> Result<Reply, Reply> {
     interpret(script.body, false, |args| keys.call(args)).ok_or_else(|| Reply::error("ERR stopped"))
 }
 

@@ -67,6 +67,7 @@ mod reserve;
 mod restore;
 mod retries;
 mod routing;
+mod script_threads;
 mod script_waits;
 mod scrub;
 mod sessions;

@@ -3,7 +3,7 @@
 use coracle_engine::command::{Command, Script, Selection, decode_in, lookup};
 use coracle_engine::{Reply, WallMillis, Workspace};
 
-use super::wire;
+use crate::serializability::Value;
 
 pub(super) const TRANSFER: &str = "transfer";
 pub(super) const MIRROR: &str = "mirror";
@@ -112,7 +112,8 @@ fn walk(call: &mut Call<'_>, mut rest: Vec<&[u8]>, swaps: bool) -> Result<Reply,
             let values = seen.iter().map(|(_, it)| String::from_utf8_lossy(it));
             return Ok(Reply::Error(values.fold(MISSING.to_owned(), |all, it| all + " " + &it)));
         };
-        next = wire::value(&found).map_or(0, |it| it.choice(rest.len()));
+        let id = found.split(|&byte| byte == b';').next().and_then(number);
+        next = id.map_or(0, |id| Value::Number(id).choice(rest.len()));
         seen.push((key, found));
     }
     if let (true, [(first, a), .., (last, b)]) = (swaps, &seen[..]) {
