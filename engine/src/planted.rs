@@ -500,6 +500,13 @@ coracle_raft::planted_bugs! {
         "A poll for fewer events than are wanted now moves the cursor \
          (docs/internals/key-events.md).";
 
+    // Listings and flushes.
+    GuardIgnoresPrepares "guard-ignores-prepares"
+        "A listing counts although a prepared transaction may have changed its keys \
+         (docs/internals/guards.md).";
+    GuardMissesRemoval "guard-misses-removal"
+        "A key that is removed behind the walk stays listed (docs/internals/guards.md).";
+
     // Nodes with different numbers of cores.
     RoundCoversNode "round-covers-node"
         "The answer of one core confirms a read round for all cores of its node \

@@ -38,6 +38,7 @@ mod large_requests;
 mod leases;
 mod like_redis;
 mod links;
+mod listings;
 mod loading;
 mod log_size;
 mod maxmemory;

@@ -26,6 +26,7 @@ pub(crate) mod flags;
 pub(crate) mod forward_tag;
 pub(crate) mod geo;
 pub(crate) mod glob;
+pub(crate) mod guard;
 pub(crate) mod holds;
 mod limits;
 mod lookup;

@@ -143,7 +143,7 @@ impl<'a> CommandView<'a> {
 
     /// The feature level from which all nodes know it and its parts.
     pub(crate) fn level(&self) -> FeatureLevel {
-        if self.concerns_failed_deliveries() {
+        if self.concerns_failed_deliveries() || self.op == Op::Guard {
             return FeatureLevel::V7;
         }
         if self.is_paged()

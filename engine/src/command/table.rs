@@ -76,6 +76,8 @@ entries {
     Flush = 22 [Write Keyspace Metadata] ();
     /// The matching keys of all groups. The receiving core turns it into scans.
     Keys = 23 [Read Keyspace Metadata] (pattern: Bytes);
+    /// A step of a guard, see `guard`. From feature level 7 on.
+    Guard = 183 [Read Keyspace Metadata] (numbers: Bytes, own: Bytes, passing: Bytes, filter: Rest);
     /// `WAIT`. The receiving core turns it into [`Op::Holders`].
     Wait = 61 [Read Keyspace Metadata] (replicas: Integer, timeout: Integer);
     /// A log index (-1: the commit index), and the voting followers that have the log up to it.
@@ -407,11 +409,11 @@ commands {
         () tips["request_policy:all_shards" "response_policy:agg_sum"]
         parse(keyspace::size) like(Size);
     FlushAll "flushall" "1.0.0" V0 Database Slow [AclDangerous]
-        "Removes all keys, atomically within each group."
+        "Removes all keys."
         () "[ASYNC | SYNC]" tips["request_policy:all_shards" "response_policy:all_succeeded"]
         parse(keyspace::flush) like(Flush);
     FlushDb "flushdb" "1.0.0" V0 Database Slow [AclDangerous]
-        "Removes all keys of the database, atomically within each group."
+        "Removes all keys of the database."
         () "[ASYNC | SYNC]" tips["request_policy:all_shards" "response_policy:all_succeeded"]
         parse(keyspace::flush_database) like(Flush, ONE_DATABASE);
     Keys "keys" "1.0.0" V0 Generic Slow [AclDangerous]

@@ -206,7 +206,7 @@ impl Core {
             retired_term_ends: RetiredTermEnds::default(),
             parked: Parked::default(),
             overlap: Overlap::default(),
-            keyspace: Keyspace::new(seed),
+            keyspace: Keyspace::new(&ctx.config),
             spanning_reads: SpanningReads::default(),
             blocking: Blocking::default(),
             feeds: Feeds::default(),

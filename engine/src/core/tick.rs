@@ -68,6 +68,10 @@ impl Core {
         for step in self.keyspace.waits.tick(&self.ctx, |it| self.pipelines.is_leaving(it)) {
             self.advance_keyspace(step);
         }
+        for step in self.keyspace.tick(&mut self.ctx) {
+            self.advance_keyspace(step);
+        }
+        self.send_guard_requests();
         self.tick_blocking();
         self.event_source.tick(&mut self.ctx);
         self.feeds.tick();
@@ -112,6 +116,7 @@ impl Core {
         disk_space::tick_shedding(ctx, id);
         bucket_repair::tick_bucket_repair(ctx, id);
         consistency_check::tick_checks(ctx, id);
+        self.tick_guards(id);
         self.tick_locks(id);
         self.tick_membership(id);
         let ctx = &mut self.ctx;

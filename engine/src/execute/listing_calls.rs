@@ -2,14 +2,15 @@
 //!
 //! The coordinator reads the keyspace between two attempts, and keeps the result as a *listing*.
 //! A pass answers from the listings, but goes by its copies for every key that it has touched. So
-//! it sees its own writes. The listings are not atomic with it.
+//! it sees its own writes. The command's guard makes the listings conditions of its commit.
 
 use std::sync::Arc;
 
 use crate::command::Command;
 use crate::command::encoding::{CommandView, Op};
 use crate::command::error::CommandError;
-use crate::execute::listings::{END, Filter, Listing, bytes_of, cursor_of, start_of};
+use crate::execute::corrections::cursor_of;
+use crate::execute::listings::{END, Filter, Listing, bytes_of, start_of};
 use crate::execute::questions::Question;
 use crate::execute::value::Entry;
 use crate::execute::workspace::Workspace;
@@ -58,7 +59,9 @@ impl Workspace {
 
     fn count_keys(&mut self, filter: Filter<'_>) -> Reply {
         let listed = match self.listing(filter.header(Op::Size).encode(&[])).as_deref() {
-            Some(&Listing { reply: Reply::Integer(count), .. }) => count,
+            Some(listing @ Listing { reply: Reply::Integer(count), .. }) => {
+                listing.corrections().size.map_or(*count, u64::cast_signed)
+            }
             _ => 0,
         };
         let (mut before, mut now) = (0, 0);
@@ -129,8 +132,8 @@ impl Workspace {
             touched.insert((Database::of_key(key), cursor_of(key), index));
         }
         let (filter, end) = (listing.filter(), listing.end());
-        let database = filter.database;
-        let mut listed = listing.names_from(from).peekable();
+        let (database, corrections) = (filter.database, listing.corrections());
+        let mut listed = listing.names_from(from, &corrections).peekable();
         let mut own = touched.range((database, from, 0)..(database, end, 0)).peekable();
         let (mut names, mut last, mut fuel) = (Vec::new(), from, PATTERN_FUEL);
         loop {

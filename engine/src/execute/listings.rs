@@ -3,14 +3,16 @@
 //! Not here: how a pass answers from listings (`listing_calls`).
 
 use std::collections::BTreeSet;
-use std::sync::OnceLock;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use crate::command::cursor::Cursor;
 use crate::command::encoding::{CommandView, Header, Op};
 use crate::command::error::CommandError;
 use crate::command::{Command, flags, glob};
+use crate::execute::corrections::{Corrections, cursor_of};
+use crate::execute::scan::PART_FUEL;
 use crate::execute::value::Entry;
-use crate::store::position;
+use crate::store::Item;
 use crate::{Database, Reply, SlotId, WallMillis};
 
 /// Above the numbers of all cursors.
@@ -23,6 +25,8 @@ pub(crate) struct Listing {
     pub(crate) reply: Reply,
     /// The cursor of each name and its index in the reply, ascending. No core sorts them.
     order: OnceLock<Vec<(u64, usize)>>,
+    /// Those of the last hold or check. They change only between passes.
+    corrections: Mutex<Arc<Corrections>>,
 }
 
 /// What the listing calls of one pass share.
@@ -36,16 +40,24 @@ pub(super) struct Scans {
 
 /// The keys that a call asks for.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct Filter<'a> {
-    pub(super) database: Database,
+pub(crate) struct Filter<'a> {
+    pub(crate) database: Database,
     /// Those of a scan, with its type.
     flags: u8,
     pattern: &'a [u8],
 }
 
 impl Listing {
-    pub(crate) const fn new(command: Command, reply: Reply) -> Self {
-        Self { command, reply, order: OnceLock::new() }
+    pub(crate) fn new(command: Command, reply: Reply) -> Self {
+        Self { command, reply, order: OnceLock::new(), corrections: Mutex::default() }
+    }
+
+    pub(crate) fn correct(&self, corrections: Arc<Corrections>) {
+        *self.corrections.lock().unwrap_or_else(PoisonError::into_inner) = corrections;
+    }
+
+    pub(super) fn corrections(&self) -> Arc<Corrections> {
+        Arc::clone(&self.corrections.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     pub(super) fn filter(&self) -> Filter<'_> {
@@ -60,7 +72,11 @@ impl Listing {
     }
 
     /// Its names from a cursor on, each with its own.
-    pub(super) fn names_from(&self, from: u64) -> impl Iterator<Item = (u64, &[u8])> {
+    pub(super) fn names_from<'a>(
+        &'a self,
+        from: u64,
+        corrections: &'a Corrections,
+    ) -> impl Iterator<Item = (u64, &'a [u8])> {
         let names = match (self.command.op(), items_of(&self.reply)) {
             (Op::Scan, [_, names]) => items_of(names),
             (_, names) => names,
@@ -73,18 +89,36 @@ impl Listing {
             order
         });
         let rest = &order[order.partition_point(|it| it.0 < from)..];
-        rest.iter().map(|&(cursor, index)| (cursor, bytes_of(&names[index])))
+        let walked = rest.iter().map(|&(cursor, index)| (cursor, bytes_of(&names[index])));
+        let mut walked = walked.filter(|it| !corrections.overrule(it.0, it.1)).peekable();
+        let mut noted = corrections.listed(from..self.end()).peekable();
+        std::iter::from_fn(move || {
+            let next = walked.peek().map_or(END, |it| it.0);
+            noted.next_if(|it| it.0 <= next).or_else(|| walked.next())
+        })
     }
 }
 
 impl<'a> Filter<'a> {
-    pub(super) fn of(view: &CommandView<'a>) -> Self {
+    pub(crate) fn of(view: &CommandView<'a>) -> Self {
         let pattern = match view.op {
             Op::Scan => view.args().nth(2),
             Op::Keys => view.args().next(),
             _ => None,
         };
         Self { database: view.database(), flags: view.flags, pattern: pattern.unwrap_or(b"*") }
+    }
+
+    /// Whether a stored key has the database and the pattern; `None` if that takes too long.
+    pub(crate) fn covers(self, key: &[u8]) -> Option<bool> {
+        let ((database, name), mut fuel) = (Database::split(key), PART_FUEL);
+        Some(database == self.database && glob::matches(self.pattern, name, &mut fuel)?)
+    }
+
+    /// Whether an item has the type.
+    pub(crate) fn wants(self, item: &Item) -> bool {
+        self.flags & flags::scan::NOTHING == 0
+            && flags::scan::wanted_type(self.flags).is_none_or(|it| it == Entry(item).type_name())
     }
 
     pub(super) fn accepts(
@@ -95,8 +129,7 @@ impl<'a> Filter<'a> {
     ) -> Result<bool, CommandError> {
         let too_complex =
             || CommandError::limit("the pattern takes too long to match; simplify it");
-        Ok(self.flags & flags::scan::NOTHING == 0
-            && flags::scan::wanted_type(self.flags).is_none_or(|it| it == entry.type_name())
+        Ok(self.wants(entry.0)
             && glob::matches(self.pattern, name, fuel).ok_or_else(too_complex)?)
     }
 
@@ -117,6 +150,11 @@ impl<'a> Filter<'a> {
     }
 }
 
+/// The filter that a guard needs for a read of the keyspace. All pages of a scan share one.
+pub(crate) fn guard_filter(read: &Command) -> Command {
+    if read.op() == Op::Size { read.clone() } else { Filter::of(&read.view()).keys() }
+}
+
 /// The cursor at which a read of the keyspace begins.
 pub(super) fn start_of(view: &CommandView<'_>) -> u64 {
     match view.op {
@@ -125,16 +163,11 @@ pub(super) fn start_of(view: &CommandView<'_>) -> u64 {
     }
 }
 
-/// The last cursor from which a scan finds a key.
-pub(super) fn cursor_of(key: &[u8]) -> u64 {
-    Cursor { slot: SlotId::of_key(key), position: position(key) }.number()
-}
-
 fn items_of(reply: &Reply) -> &[Reply] {
     if let Reply::Array(items) = reply { items } else { &[] }
 }
 
-pub(super) fn bytes_of(reply: &Reply) -> &[u8] {
+pub(crate) fn bytes_of(reply: &Reply) -> &[u8] {
     match reply {
         Reply::Bulk(bytes) => bytes,
         Reply::Value(slice) => slice.bytes(),

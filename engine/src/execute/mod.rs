@@ -10,6 +10,7 @@ pub(crate) mod carried_expiry;
 pub(crate) mod change;
 pub(crate) mod collections;
 mod copies;
+pub(crate) mod corrections;
 mod dispatch;
 mod event_names;
 mod executor;

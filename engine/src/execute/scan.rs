@@ -21,7 +21,7 @@ const PART_SLOTS_MAX: usize = 4096;
 /// Bytes of keys in the answer of one part, but for the last one.
 const PART_BYTES_MAX: usize = 256 << 10;
 /// Steps of the pattern in one part, and so on one key.
-const PART_FUEL: u32 = 1_000_000;
+pub(super) const PART_FUEL: u32 = 1_000_000;
 /// Keys whose positions collide, and which are therefore returned together. A slot of a million
 /// keys has about two, unless somebody makes them on purpose.
 const COLLISIONS_MAX: usize = 10_000;

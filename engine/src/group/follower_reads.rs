@@ -54,7 +54,7 @@ impl Group {
         let is_timeless = skips_role || skips_commit || self.may_start_time();
         let time = if is_timeless { Some(0) } else { self.shared_time(clocks) };
         let is_sound = leads && has_committed && self.is_quorum_with(follower);
-        time.filter(|_| is_sound).map(|time| (commit, time))
+        time.filter(|_| is_sound && !self.guards.is_flushing()).map(|time| (commit, time))
     }
 
     /// Takes the leader's answer to `round` of the core. Returns whether this replica has all

@@ -51,14 +51,15 @@ impl Group {
         Some(Peek { reply, lookups: values.lookups, work: values.work })
     }
 
-    /// `None` if a read of the key would have to wait: for a lock, a value or the log clock.
+    /// `None` if a read of the key must wait: for a lock, a value, a flush or the log clock.
     pub(crate) fn glance(&self, slot: SlotId, key: &[u8], clocks: &Clocks) -> Option<Glance<'_>> {
         let index = self.store.index_of_slot(slot)?;
         let bucket = &self.store.buckets()[index];
         let is_locked = self.store.totals().prepared > 0
             && bucket.transactions().lock(key).is_some()
             && !planted(Bug::SpanningReadIgnoresLock);
-        if is_locked || self.blocked.holds(index) || !self.may_serve() || self.awaits_time() {
+        let waits = is_locked || self.blocked.holds(index) || self.guards.is_flushing();
+        if waits || !self.may_serve() || self.awaits_time() {
             return None;
         }
         let item = readable(bucket.get(key, self.store.clock()), self.now(clocks)).ok()?;

@@ -28,7 +28,7 @@ const TABLE_BYTES_MAX: usize = 64 << 20;
 /// The leader's decision on a write.
 pub(crate) enum Admission {
     Free,
-    /// It is to be held, until the locks change or the pause of a backup ends.
+    /// It is to be held, until the locks change, the barrier opens, or the pause of a backup ends.
     Waits,
     /// A coordinator gets this vote.
     Refused(Reply),
@@ -93,6 +93,11 @@ impl Locks {
         self.reads.extract_if(.., |task| task.is_pipelined)
     }
 
+    /// The transactions whose prepares are not applied, once for each key.
+    pub(super) fn claimants(&self) -> impl Iterator<Item = TransactionId> {
+        self.claims.values().map(|lock| lock.txn_id)
+    }
+
     /// Whether outcomes are on their way, whose keys count as free already.
     pub(super) fn has_releases(&self) -> bool {
         !self.releases.is_empty()
@@ -146,7 +151,7 @@ impl Group {
         if !is_known || self.backups.is_paused() || self.holds_command_before(task) {
             return Admission::Waits;
         }
-        if self.latches.hold_up(&task.command.view()) {
+        if self.latches.hold_up(&task.command.view()) || self.guards.hold_up_write(&task.command) {
             return Admission::Waits;
         }
         let is_locked = match task.command.op() {
@@ -389,6 +394,7 @@ impl Group {
     /// Takes out all held commands. Those that must still wait come back, in the same order.
     pub(crate) fn take_held(&mut self) -> Vec<Task> {
         (self.locks.bytes, self.locks.is_release_due) = (0, false);
+        self.guards.is_releasing = false;
         mem::take(&mut self.locks.commands)
     }
 }

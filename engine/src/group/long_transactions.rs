@@ -32,7 +32,8 @@ impl Group {
     pub(crate) fn extend_waits(&mut self, now: u64, timeout_ticks: u64) -> Vec<Task> {
         let is_renewed = self.renewals.0.values().any(|at| now - at <= RENEWED_TICKS);
         let is_finishing = self.store.totals().finishing > 0 && self.blocked.is_empty();
-        if !(is_renewed || is_finishing) || !self.leads() {
+        let is_barred = self.barrier_ticks(now) >= RENEWAL_TICKS;
+        if !(is_renewed || is_finishing || is_barred) || !self.leads() {
             return Vec::new();
         }
         self.locks.extract(|task| match task.origin {

@@ -15,6 +15,8 @@ mod entry_writes;
 mod fences;
 mod follower_reads;
 pub(crate) mod glance;
+mod guard_state;
+mod guards;
 pub(crate) mod held_buckets;
 pub(crate) mod journal;
 mod large_writes;
@@ -67,6 +69,7 @@ use crate::group::compaction::Compaction;
 use crate::group::consistency::Checks;
 use crate::group::entry_locations::EntryLocations;
 use crate::group::fences::Fences;
+use crate::group::guard_state::Guards;
 use crate::group::journal::Journal;
 use crate::group::latches::Latches;
 use crate::group::leadership::Leadership;
@@ -141,6 +144,7 @@ pub(crate) struct Group {
     reads: WaitingReads,
     locks: Locks,
     latches: Latches,
+    guards: Guards,
     renewals: Renewals,
     leaps: Leaps,
     backups: Backups,
@@ -224,6 +228,7 @@ impl Group {
             reads: WaitingReads::default(),
             locks: Locks::default(),
             latches: Latches::default(),
+            guards: Guards::default(),
             renewals: Renewals::default(),
             leaps: Leaps::default(),
             load: Cell::default(),

@@ -56,7 +56,11 @@ impl Group {
                 self.serve_backup(task, settled, turn);
                 continue;
             }
-            if self.locks.has_read_before(&task) {
+            if task.command.op() == Op::Guard {
+                self.serve_guard(task, turn);
+                continue;
+            }
+            if self.locks.has_read_before(&task) || self.guards.hold_up_read(&task.command) {
                 self.hold_read(task, turn);
                 continue;
             }

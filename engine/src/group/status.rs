@@ -23,6 +23,7 @@ impl Group {
             && self.reads.len() == 0
             && !self.locks.holds_any()
             && self.backups.is_idle()
+            && self.guards.is_idle()
             && self.blocked.is_empty()
             && self.missing.iter().next().is_none()
             && self.sender.is_idle()

@@ -28,6 +28,10 @@ pub(crate) enum Origin {
     Forwarded { from: CoreAddr, id: u64, link: u32 },
     /// A command of this core on the whole keyspace, of which this is one group's part.
     Part { id: u64, group: GroupId },
+    /// A command of this core on the whole keyspace, which waits for its guard.
+    Guarded(u64),
+    /// A guard of this core, of which this is one group's request in a round.
+    Guard { id: u64, round: u64, group: GroupId },
     /// Commands of one client of this core, see `core::requests::forwarded_batch`.
     Batch { id: u64, client: ClientId, bucket: Option<BucketId> },
     /// A batch that this core executes, of which this is one command.

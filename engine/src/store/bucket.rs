@@ -13,12 +13,14 @@ use coracle_raft::{LogIndex, LogPosition};
 use crate::events::EventList;
 use crate::planted::{Bug, planted};
 use crate::store::absences::Absences;
+use crate::store::bucket_slots::slots_of;
 use crate::store::clock::LogClock;
 use crate::store::collection::{Collection, Editor, Garbage, Kind};
 use crate::store::databases::{DatabaseKeys, Databases, Share};
 use crate::store::deferred_drop::DropQueue;
 use crate::store::digest::item_digest;
 use crate::store::item::Item;
+use crate::store::key_changes::{KeyChange, KeyChanges};
 use crate::store::live_bytes::LiveBytes;
 use crate::store::reallocation::Reallocation;
 use crate::store::sessions::Sessions;
@@ -27,23 +29,10 @@ use crate::store::tables::Tables;
 use crate::store::totals::Totals;
 use crate::store::transactions::Transactions;
 use crate::store::views::{Part, View, ViewId};
-use crate::{BucketId, ClusterMap, Database, EventName, SLOT_COUNT, SlotId};
+use crate::{BucketId, ClusterMap, Database, EventName, SlotId};
 
 /// Due keys removed by each entry from the bucket it touches.
 const SWEEP_KEYS_PER_ENTRY: usize = 4;
-
-/// The slots of a bucket.
-fn slots_of(bucket: BucketId, bucket_count: u16) -> std::ops::Range<u16> {
-    if bucket == SlotId::CONTROLLER.bucket(bucket_count) {
-        let slot = SlotId::CONTROLLER.of_keys().get();
-        return slot..slot + 1;
-    }
-    let start = |bucket: u32| {
-        let slot = (bucket * u32::from(SLOT_COUNT)).div_ceil(u32::from(bucket_count));
-        u16::try_from(slot).expect("at most 16384")
-    };
-    start(u32::from(bucket.0))..start(u32::from(bucket.0) + 1)
-}
 
 /// The keys of one bucket.
 #[derive(Debug)]
@@ -68,6 +57,7 @@ pub(crate) struct Bucket {
     /// The newest version that a key had when it was removed, see [`Bucket::removal`].
     removed: LogIndex,
     absences: Absences,
+    pub(super) changes: KeyChanges,
     /// Entries up to here are already in: the bucket came from a snapshot.
     pub(crate) base: LogPosition,
     /// What the group's log clock showed there.
@@ -92,6 +82,7 @@ impl Bucket {
             garbage: Garbage::default(),
             removed: LogIndex::ZERO,
             absences: Absences::default(),
+            changes: KeyChanges::default(),
             base: LogPosition::default(),
             base_clock: LogClock::default(),
         }
@@ -165,6 +156,7 @@ impl Bucket {
         if self.totals.expiring > 0 && self.peek(key).is_some_and(|item| item.is_expired(clock)) {
             self.remove(key);
             self.totals.expired += 1;
+            self.changes.mark_expired();
             events.push(EventName::Expired, key);
         }
     }
@@ -195,6 +187,7 @@ impl Bucket {
             self.dirty.insert(key.into());
         }
         self.absences.end(key, &self.hasher);
+        self.changes.inserting(&item, || keys.slots[place.1].find(self.hasher.hash_one(key), key));
         let old = keys.slots[place.1].insert(item, &self.hasher);
         match &old {
             Some(old) => {
@@ -227,6 +220,7 @@ impl Bucket {
             self.dirty.remove(key);
         }
         self.note_removal(item.version);
+        self.changes.record(|| KeyChange::Written(key.into()));
         Some(*item)
     }
 
@@ -388,6 +382,7 @@ impl Bucket {
             let key: Box<[u8]> = key.into();
             self.remove(&key);
             self.totals.expired += 1;
+            self.changes.mark_expired();
             events.push(EventName::Expired, &key);
         }
     }
@@ -471,6 +466,10 @@ impl Bucket {
         SlotId::new(self.first_slot).expect("a bucket has a slot")
     }
 
+    pub(crate) const fn slots(&self) -> std::ops::Range<u16> {
+        self.first_slot..self.first_slot + self.databases.slot_count() as u16
+    }
+
     /// Whether a slot belongs to this bucket.
     pub(crate) fn has_slot(&self, slot: SlotId) -> bool {
         self.slot(Database::FIRST, slot).is_some()
@@ -495,6 +494,7 @@ impl Bucket {
             return;
         }
         let Some(mut keys) = self.databases.take(database) else { return };
+        self.changes.record(|| KeyChange::Flushed(database));
         let share = keys.share.map_or_else(|| self.databases.first_share(self.sums()), |it| *it);
         self.totals.exchange(share.totals, Totals::default());
         self.totals.databases = self.databases.other_count();
@@ -594,26 +594,5 @@ impl Bucket {
     fn place(&self, key: &[u8]) -> Option<Place> {
         let slot_index = usize::from(SlotId::of_key(key).get().checked_sub(self.first_slot)?);
         (slot_index < self.databases.slot_count()).then(|| (Database::of_key(key), slot_index))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Slots of all buckets cover 0..16384 once, for even and odd bucket counts.
-    #[test]
-    fn slots_of_buckets_partition_the_slots() {
-        for bucket_count in [1u16, 3, 10, 1000, 1024, 16384] {
-            for bucket in 0..bucket_count {
-                for slot in slots_of(BucketId(bucket), bucket_count) {
-                    let slot = SlotId::new(slot).unwrap();
-                    assert_eq!(slot.bucket(bucket_count).0, bucket, "{bucket_count} buckets");
-                }
-            }
-            let total: usize =
-                (0..bucket_count).map(|s| slots_of(BucketId(s), bucket_count).len()).sum();
-            assert_eq!(total, 16384, "{bucket_count} buckets");
-        }
     }
 }

@@ -8,6 +8,7 @@
 mod absences;
 pub(crate) mod backlog;
 mod bucket;
+mod bucket_slots;
 pub(crate) mod chunked_vec;
 mod clock;
 pub(crate) mod collection;
@@ -17,6 +18,7 @@ mod digest;
 mod expiry;
 mod hash;
 mod item;
+mod key_changes;
 mod live_bytes;
 mod pair;
 mod prefetch;
@@ -40,6 +42,7 @@ pub(crate) use self::deferred_drop::DropQueue;
 pub(crate) use self::digest::item_digest;
 pub(crate) use self::hash::{mix, stable_hash};
 pub(crate) use self::item::{Item, SMALL_VALUE_BYTES};
+pub(crate) use self::key_changes::KeyChange;
 pub(crate) use self::pair::{Pair, Value, ValueRef};
 pub(crate) use self::prefetch::{
     PREFETCHED_KEYS, prefetch, prefetch_keys, prefetch_line, prefetch_value,
@@ -133,6 +136,15 @@ impl Store {
             self.garbage.append(&mut bucket.garbage);
         }
         result
+    }
+
+    /// Takes what a bucket has recorded, if it has, and sets whether it `records` from now on.
+    pub(crate) fn take_key_changes(
+        &mut self,
+        bucket_index: usize,
+        records: bool,
+    ) -> Option<Vec<KeyChange>> {
+        std::mem::replace(&mut self.buckets[bucket_index].changes.0, records.then(Vec::new))
     }
 
     /// Leaves the freeing of removed collections to `drops`.

@@ -214,7 +214,8 @@ fn a_snapshot_goes_on_through_flushes() {
 #[test]
 fn a_flush_waits_in_line_behind_commands_that_need_a_value() {
     for seed in 1..=4 {
-        let mut cluster = cluster_of(3, seed);
+        // At this level the flush is appended at once, ahead of the last command.
+        let mut cluster = cluster_at(FeatureLevel::V6, 3, seed);
         let (value, grown) = (long(1), format!(":{}", long(1).len() + 1));
         let set = format!("SET {A} {value}");
         check(&mut cluster, &[(1, &set, "+OK"), (2, &set, "+OK")]);

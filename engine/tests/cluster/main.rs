@@ -29,6 +29,7 @@ mod failover;
 mod faults;
 mod follower_reads;
 mod growing_keys;
+mod guards;
 mod incarnations;
 mod key_events;
 mod keyspace;

@@ -56,6 +56,15 @@ fn feeds_find_planted_bugs() {
 }
 
 #[test]
+fn guards_find_planted_bugs() {
+    use crate::guards::*;
+    check(&[
+        (Bug::GuardIgnoresPrepares, scripts_that_count_keys_are_serial, "not serial"),
+        (Bug::GuardMissesRemoval, keys_shows_one_moment, "torn"),
+    ]);
+}
+
+#[test]
 fn mixed_cores_find_planted_bugs() {
     use crate::core_counts::*;
     check(&[

@@ -141,7 +141,7 @@ impl Leaderships {
         }
         let wait = u64::from(ctx.config.balance_after_ticks);
         let due = if balance.is_first { 0 } else { wait } + balance.extra_wait;
-        if now - balance.ready_since < due {
+        if now - balance.ready_since < due || group.is_flushing() {
             return;
         }
         if group.raft.transfer_leadership(preferred).is_ok() {

@@ -23,6 +23,7 @@ use crate::command::transaction_id::TransactionId;
 use crate::command::two_phase;
 use crate::command::{Access, Command};
 use crate::core::context::Context;
+use crate::core::coordinator::guard_state::Sequel;
 use crate::core::coordinator::guests::WHOLE_RUN;
 use crate::core::coordinator::large_state::Window;
 use crate::core::coordinator::plan::{Plan, ShardKeys};
@@ -30,6 +31,7 @@ use crate::core::coordinator::queues::{QueueId, Queued, Queues, SHORT_RUN};
 use crate::core::coordinator::reading::Reading;
 use crate::core::coordinator::shared_state::Shared;
 use crate::core::outages::has_leader;
+use crate::core::requests::guards::Guards;
 use crate::execute::fetch::ShardState;
 use crate::execute::passes::{Evaluation, Executed};
 use crate::group::long_transactions::RENEWAL_TICKS;
@@ -37,7 +39,7 @@ use crate::planted::{Bug, planted};
 use crate::reply::ErrorKind;
 use crate::request::{Origin, Task, TaskOutcome, limit, read_lost};
 use crate::sorted::SortedMap;
-use crate::{FeatureLevel, ReadMode, Reply, SlotId};
+use crate::{ReadMode, Reply, SlotId};
 
 /// Conflicts after which a command locks all keys that it knows.
 const UNLOCKED_ATTEMPTS: u32 = 3;
@@ -47,6 +49,7 @@ pub(super) struct Work<'a> {
     pub(super) ctx: &'a mut Context,
     pub(super) shared: &'a mut Shared,
     pub(super) queues: &'a mut Queues,
+    pub(super) guards: &'a mut Guards,
     /// The commands to send to shards, or to the whole keyspace.
     pub(super) tasks: Vec<Task>,
 }
@@ -87,11 +90,9 @@ pub(super) enum Ask {
         key: Box<[u8]>,
         commands: Vec<Command>,
     },
-    /// A read of the keyspace for the command at this position.
-    Listing {
-        position: usize,
-        command: Command,
-    },
+    /// A read of the keyspace for the first command.
+    Listing(Command),
+    Guard(Sequel),
     /// A prepare, or an apply. `was_locked`: the shard has earlier locks of the attempt.
     Vote {
         slot: SlotId,
@@ -306,7 +307,7 @@ impl Attempt {
     pub(super) fn answered(&mut self, request: usize, outcome: TaskOutcome, work: &mut Work<'_>) {
         let (group, ask) = self.asks[request].take().expect("a request has one answer");
         self.unanswered -= 1;
-        let ticks = work.ctx.ticks - self.asked_at;
+        let ticks = if self.stage == Stage::Listing { 0 } else { work.ctx.ticks - self.asked_at };
         self.waited_ticks = self.waited_ticks.max(ticks);
         if self.waited_ticks > self.patience_ticks {
             work.queues.sharing.note_late_answer(group, ticks, work.ctx.ticks);
@@ -340,9 +341,8 @@ impl Attempt {
             (Ask::Probe { key, commands }, _) => {
                 self.take_probed(group, &key, commands, outcome, work.ctx)
             }
-            (Ask::Listing { position, command }, _) => {
-                self.take_listing(position, command, outcome, work)
-            }
+            (Ask::Listing(command), _) => self.take_listing(command, outcome, work),
+            (Ask::Guard(sequel), _) => return self.guard_answered(sequel, outcome, work),
         };
         self.note_failure(result.err());
         self.end_stage_if_answered(work);
@@ -497,33 +497,11 @@ impl Attempt {
             && self.batch.iter().any(|command| command.task.origin.is_ordered())
     }
 
-    fn recall(&mut self, work: &mut Work<'_>) {
-        self.release(work);
-        let command = self.batch[0].task.command.clone();
-        match (command.view().tag(), command.view().first_key()) {
-            (Some((tag, sum)), Some(key)) if work.ctx.config.map.level() >= FeatureLevel::V2 => {
-                self.stage = Stage::Recalling;
-                self.ask(Ask::Outcome, two_phase::recall(key, tag, sum), work);
-            }
-            _ => self.recalled(Reply::Null.into(), work),
-        }
-    }
-
-    fn recalled(&mut self, outcome: TaskOutcome, work: &mut Work<'_>) {
-        let outcome = match outcome {
-            TaskOutcome::Done(Reply::Array(mut saved)) if saved.len() == 1 => {
-                saved.remove(0).into()
-            }
-            TaskOutcome::Done(Reply::Null) => {
-                self.batch[0].ending.take().expect("it is refused").into_limit()
-            }
-            failure => failure,
-        };
-        self.fail(&outcome, work);
-    }
-
     /// Answers all commands with the results of the last pass.
     pub(super) fn succeed(&mut self, work: &mut Work<'_>) {
+        if self.guarded().is_some() {
+            return self.check_listings(Sequel::Succeed, work);
+        }
         let evaluation = self.evaluation.take().expect("a pass has counted");
         if evaluation.is_interrupted {
             return self.repeat_uninterrupted(work);
@@ -596,6 +574,7 @@ impl Attempt {
     /// Aborts what it has prepared, which it certainly has not committed.
     pub(super) fn release(&mut self, work: &mut Work<'_>) {
         self.unlatch(work.ctx);
+        self.end_hold(work);
         let involved = mem::take(&mut self.involved).values().copied().collect();
         work.shared.decisions.abort(work.ctx, self.txn_id, involved);
     }

@@ -6,10 +6,18 @@ use crate::command::Command;
 use crate::command::encoding::Op;
 use crate::command::step::Size;
 use crate::core::context::Context;
-use crate::{Database, FeatureLevel, SlotId};
+use crate::{ClientId, Database, FeatureLevel, SlotId};
 
 /// See [`names`].
 pub(super) type Names = SmallVec<[u64; 2]>;
+
+/// A source of commands that keep their order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Connection {
+    /// With its generation.
+    Client(ClientId, u32),
+    Delegation(u64),
+}
 
 /// Bytes of a guest, and of a string that a guest may edit while a batch would log all of it.
 pub(super) const GUEST_BYTES_MAX: usize = 64 << 10;

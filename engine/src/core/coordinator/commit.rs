@@ -11,6 +11,7 @@ use crate::command::two_phase::{
 use crate::command::{COMMAND_BYTES_MAX, Command};
 use crate::core::context::Context;
 use crate::core::coordinator::attempt::{Ask, Attempt, Failure, Stage, Work};
+use crate::core::coordinator::guard_state::Sequel;
 use crate::core::coordinator::plan::ShardKeys;
 use crate::core::coordinator::reading::too_large;
 use crate::execute::change::Change;
@@ -41,7 +42,8 @@ impl Attempt {
         let needs_memory = self.evaluation.as_ref().expect("a pass counts").needs_memory;
         let flags = u8::from(!needs_memory && level >= FeatureLevel::V6) * ALLOWS_OOM;
         let is_there = |shard: &ShardKeys| shards.contains_key(&shard.group);
-        let is_one_entry = shards.len() == 1 && self.locks.iter().all(is_there) && !self.has_tag();
+        let needs_decision = self.has_tag() || self.guarded().is_some();
+        let is_one_entry = shards.len() == 1 && self.locks.iter().all(is_there) && !needs_decision;
         assert!(is_one_entry || !has_receipts, "delegated commands are in one shard");
         if renames && !is_one_entry {
             // Writes would follow the outcome, and their leader would not see the new size.
@@ -171,6 +173,9 @@ impl Attempt {
     }
 
     pub(super) fn decide(&mut self, work: &mut Work<'_>) {
+        if self.guarded().is_some() {
+            return self.check_listings(Sequel::Decide, work);
+        }
         self.stage = Stage::Deciding;
         let reply = &self.evaluation.as_ref().expect("a pass counts").results[0].reply;
         let tag = self.batch[0].task.command.view().tag();

@@ -114,9 +114,7 @@ impl Attempt {
                 return self.succeed(work);
             }
             Order::List(command) => {
-                return self
-                    .list(0, command, work)
-                    .unwrap_or_else(|it| self.refuse(it.into(), work));
+                return self.list(command, work).unwrap_or_else(|it| self.refuse(it.into(), work));
             }
             Order::AskNode(calls) => {
                 // The answers are added to in place.

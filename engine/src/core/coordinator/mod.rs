@@ -14,12 +14,14 @@
 //! | `attempt` | one attempt at a batch: its locks, and what follows a failure |
 //! | `reading` | its fetches and passes |
 //! | `waits` | its scripts that wait on a thread |
+//! | `listing_guard`, `guard_state` | how it shows that its listings still hold |
 //! | `node_queries` | the calls of its scripts that the driver answers |
 //! | `own_replicas`, `own_reads` | its reads without a round, and its latches |
 //! | `short_passes`, `script_notes` | its scripts on the core's own thread |
 //! | `delegation/` | a batch that the leader of its shard executes |
 //! | `conclusion` | how it shows that a pass has read what its keys hold |
 //! | `commit` | its prepares and its decision |
+//! | `recall` | the saved reply that takes the place of a refusal |
 //! | `timers` | what it does as time passes |
 //! | `large`, `large_state` | an attempt at a large command |
 //! | `large_turn` | how the large commands of a node take turns |
@@ -36,10 +38,12 @@ mod conclusion;
 mod decision_delivery;
 mod delegation;
 mod finisher;
+mod guard_state;
 mod guests;
 mod large;
 mod large_state;
 mod large_turn;
+mod listing_guard;
 mod lock_pacing;
 mod node_queries;
 mod own_reads;
@@ -48,6 +52,7 @@ mod placement;
 mod plan;
 pub(super) mod queues;
 mod reading;
+mod recall;
 mod reply_room;
 mod script_notes;
 mod shared_state;
@@ -217,7 +222,7 @@ impl Core {
                     .insert(id, Attempt::new(id, (queue, queues.is_shared(queue)), batch, shared));
                 self.advance_attempt(id, |attempt, work| {
                     if !attempt.delegate(scripts.as_deref(), work) {
-                        attempt.begin(work);
+                        attempt.begin_guarded(work);
                     }
                 });
             }
@@ -337,7 +342,8 @@ impl Core {
         let Coordinator { queues, attempts, shared, .. } = &mut self.coordinator;
         let Some(attempt) = attempts.get_mut(&id) else { return };
         shared.fetched_bytes -= attempt.reading.bytes;
-        let mut work = Work { ctx: &mut self.ctx, shared, queues, tasks: Vec::new() };
+        let guards = &mut self.keyspace.guards;
+        let mut work = Work { ctx: &mut self.ctx, shared, queues, guards, tasks: Vec::new() };
         step(attempt, &mut work);
         let tasks = work.tasks;
         shared.fetched_bytes += attempt.reading.bytes;
@@ -350,6 +356,7 @@ impl Core {
         self.return_evicted();
         // What follows is to find the locks released.
         self.send_decisions();
+        self.send_guard_requests();
         for task in tasks {
             if task.command.is_keyspace_wide() {
                 let Task { origin, via, at, command, .. } = task;

@@ -15,10 +15,12 @@ use coracle_raft::GroupId;
 use hashbrown::HashTable;
 use smallvec::{SmallVec, smallvec};
 
+use crate::FeatureLevel;
 use crate::command::Access;
 use crate::command::step::Size;
 use crate::core::context::Context;
-use crate::core::coordinator::batching::Names;
+use crate::core::coordinator::batching::{Connection, Names};
+use crate::core::coordinator::guard_state::Guarded;
 use crate::core::coordinator::large_state::LargeCommand;
 use crate::core::coordinator::large_turn::LargeTurn;
 use crate::core::coordinator::sharing::Sharing;
@@ -28,7 +30,6 @@ use crate::execute::listings::Listing;
 use crate::execute::questions::{Effort, Expected};
 use crate::planted::{Bug, planted};
 use crate::request::{Origin, Task, TaskOutcome, contended, not_served, not_upgraded};
-use crate::{ClientId, FeatureLevel};
 
 /// Commands of a pipeline that go serially after their batch has failed for a passing reason.
 pub(super) const SHORT_RUN: usize = 16;
@@ -60,14 +61,6 @@ pub(in crate::core) enum Place {
     Any,
     /// This one, if it still exists.
     Behind(QueueId),
-}
-
-/// A source of commands that keep their order.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Connection {
-    /// With its generation.
-    Client(ClientId, u32),
-    Delegation(u64),
 }
 
 /// A command that is not answered yet.
@@ -102,6 +95,7 @@ pub(super) struct Queued {
     /// Its leader has returned it, so it is not delegated again.
     pub(super) is_returned: bool,
     pub(super) listings: Vec<Arc<Listing>>,
+    pub(super) guarded: Option<Box<Guarded>>,
     /// Why its last attempt was refused, if another one may pass.
     pub(super) refusal: Option<TaskOutcome>,
     /// It belongs to a session and is refused for good: the answer, unless the session has one.
@@ -150,6 +144,7 @@ impl Queued {
             needs_round: command.needs_leaders(),
             is_returned: false,
             listings: Vec::new(),
+            guarded: None,
             refusal: None,
             ending: None,
             large: None,

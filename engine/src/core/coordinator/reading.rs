@@ -476,9 +476,9 @@ impl Attempt {
         if self.reading.known.len() + plan.len() > 2 * keys_max(Allowance::at(map.level())) {
             return Err(too_large(too_many_keys(), work.ctx));
         }
-        for (position, question) in others {
+        for (_, question) in others {
             match question {
-                Question::Listing(command) => return Ok(self.list(position, command, work)?),
+                Question::Listing(command) => return Ok(self.list(command, work)?),
                 // The fetch may bring another version.
                 Question::Probe(key, commands) if !plan.has(&key) => {
                     let bytes = commands.iter().map(|it| 4 + it.payload().len()).sum::<usize>();
@@ -500,42 +500,39 @@ impl Attempt {
         Ok(())
     }
 
-    /// Reads the whole keyspace for the next attempt. That waits for all locks, so it keeps none.
-    pub(super) fn list(
-        &mut self,
-        position: usize,
-        command: Command,
-        work: &mut Work<'_>,
-    ) -> Result<(), Reply> {
-        if self.batch[position].listings.len() >= LISTINGS_MAX {
+    /// Reads the whole keyspace for the next attempt at the first command. That waits for all
+    /// locks, so it keeps none.
+    pub(super) fn list(&mut self, command: Command, work: &mut Work<'_>) -> Result<(), Reply> {
+        if self.batch[0].listings.len() >= LISTINGS_MAX {
             return Err(Reply::Error(format!(
                 "ERR not executed: a script or transaction may read the keyspace {LISTINGS_MAX} \
                  times; use fewer patterns in KEYS and SCAN, or split it"
             )));
         }
         self.release(work);
-        self.stage = Stage::Listing;
-        self.ask(Ask::Listing { position, command: command.clone() }, command, work);
+        self.list_guarded(command, work);
         Ok(())
     }
 
     pub(super) fn take_listing(
         &mut self,
-        position: usize,
         command: Command,
         outcome: TaskOutcome,
         work: &mut Work<'_>,
     ) -> Result<(), Failure> {
+        if outcome.is_transient() {
+            self.extend_guarded(work);
+        }
         let no_error = |reply| if let Reply::Error(_) = reply { Err(reply) } else { Ok(reply) };
         let reply = outcome.parse(no_error).map_err(Failure::Refused)?;
-        let listings = self.batch[position].listings.iter().map(|it| &it.reply).chain([&reply]);
+        let listings = self.batch[0].listings.iter().map(|it| &it.reply).chain([&reply]);
         let bytes_max = effective(REPLY_BYTES_MAX);
         let bytes: usize = listings.map(|it| it.bytes_up_to(bytes_max + 1)).sum();
         if self.window.is_none() && bytes > bytes_max {
             work.shared.jobs.push(Job { id: 0, work: JobWork::Free(None, reply) });
             return Err(Failure::Refused(too_large(too_long_to_fetch(), work.ctx)));
         }
-        work.queues.add_listing(&mut self.batch[position], Listing::new(command, reply));
+        work.queues.add_listing(&mut self.batch[0], Listing::new(command, reply));
         // That is progress, and the number of listings is limited.
         self.batch.iter_mut().for_each(|command| command.is_begun = false);
         self.made_progress(work);

@@ -3,6 +3,7 @@
 
 use coracle_raft::GroupId;
 
+use crate::command::two_phase::Vote;
 use crate::core::maintenance::backups;
 use crate::core::{Core, outages};
 use crate::request::{Origin, Task, TaskOutcome, contended, overloaded};
@@ -74,6 +75,18 @@ impl Core {
             _ => {}
         }
         self.retry(task, None);
+    }
+
+    /// Ends the guards of a group whose cores are silent, and the long waits at its barrier.
+    pub(in crate::core) fn tick_guards(&mut self, id: GroupId) {
+        let ctx = &mut self.ctx;
+        if ctx.groups[id].has_guards() {
+            for task in ctx.groups.change(id, |group| group.tick_guards(ctx.ticks)) {
+                ctx.tally.held_bytes -= task.size_bytes();
+                ctx.answer(&task, Vote::No { floor: 0 }.into_reply());
+            }
+            ctx.groups.mark(id);
+        }
     }
 
     /// Times out held commands, and resolves in-doubt transactions.

@@ -9,6 +9,7 @@ mod claims;
 pub(super) mod deposed;
 pub(super) mod forward;
 pub(super) mod forwarded_batch;
+pub(super) mod guards;
 mod held_commands;
 pub(super) mod keyspace;
 pub(super) mod lanes;

@@ -40,8 +40,16 @@ impl Core {
             Origin::Controller => self.controller.answered(&mut self.ctx, &outcome),
             Origin::Gossip(document) => self.gossip[document as usize].answered(outcome),
             Origin::Part { id, group } => {
-                let step = self.keyspace.part_answered(&self.ctx, id, group, outcome);
+                let step = self.keyspace.part_answered(&mut self.ctx, id, group, outcome);
                 self.advance_keyspace(step);
+            }
+            Origin::Guarded(id) => {
+                let step = self.keyspace.guard_answered(&mut self.ctx, id, outcome);
+                self.advance_keyspace(step);
+            }
+            Origin::Guard { id, round, group } => {
+                self.keyspace.guards.answered((id, round, group), outcome, &mut self.ctx);
+                self.send_guard_requests();
             }
             Origin::Coordinated { id, request, .. } => self.shard_answered(id, request, outcome),
             Origin::Delegated(id) => self.delegated_ended(id, Some(&outcome)),
@@ -69,8 +77,16 @@ impl Core {
         }
     }
 
+    #[inline]
+    pub(in crate::core) fn send_guard_requests(&mut self) {
+        if !self.keyspace.guards.tasks.is_empty() {
+            mem::take(&mut self.keyspace.guards.tasks).into_iter().for_each(|it| self.route(it));
+        }
+    }
+
     /// The next step of a command on the whole keyspace.
     pub(in crate::core) fn advance_keyspace(&mut self, step: Step) {
+        self.send_guard_requests();
         match step {
             Step::Wait => {}
             Step::Ask { id, at, parts } => {
@@ -84,6 +100,9 @@ impl Core {
                 self.ctx.out.reply(origin, outcome.into_limit());
             }
             Step::Done(origin, outcome) => self.ctx.out.reply(origin, outcome),
+        }
+        if let Some(step) = self.keyspace.begin_queued(&mut self.ctx) {
+            self.advance_keyspace(step);
         }
     }
 }

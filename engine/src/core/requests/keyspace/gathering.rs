@@ -1,12 +1,16 @@
 //! The keys that a `SCAN` or `KEYS` gathers part by part, and their limits. No turn moves
 //! or frees more than a few of them.
 
+use std::collections::BTreeSet;
+
 use coracle_raft::GroupId;
 
 use super::read_ahead::ReadAhead;
 use super::{KEYS_BYTES_MAX, Keyspace, Work};
-use crate::Reply;
+use crate::execute::corrections::{Corrections, cursor_of};
+use crate::execute::listings::bytes_of;
 use crate::execute::scan::Part;
+use crate::{Database, Reply};
 
 /// How long `KEYS` may take.
 const TIME_MS_MAX: u64 = 60_000;
@@ -24,6 +28,8 @@ const EACH_BYTES: usize = size_of::<Reply>() + 16;
 const ASSURED_BYTES: usize = 16 << 20;
 /// Keys that one turn moves or frees.
 const TURN_KEYS: usize = 50_000;
+/// Corrections that one turn looks up.
+const TURN_CORRECTIONS: usize = 2048;
 /// A longer list gets room for all keys that fit the memory, up to so many. Only the part that is
 /// filled takes memory.
 const CAPACITY_MAX: usize = 1 << 28;
@@ -40,6 +46,12 @@ pub(super) struct Gathering {
     pub(super) awaited: Option<GroupId>,
     /// The reading of the boot clock when it began.
     pub(super) began_ms: u64,
+    /// Those that are not applied yet.
+    pub(super) corrections: Corrections,
+    /// The keys that corrections have added at the end. All others are ordered by their cursors.
+    pub(super) added: usize,
+    /// The positions `lo..hi` of the keys that corrections have overruled.
+    pub(super) overruled: BTreeSet<(usize, usize)>,
 }
 
 /// The memory of a core's `KEYS` and `SCAN` commands.
@@ -86,6 +98,37 @@ impl Gathering {
         self.keys.extend(part.keys);
     }
 
+    /// Applies some corrections. Returns whether none is left.
+    pub(super) fn correct(&mut self, database: Database) -> bool {
+        let Self { keys, corrections, added, overruled, .. } = self;
+        let cursor = |name: &Reply| cursor_of(&database.key(bytes_of(name)));
+        for _ in 0..TURN_CORRECTIONS {
+            let Some(((at, name), is_listed)) = corrections.keys.pop_first() else { break };
+            let walked = &keys[..keys.len() - *added];
+            let rest = walked.partition_point(|it| cursor(it) < at)..walked.len();
+            let mut alike = rest.take_while(|&index| cursor(&walked[index]) == at);
+            let found = alike.find(|&index| bytes_of(&walked[index]) == name);
+            overruled.extend(found.filter(|_| !corrections.is_flushed(at)).map(|it| (it, it + 1)));
+            *added += usize::from(is_listed);
+            keys.extend(is_listed.then_some(Reply::Bulk(name)));
+        }
+        if !corrections.keys.is_empty() {
+            return false;
+        }
+        while let Some((start, end)) = corrections.flushed.pop_first() {
+            let position = |at| keys[..keys.len() - *added].partition_point(|it| cursor(it) < at);
+            overruled.insert((position(start), position(end)));
+        }
+        for _ in 0..TURN_KEYS {
+            let Some((lo, hi)) = overruled.pop_last() else { break };
+            if lo < hi {
+                keys.swap_remove(hi - 1);
+                overruled.insert((lo, hi - 1));
+            }
+        }
+        overruled.is_empty()
+    }
+
     /// Whether a `SCAN` is answered before it has seen `count` keys.
     pub(super) fn ends_scan(&self, count: u64, memory: &KeysMemory, now_ms: u64) -> bool {
         let room = scan_room_bytes(count).filter(|_| memory.has_room());
@@ -108,7 +151,7 @@ impl Gathering {
     }
 
     const fn memory_bytes(&self) -> usize {
-        self.bytes + EACH_BYTES * self.keys.len()
+        self.bytes + EACH_BYTES * self.keys.len() + self.corrections.bytes
     }
 }
 
@@ -121,7 +164,7 @@ pub(in crate::core) fn scan_room_bytes(count: u64) -> Option<usize> {
 impl Keyspace {
     /// See [`Core::share_keys_memory`](crate::Core::share_keys_memory).
     pub(in crate::core) fn share_memory(&mut self, free_bytes: usize) -> usize {
-        let Self { memory, open, .. } = self;
+        let Self { memory, open, guards, .. } = self;
         memory.free_bytes = free_bytes;
         if let Some(keys) = memory.garbage.last_mut() {
             keys.truncate(keys.len().saturating_sub(TURN_KEYS));
@@ -133,7 +176,8 @@ impl Keyspace {
             }
             _ => 0,
         });
-        gathered.chain(memory.garbage.iter().map(|keys| EACH_BYTES * keys.len())).sum()
+        let garbage = memory.garbage.iter().map(|keys| EACH_BYTES * keys.len());
+        gathered.chain(garbage).sum::<usize>() + guards.bytes()
     }
 }
 

@@ -5,15 +5,24 @@
 //! port all groups with slots of the database are meant; on a core's port those that this core
 //! leads, because a cluster client asks every endpoint and puts the answers together; a flush
 //! always means all. `WAIT` asks groups in the same way, see [`waits`].
+//!
+//! `KEYS` and flushes are atomic, see [`moment`].
 
 mod gathering;
+mod moment;
 mod read_ahead;
+mod step;
 mod waits;
+
+use std::collections::VecDeque;
 
 use coracle_raft::GroupId;
 
 pub(super) use self::gathering::scan_room_bytes;
 use self::gathering::{Gathering, KeysMemory};
+use self::moment::Moment;
+pub(in crate::core) use self::step::Step;
+use self::step::first_slot;
 use self::waits::Waits;
 pub(in crate::core) use self::waits::Written;
 use crate::command::Command;
@@ -23,11 +32,12 @@ use crate::command::flags::scan;
 use crate::core::context::Context;
 use crate::core::outages;
 use crate::core::requests::admission;
+use crate::core::requests::guards::Guards;
 use crate::core::requests::scan_coverage::Scans;
 use crate::execute::scan::{PART_KEYS_MAX, Part};
 use crate::request::{Origin, TaskOutcome, not_served, overloaded};
 use crate::sorted::SortedMap;
-use crate::{Database, FeatureLevel, Reply, SlotId, Via, WallMillis};
+use crate::{CoreConfig, Database, FeatureLevel, Reply, SlotId, Via, WallMillis};
 
 /// Commands of this kind under way on one core.
 const OPEN_MAX: usize = 256;
@@ -45,8 +55,11 @@ const DRAWS_MAX: u32 = 8;
 pub(in crate::core) struct Keyspace {
     next: u64,
     open: SortedMap<u64, Open>,
+    /// Those of them that wait for room. A refusal would have their scripts run again and again.
+    queued: VecDeque<u64>,
     random: u64,
     memory: KeysMemory,
+    pub(in crate::core) guards: Guards,
     pub(in crate::core) scans: Scans,
     pub(in crate::core) waits: Waits,
 }
@@ -63,6 +76,7 @@ struct Open {
     work: Work,
     /// Groups that have not answered what they were asked.
     waiting: usize,
+    moment: Option<Moment>,
 }
 
 impl Open {
@@ -90,19 +104,6 @@ enum Work {
     },
 }
 
-/// The core's next action for a command on the whole keyspace.
-pub(in crate::core) enum Step {
-    /// More answers are awaited.
-    Wait,
-    /// These groups are to be asked, for the command of this number.
-    Ask {
-        id: u64,
-        at: WallMillis,
-        parts: Vec<(GroupId, Command)>,
-    },
-    Done(Origin, TaskOutcome),
-}
-
 /// The next action after a group's answer.
 enum Next {
     /// More answers are awaited.
@@ -113,22 +114,24 @@ enum Next {
 }
 
 impl Keyspace {
-    pub(in crate::core) fn new(seed: u64) -> Self {
+    pub(in crate::core) fn new(config: &CoreConfig) -> Self {
         let (scans, waits) = (Scans::default(), Waits::default());
         Self {
             next: 0,
             open: SortedMap::new(),
-            random: seed,
+            queued: VecDeque::new(),
+            random: config.seed,
             memory: KeysMemory::default(),
+            guards: Guards::new(config.random(&format!("guards of {}", config.addr))),
             scans,
             waits,
         }
     }
 
-    /// Cancels the commands of a client that has disconnected.
+    /// Cancels the commands of a client that has disconnected. A flush must not stop half way.
     pub(in crate::core) fn forget(&mut self, is_gone: impl Fn(Origin) -> bool) {
         self.open.retain(|_, open| {
-            let is_gone = is_gone(open.origin);
+            let is_gone = is_gone(open.origin) && !matches!(open.work, Work::Flush { .. });
             if is_gone {
                 self.memory.discard(&mut open.work);
             }
@@ -149,13 +152,26 @@ impl Keyspace {
         self.waits.begin(ctx, self.next, origin, command, written)
     }
 
-    fn refusal(&self, view: &CommandView<'_>) -> Option<TaskOutcome> {
-        let gathers = |open: &&Open| matches!(open.work, Work::Keys(_));
+    fn has_room_for_keys(&self) -> bool {
+        let count = self.open.values().filter(|open| matches!(open.work, Work::Keys(_))).count();
+        count - self.queued.len() < KEYS_OPEN_MAX
+    }
+
+    /// Begins the next `KEYS` of a coordinator, if it has room now.
+    pub(in crate::core) fn begin_queued(&mut self, ctx: &mut Context) -> Option<Step> {
+        let id = *self.queued.front().filter(|_| self.has_room_for_keys())?;
+        self.queued.pop_front();
+        let mut open = self.open.remove(&id)?;
+        let first = self.gather(ctx, &mut open, Cursor::at_slot(0));
+        self.open.insert(id, open);
+        Some(self.advance(ctx, id, first))
+    }
+
+    fn refusal(&self, view: &CommandView<'_>, origin: Origin) -> Option<TaskOutcome> {
         if self.open.len() >= OPEN_MAX {
             return Some(overloaded("commands on the whole keyspace", OPEN_MAX));
         }
-        let full =
-            view.op == Op::Keys && self.open.values().filter(gathers).count() >= KEYS_OPEN_MAX;
+        let full = view.op == Op::Keys && origin.is_own_client() && !self.has_room_for_keys();
         full.then(|| overloaded("KEYS commands", KEYS_OPEN_MAX))
     }
 
@@ -172,7 +188,7 @@ impl Keyspace {
         if let Some(refusal) = admission::version_refusal(ctx, command) {
             return Step::Done(origin, refusal);
         }
-        if let Some(refusal) = self.refusal(&view) {
+        if let Some(refusal) = self.refusal(&view, origin) {
             ctx.counters.refused_overload += 1;
             return Step::Done(origin, refusal);
         }
@@ -198,15 +214,21 @@ impl Keyspace {
             self.scans.called(from.number(), ctx.ticks);
         }
         let (database, flags) = (view.database(), view.flags);
-        let mut open = Open { origin, via, at, database, flags, work, waiting: 0 };
-        let first = self.begin(ctx, &mut open, from);
+        let mut open = Open { origin, via, at, database, flags, work, waiting: 0, moment: None };
         self.next += 1;
         let id = self.next;
+        if view.op == Op::Keys && !self.has_room_for_keys() {
+            self.queued.push_back(id);
+            self.open.insert(id, open);
+            return Step::Wait;
+        }
+        let guarded = self.guard(ctx, (id, &mut open), command);
+        let first = guarded.unwrap_or_else(|| self.begin(ctx, &mut open, from));
         self.open.insert(id, open);
-        self.advance(id, first)
+        self.advance(ctx, id, first)
     }
 
-    fn begin(&mut self, ctx: &Context, open: &mut Open, from: Cursor) -> Next {
+    fn begin(&mut self, ctx: &mut Context, open: &mut Open, from: Cursor) -> Next {
         let via = open.via;
         let ask = |op, via| {
             let command = |group| (group, open.header(op, first_slot(ctx, group)).encode(&[]));
@@ -220,7 +242,7 @@ impl Keyspace {
     }
 
     /// Asks groups, or answers the client.
-    fn advance(&mut self, id: u64, next: Next) -> Step {
+    fn advance(&mut self, ctx: &mut Context, id: u64, next: Next) -> Step {
         let reply = match next {
             Next::Wait => return Step::Wait,
             Next::Ask(parts) => {
@@ -240,6 +262,7 @@ impl Keyspace {
         match self.open.remove(&id) {
             Some(mut open) => {
                 self.memory.discard(&mut open.work);
+                open.moment.inspect(|it| self.guards.end(&it.guard, ctx));
                 Step::Done(open.origin, reply)
             }
             None => Step::Wait,
@@ -249,7 +272,7 @@ impl Keyspace {
     /// Handles the answer of one group.
     pub(in crate::core) fn part_answered(
         &mut self,
-        ctx: &Context,
+        ctx: &mut Context,
         id: u64,
         group: GroupId,
         outcome: TaskOutcome,
@@ -262,12 +285,12 @@ impl Keyspace {
         open.waiting -= 1;
         let next = self.after(ctx, &mut open, group, outcome);
         self.open.insert(id, open);
-        self.advance(id, next)
+        self.advance(ctx, id, next)
     }
 
     fn after(
         &mut self,
-        ctx: &Context,
+        ctx: &mut Context,
         open: &mut Open,
         group: GroupId,
         outcome: TaskOutcome,
@@ -312,13 +335,19 @@ impl Keyspace {
                     }
                     other => refused.push((group, other)),
                 }
-                if waiting > 0 { Next::Wait } else { Next::Done(flushed(done, unknown, refused)) }
+                if waiting > 0 {
+                    Next::Wait
+                } else if open.moment.is_some() && unknown.is_empty() && refused.is_empty() {
+                    self.check(ctx, open)
+                } else {
+                    Next::Done(flushed(done, unknown, refused))
+                }
             }
         }
     }
 
     /// Goes on with the part that a `SCAN` or `KEYS` waits for, if it has come.
-    fn take_part(&mut self, ctx: &Context, open: &mut Open) -> Next {
+    fn take_part(&mut self, ctx: &mut Context, open: &mut Open) -> Next {
         let (Work::Scan(gathering, _) | Work::Keys(gathering)) = &mut open.work else {
             return Next::Wait;
         };
@@ -335,10 +364,11 @@ impl Keyspace {
     }
 
     /// The next part of a `SCAN` or `KEYS` that has got to `cursor`, or its answer.
-    fn gather(&mut self, ctx: &Context, open: &mut Open, cursor: Option<Cursor>) -> Next {
+    fn gather(&mut self, ctx: &mut Context, open: &mut Open, cursor: Option<Cursor>) -> Next {
         let via = open.via;
         let cursor = cursor.and_then(|cursor| cursor.within(open.database.slots()));
         let cursor = cursor.and_then(|cursor| self.first_covered(ctx, cursor, via, &open.work));
+        let reads_ahead = via == Via::Plain && self.memory.has_room();
         let (count, width) = match &mut open.work {
             Work::Scan(gathering, count) => {
                 let left = count.saturating_sub(gathering.seen);
@@ -352,7 +382,6 @@ impl Keyspace {
                     }
                     return Next::Done(scanned(cursor, keys).into());
                 }
-                let reads_ahead = via == Via::Plain && self.memory.has_room();
                 let width =
                     if reads_ahead { gathering.parts.width(gathering.seen, left) } else { 0 };
                 (left.min(PART_KEYS_MAX as u64), width)
@@ -361,10 +390,15 @@ impl Keyspace {
                 if let Some(refusal) = gathering.refusal(&self.memory, ctx.clocks.boot_ms()) {
                     return Next::Done(refusal.into());
                 }
-                if cursor.is_none() {
+                if cursor.is_none() && open.moment.is_some() {
+                    return self.check(ctx, open);
+                } else if cursor.is_none() {
                     return Next::Done(Reply::Array(std::mem::take(&mut gathering.keys)).into());
                 }
-                (PART_KEYS_MAX as u64, 0)
+                (
+                    PART_KEYS_MAX as u64,
+                    if reads_ahead { read_ahead::GROUPS_MAX as usize } else { 0 },
+                )
             }
             _ => return Next::Wait,
         };
@@ -422,11 +456,6 @@ impl Keyspace {
 fn groups_of(ctx: &Context, database: Database, via: Via) -> impl Iterator<Item = GroupId> {
     let groups = ctx.config.map.groups_of_database(database);
     groups.filter(move |&group| via == Via::Plain || ctx.groups.are_led(group))
-}
-
-/// The slot by which a group is addressed.
-fn first_slot(ctx: &Context, group: GroupId) -> SlotId {
-    SlotId::new(ctx.config.map.slots_of(group).start).expect("every group has a slot")
 }
 
 /// Whether no key can have the type that a `SCAN` asks for. Leaders that know no collections would

@@ -1,5 +1,5 @@
-//! A `SCAN` that is likely to get through several groups asks them at once. Otherwise one call on a
-//! small database would take a round trip for each shard.
+//! `KEYS`, or a `SCAN` that is likely to get through several groups, asks them at once. Otherwise
+//! one call on a small database would take a round trip for each shard.
 
 use coracle_raft::GroupId;
 
@@ -9,7 +9,7 @@ use crate::request::TaskOutcome;
 use crate::sorted::SortedMap;
 
 /// Groups that are asked ahead of their turn.
-const GROUPS_MAX: u64 = 16;
+pub(super) const GROUPS_MAX: u64 = 16;
 
 /// The parts that a call has asked for and not taken yet, at most one of each group.
 #[derive(Debug, Default)]

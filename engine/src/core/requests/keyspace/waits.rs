@@ -12,7 +12,7 @@ use smallvec::SmallVec;
 use crate::command::encoding::{Header, Op};
 use crate::command::{self, Command};
 use crate::core::context::Context;
-use crate::core::requests::keyspace::{Step, first_slot};
+use crate::core::requests::keyspace::step::{Step, first_slot};
 use crate::request::{Origin, TaskOutcome};
 use crate::{ClientId, FeatureLevel, Reply, WallMillis};
 

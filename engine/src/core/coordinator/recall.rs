@@ -1,0 +1,33 @@
+//! A refused command of a session may be a retry, which gets its saved reply instead.
+
+use crate::command::two_phase;
+use crate::core::coordinator::attempt::{Ask, Attempt, Stage, Work};
+use crate::request::TaskOutcome;
+use crate::{FeatureLevel, Reply};
+
+impl Attempt {
+    pub(super) fn recall(&mut self, work: &mut Work<'_>) {
+        self.release(work);
+        let command = self.batch[0].task.command.clone();
+        match (command.view().tag(), command.view().first_key()) {
+            (Some((tag, sum)), Some(key)) if work.ctx.config.map.level() >= FeatureLevel::V2 => {
+                self.stage = Stage::Recalling;
+                self.ask(Ask::Outcome, two_phase::recall(key, tag, sum), work);
+            }
+            _ => self.recalled(Reply::Null.into(), work),
+        }
+    }
+
+    pub(super) fn recalled(&mut self, outcome: TaskOutcome, work: &mut Work<'_>) {
+        let outcome = match outcome {
+            TaskOutcome::Done(Reply::Array(mut saved)) if saved.len() == 1 => {
+                saved.remove(0).into()
+            }
+            TaskOutcome::Done(Reply::Null) => {
+                self.batch[0].ending.take().expect("it is refused").into_limit()
+            }
+            failure => failure,
+        };
+        self.fail(&outcome, work);
+    }
+}
