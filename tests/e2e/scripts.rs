@@ -343,7 +343,7 @@ fn only_time_ends_a_script_that_needs_ever_more_keys() {
 /// The first reads use up its waits. With the guess that follows, its loop makes no call or end.
 #[test]
 fn a_script_does_not_spin_on_a_guess() {
-    let cluster = single("--script-time-ms 600000");
+    let cluster = single("--script-time-ms 60000");
     let client = &mut cluster.nodes[0].client();
     client.run("SET start 27");
     let body = "redis.call('SINTER', 'a', 'b') for n = 1, 50 do redis.call('GET', 'k' .. n) end \

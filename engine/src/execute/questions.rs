@@ -16,7 +16,7 @@ const ROUND_COST: u64 = 4;
 /// Guesses at that price. Each later one needs eight times as many waits as the one before, so the
 /// repeated runs of a script cost no more than a multiple of its waits.
 const CHEAP_GUESSES: u32 = 3;
-/// Questions that make a guess worth another cheap one.
+/// A guess with fewer questions ends the cheap ones, and counts twice.
 const QUESTIONS_MIN: usize = 4;
 
 /// A call that the driver answers: its name in lower case, and its arguments.
@@ -75,8 +75,10 @@ impl Effort {
 
     /// Counts a guess that has raised so many questions.
     pub(crate) fn count_guess(&mut self, questions: usize) {
-        let least = if questions < QUESTIONS_MIN { CHEAP_GUESSES } else { 0 };
-        self.guesses = (self.guesses + 1).max(least);
+        self.guesses += 1;
+        if questions < QUESTIONS_MIN {
+            self.guesses = self.guesses.max(CHEAP_GUESSES) + 1;
+        }
     }
 
     /// The rules for the next pass. One guess asks for all commands of a batch, so that begins

@@ -19,6 +19,8 @@ const KEY_BYTES_MAX: usize = 512;
 /// Keys that are read ahead for each one that has followed the pattern, and the most at once.
 const GROWTH: usize = 32;
 const AHEAD_MAX: usize = 65_536;
+/// One key may have followed it by chance.
+const FIRST_AHEAD: usize = 8;
 /// The ways through a list: forwards, over pairs such as members and scores, and backwards.
 const STRIDES: [isize; 3] = [1, 2, -1];
 
@@ -105,12 +107,15 @@ impl List {
             let list = &*self;
             let names = |stride: isize| {
                 let other = move |n| list.get((at as usize).checked_add_signed(n * stride)?);
-                (1..).map_while(other).map(move |id| Box::from([prefix, id, suffix].concat()))
+                (1..)
+                    .map_while(other)
+                    .map(move |id| [prefix, id, suffix].concat().into_boxed_slice())
             };
             STRIDES.into_iter().find_map(|stride| {
                 let earlier = names(-stride).take(AHEAD_MAX / GROWTH);
-                let run = earlier.take_while(|key: &Box<[u8]>| is_used(key)).count();
-                (run > 0).then(|| names(stride).take(run * GROWTH).collect())
+                let run = earlier.take_while(|key| is_used(key)).count();
+                let count = if run == 1 { FIRST_AHEAD } else { run * GROWTH };
+                (run > 0).then(|| names(stride).take(count).collect())
             })
         })
     }

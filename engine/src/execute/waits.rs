@@ -152,6 +152,7 @@ impl Workspace {
             self.pass.awaited_bytes = first.saturating_sub(left);
         }
         (self.setting.waiting, self.setting.fetch_ms) = (new.waiting, new.fetch_ms);
+        self.copies.reserve(self.known.len().saturating_sub(self.copies.key_count()));
         self.copies.set_fetch_ms(new.fetch_ms);
         true
     }

@@ -5,10 +5,12 @@
 //! decides about them ahead of the log, by the locks that there will be at its end: those of the
 //! store, and those that the entries on their way take and release.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::mem;
 
+use ahash::RandomState;
 use coracle_raft::{EntryKind, LogIndex, Term};
+use hashbrown::{HashMap, HashSet};
 
 use crate::command::encoding::{CommandView, Op, op_of};
 use crate::command::transaction_id::TransactionId;
@@ -24,6 +26,8 @@ use crate::{Reply, SlotId, Via};
 
 /// Bytes of a bucket's transactions from which no more are prepared: they must fit in a snapshot.
 const TABLE_BYTES_MAX: usize = 64 << 20;
+/// Memory that an empty table of claims may keep.
+const CLAIMS_KEPT_BYTES: usize = 16 << 10;
 
 /// The leader's decision on a write.
 pub(crate) enum Admission {
@@ -35,12 +39,12 @@ pub(crate) enum Admission {
 }
 
 /// The locks that are not in the store yet, and the commands that wait for any.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Locks {
     /// This replica leads in this term, and knows all locks of earlier ones.
     known_in: Option<Term>,
-    /// The keys of prepares that are not applied.
-    claims: BTreeMap<Box<[u8]>, Lock>,
+    /// The keys of prepares that are not applied. Nothing may depend on their order.
+    claims: HashMap<Box<[u8]>, Lock, RandomState>,
     /// Entries that release locks and are not applied. What is appended now finds those keys free.
     releases: BTreeMap<TransactionId, LogIndex>,
     /// Writes, and reads behind them in their pipelines, in the order of their arrival.
@@ -58,6 +62,20 @@ pub(crate) struct Locks {
 }
 
 impl Locks {
+    pub(super) const fn new(hasher: RandomState) -> Self {
+        Self {
+            known_in: None,
+            claims: HashMap::with_hasher(hasher),
+            releases: BTreeMap::new(),
+            commands: Vec::new(),
+            bytes: 0,
+            reads: Vec::new(),
+            commit_requests: 0,
+            has_changed: false,
+            is_release_due: false,
+        }
+    }
+
     /// Records a two-phase commit entry that the leader has appended.
     pub(super) fn appended(&mut self, index: LogIndex, command: &Command) {
         let view = command.view();
@@ -241,7 +259,7 @@ impl Group {
     /// Whether the keys of a transaction certainly have, at the end of the log, the versions that
     /// it asks for.
     fn conditions_hold(&self, view: &CommandView<'_>, now: LogClock) -> bool {
-        let (own, mut exposed) = (view.txn_id(), BTreeSet::new());
+        let (own, mut exposed) = (view.txn_id(), HashSet::with_hasher(self.hasher.clone()));
         for condition in view.parts().filter(|part| part.op == Op::Unchanged) {
             let key = condition.key();
             let Some(index) = self.store.index_of_slot(condition.slot) else { return false };
@@ -345,6 +363,9 @@ impl Group {
         locks.claims.retain(|key, lock| {
             lock.index > *applied || (!blocked.is_empty() && waits(key, lock.index))
         });
+        if locks.claims.is_empty() && locks.claims.allocation_size() > CLAIMS_KEPT_BYTES {
+            locks.claims.shrink_to_fit();
+        }
         // In a bucket that waits, the lock then counts for longer than it must.
         locks.releases.retain(|_, index| *index > *applied);
         (locks.has_changed, locks.is_release_due) = (false, !locks.commands.is_empty());

@@ -34,7 +34,7 @@ fn is_renamed(cluster: &mut Cluster, node: u32) -> bool {
 #[test]
 pub(super) fn a_crash_at_any_step_leaves_all_or_nothing() {
     let (mut cluster, mut outcomes) = (cluster(1), [0; 2]);
-    for (victim, steps) in (1..=3).flat_map(|it| (10..130).step_by(17).map(move |n| (it, n))) {
+    for (victim, steps) in (1..=3).flat_map(|it| (10..130).step_by(9).map(move |n| (it, n))) {
         let token = begin_rename(&mut cluster, 1);
         cluster.run(steps);
         cluster.kill(victim);

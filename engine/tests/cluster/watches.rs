@@ -67,6 +67,8 @@ fn a_leader_that_lacks_the_watch_misses_no_creation() {
     (1..=3).for_each(|node| cluster.kill(node));
     (1..=3).for_each(|node| cluster.start(node));
     cluster.wait_for_leaders();
+    // A leader that hands over to the preferred one takes its notes with it.
+    cluster.run(2500);
     let renewed = watch(&mut cluster, &[KEY]);
     come_and_go(&mut cluster, "{w}other");
     assert!(!holds(&mut cluster, 1, &watched, "INCR {w}n"));

@@ -131,7 +131,7 @@ impl KeySet {
                 let declared = if declares_all { keys.len() } else { keys[0] % 2 };
                 let mut walk =
                     scripts::eval(scripts::WALK, self.number, &args[1..][..declared], &args);
-                if !swaps && keys[1] % 2 == 0 {
+                if !swaps && keys[1].is_multiple_of(2) {
                     walk[0] = b"EVAL_RO".to_vec();
                 }
                 walk

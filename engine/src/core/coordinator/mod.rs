@@ -67,7 +67,7 @@ use std::mem;
 
 use coracle_raft::{GroupId, NodeId};
 
-use self::attempt::{Attempt, Work};
+use self::attempt::{Attempt, Stage, Work};
 use self::batching::{Names, names};
 use self::decision_delivery::NODE_BITS;
 use self::finisher::Finisher;
@@ -305,6 +305,7 @@ impl Core {
 
     pub(super) fn job_done(&mut self, JobDone { id, result }: JobDone) {
         self.advance_attempt(id, |attempt, work| match result {
+            JobResult::Pass(..) | JobResult::Wait(..) if attempt.stage == Stage::Over => {}
             JobResult::Pass(pass, known) => attempt.evaluated(*pass, known, work),
             JobResult::Large(step) => attempt.planned(step.0, step.1, work),
             JobResult::Wait(wait, known) => attempt.take_wait(*wait, known, work),

@@ -268,7 +268,10 @@ impl Planner {
                 _ => unreachable!("a large command waits for no listing or probe"),
             }
         }
-        self.ask_for(keys.iter().chain(&wait.ahead).map(|(key, need)| (&**key, *need)).collect());
+        keys.sort_unstable();
+        keys.dedup();
+        self.known.reserve(wait.ahead.len());
+        self.ask_for_each(keys.iter().chain(&wait.ahead).map(|(key, need)| (&**key, *need)));
         if wait.ahead.is_empty() {
             // A locked key has no condition, which would show that a replica was behind.
             let may_be_stale = !self.brief.locks_all
@@ -339,7 +342,14 @@ impl Planner {
         if has_tag && pass.results[0].reply.bytes() > effective(COMMAND_BYTES_MAX) {
             return Order::Refuse(too_long_to_save());
         }
-        if has_tag || !changes.is_empty() || !self.locked.is_empty() {
+        // Only a commit shows that locks have lasted. But one that logs the many other keys of a
+        // script costs more than to verify all, unless deletions elsewhere would fail that.
+        let needs_locks = || {
+            self.brief.locks_all
+                || touched.len() <= self.locked.len()
+                || touched.iter().any(|key| self.known.get(key).is_none_or(|it| it.version <= 0))
+        };
+        if has_tag || !changes.is_empty() || (!self.locked.is_empty() && needs_locks()) {
             return self.stage(&touched, changes);
         }
         if pass.is_certain { Order::Answer } else { self.verify(&touched) }
@@ -359,7 +369,7 @@ impl Planner {
         }
         self.phase = Phase::Verifying;
         self.release_values();
-        self.ask_for(touched.iter().map(|key| (&**key, Need::Metadata)).collect());
+        self.ask_for_each(touched.iter().map(|key| (&**key, Need::Metadata)));
         Order::Read
     }
 

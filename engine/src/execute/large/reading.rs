@@ -27,9 +27,15 @@ impl Planner {
         keys.sort_unstable_by(|a, b| a.0.cmp(b.0).then(b.1.cmp(&a.1)));
         keys.dedup_by_key(|it| it.0);
         self.known.reserve(keys.len().saturating_sub(self.known.len()));
-        let mut wanted = Vec::with_capacity(keys.len());
+        self.ask_for_each(keys.into_iter());
+    }
+
+    /// The same without sorting them. A key may repeat only if it is not known, with the same need.
+    pub(super) fn ask_for_each<'a>(&mut self, keys: impl Iterator<Item = (&'a [u8], Need)>) {
+        let mut wanted = Vec::with_capacity(keys.size_hint().0);
         for (key, need) in keys {
-            match self.known.get(key).filter(|it| need == Need::Whole && it.is_remote()) {
+            let known = (need == Need::Whole).then(|| self.known.get(key)).flatten();
+            match known.filter(|it| it.is_remote()) {
                 Some(found) => self.requests.push_back(two_phase::rows(key, found.version, 0)),
                 None => wanted.push((self.brief.map.group_of_slot(SlotId::of_key(key)), need, key)),
             }
