@@ -18,8 +18,15 @@ const DEADLINE_TICKS_MIN: u64 = 75;
 const ANSWER_TIME: Micros = 2500 * MS;
 /// Parts of the errors whose cause is no lost reply: damaged data, a coordinator that was away for
 /// longer than decisions are kept, and a flush that some shards are known to have refused.
-const OTHER_CAUSES: [&str; 5] =
-    ["cannot be read", "could not be read", "data differ", "not kept so long", "perhaps: none"];
+/// A flush that loses a leader during its hold cannot tell whether it was atomic.
+const OTHER_CAUSES: [&str; 6] = [
+    "cannot be read",
+    "could not be read",
+    "data differ",
+    "not kept so long",
+    "perhaps: none",
+    "perhaps not at one moment",
+];
 
 impl World {
     /// Takes a sample of all hosts.

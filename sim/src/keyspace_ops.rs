@@ -30,6 +30,8 @@ pub(crate) enum Did {
     Clear,
     /// Listed all keys.
     List(BTreeSet<Vec<u8>>),
+    /// The same with one command.
+    Keys(BTreeSet<Vec<u8>>),
     /// Listed some keys.
     See(BTreeSet<Vec<u8>>),
     /// Read all strings.
@@ -40,7 +42,7 @@ impl Did {
     fn names(&self) -> Vec<&Vec<u8>> {
         match self {
             Self::Clear => Vec::new(),
-            Self::List(names) | Self::See(names) => names.iter().collect(),
+            Self::List(names) | Self::Keys(names) | Self::See(names) => names.iter().collect(),
             Self::Read(values) => values.keys().collect(),
         }
     }
@@ -52,10 +54,10 @@ impl KeyspaceOp {
     fn op(&self, key: &Bytes, clients: u64) -> Option<Op> {
         let (kind, reply) = match &self.did {
             Did::Clear => (OpKind::Clear, Reply::Ok),
-            Did::List(names) | Did::See(names) if names.contains(&key[..]) => {
+            Did::List(names) | Did::Keys(names) | Did::See(names) if names.contains(&key[..]) => {
                 (OpKind::SetNx(Arc::from(&b"listed"[..])), Reply::Integer(0))
             }
-            Did::List(_) => (OpKind::Del, Reply::Integer(0)),
+            Did::List(_) | Did::Keys(_) => (OpKind::Del, Reply::Integer(0)),
             Did::See(_) => return None,
             Did::Read(values) => (OpKind::Get, Reply::Value(values.get(&key[..]).cloned())),
         };

@@ -203,7 +203,7 @@ impl World {
                 }
                 Some(Verdict::Named(names)) => {
                     self.counters.count_answer(false);
-                    self.saw(id, open.call_ns, Did::List(names));
+                    self.saw(id, open.call_ns, Did::Keys(names));
                     continue;
                 }
                 Some(Verdict::Stepped(cursor, names)) => {

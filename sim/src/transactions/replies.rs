@@ -199,7 +199,12 @@ impl World {
 
     pub(super) fn record_transaction(&mut self, request: &Request, answers: Vec<Answer>) {
         let mut transaction = request.transaction.clone();
-        transaction.result = Some((self.moment(), answers));
+        let now_ns = self.moment();
+        transaction.result = Some((now_ns, answers));
+        let mut cores = self.hosts.iter().map(|host| host.core.as_ref());
+        if cores.all(|core| core.is_some_and(|it| it.config().map.level() >= FeatureLevel::V7)) {
+            self.transactions.guarded_from_ns.get_or_insert(now_ns);
+        }
         let (set, counters) = (&mut self.transactions.sets[request.set], &mut self.counters);
         let (writes, spans) = (transaction.writes(), set.spans_shards(&transaction));
         counters.count_answer(writes);

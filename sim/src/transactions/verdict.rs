@@ -90,7 +90,8 @@ impl World {
             let mut history = set.history.clone();
             history.extend(self.keyspace_ops.iter().flat_map(|op| parts(op, set)));
             let name = format!("set {at}, {:?} in {:?}", set.kind, set.groups);
-            match serializability::check(&history, POINTS_MAX) {
+            let check = |history: Vec<Transaction>| serializability::check(&history, POINTS_MAX);
+            match check(history).and_then(|()| self.guarded_history(set).map_or(Ok(()), check)) {
                 Ok(()) => {}
                 Err(Rejection::NotSerializable(text)) => {
                     return Err(self.failure("serializability", format!("{name}: {text}")));
@@ -157,6 +158,35 @@ impl World {
         }
         Ok(())
     }
+
+    /// The history of a set in which `KEYS` and flushes are atomic. It lacks the reads within one
+    /// shard, since a follower's may pass a flush, and does not suit runs with backups or expiry.
+    fn guarded_history(&self, set: &KeySet) -> Option<Vec<Transaction>> {
+        let is_suited = matches!(set.kind, Kind::Bank | Kind::Registers)
+            && self.plan.pipelines.is_none()
+            && self.transactions.copiers.is_empty()
+            && !self.keyspace_ops.is_empty();
+        let from_ns = self.transactions.guarded_from_ns.filter(|_| is_suited)?;
+        let kept = set.history.iter().filter(|it| it.writes() || set.spans_shards(it));
+        let mut history: Vec<_> =
+            kept.map(|it| Transaction { pipeline: None, ..it.clone() }).collect();
+        for op in self.keyspace_ops.iter().filter(|it| matches!(it.did, Did::Clear | Did::Keys(_)))
+        {
+            match parts(op, set) {
+                all if op.call_ns < from_ns || op.return_ns.is_none() => history.extend(all),
+                all => history.extend(all.into_iter().reduce(joined)),
+            }
+        }
+        Some(history)
+    }
+}
+
+fn joined(mut whole: Transaction, part: Transaction) -> Transaction {
+    whole.commands.extend(part.commands);
+    if let (Some((_, answers)), Some((_, more))) = (&mut whole.result, part.result) {
+        answers.extend(more);
+    }
+    whole
 }
 
 /// A flush is one step in each shard, and a list of keys looks at each key by itself.
@@ -180,7 +210,7 @@ fn parts(op: &KeyspaceOp, set: &KeySet) -> Vec<Transaction> {
         }
         // Those clients list database 0.
         _ if set.database.is_colocated() => Vec::new(),
-        Did::List(names) => keys.map(|key| look(key, names)).collect(),
+        Did::List(names) | Did::Keys(names) => keys.map(|key| look(key, names)).collect(),
         // A backup is in the history of the set already, as one transaction.
         Did::Read(_) => Vec::new(),
         Did::See(names) => {
