@@ -9,7 +9,7 @@ use super::connection::Connection;
 use super::context::Context;
 use super::large_replies::OnKeys;
 use super::lifecycle::Closing;
-use super::pubsub::commands as pubsub;
+use super::pubsub::{commands as pubsub, key_counts};
 use super::state::ClientState;
 use super::tracking::commands as tracking;
 use super::transaction::Keyless;
@@ -37,6 +37,9 @@ pub(super) fn run(connection: &mut Connection, call: &Call<'_>, context: &mut Co
     }
     connection.update_limits();
     match outcome {
+        Outcome::Reply(Reply::Verbatim(text)) if call.id == RowId::Info => {
+            key_counts::answer_info(connection, text, context);
+        }
         Outcome::Reply(reply) => {
             stopping::stop_if_failed(connection, None, &reply);
             connection.answer(reply);

@@ -9,6 +9,7 @@ pub(super) mod commands;
 mod delivery;
 mod fragments;
 mod invalidations;
+pub(super) mod key_counts;
 pub(super) mod keyspace;
 mod pause;
 mod pause_state;
@@ -62,6 +63,8 @@ enum Waiter {
     /// They are scripts for the cache, and perhaps for the client with this slot and id.
     Scripts(Option<(usize, u64)>),
     SentinelPorts,
+    /// `INFO`, with its text up to the counts of keys.
+    KeyCounts(Token, String),
     /// The held `CLIENT TRACKING` of the client with this slot and id.
     TargetSearch((usize, u64)),
     /// Such a client has an invalidation for the target with this id.
@@ -292,6 +295,9 @@ impl PubSub {
             | Waiter::TargetSearch(_)
             | Waiter::Redirect(..) => return None,
             Waiter::Pause(token, deadline) => return self.pause_answered(token, deadline, answers),
+            Waiter::KeyCounts(token, text) => {
+                return Some((token, key_counts::reply(text, answers)));
+            }
             Waiter::Reply(token, reply) => return Some((token, reply)),
             Waiter::Command(token, merge) => (token, None, merge),
             Waiter::Part(token, at, merge) => (token, Some(at), merge),

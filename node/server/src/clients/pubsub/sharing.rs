@@ -13,7 +13,7 @@ use coracle_script::Sha;
 
 use super::fragments::Outgoing;
 use super::queries::answer_of;
-use super::{PubSub, Waiter, script_queries};
+use super::{PubSub, Waiter, key_counts, script_queries};
 use crate::broadcast::{Item, Kind, strings};
 use crate::clients::waiting::Waiting;
 use crate::clients::{Clients, Context};
@@ -136,7 +136,11 @@ impl Clients {
 /// Executes an item whose name begins with [`PREFIX`], and returns this core's answer.
 pub(super) fn answer(item: &Item, context: &Context<'_>) -> Vec<u8> {
     let (mut words, scripts) = (strings(item.body()), context.shared.scripts());
-    match words.next().filter(|_| context.me.core.0 == 0 && item.sender().node != context.me.node) {
+    let name = words.next();
+    if name == Some(key_counts::QUERY) {
+        return key_counts::answer(context.core);
+    }
+    match name.filter(|_| context.me.core.0 == 0 && item.sender().node != context.me.node) {
         Some(LOAD) => scripts.import(words),
         Some(FLUSH) => scripts.flush(),
         Some(THESE) => return answer_of(scripts.export(words.filter_map(Sha::parse)).iter()),
