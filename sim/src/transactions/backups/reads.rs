@@ -58,15 +58,23 @@ impl World {
             self.audit(at, &read, answers)?;
             self.transactions.sets[at].history.extend(looks.into_iter().chain([read]));
         }
-        let string = |(copied, _): &(&Copied, _)| match &copied.pieces[..] {
-            [Value::String(bytes)] => Some((copied.name.clone(), bytes.as_slice().into())),
-            _ => None,
+        let string = |(copied, _): &(&Copied, _)| {
+            Some((copied.name.clone(), whole_string(&copied.pieces)?.as_slice().into()))
         };
         let did = Did::Read(keys.values().filter_map(string).collect());
         let (client, return_ns) = (client as u64, Some(return_ns));
         self.keyspace_ops.push(KeyspaceOp { client, call_ns, return_ns, did });
         Ok(())
     }
+}
+
+/// A split string comes in several pieces.
+fn whole_string(pieces: &[Value]) -> Option<Vec<u8>> {
+    let parts = pieces.iter().map(|piece| match piece {
+        Value::String(bytes) => Some(bytes.as_slice()),
+        _ => None,
+    });
+    Some(parts.collect::<Option<Vec<_>>>()?.concat())
 }
 
 impl KeySet {
@@ -104,8 +112,8 @@ impl KeySet {
         let mut types = Vec::new();
         for piece in pieces {
             types.push(match piece {
-                Value::String(bytes) => {
-                    let value = Answer::Value(Some(wire::value(bytes)?));
+                Value::String(_) => {
+                    let value = Answer::Value(Some(wire::value(&whole_string(pieces)?)?));
                     return Some(vec![(Command::Get(key), value)]);
                 }
                 Value::List(elements) | Value::Set(elements) => {
