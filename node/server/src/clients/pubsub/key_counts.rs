@@ -1,16 +1,14 @@
 //! The section "Keyspace" of `INFO` on a node that lacks some shards: each core of the cluster
 //! counts the keys that it leads. From feature level 7 on.
 
-use std::collections::BTreeMap;
-
 use coracle_engine::{Core, FeatureLevel, Reply, Via};
 use coracle_raft::GroupId;
 
 use super::Waiter;
 use super::queries::answer_of;
-use crate::broadcast::{Kind, strings};
-use crate::clients::Context;
+use crate::broadcast::Kind;
 use crate::clients::connection::Connection;
+use crate::clients::context::Context;
 
 pub(super) const QUERY: &[u8] = b"node|keys";
 /// Begins the last section.
@@ -45,19 +43,4 @@ pub(super) fn answer(core: &Core) -> Vec<u8> {
     let counts =
         led.map(|(number, it)| [number.get().into(), it.keys_led, it.keys_led_with_expiry]);
     answer_of(counts.map(|it| it.map(u64::to_le_bytes).concat()))
-}
-
-pub(super) fn reply(mut text: String, answers: &[Vec<u8>]) -> Reply {
-    let mut sums = BTreeMap::<_, (u64, u64)>::new();
-    for counts in answers.iter().flat_map(|answer| strings(answer)) {
-        let &[number, keys, expires] = counts.as_chunks().0 else { continue };
-        let [number, keys, expires] = [number, keys, expires].map(u64::from_le_bytes);
-        let sum = sums.entry(number).or_default();
-        *sum = (sum.0.saturating_add(keys), sum.1.saturating_add(expires));
-    }
-    let line = |(number, (keys, expires))| {
-        format!("db{number}:keys={keys},expires={expires},avg_ttl=0\r\n")
-    };
-    text.extend(sums.into_iter().map(line));
-    Reply::Verbatim(text)
 }

@@ -296,7 +296,7 @@ impl PubSub {
             | Waiter::Redirect(..) => return None,
             Waiter::Pause(token, deadline) => return self.pause_answered(token, deadline, answers),
             Waiter::KeyCounts(token, text) => {
-                return Some((token, key_counts::reply(text, answers)));
+                return Some((token, queries::with_key_counts(text, answers)));
             }
             Waiter::Reply(token, reply) => return Some((token, reply)),
             Waiter::Command(token, merge) => (token, None, merge),
