@@ -96,6 +96,7 @@ fn transfers_keep_the_sum() {
     };
     let is_past = |count: usize| done.load(Ordering::Relaxed) >= count;
     thread::scope(|scope| {
+        let _stopping = Stop(&stop);
         for number in 0..4 {
             scope.spawn(move || work(number));
         }
@@ -108,7 +109,6 @@ fn transfers_keep_the_sum() {
         cluster.wait_until_ready();
         let so_far = done.load(Ordering::Relaxed);
         wait_until("money moves with all", || is_past(so_far + 100));
-        stop.store(true, Ordering::Relaxed);
     });
     assert!(refused.load(Ordering::Relaxed) > 0, "no two transfers met");
     for node in &cluster.nodes {
