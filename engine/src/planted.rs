@@ -252,16 +252,6 @@ coracle_raft::planted_bugs! {
     WatchFailsUncommitted "watch-fails-uncommitted"
         "A transaction is told that a watched key has changed, by a command of its batch that is \
          not committed (docs/internals/transactions.md).";
-    WaitOutlivesAttempt "wait-outlives-attempt"
-        "A script that still waits for an aborted attempt takes the job of a later one \
-         (docs/internals/scripts.md).";
-    StaleErrorReported "stale-error-reported"
-        "The error of a script counts although its keys have changed (docs/internals/scripts.md).";
-    ScriptWaitsForDeadShard "script-waits-for-dead-shard"
-        "A script holds up its queue while it waits for a shard without a leader \
-         (docs/internals/scripts.md).";
-    TimeNotRevised "time-not-revised"
-        "A script keeps its `TIME` although it has read a newer key (docs/internals/scripts.md).";
     GuessNotChecked "guess-not-checked"
         "A pass counts although a key that it took to be missing exists \
          (docs/internals/transactions.md).";
@@ -500,13 +490,6 @@ coracle_raft::planted_bugs! {
         "A poll for fewer events than are wanted now moves the cursor \
          (docs/internals/key-events.md).";
 
-    // Listings and flushes.
-    GuardIgnoresPrepares "guard-ignores-prepares"
-        "A listing counts although a prepared transaction may have changed its keys \
-         (docs/internals/guards.md).";
-    GuardMissesRemoval "guard-misses-removal"
-        "A key that is removed behind the walk stays listed (docs/internals/guards.md).";
-
     // Nodes with different numbers of cores.
     RoundCoversNode "round-covers-node"
         "The answer of one core confirms a read round for all cores of its node \
@@ -517,4 +500,27 @@ coracle_raft::planted_bugs! {
     TimeToEqualCores "time-to-equal-cores"
         "Log time is sent only to cores of the same number \
          (docs/internals/decisions/core-counts.md).";
+
+    // Scripts that wait for their keys.
+    WaitOutlivesAttempt "wait-outlives-attempt"
+        "A script that still waits for an aborted attempt takes the job of a later one \
+         (docs/internals/scripts.md).";
+    StaleErrorReported "stale-error-reported"
+        "The error of a script counts although its keys have changed (docs/internals/scripts.md).";
+    ScriptWaitsForDeadShard "script-waits-for-dead-shard"
+        "A script holds up its queue while it waits for a shard without a leader \
+         (docs/internals/scripts.md).";
+    TimeNotRevised "time-not-revised"
+        "A script keeps its `TIME` although it has read a newer key (docs/internals/scripts.md).";
+
+    // Listings and flushes.
+    GuardIgnoresPrepares "guard-ignores-prepares"
+        "A listing counts although a prepared transaction may have changed its keys \
+         (docs/internals/guards.md).";
+    GuardMissesRemoval "guard-misses-removal"
+        "A key that is removed behind the walk stays listed (docs/internals/guards.md).";
+    ReadIndexPassesFlush "read-index-passes-flush"
+        "A follower gets a read index while a flush holds its shard (docs/internals/guards.md).";
+    CutSplitsFlush "cut-splits-flush"
+        "A backup has a flush in only some shards (docs/internals/backups.md).";
 }

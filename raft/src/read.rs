@@ -97,6 +97,11 @@ impl Raft {
         }
     }
 
+    /// Refuses a [`Body::ReadIndex`], in place of [`Raft::step`]. Its sender asks again.
+    pub fn refuse_read_index(&mut self, from: NodeId, context: u64) {
+        self.answer(Asker { node: Some(from), context }, None);
+    }
+
     /// Takes a commit index that `from` has reported as leader of `term`, outside of a
     /// [`crate::Message`]. It is ignored unless this replica follows that leader.
     pub fn take_commit_index(&mut self, from: NodeId, term: Term, commit: LogIndex) {

@@ -14,25 +14,19 @@ use crate::world::World;
 
 /// The deadline of a command is 100 ticks, and ticks may be 20 % short.
 const DEADLINE_TICKS_MIN: u64 = 75;
+/// The same for the hold of a flush, which lasts for 40 ticks without a request.
+const HOLD_TICKS_MIN: u64 = 30;
 /// Time to link up with a leader and to commit a question, several times over.
 const ANSWER_TIME: Micros = 2500 * MS;
 /// Parts of the errors whose cause is no lost reply: damaged data, a coordinator that was away for
 /// longer than decisions are kept, and a flush that some shards are known to have refused.
-/// A flush that loses a leader during its hold cannot tell whether it was atomic.
-const OTHER_CAUSES: [&str; 6] = [
-    "cannot be read",
-    "could not be read",
-    "data differ",
-    "not kept so long",
-    "perhaps: none",
-    "perhaps not at one moment",
-];
+const OTHER_CAUSES: [&str; 5] =
+    ["cannot be read", "could not be read", "data differ", "not kept so long", "perhaps: none"];
 
 impl World {
     /// Takes a sample of all hosts.
     pub(crate) fn sample_certainty(&mut self) {
-        let groups = (0..self.plan.groups).map(GroupId::new);
-        let leaders: Option<Vec<_>> = groups.map(|group| self.working_leader(group)).collect();
+        let leaders = self.working_leaders();
         for host in 0..self.hosts.len() {
             let (node, core) = (self.node_of(host), self.hosts[host].core.as_ref());
             if core.is_some_and(|core| core.config().map.level() >= FeatureLevel::V4) {
@@ -84,7 +78,8 @@ impl World {
             && !OTHER_CAUSES.iter().any(|cause| text.contains(cause));
         // A write that a lone replica skips has no receipt, and a batch does not pass on the cause.
         let may_be_skipped = self.lone_read_errors.values().any(|&at| at >= arrived);
-        if !is_promised || may_be_skipped {
+        let is_torn_flush = || text.contains("one moment") && self.may_lose_hold(host, arrived);
+        if !is_promised || may_be_skipped || is_torn_flush() {
             return Ok(());
         }
         let waited = self.now - arrived;
@@ -98,6 +93,19 @@ impl World {
             "{addr} answers client {id} after {waited} ms, and {served} ms with leaders: {text}"
         );
         Err(self.failure("certainty", text))
+    }
+
+    /// Whether a hold that began after this time may have run out, or ended with its leader's term.
+    fn may_lose_hold(&self, host: usize, began: Micros) -> bool {
+        let before = self.certainty.served.get(&host).filter(|(since, _)| *since <= began);
+        let has_same_leaders = before
+            .zip(self.working_leaders())
+            .is_some_and(|((_, terms), now)| now.iter().map(|(_, term)| term).eq(terms));
+        !has_same_leaders || self.now - began >= HOLD_TICKS_MIN * self.plan.tick
+    }
+
+    fn working_leaders(&self) -> Option<Vec<(usize, Term)>> {
+        (0..self.plan.groups).map(|group| self.working_leader(GroupId::new(group))).collect()
     }
 
     /// The node that leads a shard with an undisturbed quorum and takes writes, and its term.

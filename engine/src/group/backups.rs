@@ -60,8 +60,7 @@ impl Group {
                 if marks_suffice {
                     self.resume_writes();
                 }
-                let position = [self.raft.term().get(), self.backups.last_write.get()];
-                Reply::Array(position.map(integer).into())
+                self.mark()
             }
             Some((Step::Seal, _)) if marks_suffice => {
                 self.open_view(0..self.store.buckets().len(), turn)
@@ -129,6 +128,14 @@ impl Group {
     /// Ends all views of backups, which begin again.
     pub(crate) fn end_backups(&mut self, drops: &mut DropQueue) {
         self.end_views(|_| true, drops);
+    }
+
+    fn mark(&self) -> Reply {
+        let last_write = self.backups.last_write;
+        if self.guards.may_be_partial_flush(last_write) && !planted(Bug::CutSplitsFlush) {
+            return lost("a flush is in progress");
+        }
+        Reply::Array([self.raft.term().get(), last_write.get()].map(integer).into())
     }
 
     fn seal(&mut self, mark: (Term, LogIndex), turn: &mut Turn<'_, '_>) -> Reply {

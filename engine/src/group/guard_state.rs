@@ -72,6 +72,12 @@ impl Guards {
         self.barrier.as_ref().is_some_and(|it| is_flush(it.filters()))
     }
 
+    /// Whether this entry may be a flush that other shards still lack.
+    pub(super) fn may_be_partial_flush(&self, index: LogIndex) -> bool {
+        let hold = self.barrier.as_ref().and_then(|it| it.hold.as_ref());
+        hold.is_some_and(|(filters, end)| is_flush(filters) && index > *end)
+    }
+
     /// Whether a read could show half of a flush.
     #[inline]
     pub(super) fn hold_up_read(&self, read: &Command) -> bool {

@@ -100,7 +100,7 @@ impl Group {
         !self.guards.is_idle()
     }
 
-    /// Whether another leader would make the outcome of a flush uncertain.
+    /// Whether a flush holds this shard. No follower may read then, and none should take the lead.
     pub(crate) fn is_flushing(&self) -> bool {
         self.guards.is_flushing()
     }

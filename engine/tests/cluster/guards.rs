@@ -4,10 +4,13 @@ use std::collections::BTreeSet;
 
 use coracle_driver::testing::Cluster;
 use coracle_engine::testing::{addr, show};
-use coracle_engine::{Reply, Token};
+use coracle_engine::{ReadMode, Reply, SlotId, Token, Via};
 use coracle_raft::{GroupId, NodeId};
 
-use crate::cross_shard::{A, B, C, assert_nothing_is_left, call, cluster_of, command, submit};
+use crate::backups::cut_around;
+use crate::cross_shard::{
+    A, B, C, assert_nothing_is_left, call, cluster_of, command, shard_of, submit,
+};
 use crate::passes::begin;
 
 /// A client that sends its next write as soon as it has the reply to the last.
@@ -133,6 +136,39 @@ fn no_read_shows_half_a_flush() {
             assert!(["[$v $v $v]", "[_ _ _]"].contains(&&*reply), "{reply}");
         }
     }
+}
+
+/// A flush that has removed [`A`], and is held back in the shard of [`C`] by the pause of a backup.
+fn half_a_flush() -> (Cluster, Token) {
+    let mut cluster = cluster_of(3, 2);
+    call(&mut cluster, 1, &format!("MSET {A} v {C} v"));
+    assert_nothing_is_left(&mut cluster);
+    call(&mut cluster, 1, &format!("KV.BACKUP MARK {} 9000", SlotId::of_key(C.as_bytes()).get()));
+    let flush = send(&mut cluster, 1, "FLUSHDB");
+    cluster.run(90);
+    assert_eq!(cluster.answer(flush), None);
+    (cluster, flush)
+}
+
+#[test]
+pub(super) fn no_follower_shows_half_a_flush() {
+    let (mut cluster, flush) = half_a_flush();
+    for key in [A, C] {
+        let leader = cluster.leader(shard_of(&cluster, key)).unwrap();
+        let (follower, args) = (addr(leader.node.get() % 3 + 1, 0), [b"GET", key.as_bytes()]);
+        let read = cluster.submit_as(follower, Via::Core, ReadMode::AnyReplica, None, &args);
+        assert_eq!(cluster.wait(read), Reply::Null, "torn at {key}");
+    }
+    assert_eq!(cluster.wait(flush), Reply::OK);
+}
+
+#[test]
+pub(super) fn no_backup_has_half_a_flush() {
+    let (mut cluster, flush) = half_a_flush();
+    let lost = cut_around(&mut cluster, 1000, |_| {}).expect_err("a torn cut");
+    assert!(lost.0.contains("a flush is in progress"), "{lost:?}");
+    assert_eq!(cluster.wait(flush), Reply::OK);
+    cut_around(&mut cluster, 1000, |_| {}).unwrap();
 }
 
 #[test]

@@ -61,6 +61,8 @@ fn guards_find_planted_bugs() {
     check(&[
         (Bug::GuardIgnoresPrepares, scripts_that_count_keys_are_serial, "not serial"),
         (Bug::GuardMissesRemoval, keys_shows_one_moment, "torn"),
+        (Bug::ReadIndexPassesFlush, no_follower_shows_half_a_flush, "torn"),
+        (Bug::CutSplitsFlush, no_backup_has_half_a_flush, "torn"),
     ]);
 }
 

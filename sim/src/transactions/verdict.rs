@@ -159,17 +159,14 @@ impl World {
         Ok(())
     }
 
-    /// The history of a set in which `KEYS` and flushes are atomic. It lacks the reads within one
-    /// shard, since a follower's may pass a flush, and does not suit runs with backups or expiry.
+    /// The history of a set in which `KEYS` and flushes are atomic, unless its keys expire.
     fn guarded_history(&self, set: &KeySet) -> Option<Vec<Transaction>> {
         let is_suited = matches!(set.kind, Kind::Bank | Kind::Registers)
             && self.plan.pipelines.is_none()
-            && self.transactions.copiers.is_empty()
             && !self.keyspace_ops.is_empty();
         let from_ns = self.transactions.guarded_from_ns.filter(|_| is_suited)?;
-        let kept = set.history.iter().filter(|it| it.writes() || set.spans_shards(it));
         let mut history: Vec<_> =
-            kept.map(|it| Transaction { pipeline: None, ..it.clone() }).collect();
+            set.history.iter().map(|it| Transaction { pipeline: None, ..it.clone() }).collect();
         for op in self.keyspace_ops.iter().filter(|it| matches!(it.did, Did::Clear | Did::Keys(_)))
         {
             match parts(op, set) {

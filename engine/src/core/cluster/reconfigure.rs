@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use coracle_control::{Configuration, CoreReport, Topology};
-use coracle_raft::{Conflict, GroupId, LogIndex, Message, NodeId, Raft, Term};
+use coracle_raft::{Body, Conflict, GroupId, LogIndex, Message, NodeId, Raft, Term};
 
 use crate::command::Command;
 use crate::core::Core;
@@ -136,9 +136,16 @@ impl Core {
             return;
         }
         leases::guard_leases(&mut self.ctx, id, &message);
-        let raft = &mut self.ctx.groups[id].raft;
-        raft.step(message);
-        match raft.removed_in() {
+        let group = &mut self.ctx.groups[id];
+        match message.body {
+            Body::ReadIndex { context }
+                if group.is_flushing() && !planted(Bug::ReadIndexPassesFlush) =>
+            {
+                group.raft.refuse_read_index(message.from, context);
+            }
+            _ => group.raft.step(message),
+        }
+        match group.raft.removed_in() {
             Some(term) => self.delete_replica(id, term),
             None => self.ctx.groups.mark_as_needed(id),
         }
