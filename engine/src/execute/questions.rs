@@ -2,6 +2,7 @@
 //! it (`docs/internals/scripts.md`).
 
 use std::collections::BTreeMap;
+use std::panic::UnwindSafe;
 use std::sync::Arc;
 
 use crate::Reply;
@@ -28,7 +29,7 @@ pub(crate) type Expected = Vec<(Box<[u8]>, Need)>;
 
 /// Gives the coordinator a wait and the fetched keys, and returns once it has added to them. `None`
 /// if the driver has stopped waiting: the next pass is then another job's.
-pub(crate) type Source = Box<dyn FnMut(Wait, KeyMap<Found>) -> Option<Answer> + Send>;
+pub(crate) type Source = Box<dyn FnMut(Wait, KeyMap<Found>) -> Option<Answer> + Send + UnwindSafe>;
 
 /// Something that a pass needs, and has not got.
 #[derive(Debug)]
