@@ -23,8 +23,10 @@ const STEPS_PER_CHECK: u32 = 16;
 /// Elements that a short script may sort.
 const SHORT_SORT_MAX: usize = 128;
 
-/// The longest input of [`Budget::build`] that counts as short. Its values take at most 2 MiB.
-const SHORT_INPUT_BYTES: usize = 8 << 10;
+/// Bytes of Lua values that one byte of the input of [`Budget::build`] can become.
+const GROWTH_MAX: usize = 256;
+/// How far those values may exceed the memory limit before that is noticed.
+const EXCESS_BYTES_MAX: usize = 2 << 20;
 
 /// Resource limits of a script.
 #[derive(Clone, Copy, Debug)]
@@ -183,15 +185,17 @@ impl Budget {
     }
 
     /// Calls `build`, which makes Lua values of an input of `input_bytes` and runs no Lua code.
-    /// For a short input, the memory limit is checked afterwards: while Lua has a limit, `mlua`
-    /// wraps each allocation in a protected call, which costs several times as much.
+    /// If they cannot go far beyond the memory limit, it is checked afterwards: while Lua has a
+    /// limit, `mlua` wraps each allocation in a protected call, which costs several times as much.
     pub(crate) fn build<T>(
         &self,
         lua: &Lua,
         input_bytes: usize,
         build: impl FnOnce() -> mlua::Result<T>,
     ) -> mlua::Result<T> {
-        if input_bytes > SHORT_INPUT_BYTES {
+        let needed = input_bytes.saturating_mul(GROWTH_MAX).saturating_sub(EXCESS_BYTES_MAX);
+        let free = || self.limits.get().memory_bytes.saturating_sub(lua.used_memory());
+        if needed > 0 && needed > free() {
             return build();
         }
         let limit = lua.set_memory_limit(0)?;

@@ -8,6 +8,8 @@ use crate::budget::{Budget, REPLY_DEPTH_MAX, Stopped};
 
 /// Size charged for an element of a reply in addition to its content, as in [`Reply::bytes`].
 const ELEMENT_BYTES: usize = 16;
+/// Up to this length, checking that bytes are UTF-8 costs less than it saves.
+const SHORT_TEXT_BYTES: usize = 64;
 
 /// Converts in the protocol that a script has chosen with `redis.setresp`.
 pub(crate) struct Converter<'a> {
@@ -23,7 +25,12 @@ impl<'a> Converter<'a> {
     }
 
     /// Converts the reply of a command to a Lua value.
-    pub(crate) fn value(&self, reply: &Reply) -> Result<Value> {
+    pub(crate) fn build(&self, reply: &Reply) -> Result<Value> {
+        // An element takes no more memory than two bytes of any other input can.
+        self.budget.build(self.lua, reply.bytes() / (ELEMENT_BYTES / 2), || self.value(reply))
+    }
+
+    fn value(&self, reply: &Reply) -> Result<Value> {
         let string = |bytes: &[u8]| self.lua.create_string(bytes).map(Value::String);
         match reply {
             Reply::Status(text) => self.tagged("ok", *text),
@@ -66,7 +73,11 @@ impl<'a> Converter<'a> {
         let table = self.lua.create_table_with_capacity(length, 0)?;
         for (index, item) in items.enumerate() {
             self.budget.step()?;
-            table.raw_seti(index + 1, self.value(item)?)?;
+            // A `str` goes straight to Lua's stack, without a counted reference.
+            match short_text(item) {
+                Some(text) => table.raw_seti(index + 1, text)?,
+                None => table.raw_seti(index + 1, self.value(item)?)?,
+            }
         }
         Ok(Value::Table(table))
     }
@@ -154,6 +165,13 @@ impl<'a> Converter<'a> {
             return Err(self.budget.stop(Stopped::ReplySize));
         }
         Ok(())
+    }
+}
+
+fn short_text(reply: &Reply) -> Option<&str> {
+    match reply {
+        Reply::Bulk(bytes) if bytes.len() <= SHORT_TEXT_BYTES => str::from_utf8(bytes).ok(),
+        _ => None,
     }
 }
 

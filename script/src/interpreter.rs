@@ -280,8 +280,7 @@ impl Machine {
                     }
                     run.budget.patience.set(host.patience());
                     let converter = Converter::new(lua, &run.budget, run.is_resp3.get());
-                    let value = run.budget.build(lua, reply.bytes(), || converter.value(&reply))?;
-                    return Ok((value, matches!(reply, Reply::Error(_))));
+                    return Ok((converter.build(&reply)?, matches!(reply, Reply::Error(_))));
                 };
                 log_lines += 1;
                 if log_lines <= LOG_LINES_MAX {

@@ -46,6 +46,12 @@ impl Host for Store {
                 self.values.insert(key.to_vec(), value.to_vec());
                 Reply::OK
             }
+            [b"statuses", count] => {
+                Reply::Array(vec![
+                    Reply::OK;
+                    String::from_utf8_lossy(count).parse().expect("a count")
+                ])
+            }
             [b"kill"] => {
                 self.kill.store(true, Ordering::Relaxed);
                 Reply::OK
@@ -279,6 +285,8 @@ fn no_script_outgrows_its_memory() {
         "local s, t = '[' .. ('{},'):rep(999) .. '1]' while true do t = {t, cjson.decode(s)} end",
         "cjson.decode('[' .. ('{},'):rep(2^17) .. '1]')",
         "local s = ('x'):rep(2^20) struct.pack('sssss', s, s, s, s, s)",
+        "local t while true do t = {t, redis.call('statuses', 9000)} end",
+        "redis.call('statuses', 2^17)",
     ];
     let memory_bytes = 4 << 20;
     with(Limits { memory_bytes, ..AMPLE }, move |lua| {
