@@ -19,8 +19,12 @@ use crate::{Reply, SlotId, WallMillis};
 pub(crate) const WITH_LOG_TIME: u8 = 1;
 /// Flag of [`Op::Fetch`]: the rows of collections are wanted too.
 pub(crate) const WITH_ROWS: u8 = 2;
-/// Flag of [`Op::Fetch`]: the sender's node has a replica, where it can get large collections.
+/// Flag of [`Op::Fetch`] with [`WITH_ROWS`]: the sender's node has a replica, where it can get
+/// large collections.
 pub(crate) const HAS_REPLICA: u8 = 4;
+/// Flag of [`Op::Fetch`] without [`WITH_ROWS`]: the answer need not say which keys are collections.
+/// Earlier versions ignore it.
+pub(crate) const VERIFIES: u8 = 4;
 /// Flag of [`Op::Fetch`]: it goes to the replica on the sender's node, as a follower read.
 pub(crate) const LOCAL: u8 = 8;
 /// Flag of [`Op::Fetch`]: a large collection stays behind, and is probed. From feature level 4 on.

@@ -15,7 +15,9 @@ use std::sync::Arc;
 use crate::command::encoding::{CommandView, Op};
 use crate::command::step::StepLimits;
 use crate::command::tiny_limits::effective;
-use crate::command::two_phase::{HAS_REPLICA, MAY_PROBE, WATCHES, WITH_LOG_TIME, WITH_ROWS};
+use crate::command::two_phase::{
+    HAS_REPLICA, MAY_PROBE, VERIFIES, WATCHES, WITH_LOG_TIME, WITH_ROWS,
+};
 use crate::command::{Command, absence};
 use crate::execute::carried_expiry::ShardTime;
 use crate::execute::partial_reply::PartialReply;
@@ -165,7 +167,9 @@ pub(super) fn fetch(
     let (mut collections, mut told_us) = (Vec::new(), 0);
     let keys: Vec<_> = view.keys().map(|key| (SlotId::of_key(key), key)).collect();
     prefetch_keys(keys.iter().filter_map(|&(slot, key)| Some((store.bucket(slot)?, slot, key))));
-    numbers.reserve(2 * keys.len() + 1);
+    numbers.reserve(2 * keys.len() + 6);
+    let counted = view.counted_keys().min(keys.len());
+    replies.reserve(counted);
     for (number, (slot, key)) in keys.into_iter().enumerate() {
         let Some(bucket) = store.bucket(slot) else {
             return Ok(Reply::error(FOREIGN_SLOT));
@@ -187,7 +191,7 @@ pub(super) fn fetch(
         });
         bytes += KEY_BYTES;
         told_us = store.told_times.get(key, now.wall()).max(told_us);
-        if number < view.counted_keys() {
+        if number < counted {
             bytes += item.map_or(0, |item| item.value().len());
             let reply = item.map_or(Ok(Reply::Null), |item| values.reply(item));
             replies.push(reply.unwrap_or_else(|wanted| {
@@ -195,8 +199,10 @@ pub(super) fn fetch(
                 Reply::Null
             }));
         }
-        if let Some(collection) = item.and_then(|item| item.value().collection()) {
-            let rows = match number < view.counted_keys() && view.flags & WITH_ROWS != 0 {
+        if view.flags & (WITH_ROWS | VERIFIES) != VERIFIES
+            && let Some(collection) = item.and_then(|item| item.value().collection())
+        {
+            let rows = match number < counted && view.flags & WITH_ROWS != 0 {
                 true if is_local => Reply::Value(Slice::of_object(Arc::clone(collection))),
                 true => encoded_rows(collection, view.flags),
                 false => Reply::Null,
@@ -303,12 +309,12 @@ impl ShardState {
         let log = pairs.clone().nth(count).and_then(|[has_log, log]| (has_log != 0).then_some(log));
         let time = ShardTime { wall, log };
         let told_us = pairs.clone().nth(count + 1).map_or(0, |[told_us, _]| told_us);
-        let found = |[version, expires_at]: [u64; 2]| {
-            let version = version.cast_signed();
-            Ok(Found { version, expires_at, value: next()?, time, told_us, ..Found::default() })
-        };
-        let keys: Vec<_> = pairs.take(count).map(found).collect::<Result<_, Reply>>()?;
-        let bytes = keys.iter().map(|found| found.value.len()).sum();
+        let (mut keys, mut bytes) = (Vec::with_capacity(count), 0);
+        for [version, expires_at] in pairs.take(count) {
+            let (version, value) = (version.cast_signed(), next()?);
+            bytes += value.len();
+            keys.push(Found { version, expires_at, value, time, told_us, ..Found::default() });
+        }
         let (has_locks, is_contested) = (locks != 0, locks & CONTESTED != 0);
         let mut state = Self { wall, has_locks, is_contested, keys, bytes };
         let added = collections.into_iter().try_for_each(|it| state.add_collection(it));

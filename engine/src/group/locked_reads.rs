@@ -16,6 +16,8 @@ use crate::{FeatureLevel, ReadMode, SlotId};
 
 /// Times in a tick that a follower asks for the commit index on behalf of held reads.
 const COMMIT_REQUESTS_MAX: u8 = 8;
+/// With more keys than this and no more locks, it is cheaper to go through the locks.
+const MANY_KEYS: usize = 64;
 
 impl Group {
     /// Whether a confirmed read has to wait for a transaction.
@@ -47,6 +49,14 @@ impl Group {
             up_to = view.keys().map(changed).fold(up_to, LogIndex::max);
         }
         let holder = view.txn_id();
+        // A large script locks the few keys that it declares, and then fetches thousands.
+        if holder.is_some() && view.arg_count() > MANY_KEYS {
+            let mut locks = self.store.buckets().iter().flat_map(|it| it.transactions().locks());
+            let are_own = locks.by_ref().take(MANY_KEYS).all(|it| Some(it.1.txn_id) == holder);
+            if are_own && locks.next().is_none() {
+                return false;
+            }
+        }
         view.keys().any(|key| {
             let Some(bucket) = self.store.bucket(SlotId::of_key(key)) else { return false };
             let lock = bucket.transactions().lock(key).filter(|lock| Some(lock.txn_id) != holder);

@@ -57,8 +57,8 @@ impl Attempt {
         self.stage = Stage::Verifying;
         for shard in plan.into_shards(&work.ctx.config.map) {
             if !is_final {
-                let fetch = two_phase::fetch(None, 0, &shard.keys, 0);
-                self.ask(Ask::Fetch { shard, flags: 0 }, fetch, work);
+                let fetch = two_phase::fetch(None, two_phase::VERIFIES, &shard.keys, 0);
+                self.ask(Ask::Fetch { shard, flags: two_phase::VERIFIES }, fetch, work);
             } else if self.reading.own.term(shard.group).is_some() {
                 let fetch = two_phase::fetch(self.holder(), 0, &shard.keys[..1], 0);
                 self.ask(Ask::Confirmation, fetch, work);

@@ -283,7 +283,11 @@ fn elements(
     budget: &WorkBudget,
 ) -> Result<Vec<Reply>, CommandError> {
     budget.check_elements(ranks.len())?;
-    list.range(ranks).map(|element| budget.bulk(element)).collect()
+    let mut replies = Vec::with_capacity(ranks.len());
+    for element in list.range(ranks) {
+        replies.push(budget.bulk(element)?);
+    }
+    Ok(replies)
 }
 
 fn rank_to_push(list: &Collection, flags: u8) -> usize {

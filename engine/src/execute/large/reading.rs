@@ -6,7 +6,9 @@ use crate::command::Command;
 use crate::command::encoding::{CommandView, Op};
 use crate::command::step::StepLimits;
 use crate::command::tiny_limits::effective;
-use crate::command::two_phase::{self, LOCAL, MAY_PROBE, WATCHES, WITH_LOG_TIME, WITH_ROWS};
+use crate::command::two_phase::{
+    self, LOCAL, MAY_PROBE, VERIFIES, WATCHES, WITH_LOG_TIME, WITH_ROWS,
+};
 use crate::execute::fetch::{Found, Need, ShardState};
 use crate::execute::large::{Order, Phase, Planner};
 use crate::execute::work_budget::out_of_memory;
@@ -52,6 +54,7 @@ impl Planner {
                 let with_rows = page.iter().any(|it| it.1 >= Need::Rows);
                 let flags = (u8::from(may_write) * WITH_LOG_TIME)
                     | (u8::from(self.brief.member.command.is_watch()) * WATCHES)
+                    | (u8::from(self.phase == Phase::Verifying) * VERIFIES)
                     | (u8::from(with_rows) * (WITH_ROWS | MAY_PROBE))
                     | (u8::from(with_rows && has_replica) * LOCAL);
                 let keys: Vec<_> = page.iter().map(|it| it.2).collect();
