@@ -523,4 +523,9 @@ coracle_raft::planted_bugs! {
         "A follower gets a read index while a flush holds its shard (docs/internals/guards.md).";
     CutSplitsFlush "cut-splits-flush"
         "A backup has a flush in only some shards (docs/internals/backups.md).";
+
+    // Deposed leaders.
+    ConfirmationOutlivesTerm "confirmation-outlives-term"
+        "The read that is to confirm a leader's term is served after it has become a follower \
+         (docs/internals/leader-execution.md).";
 }

@@ -9,6 +9,7 @@ use crate::execute::{read, scan};
 use crate::group::Group;
 use crate::group::blocked_buckets::BlockedStep;
 use crate::group::turn::{Turn, ValueWait, WORK_PER_TURN};
+use crate::planted::{Bug, planted};
 use crate::request::{Origin, Task, TaskOutcome};
 use crate::values::located::Fetched;
 use crate::{ReadMode, SlotId};
@@ -36,6 +37,13 @@ impl Group {
         {
             if turn.out.room.is_recalled(&task.origin) {
                 turn.out.answer(&task, TaskOutcome::NeedsRoom(0));
+                continue;
+            }
+            // The read index of a later leader confirms nothing that was read here in that term.
+            if task.origin.term().is_some_and(|term| self.leads_in() != Some(term))
+                && !planted(Bug::ConfirmationOutlivesTerm)
+            {
+                turn.out.retries.push(task);
                 continue;
             }
             // A follower has heard the time with its read index.

@@ -188,6 +188,25 @@ pub(super) fn a_deposed_leader_does_not_answer_that_there_is_no_job() {
     assert_eq!(show(&reply), "[$one]", "stale");
 }
 
+/// It hears of the next leader while its round is open. The confirming read used to become a
+/// follower read then, and succeed (`sim --seed 912535 --profile scripts`).
+#[test]
+pub(super) fn a_successor_confirms_no_read_of_a_deposed_leader() {
+    for steps in 0..12 {
+        let mut cluster = cluster();
+        let old = depose(&mut cluster);
+        let next = old % 3 + 1;
+        assert_eq!(call(&mut cluster, next, WHOLE, "RPUSH jobs one"), ":1");
+        (1..=3).filter(|&other| other != old).for_each(|other| cluster.mute(old, other));
+        cluster.pause(old, false);
+        let token = submit(&mut cluster, old, script(WHOLE, "LPOP jobs"));
+        cluster.run(5 * steps);
+        send(&mut cluster, next, WHOLE, "INCR other");
+        cluster.heal();
+        assert_eq!(show(&cluster.wait(token)), "[$one]", "stale");
+    }
+}
+
 /// The next leader has moved the shard's Unix time, which changes the version of no key.
 #[test]
 pub(super) fn what_a_deposed_leader_has_computed_by_its_time_is_not_committed() {

@@ -209,6 +209,7 @@ fn leader_execution_finds_planted_bugs() {
         (Bug::ResolveAsksOneBucket, killed, "untrue"),
         (Bug::ReceiptSaysOk, killed, "untrue"),
         (Bug::UnwrittenBatchUnconfirmed, no_job, "stale"),
+        (Bug::ConfirmationOutlivesTerm, a_successor_confirms_no_read_of_a_deposed_leader, "stale"),
         (Bug::CommitOutlivesTerm, old_time, "goes back"),
         (Bug::FenceCheckedOnArrival, resolved, "twice"),
         (Bug::OverrunKeepsCopies, too_long, "half of it"),
