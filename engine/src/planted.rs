@@ -1,5 +1,6 @@
 //! The bugs that tests can plant in this crate (`sim/FAULTS.md`).
 
+// Add new ones at the end: the numbers of released variants are public.
 coracle_raft::planted_bugs! {
     // Reads.
     ReadBeforeApplied "read-before-applied"
@@ -347,8 +348,6 @@ coracle_raft::planted_bugs! {
         "A pipeline goes on behind a write whose outcome is unknown (docs/internals/pipelines.md).";
     RefusalOvertaken "refusal-overtaken"
         "A pipeline goes on behind a write that was refused for now (docs/internals/pipelines.md).";
-    WritePassesRefusal "write-passes-refusal"
-        "A write is executed behind a refused read, or a limit (docs/internals/pipelines.md).";
     FallbackPassesCut "fallback-passes-cut"
         "Commands leave a failed batch, and the rest of their run stays in the queue \
          (docs/internals/pipelines.md).";
@@ -390,9 +389,6 @@ coracle_raft::planted_bugs! {
     ReplayUsesNewLimit "replay-uses-new-limit"
         "Applying an entry has the limits of a large command, and executes what was refused \
          (docs/internals/decisions/limits.md).";
-    JudgedByStoreAlone "judged-by-store-alone"
-        "A leader appends a write that fits its store, whatever the entries before it will do \
-         (docs/internals/large-commands.md).";
     LargeOvertaken "large-overtaken"
         "Later reads of a pipeline pass one that is too large for a step \
          (docs/internals/large-commands.md).";
@@ -445,8 +441,6 @@ coracle_raft::planted_bugs! {
          (docs/internals/leader-execution.md).";
     AnyCommandAcknowledges "any-command-acknowledges"
         "Any command of its connection ends a hold (docs/internals/failover.md).";
-    UnreadReplyAcknowledged "unread-reply-acknowledged"
-        "A pipelined pop ends the holds of the pops before it (docs/internals/failover.md).";
     AnyCloseAcknowledges "any-close-acknowledges"
         "Any orderly close of its connection ends a hold (docs/internals/failover.md).";
     RemotePopHoldsNothing "remote-pop-holds-nothing"
@@ -457,17 +451,6 @@ coracle_raft::planted_bugs! {
         "Coordinated pushes may use the memory of workers (docs/internals/failover.md).";
     SlowNodeLeads "slow-node-leads"
         "A slow node keeps its leaderships (docs/internals/failover.md).";
-    EachNodeSucceeds "each-node-succeeds"
-        "Each node that misses the master appoints itself (docs/internals/sentinel.md).";
-    OldMasterNamed "old-master-named"
-        "A node that was away names a master before it has heard the others \
-         (docs/internals/sentinel.md).";
-    AnyMissingLeaderUnfits "any-missing-leader-unfits"
-        "A shard that is down for all makes all nodes unfit (docs/internals/sentinel.md).";
-    MasterReturns "master-returns"
-        "The best node becomes the master again whenever it is fit (docs/internals/sentinel.md).";
-    MasterLostWithOneLink "master-lost-with-one-link"
-        "A master is replaced although other nodes hear it (docs/internals/sentinel.md).";
     OnlyLeadersRecord "only-leaders-record"
         "Followers keep no events for the time when they lead \
          (docs/internals/key-events.md).";
@@ -500,6 +483,28 @@ coracle_raft::planted_bugs! {
     TimeToEqualCores "time-to-equal-cores"
         "Log time is sent only to cores of the same number \
          (docs/internals/decisions/core-counts.md).";
+
+    // Refusals, limits and redelivery.
+    WritePassesRefusal "write-passes-refusal"
+        "A write is executed behind a refused read, or a limit (docs/internals/pipelines.md).";
+    JudgedByStoreAlone "judged-by-store-alone"
+        "A leader appends a write that fits its store, whatever the entries before it will do \
+         (docs/internals/large-commands.md).";
+    UnreadReplyAcknowledged "unread-reply-acknowledged"
+        "A pipelined pop ends the holds of the pops before it (docs/internals/failover.md).";
+
+    // Sentinels.
+    EachNodeSucceeds "each-node-succeeds"
+        "Each node that misses the master appoints itself (docs/internals/sentinel.md).";
+    OldMasterNamed "old-master-named"
+        "A node that was away names a master before it has heard the others \
+         (docs/internals/sentinel.md).";
+    AnyMissingLeaderUnfits "any-missing-leader-unfits"
+        "A shard that is down for all makes all nodes unfit (docs/internals/sentinel.md).";
+    MasterReturns "master-returns"
+        "The best node becomes the master again whenever it is fit (docs/internals/sentinel.md).";
+    MasterLostWithOneLink "master-lost-with-one-link"
+        "A master is replaced although other nodes hear it (docs/internals/sentinel.md).";
 
     // Scripts that wait for their keys.
     WaitOutlivesAttempt "wait-outlives-attempt"
