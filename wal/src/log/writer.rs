@@ -88,6 +88,27 @@ impl<D: Disk> Wal<D> {
         self.open.as_ref().is_some_and(|batch| batch.has_room(bytes))
     }
 
+    /// Makes the next `records` go into one write, by closing the open batch if it lacks the room.
+    ///
+    /// # Panics
+    /// If they need more room than a record of [`Options::payload_bytes_max`](crate::Options).
+    pub fn begin_write(&mut self, records: usize, payload_bytes: usize) {
+        let (bytes, limit) =
+            (records * record_bytes(1) + payload_bytes, record_bytes(self.payload_bytes_max));
+        assert!(bytes <= limit, "a write of {bytes} bytes, at most {limit} fit");
+        if !self.latched {
+            self.ensure_room(bytes);
+        }
+    }
+
+    /// Whether [`Wal::next_write`] would return a write.
+    pub fn can_write(&self) -> bool {
+        let next = self.closed.front().or(self.open.as_ref());
+        !self.latched
+            && self.inflight.len() < self.options.inflight_max
+            && next.is_some_and(|batch| self.file(batch.segment()).is_some())
+    }
+
     /// Prefetches the memory that [`Wal::append`] touches for records of these groups.
     pub fn prefetch(&self, groups: &[GroupId]) {
         groups.iter().filter_map(|id| self.groups.get(id)).for_each(Group::prefetch);
@@ -144,11 +165,9 @@ impl<D: Disk> Wal<D> {
     /// The next write, if one may start now. Closes the open batch: call it when nothing is in
     /// flight, or when enough records have gathered.
     pub fn next_write(&mut self) -> Option<WriteOp> {
-        if self.latched || self.inflight.len() >= self.options.inflight_max {
+        if !self.can_write() {
             return None;
         }
-        let segment = self.closed.front().or(self.open.as_ref())?.segment();
-        self.file(segment)?;
         if self.closed.is_empty() {
             self.promise_batch_number();
             self.close();
