@@ -55,6 +55,8 @@ pub enum MembershipError {
     NoOwnCommit,
     /// The resulting membership would be invalid.
     Invalid(InvalidMembership),
+    /// Entries were committed eagerly and are not durable yet; try again soon.
+    Unsynced,
 }
 
 impl fmt::Display for MembershipError {
@@ -62,6 +64,7 @@ impl fmt::Display for MembershipError {
         match self {
             Self::Propose(error) => error.fmt(f),
             Self::InProgress { at } => write!(f, "the change at index {at} is not complete"),
+            Self::Unsynced => f.write_str("committed entries are not durable yet"),
             Self::NoOwnCommit => write!(f, "the leader has not committed in its term yet"),
             Self::Invalid(error) => error.fmt(f),
         }

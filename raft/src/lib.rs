@@ -34,6 +34,7 @@ mod config;
 mod conflict;
 mod crc;
 mod deprecated;
+mod eager_commit;
 mod election;
 mod error;
 mod followers;

@@ -77,4 +77,9 @@ crate::planted_bugs! {
     DiskJudgedAlone "disk-judged-alone"
         "Timeouts that include a write are the same however slow all disks are \
          (docs/internals/failover.md).";
+
+    // Eager commits.
+    LearnerGetsUnsynced "learner-gets-unsynced"
+        "A sole replica adds a learner while a crash would undo its commits \
+         (docs/internals/eager-commits.md).";
 }

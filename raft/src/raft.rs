@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::catch_up::CatchUp;
+use crate::eager_commit::EagerCommits;
 use crate::followers::Followers;
 use crate::log::Log;
 use crate::planted::{Bug, planted};
@@ -139,6 +140,7 @@ pub struct Raft {
     pub(crate) durable_state: DurableState,
     pub(crate) queries: MembershipQueries,
     pub(crate) catch_up: CatchUp,
+    pub(crate) eager: EagerCommits,
     pub(crate) conflicts: Vec<Conflict>,
     /// See [`crate::ConflictKind::LeaderLacksEntries`].
     pub(crate) is_halted: bool,
@@ -226,6 +228,7 @@ impl Raft {
             durable_state,
             queries: MembershipQueries::default(),
             catch_up: CatchUp::Unknown,
+            eager: EagerCommits::default(),
             conflicts: Vec::new(),
             is_halted: false,
             config,
@@ -572,14 +575,12 @@ impl Raft {
 
     fn hand_out(&mut self, batch: BatchSeq, ready: &mut Ready) {
         if std::mem::take(&mut self.hard_state_dirty) {
-            assert!(batch > self.hard_state_batch, "batch {batch} is not new");
+            assert!(batch >= self.hard_state_batch, "batch {batch} is not the newest");
             self.hard_state_batch = batch;
             ready.hard_state = Some(HardState { term: self.term, vote: self.vote });
         }
         if self.log.has_unhanded() {
-            assert!(batch > self.log_batch, "batch {batch} is not new");
-            self.log_batch = batch;
-            self.log.hand_out(batch, &mut ready.entries);
+            self.hand_out_entries(batch, &mut ready.entries);
         }
         // If the awaited entries were truncated, wait for the earlier writes instead.
         let batch = self.hard_state_batch.max(self.log_batch);
@@ -589,6 +590,12 @@ impl Raft {
         } else if first < self.held.len() {
             self.held.split_off(first).into_iter().for_each(|(_, held)| self.release(held));
         }
+    }
+
+    pub(crate) fn hand_out_entries(&mut self, batch: BatchSeq, entries: &mut Vec<Entry>) {
+        assert!(batch >= self.log_batch, "batch {batch} is not the newest");
+        self.log_batch = batch;
+        self.log.hand_out(batch, entries);
     }
 
     /// Whether writes have made no progress for much longer than others need. Such a replica must

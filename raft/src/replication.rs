@@ -45,6 +45,9 @@ impl Raft {
             return Err(MembershipError::InProgress { at });
         }
         let next = self.membership().enter(&change).map_err(MembershipError::Invalid)?;
+        if self.must_sync_for_members() {
+            return Err(MembershipError::Unsynced);
+        }
         Ok(self.append_own(EntryKind::Membership, Membership { configuration, ..next }.encode()))
     }
 
