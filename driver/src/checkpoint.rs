@@ -283,10 +283,11 @@ impl<D: Disk> CheckpointJob<D> {
         }
     }
 
-    /// Writes a section without collections at once: all of it is in memory anyway.
+    /// Writes a section at once unless its collections are large: the rest is in memory anyway, and
+    /// to join the checksums of pieces takes as long as to copy a megabyte.
     fn begin_section(&mut self, number: u64, group: GroupId, bucket: u16, draft: SectionDraft) {
         let Some(writer) = self.writer_of(number) else { return };
-        if draft.collection_bytes() > 0 {
+        if draft.collection_bytes() > JOB_BYTES {
             let pieces = Box::new(draft.pieces());
             self.section = Some(OpenSection { number, group, bucket, pieces });
         } else if let Err(error) = writer.add(group, bucket, &draft.encode()) {
