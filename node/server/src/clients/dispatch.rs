@@ -164,7 +164,7 @@ fn wait(
         Reason::Authorizing => large_commands::authorize_elsewhere(connection, &mut progress),
         Reason::Broadcast => context.pubsub.wake_with_room(connection.slot()),
         Reason::TargetSearch(_) | Reason::Feeds(_) => {
-            context.feeds.waiting.extend([connection.slot()]);
+            context.feeds.due.extend([connection.slot()]);
         }
         _ => {}
     }

@@ -4,6 +4,7 @@
 //! Not here: what becomes of an event (`key_events`).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
 
 use coracle_engine::{Barrier, Core, EventBatch, EventClasses, EventFilter};
 use coracle_raft::GroupId;
@@ -35,8 +36,13 @@ pub(crate) struct Feeds {
     tracked_until_ms: u64,
     /// The batch that is delivered in part.
     pub(super) batch: Option<EventBatch>,
-    /// The slots of the connections that wait for feeds, or have invalidations to send.
+    /// The slots of the connections that wait for feeds, or have invalidations to send. They are
+    /// looked at when they get a reply, and in each tick.
     pub(super) waiting: BTreeSet<usize>,
+    /// Those to look at in this turn.
+    pub(super) due: BTreeSet<usize>,
+    /// Those to look at when a shard passes a barrier.
+    at_barriers: BTreeMap<GroupId, BTreeSet<(Barrier, usize)>>,
     /// Time in ticks of this core.
     now_ms: u64,
     tick_ms: u64,
@@ -52,6 +58,8 @@ impl Feeds {
             tracked_until_ms: 0,
             batch: None,
             waiting: BTreeSet::new(),
+            due: BTreeSet::new(),
+            at_barriers: BTreeMap::new(),
             now_ms: 0,
             tick_ms: tick_ms.into(),
         }
@@ -68,7 +76,7 @@ impl Feeds {
         let is_on = setting.intersects(EventClasses::KEYSPACE | EventClasses::KEYEVENT)
             && setting.intersects(EventClasses::ALL | EventClasses::NEW);
         let classes = if is_on { setting } else { EventClasses::NONE };
-        if std::mem::replace(&mut self.classes, classes) != classes {
+        if mem::replace(&mut self.classes, classes) != classes {
             self.turned_on_ms = is_on.then(|| self.turned_on_ms.unwrap_or(self.now_ms));
             core.set_notifications(is_on);
             self.update(core);
@@ -129,6 +137,39 @@ impl Feeds {
         let barrier = core.event_barrier(shards.iter().copied());
         let shards = shards.iter().map(|&shard| (shard, barrier)).collect();
         Wait { shards, until_ms: self.now_ms + patience_ms }
+    }
+
+    /// As [`Self::is_over`]. Otherwise the connection is due when the wait makes progress.
+    pub(super) fn poll(&mut self, slot: usize, wait: &mut Wait, core: &Core) -> bool {
+        let is_over = self.is_over(wait, core);
+        if let Some(&(shard, barrier)) = wait.shards.last().filter(|_| !is_over) {
+            self.at_barriers.entry(shard).or_default().insert((barrier, slot));
+        }
+        is_over
+    }
+
+    /// Takes the connections that may go on. The `touched` ones may have got replies.
+    pub(super) fn take_due(
+        &mut self,
+        touched: impl Iterator<Item = usize>,
+        core: &Core,
+    ) -> BTreeSet<usize> {
+        let (mut due, mut lines) = (mem::take(&mut self.due), mem::take(&mut self.at_barriers));
+        due.extend(touched.filter(|slot| self.waiting.contains(slot)));
+        lines.retain(|&shard, line| {
+            while line.first().is_some_and(|it| self.has_passed(shard, it.0, core)) {
+                due.extend(line.pop_first().map(|it| it.1));
+            }
+            !line.is_empty()
+        });
+        self.at_barriers = lines;
+        due
+    }
+
+    /// Makes all connections due, since their time may be up.
+    pub(super) fn review_all(&mut self) {
+        self.at_barriers.clear();
+        self.due.append(&mut self.waiting);
     }
 
     /// Whether the events have been delivered, or the time is up.

@@ -28,19 +28,22 @@ impl Clients {
             self.evict_tracked_keys(context);
             self.invalidate_prefixes(context);
         }
-        if context.feeds.waiting.is_empty() {
+        if context.feeds.waiting.is_empty() && context.feeds.due.is_empty() {
             return;
         }
-        let mut waiting = std::mem::take(&mut context.feeds.waiting);
-        waiting
-            .retain(|&index| self.prepare(index, context) | self.advance_tracker(index, context));
-        context.feeds.waiting.append(&mut waiting);
+        for index in context.feeds.take_due(self.touched.iter().copied(), context.core) {
+            match self.prepare(index, context) | self.advance_tracker(index, context) {
+                true => context.feeds.waiting.insert(index),
+                false => context.feeds.waiting.remove(&index),
+            };
+        }
         self.limit_backlog(ring, context);
     }
 
     pub(super) fn tick_key_events(&mut self, ring: &mut Ring, context: &mut Context<'_>) {
         let (subscribers, trackers) = (context.pubsub.wants_events(), context.tracking.clients);
         context.feeds.tick(subscribers, trackers > 0, context.core);
+        context.feeds.review_all();
         self.tick_tracking(ring, context);
         self.close_lost_targets(None, ring, context);
     }
@@ -80,10 +83,10 @@ impl Clients {
     }
 
     /// Returns whether the command of a connection has to wait longer.
-    fn prepare(&mut self, index: usize, context: &Context<'_>) -> bool {
+    fn prepare(&mut self, index: usize, context: &mut Context<'_>) -> bool {
         let connection = self.slots[index].connection.as_mut();
         let Some(waiting) = connection.and_then(|it| it.waiting.as_mut()) else { return false };
-        if waiting.end_feeds_if(|wait| context.feeds.is_over(wait, context.core)) {
+        if waiting.end_feeds_if(|wait| context.feeds.poll(index, wait, context.core)) {
             self.touch(index);
             return false;
         }

@@ -75,7 +75,7 @@ pub(in crate::clients) fn submit(
             context.feeds.track(shards_of(keys, context.core), PATIENCE_MS, context.core);
         if !context.feeds.is_over(&mut wait, context.core) {
             tracker.parked = Some((request, wait));
-            context.feeds.waiting.insert(slot);
+            context.feeds.due.insert(slot);
             return;
         }
     }
@@ -123,7 +123,7 @@ pub(super) fn begin(connection: &mut Connection, mut request: Request, context: 
         tracker.until = until;
         tracker.writes.push_back(OwnWrite { sequence: until - 1, shards, wait: None });
     }
-    context.feeds.waiting.extend(tracker.is_waiting().then_some(slot));
+    context.feeds.due.extend(tracker.is_waiting().then_some(slot));
     context.core.handle(Input::Request(request));
 }
 
@@ -133,6 +133,7 @@ pub(super) fn take_script_reads(
     (token, read): (Token, &[Box<[u8]>]),
     context: &mut Context<'_>,
 ) {
+    let slot = connection.slot();
     let sequence = connection.replies.first_sequence()
         + connection.replies.position(token).expect("it is pending") as u64;
     let Some(tracker) = &mut connection.state.tracker else { return };
@@ -140,7 +141,7 @@ pub(super) fn take_script_reads(
     let mut undeclared: HashSet<_> = read.iter().map(|key| &**key).collect();
     for key in command.script_keys() {
         let is_read = undeclared.remove(key);
-        context.tracking.retain(key, |reader| {
+        context.tracking.retain_one(key, slot, |reader| {
             let is_own = reader.tracker == tracker.id;
             reader.is_tentative &= !(is_own && is_read);
             !(is_own && reader.is_tentative && reader.until == sequence + 1)

@@ -58,7 +58,7 @@ impl Clients {
                 for names in Vec::from_iter(names.filter(may_read)).chunks(NAMES_MAX) {
                     tracker.invalidate(names, context.feeds.now_ms());
                 }
-                context.feeds.waiting.insert(index);
+                context.feeds.due.insert(index);
             }
         }
     }
@@ -101,8 +101,13 @@ impl Clients {
             .pop_front_if(|it| it.0 < connection.replies.first_sequence())
             .is_some()
         {}
-        let parked = tracker.parked.take_if(|it| context.feeds.is_over(&mut it.1, context.core));
+        let parked =
+            tracker.parked.take_if(|it| context.feeds.poll(index, &mut it.1, context.core));
         let is_waiting = tracker.is_waiting();
+        // Nothing tells of the end of these two, which is near.
+        let is_held_up = context.tracking.flush.is_some()
+            || !context.pubsub.can_send_to(tracker.options.redirect);
+        context.feeds.due.extend((is_waiting && is_held_up).then_some(index));
         if let Some((request, _)) = parked {
             match commands::is_stopped(connection, &request) {
                 true => self.reply(request.token, Reply::stopped(), context),
@@ -158,7 +163,7 @@ impl Clients {
             let is_reading = reader.until > connection.replies.first_sequence();
             if !(std::mem::replace(&mut reader.is_invalidated, true) && is_reading) {
                 tracker.invalidate(&[Database::split(key).1], context.feeds.now_ms());
-                context.feeds.waiting.insert(reader.slot);
+                context.feeds.due.insert(reader.slot);
             }
             is_reading && writer.is_some()
         })
@@ -170,7 +175,7 @@ impl Clients {
         for connection in self.slots.iter_mut().filter_map(|slot| slot.connection.as_mut()) {
             if let Some(tracker) = &mut connection.state.tracker {
                 tracker.invalidate(&[], context.feeds.now_ms());
-                context.feeds.waiting.insert(connection.slot());
+                context.feeds.due.insert(connection.slot());
             }
         }
     }
@@ -190,7 +195,7 @@ impl Clients {
             && writes
                 .front_mut()
                 .and_then(|it| it.wait.as_mut())
-                .is_some_and(|it| feeds.is_over(it, core))
+                .is_some_and(|it| feeds.poll(index, it, core))
         {
             writes.pop_front();
         }

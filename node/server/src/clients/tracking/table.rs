@@ -1,6 +1,6 @@
 //! The keys and prefixes that the trackers of one core want invalidations for.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::RandomState;
 use std::ops::Bound::{Included, Unbounded};
 
@@ -15,7 +15,7 @@ const EACH_BYTES: usize = 128;
 const READER_BYTES: usize = 2 * size_of::<Reader>();
 
 /// The readers of each key, sorted by slot.
-type Keys = IndexMap<Box<[u8]>, Vec<Reader>, RandomState>;
+type Keys = IndexMap<Box<[u8]>, VecDeque<Reader>, RandomState>;
 /// Names of keys, each with its writer if all its events have the same.
 type Changed = BTreeMap<Box<[u8]>, u64>;
 
@@ -83,7 +83,7 @@ impl Tracking {
     pub(super) fn add(&mut self, key: &[u8], mut reader: Reader) {
         let at = self.keys.get_index_of(key).unwrap_or_else(|| {
             self.key_bytes += key.len() + EACH_BYTES;
-            self.keys.insert_full(key.into(), Vec::with_capacity(1)).0
+            self.keys.insert_full(key.into(), VecDeque::with_capacity(1)).0
         });
         let readers = &mut self.keys[at];
         match readers.binary_search_by_key(&reader.slot, |it| it.slot) {
@@ -100,16 +100,36 @@ impl Tracking {
     }
 
     pub(super) fn has(&self, key: &[u8], slot: usize, tracker: u64) -> bool {
-        let readers = self.keys.get(key).map_or(&[][..], Vec::as_slice);
+        let Some(readers) = self.keys.get(key) else { return false };
         let found = readers.binary_search_by_key(&slot, |it| it.slot);
         found.is_ok_and(|at| readers[at].tracker == tracker)
     }
 
     /// Keeps the readers of a key that `stays` accepts. Returns how many there were.
     pub(super) fn retain(&mut self, key: &[u8], stays: impl FnMut(&mut Reader) -> bool) -> usize {
+        self.remove_readers(key, |readers| readers.retain_mut(stays))
+    }
+
+    /// The same for the reader in one slot.
+    pub(super) fn retain_one(
+        &mut self,
+        key: &[u8],
+        slot: usize,
+        stays: impl FnOnce(&mut Reader) -> bool,
+    ) {
+        self.remove_readers(key, |readers| {
+            if let Ok(at) = readers.binary_search_by_key(&slot, |it| it.slot)
+                && !stays(&mut readers[at])
+            {
+                readers.remove(at);
+            }
+        });
+    }
+
+    fn remove_readers(&mut self, key: &[u8], remove: impl FnOnce(&mut VecDeque<Reader>)) -> usize {
         let Some((at, _, readers)) = self.keys.get_full_mut(key) else { return 0 };
         let before = readers.len();
-        readers.retain_mut(stays);
+        remove(readers);
         self.readers -= before - readers.len();
         if readers.is_empty() {
             self.keys.swap_remove_index(at);
