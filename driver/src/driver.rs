@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use coracle_engine::{Core, DiskSpace, Effects, Input, Load, LogWriter};
+use coracle_engine::{Core, DiskSpace, Drain, Effects, Input, Load, LogWriter};
 use coracle_raft::{BatchSeq, GroupId, HardState, Incarnation, LoadRange, LogLocation, Record};
 use coracle_wal::{AlignedBuf, Disk, SegmentDone, SegmentId, Wal, WalError, WriteOp};
 
@@ -16,6 +16,7 @@ use crate::log_driver::LogDriver;
 use crate::plan::Levels;
 use crate::reads::BlockRead;
 use crate::segments::SegmentJob;
+use crate::sharing::Sharing;
 use crate::space::{FreeSpace, Sizes};
 use crate::upkeep::Upkeep;
 use crate::values::Values;
@@ -28,6 +29,7 @@ pub struct Driver<D: Disk> {
     checkpoints: CheckpointFiles<D>,
     upkeep: Upkeep,
     space: FreeSpace,
+    sharing: Sharing,
     /// What the core has appended in its turn.
     drain: Option<Drained>,
     /// Bytes appended since the last write, excluding relocated values.
@@ -84,6 +86,7 @@ impl<D: Disk> Driver<D> {
             checkpoints: CheckpointFiles::new(newest, config.scale_down),
             upkeep: Upkeep::new(config.in_full_size(), now),
             space: FreeSpace::new(segment_bytes, &config),
+            sharing: Sharing::default(),
             drain: None,
             new_bytes: 0,
             is_idle: true,
@@ -102,7 +105,7 @@ impl<D: Disk> Driver<D> {
     }
 
     /// Whether the core's next batch has accumulated for long enough and would be written at once.
-    /// If so, drain with [`Drain::All`](coracle_engine::Drain::All).
+    /// If so, drain with [`Drain::All`].
     pub fn may_seal(&self, core: &Core, now: Duration) -> bool {
         self.log.may_seal(now, core.unbatched_bytes())
     }
@@ -110,6 +113,44 @@ impl<D: Disk> Driver<D> {
     /// The time at which [`Self::may_seal`] becomes true if nothing else happens.
     pub fn may_seal_at(&self, core: &Core) -> Option<Duration> {
         self.log.may_seal_at(core.unbatched_bytes())
+    }
+
+    /// Lets the core [commit eagerly](Core::enable_eager_commits) on this log.
+    pub fn enable_eager_commits(&self, core: &mut Core) {
+        core.enable_eager_commits(self.log.wal.options().payload_bytes_max());
+    }
+
+    /// The mode of the drain that follows. In place of [`Self::may_seal`], this lets more entries
+    /// share a write. The host must then drain again, and ask for a write, at [`Self::wake_at`].
+    pub fn begin_drain(&mut self, core: &Core, now: Duration) -> Drain {
+        let may_defer = (core.unbatched_bytes() > 0).then(|| self.may_defer(core));
+        let (is_writing, write_time) = (self.log.wal.inflight() > 0, self.last_write_time());
+        self.sharing.note_waiting(may_defer, is_writing, now, write_time);
+        let is_urgent = self.seal_at(core).is_none_or(|at| now < at);
+        (self.sharing.is_used, self.sharing.is_urgent) = (true, is_urgent);
+        self.sharing.has_unsealed &= is_urgent;
+        if is_urgent { Drain::Urgent } else { Drain::All }
+    }
+
+    /// When a batch is to be sealed or written, if nothing else happens.
+    pub fn wake_at(&self, core: &Core) -> Option<Duration> {
+        let seal_at = core.has_pending(Drain::All).then(|| self.seal_at(core)).flatten();
+        seal_at.into_iter().chain(self.sharing.gathers_until()).min()
+    }
+
+    fn seal_at(&self, core: &Core) -> Option<Duration> {
+        let LogDriver { wal, batching, .. } = &self.log;
+        let is_ready = if self.sharing.has_unsealed { wal.can_write() } else { wal.can_seal() };
+        let from = is_ready.then(|| batching.seal_from(core.unbatched_bytes()))?;
+        match self.may_defer(core) {
+            true => (wal.inflight() == 0)
+                .then(|| from.max(self.sharing.deferred_until().unwrap_or(from))),
+            false => Some(from),
+        }
+    }
+
+    const fn may_defer(&self, core: &Core) -> bool {
+        core.may_defer_batch() && core.unbatched_bytes() < self.config.overlap_bytes
     }
 
     /// Latency of the last completed write.
@@ -137,6 +178,7 @@ impl<D: Disk> Driver<D> {
     fn count_appended(&mut self) {
         let Some(Drained { pending_before, moved_bytes }) = self.drain.take() else { return };
         self.is_idle = false;
+        self.sharing.has_unsealed |= self.sharing.is_urgent;
         let appended = self.log.wal.pending_bytes().saturating_sub(pending_before) as u64;
         self.new_bytes += appended.saturating_sub(moved_bytes);
         self.upkeep.appended(self.config.full(appended), self.config.full(moved_bytes));
@@ -196,7 +238,13 @@ impl<D: Disk> Driver<D> {
     /// The next write that may start: one durable write of `buffer[..len]`. Its completion goes to
     /// [`Self::written`].
     pub fn next_write(&mut self, now: Duration) -> Option<WriteOp> {
+        let wal = &self.log.wal;
+        let may_gather = wal.inflight() == 0 && wal.pending_bytes() < self.config.overlap_bytes;
+        if self.sharing.delays_write(may_gather, now, self.log.batching.last_time()) {
+            return None;
+        }
         let op = self.log.next_write(now)?;
+        self.sharing.write_started();
         let new_bytes = std::mem::take(&mut self.new_bytes);
         let pause = self.upkeep.pause_after(self.config.full(new_bytes));
         self.log.batching.pause_until(now + pause);
@@ -401,9 +449,10 @@ impl<D: Disk> Driver<D> {
 
     /// During shutdown: whether a write is still pending or in flight.
     pub fn is_finishing(&mut self) -> bool {
+        self.sharing = Sharing::default();
         self.log.wal.flush_trailer();
         let has_more = self.log.wal.idle_watermark() || self.restate_log_start();
-        self.log.wal.inflight() > 0 || has_more
+        self.log.wal.inflight() > 0 || has_more || self.log.wal.can_write()
     }
 }
 
@@ -424,6 +473,14 @@ impl<D: Disk> Driver<D> {
 impl<D: Disk> LogWriter for Driver<D> {
     fn fits_in_one_write(&mut self, records: usize, payload_bytes: usize) -> bool {
         self.log.wal.fits_in_one_write(records, payload_bytes)
+    }
+
+    fn begin_write(&mut self, records: usize, payload_bytes: usize) {
+        self.log.wal.begin_write(records, payload_bytes);
+    }
+
+    fn expect_records(&mut self) {
+        self.sharing.expects_records = self.sharing.is_used;
     }
 
     fn append(&mut self, batch: BatchSeq, record: &Record) -> LogLocation {

@@ -44,6 +44,9 @@
 //! - log the events that [`Driver::take_events`] returns;
 //! - exit the process after an error: nothing is acknowledged any more.
 //!
+//! A host that asks [`Driver::begin_drain`] for the mode of each drain, and wakes up at
+//! [`Driver::wake_at`], needs fewer syncs in sequence.
+//!
 //! Times are [`Duration`](std::time::Duration)s since an origin of the host's choice.
 //!
 //! Not here: the format of the log and what is durable (`wal`), what a record or a checkpoint means
@@ -66,6 +69,7 @@ mod quiet;
 mod reads;
 mod recovery;
 mod segments;
+mod sharing;
 mod space;
 #[cfg(feature = "testing")]
 pub mod testing;

@@ -533,4 +533,50 @@ coracle_raft::planted_bugs! {
     ConfirmationOutlivesTerm "confirmation-outlives-term"
         "The read that is to confirm a leader's term is served after it has become a follower \
          (docs/internals/leader-execution.md).";
+
+    // Eager commits.
+    ReadShowsUnsynced "read-shows-unsynced"
+        "A read of a key is answered before its version is durable \
+         (docs/internals/eager-commits.md).";
+    MissShowsUnsyncedDelete "miss-shows-unsynced-delete"
+        "A key is reported missing before its removal is durable \
+         (docs/internals/eager-commits.md).";
+    VoteLeavesBeforeSync "vote-leaves-before-sync"
+        "Another core gets a vote before its entry is durable (docs/internals/eager-commits.md).";
+    DecisionLeavesBeforeSync "decision-leaves-before-sync"
+        "Another core is told a decision that is not durable (docs/internals/eager-commits.md).";
+    EventLeavesBeforeSync "event-leaves-before-sync"
+        "A feed gets the events of entries that are not durable \
+         (docs/internals/eager-commits.md).";
+    WritePassesUnsynced "write-passes-unsynced"
+        "A write goes to another log before the writes that it follows are durable \
+         (docs/internals/eager-commits.md).";
+    CheckpointTrustsAppend "checkpoint-trusts-append"
+        "A checkpoint is finished with entries that are committed, but not durable \
+         (docs/internals/eager-commits.md).";
+    StretchPassesUnappended "stretch-passes-unappended"
+        "A pipeline goes on to another shard although its last write is not in the log \
+         (docs/internals/eager-commits.md).";
+    AppliesSpanWrites "applies-span-writes"
+        "The entries of a one-phase commit are divided among disk writes \
+         (docs/internals/eager-commits.md).";
+    SecondShardRefuses "second-shard-refuses"
+        "A one-phase commit appends its first entry before the other shards have admitted theirs \
+         (docs/internals/eager-commits.md).";
+    CutBetweenApplies "cut-between-applies"
+        "The shards of a one-phase commit do not commit in one step \
+         (docs/internals/eager-commits.md).";
+
+    // Shared syncs.
+    EarlyTryNotRearmed "early-try-not-rearmed"
+        "A line is not polled again after a promised element has not come \
+         (docs/internals/shared-syncs.md).";
+    RefusedPushWakesForEver "refused-push-wakes-for-ever"
+        "A promise is made before its push is admitted, and is never withdrawn \
+         (docs/internals/shared-syncs.md).";
+    PreviewIgnoresLaterWrite "preview-ignores-later-write"
+        "The version of a preview holds although a write has followed the outcome \
+         (docs/internals/shared-syncs.md).";
+    PreviewShowsAbort "preview-shows-abort"
+        "A preview has the changes of an aborted transaction (docs/internals/shared-syncs.md).";
 }

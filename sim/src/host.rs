@@ -6,8 +6,8 @@ use std::sync::Arc;
 use coracle_control::Configuration;
 use coracle_engine::command::{Command, decode, transaction};
 use coracle_engine::{
-    ClientId, ClusterMap, Core, CoreAddr, Effects, Input, ReadMode, Reply, Request, Token, Via,
-    WallMillis,
+    ClientId, ClusterMap, Core, CoreAddr, Effects, EventReader, Input, ReadMode, Reply, Request,
+    Token, Via, WallMillis,
 };
 use coracle_net::peers::{Start, StartHistory};
 use coracle_net::resp::{self, Limits, Parsed, Protocol, RequestParser};
@@ -111,6 +111,8 @@ pub(crate) struct Host {
     /// Ticks that its cores have seen.
     pub(crate) ticks: u64,
     pub(crate) seen: Vec<Seen>,
+    /// The events of entries that a crash would undo, each with the generation that has made them.
+    pub(crate) unsynced_events: Vec<(u64, (GroupId, LogIndex, EventReader))>,
     /// The disk is stuck: completions wait in `held`.
     pub(crate) stuck: bool,
     pub(crate) held: Vec<Arrival>,
@@ -147,6 +149,7 @@ impl Host {
             next_token: 0,
             ticks: 0,
             seen: Vec::new(),
+            unsynced_events: Vec::new(),
             stuck: false,
             held: Vec::new(),
             disk_slowness: 1,

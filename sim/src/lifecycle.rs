@@ -277,6 +277,7 @@ impl World {
         core.set_redelivery(self.plan.has_redelivery.then_some(jobs::PATTERN).as_slice());
         core.set_delivery_limit(jobs::DELIVERY_LIMIT);
         core.hasten_redelivery();
+        storage.enable_eager_commits(&mut core);
         let knows_nothing = |raft: &Raft| {
             HardState { term: raft.term(), vote: raft.vote() } == HardState::FORGOTTEN
         };

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use coracle_driver::{BlockRead, CheckpointJob, Config, Driver, Event, Newest, SegmentJob};
-use coracle_engine::{Core, Effects, LogWriter};
+use coracle_engine::{Core, Drain, Effects, LogWriter};
 use coracle_raft::{BatchSeq, GroupId, HardState, Incarnation, LogLocation, Record};
 use coracle_wal::{Disk, MemFile, Wal, WalError, WriteOp};
 
@@ -73,6 +73,14 @@ const fn time(now: Micros) -> Duration {
 impl LogWriter for Storage {
     fn fits_in_one_write(&mut self, records: usize, payload_bytes: usize) -> bool {
         self.driver.fits_in_one_write(records, payload_bytes)
+    }
+
+    fn begin_write(&mut self, records: usize, payload_bytes: usize) {
+        self.driver.begin_write(records, payload_bytes);
+    }
+
+    fn expect_records(&mut self) {
+        self.driver.expect_records();
     }
 
     fn append(&mut self, batch: BatchSeq, record: &Record) -> LogLocation {
@@ -178,14 +186,18 @@ impl Storage {
         self.proof != Proof::NotNeeded
     }
 
-    /// Whether a batch made now would go to the disk at once.
-    pub(crate) fn may_seal(&self, core: &Core, now: Micros) -> bool {
-        self.driver.may_seal(core, time(now))
+    /// See [`Driver::begin_drain`].
+    pub(crate) fn begin_drain(&mut self, core: &Core, now: Micros) -> Drain {
+        self.driver.begin_drain(core, time(now))
     }
 
-    /// When [`Storage::may_seal`] turns true by time alone.
-    pub(crate) fn may_seal_at(&self, core: &Core) -> Option<Micros> {
-        self.driver.may_seal_at(core).map(|at| at.as_nanos().div_ceil(1000) as Micros)
+    pub(crate) fn enable_eager_commits(&self, core: &mut Core) {
+        self.driver.enable_eager_commits(core);
+    }
+
+    /// See [`Driver::wake_at`].
+    pub(crate) fn wake_at(&self, core: &Core) -> Option<Micros> {
+        self.driver.wake_at(core).map(|at| at.as_nanos().div_ceil(1000) as Micros)
     }
 
     /// Executes the core's effects on its log, except reads.

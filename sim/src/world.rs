@@ -358,7 +358,7 @@ impl World {
         self.nodes[node].busy[executor] = self.now + cost * self.nodes[node].slowness;
         let Host { inbox, core, storage, .. } = &self.hosts[host];
         let (Some(core), Some(storage)) = (core, storage) else { return Ok(()) };
-        let seal_at = storage.may_seal_at(core).filter(|_| core.has_pending(Drain::All));
+        let seal_at = storage.wake_at(core);
         let more = !inbox.is_empty() || core.has_pending(Drain::Urgent);
         if more || seal_at.is_some_and(|at| at <= self.now) {
             self.wake(host);
@@ -467,7 +467,7 @@ impl World {
         let (Some(core), Some(storage)) = (&mut state.core, &mut state.storage) else {
             return Ok(());
         };
-        let mode = if storage.may_seal(core, self.now) { Drain::All } else { Drain::Urgent };
+        let mode = storage.begin_drain(core, self.now);
         let mut effects = std::mem::take(&mut state.effects);
         let mut scripts = CoreInterpreter::new(&self.plan, host, self.now, &mut self.rng);
         core.set_notifications(self.plan.has_events);

@@ -95,13 +95,17 @@ impl Cluster {
     /// Stalls all log writes of a node, or lets them complete again.
     pub fn freeze_disk(&mut self, node: u32, is_frozen: bool) {
         for core in self.cores_of(node) {
-            let at = addr(node, core);
-            let machine = self.machine(at);
-            machine.is_frozen = is_frozen;
-            if !is_frozen {
-                for id in std::mem::take(&mut machine.stalled) {
-                    self.arrive(at, Arrival::Written(id));
-                }
+            self.freeze_log(addr(node, core), is_frozen);
+        }
+    }
+
+    /// The same for one core.
+    pub fn freeze_log(&mut self, at: CoreAddr, is_frozen: bool) {
+        let machine = self.machine(at);
+        machine.is_frozen = is_frozen;
+        if !is_frozen {
+            for id in std::mem::take(&mut machine.stalled) {
+                self.arrive(at, Arrival::Written(id));
             }
         }
     }

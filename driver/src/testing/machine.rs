@@ -5,7 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use coracle_engine::{
-    ClusterMap, Core, CoreConfig, Drain, Effects, Input, LogWriter, Recovery, StoredUsers,
+    ClusterMap, Core, CoreConfig, Effects, Input, LogWriter, Recovery, StoredUsers,
 };
 use coracle_raft::{BatchSeq, GroupId, HardState, Incarnation, LogLocation, Record};
 use coracle_wal::{Disk, Identity, MemDisk, MemFile, Options, WriteOp, recover_into};
@@ -58,6 +58,10 @@ pub(super) struct Machine {
     pub(super) fails_loads: bool,
     /// Reads that wait, while the disk delays them.
     pub(super) delayed_reads: Option<Vec<u64>>,
+    /// The log delays writes as that of a node does, and has one in flight.
+    pub(super) has_group_commit: bool,
+    /// Completed writes of the log that had records.
+    pub(super) syncs: u64,
     /// No write of the log completes.
     pub(super) is_frozen: bool,
     /// Writes that would be done if the disk were not frozen.
@@ -89,6 +93,18 @@ struct Log<'a> {
 }
 
 impl LogWriter for Log<'_> {
+    fn fits_in_one_write(&mut self, records: usize, payload_bytes: usize) -> bool {
+        self.driver.fits_in_one_write(records, payload_bytes)
+    }
+
+    fn begin_write(&mut self, records: usize, payload_bytes: usize) {
+        self.driver.begin_write(records, payload_bytes);
+    }
+
+    fn expect_records(&mut self) {
+        self.driver.expect_records();
+    }
+
     fn append(&mut self, batch: BatchSeq, record: &Record) -> LogLocation {
         self.appended.push_back((batch, record.clone()));
         self.driver.append(batch, record)
@@ -124,6 +140,8 @@ impl Machine {
             has_lost_log: false,
             fails_loads: false,
             delayed_reads: None,
+            has_group_commit: false,
+            syncs: 0,
             is_frozen: false,
             stalled: VecDeque::new(),
             is_paused: false,
@@ -145,7 +163,7 @@ impl Machine {
             identity: self.identity,
             segment_bytes,
             batch_bytes_max: segment_bytes as usize / 4,
-            inflight_max: WRITES_IN_FLIGHT,
+            inflight_max: if self.has_group_commit { 1 } else { WRITES_IN_FLIGHT },
             groups_max: map.group_count() as usize + 1,
             salt_seed: seed | 1,
             ..Options::default()
@@ -180,16 +198,18 @@ impl Machine {
         }
         assert_eq!(recovery.ignored(), 0, "{at} wrote records it does not understand");
         let driver_config = Config {
-            overlap_bytes: 0,
+            overlap_bytes: if self.has_group_commit { Config::default().overlap_bytes } else { 0 },
             log_bytes_max: NEVER_BYTES,
             checkpoint_bytes: NEVER_BYTES,
             checkpoint_period: NEVER,
             ..Config::default()
         };
         let driver = Driver::open(wal, newest, driver_config, now).expect("the disk has space");
+        let mut core = Core::new(config, recovery);
+        driver.enable_eager_commits(&mut core);
         self.generation += 1;
         self.process = Some(Process {
-            core: Core::new(config, recovery),
+            core,
             driver,
             effects: Effects::default(),
             log: Appended::new(),
@@ -225,7 +245,8 @@ impl Machine {
                 let written = process.range_of(id);
                 self.bad_values.retain(|bad_byte| !written.contains(bad_byte));
                 self.bad_entries.retain(|bad_byte| !written.contains(bad_byte));
-                let durable = process.written(id, &self.disk);
+                let durable = process.written(id, &self.disk, now);
+                self.syncs += u64::from(!durable.is_empty());
                 for record in &durable {
                     if let Record::Reset { group, .. } = record {
                         self.unsure.remove(group);
@@ -248,7 +269,7 @@ impl Process {
     /// Drains the core, if it has anything to hand out. Returns whether it had.
     pub(super) fn drain(&mut self, now: Duration, scripts: Option<&mut CoreInterpreter>) -> bool {
         let Self { core, driver, effects, log, .. } = self;
-        let mode = if driver.may_seal(core, now) { Drain::All } else { Drain::Urgent };
+        let mode = driver.begin_drain(core, now);
         if !core.has_pending(mode) && !core.is_dropping() {
             return false;
         }
@@ -304,11 +325,11 @@ impl Process {
         (segment, start)..(segment, start + op.len)
     }
 
-    fn written(&mut self, id: u64, disk: &MemDisk) -> Vec<Record> {
+    fn written(&mut self, id: u64, disk: &MemDisk, now: Duration) -> Vec<Record> {
         let op = self.writes.remove(&id).expect("it was begun");
         let file = self.driver.file(op.segment).expect("its segment is being written");
         let result = disk.write_dsync(file, op.offset, &op.buffer[..op.len]);
-        let durable = self.driver.written(op.id, result, op.buffer, &mut self.core, Duration::ZERO);
+        let durable = self.driver.written(op.id, result, op.buffer, &mut self.core, now);
         let Some(durable) = durable.expect("the disk works") else { return Vec::new() };
         let count = self.log.iter().take_while(|(batch, _)| *batch <= durable).count();
         self.log.drain(..count).map(|(_, record)| record).collect()

@@ -104,6 +104,7 @@ pub struct Cluster {
     links: BTreeMap<(CoreAddr, CoreAddr), u64>,
     cut: BTreeSet<(NodeId, NodeId)>,
     step: u64,
+    step_time: Duration,
     event: u64,
     wall_ms: u64,
     clocks: clocks::Clocks,
@@ -141,6 +142,7 @@ impl Cluster {
             links: BTreeMap::new(),
             cut: BTreeSet::new(),
             step: 0,
+            step_time: STEP,
             event: 0,
             wall_ms: 1_700_000_000_000,
             clocks: clocks::Clocks::default(),
@@ -162,6 +164,32 @@ impl Cluster {
             cluster.start(node);
         }
         cluster
+    }
+
+    /// Restarts all nodes with the group commit of real ones, on disks that make one write at a
+    /// time. A step then takes so long.
+    pub fn use_group_commit(&mut self, step_time: Duration) {
+        self.step_time = step_time;
+        self.machines.values_mut().for_each(|machine| machine.has_group_commit = true);
+        for node in 1..=self.options.nodes {
+            self.kill(node);
+            self.start(node);
+        }
+    }
+
+    /// The number of writes that have made records of a core durable.
+    pub fn syncs(&self, at: CoreAddr) -> u64 {
+        self.machines[&at].syncs
+    }
+
+    /// The number of messages that scripts have published on a core since its start.
+    pub fn publications(&self, at: CoreAddr) -> usize {
+        self.machines[&at].process.as_ref().map_or(0, |it| it.effects.publications.len())
+    }
+
+    /// The number of steps so far.
+    pub const fn steps(&self) -> u64 {
+        self.step
     }
 
     /// Installs an observer, and reports every running core to it as started.
@@ -210,7 +238,7 @@ impl Cluster {
 
     /// The time of the drivers.
     fn now(&self) -> Duration {
-        STEP * u32::try_from(self.step).expect("no test takes so long")
+        self.step_time * u32::try_from(self.step).expect("no test takes so long")
     }
 
     /// Advances every core's checkpoint and garbage collection by one step.
@@ -331,6 +359,8 @@ impl Cluster {
                 self.schedule((at, at), self.options.disk_steps.clone(), event);
             }
             if !has_drained {
+                // Its driver may be waiting for a time.
+                self.outbox.extend(self.machines[&at].has_group_commit.then_some(at));
                 return;
             }
             self.deliver(at);

@@ -335,6 +335,19 @@ pub trait LogWriter {
         false
     }
 
+    /// Makes the next `records` [fit into one write](Self::fits_in_one_write). Only called after
+    /// [`Core::enable_eager_commits`](crate::Core::enable_eager_commits), and within its limit.
+    fn begin_write(&mut self, records: usize, payload_bytes: usize) {
+        assert!(
+            self.fits_in_one_write(records, payload_bytes),
+            "the log divides {records} records"
+        );
+    }
+
+    /// A hint that the entries of other leaders are about to arrive, and that the command which
+    /// waits for the last record waits for those too.
+    fn expect_records(&mut self) {}
+
     /// A hint that records of these groups may follow.
     fn prefetch(&self, _groups: &[GroupId]) {}
 }

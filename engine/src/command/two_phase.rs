@@ -52,11 +52,19 @@ pub(crate) const COMMIT: u8 = 1;
 /// Flag of [`Op::Forget`]: the coordinator may not know the decisions yet.
 pub(crate) const UNACKNOWLEDGED: u8 = 1;
 
+/// Stamp of an [`Op::Fetch`], which has no flag left. From feature level 7 on.
+const TAKES_PREVIEWS: u64 = 1;
+
 impl<'a> CommandView<'a> {
     /// The transaction that a coordinator's command belongs to.
     pub(crate) fn txn_id(&self) -> Option<TransactionId> {
         let has_one = self.op.is_two_phase() || matches!(self.op, Op::Fetch | Op::Renew);
         has_one.then(|| TransactionId::decode(self.arg(0))).flatten()
+    }
+
+    /// Whether it is a fetch that may get [previews](crate::execute::preview) of locked keys.
+    pub(crate) const fn takes_previews(&self) -> bool {
+        matches!(self.op, Op::Fetch) && self.at.0 == TAKES_PREVIEWS
     }
 
     /// Whether it has the flag [`ALLOWS_OOM`].
@@ -111,6 +119,12 @@ impl Command {
     }
 }
 
+/// Whether an entry is a prepare that its coordinator has sent together with those of other shards.
+#[inline]
+pub(crate) fn is_one_of_several(entry: &[u8]) -> bool {
+    matches!(entry, [op, flags, ..] if *op == Op::Prepare as u8 && flags & WAITS == 0)
+}
+
 /// The leader gives it its stamp, from which times to live count.
 fn timed(op: Op, flags: u8, slot: SlotId) -> Header {
     Header { flags: flags | TIMED, ..Header::new(op, slot, WallMillis(0)) }
@@ -138,7 +152,26 @@ pub(crate) fn fetch(
     keys: &[impl AsRef<[u8]>],
     with_values: usize,
 ) -> Command {
-    let header = Header::new(Op::Fetch, SlotId::of_key(keys[0].as_ref()), WallMillis(0));
+    stamped_fetch(0, holder, flags, keys, with_values)
+}
+
+/// As [`fetch`]; see [`CommandView::takes_previews`].
+pub(crate) fn previewing_fetch(
+    flags: u8,
+    keys: &[impl AsRef<[u8]>],
+    with_values: usize,
+) -> Command {
+    stamped_fetch(TAKES_PREVIEWS, None, flags, keys, with_values)
+}
+
+fn stamped_fetch(
+    stamp: u64,
+    holder: Option<TransactionId>,
+    flags: u8,
+    keys: &[impl AsRef<[u8]>],
+    with_values: usize,
+) -> Command {
+    let header = Header::new(Op::Fetch, SlotId::of_key(keys[0].as_ref()), WallMillis(stamp));
     let header = header.with_flags(flags).with_counted_keys(with_values);
     with_txn_id(header, holder, keys.iter().map(AsRef::as_ref))
 }

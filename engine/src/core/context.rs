@@ -10,6 +10,7 @@ use crate::api::stats::CoreStats;
 use crate::command::Command;
 use crate::command::holds::Protected;
 use crate::core::delays::Delays;
+use crate::core::eager::state::Eager;
 use crate::core::groups::{Groups, Memo};
 use crate::core::memory_reports::MemoryReports;
 use crate::core::outgoing::Outgoing;
@@ -72,6 +73,7 @@ pub(super) struct Context {
     pub(super) next_batch: BatchSeq,
     /// The newest durable batch.
     pub(super) persisted_batch: BatchSeq,
+    pub(super) eager: Eager,
     /// The newest segment of the log that is known.
     pub(super) newest_segment: u64,
     /// State and value records for the next batch.
@@ -97,6 +99,17 @@ impl Context {
     /// The tick by which a command that arrives now must be answered.
     pub(super) fn deadline(&self) -> u64 {
         self.ticks + u64::from(self.config.forward_timeout_ticks)
+    }
+
+    /// The batch that has to become durable for all eager commits up to `batch`, if any has to.
+    #[inline]
+    pub(super) fn unsynced(&self, batch: BatchSeq) -> Option<BatchSeq> {
+        Some(batch.min(self.eager.newest())).filter(|&it| it > self.persisted_batch)
+    }
+
+    /// Bytes of the writes that were proposed here, and are not both committed and durable.
+    pub(super) const fn inflight_bytes(&self) -> usize {
+        self.tally.inflight_bytes + self.eager.bytes()
     }
 
     /// All groups but the controller.

@@ -41,6 +41,8 @@ pub(super) struct Groups {
     /// Groups whose work waits for the next batch of the log, each once; and the same by number.
     for_batch: Vec<GroupId>,
     is_for_batch: Vec<bool>,
+    /// Shards without another replica commit eagerly.
+    pub(super) are_eager: bool,
     /// Sums over the shards.
     totals: Totals,
     /// Reads that wait in any group.
@@ -64,6 +66,7 @@ impl Groups {
             dirty: Vec::new(),
             for_batch: Vec::new(),
             is_for_batch: vec![false; count as usize],
+            are_eager: false,
             totals: Totals::default(),
             reads_open: 0,
             journal_bytes: 0,
@@ -200,6 +203,9 @@ impl Groups {
 
     /// Gives a group a turn with the next batch of the log. Many drains may come before that one.
     pub(super) fn mark_for_batch(&mut self, id: GroupId) {
+        if self.has_eager_entries(id) {
+            return self.mark(id);
+        }
         self.wake(id);
         if !std::mem::replace(&mut self.is_for_batch[id.get() as usize], true) {
             self.for_batch.push(id);
@@ -220,6 +226,24 @@ impl Groups {
         }
     }
 
+    /// Whether a group is here, and commits its next entry as soon as that is appended.
+    #[inline]
+    pub(super) fn is_eager(&self, id: GroupId) -> bool {
+        self.are_eager
+            && self.is_shard(id)
+            && self.get(id).is_some_and(|it| it.raft.can_commit_eagerly())
+    }
+
+    #[inline]
+    pub(super) fn has_eager_entries(&self, id: GroupId) -> bool {
+        self.are_eager && self.is_shard(id) && self[id].raft.has_eager_entries()
+    }
+
+    /// The groups that may have work.
+    pub(super) fn dirty(&self) -> &[GroupId] {
+        &self.dirty
+    }
+
     /// Takes the list of groups with work; `list` is used for the next one.
     pub(super) fn take_dirty(&mut self, mode: Drain, list: &mut Vec<GroupId>) {
         if mode == Drain::All {
@@ -237,7 +261,9 @@ impl Groups {
     /// Whether a turn of any group has something to do.
     pub(super) fn need_turns(&self, mode: Drain) -> bool {
         (mode == Drain::All && !self.for_batch.is_empty())
-            || self.dirty.iter().any(|&id| self[id].needs_turn(mode) || self[id].has_unapplied())
+            || self.dirty.iter().any(|&id| {
+                self[id].needs_turn(mode) || self[id].has_unapplied() || self.has_eager_entries(id)
+            })
     }
 
     /// Changes a group where that may change its keys, its journal or its open reads.

@@ -245,11 +245,11 @@ impl Core {
 
     /// What a group's replica here holds, and the index of the last entry that is in it. `None`
     /// if there is no replica, or if some of its buckets came from a snapshot and hold more than
-    /// is applied, or wait for a value and hold less. Looks at every key, and panics if the digest
-    /// that is kept up to date is not that of the keys.
+    /// is applied, or wait for a value and hold less, or if a crash would undo entries. Looks at
+    /// every key, and panics if the digest that is kept up to date is not that of the keys.
     pub fn content(&self, group: GroupId) -> Option<(LogIndex, Content)> {
         let group = self.ctx.groups.get(group)?;
-        if group.is_ahead() || !group.blocked().is_empty() {
+        if group.is_ahead() || !group.blocked().is_empty() || group.raft.has_unsynced_commits() {
             return None;
         }
         let digest = group.store.digest();

@@ -2,13 +2,16 @@
 //!
 //! [`Context`] has the shared state. A part with state of its own keeps it private, and gets the
 //! context with each call. The folders are `requests` (the path of a command), `reads`, `values`,
-//! `coordinator` (transactions), `blocking`, `events`, `cluster`, `maintenance` and `repair`.
+//! `coordinator` (transactions), `blocking`, `events`, `eager`, `cluster`, `maintenance` and
+//! `repair`.
 
 mod blocking;
 mod cluster;
 mod context;
 mod coordinator;
 mod delays;
+mod drain;
+mod eager;
 mod events;
 mod groups;
 #[cfg(any(test, feature = "testing"))]
@@ -18,7 +21,6 @@ pub(crate) mod maintenance;
 mod memory_reports;
 mod outages;
 mod outgoing;
-mod overlap;
 mod peer_table;
 mod reads;
 mod removed_jobs;
@@ -37,12 +39,12 @@ use std::collections::VecDeque;
 use std::mem;
 
 use ahash::RandomState;
-use coracle_raft::{BatchSeq, Drain, GroupId, NodeId, Raft, Ready, Role};
+use coracle_raft::{BatchSeq, GroupId, NodeId, Raft, Ready};
 
 use crate::api::peer::PeerMessage;
 use crate::api::stats::CoreStats;
 use crate::command::documents::Document;
-use crate::core::blocking::{Blocking, leader};
+use crate::core::blocking::Blocking;
 use crate::core::cluster::controller::Controller;
 use crate::core::cluster::failover::Failover;
 use crate::core::cluster::gossip::Gossip;
@@ -54,16 +56,17 @@ use crate::core::cluster::time;
 use crate::core::context::{Context, Memos};
 use crate::core::coordinator::Coordinator;
 use crate::core::delays::Delays;
+use crate::core::eager::state::Eager;
+use crate::core::eager::withheld::Withheld;
 use crate::core::events::{Feeds, Source};
 use crate::core::groups::Groups;
 use crate::core::lookahead::Lookahead;
 use crate::core::maintenance::checkpoint::Checkpoints;
+use crate::core::maintenance::disk_space;
 use crate::core::maintenance::gc::Gc;
 use crate::core::maintenance::replay::Replay;
-use crate::core::maintenance::{disk_space, log_release};
 use crate::core::memory_reports::MemoryReports;
 use crate::core::outgoing::Outgoing;
-use crate::core::overlap::Overlap;
 use crate::core::peer_table::PeerTable;
 use crate::core::reads::leases::Promises;
 use crate::core::reads::read_rounds::ReadRounds;
@@ -79,29 +82,24 @@ use crate::core::requests::keyspace::Keyspace;
 use crate::core::requests::lanes::Pipelines;
 use crate::core::requests::tagged_writes::TaggedWrites;
 use crate::core::values::pending_reads::PendingReads;
-use crate::core::values::value_writer;
 use crate::events::EventList;
 use crate::group::Group;
 use crate::group::clocks::Clocks;
 use crate::group::polls::HeldPolls;
-use crate::group::turn::{OpenBatch, Tally, Turn, ValueWait};
+use crate::group::turn::{Tally, ValueWait};
 use crate::recovery::Recovery;
 use crate::request::{Origin, Outbox};
 use crate::snapshot::pace::SnapshotPace;
 use crate::snapshot::state_queue::StateQueue;
-use crate::store::{DropQueue, prefetch};
+use crate::store::DropQueue;
 use crate::values::cache::Cache;
-use crate::{ClientId, CoreAddr, CoreConfig, DiskSpace, Effects, Input, LogWriter, ShortScripts};
-
-/// Groups whose next entries are prefetched at once: the data must still be in the CPU cache when
-/// the last of them applies its own.
-const GROUPS_AHEAD: usize = 8;
+use crate::{ClientId, CoreAddr, CoreConfig, DiskSpace, Input};
 
 /// The state machine of one core. See the crate documentation for the contract.
 pub struct Core {
     ctx: Context,
     pipelines: Pipelines,
-    overlap: Overlap,
+    withheld: Withheld,
     forwarded_batches: ForwardedBatches,
     forwards: Forwards,
     tagged: TaggedWrites,
@@ -180,6 +178,7 @@ impl Core {
             protected: Default::default(),
             memory_reports: MemoryReports::default(),
             next_batch: BatchSeq::new(1),
+            eager: Eager::default(),
             persisted_batch: BatchSeq::default(),
             newest_segment: recovery.newest_segment(),
             state,
@@ -205,7 +204,7 @@ impl Core {
             tagged: TaggedWrites::new(&ctx.config),
             retired_term_ends: RetiredTermEnds::default(),
             parked: Parked::default(),
-            overlap: Overlap::default(),
+            withheld: Withheld::default(),
             keyspace: Keyspace::new(&ctx.config),
             spanning_reads: SpanningReads::default(),
             blocking: Blocking::default(),
@@ -304,101 +303,6 @@ impl Core {
         }
     }
 
-    /// Appends records to the log, and hands out what else is to be done. `effects` should be
-    /// empty; it is appended to.
-    pub fn drain(&mut self, mode: Drain, log: &mut dyn LogWriter, effects: &mut Effects) {
-        self.drain_with(mode, log, None, effects);
-    }
-
-    /// As [`Core::drain`], and runs short scripts at once instead of handing them out as jobs. Only
-    /// a core that has `scripts` sends scripts to their leaders, or runs those of other cores.
-    pub fn drain_with(
-        &mut self,
-        mode: Drain,
-        log: &mut dyn LogWriter,
-        scripts: Option<&mut dyn ShortScripts>,
-        effects: &mut Effects,
-    ) {
-        self.advance_clients();
-        self.send_for_waiters();
-        self.send_for_feeds();
-        self.begin_batches(scripts);
-        self.ctx.drop_flushed();
-        if mode == Drain::All {
-            value_writer::write_out(&mut self.ctx);
-            self.ctx.tally.unbatched_bytes = 0;
-        }
-        let mut batch = OpenBatch {
-            log,
-            number: self.ctx.next_batch,
-            count: 0,
-            newest_segment: self.ctx.newest_segment,
-            next_checkpoint: self.checkpoints.newest + 1,
-            level: self.ctx.config.map.level(),
-            deferred: self.overlap.begin_batch(mode),
-        };
-        if mode == Drain::All {
-            self.absent.write(&mut batch, &mut effects.deleted);
-        }
-        let mut wrote = Vec::new();
-        let mut visiting = mem::take(&mut self.scratch.visiting);
-        self.ctx.groups.take_dirty(mode, &mut visiting);
-        for &id in visiting.iter().take(GROUPS_AHEAD) {
-            self.ctx.groups[id].prefetch_for_turn();
-        }
-        for (i, &id) in visiting.iter().enumerate() {
-            if i % GROUPS_AHEAD == 0 {
-                self.look_ahead(&visiting[i..], mode, batch.log);
-            }
-            if let Some(&later) = visiting.get(i + GROUPS_AHEAD) {
-                self.ctx.groups[later].prefetch_for_turn();
-            }
-            if self.visit(id, mode, &mut batch, effects) {
-                wrote.push(id);
-            }
-        }
-        self.overlap.write(&mut batch, &mut self.ctx.groups);
-        visiting.clear();
-        self.scratch.visiting = visiting;
-        if mode == Drain::All && !self.ctx.state.is_empty() {
-            self.write_state(&mut batch);
-        }
-        self.ctx.newest_segment = batch.newest_segment;
-        if batch.count > 0 {
-            assert!(effects.batch.is_none(), "the effects of the last drain are not executed");
-            effects.batch = Some(batch.number);
-            self.writing.push_back((batch.number, wrote));
-            self.ctx.delays.write_began(self.ctx.clocks.boot_ms());
-            self.ctx.next_batch = batch.number.next();
-            self.ctx.counters.batches += 1;
-        }
-        leader::answer_polls(&mut self.ctx);
-        self.advance_spanning_reads();
-        self.send_outcomes(effects);
-        effects.disconnects.append(&mut self.blocking.disconnects);
-        self.coordinator.hand_out(effects);
-        effects.checkpoint.append(&mut self.checkpoints.work);
-        effects.values_from = self.checkpoints.values_from.take().or(effects.values_from);
-        effects.scan = self.gc.wanted.take().or(effects.scan);
-        effects.configuration = self.controller.take_due().or(effects.configuration.take());
-        self.ctx.hand_out(effects);
-    }
-
-    /// Whether [`Core::drain`] in this mode would have something to hand out or to do.
-    pub fn has_pending(&self, mode: Drain) -> bool {
-        self.pipelines.are_ready()
-            || self.blocking.has_unsent()
-            || self.feeds.are_due()
-            || self.ctx.has_effects()
-            || self.coordinator.has_pending()
-            || !self.checkpoints.work.is_empty()
-            || self.checkpoints.values_from.is_some()
-            || self.gc.wanted.is_some()
-            || self.controller.is_due()
-            || (mode == Drain::All && (!self.ctx.state.is_empty() || self.absent.has_unwritten()))
-            || self.ctx.groups.need_turns(mode)
-    }
-
     /// Asks the leader of `group`, if it is here, to hand leadership to `to`. Returns whether
     /// the transfer has begun.
     pub fn transfer_leadership(&mut self, group: GroupId, to: NodeId) -> bool {
@@ -442,146 +346,6 @@ impl Core {
     #[cfg(test)]
     pub(crate) const fn read_context(&self) -> u64 {
         self.scratch.read_context
-    }
-
-    /// Prefetches the groups that are visited next, takes what is committed in them, and looks for
-    /// its keys.
-    fn look_ahead(&mut self, next: &[GroupId], mode: Drain, log: &dyn LogWriter) {
-        let next = &next[..next.len().min(GROUPS_AHEAD)];
-        let Context { groups, out, tally, .. } = &mut self.ctx;
-        for &id in next {
-            groups[id].prefetch_queues();
-        }
-        if mode == Drain::All && next.iter().any(|&id| groups[id].raft.needs_drain(mode)) {
-            log.prefetch(next);
-        }
-        for &id in next {
-            groups[id].prefetch_payloads();
-        }
-        for &id in next {
-            groups[id].take_committed(out, tally);
-        }
-        prefetch(next.iter().flat_map(|&id| groups[id].coming()));
-    }
-
-    /// Visits one group; returns whether it has something in this batch.
-    fn visit(
-        &mut self,
-        id: GroupId,
-        mode: Drain,
-        batch: &mut OpenBatch<'_>,
-        effects: &mut Effects,
-    ) -> bool {
-        let records_before = batch.count;
-        let group = &mut self.ctx.groups[id];
-        group.set_dirty(false);
-        // Ahead of its turn, in which consensus forgets entries that are applied.
-        if let Some((before, leadership)) = group.take_leadership_change() {
-            self.ctx.read_rounds.next_epoch();
-            leader::release_polls(&mut self.ctx, id);
-            self.ctx.groups.change_reads(id, |it| it.give_up_follower_reads(&mut self.ctx.out));
-            self.leadership_changed(id, before, leadership, effects);
-        }
-        let could_stamp = self.ctx.groups[id].can_stamp();
-        let Context {
-            groups,
-            clocks,
-            out,
-            outgoing,
-            tally,
-            polls,
-            cache,
-            state,
-            drops,
-            config,
-            ticks,
-            ..
-        } = &mut self.ctx;
-        let Scratch { ready, read_context, values_wanted, events, .. } = &mut self.scratch;
-        let mut turn = Turn {
-            mode,
-            log: batch,
-            clocks,
-            ready,
-            contexts: read_context,
-            effects,
-            out,
-            signals: outgoing.signals(),
-            tally,
-            polls,
-            cache,
-            values_wanted,
-            events,
-            state,
-            drops,
-            pace: &mut self.pace,
-            map: &config.map,
-            tick: *ticks,
-        };
-        groups.change(id, |group| group.turn(&mut turn));
-        let has_time_now = !could_stamp && groups[id].can_stamp();
-        if !values_wanted.is_empty() {
-            self.ctx.reads.want_all(id, values_wanted);
-        }
-        self.event_source.after_turn(&mut self.ctx, id);
-        if self.ctx.groups[id].has_commands_to_release() {
-            self.release_held(id);
-        }
-        if has_time_now {
-            // Those with times to live have waited for it.
-            self.retry_parked(id);
-        }
-        let group = &self.ctx.groups[id];
-        if group.has_pieces_to_finish() {
-            self.coordinator.note_finishing(id);
-        }
-        if group.needs_turn(Drain::Urgent) {
-            self.ctx.groups.mark(id);
-        } else if group.raft.needs_drain(Drain::All) {
-            self.ctx.groups.mark_for_batch(id);
-        }
-        batch.count > records_before
-    }
-
-    /// Adds what waits for the next batch beside the entries of groups.
-    fn write_state(&mut self, batch: &mut OpenBatch<'_>) {
-        let writes = self.ctx.state.has_records() || batch.count > 0;
-        // What holds nothing new waits for the batches before it.
-        let last = BatchSeq::new(batch.number.get() - 1);
-        let number = if writes { batch.number } else { last };
-        let relocated = self.ctx.state.flush(number, &mut |record| batch.append(record));
-        for (relocation, location) in relocated {
-            if let Some(value) = value_writer::relocated(&mut self.ctx, relocation, location) {
-                self.value_repairs.relocated(&mut self.ctx, value);
-            }
-        }
-        if !writes && self.writing.is_empty() {
-            log_release::state_persisted(&mut self.ctx, last);
-        }
-    }
-
-    fn persisted(&mut self, batch: BatchSeq) {
-        self.ctx.persisted_batch = self.ctx.persisted_batch.max(batch);
-        self.checkpoints.settle(&self.ctx);
-        self.absent.persisted(batch);
-        while let Some((number, groups)) = self.writing.pop_front_if(|(it, _)| *it <= batch) {
-            self.ctx.delays.write_ended(self.ctx.clocks.boot_ms());
-            let mut coming = groups.iter().copied();
-            let first = [coming.next(), coming.next()];
-            let mut ahead = Lookahead::new(&self.ctx.groups, first);
-            for &id in &groups {
-                let Context { groups, outgoing, config, .. } = &mut self.ctx;
-                ahead.advance(groups, coming.next());
-                let raft = &mut groups[id].raft;
-                raft.persisted(number);
-                // That is all that a follower has to do, so it needs no turn.
-                if raft.role() == Role::Follower {
-                    raft.take_messages().for_each(|it| outgoing.send_raft(&config.map, id, it));
-                }
-                groups.mark_as_needed(id);
-            }
-        }
-        log_release::state_persisted(&mut self.ctx, batch);
     }
 
     /// Drops what has not begun for this client.

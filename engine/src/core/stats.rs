@@ -47,7 +47,7 @@ impl Core {
             value_cache_bytes: ctx.cache.bytes() as u64,
             live_bytes: log_release::live_bytes(ctx),
             memory_budget_bytes: ctx.config.memory_budget_bytes as u64,
-            uncommitted_bytes: ctx.tally.inflight_bytes as u64,
+            uncommitted_bytes: ctx.inflight_bytes() as u64,
             proposals_open: shards.proposals_open,
             reads_open: ctx.groups.reads_open() as u64,
             forwards_open: self.forwards.len() as u64,

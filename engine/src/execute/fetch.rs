@@ -161,6 +161,7 @@ pub(super) fn fetch(
     view: &CommandView<'_>,
     now: LogClock,
     (is_local, allowance): (bool, Allowance),
+    mut previews: &[(usize, Option<Item>)],
 ) -> Result<Reply, ReadBlocked> {
     let (mut numbers, mut replies) = (vec![now.wall(), 0], vec![Reply::Null]);
     let (mut missing, mut bytes, holder) = (Vec::new(), 0, view.txn_id());
@@ -174,7 +175,13 @@ pub(super) fn fetch(
         let Some(bucket) = store.bucket(slot) else {
             return Ok(Reply::error(FOREIGN_SLOT));
         };
-        let item = readable(bucket.get(key, store.clock()), now)?;
+        let item = match previews {
+            [(at, item), rest @ ..] if *at == number => {
+                previews = rest;
+                item.as_ref()
+            }
+            _ => readable(bucket.get(key, store.clock()), now)?,
+        };
         numbers[1] |= match bucket.transactions().lock(key) {
             Some(lock) if Some(lock.txn_id) == holder => 0,
             Some(lock) if holder.is_some() && lock.may_wait => LOCKED | CONTESTED,

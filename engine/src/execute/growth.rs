@@ -1,7 +1,5 @@
 //! What the entries in a leader's log can do to a key before the next one is applied.
 
-use std::collections::BTreeMap;
-
 use crate::command::COMMAND_BYTES_MAX;
 use crate::command::encoding::{CommandView, Op};
 use crate::command::flags::{splice, stream};
@@ -56,33 +54,19 @@ pub(crate) struct Growth {
 }
 
 impl Growth {
-    /// For each key of a write. The order of the earlier commands does not matter.
-    pub(crate) fn by_key<'a>(
-        write: &CommandView<'a>,
-        earlier: &[CommandView<'_>],
-    ) -> BTreeMap<&'a [u8], Self> {
-        let mut all: BTreeMap<_, _> = write.keys().map(|key| (key, Self::default())).collect();
-        for step in earlier.iter().flat_map(CommandView::steps) {
-            let leap = Leap::of(&step);
-            if leap.is_none() && !step.adds_memory() && step.op != Op::SMove {
-                continue;
-            }
-            for key in step.keys().skip((leap == Some(Leap::Moves)).into()) {
-                if let Some(growth) = all.get_mut(key) {
-                    growth.add(&step, leap);
-                }
-            }
-        }
-        all
-    }
-
     /// The longest that a string of `len` bytes can become.
     #[inline]
     pub(super) fn string_len(&self, len: usize) -> usize {
         len.max(self.padded_len) + self.bytes
     }
 
-    fn add(&mut self, step: &CommandView<'_>, leap: Option<Leap>) {
+    /// Counts a command that has the key at this position. Their order does not matter.
+    pub(crate) fn add(&mut self, step: &CommandView<'_>, position: usize) {
+        let leap = Leap::of(step);
+        let is_source = leap == Some(Leap::Moves) && position == 0;
+        if is_source || (leap.is_none() && !step.adds_memory() && step.op != Op::SMove) {
+            return;
+        }
         self.bytes += step.bytes().len();
         self.arguments += step.arg_count();
         match leap {

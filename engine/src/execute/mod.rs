@@ -34,6 +34,7 @@ mod partial_reply;
 pub(crate) mod passes;
 pub(crate) mod plain_sets;
 pub(crate) mod poll;
+pub(crate) mod preview;
 pub(crate) mod probe;
 pub(crate) mod questions;
 pub(crate) mod read;

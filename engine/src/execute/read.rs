@@ -12,19 +12,21 @@ pub(crate) use crate::execute::stop::{ReadBlocked, readable};
 use crate::execute::values::{FOREIGN_SLOT, Values};
 use crate::execute::work_budget::{Allowance, WorkBudget};
 use crate::execute::{dispatch, fetch, probe};
-use crate::store::{LogClock, Store};
+use crate::store::{Item, LogClock, Store};
 use crate::values::cache::Cache;
 use crate::values::located::Fetched;
 
 /// The circumstances of a read.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Occasion {
+pub(crate) struct Occasion<'a> {
     pub(crate) now: LogClock,
     /// Differs from read to read, for random choices.
     pub(crate) seed: u64,
     /// The reply stays on this node.
     pub(crate) is_local: bool,
     pub(crate) allowance: Allowance,
+    /// For a fetch: what takes the place of keys, in their order.
+    pub(crate) previews: &'a [(usize, Option<Item>)],
 }
 
 /// Answers a read.
@@ -32,10 +34,10 @@ pub(crate) fn read(
     store: &Store,
     values: &mut Values<'_>,
     view: &CommandView<'_>,
-    Occasion { now, seed, is_local, allowance }: Occasion,
+    Occasion { now, seed, is_local, allowance, previews }: Occasion<'_>,
 ) -> Result<Reply, ReadBlocked> {
     if view.op == Op::Fetch {
-        return fetch::fetch(store, values, view, now, (is_local, allowance));
+        return fetch::fetch(store, values, view, now, (is_local, allowance), previews);
     }
     let Some(bucket) = store.bucket(view.slot) else {
         return Ok(Reply::error(FOREIGN_SLOT));

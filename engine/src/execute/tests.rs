@@ -449,6 +449,6 @@ fn a_backup_lets_no_key_expire_between_two_prepares() {
     });
 }
 
-const fn occasion(now: LogClock) -> read::Occasion {
-    read::Occasion { now, seed: 0, is_local: true, allowance: Allowance::Log }
+const fn occasion(now: LogClock) -> read::Occasion<'static> {
+    read::Occasion { previews: &[], now, seed: 0, is_local: true, allowance: Allowance::Log }
 }

@@ -211,29 +211,15 @@ impl Entry<'_, '_> {
     /// carried ones end when they were to.
     fn change_keys(&mut self, transaction: &CommandView<'_>) {
         let LogCommand { index: version, clock, .. } = self.command;
-        let changes = |part: &CommandView<'_>| {
-            matches!(part.op, Op::Set | Op::Splice | Op::Del | Op::Expire | Op::Persist)
-                || part.renames()
-        };
         let is_noted = has_early_notes(transaction) || self.apply_notes(transaction);
         // All at once: the new key of one rename may be the old key of another.
         let renames = transaction.renames().then(|| transaction.parts().filter(|it| it.renames()));
         let renamed = renames.into_iter().flatten().map(|part| self.bucket.take(part.key()));
         let mut renamed = renamed.collect::<Vec<_>>().into_iter();
-        for part in transaction.parts().filter(changes) {
+        for part in transaction.parts().filter(is_change) {
             let key = if part.renames() { part.arg(1) } else { part.key() };
             let moved = part.renames().then(|| renamed.next()).flatten().flatten();
-            let expiry = match part.time_to_live() {
-                Some(ms) => clock.expiry_in(ms),
-                None if part.flags & set::KEEP_TTL != 0 => {
-                    Some(self.bucket.peek(key).map_or(0, |item| item.expires_at))
-                }
-                None if part.expires_at() == 0 => Some(0),
-                None if part.expires_at() < 0 => {
-                    Some(part.expires_at().cast_unsigned()).filter(|&at| !clock.is_past(at))
-                }
-                None => clock.expiry_at(part.expires_at()),
-            };
+            let expiry = expiry_after(&part, self.bucket, key, clock);
             if !is_noted {
                 part.keys().for_each(|key| self.values.events.push(EventName::Unknown, key));
             } else if expiry.is_none() {
@@ -284,6 +270,31 @@ impl Entry<'_, '_> {
             self.bucket.edit(key, (kind, self.command.index), |rows| rows.replay(part.arg(1)));
         }
         old
+    }
+}
+
+/// Whether a part of a transaction changes its key.
+pub(super) const fn is_change(part: &CommandView<'_>) -> bool {
+    matches!(part.op, Op::Set | Op::Splice | Op::Del | Op::Expire | Op::Persist) || part.renames()
+}
+
+/// The expiry that such a part gives to a key; `None` if that is past.
+pub(super) fn expiry_after(
+    part: &CommandView<'_>,
+    bucket: &Bucket,
+    key: &[u8],
+    clock: LogClock,
+) -> Option<u64> {
+    match part.time_to_live() {
+        Some(ms) => clock.expiry_in(ms),
+        None if part.flags & set::KEEP_TTL != 0 => {
+            Some(bucket.peek(key).map_or(0, |item| item.expires_at))
+        }
+        None if part.expires_at() == 0 => Some(0),
+        None if part.expires_at() < 0 => {
+            Some(part.expires_at().cast_unsigned()).filter(|&at| !clock.is_past(at))
+        }
+        None => clock.expiry_at(part.expires_at()),
     }
 }
 

@@ -59,6 +59,7 @@ impl Group {
         self.load.get_mut().elements += turn.tally.work + WORK_PER_TURN - work_end;
         if count > 0 {
             self.entry_locations.forget(self.applied);
+            self.unapplied_keys.get_mut().clear();
             self.raft.applied(self.applied);
             if let Some(purged) = self.compaction.purge_due(self.raft.base().index, self.applied) {
                 self.raft.compact(purged);
@@ -109,6 +110,7 @@ impl Group {
         match view.op {
             Op::Clock => return self.sweep(index, clock, view.sweep_limit(), turn),
             Op::Time => {
+                self.last_time_change = index;
                 // Where the wall clock goes back, what is dead must not live again.
                 if clock.wall() < before.wall() {
                     self.sweep(index, before, usize::MAX, turn);
@@ -192,7 +194,7 @@ impl Group {
             } else {
                 self.store.sweep(bucket, index, clock, max, turn.events);
                 self.record_events(index, turn);
-                self.fill_missing(bucket, turn.tally);
+                self.bucket_changed(bucket, turn.tally);
             }
         }
         self.time.set_behind_expiry(self.store.buckets_due(clock) > 0);
@@ -212,7 +214,7 @@ impl Group {
         }
         self.store.flush(index, turn.drops);
         for bucket in 0..self.store.buckets().len() {
-            self.fill_missing(bucket, turn.tally);
+            self.bucket_changed(bucket, turn.tally);
         }
     }
 
@@ -253,6 +255,9 @@ impl Group {
                 let raft = turn.cache.is_on().then_some(&self.raft);
                 let mut values = Values::new(turn.cache, raft, fetched);
                 let mut kinds = ErrorKinds::default();
+                if view.op == Op::Finish {
+                    self.locks.note_finish(&self.store.buckets()[bucket], &view, index);
+                }
                 turn.polls.note_write(&self.store.buckets()[bucket], &view);
                 mem::swap(&mut values.events, turn.events);
                 let result =
@@ -299,7 +304,7 @@ impl Group {
             BlockedStep::Check { index } => self.check_reached(index, bucket, turn),
             BlockedStep::Read(task) => self.reads.push_ready(task),
         }
-        self.fill_missing(bucket, turn.tally);
+        self.bucket_changed(bucket, turn.tally);
         None
     }
 
@@ -314,8 +319,9 @@ impl Group {
         turn.events.clear();
     }
 
-    /// Something was applied in a bucket that may lack the bytes of values.
-    fn fill_missing(&mut self, bucket: usize, tally: &mut Tally) {
+    /// Something was applied in a bucket, which may lack the bytes of values.
+    fn bucket_changed(&mut self, bucket: usize, tally: &mut Tally) {
+        self.store.date_removals(bucket, self.applied);
         tally.values_repaired += self.missing.fill(bucket, &mut self.store);
     }
 
@@ -358,6 +364,7 @@ impl Group {
             if arrived.is_some_and(|(at, payload)| !self.blocked.arrived(bucket, at, payload)) {
                 continue;
             }
+            self.unapplied_keys.get_mut().clear();
             let (mut line, mut fetched) = self.blocked.resume(bucket);
             let mut gives_up = self.abandoned_buckets.remove(&bucket);
             if let Some(first) = line.front_mut().filter(|_| gives_up) {

@@ -1,26 +1,31 @@
 //! Adds a group's new entries to the batch of its core.
 
-use coracle_raft::{Entry, Record};
+use coracle_raft::{Entry, EntryKind, Record};
 
+use crate::command::two_phase::is_one_of_several;
 use crate::group::Group;
 use crate::group::turn::OpenBatch;
 
 impl Group {
     #[inline]
-    pub(super) fn write_entries(&mut self, entries: &mut Vec<Entry>, batch: &mut OpenBatch<'_>) {
-        match batch.deferred.as_mut().filter(|_| self.is_sole_voter()) {
-            Some(deferred) => {
-                batch.count += entries.len();
-                deferred.extend(entries.drain(..).map(|entry| (self.id, entry)));
-            }
-            None => entries.drain(..).for_each(|entry| self.write_entry(entry, batch)),
-        }
-    }
-
-    #[inline]
     pub(crate) fn write_entry(&mut self, entry: Entry, batch: &mut OpenBatch<'_>) {
+        if entry.kind == EntryKind::Command
+            && is_one_of_several(entry.payload.bytes())
+            && !self.is_sole_voter()
+        {
+            batch.log.expect_records();
+        }
+        self.join_batch(batch);
         let position = entry.position();
         let location = batch.append(&Record::Entry { group: self.id, entry });
         self.entry_locations.put(position, location);
+    }
+
+    /// Has this group told when the batch is durable.
+    #[inline]
+    pub(super) fn join_batch(&mut self, batch: &mut OpenBatch<'_>) {
+        if std::mem::replace(&mut self.last_batch, batch.number) != batch.number {
+            batch.groups.push(self.id);
+        }
     }
 }

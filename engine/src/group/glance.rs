@@ -45,7 +45,7 @@ impl Group {
             (cache.is_on().then_some(&self.raft), Fetched::new(), self.now(clocks));
         let mut values = Values::new(cache, raft, &fetched);
         let seed = !seed ^ now.log.rotate_left(32);
-        let occasion = Occasion { now, seed, is_local: true, allowance };
+        let occasion = Occasion { now, seed, is_local: true, allowance, previews: &[] };
         let reply = read(&self.store, &mut values, &command.view(), occasion).ok()?;
         self.count_reads(0, values.work);
         Some(Peek { reply, lookups: values.lookups, work: values.work })

@@ -4,6 +4,8 @@
 //! It goes by the store, and by a bound on what the entries on their way can add to a key. It has
 //! appended all of those itself: a new leader holds writes until it has applied what it inherits.
 
+use std::collections::BTreeMap;
+
 use crate::command::encoding::CommandView;
 use crate::command::tiny_limits::effective;
 use crate::execute::bounds;
@@ -20,6 +22,8 @@ use crate::store::Bucket;
 /// Unapplied entries of up to so many bytes need not be looked through. They make a long string
 /// only of a split one that is nearly as long.
 const BACKLOG_BYTES: usize = 256 << 10;
+/// Unapplied entries that are looked through for one write. With more its coordinator takes it.
+const SEARCHED_MAX: u64 = 1024;
 
 impl Group {
     /// Whether a write that would be appended now may meet a limit, or exceed a step.
@@ -84,13 +88,26 @@ impl Group {
     }
 
     fn fits_after_each_entry(&self, bucket: &Bucket, write: &CommandView<'_>) -> bool {
-        let Some(earlier) = self.earlier_commands(bucket) else { return false };
-        let growth = Growth::by_key(write, &earlier);
-        bounds::fits(bucket, write, &|key| growth[key])
+        let growth = write.keys().map(|key| Some((key, self.growth_of(bucket, key)?)));
+        let growth: Option<BTreeMap<_, _>> = growth.collect();
+        growth.is_some_and(|growth| bounds::fits(bucket, write, &|key| growth[key]))
     }
 
-    /// All that may change a bucket before the next entry, if the log has it in memory.
+    /// What the entries on their way add to a key, and the transaction that has locked it.
+    fn growth_of(&self, bucket: &Bucket, key: &[u8]) -> Option<Growth> {
+        let (mut growth, table) = (self.unapplied_growth(key)?, bucket.transactions());
+        if let Some(prepared) = table.lock(key).and_then(|it| table.prepared().get(&it.txn_id)) {
+            let parts = prepared.command.view().parts();
+            parts.filter(|part| part.key() == key).for_each(|part| growth.add(&part, 0));
+        }
+        Some(growth)
+    }
+
+    /// All that may change a bucket before the next entry, if that is little and in memory.
     fn earlier_commands<'a>(&'a self, bucket: &'a Bucket) -> Option<Vec<CommandView<'a>>> {
+        if self.raft.last_index().since(self.applied) > SEARCHED_MAX {
+            return None;
+        }
         let mut earlier =
             self.unapplied_commands(|op, slot| op.is_two_phase() || bucket.has_slot(slot))?;
         earlier.extend(bucket.transactions().prepared().values().map(|it| it.command.view()));

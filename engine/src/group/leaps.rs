@@ -12,6 +12,7 @@ use crate::execute::growth::Leap;
 /// What the arguments of a write tell its leader.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Survey {
+    pub(crate) replies_at_commit: bool,
     /// It may be too large for its keys.
     pub(super) depends_on_data: bool,
     pub(super) adds_decimal: bool,
@@ -37,7 +38,7 @@ pub(super) struct Leaps {
 impl Survey {
     #[inline]
     pub(crate) fn of(write: &CommandView<'_>) -> Self {
-        let mut survey = Self::default();
+        let mut survey = Self { replies_at_commit: write.replies_at_commit(), ..Self::default() };
         match write.op {
             Op::Exec => write.parts().for_each(|part| survey.add(&part)),
             _ => survey.add(write),

@@ -96,11 +96,19 @@ impl Group {
             && !self.reads.awaits_index()
     }
 
+    /// Whether a read waits for locks, so that outcomes are not to be deferred.
+    pub(crate) fn holds_urgent_read(&self) -> bool {
+        self.locks.reads.iter().any(is_urgent)
+    }
+
     /// Keeps a confirmed read until the locks change, if it has time left.
     pub(super) fn hold_read(&mut self, task: Task, turn: &mut Turn<'_, '_>) {
         // The leader learns of the outcome first.
         if task.follower_ticks > 0 {
             return turn.out.retries.push(task);
+        }
+        if is_urgent(&task) {
+            turn.tally.deferrable_bytes = 0;
         }
         // An earlier read of its pipeline that looked at its bucket again would get behind it.
         self.reads.note_executed(&task);
@@ -127,4 +135,10 @@ fn stops(bucket: &Bucket, key: &[u8], lock: Lock, up_to: LogIndex, now: LogClock
 /// have seen the key alive or missing, and the store does not know which.
 fn is_expired(bucket: &Bucket, key: &[u8], now: LogClock) -> bool {
     bucket.peek(key).is_some_and(|item| item.is_expired(now))
+}
+
+/// A client that follows a stream waits for every outcome. Hurrying for it would cost each
+/// transaction on that stream a third sync.
+fn is_urgent(read: &Task) -> bool {
+    read.command.op() != Op::XRead
 }

@@ -5,29 +5,31 @@
 //! decides about them ahead of the log, by the locks that there will be at its end: those of the
 //! store, and those that the entries on their way take and release.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 
 use ahash::RandomState;
 use coracle_raft::{EntryKind, LogIndex, Term};
-use hashbrown::{HashMap, HashSet};
+use hashbrown::HashMap;
 
-use crate::command::encoding::{CommandView, Op, op_of};
+use crate::command::encoding::{CommandView, Op};
 use crate::command::transaction_id::TransactionId;
-use crate::command::two_phase::{AGAIN, Vote, WAITS};
+use crate::command::two_phase::{AGAIN, COMMIT, Vote, WAITS};
 use crate::command::{Command, absent_since};
 use crate::execute::version;
 use crate::group::Group;
 use crate::group::clocks::Clocks;
 use crate::planted::{Bug, planted};
 use crate::request::Task;
-use crate::store::{Lock, LogClock};
+use crate::store::{Bucket, Lock, LogClock};
 use crate::{Reply, SlotId, Via};
 
 /// Bytes of a bucket's transactions from which no more are prepared: they must fit in a snapshot.
 const TABLE_BYTES_MAX: usize = 64 << 20;
 /// Memory that an empty table of claims may keep.
 const CLAIMS_KEPT_BYTES: usize = 16 << 10;
+/// Commits after which the versions of their previews still count.
+const FINISHED_MAX: usize = 16;
 
 /// The leader's decision on a write.
 pub(crate) enum Admission {
@@ -46,7 +48,10 @@ pub(crate) struct Locks {
     /// The keys of prepares that are not applied. Nothing may depend on their order.
     claims: HashMap<Box<[u8]>, Lock, RandomState>,
     /// Entries that release locks and are not applied. What is appended now finds those keys free.
-    releases: BTreeMap<TransactionId, LogIndex>,
+    /// The first and the last of each transaction.
+    releases: BTreeMap<TransactionId, (LogIndex, LogIndex)>,
+    /// The indexes of prepare and outcome, for the last commits that this leader has applied.
+    finished: VecDeque<(LogIndex, LogIndex)>,
     /// Writes, and reads behind them in their pipelines, in the order of their arrival.
     commands: Vec<Task>,
     /// Bytes of them.
@@ -67,6 +72,7 @@ impl Locks {
             known_in: None,
             claims: HashMap::with_hasher(hasher),
             releases: BTreeMap::new(),
+            finished: VecDeque::new(),
             commands: Vec::new(),
             bytes: 0,
             reads: Vec::new(),
@@ -86,11 +92,41 @@ impl Locks {
                 self.claims.extend(view.keys().map(|key| (key.into(), lock)));
             }
             (Op::Apply | Op::Finish, Some(txn_id)) => {
-                self.releases.insert(txn_id, index);
+                self.releases.entry(txn_id).or_insert((index, index)).1 = index;
                 self.release_commands();
             }
             _ => {}
         }
+    }
+
+    /// Notes an outcome that is about to be applied to a bucket.
+    pub(super) fn note_finish(
+        &mut self,
+        bucket: &Bucket,
+        finish: &CommandView<'_>,
+        index: LogIndex,
+    ) {
+        let txn_id = (self.known_in.is_some() && finish.flags & COMMIT != 0)
+            .then(|| finish.txn_id())
+            .flatten();
+        let Some(prepared) = txn_id.and_then(|it| bucket.transactions().prepared().get(&it)) else {
+            return;
+        };
+        if self.finished.front() != Some(&(prepared.index, index)) {
+            self.finished.truncate(FINISHED_MAX - 1);
+            self.finished.push_front((prepared.index, index));
+        }
+    }
+
+    /// Whether a key with the version `stored` is what a preview with the version `wanted` showed.
+    fn was_previewed(&self, wanted: i64, stored: i64) -> bool {
+        let index = |version: i64| LogIndex::new(version.cast_unsigned());
+        self.finished.contains(&(index(wanted), index(stored)))
+    }
+
+    /// The entry that releases the locks of a transaction, if just one is on its way.
+    pub(super) fn only_release(&self, txn_id: TransactionId) -> Option<LogIndex> {
+        self.releases.get(&txn_id).filter(|(first, last)| first == last).map(|it| it.0)
     }
 
     /// Has the commands that wait looked at again.
@@ -153,7 +189,7 @@ impl Locks {
     /// The keys of a staged transaction are free only when their pieces are applied.
     fn is_released(&self, lock: Lock) -> bool {
         (lock.piece == 0 || planted(Bug::StagedKeysFreedEarly))
-            && self.releases.get(&lock.txn_id).is_some_and(|&index| index > lock.index)
+            && self.releases.get(&lock.txn_id).is_some_and(|&(_, last)| last > lock.index)
     }
 }
 
@@ -259,66 +295,42 @@ impl Group {
     /// Whether the keys of a transaction certainly have, at the end of the log, the versions that
     /// it asks for.
     fn conditions_hold(&self, view: &CommandView<'_>, now: LogClock) -> bool {
-        let (own, mut exposed) = (view.txn_id(), HashSet::with_hasher(self.hasher.clone()));
-        for condition in view.parts().filter(|part| part.op == Op::Unchanged) {
-            let key = condition.key();
-            let Some(index) = self.store.index_of_slot(condition.slot) else { return false };
-            let bucket = &self.store.buckets()[index];
-            let (item, wanted) = (bucket.get(key, now), condition.number(1));
-            let is_absent = |since| item.is_none() && bucket.removal(key).get() <= since;
-            if version(item) != wanted && !absent_since(wanted).is_some_and(is_absent) {
-                return false;
-            }
-            match self.newest_lock(key) {
-                // No write on it was appended since this entry, which is applied.
-                Some(lock)
-                    if Some(lock.txn_id) == own
-                        && bucket.transactions().lock(key) == Some(lock)
-                        && !self.locks.is_released(lock) => {}
-                _ if self.blocked.holds(index) => return false,
-                // An earlier piece of the same transaction, applied or not.
-                Some(lock) if Some(lock.txn_id) == own && lock.piece > 0 => {
-                    match bucket.transactions().lock(key) {
-                        Some(stored) if stored.txn_id == lock.txn_id => {}
-                        Some(_) => return false,
-                        None => drop(exposed.insert(key)),
-                    }
-                }
-                Some(_) => return false,
-                None if self.applied == self.raft.last_index() => {}
-                None => drop(exposed.insert(key)),
-            }
+        let own = view.txn_id();
+        view.parts()
+            .filter(|part| part.op == Op::Unchanged)
+            .all(|it| self.condition_holds(&it, own, now))
+    }
+
+    fn condition_holds(
+        &self,
+        condition: &CommandView<'_>,
+        own: Option<TransactionId>,
+        now: LogClock,
+    ) -> bool {
+        let (key, wanted) = (condition.key(), condition.number(1));
+        let Some(index) = self.store.index_of_slot(condition.slot) else { return false };
+        let (bucket, lock) = (&self.store.buckets()[index], self.newest_lock(key));
+        if lock.is_some_and(|lock| Some(lock.txn_id) != own) {
+            let preview = self.preview(key, bucket, now, &BTreeSet::new());
+            return !self.blocked.holds(index) && preview.is_some_and(|it| it.version() == wanted);
         }
-        exposed.is_empty()
-            || planted(Bug::ConditionIgnoresLog)
-            || !self.unapplied_may_change(|key| exposed.contains(key))
-    }
-
-    /// Whether an entry that is not applied may change a key that `is_meant` selects, and that is
-    /// not locked.
-    pub(super) fn unapplied_may_change<'a>(
-        &'a self,
-        mut is_meant: impl FnMut(&'a [u8]) -> bool,
-    ) -> bool {
-        let mut unapplied = self.applied.next().get()..=self.raft.last_index().get();
-        unapplied.any(|index| self.may_change(LogIndex::new(index), &mut is_meant))
-    }
-
-    fn may_change<'a>(
-        &'a self,
-        index: LogIndex,
-        mut is_meant: impl FnMut(&'a [u8]) -> bool,
-    ) -> bool {
-        let Some(entry) = self.raft.recent_entry(index) else { return true };
-        let command = (entry.kind == EntryKind::Command).then(|| entry.payload.bytes());
-        // The keys of a piece stay locked until it is applied.
-        let command = command.filter(|bytes| op_of(bytes) != Some(Op::Stage));
-        command.and_then(CommandView::parse).is_some_and(|view| {
-            let mut writes = view.steps().filter(CommandView::may_write);
-            // A new distance from the wall clock may end any key.
-            matches!(view.op, Op::Flush | Op::Time)
-                || writes.any(|write| write.keys().any(&mut is_meant))
-        })
+        let item = bucket.get(key, now);
+        let is_absent = |since| item.is_none() && bucket.removal(key).get() <= since;
+        if version(item) != wanted
+            && !absent_since(wanted).is_some_and(is_absent)
+            && !self.locks.was_previewed(wanted, version(item))
+        {
+            return false;
+        }
+        match lock.map(|lock| (lock, bucket.transactions().lock(key))) {
+            // No write on it was appended since this entry, which is applied.
+            Some((lock, stored)) if stored == Some(lock) && !self.locks.is_released(lock) => true,
+            _ if self.blocked.holds(index) => false,
+            Some((Lock { piece: 0, .. }, _)) => false,
+            // An earlier piece of the same transaction, applied or not.
+            Some((lock, Some(stored))) => stored.txn_id == lock.txn_id,
+            _ => !self.unapplied_may_change(key) || planted(Bug::ConditionIgnoresLog),
+        }
     }
 
     /// The saved reply of a write's session, by the entries that are applied here.
@@ -367,7 +379,7 @@ impl Group {
             locks.claims.shrink_to_fit();
         }
         // In a bucket that waits, the lock then counts for longer than it must.
-        locks.releases.retain(|_, index| *index > *applied);
+        locks.releases.retain(|_, (_, last)| *last > *applied);
         (locks.has_changed, locks.is_release_due) = (false, !locks.commands.is_empty());
         reads.prepend_ready(locks.reads.drain(..));
     }

@@ -35,6 +35,7 @@ pub(crate) mod missing_values;
 mod outcomes;
 pub(crate) mod polls;
 mod prefetch;
+mod preview;
 mod reads;
 mod serve_reads;
 pub(crate) mod shares;
@@ -48,17 +49,19 @@ mod status;
 pub(crate) mod term_ends;
 pub(crate) mod turn;
 mod unapplied;
+mod unapplied_keys;
 pub(crate) mod unconfirmed;
+mod unsynced;
 mod waiting_reads;
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 
 use ahash::RandomState;
 use coracle_control::ShardLoad;
 use coracle_raft::{
-    Drain, Entry, EntryKind, GroupId, HardState, LogIndex, LogLocation, LogPosition, NodeId,
-    Payload, ProposeError, Raft, Record, Role, Term,
+    BatchSeq, Drain, Entry, EntryKind, GroupId, HardState, LogIndex, LogLocation, LogPosition,
+    NodeId, Payload, ProposeError, Raft, Record, Role, Term,
 };
 
 use crate::command::Command;
@@ -82,6 +85,7 @@ use crate::group::snapshot_receiver::SnapshotReceiver;
 use crate::group::snapshot_sender::SnapshotSender;
 use crate::group::term_ends::TermEnds;
 use crate::group::turn::{Tally, Turn};
+use crate::group::unapplied_keys::UnappliedKeys;
 use crate::group::waiting_reads::WaitingReads;
 use crate::planted::{Bug, planted};
 use crate::request::{Outbox, Task, TaskOutcome};
@@ -157,6 +161,12 @@ pub(crate) struct Group {
     queue: VecDeque<Committed>,
     queue_bytes: usize,
     applied: LogIndex,
+    /// The last entry that may have changed the expiry of any key.
+    last_time_change: LogIndex,
+    /// The newest batch of the log with records of its consensus.
+    last_batch: BatchSeq,
+    /// In a cell, because it is brought up to date when it is read.
+    unapplied_keys: RefCell<UnappliedKeys>,
     journal: Journal,
     /// The log locations of the entries that are not applied.
     entry_locations: EntryLocations,
@@ -239,6 +249,9 @@ impl Group {
             queue: VecDeque::new(),
             queue_bytes: 0,
             applied,
+            last_time_change: LogIndex::ZERO,
+            last_batch: BatchSeq::default(),
+            unapplied_keys: RefCell::default(),
             journal,
             time: LogTime::new(stamped_in),
             led: None,
@@ -461,6 +474,7 @@ impl Group {
     fn hand_out(&mut self, turn: &mut Turn<'_, '_>) {
         let (group, ready) = (self.id, &mut *turn.ready);
         if let Some(hard_state) = ready.hard_state.take() {
+            self.join_batch(turn.log);
             // Until then it stays: if a majority is lost, it may be all that is left.
             if self.first_checkpoint.is_none() && hard_state != HardState::FORGOTTEN {
                 self.first_checkpoint = Some(turn.log.next_checkpoint);
@@ -470,7 +484,7 @@ impl Group {
             }
         }
         if !ready.entries.is_empty() {
-            self.write_entries(&mut ready.entries, turn.log);
+            ready.entries.drain(..).for_each(|entry| self.write_entry(entry, turn.log));
         }
         if !ready.messages.is_empty() {
             for message in ready.messages.drain(..) {

@@ -2,17 +2,24 @@
 //!
 //! A poll is a hint, not a linearizable read: it is answered from the applied state, needs no
 //! quorum and wakes no quiescent group. It is level-triggered, so nothing is missed between two.
+//!
+//! It is also answered when a push is proposed, so that the pop gets into the same batch. Such a
+//! *promise* has a negative count, for which earlier versions only poll again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use coracle_raft::GroupId;
 use smallvec::SmallVec;
 
+use crate::Reply;
 use crate::command::Command;
 use crate::command::encoding::{CommandView, Op};
-use crate::command::poll::Want;
+use crate::command::flags::splice;
+use crate::command::poll::{Condition, Want};
+use crate::command::two_phase::COMMIT;
+use crate::planted::{Bug, planted};
 use crate::request::{Origin, Task};
-use crate::store::Bucket;
+use crate::store::{Bucket, Kind, Store};
 
 /// Bytes accounted for each key of a poll, beside two copies of it.
 const KEY_BYTES: usize = 96;
@@ -27,6 +34,8 @@ pub(crate) struct HeldPolls {
     by_key: BTreeMap<Box<[u8]>, SmallVec<[PollId; 1]>>,
     /// Those with a key that may have changed since they were evaluated.
     changed: BTreeSet<PollId>,
+    /// The elements that proposals bring to polled keys.
+    promised: BTreeMap<Box<[u8]>, (Kind, i64)>,
     bytes: usize,
 }
 
@@ -78,6 +87,73 @@ impl HeldPolls {
         self.bytes
     }
 
+    #[inline]
+    pub(crate) fn are_in(&self, group: GroupId) -> bool {
+        !self.held.is_empty() && self.held.range((group, 0)..=(group, u64::MAX)).next().is_some()
+    }
+
+    /// Notes the elements that a proposed write brings.
+    pub(crate) fn note_proposal(&mut self, store: &Store, write: &CommandView<'_>) {
+        match (write.op, write.txn_id()) {
+            (Op::Prepare | Op::Stage, _) => {}
+            (Op::Finish, Some(txn_id)) if write.flags & COMMIT != 0 => {
+                let shares = store
+                    .buckets()
+                    .iter()
+                    .filter_map(|it| it.transactions().prepared().get(&txn_id));
+                shares.for_each(|it| self.note_steps(&it.command.view()));
+            }
+            _ => self.note_steps(write),
+        }
+    }
+
+    fn note_steps(&mut self, write: &CommandView<'_>) {
+        for step in write.steps().filter(CommandView::may_write) {
+            let key = if step.op == Op::LMove { step.keys().nth(1) } else { step.first_key() };
+            let Some(key) = key.filter(|&key| self.by_key.contains_key(key)) else { continue };
+
+            if let Some((kind, count)) = added_elements(&step) {
+                self.promised.entry(key.into()).or_insert((kind, 0)).1 += count as i64;
+            }
+        }
+    }
+
+    /// Takes out the oldest polls that elements are promised to, one for each, with their answers.
+    pub(crate) fn take_promised(&mut self) -> Vec<(Origin, Reply)> {
+        let mut answers = Vec::new();
+        for (key, (kind, count)) in std::mem::take(&mut self.promised) {
+            let is_fed = |want| match Want::parse(want) {
+                Some((of, Condition::List)) => kind == Kind::List && *of == *key,
+                Some((of, Condition::SortedSet)) => kind == Kind::SortedSet && *of == *key,
+                _ => false,
+            };
+            let polls = self
+                .by_key
+                .get(&key)
+                .into_iter()
+                .flatten()
+                .map(|&id| (id, self.held[&id].1.view()));
+            let fed: Vec<_> =
+                polls.filter(|(_, poll)| poll.args().any(is_fed)).take(count as usize).collect();
+            let share = count / fed.len().max(1) as i64;
+            let count_of = |want| Reply::Integer(if is_fed(want) { -share } else { 0 });
+            let fed: Vec<_> =
+                fed.iter().map(|(id, poll)| (*id, poll.args().map(count_of).collect())).collect();
+            answers.extend(
+                fed.into_iter().map(|(id, counts)| (self.remove(id), Reply::Array(counts))),
+            );
+            if planted(Bug::RefusedPushWakesForEver) {
+                self.promised.insert(key, (kind, count));
+            }
+        }
+        answers
+    }
+
+    #[inline]
+    pub(crate) fn has_promises(&self) -> bool {
+        !self.promised.is_empty()
+    }
+
     /// Notes a write that is about to be applied to a bucket.
     #[inline]
     pub(super) fn note_write(&mut self, bucket: &Bucket, write: &CommandView<'_>) {
@@ -101,6 +177,19 @@ impl HeldPolls {
 
     fn note_key(&mut self, key: &[u8]) {
         self.changed.extend(self.by_key.get(key).into_iter().flatten());
+    }
+}
+
+/// About how many elements a command adds to a collection of which kind.
+fn added_elements(step: &CommandView<'_>) -> Option<(Kind, usize)> {
+    match step.op {
+        Op::LPush => Some((Kind::List, step.arg_count() - 1)),
+        Op::LMove => Some((Kind::List, 1)),
+        Op::ZAdd => Some((Kind::SortedSet, step.arg_count() / 2)),
+        Op::Splice if step.flags & (splice::GROWS | splice::REPLACES) != 0 => {
+            Some((Kind::from_code(step.flags & splice::KIND)?, 1))
+        }
+        _ => None,
     }
 }
 

@@ -2,6 +2,7 @@
 
 use crate::command::Command;
 use crate::command::encoding::Op;
+use crate::execute::preview::Previews;
 use crate::execute::read::{Occasion, ReadBlocked};
 use crate::execute::values::Values;
 use crate::execute::work_budget::Allowance;
@@ -10,7 +11,7 @@ use crate::group::Group;
 use crate::group::blocked_buckets::BlockedStep;
 use crate::group::turn::{Turn, ValueWait, WORK_PER_TURN};
 use crate::planted::{Bug, planted};
-use crate::request::{Origin, Task, TaskOutcome};
+use crate::request::{APPLIED, Origin, Task, TaskOutcome};
 use crate::values::located::Fetched;
 use crate::{ReadMode, SlotId};
 
@@ -92,15 +93,24 @@ impl Group {
                 continue;
             }
             let now = self.now(turn.clocks);
+            let mut previews = Previews::new();
             if self.store.totals().prepared > 0 && self.meets_lock(&mut task, now) {
-                self.hold_read(task, turn);
-                continue;
+                match self.previews(&task.command.view(), now, turn.commits) {
+                    Some(all) => previews = all,
+                    None => {
+                        self.hold_read(task, turn);
+                        continue;
+                    }
+                }
             }
             if task.command.op() == Op::JournalEnd {
                 turn.out.reply(task.origin, self.journal.end(settled).into_reply());
                 continue;
             }
             let view = task.command.view();
+            if self.shows_unsynced(&view) {
+                task.follows = APPLIED;
+            }
             let raft = turn.cache.is_on().then_some(&self.raft);
             let fetched = Fetched::new();
             let mut values = Values::new(turn.cache, raft, &fetched);
@@ -117,7 +127,7 @@ impl Group {
                     &self.store,
                     &mut values,
                     &view,
-                    Occasion { now, seed, is_local, allowance },
+                    Occasion { now, seed, is_local, allowance, previews: &previews },
                 )
             };
             // Otherwise the read is executed again. The controller's keys are no client's.

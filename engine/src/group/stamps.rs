@@ -84,13 +84,14 @@ impl Group {
     }
 
     /// Whether keys may have expired by a log time that this replica does not know yet.
-    pub(super) fn awaits_time(&self) -> bool {
+    pub(crate) fn awaits_time(&self) -> bool {
         let has_expiries = self.store.totals().expiring > 0 && self.store.clock().ahead.is_some();
         has_expiries && self.time.is_awaited(self.leads_in())
     }
 
     /// Makes a write ready for the log, at its leader: it gets a stamp if it needs one, and sees no
     /// key that is past its time. `Err` if it must wait until it is known what time it is.
+    #[expect(clippy::result_large_err, reason = "it hands the task back")]
     pub(crate) fn stamp(&mut self, mut task: Task, clocks: &Clocks) -> Result<Task, Task> {
         let now = self.time.now(self.store.clock(), self.leads_in(), clocks);
         let Some(header) = task.command.payload().bytes().first_chunk::<24>() else {

@@ -1,11 +1,12 @@
 //! The resources that a group borrows from its core for one turn.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use coracle_raft::{
-    BatchSeq, Drain, Entry, GroupId, HardState, Incarnation, LogLocation, NodeId, Ready, Record,
+    BatchSeq, Drain, GroupId, HardState, Incarnation, LogLocation, NodeId, Ready, Record,
 };
 
+use crate::command::transaction_id::TransactionId;
 use crate::events::EventList;
 use crate::execute::lookups::KeyLookups;
 use crate::execute::read::PartialReply;
@@ -22,7 +23,7 @@ use crate::{ClusterMap, CoreAddr, Effects, FeatureLevel, LogWriter};
 
 /// Work on collections after which a group stops applying, and stops reading, in one turn: some
 /// milliseconds. A short command can cause much of it.
-pub(super) const WORK_PER_TURN: u64 = 200_000;
+pub(crate) const WORK_PER_TURN: u64 = 200_000;
 
 /// Counters of one core that groups add to.
 #[derive(Debug, Default)]
@@ -53,6 +54,8 @@ pub(crate) struct Tally {
     pub(crate) arriving_bytes: usize,
     /// Bytes of entries that were proposed or received since the last batch.
     pub(crate) unbatched_bytes: usize,
+    /// Those of them that nobody waits for.
+    pub(crate) deferrable_bytes: usize,
 }
 
 /// Values that must be read from the disk.
@@ -85,6 +88,8 @@ pub(crate) struct Turn<'a, 'b> {
     pub(crate) pace: &'a mut SnapshotPace,
     pub(crate) map: &'a ClusterMap,
     pub(crate) tick: u64,
+    /// Transactions that this core has committed, and whose outcomes are on their way.
+    pub(crate) commits: &'a BTreeSet<TransactionId>,
 }
 
 /// A waiter for a value that is read from the disk.
@@ -116,8 +121,8 @@ pub(crate) struct OpenBatch<'a> {
     pub(crate) next_checkpoint: u64,
     /// The level that the core follows. No older version opens its directory.
     pub(crate) level: FeatureLevel,
-    /// If given, sole voters leave their entries here, and the core appends them. They count.
-    pub(crate) deferred: Option<Vec<(GroupId, Entry)>>,
+    /// The groups whose consensus waits for it.
+    pub(crate) groups: Vec<GroupId>,
 }
 
 impl OpenBatch<'_> {

@@ -6,11 +6,10 @@
 
 use std::sync::Arc;
 
-use ahash::RandomState;
 use coracle_raft::{LogIndex, Term};
-use hashbrown::HashSet;
 
 use crate::SlotId;
+use crate::command::encoding::{Op, op_of};
 use crate::execute::carried_expiry::ShardTime;
 use crate::execute::fetch::{Found, Need, fetched_expiry};
 use crate::execute::values::Values;
@@ -53,8 +52,6 @@ pub(crate) struct Unconfirmed<'a> {
     clocks: &'a Clocks,
     pub(crate) knowledge: Knowledge,
     pub(crate) now: LogClock,
-    /// The keys that entries on their way will write; `None` if they may change any.
-    unapplied: Option<HashSet<&'a [u8], RandomState>>,
 }
 
 impl Group {
@@ -77,20 +74,23 @@ impl Group {
 
     /// See [`Group::knowledge`].
     pub(crate) fn unconfirmed<'a>(&'a self, clocks: &'a Clocks) -> Option<Unconfirmed<'a>> {
-        let (knowledge, mut keys) =
-            (self.knowledge(clocks)?, HashSet::with_hasher(self.hasher.clone()));
-        let changes_any = self.raft.last_index().since(self.applied) > UNAPPLIED_MAX
-            || self.unapplied_may_change(|key| {
-                keys.insert(key);
-                false
-            });
-        let (now, unapplied) = (self.now(clocks), (!changes_any).then_some(keys));
-        Some(Unconfirmed { group: self, clocks, knowledge, now, unapplied })
+        Some(Unconfirmed {
+            group: self,
+            clocks,
+            knowledge: self.knowledge(clocks)?,
+            now: self.now(clocks),
+        })
     }
 
     /// As leader: serves a read without a round, once all that is in the log now is applied.
+    /// For outcomes it waits only if it meets their locks.
     pub(crate) fn read_behind_log(&mut self, task: Task) {
-        self.reads.push_unconfirmed(task, self.raft.last_index(), self.applied);
+        let op_at = |index| op_of(self.raft.recent_entry(index)?.payload.bytes());
+        let mut last = self.raft.last_index();
+        while last > self.raft.commit() && matches!(op_at(last), Some(Op::Finish | Op::Forget)) {
+            last = last.prev();
+        }
+        self.reads.push_unconfirmed(task, last, self.applied);
     }
 }
 
@@ -103,7 +103,8 @@ impl Unconfirmed<'_> {
     /// Whether a write or a transaction is on its way to a key.
     #[inline]
     pub(crate) fn is_changing(&self, key: &[u8]) -> bool {
-        self.unapplied.as_ref().is_none_or(|keys| keys.contains(key))
+        self.group.raft.last_index().since(self.group.applied) > UNAPPLIED_MAX
+            || self.group.unapplied_may_change(key)
             || self.group.newest_lock(key).is_some()
     }
 

@@ -10,13 +10,18 @@ pub(crate) use self::outcome::{
 };
 pub use self::room::RoomRequest;
 
-use coracle_raft::{GroupId, LogIndex, Term};
+use coracle_raft::{BatchSeq, GroupId, LogIndex, Term};
 
 use crate::command::transaction_id::TransactionId;
 use crate::command::{Access, Command};
 use crate::planted::{Bug, planted};
 use crate::reply::ErrorKind;
 use crate::{BucketId, ClientId, CoreAddr, Document, ReadMode, Reply, Token, Via, WallMillis};
+
+/// In place of a batch: no unsynced entry is shown or followed.
+pub(crate) const DURABLE: BatchSeq = BatchSeq::new(0);
+/// In place of a batch: any entry that the core has applied may be.
+pub(crate) const APPLIED: BatchSeq = BatchSeq::new(u64::MAX);
 
 /// The receiver of a task's outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -156,6 +161,8 @@ pub(crate) struct Task {
     pub(crate) settled: bool,
     /// A read that has met locks waits for those up to this entry, not for later ones.
     pub(crate) locks_up_to: LogIndex,
+    /// The newest batch whose eager commits it may depend on, or its answer may show.
+    pub(crate) follows: BatchSeq,
     /// Tick from which it is given up where that is certain to be harmless.
     pub(crate) deadline: u64,
 }
@@ -181,6 +188,7 @@ impl Task {
             follower_ticks: 0,
             settled,
             locks_up_to,
+            follows: APPLIED,
             deadline,
         }
     }
@@ -197,9 +205,10 @@ const COPIED_MAX: usize = 8 << 20;
 /// Outcomes collected while groups work; the core sends them.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
-    pub(crate) outcomes: Vec<(Origin, TaskOutcome)>,
-    /// Bytes that were copied for them.
-    copied: usize,
+    /// Each with the newest batch whose eager commits it may show.
+    pub(crate) outcomes: Vec<(Origin, TaskOutcome, BatchSeq)>,
+    /// Bytes that were copied for those of this drain.
+    pub(crate) copied: usize,
     /// One of them may stop a pipeline, which does not know yet.
     pub(crate) has_failure: bool,
     /// Commands that were certainly not appended, and are to be routed again.
@@ -211,7 +220,11 @@ pub(crate) struct Outbox {
 
 impl Outbox {
     pub(crate) fn reply(&mut self, origin: Origin, outcome: impl Into<TaskOutcome>) {
-        let outcome = outcome.into();
+        self.reply_showing(APPLIED, origin, outcome.into());
+    }
+
+    /// As [`Outbox::reply`], for an outcome that shows no eager commit of a later batch.
+    pub(crate) fn reply_showing(&mut self, batch: BatchSeq, origin: Origin, outcome: TaskOutcome) {
         match &outcome {
             TaskOutcome::Done(Reply::Value(_)) => {}
             TaskOutcome::Done(reply) => self.copied += reply.bytes_up_to(COPIED_MAX),
@@ -224,7 +237,7 @@ impl Outbox {
             | TaskOutcome::Unknown(_) => {}
         }
         self.has_failure |= outcome.kind().is_some();
-        self.outcomes.push((origin, outcome));
+        self.outcomes.push((origin, outcome, batch));
     }
 
     /// Answers a command that was executed. A read whose reply finds no room is repeated instead.
@@ -236,7 +249,8 @@ impl Outbox {
                 self.copied += bytes;
                 self.answer(task, refusal);
             }
-            None => self.answer(task, outcome),
+            None if outcome.is_transient() => self.answer(task, outcome),
+            None => self.reply_showing(task.follows, task.origin, outcome),
         }
     }
 
@@ -246,6 +260,10 @@ impl Outbox {
             Origin::Client(id) if outcome.is_transient() => {
                 self.returned.push((id, task.clone(), outcome));
             }
+            // A redirection, or a refusal for want of room.
+            origin if matches!(outcome, TaskOutcome::Failed(..)) => {
+                self.reply_showing(DURABLE, origin, outcome);
+            }
             origin => self.reply(origin, outcome),
         }
     }
@@ -254,10 +272,5 @@ impl Outbox {
     /// value that is in memory.
     pub(crate) const fn is_full(&self) -> bool {
         self.copied >= COPIED_MAX
-    }
-
-    /// Forgets what it knows about the answers, once all are sent.
-    pub(crate) const fn sent(&mut self) {
-        (self.copied, self.has_failure) = (0, false);
     }
 }

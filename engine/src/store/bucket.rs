@@ -56,6 +56,8 @@ pub(crate) struct Bucket {
     pub(super) garbage: Garbage,
     /// The newest version that a key had when it was removed, see [`Bucket::removal`].
     removed: LogIndex,
+    /// No later entry has removed a key. `None` until the entry that does so is applied.
+    removed_by: Option<LogIndex>,
     absences: Absences,
     pub(super) changes: KeyChanges,
     /// Entries up to here are already in: the bucket came from a snapshot.
@@ -81,6 +83,7 @@ impl Bucket {
             tables: Tables::default(),
             garbage: Garbage::default(),
             removed: LogIndex::ZERO,
+            removed_by: Some(LogIndex::ZERO),
             absences: Absences::default(),
             changes: KeyChanges::default(),
             base: LogPosition::default(),
@@ -234,7 +237,17 @@ impl Bucket {
 
     /// Records that keys of versions up to `index` may have been removed.
     pub(super) fn note_removal(&mut self, index: LogIndex) {
-        self.removed = self.removed.max(index);
+        (self.removed, self.removed_by) = (self.removed.max(index), None);
+    }
+
+    /// Records that the entries up to `applied` have made all removals so far.
+    pub(super) fn date_removals(&mut self, applied: LogIndex) {
+        self.removed_by.get_or_insert(applied);
+    }
+
+    /// No later entry has removed a key.
+    pub(crate) fn removed_by(&self) -> LogIndex {
+        self.removed_by.unwrap_or(LogIndex::new(u64::MAX))
     }
 
     /// Records that the transaction at `index` has created a key, and removed it again.

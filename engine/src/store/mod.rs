@@ -58,7 +58,7 @@ use self::table::SlotTable;
 pub(crate) use self::table::{Walk, position};
 pub(crate) use self::tables::Tables;
 pub(crate) use self::totals::{SHORT_BYTES, Totals};
-pub(crate) use self::transactions::Lock;
+pub(crate) use self::transactions::{Lock, Prepared};
 pub(crate) use self::views::{Part, VIEW_PART_KEYS, ViewId};
 use crate::events::EventList;
 use crate::planted::{Bug, planted};
@@ -180,6 +180,12 @@ impl Store {
                 bucket.change_tables(|tables| tables.expire(clock.log));
             }
         });
+    }
+
+    /// See [`Bucket::date_removals`].
+    #[inline]
+    pub(crate) fn date_removals(&mut self, bucket_index: usize, applied: LogIndex) {
+        self.buckets[bucket_index].date_removals(applied);
     }
 
     /// Applies a flush at `index`: removes every key of every bucket that does not have its effect

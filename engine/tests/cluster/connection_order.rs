@@ -39,7 +39,7 @@ impl Connection {
         self.submit(cluster, commands)
     }
 
-    fn submit(self, cluster: &mut Cluster, commands: Vec<Command>) -> Vec<Token> {
+    pub(crate) fn submit(self, cluster: &mut Cluster, commands: Vec<Command>) -> Vec<Token> {
         let at = addr(self.node, 0);
         cluster.submit_all(at, Via::Plain, ReadMode::Leader, Some(self.first), commands)
     }
@@ -166,9 +166,8 @@ fn edits_of_a_string_that_is_not_split_do_not_log_all_of_it() {
     assert!(!cluster.disk(addr(1, 0)).iter().any(is_long));
 }
 
-/// This cluster's log promises no more than a prefix of its records.
 #[test]
-fn overlapped_writes_are_logged_in_the_order_sent() {
+fn overlapped_writes_share_a_disk_write_and_are_sorted_by_shard() {
     let mut cluster = cluster_of(1, 1);
     let (client, lines) = (Connection::open(&mut cluster, 1), spread(&cluster, "SET # mark", 40));
     let before = total(&cluster, |it| it.batches);
@@ -180,7 +179,7 @@ fn overlapped_writes_are_logged_in_the_order_sent() {
         }
         _ => None,
     });
-    assert_eq!(shards.collect::<Vec<_>>(), [0, 1, 2, 3].repeat(10));
+    assert_eq!(shards.collect::<Vec<_>>(), [0, 1, 2, 3].map(|it| [it; 10]).concat());
 }
 
 #[test]

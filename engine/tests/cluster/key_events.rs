@@ -17,12 +17,12 @@ fn following(filter: EventFilter) -> (Cluster, u32, u32) {
     (cluster, leader, listener)
 }
 
-fn follow(cluster: &mut Cluster, node: u32, filter: EventFilter) {
+pub(super) fn follow(cluster: &mut Cluster, node: u32, filter: EventFilter) {
     let shard = GroupId::new(shard_of(cluster, A));
     cluster.core_mut(addr(node, 0)).follow_events(shard, Some(filter));
 }
 
-fn events(cluster: &mut Cluster, node: u32) -> Vec<String> {
+pub(super) fn events(cluster: &mut Cluster, node: u32) -> Vec<String> {
     let mut names = Vec::new();
     for _ in 0..100 {
         cluster.run(20);

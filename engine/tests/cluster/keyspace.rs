@@ -548,6 +548,7 @@ fn flushed_memory_is_given_back_in_parts() {
         cluster.submit(at, &[b"SET", format!("k{n}").as_bytes(), b"v", b"EX", b"9"]);
     }
     assert!(cluster.run_until(1000, |c| c.core(at).keys_hosted() == 20_000));
+    assert!(cluster.run_until(1000, |c| !c.core(at).has_unsynced_entries()));
     let before = cluster.core(at).memory_bytes();
     let command = decode(&[b"FLUSHALL"], cluster.wall()).unwrap();
     assert!(command.is_keyspace_wide());

@@ -188,7 +188,11 @@ fn commands_on_remote_collections_do_what_they_do_on_local_ones() {
         let [local, remote] = [1, 4].map(|node| {
             call(&mut cluster, 1, "FLUSHALL");
             script(&mut cluster, 1, fill, &[]);
-            (script(&mut cluster, node, body, &["l1"]), script(&mut cluster, 1, look, &[]))
+            [(node, body, &["l1"][..]), (1, look, &[])].map(|(node, body, keys)| {
+                // An outcome that is still on its way could cause a conflict.
+                cluster.run(30);
+                script(&mut cluster, node, body, keys)
+            })
         });
         assert_eq!(remote, local, "{body}");
     }

@@ -377,6 +377,7 @@ fn the_nemesis_finds_planted_bugs() {
                     "stale",
                     "given",
                     "never answered",
+                    "found no leader",
                     "do not catch up",
                 ],
             ),
@@ -675,4 +676,41 @@ fn workers_and_slow_nodes_find_planted_bugs() {
         (Bug::SlowNodeLeads, a_slow_node_leads_nothing_until_it_has_recovered, "slow node leads"),
     ]);
     check(&[(RaftBug::DiskJudgedAlone, slow_disks_everywhere_keep_and_elect_leaders, "are lost")]);
+}
+
+#[test]
+fn stalled_disks_find_the_planted_bugs_of_eager_commits() {
+    use crate::eager_commits::*;
+    let reads = reads_wait_for_the_disk_only_if_they_show_an_unsynced_entry;
+    let two_logs = two_logs_keep_whole_transactions_and_a_prefix_of_each_pipeline;
+    check(&[
+        (Bug::ReadShowsUnsynced, reads as fn(), "the unsynced INCR"),
+        (Bug::MissShowsUnsyncedDelete, reads, "the unsynced DEL"),
+        (Bug::VoteLeavesBeforeSync, two_logs, "torn"),
+        (Bug::DecisionLeavesBeforeSync, two_logs, "torn"),
+        (Bug::WritePassesUnsynced, two_logs, "no prefix"),
+        (Bug::EventLeavesBeforeSync, a_feed_gets_no_event_of_an_unsynced_entry, "unsynced"),
+        (Bug::CheckpointTrustsAppend, no_checkpoint_holds_an_unsynced_entry, "ahead"),
+        (Bug::StretchPassesUnappended, a_pipeline_waits_for_a_write_that_is_held, "passed"),
+        (Bug::AppliesSpanWrites, a_crash_keeps_all_or_nothing_of_a_one_phase_commit, "torn"),
+        (Bug::SecondShardRefuses, a_refusal_of_one_shard_keeps_all_from_appending, "torn"),
+        (Bug::CutBetweenApplies, no_read_comes_between_the_entries_of_a_one_phase_commit, "torn"),
+    ]);
+    check(&[(
+        RaftBug::LearnerGetsUnsynced,
+        a_busy_replica_syncs_before_it_gets_a_learner,
+        "unsynced",
+    )]);
+}
+
+#[test]
+fn waiters_and_counters_find_the_planted_bugs_of_shared_syncs() {
+    use crate::syncs::*;
+    let counters = crate::previews::no_write_between_transactions_is_lost_or_repeated;
+    check(&[
+        (Bug::PreviewIgnoresLaterWrite, counters as fn(), "a wrong count"),
+        (Bug::PreviewShowsAbort, counters, "a wrong count"),
+        (Bug::EarlyTryNotRearmed, a_promise_that_is_not_kept_leaves_its_waiter_blocked, "sleeps"),
+        (Bug::RefusedPushWakesForEver, a_push_that_is_refused_wakes_nobody, "empty pops"),
+    ]);
 }

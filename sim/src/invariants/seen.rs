@@ -96,6 +96,12 @@ pub(crate) struct Seen {
 
 impl Seen {
     pub(crate) fn of(at: CoreAddr, group: GroupId, raft: &Raft) -> Self {
+        // An eager commit counts once it is durable. The history shows if anybody has seen it sooner.
+        let limit = if raft.has_unsynced_commits() {
+            raft.durable_index()
+        } else {
+            LogIndex::new(u64::MAX)
+        };
         Self {
             at,
             group,
@@ -105,8 +111,8 @@ impl Seen {
             leader: raft.leader(),
             base: raft.base(),
             last: raft.last_position(),
-            commit: raft.commit(),
-            applied: raft.applied_index(),
+            commit: raft.commit().min(limit),
+            applied: raft.applied_index().min(limit),
             durable: raft.durable_index(),
         }
     }

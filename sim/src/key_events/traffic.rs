@@ -9,7 +9,7 @@ use coracle_engine::{
 use super::listener::{Listener, Sent, shards};
 use super::record::{ByKey, by_key};
 use crate::event::Step;
-use crate::host::LISTENER;
+use crate::host::{Host, LISTENER};
 use crate::plan::{MS, SECOND};
 use crate::rng::Rng;
 use crate::world::World;
@@ -63,7 +63,15 @@ impl World {
 
     /// Takes the events and the reply of a turn.
     pub(crate) fn listen(&mut self, host: usize, effects: &Effects) -> Step {
-        for (shard, index, events) in tap_events(self.plan.has_events) {
+        let Host { core, generation, unsynced_events: made, .. } = &mut self.hosts[host];
+        made.retain(|it| it.0 == *generation);
+        made.extend(tap_events(self.plan.has_events).into_iter().map(|it| (*generation, it)));
+        let is_final = |shard, index| {
+            let raft = core.as_ref().and_then(|it| it.raft(shard));
+            raft.is_none_or(|it| !it.has_unsynced_commits() || index <= it.durable_index())
+        };
+        let made: Vec<_> = made.extract_if(.., |(_, it)| is_final(it.0, it.1)).collect();
+        for (_, (shard, index, events)) in made {
             let added = self.key_events.add((shard, index), by_key(events));
             added.map_err(|text| self.failure("events", text))?;
         }

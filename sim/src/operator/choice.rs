@@ -52,6 +52,10 @@ impl World {
     fn draw_change(&mut self, known: &Configuration, plan: &ChangePlan) -> Option<Change> {
         // A short run must soon have shards on nodes of different sizes.
         let is_unused = |id: &u32| known.nodes[id].state == NodeState::Spare;
+        if let Some(at) = plan.grows_at {
+            let spares: Vec<_> = known.nodes.keys().copied().filter(is_unused).collect();
+            return (at <= self.now && !spares.is_empty()).then_some(Change::Add(spares));
+        }
         let spare = known.nodes.keys().copied().rfind(is_unused);
         if let Some(new) = spare.filter(|_| !self.plan.spare_cores.is_empty())
             && self.operators.rng.chance(0.8)

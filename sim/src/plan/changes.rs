@@ -32,6 +32,8 @@ pub struct ChangePlan {
     pub lull: Option<Micros>,
     /// Share of the steps of moves that a fault follows at once.
     pub aimed_faults: f64,
+    /// If given, operators only add all spares, from this time on.
+    pub grows_at: Option<Micros>,
 }
 
 impl Plan {
@@ -62,6 +64,7 @@ impl Plan {
             has_upgrade: rng.chance(if has(&[Fault::Wipe]) { 0.25 } else { 0.1 }),
             laggard: rng.chance(0.4).then(|| rng.below((self.nodes + 1).into()) as usize),
             aimed_faults: *rng.pick(&[0.0, 0.03, 0.1]),
+            grows_at: None,
             lull: rng.chance(0.4).then(|| rng.between(500, 3000) * MS),
         };
         if changes.has_factors {
@@ -124,6 +127,7 @@ impl fmt::Display for ChangePlan {
             (self.has_factors, "replication factors"),
             (self.has_upgrade, "upgrade"),
             (self.lull.is_some(), "lulls"),
+            (self.grows_at.is_some() && self.early_spares > 0, "growth"),
         ];
         traits.iter().filter(|(is_on, _)| *is_on).try_for_each(|(_, name)| write!(f, ", {name}"))
     }

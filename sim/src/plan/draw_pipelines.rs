@@ -107,7 +107,7 @@ impl Plan {
         }
     }
 
-    fn make_solo(&mut self, rng: &mut Rng) {
+    pub(super) fn make_solo(&mut self, rng: &mut Rng) {
         (self.nodes, self.victim, self.haste) = (1, 0, 20);
         // Each core needs several shards to overlap writes.
         self.groups = self.groups.max(2 * u32::from(self.cores));

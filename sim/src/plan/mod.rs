@@ -18,6 +18,7 @@ mod draw_pipelines;
 mod draw_restores;
 mod draw_scripts;
 mod draw_sessions;
+mod draw_sole;
 mod draw_steps;
 mod fault;
 mod leases;

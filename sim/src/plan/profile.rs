@@ -75,6 +75,9 @@ pub enum Profile {
     /// One of the short profiles with transactions, chosen per seed, with scripts whose next key
     /// depends on what they have read, and which fail on a missing one.
     Scripts,
+    /// One of the short profiles, chosen per seed, on a single node with one core or two, whose
+    /// crashes drop unsynced writes. In some runs it grows to three nodes.
+    Sole,
 }
 
 impl Profile {

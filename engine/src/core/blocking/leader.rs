@@ -33,6 +33,15 @@ pub(in crate::core) fn answer_polls(ctx: &mut Context) {
     }
 }
 
+/// Answers the polls whose keys are about to get elements. Returns whether there may be any.
+#[inline]
+pub(in crate::core) fn answer_promised_polls(ctx: &mut Context) -> bool {
+    ctx.polls.has_promises() && {
+        ctx.polls.take_promised().into_iter().for_each(|(origin, it)| ctx.out.reply(origin, it));
+        true
+    }
+}
+
 /// Sends back the polls of a group, whose leader may be another one now.
 pub(in crate::core) fn release_polls(ctx: &mut Context, group: GroupId) {
     for id in ctx.polls.of_group(group) {

@@ -10,8 +10,8 @@ use crate::core::blocking::{Blocking, leader};
 use crate::core::maintenance::memory;
 use crate::planted::{Bug, planted};
 use crate::request::{
-    self, ClientCommand, Origin, Task, TaskOutcome, cross_slot, not_configured, not_upgraded,
-    refused,
+    self, ClientCommand, DURABLE, Origin, Task, TaskOutcome, cross_slot, not_configured,
+    not_upgraded, refused,
 };
 use crate::{ClientId, FeatureLevel, Reply, Unblock, Via, WallMillis};
 
@@ -172,7 +172,11 @@ impl Core {
         self.note_try(id, &outcome);
         let waiter = self.blocking.waiter(id);
         let was_blocked = waiter.has_found_nothing;
+        let was_early = waiter.is_early;
         let verdict = waiter.judge(outcome);
+        if was_early && matches!(verdict, Verdict::Sleep) && planted(Bug::EarlyTryNotRearmed) {
+            waiter.woken_by = None;
+        }
         let is_late = waiter.deadline <= self.ctx.ticks
             && !waiter.has_found_nothing
             && waiter.refused_bytes == 0;
@@ -243,7 +247,8 @@ impl Core {
 
     fn end_waiter(&mut self, id: u64, outcome: TaskOutcome) {
         let client = self.blocking.remove(id);
-        self.ctx.out.reply(Origin::Client(client), outcome);
+        // The outcomes of its tries have waited for the disk.
+        self.ctx.out.reply_showing(DURABLE, Origin::Client(client), outcome);
     }
 
     /// Libraries reconnect, where an error may end their worker.
@@ -306,13 +311,13 @@ impl Core {
         for (want, count) in self.blocking.lines.close_poll(id, is_crowded).into_iter().zip(counts)
         {
             if let Reply::Integer(count) = count {
-                self.wake(&want, count);
+                self.wake(&want, count.saturating_abs(), count < 0);
             }
         }
     }
 
     /// Lets as many of the oldest waiters of a line try as there are elements for.
-    fn wake(&mut self, want: &Want, mut elements: i64) {
+    fn wake(&mut self, want: &Want, mut elements: i64, are_promised: bool) {
         while elements > 0
             && let Some(id) = self.blocking.lines.oldest(want)
         {
@@ -323,7 +328,7 @@ impl Core {
             if is_crowded && waiter.wide_keys(kind) > 0 {
                 return;
             }
-            waiter.woken_by = Some(want.clone());
+            (waiter.woken_by, waiter.is_early) = (Some(want.clone()), are_promised);
             elements -= waiter.command.appetite();
             self.blocking.lines.try_begins(want);
             self.blocking.woken.push_back((self.ctx.ticks + PATIENCE_TICKS, id));

@@ -92,7 +92,7 @@ impl Blocking {
     }
 
     /// Lets the line that has woken a waiter go on.
-    fn release_line(&mut self, id: u64) {
+    pub(super) fn release_line(&mut self, id: u64) {
         if let Some(want) = self.waiters.get_mut(&id).and_then(|it| it.woken_by.take()) {
             self.lines.try_ends(want);
         }

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use coracle_raft::BatchSeq;
+
 use crate::command::Command;
 use crate::command::blocking::BlockingCommand;
 use crate::command::holds::{HoldId, pop_and_hold};
@@ -79,6 +81,8 @@ pub(super) struct Waiter {
     pub(super) has_found_nothing: bool,
     /// The line that waits for its try.
     pub(super) woken_by: Option<Want>,
+    /// That try is for an element that is only promised.
+    pub(super) is_early: bool,
     /// Its timeout, by the boot clock.
     pub(super) until_ms: Option<u64>,
     /// The tick until which refused tries are repeated, however short the timeout is.
@@ -91,6 +95,8 @@ pub(super) struct Waiter {
     pub(super) refused_bytes: usize,
     /// It is a pop with a choice of keys in several buckets.
     is_scattered: bool,
+    /// See [`Task::follows`].
+    follows: BatchSeq,
     via: Via,
     read_mode: ReadMode,
     /// See [`Command::set_writer`].
@@ -118,6 +124,8 @@ impl Waiter {
             has_room: false,
             refused_bytes: 0,
             woken_by: None,
+            is_early: false,
+            follows: task.follows,
             // The clock may be almost a millisecond behind.
             until_ms: timeout_ms.map(|ms| now_ms + ms + 1),
             deadline: task.deadline,
@@ -165,7 +173,7 @@ impl Waiter {
             command.set_writer(self.writer);
         }
         let task = Task::new(Origin::Waiter(id), command, at, ctx.deadline());
-        Task { via: self.via, read_mode: self.read_mode, ..task }
+        Task { via: self.via, read_mode: self.read_mode, follows: self.follows, ..task }
     }
 
     /// Takes the result of the try that is under way.
@@ -175,6 +183,7 @@ impl Waiter {
             self.refused_bytes =
                 if let TaskOutcome::NeedsRoom(bytes) = outcome { bytes } else { 0 };
         }
+        let was_early = std::mem::take(&mut self.is_early);
         let is_empty = match (&outcome, outcome.kind()) {
             (_, Some(ErrorKind::Transient | ErrorKind::Unavailable)) => {
                 return Verdict::Rest(outcome);
@@ -183,6 +192,8 @@ impl Waiter {
                 return Verdict::Rest(outcome);
             }
             (_, Some(ErrorKind::Uncertain)) => return Verdict::Unknown(outcome),
+            // The key may never have had an element. If it has, the next poll tells.
+            (TaskOutcome::Done(Reply::Error(_)), _) if was_early => return Verdict::Sleep,
             (TaskOutcome::Done(Reply::Integer(0)), _) => true,
             (TaskOutcome::Done(Reply::Integer(_)), _) => return Verdict::Next(self.try_for(0)),
             (TaskOutcome::Done(reply), _) => self.command.finds_nothing(reply),

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!                  ┌─ questions ─┐   ┌► Verifying               nothing changes, and no locks
-//!  [Locking] ─► Fetching ─► Evaluating ─► Applying               one shard
+//!  [Locking] ─► Fetching ─► Evaluating ─► Applying               one shard, or one log
 //!                  Listing ◄─────┘   └► Preparing ─► Deciding   several, or a session
 //!  Delegating                                                    one shard, led elsewhere
 //! ```
@@ -16,7 +16,7 @@
 
 use std::mem;
 
-use coracle_raft::GroupId;
+use coracle_raft::{BatchSeq, GroupId};
 
 use crate::command::encoding::Op;
 use crate::command::transaction_id::TransactionId;
@@ -37,7 +37,7 @@ use crate::execute::passes::{Evaluation, Executed};
 use crate::group::long_transactions::RENEWAL_TICKS;
 use crate::planted::{Bug, planted};
 use crate::reply::ErrorKind;
-use crate::request::{Origin, Task, TaskOutcome, limit, read_lost};
+use crate::request::{APPLIED, DURABLE, Origin, Task, TaskOutcome, limit, read_lost};
 use crate::sorted::SortedMap;
 use crate::{ReadMode, Reply, SlotId};
 
@@ -147,6 +147,8 @@ pub(super) struct Attempt {
     pub(super) window: Option<Window>,
     /// It has spent so long on its passes that its locks need renewals.
     pub(super) is_long: bool,
+    /// The newest batch whose unsynced entries the answers may have shown.
+    pub(super) unsynced: BatchSeq,
     pub(super) reading: Reading,
     /// The last pass.
     pub(super) evaluation: Option<Evaluation>,
@@ -181,6 +183,7 @@ impl Attempt {
             asks: Vec::new(),
             unanswered: 0,
             failure: None,
+            unsynced: DURABLE,
             reading: Reading::default(),
             evaluation: None,
         }
@@ -300,7 +303,24 @@ impl Attempt {
             && self.batch.iter().any(|it| it.task.command.needs_leaders());
         let at = self.batch[self.batch.len() - 1].task.at;
         let task = Task::new(origin, command, at, work.ctx.deadline());
-        work.tasks.push(Task { read_mode, is_pipelined, hops: skips_followers.into(), ..task });
+        let follows = self.follows(work);
+        work.tasks.push(Task {
+            read_mode,
+            is_pipelined,
+            follows,
+            hops: skips_followers.into(),
+            ..task
+        });
+    }
+
+    /// The newest batch with unsynced entries that it has seen, or that its commands follow.
+    fn follows(&self, work: &mut Work<'_>) -> BatchSeq {
+        let seen = self.unsynced.max(self.reading.own.unsynced);
+        let queue = (work.ctx.eager.newest() > DURABLE).then(|| work.queues.get(self.queue));
+        let Some(queue) = queue.filter(|it| it.shared != Some(Access::Read)) else { return seen };
+        // Commands that are in the queue already have to follow this batch.
+        queue.unsynced = queue.unsynced.max(seen);
+        queue.unsynced
     }
 
     /// Handles the answer to a request.
@@ -519,9 +539,12 @@ impl Attempt {
                 work.shared.script_reads.push((id.token, keys.into_keys().collect()));
             }
         }
+        let follows = self.follows(work);
         for (command, Executed { reply, publications }) in
             mem::take(&mut self.batch).into_iter().zip(evaluation.results)
         {
+            // Messages wait for all that is unsynced, which keeps their order.
+            let shown = if publications.is_empty() { follows } else { APPLIED };
             if let Origin::Client(client) = command.task.origin {
                 work.shared
                     .publications
@@ -530,7 +553,7 @@ impl Attempt {
             let is_limit = evaluation.has_failed || command.ending.is_some();
             let outcome =
                 if is_limit { TaskOutcome::Done(reply).into_limit() } else { reply.into() };
-            work.queues.answer(command, outcome, work.ctx);
+            work.queues.answer_showing(shown, command, outcome, work.ctx);
         }
         self.made_progress(work);
         self.give_back(false, work);

@@ -33,11 +33,12 @@ impl Attempt {
             Ok(shards) => shards,
             Err(refusal) => return self.refuse(refusal, work),
         };
-        let (map, level) = (&work.ctx.config.map, work.ctx.config.map.level());
+        let level = work.ctx.config.map.level();
         let first = shards.values().next().expect("a key was touched")[0].slot();
         if self.holder().is_none() && !self.has_tag() {
-            // Some scripts use no key that they declare.
-            self.txn_id.decider = first;
+            // Some scripts use no key that they declare. A leader here saves a round trip.
+            let led = shards.iter().find(|(group, _)| work.ctx.groups.are_led(**group));
+            self.txn_id.decider = led.map_or(first, |(_, parts)| parts[0].slot());
         }
         let needs_memory = self.evaluation.as_ref().expect("a pass counts").needs_memory;
         let flags = u8::from(!needs_memory && level >= FeatureLevel::V6) * ALLOWS_OOM;
@@ -57,6 +58,13 @@ impl Attempt {
             let was_locked = self.holder().is_some();
             return self.ask(Ask::Vote { slot: first, was_locked }, apply, work);
         }
+        if !needs_decision
+            && self.holder().is_none()
+            && self.commit_in_one_phase(flags, &shards, work)
+        {
+            return;
+        }
+        let map = &work.ctx.config.map;
         let decider = map.bucket_of(self.txn_id.decider);
         let locked = self.locks.iter().flat_map(|it| &it.keys).map(|key| SlotId::of_key(key));
         let slots = shards.values().flatten().map(Command::slot).chain(locked);

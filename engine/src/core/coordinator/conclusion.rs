@@ -57,7 +57,7 @@ impl Attempt {
         self.stage = Stage::Verifying;
         for shard in plan.into_shards(&work.ctx.config.map) {
             if !is_final {
-                let fetch = two_phase::fetch(None, two_phase::VERIFIES, &shard.keys, 0);
+                let fetch = self.fetch_of(two_phase::VERIFIES, &shard, work.ctx);
                 self.ask(Ask::Fetch { shard, flags: two_phase::VERIFIES }, fetch, work);
             } else if self.reading.own.term(shard.group).is_some() {
                 let fetch = two_phase::fetch(self.holder(), 0, &shard.keys[..1], 0);

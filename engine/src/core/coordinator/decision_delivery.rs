@@ -16,7 +16,7 @@ use crate::command::two_phase::{self, UNACKNOWLEDGED, Verdict};
 use crate::core::context::Context;
 use crate::core::peer_table::Link;
 use crate::planted::{Bug, planted};
-use crate::request::{Origin, Task, TaskOutcome};
+use crate::request::{DURABLE, Origin, Task, TaskOutcome};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::{FeatureLevel, Reply, SlotId, WallMillis};
 
@@ -61,6 +61,8 @@ pub(super) struct DecisionDelivery {
     finished: Vec<(TransactionId, u8)>,
     /// Each group's applied index at the last look at its prepares, and at its decisions.
     seen: SortedMap<GroupId, [LogIndex; 2]>,
+    /// The transactions of `open` that this core has committed.
+    commits: BTreeSet<TransactionId>,
     tasks: Vec<Task>,
 }
 
@@ -69,8 +71,13 @@ impl DecisionDelivery {
         mem::take(&mut self.tasks)
     }
 
+    pub(super) const fn commits(&self) -> &BTreeSet<TransactionId> {
+        &self.commits
+    }
+
     /// Tells all participants of a commit.
     pub(super) fn commit(&mut self, ctx: &Context, txn_id: TransactionId, shards: Vec<SlotId>) {
+        self.commits.extend((!shards.is_empty()).then_some(txn_id));
         self.begin(ctx, txn_id, Some(true), shards, Some(0));
     }
 
@@ -132,6 +139,7 @@ impl DecisionDelivery {
         delivery.unanswered -= 1;
         if delivery.unanswered == 0 {
             self.finished.extend(delivery.forgets.map(|flags| (delivery.txn_id, flags)));
+            self.commits.remove(&delivery.txn_id);
             self.open.remove(&id);
         }
     }
@@ -232,5 +240,9 @@ impl Delivery {
 
 fn task(ctx: &Context, id: u64, shard: usize, command: Command) -> Task {
     let at = WallMillis(ctx.clocks.own());
-    Task::new(Origin::Delivery { id, shard }, command, at, ctx.deadline())
+    // Verdicts that other logs are to get, and all answers, have waited for the disk.
+    Task {
+        follows: DURABLE,
+        ..Task::new(Origin::Delivery { id, shard }, command, at, ctx.deadline())
+    }
 }

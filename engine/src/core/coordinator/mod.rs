@@ -21,6 +21,7 @@
 //! | `delegation/` | a batch that the leader of its shard executes |
 //! | `conclusion` | how it shows that a pass has read what its keys hold |
 //! | `commit` | its prepares and its decision |
+//! | `one_phase` | its commit without those, if all its shards are in one log |
 //! | `recall` | the saved reply that takes the place of a refusal |
 //! | `timers` | what it does as time passes |
 //! | `large`, `large_state` | an attempt at a large command |
@@ -46,6 +47,7 @@ mod large_turn;
 mod listing_guard;
 mod lock_pacing;
 mod node_queries;
+mod one_phase;
 mod own_reads;
 mod own_replicas;
 mod placement;
@@ -62,10 +64,10 @@ mod timers;
 mod turnstile;
 mod waits;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
-use coracle_raft::{GroupId, NodeId};
+use coracle_raft::{BatchSeq, GroupId, NodeId};
 
 use self::attempt::{Attempt, Stage, Work};
 use self::batching::{Names, names};
@@ -80,13 +82,14 @@ use crate::command::properties::Cost;
 use crate::command::step::Size;
 use crate::command::transaction_id::TransactionId;
 use crate::core::Core;
+use crate::core::context::Context;
 use crate::core::requests::admission;
 use crate::execute::work_budget::Allowance;
 use crate::execute::workspace::{keys_max, too_many_keys};
 use crate::request::{Origin, Task, TaskOutcome, cross_slot, not_upgraded, overloaded, refused};
 use crate::{
-    CoreAddr, Effects, ExecutionCounts, FeatureLevel, Job, JobDone, ReadMode, Reply, ShortScripts,
-    Token, Via,
+    CoreAddr, Effects, ExecutionCounts, FeatureLevel, Job, JobDone, Publication, ReadMode, Reply,
+    ShortScripts, Token, Via,
 };
 
 /// Bytes of a reply that a core frees by itself.
@@ -113,13 +116,39 @@ impl Coordinator {
 
     /// Whether the next drain has something to begin or to hand out.
     pub(super) fn has_pending(&self) -> bool {
-        self.queues.are_due()
+        self.has_due()
             || !self.shared.jobs.is_empty()
             || !self.shared.node_queries.is_empty()
-            || !self.shared.short_passes.is_empty()
             || !self.shared.publications.is_empty()
             || !self.queues.leftovers.is_empty()
-            || self.finisher.has_work()
+    }
+
+    /// Whether [`Core::begin_batches`] has something to do.
+    pub(super) fn has_due(&self) -> bool {
+        self.queues.are_due() || !self.shared.short_passes.is_empty() || self.finisher.has_work()
+    }
+
+    pub(super) fn begin_drain(&mut self) {
+        self.shared.publication_steps.clear();
+        self.shared.is_late = false;
+    }
+
+    /// Whether scripts have used up their time in this drain.
+    pub(super) const fn is_late(&self) -> bool {
+        self.shared.is_late
+    }
+
+    pub(super) const fn undelivered_commits(&self) -> &BTreeSet<TransactionId> {
+        self.shared.decisions.commits()
+    }
+
+    /// Whether an attempt waits for a verdict that it will pass on to the logs of other cores.
+    pub(super) fn decides_for_other_logs(&self, id: u64, ctx: &Context) -> bool {
+        let is_elsewhere = |&slot| !ctx.groups.is_eager(ctx.config.map.group_of_slot(slot));
+        self.attempts.get(&id).is_some_and(|it| {
+            matches!(it.stage, Stage::Deciding | Stage::Inquiring)
+                && it.participants.iter().any(is_elsewhere)
+        })
     }
 
     pub(super) const fn large_turn(&mut self) -> &mut LargeTurn {
@@ -155,11 +184,20 @@ impl Coordinator {
             effects.jobs.push(Job { id: 0, work: JobWork::Free(Some(planner), Reply::Null) });
         }
         effects.jobs.append(&mut self.shared.jobs);
-        self.shared.publication_steps.clear();
-        for (token, (step, publication)) in self.shared.publications.drain(..) {
-            self.shared.publication_steps.push(step);
-            effects.publications.push((token, publication));
-        }
+    }
+
+    pub(super) fn take_publications(&mut self) -> Vec<(Token, (usize, Publication))> {
+        mem::take(&mut self.shared.publications)
+    }
+
+    pub(super) fn publish(
+        &mut self,
+        token: Token,
+        (step, publication): (usize, Publication),
+        effects: &mut Effects,
+    ) {
+        self.shared.publication_steps.push(step);
+        effects.publications.push((token, publication));
     }
 }
 
@@ -191,6 +229,7 @@ impl Core {
         let is_large = task.command.size() == Size::Large;
         let names = if is_large { Names::new() } else { names(&task.command, &self.ctx) };
         let mut command = Queued::new(task.clone(), names, &self.ctx);
+        command.task.follows = task.follows.min(self.ctx.eager.newest());
         let allowance = Allowance::at(self.ctx.config.map.level());
         let has_many_keys = command.key_count > keys_max(allowance);
         let too_many =
@@ -210,7 +249,7 @@ impl Core {
     }
 
     /// Begins the next batch of each queue that is due, and the next pieces to finish.
-    pub(super) fn begin_batches(&mut self, mut scripts: Option<&mut dyn ShortScripts>) {
+    pub(super) fn begin_batches(&mut self, scripts: &mut Option<&mut dyn ShortScripts>) {
         self.coordinator.shared.users_version = scripts.as_ref().map(|it| it.users_version());
         for queue in self.coordinator.queues.take_due() {
             let Coordinator { queues, last_id, attempts, shared, .. } = &mut self.coordinator;
@@ -228,7 +267,7 @@ impl Core {
             }
             self.return_evicted();
         }
-        self.run_short_passes(&mut scripts);
+        self.run_short_passes(scripts);
         while let Some(task) = self.coordinator.finisher.next(&self.ctx) {
             self.route(task);
         }
@@ -299,8 +338,17 @@ impl Core {
         self.ctx.leader_core(group).filter(|&to| to != self.ctx.config.addr)
     }
 
-    pub(super) fn shard_answered(&mut self, id: u64, request: usize, outcome: TaskOutcome) {
-        self.advance_attempt(id, |attempt, work| attempt.answered(request, outcome, work));
+    pub(super) fn shard_answered(
+        &mut self,
+        id: u64,
+        request: usize,
+        outcome: TaskOutcome,
+        shown: BatchSeq,
+    ) {
+        self.advance_attempt(id, |attempt, work| {
+            attempt.unsynced = attempt.unsynced.max(shown);
+            attempt.answered(request, outcome, work);
+        });
     }
 
     pub(super) fn job_done(&mut self, JobDone { id, result }: JobDone) {

@@ -1,6 +1,6 @@
 //! What remains to be confirmed of an attempt's reads without a round.
 
-use coracle_raft::{GroupId, LogIndex, Term};
+use coracle_raft::{BatchSeq, GroupId, LogIndex, Term};
 
 use crate::group::unconfirmed::Knowledge;
 use crate::sorted::SortedMap;
@@ -13,6 +13,10 @@ pub(super) struct OwnReads {
     /// Also those that follow.
     pub(super) uses_followers: bool,
     pub(super) has_follower_keys: bool,
+    /// Its fetches may get [previews](crate::execute::preview).
+    pub(super) takes_previews: bool,
+    /// The newest batch whose unsynced entries it may have seen.
+    pub(super) unsynced: BatchSeq,
     /// The earliest Unix time of those followers.
     pub(super) follower_wall: Option<u64>,
     /// The leading keys of those known that it has latched.

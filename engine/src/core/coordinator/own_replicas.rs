@@ -1,9 +1,10 @@
 //! How a batch that may write reads the replicas of its own core without a round, and latches keys
 //! at a leader here (`docs/internals/leader-execution.md`).
 
-use coracle_raft::GroupId;
+use coracle_raft::{BatchSeq, GroupId};
 
 use crate::command::encoding::Op;
+use crate::command::{Command, two_phase};
 use crate::core::context::Context;
 use crate::core::coordinator::attempt::{Attempt, Work};
 use crate::core::coordinator::plan::ShardKeys;
@@ -34,13 +35,25 @@ pub(super) struct OwnReplicas<'a> {
     only: Option<GroupId>,
     /// The time of the pass that runs, at which every key must live.
     pass_wall: u64,
+    /// The newest batch with unsynced entries.
+    unsynced: BatchSeq,
 }
 
 impl<'a> OwnReplicas<'a> {
     fn new(reading: &'a mut Reading, ctx: &'a mut Context) -> Self {
-        let Context { groups, clocks, config, cache, .. } = ctx;
+        let Context { groups, clocks, config, cache, eager, .. } = ctx;
         let (map, opened) = (&*config.map, SortedMap::new());
-        Self { reading, groups, clocks, map, cache, opened, only: None, pass_wall: 0 }
+        Self {
+            reading,
+            groups,
+            clocks,
+            map,
+            cache,
+            opened,
+            only: None,
+            pass_wall: 0,
+            unsynced: eager.newest(),
+        }
     }
 
     /// For a pass that has begun, and may read all shards or `only` one.
@@ -65,6 +78,9 @@ impl<'a> OwnReplicas<'a> {
         }
         reading.bytes += found.value.len();
         reading.clock.note(&found);
+        if reading.own.unsynced < self.unsynced && self.groups[group].is_unsynced(slot, key) {
+            reading.own.unsynced = self.unsynced;
+        }
         if found.is_from_follower {
             let wall = reading.own.follower_wall.get_or_insert(found.time.wall);
             (*wall, reading.own.has_follower_keys) = (found.time.wall.min(*wall), true);
@@ -107,8 +123,20 @@ impl Attempt {
         // A batch that cannot write needs its round anyway.
         own.is_used = work.ctx.config.map.level() >= FeatureLevel::V4
             && self.batch.iter().any(|it| it.task.command.view().may_write());
+        own.takes_previews = own.is_used
+            && work.ctx.config.map.level() >= FeatureLevel::V7
+            && self.batch.iter().all(|it| it.conflicts == 0 && !it.task.command.needs_leaders());
         // A stale read would count as contention of a shared queue.
         own.uses_followers = !self.is_shared && !self.batch.iter().any(needs_round);
+    }
+
+    /// A fetch. It takes previews unless the attempt may need stored versions, or has met rivals.
+    pub(super) fn fetch_of(&self, flags: u8, shard: &ShardKeys, ctx: &Context) -> Command {
+        let may_probe = shard.need >= Need::Rows && !ctx.is_desired(shard.group);
+        match self.reading.own.takes_previews && self.holder().is_none() && !may_probe {
+            true => two_phase::previewing_fetch(flags, &shard.keys, shard.with_values),
+            false => two_phase::fetch(self.holder(), flags, &shard.keys, shard.with_values),
+        }
     }
 
     /// Whether even the declared keys are read only when a script on the core uses them. Libraries

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 use std::sync::Arc;
 
-use coracle_raft::GroupId;
+use coracle_raft::{BatchSeq, GroupId};
 use hashbrown::HashTable;
 use smallvec::{SmallVec, smallvec};
 
@@ -29,7 +29,7 @@ use crate::execute::large::Planner;
 use crate::execute::listings::Listing;
 use crate::execute::questions::{Effort, Expected};
 use crate::planted::{Bug, planted};
-use crate::request::{Origin, Task, TaskOutcome, contended, not_served, not_upgraded};
+use crate::request::{APPLIED, Origin, Task, TaskOutcome, contended, not_served, not_upgraded};
 
 /// Commands of a pipeline that go serially after their batch has failed for a passing reason.
 pub(super) const SHORT_RUN: usize = 16;
@@ -234,6 +234,8 @@ pub(super) struct Queue {
     pub(super) known: Vec<Box<[u8]>>,
     /// The names of the last batch. They lead to the lock set while the queue is empty.
     kept_names: Vec<u64>,
+    /// The newest batch with unsynced entries that its commands follow.
+    pub(super) unsynced: BatchSeq,
     /// An attempt is under way.
     is_busy: bool,
     /// The deadline that a command got when the queue last made progress.
@@ -354,6 +356,7 @@ impl Queues {
         }
         self.bytes += command.bytes;
         command.queue = id;
+        queue.unsynced = queue.unsynced.max(command.task.follows);
         queue.commands.push_back(command);
         if !queue.is_busy {
             self.due.insert(id);
@@ -534,7 +537,18 @@ impl Queues {
         outcome: impl Into<TaskOutcome>,
         ctx: &mut Context,
     ) {
-        let (origin, outcome) = (command.task.origin, outcome.into());
+        self.answer_showing(APPLIED, command, outcome.into(), ctx);
+    }
+
+    /// The same for an outcome that shows no eager commit of a later batch.
+    pub(super) fn answer_showing(
+        &mut self,
+        batch: BatchSeq,
+        command: Queued,
+        outcome: TaskOutcome,
+        ctx: &mut Context,
+    ) {
+        let origin = command.task.origin;
         let evicts_later = match origin {
             Origin::Client(id) => id.is_stopped_by(&outcome) || id.stops_next_write(&outcome),
             // A delegation has one receipt, so none of its commands is left for another batch.
@@ -543,7 +557,7 @@ impl Queues {
         if evicts_later {
             self.stopped.extend(command.client());
         }
-        ctx.out.reply(origin, outcome);
+        ctx.out.reply_showing(batch, origin, outcome);
         self.remove(command);
     }
 

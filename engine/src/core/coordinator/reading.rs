@@ -160,7 +160,7 @@ impl Attempt {
             | (u8::from(has_replica && !is_local) * HAS_REPLICA)
             | (u8::from(is_local) * LOCAL)
             | (u8::from(shard.need == Need::Rows && level >= FeatureLevel::V4) * MAY_PROBE);
-        let fetch = two_phase::fetch(self.holder(), flags, &shard.keys, shard.with_values);
+        let fetch = self.fetch_of(flags, &shard, work.ctx);
         self.ask(Ask::Fetch { shard, flags }, fetch, work);
     }
 

@@ -38,6 +38,8 @@ pub(super) struct Shared {
     pub(super) notes: ScriptNotes,
     /// The attempts whose next pass is to run on the core.
     pub(super) short_passes: VecDeque<u64>,
+    /// They have used up their time in this drain.
+    pub(super) is_late: bool,
     pub(super) counts: ExecutionCounts,
     pub(super) jobs: Vec<Job>,
     pub(super) node_queries: Vec<NodeQuery>,

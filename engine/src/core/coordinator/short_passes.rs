@@ -24,6 +24,7 @@ impl Core {
                 None => attempt.leave_core(Note::NeedsThread, work),
             });
             if scripts.as_mut().is_some_and(|scripts| scripts.is_late()) {
+                self.coordinator.shared.is_late = true;
                 return;
             }
         }

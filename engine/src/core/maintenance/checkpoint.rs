@@ -203,7 +203,8 @@ impl Checkpoints {
     pub(in crate::core) fn settle(&mut self, ctx: &Context) {
         let Some(cycle) = &mut self.cycle else { return };
         let Stage::Settling(batch) = cycle.stage else { return };
-        if ctx.persisted_batch >= batch || planted(Bug::CheckpointFinishedEarly) {
+        let is_trusted = ctx.groups.are_eager && planted(Bug::CheckpointTrustsAppend);
+        if ctx.persisted_batch >= batch || is_trusted || planted(Bug::CheckpointFinishedEarly) {
             cycle.stage = Stage::Finishing;
             let number = cycle.number;
             self.work.push(CheckpointWork::Finish { number });

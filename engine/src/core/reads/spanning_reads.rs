@@ -16,7 +16,7 @@ use crate::core::reads::follower_reads;
 use crate::execute::lookups::KeyLookups;
 use crate::execute::work_budget::Allowance;
 use crate::planted::{Bug, planted};
-use crate::request::Task;
+use crate::request::{APPLIED, DURABLE, Task};
 use crate::store::prefetch_keys;
 use crate::{ClientId, FeatureLevel, Reply, SlotId, Via};
 
@@ -51,6 +51,8 @@ struct SpanningRead {
     until: u64,
     bytes: usize,
     work: u64,
+    /// The position of the first command that has read an unsynced entry.
+    first_unsynced: Option<usize>,
 }
 
 #[derive(Debug)]
@@ -161,10 +163,12 @@ impl Core {
             read.results.drain(position..end);
             read.tasks.drain(position..end).rev().for_each(|task| self.fall_back(task, 1));
         }
-        for (task, (reply, lookups)) in read.tasks.into_iter().zip(read.results) {
+        for (at, (task, (reply, lookups))) in read.tasks.into_iter().zip(read.results).enumerate() {
             self.ctx.tally.reads_served += 1;
             self.ctx.tally.lookups += lookups;
-            self.ctx.out.reply(task.origin, reply);
+            let shown =
+                if read.first_unsynced.is_some_and(|it| it <= at) { APPLIED } else { DURABLE };
+            self.ctx.out.reply_showing(shown, task.origin, reply.into());
         }
     }
 }
@@ -250,6 +254,9 @@ impl SpanningRead {
                 lookups = lookups.and(glance.item.is_some());
             }
             key.version = glance.version;
+            if group.is_unsynced(key.slot, key.bytes(command)) {
+                self.first_unsynced.get_or_insert(key.position);
+            }
             if glance.item.is_none_or(|item| item.expires_at == 0) {
                 key.read_at = group.applied();
             }

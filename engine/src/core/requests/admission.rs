@@ -81,19 +81,6 @@ fn unknown_session(ctx: &Context, command: &Command) -> Option<TaskOutcome> {
     })
 }
 
-/// `None` if the write may be appended.
-pub(super) fn admit_write(ctx: &mut Context, task: &Task) -> Option<TaskOutcome> {
-    let limit = ctx.config.inflight_bytes_max;
-    // Locks and receipts must go, however much waits.
-    let releases =
-        matches!(task.command.op(), Op::Decide | Op::Finish | Op::FinishPiece | Op::Resolve);
-    if ctx.tally.inflight_bytes + task.size_bytes() > limit && !releases {
-        ctx.counters.refused_overload += 1;
-        return Some(overloaded("bytes of writes in flight", limit));
-    }
-    None
-}
-
 /// `None` if another read may wait. The fetch of a transaction that holds locks always may: the
 /// others might be waiting for just those.
 pub(super) fn admit_read(ctx: &mut Context, task: &Task) -> Option<TaskOutcome> {

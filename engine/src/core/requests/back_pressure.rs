@@ -37,7 +37,8 @@ impl Core {
     /// a read or a coordinated command drops such a reply, and makes a [`RoomRequest`].
     pub const fn set_reply_room(&mut self, free_bytes: usize, long_bytes: usize) {
         let room = &mut self.ctx.out.room;
-        (room.free_bytes, room.long_bytes) = (free_bytes, Some(long_bytes));
+        (room.free_bytes, room.long_bytes) =
+            (free_bytes.saturating_sub(self.withheld.bytes()), Some(long_bytes));
     }
 
     /// Takes the requests for room. Each needs a call of [`Core::open_gate`], sooner or later.

@@ -12,7 +12,7 @@ use crate::Request;
 use crate::command::forward_tag::ForwardTag;
 use crate::command::{Access, Command, batch, mixed_run};
 use crate::core::context::Context;
-use crate::request::{ClientCommand, Origin, Task, TaskOutcome, skipped};
+use crate::request::{ClientCommand, DURABLE, Origin, Task, TaskOutcome, skipped};
 
 /// Bytes of values that one batch is answered with, but for those of its first step.
 const REPLY_BYTES_MAX: usize = 1 << 20;
@@ -108,7 +108,7 @@ impl ForwardedBatches {
         self.begun.insert(batch, begun);
         let step = |(step, command)| {
             let task = Task::new(Origin::Step { batch, step }, command, at, deadline);
-            Task { is_pipelined: true, ..task }
+            Task { is_pipelined: true, follows: DURABLE, ..task }
         };
         steps.into_iter().enumerate().map(step).collect()
     }

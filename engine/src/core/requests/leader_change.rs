@@ -12,7 +12,7 @@ use crate::core::Core;
 use crate::core::context::Context;
 use crate::core::requests::forward::Sent;
 use crate::group::leadership::Leadership;
-use crate::request::{Origin, Task, TaskOutcome};
+use crate::request::{DURABLE, Origin, Task, TaskOutcome};
 use crate::{CoreAddr, Effects, FeatureLevel, NewLeader, ReadMode, Reply};
 
 impl Core {
@@ -87,7 +87,8 @@ impl Core {
         // The sender has learned of the level a moment earlier, and tries again.
         let is_early = (tag.is_some() || command.op() == Op::Resolve)
             && self.ctx.config.map.level() < FeatureLevel::V4;
-        let mut task = Task::new(origin, command, at, self.ctx.deadline());
+        let mut task =
+            Task { follows: DURABLE, ..Task::new(origin, command, at, self.ctx.deadline()) };
         if task.command.is_local_fetch() && from.node == self.ctx.config.addr.node {
             task.read_mode = ReadMode::AnyReplica;
         }

@@ -18,6 +18,7 @@ mod mixed_run;
 mod moved_jobs;
 mod outcomes;
 mod pipeline;
+pub(super) mod proposal;
 mod push_order;
 pub(super) mod reply_size;
 mod resolution;

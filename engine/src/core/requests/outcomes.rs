@@ -2,24 +2,29 @@
 
 use std::mem;
 
+use coracle_raft::BatchSeq;
+
 use crate::Effects;
 use crate::api::peer::PeerMessage;
 use crate::core::Core;
 use crate::core::requests::forwarded_batch::Answered;
 use crate::core::requests::keyspace::Step;
-use crate::request::{Origin, Task, TaskOutcome};
+use crate::request::{DURABLE, Origin, Task, TaskOutcome};
 
 impl Core {
     /// Turns collected outcomes into effects and sends commands on their next way.
     pub(in crate::core) fn send_outcomes(&mut self, effects: &mut Effects) {
-        self.ctx.out.sent();
+        self.ctx.out.has_failure = false;
         self.retry_all();
         // What one part answers can be the end of a command, or call for another part that is
         // refused at once.
         while !self.ctx.out.outcomes.is_empty() {
             let mut outcomes = mem::take(&mut self.ctx.out.outcomes);
-            for (origin, outcome) in outcomes.drain(..) {
-                self.send_outcome(origin, outcome, effects);
+            for (origin, outcome, shown) in outcomes.drain(..) {
+                match self.ctx.unsynced(shown) {
+                    Some(batch) => self.send_unsynced((origin, outcome, batch), effects),
+                    None => self.send_outcome(origin, outcome, DURABLE, effects),
+                }
             }
             if self.ctx.out.outcomes.is_empty() {
                 self.ctx.out.outcomes = outcomes;
@@ -28,7 +33,14 @@ impl Core {
         }
     }
 
-    fn send_outcome(&mut self, origin: Origin, outcome: TaskOutcome, effects: &mut Effects) {
+    /// `shown` is the newest batch whose unsynced entries it may show.
+    pub(in crate::core) fn send_outcome(
+        &mut self,
+        origin: Origin,
+        outcome: TaskOutcome,
+        shown: BatchSeq,
+        effects: &mut Effects,
+    ) {
         match origin {
             Origin::Client(command) => self.answer_client(&command, outcome, effects),
             Origin::Waiter(id) => self.try_answered(id, outcome),
@@ -51,12 +63,14 @@ impl Core {
                 self.keyspace.guards.answered((id, round, group), outcome, &mut self.ctx);
                 self.send_guard_requests();
             }
-            Origin::Coordinated { id, request, .. } => self.shard_answered(id, request, outcome),
+            Origin::Coordinated { id, request, .. } => {
+                self.shard_answered(id, request, outcome, shown);
+            }
             Origin::Delegated(id) => self.delegated_ended(id, Some(&outcome)),
             Origin::Delivery { id, shard } => self.delivery_answered(id, shard, outcome),
             Origin::Piece { group, txn_id } => self.piece_finished(group, txn_id, &outcome),
             Origin::Resolution { number } => self.resolution_answered(number, outcome),
-            Origin::Batch { id, .. } => self.batch_answered(id, outcome),
+            Origin::Batch { id, .. } => self.batch_answered(id, outcome, shown),
             Origin::Step { batch, step } => {
                 match self.forwarded_batches.step_answered(batch, step, outcome) {
                     Some(Answered::Replies(task, replies)) => {

@@ -7,14 +7,12 @@ use crate::command::encoding::{CommandView, Op};
 use crate::command::{Access, Command, KEY_BYTES_MAX};
 use crate::core::Core;
 use crate::core::blocking::leader;
-use crate::core::cluster::time;
 use crate::core::context::Context;
-use crate::core::maintenance::{disk_space, memory};
+use crate::core::maintenance::disk_space;
 use crate::core::reads::follower_reads;
+use crate::core::requests::proposal::{self, Obstacle};
 use crate::core::requests::{admission, back_pressure, mixed_run};
 use crate::group::Group;
-use crate::group::leaps::Survey;
-use crate::group::locks::Admission;
 use crate::planted::{Bug, planted};
 use crate::request::{
     Origin, Task, TaskOutcome, cross_slot, disk_full, not_served, out_of_memory, overloaded,
@@ -45,6 +43,9 @@ impl Core {
             && self.ctx.groups.get(group).and_then(Group::leads_in) != Some(term)
         {
             return self.ctx.answer(&task, TaskOutcome::OutOfOrder);
+        }
+        if access == Access::Write && self.would_pass_unsynced(group, &task) {
+            return self.withhold_write(task);
         }
         let is_passed_on = matches!(task.origin, Origin::Forwarded { .. } | Origin::Step { .. });
         if !is_passed_on && self.parked.holds(group) {
@@ -192,50 +193,15 @@ impl Core {
         if task.command.op() == Op::Delegate {
             return self.take_delegation(id, &task);
         }
-        match self.ctx.groups[id].admit(&task, &self.ctx.clocks) {
-            Admission::Free => {}
-            Admission::Waits => return self.hold(id, task),
-            Admission::Refused(vote) => return self.ctx.answer(&task, vote),
-        }
-        let view = task.command.view();
-        let survey = Survey::of(&view);
-        let Context { config, groups, clocks, protected, out, tally, .. } = &mut self.ctx;
-        if config.map.level() >= FeatureLevel::V6
-            && view.slot != SlotId::CONTROLLER
-            && ((survey.is_in_doubt()
-                && groups[id].is_too_large((&view, survey), clocks, out, tally))
-                || groups[id].may_delete_holds(&view, protected))
-        {
-            return self.ctx.answer(&task, TaskOutcome::Large);
-        }
-        // A cluster that is full must still be able to grow.
-        let adds_memory = view.adds_memory() && view.slot != SlotId::CONTROLLER;
-        let saves_values = task.command.has_tag() && view.returns_values();
-        let early = view.replies_at_commit();
         let ctx = &mut self.ctx;
-        if (adds_memory || saves_values)
-            && let Some(node) = memory::full_node(ctx, id)
-            && !(view.allows_oom() && memory::may_overdraw(ctx))
-        {
-            ctx.counters.refused_memory += 1;
-            return self.refuse_for_room(id, task, out_of_memory(node));
+        if planted(Bug::RefusedPushWakesForEver) {
+            ctx.polls.note_proposal(&ctx.groups[id].store, &task.command.view());
         }
-        if adds_memory && let Some(node) = memory::reserving_node(ctx, id, &view) {
-            ctx.counters.refused_memory += 1;
-            return self.refuse_for_room(id, task, queue_too_long(node));
-        }
-        if let Some(reply) = admission::admit_write(ctx, &task) {
-            return ctx.answer(&task, reply);
-        }
-        if !disk_space::has_disk_for(ctx, id, adds_memory) {
-            if disk_space::shed_for_space(ctx, id) {
-                // It waits for the follower that takes over, as long as it may wait for a leader.
-                return self.route_to_leader(id, None, task);
-            }
-            ctx.counters.refused_disk += 1;
-            return self.refuse_for_room(id, task, disk_full(adds_memory));
-        }
-        if early
+        let survey = match proposal::check(ctx, id, &task) {
+            Ok(survey) => survey,
+            Err(obstacle) => return self.turn_away(id, task, obstacle),
+        };
+        if survey.replies_at_commit
             && planted(Bug::ReplyBeforeCommit)
             && ctx.groups[id].raft.propose(task.command.payload().clone()).is_ok()
         {
@@ -245,30 +211,47 @@ impl Core {
         if planted(Bug::ReplySavedBeforeCommit) && has_appended(ctx, id, &task.command) {
             return ctx.answer(&task, Reply::OK);
         }
-        // Also for a step of a batch: a sender on this node has no tag to ask with later.
-        let deadline = ctx.deadline();
-        time::ready_time(ctx, id);
-        let task = match ctx.groups[id].stamp(task, &ctx.clocks) {
-            Ok(task) => task,
-            Err(task) if task.is_pipelined => return ctx.answer(&task, TaskOutcome::OutOfOrder),
-            Err(task) => return self.park(id, task),
-        };
-        match ctx.groups[id].propose(task, early, deadline, &mut ctx.tally) {
+        match proposal::append(ctx, id, task, survey) {
             Ok(()) => {
-                ctx.counters.proposals += 1;
-                ctx.groups[id].note_leaps(survey);
-                ctx.groups.mark_for_batch(id);
                 if ctx.groups[id].has_commands_to_release() {
                     self.release_held(id);
                 }
             }
-            Err((task, ProposeError::TooManyUncommitted { .. })) => {
+            Err((task, None)) if task.is_pipelined => ctx.answer(&task, TaskOutcome::OutOfOrder),
+            Err((task, None)) => self.park(id, task),
+            Err((task, Some(ProposeError::TooManyUncommitted { .. }))) => {
                 ctx.counters.refused_overload += 1;
                 let limit = ctx.config.inflight_bytes_max;
                 ctx.answer(&task, overloaded("uncommitted bytes of the group", limit));
             }
             Err((task, _)) => self.route_to_leader(id, None, task),
         }
+    }
+
+    /// Holds or refuses a write.
+    fn turn_away(&mut self, id: GroupId, task: Task, obstacle: Obstacle) {
+        let ctx = &mut self.ctx;
+        let (counter, refusal) = match obstacle {
+            Obstacle::Waits => return self.hold(id, task),
+            Obstacle::Conflict(vote) => return ctx.answer(&task, vote),
+            Obstacle::Large => return ctx.answer(&task, TaskOutcome::Large),
+            Obstacle::Overload => {
+                ctx.counters.refused_overload += 1;
+                let limit = ctx.config.inflight_bytes_max;
+                return ctx.answer(&task, overloaded("bytes of writes in flight", limit));
+            }
+            Obstacle::Memory(node) => (&mut ctx.counters.refused_memory, out_of_memory(node)),
+            Obstacle::Reserve(node) => (&mut ctx.counters.refused_memory, queue_too_long(node)),
+            // It waits for the follower that takes over, as long as it may wait for a leader.
+            Obstacle::Disk { .. } if disk_space::shed_for_space(ctx, id) => {
+                return self.route_to_leader(id, None, task);
+            }
+            Obstacle::Disk { adds_memory } => {
+                (&mut ctx.counters.refused_disk, disk_full(adds_memory))
+            }
+        };
+        *counter += 1;
+        self.refuse_for_room(id, task, refusal);
     }
 
     fn read(&mut self, id: GroupId, task: Task) {

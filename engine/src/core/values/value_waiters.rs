@@ -26,7 +26,7 @@ pub(in crate::core) fn item_at<'a>(
 pub(in crate::core) fn value_for_reader(ctx: &mut Context, reader: u64, at: usize, value: Slice) {
     if let Some((task, reply)) = ctx.reads.arrived(reader, at, value) {
         ctx.tally.reads_served += 1;
-        ctx.out.reply(task.origin, reply);
+        ctx.out.reply_showing(task.follows, task.origin, reply.into());
     }
 }
 

@@ -91,6 +91,7 @@ impl Shard {
         let values = &mut Values::new(cache, None, &fetched);
         if command.access() == Access::Read {
             let occasion = Occasion {
+                previews: &[],
                 now: clock,
                 seed: index.get(),
                 is_local: true,

@@ -67,6 +67,7 @@ fn with_transfer(test: impl FnOnce(&mut SnapshotSender, &mut Source<'_>, &mut Tu
         checks: &Checks::resumed(LEADER, ConsistencyState::default()),
     };
     let mut turn = Turn {
+        commits: &Default::default(),
         mode: Drain::All,
         log: &mut OpenBatch {
             log: &mut NoLog,
@@ -75,7 +76,7 @@ fn with_transfer(test: impl FnOnce(&mut SnapshotSender, &mut Source<'_>, &mut Tu
             newest_segment: 0,
             next_checkpoint: 1,
             level: FeatureLevel::V6,
-            deferred: None,
+            groups: Vec::new(),
         },
         clocks: &Clocks::new(LEADER, &map),
         ready: &mut Ready::default(),

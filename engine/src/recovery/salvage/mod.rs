@@ -127,7 +127,9 @@ impl Salvage {
         }
         report.transactions.append(&mut sure);
         report.transactions.truncate(TRANSACTIONS_MAX);
-        for shard in self.shards.into_values() {
+        for (id, shard) in self.shards {
+            let is_doubted = !shard.coverage.is_complete && self.map.replicas(id).count() == 1;
+            report.doubted_shards.extend(is_doubted.then_some(id));
             report.shards.push(shard.finish(&self.history, take)?);
         }
         Ok(report)

@@ -19,6 +19,9 @@ pub struct Report {
     pub open_count: u64,
     /// Number of transactions that may be torn, as far as the logs show them.
     pub doubted_count: u64,
+    /// Shards with one replica that may lack entries. They commit in one phase, which leaves no
+    /// evidence, so transactions that are not listed may be torn in them.
+    pub doubted_shards: Vec<GroupId>,
 }
 
 /// What was found of one shard.

@@ -40,6 +40,9 @@ pub(super) fn run(connection: &mut Connection, call: &Call<'_>, context: &mut Co
         Outcome::Reply(Reply::Verbatim(text)) if call.id == RowId::Info => {
             key_counts::answer_info(connection, text, context);
         }
+        Outcome::Reply(reply) if shows_unsynced(call.id, context) => {
+            context.core.withhold_reply(connection.expect_exclusive(), reply);
+        }
         Outcome::Reply(reply) => {
             stopping::stop_if_failed(connection, None, &reply);
             connection.answer(reply);
@@ -82,6 +85,12 @@ pub(super) fn run(connection: &mut Connection, call: &Call<'_>, context: &mut Co
             }
         }
     }
+}
+
+/// Whether a command looks at keys past the engine's reads, and may see writes that are not durable.
+fn shows_unsynced(id: RowId, context: &Context<'_>) -> bool {
+    matches!(id, RowId::ClusterGetKeysInSlot | RowId::ClusterCountKeysInSlot)
+        && context.core.has_unsynced_entries()
 }
 
 /// Calls its handler.
@@ -143,6 +152,7 @@ pub(super) fn complete(
     let reply = match (connection.state.transaction.take_keyless(token), reply) {
         (Some(mut keyless), Reply::Array(on_keys)) => {
             let has_pubsub = keyless.iter().any(Keyless::is_broadcast);
+            let is_early = keyless.iter().any(|it| shows_unsynced(it.call.id(), context));
             let on_keys = match token.filter(|_| on_keys.len() > connection.limits.large_count) {
                 Some(token) => {
                     let gaps = keyless.iter().map(|it| it.position).collect();
@@ -160,6 +170,9 @@ pub(super) fn complete(
                     changes::begin((token, Some(position)), Change::Settings(change), context);
                 }
                 return effects.finish(connection, token, replies, context.pubsub);
+            } else if is_early {
+                let token = token.unwrap_or_else(|| connection.expect_exclusive());
+                return context.core.withhold_reply(token, Reply::Array(replies));
             }
             Reply::Array(replies)
         }

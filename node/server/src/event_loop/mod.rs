@@ -97,13 +97,14 @@ impl EventLoop {
     /// The loop of a core that has recovered and is ready to serve.
     pub(crate) fn new(
         ring: Ring,
-        core: Core,
+        mut core: Core,
         storage: Storage,
         peers: Peers,
         mailboxes: Mailboxes,
         listeners: Vec<ListenerId>,
         shared: Arc<Shared>,
     ) -> Self {
+        storage.enable_eager_commits(&mut core);
         let config = shared.config();
         let meter = Rc::new(Meter::new(Arc::clone(shared.timings()), core.config().addr.core));
         let offload = shared.offload().handle(ring.waker());
@@ -222,12 +223,8 @@ impl EventLoop {
         if self.again || self.core.has_pending(Drain::Urgent) {
             return Duration::ZERO;
         }
-        let mut deadline = next_tick;
-        if self.core.has_pending(Drain::All)
-            && let Some(seal) = self.storage.may_seal_at(&self.core)
-        {
-            deadline = deadline.min(seal);
-        }
+        let mut deadline =
+            self.storage.wake_at(&self.core).map_or(next_tick, |at| at.min(next_tick));
         if self.core.is_dropping() {
             deadline = deadline.min(now + DROP_PAUSE);
         }
@@ -307,7 +304,7 @@ impl EventLoop {
 
     /// Drains the engine's effects and executes them.
     fn act(&mut self, now: WallMillis) {
-        let drain = if self.storage.may_seal(&self.core) { Drain::All } else { Drain::Urgent };
+        let drain = self.storage.begin_drain(&self.core);
         let mut effects = std::mem::take(&mut self.effects);
         failpoint!("apply_before_batch");
         let (scripts, users) = (self.shared.scripts(), self.shared.users());
@@ -509,7 +506,7 @@ impl EventLoop {
         }
         self.unknown_entries.tick(&self.core);
         let (mut clients, disk) = (self.clients.usage(&self.pubsub), self.storage.disk_use());
-        clients.bytes += self.monitors.bytes();
+        clients.bytes += self.monitors.bytes() + self.core.withheld_bytes() as u64;
         clients.tracking = self.tracking.usage();
         clients.journal_bytes = self.core.journal_bytes() as u64;
         self.shared.publish(self.me.core, &self.core, self.clients.open(), clients, disk);

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use coracle_driver::Driver;
-use coracle_engine::{Core, Effects, LogWriter};
+use coracle_engine::{Core, Drain, Effects, LogWriter};
 use coracle_raft::{BatchSeq, GroupId, HardState, Incarnation, LogLocation, Record};
 use coracle_ring::{AlignedBuf, Event, FileId, Ring};
 use coracle_setup::config::Config;
@@ -58,15 +58,19 @@ impl Storage {
         })
     }
 
-    /// Group commit: whether the core's next batch has gathered for long enough, and would go to
-    /// the disk at once.
-    pub(super) fn may_seal(&self, core: &Core) -> bool {
-        self.driver.may_seal(core, self.began.elapsed())
+    /// See [`Driver::enable_eager_commits`].
+    pub(super) fn enable_eager_commits(&self, core: &mut Core) {
+        self.driver.enable_eager_commits(core);
     }
 
-    /// When [`Self::may_seal`] turns true by time alone.
-    pub(super) fn may_seal_at(&self, core: &Core) -> Option<Instant> {
-        self.driver.may_seal_at(core).map(|at| self.began + at)
+    /// See [`Driver::begin_drain`].
+    pub(super) fn begin_drain(&mut self, core: &Core) -> Drain {
+        self.driver.begin_drain(core, self.began.elapsed())
+    }
+
+    /// See [`Driver::wake_at`].
+    pub(super) fn wake_at(&self, core: &Core) -> Option<Instant> {
+        self.driver.wake_at(core).map(|at| self.began + at)
     }
 
     /// Latency of the write that completed last.
@@ -238,6 +242,14 @@ impl Storage {
 impl LogWriter for Storage {
     fn fits_in_one_write(&mut self, records: usize, payload_bytes: usize) -> bool {
         self.driver.fits_in_one_write(records, payload_bytes)
+    }
+
+    fn begin_write(&mut self, records: usize, payload_bytes: usize) {
+        self.driver.begin_write(records, payload_bytes);
+    }
+
+    fn expect_records(&mut self) {
+        self.driver.expect_records();
     }
 
     fn append(&mut self, batch: BatchSeq, record: &Record) -> LogLocation {

@@ -43,7 +43,10 @@ impl Core {
             command.measure(level);
             let fits = command.size() == Size::Small && (knows_users || !command.has_script());
             let names = names(&command, ctx);
-            let task = Task::new(Origin::Delegated(id), command, task.at, ctx.deadline());
+            let task = Task {
+                follows: task.follows,
+                ..Task::new(Origin::Delegated(id), command, task.at, ctx.deadline())
+            };
             let mut queued = Queued::new(task, names, ctx);
             queued.is_guest = true;
             (is_ready && fits && queued.is_only_in(group)).then_some(queued)

@@ -15,7 +15,7 @@ pub(in crate::core) use self::runs::{Followers, RUN_MAX, Runs};
 use std::collections::VecDeque;
 
 use ahash::RandomState;
-use coracle_raft::Term;
+use coracle_raft::{BatchSeq, Term};
 use hashbrown::HashMap;
 use hashbrown::hash_map::Entry;
 
@@ -25,7 +25,7 @@ use crate::core::requests::claims::{Claim, Claims, Turn};
 use crate::core::requests::keyspace::Written;
 use crate::core::requests::push_order::{self, Deferred, NO_EPOCH, PushOrder};
 use crate::request::room::Room;
-use crate::request::{ClientCommand, TaskOutcome};
+use crate::request::{ClientCommand, DURABLE, TaskOutcome};
 use crate::{BucketId, ClientId, Request, Token, Unblock};
 
 /// Bytes of refused commands that all clients may have waiting for the next tick. They count as
@@ -40,6 +40,8 @@ pub(in crate::core) struct Pipeline {
     /// It has [`PipelineOrder::Connection`](crate::PipelineOrder::Connection).
     pub(super) is_ordered: bool,
     pub(in crate::core) runs: Runs,
+    /// The newest batch that a withheld reply of an ended command waits for.
+    pub(in crate::core) unsynced: BatchSeq,
     /// A command that waits for its run, for a claim or to make one, and all that came after it.
     pub(in crate::core) behind: VecDeque<Request>,
     /// Bytes of these, and of the queues of the lanes.
@@ -78,6 +80,7 @@ impl Pipeline {
             generation,
             is_ordered: false,
             runs: Runs::default(),
+            unsynced: DURABLE,
             behind,
             waiting_bytes: 0,
             lanes,
@@ -422,16 +425,19 @@ impl Pipelines {
         self.returned_bytes = 0;
     }
 
-    /// Records the answer to a command. Returns whether its client still waits for it.
-    pub(in crate::core) fn answered(
-        &mut self,
-        command: &ClientCommand,
-        outcome: &TaskOutcome,
-    ) -> bool {
+    pub(in crate::core) fn begin_drain(&mut self) {
+        self.proposed.clear();
+    }
+
+    /// Whether the connection of a command is still open.
+    #[inline]
+    pub(in crate::core) fn is_current(&self, command: &ClientCommand) -> bool {
+        self.get(command.client).generation == command.generation
+    }
+
+    /// Records the answer to such a command.
+    pub(in crate::core) fn answered(&mut self, command: &ClientCommand, outcome: &TaskOutcome) {
         let pipeline = &mut self.list[command.client.0 as usize];
-        if pipeline.generation != command.generation {
-            return false;
-        }
         if let Some(bucket) = command.bucket {
             let Entry::Occupied(mut entry) = pipeline.lanes.entry(bucket) else {
                 unreachable!("the command has begun")
@@ -460,7 +466,6 @@ impl Pipelines {
             self.of(command.client).lane(bucket).deferred -= 1;
             self.enqueue(bucket, request, epoch);
         }
-        true
     }
 
     /// Puts a command that was certainly not executed back where it waited. Returns `false` if it

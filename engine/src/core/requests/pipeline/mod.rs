@@ -14,7 +14,7 @@ mod runs;
 mod stops;
 mod stretches;
 
-use coracle_raft::{GroupId, Term};
+use coracle_raft::{BatchSeq, GroupId, Term};
 
 use crate::command::encoding::Op;
 use crate::command::step::Size;
@@ -147,7 +147,6 @@ impl Core {
 
     /// Begins the commands that need not wait any more.
     pub(in crate::core) fn advance_clients(&mut self) {
-        self.pipelines.proposed.clear();
         self.take_back_returned();
         let is_draining =
             |it: &(_, _)| self.pipelines.lane(it.0, it.1).is_some_and(Lane::is_draining);
@@ -245,14 +244,14 @@ impl Core {
                         steps.into_iter().for_each(|(id, it)| self.begin(it, id, Order::Free));
                         continue;
                     }
-                    let task = self.forwarded_batches.send(steps, false, self.ctx.deadline());
+                    let task = self.batch_of(steps, false);
                     self.route(task);
                 }
                 Next::Run(count, order) => {
                     let steps = (0..count).map(|_| take(None)).collect();
                     // Nothing follows it: if it is refused, its commands begin again one by one.
                     self.pipelines.of(client).lane(bucket).led = None;
-                    let task = self.forwarded_batches.send(steps, true, self.ctx.deadline());
+                    let task = self.batch_of(steps, true);
                     self.route(Task { is_pipelined: order == Order::Pipelined, ..task });
                 }
             }
@@ -308,7 +307,18 @@ impl Core {
 
     pub(in crate::core) fn task_of(&self, request: Request, id: ClientCommand) -> Task {
         let Request { via, read_mode, at, command, .. } = request;
-        Task { via, read_mode, ..Task::new(Origin::Client(id), command, at, self.ctx.deadline()) }
+        let follows = self.pipelines.get(id.client).unsynced;
+        Task {
+            via,
+            read_mode,
+            follows,
+            ..Task::new(Origin::Client(id), command, at, self.ctx.deadline())
+        }
+    }
+
+    fn batch_of(&mut self, steps: Vec<(ClientCommand, Request)>, is_run: bool) -> Task {
+        let follows = self.pipelines.get(steps[0].0.client).unsynced;
+        Task { follows, ..self.forwarded_batches.send(steps, is_run, self.ctx.deadline()) }
     }
 
     fn begin(&mut self, request: Request, id: ClientCommand, order: Order) {
@@ -358,7 +368,12 @@ impl Core {
     }
 
     /// Handles the answer to a batch or a mixed run of this core's clients.
-    pub(in crate::core) fn batch_answered(&mut self, number: u64, outcome: TaskOutcome) {
+    pub(in crate::core) fn batch_answered(
+        &mut self,
+        number: u64,
+        outcome: TaskOutcome,
+        shown: BatchSeq,
+    ) {
         let Some(Sent { mut steps, is_run, deadline }) = self.forwarded_batches.take(number) else {
             return;
         };
@@ -389,7 +404,10 @@ impl Core {
             if is_run {
                 outcome = mixed_run::outcome_of(&request.command, outcome);
             }
-            self.retry_or_answer(id, request, outcome, deadline);
+            match outcome.is_transient() {
+                true => self.retry_or_answer(id, request, outcome, deadline),
+                false => self.ctx.out.reply_showing(shown, Origin::Client(id), outcome),
+            }
         }
         if rest.last().is_some_and(|(id, _)| self.ctx.out.room.is_gated(id.client, id.token)) {
             for (id, request) in rest {
@@ -401,7 +419,7 @@ impl Core {
                 self.retry_or_answer(id, request, TaskOutcome::OutOfOrder, deadline);
             }
         } else if !rest.is_empty() {
-            let task = self.forwarded_batches.send(rest, false, self.ctx.deadline());
+            let task = self.batch_of(rest, false);
             self.route(task);
         }
     }

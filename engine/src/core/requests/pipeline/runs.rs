@@ -98,9 +98,9 @@ impl Core {
     fn overlap(&mut self, client: ClientId, bucket: BucketId) {
         let slot = self.pipelines.get(client).behind[0].command.slot();
         let mut followers = Followers::None;
-        if self.add_to_lane(client, bucket) {
+        if self.add_to_lane(client, bucket) || planted(Bug::StretchPassesUnappended) {
             let group = self.ctx.config.map.group_of_slot(slot);
-            self.overlap.note(group, self.ctx.groups[group].raft.last_index());
+            self.ctx.eager.order.note([(group, self.ctx.groups[group].raft.last_index())]);
             followers = Followers::Overlapped;
         }
         self.pipelines.of(client).runs.followers = followers;
@@ -135,6 +135,10 @@ impl Core {
         let pipeline = self.pipelines.get(client);
         let count = self.joinable(pipeline).count();
         let run = || pipeline.behind.range(..count);
+        if run().all(|it| self.needs_no_sync(it)) {
+            self.pipelines.of(client).runs.serial = count;
+            return;
+        }
         let script = run().find(|it| is_slow(&it.command));
         let host = script.or_else(|| run().find(|it| self.bucket_of(it).is_none()));
         let host = host.or_else(|| run().next().filter(|it| is_colocated(&it.command)));

@@ -7,7 +7,7 @@ use crate::command::{Access, Command};
 use crate::core::context::Context;
 use crate::core::{Core, outages};
 use crate::reply::ErrorKind;
-use crate::request::{ClientCommand, Origin, Task, TaskOutcome, not_served};
+use crate::request::{ClientCommand, Origin, Task, TaskOutcome, not_served, read_lost};
 use crate::{ClientId, Effects, Reply, SlotId, Token};
 
 impl Core {
@@ -35,13 +35,32 @@ impl Core {
         outcome: TaskOutcome,
         effects: &mut Effects,
     ) {
-        if !self.pipelines.answered(id, &outcome) {
+        if !self.pipelines.is_current(id) {
             return self.coordinator.discard(outcome);
         }
-        self.note_for_hold(id, &outcome);
+        self.end_command(id, &outcome);
+        // Another core cannot tell whether an answer that it has withheld in vain is to a read.
+        let is_lost = id.access == Access::Read && outcome.is_unknown();
+        self.reply_to_client(id, if is_lost { read_lost() } else { outcome }, effects);
+    }
+
+    /// Lets the commands behind one go on.
+    #[inline]
+    pub(in crate::core) fn end_command(&mut self, id: &ClientCommand, outcome: &TaskOutcome) {
+        self.pipelines.answered(id, outcome);
+        self.note_for_hold(id, outcome);
         if id.access == Access::Write {
-            self.note_taken(id, &outcome);
+            self.note_taken(id, outcome);
         }
+    }
+
+    #[inline]
+    pub(in crate::core) fn reply_to_client(
+        &mut self,
+        id: &ClientCommand,
+        outcome: TaskOutcome,
+        effects: &mut Effects,
+    ) {
         if matches!(outcome.kind(), Some(ErrorKind::Unavailable | ErrorKind::Uncertain)) {
             self.ctx.has_stalled = true;
         }

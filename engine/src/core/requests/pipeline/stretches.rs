@@ -109,8 +109,21 @@ impl Core {
     /// Whether a command of a lane is a write that commits as soon as this core has logged it.
     #[inline]
     pub(super) fn may_overlap(&self, command: &Command) -> bool {
-        let group = || self.ctx.groups.get(self.ctx.config.map.group_of_slot(command.slot()));
-        command.access() == Access::Write && group().is_some_and(|it| it.is_only_replica())
+        command.access() == Access::Write && self.is_on_eager_shard(command)
+    }
+
+    /// Whether a command needs no transaction, and the next one can begin within the same drain.
+    pub(super) fn needs_no_sync(&self, request: &Request) -> bool {
+        let command = &request.command;
+        self.is_on_eager_shard(command)
+            && self.bucket_of(request).is_some()
+            && !command.needs_coordinator()
+    }
+
+    #[inline]
+    fn is_on_eager_shard(&self, command: &Command) -> bool {
+        let groups = &self.ctx.groups;
+        groups.are_eager && groups.is_eager(self.ctx.config.map.group_of_slot(command.slot()))
     }
 }
 

@@ -1,0 +1,107 @@
+//! The leader's checks of a write, and its proposal.
+
+use coracle_raft::{GroupId, NodeId, ProposeError};
+
+use crate::command::encoding::Op;
+use crate::core::cluster::time;
+use crate::core::context::Context;
+use crate::core::maintenance::{disk_space, memory};
+use crate::group::leaps::Survey;
+use crate::group::locks::Admission;
+use crate::request::Task;
+use crate::{FeatureLevel, Reply, SlotId};
+
+/// Why a write is not appended now.
+pub(in crate::core) enum Obstacle {
+    /// See [`Admission::Waits`].
+    Waits,
+    /// A coordinator gets this vote.
+    Conflict(Reply),
+    Large,
+    /// This node has no memory left.
+    Memory(NodeId),
+    /// It keeps the rest for those that empty their queues.
+    Reserve(NodeId),
+    Overload,
+    Disk {
+        adds_memory: bool,
+    },
+}
+
+/// Checks a write for a group that this core leads. It counts and refuses nothing.
+#[inline]
+pub(in crate::core) fn check(
+    ctx: &mut Context,
+    id: GroupId,
+    task: &Task,
+) -> Result<Survey, Obstacle> {
+    match ctx.groups[id].admit(task, &ctx.clocks) {
+        Admission::Free => {}
+        Admission::Waits => return Err(Obstacle::Waits),
+        Admission::Refused(vote) => return Err(Obstacle::Conflict(vote)),
+    }
+    let view = task.command.view();
+    let survey = Survey::of(&view);
+    let Context { config, groups, clocks, protected, out, tally, .. } = ctx;
+    if config.map.level() >= FeatureLevel::V6
+        && view.slot != SlotId::CONTROLLER
+        && ((survey.is_in_doubt() && groups[id].is_too_large((&view, survey), clocks, out, tally))
+            || groups[id].may_delete_holds(&view, protected))
+    {
+        return Err(Obstacle::Large);
+    }
+    // A cluster that is full must still be able to grow.
+    let adds_memory = view.adds_memory() && view.slot != SlotId::CONTROLLER;
+    let saves_values = task.command.has_tag() && view.returns_values();
+    if (adds_memory || saves_values)
+        && let Some(node) = memory::full_node(ctx, id)
+        && !(view.allows_oom() && memory::may_overdraw(ctx))
+    {
+        return Err(Obstacle::Memory(node));
+    }
+    if adds_memory && let Some(node) = memory::reserving_node(ctx, id, &view) {
+        return Err(Obstacle::Reserve(node));
+    }
+    // Locks and receipts must go, however much waits.
+    let releases = matches!(view.op, Op::Decide | Op::Finish | Op::FinishPiece | Op::Resolve);
+    if ctx.inflight_bytes() + task.size_bytes() > ctx.config.inflight_bytes_max && !releases {
+        return Err(Obstacle::Overload);
+    }
+    match disk_space::has_disk_for(ctx, id, adds_memory) {
+        true => Ok(survey),
+        false => Err(Obstacle::Disk { adds_memory }),
+    }
+}
+
+/// Proposes a write that has passed the [`check`]. It comes back without an error if the leader
+/// does not know the time yet.
+#[inline]
+#[expect(clippy::result_large_err, reason = "it hands the task back")]
+pub(in crate::core) fn append(
+    ctx: &mut Context,
+    id: GroupId,
+    task: Task,
+    survey: Survey,
+) -> Result<(), (Task, Option<ProposeError>)> {
+    // Also for a step of a batch: a sender on this node has no tag to ask with later.
+    let deadline = ctx.deadline();
+    time::ready_time(ctx, id);
+    let are_eager = ctx.groups.are_eager;
+    let group = &mut ctx.groups[id];
+    let task = group.stamp(task, &ctx.clocks).map_err(|task| (task, None))?;
+    let (op, bytes) = (task.command.op(), task.command.payload().len());
+    let polled = (!are_eager && ctx.polls.are_in(id)).then(|| task.command.clone());
+    group
+        .propose(task, survey.replies_at_commit, deadline, &mut ctx.tally)
+        .map_err(|(task, error)| (task, Some(error)))?;
+    group.note_leaps(survey);
+    if let Some(write) = polled {
+        ctx.polls.note_proposal(&group.store, &write.view());
+    }
+    if matches!(op, Op::Finish | Op::Forget) && !are_eager && !group.holds_urgent_read() {
+        ctx.tally.deferrable_bytes += bytes;
+    }
+    ctx.counters.proposals += 1;
+    ctx.groups.mark_for_batch(id);
+    Ok(())
+}
