@@ -91,6 +91,12 @@ fn transactions(report: &Report) -> String {
     if report.transactions.len() > SHOWN_MAX {
         text += "  the report in the backup has more, as has -o json\n";
     }
+    if !report.unlisted_maybe_torn_in.is_empty() {
+        let shards = named("shard", &report.unlisted_maybe_torn_in);
+        text += &line(&format!(
+            "  others MAY BE TORN in {shards}: a single replica logs no trace of them"
+        ));
+    }
     text
 }
 

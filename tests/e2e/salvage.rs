@@ -400,6 +400,7 @@ fn writes_on_both_sides_of_a_hole_are_saved() {
     segment.expect("open").write_all_at(&vec![0; 3 << 20], 1 << 20).expect("write");
     let desk = Desk::new(&cluster);
     let report = desk.salvage("rest", "node-1 --allow-missing");
+    assert_eq!(report["unlisted_maybe_torn_in"], serde_json::json!([0, 1, 2, 3]));
     assert_eq!(verdicts(&report), ["damaged"; 4]);
     let strings = desk.strings("rest");
     let kept = ["key:0", "key:70", "key:199"].map(|key| strings.contains_key(key));

@@ -25,6 +25,8 @@ pub struct Report {
     pub transactions_maybe_torn: u64,
     /// Up to a thousand of both kinds, the latter first.
     pub transactions: Vec<Transaction>,
+    /// Shards in which further transactions may be torn, of which the logs have no evidence.
+    pub unlisted_maybe_torn_in: Vec<u32>,
 }
 
 /// What was found of one shard.
@@ -85,6 +87,7 @@ impl Report {
             transactions_decided: found.open_count,
             transactions_maybe_torn: found.doubted_count,
             transactions: found.transactions.iter().map(Transaction::new).collect(),
+            unlisted_maybe_torn_in: found.doubted_shards.iter().map(|it| it.get()).collect(),
         }
     }
 }
