@@ -133,9 +133,7 @@ def main() -> None:
         case []:
             for name in NAMES:
                 print(f"{name:14}{(load(name).__doc__ or '').splitlines()[0]}")
-            print(
-                "\n`cargo bench -p coracle-bench` measures single layers: raft, wal, net, engine."
-            )
+            print("\n`cargo bench` measures single layers: raft, wal, net, engine.")
         case ["--names"]:
             print("\n".join(NAMES))
         case ["-h" | "--help"]:

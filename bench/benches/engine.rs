@@ -2,7 +2,8 @@
 //!
 //! Disks and links cost nothing here. `one_node` is a group of one replica: propose, log, apply,
 //! reply. `three_nodes` adds replication; it is measured as a whole and per role. `shards` has the
-//! work that many shards add while their state stays in the cache.
+//! work that many shards add while their state stays in the cache. `commands` has the ways of
+//! a client on the plain port through 64 shards, with real Lua.
 
 use std::collections::{HashMap, VecDeque};
 use std::hint::black_box;
@@ -10,13 +11,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use coracle_control::{Configuration, Node};
-use coracle_engine::command::{Command, decode};
+use coracle_engine::command::{Command, Script, decode, script, transaction};
 use coracle_engine::{
-    CheckpointWork, ClientId, ClusterMap, Core, CoreAddr, CoreConfig, CoreId, Drain, Effects,
-    Input, LogWriter, NodeInfo, PROTOCOL_DYNAMIC, ReadMode, Recovery, Reply, Request, SlotId,
-    Token, Via, WallMillis,
+    CheckpointWork, ClientId, ClusterMap, Core, CoreAddr, CoreConfig, CoreId, Declined, Drain,
+    Effects, FeatureLevel, Input, LogWriter, NodeInfo, PROTOCOL_DYNAMIC, PipelineOrder, ReadMode,
+    Recovery, Reply, Request, ShortRun, ShortScripts, SlotId, Token, Via, WallMillis,
 };
 use coracle_raft::{BatchSeq, LogLocation, NodeId, Record};
+use coracle_script::{Call, Host, Interpreter, Limits, LogLevel};
 use criterion::{BenchmarkId, Criterion, Throughput};
 
 const KEYS: usize = 1024;
@@ -29,6 +31,8 @@ const CHECKPOINT_STEP_BYTES: usize = 16 << 10;
 
 /// Commands given to a core before it is drained.
 const TURN: usize = 64;
+/// Commands between two ticks.
+const TICK_COMMANDS: u64 = 1024;
 
 fn key(number: usize) -> String {
     format!("key:{number:08}")
@@ -57,6 +61,10 @@ struct Log {
 }
 
 impl LogWriter for Log {
+    fn fits_in_one_write(&mut self, _: usize, _: usize) -> bool {
+        true
+    }
+
     fn append(&mut self, _: BatchSeq, record: &Record) -> LogLocation {
         self.records += 1;
         let location = LogLocation::new(self.records >> 20, (self.records & 0xF_FFFF) * 8);
@@ -67,6 +75,44 @@ impl LogWriter for Log {
     }
 }
 
+struct Lua(Interpreter);
+
+impl ShortScripts for Lua {
+    fn run(&mut self, script: Script<'_>, keys: &mut ShortRun<'_>) -> Result<Reply, Declined> {
+        let call = Call {
+            body: script.body,
+            keys: &script.keys,
+            args: &script.args,
+            started: Instant::now(),
+        };
+        Ok(self.0.run(call, &mut Keys(keys)).expect("the script is short"))
+    }
+
+    fn is_late(&mut self) -> bool {
+        false
+    }
+
+    fn users_version(&self) -> u64 {
+        0
+    }
+
+    fn text(&self, _: &[u8]) -> Option<Arc<[u8]>> {
+        None
+    }
+
+    fn learn(&mut self, _: &[u8]) {}
+}
+
+struct Keys<'a, 'b>(&'a mut ShortRun<'b>);
+
+impl Host for Keys<'_, '_> {
+    fn call(&mut self, args: &[&[u8]]) -> Reply {
+        self.0.call(args)
+    }
+
+    fn log(&mut self, _: LogLevel, _: &str) {}
+}
+
 /// Cores with instant disks and links, one per node.
 struct Cluster {
     cores: Vec<Core>,
@@ -75,6 +121,8 @@ struct Cluster {
     replies: Vec<Reply>,
     token: u64,
     log: Log,
+    lua: Lua,
+    via: Via,
     leader: usize,
     /// Time each core has spent.
     spent: Vec<Duration>,
@@ -94,11 +142,12 @@ impl Cluster {
         Self::with_layout(&map.expect("a possible layout"))
     }
 
-    /// Three nodes with a configuration, of which the first leads all shards.
-    fn with_shards(shards: u32) -> Self {
-        let nodes = (1..=3).map(|id| (id, Node::default())).collect();
+    /// Nodes with a configuration, of which the first leads all shards.
+    fn with_shards(nodes: u32, shards: u32) -> Self {
+        let nodes = (1..=nodes).map(|id| (id, Node::default())).collect();
         let mut configuration = Configuration::first(nodes, 1, 1024, shards);
         configuration.leaders.fill(1);
+        configuration.level = FeatureLevel::NEWEST;
         Self::with_layout(&ClusterMap::of(Arc::new(configuration)))
     }
 
@@ -108,8 +157,10 @@ impl Cluster {
             let mut config = CoreConfig::new(addr, map.clone());
             config.seed = u64::from(addr.node.get());
             let mut core = Core::new(config, Recovery::new(map.clone(), addr));
+            core.enable_eager_commits(usize::MAX);
+            let version = PROTOCOL_DYNAMIC + FeatureLevel::NEWEST.get() - 1;
             for to in map.cores().filter(|&to| to != addr && map.number() > 0) {
-                core.handle(Input::PeerVersion { to, version: PROTOCOL_DYNAMIC });
+                core.handle(Input::PeerVersion { to, version });
             }
             core
         };
@@ -122,6 +173,11 @@ impl Cluster {
             replies: Vec::new(),
             token: 0,
             log: Log::default(),
+            lua: Lua(Interpreter::new(
+                Limits { time: Duration::from_secs(60), memory_bytes: 64 << 20 },
+                Arc::default(),
+            )),
+            via: Via::Core,
             leader: 0,
         };
         let shards = u64::from(map.group_count());
@@ -131,12 +187,21 @@ impl Cluster {
                 cluster.leader = leader;
                 return cluster;
             }
-            for inputs in &mut cluster.inputs {
-                inputs.push_back(Input::Tick { at: AT });
-            }
-            cluster.settle();
+            cluster.tick();
         }
         panic!("no leader after 10,000 ticks");
+    }
+
+    fn for_plain_port(nodes: u32) -> Self {
+        let mut cluster = Self { via: Via::Plain, ..Self::with_shards(nodes, 64) };
+        cluster.fill(&set_commands(KEYS, 16));
+        cluster.cores[cluster.leader].set_pipeline_order(ClientId(0), PipelineOrder::Connection);
+        cluster
+    }
+
+    fn tick(&mut self) {
+        self.inputs.iter_mut().for_each(|inputs| inputs.push_back(Input::Tick { at: AT }));
+        self.settle();
     }
 
     /// One core takes its inputs and is drained; time is kept for this alone.
@@ -145,7 +210,12 @@ impl Cluster {
         while let Some(input) = self.inputs[at].pop_front() {
             self.cores[at].handle(input);
         }
-        self.cores[at].drain(Drain::All, &mut self.log, &mut self.effects);
+        self.cores[at].drain_with(
+            Drain::All,
+            &mut self.log,
+            Some(&mut self.lua),
+            &mut self.effects,
+        );
         self.spent[at] += start.elapsed();
         let from = CoreAddr { node: NodeId::new(at as u32 + 1), core: CoreId(0) };
         for (to, message) in self.effects.sends.drain(..) {
@@ -193,7 +263,7 @@ impl Cluster {
             self.inputs[self.leader].push_back(Input::Request(Request {
                 client: ClientId(0),
                 token: Token(self.token),
-                via: Via::Core,
+                via: self.via,
                 read_mode: ReadMode::Leader,
                 at: AT,
                 command: command.clone(),
@@ -296,9 +366,42 @@ fn shards(criterion: &mut Criterion) {
         let mut turns = commands.chunks(batch).cycle();
         group.throughput(Throughput::Elements(batch as u64));
         group.bench_function(BenchmarkId::new(format!("batch_of_{batch}"), shards), |bencher| {
-            let cluster = cluster.get_or_insert_with(|| Cluster::with_shards(shards));
+            let cluster = cluster.get_or_insert_with(|| Cluster::with_shards(3, shards));
             bencher.iter(|| cluster.execute(turns.next().expect("a cycle does not end")));
         });
+    }
+    group.finish();
+}
+
+/// One command at a time, from its request to its reply.
+fn commands(criterion: &mut Criterion) {
+    const ADD_JOB: &[u8] = b"local id = redis.call('INCR', KEYS[1]) \
+        redis.call('HSET', 'job:' .. id % 1000, 'data', ARGV[1]) \
+        return redis.call('XADD', KEYS[2], 'MAXLEN', 100, '*', 'added', id)";
+    let command = |words: &[&[u8]]| decode(words, AT).expect("a well-formed command");
+    let transfer = [command(&[b"DECR", b"from"]), command(&[b"INCR", b"to"])];
+    let add_job = script(ADD_JOB, &[b"ids", b"events"], &[&[b'v'; 64]], false, AT);
+    let loads = [
+        ("write", set_commands(KEYS, 16)),
+        ("read", get_commands()),
+        ("script", vec![add_job.expect("a well-formed call")]),
+        ("transaction", vec![transaction(&[], &transfer, AT)]),
+    ];
+    let mut group = criterion.benchmark_group("commands");
+    for (nodes, layout) in [(1, "one_node"), (3, "three_nodes")] {
+        for (name, commands) in &loads {
+            let (mut cluster, mut turns) = (None, commands.chunks(1).cycle());
+            group.bench_function(BenchmarkId::new(*name, layout), |bencher| {
+                let cluster = cluster.get_or_insert_with(|| Cluster::for_plain_port(nodes));
+                bencher.iter(|| {
+                    cluster.execute(turns.next().expect("a cycle does not end"));
+                    // Ticks drop the decisions of transactions.
+                    if cluster.token.is_multiple_of(TICK_COMMANDS) {
+                        cluster.tick();
+                    }
+                });
+            });
+        }
     }
     group.finish();
 }
@@ -356,6 +459,7 @@ fn main() {
     through(&mut criterion, "one_node", 1, &[("all", Who::All)]);
     let roles = [("all", Who::All), ("leader", Who::Leader), ("follower", Who::OneFollower)];
     through(&mut criterion, "three_nodes", 3, &roles);
+    commands(&mut criterion);
     shards(&mut criterion);
     checkpoint(&mut criterion);
     criterion.final_summary();

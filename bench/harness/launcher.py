@@ -118,13 +118,17 @@ class Cluster:
     servers: list[Server] = field(default_factory=list)
     # Where Redis Cluster clients connect; only Coracle has them.
     core_endpoints: list[str] = field(default_factory=list)
+    # The words before the command of each server that is added.
+    prefix: Command = ()
 
     @property
     def first(self) -> Server:
         return self.servers[0]
 
     def add(self, command: Command, port: int) -> Server:
-        server = Server(command, self.folder / f"{len(self.servers) + 1}.log", port)
+        server = Server(
+            [*self.prefix, *command], self.folder / f"{len(self.servers) + 1}.log", port
+        )
         server.start()
         self.servers.append(server)
         return server
@@ -181,10 +185,10 @@ class Cluster:
 
 
 @contextmanager
-def empty() -> Iterator[Cluster]:
+def empty(prefix: Command = ()) -> Iterator[Cluster]:
     """A cluster to which the caller adds servers."""
     with folder() as path:
-        cluster = Cluster(path)
+        cluster = Cluster(path, prefix=prefix)
         try:
             yield cluster
         finally:
@@ -249,10 +253,10 @@ def layout(shards: int, leaders: str) -> list[str]:
 
 
 @contextmanager
-def redis(count: int = 1, flags: Sequence[str] = SYNCED) -> Iterator[Cluster]:
+def redis(count: int = 1, flags: Sequence[str] = SYNCED, prefix: Command = ()) -> Iterator[Cluster]:
     """By default each write is synced before its reply. The primary waits for no replica."""
     program = programs.need(programs.REDIS.value, "install redis-server, or set REDIS")
-    with empty() as cluster:
+    with empty(prefix) as cluster:
         for n in range(count):
             port, data = free_port(), cluster.folder / str(n + 1)
             data.mkdir()

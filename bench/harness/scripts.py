@@ -9,6 +9,12 @@ Words = tuple[str | int, ...]
 
 BATCH = 1000
 
+ADD_JOB = (
+    "local id = redis.call('INCR', KEYS[1]) redis.call('HSET', 'job:' .. id, 'data', ARGV[1]) "
+    "redis.call('LPUSH', KEYS[2], id) redis.call('XADD', KEYS[3], 'MAXLEN', 100, '*', 'added', id) "
+    "return id"
+)
+
 SUM = """local sum = 0
 for _, id in ipairs(redis.call('LRANGE', KEYS[1], 0, -1)) do
   sum = sum + redis.call('HGET', KEYS[1] .. ':' .. id, 'price')

@@ -12,19 +12,14 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 from functools import partial
 
-from harness import launcher, options, programs
+from harness import launcher, options, programs, scripts
 from harness.launcher import Cluster
 from harness.loads import benchmark
 from harness.options import Missing, Option, fail, size, skip
 from harness.programs import REDIS, ROOT, TARGET, attempt, need, output
 from harness.turns import Sample, compare, take_turns
 
-SCRIPT = (
-    "local id = redis.call('INCR', KEYS[1]) redis.call('HSET', 'job:' .. id, 'data', ARGV[1]) "
-    "redis.call('LPUSH', KEYS[2], id) redis.call('XADD', KEYS[3], 'MAXLEN', 100, '*', 'added', id) "
-    "return id"
-)
-ADD_JOB = ("EVAL", SCRIPT, "3", "ids", "waiting", "events", "x" * 200)
+ADD_JOB = ("EVAL", scripts.ADD_JOB, "3", "ids", "waiting", "events", "x" * 200)
 # For `redis-benchmark`: a title, the number of requests, the options and the command.
 LOADS: dict[str, tuple[str, int, str, tuple[str, ...]]] = {
     "script-alone": ("a script on four keys, one client", 400, "-c 1", ADD_JOB),

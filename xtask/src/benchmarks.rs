@@ -18,6 +18,9 @@ const SKIPPED: i32 = 77;
 /// Longest that one benchmark may take with `--quick`, including what it builds.
 const QUICK_LIMIT: Duration = Duration::from_secs(20 * 60);
 
+/// The same for the counts in full, which may be made twice.
+const COUNTS_LIMIT: Duration = Duration::from_secs(90 * 60);
+
 /// `cargo xtask bench`: this process becomes the launcher, so it returns only with an error.
 pub(crate) fn launch(context: &Context, args: &[&str]) -> Result<()> {
     // A list, or the complaint about a wrong name, needs no tools.
@@ -45,6 +48,18 @@ pub(crate) fn run_each(context: &Context) -> Result<Outcome> {
             result => outcome.count(result.map(drop)),
         }
     }
+    Ok(outcome)
+}
+
+/// Fails if a count of the `dist` build exceeds the stored one by more than its noise.
+pub(crate) fn check_counts(context: &Context) -> Result<Outcome> {
+    let mut outcome = Outcome::default();
+    if let Some(missing) = ["python3", "valgrind"].into_iter().find(|it| !process::exists(it)) {
+        outcome.skip("counts", &format!("{missing} is missing, see step environment"));
+        return Ok(outcome);
+    }
+    let args = ["counts", "--stored", "check", "--nodes", "1,3"];
+    outcome.count(process::run(launcher(context)?.args(args), COUNTS_LIMIT));
     Ok(outcome)
 }
 

@@ -93,6 +93,9 @@ pub(crate) fn prepare(context: &Context) -> Result<Outcome> {
     part("Chromium", browser(context));
     part("Python packages", python_packages(context));
     part("Node packages", node_packages(context));
+    if context.soak_seed().is_some() {
+        part("valgrind", program(context, "valgrind", "valgrind"));
+    }
     let kubernetes = KUBERNETES_PROGRAMS.iter().filter(|_| context.soak_seed().is_some());
     for (name, package) in CONDA_PROGRAMS.iter().chain(kubernetes) {
         part(&format!("{name} from conda-forge"), conda_program(context, name, package));

@@ -70,6 +70,12 @@ pub(crate) const SOAK: Plan = Plan(&[&[Lane::Normal(&[
     step("clients", "Redis clients against them", TOOLS_AND_PRODUCT, clients::run),
     step("sizes", "libraries with data of production size", TOOLS_AND_PRODUCT, clients::sizes),
     step("benchmarks", "each benchmark for a moment", TOOLS_AND_PRODUCT, benchmarks::run_each),
+    step(
+        "counts",
+        "syncs and instructions have not risen",
+        &["environment"],
+        benchmarks::check_counts,
+    ),
 ])]]);
 
 const ENVIRONMENT: Step = step("environment", "tools of other steps", &[], environment::prepare);

@@ -1,0 +1,110 @@
+"""Servers whose syncs, instructions, allocations and log bytes can be counted."""
+
+import mmap
+import re
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+from . import launcher
+from .launcher import Cluster, Server
+from .options import fail
+from .programs import ROOT, need, output
+
+# The words of `Shared` in the preloaded library.
+SYNC_US, STOPS_CLOCK, SYNCS, SLEPT_US = range(4)
+# Those of the C library, mimalloc, jemalloc and Redis.
+ALLOCATOR = re.compile(r"(_?mi_\w*|je_|z|ztry|)(m|c|z|re)alloc")
+# With io_uring there is no call to intercept. A tick must outlast a sync, and periodic work
+# belongs to no command.
+SETTINGS = ['io = "epoll"', 'pin = "off"', 'wal.direct_io = "off"', "raft.check_interval = 0"]
+REDIS_FLAGS = [*launcher.SYNCED, "--auto-aof-rewrite-percentage", "0", "--hz", "2"]
+
+
+@dataclass
+class Counted:
+    cluster: Cluster
+    folder: Path
+    words: memoryview
+
+    def in_syncs(self, sync_ms: int, seconds_of: Callable[[], float]) -> float:
+        """Makes syncs so slow that nothing else counts, and expresses a time in them."""
+        self.words[SYNC_US], self.words[SYNCS], self.words[SLEPT_US] = 1000 * sync_ms, 0, 0
+        seconds = seconds_of()
+        syncs, slept_us = self.words[SYNCS], self.words[SLEPT_US]
+        self.words[SYNC_US] = 0
+        return 1e6 * seconds / max(slept_us / max(syncs, 1), 1000 * sync_ms)
+
+    def costs(self, act: Callable[[], int]) -> dict[str, float]:
+        """The sums over all servers, for each of the operations that `act` reports."""
+        self.tell_callgrind("instrumentation", "on")
+        before = sum(map(log_bytes, self.cluster.servers))
+        self.tell_callgrind("zero")
+        count = act()
+        self.tell_callgrind("dump")
+        sums = {"log_bytes": sum(map(log_bytes, self.cluster.servers)) - before}
+        dumps = list(self.folder.glob("profile.*.*"))
+        if len(dumps) != len(self.cluster.servers):
+            fail(f"callgrind has written {len(dumps)} profiles:\n{self.cluster.logs()}")
+        for dump in dumps:
+            for name, value in read_profile(dump.read_text(errors="replace")).items():
+                sums[name] = sums.get(name, 0) + value
+            dump.unlink()
+        return {name: value / count for name, value in sums.items()}
+
+    def tell_callgrind(self, *words: str) -> None:
+        for server in self.cluster.servers:
+            output(["vgdb", f"--pid={server.process.pid}", *words])
+
+
+@contextmanager
+def counted(nodes: int, has_callgrind: bool) -> Iterator[Counted]:
+    """Nodes of Coracle, or Redis if there are none."""
+    with ExitStack() as stack:
+        folder = stack.enter_context(launcher.folder())
+        library, shared = folder / "preload.so", folder / "shared"
+        flags = ["--edition=2024", "--crate-type=cdylib", "-O", "-o", library]
+        output([need("rustc"), *flags, ROOT / "bench/examples/preload.rs"])
+        shared.write_bytes(bytes(mmap.PAGESIZE))
+        file = stack.enter_context(shared.open("r+b"))
+        words = memoryview(mmap.mmap(file.fileno(), 0)).cast("Q")
+        words[STOPS_CLOCK] = has_callgrind and nodes > 0
+        prefix = ["env", f"LD_PRELOAD={library}", f"COUNTS_FILE={shared}"]
+        if has_callgrind:
+            prefix += [need("valgrind"), "--tool=callgrind", "--instr-atstart=no"]
+            prefix += ["--fair-sched=yes", "--compress-strings=no"]
+            prefix += [f"--callgrind-out-file={folder}/profile.%p"]
+        if nodes == 0:
+            cluster = stack.enter_context(launcher.redis(1, REDIS_FLAGS, prefix))
+        else:
+            cluster = stack.enter_context(launcher.empty(prefix))
+            tick = f"raft.tick_ms = {500 if has_callgrind else 250}"
+            launcher.add_nodes(cluster, nodes, [*SETTINGS, "checkpoint.period = 86400", tick])
+            cluster.until_led()
+            cluster.until_colocated()
+        yield Counted(cluster, folder, words)
+
+
+def log_bytes(server: Server) -> int:
+    """What the threads of Coracle's log have written, or else the length of Redis's file."""
+    threads = Path(f"/proc/{server.process.pid}/task").iterdir()
+    writers = [it for it in threads if (it / "comm").read_text().startswith("file-writer")]
+    if not writers:
+        return server.number("aof_current_size")
+    return sum(int((it / "io").read_text().split("wchar:")[1].split()[0]) for it in writers)
+
+
+def read_profile(text: str) -> dict[str, int]:
+    """An allocation is a call of an allocator's function from outside of the allocator."""
+    sums, caller, callee = {"instructions": 0, "allocations": 0}, "", ""
+    for name, rest in re.findall(r"^(fn=|cfn=|calls=|totals: )(.*)", text, re.MULTILINE):
+        if name == "fn=":
+            caller = rest
+        elif name == "cfn=":
+            callee = rest
+        elif name == "totals: ":
+            sums["instructions"] = int(rest)
+        elif ALLOCATOR.match(callee) and not re.match(rf"_?mi_|je_|{ALLOCATOR.pattern}", caller):
+            sums["allocations"] += int(rest.split()[0])
+    return sums

@@ -1,0 +1,128 @@
+"""Syncs in sequence, instructions, allocations and log bytes: one node and three, beside Redis.
+
+These hardly depend on the machine or its load. Syncs are those that one client waits for, and for
+a library those per job. The others are per command, transaction or job, and add up all nodes. They
+come from 50 clients, unless the load is `lone`. It needs valgrind, and takes about ten minutes.
+"""
+
+import json
+import os
+import platform
+from collections import defaultdict
+from functools import partial
+
+from harness import counted_loads
+from harness.counted_loads import LOADS
+from harness.counters import counted
+from harness.options import Option, fail, size, skip
+from harness.programs import REDIS, ROOT, need
+
+from suite import job_queues
+
+PARTS = list(LOADS)
+STORED = Option("stored", "", "`check` fails if a count exceeds bench/counts.json; `update` writes")
+NODES = Option("nodes", "0,1,3", "the clusters to count; 0 stands for Redis", quick="0,1")
+SYNC_MS = Option("sync-ms", 40, "the time that each sync is made to take", quick=1)
+MORE_OPTIONS = [REDIS]
+
+FILE = ROOT / "bench/counts.json"
+# Each with its digits behind the point, and a rise that never counts.
+COLUMNS = {
+    "syncs": (2, 0.2),
+    "instructions": (0, 0),
+    "allocations": (1, 0.5),
+    "log_bytes": (0, 20),
+}
+
+# A load, its database, and the number of nodes.
+Row = tuple[str, int, int]
+Counts = dict[Row, dict[str, float]]
+
+
+def measure(rows: list[Row]) -> Counts:
+    counts: Counts = defaultdict(dict)
+    for nodes in sorted({row[2] for row in rows}):
+        for has_callgrind in [False, True]:
+            with counted(nodes, has_callgrind) as servers:
+                counted_loads.fill(servers.cluster.first)
+                for row in (it for it in rows if it[2] == nodes):
+                    with LOADS[row[0]][0](servers.cluster.first, row[1]) as load:
+                        if has_callgrind:
+                            counts[row] |= servers.costs(load.repeat)
+                        else:
+                            seconds = partial(load.seconds, SYNC_MS.value / 1000)
+                            counts[row]["syncs"] = servers.in_syncs(SYNC_MS.value, seconds)
+    return counts
+
+
+def name_of(row: Row) -> str:
+    load, database, nodes = row
+    layout = f"{nodes} node{'s' * (nodes > 1)}, database {database}" if nodes else "Redis"
+    return f"{load}: {layout}"
+
+
+def noise(row: Row, column: str) -> float:
+    """The share by which runs differ. It is larger where timing decides what shares a batch."""
+    load, _, nodes = row
+    if load in job_queues.LIBRARIES:
+        return 0.15 if column == "syncs" else 0.3
+    if column == "syncs":
+        return 0.05
+    return 0.25 if nodes > 1 else 0.1 if load.startswith(("lone", "wake")) else 0.05
+
+
+def rises(counts: Counts, stored: dict[str, dict[str, float]]) -> dict[tuple[Row, str], str]:
+    return {
+        (row, column): f"{name_of(row)}: {column} from {old:g} to {new[column]:g}"
+        for row, new in counts.items()
+        for column, old in stored.get(name_of(row), {}).items()
+        if new[column] > old * (1 + noise(row, column)) + COLUMNS[column][1]
+    }
+
+
+def check(counts: Counts) -> None:
+    stored = json.loads(FILE.read_text()).get(platform.machine())
+    if stored is None:
+        return skip(f"no counts are stored for {platform.machine()}; use `--stored update`")
+    if missing := [name_of(row) for row in counts if row[2] > 0 and name_of(row) not in stored]:
+        fail(f"no counts are stored for {missing}; use `--stored update`")
+    first = rises(counts, stored)
+    # A busy machine rarely raises the same count twice.
+    again = rises(measure(list(dict.fromkeys(row for row, _ in first))), stored)
+    if lines := [line for place, line in again.items() if place in first]:
+        advice = "Find the cause. If it is worth its cost, use `--stored update`."
+        fail("\n".join(["these counts have risen by more than their noise:", *lines, advice]))
+    print("No count has risen by more than its noise.")
+
+
+def update(counts: Counts) -> None:
+    machines = json.loads(FILE.read_text())
+    machines.setdefault(platform.machine(), {}).update(
+        (name_of(row), {name: round(new[name], it[0] or None) for name, it in COLUMNS.items()})
+        for row, new in counts.items()
+        if row[2] > 0
+    )
+    FILE.write_text(json.dumps(machines, indent=1, sort_keys=True) + "\n")
+
+
+def main(parts: list[str]) -> None:
+    clusters = [it.strip() for it in NODES.value.split(",")]
+    if STORED.value not in ["", "check", "update"] or not all(map(str.isdecimal, clusters)):
+        fail("--stored takes `check` or `update`, and --nodes takes numbers such as 1,3")
+    need("valgrind")
+    os.environ["NODE_PATH"] = job_queues.node_path()
+    loads = [it for it in LOADS if it in parts]
+    rows = [
+        (load, database, nodes)
+        for load in loads
+        if load not in job_queues.LIBRARIES or job_queues.can_run(load)
+        for nodes in map(int, clusters)
+        for database in (size(LOADS[load][1], [0]) if nodes > 0 else [0])
+    ]
+    counts = measure(rows)
+    print(f"{'':38}" + "".join(f"{it.replace('_', ' '):>14}" for it in COLUMNS))
+    for row in rows:
+        cells = (f"{counts[row][name]:14,.{it[0]}f}" for name, it in COLUMNS.items())
+        print(f"{name_of(row):38}" + "".join(cells))
+    if STORED.value:
+        {"check": check, "update": update}[STORED.value](counts)
