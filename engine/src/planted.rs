@@ -572,7 +572,7 @@ coracle_raft::planted_bugs! {
         "A line is not polled again after a promised element has not come \
          (docs/internals/shared-syncs.md).";
     RefusedPushWakesForEver "refused-push-wakes-for-ever"
-        "A promise is made before its push is admitted, and is never withdrawn \
+        "A promise is made before its push is admitted, so each retry costs an empty pop \
          (docs/internals/shared-syncs.md).";
     PreviewIgnoresLaterWrite "preview-ignores-later-write"
         "The version of a preview holds although a write has followed the outcome \

@@ -4,22 +4,14 @@
 //! has seen it. The driver must let nothing out that shows them until they are durable.
 
 use crate::planted::{Bug, planted};
-use crate::{BatchSeq, Entry, LogIndex, Raft};
-
-#[derive(Debug, Default)]
-pub(crate) struct EagerCommits {
-    /// The last entry that was committed this way.
-    last: LogIndex,
-    /// There are none before this tick, so that the disk catches up for a membership change.
-    paused_until: u64,
-}
+use crate::{BatchSeq, Entry, Raft};
 
 impl Raft {
     /// Whether this leader is the only member, and no change of that is under way.
     #[inline]
     pub fn can_commit_eagerly(&self) -> bool {
         self.progress.len() == 0
-            && self.now >= self.eager.paused_until
+            && self.now >= self.eager_from
             && self.is_membership_settled()
             && self.can_read()
     }
@@ -37,22 +29,22 @@ impl Raft {
     pub fn commit_eagerly(&mut self, batch: BatchSeq, entries: &mut Vec<Entry>) {
         if self.has_eager_entries() {
             self.hand_out_entries(batch, entries);
-            (self.eager.last, self.send_due) = (self.log.last(), false);
-            self.commit_to(self.eager.last);
+            (self.eager_index, self.send_due) = (self.log.last(), false);
+            self.commit_to(self.eager_index);
         }
     }
 
     /// Whether a crash would undo entries that are committed.
     #[inline]
     pub fn has_unsynced_commits(&self) -> bool {
-        self.eager.last > self.log.durable()
+        self.eager_index > self.log.durable()
     }
 
     /// Whether a new member would get entries that a crash undoes. If so, the next try will not.
     pub(crate) fn must_sync_for_members(&mut self) -> bool {
         let must_sync = self.has_unsynced_commits() && !planted(Bug::LearnerGetsUnsynced);
         if must_sync {
-            self.eager.paused_until = self.now + u64::from(self.config.election_timeout_ticks);
+            self.eager_from = self.now + u64::from(self.config.election_timeout_ticks);
         }
         must_sync
     }

@@ -2,7 +2,8 @@
 //! thesis §4.2.3, §9.6), and leadership transfer (thesis §3.10).
 
 use crate::planted::{Bug, planted};
-use crate::raft::{Needs, Raft, Role};
+use crate::raft::{Needs, Raft};
+use crate::role::Role;
 use crate::{
     Body, EntryKind, LogIndex, LogPosition, Membership, Message, NodeId, Payload, Progress, Term,
     TransferError, VoteResult, vote_result,

@@ -4,7 +4,8 @@
 use std::collections::VecDeque;
 
 use crate::followers::Followers;
-use crate::raft::{Raft, Role};
+use crate::raft::Raft;
+use crate::role::Role;
 use crate::{Config, Entry, LogIndex, LogPosition, Membership, SendState};
 
 impl Raft {

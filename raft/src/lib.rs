@@ -60,6 +60,7 @@ mod recovered;
 mod recovery;
 mod replication;
 mod rng;
+mod role;
 mod short_list;
 mod snapshot;
 mod timing;
@@ -80,10 +81,11 @@ pub use planting::{plant_named, planted_name};
 pub use progress::{Progress, SendState};
 pub use queue_ends::queue_ends;
 pub use quorum::{VoteResult, majority_value, quorum_value, vote_result};
-pub use raft::{Raft, Role};
+pub use raft::Raft;
 pub use ready::{LoadRange, ReadState, Ready, SnapshotAck, SnapshotPiece};
 pub use record::{Incarnation, LogLocation, Record};
 pub use recovered::Recovered;
+pub use role::Role;
 pub use types::{
     BatchSeq, Drain, Entry, EntryKind, GroupId, HardState, LogIndex, LogPosition, NodeId, Payload,
     Term,

@@ -1,7 +1,8 @@
 //! Delivery of committed entries, loading of evicted entries from disk, and unreadable entries.
 
 use crate::planted::{Bug, planted};
-use crate::raft::{Needs, Raft, Role};
+use crate::raft::{Needs, Raft};
+use crate::role::Role;
 use crate::{Body, Entry, LoadRange, LogIndex, LogPosition, NodeId, Term};
 
 impl Raft {

@@ -11,7 +11,8 @@
 //! membership. A removed replica therefore keeps the term of the answer when it deletes its data.
 
 use crate::planted::{Bug, planted};
-use crate::raft::{Raft, Role};
+use crate::raft::Raft;
+use crate::role::Role;
 use crate::{Body, EntryKind, Message, NodeId, Payload, Term};
 
 /// Maximum number of pending queries at a leader; further ones are dropped and retried.

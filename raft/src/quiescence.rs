@@ -2,7 +2,8 @@
 //!
 //! Safety does not depend on this: without leases, a replica that gets no ticks is merely slow.
 
-use crate::raft::{Raft, Role};
+use crate::raft::Raft;
+use crate::role::Role;
 use crate::{Drain, LogIndex, NodeId, ReadPolicy, Term};
 
 impl Raft {

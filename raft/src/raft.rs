@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::catch_up::CatchUp;
-use crate::eager_commit::EagerCommits;
 use crate::followers::Followers;
 use crate::log::Log;
 use crate::planted::{Bug, planted};
@@ -11,24 +10,12 @@ use crate::progress::Progress;
 use crate::read::Reads;
 use crate::recovery::DurableState;
 use crate::rng::Rng;
+use crate::role::Role;
 use crate::{
     BatchSeq, Body, Config, ConfigError, Conflict, Drain, Entry, EntryKind, HardState, LogIndex,
     LogPosition, Membership, Message, NodeId, Payload, ProposeError, ReadPolicy, Ready, Recovered,
     Term, queue_ends,
 };
-
-/// A replica's role in its term (Raft paper §5.1), including the PreVote phase (thesis §9.6).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Role {
-    /// Follows a leader or waits for one.
-    Follower,
-    /// Runs PreVote to learn whether it could win an election.
-    PreCandidate,
-    /// Asks for votes.
-    Candidate,
-    /// Is the leader of its term.
-    Leader,
-}
 
 /// Upper bound on terms and indexes. Counting never reaches it, so larger values are invalid.
 pub(crate) const NUMBER_MAX: u64 = u64::MAX / 2;
@@ -140,7 +127,10 @@ pub struct Raft {
     pub(crate) durable_state: DurableState,
     pub(crate) queries: MembershipQueries,
     pub(crate) catch_up: CatchUp,
-    pub(crate) eager: EagerCommits,
+    /// The last entry that was [committed eagerly](Self::commit_eagerly).
+    pub(crate) eager_index: LogIndex,
+    /// None is before this tick, so that the disk catches up for a membership change.
+    pub(crate) eager_from: u64,
     pub(crate) conflicts: Vec<Conflict>,
     /// See [`crate::ConflictKind::LeaderLacksEntries`].
     pub(crate) is_halted: bool,
@@ -228,7 +218,8 @@ impl Raft {
             durable_state,
             queries: MembershipQueries::default(),
             catch_up: CatchUp::Unknown,
-            eager: EagerCommits::default(),
+            eager_index: LogIndex::ZERO,
+            eager_from: 0,
             conflicts: Vec::new(),
             is_halted: false,
             config,

@@ -8,7 +8,8 @@ use std::collections::VecDeque;
 
 use crate::catch_up::CatchUp;
 use crate::planted::{Bug, planted};
-use crate::raft::{Raft, Role};
+use crate::raft::Raft;
+use crate::role::Role;
 use crate::{Body, LogIndex, NodeId, ReadPolicy, ReadState, Term};
 
 /// The origin of a read.

@@ -2,7 +2,8 @@
 //! for heartbeats and CheckQuorum (Raft paper §5.3, §5.4.2; thesis §6.2, §10.2.1).
 
 use crate::planted::{Bug, planted};
-use crate::raft::{NUMBER_MAX, Needs, Raft, Role};
+use crate::raft::{NUMBER_MAX, Needs, Raft};
+use crate::role::Role;
 use crate::{
     AppendOutcome, Body, ConflictKind, Drain, Entry, EntryKind, LoadRange, LogIndex, LogPosition,
     Membership, MembershipChange, MembershipError, NodeId, Payload, Progress, ProposeError,

@@ -2,7 +2,8 @@
 //!
 //! Not here: what is in a piece, and where it is stored.
 
-use crate::raft::{NUMBER_MAX, Needs, Raft, Role};
+use crate::raft::{NUMBER_MAX, Needs, Raft};
+use crate::role::Role;
 use crate::{
     AppendOutcome, Body, LogIndex, LogPosition, Membership, NodeId, Payload, SendState,
     SnapshotAck, SnapshotPiece,

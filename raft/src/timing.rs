@@ -6,7 +6,8 @@
 
 use crate::ReadPolicy;
 use crate::planted::{Bug, planted};
-use crate::raft::{Raft, Role};
+use crate::raft::Raft;
+use crate::role::Role;
 
 /// Ticks for the other voters to notice the same loss, or for the leader to be heard again.
 const FIRST_WAIT_TICKS: u32 = 2;

@@ -36,6 +36,7 @@ pub(crate) mod plain_sets;
 pub(crate) mod poll;
 pub(crate) mod preview;
 pub(crate) mod probe;
+pub(crate) mod pushes;
 pub(crate) mod questions;
 pub(crate) mod read;
 mod read_ahead;

@@ -7,6 +7,7 @@
 use coracle_raft::LogIndex;
 
 use crate::command::encoding::Op;
+use crate::execute::pushes::follows_stream;
 use crate::group::turn::Turn;
 use crate::group::{Committed, Group};
 use crate::planted::{Bug, planted};
@@ -140,5 +141,5 @@ fn is_expired(bucket: &Bucket, key: &[u8], now: LogClock) -> bool {
 /// A client that follows a stream waits for every outcome. Hurrying for it would cost each
 /// transaction on that stream a third sync.
 fn is_urgent(read: &Task) -> bool {
-    read.command.op() != Op::XRead
+    !follows_stream(read.command.op())
 }

@@ -14,10 +14,9 @@ use smallvec::SmallVec;
 use crate::Reply;
 use crate::command::Command;
 use crate::command::encoding::{CommandView, Op};
-use crate::command::flags::splice;
 use crate::command::poll::{Condition, Want};
 use crate::command::two_phase::COMMIT;
-use crate::planted::{Bug, planted};
+use crate::execute::pushes::added_elements;
 use crate::request::{Origin, Task};
 use crate::store::{Bucket, Kind, Store};
 
@@ -108,11 +107,8 @@ impl HeldPolls {
     }
 
     fn note_steps(&mut self, write: &CommandView<'_>) {
-        for step in write.steps().filter(CommandView::may_write) {
-            let key = if step.op == Op::LMove { step.keys().nth(1) } else { step.first_key() };
-            let Some(key) = key.filter(|&key| self.by_key.contains_key(key)) else { continue };
-
-            if let Some((kind, count)) = added_elements(&step) {
+        for (key, kind, count) in write.steps().filter_map(|step| added_elements(&step)) {
+            if self.by_key.contains_key(key) {
                 self.promised.entry(key.into()).or_insert((kind, 0)).1 += count as i64;
             }
         }
@@ -142,9 +138,6 @@ impl HeldPolls {
             answers.extend(
                 fed.into_iter().map(|(id, counts)| (self.remove(id), Reply::Array(counts))),
             );
-            if planted(Bug::RefusedPushWakesForEver) {
-                self.promised.insert(key, (kind, count));
-            }
         }
         answers
     }
@@ -177,19 +170,6 @@ impl HeldPolls {
 
     fn note_key(&mut self, key: &[u8]) {
         self.changed.extend(self.by_key.get(key).into_iter().flatten());
-    }
-}
-
-/// About how many elements a command adds to a collection of which kind.
-fn added_elements(step: &CommandView<'_>) -> Option<(Kind, usize)> {
-    match step.op {
-        Op::LPush => Some((Kind::List, step.arg_count() - 1)),
-        Op::LMove => Some((Kind::List, 1)),
-        Op::ZAdd => Some((Kind::SortedSet, step.arg_count() / 2)),
-        Op::Splice if step.flags & (splice::GROWS | splice::REPLACES) != 0 => {
-            Some((Kind::from_code(step.flags & splice::KIND)?, 1))
-        }
-        _ => None,
     }
 }
 

@@ -20,7 +20,7 @@ impl Group {
         }
     }
 
-    /// What they add to a key, and those that wait in a bucket; `None` if an entry is not in memory.
+    /// What they add to a key, and those that wait in a bucket; `None` if one is not in memory.
     pub(super) fn unapplied_growth(&self, key: &[u8]) -> Option<Growth> {
         let keys = self.unapplied_keys();
         (!keys.is_incomplete).then(|| keys.get(key, &self.hasher).growth)

@@ -40,7 +40,7 @@ pub(crate) struct Bucket {
     pub(crate) id: BucketId,
     databases: Databases,
     first_slot: u16,
-    hasher: RandomState,
+    pub(super) hasher: RandomState,
     live: LiveBytes,
     /// Keys whose values are to be written out, but for those that are on their way to the log.
     dirty: BTreeSet<Box<[u8]>>,
@@ -55,10 +55,10 @@ pub(crate) struct Bucket {
     /// The collections that it has let go of, until the store takes them.
     pub(super) garbage: Garbage,
     /// The newest version that a key had when it was removed, see [`Bucket::removal`].
-    removed: LogIndex,
+    pub(super) removed: LogIndex,
     /// No later entry has removed a key. `None` until the entry that does so is applied.
-    removed_by: Option<LogIndex>,
-    absences: Absences,
+    pub(super) removed_by: Option<LogIndex>,
+    pub(super) absences: Absences,
     pub(super) changes: KeyChanges,
     /// Entries up to here are already in: the bucket came from a snapshot.
     pub(crate) base: LogPosition,
@@ -233,42 +233,6 @@ impl Bucket {
         let item = self.remove(key);
         self.garbage = garbage;
         item
-    }
-
-    /// Records that keys of versions up to `index` may have been removed.
-    pub(super) fn note_removal(&mut self, index: LogIndex) {
-        (self.removed, self.removed_by) = (self.removed.max(index), None);
-    }
-
-    /// Records that the entries up to `applied` have made all removals so far.
-    pub(super) fn date_removals(&mut self, applied: LogIndex) {
-        self.removed_by.get_or_insert(applied);
-    }
-
-    /// No later entry has removed a key.
-    pub(crate) fn removed_by(&self) -> LogIndex {
-        self.removed_by.unwrap_or(LogIndex::new(u64::MAX))
-    }
-
-    /// Records that the transaction at `index` has created a key, and removed it again.
-    pub(crate) fn note_transient(&mut self, key: &[u8], index: LogIndex) {
-        self.absences.end(key, &self.hasher);
-        self.note_removal(index);
-    }
-
-    /// The version of a key that is missing. If it is no higher later, on any replica, the key has
-    /// been missing all the time: one that was written since would have had a newer version.
-    pub(crate) fn removal(&self, key: &[u8]) -> LogIndex {
-        let dead = self.peek(key).map_or(LogIndex::ZERO, |item| item.version);
-        let of_any_key = self.removed.max(self.base.index).max(dead);
-        self.absences.since(key, &self.hasher).unwrap_or(of_any_key)
-    }
-
-    /// If a key is missing, keeps the removal of other keys from raising its version here.
-    pub(crate) fn watch(&self, key: &[u8]) {
-        if self.peek(key).is_none() {
-            self.absences.add(key, self.removal(key), &self.hasher);
-        }
     }
 
     /// Keeps an item that is changed or gone for the views that have not come to it.

@@ -23,6 +23,7 @@ mod live_bytes;
 mod pair;
 mod prefetch;
 mod reallocation;
+mod removals;
 mod sessions;
 mod staged;
 mod table;

@@ -40,7 +40,7 @@ fn tenths(cluster: &mut Cluster, mut begin: impl FnMut(&mut Cluster) -> Vec<Toke
     let mut times = [(); 9].map(|()| {
         let (tokens, began) = (begin(cluster), cluster.steps());
         let all = replies(cluster, tokens).join(" ");
-        assert!(!all.contains('-'), "{all}");
+        assert!(!all.split([' ', '[']).any(|it| it.starts_with('-')), "{all}");
         (cluster.steps() - began) * 10 / SLOW
     });
     times.sort_unstable();

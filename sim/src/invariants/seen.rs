@@ -96,7 +96,7 @@ pub(crate) struct Seen {
 
 impl Seen {
     pub(crate) fn of(at: CoreAddr, group: GroupId, raft: &Raft) -> Self {
-        // An eager commit counts once it is durable. The history shows if anybody has seen it sooner.
+        // An eager commit counts once it is durable. The history shows if it was seen sooner.
         let limit = if raft.has_unsynced_commits() {
             raft.durable_index()
         } else {

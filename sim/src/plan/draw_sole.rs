@@ -41,7 +41,7 @@ impl Plan {
             // A hiccup multiplies it, beyond the time that a run has to recover.
             self.disk.hiccups = 0.0;
         }
-        self.pipelines.iter_mut().for_each(|plan| plan.is_steady = false);
+        self.pipelines.iter_mut().for_each(|plan| (plan.is_steady, plan.is_calm) = (false, false));
         self.sessions.iter_mut().for_each(|plan| plan.is_steady = false);
         if let Some(changes) = &mut self.changes {
             let grows = rng.chance(0.4);

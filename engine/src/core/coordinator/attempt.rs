@@ -27,9 +27,11 @@ use crate::core::coordinator::guard_state::Sequel;
 use crate::core::coordinator::guests::WHOLE_RUN;
 use crate::core::coordinator::large_state::Window;
 use crate::core::coordinator::plan::{Plan, ShardKeys};
-use crate::core::coordinator::queues::{QueueId, Queued, Queues, SHORT_RUN};
+use crate::core::coordinator::queued::{QueueId, Queued};
+use crate::core::coordinator::queues::{Queues, SHORT_RUN};
 use crate::core::coordinator::reading::Reading;
 use crate::core::coordinator::shared_state::Shared;
+use crate::core::coordinator::stages::{Ask, Failure, Stage};
 use crate::core::outages::has_leader;
 use crate::core::requests::guards::Guards;
 use crate::execute::fetch::ShardState;
@@ -52,70 +54,6 @@ pub(super) struct Work<'a> {
     pub(super) guards: &'a mut Guards,
     /// The commands to send to shards, or to the whole keyspace.
     pub(super) tasks: Vec<Task>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Stage {
-    Locking,
-    /// It holds the turnstile.
-    LockingAtOnce,
-    Fetching,
-    Evaluating,
-    Listing,
-    /// The driver answers calls of its scripts.
-    AskingNode,
-    Verifying,
-    Applying,
-    Preparing,
-    Deciding,
-    /// The decision was not answered, and the deciding bucket is asked.
-    Inquiring,
-    /// Its command is refused, unless its session has a reply.
-    Recalling,
-    /// The leader of its shard executes the batch.
-    Delegating,
-    /// It has no commands any more. Answers may still come.
-    Over,
-}
-
-/// A request that is not answered yet.
-#[derive(Debug)]
-pub(super) enum Ask {
-    Fetch {
-        shard: ShardKeys,
-        /// Those of the command.
-        flags: u8,
-    },
-    Probe {
-        key: Box<[u8]>,
-        commands: Vec<Command>,
-    },
-    /// A read of the keyspace for the first command.
-    Listing(Command),
-    Guard(Sequel),
-    /// A prepare, or an apply. `was_locked`: the shard has earlier locks of the attempt.
-    Vote {
-        slot: SlotId,
-        was_locked: bool,
-    },
-    /// A request of the planner of a large command.
-    Large(Command),
-    /// A read that only shows that this core still leads a shard.
-    Confirmation,
-    Delegation,
-    /// A decision, an inquiry or a recall.
-    Outcome,
-}
-
-/// The reason why an attempt fails. Nothing is executed.
-#[derive(Debug)]
-pub(super) enum Failure {
-    /// Other commands have changed or locked keys of this shard.
-    Conflict(GroupId),
-    /// An answer was lost, or the locks were.
-    Aborted,
-    /// With the error for the client.
-    Refused(TaskOutcome),
 }
 
 #[derive(Debug)]

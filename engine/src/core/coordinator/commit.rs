@@ -10,10 +10,11 @@ use crate::command::two_phase::{
 };
 use crate::command::{COMMAND_BYTES_MAX, Command};
 use crate::core::context::Context;
-use crate::core::coordinator::attempt::{Ask, Attempt, Failure, Stage, Work};
+use crate::core::coordinator::attempt::{Attempt, Work};
 use crate::core::coordinator::guard_state::Sequel;
 use crate::core::coordinator::plan::ShardKeys;
 use crate::core::coordinator::reading::too_large;
+use crate::core::coordinator::stages::{Ask, Failure, Stage};
 use crate::execute::change::Change;
 use crate::execute::passes::too_long_to_save;
 use crate::planted::{Bug, planted};

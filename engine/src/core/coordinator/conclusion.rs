@@ -3,10 +3,11 @@
 
 use crate::Reply;
 use crate::command::two_phase;
-use crate::core::coordinator::attempt::{Ask, Attempt, Failure, Stage, Work};
+use crate::core::coordinator::attempt::{Attempt, Work};
 use crate::core::coordinator::plan::{Plan, ShardKeys};
 use crate::core::coordinator::reading::Reading;
 use crate::core::coordinator::script_notes::Note;
+use crate::core::coordinator::stages::{Ask, Failure, Stage};
 use crate::execute::fetch::ShardState;
 use crate::planted::{Bug, planted};
 use crate::request::TaskOutcome;

@@ -6,9 +6,11 @@ use std::mem;
 
 use crate::command::Access;
 use crate::core::context::Context;
-use crate::core::coordinator::attempt::{Attempt, Stage, Work};
+use crate::core::coordinator::attempt::{Attempt, Work};
 use crate::core::coordinator::batching::GUEST_BYTES_MAX;
-use crate::core::coordinator::queues::{Queued, SHORT_RUN};
+use crate::core::coordinator::queued::Queued;
+use crate::core::coordinator::queues::SHORT_RUN;
+use crate::core::coordinator::stages::Stage;
 
 /// All commands that wait in the pipeline go serially: another batch would end in the same way.
 pub(super) const WHOLE_RUN: usize = usize::MAX;

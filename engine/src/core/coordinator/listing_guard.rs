@@ -5,8 +5,9 @@
 
 use crate::FeatureLevel;
 use crate::command::Command;
-use crate::core::coordinator::attempt::{Ask, Attempt, Stage, Work};
+use crate::core::coordinator::attempt::{Attempt, Work};
 use crate::core::coordinator::guard_state::{Guarded, Sequel};
+use crate::core::coordinator::stages::{Ask, Stage};
 use crate::core::requests::guards::{self, Finding, Goal};
 use crate::execute::listings::guard_filter;
 use crate::request::{Origin, TaskOutcome};

@@ -3,7 +3,7 @@
 //!
 //! | file | what it holds |
 //! |---|---|
-//! | `queues` | the commands that wait, and how they form batches |
+//! | `queues`, `queued` | the commands that wait, and how they form batches |
 //! | `batching` | which commands may share a queue or a batch |
 //! | `placement` | which queue a command or a run joins |
 //! | `guests` | how commands leave a batch that they only share |
@@ -11,7 +11,7 @@
 //! | `turnstile` | how the shared batches of several cores take turns |
 //! | `lock_pacing` | how a slow core leaves contended keys to others |
 //! | `shared_state` | what all attempts share |
-//! | `attempt` | one attempt at a batch: its locks, and what follows a failure |
+//! | `attempt`, `stages` | one attempt at a batch: its locks, and what follows a failure |
 //! | `reading` | its fetches and passes |
 //! | `waits` | its scripts that wait on a thread |
 //! | `listing_guard`, `guard_state` | how it shows that its listings still hold |
@@ -52,6 +52,7 @@ mod own_reads;
 mod own_replicas;
 mod placement;
 mod plan;
+pub(super) mod queued;
 pub(super) mod queues;
 mod reading;
 mod recall;
@@ -60,6 +61,7 @@ mod script_notes;
 mod shared_state;
 mod sharing;
 mod short_passes;
+mod stages;
 mod timers;
 mod turnstile;
 mod waits;
@@ -69,13 +71,15 @@ use std::mem;
 
 use coracle_raft::{BatchSeq, GroupId, NodeId};
 
-use self::attempt::{Attempt, Stage, Work};
+use self::attempt::{Attempt, Work};
 use self::batching::{Names, names};
 use self::decision_delivery::NODE_BITS;
 use self::finisher::Finisher;
 use self::large_turn::LargeTurn;
-use self::queues::{Place, QueueId, Queued, Queues};
+use self::queued::{QueueId, Queued};
+use self::queues::{Place, Queues};
 use self::shared_state::Shared;
+use self::stages::Stage;
 use crate::api::job::{JobResult, JobWork};
 use crate::command::encoding::{CommandView, Op};
 use crate::command::properties::Cost;

@@ -4,7 +4,8 @@ use std::mem;
 use std::sync::Arc;
 
 use crate::core::Core;
-use crate::core::coordinator::attempt::{Attempt, Failure, Stage, Work};
+use crate::core::coordinator::attempt::{Attempt, Work};
+use crate::core::coordinator::stages::{Failure, Stage};
 use crate::execute::REPLY_BYTES_MAX;
 use crate::execute::questions::NodeCall;
 use crate::{NodeQuery, Reply};

@@ -8,7 +8,7 @@ use crate::command::{Command, two_phase};
 use crate::core::context::Context;
 use crate::core::coordinator::attempt::{Attempt, Work};
 use crate::core::coordinator::plan::ShardKeys;
-use crate::core::coordinator::queues::Queued;
+use crate::core::coordinator::queued::Queued;
 use crate::core::coordinator::reading::Reading;
 use crate::core::coordinator::script_notes::Note;
 use crate::core::groups::Groups;

@@ -4,7 +4,8 @@ use crate::command::{Access, Command};
 use crate::core::context::Context;
 use crate::core::coordinator::Coordinator;
 use crate::core::coordinator::batching::{Names, is_slow, may_be_guest, may_share_queue, names};
-use crate::core::coordinator::queues::{Place, QueueId, Queued, Queues};
+use crate::core::coordinator::queued::{QueueId, Queued};
+use crate::core::coordinator::queues::{Place, Queues};
 use crate::request::Task;
 
 /// Commits for which a batch holds the turnstile.

@@ -14,13 +14,15 @@ use crate::command::two_phase::{
 };
 use crate::command::{COMMAND_BYTES_MAX, Command, Script};
 use crate::core::context::Context;
-use crate::core::coordinator::attempt::{Ask, Attempt, Failure, Stage, Work};
+use crate::core::coordinator::attempt::{Attempt, Work};
 use crate::core::coordinator::batching::is_slow;
 use crate::core::coordinator::guests::WHOLE_RUN;
 use crate::core::coordinator::own_reads::OwnReads;
 use crate::core::coordinator::plan::{Plan, ShardKeys};
-use crate::core::coordinator::queues::{Queued, SHORT_RUN};
+use crate::core::coordinator::queued::Queued;
+use crate::core::coordinator::queues::SHORT_RUN;
 use crate::core::coordinator::script_notes::Note;
+use crate::core::coordinator::stages::{Ask, Failure, Stage};
 use crate::core::outages;
 use crate::execute::REPLY_BYTES_MAX;
 use crate::execute::fetch::{Need, Probed, ShardState, too_large_to_send, too_long_to_fetch};

@@ -1,7 +1,8 @@
 //! A refused command of a session may be a retry, which gets its saved reply instead.
 
 use crate::command::two_phase;
-use crate::core::coordinator::attempt::{Ask, Attempt, Stage, Work};
+use crate::core::coordinator::attempt::{Attempt, Work};
+use crate::core::coordinator::stages::{Ask, Stage};
 use crate::request::TaskOutcome;
 use crate::{FeatureLevel, Reply};
 

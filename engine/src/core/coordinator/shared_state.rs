@@ -10,7 +10,7 @@ use crate::core::coordinator::batching::is_slow;
 use crate::core::coordinator::decision_delivery::DecisionDelivery;
 use crate::core::coordinator::delegation::Delegations;
 use crate::core::coordinator::lock_pacing::LockPacing;
-use crate::core::coordinator::queues::Queued;
+use crate::core::coordinator::queued::Queued;
 use crate::core::coordinator::script_notes::{Note, ScriptNotes};
 use crate::sorted::SortedMap;
 use crate::store::stable_hash;

@@ -4,10 +4,11 @@ use std::cell::RefCell;
 
 use crate::command::Script;
 use crate::core::Core;
-use crate::core::coordinator::attempt::{Attempt, Stage, Work};
+use crate::core::coordinator::attempt::{Attempt, Work};
 use crate::core::coordinator::own_replicas::OwnReplicas;
 use crate::core::coordinator::reading::Reading;
 use crate::core::coordinator::script_notes::Note;
+use crate::core::coordinator::stages::Stage;
 use crate::planted::{Bug, planted};
 use crate::{Declined, Reply, ShortRun, ShortScripts, Workspace};
 

@@ -5,7 +5,8 @@ use coracle_raft::GroupId;
 
 use crate::FeatureLevel;
 use crate::core::context::Context;
-use crate::core::coordinator::attempt::{Attempt, Stage, Work};
+use crate::core::coordinator::attempt::{Attempt, Work};
+use crate::core::coordinator::stages::Stage;
 use crate::core::outages::has_leader;
 use crate::group::long_transactions::RENEWAL_TICKS;
 use crate::planted::{Bug, planted};

@@ -5,8 +5,9 @@
 //! attempt that locks shard by shard, and then gives up as for a slow shard.
 
 use crate::command::{Access, two_phase};
-use crate::core::coordinator::attempt::{Attempt, Stage, Work};
+use crate::core::coordinator::attempt::{Attempt, Work};
 use crate::core::coordinator::plan::Plan;
+use crate::core::coordinator::stages::Stage;
 use crate::execute::fetch::Need;
 use crate::planted::{Bug, planted};
 use crate::{ClusterMap, SlotId};

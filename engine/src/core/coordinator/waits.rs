@@ -4,7 +4,8 @@
 use std::mem;
 
 use crate::core::Core;
-use crate::core::coordinator::attempt::{Attempt, Stage, Work};
+use crate::core::coordinator::attempt::{Attempt, Work};
+use crate::core::coordinator::stages::Stage;
 use crate::execute::node_calls::due_calls;
 use crate::execute::questions::{Wait, expected_of};
 use crate::execute::workspace::Known;

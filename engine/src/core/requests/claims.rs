@@ -5,7 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::core::coordinator::queues::{BATCH_MAX, QueueId};
+use crate::core::coordinator::queued::QueueId;
+use crate::core::coordinator::queues::BATCH_MAX;
 use crate::{BucketId, Token};
 
 /// Claims of one client, beyond which a command can only join a queue.

@@ -87,7 +87,7 @@ pub(super) fn run(connection: &mut Connection, call: &Call<'_>, context: &mut Co
     }
 }
 
-/// Whether a command looks at keys past the engine's reads, and may see writes that are not durable.
+/// Whether a command looks at keys past the engine's reads, and may see unsynced writes.
 fn shows_unsynced(id: RowId, context: &Context<'_>) -> bool {
     matches!(id, RowId::ClusterGetKeysInSlot | RowId::ClusterCountKeysInSlot)
         && context.core.has_unsynced_entries()

@@ -12,7 +12,7 @@ use crate::core::coordinator::attempt::{Attempt, Work};
 use crate::core::coordinator::batching::names;
 use crate::core::coordinator::delegation::answer;
 use crate::core::coordinator::delegation::open::{Open, Progress};
-use crate::core::coordinator::queues::Queued;
+use crate::core::coordinator::queued::Queued;
 use crate::core::coordinator::script_notes::Note;
 use crate::execute::passes::Executed;
 use crate::execute::questions::Question;

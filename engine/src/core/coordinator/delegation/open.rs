@@ -5,7 +5,7 @@ use std::mem;
 
 use crate::SlotId;
 use crate::command::forward_tag::ForwardTag;
-use crate::core::coordinator::queues::QueueId;
+use crate::core::coordinator::queued::QueueId;
 use crate::core::coordinator::script_notes::Note;
 use crate::request::{Origin, TaskOutcome};
 

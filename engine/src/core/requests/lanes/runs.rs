@@ -2,7 +2,7 @@
 
 use crate::BucketId;
 use crate::command::Access;
-use crate::core::coordinator::queues::QueueId;
+use crate::core::coordinator::queued::QueueId;
 
 /// Commands of one batched run or read run.
 pub(in crate::core) const RUN_MAX: usize = 1024;

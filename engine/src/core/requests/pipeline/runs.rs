@@ -4,7 +4,8 @@
 use crate::command::encoding::Op;
 use crate::core::Core;
 use crate::core::coordinator::batching::is_slow;
-use crate::core::coordinator::queues::{Place, QueueId};
+use crate::core::coordinator::queued::QueueId;
+use crate::core::coordinator::queues::Place;
 use crate::core::requests::lanes::{Followers, Order};
 use crate::core::requests::pipeline::stretches::{
     Run, SERIAL_STEPS_MAX, is_colocated, is_plain_read,
