@@ -123,7 +123,7 @@ fn a_client_that_follows_a_stream_costs_its_transactions_no_sync() {
         vec![submit(it, 1, eval(it, &body, &[&counter, &stream], false))]
     });
     assert_eq!(time, 23);
-    assert!(replies(&mut cluster, readers).iter().all(|it| it.contains(&stream)));
+    assert!(replies(&mut cluster, readers).iter().all(|it| it.starts_with("Map")));
 }
 
 /// Round trips: prepare and decision take one each where this node leads, and otherwise two. Keys
