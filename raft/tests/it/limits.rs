@@ -257,16 +257,16 @@ fn configurations_are_checked() {
     }
 }
 
-/// Batches ascend; a driver that repeats a number has a bug, and is told.
+/// Several drains may fill one batch; a driver that goes back to an earlier one is told.
 #[test]
-#[should_panic(expected = "is not new")]
-fn batch_numbers_must_ascend() {
+#[should_panic(expected = "is not the newest")]
+fn batch_numbers_must_not_descend() {
     let recovered = Recovered { membership: voters(1..=3), ..Recovered::default() };
     let mut raft = Raft::new(common::config(1, 1), recovered);
     let mut ready = Ready::default();
     for term in 1..3 {
         let body = Body::Heartbeat { commit: LogIndex::ZERO, round: 1 };
         raft.step(Message { from: node(2), to: node(1), term: Term::new(term), body });
-        raft.drain(Drain::All, BatchSeq::new(1), &mut ready);
+        raft.drain(Drain::All, BatchSeq::new(3 - term), &mut ready);
     }
 }
