@@ -4,7 +4,7 @@
 //! monotonic clock of an event loop between its waits if asked to: under valgrind, every script
 //! would otherwise count as long.
 //!
-//! The file in the variable `COUNTS_FILE` holds [`Shared`]. `rustc` builds this without Cargo.
+//! The file in the variable `COUNTS_FILE` holds `Shared`. `rustc` builds this without Cargo.
 
 #![expect(unsafe_code, reason = "it replaces functions of the C library")]
 

@@ -140,6 +140,10 @@ def add_job() -> list[Words]:
     return [("EVALSHA", digest, 3, "ids", "waiting", "events", VALUE)]
 
 
+def toggles() -> list[Words]:
+    return [("SETBIT", "bits", 999_999, n % 2) for n in range(200)]
+
+
 def mixed() -> list[Words]:
     return [("GET", key()) if n % 2 else ("SET", key(), VALUE) for n in range(16)]
 
@@ -153,7 +157,7 @@ LOADS: dict[str, tuple[Load, list[int]]] = {
     "set-p16": (commands(lambda: [("SET", key(), VALUE) for _ in range(16)], each=16), [0]),
     "mixed-p16": (commands(mixed, each=16), [0]),
     # Thousands of edits of one key are in flight, and none may look at the others.
-    "setbit-p200": (commands(lambda: [("SETBIT", "bits", 999_999, 1)] * 200, 15, 200), [0]),
+    "setbit-p200": (commands(toggles, 15, 200), [0]),
     "multi": (
         commands(lambda: [("MULTI",), ("INCR", key("count")), ("SET", key(), VALUE), ("EXEC",)]),
         [0],
