@@ -109,7 +109,7 @@ pub struct Raft {
     log_batch: BatchSeq,
     persisted: BatchSeq,
     /// Tick at which a write last completed, or none was under way.
-    disk_moved_at: u64,
+    pub(crate) disk_moved_at: u64,
     /// Actions that wait for a batch to be durable, in batch order.
     held: VecDeque<(BatchSeq, Held)>,
     /// Number of items at the end of `held` that get their batch from the next full drain.
@@ -360,7 +360,8 @@ impl Raft {
         urgent || (mode == Drain::All && full)
     }
 
-    /// Moves pending output into `ready`. `batch` numbers the writes and must ascend.
+    /// Moves pending output into `ready`. `batch` numbers the writes: it must not descend, and may
+    /// repeat only until it is [persisted](Self::persisted).
     pub fn drain(&mut self, mode: Drain, batch: BatchSeq, ready: &mut Ready) {
         if self.role == Role::Leader {
             // With many groups the driver's list is in the CPU cache, and this one is not.
@@ -566,7 +567,7 @@ impl Raft {
 
     fn hand_out(&mut self, batch: BatchSeq, ready: &mut Ready) {
         if std::mem::take(&mut self.hard_state_dirty) {
-            assert!(batch >= self.hard_state_batch, "batch {batch} is not the newest");
+            self.check_batch(batch, self.hard_state_batch);
             self.hard_state_batch = batch;
             ready.hard_state = Some(HardState { term: self.term, vote: self.vote });
         }
@@ -584,14 +585,13 @@ impl Raft {
     }
 
     pub(crate) fn hand_out_entries(&mut self, batch: BatchSeq, entries: &mut Vec<Entry>) {
-        assert!(batch >= self.log_batch, "batch {batch} is not the newest");
+        self.check_batch(batch, self.log_batch);
         self.log_batch = batch;
         self.log.hand_out(batch, entries);
     }
 
-    /// Whether writes have made no progress for much longer than others need. Such a replica must
-    /// not lead: its heartbeats would keep a group from electing one that can write.
-    fn disk_is_stuck(&self) -> bool {
-        self.now - self.disk_moved_at >= self.write_patience_ticks()
+    fn check_batch(&self, batch: BatchSeq, last: BatchSeq) {
+        assert!(batch >= last, "batch {batch} is not the newest");
+        assert!(batch > last.min(self.persisted), "batch {batch} is persisted");
     }
 }

@@ -49,6 +49,12 @@ impl Raft {
         u64::from(self.config.election_timeout_ticks) + self.disk_allowance_ticks
     }
 
+    /// Whether writes have made no progress for much longer than others need. Such a replica must
+    /// not lead: its heartbeats would keep a group from electing one that can write.
+    pub(crate) fn disk_is_stuck(&self) -> bool {
+        self.now - self.disk_moved_at >= self.write_patience_ticks()
+    }
+
     /// Campaigns if it is time to. Called once per tick, except on a leader.
     pub(crate) fn tick_election(&mut self) {
         let allowance = if self.is_electing { self.disk_allowance_ticks } else { 0 };

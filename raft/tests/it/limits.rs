@@ -270,3 +270,17 @@ fn batch_numbers_must_not_descend() {
         raft.drain(Drain::All, BatchSeq::new(3 - term), &mut ready);
     }
 }
+
+/// What joins a persisted batch would count as durable without a write.
+#[test]
+#[should_panic(expected = "batch b1 is persisted")]
+fn a_persisted_batch_takes_no_more() {
+    let recovered = Recovered { membership: voters(1..=3), ..Recovered::default() };
+    let mut raft = Raft::new(common::config(1, 1), recovered);
+    for term in 1..3 {
+        let body = Body::Heartbeat { commit: LogIndex::ZERO, round: 1 };
+        raft.step(Message { from: node(2), to: node(1), term: Term::new(term), body });
+        raft.drain(Drain::All, BatchSeq::new(1), &mut Ready::default());
+        raft.persisted(BatchSeq::new(1));
+    }
+}
