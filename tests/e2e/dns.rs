@@ -2,10 +2,9 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 use crate::common::client::text;
-use crate::common::{Cluster, Node, Options, wait_until};
+use crate::common::{Cluster, Node, Options, preload, wait_until};
 
 /// Starts a node for which all names have the address in the file `answer`.
 fn start(node: &mut Node, library: &Path, answer: &Path) {
@@ -16,11 +15,8 @@ fn start(node: &mut Node, library: &Path, answer: &Path) {
 /// Node 1 loses its name service. Node 2 restarts, first at its address and then at another.
 fn check(outage: &str) {
     let mut cluster = Cluster::prepare(&Options { nodes: 2, ..Options::default() });
-    let [library, first, second] = ["names.so", "dns-1", "dns-2"].map(|it| cluster.dir().join(it));
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/e2e/common/names.c");
-    let mut compiler = Command::new("cc");
-    compiler.args(["-shared", "-fPIC", "-o"]).args([&library, &source]).arg("-ldl");
-    assert!(compiler.status().expect("a C compiler").success());
+    let library = preload::build("names", cluster.dir());
+    let [first, second] = ["dns-1", "dns-2"].map(|it| cluster.dir().join(it));
     for (node, answer) in cluster.nodes.iter_mut().zip([&first, &second]) {
         fs::write(answer, "127.0.0.1").expect("write");
         node.look_for(2, "localhost");

@@ -70,5 +70,6 @@ mod start;
 mod status;
 mod tools;
 mod transactions;
+mod unsynced;
 mod users;
 mod values;

@@ -2,7 +2,8 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+
+use super::preload;
 
 /// A wall clock that nodes can be started with.
 pub struct Clock {
@@ -13,14 +14,7 @@ pub struct Clock {
 impl Clock {
     /// In `dir`, ahead of the machine's by so many seconds.
     pub fn new(dir: &Path, ahead: i64) -> Self {
-        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/e2e/common/clock.c");
-        let clock = Self { library: dir.join("clock.so"), ahead: dir.join("clock-ahead") };
-        let made = Command::new("cc")
-            .args(["-shared", "-fPIC", "-O1", "-o"])
-            .args([&clock.library, &source])
-            .status()
-            .expect("a C compiler, which building this project needs, too");
-        assert!(made.success(), "the clock cannot be compiled");
+        let clock = Self { library: preload::build("clock", dir), ahead: dir.join("clock-ahead") };
         clock.set(ahead);
         clock
     }

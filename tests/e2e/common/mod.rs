@@ -17,6 +17,7 @@ pub mod control;
 pub mod http;
 pub mod ledger;
 pub mod mount;
+pub mod preload;
 pub mod process;
 pub mod relay;
 pub mod s3;

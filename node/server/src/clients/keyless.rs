@@ -144,7 +144,7 @@ pub(super) fn with_view<T>(context: &Context<'_>, look: impl FnOnce(&NodeView<'_
 /// and their replies inserted.
 pub(super) fn complete(
     connection: &mut Connection,
-    token: Option<Token>,
+    mut token: Option<Token>,
     reply: Reply,
     context: &mut Context<'_>,
 ) {
@@ -163,22 +163,31 @@ pub(super) fn complete(
                 None => on_keys,
             };
             let replies = execute_parts(connection, keyless, on_keys, &mut effects, context);
+            if is_early {
+                connection.replies.make_exclusive();
+                token = token.or_else(|| Some(connection.expect(ReplyShape::Plain, 0)));
+                connection.state.unsynced_exec = token;
+            }
             if has_pubsub || !effects.changes.is_empty() {
-                let token = token.unwrap_or_else(|| connection.expect(ReplyShape::Plain, 0));
+                let token = *token.get_or_insert_with(|| connection.expect(ReplyShape::Plain, 0));
                 for (position, change) in effects.changes.clone() {
                     connection.replies.make_exclusive();
                     changes::begin((token, Some(position)), Change::Settings(change), context);
                 }
-                return effects.finish(connection, token, replies, context.pubsub);
-            } else if is_early {
-                let token = token.unwrap_or_else(|| connection.expect_exclusive());
-                return context.core.withhold_reply(token, Reply::Array(replies));
+                let Some(whole) = effects.finish(connection, token, replies, context.pubsub) else {
+                    return;
+                };
+                whole
+            } else {
+                Reply::Array(replies)
             }
-            Reply::Array(replies)
         }
         (_, reply) => reply,
     };
     match token {
+        Some(token) if connection.state.unsynced_exec.take_if(|it| *it == token).is_some() => {
+            context.core.withhold_reply(token, reply);
+        }
         Some(token) => connection.reply(token, reply),
         None => connection.answer(reply),
     }

@@ -61,6 +61,8 @@ pub(crate) struct ClientState {
     pub(crate) rights_generation: u32,
     /// Its `KV.SESSION` that is not answered yet.
     pub(crate) asks_client_id: Option<Token>,
+    /// Its `EXEC` whose reply has to wait for the disk, once that reply is whole.
+    pub(crate) unsynced_exec: Option<Token>,
     /// The last client id that was found to belong to its user.
     pub(crate) checked_client_id: Option<(UserId, u64)>,
     /// The id from `KV.LOAD ATTACH`. It reaches keys only while the configuration has the same.
@@ -142,6 +144,7 @@ impl ClientState {
             user: Identity::first(users),
             rights_generation: 0,
             asks_client_id: None,
+            unsynced_exec: None,
             checked_client_id: None,
             loader: None,
             selection: first_selection(via),

@@ -235,26 +235,27 @@ pub(in crate::clients) fn execute_part(
 
 impl Effects {
     /// Sends the messages and queries of the `EXEC` with this token. Its reply follows once they
-    /// are answered.
+    /// are answered, and is returned if there are none.
     pub(in crate::clients) fn finish(
         self,
         connection: &mut Connection,
         token: Token,
         replies: Vec<Reply>,
         pubsub: &mut PubSub,
-    ) {
+    ) -> Option<Reply> {
         connection.replies.note_publication();
         if !self.confirmations.is_empty() {
             connection.push_confirmations(&self.confirmations, &pubsub.backlog);
         }
         let missing = self.requests.len() + self.changes.len();
         if missing == 0 {
-            return connection.reply(token, Reply::Array(replies));
+            return Some(Reply::Array(replies));
         }
         pubsub.transactions.insert(token, (replies, missing));
         for (position, steps, request) in self.requests {
             pubsub.send_script_messages(|of, step| of == token && step < steps);
             pubsub.send(request, |merge| Waiter::Part(token, position, merge));
         }
+        None
     }
 }
