@@ -23,6 +23,7 @@ pub(crate) struct Batching {
     writes: VecDeque<(u64, Duration)>,
     usual_time: Duration,
     last_time: Duration,
+    last_end: Duration,
     paused_until: Duration,
 }
 
@@ -33,6 +34,7 @@ impl Batching {
             writes: VecDeque::new(),
             usual_time: FIRST_WRITE_TIME,
             last_time: Duration::ZERO,
+            last_end: now,
             paused_until: now,
         }
     }
@@ -51,7 +53,7 @@ impl Batching {
     pub(crate) fn finished(&mut self, id: u64, now: Duration) {
         let at = self.writes.iter().position(|&(other, _)| other == id);
         let Some((_, start)) = at.and_then(|at| self.writes.remove(at)) else { return };
-        self.last_time = now.saturating_sub(start);
+        (self.last_time, self.last_end) = (now.saturating_sub(start), now);
         let step = self.usual_time / STEP_PARTS + Duration::from_micros(1);
         self.usual_time =
             self.last_time.clamp(self.usual_time.saturating_sub(step), self.usual_time + step);
@@ -60,6 +62,11 @@ impl Batching {
     /// Latency of the last completed write.
     pub(crate) const fn last_time(&self) -> Duration {
         self.last_time
+    }
+
+    /// When it completed.
+    pub(crate) const fn last_end(&self) -> Duration {
+        self.last_end
     }
 
     /// Backpressure: seals no batch before `time`.

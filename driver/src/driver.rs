@@ -145,6 +145,14 @@ impl<D: Disk> Driver<D> {
         match self.may_defer(core) {
             true => (wal.inflight() == 0)
                 .then(|| from.max(self.sharing.deferred_until().unwrap_or(from))),
+            false
+                if core.expects_commands()
+                    && core.unbatched_bytes() < self.config.overlap_bytes =>
+            {
+                Some(from.max(
+                    self.sharing.awaits_clients_until(batching.last_end(), batching.last_time()),
+                ))
+            }
             false => Some(from),
         }
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 /// Entries that nobody waits for are deferred for this part of a write's time, and at most so long.
 const DEFERRAL: (u32, Duration) = (2, Duration::from_millis(20));
-/// The same for a write that waits for the entries of other leaders.
+/// The same for a write that waits for the entries of other leaders, or for clients to come back.
 const GATHERING: (u32, Duration) = (4, Duration::from_millis(5));
 
 #[derive(Debug, Default)]
@@ -46,6 +46,15 @@ impl Sharing {
 
     pub(crate) const fn gathers_until(&self) -> Option<Duration> {
         self.gathers_until
+    }
+
+    /// How long a batch waits for the clients that the last write has served.
+    pub(crate) fn awaits_clients_until(
+        &self,
+        write_end: Duration,
+        write_time: Duration,
+    ) -> Duration {
+        if self.has_waited { Duration::ZERO } else { write_end + part(write_time, GATHERING) }
     }
 
     /// Whether the next write is to wait. `may_gather`: it is short, and none is in flight.

@@ -71,6 +71,9 @@ impl Core {
             self.write_state(&mut batch);
         }
         self.ctx.newest_segment = batch.newest_segment;
+        if mem::take(&mut self.blocking.has_kept_promise) {
+            self.blocking.all_back_at = self.ctx.counters.commands + effects.replies.len() as u64;
+        }
         if batch.count > 0 {
             assert!(effects.batch.is_none(), "the effects of the last drain are not executed");
             effects.batch = Some(batch.number);
@@ -78,6 +81,7 @@ impl Core {
             self.ctx.delays.write_began(self.ctx.clocks.boot_ms());
             self.ctx.next_batch = batch.number.next();
             self.ctx.counters.batches += 1;
+            self.blocking.all_back_at = 0;
         }
         effects.disconnects.append(&mut self.blocking.disconnects);
         self.coordinator.hand_out(effects);
@@ -110,6 +114,13 @@ impl Core {
     pub const fn may_defer_batch(&self) -> bool {
         let tally = &self.ctx.tally;
         tally.deferrable_bytes > 0 && tally.deferrable_bytes == tally.unbatched_bytes
+    }
+
+    /// Whether a push and its pop were answered since the last batch, and not all clients that were
+    /// answered with them are back. A driver may wait for a part of a write's time: otherwise the
+    /// first one takes a write alone, and the others wait for two.
+    pub const fn expects_commands(&self) -> bool {
+        self.ctx.counters.commands < self.blocking.all_back_at
     }
 
     /// Runs laps until nothing follows, for a bounded amount of work.

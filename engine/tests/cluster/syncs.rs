@@ -101,6 +101,26 @@ fn on_three_nodes_a_pop_shares_the_sync_of_its_push() {
 }
 
 #[test]
+fn a_producer_and_the_worker_that_it_has_woken_share_their_next_sync() {
+    let mut cluster = cluster(3, SLOW, 1);
+    // Each of the two is back after so many steps. The time is that of the last one.
+    let mut time = |pauses: &[u64]| {
+        tenths(&mut cluster, |it| {
+            let both = wake(it, "BRPOP b 0", |it| command(it, "LPUSH b x"));
+            replies(it, both);
+            let come_back = |&pause: &u64| {
+                it.run(pause);
+                submit(it, 1, command(it, "INCR {b}n"))
+            };
+            pauses.iter().map(come_back).collect()
+        })
+    };
+    assert_eq!(time(&[2, 5]), 10);
+    assert_eq!(time(&[2]), 12, "it waits a quarter of a sync for the other");
+    assert_eq!(time(&[SLOW / 4]), 10, "that time counts from the last write");
+}
+
+#[test]
 fn on_three_nodes_each_transaction_of_a_series_takes_two_syncs() {
     let mut cluster = cluster(3, SLOW, 1);
     // Too long to be sent, so it is read on the follower.

@@ -183,7 +183,10 @@ impl Core {
         self.blocking.blocked += usize::from(waiter.has_found_nothing && !was_blocked);
         self.blocking.release_line(id);
         match verdict {
-            Verdict::Answer(outcome) => self.end_waiter(id, outcome),
+            Verdict::Answer(outcome) => {
+                self.blocking.has_kept_promise |= was_early;
+                self.end_waiter(id, outcome);
+            }
             Verdict::Unknown(outcome) => self.disconnect_waiter(id, outcome),
             Verdict::Next(kind) if !self.has_left(id) => self.try_waiter(id, kind),
             Verdict::Next(_) | Verdict::Sleep => self.sleep(id),

@@ -53,6 +53,10 @@ pub(super) struct Blocking {
     /// Waiters that have found nothing.
     blocked: usize,
     bytes: usize,
+    /// A pop that has shared the batch of its push is answered in this drain.
+    pub(super) has_kept_promise: bool,
+    /// The count of commands at which the clients that were answered then are back.
+    pub(super) all_back_at: u64,
     /// See [`crate::Effects::disconnects`].
     pub(super) disconnects: Vec<Token>,
 }
