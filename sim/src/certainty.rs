@@ -7,7 +7,7 @@ use coracle_raft::{GroupId, Raft, Role, Term};
 
 use crate::event::Step;
 use crate::host::Asker;
-use crate::plan::MS;
+use crate::plan::{Fault, MS};
 use crate::queue::Micros;
 use crate::roster::id_of;
 use crate::world::World;
@@ -18,6 +18,8 @@ const DEADLINE_TICKS_MIN: u64 = 75;
 const HOLD_TICKS_MIN: u64 = 30;
 /// Time to link up with a leader and to commit a question, several times over.
 const ANSWER_TIME: Micros = 2500 * MS;
+/// The log time for which a bucket keeps the receipts of a silent sender.
+const RECEIPT_LIFE_MS: u64 = 60_000;
 /// Parts of the errors whose cause is no lost reply: damaged data, a coordinator that was away for
 /// longer than decisions are kept, and a flush that some shards are known to have refused.
 const OTHER_CAUSES: [&str; 5] =
@@ -26,6 +28,7 @@ const OTHER_CAUSES: [&str; 5] =
 impl World {
     /// Takes a sample of all hosts.
     pub(crate) fn sample_certainty(&mut self) {
+        self.sample_log_times();
         let leaders = self.working_leaders();
         for host in 0..self.hosts.len() {
             let (node, core) = (self.node_of(host), self.hosts[host].core.as_ref());
@@ -43,6 +46,19 @@ impl World {
                 let same = before.filter(|(_, old)| *old == terms);
                 self.certainty.served.insert(host, same.unwrap_or((self.now, terms)));
             }
+        }
+    }
+
+    /// Wall clocks measure an outage of all replicas, and nobody corrects that of a sole replica.
+    fn sample_log_times(&mut self) {
+        let has_wrong_clock = self.counters.faults.contains_key(&Fault::ClockJump);
+        let cores = self.hosts.iter().filter_map(|host| host.core.as_ref());
+        for (group, ms) in cores.flat_map(|core| core.log_times()).filter(|it| it.1 > 0) {
+            let highest = self.certainty.log_times.entry(group).or_insert(ms);
+            if has_wrong_clock && ms >= *highest + RECEIPT_LIFE_MS {
+                self.certainty.receipts_expired_at = Some(self.now);
+            }
+            *highest = ms.max(*highest);
         }
     }
 
@@ -79,7 +95,8 @@ impl World {
         // A write that a lone replica skips has no receipt, and a batch does not pass on the cause.
         let may_be_skipped = self.lone_read_errors.values().any(|&at| at >= arrived);
         let is_torn_flush = || text.contains("one moment") && self.may_lose_hold(host, arrived);
-        if !is_promised || may_be_skipped || is_torn_flush() {
+        let may_be_expired = self.certainty.receipts_expired_at >= Some(arrived);
+        if !is_promised || may_be_skipped || may_be_expired || is_torn_flush() {
             return Ok(());
         }
         let waited = self.now - arrived;

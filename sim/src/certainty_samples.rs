@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use coracle_raft::Term;
+use coracle_raft::{GroupId, Term};
 
 use crate::queue::Micros;
 
@@ -15,4 +15,8 @@ pub(crate) struct Certainty {
     pub(crate) served: BTreeMap<usize, (Micros, Vec<Term>)>,
     /// The end of the last read or write of a log that took half the deadline of a command.
     pub(crate) disk_stalled_until: Micros,
+    /// The highest log time of each group, in milliseconds.
+    pub(crate) log_times: BTreeMap<GroupId, u64>,
+    /// When a wrong clock last made an outage look longer than receipts live.
+    pub(crate) receipts_expired_at: Option<Micros>,
 }

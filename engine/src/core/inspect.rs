@@ -233,6 +233,11 @@ impl Core {
         self.ctx.groups.get(group).is_none_or(|group| group.store.clock().ahead.is_some())
     }
 
+    /// The log time in milliseconds that each replica here has applied.
+    pub fn log_times(&self) -> impl Iterator<Item = (GroupId, u64)> {
+        self.rafts().map(|(id, _)| (id, self.ctx.groups[id].store.clock().log))
+    }
+
     /// As in [`CoreStats`](crate::CoreStats).
     pub const fn outages_measured(&self) -> u64 {
         self.ctx.counters.outages_measured
