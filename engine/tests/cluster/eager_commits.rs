@@ -93,6 +93,33 @@ fn a_stalled_disk_makes_writes_uncertain_and_closes_woken_waiters() {
     assert_eq!(cluster.core(addr(1, 0)).withheld_bytes(), 0);
 }
 
+/// A reply says that all commands before it have taken effect (seed 940258 of `sole`).
+#[test]
+fn no_read_succeeds_behind_a_write_that_a_crash_would_undo() {
+    let reads = [
+        "GET {b}old",
+        "GET c",
+        "GET c|GET {b}old",
+        "GET a|GET c|GET {b}old|GET a|GET c",
+        "MGET c {b}old",
+        "SUNION {a}none {c}none {b}none",
+        "EVAL GET c;GET {b}old",
+        "XREAD BLOCK 1 STREAMS {c}none 0",
+        "DBSIZE",
+    ];
+    for (cores, reads) in reads.into_iter().flat_map(|it| [(1, it), (2, it)]) {
+        let mut cluster = sole(cores);
+        let connection = Connection::open(&mut cluster, 1);
+        cluster.freeze_log(addr(1, 0), true);
+        let mut tokens = connection.send(&mut cluster, &["INCR b".to_owned()]);
+        cluster.step();
+        let lines: Vec<_> = reads.split('|').map(String::from).collect();
+        tokens.extend(connection.send(&mut cluster, &lines));
+        let all = replies(&mut cluster, tokens);
+        assert!(all.iter().all(|it| it.starts_with('-')), "{cores} cores, {reads}: {all:?}");
+    }
+}
+
 #[test]
 fn unsynced_entries_count_as_writes_in_flight() {
     let mut cluster = sole(1);

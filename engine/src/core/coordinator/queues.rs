@@ -386,7 +386,7 @@ impl Queues {
         if evicts_later {
             self.stopped.extend(command.client());
         }
-        ctx.out.reply_showing(batch, origin, outcome);
+        ctx.out.reply_showing(batch.max(command.task.follows), origin, outcome);
         self.remove(command);
     }
 

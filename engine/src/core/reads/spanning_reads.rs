@@ -16,7 +16,7 @@ use crate::core::reads::follower_reads;
 use crate::execute::lookups::KeyLookups;
 use crate::execute::work_budget::Allowance;
 use crate::planted::{Bug, planted};
-use crate::request::{APPLIED, DURABLE, Task};
+use crate::request::{APPLIED, Task};
 use crate::store::prefetch_keys;
 use crate::{ClientId, FeatureLevel, Reply, SlotId, Via};
 
@@ -167,7 +167,7 @@ impl Core {
             self.ctx.tally.reads_served += 1;
             self.ctx.tally.lookups += lookups;
             let shown =
-                if read.first_unsynced.is_some_and(|it| it <= at) { APPLIED } else { DURABLE };
+                if read.first_unsynced.is_some_and(|it| it <= at) { APPLIED } else { task.follows };
             self.ctx.out.reply_showing(shown, task.origin, reply.into());
         }
     }
