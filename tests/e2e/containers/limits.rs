@@ -6,7 +6,7 @@ use coracle_engine::Reply;
 
 use super::{can, check, command, scratch, single};
 use crate::common::client::bulk;
-use crate::common::{CORACLE, Node, confine};
+use crate::common::{CORACLE, Cluster, Node, Options, confine};
 
 /// Starts a node behind `prefix`, writes more than one segment, and reads it after a crash.
 fn serve(node: &mut Node, prefix: &str) -> String {
@@ -85,4 +85,17 @@ fn the_demo_takes_a_load_without_io_uring() {
         let report: serde_json::Value = serde_json::from_slice(&report).expect("JSON");
         assert!(report["load"]["writes"].as_u64() > Some(0), "{report}");
     }
+}
+
+#[test]
+fn a_node_with_default_settings_serves_under_valgrind() {
+    if !can("a_node_with_default_settings_serves_under_valgrind", "valgrind --version") {
+        return;
+    }
+    let mut cluster = Cluster::prepare(&Options::single());
+    let mut valgrind = command("valgrind --quiet --tool=none");
+    valgrind.arg(CORACLE);
+    cluster.nodes[0].start_by(valgrind);
+    cluster.wait_until_ready();
+    assert_eq!(cluster.nodes[0].client().run("SET a 1"), Reply::OK);
 }

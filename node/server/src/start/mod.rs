@@ -370,9 +370,12 @@ fn open_ring(shared: &Shared) -> Result<Ring, Fatal> {
     let refusal = match shared.config().required_backend() {
         Some(Backend::Epoll) => None,
         Some(backend) => return open(backend).map_err(|error| Fatal::setup(&error)),
+        None if is_under_valgrind() => {
+            Some("under valgrind, a thread that waits in io_uring stops all others".to_owned())
+        }
         None => match open(Backend::IoUring) {
             Ok(ring) => return Ok(ring),
-            Err(error) => Some(error),
+            Err(error) => Some(error.to_string()),
         },
     };
     if shared.publish_epoll()
@@ -381,6 +384,10 @@ fn open_ring(shared: &Shared) -> Result<Ring, Fatal> {
         tracing::warn!(target: "node", "falling back to epoll, which is as durable: {cause}");
     }
     open(Backend::Epoll).map_err(|it| Fatal::failed("cannot set up epoll", it.to_string(), ""))
+}
+
+fn is_under_valgrind() -> bool {
+    std::env::var("LD_PRELOAD").is_ok_and(|libraries| libraries.contains("/vgpreload_core"))
 }
 
 /// Touches memory and returns it to the allocator of this thread, so that its pages have frames. A
