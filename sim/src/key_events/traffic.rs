@@ -155,8 +155,11 @@ impl World {
         for ((shard, key), implied) in self.key_events.implied()? {
             let (bytes, last) =
                 (Vec::from_iter(key.chars().map(|it| it as u8)), self.key_events.last(shard));
-            let is_current =
-                |core: &&Core| core.group_status(shard).is_some_and(|it| it.applied >= last);
+            // Keys still expire, and their events count only when they are durable.
+            let is_current = |core: &&Core| {
+                core.group_status(shard).is_some_and(|it| it.applied >= last)
+                    && core.raft(shard).is_some_and(|it| !it.has_unsynced_commits())
+            };
             let mut found =
                 cores.clone().filter(is_current).map(|it| it.version_of(shard, &bytes)).peekable();
             let is_wrong = found.peek().is_some() && found.all(|it| it.is_some() != implied.exists);
