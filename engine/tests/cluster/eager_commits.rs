@@ -93,11 +93,12 @@ fn a_stalled_disk_makes_writes_uncertain_and_closes_woken_waiters() {
     assert_eq!(cluster.core(addr(1, 0)).withheld_bytes(), 0);
 }
 
-/// A reply says that all commands before it have taken effect (seed 940258 of `sole`).
+/// A reply says that all commands before it have taken effect (seeds 940258 and 954896 of `sole`).
 #[test]
 fn no_read_succeeds_behind_a_write_that_a_crash_would_undo() {
     let reads = [
         "GET {b}old",
+        "GET {b}old|STRLEN {b}old",
         "GET c",
         "GET c|GET {b}old",
         "GET a|GET c|GET {b}old|GET a|GET c",
@@ -107,16 +108,22 @@ fn no_read_succeeds_behind_a_write_that_a_crash_would_undo() {
         "XREAD BLOCK 1 STREAMS {c}none 0",
         "DBSIZE",
     ];
-    for (cores, reads) in reads.into_iter().flat_map(|it| [(1, it), (2, it)]) {
+    let writes = ["INCR b", "MSET b 1 c 1", "EVAL INCR b;GET c"];
+    let cases = writes.into_iter().flat_map(|write| reads.map(|reads| (write, reads)));
+    let cases = cases.flat_map(|it| [(1, 0, it), (1, 1, it), (2, 0, it), (2, 1, it)]);
+    for (cores, pause, (write, reads)) in cases {
         let mut cluster = sole(cores);
         let connection = Connection::open(&mut cluster, 1);
         cluster.freeze_log(addr(1, 0), true);
-        let mut tokens = connection.send(&mut cluster, &["INCR b".to_owned()]);
-        cluster.step();
+        let mut tokens = connection.send(&mut cluster, &[write.to_owned()]);
+        cluster.run(pause);
         let lines: Vec<_> = reads.split('|').map(String::from).collect();
         tokens.extend(connection.send(&mut cluster, &lines));
         let all = replies(&mut cluster, tokens);
-        assert!(all.iter().all(|it| it.starts_with('-')), "{cores} cores, {reads}: {all:?}");
+        assert!(
+            all.iter().all(|it| it.starts_with('-')),
+            "{cores} cores, {write}|{reads}: {all:?}"
+        );
     }
 }
 

@@ -29,7 +29,7 @@ use crate::core::requests::{admission, mixed_run};
 use crate::execute::bounds;
 use crate::planted::{Bug, planted};
 use crate::reply::ErrorKind;
-use crate::request::{ClientCommand, Origin, Task, TaskOutcome, stopped};
+use crate::request::{APPLIED, ClientCommand, Origin, Task, TaskOutcome, stopped};
 use crate::{
     BucketId, ClientId, FeatureLevel, PipelineOrder, ReadMode, Reply, Request, SlotId, Token, Via,
 };
@@ -333,6 +333,11 @@ impl Core {
         }
         let mut task = self.task_of(request, id);
         task.is_pipelined = order == Order::Pipelined;
+        let lane = || self.pipelines.lane(id.client, id.bucket?);
+        if task.is_pipelined && id.access == Access::Read && lane().is_some_and(Lane::is_writing) {
+            // The batch of the write before it is not known yet.
+            task.follows = APPLIED;
+        }
         if task.command.blocks() {
             self.block(id, &task);
         } else if id.bucket.is_none() && task.command.lists_strings() && !task.command.is_long() {
