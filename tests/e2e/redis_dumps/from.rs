@@ -103,8 +103,8 @@ fn a_broken_transfer_or_another_protocol_leaves_no_file() {
         let server = std::thread::spawn(move || {
             let (mut stream, _) = listener.accept().unwrap();
             stream.write_all(answers.as_bytes()).unwrap();
-            stream.shutdown(Shutdown::Write).unwrap();
-            // The client may reset the connection.
+            // From here on the client may reset the connection.
+            let _ = stream.shutdown(Shutdown::Write);
             let _ = stream.read_to_end(&mut Vec::new());
         });
         assert_refused(&coracle(dir.path(), None, &line), want);
