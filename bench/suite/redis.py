@@ -4,6 +4,7 @@ Repeat --coracle to compare builds. About ten minutes, and 10 GiB of disk.
 docs/against-redis.md explains the results.
 """
 
+import itertools
 from contextlib import ExitStack
 from dataclasses import dataclass
 from functools import partial
@@ -97,9 +98,12 @@ def rates(loads: list[Load]) -> None:
 
 def memory() -> None:
     """Hash tables grow in steps, so one count of keys would favour one system by chance."""
+    runs = itertools.count()
 
     def per_key(cluster: Cluster, empty_mib: float) -> Sample:
-        benchmark(cluster, 500_000, "-P 64 -r 2000000000 -d 32 -t set")
+        # Two runs of `redis-benchmark` can have the same seed, so each gets its own prefix.
+        key = f"{next(runs):03}:__rand_int__"
+        benchmark(cluster, 500_000, "-P 64 -r 2000000000", "SET", key, "x" * 32)
         pause(2)
         keys, grown_mib = (
             int(cluster.first.call("DBSIZE")),
