@@ -20,6 +20,9 @@ ALLOCATOR = re.compile(r"(_?mi_\w*|je_|z|ztry|)(m|c|z|re)alloc")
 # belongs to no command.
 SETTINGS = ['io = "epoll"', 'pin = "off"', 'wal.direct_io = "off"', "raft.check_interval = 0"]
 REDIS_FLAGS = [*launcher.SYNCED, "--auto-aof-rewrite-percentage", "0", "--hz", "2"]
+# Under valgrind the speed of the machine would decide how many commands enter the slow log.
+SETTINGS += [f"slowlog_log_slower_than = {10**9}"]
+REDIS_FLAGS += ["--slowlog-log-slower-than", str(10**9)]
 
 
 @dataclass
