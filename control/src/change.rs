@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::configuration::ALIVE_SECONDS;
+use crate::cores::CoreCounts;
 use crate::{
     Configuration, FeatureLevel, InvalidConfiguration, Node, NodeState, Policy, ReplicationFactor,
     Role,
@@ -64,7 +65,8 @@ pub enum Change {
     Replicas {
         /// The new factor. One above three needs as many active nodes that may hold shards.
         factor: ReplicationFactor,
-        /// Replaces manual sets, and computes the sets even if the factor stays.
+        /// Replaces manual sets, and computes the sets even if the factor stays. It also moves
+        /// shards only to even out the cores.
         recompute: bool,
     },
 }
@@ -153,6 +155,14 @@ pub enum ChangeError {
 impl Configuration {
     /// The next configuration after this valid one. Equal inputs give equal results.
     pub fn changed(&self, change: &Change) -> Result<Self, ChangeError> {
+        self.changed_on(&CoreCounts::new(), change)
+    }
+
+    pub(crate) fn changed_on(
+        &self,
+        counts: &CoreCounts,
+        change: &Change,
+    ) -> Result<Self, ChangeError> {
         require(self.number > 0, ChangeError::NotReady)?;
         let mut next = Self { number: self.number + 1, ..self.clone() };
         match change {
@@ -189,6 +199,11 @@ impl Configuration {
             Change::Policy(policy) => next.policy = *policy,
             &Change::Replicas { factor, recompute } => next.replicate(factor, recompute)?,
         }
+        let is_recomputed = matches!(change, Change::Replicas { recompute: true, .. });
+        let keeps_shards = matches!(change, Change::Replace { .. } | Change::Leave(_));
+        if is_recomputed || (next.sets != self.sets && !keeps_shards) {
+            next.even_out_cores(self, counts, is_recomputed);
+        }
         let is_placed_anew = (&next.sets, &next.shards) != (&self.sets, &self.shards);
         if next.active_except(Role::Kv) != self.active_except(Role::Kv)
             || (is_placed_anew && next.controller_count() != next.controllers.len())
@@ -196,8 +211,8 @@ impl Configuration {
             next.choose_controllers();
             require(!next.controllers.is_empty(), ChangeError::LastController)?;
         }
-        if is_placed_anew {
-            next.balance_leaders();
+        if is_placed_anew || is_recomputed {
+            next.balance_leaders(counts);
         }
         next.may_follow(self)?;
         Ok(next)

@@ -26,6 +26,7 @@ mod assignment;
 mod balance;
 mod change;
 mod configuration;
+mod cores;
 mod level;
 mod load;
 mod policy;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::configuration::ALIVE_SECONDS;
+use crate::cores::CoreCounts;
 use crate::{Change, Configuration, NodeState, Policy, Role};
 
 impl Configuration {
@@ -14,6 +15,14 @@ impl Configuration {
     /// are added. Nothing happens while a set or the controller lacks a live majority: its
     /// members cannot change, and it needs the silent nodes back.
     pub fn by_policy(&self, silence: &dyn Fn(u32) -> Duration) -> Option<Self> {
+        self.by_policy_on(&CoreCounts::new(), silence)
+    }
+
+    pub(crate) fn by_policy_on(
+        &self,
+        counts: &CoreCounts,
+        silence: &dyn Fn(u32) -> Duration,
+    ) -> Option<Self> {
         let Policy::Auto { timeout_seconds } = self.policy else { return None };
         let is_alive = |id: u32| silence(id).as_secs() < ALIVE_SECONDS.into();
         if !self.has_majorities(&is_alive) {
@@ -26,10 +35,12 @@ impl Configuration {
         failed.retain(|&id| !is_alive(id));
         if failed.is_empty() {
             spares.retain(|id| !self.has_manual_sets || self.nodes[id].role == Role::Ctrl);
-            return self.changed(&Change::Add(spares)).ok();
+            return self.changed_on(counts, &Change::Add(spares)).ok();
         }
         failed.retain(|&id| silence(id).as_secs() >= timeout_seconds.into());
-        let attempt = |change| self.changed(&change).ok().filter(|it| self.gains_by(it, &is_alive));
+        let attempt = |change| {
+            self.changed_on(counts, &change).ok().filter(|it| self.gains_by(it, &is_alive))
+        };
         for &old in &failed {
             let like = &self.nodes[&old];
             spares.sort_by_key(|id| {

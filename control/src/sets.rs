@@ -68,7 +68,7 @@ impl Configuration {
         // up to the same number within one.
         let border = |at: usize| (at * shards.len()).div_ceil(windows.len());
         let quotas: Vec<_> = (0..windows.len()).map(|at| border(at + 1) - border(at)).collect();
-        for (&shard, at) in shards.iter().zip(assign(&items, choices, &quotas)) {
+        for (&shard, at) in shards.iter().zip(assign(&items, choices, &quotas, &[])) {
             self.shards[shard] = numbers[at];
         }
     }

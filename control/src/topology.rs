@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::configuration::{CORES_MAX, require};
+use crate::cores::Cores;
 use crate::{Change, ChangeError, Configuration, FeatureLevel, InvalidConfiguration};
 
 /// A configuration, and the number of cores of each node. This is what nodes store and send.
@@ -64,16 +66,56 @@ impl Topology {
         Self { configuration, core_counts, ..*self }
     }
 
-    /// Like [`Configuration::changed`], but a new node may have its own number of cores.
+    /// Like [`Configuration::changed`], but each node may have its own number of cores.
     pub fn changed(&self, change: &Change) -> Result<Self, ChangeError> {
         let &Change::Register { id, ref node, cores } = change else {
-            return Ok(self.with(self.configuration.changed(change)?));
+            return Ok(self.with(self.changed_on(&self.core_counts, change)?));
         };
         let as_founder = Change::Register { id, node: node.clone(), cores: self.cores };
         let mut next = self.with(self.configuration.changed(&as_founder)?);
         self.check_new_cores(cores)?;
         next.core_counts.extend((cores != self.cores).then_some((id, cores)));
         Ok(next)
+    }
+
+    /// Like [`Configuration::by_policy`], with each node's own number of cores.
+    pub fn by_policy(&self, silence: &dyn Fn(u32) -> Duration) -> Option<Configuration> {
+        self.by_policy_on(&self.core_counts, silence)
+    }
+
+    /// The same configuration with its replicas and leaders even over the cores. That is for a new
+    /// cluster, whose shards cost nothing to move.
+    #[must_use]
+    pub fn spread_over_cores(&self) -> Self {
+        let mut even = Configuration::clone(self);
+        even.even_out_cores(self, &self.core_counts, true);
+        even.balance_leaders(&self.core_counts);
+        self.with(even)
+    }
+
+    /// The next configuration, if the leaders are even by node and not by core, as earlier versions
+    /// leave them. Leaders that are not even by node may be a client's choice.
+    pub fn with_leaders_by_core(&self) -> Option<Self> {
+        let cores = Cores::of(self, &self.core_counts);
+        if cores.are_nodes()
+            || self.has_even_leaders(|shard, id| cores.at(shard, id))
+            || !self.has_even_leaders(|_, id| id as usize)
+        {
+            return None;
+        }
+        let mut next = Configuration { number: self.number + 1, ..Configuration::clone(self) };
+        next.balance_leaders(&self.core_counts);
+        Some(self.with(next))
+    }
+
+    /// By active data node, the cores that are to hold no shard.
+    pub fn empty_cores(&self) -> BTreeMap<u32, Vec<u32>> {
+        let (cores, mut empty) = (Cores::of(self, &self.core_counts), BTreeMap::<_, Vec<_>>::new());
+        for (at, _) in cores.replicas(self).into_iter().enumerate().filter(|(_, held)| *held == 0) {
+            let id = cores.owners[at];
+            empty.entry(id).or_default().push((at - cores.at(0, id)) as u32);
+        }
+        empty
     }
 
     /// Checks that a new node may have so many cores.

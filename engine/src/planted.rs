@@ -579,4 +579,38 @@ coracle_raft::planted_bugs! {
          (docs/internals/shared-syncs.md).";
     PreviewShowsAbort "preview-shows-abort"
         "A preview has the changes of an aborted transaction (docs/internals/shared-syncs.md).";
+
+    // Reads on other cores.
+    ConfirmedBeforeAllHaveRead "confirmed-before-all-have-read"
+        "A core confirms its share of a read while another has not read yet \
+         (docs/internals/reads.md).";
+    SiblingReusesRound "sibling-reuses-round"
+        "A share is confirmed by a round that was sent before all cores had read \
+         (docs/internals/reads.md).";
+    ConfirmedOnOtherReplica "confirmed-on-other-replica"
+        "A share is confirmed by a replica that does not have its versions \
+         (docs/internals/reads.md).";
+    SiblingIgnoresLock "sibling-ignores-lock"
+        "A read that a sibling has sent shows a locked key (docs/internals/reads.md).";
+
+    // Delegations to siblings, and several in flight.
+    SiblingTimeoutRepeatsBatch "sibling-timeout-repeats-batch"
+        "Commands are executed again because the sibling that has them is slow \
+         (docs/internals/leader-execution.md).";
+    SecondDelegationOvertakes "second-delegation-overtakes"
+        "A connection has commands in two delegations (docs/internals/leader-execution.md).";
+    ReturnedSuffixOvertaken "returned-suffix-overtaken"
+        "The commands that a delegation returns get behind later ones \
+         (docs/internals/leader-execution.md).";
+    DelegationCircles "delegation-circles"
+        "A core delegates the commands that were delegated to it \
+         (docs/internals/leader-execution.md).";
+
+    // Leaders by core.
+    BalanceUsesFoundersCores "balance-uses-founders-cores"
+        "Leaders are balanced as if all nodes had the founders' number of cores \
+         (docs/internals/decisions/core-counts.md).";
+    RebalanceNeverSettles "rebalance-never-settles"
+        "The controller stores leaders that it finds uneven again \
+         (docs/internals/decisions/core-counts.md).";
 }

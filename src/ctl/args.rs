@@ -54,6 +54,8 @@ pub(super) enum Command {
     Top(TopArgs),
     /// Show or change the number of replicas of each shard
     Replicas(ReplicasArgs),
+    /// Move shards so that the cores of each node hold equally many
+    Balance(ChangeFlags),
     #[command(flatten)]
     Change(ChangeCommand),
     /// Show or change the settings that are stored for the whole cluster

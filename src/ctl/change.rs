@@ -124,7 +124,7 @@ fn check(
 pub(super) fn is_follow_up(before: &Configuration, after: &Configuration) -> bool {
     let decided = |it: &Configuration| {
         let it = without_starts(&it.without_leaving());
-        let placement = (it.sets, it.shards, it.leaders, it.pins, it.controllers);
+        let placement = (it.sets, it.shards, it.pins, it.controllers);
         (it.nodes, it.removed, placement, it.has_manual_sets, it.replication_factor, it.policy)
     };
     decided(before) == decided(after)

@@ -65,6 +65,7 @@ fn execute(command: Command, remote: &mut Remote, json: bool) -> Result<ExitCode
         Command::Status(args) => watch::run(remote, &args, json),
         Command::Top(args) => top::run(remote, &args, json),
         Command::Replicas(args) => replicas::run(remote, &args, json),
+        Command::Balance(flags) => replicas::balance(remote, flags, json),
         Command::Change(command) => change::run(remote, command, json),
         Command::Wal(WalCommand::Dump(mut args)) => {
             args.target.json = json;

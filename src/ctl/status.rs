@@ -39,6 +39,11 @@ pub(crate) struct Status {
     broken_links: BTreeSet<[u32; 2]>,
     /// The colocated databases whose keys are in several shards.
     split_databases: Vec<u32>,
+    /// By node, the cores that are to hold no shard.
+    empty_cores: BTreeMap<u32, Vec<u32>>,
+    /// Some of their nodes have two shards on another core.
+    #[serde(skip)]
+    may_balance: bool,
     /// By key and value, the nodes that differ in a setting that must be equal.
     unequal_settings: BTreeMap<String, BTreeMap<String, Vec<u32>>>,
     shards: Vec<ShardStatus>,
@@ -96,6 +101,10 @@ impl Status {
             && all.iter().all(|shard| shard.leader.is_some());
         let timed = |facts: Shard| ShardStatus { speed: rates.speed(Some(facts.shard)), facts };
         let mut shards: Vec<_> = all.into_iter().map(timed).collect();
+        let (all, empty_cores) = (&cluster.configuration, cluster.configuration.empty_cores());
+        let is_uneven = |(&id, empty): (&u32, &Vec<u32>)| {
+            all.replica_count(id) + empty.len() > all.cores_of(id).into()
+        };
         let controller = shards.pop().expect("it comes after the shards");
         Self {
             config,
@@ -112,6 +121,8 @@ impl Status {
             nodes,
             broken_links: cluster.broken_links(),
             split_databases: split_databases(&cluster.configuration),
+            may_balance: !all.has_manual_sets && empty_cores.iter().any(is_uneven),
+            empty_cores,
             unequal_settings: cluster.unequal_settings(),
             shards,
             controller,
@@ -163,6 +174,7 @@ impl Status {
             + &self.redundancy()
             + &self.epoll()
             + &self.split()
+            + &self.empty_cores()
             + &self.unequal_settings()
             + &password_file::notes(files)
             + &self.backups()
@@ -183,6 +195,15 @@ impl Status {
                 line(&format!("split over shards, and so slower: {}", named("database", split)))
             }
         }
+    }
+
+    fn empty_cores(&self) -> String {
+        let each = |(id, cores): (_, &Vec<u32>)| {
+            line(&format!("no shard is on {} of node {id}", named("core", cores)))
+        };
+        let advice =
+            self.may_balance.then(|| line("`balance --plan` shows whether moves would help"));
+        self.empty_cores.iter().map(each).chain(advice).collect()
     }
 
     fn unequal_settings(&self) -> String {

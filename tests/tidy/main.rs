@@ -93,7 +93,10 @@ const SAFE: &[&str] = &[
 const FILE_LINES_MAX: usize = 600;
 
 /// Files without that limit, each with its reason.
-const LONG_FILES: &[(&str, &str)] = &[("engine/src/command/table.rs", "one row per command")];
+const LONG_FILES: &[(&str, &str)] = &[
+    ("engine/src/command/table.rs", "one row per command"),
+    ("engine/src/planted.rs", "one row per bug"),
+];
 
 /// Most words of a page for users, as `wc -w` counts them. `docs/internals/` has no limit.
 const PAGE_WORDS_MAX: usize = 2500;

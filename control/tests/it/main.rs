@@ -2,6 +2,7 @@
 
 mod changes;
 mod common;
+mod cores;
 mod format;
 mod policy;
 mod random;

@@ -46,8 +46,11 @@ fn check(before: &Configuration, change: &Change, next: &Configuration) {
     if !matches!(change, Change::Move { .. }) {
         assert!(next.pins.iter().all(|&it| next.shards[it as usize] == before.shards[it as usize]));
     }
-    for (shard, &leader) in (0..).zip(&next.leaders) {
-        let led = |id| count(&next.leaders, id);
+    // Until something moves, the leaders are those of the first start.
+    for (shard, &leader) in (0..).zip(&next.leaders).filter(|_| next.shards != before.shards) {
+        let on_core =
+            Vec::from_iter(next.leaders.iter().copied().skip(shard as usize % 2).step_by(2));
+        let led = |id| count(&on_core, id);
         assert!(next.replicas(shard).iter().all(|&other| led(leader) <= led(other) + 1));
     }
 }

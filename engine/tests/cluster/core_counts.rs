@@ -1,5 +1,7 @@
 //! Nodes with different numbers of cores. A step is 5 ms.
 
+use std::collections::BTreeSet;
+
 use coracle_control::{Change, Configuration};
 use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::testing::{addr, show};
@@ -90,4 +92,18 @@ fn an_idle_cluster_sends_no_message_to_a_wrong_core() {
     let before = counts(&cluster);
     cluster.run(1000);
     assert_eq!(counts(&cluster), before);
+}
+
+/// A client of an earlier version gives each node two shards, which are both on one core.
+#[test]
+pub(crate) fn the_controller_spreads_leaders_over_the_cores_of_each_node_once() {
+    let mut cluster = mixed([1, 3, 3], |_| {});
+    let (number, leaders) = (5, vec![1, 2, 3, 1, 2, 3]);
+    let by_node =
+        Configuration { number, leaders, ..Configuration::clone(&cluster.configuration()) };
+    assert_eq!(cluster.store(1, by_node), Reply::OK);
+    cluster.run(6000);
+    assert!(cluster.map().number() <= number + 1, "it does not settle");
+    let leaders = BTreeSet::from_iter((0..6).map(|shard| cluster.leader(shard)));
+    assert_eq!(leaders.len(), 6, "a core leads two shards");
 }

@@ -4,8 +4,8 @@
 //! One core of each node does this: the one that would hold the controller. It tells the other
 //! nodes which configuration it follows, and sends it to those that are behind. A configuration is
 //! used only once the driver has saved it. The controller's leader also stores those that need no
-//! operator: the first one, a higher feature level, the removal of nodes that hold nothing, and
-//! what the policy wants.
+//! operator: the first one, a higher feature level, the removal of nodes that hold nothing,
+//! leaders that are even by core, and what the policy wants.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,6 +19,7 @@ use crate::command::{
 use crate::core::cluster::message::{self, Control};
 use crate::core::cluster::moves;
 use crate::core::context::Context;
+use crate::planted::{Bug, planted};
 use crate::request::TaskOutcome;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::{Store, ValueRef};
@@ -94,7 +95,7 @@ impl Controller {
             let next = self.next_configuration(ctx, is_interval)?;
             let mut next = ctx.config.map.topology().with(self.with_starts(ctx, next));
             if stored == 0 && self.is_new_founder {
-                next = next.with_standalone_databases(true);
+                next = next.with_standalone_databases(true).spread_over_cores();
             }
             store_configuration(&next, at)
         } else {
@@ -306,7 +307,7 @@ impl Controller {
         if !map.leaving().is_empty() && self.vacated.len() > map.group_count() as usize {
             return Some(map.configuration().without_leaving());
         }
-        is_interval.then(|| self.apply_policy(ctx))?
+        is_interval.then(|| self.apply_policy(ctx).or_else(|| with_leaders_by_core(map)))?
     }
 
     /// Silence counts only while this core leads: before that, it may have been the one cut off.
@@ -322,7 +323,7 @@ impl Controller {
                 self.alive_at.insert(node.id, now);
             }
         }
-        ctx.config.map.configuration().by_policy(&|id| {
+        ctx.config.map.topology().by_policy(&|id| {
             let node = NodeId::new(id);
             let silent_ms = self.alive_at.get(&node).map_or(0, |at| now - at);
             // A node that is not heard now is not alive, however briefly it has been watched.
@@ -343,6 +344,19 @@ impl Controller {
         }
         next
     }
+}
+
+/// Once all nodes are upgraded, so that no earlier version chooses them back.
+fn with_leaders_by_core(map: &ClusterMap) -> Option<Configuration> {
+    let founders =
+        planted(Bug::BalanceUsesFoundersCores).then(|| Arc::clone(map.configuration()).into());
+    let topology: &Topology = founders.as_ref().unwrap_or(map.topology());
+    let next = (map.level() >= FeatureLevel::V7).then(|| topology.with_leaders_by_core())??;
+    let mut next = Configuration::clone(&next);
+    if planted(Bug::RebalanceNeverSettles) {
+        next.leaders.clone_from(&topology.leaders);
+    }
+    Some(next)
 }
 
 /// A silent node may be too far behind to know this one, and may have declined the configuration

@@ -30,18 +30,18 @@ struct Balance {
     handed_over_at: u64,
     /// Ticks to wait beyond the configured ones; grows while hand-overs do not last.
     extra_wait: u64,
-    /// The cluster starts: the others won what the last node to come is to lead. That is set
-    /// right at once, before there is much load.
-    is_first: bool,
+    /// The preferred leader was not there yet, because the cluster starts or the shard moves. It
+    /// has not failed, so it takes over at once.
+    is_interim: bool,
     /// Times it was handed over because this core resigns.
     resignations: u8,
 }
 
 impl Balance {
-    /// Leadership has come here at `tick`; `is_first` if this core has known no other leader.
-    const fn became_leader(&mut self, tick: u64, is_first: bool) {
+    /// Leadership has come here at `tick`.
+    const fn became_leader(&mut self, tick: u64, is_interim: bool) {
         self.ready_since = tick;
-        self.is_first = is_first;
+        self.is_interim = is_interim;
         if tick - self.handed_over_at > 4 * self.extra_wait {
             self.extra_wait = 0;
         }
@@ -65,9 +65,9 @@ impl Leaderships {
         &mut self.balance[id.get() as usize]
     }
 
-    /// Records an election won at `tick`; `is_first` if this core has known no other leader.
-    pub(in crate::core) fn won(&mut self, id: GroupId, tick: u64, is_first: bool) {
-        self.of(id).became_leader(tick, is_first);
+    /// Records an election won at `tick`; see [`Balance::is_interim`].
+    pub(in crate::core) fn won(&mut self, id: GroupId, tick: u64, is_interim: bool) {
+        self.of(id).became_leader(tick, is_interim);
     }
 
     /// Balances the leadership of one group; called once per tick.
@@ -140,7 +140,7 @@ impl Leaderships {
             return;
         }
         let wait = u64::from(ctx.config.balance_after_ticks);
-        let due = if balance.is_first { 0 } else { wait } + balance.extra_wait;
+        let due = if balance.is_interim { 0 } else { wait } + balance.extra_wait;
         if now - balance.ready_since < due || group.is_flushing() {
             return;
         }

@@ -156,10 +156,11 @@ impl Moves {
             (open.goal, open.goal_until) = (raft.commit(), now + timeout);
         }
         let mut desired: Vec<_> = ctx.config.map.replicas(id).collect();
-        // These would hand a leadership straight back.
+        // The later ones would hand a leadership on.
         desired.sort_by_key(|&node| {
-            group.checks.has_diverged(node)
-                || disk_space::is_short_of_space(ctx, ctx.replica_at(id, node))
+            let is_unfit = group.checks.has_diverged(node)
+                || disk_space::is_short_of_space(ctx, ctx.replica_at(id, node));
+            (is_unfit, node != ctx.config.map.preferred_leader(id))
         });
         let membership = raft.membership();
         let step = next_step(membership, &desired, raft.node(), &survey).or_else(|| {
