@@ -107,7 +107,8 @@ pub enum PeerMessage {
     /// A forwarded command.
     Forward(Forward),
     /// A forwarded write that the receiver may append only as leader of this term. Earlier releases
-    /// send it, from version 2 of the protocol on.
+    /// send it, from version 2 of the protocol on. Within a node, term 0 marks a read that a
+    /// follower may serve.
     ForwardIn {
         /// The term.
         term: Term,

@@ -1,5 +1,5 @@
-//! A *delegation*: commands that a core sends to the leader of their shard, to be coordinated there
-//! (`docs/internals/leader-execution.md`).
+//! A *delegation*: commands that a core sends to the leader of their shard, or to a sibling, to be
+//! coordinated there (`docs/internals/leader-execution.md`).
 
 use coracle_raft::Payload;
 
@@ -9,11 +9,16 @@ use crate::command::forward_tag::ForwardTag;
 use crate::command::two_phase::RECEIPTS;
 use crate::{SlotId, WallMillis};
 
+/// The flag of [`Delegation::is_for_sibling`].
+const FOR_SIBLING: u8 = 1;
+
 /// The arguments of an [`Op::Delegate`].
 #[derive(Debug)]
 pub(crate) struct Delegation<'a> {
     /// The version of the users that the sender has.
     pub(crate) users_version: u64,
+    /// It goes to the core of this node for its shard, and its commands may need any shards.
+    pub(crate) is_for_sibling: bool,
     /// At least one.
     pub(crate) commands: Vec<Command>,
     /// The scripts that the leader has asked for.
@@ -27,7 +32,8 @@ impl<'a> Delegation<'a> {
         let commands = self.commands.iter().map(|command| command.payload().bytes());
         let args = numbers.iter().map(|it| &it[..]).chain(commands);
         let args: Vec<_> = args.chain(self.texts.iter().copied()).collect();
-        Header::new(Op::Delegate, slot, WallMillis(0)).encode(&args)
+        let flags = u8::from(self.is_for_sibling) * FOR_SIBLING;
+        Header { flags, ..Header::new(Op::Delegate, slot, WallMillis(0)) }.encode(&args)
     }
 
     /// `None` unless all its commands are such as a client can send in a batch.
@@ -48,9 +54,18 @@ impl<'a> Delegation<'a> {
         let commands = (0..count).map(|_| next()).collect::<Option<_>>()?;
         Some(Self {
             users_version: view.number(0).cast_unsigned(),
+            is_for_sibling: view.flags & FOR_SIBLING != 0 && !view.has_forward_tag(),
             commands,
             texts: args.collect(),
         })
+    }
+}
+
+impl Command {
+    /// See [`Delegation::is_for_sibling`].
+    #[inline]
+    pub(crate) fn is_for_sibling(&self) -> bool {
+        self.op() == Op::Delegate && self.view().flags & FOR_SIBLING != 0
     }
 }
 

@@ -341,6 +341,15 @@ impl<'a> CommandView<'a> {
         Self::header(bytes).expect("the bytes were checked before")
     }
 
+    /// A copy of the command.
+    pub(crate) fn to_command(self) -> Command {
+        Command::of_checked(
+            Payload::new(self.bytes, crc32c::crc32c(self.bytes)),
+            self.op,
+            self.slot,
+        )
+    }
+
     /// The operation and the slot of an encoded command, without a check of the rest.
     pub(crate) fn peek(bytes: &'a [u8]) -> Option<(Op, SlotId)> {
         Self::header(bytes).map(|view| (view.op, view.slot))

@@ -40,6 +40,7 @@ mod row;
 mod script;
 mod selection;
 mod shape;
+pub(crate) mod share_request;
 mod signature;
 pub(crate) mod size;
 pub(crate) mod sort;
@@ -220,10 +221,7 @@ impl Command {
 
     /// Copies of the commands inside a transaction or batch; none for any other command.
     pub(crate) fn parts(&self) -> impl Iterator<Item = Self> {
-        self.view().parts().map(|part| {
-            let payload = Payload::new(part.bytes(), crc32c::crc32c(part.bytes()));
-            Self::of_checked(payload, part.op, part.slot)
-        })
+        self.view().parts().map(|part| part.to_command())
     }
 
     /// Whether only a coordinator can execute it, wherever its keys are.

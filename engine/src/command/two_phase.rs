@@ -95,10 +95,17 @@ impl<'a> CommandView<'a> {
     }
 }
 
-impl Command {
+impl Op {
     /// Whether the reply is a list with the string of each key, or null.
+    pub(crate) const fn lists_strings(self) -> bool {
+        matches!(self, Self::MGet)
+    }
+}
+
+impl Command {
+    /// Whether it [lists strings](Op::lists_strings) outside a session.
     pub(crate) fn lists_strings(&self) -> bool {
-        self.op() == Op::MGet && !self.has_tag()
+        self.op().lists_strings() && !self.has_tag()
     }
 
     /// Whether the command is a fetch that asks for the leader's log time. Only a leader that can

@@ -194,7 +194,7 @@ impl Core {
         self.scratch.visiting = visiting;
         self.ctx.eager.is_collecting = self.ctx.groups.are_eager;
         leader::answer_polls(&mut self.ctx);
-        self.advance_spanning_reads();
+        self.advance_shares();
         self.send_outcomes(effects);
         self.send_publications(effects);
     }

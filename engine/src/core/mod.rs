@@ -69,6 +69,7 @@ use crate::core::memory_reports::MemoryReports;
 use crate::core::outgoing::Outgoing;
 use crate::core::peer_table::PeerTable;
 use crate::core::reads::leases::Promises;
+use crate::core::reads::open_shares::OpenShares;
 use crate::core::reads::read_rounds::ReadRounds;
 use crate::core::reads::spanning_reads::SpanningReads;
 use crate::core::repair::entry_repair::EntryRepairs;
@@ -107,6 +108,7 @@ pub struct Core {
     parked: Parked,
     keyspace: Keyspace,
     spanning_reads: SpanningReads,
+    shares: OpenShares,
     coordinator: Coordinator,
     blocking: Blocking,
     feeds: Feeds,
@@ -207,6 +209,7 @@ impl Core {
             withheld: Withheld::default(),
             keyspace: Keyspace::new(&ctx.config),
             spanning_reads: SpanningReads::default(),
+            shares: OpenShares::default(),
             blocking: Blocking::default(),
             feeds: Feeds::default(),
             event_source: Source::new(),

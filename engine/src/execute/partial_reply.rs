@@ -65,6 +65,11 @@ impl PartialReply {
         Self { pending: Pending::Items(Box::new(snapshot)), missing }
     }
 
+    /// Bytes of the values to load.
+    pub(crate) fn missing_bytes(&self) -> usize {
+        self.missing.iter().map(|(_, wanted)| wanted.located.len as usize).sum()
+    }
+
     /// Takes the list of values to load.
     pub(crate) fn take_missing(&mut self) -> Vec<(usize, Wanted)> {
         mem::take(&mut self.missing)

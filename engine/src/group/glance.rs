@@ -1,10 +1,10 @@
-//! Unconfirmed looks at single keys, for reads that span the shards of a core.
+//! Unconfirmed looks at single keys, for reads that span shards.
 
 use crate::Reply;
 use crate::SlotId;
-use crate::command::Command;
+use crate::command::encoding::CommandView;
 use crate::execute::lookups::KeyLookups;
-use crate::execute::read::{Occasion, read, readable};
+use crate::execute::read::{Occasion, PartialReply, ReadBlocked, read, readable};
 use crate::execute::values::Values;
 use crate::execute::work_budget::Allowance;
 use crate::group::Group;
@@ -25,18 +25,18 @@ pub(crate) struct Glance<'a> {
 /// The result of a read on the entries that are applied here.
 #[derive(Debug)]
 pub(crate) struct Peek {
-    pub(crate) reply: Reply,
+    pub(crate) reply: Result<Reply, Box<PartialReply>>,
     pub(crate) lookups: KeyLookups,
     pub(crate) work: u64,
 }
 
 impl Group {
     /// Executes a read in one bucket, all of whose keys allow a [glance](Group::glance). `None` if
-    /// a value is not in memory.
+    /// it needs more than values from the disk.
     #[inline]
     pub(crate) fn peek(
         &self,
-        command: &Command,
+        view: &CommandView<'_>,
         (seed, allowance): (u64, Allowance),
         cache: &mut Cache,
         clocks: &Clocks,
@@ -46,7 +46,11 @@ impl Group {
         let mut values = Values::new(cache, raft, &fetched);
         let seed = !seed ^ now.log.rotate_left(32);
         let occasion = Occasion { now, seed, is_local: true, allowance, previews: &[] };
-        let reply = read(&self.store, &mut values, &command.view(), occasion).ok()?;
+        let reply = match read(&self.store, &mut values, view, occasion) {
+            Ok(reply) => Ok(reply),
+            Err(ReadBlocked::Cold(partial)) => Err(Box::new(partial)),
+            Err(_) => return None,
+        };
         self.count_reads(0, values.work);
         Some(Peek { reply, lookups: values.lookups, work: values.work })
     }
@@ -68,13 +72,24 @@ impl Group {
         Some(Glance { item, version: version.cast_signed() })
     }
 
-    /// The string of an item here as a reply, if it is in memory; null for a collection.
-    pub(crate) fn string_reply(&self, item: &Item, cache: &mut Cache) -> Option<Reply> {
+    /// The string of an item here as a reply, and null for a collection. For one on the disk, the
+    /// error becomes a list with that string.
+    #[inline]
+    pub(crate) fn string_reply(
+        &self,
+        item: &Item,
+        cache: &mut Cache,
+    ) -> Option<Result<Reply, Box<PartialReply>>> {
         if item.value().collection().is_some_and(|it| it.kind() == Kind::String) {
             return None;
         }
         let (raft, fetched) = (cache.is_on().then_some(&self.raft), Fetched::new());
-        let reply = Values::new(cache, raft, &fetched).reply(item).ok()?;
-        Some(reply).filter(|reply| !matches!(reply, Reply::Error(_)))
+        match Values::new(cache, raft, &fetched).reply(item) {
+            Ok(Reply::Error(_)) => None,
+            Ok(reply) => Some(Ok(reply)),
+            Err(wanted) => {
+                Some(PartialReply::of_list(vec![Reply::Null], vec![(0, wanted)]).map_err(Box::new))
+            }
+        }
     }
 }

@@ -26,6 +26,7 @@ impl Group {
         // Locks are not on saved replies, and the other two name the version that they read.
         if matches!(task.command.op(), Op::Recall | Op::Probe | Op::Rows)
             || planted(Bug::ReadIgnoresLock)
+            || (planted(Bug::SiblingIgnoresLock) && task.is_for_follower)
         {
             return false;
         }

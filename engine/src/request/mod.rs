@@ -41,6 +41,10 @@ pub(crate) enum Origin {
     Batch { id: u64, client: ClientId, bucket: Option<BucketId> },
     /// A batch that this core executes, of which this is one command.
     Step { batch: u64, step: usize },
+    /// A spanning read of this core, of which this is its own share.
+    Spanning(u64),
+    /// The share of a core's spanning read, which lacks this reply, or this element of it.
+    Load { of: CoreAddr, id: u64, position: u16, element: Option<u16> },
     /// A blocked command of this core, of which this is a try.
     Waiter(u64),
     /// Blocked commands of this core, for which this is the poll of this number.
@@ -157,6 +161,8 @@ pub(crate) struct Task {
     /// For a read that a follower confirms in one exchange: the ticks until it goes another way.
     /// 0 for any other command.
     pub(crate) follower_ticks: u8,
+    /// A sibling has sent this read to the replica here, whether that leads or not.
+    pub(crate) is_for_follower: bool,
     /// It reads all buckets, and everything that it must see is done in all of them.
     pub(crate) settled: bool,
     /// A read that has met locks waits for those up to this entry, not for later ones.
@@ -186,6 +192,7 @@ impl Task {
             command,
             hops,
             follower_ticks: 0,
+            is_for_follower: false,
             settled,
             locks_up_to,
             follows: APPLIED,

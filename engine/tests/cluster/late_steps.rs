@@ -61,13 +61,13 @@ pub(super) fn a_decision_waits_for_its_participants() {
 pub(super) fn a_key_that_came_and_went_is_noticed() {
     let mut cluster = cluster();
     call(&mut cluster, 1, &format!("DEL {A}"));
-    let read = command(&cluster, &format!("MGET {A} {B}"));
+    let read = command(&cluster, &format!("EXISTS {A} {B}"));
     let token = submit(&mut cluster, 4, read);
     cluster.pause(4, true);
     cluster.run(30);
     call(&mut cluster, 1, &format!("SET {A} 1"));
     call(&mut cluster, 1, &format!("DEL {A}"));
     cluster.pause(4, false);
-    assert_eq!(show(&cluster.wait(token)), "[_ $0]");
+    assert_eq!(show(&cluster.wait(token)), ":1");
     assert_eq!(total(&cluster, |it| it.transaction_conflicts), 1, "unnoticed");
 }

@@ -408,7 +408,11 @@ fn the_nemesis_finds_planted_bugs() {
         run,
         &[
             (Bug::ReadBeforeApplied, 1, &["stale"]),
-            (Bug::ProposalMatchedByIndex, 2, &["counted", "twice", "stale", "given already"]),
+            (
+                Bug::ProposalMatchedByIndex,
+                2,
+                &["counted", "twice", "stale", "given", "never answered"],
+            ),
             (Bug::DeposedLeaderRetries, 3, &["at most", "-UNCERTAIN"]),
             (Bug::TimedOutWriteRetried, 10, &["at most"]),
             (Bug::LostForwardRetried, 1, &["at most"]),
@@ -712,5 +716,28 @@ fn waiters_and_counters_find_the_planted_bugs_of_shared_syncs() {
         (Bug::PreviewShowsAbort, counters, "a wrong count"),
         (Bug::EarlyTryNotRearmed, a_promise_that_is_not_kept_leaves_its_waiter_blocked, "sleeps"),
         (Bug::RefusedPushWakesForEver, a_push_that_is_refused_wakes_nobody, "empty pops"),
+    ]);
+}
+
+#[test]
+fn several_cores_find_the_planted_bugs_of_their_reads_queues_and_leaders() {
+    use crate::hot_keys::*;
+    use crate::sibling_reads::*;
+    let leaders =
+        crate::core_counts::the_controller_spreads_leaders_over_the_cores_of_each_node_once;
+    let behind = a_share_of_a_follower_that_is_behind_is_not_confirmed;
+    let slow = a_batch_is_executed_once_however_slow_its_sibling_is;
+    let order = a_command_waits_for_the_delegation_of_its_own_connection;
+    check(&[
+        (Bug::BalanceUsesFoundersCores, leaders as fn(), "leads two"),
+        (Bug::RebalanceNeverSettles, leaders, "does not settle"),
+        (Bug::ConfirmedBeforeAllHaveRead, the_shares_of_a_read_hold_at_one_moment, "torn"),
+        (Bug::SiblingReusesRound, behind, "stale"),
+        (Bug::ConfirmedOnOtherReplica, behind, "stale"),
+        (Bug::SiblingIgnoresLock, a_sibling_waits_for_a_transaction_that_is_decided, "half"),
+        (Bug::SiblingTimeoutRepeatsBatch, slow, "twice"),
+        (Bug::SecondDelegationOvertakes, order, "overtaken"),
+        (Bug::ReturnedSuffixOvertaken, order, "overtaken"),
+        (Bug::DelegationCircles, queues_that_choose_each_other_do_not_pass_commands_back, "failed"),
     ]);
 }

@@ -1,5 +1,7 @@
 //! The content of [`PeerMessage::Control`]: a byte for the kind, and then either a configuration as
 //! JSON or the fields in their order, each a little-endian u64. Documents come last.
+//!
+//! Not here: kinds 16 and 17 (`command::share_request`).
 
 use coracle_control::Obstacle;
 use coracle_raft::{GroupId, LogIndex, LogPosition, Payload, Term};

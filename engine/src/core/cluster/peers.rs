@@ -5,6 +5,7 @@ use std::sync::Arc;
 use coracle_raft::Body;
 
 use crate::api::peer::PeerMessage;
+use crate::command::share_request::ShareRequest;
 use crate::core::Core;
 use crate::core::cluster::{leadership, level_gate, time};
 use crate::core::context::Context;
@@ -64,6 +65,9 @@ impl Core {
             }
             PeerMessage::Space(space) => disk_space::space_reported(ctx, from, space),
             PeerMessage::Times(times) => time::on_peer_times(ctx, from, times.bytes()),
+            PeerMessage::Control(request) if ShareRequest::is_one(&request) => {
+                self.share_request(from, Some(link), &request);
+            }
             PeerMessage::Control(control) => self.control(from, control.bytes()),
             PeerMessage::Signals(signals) => self.signals(from, signals.bytes()),
             PeerMessage::Scans { ticks } => {
@@ -91,6 +95,7 @@ impl Core {
         self.value_repairs.peer_lost(ctx, addr);
         self.entry_repairs.peer_lost(ctx, addr);
         self.forwards_lost(addr);
+        self.readers_lost(addr);
         if self.ctx.config.map.node(addr.node).is_none() {
             self.ctx.peers.remove(addr);
         }

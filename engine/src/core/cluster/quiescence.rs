@@ -46,7 +46,7 @@ impl Core {
             }
         }
         self.ctx.read_rounds.confirm(&mut self.ctx.groups);
-        self.advance_spanning_reads();
+        self.advance_shares();
     }
 }
 

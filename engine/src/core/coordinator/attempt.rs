@@ -4,7 +4,7 @@
 //!                  ┌─ questions ─┐   ┌► Verifying               nothing changes, and no locks
 //!  [Locking] ─► Fetching ─► Evaluating ─► Applying               one shard, or one log
 //!                  Listing ◄─────┘   └► Preparing ─► Deciding   several, or a session
-//!  Delegating                                                    one shard, led elsewhere
+//!  Delegating                                                    another core executes it
 //! ```
 //!
 //! An attempt that fails puts its commands back into their queue. It waits only for the locks that
@@ -255,7 +255,7 @@ impl Attempt {
     fn follows(&self, work: &mut Work<'_>) -> BatchSeq {
         let seen = self.unsynced.max(self.reading.own.unsynced);
         let queue = (work.ctx.eager.newest() > DURABLE).then(|| work.queues.get(self.queue));
-        let Some(queue) = queue.filter(|it| it.shared != Some(Access::Read)) else { return seen };
+        let Some(queue) = queue else { return seen };
         // Commands that are in the queue already have to follow this batch.
         queue.unsynced = queue.unsynced.max(seen);
         queue.unsynced
@@ -286,10 +286,14 @@ impl Attempt {
             (Ask::Large(request), _) => return self.large_answered(request, outcome, work),
             (Ask::Outcome, Stage::Recalling) => return self.recalled(outcome, work),
             (Ask::Outcome, _) => return self.decided(outcome, work),
-            (Ask::Vote { .. }, Stage::Applying) | (Ask::Delegation, _) if outcome.is_unknown() => {
+            (Ask::Vote { .. }, Stage::Applying) | (Ask::Delegation { .. }, _)
+                if outcome.is_unknown() =>
+            {
                 return self.fail(&outcome, work);
             }
-            (Ask::Delegation, _) => return self.delegation_answered(outcome, work),
+            (Ask::Delegation { is_for_sibling }, _) => {
+                return self.delegation_answered((group, is_for_sibling), outcome, work);
+            }
             (Ask::Confirmation, _) => {
                 outcome.parse(|it| ShardState::parse(it, 1)).map(drop).map_err(Failure::Refused)
             }
@@ -354,15 +358,15 @@ impl Attempt {
             // The follower may only have been behind, which no lock would mend.
             return self.repeat_with_rounds(work);
         }
-        let shared = work.queues.get(self.queue).shared;
-        if shared == Some(Access::Read) && self.stage == Stage::Verifying {
-            return self.answer_unchanged(work);
-        }
-        self.dismiss_guests(SHORT_RUN);
-        if shared == Some(Access::Write) {
-            work.queues.sharing.note_conflict(work.ctx.ticks);
-        }
-        if shared.is_some() {
+        self.batch
+            .iter_mut()
+            .filter(|it| it.leaves_on_conflict())
+            .for_each(|it| it.dismiss(SHORT_RUN));
+        if self.is_shared {
+            // No turnstile helps a batch that only reads.
+            if self.stage != Stage::Verifying {
+                work.queues.sharing.note_conflict(work.ctx.ticks);
+            }
             return self.give_back(false, work);
         }
         // Reads conflict rarely, and need no log while they take no locks.
@@ -469,7 +473,7 @@ impl Attempt {
         if self.has_guests() {
             work.queues.sharing.note_wait(self.waited_ticks);
         }
-        if work.queues.get(self.queue).shared == Some(Access::Write) {
+        if self.is_shared {
             work.queues.sharing.note_success(!self.locks.is_empty(), work.ctx.ticks);
         }
         for (position, keys) in evaluation.script_reads {
@@ -528,7 +532,10 @@ impl Attempt {
             work.queues.get(self.queue).known.clear();
         }
         work.queues.put_back(self.queue, mem::take(&mut self.batch));
-        work.queues.end(self.queue, rests);
+        match self.stage {
+            Stage::Delegating => work.queues.end_delegation(self.queue, self.id, rests),
+            _ => work.queues.end(self.queue, rests),
+        }
         (self.stage, self.reading, self.evaluation) = (Stage::Over, Reading::default(), None);
     }
 

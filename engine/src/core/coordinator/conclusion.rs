@@ -5,7 +5,6 @@ use crate::Reply;
 use crate::command::two_phase;
 use crate::core::coordinator::attempt::{Attempt, Work};
 use crate::core::coordinator::plan::{Plan, ShardKeys};
-use crate::core::coordinator::reading::Reading;
 use crate::core::coordinator::script_notes::Note;
 use crate::core::coordinator::stages::{Ask, Failure, Stage};
 use crate::execute::fetch::ShardState;
@@ -69,17 +68,13 @@ impl Attempt {
     }
 
     pub(super) fn take_versions(
-        &mut self,
+        &self,
         shard: &ShardKeys,
         outcome: TaskOutcome,
     ) -> Result<(), Failure> {
         let state = outcome.parse(|reply| ShardState::parse(reply, shard.keys.len()));
-        let both = shard.keys.iter().zip(state.map_err(Failure::Refused)?.keys);
-        let Reading { known, changed, .. } = &mut self.reading;
-        let before = changed.len();
-        changed.extend(
-            both.filter(|(key, new)| !known[*key].is_confirmed_by(new)).map(|it| it.0.clone()),
-        );
-        (changed.len() == before).then_some(()).ok_or(Failure::Conflict(shard.group))
+        let mut both = shard.keys.iter().zip(state.map_err(Failure::Refused)?.keys);
+        let is_unchanged = both.all(|(key, new)| self.reading.known[key].is_confirmed_by(&new));
+        is_unchanged.then_some(()).ok_or(Failure::Conflict(shard.group))
     }
 }

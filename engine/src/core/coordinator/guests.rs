@@ -11,6 +11,7 @@ use crate::core::coordinator::batching::GUEST_BYTES_MAX;
 use crate::core::coordinator::queued::Queued;
 use crate::core::coordinator::queues::SHORT_RUN;
 use crate::core::coordinator::stages::Stage;
+use crate::planted::{Bug, planted};
 
 /// All commands that wait in the pipeline go serially: another batch would end in the same way.
 pub(super) const WHOLE_RUN: usize = usize::MAX;
@@ -26,7 +27,8 @@ impl Attempt {
     }
 
     /// Whether guests have waited too long for a shard. To wait in line for a lock is normal, and
-    /// alone they would wait as long for the only shard of their queue.
+    /// alone they would wait as long for the only shard of their queue. A delegation may be
+    /// executed already.
     pub(super) fn is_stalled(&self, now: u64) -> bool {
         now > self.asked_at + self.patience_ticks
             && (self.is_shared || self.only_shard().is_none())
@@ -34,7 +36,8 @@ impl Attempt {
                 self.stage,
                 Stage::Locking | Stage::Evaluating | Stage::Listing | Stage::AskingNode
             )
-            && self.has_guests()
+            && (self.stage != Stage::Delegating || planted(Bug::SiblingTimeoutRepeatsBatch))
+            && self.batch.iter().any(Queued::leaves_on_conflict)
     }
 
     /// Frees the commands that do not need the shards whose answers are missing.
@@ -92,25 +95,5 @@ impl Attempt {
             let rest = self.batch.extract_if(.., leaves).collect();
             work.queues.put_back(self.queue, rest);
         }
-    }
-
-    /// After a batch of reads has verified: answers those of each client up to the first whose key
-    /// has changed. All other keys were as fetched between the two rounds.
-    pub(super) fn answer_unchanged(&mut self, work: &mut Work<'_>) {
-        let pass = self.evaluation.take().expect("a pass has counted");
-        let mut clients = BTreeSet::new();
-        for (mut command, result) in mem::take(&mut self.batch).into_iter().zip(pass.results) {
-            let has_changed =
-                command.task.command.keys().any(|key| self.reading.changed.contains(key));
-            if has_changed || clients.contains(&command.client()) {
-                clients.insert(command.client());
-                command.dismiss(1);
-                self.batch.push(command);
-            } else {
-                work.queues.answer(command, result.reply, work.ctx);
-            }
-        }
-        self.made_progress(work);
-        self.give_back(false, work);
     }
 }

@@ -18,7 +18,7 @@
 //! | `node_queries` | the calls of its scripts that the driver answers |
 //! | `own_replicas`, `own_reads` | its reads without a round, and its latches |
 //! | `short_passes`, `script_notes` | its scripts on the core's own thread |
-//! | `delegation/` | a batch that the leader of its shard executes |
+//! | `delegation/`, `in_flight` | a batch that another core executes |
 //! | `conclusion` | how it shows that a pass has read what its keys hold |
 //! | `commit` | its prepares and its decision |
 //! | `one_phase` | its commit without those, if all its shards are in one log |
@@ -41,6 +41,7 @@ mod delegation;
 mod finisher;
 mod guard_state;
 mod guests;
+mod in_flight;
 mod large;
 mod large_state;
 mod large_turn;
@@ -264,7 +265,9 @@ impl Core {
                 attempts
                     .insert(id, Attempt::new(id, (queue, queues.is_shared(queue)), batch, shared));
                 self.advance_attempt(id, |attempt, work| {
-                    if !attempt.delegate(scripts.as_deref(), work) {
+                    if !attempt.delegate(scripts.as_deref(), work)
+                        && !attempt.await_delegations(work)
+                    {
                         attempt.begin_guarded(work);
                     }
                 });

@@ -1,6 +1,6 @@
 //! Chooses the queue of a command, or of a run of one connection's commands.
 
-use crate::command::{Access, Command};
+use crate::command::Command;
 use crate::core::context::Context;
 use crate::core::coordinator::Coordinator;
 use crate::core::coordinator::batching::{Names, is_slow, may_be_guest, may_share_queue, names};
@@ -29,7 +29,7 @@ impl Coordinator {
         let id = match (place, queues.find(&queued.names)) {
             (Place::Behind(id), _) if queues.exists(id) => id,
             (_, Some(id)) => id,
-            (Place::Any, None) if is_cheaper_shared => queues.shared(Access::Write),
+            (Place::Any, None) if is_cheaper_shared => queues.shared(),
             (_, None) => queues.new_id(),
         };
         queues.push(id, queued);
@@ -51,13 +51,8 @@ impl Coordinator {
         self.queues.having(&names(command, ctx)).any(|it| it == queue)
     }
 
-    /// The queue for a run of reads; `None` if they are to go serially.
-    pub(in crate::core) fn queue_for_reads(&mut self, ctx: &Context) -> Option<QueueId> {
-        self.has_room_for_guests(ctx).then(|| self.queues.shared(Access::Read))
-    }
-
-    /// The same for any other run. `host` is its first script, or else its first transaction, or
-    /// else its first command if that is on a colocated database.
+    /// The queue for a run; `None` if it is to go serially. `host` is its first script, or else its
+    /// first transaction, or else its first command if that is on a colocated database.
     pub(in crate::core) fn queue_for_run(
         &mut self,
         host: Option<&Command>,
@@ -74,8 +69,7 @@ impl Coordinator {
             {
                 Some(self.queues.new_id())
             }
-            None => is_worth_sharing(&self.queues, count, ctx)
-                .then(|| self.queues.shared(Access::Write)),
+            None => is_worth_sharing(&self.queues, count, ctx).then(|| self.queues.shared()),
         }
     }
 

@@ -18,6 +18,8 @@ use crate::request::{Origin, Task, TaskOutcome, not_served, not_upgraded};
 
 /// Bytes accounted for each key of a command, beside two copies of the key.
 const KEY_BYTES: usize = 128;
+/// Conflicts after which the command of a sibling goes back.
+const SIBLING_CONFLICTS_MAX: u32 = 8;
 
 /// Names a queue of one core. Older queues have lower ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,6 +37,8 @@ pub(super) struct Queued {
     /// It shares its batch with no other.
     pub(super) is_alone: bool,
     pub(super) is_guest: bool,
+    /// A sibling has delegated it for a contended key, and it may need any shards.
+    pub(super) is_from_sibling: bool,
     /// It goes back to its pipeline, where so many commands then go serially.
     pub(super) leaves: Option<usize>,
     /// Its deadline counts. While it waits in a queue that makes progress, it does not.
@@ -52,7 +56,7 @@ pub(super) struct Queued {
     pub(super) lessons: Option<Box<(Expected, Effort)>>,
     /// It reads no follower without a round.
     pub(super) needs_round: bool,
-    /// Its leader has returned it, so it is not delegated again.
+    /// Another core has returned it, so it is not delegated again.
     pub(super) is_returned: bool,
     pub(super) listings: Vec<Arc<Listing>>,
     pub(super) guarded: Option<Box<Guarded>>,
@@ -89,6 +93,7 @@ impl Queued {
         Self {
             queue: QueueId(0),
             is_guest: false,
+            is_from_sibling: false,
             leaves: None,
             names,
             key_count,
@@ -127,6 +132,12 @@ impl Queued {
     /// If it is a guest, it leaves when it is put back, and `serial` commands go serially.
     pub(super) fn dismiss(&mut self, serial: usize) {
         self.leaves = self.leaves.max(self.is_guest.then_some(serial));
+    }
+
+    /// Whether it is a guest that would fare better alone. One from a sibling would only become a
+    /// rival of this queue.
+    pub(super) const fn leaves_on_conflict(&self) -> bool {
+        self.is_guest && !(self.is_from_sibling && self.conflicts < SIBLING_CONFLICTS_MAX)
     }
 
     /// Whether connection order puts it behind an earlier command of its queue.

@@ -2,7 +2,7 @@
 //!
 //! A queue works on one *batch* at a time, which commits as one transaction. So the commands of a
 //! core on a hot key never conflict with each other, and share the cost of a commit. Queues of
-//! different cores take turns, by the locks of their *lock sets*.
+//! different nodes take turns, by the locks of their *lock sets*.
 //!
 //! A *guest* is a command that is in its queue only to share a commit, as all in a *shared queue*
 //! are. It gets no refusal here: it goes back to its pipeline, and is executed as if it were alone.
@@ -15,9 +15,9 @@ use coracle_raft::BatchSeq;
 use hashbrown::HashTable;
 use smallvec::SmallVec;
 
-use crate::command::Access;
 use crate::core::context::Context;
 use crate::core::coordinator::batching::{Connection, Names};
+use crate::core::coordinator::in_flight::InFlight;
 use crate::core::coordinator::large_turn::LargeTurn;
 use crate::core::coordinator::queued::{QueueId, Queued};
 use crate::core::coordinator::sharing::Sharing;
@@ -55,8 +55,7 @@ pub(in crate::core) enum Place {
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     commands: VecDeque<Queued>,
-    /// It is a shared queue: for reads, or for all other commands.
-    pub(super) shared: Option<Access>,
+    is_shared: bool,
     /// Keys that every attempt locks before it fetches, each with the tick at which it leaves.
     pub(super) lock_set: BTreeMap<Box<[u8]>, u64>,
     /// The keys that the last attempt had fetched when it met a conflict.
@@ -65,6 +64,10 @@ pub(super) struct Queue {
     kept_names: Vec<u64>,
     /// The newest batch with unsynced entries that its commands follow.
     pub(super) unsynced: BatchSeq,
+    /// Its batches that other cores execute. They do not make it busy.
+    pub(super) in_flight: InFlight,
+    /// Its unanswered commands of other cores.
+    pub(super) delegated_count: usize,
     /// An attempt is under way.
     is_busy: bool,
     /// The deadline that a command got when the queue last made progress.
@@ -72,6 +75,21 @@ pub(super) struct Queue {
 }
 
 impl Queue {
+    /// Whether no batch can begin before a delegation is answered. Commands of other cores never
+    /// wait for that, or two queues could wait for each other.
+    fn awaits_delegations(&self) -> bool {
+        !self.in_flight.is_empty()
+            && self.delegated_count == 0
+            && (self.in_flight.is_closed()
+                || self.commands.iter().all(|it| self.in_flight.holds_up(it)))
+    }
+
+    /// Keeps those keys in the lock set for which `is_meant` holds.
+    pub(super) fn renew_lock_set(&mut self, is_meant: impl Fn(&[u8]) -> bool, now: u64) {
+        let meant = self.lock_set.iter_mut().filter(|(key, _)| is_meant(key));
+        meant.for_each(|(_, until)| *until = now + LOCK_SET_TICKS);
+    }
+
     /// Adds keys to the lock set, unless they are too many for that.
     pub(super) fn lock_first(&mut self, keys: &[Box<[u8]>], now: u64) -> bool {
         let bytes = || self.lock_set.keys().chain(keys).map(|key| key.len()).sum::<usize>();
@@ -97,8 +115,8 @@ pub(super) struct Queues {
     due: BTreeSet<QueueId>,
     /// Those to look at with the next tick.
     resting: BTreeSet<QueueId>,
-    /// The shared queues that take new commands, by [`Access`].
-    shared: [Option<QueueId>; 2],
+    /// The shared queue that takes new commands.
+    shared: Option<QueueId>,
     pub(super) sharing: Sharing,
     /// Clients whose pipelines an answer has stopped, until their later commands are evicted.
     stopped: BTreeSet<Connection>,
@@ -138,16 +156,16 @@ impl Queues {
         QueueId(self.last_id)
     }
 
-    /// The shared queue for reads, or that for all other commands. One must be pushed to it.
-    pub(super) fn shared(&mut self, access: Access) -> QueueId {
-        let id = self.shared[access as usize].unwrap_or_else(|| self.new_id());
-        self.shared[access as usize] = Some(id);
-        self.queues.entry(id).or_default().shared = Some(access);
+    /// The shared queue. A command must be pushed to it.
+    pub(super) fn shared(&mut self) -> QueueId {
+        let id = self.shared.unwrap_or_else(|| self.new_id());
+        self.shared = Some(id);
+        self.queues.entry(id).or_default().is_shared = true;
         id
     }
 
     pub(super) fn is_shared(&self, id: QueueId) -> bool {
-        self.queues.get(&id).is_some_and(|queue| queue.shared.is_some())
+        self.queues.get(&id).is_some_and(|queue| queue.is_shared)
     }
 
     pub(super) fn exists(&self, id: QueueId) -> bool {
@@ -156,7 +174,7 @@ impl Queues {
 
     /// Lets no guest wait for the attempt of a queue, which is slow and cannot be aborted.
     pub(super) fn vacate(&mut self, id: QueueId) {
-        self.shared = self.shared.map(|shared| shared.filter(|&it| it != id));
+        self.shared.take_if(|it| *it == id);
         self.get(id).commands.iter_mut().for_each(|command| command.dismiss(1));
         self.evict(id);
     }
@@ -172,7 +190,7 @@ impl Queues {
     /// Puts a command at the end of a queue.
     pub(super) fn push(&mut self, id: QueueId, mut command: Queued) {
         let queue = self.queues.entry(id).or_default();
-        if queue.shared.is_some() {
+        if queue.is_shared {
             (command.is_guest, command.names) = (true, Names::new());
         }
         for &name in &command.names {
@@ -186,10 +204,11 @@ impl Queues {
         self.bytes += command.bytes;
         command.queue = id;
         queue.unsynced = queue.unsynced.max(command.task.follows);
-        queue.commands.push_back(command);
-        if !queue.is_busy {
+        queue.delegated_count += usize::from(command.delegation().is_some());
+        if !queue.is_busy && !queue.in_flight.holds_up(&command) {
             self.due.insert(id);
         }
+        queue.commands.push_back(command);
     }
 
     /// The commands that are in no batch.
@@ -220,14 +239,18 @@ impl Queues {
     /// Takes the next batch out of a queue that has no attempt. It is empty if none can begin.
     pub(super) fn begin(&mut self, id: QueueId, ctx: &mut Context) -> Vec<Queued> {
         let mut batch = Vec::new();
-        let Some(queue) = self.queues.get_mut(&id).filter(|queue| !queue.is_busy) else {
+        let is_free = |queue: &&mut Queue| !queue.is_busy && !queue.awaits_delegations();
+        let Some(queue) = self.queues.get_mut(&id).filter(is_free) else {
             return batch;
         };
         queue.lock_set.retain(|_, until| ctx.ticks < *until);
         self.fill(id, &mut batch, ctx);
         let queue = self.get(id);
         queue.is_busy = !batch.is_empty();
-        let is_over = !queue.is_busy && queue.commands.is_empty() && queue.lock_set.is_empty();
+        let is_over = !queue.is_busy
+            && queue.commands.is_empty()
+            && queue.lock_set.is_empty()
+            && queue.in_flight.is_empty();
         if queue.is_busy || is_over {
             let names = mem::take(&mut queue.kept_names);
             self.forget(id, &names);
@@ -250,6 +273,9 @@ impl Queues {
             batch.iter().map(size).fold((0, 0), |sum, it| (sum.0 + it.0, sum.1 + it.1));
         let counts = |it: &Queued| !it.is_guest || it.task.command.has_script();
         let mut count = batch.iter().filter(|it| counts(it)).count();
+        // Delegations to a leader must stay in its shard, so they get no batch with the others.
+        let kind = |it: &Queued| it.delegation().map(|_| it.is_from_sibling);
+        let mut batch_kind = batch.iter().find_map(kind);
         batch.reserve(self.get(id).commands.len().min(BATCH_KEYS_MAX));
         while count < BATCH_MAX
             && batch.len() < BATCH_KEYS_MAX
@@ -258,14 +284,19 @@ impl Queues {
             let queue = self.get(id);
             let fits = |next: &mut Queued| {
                 let fits = keys + size(next).0 <= BATCH_KEYS_MAX
-                    && bytes + size(next).1 <= BATCH_BYTES_MAX;
+                    && bytes + size(next).1 <= BATCH_BYTES_MAX
+                    && batch_kind.zip(kind(next)).is_none_or(|(a, b)| a == b);
                 // Guests must not make a command fail again and again.
                 let has_failed = |it: &Queued| it.conflicts > 0 || it.refusal.is_some();
                 batch.first().is_none_or(|first| {
-                    fits && !next.is_alone && !(next.is_guest && has_failed(first))
+                    fits && !next.is_alone && !(next.leaves_on_conflict() && has_failed(first))
                 })
             };
             let Some(mut next) = queue.commands.pop_front_if(fits) else { break };
+            if queue.in_flight.holds_up(&next) {
+                passed.push(next);
+                continue;
+            }
             if ctx.out.room.gates(&next.task.origin) {
                 // It waits for room for its reply, as do the later commands of its client.
                 next.task.deadline = ctx.deadline();
@@ -310,6 +341,7 @@ impl Queues {
             } else {
                 (keys, bytes) = (keys + size(&next).0, bytes + size(&next).1);
                 count += usize::from(counts(&next));
+                batch_kind = batch_kind.or(kind(&next));
                 batch.push(next);
             }
         }
@@ -358,6 +390,27 @@ impl Queues {
         if rests { &mut self.resting } else { &mut self.due }.insert(id);
     }
 
+    /// The attempt of a queue has delegated its batch, so the next one can begin.
+    pub(super) fn begin_delegation(&mut self, id: QueueId, attempt: u64, batch: &[Queued]) {
+        let queue = self.get(id);
+        queue.in_flight.add(attempt, batch);
+        queue.is_busy = false;
+        if !queue.commands.is_empty() {
+            self.due.insert(id);
+        }
+    }
+
+    /// As [`Queues::end`], for such an attempt.
+    pub(super) fn end_delegation(&mut self, id: QueueId, attempt: u64, rests: bool) {
+        self.get(id).in_flight.remove(attempt);
+        if rests { &mut self.resting } else { &mut self.due }.insert(id);
+    }
+
+    /// Only a planted bug puts commands there.
+    pub(super) fn put_last(&mut self, id: QueueId, commands: Vec<Queued>) {
+        self.get(id).commands.extend(commands);
+    }
+
     /// Answers a command that was taken out of a queue. No refusal goes back to its pipeline: later
     /// commands of that may be in the queue already. [`Queues::put_back`] must follow.
     pub(super) fn answer(
@@ -394,13 +447,15 @@ impl Queues {
     fn remove(&mut self, mut command: Queued) -> Task {
         self.bytes -= command.bytes;
         self.leftovers.extend(command.large.take().and_then(|large| large.planner));
-        if command.names.is_empty() {
+        let (id, is_delegated) = (command.queue, command.delegation().is_some());
+        if command.names.is_empty() && !is_delegated {
             return command.task;
         }
-        let id = command.queue;
-        match self.get(id) {
-            queue if queue.lock_set.is_empty() => self.forget(id, &command.names),
-            queue => queue.kept_names.extend_from_slice(&command.names),
+        let queue = self.get(id);
+        queue.delegated_count -= usize::from(is_delegated);
+        match queue.lock_set.is_empty() {
+            true => self.forget(id, &command.names),
+            false => queue.kept_names.extend_from_slice(&command.names),
         }
         command.task
     }

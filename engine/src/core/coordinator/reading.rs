@@ -1,7 +1,6 @@
 //! The reads of an attempt: it fetches the declared keys, and then answers the questions of one
 //! pass after the other, until a pass counts.
 
-use std::collections::BTreeSet;
 use std::mem;
 use std::sync::Arc;
 
@@ -62,8 +61,6 @@ pub(super) struct Reading {
     pub(super) is_blind: bool,
     /// Bytes of the values and rows that were copied.
     pub(super) bytes: usize,
-    /// The keys that had another version when they were verified.
-    pub(super) changed: BTreeSet<Box<[u8]>>,
     /// What it has read without a round.
     pub(super) own: OwnReads,
     /// Its scripts run on the core.

@@ -19,11 +19,21 @@ pub(super) enum Note {
     TextWanted = 3,
     /// It reads no follower without a round.
     NeedsRound = 4,
+    /// It is not delegated to a sibling either: it needs a listing, or has a long reply.
+    StaysOnCore = 5,
+    /// In an answer with results: its keys are still contended.
+    Contended = 6,
 }
 
 impl Note {
     pub(super) fn of_code(code: u8) -> Option<Self> {
-        let all = [Self::NeedsThread, Self::StaysHome, Self::TextWanted, Self::NeedsRound];
+        let all = [
+            Self::NeedsThread,
+            Self::StaysHome,
+            Self::TextWanted,
+            Self::NeedsRound,
+            Self::Contended,
+        ];
         all.into_iter().find(|&note| note as u8 == code)
     }
 

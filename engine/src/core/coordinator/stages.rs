@@ -26,7 +26,7 @@ pub(super) enum Stage {
     Inquiring,
     /// Its command is refused, unless its session has a reply.
     Recalling,
-    /// The leader of its shard executes the batch.
+    /// The leader of its shard executes the batch, or a sibling does.
     Delegating,
     /// It has no commands any more. Answers may still come.
     Over,
@@ -56,7 +56,9 @@ pub(super) enum Ask {
     Large(Command),
     /// A read that only shows that this core still leads a shard.
     Confirmation,
-    Delegation,
+    Delegation {
+        is_for_sibling: bool,
+    },
     /// A decision, an inquiry or a recall.
     Outcome,
 }

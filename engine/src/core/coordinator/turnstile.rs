@@ -4,7 +4,7 @@
 //! other such batch, so it can wait for its keys in all shards at once. It may deadlock with an
 //! attempt that locks shard by shard, and then gives up as for a slow shard.
 
-use crate::command::{Access, two_phase};
+use crate::command::two_phase;
 use crate::core::coordinator::attempt::{Attempt, Work};
 use crate::core::coordinator::plan::Plan;
 use crate::core::coordinator::stages::Stage;
@@ -18,7 +18,7 @@ const TURNSTILE: &[u8] = b"\0coracle turnstile";
 impl Attempt {
     pub(super) fn needs_turnstile(&self, work: &mut Work<'_>) -> bool {
         let group = || work.ctx.config.map.group_of_slot(SlotId::of_key(TURNSTILE));
-        work.queues.get(self.queue).shared == Some(Access::Write)
+        self.is_shared
             && work.queues.sharing.is_contended(work.ctx.ticks)
             && !work.queues.sharing.is_slow(group())
             && !planted(Bug::TurnstileSkipped)

@@ -85,6 +85,7 @@ impl Core {
             | Origin::Guard { .. }
             | Origin::Batch { .. }
             | Origin::Poll(_)
+            | Origin::Load { .. }
             | Origin::Delegated(_)
             | Origin::Piece { .. } => true,
             // The controller commits nothing eagerly.
@@ -95,6 +96,7 @@ impl Core {
             Origin::Feed { .. } => planted(Bug::EventLeavesBeforeSync),
             Origin::Client(_)
             | Origin::Step { .. }
+            | Origin::Spanning(_)
             | Origin::Waiter(_)
             | Origin::Holds(_)
             | Origin::Delivery { .. }

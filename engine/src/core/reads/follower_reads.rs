@@ -12,11 +12,26 @@ use crate::core::context::Context;
 use crate::request::{Origin, Task};
 use crate::{CoreAddr, FeatureLevel, ReadMode, SlotId, Via};
 
+/// Up to so many replicas, a follower and its leader are a quorum.
+const PAIR_IS_QUORUM_MAX: usize = 3;
+
 /// Whether the follower of a group here can confirm a read in one exchange now.
 pub(in crate::core) fn is_possible(ctx: &Context, id: GroupId) -> bool {
     let leader = ctx.groups.get(id).and_then(|group| group.leader_for_read(ctx.ticks));
     ctx.config.map.level() >= FeatureLevel::V5
         && leader.is_some_and(|node| ctx.peers.is_linked(ctx.replica_at(id, node)))
+}
+
+/// The other core of this node whose replica of a group is likely to confirm reads by itself.
+#[inline]
+pub(in crate::core) fn reading_sibling(ctx: &Context, id: GroupId) -> Option<CoreAddr> {
+    let (map, me) = (&ctx.config.map, ctx.config.addr);
+    Some(ctx.replica_at(id, me.node)).filter(|&sibling| {
+        sibling != me
+            && map.level() >= FeatureLevel::V5
+            && ctx.is_desired(id)
+            && map.replicas(id).count() <= PAIR_IS_QUORUM_MAX
+    })
 }
 
 /// Whether a read is to be tried that way. One that has come back is not.
@@ -29,7 +44,7 @@ pub(in crate::core) fn is_wanted(task: &Task) -> bool {
         Origin::Batch { .. } | Origin::Step { .. } => true,
         // A local fetch has no other way, and so waits for locks here.
         Origin::Coordinated { .. } => op == Op::Fetch && !command.is_local_fetch(),
-        _ => false,
+        _ => task.is_for_follower,
     };
     is_for_here && task.hops == 0 && command.slot() != SlotId::CONTROLLER && op != Op::Backup
 }

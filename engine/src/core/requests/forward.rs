@@ -11,6 +11,9 @@ use crate::CoreAddr;
 use crate::request::{Origin, Task};
 use crate::sorted::SortedMap;
 
+/// In place of a deadline.
+pub(super) const NO_DEADLINE: u64 = u64::MAX;
+
 /// A forwarded command that is not answered yet.
 #[derive(Debug)]
 pub(in crate::core) struct Sent {
@@ -44,12 +47,20 @@ impl Forwards {
         Self { next_id: first_id, open, order: VecDeque::new(), bytes: 0 }
     }
 
+    /// An id that no other request to a core has.
+    pub(in crate::core) const fn new_id(&mut self) -> u64 {
+        let id = self.next_id;
+        self.next_id = id.wrapping_add(1);
+        id
+    }
+
     /// Registers a command that is about to be sent; returns its request id.
     pub(in crate::core) fn send(&mut self, sent: Sent) -> u64 {
-        let id = self.next_id;
-        self.next_id = self.next_id.wrapping_add(1);
+        let id = self.new_id();
         self.bytes += sent.bytes;
-        self.order.push_back((sent.deadline, id));
+        if sent.deadline != NO_DEADLINE {
+            self.order.push_back((sent.deadline, id));
+        }
         self.open.insert(id, sent);
         id
     }

@@ -9,11 +9,15 @@ use crate::api::peer::{Forward, PeerMessage};
 use crate::command::encoding::Op;
 use crate::command::{Access, Command};
 use crate::core::Core;
+use crate::core::cluster::moves::must_change_members;
 use crate::core::context::Context;
-use crate::core::requests::forward::Sent;
+use crate::core::requests::forward::{NO_DEADLINE, Sent};
 use crate::group::leadership::Leadership;
 use crate::request::{DURABLE, Origin, Task, TaskOutcome};
 use crate::{CoreAddr, Effects, FeatureLevel, NewLeader, ReadMode, Reply};
+
+/// In place of a term, which a leader never has.
+const ANY_REPLICA: Term = Term::new(0);
 
 impl Core {
     /// Handles a change of the term or the leader that a replica here has seen.
@@ -33,7 +37,8 @@ impl Core {
         if now.here && !(before.here && before.term == now.term) {
             self.ctx.counters.elections_won += 1;
             self.feeds.note_leadership(id, now.term);
-            self.leaderships.won(id, self.ctx.ticks, is_first);
+            let is_moving = must_change_members(&self.ctx, &self.ctx.groups[id]);
+            self.leaderships.won(id, self.ctx.ticks, is_first || is_moving);
             announce(&mut self.ctx, vec![(id, now.term)]);
         }
         if let Some(leader) = now.leader {
@@ -55,12 +60,19 @@ impl Core {
         let deadline = match task.origin {
             // The write that it asks about has used a part of the time.
             Origin::Resolution { .. } => task.deadline,
+            // The sibling always answers, and may wait for locks as long as this core would.
+            _ if command.is_for_sibling() => NO_DEADLINE,
             _ => ctx.deadline(),
         };
-        let at = task.at;
+        let (at, is_for_follower) = (task.at, task.is_for_follower);
         let id = self.forwards.send(Sent { task, to, group, term, numbers, deadline, bytes });
         ctx.counters.forwarded += 1;
-        ctx.outgoing.send(to, PeerMessage::Forward(Forward::new(id, at, &command)));
+        let forward = Forward::new(id, at, &command);
+        let message = match is_for_follower {
+            true => PeerMessage::ForwardIn { term: ANY_REPLICA, forward },
+            false => PeerMessage::Forward(forward),
+        };
+        ctx.outgoing.send(to, message);
     }
 
     /// Handles a forwarded command. If `term` is given, only a leader of that term may take it: a
@@ -89,14 +101,20 @@ impl Core {
             && self.ctx.config.map.level() < FeatureLevel::V4;
         let mut task =
             Task { follows: DURABLE, ..Task::new(origin, command, at, self.ctx.deadline()) };
-        if task.command.is_local_fetch() && from.node == self.ctx.config.addr.node {
-            task.read_mode = ReadMode::AnyReplica;
+        if from.node == self.ctx.config.addr.node {
+            if task.command.is_for_sibling() {
+                return self.take_delegation(group, &task);
+            }
+            if task.command.is_local_fetch() {
+                task.read_mode = ReadMode::AnyReplica;
+            }
+            task.is_for_follower = term == Some(ANY_REPLICA);
         }
         let leads_in = |term| {
             let group = self.ctx.groups.get(group);
             group.is_some_and(|group| group.leads() && group.raft.term() == term)
         };
-        match term.is_none_or(leads_in) && !is_early {
+        match (task.is_for_follower || term.is_none_or(leads_in)) && !is_early {
             true => self.route(task),
             false => self.route_to_leader(group, None, task),
         }

@@ -43,6 +43,10 @@ impl Core {
     ) {
         match origin {
             Origin::Client(command) => self.answer_client(&command, outcome, effects),
+            Origin::Spanning(id) => self.share_answered(self.ctx.config.addr, id, outcome),
+            Origin::Load { of, id, position, element } => {
+                self.share_loaded((of, id), (position, element), outcome);
+            }
             Origin::Waiter(id) => self.try_answered(id, outcome),
             Origin::Poll(id) => self.poll_answered(id, outcome),
             Origin::Feed { shard, id } => {

@@ -52,12 +52,7 @@ impl Core {
             return self.park(group, task);
         }
         let Some(here) = self.ctx.groups.get(group) else {
-            let me = self.ctx.config.addr;
-            let sibling = self.ctx.replica_at(group, me.node);
-            if task.command.is_local_fetch() && !is_passed_on && sibling != me {
-                return self.forward(group, sibling, task);
-            }
-            return self.route_to_leader(group, None, task);
+            return self.route_without_replica(group, is_passed_on, task);
         };
         let leads = here.leads() && here.may_serve();
         let reads_as_follower = !leads
@@ -87,6 +82,25 @@ impl Core {
         }
     }
 
+    /// Sends a command to the sibling for its group if that can take it, or else to the leader.
+    fn route_without_replica(&mut self, group: GroupId, is_passed_on: bool, mut task: Task) {
+        let me = self.ctx.config.addr;
+        let sibling = self.ctx.replica_at(group, me.node);
+        if sibling != me && !is_passed_on {
+            task.is_for_follower = task.command.access() == Access::Read
+                && task.via == Via::Plain
+                && follower_reads::is_wanted(&task)
+                && follower_reads::reading_sibling(&self.ctx, group).is_some();
+            if task.is_for_follower
+                || task.command.is_local_fetch()
+                || task.command.is_for_sibling()
+            {
+                return self.forward(group, sibling, task);
+            }
+        }
+        self.route_to_leader(group, None, task);
+    }
+
     /// Retries a command that was certainly not executed, at `hint` if given.
     pub(in crate::core) fn retry(&mut self, mut task: Task, hint: Option<NodeId>) {
         task.is_pipelined &= !planted(Bug::PipelineScattered);
@@ -100,7 +114,7 @@ impl Core {
             return self.ctx.answer(&task, TaskOutcome::given_up());
         }
         let group = self.ctx.config.map.group_of_slot(task.command.slot());
-        (task.hops, task.follower_ticks) = (task.hops + 1, 0);
+        (task.hops, task.follower_ticks, task.is_for_follower) = (task.hops + 1, 0, false);
         if matches!(task.origin, Origin::Forwarded { .. }) {
             self.route_to_leader(group, None, task);
         } else if task.hops >= HOPS_AT_ONCE_MAX || self.parked.holds(group) {
@@ -355,8 +369,7 @@ impl Core {
     /// Handles the answer to a forwarded command.
     pub(in crate::core) fn forward_reply(&mut self, from: CoreAddr, id: u64, outcome: Outcome) {
         let Some(sent) = self.forwards.answered(from, id) else {
-            self.ctx.counters.ignored_messages += 1;
-            return;
+            return self.share_answered(from, id, TaskOutcome::from_wire(outcome, false));
         };
         let is_batch = matches!(sent.task.origin, Origin::Batch { .. });
         let outcome = TaskOutcome::from_wire(outcome, is_batch);
@@ -392,9 +405,9 @@ impl Core {
         let is_other = |&node: &NodeId| node != from.node && node != here.node;
         let may_lead = |&node: &NodeId| ctx.is_replica(group, ctx.replica_at(group, node));
         let hint = hint.filter(is_other).filter(may_lead);
-        match hint {
-            Some(_) => self.retry(task, hint),
-            None => self.park(group, task),
+        match hint.is_some() || task.is_for_follower {
+            true => self.retry(task, hint),
+            false => self.park(group, task),
         }
     }
 }

@@ -110,7 +110,7 @@ impl PendingReads {
     }
 
     /// Requests the values that a client's read lacks.
-    pub(super) fn want_for(
+    pub(in crate::core) fn want_for(
         &mut self,
         group: GroupId,
         task: Task,

@@ -6,7 +6,7 @@ use coracle_raft::GroupId;
 use crate::core::cluster::leadership;
 use crate::core::context::Context;
 use crate::group::turn::Waiter;
-use crate::request::{Task, TaskOutcome, unreadable};
+use crate::request::{Origin, Task, TaskOutcome, unreadable};
 use crate::store::Item;
 use crate::values::located::Wanted;
 use crate::{ReadMode, Slice, SlotId};
@@ -25,7 +25,8 @@ pub(in crate::core) fn item_at<'a>(
 /// Hands a value to a client's read, and answers the read if it is complete.
 pub(in crate::core) fn value_for_reader(ctx: &mut Context, reader: u64, at: usize, value: Slice) {
     if let Some((task, reply)) = ctx.reads.arrived(reader, at, value) {
-        ctx.tally.reads_served += 1;
+        // A spanning read counts its commands itself.
+        ctx.tally.reads_served += u64::from(!matches!(task.origin, Origin::Load { .. }));
         ctx.out.reply_showing(task.follows, task.origin, reply.into());
     }
 }

@@ -1,8 +1,9 @@
 //! The answer to a delegation, as it is sent and kept in a receipt.
 //!
 //! It is a list of encoded replies. The first is the number of a [`Note`] on the first command that
-//! was not executed, or 0. Each executed command follows with its reply and the number of its
-//! publications, and each of those with its step, whether it is sharded, channel and message.
+//! was not executed or on the whole batch, or 0. Each executed command follows with its reply and
+//! the number of its publications, and each of those with its step, whether it is sharded, channel
+//! and message.
 
 use crate::core::coordinator::script_notes::Note;
 use crate::execute::passes::Executed;

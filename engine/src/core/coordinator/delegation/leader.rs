@@ -1,4 +1,4 @@
-//! The leader that executes delegations. Their commands are guests of its queues: whatever
+//! The core that executes delegations. Their commands are guests of its queues: whatever
 //! dismisses a guest returns it to its sender.
 
 use coracle_raft::GroupId;
@@ -26,10 +26,12 @@ use crate::{FeatureLevel, Reply};
 const PATIENCE_TICKS: u64 = 20;
 
 impl Core {
-    /// Takes a delegation for a shard that this core leads.
+    /// Takes a delegation for a shard that this core leads, or one of a sibling.
     pub(in crate::core) fn take_delegation(&mut self, group: GroupId, task: &Task) {
         let (ctx, coordinator, view) = (&mut self.ctx, &mut self.coordinator, task.command.view());
-        let Some(Delegation { users_version, commands, texts }) = Delegation::parse(&view) else {
+        let Some(Delegation { users_version, is_for_sibling, commands, texts }) =
+            Delegation::parse(&view)
+        else {
             return ctx.answer(task, Reply::error("ERR malformed command"));
         };
         let delegations = &mut coordinator.shared.delegations;
@@ -48,8 +50,8 @@ impl Core {
                 ..Task::new(Origin::Delegated(id), command, task.at, ctx.deadline())
             };
             let mut queued = Queued::new(task, names, ctx);
-            queued.is_guest = true;
-            (is_ready && fits && queued.is_only_in(group)).then_some(queued)
+            (queued.is_guest, queued.is_from_sibling) = (true, is_for_sibling);
+            (is_ready && fits && (is_for_sibling || queued.is_only_in(group))).then_some(queued)
         };
         let commands: Vec<_> = commands.into_iter().map_while(queued).collect();
         if commands.is_empty() {
@@ -60,6 +62,7 @@ impl Core {
         let open = Open {
             origin: task.origin,
             receipt: view.forward_tag().map(|tag| (view.slot, tag)),
+            group,
             queue,
             arrived_at: ctx.ticks,
             left: commands.len(),
@@ -108,44 +111,53 @@ impl Core {
 }
 
 impl Attempt {
-    /// The shard of the delegated commands in the batch.
+    /// The shard that the delegated commands in the batch must stay in.
     pub(in crate::core::coordinator) fn delegated_shard(&self) -> Option<GroupId> {
-        Some(self.batch[self.first_delegated()?].groups[0])
+        let first = &self.batch[self.first_delegated()?];
+        (!first.is_from_sibling).then(|| first.groups[0])
     }
 
     fn first_delegated(&self) -> Option<usize> {
         self.batch.iter().position(|command| command.delegation().is_some())
     }
 
-    /// Before the first read: cuts the batch so that delegated commands end in one entry of this
-    /// leader, and on no thread. Returns whether the attempt goes on.
+    /// Before the first read: cuts the batch so that delegated commands run on no thread, and those
+    /// for a leader end in one of its entries. Returns whether the attempt goes on.
     pub(in crate::core::coordinator) fn suit_delegations(&mut self, work: &mut Work<'_>) -> bool {
-        let Some(group) = self.delegated_shard() else { return true };
-        let ctx = &*work.ctx;
-        let knowledge = ctx.groups.get(group).and_then(|it| it.knowledge(&ctx.clocks));
-        let knowledge = knowledge.filter(|it| it.term().is_some());
-        let Some(knowledge) = knowledge.filter(|_| self.locks.iter().all(|it| it.group == group))
-        else {
-            return self.cut_apart(0, None, work);
-        };
-        self.reading.own.bind(group, knowledge);
+        if self.first_delegated().is_none() {
+            return true;
+        }
+        let (ctx, shard) = (&*work.ctx, self.delegated_shard());
+        if let Some(group) = shard {
+            let knowledge = ctx.groups.get(group).and_then(|it| it.knowledge(&ctx.clocks));
+            let knowledge = knowledge.filter(|it| it.term().is_some());
+            let Some(knowledge) =
+                knowledge.filter(|_| self.locks.iter().all(|it| it.group == group))
+            else {
+                return self.cut_apart(0, None, work);
+            };
+            self.reading.own.bind(group, knowledge);
+        }
+        let is_outside = |it: &Queued| shard.is_some_and(|group| !it.is_only_in(group));
         let needs_thread = |it: &Queued| work.shared.needs_thread(it, ctx);
-        let stranger = self.batch.iter().position(|it| !it.is_only_in(group) || needs_thread(it));
+        let stranger = self.batch.iter().position(|it| is_outside(it) || needs_thread(it));
         stranger.is_none_or(|position| self.cut_apart(position, Some(Note::NeedsThread), work))
     }
 
-    /// The first command that asks for something outside the shard of the delegated ones.
+    /// The first command that asks for something that no batch with the delegated ones gets.
     pub(in crate::core::coordinator) fn first_stranger(
         &self,
         questions: &[(usize, Question)],
         ctx: &Context,
     ) -> Option<usize> {
-        let group = self.delegated_shard()?;
-        let is_outside = |question: &Question| match question {
-            Question::Key(key, _) => ctx.config.map.group_of_key(key) != group,
-            Question::Probe(..) | Question::Listing(_) => true,
+        self.first_delegated()?;
+        let shard = self.delegated_shard();
+        let is_outside = |question: &Question| match (question, shard) {
+            (Question::Listing(_), _) | (Question::Probe(..), Some(_)) => true,
+            (_, None) => false,
+            (Question::Key(key, _), Some(group)) => ctx.config.map.group_of_key(key) != group,
             // Subscribers are counted in the whole cluster, but `INFO` is about the node.
-            Question::Node(call) => *call[0] == *b"info",
+            (Question::Node(call), _) => *call[0] == *b"info",
         };
         questions.iter().filter(|(_, it)| is_outside(it)).map(|(position, _)| *position).min()
     }
@@ -180,7 +192,8 @@ impl Attempt {
     /// attempt has gone on without it.
     pub(in crate::core::coordinator) fn answer_delegations(&mut self, work: &mut Work<'_>) -> bool {
         for id in self.delegations().iter() {
-            work.shared.delegations.get(*id).answer = answer::begin(None);
+            let note = self.is_contended(*id, work).then_some(Note::Contended);
+            work.shared.delegations.get(*id).answer = answer::begin(note);
         }
         let results = &self.evaluation.as_ref().expect("a pass counts").results;
         for (position, (command, result)) in self.batch.iter().zip(results).enumerate() {
@@ -193,6 +206,21 @@ impl Attempt {
             answer::append(result, answer);
         }
         true
+    }
+
+    /// Whether the sender of a delegation is a sibling that would have rivals on its own.
+    fn is_contended(&self, id: u64, work: &mut Work<'_>) -> bool {
+        if self.delegated_shard().is_some() {
+            return false;
+        }
+        let (all, lock_set) = (&work.shared.delegations, &work.queues.get(self.queue).lock_set);
+        let (group, sender) = (all.open[&id].group, all.sender(id));
+        match lock_set.is_empty() {
+            true => {
+                self.batch.iter().any(|it| it.delegation().and_then(|it| all.sender(it)) != sender)
+            }
+            false => lock_set.keys().any(|key| work.ctx.config.map.group_of_key(key) == group),
+        }
     }
 
     /// The parts that leave those answers as receipts.

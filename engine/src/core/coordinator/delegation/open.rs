@@ -1,13 +1,15 @@
-//! What a leader keeps of the delegations that it has not answered.
+//! What a core keeps of the delegations that it has not answered.
 
 use std::collections::BTreeMap;
 use std::mem;
 
-use crate::SlotId;
+use coracle_raft::GroupId;
+
 use crate::command::forward_tag::ForwardTag;
 use crate::core::coordinator::queued::QueueId;
 use crate::core::coordinator::script_notes::Note;
 use crate::request::{Origin, TaskOutcome};
+use crate::{CoreAddr, SlotId};
 
 /// Texts of scripts that wait for the next drain.
 const TEXTS_MAX: usize = 16;
@@ -25,6 +27,8 @@ pub(super) struct Open {
     pub(super) origin: Origin,
     /// The place of its receipt. A sender on this node asks for none.
     pub(super) receipt: Option<(SlotId, ForwardTag)>,
+    /// The shard by which its sender has chosen this core.
+    pub(super) group: GroupId,
     pub(super) queue: QueueId,
     pub(super) arrived_at: u64,
     /// Commands that are neither answered nor dismissed.
@@ -50,6 +54,10 @@ impl Delegations {
     /// Keeps as many as there is room for. Their sender is asked for the others again.
     pub(super) fn add_texts(&mut self, texts: &[&[u8]]) {
         self.texts.extend(texts.iter().take(TEXTS_MAX - self.texts.len()).map(|&it| it.into()));
+    }
+
+    pub(super) fn sender(&self, id: u64) -> Option<CoreAddr> {
+        if let Origin::Forwarded { from, .. } = self.open[&id].origin { Some(from) } else { None }
     }
 
     pub(super) fn get(&mut self, id: u64) -> &mut Open {

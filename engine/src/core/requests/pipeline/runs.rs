@@ -6,6 +6,7 @@ use crate::core::Core;
 use crate::core::coordinator::batching::is_slow;
 use crate::core::coordinator::queued::QueueId;
 use crate::core::coordinator::queues::Place;
+use crate::core::reads::spanning_reads::NoRun;
 use crate::core::requests::lanes::{Followers, Order};
 use crate::core::requests::pipeline::stretches::{
     Run, SERIAL_STEPS_MAX, is_colocated, is_plain_read,
@@ -114,7 +115,7 @@ impl Core {
         self.take_back_returned();
     }
 
-    /// Reads on this core's replicas if it can, and otherwise has the coordinator fetch.
+    /// Begins a read run, or a batch of reads that only a coordinator can execute.
     fn begin_reads(&mut self, client: ClientId) {
         let count_max = self.pipelines.of(client).runs.grant_reads();
         let pipeline = self.pipelines.get(client);
@@ -123,12 +124,15 @@ impl Core {
         let may_batch = count > SERIAL_STEPS_MAX && pipeline.runs.serial == 0;
         // A few reads here would only put a round in front of the batch.
         let count_min = if may_batch { SERIAL_STEPS_MAX + 1 } else { 2 };
-        if self.read_run(client, count_min..=count) {
-            return;
-        }
-        match may_batch.then(|| self.coordinator.queue_for_reads(&self.ctx)).flatten() {
-            Some(queue) => self.add_to_batch(client, queue, count),
-            None => self.pipelines.of(client).runs.is_next_alone = true,
+        match self.read_run(client, count_min..=count) {
+            Ok(()) => {}
+            Err(NoRun::Unreadable) if may_batch => {
+                match self.coordinator.queue_for_run(None, count, &self.ctx) {
+                    Some(queue) => self.add_to_batch(client, queue, count),
+                    None => self.pipelines.of(client).runs.is_next_alone = true,
+                }
+            }
+            Err(_) => self.pipelines.of(client).runs.is_next_alone = true,
         }
     }
 
