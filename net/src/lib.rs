@@ -2,7 +2,7 @@
 //!
 //! It has codecs for the Redis protocol ([`resp`]) and for peer frames ([`frame`]), and the checks
 //! that decide which peers are refused ([`admission`], [`peers`], [`layout`], [`provenance`],
-//! [`rollback`]).
+//! [`rollback`]). [`relay`] has the paths between cores without a link.
 //!
 //! ```
 //! use coracle_net::frame::{Decoder, FrameBuf, Incoming, encode_challenge};
@@ -39,5 +39,6 @@ pub mod layout;
 pub mod peers;
 pub mod planted;
 pub mod provenance;
+pub mod relay;
 pub mod resp;
 pub mod rollback;

@@ -21,4 +21,9 @@ coracle_raft::planted_bugs! {
     ForkUnnoticed "fork-unnoticed"
         "Nodes that have worked with different copies of a third node's disk make links \
          (docs/internals/old-copies.md).";
+    LossNoticeOvertakesRelay "loss-notice-overtakes-relay"
+        "A core hears of the end of a link before the last messages that its sibling has got on \
+         it (docs/internals/links.md).";
+    RelayHidesLostLink "relay-hides-lost-link"
+        "The cores behind a relay do not hear that its link has ended (docs/internals/links.md).";
 }

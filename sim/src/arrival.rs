@@ -6,6 +6,7 @@ use coracle_control::Configuration;
 use coracle_engine::{ClusterMap, CoreAddr, Input, PeerMessage, ReadMode, Via};
 use coracle_net::admission::Refused;
 use coracle_net::peers::Start;
+use coracle_net::relay::Relayed;
 use coracle_net::resp::Protocol;
 use coracle_raft::NodeId;
 
@@ -36,6 +37,7 @@ pub(crate) enum Arrival {
     Layout(Arc<ClusterMap>),
     Frame(Frame),
     Mail(CoreAddr, PeerMessage),
+    Relayed(CoreAddr, Relayed),
     /// A connection that this core dialled is up: an [`Input::PeerVersion`].
     PeerSpeaks(Input),
     /// The connection this core dialled has ended.

@@ -17,6 +17,7 @@ impl World {
         host: usize,
         sends: impl Iterator<Item = (CoreAddr, PeerMessage)>,
     ) {
+        self.pass_on(host);
         let from = self.hosts[host].addr;
         let mut remote: BTreeMap<usize, Vec<PeerMessage>> = BTreeMap::new();
         for (to, message) in sends {
@@ -35,8 +36,9 @@ impl World {
     }
 
     pub(crate) fn send_remote(&mut self, host: usize, target: usize, messages: Vec<PeerMessage>) {
-        let link = self.net.link(host, target);
-        self.dial(host, target);
+        let first = self.first_hop(host, target);
+        let link = self.net.link(host, first);
+        self.dial(host, first);
         if self.net.is_down(link) {
             // Forwarded commands were certainly not executed; the rest is repeated anyway.
             let (to, generation) = (self.hosts[target].addr, self.hosts[host].generation);
@@ -51,8 +53,9 @@ impl World {
             }
             return;
         }
-        self.net.links[link].told = self.position_for(host, target);
-        for frame in self.net.encode(link, messages) {
+        self.net.links[link].told = self.position_for(host, first);
+        let sibling = (first != target).then_some(self.hosts[target].addr.core);
+        for frame in self.net.encode(link, sibling, messages) {
             self.travel(frame);
         }
     }
@@ -91,22 +94,22 @@ impl World {
 
     /// Handles a frame that has reached its host.
     pub(crate) fn take_frame(&mut self, host: usize, frame: Frame) -> Step {
-        let (link, sent, position) = (frame.link, frame.sent, frame.position);
+        let Frame { link, sent, position, sibling, .. } = frame;
         match self.net.arrive(frame) {
             Arrived::Messages(from, mut messages) => {
                 let sender = self.node_of_addr(from);
                 self.nodes[sender].last_heard = sent.max(self.nodes[sender].last_heard);
                 if self.net.links[link].newcomer.is_some() {
-                    let others =
-                        messages.extract_if(.., |it| !matches!(it, PeerMessage::Control(_)));
-                    self.net.links[link].withheld.extend(others);
+                    let waits =
+                        |it: &mut _| sibling.is_some() || !matches!(it, PeerMessage::Control(_));
+                    self.net.links[link]
+                        .withheld
+                        .push((sibling, messages.extract_if(.., waits).collect()));
                 } else if let Some(position) = position {
                     self.hear_position(host, position);
                 }
                 self.net.works(link);
-                if let Some(core) = &mut self.hosts[host].core {
-                    core.handle_messages(from, messages);
-                }
+                self.take_messages(host, from, sibling, messages);
                 Ok(())
             }
             Arrived::Hello => self.meet(link),

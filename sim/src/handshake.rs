@@ -40,6 +40,7 @@ impl World {
         let start = state.start_history.as_ref().expect("just made").last();
         self.hosts_of(node).for_each(|host| self.tell_start(host, id_of(node), start));
         self.hosts_of(node).for_each(|host| self.start_witness(host));
+        self.start_relays(node);
     }
 
     /// Dials if the link is down and may be dialled.
@@ -65,7 +66,9 @@ impl World {
     pub(crate) fn dial_all(&mut self, host: usize) {
         let own = self.hosts_of(self.node_of(host));
         for target in (0..self.hosts.len()).filter(|target| !own.contains(target)) {
-            self.dial(host, target);
+            if self.first_hop(host, target) == target {
+                self.dial(host, target);
+            }
         }
     }
 
@@ -105,11 +108,8 @@ impl World {
                 let timeline = self.hosts[sender].acquaintances.witness.timeline();
                 let timeline = map.can_share_groups(from, to).then_some(timeline);
                 self.hosts[host].acquaintances.witness.meet(from, start.disk, timeline);
-                let withheld = std::mem::take(&mut self.net.links[link].withheld);
-                if let Some(core) = &mut self.hosts[host].core {
-                    withheld
-                        .into_iter()
-                        .for_each(|message| core.handle(Input::Peer { from, message }));
+                for (sibling, messages) in std::mem::take(&mut self.net.links[link].withheld) {
+                    self.take_messages(host, from, sibling, messages);
                 }
                 self.greet(link, sender, host)?;
             }
@@ -161,7 +161,7 @@ impl World {
     }
 
     fn greet(&mut self, link: usize, sender: usize, host: usize) -> Step {
-        self.tell_version(sender, host);
+        self.reached_by(sender, host).into_iter().for_each(|it| self.tell_version(sender, it));
         self.net.greet(link).into_iter().try_for_each(|frame| self.take_frame(host, frame))
     }
 

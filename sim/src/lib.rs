@@ -43,6 +43,7 @@ pub mod plan;
 mod queue;
 mod quorum_uptime;
 mod quorums;
+mod relaying;
 pub mod report;
 mod restores;
 mod rng;

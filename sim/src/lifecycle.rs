@@ -111,7 +111,10 @@ impl World {
                 let arrival = Arrival::LinkEnded { link, epoch };
                 let after = self.silence(power);
                 self.queue.push(self.now + after, Event::ArriveAny { host: from, arrival });
-            } else if own.contains(&from) && !own.contains(&to) {
+            } else if own.contains(&from)
+                && !own.contains(&to)
+                && (self.first_hop(from, to) == to || !self.net.is_down(link))
+            {
                 let (epoch, due) = self.net.forget(link);
                 let arrival = Arrival::PeerEnded { link, epoch };
                 // The end of a stream comes after its bytes.

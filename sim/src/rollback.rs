@@ -135,13 +135,15 @@ impl World {
         if self.hosts[host].acquaintances.inquiry.is_none() {
             return Ok(());
         }
-        let (node, id) = (self.node_of(host), self.hosts[host].addr.node);
+        let node = self.node_of(host);
         let map = Arc::clone(self.hosts[host].layout());
-        let peers = || map.cores().filter(|core| core.node != id);
-        peers().for_each(|peer| self.ask_peer(host, self.host_at(peer)));
-        let mut inquiries =
-            self.hosts_of(node).flat_map(|it| &self.hosts[it].acquaintances.inquiry);
-        if inquiries.any(|inquiry| inquiry.standing(peers()) != Standing::Cleared) {
+        let map = &*map;
+        let peers = |me| map.cores().filter(move |&core| map.can_share_groups(me, core));
+        peers(self.hosts[host].addr).for_each(|peer| self.ask_peer(host, self.host_at(peer)));
+        let mut standings = self.hosts[self.hosts_of(node)]
+            .iter()
+            .filter_map(|it| Some(it.acquaintances.inquiry.as_ref()?.standing(peers(it.addr))));
+        if standings.any(|it| it != Standing::Cleared) {
             return Ok(());
         }
         for own in self.hosts_of(node) {

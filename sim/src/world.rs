@@ -19,6 +19,7 @@ use crate::key_events::record::Record;
 use crate::keyspace_ops::KeyspaceOp;
 use crate::locks::{self, Locks};
 use crate::network::Network;
+use crate::network::relays::Relays;
 use crate::orders::{OPERATOR, Operators};
 use crate::plan::{Fault, Plan, SECOND};
 use crate::queue::{Micros, Queue};
@@ -52,6 +53,7 @@ pub(crate) struct World {
     pub(crate) topology: Topology,
     pub(crate) nodes: Vec<Node>,
     pub(crate) net: Network,
+    pub(crate) relays: Relays,
     pub(crate) clients: Vec<Client>,
     pub(crate) sessions: Sessions,
     pub(crate) transactions: Transactions,
@@ -139,6 +141,7 @@ impl World {
             topology: Topology::default(),
             nodes,
             net,
+            relays: Relays::new(&plan),
             clients,
             sessions: Sessions::default(),
             transactions: Transactions::default(),
@@ -418,16 +421,9 @@ impl World {
             Arrival::ConfigurationSaved(saved) => self.configuration_saved(host, saved),
             Arrival::Layout(map) => self.take_layout(host, map)?,
             Arrival::Mail(from, message) => core.handle(Input::Peer { from, message }),
-            Arrival::LinkEnded { link, epoch } => {
-                if self.net.sender_knows(link, epoch, self.now) {
-                    core.handle(Input::PeerLost(self.net.links[link].to));
-                }
-            }
-            Arrival::PeerEnded { link, epoch } => {
-                self.net.receiver_knows(link, epoch);
-                core.handle(Input::PeerLost(self.net.links[link].from));
-                self.update_trailer(host, true);
-            }
+            Arrival::Relayed(from, relayed) => self.take_relayed(host, from, relayed)?,
+            Arrival::LinkEnded { link, epoch } => self.outbound_ended(host, link, epoch),
+            Arrival::PeerEnded { link, epoch } => self.inbound_ended(host, link, epoch),
             Arrival::NotSent { to, id } => {
                 let message =
                     PeerMessage::ForwardReply { id, outcome: Outcome::NotExecuted { hint: None } };

@@ -1,5 +1,6 @@
 //! The output buffer for encoded frames, as parts for a vectored send.
 
+use coracle_engine::CoreId;
 use coracle_raft::Payload;
 
 use super::SHARED_BYTES_MIN;
@@ -35,6 +36,8 @@ pub struct FrameBuf {
     pub(super) tables: Tables,
     /// The position for the frames that are being encoded.
     pub(super) lsn: u64,
+    /// The receiver's sibling that they are for.
+    pub(super) sibling: Option<CoreId>,
 }
 
 /// Buffers kept for reuse.

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use coracle_engine::PeerMessage;
+use coracle_engine::{CoreId, PeerMessage};
 use coracle_raft::Payload;
 use rkyv::rancor::Failure;
 use rkyv::util::AlignedVec;
@@ -55,7 +55,9 @@ pub enum Incoming {
 #[derive(Debug)]
 pub struct Decoder {
     stage: Stage,
-    ready: VecDeque<Incoming>,
+    /// Each with its [`Decoder::sibling`].
+    ready: VecDeque<(Incoming, Option<CoreId>)>,
+    sibling: Option<CoreId>,
     failed: Option<FrameError>,
     /// The rkyv header that is arriving; aligned as rkyv wants it.
     header: AlignedVec,
@@ -82,7 +84,7 @@ enum Stage {
 #[derive(Clone, Copy, Debug)]
 enum TailKind {
     Refusal(RefusalKind),
-    Messages,
+    Messages(Option<CoreId>),
 }
 
 /// Buffers larger than this are not reused.
@@ -96,6 +98,7 @@ impl Decoder {
         Self {
             stage: Stage::START,
             ready: VecDeque::new(),
+            sibling: None,
             failed: None,
             header: AlignedVec::new(),
             wire: MessagesV1::default(),
@@ -124,10 +127,18 @@ impl Decoder {
     #[expect(clippy::should_implement_trait, reason = "an iterator would promise to end")]
     pub fn next(&mut self) -> Result<Option<Incoming>, FrameError> {
         match (self.ready.pop_front(), &self.failed) {
-            (Some(frame), _) => Ok(Some(frame)),
+            (Some((frame, sibling)), _) => {
+                self.sibling = sibling;
+                Ok(Some(frame))
+            }
             (None, Some(error)) => Err(error.clone()),
             (None, None) => Ok(None),
         }
+    }
+
+    /// The core that the messages which [`Decoder::next`] has returned are to be passed on to.
+    pub const fn sibling(&self) -> Option<CoreId> {
+        self.sibling
     }
 
     /// The evidence that has come ahead of a greeting.
@@ -202,7 +213,8 @@ impl Decoder {
                 let kind = *kind;
                 self.stage = Stage::START;
                 let frame = self.read_tail(kind)?;
-                self.ready.push_back(frame);
+                let sibling = if let TailKind::Messages(sibling) = kind { sibling } else { None };
+                self.ready.push_back((frame, sibling));
                 Ok(true)
             }
         }
@@ -234,7 +246,7 @@ impl Decoder {
                 let wire = rkyv::access::<ArchivedMessagesV1, _>(header).map_err(invalid)?;
                 self.wire.copy_from(wire);
                 self.durable_lsn = self.durable_lsn.max(fixed.lsn);
-                TailKind::Messages
+                TailKind::Messages(fixed.sibling)
             }
             kind => {
                 expect_tail(0, fixed.tail_bytes)?;
@@ -245,7 +257,7 @@ impl Decoder {
                     Kind::Timeline => {
                         self.timeline = Some(Timeline::decode(header).ok_or(WRONG_LENGTH)?);
                     }
-                    _ => self.ready.push_back(read_greetings(kind, header)?),
+                    _ => self.ready.push_back((read_greetings(kind, header)?, None)),
                 }
                 return Ok(Stage::START);
             }
@@ -264,7 +276,7 @@ impl Decoder {
                 let text = String::from_utf8_lossy(&text).into_owned();
                 Ok(Incoming::Refusal(Refusal { kind, text }))
             }
-            TailKind::Messages => {
+            TailKind::Messages(_) => {
                 let payloads = blobs
                     .zip(&self.wire.blobs)
                     .map(|(bytes, blob)| Payload::new(bytes, blob.checksum));

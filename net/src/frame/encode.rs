@@ -1,6 +1,6 @@
 //! The frame encoder: turns messages into frames.
 
-use coracle_engine::PeerMessage;
+use coracle_engine::{CoreId, PeerMessage};
 use coracle_raft::Body;
 use rkyv::rancor::Panic;
 use rkyv::util::AlignedVec;
@@ -29,7 +29,18 @@ pub fn encode(messages: &[PeerMessage], frame: &mut FrameBuf) -> Result<(), TooL
 /// As [`encode`], and says that the sender's log is durable up to `lsn`, even without messages.
 /// Peers below [`super::PROTOCOL_ROLLBACK`] take only 0, which says nothing.
 pub fn encode_at(lsn: u64, messages: &[PeerMessage], frame: &mut FrameBuf) -> Result<(), TooLong> {
-    frame.lsn = lsn;
+    encode_for(None, lsn, messages, frame)
+}
+
+/// As [`encode_at`], for the receiver to pass on to a `sibling`. Only peers with
+/// [`super::PROTOCOL_RELAY`] or later do that.
+pub fn encode_for(
+    sibling: Option<CoreId>,
+    lsn: u64,
+    messages: &[PeerMessage],
+    frame: &mut FrameBuf,
+) -> Result<(), TooLong> {
+    (frame.lsn, frame.sibling) = (lsn, sibling);
     let mut tables = std::mem::take(&mut frame.tables);
     let result = encode_all(messages, &mut tables, frame);
     tables.clear();
@@ -70,7 +81,7 @@ fn encode_all(
 
 /// Appends one frame. The answers among `messages` are the first ones staged.
 fn flush(messages: &[PeerMessage], tables: &mut Tables, frame: &mut FrameBuf) {
-    let lsn = frame.lsn;
+    let (lsn, sibling) = (frame.lsn, frame.sibling);
     if messages.is_empty() && lsn == 0 {
         return;
     }
@@ -79,7 +90,7 @@ fn flush(messages: &[PeerMessage], tables: &mut Tables, frame: &mut FrameBuf) {
     let mut header = std::mem::take(&mut tables.header);
     header.clear();
     let header = to_rkyv(&tables.wire, header);
-    frame.append(|out| push_headers_at(lsn, Kind::Messages, &header, tail_bytes, out));
+    frame.append(|out| push_headers_at((lsn, sibling), Kind::Messages, &header, tail_bytes, out));
     tables.header = header;
     let mut replies = tables.replies();
     for message in messages {

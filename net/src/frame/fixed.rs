@@ -1,5 +1,7 @@
 //! The fixed-size frame header, encoded without rkyv.
 
+use coracle_engine::CoreId;
+
 use super::{FRAME_BYTES_MAX, FrameError, HEADER_BYTES_MAX, VERSION};
 
 /// The frame magic. No text begins with it, so a client on the wrong port is detected at its first
@@ -11,7 +13,7 @@ pub(crate) const FIXED_BYTES: usize = 32;
 /// Bytes of the fixed header that the checksum covers; the checksum follows.
 const COVERED_BYTES: usize = 28;
 /// Bytes of the fixed header in use; zeros follow up to `COVERED_BYTES`.
-const USED_BYTES: usize = 24;
+const USED_BYTES: usize = 26;
 /// The rkyv header is padded to a multiple of this.
 const HEADER_ALIGN: usize = 16;
 
@@ -81,6 +83,8 @@ pub(crate) struct Fixed {
     pub(crate) tail_bytes: usize,
     /// How far the log of the sender is durable; 0 if it does not say.
     pub(crate) lsn: u64,
+    /// The receiver's sibling that the messages are for.
+    pub(crate) sibling: Option<CoreId>,
     /// The sender's checksum over this header and the rkyv header.
     pub(crate) checksum: u32,
     /// CRC32C of the bytes covered in this header alone.
@@ -101,12 +105,12 @@ pub(crate) const fn padded(len: usize) -> usize {
 
 /// Appends the fixed header, the rkyv header and its padding.
 pub(crate) fn push_headers(kind: Kind, header: &[u8], tail_bytes: usize, out: &mut Vec<u8>) {
-    push_headers_at(0, kind, header, tail_bytes, out);
+    push_headers_at((0, None), kind, header, tail_bytes, out);
 }
 
-/// The same, for a sender whose log is durable up to `lsn`.
+/// The same, for a sender whose log is durable up to `lsn`, and perhaps for a sibling.
 pub(crate) fn push_headers_at(
-    lsn: u64,
+    (lsn, sibling): (u64, Option<CoreId>),
     kind: Kind,
     header: &[u8],
     tail_bytes: usize,
@@ -117,7 +121,8 @@ pub(crate) fn push_headers_at(
     assert!(frame_bytes <= FRAME_BYTES_MAX, "frame of {frame_bytes} bytes");
     let version_and_kind = u32::from(VERSION) | u32::from(kind.code()) << 16;
     let (magic, low, high) = (u32::from_le_bytes(MAGIC), lsn as u32, (lsn >> 32) as u32);
-    let words = [magic, version_and_kind, header.len() as u32, tail_bytes as u32, low, high, 0];
+    let to = sibling.map_or(0, |core| u32::from(core.0) + 1);
+    let words = [magic, version_and_kind, header.len() as u32, tail_bytes as u32, low, high, to];
     let words: [[u8; 4]; COVERED_BYTES / 4] = words.map(u32::to_le_bytes);
     let fixed = words.as_flattened();
     const PADDING: [u8; HEADER_ALIGN] = [0; HEADER_ALIGN];
@@ -161,6 +166,7 @@ pub(crate) fn read_fixed(bytes: &[u8; FIXED_BYTES]) -> Result<Fixed, FrameError>
         header_bytes: u32_at(covered, 8) as usize,
         tail_bytes: u32_at(covered, 12) as usize,
         lsn: u64::from(u32_at(covered, 16)) | u64::from(u32_at(covered, 20)) << 32,
+        sibling: u16_at(covered, 24).checked_sub(1).map(CoreId),
         checksum: u32_at(checksum, 0),
         own_checksum: crc32c::crc32c(covered),
     };

@@ -11,7 +11,8 @@
 //! | 8 | 4 | bytes of the rkyv header, without padding |
 //! | 12 | 4 | bytes of the tail |
 //! | 16 | 8 | messages, from protocol 9 on: the LSN up to which the sender's log is durable, or 0 |
-//! | 24 | 4 | zeros |
+//! | 24 | 2 | messages, from protocol 9 on: 1 + the core that they are passed on to, or 0 |
+//! | 26 | 2 | zeros |
 //! | 28 | 4 | CRC32C of bytes 0..28 and of the padded rkyv header |
 //!
 //! Kinds are 1 hello, 2 refusal, 3 messages, 4 challenge, 5 proof, 6 greeting, 7 layout,
@@ -63,7 +64,7 @@ mod wire_handshake;
 
 pub use buf::{FrameBuf, Part};
 pub use decode::{Decoder, Incoming};
-pub use encode::{encode, encode_at};
+pub use encode::{encode, encode_at, encode_for};
 pub use error::{FrameError, TooLong};
 pub use hello::{
     Challenge, Greeting, Hello, Proof, Refusal, RefusalKind, encode_admission, encode_challenge,
@@ -86,6 +87,9 @@ pub const PROTOCOL_HANDOVER: u16 = 7;
 
 /// The first version of the protocol with evidence, timelines and positions.
 pub const PROTOCOL_ROLLBACK: u16 = 9;
+
+/// The first version of the protocol with [relays](crate::relay).
+pub const PROTOCOL_RELAY: u16 = 9;
 
 const _: () = assert!(
     coracle_engine::feature_level(PROTOCOL).get() == coracle_engine::FeatureLevel::NEWEST.get(),

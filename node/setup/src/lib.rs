@@ -10,6 +10,7 @@ pub mod data_dir;
 pub mod fatal;
 pub mod logging;
 pub mod membership;
+pub mod open_files;
 pub mod output;
 pub mod password;
 pub mod preflight;

@@ -17,9 +17,8 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use crate::config::{ByteSize, Config, cgroup_limit_bytes, usable_cpus};
 use crate::data_dir::{chown_advice, is_used};
 use crate::fatal::{Exit, Fatal};
+use crate::open_files::{FIX, OWN_MIN, OpenFiles};
 
-/// File descriptors a node needs beside its clients: logs, peers, listeners, rings.
-const OWN_DESCRIPTORS: u64 = 512;
 /// Nothing was written before this moment: 2024-01-01T00:00:00Z.
 const CLOCK_MIN_SECONDS: u64 = 1_704_067_200;
 
@@ -41,7 +40,7 @@ pub fn check(config: &mut Config) -> Result<Vec<String>, Fatal> {
     let mut warnings = Vec::new();
     cpus(config, &mut warnings)?;
     // Some kernels count the queues of io_uring against it.
-    raised(Resource::Memlock);
+    raise(Resource::Memlock);
     if config.required_backend() == Some(Backend::IoUring) {
         io_uring()?;
     }
@@ -172,24 +171,23 @@ fn clock(now: SystemTime) -> Result<(), Fatal> {
     ))
 }
 
-/// Lowers `maxclients` to what the limit of open files leaves after the files of the node itself:
-/// without a file for its next segment the log stops.
+/// Lowers `maxclients` to what the limit of open files leaves at most. A running node lowers it
+/// further as its logs and links grow.
 fn open_files(config: &mut Config, warnings: &mut Vec<String>) -> Result<(), Fatal> {
     let wanted = config.maxclients;
-    let Some(limit) = raised(Resource::Nofile) else { return Ok(()) };
-    // The Sentinel port takes as many connections again.
-    let left = limit.saturating_sub(OWN_DESCRIPTORS) / config.sentinel_port().map_or(1, |_| 2);
+    raise(Resource::Nofile);
+    let files = OpenFiles::of(config);
+    let (limit, left) = (files.limit, files.room_for_clients(0));
     if left >= u64::from(wanted) {
         return Ok(());
     }
-    let fix = "raise LimitNOFILE, or the hard limit that `ulimit -H -n` shows";
     if left == 0 {
         let what = format!("this process may open only {limit} files");
-        return Err(Fatal::failed(what, format!("a node needs {OWN_DESCRIPTORS} for itself"), fix));
+        return Err(Fatal::failed(what, format!("a node needs {OWN_MIN} for itself"), FIX));
     }
     config.maxclients = u32::try_from(left).unwrap_or(u32::MAX);
     warnings.push(format!(
-        "maxclients is {left} instead of {wanted}: only {limit} open files are allowed; {fix}"
+        "maxclients is {left} instead of {wanted}: only {limit} open files are allowed; {FIX}"
     ));
     Ok(())
 }
@@ -204,12 +202,11 @@ fn memory(maxmemory_bytes: u64, limit_bytes: Option<u64>) -> Option<String> {
     ))
 }
 
-/// Raises a limit as far as this process may. Returns the new limit, `None` for unlimited.
-fn raised(resource: Resource) -> Option<u64> {
+/// Raises a limit as far as this process may.
+fn raise(resource: Resource) {
     let limit = getrlimit(resource);
     // Up to the maximum this is always allowed.
     let _ = setrlimit(resource, Rlimit { current: limit.maximum, maximum: limit.maximum });
-    getrlimit(resource).current
 }
 
 /// Checks that every port is free, or becomes so within `patience`. Another process could still

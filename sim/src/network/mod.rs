@@ -4,9 +4,11 @@
 //! order or not at all. With datagrams on, Raft messages leave the stream and may be lost,
 //! duplicated or reordered: Raft must tolerate that on any transport.
 
+pub(crate) mod relays;
+
 use std::collections::{BTreeMap, BTreeSet};
 
-use coracle_engine::{CoreAddr, PeerMessage};
+use coracle_engine::{CoreAddr, CoreId, PeerMessage};
 use coracle_net::frame::{self, Decoder, FrameBuf, Hello, Incoming};
 use coracle_net::peers::StartHistory;
 use coracle_net::rollback::Position;
@@ -37,7 +39,7 @@ pub(crate) struct Link {
     /// The hello of a node that the receiver does not know yet: only configurations pass.
     pub(crate) newcomer: Option<Hello>,
     /// Its other messages, which wait until it is admitted.
-    pub(crate) withheld: Vec<PeerMessage>,
+    pub(crate) withheld: Vec<(Option<CoreId>, Vec<PeerMessage>)>,
     /// The position that the sender puts into its frames.
     pub(crate) told: Option<Position>,
     /// Frames that arrived after the pending hello.
@@ -58,13 +60,15 @@ enum State {
 }
 
 /// A frame in transit.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Frame {
     pub(crate) link: usize,
     pub(crate) epoch: u64,
     /// When it was last put on its way.
     pub(crate) sent: Micros,
     pub(crate) position: Option<Position>,
+    /// The receiver's sibling that it is for.
+    pub(crate) sibling: Option<CoreId>,
     bytes: Vec<u8>,
     datagram: bool,
     /// The original messages, if the bytes were corrupted.
@@ -283,7 +287,16 @@ impl Network {
         state.due = now;
         state.held.clear();
         let epoch = state.epoch;
-        Some(Frame { link, sent: 0, epoch, position: None, bytes, datagram: false, damaged: None })
+        Some(Frame {
+            link,
+            sent: 0,
+            epoch,
+            position: None,
+            sibling: None,
+            bytes,
+            datagram: false,
+            damaged: None,
+        })
     }
 
     /// Whether the link is down and its sender knows it.
@@ -303,7 +316,12 @@ impl Network {
     }
 
     /// Encodes messages for a link that is not down.
-    pub(crate) fn encode(&mut self, link: usize, messages: Vec<PeerMessage>) -> Vec<Frame> {
+    pub(crate) fn encode(
+        &mut self,
+        link: usize,
+        sibling: Option<CoreId>,
+        messages: Vec<PeerMessage>,
+    ) -> Vec<Frame> {
         if self.links[link].state != State::Up {
             self.frames_lost += 1;
             return Vec::new();
@@ -314,21 +332,27 @@ impl Network {
                 |m: &PeerMessage| matches!(m, PeerMessage::Raft { .. } | PeerMessage::Signals(_));
             let (single, stream): (Vec<_>, Vec<_>) = messages.into_iter().partition(is_raft);
             for message in single {
-                frames.push(self.frame(link, vec![message], true));
+                frames.push(self.frame((link, sibling), vec![message], true));
             }
             if !stream.is_empty() {
-                frames.push(self.frame(link, stream, false));
+                frames.push(self.frame((link, sibling), stream, false));
             }
         } else {
-            frames.push(self.frame(link, messages, false));
+            frames.push(self.frame((link, sibling), messages, false));
         }
         frames
     }
 
-    fn frame(&mut self, link: usize, messages: Vec<PeerMessage>, datagram: bool) -> Frame {
+    fn frame(
+        &mut self,
+        (link, sibling): (usize, Option<CoreId>),
+        messages: Vec<PeerMessage>,
+        datagram: bool,
+    ) -> Frame {
         let position = self.links[link].told;
         let lsn = position.map_or(0, |position| position.lsn);
-        frame::encode_at(lsn, &messages, &mut self.buffer).expect("simulated messages are small");
+        frame::encode_for(sibling, lsn, &messages, &mut self.buffer)
+            .expect("simulated messages are small");
         let mut bytes = self.take_bytes();
         self.frames += 1;
         let mut damaged = None;
@@ -338,7 +362,8 @@ impl Network {
             bytes[at] ^= (self.rng.next() as u8).max(1);
             damaged = Some(messages);
         }
-        Frame { link, sent: 0, epoch: self.links[link].epoch, position, bytes, datagram, damaged }
+        let epoch = self.links[link].epoch;
+        Frame { link, sent: 0, epoch, position, sibling, bytes, datagram, damaged }
     }
 
     fn take_bytes(&mut self) -> Vec<u8> {
@@ -395,7 +420,7 @@ impl Network {
         if !spared && self.rng.chance(self.plan.duplicates) {
             let longest = if self.rng.chance(0.1) { 3000 * MS } else { 300 * MS };
             let later = way + self.rng.between(0, longest);
-            arrivals.push((now + later, frame.copy()));
+            arrivals.push((now + later, frame.clone()));
         }
         arrivals.push((now + way, frame));
         Travel { arrivals, broken: false }
@@ -425,7 +450,9 @@ impl Network {
         let mut received = Vec::new();
         let ended = loop {
             match decoder.next() {
-                Ok(Some(Incoming::Messages(messages))) if link.greeted => {
+                Ok(Some(Incoming::Messages(messages)))
+                    if link.greeted && decoder.sibling() == frame.sibling =>
+                {
                     received.extend(messages);
                 }
                 Ok(Some(Incoming::Hello(hello))) if !link.greeted && received.is_empty() => {
@@ -549,20 +576,6 @@ fn last_words(from: CoreAddr, frame: Frame) -> Arrived {
 pub(crate) struct Travel {
     pub(crate) arrivals: Vec<(Micros, Frame)>,
     pub(crate) broken: bool,
-}
-
-impl Frame {
-    fn copy(&self) -> Self {
-        Self {
-            sent: self.sent,
-            position: self.position,
-            link: self.link,
-            epoch: self.epoch,
-            bytes: self.bytes.clone(),
-            datagram: self.datagram,
-            damaged: self.damaged.clone(),
-        }
-    }
 }
 
 #[cfg(test)]

@@ -49,7 +49,7 @@ impl Rig {
     }
 
     fn send(&mut self, id: u64) -> Frame {
-        let mut frames = self.net.encode(self.link, vec![message(id)]);
+        let mut frames = self.net.encode(self.link, None, vec![message(id)]);
         assert_eq!(frames.len(), 1);
         frames.remove(0)
     }
@@ -147,7 +147,7 @@ fn frames_of_a_connection_that_broke_are_nobodys() {
     let frame = rig.send(1);
     assert!(rig.net.break_link(rig.link));
     assert!(rig.arrive(frame).is_empty());
-    assert!(rig.net.encode(rig.link, vec![message(2)]).is_empty(), "nobody is there");
+    assert!(rig.net.encode(rig.link, None, vec![message(2)]).is_empty(), "nobody is there");
     assert!(!rig.net.is_down(rig.link), "its sender does not know it yet");
 }
 

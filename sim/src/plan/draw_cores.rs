@@ -3,7 +3,7 @@
 use super::{Fault, Plan, Profile};
 use crate::rng::Rng;
 
-const CORES_MAX: u16 = 3;
+const CORES_MAX: u16 = 4;
 
 impl Profile {
     /// The profile that gives a seed everything else.
@@ -19,13 +19,17 @@ impl Profile {
             Self::BackupMoves,
             Self::Failover,
             Self::Events,
+            Self::Pipelines,
+            Self::Pipelines,
+            Self::Scripts,
+            Self::Colocated,
         ];
         if self == Self::Cores { *Rng::new(seed, "core counts").pick(&bases) } else { self }
     }
 }
 
 impl Plan {
-    /// Gives the spares their own numbers of cores, if the profile has that. Each count occurs.
+    /// Gives the spares their own numbers of cores, if the profile has that.
     #[must_use]
     pub fn with_core_counts(mut self, profile: Profile) -> Self {
         let Some(changes) = self.changes.as_mut().filter(|_| profile == Profile::Cores) else {
@@ -34,8 +38,8 @@ impl Plan {
         let mut rng = Rng::new(self.seed, "cores of spares");
         changes.spares = changes.spares.clamp(2, 3);
         changes.early_spares = changes.spares;
-        self.cores = *rng.pick(&[1, 1, 2, 3]);
-        let step = rng.between(1, 2) as u16;
+        self.cores = *rng.pick(&[1, 2, 2, 3, 4]);
+        let step = rng.between(1, 3) as u16;
         let count = |spare| (self.cores - 1 + step * spare) % CORES_MAX + 1;
         self.spare_cores = (1..=changes.spares as u16).map(count).collect();
         if self.groups < CORES_MAX.into() {

@@ -65,8 +65,8 @@ pub enum Profile {
     Failover,
     /// One of the short profiles, chosen per seed, and each core follows key events.
     Events,
-    /// One of the short profiles, chosen per seed, on nodes with one, two and three cores. Links of
-    /// single cores stall.
+    /// One of the short profiles, chosen per seed, on nodes with one to four cores. Links of single
+    /// cores stall.
     Cores,
     /// As `transaction-moves` with tiny limits, which clients cross together on a few keys.
     Limits,

@@ -6,6 +6,7 @@ mod cores;
 mod history;
 mod identity;
 mod load;
+mod many_cores;
 mod moves;
 mod nodes;
 mod pipelines;

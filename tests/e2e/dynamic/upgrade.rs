@@ -11,11 +11,12 @@ use coracle_engine::Reply;
 
 use super::load::Load;
 use super::lose_disk;
+use super::many_cores::{check_messages, link_count};
 use super::pipelines::{Pipelines, is_ordered};
 use super::shard_count::without_counts;
 use crate::common::client::{bulk, text, words};
 use crate::common::stored::info;
-use crate::common::{CORACLE, Cluster, Node, alone, skip, wait_until};
+use crate::common::{CORACLE, Cluster, Node, Options, alone, skip, wait_until};
 use crate::ctl_cluster::Ctl;
 
 /// Exit status of a node that is too old for its directory.
@@ -44,7 +45,7 @@ fn a_rolling_upgrade_from_a_release_loses_no_write() {
         return skip("a_rolling_upgrade_from_a_release_loses_no_write", why);
     };
     let _alone = alone();
-    let (mut cluster, level) = start_cluster(&release);
+    let (mut cluster, level) = start_cluster(without_counts(3, 8), &release);
     if let Ok(expected) = env::var("RELEASED_FEATURE_LEVEL") {
         assert_eq!(level.to_string(), expected, "the feature level of {release}");
     }
@@ -58,18 +59,45 @@ fn a_rolling_upgrade_from_a_release_loses_no_write() {
     }
 }
 
+/// A node of the release needs a link to each core, and upgraded ones relay among each other.
+#[test]
+fn a_rolling_upgrade_of_two_cores_runs_both_kinds_of_link_together() {
+    let Ok(release) = env::var("RELEASED_CORACLE") else {
+        let why = "RELEASED_CORACLE is not set; `cargo xtask soak upgrade` runs this test";
+        return skip("a_rolling_upgrade_of_two_cores_runs_both_kinds_of_link_together", why);
+    };
+    let _alone = alone();
+    let two_cores = Cluster::prepare(&Options { cores: 2, groups: 8, ..Options::default() });
+    let (mut cluster, level) = start_cluster(two_cores, &release);
+    let (load, pipelines) = (Load::start(&cluster.nodes), Pipelines::start(&cluster.nodes));
+    let steps = [(2, true, 24), (1, true, 20), (1, false, 24), (1, true, 20), (0, true, 12)];
+    for (step, (index, is_upgrade, links)) in steps.into_iter().enumerate() {
+        assert!(cluster.nodes[index].terminate().success());
+        start(&mut cluster.nodes[index], if is_upgrade { CORACLE } else { &release });
+        cluster.wait_until_ready();
+        let links = if level < FeatureLevel::V7 { links } else { 12 };
+        wait_until(&format!("there are {links} links"), || link_count(&cluster.nodes, 2) == links);
+        load.wait_for_writes();
+        pipelines.wait_for_all_nodes();
+        if level >= FeatureLevel::V4 {
+            check_messages(&cluster.nodes, 2, &format!("step{step}"));
+        }
+    }
+    load.check(&cluster.nodes[0]);
+    pipelines.check(&cluster.nodes[1]);
+}
+
 /// The same steps within one version, which says nothing about compatibility.
 #[test]
 fn a_rolling_restart_keeps_8_shards_which_then_move() {
     let _alone = alone();
-    let (mut cluster, level) = start_cluster(CORACLE);
+    let (mut cluster, level) = start_cluster(without_counts(3, 8), CORACLE);
     assert_eq!(level, FeatureLevel::NEWEST);
     upgrade_under_load(&mut cluster, CORACLE, level);
 }
 
 /// Starts three nodes, and returns the feature level that they reach.
-fn start_cluster(program: &str) -> (Cluster, FeatureLevel) {
-    let mut cluster = without_counts(3, 8);
+fn start_cluster(mut cluster: Cluster, program: &str) -> (Cluster, FeatureLevel) {
     cluster.nodes.iter_mut().for_each(|node| start(node, program));
     cluster.wait_until_ready();
     if text(&cluster.nodes[0].client().run("KV.CONFIG GET")).starts_with("ERR unknown command") {

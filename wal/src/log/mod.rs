@@ -220,6 +220,11 @@ impl<D: Disk> Wal<D> {
         &self.options
     }
 
+    /// The segment files that it keeps open.
+    pub fn file_count(&self) -> usize {
+        self.segments.len() + self.retired.len()
+    }
+
     /// The open file of a segment that a write or read names; `None` once it is recycled.
     pub fn file(&self, segment: SegmentId) -> Option<&D::File> {
         self.segment(segment)?.file.as_ref()

@@ -118,7 +118,7 @@ fn settings(view: &NodeView<'_>) -> Vec<(&'static str, String)> {
         ("cluster-enabled", super::cluster_mode::cluster_enabled(config).to_owned()),
         ("databases", Database::COUNT.to_string()),
         ("dir", config.data_dir.display().to_string()),
-        ("maxclients", config.maxclients.to_string()),
+        ("maxclients", view.maxclients.to_string()),
         (MAXMEMORY, view.memory.limit_bytes().to_string()),
         ("maxmemory-clients", view.memory.client_bytes_max().to_string()),
         ("maxmemory-policy", "noeviction".to_owned()),

@@ -145,7 +145,7 @@ fn server(w: &mut Writer<'_>) {
 fn clients(w: &mut Writer<'_>) {
     w.line("connected_clients", w.stats.clients);
     w.line("cluster_connections", 0);
-    w.line("maxclients", w.view.config.maxclients);
+    w.line("maxclients", w.view.maxclients);
     let paused: u64 = w.stats.client_uses.iter().map(|clients| clients.paused).sum();
     w.line("blocked_clients", w.stats.sum(|core| core.blocked_clients) + paused);
     w.sum_pubsub("pubsub_clients", |core| core.subscribers);

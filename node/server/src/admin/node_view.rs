@@ -23,6 +23,8 @@ pub(crate) const REDIS_VERSION: &str = "7.2.4";
 pub(crate) struct NodeView<'a> {
     /// The node's configuration.
     pub(crate) config: &'a Config,
+    /// That setting, or less for lack of open files.
+    pub(crate) maxclients: usize,
     /// The cluster layout: the nodes, and which core holds which group.
     pub(crate) map: &'a ClusterMap,
     /// The core that took the command.

@@ -58,6 +58,7 @@ impl Fixture {
             NodeStats { hosted, ..NodeStats::sample(self.config.map.core_count()) }
         };
         run(&NodeView {
+            maxclients: 10_000,
             config: &self.config,
             map: &self.config.map,
             me: self.config.core_addr(0),

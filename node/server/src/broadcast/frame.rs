@@ -3,8 +3,8 @@
 //! A frame is [`MARK`], its kind, the epoch of the stream that it concerns, and its fields. Numbers
 //! are little-endian. It travels as a [`PeerMessage::Control`], from feature level 4 on.
 
-use coracle_engine::PeerMessage;
-use coracle_raft::Payload;
+use coracle_engine::{CoreAddr, CoreId, PeerMessage};
+use coracle_raft::{NodeId, Payload};
 
 /// The first byte of a frame. No control message of the engine begins with it.
 const MARK: u8 = 0xFF;
@@ -26,6 +26,9 @@ pub(super) enum Frame<'a> {
     Ack { next: u64, answers: Vec<(u64, &'a [u8])> },
     /// To the sender: its probe of this round has arrived, but the item at `next` has not.
     Want { round: u64, next: u64 },
+    /// To a sibling: an item of the stream of `from`, or without a body its loss. `Ack` counts
+    /// these items.
+    Pass { from: CoreAddr, body: &'a [u8] },
 }
 
 impl<'a> Frame<'a> {
@@ -49,6 +52,9 @@ impl<'a> Frame<'a> {
                 bytes
             }
             Self::Want { round, next } => head(4, &[round, next]),
+            Self::Pass { from, body } => {
+                [&head(5, &[from.node.get().into(), from.core.0.into()]), body].concat()
+            }
         };
         let checksum = crc32c::crc32c(&bytes);
         Payload::new(bytes, checksum)
@@ -75,6 +81,13 @@ impl<'a> Frame<'a> {
                 Self::Ack { next: first, answers }
             }
             4 => Self::Want { round: first, next: take_number(rest)? },
+            5 => {
+                let (node, core) = (first.try_into().ok()?, take_number(rest)?.try_into().ok()?);
+                Self::Pass {
+                    from: CoreAddr { node: NodeId::new(node), core: CoreId(core) },
+                    body: rest,
+                }
+            }
             _ => return None,
         };
         Some((epoch, frame))

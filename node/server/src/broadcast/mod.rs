@@ -15,26 +15,34 @@
 //!   Finished items are kept for them within limits, so a short outage loses nothing.
 //! - A message does not wait for a *slow* core either, which still gets it.
 //!
+//! One core of each node receives a stream for all of them (`siblings`), so they lag together. On a
+//! node of an earlier version each core receives it.
+//!
 //! Not here: what items and answers mean (`clients::pubsub`).
 
+mod filter;
 mod frame;
+mod receiving;
+mod siblings;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
-use coracle_engine::{CoreAddr, PeerMessage};
-use coracle_raft::Payload;
+use coracle_engine::{ClusterMap, CoreAddr, PeerMessage};
+use coracle_net::relay::relay_for;
+use coracle_raft::{NodeId, Payload};
 
 use self::frame::Frame;
+use self::receiving::Sender;
 
+pub(crate) use self::filter::Filter;
 pub(crate) use self::frame::{DIRECT, is_frame, push_string, strings};
+pub(crate) use self::siblings::Siblings;
 
 /// Memory that an item or an answer takes in addition to its bytes.
 const EACH_BYTES: usize = 128;
-/// Answers are sent as soon as they have this many bytes, so that they fit into a peer frame.
-const ANSWERS_BYTES_MAX: usize = 1 << 20;
 /// Ticks between probes of a core that makes no progress.
 const PROBE_TICKS: u64 = 2;
 
@@ -80,6 +88,13 @@ pub(crate) enum Kind {
     Query,
 }
 
+/// For whom a core gets the items of a stream, which goes by the version of its sender.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Scope {
+    Core,
+    Node,
+}
+
 /// What a core has to act on.
 #[derive(Debug)]
 pub(crate) enum Event {
@@ -93,6 +108,8 @@ pub(crate) enum Event {
 #[derive(Debug)]
 pub(crate) struct Item {
     from: CoreAddr,
+    /// The core that gets the answer: the sender, or the sibling that has passed it on.
+    via: CoreAddr,
     frame: Payload,
     body_bytes: usize,
 }
@@ -132,6 +149,8 @@ impl<W> Sent<W> {
 /// A core as a receiver of this core's stream.
 #[derive(Default)]
 struct Receiver {
+    /// The cores for which it receives the stream; 0 if it does not.
+    cores: usize,
     /// It has acknowledged the items before this one, in this or an earlier start.
     acked: u64,
     /// It gets each new item, and is waited for. Otherwise it lags.
@@ -144,25 +163,14 @@ struct Receiver {
     round: u64,
 }
 
-/// A core as a sender.
-#[derive(Default)]
-struct Sender {
-    epoch: u64,
-    /// The position of its next item.
-    next: u64,
-    /// One of its probes has arrived.
-    is_heard: bool,
-    /// Frames that wait for their turn. Its limit on unfinished items bounds them.
-    inbox: VecDeque<Payload>,
-    owes_ack: bool,
-    answers: Vec<(u64, Vec<u8>)>,
-    answer_bytes: usize,
-}
-
 #[derive(Default)]
 struct Peer {
     receiver: Receiver,
     sender: Sender,
+    /// This core receives its stream.
+    is_source: bool,
+    /// This core is the one that it sends to, if it sends to one core of the node.
+    is_relayed_here: bool,
 }
 
 /// One core's part in the protocol. `W` names whoever waits for the answers to an item.
@@ -172,7 +180,8 @@ pub(crate) struct Broadcast<W> {
     limits: Limits,
     ticks: u64,
     is_starting: bool,
-    /// All cores, this one included.
+    siblings: Siblings,
+    /// The cores of this node, and the others that this one sends to or receives from.
     peers: BTreeMap<CoreAddr, Peer>,
     /// The cores whose inboxes have frames. They take turns.
     turns: VecDeque<CoreAddr>,
@@ -190,8 +199,9 @@ pub(crate) struct Broadcast<W> {
 
 impl<W> Broadcast<W> {
     /// Begins a stream. `epoch` must differ from those of the core's earlier starts.
-    pub(crate) fn new(me: CoreAddr, epoch: u64, limits: Limits) -> Self {
-        let mut own = Peer::default();
+    pub(crate) fn new(me: CoreAddr, epoch: u64, limits: Limits, siblings: Siblings) -> Self {
+        let mut own = Peer { is_relayed_here: true, ..Peer::default() };
+        own.receiver.cores = siblings.filter.core_count();
         (own.receiver.is_current, own.sender.is_heard) = (true, true);
         Self {
             me,
@@ -199,6 +209,7 @@ impl<W> Broadcast<W> {
             limits,
             ticks: 0,
             is_starting: true,
+            siblings,
             peers: BTreeMap::from([(me, own)]),
             turns: VecDeque::new(),
             window: VecDeque::new(),
@@ -212,20 +223,35 @@ impl<W> Broadcast<W> {
         }
     }
 
-    /// Sets the cores of the cluster. New ones lag until they answer a probe.
-    pub(crate) fn set_cores(&mut self, cores: &[CoreAddr]) {
-        self.peers.retain(|core, _| *core == self.me || cores.contains(core));
-        self.turns.retain(|core| self.peers.contains_key(core));
-        for &core in cores {
-            self.peers.entry(core).or_default();
+    /// Sets the nodes of the cluster, and those among them whose cores each need their own stream.
+    /// New receivers lag until they answer a probe.
+    pub(crate) fn follow(&mut self, map: &ClusterMap, meshed: &BTreeSet<NodeId>) {
+        let me = self.me;
+        self.peers.retain(|core, _| core.node == me.node || map.has_core(*core));
+        map.cores_of(me.node).for_each(|sibling| _ = self.peers.entry(sibling).or_default());
+        for core in map.cores().filter(|core| core.node != me.node) {
+            let (peer, is_meshed) =
+                (self.peers.entry(core).or_default(), meshed.contains(&core.node));
+            peer.is_relayed_here = relay_for(map, core, me.node) == me;
+            peer.is_source = is_meshed || peer.is_relayed_here;
+            if is_meshed {
+                peer.receiver.cores = 1;
+            } else if relay_for(map, me, core.node) == core {
+                peer.receiver.cores = map.core_count_of(core.node).into();
+            } else if peer.is_source {
+                peer.receiver = Receiver::default();
+            } else {
+                self.peers.remove(&core);
+            }
         }
+        self.turns.retain(|core| self.peers.contains_key(core));
         self.advance();
     }
 
-    /// Whether the core still waits to hear from the others. Until then it skips their items
-    /// without an [`Event::Loss`], so nobody may rely on them yet.
-    pub(crate) const fn is_starting(&self) -> bool {
-        self.is_starting
+    /// Whether a core of this node still waits to hear from the others. Until then it skips their
+    /// items without an [`Event::Loss`], so nobody may rely on them yet.
+    pub(crate) fn is_starting(&self) -> bool {
+        self.siblings.filter.is_starting()
     }
 
     /// Whether whoever can wait may send another item.
@@ -245,12 +271,12 @@ impl<W> Broadcast<W> {
 
     /// The number of cores that lag.
     pub(crate) fn lagging(&self) -> usize {
-        self.peers.values().filter(|peer| !peer.receiver.is_current).count()
+        self.receivers().filter(|it| !it.is_current).map(|it| it.cores).sum()
     }
 
     /// The number of those that do not.
     pub(crate) fn current(&self) -> usize {
-        self.peers.len() - self.lagging()
+        self.receivers().filter(|it| it.is_current).map(|it| it.cores).sum()
     }
 
     /// Says which cores are slow.
@@ -276,9 +302,9 @@ impl<W> Broadcast<W> {
     }
 
     /// Takes a message for which [`is_frame`] holds.
-    pub(crate) fn receive(&mut self, from: CoreAddr, message: PeerMessage) {
+    pub(crate) fn receive(&mut self, from: CoreAddr, scope: Scope, message: PeerMessage) {
         if let PeerMessage::Control(payload) = message {
-            self.receive_frame(from, payload);
+            self.receive_frame(from, scope, payload);
         }
     }
 
@@ -286,58 +312,30 @@ impl<W> Broadcast<W> {
     pub(crate) fn tick(&mut self, reaches: impl Fn(CoreAddr) -> bool) {
         self.ticks += 1;
         let (end, is_starting) = (self.end(), self.is_starting);
-        for (&core, Peer { receiver, sender }) in &mut self.peers {
-            let is_idle = receiver.is_current && receiver.acked == end;
+        for (&core, Peer { receiver, sender, is_source, .. }) in &mut self.peers {
+            let is_idle = receiver.cores == 0 || (receiver.is_current && receiver.acked == end);
             receiver.quiet_ticks = if is_idle { 0 } else { receiver.quiet_ticks + 1 };
             let is_reached = reaches(core);
             receiver.is_current &= is_reached && receiver.quiet_ticks <= self.limits.patience_ticks;
             let is_due = !is_idle && receiver.quiet_ticks % PROBE_TICKS == 0;
-            if is_reached && (is_due || (is_starting && !sender.is_heard)) {
+            if is_reached
+                && (is_due
+                    || (is_starting && !sender.is_heard && (*is_source || receiver.cores > 0)))
+            {
                 let probe = Frame::Probe { round: receiver.round, end, is_starting };
                 self.sends.push((core, probe.encode(self.epoch)));
             }
         }
-        let has_met = |peer: &Peer| peer.sender.is_heard && peer.receiver.is_current;
-        self.is_starting &=
-            self.ticks < self.limits.start_ticks && !self.peers.values().all(has_met);
+        let has_met = |Peer { receiver, sender, is_source, .. }: &Peer| {
+            (sender.is_heard || !is_source) && (receiver.is_current || receiver.cores == 0)
+        };
+        if is_starting
+            && (self.ticks >= self.limits.start_ticks || self.peers.values().all(has_met))
+        {
+            self.is_starting = false;
+            self.siblings.filter.note_started();
+        }
         self.advance();
-    }
-
-    /// Handles waiting frames up to the next event.
-    pub(crate) fn next_event(&mut self) -> Option<Event> {
-        self.loop_back();
-        while let Some(from) = self.turns.pop_front() {
-            let sender = &mut self.peers.get_mut(&from).expect("only peers have turns").sender;
-            let frame = sender.inbox.pop_front().expect("a turn is for a frame");
-            if !sender.inbox.is_empty() {
-                self.turns.push_back(from);
-            }
-            if let Some(event) = self.handle_stream(from, frame) {
-                return Some(event);
-            }
-        }
-        None
-    }
-
-    /// Ends the work on an item. An answer that is not empty goes to its sender.
-    pub(crate) fn answer(&mut self, item: &Item, answer: Vec<u8>) {
-        let Some(Peer { sender, .. }) = self.peers.get_mut(&item.from) else { return };
-        if !answer.is_empty() {
-            sender.answer_bytes += answer.len() + EACH_BYTES;
-            sender.answers.push((sender.next, answer));
-        }
-        (sender.next, sender.owes_ack) = (sender.next + 1, true);
-        if sender.answer_bytes >= ANSWERS_BYTES_MAX {
-            self.sends.push((item.from, sender.take_ack()));
-        }
-    }
-
-    /// Acknowledges what was handled since the last call.
-    pub(crate) fn acknowledge(&mut self) {
-        for (&core, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.sender.owes_ack) {
-            self.sends.push((core, peer.sender.take_ack()));
-        }
-        self.loop_back();
     }
 
     /// Takes the frames for other cores, in their order.
@@ -353,6 +351,10 @@ impl<W> Broadcast<W> {
         self.finished.pop_front()
     }
 
+    fn receivers(&self) -> impl Iterator<Item = &Receiver> {
+        self.peers.values().map(|peer| &peer.receiver).filter(|it| it.cores > 0)
+    }
+
     fn end(&self) -> u64 {
         self.first + self.window.len() as u64
     }
@@ -360,12 +362,18 @@ impl<W> Broadcast<W> {
     /// Receives the frames that this core has sent to itself.
     fn loop_back(&mut self) {
         let own: Vec<_> = self.sends.extract_if(.., |(to, _)| *to == self.me).collect();
-        own.into_iter().for_each(|(me, frame)| self.receive_frame(me, frame));
+        own.into_iter().for_each(|(me, frame)| self.receive_frame(me, Scope::Node, frame));
     }
 
-    fn receive_frame(&mut self, from: CoreAddr, payload: Payload) {
-        let Some(Peer { sender, .. }) = self.peers.get_mut(&from) else { return };
+    fn receive_frame(&mut self, from: CoreAddr, scope: Scope, payload: Payload) {
+        let Some(Peer { sender, receiver, .. }) = self.peers.get_mut(&from) else { return };
         match Frame::decode(payload.bytes()) {
+            Some((_, Frame::Ack { next, answers }))
+                if from.node == self.me.node && from != self.me =>
+            {
+                self.handle_sibling_ack(from.core, next, &answers);
+            }
+            Some((_, Frame::Ack { .. } | Frame::Want { .. })) if receiver.cores == 0 => {}
             Some((epoch, Frame::Ack { next, answers })) if epoch == self.epoch => {
                 self.handle_ack(from, next, &answers);
             }
@@ -378,7 +386,7 @@ impl<W> Broadcast<W> {
                 if sender.inbox.is_empty() {
                     self.turns.push_back(from);
                 }
-                sender.inbox.push_back(payload);
+                sender.inbox.push_back((scope, payload));
             }
         }
     }
@@ -413,51 +421,6 @@ impl<W> Broadcast<W> {
         self.sends.extend(items.map(|sent| (to, sent.frame.clone())));
     }
 
-    /// Handles a frame about the stream of `from`.
-    fn handle_stream(&mut self, from: CoreAddr, payload: Payload) -> Option<Event> {
-        let own_end = self.end();
-        let Peer { receiver, sender } = self.peers.get_mut(&from)?;
-        let (epoch, frame) = Frame::decode(payload.bytes())?;
-        if sender.epoch != epoch {
-            *sender =
-                Sender { epoch, inbox: std::mem::take(&mut sender.inbox), ..Sender::default() };
-            sender.is_heard = from == self.me;
-        }
-        match frame {
-            Frame::Item { position, .. } if position != sender.next => {}
-            Frame::Item { body: [], .. } => {
-                (sender.next, sender.owes_ack) = (sender.next + 1, true);
-            }
-            Frame::Item { body, .. } => {
-                let body_bytes = body.len();
-                return Some(Event::Item(Item { from, frame: payload, body_bytes }));
-            }
-            Frame::Probe { round, end, is_starting } => {
-                sender.is_heard = true;
-                if self.is_starting {
-                    sender.next = sender.next.max(end);
-                }
-                self.sends.push((from, sender.take_ack()));
-                if sender.next < end {
-                    let want = Frame::Want { round, next: sender.next };
-                    self.sends.push((from, want.encode(epoch)));
-                }
-                if is_starting {
-                    let probe =
-                        Frame::Probe { round: receiver.round, end: own_end, is_starting: false };
-                    self.sends.push((from, probe.encode(self.epoch)));
-                }
-            }
-            Frame::Resume { from: position, lost_end } => {
-                let is_loss = sender.next < lost_end;
-                (sender.next, sender.owes_ack) = (sender.next.max(position), true);
-                return is_loss.then_some(Event::Loss(from));
-            }
-            Frame::Ack { .. } | Frame::Want { .. } => {}
-        }
-        None
-    }
-
     /// Finishes the items that nobody is waited for, and drops those that need not be kept.
     fn advance(&mut self) {
         while let Some(sent) = self.window.get_mut((self.first_open - self.first) as usize) {
@@ -478,7 +441,7 @@ impl<W> Broadcast<W> {
             self.kept_bytes += sent.bytes();
             self.first_open += 1;
         }
-        let acked = self.peers.values().map(|peer| peer.receiver.acked).min().unwrap_or(0);
+        let acked = self.receivers().map(|it| it.acked).min().unwrap_or(0);
         while self.first < self.first_open {
             let sent = &self.window[0];
             let is_in_time = self.ticks - sent.tick <= self.limits.kept_ticks;
@@ -498,15 +461,5 @@ impl<W> Broadcast<W> {
                 behind.for_each(|receiver| receiver.is_current = false);
             }
         }
-    }
-}
-
-impl Sender {
-    fn take_ack(&mut self) -> Payload {
-        let answers = self.answers.iter().map(|(position, answer)| (*position, &answer[..]));
-        let ack = Frame::Ack { next: self.next, answers: answers.collect() }.encode(self.epoch);
-        self.answers.clear();
-        (self.owes_ack, self.answer_bytes) = (false, 0);
-        ack
     }
 }

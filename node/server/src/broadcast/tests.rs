@@ -1,14 +1,18 @@
 //! Cores on links that lose frames, with pauses and restarts. Each core has one subscriber, which
-//! subscribes as soon as it may, and again whenever it is closed.
+//! subscribes as soon as it may, and again whenever it is closed or has left.
 
-use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use coracle_engine::testing::addr;
+use coracle_control::{Change, Configuration, FeatureLevel, Node, Topology};
+use coracle_engine::testing::{addr, map_of};
 use fastrand::Rng;
 
 use super::*;
 
-const CORES: usize = 4;
+const CORES_MAX: usize = 6;
+/// The cores of each node.
+const SHAPES: [&[u16]; 5] = [&[1, 1, 1, 1], &[2, 2], &[2, 3], &[1, 3, 2], &[4, 2]];
+const CHANNEL: &[u8] = b"news";
 const LIMITS: Limits = Limits {
     patience_ticks: 6,
     start_ticks: 10,
@@ -19,6 +23,18 @@ const LIMITS: Limits = Limits {
 };
 const ITEM_BYTES: usize = EACH_BYTES + 26;
 
+/// The bugs that the random test must find.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Bug {
+    /// A subscription enters the filter a turn after its confirmation.
+    SubscribedBeforeFilter,
+    /// An item is acknowledged before the siblings have it.
+    NodeAcknowledgesEarly,
+    /// A sibling is skipped while it still has earlier items.
+    FilterLeavesGap,
+}
+
+/// That of a core in the first shape.
 fn address(core: usize) -> CoreAddr {
     addr(core as u32 + 1, 0)
 }
@@ -31,6 +47,9 @@ struct Core {
     current: Option<Item>,
     /// The number of the first item that was sent after its subscriber came.
     subscribed_at: Option<usize>,
+    is_in_filter: bool,
+    /// By epoch, the first item that this subscriber has got.
+    first_got: BTreeMap<u64, usize>,
     got: BTreeSet<usize>,
     /// The items that it has sent and that are not finished.
     open: VecDeque<usize>,
@@ -45,10 +64,15 @@ struct Record {
 }
 
 struct World {
+    map: ClusterMap,
+    addresses: Vec<CoreAddr>,
+    /// The nodes that run an earlier version.
+    old: BTreeSet<NodeId>,
+    bug: Option<Bug>,
     cores: Vec<Core>,
     /// By sender and receiver.
-    links: [[VecDeque<PeerMessage>; CORES]; CORES],
-    is_cut: [[bool; CORES]; CORES],
+    links: [[VecDeque<(Scope, PeerMessage)>; CORES_MAX]; CORES_MAX],
+    is_cut: [[bool; CORES_MAX]; CORES_MAX],
     items: Vec<Record>,
     epochs: u64,
     losses: usize,
@@ -58,7 +82,21 @@ struct World {
 impl World {
     /// Cores that have met.
     fn new() -> Self {
+        Self::of(SHAPES[0], None)
+    }
+
+    fn of(shape: &[u16], bug: Option<Bug>) -> Self {
+        let first = Configuration::first([(1, Node::default())].into(), shape[0], 8, 8);
+        let mut all = Topology::from(Configuration { level: FeatureLevel::NEWEST, ..first });
+        for (id, &cores) in (2..).zip(&shape[1..]) {
+            all = all.changed(&Change::Register { id, node: Node::default(), cores }).unwrap();
+        }
+        let map = ClusterMap::of_topology(all);
         let mut world = Self {
+            addresses: map.cores().collect(),
+            map,
+            old: BTreeSet::new(),
+            bug,
             cores: Vec::new(),
             links: Default::default(),
             is_cut: Default::default(),
@@ -67,26 +105,68 @@ impl World {
             losses: 0,
             frames: 0,
         };
-        world.cores = (0..CORES).map(|core| world.start(core)).collect();
-        world.run(3);
+        world.cores =
+            (1..=shape.len() as u32).flat_map(|id| world.start(NodeId::new(id))).collect();
+        world.run(4);
         assert!(world.cores.iter().all(|core| core.subscribed_at.is_some()), "a start is quick");
         world
     }
 
-    fn start(&mut self, core: usize) -> Core {
-        self.epochs += 1;
-        let mut broadcast = Broadcast::new(address(core), self.epochs, LIMITS);
-        broadcast.set_cores(&(0..CORES).map(address).collect::<Vec<_>>());
-        let (got, open) = Default::default();
-        Core { broadcast, is_paused: false, current: None, subscribed_at: None, got, open }
+    fn start(&mut self, node: NodeId) -> Vec<Core> {
+        let filter = Arc::new(Filter::new(self.map.core_count_of(node).into()));
+        let start = |me| {
+            self.epochs += 1;
+            let mut siblings = Siblings::new(Arc::clone(&filter), |_| Some(CHANNEL));
+            siblings.planted = self.bug;
+            let mut broadcast = Broadcast::new(me, self.epochs, LIMITS, siblings);
+            broadcast.follow(&self.map, &BTreeSet::new());
+            let (is_in_filter, first_got, got, open) = Default::default();
+            Core {
+                broadcast,
+                is_paused: false,
+                current: None,
+                subscribed_at: None,
+                is_in_filter,
+                first_got,
+                got,
+                open,
+            }
+        };
+        self.map.cores_of(node).map(start).collect()
     }
 
+    /// Restarts the node of a core.
     fn restart(&mut self, core: usize) {
-        self.cores[core] = self.start(core);
+        for new in self.start(self.addresses[core].node) {
+            let at = self.addresses.binary_search(&new.broadcast.me).unwrap();
+            self.cores[at] = new;
+            for other in (0..self.cores.len())
+                .filter(|&it| self.addresses[it].node == self.addresses[at].node)
+            {
+                self.links[at][other].clear();
+            }
+        }
+    }
+
+    fn is_remote(&self, one: usize, other: usize) -> bool {
+        self.addresses[one].node != self.addresses[other].node
+    }
+
+    fn update_filter(&mut self, at: usize) {
+        let Core { broadcast, subscribed_at, is_in_filter, .. } = &mut self.cores[at];
+        let (filter, core) = (&broadcast.siblings.filter, broadcast.me.core);
+        // Some subscribe to a pattern.
+        let name = Some(CHANNEL).filter(|_| at != 3);
+        match (std::mem::replace(is_in_filter, subscribed_at.is_some()), *is_in_filter) {
+            (false, true) => filter.add(core, name),
+            (true, false) => filter.remove(core, name),
+            _ => {}
+        }
     }
 
     fn isolate(&mut self, core: usize, is_cut: bool) {
-        for other in (0..CORES).filter(|&other| other != core) {
+        for other in 0..self.cores.len() {
+            let is_cut = is_cut && self.is_remote(core, other);
             (self.is_cut[core][other], self.is_cut[other][core]) = (is_cut, is_cut);
         }
     }
@@ -101,19 +181,32 @@ impl World {
 
     fn tick(&mut self, at: usize) {
         let (core, is_cut) = (&mut self.cores[at], self.is_cut[at]);
-        core.broadcast.tick(|to| !is_cut[to.node.get() as usize - 1]);
+        let is_old = self.old.contains(&self.addresses[at].node);
+        let nodes = self.addresses.iter().map(|it| it.node);
+        core.broadcast
+            .follow(&self.map, &nodes.filter(|it| is_old || self.old.contains(it)).collect());
+        core.broadcast.tick(|to| !is_cut[self.addresses.binary_search(&to).unwrap()]);
         if !core.broadcast.is_starting() {
             core.subscribed_at.get_or_insert(self.items.len());
+        }
+        if self.bug != Some(Bug::SubscribedBeforeFilter) {
+            self.update_filter(at);
         }
     }
 
     /// One turn of a core, which takes so many frames of each link, and so many events.
     fn turn(&mut self, at: usize, frames: usize, events: usize) {
-        for from in 0..CORES {
+        self.update_filter(at);
+        let is_old = self.old.contains(&self.addresses[at].node);
+        for from in 0..self.cores.len() {
             let link = &mut self.links[from][at];
-            for frame in link.drain(..frames.min(link.len())) {
+            for (scope, frame) in link.drain(..frames.min(link.len())) {
                 assert!(is_frame(&frame));
-                self.cores[at].broadcast.receive(address(from), frame);
+                self.cores[at].broadcast.receive(
+                    self.addresses[from],
+                    if is_old { Scope::Core } else { scope },
+                    frame,
+                );
             }
         }
         for _ in 0..events {
@@ -130,6 +223,7 @@ impl World {
                 Some(Event::Loss(_)) => {
                     self.losses += usize::from(core.subscribed_at.is_some());
                     core.subscribed_at = core.subscribed_at.map(|_| self.items.len());
+                    core.first_got.clear();
                 }
                 None => break,
             }
@@ -137,10 +231,11 @@ impl World {
         let core = &mut self.cores[at];
         core.broadcast.acknowledge();
         for (to, frame) in core.broadcast.take_sends() {
-            let to = to.node.get() as usize - 1;
+            let to = self.addresses.binary_search(&to).unwrap();
             self.frames += 1;
             if !self.is_cut[at][to] {
-                self.links[at][to].push_back(frame);
+                self.links[at][to]
+                    .push_back((if is_old { Scope::Core } else { Scope::Node }, frame));
             }
         }
         while let Some((number, answers)) = core.broadcast.take_finished() {
@@ -159,12 +254,17 @@ impl World {
         assert!(!later.any(|&it| self.items[it].epoch == epoch), "{number} is late, or came twice");
         self.check_complete(at, epoch, number);
         self.cores[at].got.insert(number);
+        if self.cores[at].subscribed_at.is_some() {
+            self.cores[at].first_got.entry(epoch).or_insert(number);
+        }
     }
 
-    /// The subscriber has all messages of a stream from its subscription up to item `end`.
+    /// The subscriber has all messages of a stream from its subscription, or from its first one,
+    /// up to item `end`.
     fn check_complete(&self, at: usize, epoch: u64, end: usize) {
         let core = &self.cores[at];
-        for number in core.subscribed_at.unwrap_or(end)..end {
+        let first = core.first_got.get(&epoch).copied().unwrap_or(end);
+        for number in core.subscribed_at.unwrap_or(end).min(first)..end {
             let is_due =
                 self.items[number].epoch == epoch && self.items[number].kind == Kind::Message;
             assert!(!is_due || core.got.contains(&number), "{at} has silently missed {number}");
@@ -173,7 +273,8 @@ impl World {
 
     /// Lets the frames arrive, while no time passes.
     fn settle(&mut self) {
-        for at in (0..4 * CORES).map(|turn| turn % CORES) {
+        let count = self.cores.len();
+        for at in (0..8 * count).map(|turn| turn % count) {
             if !self.cores[at].is_paused {
                 self.turn(at, usize::MAX, usize::MAX);
             }
@@ -182,7 +283,7 @@ impl World {
 
     fn run(&mut self, ticks: u64) {
         for _ in 0..ticks {
-            for at in 0..CORES {
+            for at in 0..self.cores.len() {
                 if !self.cores[at].is_paused {
                     self.tick(at);
                 }
@@ -206,25 +307,29 @@ impl World {
         for (at, core) in self.cores.iter().enumerate() {
             let state = (core.open.len(), core.broadcast.bytes(), core.broadcast.lagging());
             assert_eq!(state, (0, 0, 0), "open items, bytes and lagging cores of {at}");
-            (0..CORES)
+            (0..self.cores.len())
                 .for_each(|to| self.check_complete(to, core.broadcast.epoch, self.items.len()));
         }
         let frames = self.frames;
         self.run(2 * PROBE_TICKS);
         assert_eq!(self.frames, frames, "idle cores send nothing");
         let end = self.cores[0].broadcast.end();
-        let is_in_step = |core: &Core| core.broadcast.peers[&address(0)].sender.next == end;
+        let is_in_step = |core: &Core| {
+            let peer = core.broadcast.peers.get(&address(0));
+            peer.is_none_or(|it| !it.is_source || it.sender.next == end)
+        };
         let needs_probe = !self.cores.iter().all(is_in_step);
         let number = self.send(0, Kind::Message);
         self.settle();
         if needs_probe {
             self.run(PROBE_TICKS);
         }
-        assert_eq!(self.items[number].answers, Some(vec![0, 1, 2, 3]));
+        let all = (0..self.cores.len() as u8).collect();
+        assert_eq!(self.items[number].answers, Some(all), "an answer is missing");
     }
 
     fn random_step(&mut self, rng: &mut Rng, faults: u32) {
-        let (at, other) = (rng.usize(..CORES), rng.usize(..CORES));
+        let (at, other) = (rng.usize(..self.cores.len()), rng.usize(..self.cores.len()));
         match rng.u32(..1000 + faults) {
             0..1000 if self.cores[at].is_paused => self.cores[at].is_paused = rng.u8(..60) > 0,
             0..500 => self.turn(at, rng.usize(..12), rng.usize(..30)),
@@ -234,12 +339,24 @@ impl World {
             }
             // Scripts do not wait for room.
             960..964 => (0..rng.u8(..30)).for_each(|_| _ = self.send(at, Kind::Message)),
+            964..980 => {
+                (self.cores[at].subscribed_at, self.cores[at].first_got) = Default::default();
+                self.update_filter(at);
+            }
             750..1000 => self.is_cut[at][other] = false,
             _ => match rng.u8(..8) {
-                0 => self.restart(at),
+                0 => {
+                    let node = self.addresses[at].node;
+                    if rng.u8(..3) == 0 {
+                        self.old.insert(node);
+                    } else {
+                        self.old.remove(&node);
+                    }
+                    self.restart(at);
+                }
                 1 | 2 => self.cores[at].is_paused = true,
                 3 => self.isolate(at, true),
-                _ if at != other => {
+                _ if self.is_remote(at, other) => {
                     let link = &mut self.links[at][other];
                     link.truncate(rng.usize(..=link.len()));
                     self.is_cut[at][other] = rng.bool();
@@ -250,20 +367,49 @@ impl World {
     }
 }
 
+/// Returns whether subscribers were closed.
+fn run_seed(seed: u64, bug: Option<Bug>) -> std::thread::Result<bool> {
+    std::panic::catch_unwind(|| {
+        let mut rng = Rng::with_seed(seed);
+        let (mut world, faults) = (World::of(rng.choice(SHAPES).unwrap(), bug), rng.u32(..25));
+        (0..1500).for_each(|_| world.random_step(&mut rng, faults));
+        world.heal();
+        world.losses > 0
+    })
+}
+
+#[test]
+fn the_random_test_finds_planted_bugs() {
+    for (bug, want) in [
+        (Bug::SubscribedBeforeFilter, "silently missed"),
+        (Bug::FilterLeavesGap, "silently missed"),
+        (Bug::NodeAcknowledgesEarly, "an answer is missing"),
+    ] {
+        let failure =
+            (0..50).find_map(|seed| run_seed(seed, Some(bug)).err()?.downcast::<String>().ok());
+        assert!(failure.as_ref().is_some_and(|text| text.contains(want)), "{bug:?}: {failure:?}");
+    }
+}
+
+#[test]
+fn a_message_goes_once_to_each_node_and_on_to_cores_with_subscribers() {
+    let mut world = World::of(&[3, 3], None);
+    for at in [1, 2, 4] {
+        world.cores[at].subscribed_at = None;
+        world.update_filter(at);
+    }
+    let before = world.frames;
+    assert_eq!(world.publish(), Some(vec![0, 3, 5]));
+    assert_eq!(world.frames - before, 4, "two items and their acknowledgements");
+}
+
 #[test]
 fn messages_arrive_in_order_and_once_or_their_loss_is_told() {
     let soak = std::env::var("SOAK_SEED").ok().map(|seed| seed.parse::<u64>().expect("a number"));
     let (first, count) = soak.map_or((0, 50), |seed| (seed, 2000));
     let mut with_losses = 0;
     for seed in (0..count).map(|offset| first.wrapping_add(offset)) {
-        let run = || {
-            let (mut world, mut rng) = (World::new(), Rng::with_seed(seed));
-            let faults = rng.u32(..25);
-            (0..1500).for_each(|_| world.random_step(&mut rng, faults));
-            world.heal();
-            world.losses > 0
-        };
-        let has_losses = std::panic::catch_unwind(run).unwrap_or_else(|_| panic!("seed {seed}"));
+        let has_losses = run_seed(seed, None).unwrap_or_else(|_| panic!("seed {seed}"));
         with_losses += u64::from(has_losses);
     }
     assert!((count / 10..count).contains(&with_losses), "{with_losses} of {count} had losses");
@@ -350,7 +496,7 @@ fn a_removed_core_is_not_waited_for() {
     let mut world = World::new();
     world.cores[3].is_paused = true;
     assert_eq!(world.publish(), None);
-    world.cores[0].broadcast.set_cores(&[0, 1, 2].map(address));
+    world.cores[0].broadcast.follow(&map_of(3, 1, 8, 8), &BTreeSet::new());
     world.settle();
     assert_eq!(world.items[0].answers, Some(vec![0, 1, 2]));
     assert_eq!(world.cores[0].broadcast.bytes(), 0);

@@ -106,6 +106,7 @@ pub(super) fn execute(call: &Call<'_>, state: &mut ClientState, context: &Contex
 pub(super) fn with_view<T>(context: &Context<'_>, look: impl FnOnce(&NodeView<'_>) -> T) -> T {
     let core = &*context.core;
     let view = NodeView {
+        maxclients: context.shared.client_limit().get(),
         config: context.shared.config(),
         map: &core.config().map,
         me: context.me,

@@ -226,6 +226,16 @@ impl Clients {
         self.update_receive(index, ring);
     }
 
+    /// Frees a file. The connection that has come last would not be admitted now.
+    pub(crate) fn close_newest(&mut self, ring: &mut Ring, context: &mut Context<'_>) {
+        let open = self.slots.iter().filter_map(|slot| slot.connection.as_ref());
+        if let Some(newest) = open.max_by_key(|it| (it.replies.is_empty(), it.state.id)) {
+            let (client, fix) = (&newest.state.peer, coracle_setup::open_files::FIX);
+            tracing::warn!(target: "net", client, "client closed: the node needs its file; {fix}");
+            self.close(newest.slot(), ring, context);
+        }
+    }
+
     /// Reserves a table slot; its number goes into the ring key of the connection's socket.
     fn reserve(&mut self) -> usize {
         self.free.pop().unwrap_or_else(|| {

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
-use coracle_engine::Reply;
+use coracle_engine::{CoreId, Reply};
+
+use crate::broadcast::Filter;
 
 /// Memory that a subscription takes in addition to its name.
 const EACH_BYTES: usize = 192;
@@ -68,12 +70,23 @@ pub(super) struct Index {
     for_events: usize,
     bytes: usize,
     bytes_max: usize,
+    /// Tells the other cores of the node about them.
+    filter: Arc<Filter>,
+    core: CoreId,
 }
 
 impl Index {
     /// An empty index, whose subscriptions may take `bytes_max` bytes.
-    pub(super) fn new(bytes_max: usize) -> Self {
-        Self { spaces: Default::default(), subscribers: 0, for_events: 0, bytes: 0, bytes_max }
+    pub(super) fn new(bytes_max: usize, filter: Arc<Filter>, core: CoreId) -> Self {
+        Self {
+            spaces: Default::default(),
+            subscribers: 0,
+            for_events: 0,
+            bytes: 0,
+            bytes_max,
+            filter,
+            core,
+        }
     }
 
     /// The names of one space, with their subscribers.
@@ -130,6 +143,7 @@ impl Index {
         if own.0[space as usize].insert(Arc::clone(&name)) {
             self.bytes += name.len() + EACH_BYTES;
             self.for_events += usize::from(may_get_events(space, &name));
+            self.filter.add(self.core, (space != Space::Patterns).then_some(&name));
             names.entry(name).or_default().insert(slot);
         }
     }
@@ -147,6 +161,7 @@ impl Index {
         }
         self.subscribers -= usize::from(!own.any());
         self.bytes -= name.len() + EACH_BYTES;
+        self.filter.remove(self.core, (space != Space::Patterns).then_some(name));
         self.for_events -= usize::from(may_get_events(space, name));
         let names = &mut self.spaces[space as usize];
         let slots = names.get_mut(name).expect("the index has every subscription");

@@ -8,6 +8,7 @@ use coracle_setup::fatal::Fatal;
 use coracle_tls::Session;
 
 use super::EventLoop;
+use crate::clients::Clients;
 use crate::ring_key::Kind;
 use crate::shared::Phase;
 use crate::tls::{Arrival, Port};
@@ -16,6 +17,8 @@ use crate::tls::{Arrival, Port};
 const ARRIVALS_TURN_MAX: usize = 64;
 /// Handshakes that may be under way at `maxclients`, so that those clients can read the refusal.
 const EXCESS_CLIENTS: usize = 32;
+/// Clients beyond the limit of open files that are left alone: the reserve has that much to spare.
+const SPARED_CLIENTS: usize = 16;
 
 impl EventLoop {
     /// Takes a connection from a listener of this kind.
@@ -38,7 +41,8 @@ impl EventLoop {
         };
         let room = match port {
             Port::Clients(_) if security.has_tls() => {
-                (config.maxclients as usize).saturating_sub(self.shared.clients()) + EXCESS_CLIENTS
+                self.shared.client_limit().get().saturating_sub(self.shared.clients())
+                    + EXCESS_CLIENTS
             }
             Port::Peers if security.for_peers.is_some() => {
                 self.peers.in_links_max() * config.cores.len()
@@ -47,6 +51,15 @@ impl EventLoop {
         };
         self.handshaker.accept(port, fd, security, room);
         Ok(())
+    }
+
+    /// Reserves files for this core's log and links, and takes them from clients if it has to.
+    pub(super) fn reserve_files(&mut self, now: WallMillis) {
+        let limit = self.shared.client_limit();
+        limit.reserve(self.me.core, self.storage.file_count(), self.peers.link_count());
+        if self.shared.clients().saturating_sub(SPARED_CLIENTS) > limit.room() {
+            self.with_clients(now, Clients::close_newest);
+        }
     }
 
     /// Takes the connections whose handshakes have ended.

@@ -33,7 +33,8 @@ impl HeldClients {
         if !is_client || (standing >= Standing::Alone && !shared.user_sync().holds_clients()) {
             return Some(fd);
         }
-        if self.held.len() < HELD_MAX && standing != Standing::Refused {
+        let room = shared.client_limit().room().div_ceil(shared.config().cores.len());
+        if self.held.len() < HELD_MAX.min(room) && standing != Standing::Refused {
             self.held.push((kind, fd));
         }
         None

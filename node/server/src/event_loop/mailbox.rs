@@ -1,8 +1,10 @@
 //! Messages between the cores of one node: a bounded queue per receiver and a wake-up.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
-use coracle_engine::{CoreAddr, PeerMessage};
+use coracle_engine::{CoreAddr, CoreId, PeerMessage};
+use coracle_net::relay::Relayed;
 use coracle_ring::Waker;
 use crossbeam::queue::ArrayQueue;
 
@@ -10,9 +12,16 @@ use crossbeam::queue::ArrayQueue;
 /// turn.
 const CAPACITY: usize = 16 * 1024;
 
+pub(super) enum Mail {
+    /// From a sibling.
+    Message(PeerMessage),
+    /// From a core of another node.
+    Relayed(Relayed),
+}
+
 /// The inbound queue of one core; all cores of the node hold it.
 pub(crate) struct Mailbox {
-    queue: ArrayQueue<(CoreAddr, PeerMessage)>,
+    queue: ArrayQueue<(CoreAddr, Mail)>,
     waker: Waker,
 }
 
@@ -28,7 +37,7 @@ impl Mailbox {
 pub(crate) struct Mailboxes {
     me: CoreAddr,
     boxes: Vec<Arc<Mailbox>>,
-    overflow: Vec<Vec<PeerMessage>>,
+    overflow: Vec<VecDeque<(CoreAddr, Mail)>>,
     pushed: Vec<bool>,
 }
 
@@ -39,25 +48,31 @@ impl Mailboxes {
         Self {
             me,
             boxes,
-            overflow: (0..count).map(|_| Vec::new()).collect(),
+            overflow: (0..count).map(|_| VecDeque::new()).collect(),
             pushed: vec![false; count],
         }
     }
 
     /// The oldest message for this core.
-    pub(super) fn pop(&self) -> Option<(CoreAddr, PeerMessage)> {
+    pub(super) fn pop(&self) -> Option<(CoreAddr, Mail)> {
         self.boxes[usize::from(self.me.core.0)].queue.pop()
     }
 
     /// Sends a message to another core of the node.
     pub(super) fn push(&mut self, to: CoreAddr, message: PeerMessage) {
+        self.push_mail(self.me, to.core, Mail::Message(message));
+    }
+
+    /// The same for any mail, with its sender.
+    #[inline]
+    pub(super) fn push_mail(&mut self, from: CoreAddr, to: CoreId, mail: Mail) {
         failpoint!("xcore_before_push");
-        let index = usize::from(to.core.0);
+        let index = usize::from(to.0);
         self.pushed[index] = true;
         if !self.overflow[index].is_empty() {
-            self.overflow[index].push(message);
-        } else if let Err((_, message)) = self.boxes[index].queue.push((self.me, message)) {
-            self.overflow[index].push(message);
+            self.overflow[index].push_back((from, mail));
+        } else if let Err(rest) = self.boxes[index].queue.push((from, mail)) {
+            self.overflow[index].push_back(rest);
         }
     }
 
@@ -66,16 +81,15 @@ impl Mailboxes {
         let mut left = false;
         for (index, mailbox) in self.boxes.iter().enumerate() {
             let waiting = &mut self.overflow[index];
-            let mut sent = 0;
-            for message in waiting.iter() {
-                if mailbox.queue.push((self.me, message.clone())).is_err() {
+            while let Some(next) = waiting.pop_front() {
+                if let Err(rest) = mailbox.queue.push(next) {
+                    waiting.push_front(rest);
                     break;
                 }
-                sent += 1;
+                self.pushed[index] = true;
             }
-            waiting.drain(..sent);
             left |= !waiting.is_empty();
-            if std::mem::take(&mut self.pushed[index]) || sent > 0 {
+            if std::mem::take(&mut self.pushed[index]) {
                 mailbox.waker.wake();
             }
         }

@@ -8,6 +8,7 @@ mod arrivals;
 mod clock_warnings;
 mod failover;
 mod held_clients;
+mod mail;
 mod mailbox;
 mod memory;
 mod shutdown;
@@ -30,6 +31,7 @@ use self::memory::CoreMemory;
 use self::shutdown::Shutdown;
 use self::slowness::Slowness;
 use self::unknown_entries::UnknownEntries;
+use crate::admin;
 use crate::clients::tracking::table::Tracking;
 use crate::clients::{self, Changes, Clients, Feeds, KeyStats, Meter, Monitors, PubSub, slot_of};
 use crate::clock::{boot_and_wall, boot_ms, wall};
@@ -41,15 +43,12 @@ use crate::shared::{News, Phase, Service, Shared};
 use crate::storage::Storage;
 use crate::tls::Handshaker;
 use crate::write_trace::{Stage, WriteTrace};
-use crate::{admin, broadcast};
 
 pub(crate) use self::mailbox::{Mailbox, Mailboxes};
 
 /// Completions taken before the engine's effects are handed out: the disk and the peers work on
 /// the first part of a large turn while the second is decoded.
 const EVENTS_TURN_MAX: usize = 16;
-/// Messages taken from other cores of the node in one turn.
-const MAILBOX_TURN_MAX: usize = 4096;
 /// Results of scripts taken in one turn.
 const SCRIPT_RESULTS_TURN_MAX: usize = 256;
 /// Pause between turns in which nothing is to be done except dropping flushed keys: other processes
@@ -82,6 +81,8 @@ pub(crate) struct EventLoop {
     effects: Effects,
     /// More work is known to wait than this turn took: do not sleep before the next.
     again: bool,
+    /// Some mail of the last turn has not fitted into its mailbox.
+    has_overflow: bool,
     memory: CoreMemory,
     shutdown: Shutdown,
     slowness: Slowness,
@@ -113,7 +114,7 @@ impl EventLoop {
             handshaker: Handshaker::new(Arc::clone(shared.handshakes()), ring.waker()),
             script_tasks: shared.scripts().task_queue(ring.waker()),
             interpreter: CoreInterpreter::new(shared.scripts(), shared.users()),
-            pubsub: PubSub::new(core.config().addr, config, &core.config().map),
+            pubsub: PubSub::new(core.config().addr, &shared, &core.config().map),
             feeds: Feeds::new(config.raft.tick_ms),
             tracking: Tracking::new(config.client_memory_per_core_bytes() / 4),
             ring,
@@ -137,6 +138,7 @@ impl EventLoop {
             shared,
             effects: Effects::default(),
             again: false,
+            has_overflow: false,
             memory: CoreMemory::default(),
             shutdown: Shutdown::default(),
             slowness: Slowness::default(),
@@ -155,15 +157,7 @@ impl EventLoop {
             self.wait(next_tick, &mut events)?;
             let now = wall();
             self.core.handle(Input::Boot(boot_ms()));
-            if self.shared.layouts().number() > self.core.config().map.number() {
-                let map = self.shared.layouts().current();
-                self.core.handle(Input::Layout(Arc::clone(&map)));
-                self.pubsub.follow(&map);
-                if map.configuration().loading.is_some() {
-                    self.clients.disconnect_blocked(&mut self.core);
-                }
-                self.with_peers(|peers, context| peers.follow(map, context))?;
-            }
+            self.follow_layout()?;
             self.feeds.set_classes(self.shared.notify_keyspace_events(), &mut self.core);
             self.with_clients(now, Clients::follow_users);
             for (count, event) in events.drain(..).enumerate() {
@@ -172,7 +166,7 @@ impl EventLoop {
                 }
                 self.event(event, now)?;
             }
-            self.take_mail();
+            self.take_mail()?;
             self.take_arrivals(now)?;
             self.take_script_results(now);
             self.clients.take_finished();
@@ -198,6 +192,20 @@ impl EventLoop {
                 return Err(Fatal::new(Exit::DiskError, "the log failed", "see the log lines", ""));
             }
         }
+    }
+
+    #[inline]
+    fn follow_layout(&mut self) -> Result<(), Fatal> {
+        if self.shared.layouts().number() <= self.core.config().map.number() {
+            return Ok(());
+        }
+        let map = self.shared.layouts().current();
+        self.core.handle(Input::Layout(Arc::clone(&map)));
+        self.pubsub.follow(&map);
+        if map.configuration().loading.is_some() {
+            self.clients.disconnect_blocked(&mut self.core);
+        }
+        self.with_peers(|peers, context| peers.follow(map, context))
     }
 
     /// Submits what is queued, and sleeps until there is something to do.
@@ -304,6 +312,7 @@ impl EventLoop {
 
     /// Drains the engine's effects and executes them.
     fn act(&mut self, now: WallMillis) {
+        self.pass_on_relayed();
         let drain = self.storage.begin_drain(&self.core);
         let mut effects = std::mem::take(&mut self.effects);
         failpoint!("apply_before_batch");
@@ -375,7 +384,7 @@ impl EventLoop {
         self.with_peers(Peers::flush);
         self.with_clients(now, Clients::flush);
         self.memory.publish(self.me.core, self.clients.held(), &self.shared);
-        self.again |= self.mailboxes.flush() | self.pubsub.has_work() | self.clients.has_work();
+        self.again |= self.flush_mail() | self.pubsub.has_work() | self.clients.has_work();
         self.again |= self.feeds.has_work();
     }
 
@@ -392,9 +401,9 @@ impl EventLoop {
 
     /// Delivers the messages that have arrived, and queues the frames of the broadcast.
     fn run_pubsub(&mut self, now: WallMillis) {
-        for (from, frame) in self.peers.take_broadcasts() {
+        for (from, scope, frame) in self.peers.take_broadcasts() {
             if !self.monitors.receive(from, &frame) {
-                self.pubsub.receive(from, frame);
+                self.pubsub.receive(from, scope, frame);
             }
         }
         // Before a poll is answered, because `MONITOR` may return then.
@@ -444,24 +453,6 @@ impl EventLoop {
         act(&mut self.peers, &mut peers::Context { ring, core, shared, handshaker })
     }
 
-    /// Takes messages from the other cores of the node.
-    fn take_mail(&mut self) {
-        let pop = || self.mailboxes.pop();
-        let mail: Vec<_> = std::iter::from_fn(pop).take(MAILBOX_TURN_MAX).collect();
-        self.again = mail.len() == MAILBOX_TURN_MAX;
-        if !mail.is_empty() {
-            // It came while events were handled, and its commands get this time.
-            self.core.handle(Input::Boot(boot_ms()));
-        }
-        for (from, message) in mail {
-            if !broadcast::is_frame(&message) {
-                self.core.handle(Input::Peer { from, message });
-            } else if !self.monitors.receive(from, &message) {
-                self.pubsub.receive(from, message);
-            }
-        }
-    }
-
     /// Takes the results of the script workers.
     fn take_script_results(&mut self, now: WallMillis) {
         for count in 0..SCRIPT_RESULTS_TURN_MAX {
@@ -488,10 +479,12 @@ impl EventLoop {
         self.shared.failover().publish_tick(&mut self.core);
         self.with_peers(Peers::tick);
         self.slowness.tick(&mut self.core);
+        self.pubsub.set_meshed(self.peers.meshed(), &self.core.config().map);
         let is_slow = |it: CoreAddr| it.node != self.me.node && self.core.is_slow(it.node);
         self.pubsub.tick(|core| self.peers.reaches(core), is_slow);
         self.pubsub.tick_sharing(self.me.core.0 == 0, &self.shared);
         self.storage.tick(&mut self.core);
+        self.reserve_files(now);
         self.with_clients(now, Clients::tick);
         self.script_tasks.check_waiters(&mut self.core);
         self.key_stats.tick();

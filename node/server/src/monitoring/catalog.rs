@@ -356,7 +356,11 @@ fn of_node(&Node { sample, config, process, started, .. }: &Node<'_>) -> Vec<Fam
             data_bytes + sample.overhead_bytes,
         ),
         whole("coracle_memory_limit_bytes", "The setting maxmemory.", sample.maxmemory_bytes),
-        whole("coracle_clients_limit", "The setting maxclients.", config.maxclients.into()),
+        whole(
+            "coracle_clients_limit",
+            "The setting maxclients, or less for lack of open files.",
+            sample.maxclients as u64,
+        ),
         whole("coracle_clients_accepted_total", "Connections accepted.", sample.clients_received),
         whole(
             "coracle_clients_rejected_total",

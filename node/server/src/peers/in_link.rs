@@ -4,7 +4,7 @@
 //! (`net::peers`).
 
 use coracle_engine::{
-    ClusterMap, CoreAddr, PROTOCOL_DYNAMIC, PROTOCOL_FIRST, PeerMessage, feature_level,
+    ClusterMap, CoreAddr, CoreId, PROTOCOL_DYNAMIC, PROTOCOL_FIRST, PeerMessage, feature_level,
 };
 use coracle_net::frame::{Challenge, Decoder, Hello, Proof};
 use coracle_net::layout::{Difference, Layout, has_roles};
@@ -39,8 +39,12 @@ pub(super) struct InLink {
     pub(super) provenance: Provenance,
     /// The last position of the peer on this link, once it is admitted.
     pub(super) heard: Option<Position>,
-    /// Messages of a newcomer, which are processed when it is admitted.
-    pub(super) held: Vec<PeerMessage>,
+    /// Messages of a newcomer for this core or a sibling, which are processed when it is admitted.
+    pub(super) held: Vec<(Option<CoreId>, PeerMessage)>,
+    /// The protocol version in the peer's hello.
+    pub(super) version: u16,
+    /// It is not read, because a mailbox is full.
+    pub(super) is_paused: bool,
 }
 
 /// Progress of a handshake.

@@ -16,7 +16,7 @@ use coracle_engine::{CoreAddr, Input, NodeInfo, PeerMessage};
 use coracle_net::admission::{Refused, is_newcomer};
 use coracle_net::frame::{
     self, Challenge, Decoder, FrameBuf, FrameError, Greeting, Hello, Incoming, PROTOCOL,
-    RefusalKind,
+    PROTOCOL_RELAY, RefusalKind,
 };
 use coracle_net::layout::Layout;
 use coracle_net::peers::{StaleDisk, Verdict};
@@ -33,15 +33,13 @@ use super::addresses::OUTDATED_DNS;
 use super::forks::FORKED;
 use super::in_link::{InLink, LocalCore, Stage, check_version, foreign, wrong_secret};
 use super::{Context, Peers};
-use crate::broadcast;
 use crate::ring_key::{Kind, key};
 use crate::shared::Shared;
 use crate::tls::{Channel, send_at_once};
 
 /// Ticks that a peer has from its connection to its admission.
 const HANDSHAKE_TICKS: u32 = 200;
-/// Links that may be open beside two for every core of every other node: reconnects need the
-/// second.
+/// Links that may be open beside two for every outbound one: reconnects need the second.
 const SPARE_LINKS: usize = 16;
 
 /// The first version of the protocol whose nodes name themselves when they are dialled, and show
@@ -92,6 +90,8 @@ impl Peers {
             provenance: Provenance::default(),
             heard: None,
             held: Vec::new(),
+            version: 0,
+            is_paused: false,
         });
         context.ring.receive(socket);
         // The hello may have come with the last message of TLS.
@@ -158,15 +158,20 @@ impl Peers {
                     continue;
                 }
             };
+            let (version, sibling) = (link.version, link.decoder.sibling());
+            if sibling
+                .is_some_and(|core| usize::from(core.0) >= context.shared.config().cores.len())
+            {
+                self.refuse(index, "messages are for a core that this node does not have", context);
+                continue;
+            }
             match (std::mem::replace(&mut link.stage, Stage::Connected), frame) {
-                (Stage::Admitted(from), Incoming::Messages(mut messages)) => {
+                (Stage::Admitted(from), Incoming::Messages(messages)) => {
                     link.stage = Stage::Admitted(from);
                     if let Some(position) = link.take_position() {
                         self.known_starts.hear(position);
                     }
-                    let frames = messages.extract_if(.., |message| broadcast::is_frame(message));
-                    self.broadcasts.extend(frames.map(|frame| (from, frame)));
-                    context.core.handle_messages(from, messages);
+                    self.deliver((from, version), sibling, messages, context);
                 }
                 // The stage was taken, so the engine does not hear of a loss.
                 (Stage::Admitted(from), Incoming::Handover) => {
@@ -183,15 +188,14 @@ impl Peers {
                 (Stage::Newcomer(hello), Incoming::Messages(messages)) => {
                     let from = hello.from;
                     link.stage = Stage::Newcomer(hello);
-                    self.read_newcomer(index, from, messages, context)?;
+                    self.read_newcomer(index, (from, sibling), messages, context)?;
                 }
-                (Stage::Departing(from), Incoming::Messages(messages)) => {
+                (Stage::Departing(from), Incoming::Messages(mut messages)) => {
                     link.stage = Stage::Departing(from);
-                    for message in messages {
-                        if let PeerMessage::Forward(_) | PeerMessage::ForwardIn { .. } = message {
-                            context.core.handle(Input::Peer { from, message });
-                        }
-                    }
+                    messages.retain(|it| {
+                        matches!(it, PeerMessage::Forward(_) | PeerMessage::ForwardIn { .. })
+                    });
+                    self.deliver((from, version), sibling, messages, context);
                 }
                 (Stage::Connected, Incoming::Hello(hello)) => self.challenge(index, hello, context),
                 (Stage::Claimed(hello, challenge), Incoming::Proof(proof)) => {
@@ -241,6 +245,7 @@ impl Peers {
             frame::encode_greeting(&greeting, &mut frame);
         }
         frame::encode_challenge(&challenge, &mut frame);
+        link.version = hello.version;
         link.stage = Stage::Claimed(Box::new(hello), challenge);
         if filled == Ok(challenge.len()) {
             self.answer(index, frame, context);
@@ -398,8 +403,9 @@ impl Peers {
                 link.stage = Stage::Admitted(from);
                 link.heard = Some(Position { core: from, start, lsn: 0 });
                 context.core.handle(Input::PeerStart { node, start });
-                for message in std::mem::take(&mut link.held) {
-                    context.core.handle(Input::Peer { from, message });
+                let version = link.version;
+                for (sibling, message) in std::mem::take(&mut link.held) {
+                    self.deliver((from, version), sibling, vec![message], context);
                 }
                 if self.stale_nodes.remove(&node) {
                     tracing::info!(target: "net", %node, "the node is not refused any more");
@@ -551,6 +557,9 @@ impl Peers {
             return;
         };
         context.core.handle(Input::PeerLost(from));
+        if link.version >= PROTOCOL_RELAY {
+            self.relay.lose(&self.map, from, self.me);
+        }
         self.known_starts.has_lost_link = true;
         // It would wait for a handover in vain, and the peer has to learn of the loss too.
         let succeeds = |link: &mut InLink| link.succeeds(from);

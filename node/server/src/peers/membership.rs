@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use coracle_control::{Configuration, NodeState};
-use coracle_engine::{ClusterMap, CoreAddr, Input, PeerMessage};
+use coracle_engine::{ClusterMap, CoreAddr, CoreId, Input, PeerMessage};
 use coracle_net::admission::Refused;
 use coracle_net::frame::{self, FrameBuf};
 use coracle_net::peers::StaleDisk;
@@ -56,7 +56,7 @@ impl Peers {
     pub(super) fn read_newcomer(
         &mut self,
         index: usize,
-        from: CoreAddr,
+        (from, sibling): (CoreAddr, Option<CoreId>),
         messages: impl IntoIterator<Item = PeerMessage>,
         context: &mut Context<'_>,
     ) -> Result<(), Fatal> {
@@ -73,12 +73,12 @@ impl Peers {
                     _ => Ok(()),
                 };
             }
-            if matches!(message, PeerMessage::Control(_)) {
+            if matches!(message, PeerMessage::Control(_)) && sibling.is_none() {
                 context.core.handle(Input::Peer { from, message });
             } else if let Some(link) = &mut self.in_links[index]
                 && link.held.len() < HELD_MAX
             {
-                link.held.push(message);
+                link.held.push((sibling, message));
             }
         }
         Ok(())

@@ -17,17 +17,19 @@ mod known_starts;
 mod membership;
 mod out_links;
 mod outbound;
+mod relaying;
 mod renewal;
 mod resolver;
 mod rollback;
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Instant;
 
 use coracle_engine::{ClusterMap, Core, CoreAddr, PeerMessage};
 use coracle_net::admission::Refusals;
 use coracle_net::peers::StartHistory;
+use coracle_net::relay::Relay;
 use coracle_net::rollback::{Inquiry, Standing};
 use coracle_raft::NodeId;
 use coracle_ring::Ring;
@@ -39,6 +41,7 @@ pub(crate) use self::known_starts::KnownStarts;
 use self::out_links::OutLinks;
 use self::renewal::Renewal;
 use self::resolver::Resolver;
+use crate::broadcast::Scope;
 use crate::notices::{Notices, Outage, Outages};
 use crate::shared::Shared;
 use crate::tls::Handshaker;
@@ -59,7 +62,8 @@ pub(crate) struct Peers {
     out_links: OutLinks,
     in_links: Vec<Option<InLink>>,
     /// Frames of the broadcast that have arrived. They are not for the engine.
-    broadcasts: Vec<(CoreAddr, PeerMessage)>,
+    broadcasts: Vec<(CoreAddr, Scope, PeerMessage)>,
+    relay: Relay,
     /// The buffer into which received bytes are decrypted.
     decrypted: Vec<u8>,
     renewal: Renewal,
@@ -116,6 +120,7 @@ impl Peers {
             departing: Vec::new(),
             in_links: Vec::new(),
             broadcasts: Vec::new(),
+            relay: Relay::default(),
             decrypted: Vec::new(),
             renewal: Renewal::default(),
             resolver: Resolver::new(ring.waker()),
@@ -134,8 +139,20 @@ impl Peers {
     }
 
     /// Takes the frames of the broadcast that have arrived, with their senders.
-    pub(crate) fn take_broadcasts(&mut self) -> impl Iterator<Item = (CoreAddr, PeerMessage)> {
+    pub(crate) fn take_broadcasts(
+        &mut self,
+    ) -> impl Iterator<Item = (CoreAddr, Scope, PeerMessage)> {
         self.broadcasts.drain(..)
+    }
+
+    /// The links that this core keeps in each direction.
+    pub(crate) fn link_count(&self) -> usize {
+        self.out_links.used_count()
+    }
+
+    /// The nodes of an earlier version, to each of whose cores this one has a link.
+    pub(crate) const fn meshed(&self) -> &BTreeSet<NodeId> {
+        self.out_links.meshed()
     }
 
     /// Whether another core accepts messages of this one. The cores of one node live and die

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use coracle_engine::{ClusterMap, Input, PROTOCOL_FIRST};
-use coracle_net::frame::{Challenge, Incoming, Refusal, RefusalKind};
+use coracle_net::frame::{Challenge, Incoming, PROTOCOL_RELAY, Refusal, RefusalKind};
 use coracle_raft::NodeId;
 use coracle_ring::{Chunk, Ring, SocketId};
 use coracle_setup::data_dir::old_copy_advice;
@@ -200,7 +200,7 @@ impl Peers {
                         return Ok(());
                     }
                     self.out_links.greeted(index, greeting);
-                    self.retry_waiting(|from| from == to, context)?;
+                    self.retry_waiting(|from| from.node == to.node, context)?;
                 }
                 Ok(Some(Incoming::Challenge(challenge))) => {
                     let (version, config) =
@@ -212,6 +212,15 @@ impl Peers {
                     }
                     if version == PROTOCOL_FIRST {
                         self.answered(to, false);
+                    }
+                    let is_meshed = version < PROTOCOL_RELAY;
+                    for surplus in
+                        self.out_links.set_meshed(to.node, is_meshed, &self.map, &config.map)
+                    {
+                        self.retire(surplus, context);
+                    }
+                    if self.out_links.is_retired(index) {
+                        return Ok(());
                     }
                     self.prove(index, &challenge, context);
                 }
@@ -249,7 +258,9 @@ impl Peers {
         let proof = context.shared.peer_secrets().prove(challenge);
         self.out_links.prove(index, &proof, &self.known_starts.witness.timeline(), &self.map);
         if !self.out_links.is_spare(index) {
-            context.core.handle(Input::PeerVersion { to, version });
+            for to in self.out_links.reached_by(index) {
+                context.core.handle(Input::PeerVersion { to, version });
+            }
         }
     }
 
@@ -328,7 +339,7 @@ impl Peers {
             tracing::warn!(target: "net", core = self.me.core.0, %to, "peer link lost");
         }
         self.lose(index, why, context);
-        context.core.handle(Input::PeerLost(to));
+        self.tell_loss(index, context);
     }
 
     /// Closes a link for good.
@@ -336,7 +347,7 @@ impl Peers {
         if let Some(spare) = self.out_links.spare_of(index) {
             self.retire(spare, context);
         }
-        let (to, is_spare) = (self.out_links.target(index), self.out_links.is_spare(index));
+        let is_spare = self.out_links.is_spare(index);
         let (socket, refused) = self.out_links.retire(index);
         for (from, message) in refused {
             context.core.handle(Input::Peer { from, message });
@@ -344,9 +355,13 @@ impl Peers {
         if let Some(socket) = socket {
             context.ring.close(socket);
             if !is_spare {
-                context.core.handle(Input::PeerLost(to));
+                self.tell_loss(index, context);
             }
         }
+    }
+
+    fn tell_loss(&self, index: usize, context: &mut Context<'_>) {
+        self.out_links.reached_by(index).for_each(|to| context.core.handle(Input::PeerLost(to)));
     }
 
     /// A link broke or could not be made.

@@ -105,7 +105,8 @@ impl Peers {
         if self.standing == Standing::Alone && self.out_links.len() == 0 {
             return Ok(());
         }
-        let own = inquiry.standing(self.map.cores().filter(|core| core.node != self.me.node));
+        let own =
+            inquiry.standing(self.map.cores().filter(|&it| self.map.can_share_groups(self.me, it)));
         self.standing = context.shared.standings().publish(self.me.core, own);
         if self.standing != Standing::Cleared {
             return Ok(());

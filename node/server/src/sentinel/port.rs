@@ -124,7 +124,7 @@ impl Port {
         let Some(notices) = self.monitor.subscribe() else { return };
         // To refuse the new one would let silent clients keep all others from failing over.
         let tasks = &mut self.tasks.borrow_mut();
-        if tasks.len() >= self.monitor.shared.config().maxclients as usize {
+        if tasks.len() >= self.monitor.shared.client_limit().get() {
             tasks.pop_first().inspect(|(_, task)| task.abort());
         }
         self.last_id.update(|id| id + 1);

@@ -1,6 +1,7 @@
 //! The state that the cores of one node share: configuration, shutdown phase, core queries, and
 //! statistics for `INFO` and the admin port. Nothing here is on the data path.
 
+mod client_limit;
 mod commits;
 mod document_sync;
 mod failover;
@@ -28,6 +29,7 @@ use coracle_setup::config::Config;
 use coracle_setup::logging::DroppedLines;
 use coracle_setup::password::PeerSecrets;
 
+use self::client_limit::ClientLimit;
 use self::document_sync::DocumentSync;
 use self::failover::Failover;
 use self::sample::Neighbours;
@@ -35,6 +37,7 @@ use self::service::Pulse;
 use self::settings_sync::SettingsSync;
 use self::standings::Standings;
 use crate::admin::{ClientUse, CoreQueries, LoginDelays, NodeStats, ProcessUse, Settings, Timings};
+use crate::broadcast::Filter;
 use crate::clock::{thread_cpu, wall};
 use crate::denials::Denials;
 use crate::memory::NodeMemory;
@@ -94,6 +97,8 @@ pub(crate) struct Shared {
     settings_sync: SettingsSync,
     has_peer: AtomicBool,
     standings: Standings,
+    client_limit: ClientLimit,
+    subscriptions: Arc<Filter>,
     was_damaged: AtomicBool,
     uses_epoll: AtomicBool,
     cluster_id: u128,
@@ -131,6 +136,7 @@ impl Shared {
         let (cluster_id, core_count) = (config.cluster_id(), config.core_count());
         let timings = Arc::new(Timings::new(&config));
         Self {
+            client_limit: ClientLimit::new(&config),
             cores: (0..core_count).map(|_| Published::default()).collect(),
             settings: Settings::new(&config, Arc::clone(&timings)),
             settings_sync: SettingsSync::new(core_count),
@@ -149,6 +155,7 @@ impl Shared {
             user_sync: UserSync::default(),
             has_peer: AtomicBool::new(false),
             standings: Standings::new(core_count),
+            subscriptions: Arc::new(Filter::new(core_count.into())),
             was_damaged: AtomicBool::new(false),
             uses_epoll: AtomicBool::new(false),
             cluster_id,
@@ -187,6 +194,10 @@ impl Shared {
         }
     }
 
+    pub(crate) const fn subscriptions(&self) -> &Arc<Filter> {
+        &self.subscriptions
+    }
+
     pub(crate) const fn standings(&self) -> &Standings {
         &self.standings
     }
@@ -223,11 +234,15 @@ impl Shared {
         node * PER_NODE + self.client_ids.fetch_add(1, Ordering::Relaxed)
     }
 
+    pub(crate) const fn client_limit(&self) -> &ClientLimit {
+        &self.client_limit
+    }
+
     /// Whether one more client is allowed, given the exact number of this core and the last
     /// published ones of the others. Counts clients that are rejected.
     pub(crate) fn admits_client(&self, core: CoreId, open_here: usize) -> bool {
         self.cores[usize::from(core.0)].clients.store(open_here + 1, Ordering::Relaxed);
-        let fits = self.clients() <= self.config.maxclients as usize;
+        let fits = self.clients() <= self.client_limit.get();
         self.rejected_clients.fetch_add(u64::from(!fits), Ordering::Relaxed);
         fits
     }

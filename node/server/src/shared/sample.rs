@@ -55,6 +55,7 @@ pub(crate) struct Sample {
     pub(crate) overhead_bytes: u64,
     /// The current `maxmemory`.
     pub(crate) maxmemory_bytes: u64,
+    pub(crate) maxclients: usize,
 }
 
 /// The statistics of a core at its last tick.
@@ -119,6 +120,7 @@ impl Shared {
             dropped_log_lines: self.log_drops.count(),
             overhead_bytes: self.memory.overhead_bytes(),
             maxmemory_bytes: self.memory.limit_bytes(),
+            maxclients: self.client_limit.get(),
         }
     }
 
@@ -249,6 +251,7 @@ impl Sample {
             dropped_log_lines: 0,
             overhead_bytes: 0,
             maxmemory_bytes: 1 << 30,
+            maxclients: 10_000,
         }
     }
 }

@@ -168,6 +168,11 @@ impl Storage {
         self.driver.set_trailer(bytes, is_urgent);
     }
 
+    /// The segments that are open.
+    pub(super) fn file_count(&self) -> usize {
+        self.driver.wal().file_count()
+    }
+
     /// Disk usage of the log.
     pub(super) fn disk_use(&self) -> DiskUse {
         self.driver.disk_use()

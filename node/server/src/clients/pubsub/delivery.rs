@@ -300,6 +300,14 @@ impl Clients {
     }
 }
 
+/// The channel of an item that is a whole message. All cores get the others, so that each which has
+/// kept fragments also gets their end.
+pub(super) fn channel_of(body: &[u8]) -> Option<&[u8]> {
+    let mut words = strings(body);
+    let (name, channel) = (words.next()?, words.next()?);
+    (matches!(name, b"publish" | b"spublish") && words.count() == 1).then_some(channel)
+}
+
 /// Whether a pattern matches a channel; `None` if that takes too long to tell.
 pub(super) fn try_pattern(pattern: &[u8], channel: &[u8], steps: &mut usize) -> Option<bool> {
     let allowed = MATCH_STEPS_PER_BYTE * (pattern.len() + channel.len() + 1);

@@ -161,12 +161,13 @@ mod tests {
     use coracle_engine::testing::addr;
 
     use super::*;
-    use crate::broadcast::{Event, Limits};
+    use crate::broadcast::{Event, Filter, Limits, Siblings};
 
     /// Sends a long message and a short one, and loses the fragment with this number. Returns the
     /// bytes that the fragments of each message have.
     fn exchange(message: &[u8], lost: Option<usize>) -> Vec<Option<Vec<u8>>> {
-        let mut broadcast = Broadcast::new(addr(1, 0), 7, Limits::of_node(25));
+        let siblings = Siblings::new(Filter::new(1).into(), |_| None);
+        let mut broadcast = Broadcast::new(addr(1, 0), 7, Limits::of_node(25), siblings);
         let (mut outbox, mut reassembly) = (Outbox::new(7), Reassembly::new(10));
         for message in [message.to_vec(), Vec::new()] {
             let mut body = Vec::new();

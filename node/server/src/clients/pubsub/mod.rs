@@ -1,5 +1,5 @@
 //! Pub/sub on one core. Subscriptions stay on the subscriber's core; every message is broadcast to
-//! all cores, and so are the queries `PUBSUB` and `CLIENT LIST`. Nothing is logged.
+//! all nodes, and so are the queries `PUBSUB` and `CLIENT LIST`. Nothing is logged.
 //!
 //! `commands` takes the commands of clients, `delivery` handles what cores have broadcast, and
 //! `queries` answers and merges queries. `sharing` has what else nodes tell each other this way.
@@ -22,14 +22,15 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{BuildHasher, RandomState};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Instant;
 
 use coracle_engine::command::Reach;
 use coracle_engine::{
     ClusterMap, CoreAddr, FeatureLevel, NodeQuery, PeerMessage, Publication, Reply, Token,
 };
+use coracle_raft::NodeId;
 use coracle_ring::Chunk;
-use coracle_setup::config::Config;
 
 use self::fragments::{Outbox, Outgoing, Reassembly, WHOLE_BYTES_MAX};
 use self::pause_state::Pause;
@@ -38,7 +39,8 @@ use self::script_messages::ScriptMessage;
 use super::pushes::{Backlog, Piece};
 use super::subscriptions::{Index, Name, Space};
 use crate::admin::PubSubUse;
-use crate::broadcast::{Broadcast, Item, Kind, Limits};
+use crate::broadcast::{Broadcast, Item, Kind, Limits, Scope, Siblings};
+use crate::shared::Shared;
 
 pub(super) use self::script_messages::ScriptMessages;
 
@@ -100,6 +102,8 @@ struct Delivery {
 /// The pub/sub state of one core.
 pub(crate) struct PubSub {
     broadcast: Broadcast<Waiter>,
+    /// The nodes of an earlier version, each of whose cores gets all items.
+    meshed: BTreeSet<NodeId>,
     outbox: Outbox,
     reassembly: Reassembly,
     index: Index,
@@ -132,16 +136,23 @@ pub(crate) struct PubSub {
 }
 
 impl PubSub {
-    pub(crate) fn new(me: CoreAddr, config: &Config, map: &ClusterMap) -> Self {
+    pub(crate) fn new(me: CoreAddr, shared: &Shared, map: &ClusterMap) -> Self {
+        let (config, filter) = (shared.config(), || Arc::clone(shared.subscriptions()));
         let (epoch, memory) =
             (RandomState::new().hash_one(me), config.client_memory_per_core_bytes());
         let limits = Limits::of_node(config.raft.tick_ms);
         let mut pubsub = Self {
-            broadcast: Broadcast::new(me, epoch, limits),
+            broadcast: Broadcast::new(
+                me,
+                epoch,
+                limits,
+                Siblings::new(filter(), delivery::channel_of),
+            ),
+            meshed: BTreeSet::new(),
             outbox: Outbox::new(epoch),
             reassembly: Reassembly::new(limits.kept_ticks),
             has_level_6: false,
-            index: Index::new(memory / 2),
+            index: Index::new(memory / 2, filter(), me.core),
             targets: BTreeMap::new(),
             sharing: Sharing::default(),
             pause: Pause::default(),
@@ -169,12 +180,20 @@ impl PubSub {
         self.is_enabled = map.level() >= FeatureLevel::V4;
         self.has_level_6 = map.level() >= FeatureLevel::V6;
         self.sharing.is_on = map.level() >= FeatureLevel::V6 && map.nodes().len() > 1;
-        self.broadcast.set_cores(&map.cores().collect::<Vec<_>>());
+        self.broadcast.follow(map, &self.meshed);
+    }
+
+    /// Adapts to the versions of the other nodes.
+    pub(crate) fn set_meshed(&mut self, meshed: &BTreeSet<NodeId>, map: &ClusterMap) {
+        if self.meshed != *meshed {
+            self.meshed.clone_from(meshed);
+            self.broadcast.follow(map, meshed);
+        }
     }
 
     /// Takes a frame of another core.
-    pub(crate) fn receive(&mut self, from: CoreAddr, message: PeerMessage) {
-        self.broadcast.receive(from, message);
+    pub(crate) fn receive(&mut self, from: CoreAddr, scope: Scope, message: PeerMessage) {
+        self.broadcast.receive(from, scope, message);
     }
 
     /// Advances the timers. `reaches` tells whether the link to a core is up.
@@ -250,7 +269,7 @@ impl PubSub {
     }
 
     /// Whether commands have to wait, because the core has only just started.
-    const fn is_starting(&self) -> bool {
+    fn is_starting(&self) -> bool {
         if self.is_enabled { self.broadcast.is_starting() } else { self.level_wait_ticks > 0 }
     }
 

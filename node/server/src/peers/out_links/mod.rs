@@ -1,16 +1,17 @@
-//! The state machine of the outbound peer links, one for each core of each other node: reconnection
-//! with backoff, send queues, and whether the other end accepts messages.
+//! The state machine of the outbound peer links, one for each peer core: reconnection with backoff,
+//! send queues, and whether the other end accepts messages.
 //!
 //! Not here: sockets (`outbound`).
 
 mod handshake;
+mod paths;
 mod positions;
 mod replacement;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use coracle_engine::{ClusterMap, CoreAddr, Outcome, PeerMessage};
+use coracle_engine::{ClusterMap, CoreAddr, CoreId, Outcome, PeerMessage};
 use coracle_net::frame::{self, Challenge, Decoder, FrameBuf, Greeting, Part};
 use coracle_net::peers::Start;
 use coracle_raft::{Body, NodeId};
@@ -103,6 +104,8 @@ pub(super) struct OutLink {
     refused: bool,
     /// Not encoded yet: the messages of this turn, or those since the link went down.
     messages: Vec<PeerMessage>,
+    /// The same for the cores behind the other end.
+    relayed: Vec<(CoreId, Vec<PeerMessage>)>,
     /// Encoded and waiting for the send before it.
     queued: Vec<Chunk>,
     queued_bytes: usize,
@@ -125,6 +128,9 @@ pub(super) struct OutLinks {
     cluster_id: u128,
     links: Vec<OutLink>,
     by_address: BTreeMap<CoreAddr, usize>,
+    /// The relay for each core without a link.
+    relays: BTreeMap<CoreAddr, CoreAddr>,
+    meshed: BTreeSet<NodeId>,
     /// The link that is being made to replace another, or the one that was replaced. It is retired
     /// in between.
     spare: Option<usize>,
@@ -133,33 +139,18 @@ pub(super) struct OutLinks {
 }
 
 impl OutLinks {
-    /// Creates one link, not yet dialled, to each core of each other node.
+    /// Creates one link, not yet dialled, to each peer core.
     pub(super) fn new(
         me: CoreAddr,
         map: &ClusterMap,
         listed: &ClusterMap,
         cluster_id: u128,
     ) -> Self {
-        let (links, by_address) = (Vec::new(), BTreeMap::new());
-        let mut links = Self { me, cluster_id, links, by_address, spare: None, position: 0 };
+        let (links, by_address, relays, meshed) = Default::default();
+        let mut links =
+            Self { me, cluster_id, links, by_address, relays, meshed, spare: None, position: 0 };
         links.connect_all(map, listed);
         links
-    }
-
-    /// Adds the links that `map` needs. `listed` has the addresses of the settings.
-    pub(super) fn connect_all(&mut self, map: &ClusterMap, listed: &ClusterMap) {
-        let new = |(host, port): (&str, u16)| Addresses::new(host.to_owned(), port);
-        for to in map.cores().filter(|core| core.node != self.me.node) {
-            let stored = address(map, to).expect("cores() names only nodes of the map");
-            let index = *self.by_address.entry(to).or_insert(self.links.len());
-            if index == self.links.len() {
-                self.links.push(OutLink::new(to, new(stored)));
-            }
-            let link = &mut self.links[index];
-            link.wait_ticks_max = redial_ticks_max(map, to.node);
-            let mut both = [stored].into_iter().chain(address(listed, to));
-            link.alternative = both.find(|&other| other != link.addresses.host()).map(new);
-        }
     }
 
     /// The links to nodes of `map` at addresses that neither it nor the settings name.
@@ -196,7 +187,7 @@ impl OutLinks {
 
     /// Queues a message for a core of another node; it leaves with the next [`Self::flush`].
     pub(super) fn push(&mut self, to: CoreAddr, message: PeerMessage) {
-        let Some(&index) = self.by_address.get(&to) else {
+        let Some(index) = self.path_to(to) else {
             return;
         };
         let link = &mut self.links[index];
@@ -214,7 +205,13 @@ impl OutLinks {
         if may_drop && link.queued_bytes > QUEUED_BYTES_MAX {
             return;
         }
-        link.messages.push(message);
+        if to == link.to {
+            return link.messages.push(message);
+        }
+        match link.relayed.iter_mut().find(|(core, _)| *core == to.core) {
+            Some((_, messages)) => messages.push(message),
+            None => link.relayed.push((to.core, vec![message])),
+        }
     }
 
     /// Encodes what was pushed, and returns the operation that link `index` needs, if any.
@@ -263,7 +260,7 @@ impl OutLinks {
 
     /// Dials a core without further delay, because it claims to be up.
     pub(super) fn dial_soon(&mut self, core: CoreAddr) {
-        if let Some(&index) = self.by_address.get(&core)
+        if let Some(index) = self.path_to(core)
             && let State::Down { wait_ticks } = &mut self.links[index].state
         {
             *wait_ticks = 0;
@@ -343,7 +340,7 @@ impl OutLinks {
 
     /// Whether another core accepts messages. The cores of one node live and die together.
     pub(super) fn reaches(&self, core: CoreAddr) -> bool {
-        let link = self.by_address.get(&core).map(|&index| &self.links[index]);
+        let link = self.path_to(core).map(|index| &self.links[index]);
         link.map_or(core.node == self.me.node, OutLink::is_admitted)
     }
 
@@ -360,7 +357,7 @@ impl OutLinks {
 
     /// The start of the process that answers at the address of `core`, and that address.
     pub(super) fn answers_at(&self, core: CoreAddr) -> (Option<Start>, Option<&Addresses>) {
-        let link = self.by_address.get(&core).map(|&index| &self.links[index]);
+        let link = self.path_to(core).map(|index| &self.links[index]);
         let start = link.and_then(|link| link.greeting).map(|greeting| greeting.start);
         (start, link.map(|link| &link.addresses))
     }
@@ -457,6 +454,7 @@ impl OutLink {
             refusal: None,
             refused: false,
             messages: Vec::new(),
+            relayed: Vec::new(),
             queued: Vec::new(),
             queued_bytes: 0,
             frame: FrameBuf::default(),
@@ -464,15 +462,23 @@ impl OutLink {
     }
 
     fn encode_messages(&mut self, position: u64) {
-        let has_messages = !self.messages.is_empty();
+        let has_messages = !self.messages.is_empty() || !self.relayed.is_empty();
         if !self.told.as_mut().is_some_and(|it| it.advance(position, has_messages)) && !has_messages
         {
             return;
         }
         let lsn = self.told.map_or(0, |told| told.lsn);
-        if let Err(error) = frame::encode_at(lsn, &self.messages, &mut self.frame) {
-            // The others were sent; the sender of this one repeats it, or it times out.
-            tracing::error!(target: "net", to = %self.to, %error, "message dropped");
+        let mut encode = |sibling, messages: &[PeerMessage]| {
+            if let Err(error) = frame::encode_for(sibling, lsn, messages, &mut self.frame) {
+                // The others were sent; the sender of this one repeats it, or it times out.
+                tracing::error!(target: "net", to = %self.to, %error, "message dropped");
+            }
+        };
+        if !self.messages.is_empty() || !has_messages {
+            encode(None, &self.messages);
+        }
+        while let Some((core, messages)) = self.relayed.pop() {
+            encode(Some(core), &messages);
         }
         self.messages.clear();
         self.queue_frame();
@@ -507,10 +513,14 @@ fn address(map: &ClusterMap, core: CoreAddr) -> Option<(&str, u16)> {
 /// Drops a link's unsent messages. A forwarded command among them was certainly not executed, so
 /// the core that forwarded it may try another replica.
 fn refuse(link: &mut OutLink, refused: &mut Vec<(CoreAddr, PeerMessage)>) {
-    for message in link.messages.drain(..) {
+    let own = link.messages.drain(..).map(|message| (link.to.core, message));
+    let relayed =
+        link.relayed.drain(..).flat_map(|(core, all)| all.into_iter().map(move |it| (core, it)));
+    for (core, message) in own.chain(relayed) {
         if let PeerMessage::Forward(forward) | PeerMessage::ForwardIn { forward, .. } = message {
             let outcome = Outcome::NotExecuted { hint: None };
-            refused.push((link.to, PeerMessage::ForwardReply { id: forward.id, outcome }));
+            let from = CoreAddr { core, ..link.to };
+            refused.push((from, PeerMessage::ForwardReply { id: forward.id, outcome }));
         }
     }
 }
@@ -569,6 +579,22 @@ mod tests {
         assert_eq!(links.overdue(), [(0, socket)]);
         assert!(!links.lost(0, "no answer").is_empty());
         assert!(links.overdue().is_empty() && links.flush(0).is_none(), "not again at once");
+    }
+
+    /// A rolling upgrade, and the way back.
+    #[test]
+    fn only_a_node_that_relays_nothing_gets_a_link_to_each_core() {
+        let (map, node) = (map_of(2, 3, 8, 8), NodeId::new(2));
+        let mut links = OutLinks::new(addr(1, 1), &map, &map, 7);
+        let cores = |links: &OutLinks| links.reached_by(0).map(|it| it.core.0).collect::<Vec<_>>();
+        assert_eq!((links.len(), cores(&links)), (1, vec![1, 0, 2]));
+        links.push(addr(2, 2), forward(1));
+        assert!(links.set_meshed(node, true, &map, &map).is_empty());
+        assert_eq!((links.len(), cores(&links)), (3, vec![1]));
+        assert_eq!(links.set_meshed(node, false, &map, &map), [1, 2]);
+        assert_eq!(links.retire(2).1[0].0, addr(2, 2), "the command has moved to its own link");
+        links.push(addr(2, 2), forward(2));
+        assert_eq!(links.lost(0, "no answer")[0].0, addr(2, 2), "it is refused for its receiver");
     }
 
     /// A process that accepts the connection and never answers is not a node: the host may have

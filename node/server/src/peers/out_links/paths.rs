@@ -1,0 +1,80 @@
+//! Which link carries the messages for a core: its own, or that to a relay (`net::relay`).
+//!
+//! A node of an earlier version relays nothing, and gets a link to each core: a *mesh*.
+
+use std::collections::BTreeSet;
+
+use coracle_engine::{ClusterMap, CoreAddr};
+use coracle_net::relay;
+use coracle_raft::NodeId;
+
+use super::{Addresses, OutLink, OutLinks, address, redial_ticks_max};
+
+impl OutLinks {
+    /// Adds the links that `map` needs. `listed` has the addresses of the settings.
+    pub(in crate::peers) fn connect_all(&mut self, map: &ClusterMap, listed: &ClusterMap) {
+        let new = |(host, port): (&str, u16)| Addresses::new(host.to_owned(), port);
+        let me = self.me;
+        self.meshed.retain(|&node| map.node(node).is_some());
+        for to in map.cores().filter(|core| core.node != me.node) {
+            if !map.can_share_groups(me, to) && !self.meshed.contains(&to.node) {
+                self.relays.insert(to, relay::relay_for(map, me, to.node));
+                continue;
+            }
+            self.relays.remove(&to);
+            let stored = address(map, to).expect("cores() names only nodes of the map");
+            let index = *self.by_address.entry(to).or_insert(self.links.len());
+            if index == self.links.len() {
+                self.links.push(OutLink::new(to, new(stored)));
+            }
+            let link = &mut self.links[index];
+            link.wait_ticks_max = redial_ticks_max(map, to.node);
+            let mut both = [stored].into_iter().chain(address(listed, to));
+            link.alternative = both.find(|&other| other != link.addresses.host()).map(new);
+        }
+    }
+
+    /// Says whether a node needs a mesh. Returns the links that are to be retired.
+    pub(in crate::peers) fn set_meshed(
+        &mut self,
+        node: NodeId,
+        is_meshed: bool,
+        map: &ClusterMap,
+        listed: &ClusterMap,
+    ) -> Vec<usize> {
+        let is_news = if is_meshed { self.meshed.insert(node) } else { self.meshed.remove(&node) };
+        if !is_news {
+            return Vec::new();
+        }
+        self.connect_all(map, listed);
+        let its = self.links.iter_mut().filter(|link| link.to.node == node);
+        for (core, messages) in its.flat_map(|it| it.relayed.drain(..)).collect::<Vec<_>>() {
+            messages.into_iter().for_each(|message| self.push(CoreAddr { node, core }, message));
+        }
+        let relayed = map.cores_of(node).filter(|to| self.relays.contains_key(to));
+        relayed.filter_map(|to| self.by_address.get(&to).copied()).collect()
+    }
+
+    /// The links that are neither spare nor retired.
+    pub(in crate::peers) fn used_count(&self) -> usize {
+        self.by_address.len()
+    }
+
+    /// The nodes that were last seen to need a mesh.
+    pub(in crate::peers) const fn meshed(&self) -> &BTreeSet<NodeId> {
+        &self.meshed
+    }
+
+    /// The core at the other end of a link, and those behind it.
+    pub(in crate::peers) fn reached_by(&self, index: usize) -> impl Iterator<Item = CoreAddr> {
+        let to = self.target(index);
+        let behind = self.relays.iter().filter(move |(_, relay)| **relay == to);
+        [to].into_iter().chain(behind.map(|(&core, _)| core))
+    }
+
+    /// The link on the path to a core.
+    #[inline]
+    pub(super) fn path_to(&self, core: CoreAddr) -> Option<usize> {
+        self.by_address.get(&core).or_else(|| self.by_address.get(self.relays.get(&core)?)).copied()
+    }
+}
