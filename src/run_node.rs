@@ -21,6 +21,9 @@ pub(crate) fn run_node(mut config: Config, mut warnings: Vec<String>) -> Result<
     let outcome = Search::new(&config).map(|it| wait_for_cluster(&config, it)).transpose()?;
     let Member { data_dir, map, announcer } = enter(&mut config, outcome)?;
     logging.set_node(config.id);
+    if let Some(text) = config.unused_cpus() {
+        tracing::info!(target: "node", "{text}");
+    }
     data_dir.settle_promises(config.raft.has_leases)?;
     tracing::info!(
         target: "node",

@@ -5,6 +5,7 @@ use std::path::Path;
 use coracle_ring::Backend;
 
 use super::Config;
+use super::core_count::granted_cpus;
 use super::defaults::usable_cpus;
 use super::types::{Io, Switch};
 
@@ -31,9 +32,19 @@ impl Config {
     /// Whether each core is pinned to its CPU in [`Self::cores`]. Ask on a thread that is not
     /// pinned.
     pub fn pins_cores(&self) -> bool {
-        // This is the smaller of the CPU set and the cgroup's quota.
-        let granted = std::thread::available_parallelism().map_or(usize::MAX, usize::from);
+        let granted = granted_cpus().unwrap_or(usize::MAX);
         self.pins_among(&usable_cpus().unwrap_or_default(), granted)
+    }
+
+    /// A line for the log, if the node has one core and could use more CPUs. Ask on a thread that
+    /// is not pinned.
+    pub fn unused_cpus(&self) -> Option<String> {
+        let cpus = granted_cpus().filter(|&cpus| cpus > 1 && self.cores.len() == 1)?;
+        let how = match self.has_auto_cores {
+            true => "auto found memory, disk or shards for no more at its first start",
+            false => "a new node takes all with --core-count auto",
+        };
+        Some(format!("this node uses 1 of {cpus} CPUs: {how}; see docs/operations/change-cores.md"))
     }
 
     fn pins_among(&self, usable: &[u16], granted: usize) -> bool {

@@ -9,7 +9,7 @@ use std::path::Path;
 use super::Config;
 
 /// The smallest budget of a core. With less, its buffers and those of a restart do not fit.
-const CORE_BYTES_MIN: u64 = 64 << 20;
+pub(super) const CORE_BYTES_MIN: u64 = 64 << 20;
 /// The default budget of a core is at least this, unless a cgroup allows less.
 const CORE_BYTES_DEFAULT: u64 = 1 << 30;
 

@@ -7,6 +7,7 @@
 //! [`Config`], and `rules` checks the settings against each other.
 
 mod addresses;
+mod core_count;
 mod defaults;
 mod environment;
 mod file;
@@ -180,6 +181,8 @@ pub struct Config {
     pub allow_founding: bool,
     /// Most client connections at once. Default: 10000. Range: 1..=1000000.
     pub maxclients: u32,
+    /// `core_count` is `auto`.
+    pub(crate) has_auto_cores: bool,
     /// Seconds after which an idle client is closed, 0 for never. Default: 0. Range: 0..=31536000.
     pub timeout_seconds: u32,
     /// Threshold of the slow log in microseconds, -1 for off. Default: 10000.

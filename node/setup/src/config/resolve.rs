@@ -7,6 +7,7 @@ use coracle_control::FeatureLevel;
 use coracle_engine::NodeInfo;
 use coracle_raft::NodeId;
 
+use super::core_count::CoreCount;
 use super::listed::Listed;
 use super::sources::{Sources, missing};
 use super::table::{Given, Values};
@@ -61,6 +62,7 @@ pub(super) fn resolve(
         allow_insecure: values.allow_insecure,
         allow_founding: values.allow_founding,
         maxclients: values.maxclients,
+        has_auto_cores: sources.has_auto_cores,
         timeout_seconds: values.timeout,
         slowlog_slower_than_us: values.slowlog_log_slower_than,
         slowlog_max_len: values.slowlog_max_len,
@@ -98,7 +100,7 @@ impl Config {
 
     /// Takes a number of cores from the cluster, and the defaults that follow from it.
     pub(crate) fn adopt_cores(&mut self, cores: u16) -> Result<(), Fatal> {
-        (self.given.core_count, self.listed.cores) = (Some(cores), cores);
+        (self.given.core_count, self.listed.cores) = (Some(CoreCount::Number(cores)), cores);
         self.map = self.listed.first_map(self.map.bucket_count(), self.map.group_count())?;
         self.values = Values::new(&self.given);
         self.cores = self.values.cores.0.clone();
@@ -192,7 +194,7 @@ fn listed(sources: &mut Sources, values: &Values) -> Result<Listed, Fatal> {
             .stored
             .as_ref()
             .map_or(Some(FeatureLevel::NEWEST), |it| it.first_level),
-        cores: values.core_count,
+        cores: values.core_count.get(),
         buckets: sources.is_set("bucket_count").then_some(values.bucket_count),
         shards: sources.is_set("shard_count").then_some(values.shard_count),
     })

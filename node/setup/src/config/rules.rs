@@ -7,6 +7,7 @@ use coracle_engine::command::{COMMAND_BYTES_MAX, ENTRY_BYTES_MAX};
 use coracle_net::peers::REPLACED_MAX;
 use coracle_wal::Options;
 
+use super::core_count::CORE_SEGMENTS;
 use super::row::in_range;
 use super::{ByteSize, Config, WalConfig};
 use crate::fatal::Fatal;
@@ -75,7 +76,7 @@ impl Config {
         self.wal.validate_segment_size()?;
         size_in_range("wal.max_size", self.wal.bytes_max, 4 * self.wal.segment_bytes, 1 << 50)?;
         if self.maxdisk_bytes > 0 {
-            let min = 12 * cores * self.wal.segment_bytes;
+            let min = CORE_SEGMENTS * cores * self.wal.segment_bytes;
             let maxdisk = "maxdisk (twelve segments per core, or 0)";
             size_in_range(maxdisk, self.maxdisk_bytes, min, 1 << 50)?;
         }

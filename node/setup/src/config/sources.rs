@@ -7,6 +7,8 @@ use std::fmt::Display;
 use std::net::Ipv4Addr;
 use std::path::Path;
 
+use super::core_count::{CoreCount, Room, granted_cpus};
+use super::memory::CORE_BYTES_MIN;
 use super::table::{Given, Values, row};
 use super::{ByteSize, Flags, Origin, Setting, defaults, patterns};
 use crate::data_dir::{Identity, is_used};
@@ -21,6 +23,7 @@ pub(super) struct Sources {
     /// The identity in the data directory, if that has been used before.
     pub(super) stored: Option<Identity>,
     pub(super) warnings: Vec<String>,
+    pub(super) has_auto_cores: bool,
 }
 
 impl Sources {
@@ -79,7 +82,12 @@ impl Sources {
                 "set only one of them",
             ));
         }
+        sources.has_auto_cores =
+            sources.given.core_count.take_if(|it| *it == CoreCount::Auto).is_some();
         sources.given.check_ranges()?;
+        if sources.has_auto_cores {
+            sources.choose_cores();
+        }
         sources.add_directory();
         Ok(sources)
     }
@@ -112,6 +120,23 @@ impl Sources {
         shown
             .map(|(row, value)| Setting { key: &row.key, value, origin: self.origin(row.name) })
             .collect()
+    }
+
+    /// Makes a number of `auto`. A data directory keeps its own, whatever the machine has now.
+    fn choose_cores(&mut self) {
+        // The default for more cores may exceed the machine.
+        let of_one = Values::new(&self.given);
+        let (memory_bytes, disk_bytes) = (of_one.maxmemory.0, of_one.maxdisk.0);
+        let room = Room {
+            cpus: granted_cpus().unwrap_or(1),
+            memory_bytes,
+            shards: of_one.shard_count,
+            segments: disk_bytes.checked_div(of_one.wal_segment_size.0).filter(|_| disk_bytes > 0),
+        };
+        let cores = self.stored.as_ref().map_or_else(|| room.cores(), |stored| stored.cores);
+        self.given.core_count = Some(CoreCount::Number(cores));
+        let maxmemory = Some(ByteSize(memory_bytes.max(u64::from(cores) * CORE_BYTES_MIN)));
+        self.add(Given { maxmemory, ..Given::default() }, Origin::Default);
     }
 
     /// Takes the role and the zone from this node's entry in the table of nodes.
@@ -166,7 +191,7 @@ impl Sources {
         if !self.is_set("nodes") {
             source.id = Some(stored.node);
             source.cluster = Some(stored.cluster.clone());
-            source.core_count = (!self.is_set("cores")).then_some(stored.cores);
+            source.core_count = (!self.is_set("cores")).then_some(CoreCount::Number(stored.cores));
             if !stored.has_spread_ports {
                 let plain = self.given.port.as_ref().and_then(|it| it.number());
                 let first = |base| defaults::port_block(base, plain.unwrap_or(defaults::PORT));

@@ -26,6 +26,7 @@ use std::sync::LazyLock;
 use coracle_control::Role;
 use coracle_tls::PEER_NAME;
 
+use super::core_count::{CORES_MAX, CoreCount};
 use super::defaults;
 use super::row::{Row, in_range, settings};
 use super::size::{ByteSize, mib};
@@ -55,10 +56,13 @@ settings! { |given|
     #[arg(value_name = "DIR")]
     pub(super) volume: PathBuf = PathBuf::new();
     /// CPUs to run on, one engine core each: 0,1 or 0-3 [default: by --core-count]
-    pub(super) cores: CpuList = defaults::cpus(given.core_count);
-    /// Number of cores, on the first CPUs that the process may use; fixed at the first start of the
-    /// node [default: 1; with --join, that of most other nodes]
-    pub(super) core_count: u16 = u16::try_from(cores.0.len()).unwrap_or(u16::MAX), range 1..=256;
+    pub(super) cores: CpuList = defaults::cpus(given.core_count.map(CoreCount::get));
+    /// Number of cores, on the first CPUs that the process may use, or auto for as many as its CPUs
+    /// and memory allow; fixed at the first start of the node
+    /// [default: 1; with --join, that of most other nodes]
+    pub(super) core_count: CoreCount =
+        CoreCount::Number(u16::try_from(cores.0.len()).unwrap_or(u16::MAX)),
+        range CoreCount::Number(1)..=CoreCount::Number(CORES_MAX);
     /// Whether each core stays on one CPU
     pub(super) pin: Switch = Switch::Auto;
     /// How sockets and files are served; auto takes epoll where io_uring is refused
@@ -66,7 +70,7 @@ settings! { |given|
     /// Number of shards, each a Raft group; fixed at the first start of the cluster
     /// [default: that of the data directory or of the other nodes; 64 for a new cluster]
     pub(super) shard_count: u32 =
-        defaults::shards(core_count, given.bucket_count, given.nodes.is_some());
+        defaults::shards(core_count.get(), given.bucket_count, given.nodes.is_some());
     /// Number of buckets, the units of checkpoints; at least as many as shards, and fixed like them
     /// [default: 1024 for a new cluster]
     pub(super) bucket_count: u16 = defaults::BUCKETS;
@@ -190,12 +194,12 @@ settings! { |given|
     /// Memory for the text of cached Lua scripts
     pub(super) script_cache: ByteSize = mib(16), range mib(2)..=mib(4096);
     /// Threads that run Lua scripts, beside one for large ones [default: one per core, at least 2]
-    pub(super) script_threads: u32 = core_count.clamp(2, 256).into(), range 1..=256;
+    pub(super) script_threads: u32 = core_count.get().clamp(2, 256).into(), range 1..=256;
     /// Memory budget of the node, for example 4GiB or 4gb: writes that add data are refused at
     /// seven eighths of it; 0 for the default [default: half of the machine's memory and at least
     /// 1GiB per core, or three quarters of the cgroup's limit]
     pub(super) maxmemory: ByteSize =
-        defaults::maxmemory(core_count, given.value_cache, given.prefault);
+        defaults::maxmemory(core_count.get(), given.value_cache, given.prefault);
     /// Most memory for values that were read from the log; data and clients come first
     /// [default: a quarter of maxmemory]
     pub(super) value_cache: ByteSize = ByteSize(maxmemory.0 / 4);

@@ -9,6 +9,7 @@ use coracle_control::Role;
 use coracle_engine::EventClasses;
 use serde::Deserialize;
 
+use super::core_count::CoreCount;
 use super::size::ByteSize;
 use crate::data_dir::Hex;
 use crate::logging::LogFormat;
@@ -40,6 +41,7 @@ setting_types! {
     bool: "BOOL", bool::to_string;
     u16: "N", u16::to_string;
     u32: "N", u32::to_string;
+    CoreCount: "N", CoreCount::to_string;
     i64: "N", i64::to_string;
     String: "NAME", |text| format!("{text:?}");
     PathBuf: "FILE", |path| path.display().to_string().show();

@@ -60,6 +60,10 @@ pub(super) fn fetch(
         let fixed = has_id.then(|| fetched.cores_of(config.id.get()));
         if found.is_none() && !config.has_table() && !config.has_set_cores() {
             adopt_cores(config, fixed.unwrap_or_else(|| usual_cores(fetched)))?;
+        } else if found.is_none() && config.has_auto_cores {
+            let own = config.core_count().min(fetched.shards.len() as u16);
+            let allowed = fetched.check_new_cores(own).map_or(fetched.cores, |()| own);
+            adopt_cores(config, fixed.unwrap_or(allowed))?;
         }
         check_cores(config, fixed, fetched)?;
     }

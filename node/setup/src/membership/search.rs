@@ -81,8 +81,10 @@ impl Search {
             ("shard_count", config.map.group_count().to_string()),
             ("bucket_count", config.map.bucket_count().to_string()),
         ];
-        let is_set =
-            |key: &str| config.is_set(key) || (key == "core_count" && config.has_set_cores());
+        let is_set = |key: &str| match key {
+            "core_count" => config.has_set_cores() && !config.has_auto_cores,
+            _ => config.is_set(key),
+        };
         let shared = founded.iter().filter(|(key, _)| is_set(key));
         let own = Candidate {
             token: RandomState::new().hash_one(std::process::id()),

@@ -167,3 +167,27 @@ fn defaults_follow_the_cores_of_the_cluster() {
         assert_eq!(sized(&joined), sized(&restarted), "{extra}");
     }
 }
+
+#[test]
+fn auto_follows_the_machine_only_at_the_first_start() {
+    let cpus = std::thread::available_parallelism().expect("Linux tells").get();
+    for (text, want) in [
+        ("maxmemory = \"64GiB\"", cpus.min(64)),
+        ("maxmemory = \"300MiB\"", 1),
+        ("shard_count = 1", 1),
+        ("maxdisk = \"1GiB\"", 1),
+    ] {
+        let config = bare(&format!("core_count = \"Auto\"\n{text}")).expect(text);
+        assert_eq!((config.cores.len(), usize::from(config.core_count())), (want, want), "{text}");
+        assert_eq!(config.unused_cpus().is_some(), want == 1 && cpus > 1, "{text}");
+    }
+    let [one, auto] = ["", "core_count = \"auto\""].map(|it| bare(it).expect(it).maxmemory_bytes);
+    assert_eq!(one, auto, "more cores do not make the machine larger");
+    assert!(bare("core_count = \"all\"").expect_err("no word").to_string().contains("or auto"));
+
+    let dir = tempfile::tempdir().expect("temp dir");
+    let with =
+        |count| test_config(&format!("--data-dir {} --core-count {count}", dir.path().display()));
+    drop(DataDir::open(dir.path(), &with("61").identity(), &[]).expect("it is empty"));
+    assert_eq!(with("auto").cores.len(), 61);
+}
