@@ -8,8 +8,8 @@ use coracle_engine::{
 use coracle_net::frame::{
     Decoder, FRAME_BYTES_MAX, FrameBuf, FrameError, Greeting, HEADER_BYTES_MAX, Hello, Incoming,
     Part, REFUSAL_BYTES_MAX, Refusal, RefusalKind, SHARED_BYTES_MIN, TooLong, VERSION, encode,
-    encode_admission, encode_challenge, encode_greeting, encode_hello, encode_layout, encode_proof,
-    encode_refusal,
+    encode_admission, encode_challenge, encode_for, encode_greeting, encode_hello, encode_layout,
+    encode_proof, encode_refusal,
 };
 use coracle_net::layout::Layout;
 use coracle_net::peers::{Start, StartHistory};
@@ -290,6 +290,21 @@ fn decode_error(bytes: &[u8]) -> FrameError {
 }
 
 #[test]
+fn each_frame_names_the_sibling_that_it_is_for() {
+    let (siblings, mut frame) = ([Some(CoreId(0)), None, Some(CoreId(255))], FrameBuf::new());
+    for sibling in siblings {
+        encode_for(sibling, 0, &values(), &mut frame).expect("no message is too long");
+    }
+    let (bytes, mut decoder) = (bytes_of(&frame), Decoder::new());
+    assert_eq!(bytes[24..28], [1, 0, 0, 0]);
+    decoder.push(&bytes);
+    for sibling in siblings {
+        assert_eq!(decoder.next(), Ok(Some(Incoming::Messages(values()))));
+        assert_eq!(decoder.sibling(), sibling);
+    }
+}
+
+#[test]
 fn every_kind_of_message_arrives_in_one_frame() {
     let times = vec![PeerMessage::Times(payload(b"times"))];
     for messages in [one_of_each(), values(), entries(), times] {
@@ -497,7 +512,7 @@ fn strangers_are_told_apart() {
     assert_eq!(with(4, &[2, 0]), FrameError::UnknownVersion { version: 2, known: 1 });
     assert_eq!(with(4, &[0, 0]), FrameError::UnknownVersion { version: 0, known: 1 });
     assert_eq!(with(6, &[13]), FrameError::BadHeader("unknown kind of frame"));
-    assert_eq!(with(24, &[1]), FrameError::BadHeader("reserved bytes are not zero"));
+    assert_eq!(with(26, &[1]), FrameError::BadHeader("reserved bytes are not zero"));
     assert!(matches!(with(28, &[0, 0]), FrameError::BadChecksum { what: "frame header", .. }));
 }
 

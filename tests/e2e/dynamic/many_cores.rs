@@ -74,22 +74,22 @@ fn a_new_cluster_uses_all_cores_and_an_uneven_one_is_balanced() {
 #[test]
 fn clients_give_way_to_the_files_of_new_links() {
     let _alone = alone();
-    let mut cluster = Cluster::prepare(&Options { cores: 10, groups: 10, ..Options::single() });
+    let mut cluster = Cluster::prepare(&Options { cores: 7, groups: 7, ..Options::single() });
     let mut limited = Command::new("sh");
     limited.args(["-c", "ulimit -n 640 && exec \"$0\" \"$@\"", CORACLE]).env_clear();
     cluster.nodes[0].start_by(limited);
     cluster.wait_until_ready();
     cluster.settle();
     let mut first = cluster.nodes[0].client();
-    assert_eq!(info(&mut first, "maxclients"), 112);
+    assert_eq!(info(&mut first, "maxclients"), 128);
     let connect =
         |_| TcpStream::connect(("127.0.0.1", cluster.nodes[0].ports.plain)).expect("open");
     let _idle: Vec<_> = (0..100).map(connect).collect();
-    // Each core of either node is then a peer of all cores of the other.
-    cluster.set_cores(3);
-    cluster.join(1);
+    // Each core of the first node is then a peer of all their cores.
+    cluster.set_cores(6);
+    cluster.join(2);
     cluster.nodes[0].log_with("client closed: the node needs its file");
-    wait_until("clients are closed", || info(&mut first, "connected_clients") <= 52 + 16);
-    assert_eq!(words(&first.run("CONFIG GET maxclients")), "maxclients 52");
+    wait_until("clients are closed", || info(&mut first, "connected_clients") <= 64 + 16);
+    assert_eq!(words(&first.run("CONFIG GET maxclients")), "maxclients 64");
     assert_eq!(text(&first.run("MSET a 1 b 2")), "OK");
 }

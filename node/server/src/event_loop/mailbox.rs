@@ -96,3 +96,36 @@ impl Mailboxes {
         left
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use coracle_engine::testing::addr;
+    use coracle_ring::{Ring, RingConfig};
+
+    use super::*;
+
+    /// `Resolve` relies on the place of a loss among the messages of its link.
+    #[test]
+    fn a_full_mailbox_is_reported_and_a_loss_stays_behind_its_messages() {
+        let ring = Ring::new(RingConfig::default()).expect("a ring");
+        let boxes = vec![Mailbox::new(ring.waker()), Mailbox::new(ring.waker())];
+        let [mut relay, sibling] = [0, 1].map(|core| Mailboxes::new(addr(1, core), boxes.clone()));
+        let frame = |ticks| Relayed::Messages(vec![PeerMessage::Scans { ticks }]);
+        let sent: Vec<_> = (0..=CAPACITY as u32).map(frame).chain([Relayed::Loss]).collect();
+        let mut push = |it: &Relayed| {
+            relay.push_mail(addr(2, 0), CoreId(1), Mail::Relayed(it.clone()));
+        };
+        sent[..=CAPACITY].iter().for_each(&mut push);
+        // There is room again when the loss comes, but a frame still waits for it.
+        let mut got = Vec::from_iter(sibling.pop());
+        push(&Relayed::Loss);
+        assert!(relay.flush(), "the links have to pause");
+        got.extend(std::iter::from_fn(|| sibling.pop()));
+        assert!(!relay.flush());
+        got.extend(sibling.pop());
+        let is_same = |((from, mail), sent): (&(CoreAddr, Mail), &Relayed)| {
+            *from == addr(2, 0) && matches!(mail, Mail::Relayed(it) if it == sent)
+        };
+        assert!(got.len() == sent.len() && got.iter().zip(&sent).all(is_same));
+    }
+}
