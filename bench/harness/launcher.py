@@ -96,7 +96,7 @@ class Server:
 
     def is_up(self) -> bool:
         """Another program may have taken the port, and must get no writes."""
-        return self.info().get("process_id") == str(self.process.pid)
+        return self.info("INFO server").get("process_id") == str(self.process.pid)
 
     def cpu_seconds(self) -> float:
         """By the clock that clock_getcpuclockid(3) names. `/proc` counts in steps of 10 ms."""
