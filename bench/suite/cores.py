@@ -9,11 +9,15 @@ from harness.turns import compare
 
 ROUNDS = options.rounds(5)
 SMALL = CLOSED.but(value_size=100)
+PLAIN = SMALL.but(plain=(0,))
 PARTS = {
     "closed": ("writes of 4 KiB, 256 in flight", CLOSED),
     "small": ("writes of 100 bytes, 256 in flight", SMALL),
     "reads": ("reads of 100 bytes, 256 in flight", SMALL.but("--read-ratio 1")),
     "scripts": ("a script on many keys, 256 in flight", SMALL.but("--command eval")),
+    "plain-reads": ("plain port: pipelines of 16 reads", PLAIN.but("--read-ratio 1")),
+    "plain-single": ("plain port: 256 single writes", PLAIN.but(connections=256, pipeline=1)),
+    "plain-writes": ("plain port: pipelines of 16 writes", PLAIN),
 }
 
 
