@@ -41,7 +41,7 @@ impl Config {
     pub fn unused_cpus(&self) -> Option<String> {
         let cpus = granted_cpus().filter(|&cpus| cpus > 1 && self.cores.len() == 1)?;
         let how = match self.has_auto_cores {
-            true => "auto found memory, disk or shards for no more at its first start",
+            true => "auto chooses only at the first start, also by memory, disk and shards",
             false => "a new node takes all with --core-count auto",
         };
         Some(format!("this node uses 1 of {cpus} CPUs: {how}; see docs/operations/change-cores.md"))
