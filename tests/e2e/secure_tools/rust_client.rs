@@ -6,7 +6,7 @@ use std::time::Instant;
 use coracle_client::{Client, Error, Options, Tls};
 
 use super::{CANARY, Place, SHOP, TLS};
-use crate::common::{Cluster, PATIENCE};
+use crate::common::{Cluster, Node, PATIENCE};
 
 #[tokio::main(flavor = "current_thread")]
 pub(super) async fn check(place: &Place, cluster: &Cluster) {
@@ -20,14 +20,20 @@ pub(super) async fn check(place: &Place, cluster: &Cluster) {
     let address = format!("{SHOP}@127.0.0.1:{}", cluster.nodes[0].ports.core);
     let client = connect(&address, &tls).await.unwrap();
     let keys = Cluster::keys("shop:rust", 8);
-    let port = cluster.nodes[1].ports.core;
-    let list = format!("cli {TLS} --requirepass-file default -p {port} CLIENT LIST");
-    let began = Instant::now();
     // Only its connections to the leaders use the ports of other cores.
-    let is_ours = |client: &str| client.contains(&format!(":{port} ")) && client.contains("=shop");
-    while !place.run(&list).1.split("id=").any(is_ours) {
-        assert!(began.elapsed() < PATIENCE, "it has no connection to port {port}");
-        assert_eq!(client.get(&keys[0]).await, Ok(None::<String>));
+    let is_connected = |node: &Node| {
+        let port = node.ports.core;
+        let list = format!("cli {TLS} --requirepass-file default -p {port} CLIENT LIST");
+        let is_ours = |line: &str| line.contains(&format!(":{port} ")) && line.contains("=shop");
+        place.run(&list).1.split("id=").any(is_ours)
+    };
+    let began = Instant::now();
+    // Leaderships may still move, and the client learns of a move only by a key of that shard.
+    while !cluster.nodes[1..].iter().any(is_connected) {
+        assert!(began.elapsed() < PATIENCE, "it has no connection to the core of another node");
+        for key in &keys {
+            assert_eq!(client.get(key).await, Ok(None::<String>));
+        }
     }
     for key in &keys {
         assert_eq!(client.incr(key).await, Ok(1));
