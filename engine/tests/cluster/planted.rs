@@ -408,6 +408,7 @@ fn the_nemesis_finds_planted_bugs() {
         run,
         &[
             (Bug::ReadBeforeApplied, 1, &["stale"]),
+            // A proposal that is taken for a new leader's empty entry gets no reply.
             (
                 Bug::ProposalMatchedByIndex,
                 2,
