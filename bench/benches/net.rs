@@ -20,7 +20,7 @@ const ENTRIES: u64 = 32;
 
 fn payload() -> Payload {
     let bytes = vec![b'v'; VALUE_BYTES];
-    let checksum = crc32c::crc32c(&bytes);
+    let checksum = coracle_crc::crc32c(&bytes);
     Payload::new(bytes, checksum)
 }
 

@@ -50,7 +50,7 @@ impl Source {
 
     fn new() -> Self {
         let bytes = vec![b'v'; VALUE_BYTES];
-        let checksum = crc32c::crc32c(&bytes);
+        let checksum = coracle_crc::crc32c(&bytes);
         let payload = Payload::new(bytes, checksum);
         let (next, batch) = (LogIndex::new(1), BatchSeq::new(0));
         Self { payload, next, batch, records: Vec::new(), locations: Vec::new() }

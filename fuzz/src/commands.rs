@@ -38,5 +38,5 @@ pub(crate) fn check(input: &[u8]) {
 }
 
 pub(crate) fn parse(bytes: &[u8]) -> Option<Command> {
-    Command::parse(Payload::new(bytes, crc32c::crc32c(bytes)))
+    Command::parse(Payload::new(bytes, coracle_crc::crc32c(bytes)))
 }

@@ -119,9 +119,9 @@ fn repair(frame: &mut [u8]) -> Option<()> {
         let len = if number == count { tail.len() } else { word(row, 0)? as usize };
         let payload = tail.split_off(..len).unwrap_or_default();
         set_word(row, 0, len as u32);
-        set_word(row, 4, crc32c::crc32c(payload));
+        set_word(row, 4, coracle_crc::crc32c(payload));
     }
-    let checksum = crc32c::crc32c_append(crc32c::crc32c(&fixed[..CHECKSUM_AT]), header);
+    let checksum = coracle_crc::crc32c_append(coracle_crc::crc32c(&fixed[..CHECKSUM_AT]), header);
     set_word(fixed, CHECKSUM_AT, checksum);
     Some(())
 }

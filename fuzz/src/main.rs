@@ -62,7 +62,7 @@ fn with_bounded_memory<T>(input: &[u8], factor: usize, parse: impl FnOnce() -> T
 
 /// Cuts an input into pieces, whose lengths only the input decides.
 fn pieces(mut input: &[u8]) -> Vec<&[u8]> {
-    let mut rng = fastrand::Rng::with_seed(crc32c::crc32c(input).into());
+    let mut rng = fastrand::Rng::with_seed(coracle_crc::crc32c(input).into());
     let longest = 1 << rng.usize(..8);
     let next = || input.split_off(..rng.usize(1..=longest).min(input.len()).max(1));
     std::iter::from_fn(next).collect()

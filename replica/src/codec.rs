@@ -41,7 +41,7 @@ impl Writer {
 }
 
 pub(crate) fn payload_of(bytes: &[u8]) -> Payload {
-    Payload::new(bytes, crc32c::crc32c(bytes))
+    Payload::new(bytes, coracle_crc::crc32c(bytes))
 }
 
 /// A decoder over the remaining bytes. It accepts arbitrary input.

@@ -152,7 +152,7 @@ impl SegmentHeader {
         put_u64(&mut copy, 48, self.salt);
         put_u64(&mut copy, 56, self.first_lsn.get());
         put_u64(&mut copy, 64, self.segment_bytes);
-        let crc = crc32c::crc32c(&copy[..SEGMENT_HEADER_BYTES - 4]);
+        let crc = coracle_crc::crc32c(&copy[..SEGMENT_HEADER_BYTES - 4]);
         put_u32(&mut copy, SEGMENT_HEADER_BYTES - 4, crc);
         block[..SEGMENT_HEADER_BYTES].copy_from_slice(&copy);
         block[SEGMENT_COPY_AT..][..SEGMENT_HEADER_BYTES].copy_from_slice(&copy);
@@ -162,7 +162,7 @@ impl SegmentHeader {
     pub(crate) fn decode(block: &[u8]) -> Result<Self, SegmentHeaderError> {
         let copies = [0, SEGMENT_COPY_AT].into_iter().filter_map(|at| {
             let copy = block.get(at..)?.first_chunk::<SEGMENT_HEADER_BYTES>()?;
-            let crc = crc32c::crc32c(&copy[..SEGMENT_HEADER_BYTES - 4]);
+            let crc = coracle_crc::crc32c(&copy[..SEGMENT_HEADER_BYTES - 4]);
             (copy[..8] == SEGMENT_MAGIC && crc == u32_at(copy, SEGMENT_HEADER_BYTES - 4))
                 .then_some(copy)
         });
@@ -216,7 +216,7 @@ impl BatchHeader {
         put_u32(out, 40, self.len);
         put_u32(out, 44, self.count);
         put_u32(out, 48, self.records_crc);
-        let crc = crc32c::crc32c(&out[..BATCH_HEADER_BYTES - 4]);
+        let crc = coracle_crc::crc32c(&out[..BATCH_HEADER_BYTES - 4]);
         put_u32(out, BATCH_HEADER_BYTES - 4, crc);
     }
 
@@ -235,7 +235,7 @@ impl BatchHeader {
             || u64_at(bytes, 16) != lsn.get()
             || u16_at(bytes, 4) != FORMAT_VERSION
             || u32_at(bytes, BATCH_HEADER_BYTES - 4)
-                != crc32c::crc32c(&bytes[..BATCH_HEADER_BYTES - 4])
+                != coracle_crc::crc32c(&bytes[..BATCH_HEADER_BYTES - 4])
         {
             return None;
         }
@@ -258,7 +258,7 @@ pub(crate) fn record_seed(salt: u64, lsn: Lsn) -> u32 {
     let mut position = [0; 16];
     put_u64(&mut position, 0, salt);
     put_u64(&mut position, 8, lsn.get());
-    crc32c::crc32c(&position)
+    coracle_crc::crc32c(&position)
 }
 
 /// The kind of a record, with everything but its payload.
@@ -368,7 +368,7 @@ impl RecordHeader {
         put_u32(out, 32, self.payload_len);
         put_u32(out, 36, self.payload_crc);
         put_u32(out, 40, self.offset);
-        let crc = crc32c::crc32c_append(seed, &out[..RECORD_HEADER_BYTES - 4]);
+        let crc = coracle_crc::crc32c_append(seed, &out[..RECORD_HEADER_BYTES - 4]);
         put_u32(out, RECORD_HEADER_BYTES - 4, crc);
         crc
     }
@@ -380,7 +380,7 @@ impl RecordHeader {
         let crc = u32_at(bytes, RECORD_HEADER_BYTES - 4);
         if u16_at(bytes, 0) != RECORD_MAGIC
             || u32_at(bytes, 40) as usize != offset
-            || crc != crc32c::crc32c_append(seed, &bytes[..RECORD_HEADER_BYTES - 4])
+            || crc != coracle_crc::crc32c_append(seed, &bytes[..RECORD_HEADER_BYTES - 4])
         {
             return None;
         }

@@ -42,7 +42,7 @@ impl<'a> Delegation<'a> {
         let mut args = view.args().skip(2);
         let mut next = || {
             let bytes = args.next()?;
-            let command = Command::parse(Payload::new(bytes, crc32c::crc32c(bytes)))?;
+            let command = Command::parse(Payload::new(bytes, coracle_crc::crc32c(bytes)))?;
             let is_of_client = |step: CommandView<'_>| {
                 step.op.is_part() && !matches!(step.op, Op::Splice | Op::Receipt | Op::Note)
             };

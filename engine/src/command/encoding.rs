@@ -160,7 +160,7 @@ impl Command {
         let mut shared: Arc<[u8]> = std::iter::repeat_n(0, size).collect();
         let bytes = Arc::make_mut(&mut shared);
         fill(bytes);
-        let checksum = crc32c::crc32c(bytes);
+        let checksum = coracle_crc::crc32c(bytes);
         Self::of_checked(Payload::new(shared, checksum), op, slot)
     }
 
@@ -207,7 +207,7 @@ impl Command {
             self.payload.edit(|bytes| {
                 // The flags are the second byte of a command.
                 starts.iter().for_each(|start| bytes[start + 1] |= flag);
-                crc32c::crc32c(bytes)
+                coracle_crc::crc32c(bytes)
             });
         }
     }
@@ -344,7 +344,7 @@ impl<'a> CommandView<'a> {
     /// A copy of the command.
     pub(crate) fn to_command(self) -> Command {
         Command::of_checked(
-            Payload::new(self.bytes, crc32c::crc32c(self.bytes)),
+            Payload::new(self.bytes, coracle_crc::crc32c(self.bytes)),
             self.op,
             self.slot,
         )
@@ -409,7 +409,10 @@ impl<'a> CommandView<'a> {
         head[..8].copy_from_slice(&self.bytes[..8]);
         let time_to_live = self.time_to_live().filter(|_| self.operand != 0);
         head[8..].copy_from_slice(&time_to_live.unwrap_or(self.operand).to_le_bytes());
-        crc32c::crc32c_append(crc32c::crc32c_append(before, &head), &self.bytes[HEADER_BYTES..])
+        coracle_crc::crc32c_append(
+            coracle_crc::crc32c_append(before, &head),
+            &self.bytes[HEADER_BYTES..],
+        )
     }
 
     /// Arguments as ranges of the encoding.
@@ -577,7 +580,7 @@ mod tests {
             let header = Header { flags, operand: exp, ..header };
             let command = header.encode(&[&key, &value]);
             let payload = command.payload();
-            prop_assert_eq!(payload.checksum(), crc32c::crc32c(payload.bytes()));
+            prop_assert_eq!(payload.checksum(), coracle_crc::crc32c(payload.bytes()));
             let view = CommandView::parse(command.payload().bytes()).unwrap();
             prop_assert_eq!((view.op, view.flags, view.slot), (Op::Set, flags, slot()));
             prop_assert_eq!((view.at.0, view.operand), (at, exp));

@@ -99,7 +99,7 @@ impl Request {
 
     pub(crate) fn decode(view: &CommandView<'_>) -> Option<Self> {
         let [core, count, round, instance, received] = unpack(view.arg(0)).try_into().ok()?;
-        let filter = |bytes: &[u8]| Command::parse(Payload::new(bytes, crc32c::crc32c(bytes)));
+        let filter = |bytes: &[u8]| Command::parse(Payload::new(bytes, coracle_crc::crc32c(bytes)));
         Some(Self {
             step: Step::of(view)?,
             name: [core, count],

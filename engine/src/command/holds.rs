@@ -172,7 +172,7 @@ pub(crate) fn counted_id(field: &[u8]) -> Option<&[u8]> {
 
 /// The field with the failed deliveries of an element. In its queue it has no id but its content.
 pub(crate) fn failures_field(element: &[u8]) -> Vec<u8> {
-    format!("{:08x}-{}{FAILURES_SUFFIX}", crc32c::crc32c(element), element.len()).into_bytes()
+    format!("{:08x}-{}{FAILURES_SUFFIX}", coracle_crc::crc32c(element), element.len()).into_bytes()
 }
 
 pub(crate) fn is_failures_field(field: &[u8]) -> bool {

@@ -101,7 +101,7 @@ fn is_read_of_client(view: &CommandView<'_>) -> bool {
 
 fn seal(id: u64, bytes: &mut [u8]) -> Payload {
     bytes[1..HEAD_BYTES].copy_from_slice(&id.to_le_bytes());
-    Payload::new(&*bytes, crc32c::crc32c(bytes))
+    Payload::new(&*bytes, coracle_crc::crc32c(bytes))
 }
 
 #[cfg(test)]

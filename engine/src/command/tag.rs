@@ -65,7 +65,7 @@ impl SessionTag {
 /// A bucket cannot ask the counter. If it took an invented id, evicting that would lock out all
 /// lower ones; and an id of another cluster would get the replies of another client.
 pub(crate) fn client_id(cluster: u32, count: u64) -> u64 {
-    let check = crc32c::crc32c_append(cluster, &count.to_le_bytes());
+    let check = coracle_crc::crc32c_append(cluster, &count.to_le_bytes());
     count << CLIENT_CHECK_BITS | u64::from(check >> (u32::BITS - CLIENT_CHECK_BITS))
 }
 

@@ -216,7 +216,7 @@ impl Core {
 
     /// Appends any bytes to the log of a group that is led here, as a later version might.
     pub fn propose_bytes(&mut self, group: GroupId, bytes: &[u8]) -> Option<LogIndex> {
-        let payload = coracle_raft::Payload::new(bytes, crc32c::crc32c(bytes));
+        let payload = coracle_raft::Payload::new(bytes, coracle_crc::crc32c(bytes));
         let position = self.ctx.groups.get_mut(group)?.raft.propose(payload).ok()?;
         self.ctx.groups.mark(group);
         Some(position.index)

@@ -58,7 +58,7 @@ fn fingerprint(element: &[u8]) -> u32 {
     let is_separator = |byte: &u8| !matches!(byte, b'0'..=b'9' | b'a'..=b'f' | b'-');
     let mut words = ends.into_iter().flat_map(|end| end.split(is_separator));
     let id = words.find(|word| word.len() >= ID_BYTES);
-    crc32c::crc32c(id.unwrap_or(&element[..element.len().min(ID_BYTES)]))
+    coracle_crc::crc32c(id.unwrap_or(&element[..element.len().min(ID_BYTES)]))
 }
 
 #[cfg(test)]

@@ -573,5 +573,5 @@ enum ItemsMut<'a> {
 
 /// Adds the checksum of a command to that of the value that it changes.
 fn fold_checksum(before: u32, command: &Payload) -> u32 {
-    crc32c::crc32c_append(before, &command.checksum().to_le_bytes())
+    coracle_crc::crc32c_append(before, &command.checksum().to_le_bytes())
 }

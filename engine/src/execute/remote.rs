@@ -85,7 +85,7 @@ impl Workspace {
                 reply
             }
             None => {
-                let payload = Payload::new(view.bytes(), crc32c::crc32c(view.bytes()));
+                let payload = Payload::new(view.bytes(), coracle_crc::crc32c(view.bytes()));
                 let command = Command::parse(payload).expect("it was checked");
                 if should_wait {
                     let mut commands = calls.commands.clone();

@@ -134,7 +134,7 @@ fn write_part(
     budget: &WorkBudget,
 ) -> Reply {
     let bytes = command.view.bytes();
-    let payload = Payload::new(bytes, crc32c::crc32c(bytes));
+    let payload = Payload::new(bytes, coracle_crc::crc32c(bytes));
     let command = LogCommand { payload: &payload, location: None, ..command };
     dispatch::apply(bucket, values, &command, budget)
 }

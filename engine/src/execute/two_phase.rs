@@ -233,7 +233,7 @@ impl Entry<'_, '_> {
                 (Op::Del, _) | (_, None) => self.bucket.remove(key),
                 (Op::Set, Some(expires_at)) => {
                     let pair = Pair::of_string(key, part.arg(1));
-                    let checksum = crc32c::crc32c(part.bytes());
+                    let checksum = coracle_crc::crc32c(part.bytes());
                     self.bucket.insert(Item { pair, version, expires_at, checksum })
                 }
                 (Op::RenameInSlot, Some(expires_at)) => moved.and_then(|mut item| {

@@ -47,7 +47,7 @@ impl DigestReport {
             bytes.push(u8::from(part.is_some()));
             bytes.extend_from_slice(&part.unwrap_or(0).to_le_bytes());
         }
-        let checksum = crc32c::crc32c(&bytes);
+        let checksum = coracle_crc::crc32c(&bytes);
         Payload::new(bytes, checksum)
     }
 
@@ -360,7 +360,7 @@ mod tests {
         ) {
             let said = DigestReport { index: LogIndex::new(index), clock, buckets };
             let payload = said.encode(GroupId::new(7));
-            prop_assert_eq!(payload.checksum(), crc32c::crc32c(payload.bytes()));
+            prop_assert_eq!(payload.checksum(), coracle_crc::crc32c(payload.bytes()));
             let bytes = payload.bytes();
             prop_assert_eq!(DigestReport::parse(bytes), Some((GroupId::new(7), said)));
             prop_assert_eq!(DigestReport::parse(&bytes[..cut % bytes.len()]), None);

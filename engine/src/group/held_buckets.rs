@@ -23,7 +23,7 @@ impl Held {
             bytes.extend_from_slice(&at.term.get().to_le_bytes());
             bytes.extend_from_slice(&at.index.get().to_le_bytes());
         }
-        let checksum = crc32c::crc32c(&bytes);
+        let checksum = coracle_crc::crc32c(&bytes);
         Payload::new(bytes, checksum)
     }
 

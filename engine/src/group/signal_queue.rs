@@ -71,7 +71,7 @@ impl SignalQueue {
             return;
         }
         for (&core, bytes) in self.by_core.iter_mut().filter(|(_, bytes)| !bytes.is_empty()) {
-            let payload = Payload::new(bytes.as_slice(), crc32c::crc32c(bytes));
+            let payload = Payload::new(bytes.as_slice(), coracle_crc::crc32c(bytes));
             sends.push((core, PeerMessage::Signals(payload)));
             bytes.clear();
         }

@@ -151,7 +151,7 @@ impl<'a> Piece<'a> {
 }
 
 fn payload(bytes: Vec<u8>) -> Payload {
-    let checksum = crc32c::crc32c(&bytes);
+    let checksum = coracle_crc::crc32c(&bytes);
     Payload::new(bytes, checksum)
 }
 

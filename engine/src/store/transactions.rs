@@ -213,7 +213,7 @@ impl Transactions {
         let (prepared, decided) = (long(bytes)?, long(bytes)?);
         for _ in 0..prepared {
             let (txn_id, index, content) = record(bytes)?;
-            let command = Command::parse(Payload::new(content, crc32c::crc32c(content)));
+            let command = Command::parse(Payload::new(content, coracle_crc::crc32c(content)));
             table.prepare(txn_id, index, command.filter(|it| it.op() == Op::Prepare)?);
         }
         for _ in 0..decided {

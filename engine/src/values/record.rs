@@ -44,7 +44,7 @@ impl<'a> ValueRecord<'a> {
         bytes.extend_from_slice(&self.bucket.0.to_le_bytes());
         bytes.extend_from_slice(self.key);
         bytes.extend_from_slice(self.value);
-        let checksum = crc32c::crc32c(&bytes);
+        let checksum = coracle_crc::crc32c(&bytes);
         Payload::new(bytes, checksum)
     }
 }

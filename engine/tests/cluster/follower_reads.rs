@@ -72,7 +72,7 @@ fn step(cluster: &mut Cluster, node: u32, input: Input) -> Effects {
 }
 
 fn signal(from: u32, bytes: &[u8]) -> Input {
-    let message = PeerMessage::Signals(Payload::new(bytes, crc32c::crc32c(bytes)));
+    let message = PeerMessage::Signals(Payload::new(bytes, coracle_crc::crc32c(bytes)));
     Input::Peer { from: addr(from, 0), message }
 }
 

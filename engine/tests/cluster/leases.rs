@@ -209,7 +209,7 @@ pub(crate) fn no_promise_follows_a_vote_in_the_same_turn() {
         assert!(!votes || gets_vote(&mut cluster, true));
         // A `Signal::Lease`.
         let bytes = [&[11][..], &[1; 16]].concat();
-        let message = PeerMessage::Signals(Payload::new(&bytes[..], crc32c::crc32c(&bytes)));
+        let message = PeerMessage::Signals(Payload::new(&bytes[..], coracle_crc::crc32c(&bytes)));
         let now = cluster.boot_ms(2) + PROMISE_MS - 1;
         let core = cluster.core_mut(addr(2, 0));
         assert!(!core.is_bound(SHARD, now));

@@ -191,7 +191,7 @@ impl Decoder {
                 while let Some(&blob) = self.wire.blobs.get(self.blobs.len()) {
                     let len = blob.len_bytes as usize;
                     let piece = take(input, len.saturating_sub(self.open.len()));
-                    *checksum = crc32c::crc32c_append(*checksum, piece);
+                    *checksum = coracle_crc::crc32c_append(*checksum, piece);
                     if piece.len() < len {
                         self.open.extend_from_slice(piece);
                         if self.open.len() < len {
@@ -222,7 +222,7 @@ impl Decoder {
 
     /// Validates a complete header. Returns the next stage.
     fn read_header(&mut self, fixed: Fixed) -> Result<Stage, FrameError> {
-        let checksum = crc32c::crc32c_append(fixed.own_checksum, &self.header);
+        let checksum = coracle_crc::crc32c_append(fixed.own_checksum, &self.header);
         expect_checksum("frame header", checksum, fixed.checksum)?;
         let (header, padding) =
             self.header.split_at_checked(fixed.header_bytes).unwrap_or_default();
@@ -369,7 +369,7 @@ mod tests {
     fn payloads_grow_with_their_bytes() {
         for len in [40_000, 100_001, 8 << 20] {
             let bytes = vec![7; len];
-            let payload = Payload::new(bytes.as_slice(), crc32c::crc32c(&bytes));
+            let payload = Payload::new(bytes.as_slice(), coracle_crc::crc32c(&bytes));
             let (at, slot) = (WallMillis(1), SlotId::of_key(b"key"));
             let forward = Forward { id: 1, at, slot, access: Access::Write, payload };
             let message = PeerMessage::Forward(forward);

@@ -127,9 +127,9 @@ pub(crate) fn push_headers_at(
     let fixed = words.as_flattened();
     const PADDING: [u8; HEADER_ALIGN] = [0; HEADER_ALIGN];
     let padding = PADDING.get(..padded(header.len()) - header.len()).unwrap_or_default();
-    let checksum = crc32c::crc32c(fixed);
-    let checksum = crc32c::crc32c_append(checksum, header);
-    let checksum = crc32c::crc32c_append(checksum, padding);
+    let checksum = coracle_crc::crc32c(fixed);
+    let checksum = coracle_crc::crc32c_append(checksum, header);
+    let checksum = coracle_crc::crc32c_append(checksum, padding);
     out.reserve(FIXED_BYTES + padded(header.len()));
     out.extend_from_slice(fixed);
     out.extend_from_slice(&checksum.to_le_bytes());
@@ -168,7 +168,7 @@ pub(crate) fn read_fixed(bytes: &[u8; FIXED_BYTES]) -> Result<Fixed, FrameError>
         lsn: u64::from(u32_at(covered, 16)) | u64::from(u32_at(covered, 20)) << 32,
         sibling: u16_at(covered, 24).checked_sub(1).map(CoreId),
         checksum: u32_at(checksum, 0),
-        own_checksum: crc32c::crc32c(covered),
+        own_checksum: coracle_crc::crc32c(covered),
     };
     check_len("frame header", fixed.header_bytes, HEADER_BYTES_MAX)?;
     let frame_bytes = FIXED_BYTES + fixed.padded_bytes() + fixed.tail_bytes;

@@ -179,7 +179,10 @@ pub fn encode_refusal(kind: RefusalKind, text: &str, frame: &mut FrameBuf) {
             RefusalKind::StaleDisk => refusal_kind::STALE_DISK,
             RefusalKind::Removed => REFUSAL_REMOVED,
         },
-        text: BlobV1 { len_bytes: text.len() as u32, checksum: crc32c::crc32c(text.as_bytes()) },
+        text: BlobV1 {
+            len_bytes: text.len() as u32,
+            checksum: coracle_crc::crc32c(text.as_bytes()),
+        },
     };
     let header = to_rkyv(&wire, rkyv::util::AlignedVec::new());
     frame.append(|out| {

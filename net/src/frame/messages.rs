@@ -108,7 +108,7 @@ impl Tables {
                     wire.count_run(run::REPLY);
                     wire.replies.push(*id);
                     let bytes = replies.next().unwrap_or_default();
-                    let checksum = crc32c::crc32c(bytes);
+                    let checksum = coracle_crc::crc32c(bytes);
                     wire.blobs.push(BlobV1 { len_bytes: bytes.len() as u32, checksum });
                 }
                 PeerMessage::Digests(_) => wire.count_run(run::DIGESTS),

@@ -20,7 +20,7 @@ use coracle_raft::{
 use proptest::prelude::*;
 
 fn payload(bytes: &[u8]) -> Payload {
-    Payload::new(bytes.to_vec(), crc32c::crc32c(bytes))
+    Payload::new(bytes.to_vec(), coracle_crc::crc32c(bytes))
 }
 
 fn position(term: u64, index: u64) -> LogPosition {
@@ -353,7 +353,7 @@ fn checksums_of_payloads_are_taken_from_their_creator() {
     let (at, slot) = (WallMillis(0), SlotId::of_key(b"k"));
     let forward = Forward { id: 1, at, slot, access: Access::Write, payload: forged };
     let error = decode_error(&encoded(&[PeerMessage::Forward(forward)]));
-    let got = crc32c::crc32c(b"command");
+    let got = coracle_crc::crc32c(b"command");
     assert_eq!(error, FrameError::BadChecksum { what: "payload", got, expected: 1234 });
 }
 
@@ -839,8 +839,8 @@ mod sealed {
     fn seal(frame: &mut [u8]) {
         let header = u32::from_le_bytes(frame[8..12].try_into().expect("four bytes")) as usize;
         let end = (32 + header.next_multiple_of(16)).min(frame.len());
-        let checksum = crc32c::crc32c(&frame[..28]);
-        let checksum = crc32c::crc32c_append(checksum, &frame[32..end]);
+        let checksum = coracle_crc::crc32c(&frame[..28]);
+        let checksum = coracle_crc::crc32c_append(checksum, &frame[32..end]);
         frame[28..32].copy_from_slice(&checksum.to_le_bytes());
     }
 
@@ -907,7 +907,7 @@ mod sealed {
     #[test]
     fn lengths_that_do_not_match_are_refused() {
         let messages = [append(4, &[b"ab", b"c"])];
-        let blob = u32s(&[2, crc32c::crc32c(b"ab")]);
+        let blob = u32s(&[2, coracle_crc::crc32c(b"ab")]);
         for len in [1, 3, u32::MAX] {
             let error = forge(&messages, &blob, &u32s(&[len]));
             let want = "lengths of the payloads are not the length of the tail";
@@ -983,9 +983,9 @@ mod sealed {
         for (good, bad) in [(b":1\r\n", b"x1\r\n"), (b":1\r\n", b"$9\r\n"), (b":1\r\n", b"_\r\n:")]
         {
             let mut frame = encoded(&[reply(1, Reply::Integer(1))]);
-            let old = crc32c::crc32c(good).to_le_bytes();
+            let old = coracle_crc::crc32c(good).to_le_bytes();
             let at = frame.windows(4).position(|window| window == old).expect("is there");
-            frame[at..at + 4].copy_from_slice(&crc32c::crc32c(bad).to_le_bytes());
+            frame[at..at + 4].copy_from_slice(&coracle_crc::crc32c(bad).to_le_bytes());
             let tail = frame.len() - 4;
             frame[tail..].copy_from_slice(bad);
             seal(&mut frame);

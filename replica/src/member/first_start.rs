@@ -57,7 +57,7 @@ impl FirstStart {
         if self.new.len() + 1 == members.len() && !waits {
             let salt = if members.len() == 1 { context.start } else { 0 };
             let fields = Writer::default().bytes(&context.options.cluster).members(&members);
-            let group = GroupId::new(crc32c::crc32c(&fields.u64(salt).0));
+            let group = GroupId::new(coracle_crc::crc32c(&fields.u64(salt).0));
             self.decide(Founding { group, founders: members }, HardState::default(), log);
         }
     }

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 
-use crc32c::{Crc32cReader, Crc32cWriter};
+use coracle_crc::{Crc32cReader, Crc32cWriter};
 
 use crate::codec::Writer;
 use crate::error::Failure;

@@ -160,7 +160,7 @@ fn snapshots_of_another_version_are_refused_unless_they_are_converted() {
     let mut bytes = fs::read(&path).unwrap();
     bytes[8] = 2;
     let (content, checksum) = bytes.split_last_chunk_mut().unwrap();
-    *checksum = crc32c::crc32c(content).to_le_bytes();
+    *checksum = coracle_crc::crc32c(content).to_le_bytes();
     fs::write(&path, bytes).unwrap();
     assert_eq!(refusal(&options), Failure::Format { path, found: 2, known: 1 });
 }

@@ -153,7 +153,7 @@ impl Section {
         put_u32(&mut section_id, 8, group.get());
         put_u32(&mut section_id, 12, u32::from(bucket));
         put_u64(&mut section_id, 16, len);
-        crc32c::crc32c_append(seed, &section_id)
+        coracle_crc::crc32c_append(seed, &section_id)
     }
 
     pub(super) fn encode(&self) -> [u8; ENTRY_BYTES] {
@@ -180,7 +180,7 @@ impl Section {
 /// Reads one copy of the directory; `None` if its checksum or layout is invalid.
 pub(super) fn decode_directory(bytes: &[u8], seed: u32, trailer: &Trailer) -> Option<Vec<Section>> {
     if bytes.len() != trailer.directory_bytes()
-        || crc32c::crc32c_append(seed, bytes) != trailer.directory_crc
+        || coracle_crc::crc32c_append(seed, bytes) != trailer.directory_crc
     {
         return None;
     }
@@ -197,7 +197,7 @@ pub(super) fn decode_directory(bytes: &[u8], seed: u32, trailer: &Trailer) -> Op
 
 /// Adds the checksum and writes both copies into their block. Returns the checksum.
 fn seal(copy: &mut [u8; COPY_BYTES], seed: u32, block: &mut [u8]) -> u32 {
-    let crc = crc32c::crc32c_append(seed, &copy[..COPY_BYTES - 4]);
+    let crc = coracle_crc::crc32c_append(seed, &copy[..COPY_BYTES - 4]);
     put_u32(copy, COPY_BYTES - 4, crc);
     block[..COPY_BYTES].copy_from_slice(copy);
     block[SECOND_COPY_AT..][..COPY_BYTES].copy_from_slice(copy);
@@ -207,7 +207,7 @@ fn seal(copy: &mut [u8; COPY_BYTES], seed: u32, block: &mut [u8]) -> u32 {
 fn undamaged_copy(block: &[u8], magic: [u8; 8], seed: u32) -> Option<&[u8; COPY_BYTES]> {
     [0, SECOND_COPY_AT].into_iter().find_map(|at| {
         let copy = block.get(at..)?.first_chunk::<COPY_BYTES>()?;
-        let crc = crc32c::crc32c_append(seed, &copy[..COPY_BYTES - 4]);
+        let crc = coracle_crc::crc32c_append(seed, &copy[..COPY_BYTES - 4]);
         (copy[..8] == magic && crc == u32_at(copy, COPY_BYTES - 4)).then_some(copy)
     })
 }
@@ -239,7 +239,7 @@ mod tests {
         assert_eq!(entry[..16], *b"\x01\0\0\0\x02\0\0\0\0\x10\0\0\0\0\0\0");
         assert_eq!(entry[16..], *b"\x03\0\0\0\0\0\0\0\x07\x06\x05\x04\0\0\0\0");
 
-        let trailer = Trailer::new(8192, 1, crc32c::crc32c_append(seed, &entry));
+        let trailer = Trailer::new(8192, 1, coracle_crc::crc32c_append(seed, &entry));
         assert_eq!(trailer.file_bytes, 8192 + 3 * 4096);
         trailer.encode(seed, &mut block);
         assert_eq!(block[..16], *b"CORACLET\0\x50\0\0\0\0\0\0");
@@ -270,7 +270,7 @@ mod tests {
         ];
         for (name, sections, want) in cases {
             let bytes: Vec<u8> = sections.iter().flat_map(Section::encode).collect();
-            let crc = crc32c::crc32c_append(7, &bytes);
+            let crc = coracle_crc::crc32c_append(7, &bytes);
             let trailer = Trailer::new(8192, sections.len() as u32, crc);
             assert_eq!(decode_directory(&bytes, 7, &trailer).is_some(), want, "{name}");
             assert_eq!(decode_directory(&bytes, 8, &trailer), None, "{name}");

@@ -287,7 +287,7 @@ fn read_sections<D: Disk>(
         } else {
             let bytes = window.get(disk, (&bulk, &frame.file), section, frame.file_bytes);
             let is_intact = |bytes: &&[u8]| {
-                bytes.len() as u64 == len && crc32c::crc32c_append(seed, bytes) == crc
+                bytes.len() as u64 == len && coracle_crc::crc32c_append(seed, bytes) == crc
             };
             bytes.map(|bytes| Some(bytes).filter(is_intact))
         };
@@ -368,7 +368,7 @@ impl Window {
         for offset in (section.offset..end).step_by(WINDOW_BYTES as usize) {
             let part = &mut self.buffer[..WINDOW_BYTES.min(end - offset) as usize];
             let read = disk.read_at(file, offset, part)?;
-            crc = crc32c::crc32c_append(crc, &part[..read]);
+            crc = coracle_crc::crc32c_append(crc, &part[..read]);
         }
         Ok(crc)
     }

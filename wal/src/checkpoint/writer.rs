@@ -127,7 +127,7 @@ impl<D: Disk> CheckpointWriter<D> {
             self.pad(SECTION_ALIGN)?;
         }
         let (offset, crc) = self.pieces.unwrap_or((self.bytes(), 0));
-        self.pieces = Some((offset, crc32c::crc32c_append(crc, bytes)));
+        self.pieces = Some((offset, coracle_crc::crc32c_append(crc, bytes)));
         self.put(bytes)
     }
 
@@ -154,8 +154,8 @@ impl<D: Disk> CheckpointWriter<D> {
         let len = pieces_len + bytes.len() as u64;
         // The checksum begins with the length, which was not known while the pieces were written.
         let seed = Section::seed(self.seed, self.number, group, bucket, len);
-        let crc = crc32c::crc32c_combine(seed, pieces_crc, pieces_len as usize);
-        let crc = crc32c::crc32c_append(crc, bytes);
+        let crc = coracle_crc::crc32c_combine(seed, pieces_crc, pieces_len as usize);
+        let crc = coracle_crc::crc32c_append(crc, bytes);
         let section = Section { group, bucket, offset, len, crc };
         let before = self.sections.insert(section.key(), section);
         assert!(before.is_none(), "{group} bucket {bucket} has a section already");
@@ -250,7 +250,7 @@ impl<D: Disk> CheckpointWriter<D> {
         let entries: Vec<[u8; ENTRY_BYTES]> = self.sections.values().map(Section::encode).collect();
         let directory = entries.as_flattened();
         self.pad(BLOCK)?;
-        let crc = crc32c::crc32c_append(self.seed, directory);
+        let crc = coracle_crc::crc32c_append(self.seed, directory);
         let trailer = Trailer::new(self.bytes(), entries.len() as u32, crc);
         for copy in 0..2 {
             assert_eq!(self.bytes(), trailer.copy_at(copy), "the reader expects the copy there");

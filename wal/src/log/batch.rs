@@ -159,7 +159,7 @@ impl Batch {
         let (bytes, padding) = body.split_at_mut(payload.len());
         bytes.copy_from_slice(payload);
         padding.fill(0);
-        self.records_crc = crc32c::crc32c_append(self.records_crc, &crc.to_le_bytes());
+        self.records_crc = coracle_crc::crc32c_append(self.records_crc, &crc.to_le_bytes());
         self.count += 1;
         self.used += size;
     }

@@ -55,7 +55,8 @@ impl Trailer {
         (self.is_new, self.is_due) = (false, false);
         if !self.bytes.is_empty() {
             room[..4].copy_from_slice(&(self.bytes.len() as u32).to_le_bytes());
-            room[4..8].copy_from_slice(&crc32c::crc32c_append(seed, &self.bytes).to_le_bytes());
+            room[4..8]
+                .copy_from_slice(&coracle_crc::crc32c_append(seed, &self.bytes).to_le_bytes());
             room[HEADER_BYTES..].copy_from_slice(&self.bytes);
         }
     }
@@ -67,6 +68,6 @@ pub(crate) fn trailer_in(padding: &[u8], seed: u32) -> Option<&[u8]> {
     let (checksum, rest) = rest.split_first_chunk()?;
     let bytes = rest.get(..u32::from_le_bytes(*len) as usize)?;
     let is_intact = (1..=TRAILER_BYTES_MAX).contains(&bytes.len())
-        && crc32c::crc32c_append(seed, bytes) == u32::from_le_bytes(*checksum);
+        && coracle_crc::crc32c_append(seed, bytes) == u32::from_le_bytes(*checksum);
     is_intact.then_some(bytes)
 }

@@ -361,7 +361,7 @@ impl<D: Disk> Wal<D> {
             seq: 0,
             kind: *kind,
             payload_len: payload.len() as u32,
-            payload_crc: crc32c::crc32c(payload),
+            payload_crc: coracle_crc::crc32c(payload),
             offset: batch.used() as u32,
         };
         batch.put(&header, payload, record_bytes(payload.len()));

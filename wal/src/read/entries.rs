@@ -149,7 +149,7 @@ impl<D: Disk> Wal<D> {
             if let Some((kind, position)) = here {
                 let payload = &record[RECORD_HEADER_BYTES..];
                 let payload = payload.get(..header.payload_len as usize).ok_or_else(damaged)?;
-                if position.index != index || crc32c::crc32c(payload) != header.payload_crc {
+                if position.index != index || coracle_crc::crc32c(payload) != header.payload_crc {
                     return Err(damaged());
                 }
                 let payload = Payload::new(payload, header.payload_crc);

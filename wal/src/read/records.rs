@@ -45,7 +45,7 @@ pub(crate) fn pieces<'a>(bytes: &'a [u8], frame: &Frame, each: &mut dyn FnMut(Pi
         if let Some(start) = lost.take() {
             each(Piece::Lost(start..at));
         }
-        let payload_ok = frame.verified || crc32c::crc32c(payload) == header.payload_crc;
+        let payload_ok = frame.verified || coracle_crc::crc32c(payload) == header.payload_crc;
         at += header.record_bytes();
         each(Piece::Record { header, payload, payload_ok });
     }
@@ -76,11 +76,11 @@ pub(crate) fn is_whole(
     for _ in 0..batch.count {
         let Some((header, payload)) = record_at(bytes, seed, at, frame.len) else { return false };
         let is_trusted = planted(Bug::PayloadChecksumIgnored);
-        if !is_trusted && crc32c::crc32c(payload) != header.payload_crc {
+        if !is_trusted && coracle_crc::crc32c(payload) != header.payload_crc {
             return false;
         }
         let checksum = &bytes[at + RECORD_HEADER_BYTES - 4..at + RECORD_HEADER_BYTES];
-        crc = crc32c::crc32c_append(crc, checksum);
+        crc = coracle_crc::crc32c_append(crc, checksum);
         at += header.record_bytes();
         headers.push(header);
     }

@@ -269,7 +269,7 @@ impl Scanned {
         if !wants(&ScanCandidate { location, group: header.group, is_command, payload }) {
             return;
         }
-        if crc32c::crc32c(payload) == header.payload_crc {
+        if coracle_crc::crc32c(payload) == header.payload_crc {
             self.records.extend(header.to_record(payload).map(|record| (location, record)));
         } else {
             self.damaged = true;

@@ -91,7 +91,7 @@ impl<D: Disk> Wal<D> {
                 Err(damaged())
             };
         };
-        if crc32c::crc32c(payload) != header.payload_crc && !planted(Bug::ValueReadUnchecked) {
+        if coracle_crc::crc32c(payload) != header.payload_crc && !planted(Bug::ValueReadUnchecked) {
             return Err(damaged());
         }
         header.to_record(payload).map(Decoded::Record).ok_or_else(damaged)

@@ -93,7 +93,7 @@ fn reload<'a, D: Disk>(
     let start = batch.offset + u64::from(header.offset) + RECORD_HEADER_BYTES as u64;
     let len = header.payload_len as usize;
     let payload = reader.bytes(segments, batch.segment, start, len)?.get(..len);
-    match payload.filter(|payload| crc32c::crc32c(payload) == header.payload_crc) {
+    match payload.filter(|payload| coracle_crc::crc32c(payload) == header.payload_crc) {
         Some(payload) => Ok(payload),
         None => Err(error),
     }

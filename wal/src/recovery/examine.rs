@@ -217,7 +217,7 @@ impl<'a, D: Disk> Examination<'a, D> {
         let found = found.ok_or_else(damaged)?;
         let record = read(RECORD_HEADER_BYTES + found.payload_len as usize)?;
         let payload = &record[RECORD_HEADER_BYTES..];
-        if crc32c::crc32c(payload) != found.payload_crc {
+        if coracle_crc::crc32c(payload) != found.payload_crc {
             return Err(damaged().into());
         }
         Ok(found.to_record(payload).ok_or_else(damaged)?)

@@ -279,7 +279,7 @@ fn salvage<D: Disk>(
         };
         let (start, len) = (at + RECORD_HEADER_BYTES as u64, header.payload_len as usize);
         let payload = reader.bytes(&survey.segments, segment, start, len)?;
-        let is_whole = payload.len() == len && crc32c::crc32c(payload) == header.payload_crc;
+        let is_whole = payload.len() == len && coracle_crc::crc32c(payload) == header.payload_crc;
         let (batch, lsn) = (at - u64::from(header.offset), file.first_lsn.plus(at));
         take(Restored { header, segment, batch, lsn, is_found: true, is_whole });
         at += header.record_bytes() as u64;

@@ -573,7 +573,7 @@ fn checkpoints_of_other_versions_are_refused_with_both_versions() {
     let disk = with_checkpoints(1);
     let mut bytes = disk.contents(&name(1)).expect("it is there");
     bytes[8] = 2;
-    let crc = crc32c::crc32c(&bytes[..124]);
+    let crc = coracle_crc::crc32c(&bytes[..124]);
     bytes[124..128].copy_from_slice(&crc.to_le_bytes());
     disk.set_contents(&name(1), bytes);
     let error =

@@ -472,22 +472,22 @@ fn without_start(disk: &MemDisk, file: &str) {
     let batch = &mut bytes[4096..];
     assert_eq!(batch[66], 7, "the first record tells where the log starts");
     let len = number(batch, 40) as usize;
-    let seed = crc32c::crc32c(&batch[8..24]);
+    let seed = coracle_crc::crc32c(&batch[8..24]);
     batch.copy_within(112..len, 64);
     batch[len - 48..len].fill(0);
     let (mut at, mut crcs) = (64, 0);
     while at < len - 48 {
         batch[at + 40..at + 44].copy_from_slice(&(at as u32).to_le_bytes());
-        let crc = crc32c::crc32c_append(seed, &batch[at..at + 44]).to_le_bytes();
+        let crc = coracle_crc::crc32c_append(seed, &batch[at..at + 44]).to_le_bytes();
         batch[at + 44..at + 48].copy_from_slice(&crc);
-        crcs = crc32c::crc32c_append(crcs, &crc);
+        crcs = coracle_crc::crc32c_append(crcs, &crc);
         at += 48 + (number(batch, at + 32) as usize).next_multiple_of(8);
     }
     let count = number(batch, 44) - 1;
     batch[40..44].copy_from_slice(&(len as u32 - 48).to_le_bytes());
     batch[44..48].copy_from_slice(&count.to_le_bytes());
     batch[48..52].copy_from_slice(&crcs.to_le_bytes());
-    let crc = crc32c::crc32c(&batch[..60]).to_le_bytes();
+    let crc = coracle_crc::crc32c(&batch[..60]).to_le_bytes();
     batch[60..64].copy_from_slice(&crc);
     disk.set_contents(file, bytes);
 }

@@ -146,7 +146,7 @@ fn scan_brings_what_is_wanted() {
         let again = Rig::open(disk, small()).expect("opens");
         let seen = RefCell::new(Vec::new());
         let others = again.scan_for(1, 8192, &|found| {
-            let payload = crc32c::crc32c(found.payload);
+            let payload = coracle_crc::crc32c(found.payload);
             seen.borrow_mut().push((found.location, found.group, found.is_command, payload));
             found.location != *location
         });

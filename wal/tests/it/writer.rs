@@ -478,7 +478,7 @@ fn wrong_place_wrong_version_and_missing_segments_are_refused() {
     let mut bytes = disk.contents("0000000001.seg").expect("there");
     for at in [0, 2048] {
         bytes[at + 8..at + 12].copy_from_slice(&2u32.to_le_bytes());
-        let crc = crc32c::crc32c(&bytes[at..at + 124]);
+        let crc = coracle_crc::crc32c(&bytes[at..at + 124]);
         bytes[at + 124..at + 128].copy_from_slice(&crc.to_le_bytes());
     }
     disk.set_contents("0000000001.seg", bytes);

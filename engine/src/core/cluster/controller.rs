@@ -289,7 +289,7 @@ impl Controller {
     fn next_configuration(&mut self, ctx: &Context, is_interval: bool) -> Option<Configuration> {
         let map = &ctx.config.map;
         if map.number() == 0 {
-            let cluster_id = crc32c::crc32c(&ctx.config.seed.to_le_bytes());
+            let cluster_id = coracle_crc::crc32c(&ctx.config.seed.to_le_bytes());
             // The controller is founded only when all nodes know it.
             let level = lowest_level(ctx).max(FeatureLevel::V1);
             return Some(Configuration { cluster_id, level, ..map.first_configuration() });

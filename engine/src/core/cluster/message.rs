@@ -140,7 +140,7 @@ impl Control {
             Self::Document { stored, .. } => bytes.extend_from_slice(&stored.bytes),
             _ => {}
         }
-        let checksum = crc32c::crc32c(&bytes);
+        let checksum = coracle_crc::crc32c(&bytes);
         Payload::new(bytes, checksum)
     }
 

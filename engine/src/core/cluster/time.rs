@@ -33,7 +33,7 @@ impl Times {
             bytes.extend_from_slice(&term.get().to_le_bytes());
             bytes.extend_from_slice(&log.to_le_bytes());
         }
-        let checksum = crc32c::crc32c(&bytes);
+        let checksum = coracle_crc::crc32c(&bytes);
         Payload::new(bytes, checksum)
     }
 

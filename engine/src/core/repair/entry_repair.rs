@@ -301,7 +301,7 @@ impl EntryRepairs {
         let EntriesAnswer { base, denied_in, mut entries, .. } = answer;
         let raft = &ctx.groups[group].raft;
         let is_ours = |entry: &Entry, index| {
-            let whole = crc32c::crc32c(entry.payload.bytes()) == entry.payload.checksum();
+            let whole = coracle_crc::crc32c(entry.payload.bytes()) == entry.payload.checksum();
             entry.index.get() == index && raft.holds(entry.position()) && whole
         };
         let ours = entries.iter().zip(first.get()..).take_while(|&(entry, at)| is_ours(entry, at));

@@ -234,7 +234,7 @@ impl ValueRepairs {
         }
         if let Some(query) = repair.replicas.next_query(ctx, key.0, &mut self.last_id) {
             repair.stage = Stage::Asked(query);
-            let (group, checksum) = (key.0, crc32c::crc32c(&key.1));
+            let (group, checksum) = (key.0, coracle_crc::crc32c(&key.1));
             let key = Payload::new(key.1.to_vec(), checksum);
             let wanted = ValueWanted { id: query.id, group, version, key };
             ctx.outgoing.send(query.to, PeerMessage::ValueWanted(wanted));

@@ -114,7 +114,7 @@ pub(crate) fn is_reply_of_collections(bytes: &[u8]) -> bool {
 }
 
 fn payload(bytes: &[u8]) -> Payload {
-    Payload::new(bytes, crc32c::crc32c(bytes))
+    Payload::new(bytes, coracle_crc::crc32c(bytes))
 }
 
 fn write(reply: &Reply, out: &mut Vec<u8>) {

@@ -58,7 +58,7 @@ impl Filter {
 
     fn cell(&self, channel: Option<&[u8]>) -> &[AtomicU32] {
         let cells = self.counters.len() / self.core_count - 1;
-        let cell = channel.map_or(cells, |name| crc32c::crc32c(name) as usize % cells);
+        let cell = channel.map_or(cells, |name| coracle_crc::crc32c(name) as usize % cells);
         &self.counters[cell * self.core_count..][..self.core_count]
     }
 }

@@ -56,7 +56,7 @@ impl<'a> Frame<'a> {
                 [&head(5, &[from.node.get().into(), from.core.0.into()]), body].concat()
             }
         };
-        let checksum = crc32c::crc32c(&bytes);
+        let checksum = coracle_crc::crc32c(&bytes);
         Payload::new(bytes, checksum)
     }
 

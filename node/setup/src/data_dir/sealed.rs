@@ -22,7 +22,7 @@ struct Sealed<T> {
 
 fn seal(content: &impl Serialize) -> String {
     let bytes = serde_json::to_vec(content).expect("plain fields become JSON");
-    format!("{:08x}", crc32c::crc32c(&bytes))
+    format!("{:08x}", coracle_crc::crc32c(&bytes))
 }
 
 /// Reads a file if it exists. `damaged` makes the error from its directory, name and defect.

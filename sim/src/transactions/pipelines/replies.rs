@@ -85,7 +85,7 @@ impl World {
         let Connection { host, protocol, number, .. } = *self.connection(client);
         let mut bytes = Vec::new();
         resp::encode_reply(reply, protocol, &mut bytes);
-        self.trace.mix(crc32c::crc32c(&bytes).into());
+        self.trace.mix(coracle_crc::crc32c(&bytes).into());
         let answer = (self.moment(), self.parse(&bytes)?);
         let all = &mut self.pipelines.clients[client].sent;
         let Some(at) = all.iter().position(|it| it.token == token && it.reply.is_none()) else {

@@ -41,7 +41,7 @@ pub fn position(term: u64, index: u64) -> LogPosition {
 }
 
 pub fn payload(bytes: Vec<u8>) -> Payload {
-    let crc = crc32c::crc32c(&bytes);
+    let crc = coracle_crc::crc32c(&bytes);
     Payload::new(bytes, crc)
 }
 

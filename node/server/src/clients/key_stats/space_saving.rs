@@ -29,7 +29,7 @@ pub(super) struct Table {
 
 impl Table {
     pub(super) fn add(&mut self, key: &[u8], is_write: bool, weight: u64) {
-        let (checksum, kept) = (crc32c::crc32c(key), &key[..key.len().min(KEY_BYTES_MAX)]);
+        let (checksum, kept) = (coracle_crc::crc32c(key), &key[..key.len().min(KEY_BYTES_MAX)]);
         let is_it = |&at: &usize| self.checksums[at] == checksum && self.counters[at].key == kept;
         let at = (0..self.checksums.len()).find(is_it).unwrap_or_else(|| {
             let (slot, cut_bytes) = (SlotId::of_key(key), key.len() - kept.len());

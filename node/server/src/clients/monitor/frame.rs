@@ -23,7 +23,7 @@ impl<'a> Frame<'a> {
             }
         };
         let bytes = [DIRECT, &[kind], numbers.map(u64::to_le_bytes).as_flattened(), lines].concat();
-        let checksum = crc32c::crc32c(&bytes);
+        let checksum = coracle_crc::crc32c(&bytes);
         PeerMessage::Control(Payload::new(bytes, checksum))
     }
 
