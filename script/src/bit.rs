@@ -1,35 +1,44 @@
 //! The library `bit`: operations on signed 32-bit integers, with the interface of LuaBitOp.
 
-use mlua::{Result, Variadic};
+use crate::bridge::{Native, Stack};
+use crate::error::Result;
 
-use crate::library::Library;
+pub(crate) const FUNCTIONS: &[(&str, Native)] = &[
+    ("tobit", |stack, _| unary(stack, |x| x)),
+    ("bnot", |stack, _| unary(stack, |x| !x)),
+    ("bswap", |stack, _| unary(stack, i32::swap_bytes)),
+    ("band", |stack, _| fold(stack, |a, b| a & b)),
+    ("bor", |stack, _| fold(stack, |a, b| a | b)),
+    ("bxor", |stack, _| fold(stack, |a, b| a ^ b)),
+    ("lshift", |stack, _| shift(stack, |x, by| x << by)),
+    ("rshift", |stack, _| shift(stack, |x, by| (x.cast_unsigned() >> by).cast_signed())),
+    ("arshift", |stack, _| shift(stack, |x, by| x >> by)),
+    ("rol", |stack, _| shift(stack, i32::rotate_left)),
+    ("ror", |stack, _| shift(stack, i32::rotate_right)),
+    ("tohex", |stack, _| to_hex(stack)),
+];
 
-pub(crate) fn install(bit: &Library<'_>) -> Result<()> {
-    let unary = |name, op: fn(i32) -> i32| bit.add(name, move |_, _, x| Ok(op(bits(x))));
-    unary("tobit", |x| x)?;
-    unary("bnot", |x| !x)?;
-    unary("bswap", i32::swap_bytes)?;
-    let fold = |name, op: fn(i32, i32) -> i32| {
-        bit.add(name, move |_, _, (first, rest): (f64, Variadic<f64>)| {
-            Ok(rest.iter().copied().map(bits).fold(bits(first), op))
-        })
-    };
-    fold("band", |a, b| a & b)?;
-    fold("bor", |a, b| a | b)?;
-    fold("bxor", |a, b| a ^ b)?;
-    let shift = |name, op: fn(i32, u32) -> i32| {
-        bit.add(name, move |_, _, (x, by)| Ok(op(bits(x), bits(by).cast_unsigned() % 32)))
-    };
-    shift("lshift", |x, by| x << by)?;
-    shift("rshift", |x, by| (x.cast_unsigned() >> by).cast_signed())?;
-    shift("arshift", |x, by| x >> by)?;
-    shift("rol", i32::rotate_left)?;
-    shift("ror", i32::rotate_right)?;
-    bit.add("tohex", |_, _, (x, digits): (f64, Option<f64>)| {
-        let (x, digits) = (bits(x), digits.map_or(8, bits));
-        let all = if digits < 0 { format!("{x:08X}") } else { format!("{x:08x}") };
-        Ok(all[8 - digits.unsigned_abs().min(8) as usize..].to_owned())
-    })
+fn unary(stack: &Stack<'_>, op: fn(i32) -> i32) -> Result<()> {
+    stack.push_number(op(bits(stack.number_arg(1)?)).into())
+}
+
+fn fold(stack: &Stack<'_>, op: fn(i32, i32) -> i32) -> Result<()> {
+    let mut result = bits(stack.number_arg(1)?);
+    for position in 2..=stack.arg_count() {
+        result = op(result, bits(stack.as_number_arg(stack.arg(position), None, "f64")?));
+    }
+    stack.push_number(result.into())
+}
+
+fn shift(stack: &Stack<'_>, op: fn(i32, u32) -> i32) -> Result<()> {
+    let (x, by) = (bits(stack.number_arg(1)?), bits(stack.number_arg(2)?));
+    stack.push_number(op(x, by.cast_unsigned() % 32).into())
+}
+
+fn to_hex(stack: &Stack<'_>) -> Result<()> {
+    let (x, digits) = (bits(stack.number_arg(1)?), stack.optional_number_arg(2)?.map_or(8, bits));
+    let all = if digits < 0 { format!("{x:08X}") } else { format!("{x:08x}") };
+    stack.push_bytes(&all.as_bytes()[8 - digits.unsigned_abs().min(8) as usize..])
 }
 
 /// The low 32 bits of the nearest integer: adding 1.5 * 2^52 moves them to the mantissa's end.

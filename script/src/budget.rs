@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use coracle_engine::Reply;
-use mlua::Lua;
+
+use crate::error::{Error, Result};
 
 /// Maximum size of a script's reply, as [`Reply::bytes`] counts it, unless
 /// [`Interpreter::set_sizes`](crate::Interpreter::set_sizes) allows more.
@@ -22,11 +23,6 @@ const STEPS_PER_CHECK: u32 = 16;
 
 /// Elements that a short script may sort.
 const SHORT_SORT_MAX: usize = 128;
-
-/// Bytes of Lua values that one byte of the input of [`Budget::build`] can become.
-const GROWTH_MAX: usize = 256;
-/// How far those values may exceed the memory limit before that is noticed.
-const EXCESS_BYTES_MAX: usize = 2 << 20;
 
 /// Resource limits of a script.
 #[derive(Clone, Copy, Debug)]
@@ -92,6 +88,8 @@ pub(crate) struct Budget {
     reply_bytes_max: Cell<usize>,
     kill: Arc<AtomicBool>,
     started: Cell<Instant>,
+    /// The end of the time limit, if an `Instant` can hold it.
+    deadline: Cell<Option<Instant>>,
     /// See [`Interpreter::short`](crate::Interpreter::short).
     cpu_clock: Option<CpuClock>,
     /// What it showed when the time limit was first found to be exceeded.
@@ -104,13 +102,14 @@ pub(crate) struct Budget {
 
 impl Budget {
     pub(crate) fn new(limits: Limits, kill: Arc<AtomicBool>, cpu_clock: Option<CpuClock>) -> Self {
-        let (stopped, steps, reply_bytes_max, late_at, patience) = Default::default();
+        let (stopped, steps, reply_bytes_max, late_at, patience, deadline) = Default::default();
         let (limits, started) = (Cell::new(limits), Cell::new(Instant::now()));
         Self {
             limits,
             reply_bytes_max,
             kill,
             started,
+            deadline,
             cpu_clock,
             late_at,
             stopped,
@@ -124,6 +123,7 @@ impl Budget {
         if self.started.replace(started) != started {
             self.late_at.set(None);
         }
+        self.deadline.set(started.checked_add(limits.time));
         self.limits.set(limits);
         self.patience.set(None);
         self.reply_bytes_max.set(reply_bytes_max);
@@ -134,12 +134,14 @@ impl Budget {
     }
 
     /// Fails if the script was stopped or killed, or has exceeded its time limit.
-    pub(crate) fn check(&self) -> mlua::Result<()> {
+    pub(crate) fn check(&self) -> Result<()> {
         if let Some(why) = self.stopped.take() {
             Err(self.stop(why))
         } else if self.kill.load(Ordering::Relaxed) {
             Err(self.stop(Stopped::Killed))
-        } else if self.started.get().elapsed() > self.limits.get().time && self.has_used_grace() {
+        } else if self.deadline.get().is_some_and(|end| Instant::now() > end)
+            && self.has_used_grace()
+        {
             Err(self.stop(Stopped::Time(self.limits.get().time)))
         } else {
             Ok(())
@@ -147,13 +149,13 @@ impl Budget {
     }
 
     /// As [`Budget::check`], after some hundred instructions.
-    pub(crate) fn check_instructions(&self) -> mlua::Result<()> {
+    pub(crate) fn check_instructions(&self) -> Result<()> {
         self.patience.set(self.patience.get().map(|left| left.saturating_sub(1)));
         if self.patience.get() == Some(0) { Err(self.end_for_host()) } else { self.check() }
     }
 
     /// Stops the run for a reason that its host knows.
-    pub(crate) fn end_for_host(&self) -> mlua::Error {
+    pub(crate) fn end_for_host(&self) -> Error {
         self.refuse(ENDED_FOR_HOST)
     }
 
@@ -170,7 +172,7 @@ impl Budget {
     }
 
     /// Fails if a sort of so many elements is too long: nothing can stop it once it has begun.
-    pub(crate) fn check_sort(&self, count: usize) -> mlua::Result<()> {
+    pub(crate) fn check_sort(&self, count: usize) -> Result<()> {
         match self.cpu_clock.is_some() && count > SHORT_SORT_MAX {
             true => Err(self.stop(Stopped::Time(self.limits.get().time))),
             false => self.check(),
@@ -179,55 +181,37 @@ impl Budget {
 
     /// Counts one element of a conversion, and checks now and then: reading the clock would take
     /// as long as most elements.
-    pub(crate) fn step(&self) -> mlua::Result<()> {
+    #[inline]
+    pub(crate) fn step(&self) -> Result<()> {
         self.steps.set((self.steps.get() + 1) % STEPS_PER_CHECK);
         if self.steps.get() == 0 { self.check() } else { Ok(()) }
     }
 
-    /// Calls `build`, which makes Lua values of an input of `input_bytes` and runs no Lua code.
-    /// If they cannot go far beyond the memory limit, it is checked afterwards: while Lua has a
-    /// limit, `mlua` wraps each allocation in a protected call, which costs several times as much.
-    pub(crate) fn build<T>(
-        &self,
-        lua: &Lua,
-        input_bytes: usize,
-        build: impl FnOnce() -> mlua::Result<T>,
-    ) -> mlua::Result<T> {
-        let needed = input_bytes.saturating_mul(GROWTH_MAX).saturating_sub(EXCESS_BYTES_MAX);
-        let free = || self.limits.get().memory_bytes.saturating_sub(lua.used_memory());
-        if needed > 0 && needed > free() {
-            return build();
-        }
-        let limit = lua.set_memory_limit(0)?;
-        let built = build();
-        lua.set_memory_limit(limit)?;
-        if lua.used_memory() > limit { Err(self.out_of_memory()) } else { built }
-    }
-
     /// A length for a format that has 32 bits for it. More counts as a lack of memory.
-    pub(crate) fn length(&self, length: usize) -> mlua::Result<u32> {
+    pub(crate) fn length(&self, length: usize) -> Result<u32> {
         u32::try_from(length).map_err(|_| self.out_of_memory())
     }
 
     /// Fails if a buffer of `bytes` outside of Lua's heap would exceed the memory limit.
-    pub(crate) fn check_size(&self, bytes: usize) -> mlua::Result<()> {
+    pub(crate) fn check_size(&self, bytes: usize) -> Result<()> {
         if bytes > self.limits.get().memory_bytes { Err(self.out_of_memory()) } else { Ok(()) }
     }
 
     /// Stops the run for lack of memory.
-    pub(crate) fn out_of_memory(&self) -> mlua::Error {
+    pub(crate) fn out_of_memory(&self) -> Error {
         self.stop(Stopped::Memory(self.limits.get().memory_bytes))
     }
 
     /// Stops the run at a limit that Redis does not have, so that it keeps none of its writes.
-    pub(crate) fn refuse(&self, why: impl Into<String>) -> mlua::Error {
+    pub(crate) fn refuse(&self, why: impl Into<String>) -> Error {
         self.stop(Stopped::Failed(why.into()))
     }
 
     /// Stops the run; the first reason is kept. Returns the error that unwinds the script.
-    pub(crate) fn stop(&self, why: Stopped) -> mlua::Error {
+    #[cold]
+    pub(crate) fn stop(&self, why: Stopped) -> Error {
         self.stopped.set(self.stopped.take().or(Some(why)));
-        mlua::Error::runtime("the script was stopped")
+        Error::runtime("the script was stopped")
     }
 
     /// Ends the run, and says why it was stopped, if it was.

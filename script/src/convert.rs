@@ -1,206 +1,220 @@
-//! Conversion between replies and Lua values (Redis, "Lua API reference", "Data type conversion").
+//! Conversion between replies and Lua values (Redis, "Lua API reference", "Data type conversion"),
+//! in the protocol that a script has chosen with `redis.setresp`.
 
 use coracle_engine::Reply;
 use coracle_engine::command::format_double;
-use mlua::{IntoLua, Lua, Result, Table, Value};
 
+use crate::bridge::{Stack, Table, Value};
 use crate::budget::{Budget, REPLY_DEPTH_MAX, Stopped};
+use crate::error::Result;
+use crate::kept::Name;
+use crate::library::SCRIPT_NAME;
+use crate::run::Run;
+use crate::source::Sha;
 
+/// A log line, and the text of an uncaught error, are cut to this length.
+pub(crate) const TEXT_BYTES_MAX: usize = 1024;
 /// Size charged for an element of a reply in addition to its content, as in [`Reply::bytes`].
 const ELEMENT_BYTES: usize = 16;
-/// Up to this length, checking that bytes are UTF-8 costs less than it saves.
-const SHORT_TEXT_BYTES: usize = 64;
 
-/// Converts in the protocol that a script has chosen with `redis.setresp`.
-pub(crate) struct Converter<'a> {
-    lua: &'a Lua,
-    budget: &'a Budget,
-    is_resp3: bool,
-    reply_bytes: usize,
+/// Pushes the reply of a command as a Lua value.
+pub(crate) fn push_reply(stack: &Stack<'_>, run: &Run<'_>, reply: &Reply) -> Result<()> {
+    let is_resp3 = run.is_resp3.get();
+    let text = |text: &str| stack.push_bytes(text.as_bytes());
+    let item = |item| run.budget.step().and_then(|()| push_reply(stack, run, item));
+    match reply {
+        Reply::Status(status) => stack.push_tagged(Name::Ok, || text(status)),
+        Reply::OwnedStatus(status) => stack.push_tagged(Name::Ok, || text(status)),
+        Reply::Error(error) => stack.push_tagged(Name::Err, || text(error)),
+        Reply::Integer(number) => stack.push_number(*number as f64),
+        Reply::Bulk(bytes) => stack.push_bytes(bytes),
+        Reply::Value(slice) => stack.push_bytes(slice.bytes()),
+        Reply::Null if is_resp3 => stack.push_nil(),
+        Reply::Null => stack.push_boolean(false),
+        Reply::Set(items) if is_resp3 => stack.push_tagged(Name::Set, || {
+            stack.push_table(0)?;
+            items.iter().try_for_each(|member| {
+                item(member)?;
+                stack.push_boolean(true)?;
+                stack.set()
+            })
+        }),
+        Reply::Array(items) | Reply::Set(items) => stack.push_list(items.len(), items, item),
+        Reply::Map(pairs) if is_resp3 => stack.push_tagged(Name::Map, || {
+            stack.push_table(0)?;
+            pairs.iter().try_for_each(|(key, value)| {
+                item(key)?;
+                item(value)?;
+                stack.set()
+            })
+        }),
+        Reply::Map(pairs) => {
+            stack.push_list(2 * pairs.len(), pairs.iter().flat_map(|(key, it)| [key, it]), item)
+        }
+        Reply::Double(it) if is_resp3 => stack.push_tagged(Name::Double, || stack.push_number(*it)),
+        Reply::Double(number) => text(&format_double(*number)),
+        Reply::Boolean(truth) if is_resp3 => stack.push_boolean(*truth),
+        Reply::Boolean(truth) => stack.push_number(u8::from(*truth).into()),
+        Reply::Verbatim(string) if is_resp3 => stack.push_tagged(Name::Verbatim, || {
+            stack.push_table(2)?;
+            stack.set_field("format", || text("txt"))?;
+            stack.set_field("string", || text(string))
+        }),
+        Reply::Verbatim(string) => text(string),
+    }
 }
 
-impl<'a> Converter<'a> {
-    pub(crate) const fn new(lua: &'a Lua, budget: &'a Budget, is_resp3: bool) -> Self {
-        Self { lua, budget, is_resp3, reply_bytes: 0 }
-    }
+/// Converts the result of a script. No metamethod is called.
+pub(crate) fn result_reply(stack: &Stack<'_>, run: &Run<'_>, result: Value<'_>) -> Result<Reply> {
+    Reader { stack, budget: run.budget, is_resp3: run.is_resp3.get(), bytes: 0 }.reply(result, 0)
+}
 
-    /// Converts the reply of a command to a Lua value.
-    pub(crate) fn build(&self, reply: &Reply) -> Result<Value> {
-        // An element takes no more memory than two bytes of any other input can.
-        self.budget.build(self.lua, reply.bytes() / (ELEMENT_BYTES / 2), || self.value(reply))
-    }
+struct Reader<'a> {
+    stack: &'a Stack<'a>,
+    budget: &'a Budget,
+    is_resp3: bool,
+    /// The size of the reply so far.
+    bytes: usize,
+}
 
-    fn value(&self, reply: &Reply) -> Result<Value> {
-        let string = |bytes: &[u8]| self.lua.create_string(bytes).map(Value::String);
-        match reply {
-            Reply::Status(text) => self.tagged("ok", *text),
-            Reply::OwnedStatus(text) => self.tagged("ok", text.as_str()),
-            Reply::Error(text) => self.tagged("err", text.as_str()),
-            Reply::Integer(number) => Ok(Value::Number(*number as f64)),
-            Reply::Bulk(bytes) => string(bytes),
-            Reply::Value(slice) => string(slice.bytes()),
-            Reply::Null if self.is_resp3 => Ok(Value::Nil),
-            Reply::Null => Ok(Value::Boolean(false)),
-            Reply::Set(items) if self.is_resp3 => {
-                let member = |item| Ok((self.value(item)?, Value::Boolean(true)));
-                self.tagged("set", self.table(items.iter().map(member))?)
-            }
-            Reply::Array(items) | Reply::Set(items) => self.list(items.len(), items.iter()),
-            Reply::Map(pairs) if self.is_resp3 => {
-                let pair = |(key, value): &(_, _)| Ok((self.value(key)?, self.value(value)?));
-                self.tagged("map", self.table(pairs.iter().map(pair))?)
-            }
-            Reply::Map(pairs) => {
-                self.list(2 * pairs.len(), pairs.iter().flat_map(|(key, value)| [key, value]))
-            }
-            Reply::Double(number) if self.is_resp3 => self.tagged("double", *number),
-            Reply::Double(number) => string(format_double(*number).as_bytes()),
-            Reply::Boolean(truth) if self.is_resp3 => Ok(Value::Boolean(*truth)),
-            Reply::Boolean(truth) => Ok(Value::Integer(i64::from(*truth))),
-            Reply::Verbatim(text) if self.is_resp3 => {
-                let fields = self.lua.create_table_from([("format", "txt"), ("string", text)])?;
-                self.tagged("verbatim_string", fields)
-            }
-            Reply::Verbatim(text) => string(text.as_bytes()),
-        }
-    }
-
-    fn tagged(&self, tag: &str, value: impl IntoLua) -> Result<Value> {
-        self.lua.create_table_from([(tag, value)]).map(Value::Table)
-    }
-
-    fn list<'r>(&self, length: usize, items: impl Iterator<Item = &'r Reply>) -> Result<Value> {
-        let table = self.lua.create_table_with_capacity(length, 0)?;
-        for (index, item) in items.enumerate() {
-            self.budget.step()?;
-            // A `str` goes straight to Lua's stack, without a counted reference.
-            match short_text(item) {
-                Some(text) => table.raw_seti(index + 1, text)?,
-                None => table.raw_seti(index + 1, self.value(item)?)?,
-            }
-        }
-        Ok(Value::Table(table))
-    }
-
-    fn table(&self, pairs: impl Iterator<Item = Result<(Value, Value)>>) -> Result<Value> {
-        let table = self.lua.create_table()?;
-        for pair in pairs {
-            self.budget.step()?;
-            let (key, value) = pair?;
-            table.raw_set(key, value)?;
-        }
-        Ok(Value::Table(table))
-    }
-
-    /// Converts a script's result to a reply, at nesting level `depth`. No metamethod is called.
-    pub(crate) fn reply(&mut self, value: &Value, depth: usize) -> Result<Reply> {
+impl Reader<'_> {
+    fn reply(&mut self, value: Value<'_>, depth: usize) -> Result<Reply> {
         self.budget.step()?;
         self.count(ELEMENT_BYTES)?;
         Ok(match value {
-            Value::Boolean(truth) if self.is_resp3 => Reply::Boolean(*truth),
+            Value::Boolean(truth) if self.is_resp3 => Reply::Boolean(truth),
             Value::Boolean(true) => Reply::Integer(1),
-            Value::Integer(number) => Reply::Integer(*number),
             Value::Number(number) if number.abs() < i64::MAX as f64 => {
-                Reply::Integer(*number as i64)
+                Reply::Integer(number as i64)
             }
             // What Redis answers on x86-64 for NaN and for numbers out of range.
             Value::Number(_) => Reply::Integer(i64::MIN),
             Value::String(text) => {
-                self.count(text.as_bytes().len())?;
-                Reply::Bulk(text.as_bytes().to_vec())
+                self.count(text.len())?;
+                Reply::Bulk(text.to_vec())
             }
             Value::Table(_) if depth == REPLY_DEPTH_MAX => {
                 return Err(self.budget.stop(Stopped::ReplyDepth));
             }
-            Value::Table(table) => self.table_reply(table, depth + 1)?,
+            Value::Table(table) => match self.tagged(table, depth + 1)? {
+                Some(reply) => reply,
+                None => self.list(table, depth + 1)?,
+            },
             _ => Reply::Null,
         })
     }
 
-    fn table_reply(&mut self, table: &Table, depth: usize) -> Result<Reply> {
-        if let Some(text) = self.text(table, "err")? {
-            return Ok(Reply::Error(text));
+    /// The reply for a table with a field such as `err`.
+    fn tagged(&mut self, table: Table<'_>, depth: usize) -> Result<Option<Reply>> {
+        let stack = self.stack;
+        if let Some(text) = self.text(table, Name::Err)? {
+            return Ok(Some(Reply::Error(text)));
         }
-        if let Some(text) = self.text(table, "ok")? {
-            return Ok(if text == "OK" { Reply::OK } else { Reply::OwnedStatus(text) });
+        if let Some(text) = self.text(table, Name::Ok)? {
+            return Ok(Some(if text == "OK" { Reply::OK } else { Reply::OwnedStatus(text) }));
         }
-        if let Some(number) = number(&table.raw_get("double")?) {
-            return Ok(Reply::Double(number));
+        if let Some(number) = stack.field(table, Name::Double, |value| Ok(value.number()))? {
+            return Ok(Some(Reply::Double(number)));
         }
-        if let Some(digits) = self.text(table, "big_number")? {
-            return Ok(Reply::Bulk(digits.into_bytes()));
+        if let Some(digits) = self.text(table, Name::BigNumber)? {
+            return Ok(Some(Reply::Bulk(digits.into_bytes())));
         }
-        if let Value::Table(fields) = table.raw_get("verbatim_string")?
-            && fields.raw_get::<Value>("format")?.is_string()
-            && let Some(text) = self.text(&fields, "string")?
-        {
-            return Ok(Reply::Verbatim(text));
+        let verbatim = stack.field(table, Name::Verbatim, |fields| {
+            let Value::Table(fields) = fields else { return Ok(None) };
+            match stack.field(fields, Name::Format, |it| Ok(matches!(it, Value::String(_))))? {
+                true => self.text(fields, Name::String),
+                false => Ok(None),
+            }
+        })?;
+        if let Some(text) = verbatim {
+            return Ok(Some(Reply::Verbatim(text)));
         }
-        if let Value::Table(map) = table.raw_get("map")? {
-            let pairs = map.pairs::<Value, Value>().map(|pair| {
-                let (key, value) = pair?;
-                Ok((self.reply(&key, depth)?, self.reply(&value, depth)?))
-            });
-            return pairs.collect::<Result<_>>().map(Reply::Map);
+        let pair = |it: &mut Self, key: Value<'_>, value: Value<'_>| {
+            Ok((it.reply(key, depth)?, it.reply(value, depth)?))
+        };
+        if let Some(pairs) = self.entries(table, Name::Map, pair)? {
+            return Ok(Some(Reply::Map(pairs)));
         }
-        if let Value::Table(set) = table.raw_get("set")? {
-            let members = set.pairs::<Value, Value>().map(|pair| self.reply(&pair?.0, depth));
-            return members.collect::<Result<_>>().map(Reply::Set);
+        Ok(self.entries(table, Name::Set, |it, member, _| it.reply(member, depth))?.map(Reply::Set))
+    }
+
+    /// The elements up to the first nil.
+    fn list(&mut self, table: Table<'_>, depth: usize) -> Result<Reply> {
+        let mut items = Vec::new();
+        while let Some(item) = self.stack.element(table, items.len() + 1, |item| {
+            (!item.is_nil()).then(|| self.reply(item, depth)).transpose()
+        })? {
+            items.push(item);
         }
-        let items = table.sequence_values::<Value>().map(|item| self.reply(&item?, depth));
-        items.collect::<Result<_>>().map(Reply::Array)
+        Ok(Reply::Array(items))
+    }
+
+    /// What `convert` makes of each key and value of a field, if that is a table.
+    fn entries<T>(
+        &mut self,
+        table: Table<'_>,
+        field: Name,
+        convert: impl Fn(&mut Self, Value<'_>, Value<'_>) -> Result<T>,
+    ) -> Result<Option<Vec<T>>> {
+        self.stack.field(table, field, |inner| {
+            let Value::Table(inner) = inner else { return Ok(None) };
+            let mut entries = Vec::new();
+            self.stack.all(inner, |key, value| {
+                entries.push(convert(self, key, value)?);
+                Ok(true)
+            })?;
+            Ok(Some(entries))
+        })
     }
 
     /// A field of a table, if it is a string.
-    fn text(&mut self, table: &Table, field: &str) -> Result<Option<String>> {
-        let Value::String(text) = table.raw_get(field)? else { return Ok(None) };
-        let text = text.to_string_lossy();
-        self.count(text.len())?;
-        Ok(Some(text))
+    fn text(&mut self, table: Table<'_>, field: Name) -> Result<Option<String>> {
+        self.stack.field(table, field, |value| {
+            let Value::String(text) = value else { return Ok(None) };
+            let text = String::from_utf8_lossy(text).into_owned();
+            self.count(text.len())?;
+            Ok(Some(text))
+        })
     }
 
     fn count(&mut self, bytes: usize) -> Result<()> {
-        self.reply_bytes += bytes;
-        if self.reply_bytes > self.budget.reply_bytes_max() {
+        self.bytes += bytes;
+        if self.bytes > self.budget.reply_bytes_max() {
             return Err(self.budget.stop(Stopped::ReplySize));
         }
         Ok(())
     }
 }
 
-fn short_text(reply: &Reply) -> Option<&str> {
-    match reply {
-        Reply::Bulk(bytes) if bytes.len() <= SHORT_TEXT_BYTES => str::from_utf8(bytes).ok(),
-        _ => None,
+/// The reply for an error that the script did not catch, in the form of Redis 7.
+pub(crate) fn error_reply(
+    stack: &Stack<'_>,
+    error: Value<'_>,
+    sha: Sha,
+    line: Option<usize>,
+) -> Result<Reply> {
+    let text_of = |value: Value<'_>| -> Result<_> {
+        Ok(stack.to_text(value)?.map(|text| String::from_utf8_lossy(&text).into_owned()))
+    };
+    let mut text = match error {
+        Value::Table(table) => stack
+            .field(table, Name::Err, text_of)?
+            .unwrap_or_else(|| "ERR unknown error".to_owned()),
+        Value::Boolean(truth) => format!("ERR {truth}"),
+        other => format!("ERR {}", text_of(other)?.as_deref().unwrap_or(other.type_name())),
+    };
+    // A line of the sandbox means nothing to the author of the script.
+    if let Some((_, rest)) = text.strip_prefix("ERR sandbox:").and_then(|at| at.split_once(' ')) {
+        text = format!("ERR {rest}");
     }
+    let (text, name) = (cut(&text), SCRIPT_NAME.to_string_lossy());
+    Ok(Reply::Error(match line {
+        Some(line) => format!("{text} script: {sha}, on {name}:{line}."),
+        // After `return f()` of a Lua function, Lua has no frame of the script any more.
+        None => format!("{text} script: {sha}, on {name}."),
+    }))
 }
 
-/// Lua 5.1 has one type of number, which `mlua` presents as two.
-pub(crate) const fn number(value: &Value) -> Option<f64> {
-    match value {
-        Value::Integer(number) => Some(*number as f64),
-        Value::Number(number) => Some(*number),
-        _ => None,
-    }
-}
-
-/// The name of a value's type in Lua.
-pub(crate) fn type_name(value: &Value) -> &'static str {
-    match value {
-        Value::Integer(_) => "number",
-        Value::LightUserData(_) => "userdata",
-        _ => value.type_name(),
-    }
-}
-
-/// Formats a number as an argument of a command. Lua's own conversion keeps only 14 digits.
-pub(crate) fn argument_text(number: f64) -> String {
-    // In these two cases, Redis formats an argument differently from a double in a reply.
-    if number == 0.0 {
-        "0".to_owned()
-    } else if number.is_nan() && number.is_sign_negative() {
-        "-nan".to_owned()
-    } else {
-        format_double(number)
-    }
+pub(crate) fn cut(text: &str) -> String {
+    text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned()
 }

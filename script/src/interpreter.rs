@@ -1,31 +1,23 @@
-//! The interpreter: compiles scripts, caches the compiled functions, and runs them.
+//! The interpreter: the interface of the crate, and when a Lua state is kept or dropped.
 
-use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
-use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 
 use coracle_engine::Reply;
-use coracle_engine::command::{COMMAND_BYTES_MAX, REQUEST_BYTES_MAX, ReplyShape, lookup};
-use mlua::chunk::ChunkMode;
-use mlua::{Error, Function, Lua, LuaOptions, RegistryKey, StdLib, Table, Value};
 
+use crate::bridge::Dump;
 use crate::budget::{Budget, CpuClock, ENDED_FOR_HOST, Limits, REPLY_BYTES_MAX, Stopped};
-use crate::convert::{Converter, argument_text, number, type_name};
-use crate::library::{self, Run, SCRIPT_NAME, cause};
-use crate::receivers::uses_receiver_counts;
-use crate::source::{Sha, code};
+use crate::convert::cut;
+use crate::error::{self, Cause, NO_MEMORY};
+use crate::machine::{COMPILED_EACH_BYTES, Machine};
+use crate::source::Sha;
 
 /// Maximum number of lines that one run may log; further ones are dropped.
 pub const LOG_LINES_MAX: usize = 16;
-/// A log line, and the text of an uncaught error, are cut to this length.
-const TEXT_BYTES_MAX: usize = 1024;
 /// Limit of the source text of cached compiled scripts; beyond it the Lua state is recreated.
 const COMPILED_BYTES_MAX: usize = 2 << 20;
-/// Size charged for a compiled script in addition to its text.
-const COMPILED_EACH_BYTES: usize = 512;
 /// A run that leaves more garbage than this is followed by a full collection.
 const GARBAGE_BYTES_MAX: usize = 1 << 20;
 
@@ -87,14 +79,14 @@ pub struct Call<'a> {
 #[derive(Debug)]
 pub struct Bytecode {
     sha: Sha,
-    bytes: Box<[u8]>,
+    dump: Dump,
     uses_counts: bool,
 }
 
 impl Bytecode {
     /// Its size in memory.
     pub const fn bytes(&self) -> usize {
-        COMPILED_EACH_BYTES + self.bytes.len()
+        COMPILED_EACH_BYTES + self.dump.bytes()
     }
 }
 
@@ -105,13 +97,24 @@ pub struct Interpreter {
     kill: Arc<AtomicBool>,
     cpu_clock: Option<CpuClock>,
     /// Created on demand, and dropped after a run that has exceeded a limit or panicked.
-    machine: Option<Machine>,
+    machine: Option<Box<Machine>>,
+    /// See [`Interpreter::fail_allocation`].
+    #[cfg(feature = "testing")]
+    allocations_left: Option<usize>,
 }
 
 impl Interpreter {
     /// An interpreter that stops its scripts while `kill` is set.
     pub const fn new(limits: Limits, kill: Arc<AtomicBool>) -> Self {
-        Self { limits, reply_bytes_max: REPLY_BYTES_MAX, kill, cpu_clock: None, machine: None }
+        Self {
+            limits,
+            reply_bytes_max: REPLY_BYTES_MAX,
+            kill,
+            cpu_clock: None,
+            machine: None,
+            #[cfg(feature = "testing")]
+            allocations_left: None,
+        }
     }
 
     /// An interpreter for a thread that has other work. A script that has reached the time limit
@@ -124,27 +127,31 @@ impl Interpreter {
     pub fn bytecode(&mut self, body: &[u8]) -> Result<Bytecode, Stopped> {
         let sha = Sha::of(body);
         self.with_machine(Instant::now(), |machine| {
-            let (function, uses_counts) = machine.compiled(sha, body)?;
-            Ok(Bytecode { sha, bytes: function.dump(false).into(), uses_counts })
+            let (dump, uses_counts) = machine.dump(sha, body)?;
+            Ok(Bytecode { sha, dump, uses_counts })
         })
     }
 
     /// Whether [`Interpreter::run_by_digest`] would not have to compile this script.
     pub fn is_compiled(&self, sha: Sha) -> bool {
-        self.machine.as_ref().is_some_and(|machine| machine.compiled.contains_key(&sha))
+        self.machine.as_ref().is_some_and(|machine| machine.is_compiled(sha))
     }
 
     /// Takes a compiled script. It may be forgotten after any run that is stopped.
     pub fn load(&mut self, bytecode: &Bytecode) -> Result<(), Stopped> {
-        let load = |it: &mut Machine| {
-            it.load(bytecode.sha, &bytecode.bytes, ChunkMode::Binary, bytecode.uses_counts)
-        };
-        self.with_machine(Instant::now(), |machine| load(machine).map(drop))
+        let Bytecode { sha, dump, uses_counts } = bytecode;
+        self.with_machine(Instant::now(), |machine| machine.load(*sha, dump, *uses_counts))
     }
 
     /// Changes the limits of Lua's heap and of the reply, for all later runs.
     pub const fn set_sizes(&mut self, memory_bytes: usize, reply_bytes: usize) {
         (self.limits.memory_bytes, self.reply_bytes_max) = (memory_bytes, reply_bytes);
+    }
+
+    /// Lets the next run or compilation make `count` allocations in Lua's heap, and no more.
+    #[cfg(feature = "testing")]
+    pub const fn fail_allocation(&mut self, count: usize) {
+        self.allocations_left = Some(count);
     }
 
     /// Compiles a script without running it.
@@ -168,7 +175,7 @@ impl Interpreter {
     ) -> Result<Reply, Stopped> {
         self.with_machine(call.started, |machine| {
             let result = machine.run(sha, call, host);
-            if machine.run.budget.patience.get() == Some(0) {
+            if machine.budget.patience.get() == Some(0) {
                 host.interrupt();
             }
             result
@@ -178,238 +185,40 @@ impl Interpreter {
     fn with_machine<T>(
         &mut self,
         started: Instant,
-        act: impl FnOnce(&mut Machine) -> mlua::Result<T>,
+        act: impl FnOnce(&mut Machine) -> error::Result<T>,
     ) -> Result<T, Stopped> {
-        let failed = |error: &Error| {
-            Stopped::Failed(format!("the Lua interpreter failed: {}", cause(error)))
-        };
-        let mut machine = match self.machine.take() {
-            Some(machine) => machine,
-            None => Machine::new(Budget::new(self.limits, Arc::clone(&self.kill), self.cpu_clock))
-                .map_err(|error| failed(&error))?,
-        };
-        machine.run.budget.begin(started, self.limits, self.reply_bytes_max);
-        let before = machine.lua.used_memory();
-        let result =
-            (machine.lua.set_memory_limit(before.saturating_add(self.limits.memory_bytes)))
-                .and_then(|_| machine.run.budget.check())
-                .and_then(|()| act(&mut machine));
-        let result = match (machine.run.budget.end(), result.as_ref().map_err(cause)) {
+        let mut machine = self.machine.take().unwrap_or_else(|| {
+            Box::new(Machine::new(Budget::new(self.limits, Arc::clone(&self.kill), self.cpu_clock)))
+        });
+        machine.budget.begin(started, self.limits, self.reply_bytes_max);
+        let heap = machine.state.heap();
+        let before = heap.used();
+        heap.set_limit(before.saturating_add(self.limits.memory_bytes));
+        #[cfg(feature = "testing")]
+        heap.allocations_left.set(self.allocations_left.take());
+        let result = machine.budget.check().and_then(|()| act(&mut machine));
+        let result = match (machine.budget.end(), result) {
             // It has unwound as for any error, and may soon run again.
             (Some(Stopped::Failed(why)), _) if why == ENDED_FOR_HOST => Err(Stopped::Failed(why)),
             (Some(why), _) => return Err(why),
-            (_, Ok(_)) => result.map_err(|error| failed(&error)),
-            (_, Err(Error::SyntaxError { message, .. })) => Err(Stopped::Syntax(cut(message))),
-            (_, Err(Error::MemoryError(_))) => {
-                return Err(Stopped::Memory(self.limits.memory_bytes));
-            }
-            (_, Err(other)) => return Err(failed(other)),
+            (None, Ok(value)) => Ok(value),
+            (None, Err(error)) => match error.cause() {
+                Cause::Syntax(message) => Err(Stopped::Syntax(cut(message))),
+                Cause::Runtime(text) if text == NO_MEMORY => {
+                    return Err(Stopped::Memory(self.limits.memory_bytes));
+                }
+                Cause::Runtime(text) => {
+                    return Err(Stopped::Failed(format!("the Lua interpreter failed: {text}")));
+                }
+                Cause::OnStack => unreachable!("no error outlives the stack that it is on"),
+            },
         };
-        let is_tidy = machine.lua.used_memory() <= before + GARBAGE_BYTES_MAX;
-        if machine.compiled_bytes <= COMPILED_BYTES_MAX
-            && (is_tidy || machine.lua.gc_collect().is_ok())
-        {
+        if machine.compiled_bytes <= COMPILED_BYTES_MAX {
+            if machine.state.heap().used() > before + GARBAGE_BYTES_MAX {
+                machine.collect();
+            }
             self.machine = Some(machine);
         }
         result
     }
-}
-
-/// A Lua state with the scripts that it has compiled.
-struct Machine {
-    /// Runs a compiled script in the sandbox.
-    enter: Function,
-    /// Compiled scripts by digest. They are in the registry because `mlua` can hold only 8,000
-    /// values directly. Each has the result of [`uses_receiver_counts`].
-    compiled: HashMap<Sha, (RegistryKey, bool)>,
-    compiled_bytes: usize,
-    run: Rc<Run>,
-    lua: Lua,
-}
-
-impl Machine {
-    fn new(budget: Budget) -> mlua::Result<Self> {
-        let libraries = StdLib::STRING | StdLib::TABLE | StdLib::MATH;
-        let lua = Lua::new_with(libraries, LuaOptions::new().catch_rust_panics(false))?;
-        let run = Rc::new(Run::new(budget));
-        let enter = library::install(&lua, &run)?;
-        Ok(Self { enter, compiled: HashMap::new(), compiled_bytes: 0, run, lua })
-    }
-
-    fn compiled(&mut self, sha: Sha, body: &[u8]) -> mlua::Result<(Function, bool)> {
-        if let Some((key, uses_counts)) = self.compiled.get(&sha) {
-            return Ok((self.lua.registry_value(key)?, *uses_counts));
-        }
-        let uses_counts = uses_receiver_counts(code(body));
-        // Lua does not verify bytecode, so it must never load any that a client has sent.
-        Ok((self.load(sha, code(body), ChunkMode::Text, uses_counts)?, uses_counts))
-    }
-
-    fn load(
-        &mut self,
-        sha: Sha,
-        chunk: &[u8],
-        mode: ChunkMode,
-        uses_counts: bool,
-    ) -> mlua::Result<Function> {
-        let function = self.lua.load(chunk).set_name(SCRIPT_NAME).set_mode(mode).into_function()?;
-        self.compiled.insert(sha, (self.lua.create_registry_value(&function)?, uses_counts));
-        self.compiled_bytes += COMPILED_EACH_BYTES + chunk.len();
-        Ok(function)
-    }
-
-    fn run(&mut self, sha: Sha, call: Call<'_>, host: &mut dyn Host) -> mlua::Result<Reply> {
-        let (script, uses_counts) = self.compiled(sha, call.body)?;
-        host.begin(uses_counts);
-        let (lua, run) = (&self.lua, &*self.run);
-        run.reset(host.seed());
-        let (keys, args) = (list(lua, run, call.keys)?, list(lua, run, call.args)?);
-        let mut log_lines = 0;
-        let (is_ok, result): (bool, Value) = lua.scope(|scope| {
-            let host = scope.create_function_mut(|lua, call: (Table, _, _, bool)| {
-                let (args, count, level, only_checks) = call;
-                run.budget.check()?;
-                let Some::<f64>(level) = level else {
-                    let reply =
-                        with_command(&args, count, &run.budget, |args| match only_checks {
-                            true => Reply::Integer(host.allows(args).into()),
-                            false => execute(host, args, run.is_resp3.get()),
-                        })?;
-                    if host.is_refused() {
-                        return Err(run.budget.end_for_host());
-                    }
-                    run.budget.patience.set(host.patience());
-                    let converter = Converter::new(lua, &run.budget, run.is_resp3.get());
-                    return Ok((converter.build(&reply)?, matches!(reply, Reply::Error(_))));
-                };
-                log_lines += 1;
-                if log_lines <= LOG_LINES_MAX {
-                    log(lua, host, level, &args, count)?;
-                }
-                Ok((Value::Nil, false))
-            })?;
-            self.enter.call((script, keys, args, host))
-        })?;
-        run.budget.check()?;
-        if is_ok {
-            Converter::new(lua, &run.budget, run.is_resp3.get()).reply(&result, 0)
-        } else {
-            uncaught(lua, &result, sha, run.error_line.get())
-        }
-    }
-}
-
-/// `KEYS` or `ARGV`.
-fn list(lua: &Lua, run: &Run, items: &[&[u8]]) -> mlua::Result<Table> {
-    let bytes = items.iter().map(|item| 1 + item.len()).sum();
-    run.budget.build(lua, bytes, || {
-        let table = lua.create_table_with_capacity(items.len(), 0)?;
-        for (index, item) in items.iter().enumerate() {
-            // Lua hashes at most 32 bytes of a string, so it may compare each with all before it.
-            run.budget.step()?;
-            table.raw_seti(index + 1, lua.create_string(item)?)?;
-        }
-        Ok(table)
-    })
-}
-
-/// `redis.call` and `redis.pcall`.
-fn execute(host: &mut dyn Host, args: &[&[u8]], is_resp3: bool) -> Reply {
-    match lookup(args[0]).filter(|_| !is_resp3) {
-        Some(spec) => ReplyShape::of(spec, args).flatten(host.call(args)),
-        None => host.call(args),
-    }
-}
-
-/// Calls `then` with the first `count` values of a table, if they make a command.
-fn with_command(
-    args: &Table,
-    count: usize,
-    budget: &Budget,
-    then: impl FnOnce(&[&[u8]]) -> Reply,
-) -> mlua::Result<Reply> {
-    let (mut bytes, mut ranges) = (Vec::with_capacity(256), Vec::with_capacity(count));
-    for index in 1..=count {
-        let start = bytes.len();
-        if !push_text(&args.raw_get(index)?, &mut bytes) {
-            let text = "ERR Lua redis lib command arguments must be strings or integers";
-            return Ok(Reply::error(text));
-        }
-        if bytes.len() > REQUEST_BYTES_MAX {
-            let text = format!("the command is larger than {REQUEST_BYTES_MAX} bytes");
-            return Err(budget.refuse(text));
-        }
-        // One string can be many arguments.
-        budget.check_size(bytes.len().saturating_sub(COMMAND_BYTES_MAX))?;
-        ranges.push(start..bytes.len());
-    }
-    let args: Vec<&[u8]> = ranges.into_iter().map(|range| &bytes[range]).collect();
-    Ok(match args.first() {
-        None => Reply::error("ERR Please specify at least one argument for this redis lib call"),
-        Some(_) => then(&args),
-    })
-}
-
-/// `redis.log`, with `count` parts.
-fn log(
-    lua: &Lua,
-    host: &mut dyn Host,
-    level: f64,
-    parts: &Table,
-    count: usize,
-) -> mlua::Result<()> {
-    let mut line = Vec::new();
-    for index in 1..=count {
-        if line.len() < TEXT_BYTES_MAX
-            && let Some(text) = lua.coerce_string(parts.raw_get(index)?)?
-        {
-            line.extend_from_slice(&text.as_bytes());
-            line.push(b' ');
-        }
-    }
-    line.pop();
-    line.truncate(TEXT_BYTES_MAX);
-    let level = match level as u8 {
-        0 | 1 => LogLevel::Debug,
-        2 => LogLevel::Notice,
-        _ => LogLevel::Warning,
-    };
-    host.log(level, &String::from_utf8_lossy(&line));
-    Ok(())
-}
-
-/// Appends a string or a number. Returns whether it is one.
-fn push_text(value: &Value, out: &mut Vec<u8>) -> bool {
-    match (value, number(value)) {
-        (Value::String(text), _) => out.extend_from_slice(&text.as_bytes()),
-        (_, Some(number)) => out.extend_from_slice(argument_text(number).as_bytes()),
-        _ => return false,
-    }
-    true
-}
-
-/// The reply for an error that the script did not catch, in the form of Redis 7.
-fn uncaught(lua: &Lua, error: &Value, sha: Sha, line: Option<usize>) -> mlua::Result<Reply> {
-    let text_of = |value| Ok::<_, Error>(lua.coerce_string(value)?.map(|it| it.to_string_lossy()));
-    let mut text = match error {
-        Value::Table(table) => {
-            text_of(table.raw_get("err")?)?.unwrap_or_else(|| "ERR unknown error".to_owned())
-        }
-        Value::Boolean(truth) => format!("ERR {truth}"),
-        other => format!("ERR {}", text_of(other.clone())?.as_deref().unwrap_or(type_name(other))),
-    };
-    // A line of the sandbox means nothing to the author of the script.
-    if let Some((_, rest)) = text.strip_prefix("ERR sandbox:").and_then(|at| at.split_once(' ')) {
-        text = format!("ERR {rest}");
-    }
-    let text = cut(&text);
-    Ok(Reply::Error(match line {
-        Some(line) => format!("{text} script: {sha}, on {SCRIPT_NAME}:{line}."),
-        // After `return f()`, Lua has no frame of the script any more.
-        None => format!("{text} script: {sha}, on {SCRIPT_NAME}."),
-    }))
-}
-
-fn cut(text: &str) -> String {
-    text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned()
 }

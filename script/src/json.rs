@@ -1,60 +1,69 @@
 //! The library `cjson`, with the interface of Lua CJSON. Strings are bytes and need not be UTF-8,
 //! which rules out the usual JSON crates.
 
-use std::cell::Cell;
 use std::io::Write;
-use std::rc::Rc;
 
-use mlua::{Error, Lua, LuaString, Result, Table, Value};
-
+use crate::bridge::{Native, Stack, Table, Value};
 use crate::budget::Budget;
-use crate::convert::{number, type_name};
+use crate::error::{Error, Result};
 use crate::json_settings::{self, DEPTH_MAX, InvalidNumbers, Settings};
-use crate::library::Library;
+use crate::kept::Name;
+use crate::run::Run;
+use crate::values::{Digits, integer};
 
-/// The field of a metatable that marks its tables as arrays, as in Redis 8.
-const ARRAY_MARK: &str = "__is_cjson_array";
 /// Bytes that are written with a backslash and a letter, and those letters.
 const ESCAPED: &[u8] = b"\"\\/\x08\x0c\n\r\t";
 const ESCAPES: &[u8] = b"\"\\/bfnrt";
 
-/// Fills `cjson` with functions that share `settings`.
-pub(crate) fn install(cjson: &Library<'_>, settings: &Rc<Cell<Settings>>) -> Result<()> {
-    cjson.set("null", Value::NULL)?;
-    cjson.set("_NAME", "cjson")?;
-    cjson.set("_VERSION", "2.1.0")?;
-    let shared = Rc::clone(settings);
-    cjson.add("encode", move |lua, run, value: Value| {
-        let mut encoder = Encoder { budget: &run.budget, settings: shared.get(), out: Vec::new() };
-        encoder.value(&value, 0)?;
-        lua.create_string(encoder.out)
-    })?;
-    let shared = Rc::clone(settings);
-    cjson.add("decode", move |lua, run, text: LuaString| {
-        let (budget, settings, text) = (&run.budget, shared.get(), &text.as_bytes());
-        let mut decoder = Decoder { lua, budget, settings, text, at: 0 };
-        let value = budget.build(lua, text.len(), || decoder.value(0))?;
-        if decoder.peek().is_some() { Err(decoder.expected("the end")) } else { Ok(value) }
-    })?;
-    cjson.add_constructor("new", |cjson| install(cjson, &Rc::default()))?;
-    json_settings::install(cjson, settings)
+/// Room for the output of `encode` at first, which most documents fit into.
+const ENCODED_BYTES: usize = 256;
+
+const FUNCTIONS: &[(&str, Native)] = &[
+    ("encode", encode),
+    ("decode", decode),
+    ("new", |stack, run| push_instance(stack, run.json.add())),
+];
+
+/// Pushes a table like `cjson`, whose functions share the settings of `tag`.
+pub(crate) fn push_instance(stack: &Stack<'_>, tag: f64) -> Result<()> {
+    stack.push_table(0)?;
+    stack.set_field("null", || stack.push_null())?;
+    stack.set_field("_NAME", || stack.push_bytes(b"cjson"))?;
+    stack.set_field("_VERSION", || stack.push_bytes(b"2.1.0"))?;
+    stack.set_functions(tag, FUNCTIONS)?;
+    stack.set_functions(tag, json_settings::FUNCTIONS)
+}
+
+fn encode(stack: &mut Stack<'_>, run: &Run<'_>) -> Result<()> {
+    let (settings, out) = (run.json.settings(stack), Vec::with_capacity(ENCODED_BYTES));
+    let mut encoder = Encoder { stack, budget: run.budget, settings, out };
+    encoder.value(stack.arg(1), 0)?;
+    stack.push_bytes(&encoder.out)
+}
+
+fn decode(stack: &mut Stack<'_>, run: &Run<'_>) -> Result<()> {
+    let (settings, text) = (run.json.settings(stack), &stack.text_arg(1)?);
+    let mut decoder = Decoder { stack, budget: run.budget, settings, text, at: 0 };
+    decoder.value(0)?;
+    if decoder.peek().is_some() { Err(decoder.expected("the end")) } else { Ok(()) }
 }
 
 struct Encoder<'a> {
+    stack: &'a Stack<'a>,
     budget: &'a Budget,
     settings: Settings,
     out: Vec<u8>,
 }
 
 impl Encoder<'_> {
-    fn value(&mut self, value: &Value, depth: usize) -> Result<()> {
+    fn value(&mut self, value: Value<'_>, depth: usize) -> Result<()> {
         self.budget.step()?;
         match value {
-            Value::Nil | Value::LightUserData(_) => self.out.extend_from_slice(b"null"),
+            Value::Nil | Value::Null => self.out.extend_from_slice(b"null"),
             Value::Boolean(true) => self.out.extend_from_slice(b"true"),
             Value::Boolean(false) => self.out.extend_from_slice(b"false"),
-            Value::Integer(_) | Value::Number(_) => self.number(value)?,
-            Value::String(text) => self.string(&text.as_bytes())?,
+            Value::Number(number) => self.number(number)?,
+            Value::String(text) => self.string(text)?,
             Value::Table(_) if depth == self.settings.encode_depth_max.min(DEPTH_MAX) => {
                 let text = format!("Cannot serialise, excessive nesting ({})", depth + 1);
                 return Err(too_deep(text, self.settings.encode_depth_max, self.budget));
@@ -63,13 +72,12 @@ impl Encoder<'_> {
                 None => self.object(table, depth + 1)?,
                 Some(length) => self.array(table, length, depth + 1)?,
             },
-            other => return Err(cannot_serialise(type_name(other), "type not supported")),
+            other => return Err(cannot_serialise(other.type_name(), "type not supported")),
         }
         self.budget.check_size(self.out.len())
     }
 
-    fn number(&mut self, value: &Value) -> Result<()> {
-        let number = number(value).unwrap_or(f64::NAN);
+    fn number(&mut self, number: f64) -> Result<()> {
         match self.settings.invalid_numbers {
             _ if number.is_finite() => {
                 write_number(&mut self.out, number, self.settings.precision)?;
@@ -107,52 +115,60 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    fn array(&mut self, table: &Table, length: usize, depth: usize) -> Result<()> {
+    fn array(&mut self, table: Table<'_>, length: usize, depth: usize) -> Result<()> {
         self.out.push(b'[');
         for index in 1..=length {
             self.out.extend((index > 1).then_some(b','));
-            self.value(&table.raw_get(index)?, depth)?;
+            self.stack.element(table, index, |value| self.value(value, depth))?;
         }
         self.out.push(b']');
         Ok(())
     }
 
-    fn object(&mut self, table: &Table, depth: usize) -> Result<()> {
+    fn object(&mut self, table: Table<'_>, depth: usize) -> Result<()> {
         self.out.push(b'{');
-        for (index, pair) in table.pairs::<Value, Value>().enumerate() {
-            let (key, value) = pair?;
-            self.out.extend((index > 0).then_some(b','));
-            match &key {
-                Value::String(text) => self.string(&text.as_bytes())?,
-                Value::Integer(_) | Value::Number(_) => {
+        let mut separator = None;
+        self.stack.all(table, |key, value| {
+            self.out.extend(separator.replace(b','));
+            match key {
+                Value::String(text) => self.string(text)?,
+                Value::Number(number) => {
                     self.out.push(b'"');
-                    self.number(&key)?;
+                    self.number(number)?;
                     self.out.push(b'"');
                 }
                 other => {
                     let why = "table key must be a number or string";
-                    return Err(cannot_serialise(type_name(other), why));
+                    return Err(cannot_serialise(other.type_name(), why));
                 }
             }
             self.out.push(b':');
-            self.value(&value, depth)?;
-        }
+            self.value(value, depth).map(|()| true)
+        })?;
         self.out.push(b'}');
         Ok(())
     }
 
     /// The length of a table that is encoded as an array: one that is marked as such, or whose
     /// keys are all positive 32-bit integers.
-    fn array_length(&self, table: &Table) -> Result<Option<usize>> {
-        if let Some(metatable) = table.metatable()
-            && metatable.raw_get(ARRAY_MARK)?
-        {
-            return Ok(Some(table.raw_len()));
+    fn array_length(&self, table: Table<'_>) -> Result<Option<usize>> {
+        let stack = self.stack;
+        stack.push_metatable(table)?;
+        let is_marked = stack.take(|metatable| match metatable {
+            Value::Table(it) => stack.field(it, Name::ArrayMark, |mark| Ok(mark.is_true())),
+            _ => Ok(false),
+        })?;
+        if is_marked {
+            return Ok(Some(stack.length(table)));
         }
         let (mut length, mut count) = (0, 0);
-        for pair in table.pairs::<Value, Value>() {
-            let Value::Integer(index @ 1..=0x7FFF_FFFF) = pair?.0 else { return Ok(None) };
-            (length, count) = (length.max(index as usize), count + 1);
+        let has_only_indexes = stack.all(table, |key, _| {
+            let Some(index @ ..=0x7FFF_FFFF) = key.index() else { return Ok(false) };
+            (length, count) = (length.max(index), count + 1);
+            Ok(true)
+        })?;
+        if !has_only_indexes {
+            return Ok(None);
         }
         let Settings { converts_sparse, sparse_ratio, sparse_safe, .. } = self.settings;
         if sparse_ratio == 0 || length <= sparse_safe.max(sparse_ratio * count) {
@@ -167,8 +183,9 @@ impl Encoder<'_> {
 
 /// Writes a finite number as `%g` of C does, with `precision` significant digits.
 fn write_number(out: &mut Vec<u8>, number: f64, precision: usize) -> std::io::Result<()> {
-    if number != 0.0 && number.fract() == 0.0 && number.abs() < 10u64.pow(precision as u32) as f64 {
-        return write!(out, "{}", number as i64);
+    let limit = 10u64.pow(precision as u32);
+    if let Some(integer) = integer(number).filter(|it| (1..limit).contains(&it.unsigned_abs())) {
+        return out.write_all(Digits::of(integer).bytes());
     }
     fn trimmed(digits: &str) -> &str {
         if digits.contains('.') {
@@ -193,7 +210,7 @@ fn cannot_serialise(kind: &str, why: &str) -> Error {
 }
 
 struct Decoder<'a> {
-    lua: &'a Lua,
+    stack: &'a Stack<'a>,
     budget: &'a Budget,
     settings: Settings,
     text: &'a [u8],
@@ -201,7 +218,8 @@ struct Decoder<'a> {
 }
 
 impl Decoder<'_> {
-    fn value(&mut self, depth: usize) -> Result<Value> {
+    /// Pushes the next value.
+    fn value(&mut self, depth: usize) -> Result<()> {
         self.budget.step()?;
         let depth_max = self.settings.decode_depth_max.min(DEPTH_MAX);
         match self.peek() {
@@ -211,22 +229,22 @@ impl Decoder<'_> {
                     format!("Found too many nested data structures ({depth}) at character {at}");
                 Err(too_deep(text, self.settings.decode_depth_max, self.budget))
             }
-            Some(b'[') => self.array(depth + 1).map(Value::Table),
-            Some(b'{') => self.object(depth + 1).map(Value::Table),
-            Some(b'"') => self.string().map(Value::String),
+            Some(b'[') => self.array(depth + 1),
+            Some(b'{') => self.object(depth + 1),
+            Some(b'"') => self.string(),
             _ => self.word(),
         }
     }
 
     /// A number, `true`, `false` or `null`.
-    fn word(&mut self) -> Result<Value> {
+    fn word(&mut self) -> Result<()> {
         let rest = &self.text[self.at..];
         let is_part = |byte: &&u8| byte.is_ascii_alphanumeric() || b"+-.".contains(byte);
         let word = &rest[..rest.iter().take_while(is_part).count()];
-        let value = match word {
-            b"true" => Value::Boolean(true),
-            b"false" => Value::Boolean(false),
-            b"null" => Value::NULL,
+        match word {
+            b"true" => self.stack.push_boolean(true)?,
+            b"false" => self.stack.push_boolean(false)?,
+            b"null" => self.stack.push_null()?,
             [b'.', ..] => return Err(self.expected("value")),
             _ if !self.settings.decodes_invalid_numbers && !is_json_number(word) => {
                 let is_numeric = matches!(word, [b'-' | b'0'..=b'9', ..]);
@@ -236,22 +254,23 @@ impl Decoder<'_> {
                     self.expected("value")
                 });
             }
-            _ => Value::Number(match String::from_utf8_lossy(word).parse() {
+            _ => self.stack.push_number(match String::from_utf8_lossy(word).parse() {
                 Ok(number) => number,
                 // Lua CJSON takes all that `strtod` does, such as hexadecimal numbers.
-                Err(_) => (self.lua.coerce_number(Value::String(self.lua.create_string(word)?))?)
-                    .ok_or_else(|| self.expected("value"))?,
-            }),
-        };
+                Err(_) => self.stack.parse_number(word)?.ok_or_else(|| self.expected("value"))?,
+            })?,
+        }
         self.at += word.len();
-        Ok(value)
+        Ok(())
     }
 
-    fn array(&mut self, depth: usize) -> Result<Table> {
+    fn array(&mut self, depth: usize) -> Result<()> {
         self.at += 1;
-        let table = self.lua.create_table()?;
+        let stack = self.stack;
+        stack.push_table(0)?;
         if self.settings.marks_arrays {
-            table.set_metatable(Some(self.lua.create_table_from([(ARRAY_MARK, true)])?))?;
+            stack.push_tagged(Name::ArrayMark, || stack.push_boolean(true))?;
+            stack.set_metatable();
         }
         let mut count = 0;
         while !self.take(b']') {
@@ -259,14 +278,16 @@ impl Decoder<'_> {
                 return Err(self.expected("comma or array end"));
             }
             count += 1;
-            table.raw_seti(count, self.value(depth)?)?;
+            stack.push_count(count)?;
+            self.value(depth)?;
+            stack.set()?;
         }
-        Ok(table)
+        Ok(())
     }
 
-    fn object(&mut self, depth: usize) -> Result<Table> {
+    fn object(&mut self, depth: usize) -> Result<()> {
         self.at += 1;
-        let table = self.lua.create_table()?;
+        self.stack.push_table(0)?;
         let mut is_first = true;
         while !self.take(b'}') {
             if !std::mem::take(&mut is_first) && !self.take(b',') {
@@ -275,16 +296,17 @@ impl Decoder<'_> {
             if self.peek() != Some(b'"') {
                 return Err(self.expected("object key string"));
             }
-            let key = self.string()?;
+            self.string()?;
             if !self.take(b':') {
                 return Err(self.expected("colon"));
             }
-            table.raw_set(key, self.value(depth)?)?;
+            self.value(depth)?;
+            self.stack.set()?;
         }
-        Ok(table)
+        Ok(())
     }
 
-    fn string(&mut self) -> Result<LuaString> {
+    fn string(&mut self) -> Result<()> {
         let mut out = Vec::new();
         self.at += 1;
         loop {
@@ -310,7 +332,7 @@ impl Decoder<'_> {
             }
         }
         self.at += 1;
-        self.lua.create_string(out)
+        self.stack.push_bytes(&out)
     }
 
     /// The next byte that is not white space.

@@ -1,12 +1,11 @@
 //! The settings of `cjson`, and the functions by which a script reads and changes them.
 
-use std::cell::Cell;
-use std::rc::Rc;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 
-use mlua::{IntoLua, IntoLuaMulti, Lua, MultiValue, Result, Value};
-
-use crate::convert::type_name;
-use crate::library::{Library, bad_argument};
+use crate::bridge::{Native, Stack, Value};
+use crate::error::{Result, bad_argument};
+use crate::run::Run;
 
 /// Significant digits of a number: the default, and also the most.
 pub(crate) const PRECISION_MAX: usize = 14;
@@ -60,97 +59,136 @@ impl Default for Settings {
     }
 }
 
-/// Adds the functions. Each changes the settings whose arguments are not nil, and returns all.
-pub(crate) fn install(cjson: &Library<'_>, settings: &Rc<Cell<Settings>>) -> Result<()> {
-    let add = |name, count: usize, act: fn(&mut Settings, &Arguments<'_>) -> Result<MultiValue>| {
-        let shared = Rc::clone(settings);
-        cjson.add(name, move |lua, _, values: (Value, Value, Value, Value)| {
-            let arguments = Arguments { lua, name, values: values.into() };
-            if !arguments.values[count].is_nil() {
-                return Err(bad_argument(count + 1, name, "found too many arguments"));
-            }
-            let mut settings = shared.get();
-            let results = act(&mut settings, &arguments)?;
-            shared.set(settings);
-            Ok(results)
+/// The instances of the library in one run. The tag of a function is the number of its instance,
+/// and that of the global `cjson` is 0.
+#[derive(Default)]
+pub(crate) struct Instances {
+    newest: Cell<u64>,
+    /// The others have the defaults.
+    changed: RefCell<BTreeMap<u64, Settings>>,
+}
+
+impl Instances {
+    /// The tag of a new instance.
+    pub(crate) fn add(&self) -> f64 {
+        self.newest.update(|newest| newest + 1);
+        self.newest.get() as f64
+    }
+
+    /// The settings of the function that is running.
+    pub(crate) fn settings(&self, stack: &Stack<'_>) -> Settings {
+        self.changed.borrow().get(&(stack.tag() as u64)).copied().unwrap_or_default()
+    }
+}
+
+/// Each changes the settings whose arguments are not nil, and returns all.
+pub(crate) const FUNCTIONS: &[(&str, Native)] = &[
+    ("encode_sparse_array", |stack, run| {
+        change(stack, run, "encode_sparse_array", 3, |it, args| {
+            args.switch(&mut it.converts_sparse)?;
+            args.integer(2, &mut it.sparse_ratio, 0, INT_MAX)?;
+            args.integer(3, &mut it.sparse_safe, 0, INT_MAX)
         })
-    };
-    add("encode_sparse_array", 3, |it, args| {
-        let converts = args.switch(&mut it.converts_sparse)?;
-        let ratio = args.integer(1, &mut it.sparse_ratio, 0, INT_MAX)?;
-        (converts, ratio, args.integer(2, &mut it.sparse_safe, 0, INT_MAX)?)
-            .into_lua_multi(args.lua)
-    })?;
-    add("encode_max_depth", 1, |it, args| {
-        args.integer(0, &mut it.encode_depth_max, 1, INT_MAX)?.into_lua_multi(args.lua)
-    })?;
-    add("decode_max_depth", 1, |it, args| {
-        args.integer(0, &mut it.decode_depth_max, 1, INT_MAX)?.into_lua_multi(args.lua)
-    })?;
-    add("encode_number_precision", 1, |it, args| {
-        args.integer(0, &mut it.precision, 1, PRECISION_MAX)?.into_lua_multi(args.lua)
-    })?;
-    add("encode_keep_buffer", 1, |it, args| {
-        args.switch(&mut it.keeps_buffer)?.into_lua_multi(args.lua)
-    })?;
-    add("decode_invalid_numbers", 1, |it, args| {
-        args.switch(&mut it.decodes_invalid_numbers)?.into_lua_multi(args.lua)
-    })?;
-    add("decode_array_with_array_mt", 1, |it, args| {
-        args.switch(&mut it.marks_arrays)?.into_lua_multi(args.lua)
-    })?;
-    add("encode_invalid_numbers", 1, |it, args| {
-        use InvalidNumbers::{Refuse, Write, WriteNull};
-        if let Some(index) = args.choice(&["off", "on", "null"])? {
-            it.invalid_numbers = [Refuse, Write, WriteNull][index];
-        }
-        match it.invalid_numbers {
-            WriteNull => "null".into_lua(args.lua)?,
-            other => Value::Boolean(other == Write),
-        }
-        .into_lua_multi(args.lua)
-    })
+    }),
+    ("encode_max_depth", |stack, run| {
+        change(stack, run, "encode_max_depth", 1, |it, args| {
+            args.integer(1, &mut it.encode_depth_max, 1, INT_MAX)
+        })
+    }),
+    ("decode_max_depth", |stack, run| {
+        change(stack, run, "decode_max_depth", 1, |it, args| {
+            args.integer(1, &mut it.decode_depth_max, 1, INT_MAX)
+        })
+    }),
+    ("encode_number_precision", |stack, run| {
+        change(stack, run, "encode_number_precision", 1, |it, args| {
+            args.integer(1, &mut it.precision, 1, PRECISION_MAX)
+        })
+    }),
+    ("encode_keep_buffer", |stack, run| {
+        change(stack, run, "encode_keep_buffer", 1, |it, args| args.switch(&mut it.keeps_buffer))
+    }),
+    ("decode_invalid_numbers", |stack, run| {
+        change(stack, run, "decode_invalid_numbers", 1, |it, args| {
+            args.switch(&mut it.decodes_invalid_numbers)
+        })
+    }),
+    ("decode_array_with_array_mt", |stack, run| {
+        change(stack, run, "decode_array_with_array_mt", 1, |it, args| {
+            args.switch(&mut it.marks_arrays)
+        })
+    }),
+    ("encode_invalid_numbers", |stack, run| {
+        change(stack, run, "encode_invalid_numbers", 1, |it, args| {
+            use InvalidNumbers::{Refuse, Write, WriteNull};
+            if let Some(index) = args.choice(&["off", "on", "null"])? {
+                it.invalid_numbers = [Refuse, Write, WriteNull][index];
+            }
+            match it.invalid_numbers {
+                WriteNull => args.stack.push_bytes(b"null"),
+                other => args.stack.push_boolean(other == Write),
+            }
+        })
+    }),
+];
+
+/// Calls `act` for the function `name`, which takes `count` arguments. An error changes nothing.
+fn change(
+    stack: &Stack<'_>,
+    run: &Run<'_>,
+    name: &'static str,
+    count: usize,
+    act: fn(&mut Settings, &Arguments<'_>) -> Result<()>,
+) -> Result<()> {
+    if !stack.arg(count + 1).is_nil() {
+        return Err(bad_argument(count + 1, name, "found too many arguments"));
+    }
+    let mut settings = run.json.settings(stack);
+    act(&mut settings, &Arguments { stack, name })?;
+    let mut changed = run.json.changed.borrow_mut();
+    changed.insert(stack.tag() as u64, settings);
+    // The nodes of the map may be half empty.
+    run.budget.check_size(2 * changed.len() * size_of::<(u64, Settings)>())
 }
 
 struct Arguments<'a> {
-    lua: &'a Lua,
+    stack: &'a Stack<'a>,
     name: &'static str,
-    values: [Value; 4],
 }
 
 impl Arguments<'_> {
-    /// Stores the argument at `index` unless it is nil, and returns the setting.
-    fn integer(&self, index: usize, setting: &mut usize, min: usize, max: usize) -> Result<usize> {
-        let value = &self.values[index];
+    /// Stores the argument at `position` unless it is nil, and pushes the setting.
+    fn integer(&self, position: usize, setting: &mut usize, min: usize, max: usize) -> Result<()> {
+        let value = self.stack.arg(position);
         if !value.is_nil() {
-            let refuse = |why: String| bad_argument(index + 1, self.name, &why);
-            let number = (self.lua.coerce_number(value.clone())?)
-                .ok_or_else(|| refuse(format!("number expected, got {}", type_name(value))))?;
+            let refuse = |why: String| bad_argument(position, self.name, &why);
+            let number = (self.stack.to_number(value)?)
+                .ok_or_else(|| refuse(format!("number expected, got {}", value.type_name())))?;
             if !(min as f64..=max as f64).contains(&number.trunc()) {
                 return Err(refuse(format!("expected integer between {min} and {max}")));
             }
             *setting = number as usize;
         }
-        Ok(*setting)
+        self.stack.push_count(*setting)
     }
 
-    /// Stores the first argument unless it is nil, and returns the setting.
-    fn switch(&self, setting: &mut bool) -> Result<bool> {
+    /// Stores the first argument unless it is nil, and pushes the setting.
+    fn switch(&self, setting: &mut bool) -> Result<()> {
         *setting = self.choice(&["off", "on"])?.map_or(*setting, |index| index == 1);
-        Ok(*setting)
+        self.stack.push_boolean(*setting)
     }
 
     /// The index of the first argument among `names`; `false` and `true` are the first two.
     fn choice(&self, names: &[&str]) -> Result<Option<usize>> {
-        let why = match &self.values[0] {
+        let why = match self.stack.arg(1) {
             Value::Nil => return Ok(None),
-            Value::Boolean(truth) => return Ok(Some(usize::from(*truth))),
-            other => match self.lua.coerce_string(other.clone())? {
-                Some(text) => match names.iter().position(|name| text == *name) {
+            Value::Boolean(truth) => return Ok(Some(usize::from(truth))),
+            other => match self.stack.to_text(other)? {
+                Some(text) => match names.iter().position(|name| *text == *name.as_bytes()) {
                     Some(index) => return Ok(Some(index)),
-                    None => format!("invalid option '{}'", text.to_string_lossy()),
+                    None => format!("invalid option '{}'", String::from_utf8_lossy(&text)),
                 },
-                None => format!("string expected, got {}", type_name(other)),
+                None => format!("string expected, got {}", other.type_name()),
             },
         };
         Err(bad_argument(1, self.name, &why))

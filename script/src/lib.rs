@@ -11,21 +11,28 @@
 //!
 //! Not here: threads and the cache of scripts (`node/server`), keys and transactions (`engine`).
 
-#![forbid(unsafe_code)]
-
 mod bit;
+#[expect(unsafe_code, reason = "Lua's stack is reached only through its C API")]
+mod bridge;
 mod budget;
+mod commands;
 mod convert;
+mod error;
 mod interpreter;
 mod json;
 mod json_settings;
+mod kept;
 mod library;
+mod machine;
 mod msgpack;
 mod pack;
 mod pattern;
+pub mod planted;
 mod receivers;
+mod run;
 mod source;
 mod strings;
+mod values;
 
 pub use budget::{CpuClock, Limits, REPLY_BYTES_MAX, REPLY_DEPTH_MAX, Stopped};
 pub use interpreter::{Bytecode, Call, Host, Interpreter, LOG_LINES_MAX, LogLevel};

@@ -1,18 +1,14 @@
 //! The library `struct`: values as binary records (Redis, "Lua API reference", "struct library").
 
-use mlua::{Error, Lua, LuaString, Result, Table, Value};
-
-use crate::convert::number;
-use crate::library::{Library, Run, bad_argument};
+use crate::bridge::{Native, Stack};
+use crate::error::{Error, Result, bad_argument};
+use crate::run::Run;
 
 /// Longest integer, in bytes.
 const INTEGER_BYTES_MAX: usize = 32;
 
-pub(crate) fn install(native: &Library<'_>) -> Result<()> {
-    native.add("struct_pack", pack)?;
-    native.add("struct_unpack", unpack)?;
-    native.add("struct_size", size)
-}
+pub(crate) const FUNCTIONS: &[(&str, Native)] =
+    &[("pack", pack), ("unpack", unpack), ("size", size)];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
@@ -48,7 +44,7 @@ impl<'a> Format<'a> {
     }
 
     /// The next field, if the record has `offset` bytes so far.
-    fn next(&mut self, run: &Run, offset: usize) -> Result<Option<Field>> {
+    fn next(&mut self, run: &Run<'_>, offset: usize) -> Result<Option<Field>> {
         run.budget.check()?;
         while let Some(&letter) = self.rest.split_off_first() {
             let integer = if letter.is_ascii_lowercase() { Kind::Signed } else { Kind::Unsigned };
@@ -112,31 +108,30 @@ impl<'a> Format<'a> {
     }
 }
 
-fn pack(lua: &Lua, run: &Run, (format, values): (LuaString, Table)) -> Result<LuaString> {
-    let format = format.as_bytes();
-    let (mut format, mut out, mut index) = (Format::new(&format), Vec::new(), 0);
+fn pack(stack: &mut Stack<'_>, run: &Run<'_>) -> Result<()> {
+    let format = stack.text_arg(1)?;
+    let (mut format, mut out, mut position) = (Format::new(&format), Vec::new(), 1);
     while let Some(field) = format.next(run, out.len())? {
         out.resize(out.len() + field.gap, 0);
         if field.kind == Kind::Padding {
             out.push(0);
             continue;
         }
-        index += 1;
-        let value: Value = values.raw_get(index)?;
-        let bad = |why| bad_argument(index + 1, "pack", why);
+        position += 1;
+        let value = stack.arg(position);
+        let bad = |why| bad_argument(position, "pack", why);
         if matches!(field.kind, Kind::Chars | Kind::Terminated) {
-            let text = lua.coerce_string(value)?.ok_or_else(|| bad("string expected"))?;
-            let text = text.as_bytes();
+            let text = stack.to_text(value)?.ok_or_else(|| bad("string expected"))?;
             let length = if field.bytes == 0 { text.len() } else { field.bytes };
             out.extend_from_slice(text.get(..length).ok_or_else(|| bad("string too short"))?);
             out.extend((field.kind == Kind::Terminated).then_some(0));
         } else {
-            let number = lua.coerce_number(value)?.ok_or_else(|| bad("number expected"))?;
+            let number = stack.to_number(value)?.ok_or_else(|| bad("number expected"))?;
             push_number(number, &field, &mut out);
         }
         run.budget.check_size(out.len())?;
     }
-    lua.create_string(out)
+    stack.push_bytes(&out)
 }
 
 fn push_number(number: f64, field: &Field, out: &mut Vec<u8>) {
@@ -154,12 +149,9 @@ fn push_number(number: f64, field: &Field, out: &mut Vec<u8>) {
 }
 
 /// Returns the values, and after them the position of the first byte that was not read.
-fn unpack(
-    lua: &Lua,
-    run: &Run,
-    (format, data, start): (LuaString, LuaString, Option<i64>),
-) -> Result<Table> {
-    let (format, data, values) = (format.as_bytes(), data.as_bytes(), lua.create_table()?);
+fn unpack(stack: &mut Stack<'_>, run: &Run<'_>) -> Result<()> {
+    let (format, data) = (stack.text_arg(1)?, stack.text_arg(2)?);
+    let start = stack.optional_integer_arg(3)?;
     let mut format = Format::new(&format);
     let mut at = usize::try_from(start.unwrap_or(1).saturating_sub(1))
         .map_err(|_| bad_argument(3, "unpack", "offset must be 1 or greater"))?;
@@ -168,9 +160,7 @@ fn unpack(
         at += field.gap;
         let rest = data.get(at..).ok_or_else(too_short)?;
         let length = match field.kind {
-            Kind::Chars if field.bytes == 0 => number(&values.raw_pop()?)
-                .ok_or_else(|| Error::runtime("format 'c0' needs a previous size"))?
-                as usize,
+            Kind::Chars if field.bytes == 0 => pop_size(stack)?,
             Kind::Terminated => (rest.iter().position(|&byte| byte == 0))
                 .ok_or_else(|| Error::runtime("unfinished string in data"))?,
             _ => field.bytes,
@@ -179,12 +169,17 @@ fn unpack(
         at += length + usize::from(field.kind == Kind::Terminated);
         match field.kind {
             Kind::Padding => {}
-            Kind::Chars | Kind::Terminated => values.raw_push(lua.create_string(bytes)?)?,
-            _ => values.raw_push(read_number(bytes, &field))?,
+            Kind::Chars | Kind::Terminated => stack.push_bytes(bytes)?,
+            _ => stack.push_number(read_number(bytes, &field))?,
         }
     }
-    values.raw_push(at + 1)?;
-    Ok(values)
+    stack.push_count(at + 1)
+}
+
+/// The length of a field `c0`: the value before it, which is no result then.
+fn pop_size(stack: &Stack<'_>) -> Result<usize> {
+    let size = if stack.results() > 0 { stack.take(|value| Ok(value.number()))? } else { None };
+    Ok(size.ok_or_else(|| Error::runtime("format 'c0' needs a previous size"))? as usize)
 }
 
 fn read_number(bytes: &[u8], field: &Field) -> f64 {
@@ -202,8 +197,8 @@ fn read_number(bytes: &[u8], field: &Field) -> f64 {
     }
 }
 
-fn size(_: &Lua, run: &Run, format: LuaString) -> Result<usize> {
-    let format = format.as_bytes();
+fn size(stack: &mut Stack<'_>, run: &Run<'_>) -> Result<()> {
+    let format = stack.text_arg(1)?;
     let (mut format, mut bytes) = (Format::new(&format), 0);
     while let Some(field) = format.next(run, bytes)? {
         if field.bytes == 0 {
@@ -211,5 +206,5 @@ fn size(_: &Lua, run: &Run, format: LuaString) -> Result<usize> {
         }
         bytes += field.gap + field.bytes;
     }
-    Ok(bytes)
+    stack.push_count(bytes)
 }

@@ -5,9 +5,8 @@
 
 use std::ops::Range;
 
-use mlua::{Error, Result};
-
 use crate::budget::Budget;
+use crate::error::{Error, Result};
 
 /// Maximum number of captures in a pattern, as in Lua.
 const CAPTURES_MAX: usize = 32;

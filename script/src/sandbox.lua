@@ -1,16 +1,12 @@
--- What scripts see of Lua. `native` has the functions that are written in Rust. The result is the
--- function that runs a compiled script.
+-- What scripts see of Lua. `native` has the functions that are written in Rust. The result is a
+-- function that makes the globals of scripts.
 local native = ...
 
 local error, pcall, rawget, select, setmetatable, tonumber, tostring, type, unpack =
   error, pcall, rawget, select, setmetatable, tonumber, tostring, type, unpack
 local check, caught = native.check, native.caught
 
--- The function of the current run that executes commands and writes log lines.
-local host
-
--- Every way to catch an error leads through here: `caught` raises it again if the run was stopped,
--- and turns errors of Rust into strings.
+-- Every way to catch an error leads through here: `caught` raises it again if the run was stopped.
 local function guard(ok, ...)
   if ok then return ok, ... end
   return false, caught((...))
@@ -59,8 +55,14 @@ local function check_index(name, index)
     native.refuse("bad argument to '" .. name .. "' (index out of range)")
   end
 end
+
+-- The read-only views that later runs may use again. Only `rawset` and `table.insert` can write to
+-- an empty table past its metatable.
+local is_view = setmetatable({}, { __mode = 'k' })
+
 local insert = table.insert
 function table.insert(list, ...)
+  if is_view[list] then native.spoil_views() end
   if select('#', ...) > 1 then
     check()
     check_index('insert', (...))
@@ -90,26 +92,16 @@ local redis = {
   LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
   REPL_NONE = 0, REPL_AOF = 1, REPL_SLAVE = 2, REPL_REPLICA = 2, REPL_ALL = 3,
   REDIS_VERSION = '7.2.4', REDIS_VERSION_NUM = 0x070204,
-  debug = nothing,
+  call = native.call, pcall = native.pcall, debug = nothing,
 }
 
 local function fail(text) error({ err = 'ERR ' .. text }) end
-
-function redis.call(...)
-  local reply, failed = host({ ... }, select('#', ...))
-  if failed then error(reply) end
-  return reply
-end
-
-function redis.pcall(...)
-  return (host({ ... }, select('#', ...)))
-end
 
 function redis.log(level, ...)
   if select('#', ...) == 0 then fail('redis.log() requires two arguments or more.') end
   level = tonumber(level) or fail('First argument must be a number (log level).')
   if not (level >= 0 and level < 4) then fail('Invalid debug level.') end
-  host({ ... }, select('#', ...), level)
+  native.log(level, ...)
 end
 
 function redis.error_reply(...)
@@ -157,24 +149,8 @@ function redis.acl_check_cmd(...)
   local name = ...
   if name == nil then fail('Please specify at least one argument for this redis lib call') end
   if not native.is_command(name) then fail('Invalid command passed to redis.acl_check_cmd()') end
-  local reply, failed = host({ ... }, select('#', ...), nil, true)
-  if failed then error(reply) end
-  return reply == 1
+  return native.allows(...) == 1
 end
-
-local struct = { size = native.struct_size }
-function struct.pack(format, ...) return native.struct_pack(format, { ... }) end
-function struct.unpack(...) return unpack(native.struct_unpack(...)) end
-
-local function unpack_values(input, limit, offset)
-  local values, count = native.msgpack_unpack(input, limit, offset or 0)
-  return unpack(values, 1, count)
-end
-
-local cmsgpack = { _NAME = 'cmsgpack', unpack_limit = unpack_values }
-function cmsgpack.pack(...) return native.msgpack_pack({ ... }, select('#', ...)) end
-function cmsgpack.unpack(input) return unpack_values(input, 0) end
-function cmsgpack.unpack_one(input, offset) return unpack_values(input, 1, offset) end
 
 local functions = {
   _VERSION = _VERSION, assert = assert, error = error, gcinfo = gcinfo,
@@ -182,7 +158,10 @@ local functions = {
   rawset = rawset, select = select, tonumber = tonumber, tostring = tostring, type = type,
 }
 
-function functions.pcall(...) return with_error_text(guard(pcall(...))) end
+function functions.pcall(...)
+  if ... == nil and select('#', ...) == 0 then error('not enough arguments to pcall', 0) end
+  return with_error_text(guard(pcall(...)))
+end
 
 -- Lua's own would call the handler inside the hook that stops a script, where no hook runs.
 function functions.xpcall(body, handler) return handle(handler, guard(pcall(body))) end
@@ -226,16 +205,24 @@ function functions.setmetatable(value, ...)
 end
 
 local libraries = {
-  bit = view_of(native.bit), cjson = view_of(native.cjson), cmsgpack = view_of(cmsgpack),
+  bit = view_of(native.bit), cjson = view_of(native.cjson), cmsgpack = view_of(native.cmsgpack),
   coroutine = view_of(coroutine), math = view_of(math), redis = view_of(redis),
-  string = view_of(string), struct = view_of(struct), table = view_of(table),
+  string = view_of(string), struct = view_of(native.struct), table = view_of(table),
 }
 
--- Each run gets its own empty tables in front of the libraries, because `rawset` and `table.insert`
--- can write to any table that a script can reach.
+local function new_view(metatable)
+  local view = setmetatable({}, metatable)
+  is_view[view] = true
+  return view
+end
+
+-- Scripts get empty tables in front of the libraries, because they can write to any table that they
+-- can reach.
 local on_first_use = {
   __index = function(globals, name)
-    local value = functions[name] or libraries[name] and setmetatable({}, libraries[name])
+    -- Few scripts use it, and a wrapper would change its errors.
+    if name == 'rawset' then native.spoil_views() end
+    local value = functions[name] or libraries[name] and new_view(libraries[name])
     if not value then
       local why = "Script attempted to access nonexistent global variable '" .. tostring(name)
       -- Redis has these two, so the script must not keep what it has written so far.
@@ -251,13 +238,8 @@ local on_first_use = {
   end,
 }
 
-local no_globals = {}
-
-return function(script, keys, args, host_of_run)
-  local globals = setmetatable({ KEYS = keys, ARGV = args }, on_first_use)
-  globals._G = setmetatable({}, view_of(globals))
-  host = host_of_run
-  local ok, result = xpcall(setfenv(script, globals._G), native.note_line)
-  setfenv(script, no_globals)
-  return guard(ok, result)
+return function()
+  local globals = setmetatable({ KEYS = false, ARGV = false }, on_first_use)
+  globals._G = new_view(view_of(globals))
+  return globals
 end

@@ -3,87 +3,76 @@
 
 use std::ops::Range;
 
-use mlua::{Error, IntoLuaMulti, Lua, LuaString, MultiValue, Nil, Result, Value};
-
-use crate::convert::type_name;
-use crate::library::{Library, Run, bad_argument};
+use crate::bridge::{Native, Stack, Value};
+use crate::error::{Error, Result, bad_argument};
 use crate::pattern::{Capture, Matcher};
+use crate::run::Run;
 
-pub(crate) fn install(native: &Library<'_>) -> Result<()> {
-    native.add("find", find)?;
-    native.add("match", first_match)?;
-    native.add("match_from", match_from)?;
-    native.add("gsub", gsub)?;
-    native.add("rep", |lua, run, (text, count): (LuaString, f64)| {
-        run.budget.check()?;
-        let (text, count) = (text.as_bytes(), count as usize);
-        run.budget.check_size(text.len().saturating_mul(count))?;
-        lua.create_string(text.repeat(count))
-    })
+pub(crate) const FUNCTIONS: &[(&str, Native)] = &[
+    ("find", find),
+    ("match", first_match),
+    ("match_from", match_from),
+    ("gsub", gsub),
+    ("rep", repeat),
+];
+
+fn repeat(stack: &mut Stack<'_>, run: &Run<'_>) -> Result<()> {
+    let (text, count) = (stack.text_arg(1)?, stack.number_arg(2)? as usize);
+    run.budget.check()?;
+    run.budget.check_size(text.len().saturating_mul(count))?;
+    stack.push_bytes(&text.repeat(count))
 }
 
-fn find(
-    lua: &Lua,
-    run: &Run,
-    (text, pattern, start, is_plain): (LuaString, LuaString, Option<f64>, bool),
-) -> Result<MultiValue> {
+fn find(stack: &mut Stack<'_>, run: &Run<'_>) -> Result<()> {
+    let (text, pattern) = (stack.text_arg(1)?, stack.text_arg(2)?);
+    let from = offset(stack.optional_number_arg(3)?, text.len());
     run.budget.check()?;
-    let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
-    let from = offset(start, text.len());
-    if is_plain || !pattern.iter().any(|byte| b"^$*+?.([%-".contains(byte)) {
+    let push_ends = |found: Range<usize>| {
+        stack.push_count(found.start + 1)?;
+        stack.push_count(found.end)
+    };
+    if stack.arg(4).is_true() || !pattern.iter().any(|byte| b"^$*+?.([%-".contains(byte)) {
         return match memchr::memmem::find(&text[from..], &pattern) {
-            Some(at) => (from + at + 1, from + at + pattern.len()).into_lua_multi(lua),
-            None => Nil.into_lua_multi(lua),
+            Some(at) => push_ends(from + at..from + at + pattern.len()),
+            None => stack.push_nil(),
         };
     }
     let (pattern, is_anchored) = without_anchor(&pattern);
-    let mut matcher = Matcher::new(&text, pattern, &run.budget);
-    let Some(found) = matcher.find(from, is_anchored)? else { return Nil.into_lua_multi(lua) };
-    (found.start + 1, found.end, values(lua, &text, &matcher.captures)?).into_lua_multi(lua)
+    let mut matcher = Matcher::new(&text, pattern, run.budget);
+    let Some(found) = matcher.find(from, is_anchored)? else { return stack.push_nil() };
+    push_ends(found)?;
+    push_captures(stack, &text, &matcher.captures)
 }
 
-fn first_match(
-    lua: &Lua,
-    run: &Run,
-    (text, pattern, start): (LuaString, LuaString, Option<f64>),
-) -> Result<MultiValue> {
-    let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
+fn first_match(stack: &mut Stack<'_>, run: &Run<'_>) -> Result<()> {
+    let (text, pattern) = (stack.text_arg(1)?, stack.text_arg(2)?);
     let (pattern, is_anchored) = without_anchor(&pattern);
-    let mut matcher = Matcher::new(&text, pattern, &run.budget);
-    match matcher.find(offset(start, text.len()), is_anchored)? {
-        Some(found) => values(lua, &text, captures_or_all(&mut matcher, &found)),
-        None => Nil.into_lua_multi(lua),
+    let mut matcher = Matcher::new(&text, pattern, run.budget);
+    match matcher.find(offset(stack.optional_number_arg(3)?, text.len()), is_anchored)? {
+        Some(found) => push_captures(stack, &text, captures_or_all(&mut matcher, &found)),
+        None => stack.push_nil(),
     }
 }
 
 /// A step of `gmatch`: the offset for the next step, and the captures.
-fn match_from(
-    lua: &Lua,
-    run: &Run,
-    (text, pattern, from): (LuaString, LuaString, usize),
-) -> Result<MultiValue> {
-    let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
-    let mut matcher = Matcher::new(&text, &pattern, &run.budget);
-    let Some(found) = matcher.find(from, false)? else { return Ok(MultiValue::new()) };
-    let captures = values(lua, &text, captures_or_all(&mut matcher, &found))?;
-    (next_offset(&found), captures).into_lua_multi(lua)
+fn match_from(stack: &mut Stack<'_>, run: &Run<'_>) -> Result<()> {
+    let (text, pattern) = (stack.text_arg(1)?, stack.text_arg(2)?);
+    let mut matcher = Matcher::new(&text, &pattern, run.budget);
+    let Some(found) = matcher.find(stack.number_arg(3)? as usize, false)? else { return Ok(()) };
+    stack.push_count(next_offset(&found))?;
+    push_captures(stack, &text, captures_or_all(&mut matcher, &found))
 }
 
-fn gsub(
-    lua: &Lua,
-    run: &Run,
-    (text, pattern, with, count_max): (LuaString, LuaString, Value, Option<f64>),
-) -> Result<(LuaString, usize)> {
-    let with = match with {
-        Value::Table(_) | Value::Function(_) => with,
-        other => (lua.coerce_string(other)?.map(Value::String))
-            .ok_or_else(|| bad_argument(3, "gsub", "string/function/table expected"))?,
-    };
-    let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
+fn gsub(stack: &mut Stack<'_>, run: &Run<'_>) -> Result<()> {
+    let (text, pattern, with) = (stack.text_arg(1)?, stack.text_arg(2)?, stack.arg(3));
+    let count_max = stack.optional_number_arg(4)?.map_or(usize::MAX, |count| count as usize);
+    let template = stack.to_text(with)?;
+    if template.is_none() && !matches!(with, Value::Table(_) | Value::Function) {
+        return Err(bad_argument(3, "gsub", "string/function/table expected"));
+    }
     let (pattern, is_anchored) = without_anchor(&pattern);
-    let count_max = count_max.map_or(usize::MAX, |count| count as usize);
     let count_max = if is_anchored { count_max.min(1) } else { count_max };
-    let mut matcher = Matcher::new(&text, pattern, &run.budget);
+    let mut matcher = Matcher::new(&text, pattern, run.budget);
     let mut out = Output { run, bytes: Vec::new() };
     let (mut from, mut copied, mut count) = (0, 0, 0);
     while count < count_max
@@ -93,35 +82,40 @@ fn gsub(
         out.push(&text[copied..found.start])?;
         (from, copied, count) = (next_offset(&found), found.end, count + 1);
         let captures = captures_or_all(&mut matcher, &found);
-        let replacement: Value = match &with {
-            Value::Table(table) => table.get(value(lua, &text, &captures[0])?)?,
-            Value::Function(function) => function.call(values(lua, &text, captures)?)?,
-            _ => {
-                let template: LuaString = lua.convert(&with)?;
-                expand(&template.as_bytes(), &text, found, captures, &mut out)?;
-                continue;
-            }
-        };
-        if matches!(replacement, Nil | Value::Boolean(false)) {
-            out.push(&text[found])?;
+        if let Some(template) = &template {
+            expand(template, &text, found, captures, &mut out)?;
             continue;
         }
-        let kind = type_name(&replacement);
-        let invalid = || Error::runtime(format!("invalid replacement value (a {kind})"));
-        out.push(&lua.coerce_string(replacement)?.ok_or_else(invalid)?.as_bytes())?;
+        stack.push_arg(3)?;
+        if matches!(with, Value::Function) {
+            push_captures(stack, &text, captures)?;
+            stack.call(u8::try_from(captures.len()).expect("a pattern has few captures"))?;
+        } else {
+            push_captures(stack, &text, &captures[..1])?;
+            stack.index()?;
+        }
+        stack.take(|replacement| match stack.to_text(replacement)? {
+            Some(replacement) => out.push(&replacement),
+            None if !replacement.is_true() => out.push(&text[found]),
+            None => {
+                let kind = replacement.type_name();
+                Err(Error::runtime(format!("invalid replacement value (a {kind})")))
+            }
+        })?;
     }
     out.push(&text[copied..])?;
-    Ok((lua.create_string(&out.bytes)?, count))
+    stack.push_bytes(&out.bytes)?;
+    stack.push_count(count)
 }
 
 /// The result of `gsub` so far. A replacement function can call `gsub` again, so all of these
 /// buffers are counted together.
-struct Output<'a> {
-    run: &'a Run,
+struct Output<'a, 'r> {
+    run: &'a Run<'r>,
     bytes: Vec<u8>,
 }
 
-impl Output<'_> {
+impl Output<'_, '_> {
     fn push(&mut self, bytes: &[u8]) -> Result<()> {
         let total = self.run.buffer_bytes.get() + bytes.len();
         self.run.budget.check_size(total)?;
@@ -131,7 +125,7 @@ impl Output<'_> {
     }
 }
 
-impl Drop for Output<'_> {
+impl Drop for Output<'_, '_> {
     fn drop(&mut self) {
         self.run.buffer_bytes.update(|total| total - self.bytes.len());
     }
@@ -143,7 +137,7 @@ fn expand(
     text: &[u8],
     found: Range<usize>,
     captures: &[Capture],
-    out: &mut Output<'_>,
+    out: &mut Output<'_, '_>,
 ) -> Result<()> {
     while let Some(at) = memchr::memchr(b'%', template) {
         out.push(&template[..at])?;
@@ -188,14 +182,10 @@ fn captures_or_all<'a>(matcher: &'a mut Matcher<'_>, found: &Range<usize>) -> &'
     &matcher.captures
 }
 
-fn values(lua: &Lua, text: &[u8], captures: &[Capture]) -> Result<MultiValue> {
-    captures.iter().map(|capture| value(lua, text, capture)).collect()
-}
-
-fn value(lua: &Lua, text: &[u8], capture: &Capture) -> Result<Value> {
-    match capture {
+fn push_captures(stack: &Stack<'_>, text: &[u8], captures: &[Capture]) -> Result<()> {
+    captures.iter().try_for_each(|capture| match capture {
         Capture::Open(_) => Err(Error::runtime("unfinished capture")),
-        Capture::Position(at) => lua.pack(at + 1),
-        Capture::Text(range) => lua.create_string(&text[range.clone()]).map(Value::String),
-    }
+        Capture::Position(at) => stack.push_count(at + 1),
+        Capture::Text(range) => stack.push_bytes(&text[range.clone()]),
+    })
 }
