@@ -54,6 +54,23 @@ pub(crate) fn benches(context: &Context) -> Result<Outcome> {
     process::run_counted(&mut in_test_build(context, &["test", "--bench", "*"]), CARGO_LIMIT)
 }
 
+/// Runs the tests of `coracle-script` under memcheck, which also reports a skipped destructor.
+pub(crate) fn memcheck(context: &Context) -> Result<Outcome> {
+    if !process::exists("valgrind") {
+        let mut outcome = Outcome::default();
+        outcome.skip("memcheck", "valgrind is missing, see step environment");
+        return Ok(outcome);
+    }
+    let runner = "target.'cfg(all())'.runner = 'valgrind --quiet --tool=memcheck \
+                  --error-exitcode=1 --leak-check=full --show-leak-kinds=definite \
+                  --errors-for-leak-kinds=definite'";
+    let mut command = in_test_build(context, &["test", "--test=bridge", "--test=lua"]);
+    command.args(["--no-fail-fast", "--config", runner]);
+    // Under valgrind, one of its scripts reaches the time limit before the memory limit.
+    command.args(["--", "--skip=no_script_outgrows_its_memory"]);
+    process::run_counted(&mut command, CARGO_LIMIT)
+}
+
 /// Runs the test of `tests/e2e/dynamic/upgrade.rs` once for each release.
 pub(crate) fn upgrades(context: &Context) -> Result<Outcome> {
     let mut outcome = Outcome::default();

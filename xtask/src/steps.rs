@@ -62,6 +62,7 @@ pub(crate) const SOAK: Plan = Plan(&[&[Lane::Normal(&[
     step("upgrade", "a rolling upgrade from each release", &[], rust_tests::upgrades),
     step("system", "tests with their wall-clock limits", TOOLS_AND_BUILD, rust_tests::system),
     step("logic", "tests with long loops and fresh seeds", &["build"], rust_tests::logic),
+    step("memcheck", "the bridge to Lua under valgrind", TOOLS_AND_BUILD, rust_tests::memcheck),
     step("sim", "simulated clusters, fresh seeds", &["build"], simulator::fresh_seeds),
     step("fuzz", "parsers, with inputs that coverage guides", &[], fuzz::run),
     step("bench", "every bench once, without measuring", &[], rust_tests::benches),
