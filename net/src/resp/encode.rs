@@ -4,10 +4,20 @@ use coracle_engine::Reply;
 use coracle_engine::command::{ReplyShape, format_double};
 
 use super::Protocol;
-use super::number::{push_head, push_integer, push_unsigned};
+use super::number::{push_head, push_integer};
 
 /// Appends `reply` to `out`.
+#[inline]
 pub fn encode_reply(reply: &Reply, protocol: Protocol, out: &mut Vec<u8>) {
+    // The replies of most commands do not pay for the registers and the stack of all others.
+    match reply {
+        Reply::Status("OK") => out.extend_from_slice(b"+OK\r\n"),
+        Reply::Value(slice) => encode_bulk(slice.bytes(), out),
+        _ => encode_any(reply, protocol, out),
+    }
+}
+
+fn encode_any(reply: &Reply, protocol: Protocol, out: &mut Vec<u8>) {
     let resp3 = protocol == Protocol::Resp3;
     match reply {
         Reply::Status(text) => push_line(b'+', text, out),
@@ -69,16 +79,22 @@ pub fn encode_reply(reply: &Reply, protocol: Protocol, out: &mut Vec<u8>) {
 
 /// Appends the reply of a command with this shape. For RESP2 it must have passed
 /// [`ReplyShape::flatten`].
+#[inline]
 pub fn encode_shaped(reply: &Reply, shape: &ReplyShape, protocol: Protocol, out: &mut Vec<u8>) {
     match reply {
         Reply::Null if shape.has_null_list() => encode_no_list(protocol, out),
         Reply::Array(items) if *shape != ReplyShape::Plain => {
-            push_head(b'*', items.len(), out);
-            for (position, item) in items.iter().enumerate() {
-                encode_shaped(item, shape.of_element(position, items.len()), protocol, out);
-            }
+            push_shaped(items, shape, protocol, out);
         }
         _ => encode_reply(reply, protocol, out),
+    }
+}
+
+#[inline(never)]
+fn push_shaped(items: &[Reply], shape: &ReplyShape, protocol: Protocol, out: &mut Vec<u8>) {
+    push_head(b'*', items.len(), out);
+    for (position, item) in items.iter().enumerate() {
+        encode_shaped(item, shape.of_element(position, items.len()), protocol, out);
     }
 }
 
@@ -124,9 +140,7 @@ fn push_all(items: &[Reply], protocol: Protocol, out: &mut Vec<u8>) {
 pub fn encode_bulk(bytes: &[u8], out: &mut Vec<u8>) {
     const FRAMING_BYTES: usize = 1 + 20 + 2 + 2;
     out.reserve(bytes.len() + FRAMING_BYTES);
-    out.push(b'$');
-    push_unsigned(bytes.len() as u64, out);
-    out.extend_from_slice(b"\r\n");
+    push_head(b'$', bytes.len(), out);
     out.extend_from_slice(bytes);
     out.extend_from_slice(b"\r\n");
 }

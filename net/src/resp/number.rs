@@ -18,7 +18,22 @@ pub(crate) enum Length {
 
 /// Reads a length at `at`, as strictly as Redis' `string2ll`: no plus sign, no leading zeros. Reads
 /// at most 21 bytes, so restarting with more input is cheap.
+#[inline(always)]
 pub(crate) fn read_length(input: &[u8], at: usize) -> Length {
+    let digit = |byte: u8| i64::from(byte - b'0');
+    // Nearly all lengths are below 1000.
+    let (value, bytes) = match *input.get(at..).unwrap_or_default() {
+        [a @ b'0'..=b'9', b'\r', b'\n', ..] => (digit(a), 3),
+        [a @ b'1'..=b'9', b @ b'0'..=b'9', b'\r', b'\n', ..] => (digit(a) * 10 + digit(b), 4),
+        [a @ b'1'..=b'9', b @ b'0'..=b'9', c @ b'0'..=b'9', b'\r', b'\n', ..] => {
+            (digit(a) * 100 + digit(b) * 10 + digit(c), 5)
+        }
+        _ => return read_any_length(input, at),
+    };
+    Length::Number { value, next: at + bytes }
+}
+
+fn read_any_length(input: &[u8], at: usize) -> Length {
     let rest = input.get(at..).unwrap_or_default();
     let mut magnitude: i64 = 0;
     let mut digits = 0usize;
@@ -67,7 +82,7 @@ pub(crate) fn push_integer(value: i64, out: &mut Vec<u8>) {
 }
 
 /// Appends `value` in decimal.
-pub(crate) fn push_unsigned(mut value: u64, out: &mut Vec<u8>) {
+fn push_unsigned(mut value: u64, out: &mut Vec<u8>) {
     if value < 10 {
         // Most counts and many answers have one digit.
         out.push(b'0' + value as u8);
@@ -88,7 +103,21 @@ pub(crate) fn push_unsigned(mut value: u64, out: &mut Vec<u8>) {
 }
 
 /// Appends `prefix`, `value` in decimal, and a line end: the head of every sized element.
+#[inline]
 pub(crate) fn push_head(prefix: u8, value: usize, out: &mut Vec<u8>) {
+    let digit = |place: u16| b'0' + (value as u16 / place % 10) as u8;
+    // An array of a fixed length is appended without a loop or a call.
+    match value {
+        0..10 => out.extend_from_slice(&[prefix, digit(1), b'\r', b'\n']),
+        10..100 => out.extend_from_slice(&[prefix, digit(10), digit(1), b'\r', b'\n']),
+        100..1000 => {
+            out.extend_from_slice(&[prefix, digit(100), digit(10), digit(1), b'\r', b'\n']);
+        }
+        _ => push_any_head(prefix, value, out),
+    }
+}
+
+fn push_any_head(prefix: u8, value: usize, out: &mut Vec<u8>) {
     out.push(prefix);
     push_unsigned(value as u64, out);
     out.extend_from_slice(b"\r\n");
@@ -126,6 +155,29 @@ mod tests {
         ];
         for &(text, want) in cases {
             assert_eq!(read_length(text, 0), want, "{}", text.escape_ascii());
+        }
+    }
+
+    /// All texts of up to six bytes, from the digits at the edges and the bytes around them.
+    #[test]
+    fn short_lengths_are_read_like_all_others() {
+        const BYTES: &[u8; 8] = b"/019:-\r\n";
+        for len in 0..=6 {
+            for choice in 0..1_usize << (3 * len) {
+                let text: Vec<_> = (0..len).map(|at| BYTES[(choice >> (3 * at)) & 7]).collect();
+                for at in [0, 1] {
+                    assert_eq!(read_length(&text, at), read_any_length(&text, at), "{text:?}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn heads_are_written_as_std_writes_them() {
+        for value in (0..1100).chain([65_536, usize::MAX]) {
+            let mut out = Vec::new();
+            push_head(b'$', value, &mut out);
+            assert_eq!(out, format!("${value}\r\n").into_bytes());
         }
     }
 

@@ -176,6 +176,7 @@ impl RequestParser {
     }
 
     /// `*3\r\n`: the number of arguments.
+    #[inline(always)]
     fn parse_count(
         &mut self,
         input: &[u8],
@@ -228,6 +229,7 @@ impl RequestParser {
     }
 
     /// Goes on with an argument whose length is known.
+    #[inline(never)]
     fn parse_body(
         &mut self,
         input: &[u8],
@@ -262,19 +264,19 @@ impl RequestParser {
             Length::Invalid => return Err(ProtocolError::InvalidBulkLength),
         };
         let len = usize::try_from(value).map_err(|_| ProtocolError::InvalidBulkLength)?;
-        self.refused_bytes = len;
-        self.check_bulk(len)?;
+        self.check_bulk(len).inspect_err(|_| self.refused_bytes = len)?;
         // `len` has passed its limit, so the sum cannot overflow.
         let bytes = start + len + 2;
         let limit_bytes = self.limits.command_bytes_max;
         if bytes > limit_bytes {
+            self.refused_bytes = len;
             return Err(ProtocolError::CommandTooLarge { bytes, limit_bytes });
         }
-        self.refused_bytes = 0;
         Ok(Some((len, start)))
     }
 
     /// A line of words, as typed into telnet.
+    #[inline(never)]
     fn parse_inline(
         &mut self,
         input: &[u8],
@@ -340,15 +342,10 @@ impl RequestParser {
 /// Where the element after a bulk begins, if the bulk and its line end are there.
 fn end_of_bulk(input: &[u8], start: usize, len: usize) -> Result<Option<usize>, ProtocolError> {
     let end = start + len;
-    match input.get(end) {
-        None => return Ok(None),
-        Some(b'\r') => {}
-        Some(_) => return Err(ProtocolError::MissingLineEnd { len_bytes: len }),
-    }
-    match input.get(end + 1) {
-        None => Ok(None),
-        Some(b'\n') => Ok(Some(end + 2)),
-        Some(_) => Err(ProtocolError::MissingLineEnd { len_bytes: len }),
+    match input.get(end..).unwrap_or_default() {
+        [b'\r', b'\n', ..] => Ok(Some(end + 2)),
+        [] | [b'\r'] => Ok(None),
+        _ => Err(ProtocolError::MissingLineEnd { len_bytes: len }),
     }
 }
 
