@@ -1,6 +1,5 @@
 //! The output buffer for encoded frames, as parts for a vectored send.
 
-use coracle_engine::CoreId;
 use coracle_raft::Payload;
 
 use super::SHARED_BYTES_MIN;
@@ -33,11 +32,7 @@ pub struct FrameBuf {
     total_len: usize,
     spare: Vec<Vec<u8>>,
     /// Working space of the encoder, kept for its allocations.
-    pub(super) tables: Tables,
-    /// The position for the frames that are being encoded.
-    pub(super) lsn: u64,
-    /// The receiver's sibling that they are for.
-    pub(super) sibling: Option<CoreId>,
+    pub(super) tables: Option<Box<Tables>>,
 }
 
 /// Buffers kept for reuse.
@@ -59,6 +54,7 @@ impl FrameBuf {
     }
 
     /// Takes the parts out, leaving nothing to send.
+    #[inline]
     pub fn take_parts(&mut self) -> std::vec::Drain<'_, Part> {
         self.total_len = 0;
         self.parts.drain(..)
@@ -85,6 +81,7 @@ impl FrameBuf {
     }
 
     /// Returns a buffer for reuse, such as that of a [`Part::Bytes`] that has been sent.
+    #[inline]
     pub fn recycle(&mut self, mut buffer: Vec<u8>) {
         if self.spare.len() < SPARE_COUNT_MAX && buffer.capacity() <= SPARE_BYTES_MAX {
             buffer.clear();
@@ -93,16 +90,21 @@ impl FrameBuf {
     }
 
     /// Lets `write` append to the open buffer.
+    #[inline]
     pub(super) fn append(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
         if !matches!(self.parts.last(), Some(Part::Bytes(_))) {
-            let buffer = self.spare.pop().unwrap_or_else(|| Vec::with_capacity(BUFFER_BYTES));
-            self.parts.push(Part::Bytes(buffer));
+            self.open_buffer();
         }
         if let Some(Part::Bytes(open)) = self.parts.last_mut() {
             let before = open.len();
             write(open);
             self.total_len += open.len() - before;
         }
+    }
+
+    fn open_buffer(&mut self) {
+        let buffer = self.spare.pop().unwrap_or_else(|| Vec::with_capacity(BUFFER_BYTES));
+        self.parts.push(Part::Bytes(buffer));
     }
 
     /// Appends a payload: by reference if it is long, by copy if it is short.

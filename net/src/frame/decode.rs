@@ -1,21 +1,18 @@
 //! The frame decoder: turns received bytes into handshake frames and messages.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 use coracle_engine::{CoreId, PeerMessage};
-use coracle_raft::Payload;
 use rkyv::rancor::Failure;
 use rkyv::util::AlignedVec;
 
 use super::fixed::{FIXED_BYTES, Fixed, Kind, check_len, check_magic, read_fixed};
 use super::hello::{read_greeting, read_hello, read_layout, read_provenance, read_refusal_kind};
 use super::read::read_messages;
-use super::wire::{ArchivedHelloV1, ArchivedMessagesV1, ArchivedRefusalV1, BlobV1, MessagesV1};
+use super::tail::{KEPT_BYTES_MAX, Tail, expect_checksum, take};
+use super::wire::{ArchivedHelloV1, ArchivedMessagesV1, ArchivedRefusalV1};
 use super::wire_handshake::{ArchivedGreetingV2, ArchivedLayoutV2, ArchivedProvenanceV4};
-use super::{
-    Challenge, FrameError, Greeting, Hello, Proof, REFUSAL_BYTES_MAX, Refusal, RefusalKind,
-};
+use super::{Challenge, FrameError, Greeting, Hello, Proof, REFUSAL_BYTES_MAX, Refusal};
 use crate::layout::Layout;
 use crate::provenance::Provenance;
 use crate::rollback::{Evidence, Timeline};
@@ -59,14 +56,11 @@ pub struct Decoder {
     ready: VecDeque<(Incoming, Option<CoreId>)>,
     sibling: Option<CoreId>,
     failed: Option<FrameError>,
-    /// The rkyv header that is arriving; aligned as rkyv wants it.
+    /// The bytes received so far of a fixed header that comes in pieces.
+    start: Vec<u8>,
+    /// The rkyv header of the frame that is arriving; aligned as rkyv wants it.
     header: AlignedVec,
-    /// The tables of the frame whose tail is arriving.
-    wire: MessagesV1,
-    /// Pieces of the tail that are complete.
-    blobs: Vec<Arc<[u8]>>,
-    /// The bytes received so far of the next blob.
-    open: Vec<u8>,
+    tail: Tail,
     // `Incoming` is exhaustive, so later kinds of frames are kept beside it.
     evidence: Option<Evidence>,
     timeline: Option<Timeline>,
@@ -74,21 +68,12 @@ pub struct Decoder {
 }
 
 /// Which part of a frame comes next.
-#[derive(Debug)]
-enum Stage {
-    Fixed { bytes: [u8; FIXED_BYTES], filled: usize },
-    Header(Fixed),
-    Tail { kind: TailKind, checksum: u32 },
-}
-
 #[derive(Clone, Copy, Debug)]
-enum TailKind {
-    Refusal(RefusalKind),
-    Messages(Option<CoreId>),
+enum Stage {
+    Fixed,
+    Header(Fixed),
+    Tail(Fixed),
 }
-
-/// Buffers larger than this are not reused.
-const KEPT_BYTES_MAX: usize = 64 * 1024;
 
 const WRONG_LENGTH: FrameError = FrameError::BadHeader("wrong length of a frame of the handshake");
 
@@ -96,14 +81,13 @@ impl Decoder {
     /// A decoder at the beginning of a link.
     pub fn new() -> Self {
         Self {
-            stage: Stage::START,
+            stage: Stage::Fixed,
             ready: VecDeque::new(),
             sibling: None,
             failed: None,
+            start: Vec::new(),
             header: AlignedVec::new(),
-            wire: MessagesV1::default(),
-            blobs: Vec::new(),
-            open: Vec::new(),
+            tail: Tail::default(),
             evidence: None,
             timeline: None,
             durable_lsn: 0,
@@ -113,11 +97,9 @@ impl Decoder {
     /// Feeds received bytes to the decoder. Complete frames are queued for [`Decoder::next`]; call
     /// that until it returns `None` before pushing more, to keep the queue bounded.
     pub fn push(&mut self, mut input: &[u8]) {
-        while self.failed.is_none() {
-            match self.advance(&mut input) {
-                Ok(true) => {}
-                Ok(false) => return,
-                Err(error) => self.failed = Some(error),
+        while self.failed.is_none() && !input.is_empty() {
+            if let Err(error) = self.advance(&mut input) {
+                self.failed = Some(error);
             }
         }
     }
@@ -125,6 +107,7 @@ impl Decoder {
     /// The next frame; `None` if more bytes are needed. An error is returned after all frames
     /// before it, and then on every call.
     #[expect(clippy::should_implement_trait, reason = "an iterator would promise to end")]
+    #[inline]
     pub fn next(&mut self) -> Result<Option<Incoming>, FrameError> {
         match (self.ready.pop_front(), &self.failed) {
             (Some((frame, sibling)), _) => {
@@ -156,100 +139,93 @@ impl Decoder {
         self.durable_lsn
     }
 
-    /// Takes what the current stage can use from the front of `input`; whether it got to the next
-    /// stage.
-    fn advance(&mut self, input: &mut &[u8]) -> Result<bool, FrameError> {
-        match &mut self.stage {
-            Stage::Fixed { bytes, filled } => {
-                let piece = take(input, FIXED_BYTES - *filled);
-                for (target, byte) in bytes.iter_mut().skip(*filled).zip(piece) {
-                    *target = *byte;
-                }
-                *filled += piece.len();
-                if *filled < FIXED_BYTES {
-                    check_magic(bytes.get(..*filled).unwrap_or_default())?;
-                    return Ok(false);
-                }
-                self.stage = Stage::Header(read_fixed(bytes)?);
-                self.header.clear();
-                Ok(true)
-            }
-            Stage::Header(fixed) => {
-                let fixed = *fixed;
-                let missing = fixed.padded_bytes().saturating_sub(self.header.len());
-                self.header.extend_from_slice(take(input, missing));
-                if self.header.len() < fixed.padded_bytes() {
-                    return Ok(false);
-                }
-                self.stage = self.read_header(fixed)?;
-                if self.header.capacity() > KEPT_BYTES_MAX {
-                    self.header = AlignedVec::new();
-                }
-                Ok(true)
-            }
-            Stage::Tail { kind, checksum } => {
-                while let Some(&blob) = self.wire.blobs.get(self.blobs.len()) {
-                    let len = blob.len_bytes as usize;
-                    let piece = take(input, len.saturating_sub(self.open.len()));
-                    *checksum = coracle_crc::crc32c_append(*checksum, piece);
-                    if piece.len() < len {
-                        self.open.extend_from_slice(piece);
-                        if self.open.len() < len {
-                            return Ok(false);
-                        }
-                    }
-                    expect_checksum("payload", *checksum, blob.checksum)?;
-                    *checksum = 0;
-                    if piece.len() == len {
-                        self.blobs.push(piece.into());
-                        continue;
-                    }
-                    self.blobs.push(self.open.as_slice().into());
-                    self.open.clear();
-                    if self.open.capacity() > KEPT_BYTES_MAX {
-                        self.open = Vec::new();
-                    }
-                }
-                let kind = *kind;
-                self.stage = Stage::START;
-                let frame = self.read_tail(kind)?;
-                let sibling = if let TailKind::Messages(sibling) = kind { sibling } else { None };
-                self.ready.push_back((frame, sibling));
-                Ok(true)
+    /// Takes bytes from the front of `input`, until the frame or the input ends.
+    fn advance(&mut self, input: &mut &[u8]) -> Result<(), FrameError> {
+        let is_complete = match self.stage {
+            Stage::Fixed => match self.take_fixed(input)? {
+                Some(fixed) => self.take_header(fixed, input)?,
+                None => false,
+            },
+            Stage::Header(fixed) => self.take_header(fixed, input)?,
+            // The header is read again only once, however many pieces the tail has.
+            Stage::Tail(fixed) => self.tail.fill(input)? && self.read_frame(fixed, None)?,
+        };
+        if is_complete {
+            self.stage = Stage::Fixed;
+            self.header.clear();
+            if self.header.capacity() > KEPT_BYTES_MAX {
+                self.header = AlignedVec::new();
             }
         }
+        Ok(())
     }
 
-    /// Validates a complete header. Returns the next stage.
-    fn read_header(&mut self, fixed: Fixed) -> Result<Stage, FrameError> {
+    /// Returns the fixed header once it is complete.
+    fn take_fixed(&mut self, input: &mut &[u8]) -> Result<Option<Fixed>, FrameError> {
+        let mut bytes = take(input, FIXED_BYTES - self.start.len());
+        if bytes.len() < FIXED_BYTES {
+            self.start.extend_from_slice(bytes);
+            bytes = &self.start;
+        }
+        let Some(bytes) = bytes.first_chunk() else { return check_magic(bytes).map(|()| None) };
+        let fixed = read_fixed(bytes)?;
+        self.start.clear();
+        Ok(Some(fixed))
+    }
+
+    /// Takes the rkyv header and what follows it. Returns whether the frame is complete.
+    fn take_header(&mut self, fixed: Fixed, input: &mut &[u8]) -> Result<bool, FrameError> {
+        let missing = fixed.padded_bytes().saturating_sub(self.header.len());
+        self.header.extend_from_slice(take(input, missing));
+        if self.header.len() < fixed.padded_bytes() {
+            self.stage = Stage::Header(fixed);
+            return Ok(false);
+        }
         let checksum = coracle_crc::crc32c_append(fixed.own_checksum, &self.header);
         expect_checksum("frame header", checksum, fixed.checksum)?;
-        let (header, padding) =
-            self.header.split_at_checked(fixed.header_bytes).unwrap_or_default();
+        let padding = self.header.get(fixed.header_bytes..).unwrap_or_default();
         if padding.iter().any(|&b| b != 0) {
             return Err(FrameError::BadHeader("padding is not zero"));
         }
-        self.blobs.clear();
-        let kind = match fixed.kind {
-            Kind::Refusal => {
-                let wire = rkyv::access::<ArchivedRefusalV1, _>(header).map_err(invalid)?;
-                let text = BlobV1 {
-                    len_bytes: wire.text.len_bytes.to_native(),
-                    checksum: wire.text.checksum.to_native(),
-                };
-                check_len("refusal", text.len_bytes as usize, REFUSAL_BYTES_MAX)?;
-                self.wire.clear();
-                self.wire.blobs.push(text);
-                TailKind::Refusal(read_refusal_kind(wire.kind.to_native()))
-            }
+        let is_complete = self.read_frame(fixed, Some(input))?;
+        if !is_complete {
+            self.stage = Stage::Tail(fixed);
+        }
+        Ok(is_complete)
+    }
+
+    /// Validates the header, whose checksum is right, and queues the frame if its tail is complete.
+    /// Returns whether it is. The tail begins in `input`; without that, it has been taken.
+    fn read_frame(&mut self, fixed: Fixed, input: Option<&mut &[u8]>) -> Result<bool, FrameError> {
+        let header = self.header.get(..fixed.header_bytes).unwrap_or_default();
+        let take_tail = |tail: &mut Tail, blobs| match input {
+            Some(input) => tail.begin(blobs, fixed.tail_bytes).and_then(|()| tail.fill(input)),
+            None => Ok(true),
+        };
+        match fixed.kind {
             Kind::Messages => {
                 let wire = rkyv::access::<ArchivedMessagesV1, _>(header).map_err(invalid)?;
-                self.wire.copy_from(wire);
                 self.durable_lsn = self.durable_lsn.max(fixed.lsn);
-                TailKind::Messages(fixed.sibling)
+                if !take_tail(&mut self.tail, &wire.blobs)? {
+                    return Ok(false);
+                }
+                let messages = read_messages(wire, self.tail.payloads.drain(..))?;
+                self.ready.push_back((Incoming::Messages(messages), fixed.sibling));
+            }
+            Kind::Refusal => {
+                let wire = rkyv::access::<ArchivedRefusalV1, _>(header).map_err(invalid)?;
+                check_len("refusal", wire.text.len_bytes.to_native() as usize, REFUSAL_BYTES_MAX)?;
+                if !take_tail(&mut self.tail, std::slice::from_ref(&wire.text))? {
+                    return Ok(false);
+                }
+                let text = self.tail.payloads.pop();
+                let text = String::from_utf8_lossy(text.as_ref().map_or(&[], |it| it.bytes()));
+                let kind = read_refusal_kind(wire.kind.to_native());
+                let refusal = Refusal { kind, text: text.into_owned() };
+                self.ready.push_back((Incoming::Refusal(refusal), None));
             }
             kind => {
-                expect_tail(0, fixed.tail_bytes)?;
+                take_tail(&mut self.tail, &[])?;
                 match kind {
                     Kind::Evidence => {
                         self.evidence = Some(Evidence::decode(header).ok_or(WRONG_LENGTH)?);
@@ -259,30 +235,9 @@ impl Decoder {
                     }
                     _ => self.ready.push_back((read_greetings(kind, header)?, None)),
                 }
-                return Ok(Stage::START);
-            }
-        };
-        let total = self.wire.blobs.iter().map(|blob| u64::from(blob.len_bytes)).sum();
-        expect_tail(total, fixed.tail_bytes)?;
-        Ok(Stage::Tail { kind, checksum: 0 })
-    }
-
-    /// Makes a frame of the header's tables and the complete tail.
-    fn read_tail(&mut self, kind: TailKind) -> Result<Incoming, FrameError> {
-        let mut blobs = self.blobs.drain(..);
-        match kind {
-            TailKind::Refusal(kind) => {
-                let text = blobs.next().unwrap_or_default();
-                let text = String::from_utf8_lossy(&text).into_owned();
-                Ok(Incoming::Refusal(Refusal { kind, text }))
-            }
-            TailKind::Messages(_) => {
-                let payloads = blobs
-                    .zip(&self.wire.blobs)
-                    .map(|(bytes, blob)| Payload::new(bytes, blob.checksum));
-                read_messages(&self.wire, payloads).map(Incoming::Messages)
             }
         }
+        Ok(true)
     }
 }
 
@@ -292,11 +247,8 @@ impl Default for Decoder {
     }
 }
 
-impl Stage {
-    const START: Self = Self::Fixed { bytes: [0; FIXED_BYTES], filled: 0 };
-}
-
 /// Makes a frame of a header that no tail follows.
+#[cold]
 fn read_greetings(kind: Kind, header: &[u8]) -> Result<Incoming, FrameError> {
     let wrong_length = |_| WRONG_LENGTH;
     Ok(match kind {
@@ -336,29 +288,11 @@ const fn invalid(_: Failure) -> FrameError {
     FrameError::BadHeader("refused by rkyv")
 }
 
-/// Splits off at most `len` bytes from the front.
-fn take<'a>(input: &mut &'a [u8], len: usize) -> &'a [u8] {
-    let (piece, rest) = input.split_at_checked(len).unwrap_or((input, &[]));
-    *input = rest;
-    piece
-}
-
-fn expect_tail(declared: u64, tail_bytes: usize) -> Result<(), FrameError> {
-    if declared == tail_bytes as u64 {
-        Ok(())
-    } else {
-        Err(FrameError::BadHeader("lengths of the payloads are not the length of the tail"))
-    }
-}
-
-fn expect_checksum(what: &'static str, got: u32, expected: u32) -> Result<(), FrameError> {
-    if got == expected { Ok(()) } else { Err(FrameError::BadChecksum { what, got, expected }) }
-}
-
 #[cfg(test)]
 mod tests {
     use coracle_engine::command::Access;
     use coracle_engine::{Forward, SlotId, WallMillis};
+    use coracle_raft::Payload;
 
     use super::*;
     use crate::frame::{FrameBuf, encode};
@@ -382,11 +316,11 @@ mod tests {
             for piece in wire.chunks(16 * 1024) {
                 decoder.push(piece);
                 pushed += piece.len();
-                let capacity = decoder.open.capacity();
+                let capacity = decoder.tail.open.capacity();
                 assert!(capacity <= 2 * pushed, "{capacity} for {pushed} of {len}");
             }
             assert_eq!(decoder.next(), Ok(Some(Incoming::Messages(vec![message]))));
-            assert!(decoder.open.capacity() <= KEPT_BYTES_MAX, "{len}");
+            assert!(decoder.tail.open.capacity() <= KEPT_BYTES_MAX, "{len}");
         }
     }
 }

@@ -2,11 +2,13 @@
 
 use coracle_engine::{CoreId, PeerMessage};
 use coracle_raft::Body;
+use rkyv::api::high::HighSerializer;
 use rkyv::rancor::Panic;
-use rkyv::util::AlignedVec;
+use rkyv::ser::allocator::ArenaHandle;
+use rkyv::ser::{Positional, Writer};
 
 use super::fixed::{FIXED_BYTES, Kind, padded, push_headers_at};
-use super::messages::{Tables, payloads_of};
+use super::messages::{Tables, each_payload};
 use super::wire::{
     ArchivedBlobV1, ArchivedEntryV1, ArchivedForwardV1, ArchivedLedV1, ArchivedMessagesV1,
     ArchivedRaftV1, ArchivedRunV1,
@@ -16,6 +18,7 @@ use super::{FRAME_BYTES_MAX, FrameBuf, HEADER_BYTES_MAX, TooLong};
 /// A frame is closed before it grows beyond this, unless one message alone is longer: the
 /// receiver can start on what it has, and needs less memory.
 const SPLIT_BYTES: usize = 1024 * 1024;
+const _: () = assert!(SPLIT_BYTES <= HEADER_BYTES_MAX && SPLIT_BYTES <= FRAME_BYTES_MAX);
 
 /// Appends frames with all of `messages`, in order; messages of many groups share a frame. Payloads
 /// are not copied unless they are short, and their checksums are not recomputed.
@@ -40,19 +43,7 @@ pub fn encode_for(
     messages: &[PeerMessage],
     frame: &mut FrameBuf,
 ) -> Result<(), TooLong> {
-    (frame.lsn, frame.sibling) = (lsn, sibling);
-    let mut tables = std::mem::take(&mut frame.tables);
-    let result = encode_all(messages, &mut tables, frame);
-    tables.clear();
-    frame.tables = tables;
-    result
-}
-
-fn encode_all(
-    messages: &[PeerMessage],
-    tables: &mut Tables,
-    frame: &mut FrameBuf,
-) -> Result<(), TooLong> {
+    let mut tables = frame.tables.take().unwrap_or_default();
     let mut result = Ok(());
     let mut open = Size::EMPTY;
     let mut first = 0;
@@ -62,58 +53,103 @@ fn encode_all(
             _ => 0,
         };
         let size = Size::of(message, reply_bytes);
-        let fits = Size::EMPTY.plus(size).check(index);
-        if fits.is_err() || (index > first && open.plus(size).frame_bytes() > SPLIT_BYTES) {
-            flush(messages.get(first..index).unwrap_or_default(), tables, frame);
-            first = index;
-            open = Size::EMPTY;
+        // What stays below this is within all limits.
+        if open.plus(size).frame_bytes() > SPLIT_BYTES {
+            let fits = Size::EMPTY.plus(size).check(index);
+            if fits.is_err() || index > first {
+                let messages = messages.get(first..index).unwrap_or_default();
+                flush((lsn, sibling), messages, open.tail_bytes, &mut tables, frame);
+                (first, open) = (index, Size::EMPTY);
+            }
+            if fits.is_err() {
+                (first, result) = (index + 1, result.and(fits));
+                continue;
+            }
         }
-        if fits.is_ok() {
-            open = open.plus(size);
-        } else {
-            first = index + 1;
-            result = result.and(fits);
-        }
+        open = open.plus(size);
+        tables.push(message, reply_bytes);
     }
-    flush(messages.get(first..).unwrap_or_default(), tables, frame);
+    let messages = messages.get(first..).unwrap_or_default();
+    flush((lsn, sibling), messages, open.tail_bytes, &mut tables, frame);
+    frame.tables = Some(tables);
     result
 }
 
-/// Appends one frame. The answers among `messages` are the first ones staged.
-fn flush(messages: &[PeerMessage], tables: &mut Tables, frame: &mut FrameBuf) {
-    let (lsn, sibling) = (frame.lsn, frame.sibling);
+/// Appends one frame, and clears the tables. They have the rows of `messages`.
+fn flush(
+    (lsn, sibling): (u64, Option<CoreId>),
+    messages: &[PeerMessage],
+    tail_bytes: usize,
+    tables: &mut Tables,
+    frame: &mut FrameBuf,
+) {
     if messages.is_empty() && lsn == 0 {
         return;
     }
-    tables.fill(messages);
-    let tail_bytes = tables.wire.blobs.iter().map(|blob| blob.len_bytes as usize).sum();
-    let mut header = std::mem::take(&mut tables.header);
-    header.clear();
-    let header = to_rkyv(&tables.wire, header);
-    frame.append(|out| push_headers_at((lsn, sibling), Kind::Messages, &header, tail_bytes, out));
-    tables.header = header;
-    let mut replies = tables.replies();
-    for message in messages {
-        if matches!(message, PeerMessage::ForwardReply { .. }) {
-            let bytes = replies.next().unwrap_or_default();
-            frame.append(|out| out.extend_from_slice(bytes));
+    frame.append(|out| {
+        let push_header = |out: &mut Vec<u8>| push_rkyv(&tables.wire, out);
+        push_headers_at((lsn, sibling), Kind::Messages, tail_bytes, out, push_header);
+    });
+    if tail_bytes > 0 {
+        let mut replies = tables.replies();
+        for message in messages {
+            if matches!(message, PeerMessage::ForwardReply { .. }) {
+                let bytes = replies.next().unwrap_or_default();
+                frame.append(|out| out.extend_from_slice(bytes));
+            }
+            each_payload(message, |payload| frame.append_payload(payload));
         }
-        payloads_of(message).for_each(|payload| frame.append_payload(payload));
     }
-    drop(replies);
-    tables.unstage(messages);
+    tables.clear();
 }
 
-/// Serializes a header into `buffer`, which must be empty.
-pub(super) fn to_rkyv(
-    header: &impl for<'a> rkyv::Serialize<
-        rkyv::api::high::HighSerializer<AlignedVec, rkyv::ser::allocator::ArenaHandle<'a>, Panic>,
-    >,
-    buffer: AlignedVec,
-) -> AlignedVec {
-    // Nothing can fail: the writer is memory, and the structs hold no shared pointers.
-    let Ok(bytes) = rkyv::api::high::to_bytes_in::<_, Panic>(header, buffer);
+/// Serializes a header.
+pub(super) fn to_rkyv(header: &impl Header) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    push_rkyv(header, &mut bytes);
     bytes
+}
+
+#[inline]
+fn push_rkyv(header: &impl Header, out: &mut Vec<u8>) {
+    // Nothing can fail: the writer is memory, and the structs hold no shared pointers.
+    let Ok(_) =
+        rkyv::api::high::to_bytes_in::<_, Panic>(header, Appender { start: out.len(), out });
+}
+
+/// A struct that rkyv can append to a buffer.
+pub(super) trait Header:
+    for<'a, 'b> rkyv::Serialize<HighSerializer<Appender<'a>, ArenaHandle<'b>, Panic>>
+{
+}
+
+impl<T> Header for T where
+    T: for<'a, 'b> rkyv::Serialize<HighSerializer<Appender<'a>, ArenaHandle<'b>, Panic>>
+{
+}
+
+/// Lets rkyv write behind what a buffer holds already, as if it began there.
+pub(super) struct Appender<'a> {
+    out: &'a mut Vec<u8>,
+    start: usize,
+}
+
+impl Positional for Appender<'_> {
+    #[inline]
+    fn pos(&self) -> usize {
+        self.out.len() - self.start
+    }
+}
+
+impl<E> Writer<E> for Appender<'_> {
+    #[inline]
+    fn write(&mut self, bytes: &[u8]) -> Result<(), E> {
+        // Most tables are empty, and so is the padding before each.
+        if !bytes.is_empty() {
+            self.out.extend_from_slice(bytes);
+        }
+        Ok(())
+    }
 }
 
 /// The size of a frame; an upper bound for its header.
@@ -162,10 +198,9 @@ impl Size {
             }
             PeerMessage::Space(_) | PeerMessage::Scans { .. } => 0,
         };
-        Self {
-            header_bytes: size_of::<ArchivedRunV1>() + rows,
-            tail_bytes: reply_bytes + payloads_of(message).map(|p| p.len()).sum::<usize>(),
-        }
+        let mut tail_bytes = reply_bytes;
+        each_payload(message, |payload| tail_bytes += payload.len());
+        Self { header_bytes: size_of::<ArchivedRunV1>() + rows, tail_bytes }
     }
 
     const fn plus(self, other: Self) -> Self {

@@ -18,6 +18,7 @@ const USED_BYTES: usize = 26;
 const HEADER_ALIGN: usize = 16;
 
 const _: () = assert!(FIXED_BYTES.is_multiple_of(HEADER_ALIGN), "the rkyv header starts aligned");
+const _: () = assert!(USED_BYTES + 2 == COVERED_BYTES, "the zeros are read as one field");
 const _: () = assert!(COVERED_BYTES + 4 == FIXED_BYTES, "the checksum is the last field");
 const _: () = assert!(FRAME_BYTES_MAX <= u32::MAX as usize, "lengths have 32 bits");
 
@@ -105,36 +106,42 @@ pub(crate) const fn padded(len: usize) -> usize {
 
 /// Appends the fixed header, the rkyv header and its padding.
 pub(crate) fn push_headers(kind: Kind, header: &[u8], tail_bytes: usize, out: &mut Vec<u8>) {
-    push_headers_at((0, None), kind, header, tail_bytes, out);
+    push_headers_at((0, None), kind, tail_bytes, out, |out| out.extend_from_slice(header));
 }
 
 /// The same, for a sender whose log is durable up to `lsn`, and perhaps for a sibling.
+/// `push_header` appends the rkyv header.
+#[inline]
 pub(crate) fn push_headers_at(
     (lsn, sibling): (u64, Option<CoreId>),
     kind: Kind,
-    header: &[u8],
     tail_bytes: usize,
     out: &mut Vec<u8>,
+    push_header: impl FnOnce(&mut Vec<u8>),
 ) {
-    let frame_bytes = FIXED_BYTES + padded(header.len()) + tail_bytes;
-    assert!(header.len() <= HEADER_BYTES_MAX, "rkyv header of {} bytes", header.len());
+    let start = out.len();
+    out.extend_from_slice(&[0; FIXED_BYTES]);
+    push_header(out);
+    let header_bytes = out.len() - start - FIXED_BYTES;
+    let frame_bytes = FIXED_BYTES + padded(header_bytes) + tail_bytes;
+    assert!(header_bytes <= HEADER_BYTES_MAX, "rkyv header of {header_bytes} bytes");
     assert!(frame_bytes <= FRAME_BYTES_MAX, "frame of {frame_bytes} bytes");
+    // A fixed length needs no call of `memset`.
+    out.extend_from_slice(&[0; HEADER_ALIGN]);
+    out.truncate(start + FIXED_BYTES + padded(header_bytes));
     let version_and_kind = u32::from(VERSION) | u32::from(kind.code()) << 16;
     let (magic, low, high) = (u32::from_le_bytes(MAGIC), lsn as u32, (lsn >> 32) as u32);
     let to = sibling.map_or(0, |core| u32::from(core.0) + 1);
-    let words = [magic, version_and_kind, header.len() as u32, tail_bytes as u32, low, high, to];
+    let words = [magic, version_and_kind, header_bytes as u32, tail_bytes as u32, low, high, to];
     let words: [[u8; 4]; COVERED_BYTES / 4] = words.map(u32::to_le_bytes);
-    let fixed = words.as_flattened();
-    const PADDING: [u8; HEADER_ALIGN] = [0; HEADER_ALIGN];
-    let padding = PADDING.get(..padded(header.len()) - header.len()).unwrap_or_default();
-    let checksum = coracle_crc::crc32c(fixed);
-    let checksum = coracle_crc::crc32c_append(checksum, header);
-    let checksum = coracle_crc::crc32c_append(checksum, padding);
-    out.reserve(FIXED_BYTES + padded(header.len()));
-    out.extend_from_slice(fixed);
-    out.extend_from_slice(&checksum.to_le_bytes());
-    out.extend_from_slice(header);
-    out.extend_from_slice(padding);
+    let covered = words.as_flattened();
+    let headers = out.get_mut(start..).unwrap_or_default();
+    if let Some((fixed, header)) = headers.split_first_chunk_mut::<FIXED_BYTES>() {
+        let checksum = coracle_crc::crc32c_append(coracle_crc::crc32c(covered), header);
+        let (front, back) = fixed.split_at_mut(COVERED_BYTES);
+        front.copy_from_slice(covered);
+        back.copy_from_slice(&checksum.to_le_bytes());
+    }
 }
 
 /// Checks the magic in a possibly incomplete header, to detect another protocol at its first byte.
@@ -148,14 +155,17 @@ pub(crate) fn check_magic(start: &[u8]) -> Result<(), FrameError> {
 }
 
 /// Reads a fixed header and checks its lengths against the limits.
+#[inline]
 pub(crate) fn read_fixed(bytes: &[u8; FIXED_BYTES]) -> Result<Fixed, FrameError> {
-    check_magic(bytes)?;
+    if !bytes.starts_with(&MAGIC) {
+        check_magic(bytes)?;
+    }
     let (covered, checksum) = bytes.split_at(COVERED_BYTES);
     let version = u16_at(covered, 4);
     if version != VERSION {
         return Err(FrameError::UnknownVersion { version, known: VERSION });
     }
-    if covered.iter().skip(USED_BYTES).any(|&b| b != 0) {
+    if u16_at(covered, USED_BYTES) != 0 {
         return Err(FrameError::BadHeader("reserved bytes are not zero"));
     }
     let Some(kind) = Kind::from_code(u16_at(covered, 6)) else {

@@ -84,7 +84,7 @@ pub fn encode_hello(hello: &Hello, frame: &mut FrameBuf) {
         version: u32::from(hello.version),
         reserved: 0,
     };
-    let header = to_rkyv(&wire, rkyv::util::AlignedVec::new());
+    let header = to_rkyv(&wire);
     frame.append(|out| push_headers(Kind::Hello, &header, 0, out));
 }
 
@@ -99,7 +99,7 @@ pub fn encode_greeting(greeting: &Greeting, frame: &mut FrameBuf) {
         core: from.core.0.into(),
         version: u64::from(*version),
     };
-    let header = to_rkyv(&wire, rkyv::util::AlignedVec::new());
+    let header = to_rkyv(&wire);
     frame.append(|out| push_headers(Kind::Greeting, &header, 0, out));
 }
 
@@ -120,7 +120,7 @@ pub fn encode_layout(layout: &Layout, frame: &mut FrameBuf) {
         groups: layout.groups,
         replicas: layout.replicas,
     };
-    let header = to_rkyv(&wire, rkyv::util::AlignedVec::new());
+    let header = to_rkyv(&wire);
     frame.append(|out| push_headers(Kind::Layout, &header, 0, out));
 }
 
@@ -135,7 +135,7 @@ pub fn encode_provenance(provenance: &Provenance, frame: &mut FrameBuf) {
         cluster_id: provenance.cluster_id.unwrap_or(0),
         has_configuration: provenance.cluster_id.is_some().into(),
     };
-    let header = to_rkyv(&wire, rkyv::util::AlignedVec::new());
+    let header = to_rkyv(&wire);
     frame.append(|out| push_headers(Kind::Provenance, &header, 0, out));
 }
 
@@ -184,7 +184,7 @@ pub fn encode_refusal(kind: RefusalKind, text: &str, frame: &mut FrameBuf) {
             checksum: coracle_crc::crc32c(text.as_bytes()),
         },
     };
-    let header = to_rkyv(&wire, rkyv::util::AlignedVec::new());
+    let header = to_rkyv(&wire);
     frame.append(|out| {
         push_headers(Kind::Refusal, &header, text.len(), out);
         out.extend_from_slice(text.as_bytes());

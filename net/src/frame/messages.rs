@@ -7,13 +7,12 @@ use coracle_engine::{
 use coracle_raft::{
     AppendOutcome, Body, Entry, EntryKind, GroupId, LogIndex, LogPosition, Message, Payload, Term,
 };
-use rkyv::util::AlignedVec;
 
 use super::FRAME_BYTES_MAX;
 use super::outcome::to_reply;
 use super::wire::{
-    ArchivedMessagesV1, BlobV1, EntryV1, ForwardV1, LedV1, MessagesV1, RaftV1, RunV1, answer_flag,
-    entry_kind, forward_flag, raft_kind, run,
+    BlobV1, EntryV1, ForwardV1, LedV1, MessagesV1, RaftV1, RunV1, answer_flag, entry_kind,
+    forward_flag, raft_kind, run,
 };
 use crate::resp::{Protocol, encode_reply};
 
@@ -27,23 +26,22 @@ const STAGED_KEPT_BYTES_MAX: usize = 256 * 1024;
 pub(super) struct Tables {
     /// The tables of one frame.
     pub(super) wire: MessagesV1,
-    /// The serialized tables.
-    pub(super) header: AlignedVec,
-    /// Encoded answers to forwards, one after the other, and the length of each.
+    /// Encoded answers to forwards, one after the other, and the length of each that has a row.
     staged: Vec<u8>,
     staged_lens: Vec<usize>,
 }
 
 impl Tables {
-    /// Clears the tables and keeps their allocations.
+    /// Clears the tables and keeps their allocations. An answer that has no row yet stays.
+    #[inline]
     pub(super) fn clear(&mut self) {
         self.wire.clear();
-        self.header.clear();
-        self.staged_lens.clear();
-        if self.staged.capacity() > STAGED_KEPT_BYTES_MAX {
-            self.staged = Vec::new();
-        } else {
-            self.staged.clear();
+        if !self.staged_lens.is_empty() {
+            self.staged.drain(..self.staged_lens.iter().sum::<usize>());
+            self.staged_lens.clear();
+            if self.staged.is_empty() && self.staged.capacity() > STAGED_KEPT_BYTES_MAX {
+                self.staged = Vec::new();
+            }
         }
     }
 
@@ -61,9 +59,7 @@ impl Tables {
             ));
             encode_reply(&refusal, Protocol::Resp3, &mut self.staged);
         }
-        let len = self.staged.len() - before;
-        self.staged_lens.push(len);
-        len
+        self.staged.len() - before
     }
 
     /// The staged answers in order.
@@ -76,123 +72,116 @@ impl Tables {
         })
     }
 
-    /// Drops the staged answers of `messages`, which are the first ones.
-    pub(super) fn unstage(&mut self, messages: &[PeerMessage]) {
-        let is_reply = |m: &&PeerMessage| matches!(m, PeerMessage::ForwardReply { .. });
-        let count = messages.iter().filter(is_reply).count();
-        let bytes: usize = self.staged_lens.drain(..count).sum();
-        self.staged.drain(..bytes);
-    }
-
-    /// Makes the tables of a frame with `messages`, whose answers are the first ones staged.
-    pub(super) fn fill(&mut self, messages: &[PeerMessage]) {
-        let mut wire = std::mem::take(&mut self.wire);
-        wire.clear();
-        let mut replies = self.replies();
-        for message in messages {
-            match message {
-                PeerMessage::Raft { group, message } => {
-                    wire.count_run(run::RAFT);
-                    wire.push_raft(*group, message);
-                }
-                PeerMessage::Forward(forward) => {
-                    wire.count_run(run::FORWARD);
-                    wire.forwards.push(forward_row(forward));
-                }
-                PeerMessage::ForwardIn { term, forward } => {
-                    wire.count_run(run::FORWARD_IN);
-                    wire.forwards.push(forward_row(forward));
-                    wire.led.push(LedV1 { term: term.get(), ..LedV1::default() });
-                }
-                PeerMessage::ForwardReply { id, .. } => {
-                    wire.count_run(run::REPLY);
-                    wire.replies.push(*id);
-                    let bytes = replies.next().unwrap_or_default();
-                    let checksum = coracle_crc::crc32c(bytes);
-                    wire.blobs.push(BlobV1 { len_bytes: bytes.len() as u32, checksum });
-                }
-                PeerMessage::Digests(_) => wire.count_run(run::DIGESTS),
-                PeerMessage::BucketsHeld(_) => wire.count_run(run::SHARDS_HELD),
-                PeerMessage::Times(_) => wire.count_run(run::TIMES),
-                PeerMessage::Control(_) => wire.count_run(run::CONTROL),
-                PeerMessage::Signals(_) => wire.count_run(run::SIGNALS),
-                PeerMessage::Leads(led) => {
-                    wire.runs.push(RunV1 { kind: run::LEADS, count: led.len() as u32 });
-                    wire.led.extend(led.iter().map(|&(group, term)| LedV1 {
-                        term: term.get(),
-                        group: group.get(),
-                        reserved: 0,
-                    }));
-                }
-                PeerMessage::ValueWanted(ValueWanted { id, group, version, .. }) => {
-                    wire.count_run(run::VALUE_WANTED);
-                    let (id, at, slot) = (*id, version.get(), group.get());
-                    wire.forwards.push(ForwardV1 { id, at, slot, flags: 0 });
-                }
-                PeerMessage::ValueAnswer(ValueAnswer { id, at, value }) => {
-                    wire.count_run(run::VALUE_ANSWER);
-                    let flags = if value.is_some() { answer_flag::FOUND } else { 0 };
-                    let (id, at) = (*id, at.get());
-                    wire.forwards.push(ForwardV1 { id, at, slot: 0, flags });
-                }
-                PeerMessage::EntriesWanted(wanted) => {
-                    wire.count_run(run::ENTRIES_WANTED);
-                    wire.raft.push(wanted_row(wanted));
-                }
-                PeerMessage::EntriesAnswer(answer) => {
-                    wire.count_run(run::ENTRIES_ANSWER);
-                    let row = answer_row(answer);
-                    wire.raft.push(row);
-                    wire.push_entries(LogIndex::new(row.position_index), &answer.entries);
-                }
-                PeerMessage::Space(space) => {
-                    wire.runs.push(RunV1 { kind: run::SPACE, count: *space as u32 });
-                }
-                PeerMessage::Scans { ticks } => {
-                    wire.runs.push(RunV1 { kind: run::SCANS, count: *ticks });
-                }
+    /// Adds the rows of a message. If it is an answer, it was staged last and has `reply_bytes`.
+    #[inline]
+    pub(super) fn push(&mut self, message: &PeerMessage, reply_bytes: usize) {
+        let wire = &mut self.wire;
+        match message {
+            PeerMessage::Raft { group, message } => {
+                wire.count_run(run::RAFT);
+                wire.push_raft(*group, message);
             }
-            wire.blobs.extend(payloads_of(message).map(|payload| BlobV1 {
-                len_bytes: payload.len() as u32,
-                checksum: payload.checksum(),
-            }));
+            PeerMessage::Forward(forward) => {
+                wire.count_run(run::FORWARD);
+                wire.forwards.push(forward_row(forward));
+            }
+            PeerMessage::ForwardIn { term, forward } => {
+                wire.count_run(run::FORWARD_IN);
+                wire.forwards.push(forward_row(forward));
+                wire.led.push(LedV1 { term: term.get(), ..LedV1::default() });
+            }
+            PeerMessage::ForwardReply { id, .. } => {
+                wire.count_run(run::REPLY);
+                wire.replies.push(*id);
+                let bytes = self.staged.get(self.staged.len() - reply_bytes..).unwrap_or_default();
+                self.staged_lens.push(reply_bytes);
+                let checksum = coracle_crc::crc32c(bytes);
+                wire.blobs.push(BlobV1 { len_bytes: bytes.len() as u32, checksum });
+            }
+            PeerMessage::Digests(_) => wire.count_run(run::DIGESTS),
+            PeerMessage::BucketsHeld(_) => wire.count_run(run::SHARDS_HELD),
+            PeerMessage::Times(_) => wire.count_run(run::TIMES),
+            PeerMessage::Control(_) => wire.count_run(run::CONTROL),
+            PeerMessage::Signals(_) => wire.count_run(run::SIGNALS),
+            PeerMessage::Leads(led) => {
+                wire.runs.push(RunV1 { kind: run::LEADS, count: led.len() as u32 });
+                wire.led.extend(led.iter().map(|&(group, term)| LedV1 {
+                    term: term.get(),
+                    group: group.get(),
+                    reserved: 0,
+                }));
+            }
+            PeerMessage::ValueWanted(ValueWanted { id, group, version, .. }) => {
+                wire.count_run(run::VALUE_WANTED);
+                let (id, at, slot) = (*id, version.get(), group.get());
+                wire.forwards.push(ForwardV1 { id, at, slot, flags: 0 });
+            }
+            PeerMessage::ValueAnswer(ValueAnswer { id, at, value }) => {
+                wire.count_run(run::VALUE_ANSWER);
+                let flags = if value.is_some() { answer_flag::FOUND } else { 0 };
+                let (id, at) = (*id, at.get());
+                wire.forwards.push(ForwardV1 { id, at, slot: 0, flags });
+            }
+            PeerMessage::EntriesWanted(wanted) => {
+                wire.count_run(run::ENTRIES_WANTED);
+                wire.raft.push(wanted_row(wanted));
+            }
+            PeerMessage::EntriesAnswer(answer) => {
+                wire.count_run(run::ENTRIES_ANSWER);
+                let row = answer_row(answer);
+                wire.raft.push(row);
+                wire.push_entries(LogIndex::new(row.position_index), &answer.entries);
+            }
+            PeerMessage::Space(space) => {
+                wire.runs.push(RunV1 { kind: run::SPACE, count: *space as u32 });
+            }
+            PeerMessage::Scans { ticks } => {
+                wire.runs.push(RunV1 { kind: run::SCANS, count: *ticks });
+            }
         }
-        drop(replies);
-        self.wire = wire;
+        each_payload(message, |payload| {
+            wire.blobs
+                .push(BlobV1 { len_bytes: payload.len() as u32, checksum: payload.checksum() });
+        });
     }
 }
 
-/// The payloads of a message, in the order of the tail.
-pub(super) fn payloads_of(message: &PeerMessage) -> impl Iterator<Item = &Payload> {
-    let (entries, pair): (&[Entry], [Option<&Payload>; 2]) = match message {
+/// Visits the payloads of a message, in the order of the tail.
+#[inline]
+pub(super) fn each_payload(message: &PeerMessage, mut visit: impl FnMut(&Payload)) {
+    match message {
         PeerMessage::Raft { message, .. } => match &message.body {
-            Body::Append { entries, .. } => (entries, [None, None]),
-            Body::Snapshot { membership, payload, .. } => (&[], [Some(membership), Some(payload)]),
-            _ => (&[], [None, None]),
+            Body::Append { entries, .. } => entries.iter().for_each(|it| visit(&it.payload)),
+            Body::Snapshot { membership, payload, .. } => {
+                visit(membership);
+                visit(payload);
+            }
+            _ => {}
         },
-        PeerMessage::Forward(forward) | PeerMessage::ForwardIn { forward, .. } => {
-            (&[], [Some(&forward.payload), None])
+        PeerMessage::EntriesAnswer(answer) => {
+            answer.entries.iter().for_each(|it| visit(&it.payload))
         }
-        PeerMessage::Digests(blob)
-        | PeerMessage::BucketsHeld(blob)
-        | PeerMessage::Times(blob)
-        | PeerMessage::Control(blob)
-        | PeerMessage::Signals(blob) => (&[], [Some(blob), None]),
-        PeerMessage::ValueWanted(wanted) => (&[], [Some(&wanted.key), None]),
-        PeerMessage::ValueAnswer(answer) => (&[], [answer.value.as_ref(), None]),
-        PeerMessage::EntriesAnswer(answer) => (&answer.entries, [None, None]),
-        PeerMessage::ForwardReply { .. }
+        PeerMessage::Forward(Forward { payload, .. })
+        | PeerMessage::ForwardIn { forward: Forward { payload, .. }, .. }
+        | PeerMessage::Digests(payload)
+        | PeerMessage::BucketsHeld(payload)
+        | PeerMessage::Times(payload)
+        | PeerMessage::Control(payload)
+        | PeerMessage::Signals(payload)
+        | PeerMessage::ValueWanted(ValueWanted { key: payload, .. })
+        | PeerMessage::ValueAnswer(ValueAnswer { value: Some(payload), .. }) => visit(payload),
+        PeerMessage::ValueAnswer(ValueAnswer { value: None, .. })
+        | PeerMessage::ForwardReply { .. }
         | PeerMessage::Leads(_)
         | PeerMessage::EntriesWanted(_)
         | PeerMessage::Space(_)
-        | PeerMessage::Scans { .. } => (&[], [None, None]),
-    };
-    entries.iter().map(|entry| &entry.payload).chain(pair.into_iter().flatten())
+        | PeerMessage::Scans { .. } => {}
+    }
 }
 
 impl MessagesV1 {
     /// Clears the tables and keeps their allocations.
-    pub(super) fn clear(&mut self) {
+    fn clear(&mut self) {
         self.runs.clear();
         self.raft.clear();
         self.entries.clear();
@@ -237,54 +226,10 @@ impl MessagesV1 {
             });
         }
     }
-
-    /// Copies tables that have passed rkyv's checks.
-    pub(super) fn copy_from(&mut self, wire: &ArchivedMessagesV1) {
-        self.clear();
-        self.runs.extend(
-            wire.runs
-                .iter()
-                .map(|row| RunV1 { kind: row.kind.to_native(), count: row.count.to_native() }),
-        );
-        self.raft.extend(wire.raft.iter().map(|row| RaftV1 {
-            term: row.term.to_native(),
-            position_term: row.position_term.to_native(),
-            position_index: row.position_index.to_native(),
-            number: row.number.to_native(),
-            round: row.round.to_native(),
-            group: row.group.to_native(),
-            from: row.from.to_native(),
-            to: row.to.to_native(),
-            kind: row.kind.to_native(),
-            flag: row.flag.to_native(),
-            count: row.count.to_native(),
-        }));
-        self.entries.extend(wire.entries.iter().map(|row| EntryV1 {
-            term: row.term.to_native(),
-            index: row.index.to_native(),
-            kind: row.kind.to_native(),
-            reserved: row.reserved.to_native(),
-        }));
-        self.forwards.extend(wire.forwards.iter().map(|row| ForwardV1 {
-            id: row.id.to_native(),
-            at: row.at.to_native(),
-            slot: row.slot.to_native(),
-            flags: row.flags.to_native(),
-        }));
-        self.replies.extend(wire.replies.iter().map(|id| id.to_native()));
-        self.led.extend(wire.led.iter().map(|row| LedV1 {
-            term: row.term.to_native(),
-            group: row.group.to_native(),
-            reserved: row.reserved.to_native(),
-        }));
-        self.blobs.extend(wire.blobs.iter().map(|row| BlobV1 {
-            len_bytes: row.len_bytes.to_native(),
-            checksum: row.checksum.to_native(),
-        }));
-    }
 }
 
 /// The row of a message; fields that its kind does not use are zero.
+#[inline]
 pub(super) fn raft_row(group: GroupId, message: &Message) -> RaftV1 {
     let row = RaftV1 {
         term: message.term.get(),

@@ -59,6 +59,7 @@ mod hello;
 mod messages;
 mod outcome;
 mod read;
+mod tail;
 mod wire;
 mod wire_handshake;
 

@@ -14,14 +14,14 @@ use super::FrameError;
 use super::messages::{answer_row, raft_row, wanted_row};
 use super::outcome::from_reply;
 use super::wire::{
-    EntryV1, ForwardV1, LedV1, MessagesV1, RaftV1, RunV1, answer_flag, entry_kind, forward_flag,
-    raft_kind, run,
+    ArchivedEntryV1, ArchivedForwardV1, ArchivedLedV1, ArchivedMessagesV1, ArchivedRaftV1, EntryV1,
+    ForwardV1, LedV1, RaftV1, RunV1, answer_flag, entry_kind, forward_flag, raft_kind, run,
 };
 use crate::resp::parse_reply;
 
 /// The messages of `wire`, whose payloads have arrived and passed their checksums.
 pub(super) fn read_messages(
-    wire: &MessagesV1,
+    wire: &ArchivedMessagesV1,
     payloads: impl Iterator<Item = Payload>,
 ) -> Result<Vec<PeerMessage>, FrameError> {
     let mut reader = Reader {
@@ -32,8 +32,8 @@ pub(super) fn read_messages(
         led: wire.led.as_slice(),
         payloads,
     };
-    let mut messages = Vec::with_capacity(reader.message_count_max(wire));
-    for row in &wire.runs {
+    let mut messages = Vec::with_capacity(message_count_max(wire));
+    for row in wire.runs.iter().map(RunV1::from) {
         match row.kind {
             run::LEADS => messages.push(reader.leads(row.count)?),
             run::SPACE => messages.push(space(row.count)?),
@@ -66,6 +66,16 @@ pub(super) fn read_messages(
     }
 }
 
+/// How many messages there are at most; bounded by the bytes of the header.
+fn message_count_max(wire: &ArchivedMessagesV1) -> usize {
+    let count = |row: RunV1| match row.kind {
+        run::LEADS | run::SPACE | run::SCANS => 1,
+        _ => row.count as usize,
+    };
+    let declared = wire.runs.iter().map(RunV1::from).map(count).fold(0, usize::saturating_add);
+    declared.min(wire.runs.len() + wire.raft.len() + wire.forwards.len() + wire.blobs.len())
+}
+
 fn space(level: u32) -> Result<PeerMessage, FrameError> {
     let space = DiskSpace::ALL.into_iter().find(|space| *space as u32 == level);
     space.map(PeerMessage::Space).ok_or(FrameError::BadHeader("unknown fill level of a disk"))
@@ -73,24 +83,17 @@ fn space(level: u32) -> Result<PeerMessage, FrameError> {
 
 /// The rows of the tables that have not been consumed yet.
 struct Reader<'a, P> {
-    raft: std::slice::Iter<'a, RaftV1>,
-    entries: &'a [EntryV1],
-    forwards: std::slice::Iter<'a, ForwardV1>,
-    replies: std::slice::Iter<'a, u64>,
-    led: &'a [LedV1],
+    raft: std::slice::Iter<'a, ArchivedRaftV1>,
+    entries: &'a [ArchivedEntryV1],
+    forwards: std::slice::Iter<'a, ArchivedForwardV1>,
+    replies: std::slice::Iter<'a, rkyv::Archived<u64>>,
+    led: &'a [ArchivedLedV1],
     payloads: P,
 }
 
 const TOO_FEW: FrameError = FrameError::BadHeader("more messages than rows");
 
 impl<P: Iterator<Item = Payload>> Reader<'_, P> {
-    /// How many messages there are at most; bounded by the bytes of the header.
-    fn message_count_max(&self, wire: &MessagesV1) -> usize {
-        let is_one = |row: &&RunV1| matches!(row.kind, run::LEADS | run::SPACE | run::SCANS);
-        let single = wire.runs.iter().filter(is_one).count();
-        self.raft.len() + self.forwards.len() + self.replies.len() + single
-    }
-
     fn is_used_up(&mut self) -> bool {
         self.raft.len() == 0
             && self.entries.is_empty()
@@ -104,7 +107,7 @@ impl<P: Iterator<Item = Payload>> Reader<'_, P> {
         &mut self,
         count: u32,
         messages: &mut Vec<PeerMessage>,
-        read: fn(&mut Self) -> Result<PeerMessage, FrameError>,
+        read: impl Fn(&mut Self) -> Result<PeerMessage, FrameError>,
     ) -> Result<(), FrameError> {
         for _ in 0..count {
             messages.push(read(self)?);
@@ -122,7 +125,8 @@ impl<P: Iterator<Item = Payload>> Reader<'_, P> {
         if rows.iter().any(|row| row.reserved != 0) {
             return Err(FrameError::BadHeader("reserved field is not zero"));
         }
-        let led = rows.iter().map(|row| (GroupId::new(row.group), Term::new(row.term)));
+        let led =
+            rows.iter().map(LedV1::from).map(|row| (GroupId::new(row.group), Term::new(row.term)));
         Ok(PeerMessage::Leads(led.collect()))
     }
 
@@ -132,7 +136,7 @@ impl<P: Iterator<Item = Payload>> Reader<'_, P> {
         if row.group != 0 || row.reserved != 0 {
             return Err(FrameError::BadHeader("a field is set that a forward lacks"));
         }
-        let term = Term::new(row.term);
+        let term = Term::new(row.term.to_native());
         self.one_forward().map(|forward| PeerMessage::ForwardIn { term, forward })
     }
 
@@ -141,7 +145,7 @@ impl<P: Iterator<Item = Payload>> Reader<'_, P> {
     }
 
     fn one_forward(&mut self) -> Result<Forward, FrameError> {
-        let row = self.forwards.next().ok_or(TOO_FEW)?;
+        let row = self.forwards.next().map(ForwardV1::from).ok_or(TOO_FEW)?;
         if row.flags & !forward_flag::ALL != 0 {
             return Err(FrameError::BadHeader("unknown flag of a forward"));
         }
@@ -158,7 +162,7 @@ impl<P: Iterator<Item = Payload>> Reader<'_, P> {
     }
 
     fn value_wanted(&mut self) -> Result<PeerMessage, FrameError> {
-        let row = self.forwards.next().ok_or(TOO_FEW)?;
+        let row = self.forwards.next().map(ForwardV1::from).ok_or(TOO_FEW)?;
         if row.flags != 0 {
             return Err(FrameError::BadHeader("unknown flag of a request for a value"));
         }
@@ -168,7 +172,7 @@ impl<P: Iterator<Item = Payload>> Reader<'_, P> {
     }
 
     fn value_answer(&mut self) -> Result<PeerMessage, FrameError> {
-        let row = self.forwards.next().ok_or(TOO_FEW)?;
+        let row = self.forwards.next().map(ForwardV1::from).ok_or(TOO_FEW)?;
         if row.flags & !answer_flag::FOUND != 0 || row.slot != 0 {
             return Err(FrameError::BadHeader("unknown flag of an answer with a value"));
         }
@@ -179,31 +183,31 @@ impl<P: Iterator<Item = Payload>> Reader<'_, P> {
     }
 
     fn entries_wanted(&mut self) -> Result<PeerMessage, FrameError> {
-        let row = self.raft.next().ok_or(TOO_FEW)?;
+        let row = self.raft.next().map(RaftV1::from).ok_or(TOO_FEW)?;
         let (term, index) = (Term::new(row.position_term), LogIndex::new(row.position_index));
         let first = LogPosition { term, index };
         let (id, group, last) = (row.round, GroupId::new(row.group), LogIndex::new(row.number));
         let wanted = EntriesWanted { id, group, first, last };
-        if wanted_row(&wanted) != *row {
+        if wanted_row(&wanted) != row {
             return Err(FrameError::BadHeader("a field is set that a request for entries lacks"));
         }
         Ok(PeerMessage::EntriesWanted(wanted))
     }
 
     fn entries_answer(&mut self) -> Result<PeerMessage, FrameError> {
-        let row = self.raft.next().ok_or(TOO_FEW)?;
+        let row = self.raft.next().map(RaftV1::from).ok_or(TOO_FEW)?;
         let entries = self.entries(LogIndex::new(row.position_index), row.count)?;
         let (id, base) = (row.round, LogIndex::new(row.number));
         let denied_in = (row.flag != 0).then(|| Term::new(row.term));
         let answer = EntriesAnswer { id, base, denied_in, entries };
-        if answer_row(&answer) != *row {
+        if answer_row(&answer) != row {
             return Err(FrameError::BadHeader("a field is set that an answer with entries lacks"));
         }
         Ok(PeerMessage::EntriesAnswer(answer))
     }
 
     fn reply(&mut self) -> Result<PeerMessage, FrameError> {
-        let id = *self.replies.next().ok_or(TOO_FEW)?;
+        let id = self.replies.next().ok_or(TOO_FEW)?.to_native();
         let payload = self.payload()?;
         match parse_reply(payload.bytes()) {
             Ok(Some((reply, used))) if used == payload.len() => {
@@ -234,15 +238,15 @@ impl<P: Iterator<Item = Payload>> Reader<'_, P> {
     }
 
     fn raft(&mut self) -> Result<PeerMessage, FrameError> {
-        let row = self.raft.next().ok_or(TOO_FEW)?;
+        let row = self.raft.next().map(RaftV1::from).ok_or(TOO_FEW)?;
         let group = GroupId::new(row.group);
         let message = Message {
             from: NodeId::new(row.from),
             to: NodeId::new(row.to),
             term: Term::new(row.term),
-            body: self.body(row)?,
+            body: self.body(&row)?,
         };
-        if raft_row(group, &message) != *row {
+        if raft_row(group, &message) != row {
             return Err(FrameError::BadHeader("a field is set that the kind of message lacks"));
         }
         Ok(PeerMessage::Raft { group, message })
@@ -310,7 +314,7 @@ impl<P: Iterator<Item = Payload>> Reader<'_, P> {
         self.entries = others;
         let mut entries = Vec::with_capacity(rows.len());
         let mut last = prev.get();
-        for row in rows {
+        for row in rows.iter().map(EntryV1::from) {
             if last.checked_add(1) != Some(row.index) {
                 return Err(FrameError::BadHeader("entries of a message are not contiguous"));
             }

@@ -223,6 +223,29 @@ pub(crate) struct BlobV1 {
     pub(crate) checksum: u32,
 }
 
+/// Reads the rows of a table that has passed rkyv's checks.
+macro_rules! from_archived {
+    ($($archived:ty => $row:ty { $($field:ident),* })*) => {
+        $(impl From<&$archived> for $row {
+            #[inline]
+            fn from(row: &$archived) -> Self {
+                Self { $($field: row.$field.to_native()),* }
+            }
+        })*
+    };
+}
+
+from_archived! {
+    ArchivedRunV1 => RunV1 { kind, count }
+    ArchivedRaftV1 => RaftV1 {
+        term, position_term, position_index, number, round, group, from, to, kind, flag, count
+    }
+    ArchivedEntryV1 => EntryV1 { term, index, kind, reserved }
+    ArchivedForwardV1 => ForwardV1 { id, at, slot, flags }
+    ArchivedLedV1 => LedV1 { term, group, reserved }
+    ArchivedBlobV1 => BlobV1 { len_bytes, checksum }
+}
+
 macro_rules! assert_size {
     ($($archived:ty = $bytes:literal),* $(,)?) => {
         $(const _: () = assert!(
