@@ -32,13 +32,13 @@ const RECORD_MAGIC: u16 = u16::from_le_bytes(*b"CR");
 /// Offset of the second copy of the segment header.
 const SEGMENT_COPY_AT: usize = BLOCK_BYTES / 2;
 
-const KIND_ENTRY: u8 = 1;
+pub(crate) const KIND_ENTRY: u8 = 1;
 const KIND_HARD_STATE: u8 = 2;
-const KIND_STATE: u8 = 3;
+pub(crate) const KIND_STATE: u8 = 3;
 const KIND_PURGE: u8 = 4;
 const KIND_RESET: u8 = 5;
-const KIND_VALUE: u8 = 6;
-const KIND_LOG_START: u8 = 7;
+pub(crate) const KIND_VALUE: u8 = 6;
+pub(crate) const KIND_LOG_START: u8 = 7;
 const KIND_HEADER_COPIES: u8 = 8;
 
 const _: () =
@@ -295,6 +295,7 @@ pub(crate) enum RecordKind {
 
 impl RecordKind {
     /// Encodes the kind as a kind byte, a detail byte and two numbers.
+    #[inline]
     pub(crate) const fn to_raw(self) -> (u8, u8, u64, u64) {
         match self {
             Self::Entry { kind, position } => {
@@ -356,6 +357,7 @@ pub(crate) struct RecordHeader {
 
 impl RecordHeader {
     /// Writes the header and returns its checksum.
+    #[inline]
     pub(crate) fn encode(&self, seed: u32, out: &mut [u8; RECORD_HEADER_BYTES]) -> u32 {
         let (kind, detail, term, index) = self.kind.to_raw();
         put_u16(out, 0, RECORD_MAGIC);
@@ -496,12 +498,14 @@ pub(crate) fn u16_at<const N: usize>(bytes: &[u8; N], at: usize) -> u16 {
     u16::from_le_bytes([bytes[at], bytes[at + 1]])
 }
 
+#[inline]
 pub(crate) fn u32_at<const N: usize>(bytes: &[u8; N], at: usize) -> u32 {
     let mut raw = [0; 4];
     raw.copy_from_slice(&bytes[at..at + 4]);
     u32::from_le_bytes(raw)
 }
 
+#[inline]
 pub(crate) fn u64_at<const N: usize>(bytes: &[u8; N], at: usize) -> u64 {
     let mut raw = [0; 8];
     raw.copy_from_slice(&bytes[at..at + 8]);

@@ -11,6 +11,7 @@ use std::collections::VecDeque;
 
 use coracle_raft::GroupId;
 
+use super::part_list::{COUNT_AT, GROUP_AT, INDEX_AT, PartBytes, PartList, SEQ_AT, TERM_AT};
 use crate::format::{
     COPIES_PART_BYTES, Lsn, RecordHeader, RecordKind, SegmentId, put_u32, put_u64, u32_at, u64_at,
 };
@@ -46,10 +47,6 @@ impl Part {
         Self { group: GroupId::new(0), seq: 0, kind, count: 0 }
     }
 
-    const fn is_start(&self) -> bool {
-        matches!(self.kind, RecordKind::LogStart { .. })
-    }
-
     /// Kind of the record `n` places after the first one.
     fn kind_at(&self, n: u32) -> RecordKind {
         let mut kind = self.kind;
@@ -59,26 +56,17 @@ impl Part {
         kind
     }
 
-    /// The part without its first `count` records; `None` if nothing is left.
-    fn after(self, count: u32) -> Option<Self> {
-        let left = self.count.checked_sub(count).filter(|&left| left > 0)?;
-        let (seq, kind) = (self.seq + u64::from(count), self.kind_at(count));
-        Some(Self { seq, kind, count: left, ..self })
-    }
-
-    /// Whether `next` continues this part.
-    fn continues_with(&self, next: &Self) -> bool {
-        let runs = match self.kind {
-            RecordKind::Entry { .. } | RecordKind::State | RecordKind::Value => true,
-            RecordKind::HardState(..)
-            | RecordKind::Purge { .. }
-            | RecordKind::Reset(..)
-            | RecordKind::LogStart { .. }
-            | RecordKind::HeaderCopies { .. } => false,
-        };
-        runs && self.group == next.group
-            && self.seq + u64::from(self.count) == next.seq
-            && self.kind_at(self.count) == next.kind
+    #[inline]
+    fn encode(&self) -> PartBytes {
+        let (kind, detail, term, index) = self.kind.to_raw();
+        let mut bytes = [0; COPIES_PART_BYTES];
+        (bytes[0], bytes[1]) = (kind, detail);
+        put_u32(&mut bytes, GROUP_AT, self.group.get());
+        put_u64(&mut bytes, SEQ_AT, self.seq);
+        put_u64(&mut bytes, TERM_AT, term);
+        put_u64(&mut bytes, INDEX_AT, index);
+        put_u32(&mut bytes, COUNT_AT, self.count);
+        bytes
     }
 
     /// The headers, without payload.
@@ -98,19 +86,18 @@ impl Part {
 #[derive(Clone, Debug)]
 pub(crate) struct HeaderCopies {
     parts_max: usize,
-    /// The batches that the next one repeats, oldest first, with their headers.
-    batches: VecDeque<(Lsn, Vec<Part>)>,
-    /// The same headers in one list, where a part can span several batches.
-    merged: Vec<Part>,
+    /// The batches that the next one repeats, oldest first, each with the number of its parts.
+    batches: VecDeque<(Lsn, usize)>,
+    /// Their parts, batch by batch.
+    parts: VecDeque<PartBytes>,
+    /// The same headers in a list where a part can span several batches.
+    merged: PartList,
     /// Whether the headers of the last batch are known. If not, it is the only batch in the list,
     /// and has no parts.
     is_last_whole: bool,
     /// The headers of the batch that is being filled, and whether they are complete.
-    open: Vec<Part>,
+    open: PartList,
     is_whole: bool,
-    /// A filter with bit `group % 128` set for each group in `open`. With many groups most records
-    /// are the first of their group, and need no search.
-    open_groups: u128,
 }
 
 impl HeaderCopies {
@@ -119,31 +106,27 @@ impl HeaderCopies {
         Self {
             parts_max,
             batches: VecDeque::new(),
-            merged: Vec::new(),
+            parts: VecDeque::new(),
+            merged: PartList::new(),
             is_last_whole: true,
-            open: Vec::new(),
+            open: PartList::new(),
             is_whole: true,
-            open_groups: 0,
         }
     }
 
     /// Marks the batch that is being filled as the first one of this segment.
     pub(crate) fn start_segment(&mut self, segment: SegmentId) {
-        assert!(self.open.is_empty(), "a segment starts with a batch of its own");
-        self.open.push(Part::start_of(segment));
+        assert!(self.open.len() == 0, "a segment starts with a batch of its own");
+        self.open.put(&Part::start_of(segment).encode());
     }
 
     /// Adds the header of the next record of the batch that is being filled.
+    #[inline]
     pub(crate) fn push(&mut self, header: &RecordHeader) {
         if header.kind.is_internal() || !self.is_whole {
             return;
         }
-        let bit = 1 << (header.group.get() % u128::BITS);
-        match self.open_groups & bit {
-            0 => self.open.push(Part::of(header)),
-            _ => put(&mut self.open, Part::of(header)),
-        }
-        self.open_groups |= bit;
+        self.open.put(&Part::of(header).encode());
         if self.open.len() > self.parts_max {
             self.give_up();
         }
@@ -159,19 +142,21 @@ impl HeaderCopies {
     pub(crate) fn close(&mut self, lsn: Lsn, end: Lsn) {
         let is_whole = std::mem::replace(&mut self.is_whole, true);
         let parts_max = WINDOW_PARTS.min(self.parts_max);
-        if !is_whole || !self.is_last_whole || self.open.len() > parts_max {
+        // A batch with too many parts shares the list neither with earlier nor with later ones.
+        if !is_whole || !self.is_last_whole || self.open.len().max(self.merged.len()) > parts_max {
             self.batches.clear();
+            self.parts.clear();
             self.merged.clear();
         }
         self.is_last_whole = is_whole;
-        let parts = std::mem::take(&mut self.open);
-        self.open_groups = 0;
-        if self.merged.is_empty() {
-            self.merged.extend_from_slice(&parts);
+        self.batches.push_back((lsn, self.open.len()));
+        self.parts.extend(self.open.parts());
+        if self.merged.len() == 0 {
+            std::mem::swap(&mut self.merged, &mut self.open);
         } else {
-            parts.iter().for_each(|&part| put(&mut self.merged, part));
+            self.open.parts().iter().for_each(|part| self.merged.put(part));
+            self.open.clear();
         }
-        self.batches.push_back((lsn, parts));
         let is_far = |start: Lsn| end.get().saturating_sub(start.get()) > WINDOW_BYTES;
         while self.batches.len() > 1 && (self.merged.len() > parts_max || is_far(self.batches[0].0))
         {
@@ -182,50 +167,18 @@ impl HeaderCopies {
     /// Removes the headers of the oldest batch. For each group, they are the first ones in
     /// `merged`.
     fn drop_oldest(&mut self) {
-        let Some((_, mut parts)) = self.batches.pop_front() else { return };
-        for part in parts.drain(..) {
-            let is_same = |first: &Part| (first.group, first.seq) == (part.group, part.seq);
-            let first = self.merged.iter().position(is_same).expect("`close` added it");
-            match self.merged[first].after(part.count) {
-                Some(rest) => self.merged[first] = rest,
-                None => drop(self.merged.remove(first)),
-            }
-        }
-        if self.open.capacity() == 0 {
-            self.open = parts;
+        let Some((_, count)) = self.batches.pop_front() else { return };
+        for _ in 0..count {
+            self.merged.remove(&self.parts.pop_front().expect("`close` added them"));
         }
     }
 
-    /// Makes the record for the next batch: writes its payload to `payload` and returns its kind.
-    pub(crate) fn encode(&self, payload: &mut Vec<u8>) -> RecordKind {
-        payload.clear();
+    /// Kind and payload of the record that ends the batch that is being filled.
+    #[inline]
+    pub(crate) fn record(&self) -> (RecordKind, &[u8]) {
         let from = self.batches.front().map_or(Lsn::ZERO, |&(lsn, _)| lsn);
-        for part in &self.merged {
-            let (kind, detail, term, index) = part.kind.to_raw();
-            let mut bytes = [0; COPIES_PART_BYTES];
-            (bytes[0], bytes[1]) = (kind, detail);
-            put_u32(&mut bytes, 4, part.group.get());
-            put_u64(&mut bytes, 8, part.seq);
-            put_u64(&mut bytes, 16, term);
-            put_u64(&mut bytes, 24, index);
-            put_u32(&mut bytes, 32, part.count);
-            payload.extend_from_slice(&bytes);
-        }
-        RecordKind::HeaderCopies { from, whole: self.is_last_whole }
-    }
-}
-
-/// Index of the last part of a group, if no segment starts after it.
-fn last_of(parts: &[Part], group: GroupId) -> Option<usize> {
-    let mut last = parts.iter().enumerate().rev().take_while(|(_, part)| !part.is_start());
-    last.find(|(_, part)| part.group == group).map(|(at, _)| at)
-}
-
-/// Adds a part, or extends the last part of its group if it continues that one.
-fn put(parts: &mut Vec<Part>, part: Part) {
-    match last_of(parts, part.group).map(|at| &mut parts[at]) {
-        Some(last) if last.continues_with(&part) => last.count += part.count,
-        _ => parts.push(part),
+        let kind = RecordKind::HeaderCopies { from, whole: self.is_last_whole };
+        (kind, self.merged.parts().as_flattened())
     }
 }
 
@@ -242,13 +195,13 @@ pub(crate) fn decode(payload: &[u8], records_max: usize) -> Option<Vec<Part>> {
     let mut left = records_max;
     let mut parts = Vec::with_capacity(chunks.len());
     for bytes in chunks {
-        let raw = (bytes[0], bytes[1], u64_at(bytes, 16), u64_at(bytes, 24));
+        let raw = (bytes[0], bytes[1], u64_at(bytes, TERM_AT), u64_at(bytes, INDEX_AT));
         let kind = RecordKind::from_raw(raw)?;
         if matches!(kind, RecordKind::HeaderCopies { .. }) {
             return None;
         }
-        let (group, seq) = (GroupId::new(u32_at(bytes, 4)), u64_at(bytes, 8));
-        let count = u32_at(bytes, 32);
+        let (group, seq) = (GroupId::new(u32_at(bytes, GROUP_AT)), u64_at(bytes, SEQ_AT));
+        let count = u32_at(bytes, COUNT_AT);
         left = left.checked_sub(count as usize)?;
         seq.checked_add(u64::from(count))?;
         if let RecordKind::Entry { position, .. } = kind {
@@ -277,9 +230,8 @@ mod tests {
     }
 
     fn decoded(copies: &mut HeaderCopies) -> (RecordKind, Vec<RecordHeader>) {
-        let mut bytes = Vec::new();
-        let kind = copies.encode(&mut bytes);
-        let parts = decode(&bytes, 1000).unwrap();
+        let (kind, bytes) = copies.record();
+        let parts = decode(bytes, 1000).unwrap();
         (kind, parts.into_iter().flat_map(Part::headers).collect())
     }
 
@@ -352,9 +304,9 @@ mod tests {
             copies.push(&header(0, segment, entry(1, segment)));
             copies.close(Lsn::new(segment * 4096), Lsn::new((segment + 1) * 4096));
         }
-        let mut bytes = Vec::new();
-        assert_eq!(copies.encode(&mut bytes), whole(4096));
-        let parts = decode(&bytes, 1000).unwrap();
+        let (kind, bytes) = copies.record();
+        assert_eq!(kind, whole(4096));
+        let parts = decode(bytes, 1000).unwrap();
         let from = |segment| {
             let parts = from_segment(&parts, SegmentId::new(segment)).iter();
             parts.flat_map(|part| part.headers()).map(|header| header.seq).collect::<Vec<_>>()
@@ -396,6 +348,20 @@ mod tests {
             assert_eq!(found, wanted, "{at}");
             assert!(batches.len() - from < 129 && (from == 0 || batches.len() - from > 3), "{at}");
         }
+    }
+
+    /// Groups 1 and 129 share a cell of the filter.
+    #[test]
+    fn groups_that_the_filter_confuses_keep_their_own_parts() {
+        let mut copies = HeaderCopies::new(100);
+        for seq in 1..=600 {
+            let groups = if seq <= 300 { &[1, 129][..] } else { &[129] };
+            groups.iter().for_each(|&group| copies.push(&header(group, seq, entry(1, seq))));
+            copies.close(Lsn::new(seq * 4096), Lsn::new((seq + 1) * 4096));
+            assert_eq!(copies.merged.len(), if seq < 300 + 256 { 2 } else { 1 }, "{seq}");
+        }
+        let wanted: Vec<_> = (345..=600).map(|seq| header(129, seq, entry(1, seq))).collect();
+        assert_eq!(decoded(&mut copies), (whole(345 * 4096), wanted));
     }
 
     #[test]

@@ -5,6 +5,7 @@
 //! | `writer` | appends records to batches, hands out writes, takes their results |
 //! | `batch` | one batch, from its first record to its write |
 //! | `header_copies` | repeats the record headers of earlier batches, against damage |
+//! | `part_list` | keeps those headers in the bytes that they have on disk |
 //! | `groups` | per group: what is needed of the log, and where the entries are |
 //! | `segment` | one segment, and the blocking work on its file |
 //! | `space` | prepares segments ahead of use and releases old ones |
@@ -16,6 +17,7 @@
 mod batch;
 mod groups;
 mod header_copies;
+mod part_list;
 mod segment;
 mod space;
 mod trailer;
@@ -26,11 +28,10 @@ use std::collections::hash_map::RandomState;
 use std::hash::{BuildHasher, Hasher};
 
 use coracle_raft::{BatchSeq, GroupId};
-use coracle_ring::AlignedBuf;
 
-use self::batch::{Batch, InFlight};
+use self::batch::{Batch, Buffer, InFlight};
 use self::trailer::Trailer;
-use crate::format::{BLOCK_BYTES, Lsn, RecordKind, SegmentId};
+use crate::format::{BLOCK_BYTES, Lsn, SegmentId};
 use crate::planted::{Bug, planted};
 use crate::{Disk, Options};
 
@@ -65,12 +66,10 @@ pub struct Wal<D: Disk> {
     open: Option<Batch>,
     /// The record headers of the newest batches.
     header_copies: HeaderCopies,
-    /// The last record of the open batch: kind and payload.
-    copies_record: (RecordKind, Vec<u8>),
     /// Full batches that wait for their write, oldest first.
     closed: VecDeque<Batch>,
     inflight: VecDeque<InFlight>,
-    pool: Vec<AlignedBuf>,
+    pool: Vec<Buffer>,
     next_id: u64,
     /// Everything before this is on disk.
     durable: Lsn,
@@ -105,6 +104,9 @@ pub struct Wal<D: Disk> {
     files_kept: usize,
     /// Whether a new file is created only if no segment is ready.
     is_saving_space: bool,
+    /// No segment task is wanted, and nothing that this depends on has changed since that was
+    /// found: the files, the end of the closed batches, and the settings above.
+    is_supplied: bool,
     task_running: bool,
     is_taking_space: bool,
     latched: bool,
@@ -172,7 +174,6 @@ impl<D: Disk> Wal<D> {
             prev: recovered.prev,
             open: None,
             header_copies: recovered.header_copies,
-            copies_record: (RecordKind::HeaderCopies { from: Lsn::ZERO, whole: true }, Vec::new()),
             closed: VecDeque::new(),
             inflight: VecDeque::new(),
             pool: Vec::new(),
@@ -193,6 +194,7 @@ impl<D: Disk> Wal<D> {
             short_segment_bytes: 0,
             files_kept: 0,
             is_saving_space: false,
+            is_supplied: false,
             task_running: false,
             is_taking_space: false,
             latched: false,
@@ -291,14 +293,17 @@ impl<D: Disk> Wal<D> {
         if !self.closed.is_empty() {
             return false;
         }
-        let next = self.open.as_ref().map(Batch::segment).or(self.active);
-        let ready = |id| self.segment(id).is_some_and(|segment| segment.file.is_some());
-        match next {
-            // A batch that does not fit goes to the next one.
-            Some(id) if self.open.is_some() || self.remaining() >= BLOCK_BYTES as u64 => ready(id),
-            Some(id) => ready(SegmentId::new(id.number() + 1)),
-            None => self.segments.front().is_some_and(|segment| segment.file.is_some()),
-        }
+        let Some(id) = self.open.as_ref().map(Batch::segment).or(self.active) else {
+            return self.segments.front().is_some_and(|segment| segment.file.is_some());
+        };
+        let has_room = |segment: &&Segment<D::File>| {
+            self.open.is_some()
+                || segment.header.segment_bytes.saturating_sub(self.next_offset)
+                    >= BLOCK_BYTES as u64
+        };
+        // A batch that does not fit goes to the next one.
+        let next = || self.segment(SegmentId::new(id.number() + 1));
+        self.segment(id).filter(has_room).or_else(next).is_some_and(|it| it.file.is_some())
     }
 
     /// Bytes on disk, including files that are prepared ahead or not removed yet.

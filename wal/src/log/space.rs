@@ -17,11 +17,22 @@ impl<D: Disk> Wal<D> {
     /// Blocking file work for another thread, see [`SegmentTask`]; its result goes to
     /// [`Wal::segment_ready`]. Call it in each turn of the driver's loop: only one task is handed
     /// out at a time, because the order of operations on the files matters.
+    #[inline]
     pub fn wanted_segments(&mut self) -> Vec<SegmentTask> {
         if self.latched || self.task_running {
             return Vec::new();
         }
+        if self.is_supplied {
+            debug_assert!(self.wanted_job().is_none(), "a change has left `is_supplied` set");
+            return Vec::new();
+        }
+        self.begin_task()
+    }
+
+    #[inline(never)]
+    fn begin_task(&mut self) -> Vec<SegmentTask> {
         let job = self.wanted_job();
+        self.is_supplied = job.is_none();
         self.task_running = job.is_some();
         self.is_taking_space = matches!(job, Some(Job::Prepare { recycle: None, .. }));
         job.map(|job| SegmentTask { job, is_for_bulk: false }).into_iter().collect()
@@ -30,6 +41,15 @@ impl<D: Disk> Wal<D> {
     /// Segments that are ready and not yet in use.
     pub fn spare_count(&self) -> usize {
         self.spares().count()
+    }
+
+    /// Whether [`Wal::spare_count`] is above 0.
+    pub fn has_spare(&self) -> bool {
+        match self.active {
+            // Files are made in order.
+            Some(active) => self.file(SegmentId::new(active.number() + 1)).is_some(),
+            None => self.spare_count() > 0,
+        }
     }
 
     fn spares(&self) -> impl Iterator<Item = &Segment<D::File>> {
@@ -48,7 +68,7 @@ impl<D: Disk> Wal<D> {
         if segment_bytes < self.options.segment_bytes {
             let checked = Options { segment_bytes, ..self.options.clone() }.validate();
             assert!(checked.is_ok(), "short segments: {checked:?}");
-            self.short_segment_bytes = segment_bytes;
+            (self.short_segment_bytes, self.is_supplied) = (segment_bytes, false);
         }
     }
 
@@ -94,6 +114,7 @@ impl<D: Disk> Wal<D> {
     /// create files under load.
     pub fn keep_ready(&mut self, count: usize) {
         self.spares_wanted = count.max(self.options.spare_max);
+        self.is_supplied = false;
     }
 
     /// Keeps unneeded files, to become new segments, as long as the log has at most `count` files
@@ -103,13 +124,13 @@ impl<D: Disk> Wal<D> {
     /// Segments are released many at a time and used up one by one, and a file that is kept need
     /// not be filled with zeros again.
     pub const fn keep_files(&mut self, count: usize) {
-        self.files_kept = count;
+        (self.files_kept, self.is_supplied) = (count, false);
     }
 
     /// Sets whether the log minimises its disk usage: it then creates a new file only when no
     /// segment is ready. It still recycles files that it no longer needs.
     pub const fn save_space(&mut self, is_saving: bool) {
-        self.is_saving_space = is_saving;
+        (self.is_saving_space, self.is_supplied) = (is_saving, false);
     }
 
     /// Bytes that can be written without allocating disk space: into prepared segments, and into
@@ -333,6 +354,7 @@ impl<D: Disk> Wal<D> {
                 return;
             }
             let Some(segment) = self.segments.pop_front() else { return };
+            self.is_supplied = false;
             self.retired.push_back(Retired {
                 name: id.file_name(),
                 segment: Some(id),
@@ -355,6 +377,7 @@ impl<D: Disk> Wal<D> {
             disk.truncate(&id.file_name(), end)?;
             failpoint!("wal_truncate_suffix");
             segment.file_bytes = end;
+            self.is_supplied = false;
         }
         Ok(())
     }

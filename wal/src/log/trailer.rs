@@ -12,7 +12,7 @@ const HEADER_BYTES: usize = 8;
 /// The trailer of an open log.
 #[derive(Debug, Default)]
 pub(super) struct Trailer {
-    bytes: Vec<u8>,
+    pub(super) bytes: Vec<u8>,
     /// No batch has these bytes yet.
     is_new: bool,
     /// They are worth a write of their own.
@@ -50,15 +50,18 @@ impl<D: Disk> Wal<D> {
 
 impl Trailer {
     /// Puts the trailer into the zeroed padding of a batch, whose checksums start from `seed`.
-    pub(super) fn put(&mut self, padding: &mut [u8], seed: u32) {
-        let Some(room) = padding.get_mut(..HEADER_BYTES + self.bytes.len()) else { return };
+    /// Returns the number of bytes written.
+    pub(super) fn put(&mut self, padding: &mut [u8], seed: u32) -> usize {
+        let Some(room) = padding.get_mut(..HEADER_BYTES + self.bytes.len()) else { return 0 };
         (self.is_new, self.is_due) = (false, false);
-        if !self.bytes.is_empty() {
-            room[..4].copy_from_slice(&(self.bytes.len() as u32).to_le_bytes());
-            room[4..8]
-                .copy_from_slice(&coracle_crc::crc32c_append(seed, &self.bytes).to_le_bytes());
-            room[HEADER_BYTES..].copy_from_slice(&self.bytes);
+        if self.bytes.is_empty() {
+            return 0;
         }
+        let checksum = coracle_crc::crc32c_append(seed, &self.bytes);
+        room[..4].copy_from_slice(&(self.bytes.len() as u32).to_le_bytes());
+        room[4..8].copy_from_slice(&checksum.to_le_bytes());
+        room[HEADER_BYTES..].copy_from_slice(&self.bytes);
+        room.len()
     }
 }
 

@@ -7,7 +7,7 @@ use coracle_raft::{BatchSeq, GroupId, HardState, Incarnation, LogLocation, Paylo
 use coracle_ring::AlignedBuf;
 
 use super::Wal;
-use super::batch::{Batch, DurableEffect, Restated, WriteOp};
+use super::batch::{Batch, Buffer, DurableEffect, Restated, WriteOp};
 use super::groups::Group;
 use super::segment::Segment;
 use crate::format::{
@@ -194,12 +194,13 @@ impl<D: Disk> Wal<D> {
         result: io::Result<usize>,
         buffer: AlignedBuf,
     ) -> Result<Option<BatchSeq>, WalError> {
-        self.recycle_buffer(buffer);
         let flight = self.inflight.iter_mut().find(|flight| flight.id == id);
         let flight = flight.expect("the driver returns each write that it was given, once");
         assert!(!flight.done, "write {id} was returned before");
         flight.done = true;
         let (segment, offset, len) = (flight.segment, flight.offset, flight.len);
+        let buffer = Buffer::after(flight, buffer);
+        self.recycle_buffer(buffer);
         if self.latched {
             return Err(WalError::Latched);
         }
@@ -331,14 +332,16 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Replaces the open batch if it has no room for `size` bytes.
+    #[inline]
     fn ensure_room(&mut self, size: usize) {
-        if self.open.as_ref().is_some_and(|batch| batch.has_room(size)) {
-            return;
+        if !self.open.as_ref().is_some_and(|batch| batch.has_room(size)) {
+            self.replace_batch(size);
         }
+    }
+
+    fn replace_batch(&mut self, size: usize) {
         self.close();
-        let (kind, payload) = &mut self.copies_record;
-        *kind = self.header_copies.encode(payload);
-        let copies = record_bytes(payload.len());
+        let copies = record_bytes(self.header_copies.record().1.len());
         // A segment starts with a record of its own.
         let log_start = if self.restating { RECORD_HEADER_BYTES } else { 0 };
         let needed = aligned((BATCH_HEADER_BYTES + log_start + size + copies) as u64);
@@ -354,12 +357,12 @@ impl<D: Disk> Wal<D> {
 
     /// Ends the open batch, if there is one, with the header copies of the batches before it.
     fn close(&mut self) {
-        let Some(mut batch) = self.open.take() else { return };
-        let (kind, payload) = &self.copies_record;
+        let Some(batch) = &mut self.open else { return };
+        let (kind, payload) = self.header_copies.record();
         let header = RecordHeader {
             group: GroupId::new(0),
             seq: 0,
-            kind: *kind,
+            kind,
             payload_len: payload.len() as u32,
             payload_crc: coracle_crc::crc32c(payload),
             offset: batch.used() as u32,
@@ -367,7 +370,9 @@ impl<D: Disk> Wal<D> {
         batch.put(&header, payload, record_bytes(payload.len()));
         self.header_copies.close(batch.lsn(), batch.lsn().plus(aligned(batch.used() as u64)));
         self.next_offset = batch.end_offset();
-        self.closed.push_back(batch);
+        // The size of new segments depends on how much a small log holds.
+        self.is_supplied = false;
+        self.closed.push_back(self.open.take().expect("it was open above"));
     }
 
     fn open_batch(&mut self, bytes: usize, limit: usize) {
@@ -394,7 +399,7 @@ impl<D: Disk> Wal<D> {
             self.plan_segment(self.new_segment_bytes());
         }
         let id = SegmentId::new(next);
-        self.active = Some(id);
+        (self.active, self.is_supplied) = (Some(id), false);
         self.next_offset = BLOCK_BYTES as u64;
         self.ensure_room(0);
         self.put_log_start();
@@ -431,18 +436,18 @@ impl<D: Disk> Wal<D> {
         header
     }
 
-    fn buffer(&mut self, bytes: usize) -> AlignedBuf {
+    fn buffer(&mut self, bytes: usize) -> Buffer {
         let usual = aligned(self.options.batch_bytes_max as u64) as usize;
         if bytes > usual {
-            return AlignedBuf::zeroed(bytes);
+            return Buffer::new(bytes);
         }
-        self.pool.pop().unwrap_or_else(|| AlignedBuf::zeroed(usual))
+        self.pool.pop().unwrap_or_else(|| Buffer::new(usual))
     }
 
     /// Keeps as many buffers as can be in use at once. Larger ones are rare and are not kept.
-    fn recycle_buffer(&mut self, buffer: AlignedBuf) {
+    fn recycle_buffer(&mut self, buffer: Buffer) {
         let usual = aligned(self.options.batch_bytes_max as u64) as usize;
-        if buffer.len() == usual && self.pool.len() <= self.options.inflight_max {
+        if buffer.bytes.len() == usual && self.pool.len() <= self.options.inflight_max {
             self.pool.push(buffer);
         }
     }
