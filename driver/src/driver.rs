@@ -123,10 +123,16 @@ impl<D: Disk> Driver<D> {
     /// The mode of the drain that follows. In place of [`Self::may_seal`], this lets more entries
     /// share a write. The host must then drain again, and ask for a write, at [`Self::wake_at`].
     pub fn begin_drain(&mut self, core: &Core, now: Duration) -> Drain {
+        self.begin_drain_by(core, || now)
+    }
+
+    /// As [`Self::begin_drain`], but reads the clock only if the time matters.
+    pub fn begin_drain_by(&mut self, core: &Core, clock: impl Fn() -> Duration) -> Drain {
         let may_defer = (core.unbatched_bytes() > 0).then(|| self.may_defer(core));
         let (is_writing, write_time) = (self.log.wal.inflight() > 0, self.last_write_time());
-        self.sharing.note_waiting(may_defer, is_writing, now, write_time);
-        let is_urgent = self.seal_at(core).is_none_or(|at| now < at);
+        self.sharing.note_waiting(may_defer, is_writing, &clock, write_time);
+        let is_ahead = |at| at > self.log.batching.last_end() && clock() < at;
+        let is_urgent = self.seal_at(core).is_none_or(is_ahead);
         (self.sharing.is_used, self.sharing.is_urgent) = (true, is_urgent);
         self.sharing.has_unsealed &= is_urgent;
         if is_urgent { Drain::Urgent } else { Drain::All }
@@ -169,18 +175,22 @@ impl<D: Disk> Driver<D> {
     /// Executes the core's storage effects, except reads: releases log space and queues checkpoint
     /// work.
     pub fn execute(&mut self, effects: &mut Effects) {
-        if !std::mem::take(&mut effects.deleted).is_empty() {
+        if !effects.deleted.is_empty() {
+            effects.deleted.clear();
             self.upkeep.replica_deleted();
         }
         effects.batch = None;
         self.count_appended();
-        for (group, batch) in effects.released.drain(..) {
+        for &(group, batch) in &effects.released {
             self.log.wal.release_state_before_batch(group, batch);
         }
+        effects.released.clear();
         if let Some(segment) = effects.values_from.take() {
             self.log.wal.release_values_before(segment);
         }
-        self.checkpoints.push(effects.checkpoint.drain(..));
+        if !effects.checkpoint.is_empty() {
+            self.checkpoints.push(effects.checkpoint.drain(..));
+        }
     }
 
     fn count_appended(&mut self) {
@@ -193,7 +203,16 @@ impl<D: Disk> Driver<D> {
     }
 
     /// Starts the reads that the core requests. Results that need no I/O go to the core at once.
+    #[inline]
     pub fn read(&mut self, effects: &mut Effects, core: &mut Core) {
+        let Effects { loads, repairs, reads, scan, .. } = effects;
+        if !(loads.is_empty() && repairs.is_empty() && reads.is_empty() && scan.is_none()) {
+            self.start_reads(effects, core);
+        }
+    }
+
+    #[inline(never)]
+    fn start_reads(&mut self, effects: &mut Effects, core: &mut Core) {
         for Load { group, first, last, bytes_max } in effects.loads.drain(..) {
             if let Some(loaded) = self.log.load(group, LoadRange { first, last, bytes_max }) {
                 core.handle(input_of(loaded));
@@ -241,6 +260,12 @@ impl<D: Disk> Driver<D> {
 
     fn sections_made(&mut self, bytes: usize) {
         self.upkeep.sections_made(self.config.full(bytes as u64) as usize);
+    }
+
+    /// Whether [`Self::next_write`] has anything to decide. If not, the host need not call it, nor
+    /// read its clock.
+    pub fn may_write(&self) -> bool {
+        self.sharing.expects_records || (!self.sharing.has_unsealed && self.log.wal.can_write())
     }
 
     /// The next write that may start: one durable write of `buffer[..len]`. Its completion goes to
@@ -445,6 +470,11 @@ impl<D: Disk> Driver<D> {
         DiskUse { log_bytes: self.log.wal.disk_bytes(), checkpoint_bytes, free_bytes, space }
     }
 
+    /// Whether [`Self::next_read`] or [`Self::take_events`] would return anything.
+    pub fn has_reads_or_events(&self) -> bool {
+        !self.log.reads.is_empty() || !self.log.events.is_empty()
+    }
+
     /// The events since the last call, for the host to log.
     pub fn take_events(&mut self) -> Vec<Event> {
         self.log.take_events()
@@ -547,13 +577,18 @@ mod tests {
         let (mut driver, mut core) = open();
         let at = Duration::from_micros;
         assert!(driver.may_seal(&core, at(1000)));
+        assert!(!driver.may_write());
         append(&mut driver, 1);
+        assert!(driver.may_write());
         let op = driver.next_write(at(1000)).expect("a segment is ready");
+        assert!(!driver.may_write());
+        assert_eq!(driver.begin_drain_by(&core, || at(1299)), Drain::Urgent);
         assert!(!driver.may_seal(&core, at(1299)) && driver.may_seal(&core, at(1300)));
         assert_eq!(driver.may_seal_at(&core), Some(at(1300)));
         driver.written(op.id, Ok(op.len), op.buffer, &mut core, at(1040)).expect("written");
         assert!(driver.may_seal(&core, at(1040)));
         assert_eq!(driver.last_write_time(), at(40));
+        assert_eq!(driver.begin_drain_by(&core, || panic!("no time is too early")), Drain::All);
     }
 
     /// The core may ask for a value as soon as it knows its location.
@@ -566,7 +601,9 @@ mod tests {
         driver.read(&mut Effects { reads, ..Effects::default() }, &mut core);
         assert!(driver.next_read().is_none());
         driver.written(op.id, Ok(op.len), op.buffer, &mut core, Duration::ZERO).expect("written");
+        assert!(driver.has_reads_or_events());
         let read = driver.next_read().expect("it is durable");
+        assert!(!driver.has_reads_or_events());
         assert_eq!((read.segment, read.offset, read.len), (op.segment, 4096, 4096));
         assert!(driver.next_read().is_none() && driver.take_events().is_empty());
     }

@@ -22,7 +22,7 @@ pub struct LogDriver<D: Disk> {
     pub(crate) segments: Segments,
     loads: Loads,
     /// Reads that the host has not taken yet.
-    reads: VecDeque<BlockRead>,
+    pub(crate) reads: VecDeque<BlockRead>,
     pub(crate) events: Vec<Event>,
     pub(crate) batching: Batching,
 }

@@ -43,7 +43,7 @@ pub(crate) struct Segments {
 impl Segments {
     /// The next job, if one is needed and no retry pause is running.
     pub(crate) fn next_job<D: Disk>(&mut self, wal: &mut Wal<D>) -> Option<SegmentJob<D>> {
-        self.pace.hurry(wal.spare_count() == 0);
+        self.pace.hurry(!wal.has_spare());
         if self.pause_ticks > 0 {
             return None;
         }

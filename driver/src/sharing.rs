@@ -32,11 +32,11 @@ impl Sharing {
         &mut self,
         may_defer: Option<bool>,
         is_writing: bool,
-        now: Duration,
+        clock: impl Fn() -> Duration,
         write_time: Duration,
     ) {
         self.has_waited |= is_writing && may_defer == Some(false);
-        let until = || self.deferred_until.unwrap_or_else(|| now + part(write_time, DEFERRAL));
+        let until = || self.deferred_until.unwrap_or_else(|| clock() + part(write_time, DEFERRAL));
         self.deferred_until = (may_defer == Some(true) && !is_writing).then(until);
     }
 

@@ -65,7 +65,7 @@ impl Storage {
 
     /// See [`Driver::begin_drain`].
     pub(super) fn begin_drain(&mut self, core: &Core) -> Drain {
-        self.driver.begin_drain(core, self.began.elapsed())
+        self.driver.begin_drain_by(core, || self.began.elapsed())
     }
 
     /// See [`Driver::wake_at`].
@@ -106,7 +106,9 @@ impl Storage {
     }
 
     fn submit_writes(&mut self, ring: &mut Ring) {
-        while let Some(op) = self.driver.next_write(self.began.elapsed()) {
+        while self.driver.may_write()
+            && let Some(op) = self.driver.next_write(self.began.elapsed())
+        {
             failpoint!("wal_before_submit");
             let file = self.open_file(op.segment, ring);
             ring.write_dsync(file, op.id, op.offset, op.buffer, op.len);
@@ -184,9 +186,17 @@ impl Storage {
     }
 
     /// Submits the reads that the core asks for, and logs the driver's events.
+    #[inline]
     pub(super) fn read(&mut self, effects: &mut Effects, ring: &mut Ring, core: &mut Core) {
         self.driver.read(effects, core);
-        self.submit_reads(ring);
+        if self.driver.has_reads_or_events() {
+            self.submit_reads(ring);
+            self.tell_events();
+        }
+    }
+
+    #[inline(never)]
+    fn tell_events(&mut self) {
         self.driver.take_events().into_iter().for_each(events::tell);
     }
 
