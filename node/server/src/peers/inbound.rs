@@ -165,60 +165,73 @@ impl Peers {
                 self.refuse(index, "messages are for a core that this node does not have", context);
                 continue;
             }
-            match (std::mem::replace(&mut link.stage, Stage::Connected), frame) {
-                (Stage::Admitted(from), Incoming::Messages(messages)) => {
-                    link.stage = Stage::Admitted(from);
+            match (&link.stage, frame) {
+                (&Stage::Admitted(from), Incoming::Messages(messages)) => {
                     if let Some(position) = link.take_position() {
                         self.known_starts.hear(position);
                     }
                     self.deliver((from, version), sibling, messages, context);
                 }
-                // The stage was taken, so the engine does not hear of a loss.
-                (Stage::Admitted(from), Incoming::Handover) => {
-                    self.close_inbound(index, context);
-                    let successors = self.in_links.iter_mut().flatten();
-                    successors
-                        .filter(|it| it.succeeds(from))
-                        .for_each(|it| it.is_successor = false);
-                    return self.retry_waiting(|waiting| waiting == from, context);
+                (_, frame) => self.read_other(index, frame, context)?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Processes any frame but the messages of an admitted peer.
+    #[cold]
+    fn read_other(
+        &mut self,
+        index: usize,
+        frame: Incoming,
+        context: &mut Context<'_>,
+    ) -> Result<(), Fatal> {
+        let Some(link) = self.in_links[index].as_mut() else { return Ok(()) };
+        let (version, sibling) = (link.version, link.decoder.sibling());
+        match (std::mem::replace(&mut link.stage, Stage::Connected), frame) {
+            // The stage was taken, so the engine does not hear of a loss.
+            (Stage::Admitted(from), Incoming::Handover) => {
+                self.close_inbound(index, context);
+                let successors = self.in_links.iter_mut().flatten();
+                successors.filter(|it| it.succeeds(from)).for_each(|it| it.is_successor = false);
+                self.retry_waiting(|waiting| waiting == from, context)?;
+            }
+            (stage @ Stage::Proven(_), Incoming::Handover) => {
+                (link.stage, link.is_successor) = (stage, true);
+            }
+            (Stage::Newcomer(hello), Incoming::Messages(messages)) => {
+                let from = hello.from;
+                link.stage = Stage::Newcomer(hello);
+                self.read_newcomer(index, (from, sibling), messages, context)?;
+            }
+            (Stage::Departing(from), Incoming::Messages(mut messages)) => {
+                link.stage = Stage::Departing(from);
+                messages.retain(|it| {
+                    matches!(it, PeerMessage::Forward(_) | PeerMessage::ForwardIn { .. })
+                });
+                self.deliver((from, version), sibling, messages, context);
+            }
+            (Stage::Connected, Incoming::Hello(hello)) => self.challenge(index, hello, context),
+            (Stage::Claimed(hello, challenge), Incoming::Proof(proof)) => {
+                let secrets = context.shared.peer_secrets();
+                link.proof = Some((challenge, proof));
+                if !secrets.accepts(&proof, &challenge) {
+                    self.refuse(index, wrong_secret(&secrets), context);
+                } else if hello.version >= PROTOCOL_GREETS {
+                    link.stage = Stage::Proven(hello);
+                } else {
+                    self.check_hello(index, hello, None, context)?;
                 }
-                (stage @ Stage::Proven(_), Incoming::Handover) => {
-                    (link.stage, link.is_successor) = (stage, true);
-                }
-                (Stage::Newcomer(hello), Incoming::Messages(messages)) => {
-                    let from = hello.from;
-                    link.stage = Stage::Newcomer(hello);
-                    self.read_newcomer(index, (from, sibling), messages, context)?;
-                }
-                (Stage::Departing(from), Incoming::Messages(mut messages)) => {
-                    link.stage = Stage::Departing(from);
-                    messages.retain(|it| {
-                        matches!(it, PeerMessage::Forward(_) | PeerMessage::ForwardIn { .. })
-                    });
-                    self.deliver((from, version), sibling, messages, context);
-                }
-                (Stage::Connected, Incoming::Hello(hello)) => self.challenge(index, hello, context),
-                (Stage::Claimed(hello, challenge), Incoming::Proof(proof)) => {
-                    let secrets = context.shared.peer_secrets();
-                    link.proof = Some((challenge, proof));
-                    if !secrets.accepts(&proof, &challenge) {
-                        self.refuse(index, wrong_secret(&secrets), context);
-                    } else if hello.version >= PROTOCOL_GREETS {
-                        link.stage = Stage::Proven(hello);
-                    } else {
-                        self.check_hello(index, hello, None, context)?;
-                    }
-                }
-                (stage @ Stage::Proven(_), Incoming::Provenance(provenance)) => {
-                    (link.stage, link.provenance) = (stage, provenance);
-                }
-                (Stage::Proven(hello), Incoming::Layout(layout)) => {
-                    self.check_hello(index, hello, Some(&layout), context)?;
-                }
-                (stage, _) => {
-                    link.stage = stage;
-                    self.refuse(index, "a hello must come first, once", context);
-                }
+            }
+            (stage @ Stage::Proven(_), Incoming::Provenance(provenance)) => {
+                (link.stage, link.provenance) = (stage, provenance);
+            }
+            (Stage::Proven(hello), Incoming::Layout(layout)) => {
+                self.check_hello(index, hello, Some(&layout), context)?;
+            }
+            (stage, _) => {
+                link.stage = stage;
+                self.refuse(index, "a hello must come first, once", context);
             }
         }
         Ok(())

@@ -167,7 +167,9 @@ impl Peers {
         if self.known_starts.take_saved()? {
             self.retry_waiting(|_| true, context)?;
         }
-        self.dial_resolved(context);
+        if self.resolver.is_asked() {
+            self.dial_resolved(context);
+        }
         self.follow_inquiry(context)
     }
 

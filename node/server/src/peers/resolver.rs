@@ -15,6 +15,8 @@ use coracle_ring::{HostName, Waker};
 pub(super) struct Resolver {
     waker: Waker,
     hosts: BTreeMap<String, Host>,
+    /// The links that wait for an answer, of all hosts.
+    waiting_count: usize,
 }
 
 struct Host {
@@ -36,7 +38,7 @@ pub(super) struct Resolved {
 impl Resolver {
     /// Creates a resolver that wakes the core whenever a lookup has ended.
     pub(super) const fn new(waker: Waker) -> Self {
-        Self { waker, hosts: BTreeMap::new() }
+        Self { waker, hosts: BTreeMap::new(), waiting_count: 0 }
     }
 
     /// Begins to look up the host of a link.
@@ -48,6 +50,12 @@ impl Resolver {
         });
         host.name.look_up(Instant::now());
         host.waiting.push((link, port));
+        self.waiting_count += 1;
+    }
+
+    /// Whether any link waits for an answer.
+    pub(super) const fn is_asked(&self) -> bool {
+        self.waiting_count > 0
     }
 
     /// A link whose wait is over, and its answer. Call it at each tick too: a lookup that hangs
@@ -57,6 +65,7 @@ impl Resolver {
         asked.find_map(|(host, Host { name, waiting, is_failing })| {
             let failure = name.poll(Instant::now())?.err();
             let ((link, port), mut addresses) = (waiting.pop()?, name.addresses().to_vec());
+            self.waiting_count -= 1;
             addresses.iter_mut().for_each(|address| address.set_port(port));
             if !std::mem::replace(is_failing, failure.is_some())
                 && let Some(error) = &failure
@@ -98,6 +107,6 @@ mod tests {
             assert_eq!(answers[&link].addresses, [SocketAddr::from(([127, 0, 0, 1], port))]);
         }
         assert!(answers[&2].addresses.is_empty() && answers[&2].failure.is_some());
-        assert_eq!(resolver.next(), None);
+        assert_eq!((resolver.next(), resolver.is_asked()), (None, false));
     }
 }

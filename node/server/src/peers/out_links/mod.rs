@@ -26,6 +26,8 @@ use crate::tls::{Channel, Sent};
 /// Bytes that may wait for one link; beyond that, entries and values are dropped, because their
 /// senders repeat them.
 const QUEUED_BYTES_MAX: usize = 64 << 20;
+/// A list for more chunks than this is not kept.
+const SPARE_CHUNKS_MAX: usize = 256;
 /// Ticks between attempts to dial a node that does not answer: doubled from the first value to the
 /// second.
 const BACKOFF_TICKS: (u32, u32) = (2, REDIAL_TICKS_MAX);
@@ -109,6 +111,8 @@ pub(super) struct OutLink {
     /// Encoded and waiting for the send before it.
     queued: Vec<Chunk>,
     queued_bytes: usize,
+    /// The empty list of the last send, kept for its allocation.
+    spare: Vec<Chunk>,
     frame: FrameBuf,
 }
 
@@ -215,7 +219,13 @@ impl OutLinks {
     }
 
     /// Encodes what was pushed, and returns the operation that link `index` needs, if any.
+    #[inline]
     pub(super) fn flush(&mut self, index: usize) -> Option<LinkAction> {
+        if self.links[index].is_idle(self.position) { None } else { self.flush_busy(index) }
+    }
+
+    #[inline(never)]
+    fn flush_busy(&mut self, index: usize) -> Option<LinkAction> {
         let is_unread = self.has_predecessor(index);
         let link = &mut self.links[index];
         match link.state {
@@ -238,7 +248,7 @@ impl OutLinks {
                     return None;
                 }
                 link.state = State::Up { socket, sending: true, handshake };
-                let chunks = std::mem::take(&mut link.queued);
+                let chunks = std::mem::replace(&mut link.queued, std::mem::take(&mut link.spare));
                 Some(LinkAction::Send(
                     socket,
                     match &mut link.tls {
@@ -373,18 +383,21 @@ impl OutLinks {
     /// Handles a completed send. Returns what has to be sent next, if it was only a part.
     pub(super) fn sent(&mut self, index: usize, chunks: Vec<Chunk>) -> Option<Vec<Chunk>> {
         let link = &mut self.links[index];
-        let chunks = match &mut link.tls {
+        let mut chunks = match &mut link.tls {
             None => chunks,
             Some(tls) => match tls.sent(chunks) {
                 Sent::Partly(records) => return Some(records),
                 Sent::Completely(chunks) => chunks,
             },
         };
-        for chunk in chunks {
+        while let Some(chunk) = chunks.pop() {
             link.queued_bytes = link.queued_bytes.saturating_sub(chunk.bytes().len());
             if let Chunk::Owned(buffer) = chunk {
                 link.frame.recycle(buffer);
             }
+        }
+        if chunks.capacity() <= SPARE_CHUNKS_MAX {
+            link.spare = chunks;
         }
         link.backoff_ticks = BACKOFF_TICKS.0;
         if let State::Up { sending, .. } = &mut link.state {
@@ -457,8 +470,18 @@ impl OutLink {
             relayed: Vec::new(),
             queued: Vec::new(),
             queued_bytes: 0,
+            spare: Vec::new(),
             frame: FrameBuf::default(),
         }
+    }
+
+    /// Whether the link is up and has nothing to send.
+    fn is_idle(&self, position: u64) -> bool {
+        matches!(self.state, State::Up { .. })
+            && self.messages.is_empty()
+            && self.relayed.is_empty()
+            && self.queued.is_empty()
+            && !self.told.is_some_and(|told| told.is_due(position))
     }
 
     fn encode_messages(&mut self, position: u64) {
@@ -486,7 +509,7 @@ impl OutLink {
 
     fn queue_frame(&mut self) {
         self.queued_bytes += self.frame.total_len();
-        self.queued.extend(self.frame.take_parts().map(chunk));
+        self.frame.take_parts().for_each(|part| self.queued.push(chunk(part)));
     }
 
     fn is_admitted(&self) -> bool {

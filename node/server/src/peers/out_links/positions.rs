@@ -24,9 +24,14 @@ impl Told {
         self.pause_ticks = self.pause_ticks.saturating_sub(1);
     }
 
+    /// Whether the position is worth a frame without messages.
+    pub(super) const fn is_due(self, lsn: u64) -> bool {
+        lsn > self.lsn && self.pause_ticks == 0
+    }
+
     /// Takes the position if it leaves now. Returns whether it needs a frame of its own.
     pub(super) const fn advance(&mut self, lsn: u64, has_messages: bool) -> bool {
-        let is_alone = !has_messages && lsn > self.lsn && self.pause_ticks == 0;
+        let is_alone = !has_messages && self.is_due(lsn);
         if is_alone {
             self.pause_ticks = PAUSE_TICKS;
         }
