@@ -54,6 +54,7 @@ impl Chunk {
     ///
     /// # Panics
     /// If `start..end` of a shared chunk lies outside its bytes.
+    #[inline]
     #[must_use]
     pub fn bytes(&self) -> &[u8] {
         match self {

@@ -65,7 +65,8 @@ impl FileThreads {
         for _ in 0..READERS {
             let (queue, results, waker) = (threads.reads.clone(), results.clone(), waker.clone());
             spawn("file-reader", move || {
-                while let Some(mut jobs) = queue.take(1) {
+                let mut jobs = Jobs::new();
+                while queue.take(1, &mut jobs) {
                     report(jobs.drain(..).map(|(file, job)| job.run(&file)), &results, &waker);
                 }
             })?;
@@ -74,8 +75,10 @@ impl FileThreads {
         let sync =
             if planted(Bug::CompletionBeforeSync) { |_: &File| Ok(()) } else { File::sync_data };
         spawn("file-writer", move || {
-            while let Some(jobs) = queue.take(usize::MAX) {
-                report(write_durably(jobs, sync), &results, &waker);
+            let (mut jobs, mut done) = (Jobs::new(), Vec::new());
+            while queue.take(usize::MAX, &mut jobs) {
+                write_durably(&mut jobs, sync, &mut done);
+                report(done.drain(..), &results, &waker);
             }
         })?;
         Ok(threads)
@@ -93,7 +96,9 @@ impl FileThreads {
     }
 
     pub(crate) fn take_events(&mut self, events: &mut Vec<Event>) {
-        for (job, result) in self.done.try_iter() {
+        while self.in_flight > 0
+            && let Ok((job, result)) = self.done.try_recv()
+        {
             self.in_flight -= 1;
             events.push(job.into_event(result));
         }
@@ -142,11 +147,16 @@ impl Job {
 }
 
 impl JobQueue {
-    /// Waits for jobs, and takes the oldest ones. `None` once the queue is closed.
-    fn take(&self, count_max: usize) -> Option<Jobs> {
+    /// Waits for jobs, and moves the oldest ones to `taken`. Returns false once the queue is closed.
+    fn take(&self, count_max: usize, taken: &mut Jobs) -> bool {
         let state = self.changed.wait_while(self.lock(), |it| it.jobs.is_empty() && !it.is_closed);
         let jobs = &mut state.unwrap_or_else(PoisonError::into_inner).jobs;
-        (!jobs.is_empty()).then(|| jobs.drain(..count_max.min(jobs.len())).collect())
+        while taken.len() < count_max
+            && let Some(job) = jobs.pop_front()
+        {
+            taken.push_back(job);
+        }
+        !taken.is_empty()
     }
 
     fn lock(&self) -> MutexGuard<'_, Waiting> {
@@ -156,8 +166,8 @@ impl JobQueue {
 
 /// Writes in order, with one sync for neighbouring writes to the same file. A sync that fails is
 /// not repeated, because the kernel may have dropped the pages: all its writes fail.
-fn write_durably(mut jobs: Jobs, sync: fn(&File) -> io::Result<()>) -> Vec<Done> {
-    let (mut done, mut synced) = (Vec::with_capacity(jobs.len()), 0);
+fn write_durably(jobs: &mut Jobs, sync: fn(&File) -> io::Result<()>, done: &mut Vec<Done>) {
+    let mut synced = done.len();
     while let Some((file, job)) = jobs.pop_front() {
         done.push(job.run(&file));
         if jobs.front().is_some_and(|(next, _)| Arc::ptr_eq(next, &file)) {
@@ -171,7 +181,6 @@ fn write_durably(mut jobs: Jobs, sync: fn(&File) -> io::Result<()>) -> Vec<Done>
         }
         synced = done.len();
     }
-    done
 }
 
 fn report(all: impl IntoIterator<Item = Done>, results: &Sender<Done>, waker: &Waker) {

@@ -73,7 +73,7 @@ impl Queue {
         }
     }
 
-    /// Takes a bounded number of completions.
+    /// Takes a bounded number of completions. `taken` is empty.
     pub(crate) fn take_completions(&mut self, taken: &mut Vec<Completion>) {
         match self {
             Self::Uring(uring) => uring.take_completions(taken),

@@ -149,7 +149,9 @@ impl Ring {
     pub fn wait(&mut self, timeout: Option<Duration>, events: &mut Vec<Event>) -> io::Result<()> {
         let timeout = self.prepare(timeout);
         let nothing_ready = self.ready.is_empty();
-        events.append(&mut self.ready);
+        if !nothing_ready {
+            events.append(&mut self.ready);
+        }
         let may_sleep =
             nothing_ready && timeout != Some(Duration::ZERO) && self.waker.fall_asleep();
         let entered = self.queue.enter(if may_sleep { timeout } else { Some(Duration::ZERO) });
@@ -179,7 +181,9 @@ impl Ring {
 
     /// Resumes paused receives and accepts. Returns the timeout for the next sleep.
     fn prepare(&mut self, timeout: Option<Duration>) -> Option<Duration> {
-        self.feed_starving();
+        if !self.starving.is_empty() {
+            self.feed_starving();
+        }
         let Some(at) = self.accept_retry_at else { return timeout };
         let now = Instant::now();
         if at <= now {
@@ -193,9 +197,10 @@ impl Ring {
     fn complete(&mut self, events: &mut Vec<Event>) {
         let mut completions = std::mem::take(&mut self.completions);
         self.queue.take_completions(&mut completions);
-        for completion in completions.drain(..) {
+        for &completion in &completions {
             self.dispatch(completion, events);
         }
+        completions.clear();
         self.completions = completions;
         if let Queue::Epoll(epoll) = &mut self.queue {
             epoll.files.take_events(events);

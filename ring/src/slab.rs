@@ -49,6 +49,7 @@ impl<T> Slab<T> {
         self.len
     }
 
+    #[inline]
     pub(crate) fn insert(&mut self, value: T) -> SlotId {
         self.len += 1;
         let Some(index) = self.free else {

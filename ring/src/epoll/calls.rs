@@ -4,7 +4,7 @@
 use std::io;
 use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd, RawFd};
 use std::ptr::{null, null_mut};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Events that are taken at once. The kernel keeps the others for the next call.
 const EVENTS_MAX: usize = 256;
@@ -53,17 +53,16 @@ impl Poller {
     /// `epoll_wait` counts in milliseconds, and group commit waits for less. Older seccomp profiles
     /// lack `epoll_pwait2`, so `ppoll` waits for the rest.
     fn wait_exactly(&mut self, timeout: Option<Duration>) -> io::Result<i32> {
-        let Some(mut rest) = timeout else { return self.wait_ms(-1) };
-        if rest.is_zero() || rest.as_millis() > 0 {
-            let began = Instant::now();
-            let count = self.wait_ms(i32::try_from(rest.as_millis()).unwrap_or(i32::MAX))?;
-            rest = rest.saturating_sub(began.elapsed());
-            if count > 0 || rest.is_zero() {
+        let Some(timeout) = timeout else { return self.wait_ms(-1) };
+        let rest_ns = timeout.subsec_nanos() % 1_000_000;
+        if timeout.is_zero() || timeout.as_millis() > 0 {
+            let count = self.wait_ms(i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX))?;
+            if count > 0 || rest_ns == 0 {
                 return Ok(count);
             }
         }
         let mut own = libc::pollfd { fd: self.fd.as_raw_fd(), events: libc::POLLIN, revents: 0 };
-        let rest = libc::timespec { tv_sec: 0, tv_nsec: rest.subsec_nanos().cast_signed().into() };
+        let rest = libc::timespec { tv_sec: 0, tv_nsec: rest_ns.cast_signed().into() };
         // SAFETY: both values outlive the call.
         match checked(unsafe { libc::ppoll(&raw mut own, 1, &raw const rest, null()) })? {
             0 => Ok(0),

@@ -89,6 +89,7 @@ impl Epoll {
 
     /// # Safety
     /// `fd` and all memory that `request` refers to stay valid until its last completion.
+    #[inline]
     pub(crate) unsafe fn push(&mut self, op: SlotId, fd: RawFd, request: Request) {
         match request {
             // The waker is registered for good.
@@ -104,7 +105,9 @@ impl Epoll {
             }
             Request::Receive { .. } | Request::Send { .. } => {}
         }
-        if let Err(error) = self.register(fd) {
+        if watch_of(&mut self.watches, fd).is_none()
+            && let Err(error) = self.register(fd)
+        {
             return self.completions.push(last(op, calls::negated(&error)));
         }
         let watch = watch_of(&mut self.watches, fd).expect("it is registered");
@@ -115,7 +118,9 @@ impl Epoll {
         assert!(slot.op.is_none(), "{request:?} on socket {fd} beside {:?}", slot.op);
         slot.op = Some((op, request));
         slot.is_exhausted |= matches!(request, Request::Connect { .. });
-        due.extend((!slot.is_exhausted).then_some(fd));
+        if !slot.is_exhausted {
+            due.push_back(fd);
+        }
     }
 
     pub(crate) fn cancel(&mut self, op: SlotId, fd: RawFd) {
@@ -142,7 +147,9 @@ impl Epoll {
     pub(crate) fn enter(&mut self, timeout: Option<Duration>) -> io::Result<()> {
         let can_receive =
             !self.due.receives.is_empty() && self.pool.next_free(self.filled).is_some();
-        self.run_others();
+        if !self.due.others.is_empty() {
+            self.run_others();
+        }
         let sleeps = self.completions.is_empty()
             && !can_receive
             && timeout != Some(Duration::ZERO)
@@ -154,21 +161,24 @@ impl Epoll {
                 watch.note(fd, flags, &mut self.due);
             }
         }
-        self.run_others();
-        self.run_receives();
+        if !self.due.others.is_empty() {
+            self.run_others();
+        }
+        if !self.due.receives.is_empty() {
+            self.run_receives();
+        }
         Ok(())
     }
 
     pub(crate) fn take_completions(&mut self, taken: &mut Vec<Completion>) {
-        taken.append(&mut self.completions);
+        std::mem::swap(taken, &mut self.completions);
     }
 
+    #[cold]
     fn register(&mut self, fd: RawFd) -> io::Result<()> {
-        if watch_of(&mut self.watches, fd).is_none() {
-            self.poller.add(fd, EPOLLIN | EPOLLOUT | INTERRUPTIONS)?;
-            self.watches.resize_with(self.watches.len().max(fd as usize + 1), || None);
-            self.watches[fd as usize] = Some(Box::default());
-        }
+        self.poller.add(fd, EPOLLIN | EPOLLOUT | INTERRUPTIONS)?;
+        self.watches.resize_with(self.watches.len().max(fd as usize + 1), || None);
+        self.watches[fd as usize] = Some(Box::default());
         Ok(())
     }
 
