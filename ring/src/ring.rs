@@ -44,6 +44,10 @@ pub struct Ring {
     /// Finished sends, kept to reuse their allocations.
     #[expect(clippy::vec_box, reason = "the kernel knows the address of what is in the box")]
     pub(crate) spare_outgoing: Vec<Box<Outgoing>>,
+    /// A send of [`Ring::send_quietly`] was queued since the last wait.
+    pub(crate) has_quiet_send: bool,
+    /// The events of such sends that this wait has found.
+    pub(crate) quiet_count: usize,
     waker: Waker,
     completions: Vec<Completion>,
 }
@@ -117,6 +121,8 @@ impl Ring {
             accept_retry_at: None,
             ready: Vec::new(),
             spare_outgoing: Vec::new(),
+            has_quiet_send: false,
+            quiet_count: 0,
             waker,
             completions: Vec::new(),
         };
@@ -138,7 +144,8 @@ impl Ring {
     }
 
     /// Submits all queued operations and sleeps until something happens, at most for `timeout`;
-    /// appends the events to `events`. With io_uring that is one system call.
+    /// appends the events to `events`. With io_uring that is one system call, or two after
+    /// [`Ring::send_quietly`].
     ///
     /// May return without events: at the timeout, on a signal, or after a completion that is
     /// internal to the ring. Handles a bounded number of completions; if more are pending, the next
@@ -147,6 +154,19 @@ impl Ring {
     /// # Errors
     /// Only when the ring is unusable.
     pub fn wait(&mut self, timeout: Option<Duration>, events: &mut Vec<Event>) -> io::Result<()> {
+        if !std::mem::take(&mut self.has_quiet_send) || timeout == Some(Duration::ZERO) {
+            return self.wait_once(timeout, events);
+        }
+        let (began, before) = (Instant::now(), events.len());
+        self.quiet_count = 0;
+        self.wait_once(timeout, events)?;
+        if self.quiet_count == 0 || events.len() - before > self.quiet_count {
+            return Ok(());
+        }
+        self.wait_once(timeout.map(|timeout| timeout.saturating_sub(began.elapsed())), events)
+    }
+
+    fn wait_once(&mut self, timeout: Option<Duration>, events: &mut Vec<Event>) -> io::Result<()> {
         let timeout = self.prepare(timeout);
         let nothing_ready = self.ready.is_empty();
         if !nothing_ready {

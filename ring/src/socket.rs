@@ -27,6 +27,8 @@ pub(crate) struct Socket {
     fd: OwnedFd,
     receive: Receive,
     sending: Option<SlotId>,
+    /// Nobody waits for the completion of the send.
+    is_quiet: bool,
     connecting: Option<SlotId>,
     /// A send that waits for the connect.
     early_send: Option<Box<Outgoing>>,
@@ -54,7 +56,20 @@ struct Receive {
 impl Socket {
     fn new(key: Key, fd: OwnedFd) -> Self {
         let receive = Receive::default();
-        Self { key, fd, receive, sending: None, connecting: None, early_send: None, closing: false }
+        Self {
+            key,
+            fd,
+            receive,
+            sending: None,
+            is_quiet: false,
+            connecting: None,
+            early_send: None,
+            closing: false,
+        }
+    }
+
+    const fn is_sending(&self) -> bool {
+        self.sending.is_some() || self.early_send.is_some()
     }
 
     fn is_idle(&self) -> bool {
@@ -122,7 +137,7 @@ impl Ring {
 
     /// Whether a [`Ring::send`] on this socket is still in flight.
     pub fn is_sending(&self, socket: SocketId) -> bool {
-        self.sockets.get(socket.0).is_some_and(|it| it.sending.is_some() || it.early_send.is_some())
+        self.sockets.get(socket.0).is_some_and(Socket::is_sending)
     }
 
     /// Bytes that the kernel has taken for a TCP socket and not transmitted yet; 0 for any other
@@ -149,10 +164,33 @@ impl Ring {
     /// # Panics
     /// If the previous send of this socket has not reported yet, or a chunk's range is invalid.
     pub fn send(&mut self, socket: SocketId, chunks: Vec<Chunk>) {
-        let Some(slot) = self.sockets.get(socket.0).filter(|socket| !socket.closing) else {
+        self.begin_send(socket, chunks, false);
+    }
+
+    /// As [`Ring::send`], for a caller that has nothing to do at [`Event::Sent`] but to take the
+    /// chunks back. If the send succeeds at once, as most do, the next [`Ring::wait`] sleeps on, and
+    /// returns that event with later ones or at its timeout.
+    ///
+    /// # Panics
+    /// As [`Ring::send`].
+    pub fn send_quietly(&mut self, socket: SocketId, chunks: Vec<Chunk>) {
+        self.has_quiet_send = true;
+        self.begin_send(socket, chunks, true);
+    }
+
+    /// Lets the send of [`Ring::send_quietly`] end a wait after all: more is waiting to be sent.
+    pub fn await_sent(&mut self, socket: SocketId) {
+        if let Some(slot) = self.sockets.get_mut(socket.0) {
+            slot.is_quiet = false;
+        }
+    }
+
+    fn begin_send(&mut self, socket: SocketId, chunks: Vec<Chunk>, is_quiet: bool) {
+        let Some(slot) = self.sockets.get_mut(socket.0).filter(|socket| !socket.closing) else {
             return;
         };
-        assert!(!self.is_sending(socket), "one send at a time: {socket:?} waits for its `Sent`");
+        assert!(!slot.is_sending(), "one send at a time: {socket:?} waits for its `Sent`");
+        slot.is_quiet = is_quiet;
         let key = slot.key;
         let mut outgoing = self.spare_outgoing.pop().unwrap_or_default();
         outgoing.start(chunks);
@@ -307,6 +345,7 @@ impl Ring {
             }
         }
         if outgoing.is_done() {
+            self.quiet_count += usize::from(slot.is_quiet);
             let (bytes, chunks) = self.recycle(outgoing);
             events.push(Event::Sent { socket: id, key, bytes, chunks });
         } else {

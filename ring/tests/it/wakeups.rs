@@ -1,6 +1,6 @@
 //! Sleeping and waking.
 
-use std::io::Write;
+use std::io::{Read, Write};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, mpsc};
 use std::thread;
@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use coracle_ring::{Event, Ring, RingConfig};
 
-use super::common::{Loop, PATIENCE};
+use super::common::{Loop, PATIENCE, owned};
 
 #[test]
 fn a_wake_from_another_thread_ends_a_wait_without_timeout() {
@@ -134,4 +134,56 @@ fn ready_events_do_not_sleep() {
     ring.ring.wait(None, &mut events).expect("the ring works");
     assert!(matches!(events[..], [Event::Closed { key: 1, .. }]), "{events:?}");
     assert!(peer.write(b"x").is_ok(), "a closed peer is found out later");
+}
+
+#[test]
+fn a_quiet_send_leaves_at_once_and_is_reported_with_the_next_event() {
+    let mut it = Loop::new();
+    let (socket, mut peer) = it.accepted(1);
+    it.ring.receive(socket);
+    let thread = thread::spawn(move || {
+        peer.read_exact(&mut [0; 4]).expect("it is sent before the ring sleeps");
+        peer.write_all(b"pong").expect("connected");
+        peer
+    });
+    it.ring.send_quietly(socket, owned(b"ping"));
+    let mut events = Vec::new();
+    it.ring.wait(Some(PATIENCE), &mut events).expect("the ring works");
+    assert!(matches!(events[..], [Event::Sent { .. }, Event::Received { .. }]), "{events:?}");
+    thread.join().expect("no panic");
+}
+
+#[test]
+fn a_quiet_send_is_reported_at_the_timeout() {
+    let mut it = Loop::new();
+    let (socket, _peer) = it.accepted(1);
+    for timeout in [Duration::ZERO, Duration::from_micros(20_500)] {
+        it.ring.send_quietly(socket, owned(b"ping"));
+        let (began, mut events) = (Instant::now(), Vec::new());
+        it.ring.wait(Some(timeout), &mut events).expect("the ring works");
+        assert!(matches!(events[..], [Event::Sent { .. }]), "{events:?}");
+        assert!(began.elapsed() >= timeout, "{:?}", began.elapsed());
+    }
+}
+
+#[test]
+fn a_quiet_send_delays_nothing_that_is_awaited() {
+    for case in ["awaited", "another send", "woken", "failed"] {
+        let mut it = Loop::new();
+        let ((socket, _peer), (other, _other_peer)) = (it.accepted(1), it.accepted(2));
+        it.ring.send_quietly(socket, owned(b"ping"));
+        match case {
+            "awaited" => it.ring.await_sent(socket),
+            "another send" => it.ring.send(other, owned(b"ping")),
+            "woken" => it.ring.waker().wake(),
+            _ => {
+                let fd = it.ring.socket_fd(socket).expect("open").try_clone_to_owned();
+                let stream = std::net::TcpStream::from(fd.expect("a descriptor"));
+                stream.shutdown(std::net::Shutdown::Write).expect("connected");
+            }
+        }
+        let (began, mut events) = (Instant::now(), Vec::new());
+        it.ring.wait(Some(PATIENCE), &mut events).expect("the ring works");
+        assert!(!events.is_empty() && began.elapsed() < PATIENCE, "{case}: {events:?}");
+    }
 }

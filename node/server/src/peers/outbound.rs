@@ -34,6 +34,10 @@ impl Peers {
         for index in 0..self.out_links.len() {
             match self.out_links.flush(index) {
                 Some(LinkAction::Send(socket, chunks)) => context.ring.send(socket, chunks),
+                Some(LinkAction::SendQuietly(socket, chunks)) => {
+                    context.ring.send_quietly(socket, chunks)
+                }
+                Some(LinkAction::AwaitSent(socket)) => context.ring.await_sent(socket),
                 Some(LinkAction::Dial(address)) => self.dial(index, address, context),
                 Some(LinkAction::LookUp(host, port)) => self.resolver.look_up(index, host, port),
                 None => {}

@@ -26,6 +26,9 @@ use crate::tls::{Channel, Sent};
 /// Bytes that may wait for one link; beyond that, entries and values are dropped, because their
 /// senders repeat them.
 const QUEUED_BYTES_MAX: usize = 64 << 20;
+/// Longest send whose completion may wait. With TLS a much longer one goes in steps, each of which
+/// begins at the completion of the one before.
+const QUIET_BYTES_MAX: usize = 64 << 10;
 /// A list for more chunks than this is not kept.
 const SPARE_CHUNKS_MAX: usize = 256;
 /// Ticks between attempts to dial a node that does not answer: doubled from the first value to the
@@ -124,6 +127,10 @@ pub(super) enum LinkAction {
     LookUp(String, u16),
     /// Send these bytes.
     Send(SocketId, Vec<Chunk>),
+    /// The same, but the completion is not worth a turn of its own.
+    SendQuietly(SocketId, Vec<Chunk>),
+    /// The completion is worth one after all, because more is waiting.
+    AwaitSent(SocketId),
 }
 
 /// All outgoing links of a core.
@@ -244,18 +251,22 @@ impl OutLinks {
                 if handshake.is_proven() && self.spare != Some(index) {
                     link.encode_messages(self.position);
                 }
-                if sending || is_unread || link.queued.is_empty() {
+                if is_unread || link.queued.is_empty() {
                     return None;
+                }
+                if sending {
+                    return Some(LinkAction::AwaitSent(socket));
                 }
                 link.state = State::Up { socket, sending: true, handshake };
                 let chunks = std::mem::replace(&mut link.queued, std::mem::take(&mut link.spare));
-                Some(LinkAction::Send(
-                    socket,
-                    match &mut link.tls {
-                        Some(tls) => tls.send(chunks),
-                        None => chunks,
-                    },
-                ))
+                let chunks = match &mut link.tls {
+                    Some(tls) => tls.send(chunks),
+                    None => chunks,
+                };
+                Some(match link.queued_bytes {
+                    ..=QUIET_BYTES_MAX => LinkAction::SendQuietly(socket, chunks),
+                    _ => LinkAction::Send(socket, chunks),
+                })
             }
             _ => None,
         }
@@ -634,6 +645,23 @@ mod tests {
             links.tick();
         }
         assert_eq!(links.overdue(), [(0, socket)]);
+    }
+
+    #[test]
+    fn a_send_is_awaited_only_if_more_is_queued() {
+        let (mut ring, mut links) = one_link();
+        let (ours, _theirs) = std::os::unix::net::UnixStream::pair().expect("a pair");
+        let socket = ring.add_socket(0, ours);
+        links.links[0].state = State::Up { socket, sending: false, handshake: Handshake::Admitted };
+        links.push(addr(2, 0), forward(1));
+        let Some(LinkAction::SendQuietly(_, chunks)) = links.flush(0) else {
+            panic!("it is short")
+        };
+        assert!(links.flush(0).is_none());
+        (2..2000).for_each(|id| links.push(addr(2, 0), forward(id)));
+        assert!(matches!(links.flush(0), Some(LinkAction::AwaitSent(_))));
+        assert!(links.sent(0, chunks).is_none());
+        assert!(matches!(links.flush(0), Some(LinkAction::Send(..))));
     }
 
     /// A node that used to answer quickly and is silent now is dialled at short intervals, so that
