@@ -18,22 +18,7 @@ pub(crate) enum Length {
 
 /// Reads a length at `at`, as strictly as Redis' `string2ll`: no plus sign, no leading zeros. Reads
 /// at most 21 bytes, so restarting with more input is cheap.
-#[inline(always)]
 pub(crate) fn read_length(input: &[u8], at: usize) -> Length {
-    let digit = |byte: u8| i64::from(byte - b'0');
-    // Nearly all lengths are below 1000.
-    let (value, bytes) = match *input.get(at..).unwrap_or_default() {
-        [a @ b'0'..=b'9', b'\r', b'\n', ..] => (digit(a), 3),
-        [a @ b'1'..=b'9', b @ b'0'..=b'9', b'\r', b'\n', ..] => (digit(a) * 10 + digit(b), 4),
-        [a @ b'1'..=b'9', b @ b'0'..=b'9', c @ b'0'..=b'9', b'\r', b'\n', ..] => {
-            (digit(a) * 100 + digit(b) * 10 + digit(c), 5)
-        }
-        _ => return read_any_length(input, at),
-    };
-    Length::Number { value, next: at + bytes }
-}
-
-fn read_any_length(input: &[u8], at: usize) -> Length {
     let rest = input.get(at..).unwrap_or_default();
     let mut magnitude: i64 = 0;
     let mut digits = 0usize;
@@ -66,6 +51,23 @@ fn read_any_length(input: &[u8], at: usize) -> Length {
         }
     }
     Length::Incomplete
+}
+
+/// Reads a whole length line of up to three digits, as nearly all are. Returns the length and the
+/// bytes behind the line; `None` for all else, which is left to [`read_length`].
+#[inline(always)]
+pub(crate) fn split_short_length(line: &[u8]) -> Option<(usize, &[u8])> {
+    let digit = |byte: &u8| usize::from(byte & 0xf);
+    match line {
+        [a @ b'0'..=b'9', b'\r', b'\n', rest @ ..] => Some((digit(a), rest)),
+        [a @ b'1'..=b'9', b @ b'0'..=b'9', b'\r', b'\n', rest @ ..] => {
+            Some((digit(a) * 10 + digit(b), rest))
+        }
+        [a @ b'1'..=b'9', b @ b'0'..=b'9', c @ b'0'..=b'9', b'\r', b'\n', rest @ ..] => {
+            Some((digit(a) * 100 + digit(b) * 10 + digit(c), rest))
+        }
+        _ => None,
+    }
 }
 
 /// Reads a signed number that fills `text`; a plus sign and leading zeros are fine.
@@ -103,7 +105,7 @@ fn push_unsigned(mut value: u64, out: &mut Vec<u8>) {
 }
 
 /// Appends `prefix`, `value` in decimal, and a line end: the head of every sized element.
-#[inline]
+#[inline(always)]
 pub(crate) fn push_head(prefix: u8, value: usize, out: &mut Vec<u8>) {
     let digit = |place: u16| b'0' + (value as u16 / place % 10) as u8;
     // An array of a fixed length is appended without a loop or a call.
@@ -165,9 +167,13 @@ mod tests {
         for len in 0..=6 {
             for choice in 0..1_usize << (3 * len) {
                 let text: Vec<_> = (0..len).map(|at| BYTES[(choice >> (3 * at)) & 7]).collect();
-                for at in [0, 1] {
-                    assert_eq!(read_length(&text, at), read_any_length(&text, at), "{text:?}");
-                }
+                let wanted = match read_length(&text, 0) {
+                    Length::Number { value: value @ 0..1000, next } => {
+                        Some((value as usize, &text[next..]))
+                    }
+                    _ => None,
+                };
+                assert_eq!(split_short_length(&text), wanted, "{text:?}");
             }
         }
     }

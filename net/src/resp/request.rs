@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use super::ProtocolError;
 use super::inline::{Line, split_line};
-use super::number::{Length, read_length};
+use super::number::{Length, read_length, split_short_length};
 
 /// Size limits that the parser enforces on one command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -141,6 +141,41 @@ impl RequestParser {
         args: &mut Vec<Range<usize>>,
     ) -> Result<Parsed, ProtocolError> {
         args.clear();
+        if matches!(self.state, State::Start)
+            && let Some(consumed) = self.parse_usual(input, args)
+        {
+            return Ok(Parsed::Complete { consumed });
+        }
+        self.parse_any(input, args)
+    }
+
+    /// Parses a command that is complete, valid and has only short lengths. Returns its length;
+    /// `None` for all else, which [`Self::parse_any`] reads from its beginning, once.
+    #[inline]
+    fn parse_usual(&self, input: &[u8], args: &mut Vec<Range<usize>>) -> Option<usize> {
+        let (count, mut rest) = split_short_length(input.strip_prefix(b"*")?)?;
+        if count == 0 || count > self.limits.args_max {
+            return None;
+        }
+        for _ in 0..count {
+            let (len, body) = split_short_length(rest.strip_prefix(b"$")?)?;
+            rest = body.get(len..)?.strip_prefix(b"\r\n")?;
+            if len > self.limits.bulk_bytes_max {
+                return None;
+            }
+            let start = input.len() - body.len();
+            args.push(start..start + len);
+        }
+        Some(input.len() - rest.len()).filter(|&bytes| bytes <= self.limits.command_bytes_max)
+    }
+
+    #[inline(never)]
+    fn parse_any(
+        &mut self,
+        input: &[u8],
+        args: &mut Vec<Range<usize>>,
+    ) -> Result<Parsed, ProtocolError> {
+        args.clear();
         if !self.partial.is_empty() {
             std::mem::swap(args, &mut self.partial);
         }
@@ -176,7 +211,6 @@ impl RequestParser {
     }
 
     /// `*3\r\n`: the number of arguments.
-    #[inline(always)]
     fn parse_count(
         &mut self,
         input: &[u8],
@@ -229,7 +263,6 @@ impl RequestParser {
     }
 
     /// Goes on with an argument whose length is known.
-    #[inline(never)]
     fn parse_body(
         &mut self,
         input: &[u8],
@@ -276,7 +309,6 @@ impl RequestParser {
     }
 
     /// A line of words, as typed into telnet.
-    #[inline(never)]
     fn parse_inline(
         &mut self,
         input: &[u8],
@@ -351,4 +383,43 @@ fn end_of_bulk(input: &[u8], start: usize, len: usize) -> Result<Option<usize>, 
 
 const fn missing(input: &[u8], start: usize, len: usize) -> Parsed {
     Parsed::Incomplete { needed_bytes: (start + len + 2).saturating_sub(input.len()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::resp::encode_request;
+
+    fn check(input: &[u8], limits: Limits) {
+        let (mut args, mut wanted_args) = (vec![0..1, 2..3], Vec::new());
+        let wanted = RequestParser::new(limits).parse_any(input, &mut wanted_args);
+        let parsed = RequestParser::new(limits).parse(input, &mut args);
+        assert_eq!((parsed, args), (wanted, wanted_args), "{} {limits:?}", input.escape_ascii());
+    }
+
+    /// Every beginning of a command, every wrong byte in it, and each limit at its edge.
+    #[test]
+    fn usual_commands_are_parsed_like_all_others() {
+        for len in [0, 9, 10, 99, 100, 999, 1000] {
+            let mut input = Vec::new();
+            encode_request(&[b"SET", &vec![b'7'; len], b""], &mut input);
+            let limits = Limits::DEFAULT;
+            let usual = RequestParser::new(limits).parse_usual(&input, &mut Vec::new());
+            assert_eq!(usual, (len < 1000).then_some(input.len()));
+            for less in [0, 1] {
+                check(&input, Limits { args_max: 3 - less, ..limits });
+                check(&input, Limits { bulk_bytes_max: len.max(3) - less, ..limits });
+                check(&input, Limits { command_bytes_max: input.len() - less, ..limits });
+            }
+            input.extend_from_slice(b"*1");
+            for at in 0..input.len() {
+                check(&input[..at], limits);
+                for byte in *b"*$-019\r\n" {
+                    let mut wrong = input.clone();
+                    wrong[at] = byte;
+                    check(&wrong, limits);
+                }
+            }
+        }
+    }
 }
