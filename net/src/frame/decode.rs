@@ -204,7 +204,9 @@ impl Decoder {
         };
         match fixed.kind {
             Kind::Messages => {
-                let wire = rkyv::access::<ArchivedMessagesV1, _>(header).map_err(invalid)?;
+                // `low` makes the same checks, and keeps no table for shared pointers.
+                let wire =
+                    rkyv::api::low::access::<ArchivedMessagesV1, _>(header).map_err(invalid)?;
                 self.durable_lsn = self.durable_lsn.max(fixed.lsn);
                 if !take_tail(&mut self.tail, &wire.blobs)? {
                     return Ok(false);

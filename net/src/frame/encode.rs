@@ -4,14 +4,14 @@ use coracle_engine::{CoreId, PeerMessage};
 use coracle_raft::Body;
 use rkyv::api::high::HighSerializer;
 use rkyv::rancor::Panic;
-use rkyv::ser::allocator::ArenaHandle;
+use rkyv::ser::allocator::{ArenaHandle, SubAllocator};
 use rkyv::ser::{Positional, Writer};
 
 use super::fixed::{FIXED_BYTES, Kind, padded, push_headers_at};
 use super::messages::{Tables, each_payload};
 use super::wire::{
     ArchivedBlobV1, ArchivedEntryV1, ArchivedForwardV1, ArchivedLedV1, ArchivedMessagesV1,
-    ArchivedRaftV1, ArchivedRunV1,
+    ArchivedRaftV1, ArchivedRunV1, MessagesV1,
 };
 use super::{FRAME_BYTES_MAX, FrameBuf, HEADER_BYTES_MAX, TooLong};
 
@@ -87,7 +87,7 @@ fn flush(
         return;
     }
     frame.append(|out| {
-        let push_header = |out: &mut Vec<u8>| push_rkyv(&tables.wire, out);
+        let push_header = |out: &mut Vec<u8>| push_tables(&tables.wire, out);
         push_headers_at((lsn, sibling), Kind::Messages, tail_bytes, out, push_header);
     });
     if tail_bytes > 0 {
@@ -103,33 +103,25 @@ fn flush(
     tables.clear();
 }
 
-/// Serializes a header.
-pub(super) fn to_rkyv(header: &impl Header) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    push_rkyv(header, &mut bytes);
+/// Serializes the header of a frame of the handshake.
+pub(super) fn to_rkyv(
+    header: &impl for<'a> rkyv::Serialize<HighSerializer<Vec<u8>, ArenaHandle<'a>, Panic>>,
+) -> Vec<u8> {
+    // Nothing can fail: the writer is memory, and the structs hold no shared pointers.
+    let Ok(bytes) = rkyv::api::high::to_bytes_in::<_, Panic>(header, Vec::new());
     bytes
 }
 
+/// Appends the header of messages. Rows of numbers need no scratch space, so nothing can fail.
 #[inline]
-fn push_rkyv(header: &impl Header, out: &mut Vec<u8>) {
-    // Nothing can fail: the writer is memory, and the structs hold no shared pointers.
+fn push_tables(wire: &MessagesV1, out: &mut Vec<u8>) {
+    let writer = Appender { start: out.len(), out };
     let Ok(_) =
-        rkyv::api::high::to_bytes_in::<_, Panic>(header, Appender { start: out.len(), out });
-}
-
-/// A struct that rkyv can append to a buffer.
-pub(super) trait Header:
-    for<'a, 'b> rkyv::Serialize<HighSerializer<Appender<'a>, ArenaHandle<'b>, Panic>>
-{
-}
-
-impl<T> Header for T where
-    T: for<'a, 'b> rkyv::Serialize<HighSerializer<Appender<'a>, ArenaHandle<'b>, Panic>>
-{
+        rkyv::api::low::to_bytes_in_with_alloc::<_, _, Panic>(wire, writer, SubAllocator::empty());
 }
 
 /// Lets rkyv write behind what a buffer holds already, as if it began there.
-pub(super) struct Appender<'a> {
+struct Appender<'a> {
     out: &'a mut Vec<u8>,
     start: usize,
 }
