@@ -82,6 +82,7 @@ pub(crate) const fn aligned(bytes: u64) -> u64 {
 }
 
 /// Length of a record with a payload of this length, with header and padding.
+#[inline]
 pub(crate) const fn record_bytes(payload_len: usize) -> usize {
     RECORD_HEADER_BYTES + payload_len.next_multiple_of(8)
 }

@@ -78,6 +78,7 @@ pub(crate) struct Extent {
 
 impl Extent {
     /// The extent's public form.
+    #[inline]
     pub(crate) const fn location(&self) -> LogLocation {
         LogLocation::new(self.segment.number(), self.batch as u64 + self.offset as u64)
     }

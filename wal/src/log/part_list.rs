@@ -81,6 +81,7 @@ impl PartList {
     }
 }
 
+#[inline]
 fn cell_of(part: &PartBytes) -> usize {
     u32_at(part, GROUP_AT) as usize % FILTER_CELLS
 }
@@ -97,6 +98,7 @@ fn continues(part: &PartBytes, next: &PartBytes) -> bool {
 }
 
 /// Sequence number and index of the record `count` places after the first one.
+#[inline]
 fn position_after(part: &PartBytes, count: u32) -> (u64, u64) {
     let entries = if part[0] == KIND_ENTRY { count } else { 0 };
     (u64_at(part, SEQ_AT) + u64::from(count), u64_at(part, INDEX_AT) + u64::from(entries))
