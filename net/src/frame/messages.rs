@@ -159,7 +159,7 @@ pub(super) fn each_payload(message: &PeerMessage, mut visit: impl FnMut(&Payload
             _ => {}
         },
         PeerMessage::EntriesAnswer(answer) => {
-            answer.entries.iter().for_each(|it| visit(&it.payload))
+            answer.entries.iter().for_each(|it| visit(&it.payload));
         }
         PeerMessage::Forward(Forward { payload, .. })
         | PeerMessage::ForwardIn { forward: Forward { payload, .. }, .. }

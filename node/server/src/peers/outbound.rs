@@ -35,7 +35,7 @@ impl Peers {
             match self.out_links.flush(index) {
                 Some(LinkAction::Send(socket, chunks)) => context.ring.send(socket, chunks),
                 Some(LinkAction::SendQuietly(socket, chunks)) => {
-                    context.ring.send_quietly(socket, chunks)
+                    context.ring.send_quietly(socket, chunks);
                 }
                 Some(LinkAction::AwaitSent(socket)) => context.ring.await_sent(socket),
                 Some(LinkAction::Dial(address)) => self.dial(index, address, context),
