@@ -111,6 +111,7 @@ impl Drop for Segments {
 mod tests {
     use std::io;
 
+    use coracle_raft::{BatchSeq, GroupId, Payload, Record};
     use coracle_wal::{DiskOp, MemDisk, Options, recover};
 
     use super::*;
@@ -129,6 +130,7 @@ mod tests {
 
     /// Does the next job; whether there was one, and what there is to tell about it.
     fn step(segments: &mut Segments, wal: &mut Wal<MemDisk>) -> (bool, Option<Event>) {
+        assert_eq!(wal.has_spare(), wal.spare_count() > 0);
         let Some(job) = segments.next_job(wal) else { return (false, None) };
         assert!(segments.next_job(wal).is_none(), "one at a time");
         let done = job.run(&mut |_| {});
@@ -156,5 +158,21 @@ mod tests {
         assert!(!segments.full && wal.can_seal());
         assert!(step(&mut segments, &mut wal).0);
         assert!(wal.wanted_segments().is_empty(), "all spares are there, without a pause");
+    }
+
+    #[test]
+    fn a_log_that_fills_its_spares_gets_new_ones() {
+        let ((_, mut wal), mut segments) = (empty_log(), Segments::default());
+        let payload = Payload::new(vec![7; 8000], 0);
+        let (record, mut batch) = (Record::Value { group: GroupId::new(0), payload }, 0);
+        for round in 0..3 {
+            while step(&mut segments, &mut wal).0 {}
+            assert!(wal.has_spare(), "round {round}");
+            while wal.has_spare() {
+                batch += 1;
+                wal.append(BatchSeq::new(batch), &record);
+            }
+            assert_eq!(wal.spare_count(), 0, "round {round}");
+        }
     }
 }
