@@ -147,7 +147,7 @@ impl Job {
 }
 
 impl JobQueue {
-    /// Waits for jobs, and moves the oldest ones to `taken`. Returns false once the queue is closed.
+    /// Waits for jobs, and moves the oldest ones to `taken`. Returns false once it is closed.
     fn take(&self, count_max: usize, taken: &mut Jobs) -> bool {
         let state = self.changed.wait_while(self.lock(), |it| it.jobs.is_empty() && !it.is_closed);
         let jobs = &mut state.unwrap_or_else(PoisonError::into_inner).jobs;

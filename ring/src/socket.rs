@@ -168,8 +168,8 @@ impl Ring {
     }
 
     /// As [`Ring::send`], for a caller that has nothing to do at [`Event::Sent`] but to take the
-    /// chunks back. If the send succeeds at once, as most do, the next [`Ring::wait`] sleeps on, and
-    /// returns that event with later ones or at its timeout.
+    /// chunks back. If the send succeeds at once, as most do, the next [`Ring::wait`] sleeps on,
+    /// and returns that event with later ones or at its timeout.
     ///
     /// # Panics
     /// As [`Ring::send`].
