@@ -6,10 +6,13 @@
 //!
 //! Not here: what a checksum covers (`wal`, `net`, `engine`).
 
+mod shared;
 #[cfg(target_arch = "x86_64")]
 mod sse42;
 
 pub use crc32c::{Crc32cReader, Crc32cWriter, crc32c_combine};
+
+pub use self::shared::{Room, concat};
 
 /// The CRC32C of `bytes`.
 #[inline]

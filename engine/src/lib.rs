@@ -73,6 +73,7 @@ pub use api::peer::{
     EntriesAnswer, EntriesWanted, Forward, PROTOCOL_DYNAMIC, PROTOCOL_FIRST, PeerMessage,
     ValueAnswer, ValueWanted, feature_level,
 };
+pub use api::read_at_once::ReadAtOnce;
 pub use api::short_scripts::{Declined, ShortRun, ShortScripts};
 pub use api::signal::Signal;
 pub use api::stats::{

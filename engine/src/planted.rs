@@ -567,6 +567,22 @@ coracle_raft::planted_bugs! {
         "The shards of a one-phase commit do not commit in one step \
          (docs/internals/eager-commits.md).";
 
+    // Doing each thing once.
+    PeekPassesAnsweredSet "peek-passes-answered-set"
+        "A sole replica answers a read at once although it has not applied all that is committed \
+         (docs/internals/reads.md).";
+    CopyInstalledForOtherEntry "copy-installed-for-other-entry"
+        "A replica takes a coordinator's copy of a collection for other edits of its key \
+         (docs/internals/transactions.md).";
+    HsetKeepsDuplicate "hset-keeps-duplicate"
+        "An `HSET` that names a new field twice adds it twice (docs/internals/collections.md).";
+    LoneLeafStaleChecksum "lone-leaf-stale-checksum"
+        "A collection of one leaf keeps its checksum when it is edited \
+         (docs/internals/collections.md).";
+    AbortedPassCounts "aborted-pass-counts"
+        "A pass that has exceeded its step is committed as far as it got \
+         (docs/internals/large-commands.md).";
+
     // Shared syncs.
     EarlyTryNotRearmed "early-try-not-rearmed"
         "A line is not polled again after a promised element has not come \

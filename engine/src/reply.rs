@@ -147,10 +147,23 @@ impl Reply {
     }
 
     /// An estimate of the bytes that it takes to send, or to keep.
+    #[inline]
     pub fn bytes(&self) -> usize {
         /// What an element costs beside its content.
         const EACH: usize = 16;
         EACH + match self {
+            Self::Bulk(bytes) => bytes.len(),
+            Self::Status(_)
+            | Self::Integer(_)
+            | Self::Null
+            | Self::Double(_)
+            | Self::Boolean(_) => 0,
+            _ => self.content_bytes(),
+        }
+    }
+
+    fn content_bytes(&self) -> usize {
+        match self {
             Self::OwnedStatus(text) | Self::Error(text) | Self::Verbatim(text) => text.len(),
             Self::Bulk(bytes) => bytes.len(),
             Self::Value(slice) => slice.bytes().len(),
@@ -165,7 +178,15 @@ impl Reply {
     }
 
     /// As [`Reply::bytes`], but it stops counting once it has reached `max`.
+    #[inline]
     pub(crate) fn bytes_up_to(&self, max: usize) -> usize {
+        match self {
+            Self::Array(_) | Self::Set(_) | Self::Map(_) => self.elements_up_to(max),
+            _ => self.bytes(),
+        }
+    }
+
+    fn elements_up_to(&self, max: usize) -> usize {
         let mut bytes = Self::Null.bytes();
         let mut fits = |item: &Self| {
             bytes += item.bytes_up_to(max.saturating_sub(bytes));

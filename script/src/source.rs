@@ -24,13 +24,24 @@ impl Sha {
 
     /// Reads 40 hexadecimal digits of either case.
     pub fn parse(hex: &[u8]) -> Option<Self> {
+        /// By byte. Above 15 if that is no digit.
+        const DIGITS: [u8; 256] = {
+            let (mut digits, mut byte) = ([u8::MAX; 256], 0);
+            while byte < 128 {
+                if let Some(digit) = (byte as char).to_digit(16) {
+                    digits[byte as usize] = digit as u8;
+                }
+                byte += 1u8;
+            }
+            digits
+        };
         let hex: &[u8; 40] = hex.try_into().ok()?;
-        let digit = |at: usize| char::from(hex[at]).to_digit(16);
-        let mut bytes = [0; 20];
-        for (index, byte) in bytes.iter_mut().enumerate() {
-            *byte = (digit(2 * index)? * 16 + digit(2 * index + 1)?) as u8;
+        let (mut bytes, mut all) = ([0; 20], 0);
+        for (byte, pair) in bytes.iter_mut().zip(hex.as_chunks::<2>().0) {
+            let [high, low] = pair.map(|it| DIGITS[usize::from(it)]);
+            (*byte, all) = (high << 4 | low, all | high | low);
         }
-        Some(Self(bytes))
+        (all < 16).then_some(Self(bytes))
     }
 }
 

@@ -241,7 +241,7 @@ impl Host {
                 .insert(token, Asker { connection, client, serial, step, protocol, due, blocks });
             self.connections[connection.0 as usize].unanswered += 1;
             let request = Request { client: connection, token, via, read_mode, at, command };
-            core.handle(Input::Request(request));
+            submit(core, &mut self.effects, request);
         }
     }
 
@@ -454,5 +454,14 @@ impl Node {
     pub(crate) fn tick(&self, tick: Micros) -> Micros {
         let longer = i64::try_from(tick).unwrap_or(0) * self.drift_ppm / 1_000_000;
         tick.saturating_add_signed(-longer).max(1)
+    }
+}
+
+/// Hands a command to a core as a node does. Some reads take the long way although they need not.
+pub(crate) fn submit(core: &mut Core, effects: &mut Effects, mut request: Request) {
+    let Request { client, token, command, .. } = &mut request;
+    match (token.0 % 4 != 0).then(|| core.read_at_once(*client, command, 256)).flatten() {
+        Some(read) => effects.replies.push((*token, read.reply)),
+        None => core.handle(Input::Request(request)),
     }
 }

@@ -27,7 +27,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("tls", &["text"]),
     ("dial", &["control", "engine", "net", "text", "tls"]),
     ("acl", &["engine"]),
-    ("script", &["engine"]),
+    ("script", &["raft", "engine"]),
     ("client", &[]),
     ("replica", &["raft", "ring", "crc", "engine", "wal", "driver", "net"]),
     (
@@ -87,7 +87,7 @@ const IMPURE: &[&str] = &[
 /// Crates that forbid unsafe code as a whole.
 const SAFE: &[&str] = &[
     "raft", "control", "engine", "driver", "net", "text", "replica", "client", "loadgen", "bench",
-    "script", "xtask", "rdb", "backup", "acl", "dial",
+    "xtask", "rdb", "backup", "acl", "dial",
 ];
 
 /// A file holds one idea. Tests may be longer.

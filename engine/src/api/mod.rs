@@ -4,6 +4,7 @@ pub(crate) mod failover;
 pub(crate) mod job;
 pub(crate) mod node_query;
 pub(crate) mod peer;
+pub(crate) mod read_at_once;
 pub(crate) mod short_scripts;
 pub(crate) mod signal;
 pub(crate) mod stats;

@@ -11,12 +11,10 @@ use crate::command::flags::stream::PAGED;
 pub(crate) const PAGE_ENTRIES: usize = 12_500;
 
 impl Command {
-    /// Sets [`PAGED`] in a read of streams without `COUNT`.
+    /// Whether it is a read of streams without `COUNT`.
     #[inline]
-    pub(crate) fn allow_paging(&mut self) {
-        if count_position(self.op).is_some_and(|at| self.view().number(at) == i64::MAX) {
-            self.set_flag(self.op, PAGED);
-        }
+    pub(super) fn reads_backlog(&self) -> bool {
+        count_position(self.op).is_some_and(|at| self.view().number(at) == i64::MAX)
     }
 
     /// A paged read with fewer entries of each stream, for a coordinator whose own limits have
@@ -27,9 +25,10 @@ impl Command {
         let count = Some(view.number(position)).filter(|&count| count > 1)?;
         let count = (count / 8).min((PAGE_ENTRIES / view.keys().count()) as i64).max(1);
         let (start, end) = view.range(position);
-        Some(Self::filled(self.op, self.slot, view.bytes().len(), |bytes| {
-            bytes.copy_from_slice(view.bytes());
-            bytes[start..end].copy_from_slice(&count.to_le_bytes());
+        Some(Self::concat(self.op, self.slot, view.bytes().len(), |room| {
+            room.put(&view.bytes()[..start]);
+            room.put(&count.to_le_bytes());
+            room.put(&view.bytes()[end..]);
         }))
     }
 }

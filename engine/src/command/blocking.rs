@@ -4,7 +4,7 @@
 use std::num::NonZeroU32;
 
 use crate::command::Command;
-use crate::command::encoding::{CommandView, Header, Op, restamped};
+use crate::command::encoding::{CommandView, Header, Op};
 use crate::command::flags::stream::LAST_IDS;
 use crate::command::poll::{Condition, Want};
 use crate::command::stream_id::StreamId;
@@ -133,7 +133,9 @@ impl BlockingCommand {
             let args: Vec<_> = view.args().collect();
             return self.header(at).with_flags(LAST_IDS).encode(&args);
         }
-        restamped(&self.0, at.0)
+        let mut command = self.0.clone();
+        command.restamp(at.0);
+        command
     }
 
     /// A pop on the key of this position alone.

@@ -1,11 +1,8 @@
 //! Decimal numbers as `INCRBYFLOAT` adds them: exactly, so that every replica on every machine gets
 //! the same, and 0.1 + 0.2 is 0.3.
 
-use crate::command::Command;
 use crate::command::double::parse_double;
 use crate::command::error::CommandError;
-use crate::command::flags::ROUNDS;
-use crate::command::table::Op;
 
 /// Digits behind the point (redis `util.c`, `ld2string`: 17).
 const SCALE: u32 = 17;
@@ -131,16 +128,6 @@ pub(crate) fn is_number_in_redis(text: &[u8]) -> bool {
     text.len() < DECIMAL_BYTES_MAX
         && text.iter().any(u8::is_ascii_digit)
         && (is_decimal() || parse_double(text).is_some())
-}
-
-impl Command {
-    /// Sets [`ROUNDS`] in an `INCRBYFLOAT`, or in those of a transaction.
-    ///
-    /// The fingerprint in a session's tag stays, so a retry matches an attempt without the flag.
-    /// Rounding the argument itself would make it another command for the session.
-    pub(crate) fn round_decimals(&mut self) {
-        self.set_flag(Op::IncrByFloat, ROUNDS);
-    }
 }
 
 fn exponent(text: &[u8]) -> Option<i64> {

@@ -8,15 +8,16 @@
 //! and [`CommandView`] an accessor for each meaning.
 
 use std::ops::Range;
-use std::sync::Arc;
 
+use coracle_crc::Room;
 use coracle_raft::Payload;
-use smallvec::{SmallVec, smallvec};
 
 use crate::command::Command;
+pub(crate) use crate::command::encoded_args::EncodedArgs;
 use crate::command::field;
-use crate::command::flags::{ANY_TYPE, ORDERED, STAYS_SPARSE, TAGGED, TIMED, TOUCHES};
+use crate::command::flags::{TAGGED, TIMED};
 use crate::command::forward_tag::{FORWARD_TAG_BYTES, HAS_FORWARD_TAG};
+
 use crate::command::limits::STRING_BYTES_MAX;
 use crate::command::signature::{Arg, Signature};
 pub(crate) use crate::command::table::Op;
@@ -90,138 +91,111 @@ impl Header {
 
     /// Encodes a command with these arguments.
     pub(crate) fn encode(mut self, args: &[&[u8]]) -> Command {
-        let (prefix, keys) = match self.names_in {
-            Database::FIRST => (None, (0..0).step_by(1)),
+        let size = HEADER_BYTES + args.iter().map(|arg| 4 + arg.len()).sum::<usize>();
+        let command = match self.names_in {
+            Database::FIRST => Command::concat(self.op, self.slot, size, |room| {
+                room.put(&self.bytes(args.len()));
+                args.iter().for_each(|arg| put_arg(room, arg));
+            }),
             database => {
                 if !planted(Bug::HeaderKeepsNameSlot) {
                     self.slot = database.slot_for(self.slot);
                 }
-                let signature = &self.op.definition().signature;
-                (Some(database.prefix()), signature.key_positions(args.len(), self.operand))
+                self.encode_prefixed(args, size)
             }
         };
-        let prefix = prefix.as_ref().map_or(&[][..], |prefix| prefix);
-        let tag_bytes = if self.tag.is_some() { TAG_BYTES } else { 0 };
-        let size = HEADER_BYTES + tag_bytes + args.iter().map(|arg| 4 + arg.len()).sum::<usize>();
-        let size = size + prefix.len() * keys.len();
-        Command::filled(self.op, self.slot, size, |bytes| {
-            let (command, end) = bytes.split_at_mut(size - tag_bytes);
-            self.write(args, (prefix, keys), command);
-            if let Some(tag) = self.tag {
-                let view = CommandView::of_checked(command, self.op, self.slot);
-                end.copy_from_slice(&tag.encode(view.fingerprint(0)));
-                command[1] |= TAGGED;
+        match self.tag {
+            Some(tag) => command.with_session_tag(tag),
+            None => command,
+        }
+    }
+
+    /// Gives the keys the prefix of their database. `size` does not count those.
+    fn encode_prefixed(&self, args: &[&[u8]], size: usize) -> Command {
+        let prefix = self.names_in.prefix();
+        let mut keys = self.op.definition().signature.key_positions(args.len(), self.operand);
+        Command::concat(self.op, self.slot, size + prefix.len() * keys.len(), |room| {
+            room.put(&self.bytes(args.len()));
+            let mut next_key = keys.next();
+            for (position, arg) in args.iter().enumerate() {
+                if next_key == Some(position) {
+                    room.put(&narrow(prefix.len() + arg.len()).to_le_bytes());
+                    room.put(&prefix);
+                    room.put(arg);
+                    next_key = keys.next();
+                } else {
+                    put_arg(room, arg);
+                }
             }
         })
     }
 
-    /// Fills `bytes`, which has exactly the right length. The arguments at `keys` get a prefix.
     #[inline]
-    fn write(
-        self,
-        args: &[&[u8]],
-        (prefix, mut keys): (&[u8], impl Iterator<Item = usize>),
-        mut bytes: &mut [u8],
-    ) {
-        let mut put = |part: &[u8]| {
-            let (room, rest) = std::mem::take(&mut bytes).split_at_mut(part.len());
-            room.copy_from_slice(part);
-            bytes = rest;
-        };
-        put(&[self.op as u8, self.flags]);
-        put(&self.slot.get().to_le_bytes());
-        put(&narrow(args.len()).to_le_bytes());
-        put(&self.at.0.to_le_bytes());
-        put(&self.operand.to_le_bytes());
-        let mut next_key = keys.next();
-        for (position, arg) in args.iter().enumerate() {
-            if next_key == Some(position) {
-                put(&narrow(prefix.len() + arg.len()).to_le_bytes());
-                put(prefix);
-                next_key = keys.next();
-            } else {
-                put(&narrow(arg.len()).to_le_bytes());
-            }
-            put(arg);
-        }
-        assert!(bytes.is_empty(), "{} bytes too many were made room for", bytes.len());
+    fn bytes(&self, arg_count: usize) -> [u8; HEADER_BYTES] {
+        let mut bytes = [0; HEADER_BYTES];
+        bytes[..2].copy_from_slice(&[self.op as u8, self.flags]);
+        bytes[2..4].copy_from_slice(&self.slot.get().to_le_bytes());
+        bytes[4..8].copy_from_slice(&narrow(arg_count).to_le_bytes());
+        bytes[8..16].copy_from_slice(&self.at.0.to_le_bytes());
+        bytes[16..].copy_from_slice(&self.operand.to_le_bytes());
+        bytes
     }
+}
+
+#[inline]
+fn put_arg(room: &mut Room<'_>, arg: &[u8]) {
+    room.put(&narrow(arg.len()).to_le_bytes());
+    room.put(arg);
 }
 
 impl Command {
     /// A command of `size` bytes, which `fill` writes straight into the allocation of its payload.
     #[inline]
-    pub(in crate::command) fn filled(
+    pub(in crate::command) fn concat(
         op: Op,
         slot: SlotId,
         size: usize,
-        fill: impl FnOnce(&mut [u8]),
+        fill: impl FnOnce(&mut Room<'_>),
     ) -> Self {
-        let mut shared: Arc<[u8]> = std::iter::repeat_n(0, size).collect();
-        let bytes = Arc::make_mut(&mut shared);
-        fill(bytes);
-        let checksum = coracle_crc::crc32c(bytes);
-        Self::of_checked(Payload::new(shared, checksum), op, slot)
+        let (bytes, checksum) = coracle_crc::concat(size, fill);
+        Self::of_checked(Payload::new(bytes, checksum), op, slot)
     }
 
-    /// Sets [`ANY_TYPE`] in a `DUMP`, or in those of a transaction.
-    pub(crate) fn dump_any_type(&mut self) {
-        self.set_flag(Op::Dump, ANY_TYPE);
+    /// Changes its bytes, in place unless they are shared.
+    pub(in crate::command) fn edit(&mut self, edit: impl FnOnce(&mut [u8])) {
+        self.payload.edit(|bytes| {
+            edit(bytes);
+            coracle_crc::crc32c(bytes)
+        });
     }
 
-    /// Sets [`STAYS_SPARSE`] in a `PFADD`, or in those of a transaction.
-    pub(crate) fn keep_sparse(&mut self) {
-        self.set_flag(Op::PfAdd, STAYS_SPARSE);
+    #[inline(never)]
+    fn with_session_tag(self, tag: SessionTag) -> Self {
+        let (view, bytes) = (self.view(), self.payload.bytes());
+        Self::concat(self.op, self.slot, bytes.len() + TAG_BYTES, |room| {
+            room.put(&[bytes[0], bytes[1] | TAGGED]);
+            room.put(&bytes[2..]);
+            room.put(&tag.encode(view.fingerprint(0)));
+        })
     }
 
-    /// Sets [`TOUCHES`] wherever it has a meaning.
-    #[inline]
-    pub(crate) fn touch_unchanged(&mut self) {
-        self.set_flag_where(|op| matches!(op, Op::LTrim | Op::GetEx), TOUCHES);
-    }
-
-    /// Sets [`ORDERED`] wherever it has a meaning.
-    #[inline]
-    pub(crate) fn keep_order(&mut self) {
-        self.set_flag_where(Op::has_order, ORDERED);
-    }
-
-    /// Sets a flag if it has this operation, or in those parts of a transaction that have it.
-    #[inline]
-    pub(super) fn set_flag(&mut self, op: Op, flag: u8) {
-        self.set_flag_where(|own| own == op, flag);
-    }
-
-    #[inline]
-    fn set_flag_where(&mut self, is_meant: impl Fn(Op) -> bool, flag: u8) {
-        let starts: SmallVec<[usize; 8]> = match self.op {
-            own if is_meant(own) => smallvec![0],
-            Op::Exec => {
-                let view = self.view();
-                let starts = view.part_ranges().map(|(start, _)| start);
-                starts.filter(|&start| op_of(&view.bytes[start..]).is_some_and(&is_meant)).collect()
+    /// Gives it another timestamp. A time to live keeps its length.
+    pub(crate) fn restamp(&mut self, at: u64) {
+        let Signature { has_commands, first_key, .. } = *self.view().signature();
+        let count = if has_commands { self.view().count } else { 0 };
+        self.edit(|bytes| {
+            restamp(bytes, at);
+            let mut rest = &mut bytes[HEADER_BYTES..];
+            for position in 0..count {
+                let (len, tail) = rest.split_first_chunk_mut().expect("lengths were checked");
+                let arg;
+                (arg, rest) = tail.split_at_mut(u32::from_le_bytes(*len) as usize);
+                if position >= first_key {
+                    restamp(arg, at);
+                }
             }
-            _ => return,
-        };
-        if !starts.is_empty() {
-            self.payload.edit(|bytes| {
-                // The flags are the second byte of a command.
-                starts.iter().for_each(|start| bytes[start + 1] |= flag);
-                coracle_crc::crc32c(bytes)
-            });
-        }
+        });
     }
-}
-
-/// Copies a command with another timestamp. A time to live keeps its length.
-pub(crate) fn restamped(command: &Command, at: u64) -> Command {
-    let view = command.view();
-    let Command { payload, .. } = Command::filled(view.op, view.slot, view.bytes.len(), |bytes| {
-        bytes.copy_from_slice(view.bytes);
-        restamp(bytes, at);
-        view.part_ranges().for_each(|(start, _)| restamp(&mut bytes[start..], at));
-    });
-    Command { payload, ..*command }
 }
 
 /// Changes the timestamp of one command in place.
@@ -337,8 +311,9 @@ impl<'a> CommandView<'a> {
     }
 
     /// As [`CommandView::of_checked`], without knowing operation and slot.
+    #[inline]
     pub(crate) fn of_stored(bytes: &'a [u8]) -> Self {
-        Self::header(bytes).expect("the bytes were checked before")
+        Self::unchecked(bytes).expect("the bytes were checked before")
     }
 
     /// A copy of the command.
@@ -356,11 +331,15 @@ impl<'a> CommandView<'a> {
     }
 
     fn header(bytes: &'a [u8]) -> Option<Self> {
+        Self::unchecked(bytes).filter(|view| view.signature().accepts(view.count))
+    }
+
+    #[inline]
+    fn unchecked(bytes: &'a [u8]) -> Option<Self> {
         let header = bytes.first_chunk::<HEADER_BYTES>()?;
         let op = Op::from_code(header[0])?;
         let slot = SlotId::of_command(u16::from_le_bytes([header[2], header[3]]))?;
-        let view = Self::of_checked(bytes, op, slot);
-        view.signature().accepts(view.count).then_some(view)
+        Some(Self::of_checked(bytes, op, slot))
     }
 
     /// As [`CommandView::parse`], but takes arguments that are commands as they are.
@@ -376,11 +355,11 @@ impl<'a> CommandView<'a> {
         (rest.len() == tag_bytes + view.forward_tag_bytes() && is_well_formed).then_some(view)
     }
 
-    const fn signature(&self) -> &'static Signature {
+    pub(super) const fn signature(&self) -> &'static Signature {
         &self.op.definition().signature
     }
 
-    const fn has_parts(&self) -> bool {
+    pub(super) const fn has_parts(&self) -> bool {
         self.signature().has_commands
     }
 
@@ -443,31 +422,20 @@ impl<'a> CommandView<'a> {
     }
 
     /// Argument `n`.
+    #[inline]
     pub(crate) fn arg(&self, n: usize) -> &'a [u8] {
-        let (start, end) = self.range(n);
-        &self.bytes[start..end]
+        self.args().nth(n).expect("the argument count was checked by parse")
     }
 
     /// The first argument.
+    #[inline]
     pub(crate) fn key(&self) -> &'a [u8] {
         self.arg(0)
     }
 
-    /// The commands inside a transaction or batch; none for any other command.
-    pub(crate) fn parts(&self) -> impl Iterator<Item = Self> + use<'a> {
-        let bytes = self.bytes;
-        let part = move |(start, end)| Self::header(&bytes[start..end]);
-        self.part_ranges().map(move |range| part(range).expect("checked by parse"))
-    }
-
-    fn part_ranges(&self) -> impl Iterator<Item = (usize, usize)> + use<'a> {
+    pub(super) fn part_ranges(&self) -> impl Iterator<Item = (usize, usize)> + use<'a> {
         let count = if self.has_parts() { usize::MAX } else { 0 };
         self.ranges().take(count).skip(self.signature().first_key as usize)
-    }
-
-    /// The commands inside a transaction or batch, or else the command itself.
-    pub(crate) fn steps(&self) -> impl Iterator<Item = Self> + use<'a> {
-        (!self.has_parts()).then_some(*self).into_iter().chain(self.parts())
     }
 
     /// All arguments.
@@ -488,30 +456,38 @@ impl<'a> CommandView<'a> {
     }
 
     /// Argument `n` as a number.
+    #[inline]
     pub(crate) fn number(&self, n: usize) -> i64 {
         let bytes = self.arg(n).try_into().expect("numbers were checked by parse");
         i64::from_le_bytes(bytes)
-    }
-
-    /// All keys, also those of the commands inside it.
-    pub(crate) fn keys(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
-        self.own_keys().chain(self.parts().flat_map(|part| part.own_keys()))
     }
 
     /// The first of [`CommandView::keys`]. Most commands have one key, and need no search for it.
     #[inline]
     pub(crate) fn first_key(&self) -> Option<&'a [u8]> {
         if (self.signature().first_key, self.signature().key_count) != (0, 1) {
-            return self.keys().next();
+            return self.search_first_key();
         }
         self.args().next()
     }
 
-    /// The keys among its own arguments.
-    pub(crate) fn own_keys(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
-        let Signature { first_key, key_count, key_step, has_counted_keys, .. } = *self.signature();
-        let count = if has_counted_keys { self.counted_keys() } else { key_count as usize };
-        self.args().skip(first_key as usize).step_by(key_step.into()).take(count)
+    #[inline(never)]
+    fn search_first_key(&self) -> Option<&'a [u8]> {
+        self.keys().next()
+    }
+
+    /// The slot of a key. The header has that of the first, which spares most commands the hash.
+    #[inline]
+    pub(crate) fn slot_of(&self, key: &[u8]) -> SlotId {
+        let is_first = self.signature().first_key == 0
+            && self.slot != SlotId::CONTROLLER
+            && self.args().next().is_some_and(|first| std::ptr::eq(first, key));
+        debug_assert!(
+            !is_first || self.slot == SlotId::of_key(key),
+            "{:?} has another slot",
+            self.op
+        );
+        if is_first { self.slot } else { SlotId::of_key(key) }
     }
 
     /// For a command on the whole keyspace: its database.
@@ -534,32 +510,6 @@ impl<'a> CommandView<'a> {
         self.operand
     }
 }
-
-/// The arguments of a checked command.
-#[derive(Clone, Debug)]
-pub(crate) struct EncodedArgs<'a> {
-    rest: &'a [u8],
-    count: u32,
-}
-
-impl<'a> Iterator for EncodedArgs<'a> {
-    type Item = &'a [u8];
-
-    #[inline]
-    fn next(&mut self) -> Option<&'a [u8]> {
-        self.count = self.count.checked_sub(1)?;
-        let (len, tail) = self.rest.split_first_chunk().expect("lengths were checked by parse");
-        let (arg, rest) = tail.split_at(u32::from_le_bytes(*len) as usize);
-        self.rest = rest;
-        Some(arg)
-    }
-
-    fn size_hint(&self) -> (usize, Option<usize>) {
-        (self.count as usize, Some(self.count as usize))
-    }
-}
-
-impl ExactSizeIterator for EncodedArgs<'_> {}
 
 #[cfg(test)]
 mod tests {
@@ -587,7 +537,8 @@ mod tests {
             prop_assert_eq!(view.key(), &key[..]);
             prop_assert_eq!(view.first_key(), Some(&key[..]));
             prop_assert_eq!(view.arg(1), &value[..]);
-            let later = restamped(&command, 9);
+            let mut later = command.clone();
+            later.restamp(9);
             prop_assert_eq!(CommandView::parse(later.payload().bytes()).unwrap().at.0, 9);
         }
 

@@ -50,11 +50,11 @@ impl CommandView<'_> {
     pub(crate) fn with_forward_tag(&self, tag: ForwardTag) -> Command {
         let words = [tag.sender, tag.number, tag.acknowledged, tag.term.get()];
         let size = self.bytes().len() + FORWARD_TAG_BYTES;
-        Command::filled(self.op, self.slot, size, |bytes| {
-            let (command, end) = bytes.split_at_mut(size - FORWARD_TAG_BYTES);
-            command.copy_from_slice(self.bytes());
-            command[FLAG_BYTE] |= FLAG;
-            end.copy_from_slice(words.map(u64::to_le_bytes).as_flattened());
+        Command::concat(self.op, self.slot, size, |room| {
+            room.put(&self.bytes()[..FLAG_BYTE]);
+            room.put(&[self.bytes()[FLAG_BYTE] | FLAG]);
+            room.put(&self.bytes()[FLAG_BYTE + 1..]);
+            room.put(words.map(u64::to_le_bytes).as_flattened());
         })
     }
 }

@@ -1,7 +1,7 @@
 //! Finds the row of a command or subcommand by its name.
 
 use crate::FeatureLevel;
-use crate::command::row::{Family, Row};
+use crate::command::row::{Family, Mark, Row};
 use crate::command::spec::Spec;
 use crate::command::table::{
     ROWS, RowId, SPECS, SUBCOMMAND_IDS, SUBCOMMANDS, TREATMENTS, row_index,
@@ -14,6 +14,17 @@ const LOOKUP_SLOTS: usize = (2 * ROWS.len()).next_power_of_two();
 /// Marks a free slot.
 const FREE: u16 = u16::MAX;
 
+/// Names up to this length differ in their [`Word`]s.
+const WORD_BYTES: usize = 16;
+/// By [`Spec::index`].
+static WORDS: [Word; ROWS.len()] = {
+    let (mut words, mut i) = ([Word(0, 0); ROWS.len()], 0);
+    while i < ROWS.len() {
+        words[i] = Word::of(ROWS[i].name.as_bytes());
+        i += 1;
+    }
+    words
+};
 /// Open addressing over [`SPECS`], made at compile time.
 static LOOKUP: [u16; LOOKUP_SLOTS] = lookup_table();
 
@@ -29,10 +40,12 @@ impl Spec {
     /// The id that no other command or subcommand has.
     #[inline]
     pub fn row_id(&self) -> RowId {
+        let row = self.row();
+        if self.name.len() == row.name.len() { row.row_id } else { self.subcommand_id() }
+    }
+
+    fn subcommand_id(&self) -> RowId {
         let (index, row) = (self.index(), self.row());
-        if self.name.len() == row.name.len() {
-            return row.row_id;
-        }
         let position = SUBCOMMANDS[index].iter().position(|sub| sub.name == self.name);
         position.map_or(row.row_id, |it| SUBCOMMAND_IDS[index][it])
     }
@@ -46,6 +59,11 @@ impl Spec {
     /// Whether it is `KV.ORDER`.
     pub fn is_kv_order(&self) -> bool {
         self.name == "kv.order"
+    }
+
+    /// Whether it has the flag `noscript`.
+    pub(crate) const fn is_noscript(&self) -> bool {
+        self.row().marks.has(Mark::NoScript)
     }
 
     /// The feature level that the cluster needs for every form of the command.
@@ -78,22 +96,50 @@ impl Spec {
     }
 }
 
-/// FNV-1a over the letters without their case.
-const fn hash(name: &[u8]) -> usize {
-    let mut hash: u32 = 0x811C_9DC5;
-    let mut i = 0;
-    while i < name.len() {
-        hash = (hash ^ (name[i] | 0x20) as u32).wrapping_mul(0x0100_0193);
-        i += 1;
+/// The first and the last bytes of a name in lower case, which are compared as numbers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Word(u64, u64);
+
+impl Word {
+    #[inline]
+    const fn of(name: &[u8]) -> Self {
+        if let (Some(first), Some(last)) = (name.first_chunk(), name.last_chunk()) {
+            return Self(lower(u64::from_le_bytes(*first)), lower(u64::from_le_bytes(*last)));
+        }
+        let ends = match (name.first_chunk(), name.last_chunk(), name) {
+            (Some(first), Some(last), _) => {
+                u32::from_le_bytes(*first) as u64 | (u32::from_le_bytes(*last) as u64) << 32
+            }
+            (.., [first, ..]) => {
+                u32::from_le_bytes([*first, name[name.len() / 2], name[name.len() - 1], 0]) as u64
+            }
+            _ => 0,
+        };
+        Self(lower(ends), 0)
     }
-    (hash ^ (hash >> 15)) as usize % LOOKUP_SLOTS
+
+    const fn slot(self) -> usize {
+        let hash = (self.0 ^ self.1.rotate_left(29)).wrapping_mul(0x9E37_79B9_7F4A_7C15);
+        (hash >> (u64::BITS - LOOKUP_SLOTS.ilog2())) as usize
+    }
+}
+
+/// Eight bytes with their ASCII letters in lower case.
+#[inline]
+const fn lower(bytes: u64) -> u64 {
+    const EACH: u64 = u64::MAX / 0xFF;
+    // The top bit of each byte gets the result of its comparison.
+    let low = bytes & (EACH * 0x7F);
+    let from_a = low.wrapping_add(EACH * (0x80 - b'A' as u64));
+    let past_z = low.wrapping_add(EACH * (0x7F - b'Z' as u64));
+    bytes | (from_a & !past_z & !bytes & (EACH * 0x80)) >> 2
 }
 
 const fn lookup_table() -> [u16; LOOKUP_SLOTS] {
     let mut table = [FREE; LOOKUP_SLOTS];
     let mut i = 0;
     while i < ROWS.len() {
-        let mut slot = hash(ROWS[i].name.as_bytes());
+        let mut slot = Word::of(ROWS[i].name.as_bytes()).slot();
         while table[slot] != FREE {
             slot = (slot + 1) % LOOKUP_SLOTS;
         }
@@ -105,15 +151,15 @@ const fn lookup_table() -> [u16; LOOKUP_SLOTS] {
 
 /// Finds a command by name, in any case.
 pub fn lookup(name: &[u8]) -> Option<&'static Spec> {
-    /// Longer than every name, so that hashing is bounded for any input.
-    const NAME_BYTES_MAX: usize = 32;
-    if name.len() > NAME_BYTES_MAX {
-        return None;
-    }
-    let mut slot = hash(name);
+    let word = Word::of(name);
+    let mut slot = word.slot();
     loop {
-        let spec = SPECS.get(usize::from(LOOKUP[slot]))?;
-        if spec.name.as_bytes().eq_ignore_ascii_case(name) {
+        let index = usize::from(LOOKUP[slot]);
+        let spec = SPECS.get(index)?;
+        if WORDS[index] == word
+            && spec.name.len() == name.len()
+            && (name.len() <= WORD_BYTES || spec.name.as_bytes().eq_ignore_ascii_case(name))
+        {
             return Some(spec);
         }
         slot = (slot + 1) % LOOKUP_SLOTS;
@@ -123,6 +169,20 @@ pub fn lookup(name: &[u8]) -> Option<&'static Spec> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn lookup_tells_apart_names_that_differ_in_any_byte() {
+        for spec in SPECS {
+            for (at, byte) in (0..spec.name.len()).flat_map(|at| (0..=255).map(move |it| (at, it)))
+            {
+                let mut name = spec.name.as_bytes().to_vec();
+                name[at] = byte;
+                let is_it = lookup(&name).is_some_and(|found| found.name == spec.name);
+                assert_eq!(is_it, name.eq_ignore_ascii_case(spec.name.as_bytes()), "{name:?}");
+            }
+            assert_eq!(spec.is_noscript(), spec.has_flag("noscript"), "{}", spec.name);
+        }
+    }
     use crate::command::Scope;
 
     /// Every command is found by its name in both cases, and nothing else is found.

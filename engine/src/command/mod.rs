@@ -18,16 +18,19 @@ pub mod docs;
 pub(crate) mod documents;
 pub(crate) mod double;
 pub(crate) mod elements;
+mod encoded_args;
 pub(crate) mod encoding;
 pub(crate) mod error;
 pub(crate) mod events;
 pub(crate) mod field;
 pub(crate) mod flags;
+mod forms;
 pub(crate) mod forward_tag;
 pub(crate) mod geo;
 pub(crate) mod glob;
 pub(crate) mod guard;
 pub(crate) mod holds;
+mod iter;
 mod limits;
 mod lookup;
 mod once;
@@ -101,10 +104,10 @@ pub(crate) use unsupported::{arity_error, is_for_scripts_of_redis, is_newer};
 pub use unsupported::{is_missing_on_keys, is_of_redis};
 pub use wait::Wait;
 
+use crate::SlotId;
 use crate::command::encoding::{CommandView, Op};
 use crate::command::properties::Old;
 use crate::command::step::Size;
-use crate::{FeatureLevel, SlotId};
 
 /// A validated, encoded command. The same bytes are forwarded between nodes, stored in the log and
 /// executed. They are validated once, when the `Command` is made.
@@ -171,7 +174,15 @@ impl Command {
         CommandView::of_checked(self.payload.bytes(), self.op, self.slot)
     }
 
+    /// A command of the log that this core has encoded or checked itself.
+    pub(crate) fn as_logged(&self, payload: Payload) -> Self {
+        debug_assert!(payload == self.payload, "the entry is that of the proposal");
+        debug_assert!(CommandView::parse(payload.bytes()).is_some(), "followers can apply it");
+        Self::of_checked(payload, self.op, self.slot)
+    }
+
     /// Its keys, also those of the commands inside it.
+    #[inline]
     pub fn keys(&self) -> impl Iterator<Item = &[u8]> {
         self.view().keys()
     }
@@ -186,23 +197,6 @@ impl Command {
         matches!(self.op, Op::Exec)
     }
 
-    /// Gives a client's command the flags of all behaviour that every node knows at this level.
-    #[inline]
-    pub(crate) fn use_newest_forms(&mut self, level: FeatureLevel) {
-        if level >= FeatureLevel::V2 {
-            self.round_decimals();
-        }
-        if level >= FeatureLevel::V5 {
-            self.dump_any_type();
-        }
-        if level >= FeatureLevel::V6 {
-            self.allow_paging();
-            self.keep_sparse();
-            self.touch_unchanged();
-            self.keep_order();
-        }
-    }
-
     /// Has nodes that are short of memory take it, because it moves a job. Only the entries of a
     /// coordinator can say so.
     pub(crate) fn set_move(&mut self) {
@@ -215,6 +209,7 @@ impl Command {
     }
 
     /// Whether the command has a session tag.
+    #[inline]
     pub(crate) fn has_tag(&self) -> bool {
         self.payload.bytes()[1] & flags::TAGGED != 0
     }
@@ -225,17 +220,24 @@ impl Command {
     }
 
     /// Whether only a coordinator can execute it, wherever its keys are.
+    #[inline]
     pub(crate) fn needs_coordinator(&self) -> bool {
         self.size != Size::Small
             || self.op.needs_coordinator()
-            || (self.op == Op::Exec && self.view().needs_coordinator())
+            || (self.op == Op::Exec && self.has_step(|step| step.op.needs_coordinator()))
+    }
+
+    /// Not inlined, so that the questions about a plain command are.
+    #[inline(never)]
+    fn has_step(&self, is_meant: impl Fn(&CommandView<'_>) -> bool) -> bool {
+        self.view().steps().any(|step| is_meant(&step))
     }
 
     /// Whether it is a script, or a transaction with one.
     #[inline]
     pub fn has_script(&self) -> bool {
         self.op == Op::Script
-            || (self.op == Op::Exec && self.view().parts().any(|part| part.op == Op::Script))
+            || (self.op == Op::Exec && self.has_step(|step| step.op == Op::Script))
     }
 
     /// The database in which its first script begins.
@@ -248,7 +250,7 @@ impl Command {
     #[inline]
     pub(crate) fn has_undeclared_keys(&self) -> bool {
         matches!(self.op, Op::Script | Op::Exec | Op::Sort | Op::SortRo)
-            && self.view().steps().any(|step| step.op == Op::Script || step.has_key_patterns())
+            && self.has_step(|step| step.op == Op::Script || step.has_key_patterns())
     }
 
     /// Whether the command is a write that returns a value, like `GETDEL` or `LPOP`.

@@ -222,11 +222,6 @@ impl<'a> CommandView<'a> {
         (self.op == Op::Flush && self.flags & ONE_DATABASE != 0).then(|| self.database())
     }
 
-    /// Whether it, or one of its parts, is only for a coordinator.
-    pub(crate) fn needs_coordinator(&self) -> bool {
-        self.steps().any(|step| step.op.needs_coordinator())
-    }
-
     /// For a command without parts: whether the bytes or lengths of its keys' values matter.
     pub(crate) const fn needs_values(&self) -> bool {
         !matches!(self.old(), Old::Ignored | Old::Metadata)
@@ -298,12 +293,19 @@ impl<'a> CommandView<'a> {
     }
 
     /// How long a value must be for a command that writes at fixed places; 0 for any other.
+    #[inline]
     pub(crate) fn written_end(&self) -> usize {
         match self.op.properties().growth {
-            Growth::AtOffset => usize::try_from(self.number(1)).unwrap_or(0) + self.arg(2).len(),
-            Growth::AtFields => Fields::of(self.arg(1)).written_end(),
+            Growth::AtOffset | Growth::AtFields => self.end_of_patches(),
             Growth::ToRegisters => HYPERLOGLOG_BYTES,
             Growth::Never | Growth::Replaces | Growth::Appends => 0,
+        }
+    }
+
+    fn end_of_patches(&self) -> usize {
+        match self.op.properties().growth {
+            Growth::AtOffset => usize::try_from(self.number(1)).unwrap_or(0) + self.arg(2).len(),
+            _ => Fields::of(self.arg(1)).written_end(),
         }
     }
 

@@ -1,5 +1,7 @@
 //! A script with its keys and arguments. The engine does not know its language.
 
+use smallvec::SmallVec;
+
 use crate::command::encoding::{CommandView, HEADER_BYTES, Header, Op};
 use crate::command::error::{CommandError, check_total};
 use crate::command::{Command, KEY_BYTES_MAX, Selection};
@@ -44,7 +46,10 @@ fn encode(
     if keys.iter().any(|key| key.len() > KEY_BYTES_MAX) {
         return Err(CommandError::KeyTooLong.into());
     }
-    let all = [&[body], keys, args].concat();
+    let mut all = SmallVec::<[&[u8]; 24]>::with_capacity(1 + keys.len() + args.len());
+    all.push(body);
+    all.extend_from_slice(keys);
+    all.extend_from_slice(args);
     check_total(HEADER_BYTES + all.iter().map(|arg| 4 + arg.len()).sum::<usize>())?;
     let slot = SlotId::of_key(keys.first().copied().unwrap_or_default());
     let flags = (u8::from(is_read_only) * READ_ONLY) | (selection.code() << SELECTION_SHIFT);
@@ -88,11 +93,10 @@ impl<'a> CommandView<'a> {
 
     /// Decodes an [`Op::Script`].
     pub(crate) fn script(&self) -> Script<'a> {
-        Script {
-            body: self.arg(0),
-            keys: self.keys().map(|key| Database::split(key).1).collect(),
-            args: self.args().skip(1).skip(self.counted_keys()).collect(),
-            is_read_only: self.is_read_only_script(),
-        }
+        let mut rest = self.args();
+        let body = rest.next().expect("the argument count was checked by parse");
+        let keys =
+            rest.by_ref().take(self.counted_keys()).map(|key| Database::split(key).1).collect();
+        Script { body, keys, args: rest.collect(), is_read_only: self.is_read_only_script() }
     }
 }

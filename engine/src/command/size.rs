@@ -16,16 +16,19 @@ impl Command {
             // Only a fetch tells the version of a missing key.
             self.set_coordinated();
         }
-        let (view, step) = (self.view(), StepLimits::current());
         // An argument has four bytes at least.
-        let is_short = view.bytes().len() <= 4 * step.keys.min(step.changed);
-        if (is_short && self.op != Op::Exec && view.written_end() == 0)
-            || self.slot == SlotId::CONTROLLER
-            || self.op.is_keyspace_wide()
-            || self.op == Op::Backup
-        {
+        let step = StepLimits::current();
+        let is_short = self.payload.len() <= 4 * step.keys.min(step.changed);
+        if !is_short || self.op == Op::Exec || self.view().written_end() != 0 {
+            self.measure_arguments(level);
+        }
+    }
+
+    fn measure_arguments(&mut self, level: FeatureLevel) {
+        if self.slot == SlotId::CONTROLLER || self.op.is_keyspace_wide() || self.op == Op::Backup {
             return;
         }
+        let (view, step) = (self.view(), StepLimits::current());
         let has_steps = level >= FeatureLevel::V6;
         if view.bytes().len() > effective(COMMAND_BYTES_MAX)
             || (has_steps && !self.blocks() && has_many_arguments(&view, step))
@@ -66,14 +69,16 @@ impl Command {
 
 fn has_many_arguments(view: &CommandView<'_>, limits: StepLimits) -> bool {
     let (mut keys, mut elements) = (0, 0);
-    view.steps().any(|step| {
-        keys += step.keys().take(limits.keys + 1).count();
-        // A script only gets its arguments, and whoever loads a backup chooses the size of a piece.
-        let changes = !matches!(step.op, Op::Script | Op::AppendPiece);
-        elements += if changes { step.arg_count() } else { 1 };
-        // Most elements come in pairs.
-        keys > limits.keys || elements > 2 * limits.changed
-    })
+    // An argument has four bytes at least.
+    view.bytes().len() > 4 * limits.keys.min(limits.changed)
+        && view.steps().any(|step| {
+            keys += step.keys().take(limits.keys + 1).count();
+            // A script only gets its arguments, and a backup's loader chooses the size of a piece.
+            let changes = !matches!(step.op, Op::Script | Op::AppendPiece);
+            elements += if changes { step.arg_count() } else { 1 };
+            // Most elements come in pairs.
+            keys > limits.keys || elements > 2 * limits.changed
+        })
 }
 
 /// Whether it may store a string that is longer than one value.

@@ -1,5 +1,7 @@
 //! Encodes transactions and batches: commands that contain other commands.
 
+use smallvec::SmallVec;
+
 use crate::command::encoding::{CommandView, Header, Op};
 use crate::command::flags::TIMED;
 use crate::command::{Access, Command, SessionTag};
@@ -61,9 +63,8 @@ fn encode(
         header.encode(&[&watched.key, &watched.version.to_le_bytes()])
     };
     let guards: Vec<_> = watched.iter().map(guard).collect();
-    let parts = commands.iter().chain(&guards);
-    let parts: Vec<_> = parts.map(|command| command.payload().bytes()).collect();
     let mut all = commands.iter().chain(&guards);
+    let parts: SmallVec<[_; 8]> = all.clone().map(|command| command.payload().bytes()).collect();
     // A script may have none.
     let with_key = all.clone().find(|command| command.view().first_key().is_some());
     let first = with_key.or(all.next()).expect("it has a part");

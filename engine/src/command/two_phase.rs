@@ -9,6 +9,8 @@
 //! An [`Op::Note`] has the events of a key, and no effect on a live one.
 //! From feature level 2 on an expiry may be negative: a moment of log time, top bit set.
 
+use smallvec::SmallVec;
+
 use crate::command::encoding::{CommandView, Header, Op};
 use crate::command::flags::TIMED;
 use crate::command::transaction_id::{TransactionId, encode_slots};
@@ -57,6 +59,7 @@ const TAKES_PREVIEWS: u64 = 1;
 
 impl<'a> CommandView<'a> {
     /// The transaction that a coordinator's command belongs to.
+    #[inline]
     pub(crate) fn txn_id(&self) -> Option<TransactionId> {
         let has_one = self.op.is_two_phase() || matches!(self.op, Op::Fetch | Op::Renew);
         has_one.then(|| TransactionId::decode(self.arg(0))).flatten()
@@ -144,10 +147,9 @@ fn with_txn_id<'a>(
     rest: impl Iterator<Item = &'a [u8]>,
 ) -> Command {
     let txn_id = txn_id.map(TransactionId::encode);
-    let mut args = vec![txn_id.as_ref().map_or(&[][..], |bytes| bytes)];
-    for arg in rest {
-        args.push(arg);
-    }
+    let mut args = SmallVec::<[&[u8]; 16]>::with_capacity(1 + rest.size_hint().0);
+    args.push(txn_id.as_ref().map_or(&[][..], |bytes| bytes));
+    rest.for_each(|arg| args.push(arg));
     header.encode(&args)
 }
 

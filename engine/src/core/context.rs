@@ -217,13 +217,17 @@ impl Context {
     }
 
     /// Whether the keys of a command are in several buckets.
+    #[inline]
     pub(super) fn spans_buckets(&self, command: &Command) -> bool {
-        let bucket_of = |key| self.config.map.bucket_of(SlotId::of_key(key));
-        command.op().is_multi_key() && {
-            let mut keys = command.view().keys().peekable();
-            let first = keys.next().filter(|_| keys.peek().is_some()).map(bucket_of);
-            keys.any(|key| Some(bucket_of(key)) != first)
-        }
+        command.op().is_multi_key() && self.has_keys_apart(command)
+    }
+
+    fn has_keys_apart(&self, command: &Command) -> bool {
+        let mut first = None;
+        command.view().slots().any(|slot| {
+            let bucket = self.config.map.bucket_of(slot);
+            *first.get_or_insert(bucket) != bucket
+        })
     }
 
     /// See [`crate::Core::reply_bytes`].
@@ -265,11 +269,12 @@ impl Context {
         self.read_rounds.send(now, &self.groups, self.outgoing.signals());
         self.outgoing.hand_out(effects);
         let map = &self.config.map;
-
         // A membership may name nodes that are removed, or not known here yet.
-        effects.sends.retain(|(to, message)| {
-            map.has_core(*to) || matches!(message, PeerMessage::ForwardReply { .. })
-        });
+        if !effects.sends.is_empty() {
+            effects.sends.retain(|(to, message)| {
+                map.has_core(*to) || matches!(message, PeerMessage::ForwardReply { .. })
+            });
+        }
         self.counters.divergences += effects.divergences.len() as u64;
     }
 

@@ -10,10 +10,11 @@ use crate::core::blocking::leader;
 use crate::core::context::Context;
 use crate::core::lookahead::Lookahead;
 use crate::core::maintenance::log_release;
+use crate::core::outgoing::hand_over;
 use crate::core::values::value_writer;
 use crate::core::{Core, Scratch};
 use crate::group::turn::{OpenBatch, Turn, WORK_PER_TURN};
-use crate::store::prefetch;
+use crate::store::Prefetch;
 use crate::{Effects, LogWriter, ShortScripts};
 
 /// Groups whose next entries are prefetched at once: the data must still be in the CPU cache when
@@ -58,7 +59,7 @@ impl Core {
             level: self.ctx.config.map.level(),
             groups: Vec::new(),
         };
-        if mode == Drain::All {
+        if mode == Drain::All && self.absent.has_unwritten() {
             self.absent.write(&mut batch, &mut effects.deleted);
         }
         if self.ctx.groups.are_eager {
@@ -83,13 +84,16 @@ impl Core {
             self.ctx.counters.batches += 1;
             self.blocking.all_back_at = 0;
         }
-        effects.disconnects.append(&mut self.blocking.disconnects);
+        hand_over(&mut self.blocking.disconnects, &mut effects.disconnects);
         self.coordinator.hand_out(effects);
-        effects.checkpoint.append(&mut self.checkpoints.work);
+        hand_over(&mut self.checkpoints.work, &mut effects.checkpoint);
         effects.values_from = self.checkpoints.values_from.take().or(effects.values_from);
         effects.scan = self.gc.wanted.take().or(effects.scan);
-        effects.configuration = self.controller.take_due().or(effects.configuration.take());
+        if let Some(configuration) = self.controller.take_due() {
+            effects.configuration = Some(configuration);
+        }
         self.ctx.hand_out(effects);
+        self.work_at_drain = self.ctx.tally.work;
     }
 
     /// Whether [`Core::drain`] in this mode would have something to hand out or to do.
@@ -163,9 +167,13 @@ impl Core {
         scripts: &mut Option<&mut dyn ShortScripts>,
         effects: &mut Effects,
     ) {
-        self.advance_clients();
+        if self.pipelines.are_ready() || self.ctx.out.has_returned() {
+            self.advance_clients();
+        }
         self.send_for_waiters();
-        self.send_for_feeds();
+        if self.feeds.are_due() {
+            self.send_for_feeds();
+        }
         self.begin_batches(scripts);
         if self.ctx.groups.are_eager {
             self.ctx.eager.commit(&mut self.ctx.groups, batch);
@@ -176,9 +184,23 @@ impl Core {
         if mode == Drain::All {
             (self.ctx.tally.unbatched_bytes, self.ctx.tally.deferrable_bytes) = (0, 0);
         }
+        if self.ctx.groups.has_dirty(mode) {
+            self.visit_all(mode, batch, effects);
+        }
+        self.ctx.eager.is_collecting = self.ctx.groups.are_eager;
+        leader::answer_polls(&mut self.ctx);
+        self.advance_shares();
+        self.send_outcomes(effects);
+        self.send_publications(effects);
+    }
+
+    /// Gives a turn to each group that may have work.
+    fn visit_all(&mut self, mode: Drain, batch: &mut OpenBatch<'_>, effects: &mut Effects) {
         let mut visiting = mem::take(&mut self.scratch.visiting);
         self.ctx.groups.take_dirty(mode, &mut visiting);
-        for &id in visiting.iter().take(GROUPS_AHEAD) {
+        // The misses of a lone group overlap with no others.
+        let prefetches = visiting.len() > 1;
+        for &id in visiting.iter().take(GROUPS_AHEAD).filter(|_| prefetches) {
             self.ctx.groups[id].prefetch_for_turn();
         }
         for (i, &id) in visiting.iter().enumerate() {
@@ -192,11 +214,6 @@ impl Core {
         }
         visiting.clear();
         self.scratch.visiting = visiting;
-        self.ctx.eager.is_collecting = self.ctx.groups.are_eager;
-        leader::answer_polls(&mut self.ctx);
-        self.advance_shares();
-        self.send_outcomes(effects);
-        self.send_publications(effects);
     }
 
     /// Prefetches the groups that are visited next, takes what is committed in them, and looks for
@@ -204,19 +221,19 @@ impl Core {
     fn look_ahead(&mut self, next: &[GroupId], mode: Drain, log: &dyn LogWriter) {
         let next = &next[..next.len().min(GROUPS_AHEAD)];
         let Context { groups, out, tally, .. } = &mut self.ctx;
-        for &id in next {
-            groups[id].prefetch_queues();
-        }
-        if mode == Drain::All && next.iter().any(|&id| groups[id].raft.needs_drain(mode)) {
-            log.prefetch(next);
-        }
-        for &id in next {
-            groups[id].prefetch_payloads();
+        if next.len() > 1 {
+            next.iter().for_each(|&id| groups[id].prefetch_queues());
+            if mode == Drain::All && next.iter().any(|&id| groups[id].raft.needs_drain(mode)) {
+                log.prefetch(next);
+            }
+            next.iter().for_each(|&id| groups[id].prefetch_payloads());
         }
         for &id in next {
             groups[id].take_committed(out, tally);
         }
-        prefetch(next.iter().flat_map(|&id| groups[id].coming()));
+        let mut prefetch = Prefetch::default();
+        next.iter().for_each(|&id| groups[id].prefetch_coming(&mut prefetch));
+        prefetch.finish();
     }
 
     /// Gives one group its turn.

@@ -6,7 +6,7 @@ use std::ops::{Index, IndexMut};
 use coracle_raft::{Drain, GroupId, NodeId, Term};
 
 use crate::group::Group;
-use crate::store::Totals;
+use crate::store::{Finished, Totals};
 
 /// Whether a group gets ticks, see [`super::cluster::quiescence`]. This is kept apart from the
 /// groups, so that looking at thousands of them touches little memory.
@@ -193,6 +193,14 @@ impl Groups {
         self[id].note_leading(now);
     }
 
+    /// Gives the result of a splice to the replica here, if there is one. A tick drops it again.
+    pub(super) fn keep_finished(&mut self, id: GroupId, finished: Finished) {
+        if self.contains(id) {
+            self.wake(id);
+            self[id].store.keep_finished(finished);
+        }
+    }
+
     /// Puts a group on the list of those with work.
     pub(super) fn mark(&mut self, id: GroupId) {
         self.wake(id);
@@ -242,6 +250,11 @@ impl Groups {
     /// The groups that may have work.
     pub(super) fn dirty(&self) -> &[GroupId] {
         &self.dirty
+    }
+
+    /// Whether [`Self::take_dirty`] would return any.
+    pub(super) fn has_dirty(&self, mode: Drain) -> bool {
+        !self.dirty.is_empty() || (mode == Drain::All && !self.for_batch.is_empty())
     }
 
     /// Takes the list of groups with work; `list` is used for the next one.

@@ -58,6 +58,8 @@ pub(super) struct MemoryReports {
     pub(super) short_at_ms: Option<u64>,
     /// What the other cores of this node have set aside for replicas that move there.
     pub(super) reserved_elsewhere_bytes: u64,
+    /// What the last call of [`crate::Core::share_memory`] has gone by.
+    pub(super) shared: Option<[u64; 7]>,
     /// The last report to other nodes.
     pub(super) level: MemoryLevel,
     /// The peer cores whose memory is not ample, each with the tick of its last report.

@@ -33,6 +33,7 @@ mod values;
 
 pub use self::events::{Barrier, EventBatch};
 pub use self::maintenance::disk_space::SpaceGauge;
+
 pub use self::requests::reply_size::ReplySize;
 
 use std::collections::VecDeque;
@@ -131,6 +132,8 @@ pub struct Core {
     pace: SnapshotPace,
     /// Batches on their way to the disk and the groups that are in them.
     writing: VecDeque<(BatchSeq, Vec<GroupId>)>,
+    /// The work on collections at the end of the last drain.
+    work_at_drain: u64,
     scratch: Scratch,
 }
 
@@ -199,7 +202,7 @@ impl Core {
             config,
         };
         Self {
-            pipelines: Pipelines::new(hasher.clone()),
+            pipelines: Pipelines::new(),
             forwarded_batches: ForwardedBatches::new(hasher.clone()),
             coordinator: Coordinator::new(hasher.hash_one(addr), addr.node),
             forwards: Forwards::new(ctx.config.random("forwards"), hasher),
@@ -229,6 +232,7 @@ impl Core {
             entry_repairs: EntryRepairs::new(seed.rotate_left(23)),
             pace: SnapshotPace::default(),
             writing: VecDeque::new(),
+            work_at_drain: 0,
             scratch: Scratch {
                 visiting: Vec::new(),
                 ready: Ready::default(),

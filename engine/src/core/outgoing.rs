@@ -101,11 +101,19 @@ impl Outgoing {
 
     /// Empties all queues into `effects`.
     pub(super) fn hand_out(&mut self, effects: &mut Effects) {
-        effects.released.append(&mut self.released);
-        effects.repairs.append(&mut self.repairs);
-        effects.loads.append(&mut self.loads);
-        effects.sends.append(&mut self.sends);
+        hand_over(&mut self.released, &mut effects.released);
+        hand_over(&mut self.repairs, &mut effects.repairs);
+        hand_over(&mut self.loads, &mut effects.loads);
+        hand_over(&mut self.sends, &mut effects.sends);
         self.signals.flush(&mut effects.sends);
-        effects.divergences.append(&mut self.divergences);
+        hand_over(&mut self.divergences, &mut effects.divergences);
+    }
+}
+
+/// As [`Vec::append`], for effects that few drains have.
+#[inline]
+pub(super) fn hand_over<T>(from: &mut Vec<T>, effects: &mut Vec<T>) {
+    if !from.is_empty() {
+        effects.append(from);
     }
 }

@@ -10,6 +10,7 @@ use crate::api::stats::{CoreStats, DatabaseStats, GroupStatus};
 use crate::core::Core;
 use crate::core::maintenance::log_release;
 use crate::execute::lookups::KeyLookups;
+use crate::store::Totals;
 
 use crate::snapshot::consistency_state::Standing;
 
@@ -123,18 +124,29 @@ impl Core {
 
     /// The keys of the databases of either kind that are in use here.
     pub fn keys_by_database(&self) -> BTreeMap<Database, DatabaseStats> {
-        let mut all = BTreeMap::<_, DatabaseStats>::new();
+        let (mut all, mut first) = (BTreeMap::<_, DatabaseStats>::new(), None);
         for group in self.ctx.groups.shards() {
             let leads = u64::from(group.leads());
-            for (database, totals) in group.store.totals_by_database() {
-                let sum = all.entry(database).or_default();
+            let add = |sum: &mut DatabaseStats, totals: Totals| {
                 let (keys, expiring) = (totals.keys as u64, totals.expiring as u64);
                 sum.keys += keys;
                 sum.keys_with_expiry += expiring;
                 sum.keys_led += leads * keys;
                 sum.keys_led_with_expiry += leads * expiring;
+            };
+            // Each tick asks, and most clusters have only database 0.
+            if group.store.totals().databases == 0 {
+                add(first.get_or_insert_default(), group.store.totals());
+                continue;
+            }
+            for (database, totals) in group.store.totals_by_database() {
+                match database {
+                    Database::FIRST => add(first.get_or_insert_default(), totals),
+                    other => add(all.entry(other).or_default(), totals),
+                }
             }
         }
+        all.extend(first.map(|first| (Database::FIRST, first)));
         all
     }
 

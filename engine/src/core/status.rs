@@ -208,6 +208,7 @@ impl Core {
 
     /// From now on commands that add data are refused from `bytes` of [`Core::memory_bytes`] on.
     pub fn set_memory_budget(&mut self, bytes: u64) {
+        self.ctx.memory_reports.shared = None;
         self.ctx.config.memory_budget_bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
     }
 

@@ -95,6 +95,8 @@ impl Core {
                 group.raft.tick();
             }
             group.expire(now, out, tally);
+            group.store.forget_finished();
+            group.store.hand_over_garbage(drops);
             group.tick_snapshots(now, config, tally, drops);
             group.take_overdue_values(drops)
         });

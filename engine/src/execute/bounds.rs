@@ -5,7 +5,6 @@
 //! may meet a limit at all, or be more than a step.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use crate::command::encoding::{CommandView, Op};
 use crate::command::properties::Old;
@@ -168,7 +167,7 @@ fn fails_trial(bucket: &Bucket, write: &CommandView<'_>, now: LogClock) -> bool 
     let mut copies = Copies::new(0);
     for key in write.keys() {
         let item = bucket.get(key, now);
-        let collection = item.and_then(|item| item.value().collection()).map(Arc::clone);
+        let collection = item.and_then(|item| item.value().collection()).cloned();
         if !copies.covers(key) {
             copies.add(
                 key,

@@ -1,8 +1,6 @@
 //! The change that makes a key equal to a coordinator's copy of it, see
 //! [`crate::command::two_phase`].
 
-use std::sync::Arc;
-
 use crate::SlotId;
 use crate::command::Command;
 use crate::command::encoding::{Header, Op};
@@ -23,8 +21,9 @@ pub(crate) enum Change {
 #[derive(Debug)]
 pub(crate) enum Rows {
     /// It replaces whatever the key holds.
-    Whole(Arc<Collection>),
-    Edits(Vec<u8>),
+    Whole(Collection),
+    /// With their result, if a replica here may [take that](crate::store::Finished).
+    Edits(Vec<u8>, Option<Collection>),
 }
 
 impl Change {
@@ -43,7 +42,7 @@ impl Change {
         match self {
             Self::Command(command) => command.payload().len(),
             Self::Splice(_, key, Rows::Whole(rows)) => key.len() + rows.packed_bytes(),
-            Self::Splice(_, key, Rows::Edits(edits)) => key.len() + edits.len(),
+            Self::Splice(_, key, Rows::Edits(edits, _)) => key.len() + edits.len(),
         }
     }
 
@@ -58,7 +57,7 @@ impl Change {
     /// The memory of its collection, if no store has that.
     pub(super) fn built_bytes(&self) -> Option<usize> {
         let Self::Splice(.., Rows::Whole(rows)) = self else { return None };
-        (Arc::strong_count(rows) == 1).then(|| rows.memory_bytes())
+        (!rows.is_shared()).then(|| rows.memory_bytes())
     }
 
     /// The collection that it logs whole, if any.
@@ -66,14 +65,19 @@ impl Change {
         if let Self::Splice(.., Rows::Whole(rows)) = self { Some(rows) } else { None }
     }
 
-    /// As one part of an entry.
-    pub(crate) fn encode(self) -> Command {
+    /// As one part of an entry, and the collection that this leaves, if it is known.
+    pub(crate) fn encode(self) -> (Command, Option<Collection>) {
         match self {
-            Self::Command(command) => command,
+            Self::Command(command) => (command, None),
             Self::Splice(header, key, Rows::Whole(rows)) => {
-                header.with_flags(splice::REPLACES).encode(&[&key, &edit_from_nothing(&rows)])
+                let header = header.with_flags(splice::REPLACES);
+                let part = header.encode(&[&key, &edit_from_nothing(&rows)]);
+                // Two keys of a store never share a tree.
+                (part, Some(rows).filter(|it| !it.is_shared() && !it.is_large()))
             }
-            Self::Splice(header, key, Rows::Edits(edits)) => header.encode(&[&key, &edits]),
+            Self::Splice(header, key, Rows::Edits(edits, rows)) => {
+                (header.encode(&[&key, &edits]), rows)
+            }
         }
     }
 }

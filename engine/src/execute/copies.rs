@@ -1,8 +1,8 @@
 //! A coordinator's copies of keys, and the changes that make the keys equal to them.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::hash::BuildHasherDefault;
-use std::sync::Arc;
 
 use ahash::AHasher;
 use coracle_raft::LogIndex;
@@ -15,7 +15,7 @@ use crate::command::step::StepLimits;
 use crate::command::tiny_limits::effective;
 use crate::execute::carried_expiry::{CarriedExpiries, ShardTime};
 use crate::execute::change::{Change, Rows};
-use crate::execute::fetch::{Found, Probed};
+use crate::execute::fetch::{Found, Need, Probed};
 use crate::store::{Collection, Editor, Garbage, Item, Kind, LOG_TIME, Pair, Value, ValueRef};
 use crate::{SlotId, WallMillis};
 
@@ -42,6 +42,8 @@ pub(super) enum StringEdits {
 /// The copies of the keys that a pass has touched. Their values are in memory.
 pub(super) struct Copies {
     keys: KeyMap<Copied>,
+    /// The index of the key that was found last. A command asks for its key many times.
+    last: Cell<usize>,
     pub(super) string_edits: StringEdits,
     /// Bytes of all strings and edits.
     bytes: usize,
@@ -73,6 +75,8 @@ struct Copied {
     /// Its edits have made that collection larger.
     has_grown: bool,
     time: ShardTime,
+    /// How much of the key was fetched.
+    need: Need,
 }
 
 impl Copies {
@@ -81,6 +85,7 @@ impl Copies {
         let carried = CarriedExpiries::new(fetch_ms);
         Self {
             keys: KeyMap::default(),
+            last: Cell::new(0),
             string_edits: StringEdits::Whole,
             bytes: 0,
             key_bytes: 0,
@@ -109,7 +114,7 @@ impl Copies {
         let old_bytes = found.collection.as_ref().map_or(0, |it| it.bytes());
         let item = (version > 0).then(|| Item {
             pair: match &found.collection {
-                Some(collection) => Pair::new(key, Value::Collection(Arc::clone(collection))),
+                Some(collection) => Pair::new(key, Value::Collection(collection.clone())),
                 None => Pair::of_string(key, &found.value),
             },
             version: LogIndex::new(version.cast_unsigned()),
@@ -118,7 +123,8 @@ impl Copies {
         });
         let old_expiry = item.is_some().then_some(expires_at);
         let (has_new_value, edits, has_grown) = (false, Vec::new(), false);
-        let old_address = found.collection.as_ref().filter(|it| is_worth_renaming(it)).map(address);
+        let old_address =
+            found.collection.as_ref().filter(|it| is_worth_renaming(it)).map(Collection::address);
         let copied = Copied {
             old_expiry,
             item,
@@ -130,8 +136,26 @@ impl Copies {
             row_bytes: 0,
             has_grown,
             time,
+            need: found.need,
         };
-        self.keys.insert(key.into(), copied);
+        self.last.set(self.keys.insert_full(key.into(), copied).0);
+    }
+
+    #[inline]
+    fn index_of(&self, key: &[u8]) -> Option<usize> {
+        if self.keys.get_index(self.last.get()).is_none_or(|(last, _)| **last != *key) {
+            self.last.set(self.keys.get_index_of(key)?);
+        }
+        Some(self.last.get())
+    }
+
+    fn copy(&self, key: &[u8]) -> Option<&Copied> {
+        self.index_of(key).map(|index| &self.keys[index])
+    }
+
+    /// Whether the copy of a key was made with at least so much of it.
+    pub(super) fn has_at_least(&self, key: &[u8], need: Need) -> bool {
+        self.copy(key).is_some_and(|copied| copied.need >= need)
     }
 
     /// Puts the keys, and so their changes, in ascending order.
@@ -152,7 +176,7 @@ impl Copies {
 
     /// The item of a key, if it still has the value that was fetched, or edits of that.
     pub(super) fn original(&self, key: &[u8]) -> Option<&Item> {
-        self.keys.get(key).filter(|copied| !copied.has_new_value)?.item.as_ref()
+        self.copy(key).filter(|copied| !copied.has_new_value)?.item.as_ref()
     }
 
     /// Takes the edits that were made since the last call, and tells whether the collection is
@@ -195,21 +219,22 @@ impl Copies {
 
     /// Whether the key has a copy, whether it exists or not.
     pub(super) fn covers(&self, key: &[u8]) -> bool {
-        self.keys.contains_key(key)
+        self.index_of(key).is_some()
     }
 
     /// Whether the key has existed at any time of the pass.
     pub(super) fn has_existed(&self, key: &[u8]) -> bool {
-        self.keys.get(key).is_some_and(Copied::has_existed)
+        self.copy(key).is_some_and(Copied::has_existed)
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Option<&Item> {
-        self.keys.get(key)?.item.as_ref()
+        self.copy(key)?.item.as_ref()
     }
 
     pub(super) fn insert(&mut self, item: Item) -> Option<Item> {
-        let old = self.remove(item.key());
-        let copied = self.keys.get_mut(item.key()).expect("all keys were fetched");
+        let index = self.index_of(item.key()).expect("all keys were fetched");
+        let old = self.remove_at(index);
+        let copied = &mut self.keys[index];
         self.bytes += item.value().len();
         self.tree_bytes += own_tree_bytes(&item);
         (copied.item, copied.has_new_value, copied.was_created) = (Some(item), true, true);
@@ -217,25 +242,30 @@ impl Copies {
     }
 
     pub(super) fn remove(&mut self, key: &[u8]) -> Option<Item> {
-        let copied = self.keys.get_mut(key)?;
+        self.remove_at(self.index_of(key)?)
+    }
+
+    fn remove_at(&mut self, index: usize) -> Option<Item> {
+        let copied = &mut self.keys[index];
         let old = copied.item.take()?;
         self.bytes -= old.value().len() + std::mem::take(&mut copied.row_bytes) as usize;
         self.tree_bytes = self.tree_bytes.saturating_sub(own_tree_bytes(&old));
         // The workspace's own collections are freed at once, however many it makes.
-        if let Some(shared) = old.value().collection().filter(|it| Arc::strong_count(it) > 1) {
+        if let Some(shared) = old.value().collection().filter(|it| it.is_shared()) {
             self.garbage.removed(shared);
         }
         Some(old)
     }
 
-    /// As [`Bucket::edit`](crate::store::Bucket::edit).
+    /// As [`Bucket::edit_in`](crate::store::Bucket::edit_in).
     pub(super) fn edit<R>(
         &mut self,
         key: &[u8],
         kind: Kind,
         edit: impl FnOnce(&mut Editor<'_>) -> R,
     ) -> R {
-        let copied = self.keys.get_mut(key).expect("all keys were fetched");
+        let index = self.index_of(key).expect("all keys were fetched");
+        let copied = &mut self.keys[index];
         let item = copied.item.get_or_insert_with(|| {
             copied.has_new_value = true;
             Item::of_collection(key, Collection::new(kind), WRITTEN)
@@ -267,7 +297,8 @@ impl Copies {
         key: &[u8],
         change: impl FnOnce(&mut Item) -> R,
     ) -> Option<R> {
-        let copied = self.keys.get_mut(key)?;
+        let index = self.index_of(key)?;
+        let copied = &mut self.keys[index];
         let item = copied.item.as_mut()?;
         self.bytes -= item.value().len();
         let result = change(item);
@@ -278,26 +309,28 @@ impl Copies {
 
     /// Changes an existing key, but not its value, which therefore need not be logged again.
     pub(super) fn update_metadata(&mut self, key: &[u8], change: impl FnOnce(&mut Item)) {
-        if let Some(item) = self.keys.get_mut(key).and_then(|copied| copied.item.as_mut()) {
+        if let Some(item) = self.index_of(key).and_then(|at| self.keys[at].item.as_mut()) {
             change(item);
         }
     }
 
     /// The Unix time from which a key's time to live counts, if that is one of those fetched.
     pub(super) fn expiry_source(&self, key: &[u8]) -> Option<u64> {
-        self.keys.get(key)?.expiry_source(&self.carried)
+        self.copy(key)?.expiry_source(&self.carried)
     }
 
     /// The keys that have copies, and at most one change for each, with the renames first. Those
-    /// are made only if `bucket_count` is given.
+    /// are made only if `bucket_count` is given. With `keeps_rows`, edits come with their result.
     pub(super) fn into_changes(
         mut self,
         bucket_count: Option<u16>,
+        keeps_rows: bool,
     ) -> (Vec<Box<[u8]>>, Vec<Change>) {
         let mut changes = bucket_count.map_or(Vec::new(), |count| self.take_renames(count));
         let mut keys = Vec::with_capacity(self.keys.len());
+        changes.reserve(self.keys.len());
         for (key, copied) in std::mem::take(&mut self.keys) {
-            changes.extend(copied.into_change(&key, &self.carried));
+            changes.extend(copied.into_change(&key, &self.carried, keeps_rows));
             keys.push(key);
         }
         (keys, changes)
@@ -310,12 +343,15 @@ impl Copies {
         let left = self.keys.iter().filter(|(_, it)| has_left(it));
         let mut sources: BTreeMap<_, _> =
             left.filter_map(|(key, it)| Some((it.old_address?, key.clone()))).collect();
+        if sources.is_empty() {
+            return Vec::new();
+        }
         let (mut renames, mut emptied) = (Vec::new(), Vec::new());
         let mut room_bytes = effective(VALUE_BYTES_MAX);
         let bucket_of = |key: &[u8]| SlotId::of_key(key).bucket(bucket_count);
         for (key, copied) in self.keys.iter_mut().filter(|it| it.1.has_new_value) {
             let Some(item) = &copied.item else { continue };
-            let Some(at) = item.value().collection().map(address) else { continue };
+            let Some(at) = item.value().collection().map(Collection::address) else { continue };
             if sources.get(&at).is_some_and(|old| old != key && bucket_of(old) == bucket_of(key))
                 && let Some(old) = sources.remove(&at)
                 && let Some(left) = room_bytes.checked_sub(RENAME_BYTES + old.len() + key.len())
@@ -335,10 +371,6 @@ impl Copies {
     }
 }
 
-fn address(collection: &Arc<Collection>) -> usize {
-    Arc::as_ptr(collection).addr()
-}
-
 /// A rename needs an entry of its own or pieces, which is not worth it for a few rows.
 fn is_worth_renaming(collection: &Collection) -> bool {
     let limits = StepLimits::current();
@@ -347,7 +379,7 @@ fn is_worth_renaming(collection: &Collection) -> bool {
 
 /// The memory of an item's collection, unless the store has that too.
 fn own_tree_bytes(item: &Item) -> usize {
-    let own = item.value().collection().filter(|it| Arc::strong_count(it) == 1);
+    let own = item.value().collection().filter(|it| !it.is_shared());
     own.map_or(0, |it| it.memory_bytes())
 }
 
@@ -378,7 +410,12 @@ impl Copied {
     }
 
     /// What makes the key equal to its copy.
-    fn into_change(self, key: &[u8], carried: &CarriedExpiries) -> Option<Change> {
+    fn into_change(
+        self,
+        key: &[u8],
+        carried: &CarriedExpiries,
+        keeps_rows: bool,
+    ) -> Option<Change> {
         let header = |op| Header::new(op, SlotId::of_key(key), WallMillis(0));
         let Some(item) = &self.item else {
             return self.has_existed().then(|| Change::Command(header(Op::Del).encode(&[key])));
@@ -405,8 +442,13 @@ impl Copied {
         // It is new, or shorter than its edits. Of a remote one there are only the edits.
         let is_whole = !collection.is_empty()
             && (self.has_new_value || collection.packed_bytes() < self.edits.len());
-        let rows =
-            if is_whole { Rows::Whole(Arc::clone(collection)) } else { Rows::Edits(self.edits) };
+        let rows = match is_whole {
+            true => Rows::Whole(collection.clone()),
+            false => {
+                let keeps = keeps_rows && !collection.is_empty();
+                Rows::Edits(self.edits, keeps.then(|| collection.clone()))
+            }
+        };
         Some(Change::Splice(header, key.into(), rows))
     }
 }

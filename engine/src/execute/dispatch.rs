@@ -53,9 +53,7 @@ pub(super) fn apply(
     budget: &WorkBudget,
 ) -> Reply {
     bucket.sweep_some(command.clock, &mut values.events);
-    for key in command.view.keys() {
-        bucket.remove_if_expired(key, command.clock, &mut values.events);
-    }
+    bucket.remove_expired(&command.view, command.clock, &mut values.events);
     match command.view.op.properties() {
         Properties { access: Access::Read, .. } => Reply::error("ERR a read stands in the log"),
         Properties { on: Role::Shard, .. } => write(Items::Bucket(bucket), values, command, budget),
@@ -88,7 +86,8 @@ pub(super) fn count_strings(
     view: &CommandView<'_>,
     budget: &WorkBudget,
 ) -> Result<(), CommandError> {
-    let lengths = view.keys().map(|key| items.get(key, clock).map_or(0, |it| it.value().len()));
+    let lengths =
+        view.keys().map(|key| items.get(view, key, clock).map_or(0, |it| it.value().len()));
     match view.op.properties().cost {
         Cost::Constant | Cost::Heavy => Ok(()),
         Cost::Linear => budget.scan_strings(lengths.sum()),

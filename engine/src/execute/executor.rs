@@ -1,5 +1,7 @@
 //! Calls the handler of one command on copies of its keys. Time stands still meanwhile.
 
+use std::sync::LazyLock;
+
 use ahash::RandomState;
 use coracle_raft::Payload;
 
@@ -17,6 +19,9 @@ use crate::execute::work_budget::WorkBudget;
 use crate::store::LogClock;
 use crate::values::cache::Cache;
 use crate::values::located::Fetched;
+
+/// Copies have no checksums, and no values in the log.
+static NO_ENTRY: LazyLock<Payload> = LazyLock::new(Payload::empty);
 
 /// Executes the commands of one pass, or of one probe.
 pub(super) struct Executor {
@@ -58,7 +63,7 @@ impl Executor {
             self.lookups += values.lookups;
             return reply.expect("all values are in memory, and time stands still");
         }
-        let (view, payload) = (*view, &Payload::new(view.bytes(), 0));
+        let (view, payload) = (*view, &*NO_ENTRY);
         let command =
             LogCommand { view, payload, location: None, index: WRITTEN, clock, needs_reply: true };
         values.events = std::mem::take(&mut self.events);

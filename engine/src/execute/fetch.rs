@@ -86,7 +86,7 @@ pub(crate) struct Found {
     /// Empty if it was not asked for.
     pub(crate) value: Vec<u8>,
     /// In place of `value`. It has no rows if they were not sent.
-    pub(crate) collection: Option<Arc<Collection>>,
+    pub(crate) collection: Option<Collection>,
     /// When its shard was read.
     pub(crate) time: ShardTime,
     /// No script that has used it was told a later `TIME`, in microseconds.
@@ -210,7 +210,7 @@ pub(super) fn fetch(
             && let Some(collection) = item.and_then(|item| item.value().collection())
         {
             let rows = match number < counted && view.flags & WITH_ROWS != 0 {
-                true if is_local => Reply::Value(Slice::of_object(Arc::clone(collection))),
+                true if is_local => Reply::Value(Slice::of_object(Arc::new(collection.clone()))),
                 true => encoded_rows(collection, view.flags),
                 false => Reply::Null,
             };
@@ -342,12 +342,12 @@ impl ShardState {
         };
         let kind = Kind::from_code(u8::try_from(kind).ok()?)?;
         let collection = match rows {
-            Reply::Value(handle) => handle.into_object()?,
+            Reply::Value(handle) => Arc::unwrap_or_clone(handle.into_object()?),
             Reply::Bulk(rows) => {
                 self.bytes += rows.len();
-                Arc::new(Collection::from_rows(kind, decode_rows(&rows)?))
+                Collection::from_rows(kind, decode_rows(&rows)?)
             }
-            _ => Arc::new(Collection::new(kind)),
+            _ => Collection::new(kind),
         };
         self.keys.get_mut(usize::try_from(number).ok()?)?.collection = Some(collection);
         Some(())

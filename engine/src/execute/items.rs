@@ -1,5 +1,6 @@
 //! The places in which [`Keys`](super::keys::Keys) finds keys.
 
+use crate::command::encoding::CommandView;
 use crate::execute::copies::Copies;
 use crate::store::{Bucket, Item, LogClock};
 
@@ -16,11 +17,12 @@ pub(super) enum Items<'a> {
 }
 
 impl Items<'_> {
+    /// `key` is usually one of `of`.
     #[inline]
-    pub(super) fn get(&self, key: &[u8], clock: LogClock) -> Option<&Item> {
+    pub(super) fn get(&self, of: &CommandView<'_>, key: &[u8], clock: LogClock) -> Option<&Item> {
         match self {
-            Self::Shared(bucket) => bucket.get(key, clock),
-            Self::Bucket(bucket) => bucket.get(key, clock),
+            Self::Shared(bucket) => bucket.get_in(of.slot_of(key), key, clock),
+            Self::Bucket(bucket) => bucket.get_in(of.slot_of(key), key, clock),
             Self::Copies(copies) => copies.get(key),
             Self::Snapshot(items) => {
                 items.binary_search_by_key(&key, |item| item.key()).ok().map(|at| &items[at])

@@ -150,7 +150,7 @@ impl<'a> Keys<'a> {
     /// Looks up a key of any type.
     #[inline]
     pub(super) fn entry(&self, key: &[u8]) -> Result<Option<Entry<'_>>, Stop> {
-        let item = self.items.get(key, self.clock);
+        let item = self.items.get(self.view, key, self.clock);
         let item = if self.origin.is_some() { item } else { readable(item, self.now)? };
         self.lookups.set(self.lookups.get().and(item.is_some()));
         Ok(item.map(Entry))
@@ -165,7 +165,8 @@ impl<'a> Keys<'a> {
         if count <= 1 || count == self.view.keys().count() as u64 {
             return seen;
         }
-        let exist = self.view.keys().map(|key| self.items.get(key, self.clock).is_some());
+        let exist =
+            self.view.keys().map(|key| self.items.get(self.view, key, self.clock).is_some());
         exist.fold(KeyLookups::default(), KeyLookups::and)
     }
 
@@ -335,7 +336,7 @@ impl<'a> Keys<'a> {
     /// Makes computed bytes the value of a key, which keeps its expiry. They are no long string.
     pub(super) fn put_string(&mut self, key: &[u8], bytes: Vec<u8>) {
         let Origin { payload, index, .. } = self.origin();
-        let old = self.items.get(key, self.clock);
+        let old = self.items.get(self.view, key, self.clock);
         let (checksum, expires_at) = old.map_or((0, 0), |old| (old.checksum, old.expires_at));
         let (value, checksum) = (Value::Memory(bytes), fold_checksum(checksum, payload));
         let old = self.insert(
@@ -374,7 +375,7 @@ impl<'a> Keys<'a> {
             bytes.resize(len, 0);
             edit(bytes)
         };
-        let mut bytes = match self.items.get(key, self.clock) {
+        let mut bytes = match self.items.get(self.view, key, self.clock) {
             None => Vec::with_capacity(len),
             Some(old) if matches!(old.value(), ValueRef::Log(_) | ValueRef::Collection(_)) => {
                 self.values.get_mut().copy(old, len)
@@ -413,9 +414,13 @@ impl<'a> Keys<'a> {
             debug_assert!(result.is_ok() || !editor.is_changed(), "an error changes nothing");
             result.map(|result| (result, editor.is_changed(), editor.is_empty()))
         };
-        let version = self.origin().index;
+        let (version, view) = (self.origin().index, self.view);
         let (result, is_changed, is_emptied) = match self.items_mut() {
-            ItemsMut::Bucket(bucket) => bucket.edit(key, (kind, version), edit),
+            ItemsMut::Bucket(bucket) => {
+                bucket.edit_in((view.slot_of(key), key), (kind, version), |item, garbage| {
+                    item.edit(version, garbage, None, edit)
+                })
+            }
             ItemsMut::Copies(copies) => copies.edit(key, kind, edit),
         }?;
         if is_changed {
@@ -455,8 +460,9 @@ impl<'a> Keys<'a> {
 
     /// Removes a key; whether it existed.
     pub(super) fn remove(&mut self, key: &[u8]) -> bool {
+        let view = self.view;
         let old = match self.items_mut() {
-            ItemsMut::Bucket(bucket) => bucket.remove(key),
+            ItemsMut::Bucket(bucket) => bucket.remove_in(view.slot_of(key), key),
             ItemsMut::Copies(copies) => copies.remove(key),
         };
         self.values.get_mut().forget(old.as_ref());
@@ -541,8 +547,9 @@ impl<'a> Keys<'a> {
 
     #[inline]
     fn insert(&mut self, key: &[u8], item: Item) -> Option<Item> {
+        let view = self.view;
         let old = match self.items_mut() {
-            ItemsMut::Bucket(bucket) => bucket.insert(item),
+            ItemsMut::Bucket(bucket) => bucket.insert_in(view.slot_of(key), item),
             ItemsMut::Copies(copies) => copies.insert(item),
         };
         self.note_value(key, old.is_none());

@@ -68,7 +68,7 @@ pub(super) fn apply(
 ) {
     let (key, has_writer) = (note.key(), note.number(1) != 0);
     if note.flags & WAS_MISSING != 0 && !planted(Bug::DeadKeyReplacedSilently) {
-        bucket.remove_if_expired(key, clock, events);
+        bucket.remove_if_expired(note.slot_of(key), key, clock, events);
     }
     let is_old = note.flags & WAS_ASSUMED != 0 && bucket.get(key, clock).is_some();
     if has_writer {

@@ -17,6 +17,7 @@ use crate::values::located::Wanted;
 const FIELD_BYTES: usize = 9;
 
 /// Calls `run` for a command without a session, and for the first attempt of any other.
+#[inline]
 pub(super) fn execute(
     bucket: &mut Bucket,
     command: LogCommand<'_>,

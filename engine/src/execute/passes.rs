@@ -231,6 +231,7 @@ impl Workspace {
             (results, has_failed) =
                 self.execute_batch(&batch[..results.len() - 1], run, &mut || false);
         }
+        has_failed &= !(planted(Bug::AbortedPassCounts) && self.budget.is_exceeded());
         let is_guess = !has_failed
             && !self.pass.has_skipped
             && !self.pass.has_unanswered_calls()
@@ -256,8 +257,10 @@ impl Workspace {
             (copies.into_keys(), Ok(Vec::new()))
         } else {
             let Setting { allowance, bucket_count, .. } = self.setting;
-            let (keys, mut changes) =
-                copies.into_changes((allowance != Allowance::Log).then_some(bucket_count));
+            let (keys, mut changes) = copies.into_changes(
+                (allowance != Allowance::Log).then_some(bucket_count),
+                self.room_bytes().is_none(),
+            );
             if let Some(notes) = self.pass.notes.take() {
                 let was_missing = |key: &[u8]| self.known.get(key).is_none_or(|it| it.version <= 0);
                 notes.append_to(&mut changes, self.setting.is_blind, was_missing);

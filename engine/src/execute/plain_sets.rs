@@ -1,6 +1,8 @@
 //! The pass of a batch that has only `SET` and `MSET` without options. Their arguments are their
 //! changes, so it needs no copies.
 
+use std::cmp::Reverse;
+
 use crate::command::Command;
 use crate::command::encoding::{Header, Op};
 use crate::command::step::StepLimits;
@@ -9,8 +11,12 @@ use crate::execute::change::Change;
 use crate::execute::passes::{Evaluation, Executed, FULL_BYTES};
 use crate::{Reply, SlotId, WallMillis};
 
-/// `None` for any other batch, and for one that might meet a limit.
-pub(crate) fn evaluate<'a>(batch: impl Iterator<Item = &'a Command>) -> Option<Evaluation> {
+/// `None` for any other batch, and for one that might meet a limit. Nothing was read, so only an
+/// attempt that `has_locks` needs to know the touched keys.
+pub(crate) fn evaluate<'a>(
+    batch: impl Iterator<Item = &'a Command>,
+    has_locks: bool,
+) -> Option<Evaluation> {
     let (mut pairs, mut results, mut bytes) = (Vec::new(), Vec::new(), 0);
     for command in batch {
         let view = command.view();
@@ -24,20 +30,31 @@ pub(crate) fn evaluate<'a>(batch: impl Iterator<Item = &'a Command>) -> Option<E
             return None;
         }
         let mut args = view.args();
-        pairs.extend(std::iter::from_fn(|| args.next().zip(args.next())));
+        while let (Some(key), Some(value)) = (args.next(), args.next()) {
+            pairs.push((SlotId::of_key(key), pairs.len(), key, value));
+        }
         results.push(Executed { reply: Reply::OK, publications: Vec::new() });
     }
-    // The last value of a key counts.
-    pairs.reverse();
-    pairs.sort_by_key(|&(key, _)| key);
-    pairs.dedup_by_key(|&mut (key, _)| key);
-    let change = |&(key, value): &(&[u8], &[u8])| {
-        let header = Header::new(Op::Set, SlotId::of_key(key), WallMillis(0));
-        Change::Command(header.encode(&[key, value]))
-    };
+    // The last value of a key counts. Slots are faster to compare than keys with a common prefix.
+    pairs.sort_unstable_by_key(|&(slot, position, ..)| (slot, Reverse(position)));
+    let mut changes = Vec::with_capacity(pairs.len());
+    for in_slot in pairs.chunk_by_mut(|a, b| a.0 == b.0) {
+        in_slot.sort_by_key(|&(_, _, key, _)| key);
+        for same in in_slot.chunk_by(|a, b| a.2 == b.2) {
+            let (slot, _, key, value) = same[0];
+            let header = Header::new(Op::Set, slot, WallMillis(0));
+            changes.push(Change::Command(header.encode(&[key, value])));
+        }
+    }
+    let mut touched = Vec::new();
+    if has_locks {
+        touched.extend(pairs.iter().map(|&(_, _, key, _)| Box::from(key)));
+        touched.sort_unstable();
+        touched.dedup();
+    }
     Some(Evaluation {
-        changes: Ok(pairs.iter().map(change).collect()),
-        touched: pairs.iter().map(|&(key, _)| key.into()).collect(),
+        changes: Ok(changes),
+        touched,
         needs_memory: true,
         ..Evaluation::of_results(results)
     })

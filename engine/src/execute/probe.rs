@@ -5,8 +5,6 @@
 //! version by now. Otherwise it has two strings for each command, up to one that removes the key:
 //! the reply as a session would save it, and a byte of flags followed by the edits.
 
-use std::sync::Arc;
-
 use crate::command::Command;
 use crate::command::encoding::{CommandView, Op};
 use crate::command::properties::Role;
@@ -59,7 +57,7 @@ pub(super) fn answer(
         return Ok(Reply::Null);
     };
     let (mut copies, mut executor) = (Copies::new(0), Executor::new(probe.at.0));
-    let collection = Some(Arc::clone(collection));
+    let collection = Some(collection.clone());
     copies.add(key, &Found { version: version(item), collection, ..Found::default() });
     let (mut answers, mut bytes) = (Vec::new(), 0);
     let is_step = allowance == Allowance::Step;

@@ -143,7 +143,7 @@ impl Workspace {
             return self.fail_call(arity_error(spec, args, error));
         }
         let result = match spec.scope {
-            _ if spec.has_flag("noscript") || spec.id == CommandId::KvOnce => {
+            _ if spec.is_noscript() || spec.id == CommandId::KvOnce => {
                 Err(CommandError::other(NOT_ALLOWED))
             }
             Scope::Data => self.call_on_keys(spec, args, source),
@@ -177,19 +177,7 @@ impl Workspace {
     ) -> Result<Reply, CommandError> {
         let mut command =
             decode_call(self.script.selection, spec, args, WallMillis(self.setting.wall))?;
-        // Only the result is logged, so this needs no feature level.
-        command.round_decimals();
-        if self.setting.level >= FeatureLevel::V5 {
-            command.dump_any_type();
-        }
-        if self.setting.level >= FeatureLevel::V6 {
-            command.keep_sparse();
-            command.touch_unchanged();
-            // For a script, `SORT` hides the order of a set, as in Redis.
-            if !matches!(spec.id, CommandId::Sort | CommandId::SortRo) {
-                command.keep_order();
-            }
-        }
+        command.use_forms_of_scripts(self.setting.level);
         let view = command.view();
         if self.setting.level < FeatureLevel::NEWEST {
             self.check_level(view.level(), "this command works")?;

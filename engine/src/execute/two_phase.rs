@@ -15,7 +15,7 @@ use crate::execute::notes;
 use crate::execute::values::Values;
 use crate::planted::{Bug, planted};
 use crate::store::{Attempt, Bucket, Item, Kind, LogClock, Pair, REPLY_BYTES, decode_reply};
-use crate::{EventName, Reply};
+use crate::{EventName, Reply, SlotId};
 
 /// Locking or changing a key takes about as long as looking at so many elements.
 const KEY_WORK: u64 = 16;
@@ -213,38 +213,42 @@ impl Entry<'_, '_> {
         let LogCommand { index: version, clock, .. } = self.command;
         let is_noted = has_early_notes(transaction) || self.apply_notes(transaction);
         // All at once: the new key of one rename may be the old key of another.
-        let renames = transaction.renames().then(|| transaction.parts().filter(|it| it.renames()));
-        let renamed = renames.into_iter().flatten().map(|part| self.bucket.take(part.key()));
-        let mut renamed = renamed.collect::<Vec<_>>().into_iter();
+        let mut renamed = Vec::new();
+        if transaction.renames() {
+            let renames = transaction.parts().filter(|it| it.renames());
+            renamed.extend(renames.map(|part| self.bucket.take(part.key())));
+            renamed.reverse();
+        }
         for part in transaction.parts().filter(is_change) {
-            let key = if part.renames() { part.arg(1) } else { part.key() };
-            let moved = part.renames().then(|| renamed.next()).flatten().flatten();
+            let (slot, key) = match part.renames() {
+                true => (SlotId::of_key(part.arg(1)), part.arg(1)),
+                false => (part.slot, part.key()),
+            };
+            let moved = if part.renames() { renamed.pop().flatten() } else { None };
             let expiry = expiry_after(&part, self.bucket, key, clock);
             if !is_noted {
-                part.keys().for_each(|key| self.values.events.push(EventName::Unknown, key));
+                part.own_keys().for_each(|key| self.values.events.push(EventName::Unknown, key));
             } else if expiry.is_none() {
                 self.values.events.push(EventName::Expired, key);
             }
             let old = match (part.op, expiry) {
-                (Op::Del, _) | (_, None) if self.bucket.get(key, clock).is_none() => {
-                    self.bucket.note_transient(key, version);
-                    self.bucket.remove(key)
+                (Op::Del, _) | (_, None) => {
+                    if self.bucket.get_in(slot, key, clock).is_none() {
+                        self.bucket.note_transient(key, version);
+                    }
+                    self.bucket.remove_in(slot, key)
                 }
-                (Op::Del, _) | (_, None) => self.bucket.remove(key),
                 (Op::Set, Some(expires_at)) => {
                     let pair = Pair::of_string(key, part.arg(1));
                     let checksum = coracle_crc::crc32c(part.bytes());
-                    self.bucket.insert(Item { pair, version, expires_at, checksum })
+                    self.bucket.insert_in(slot, Item { pair, version, expires_at, checksum })
                 }
                 (Op::RenameInSlot, Some(expires_at)) => moved.and_then(|mut item| {
                     let pair = Pair::new(key, item.pair.take_value());
-                    self.bucket.insert(Item { pair, version, expires_at, ..item })
+                    self.bucket.insert_in(slot, Item { pair, version, expires_at, ..item })
                 }),
-                (op, Some(at)) => {
-                    let old = (op == Op::Splice).then(|| self.splice(&part)).flatten();
-                    self.bucket.update(key, |item| (item.expires_at, item.version) = (at, version));
-                    old
-                }
+                (Op::Splice, Some(expires_at)) => self.splice(&part, expires_at),
+                (_, Some(expires_at)) => self.set_expiry(key, expires_at),
             };
             self.values.forget(old.as_ref());
         }
@@ -254,22 +258,44 @@ impl Entry<'_, '_> {
     ///
     /// The key has the version that the edits were made on, so they fit. If they did not, all
     /// replicas would stop at the same edit.
-    fn splice(&mut self, part: &CommandView<'_>) -> Option<Item> {
-        let (key, kind) = (part.key(), Kind::from_code(part.flags & splice::KIND)?);
+    fn splice(&mut self, part: &CommandView<'_>, expires_at: u64) -> Option<Item> {
+        let (slot, key, edits, version) = (part.slot, part.key(), part.arg(1), self.command.index);
+        let Some(kind) = Kind::from_code(part.flags & splice::KIND) else {
+            return self.set_expiry(key, expires_at);
+        };
         // An edit has a few bytes at least, and takes as long as looking at as many elements.
-        self.values.work += part.arg(1).len() as u64;
+        self.values.work += edits.len() as u64;
         let replaces = part.flags & splice::REPLACES != 0;
         let has_expired = || self.bucket.get(key, self.command.clock).is_none();
         if planted(Bug::EditsExpireWhileLocked) && !replaces && has_expired() {
-            return None;
+            return self.set_expiry(key, expires_at);
         }
         let removes = replaces && !(planted(Bug::EditsOnExpiredRows) && has_expired());
-        let old = removes.then(|| self.bucket.remove(key)).flatten();
-        let current = self.bucket.peek(key).and_then(|item| item.value().collection());
-        if replaces || current.is_some_and(|it| it.kind() == kind) {
-            self.bucket.edit(key, (kind, self.command.index), |rows| rows.replay(part.arg(1)));
+        let old = removes.then(|| self.bucket.remove_in(slot, key)).flatten();
+        let current = if removes { None } else { self.bucket.peek_in(slot, key) };
+        let current = current.and_then(|item| Some((item.version, item.value().collection()?)));
+        if !replaces && current.is_none_or(|(_, rows)| rows.kind() != kind) {
+            return self.set_expiry(key, expires_at);
         }
+        // The nodes that a clone keeps are counted by the edits.
+        let is_cloned = current.is_some_and(|(_, rows)| rows.is_large() && rows.is_shared());
+        let base = current.map(|(version, rows)| (version, rows.checksum()));
+        let finished = if is_cloned { None } else { self.bucket.take_finished(part, base) };
+        self.bucket.edit_in((slot, key), (kind, version), |item, garbage| {
+            match finished {
+                Some(rows) => drop(item.replace_rows(rows)),
+                None => _ = item.edit(version, garbage, None, |rows| rows.replay(edits)),
+            }
+            (item.expires_at, item.version) = (expires_at, version);
+        });
         old
+    }
+
+    /// Changes a key, if it exists, but not its value. So it replaces no item.
+    fn set_expiry(&mut self, key: &[u8], expires_at: u64) -> Option<Item> {
+        let version = self.command.index;
+        self.bucket.update(key, |item| (item.expires_at, item.version) = (expires_at, version));
+        None
     }
 }
 
@@ -279,6 +305,7 @@ pub(super) const fn is_change(part: &CommandView<'_>) -> bool {
 }
 
 /// The expiry that such a part gives to a key; `None` if that is past.
+#[inline]
 pub(super) fn expiry_after(
     part: &CommandView<'_>,
     bucket: &Bucket,
@@ -288,7 +315,9 @@ pub(super) fn expiry_after(
     match part.time_to_live() {
         Some(ms) => clock.expiry_in(ms),
         None if part.flags & set::KEEP_TTL != 0 => {
-            Some(bucket.peek(key).map_or(0, |item| item.expires_at))
+            let has_any = bucket.totals().expiring > 0;
+            let item = has_any.then(|| bucket.peek_in(part.slot_of(key), key)).flatten();
+            Some(item.map_or(0, |item| item.expires_at))
         }
         None if part.expires_at() == 0 => Some(0),
         None if part.expires_at() < 0 => {

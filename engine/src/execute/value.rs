@@ -35,7 +35,7 @@ impl<'a> Entry<'a> {
     /// Its collection, or the rows of its string.
     #[inline]
     pub(super) fn rows(self) -> Option<&'a Collection> {
-        self.0.value().collection().map(|it| &**it)
+        self.0.value().collection()
     }
 
     /// Its expiry by the log clock; 0 if it has none.

@@ -113,6 +113,8 @@ impl Workspace {
                 && !self.known.contains_key(key)
                 && let Some(found) = source(key, needs_of(view).1)
             {
+                self.pass.progress.note_snapshot(found.snapshot);
+                self.copies.add(key, &found);
                 self.known.insert(key.into(), found);
             }
         }
@@ -149,11 +151,12 @@ impl Workspace {
             };
             let is_long = item.value().collection().is_some_and(|it| it.kind() == Kind::String);
             let need = if is_long { need.max(Need::Rows) } else { need };
-            if self.known[key].need < need.min(Need::Rows) {
+            is_remote |= item.is_emptied() && need >= Need::Rows;
+            let least = need.min(Need::Rows);
+            if !self.copies.has_at_least(key, least) && self.known[key].need < least {
                 self.ask(Question::Key(key.into(), wanted.max(need)));
                 is_short = true;
             }
-            is_remote |= need >= Need::Rows && self.is_remote(key);
         }
         self.budget.set_held(self.held_bytes());
         let reply = match () {
@@ -267,7 +270,9 @@ impl Workspace {
 
 /// What a command needs of its keys, and what is asked for if one was not fetched.
 fn needs_of(view: &CommandView<'_>) -> (Need, Need) {
-    let is_generous = view.op != Op::Del && view.keys().nth(GENEROUS_KEYS_MAX).is_none();
+    let has_few_keys =
+        view.arg_count() <= GENEROUS_KEYS_MAX || view.keys().nth(GENEROUS_KEYS_MAX).is_none();
+    let is_generous = view.op != Op::Del && has_few_keys;
     let need = Need::of(view);
     (need, if is_generous { need.max(Need::Rows) } else { need })
 }

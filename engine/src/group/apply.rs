@@ -6,8 +6,9 @@ use std::mem;
 
 use coracle_raft::{LogIndex, LogPosition};
 
+use crate::command::client_id;
 use crate::command::encoding::{CommandView, Op};
-use crate::command::{Command, client_id};
+use crate::command::two_phase::RECEIPTS;
 use crate::execute::log_command::LogCommand;
 use crate::execute::values::{FOREIGN_SLOT, Values};
 use crate::group::blocked_buckets::BlockedStep;
@@ -19,7 +20,7 @@ use crate::group::{Committed, Group};
 use crate::planted::{Bug, planted};
 use crate::reply::ErrorKinds;
 use crate::request::{Outbox, Task, TaskOutcome};
-use crate::store::{LogClock, PREFETCHED_KEYS, Store, prefetch};
+use crate::store::{LogClock, PREFETCHED_KEYS, Prefetch};
 use crate::values::located::{Fetched, Wanted};
 use crate::{Database, EventName, Reply, execute};
 
@@ -41,7 +42,9 @@ impl Group {
         {
             // The first ones were looked for with those of other groups.
             if count > 0 && count % PREFETCHED_KEYS == 0 {
-                prefetch(self.coming());
+                let mut prefetch = Prefetch::default();
+                self.prefetch_coming(&mut prefetch);
+                prefetch.finish();
             }
             let Some(next) = self.queue.pop_front() else { break };
             let index = next.position.index;
@@ -77,12 +80,15 @@ impl Group {
             })
     }
 
-    /// The next commands for the store, for [`prefetch`].
-    pub(crate) fn coming(&self) -> impl Iterator<Item = (&Store, &Command)> {
-        let next = first_of(&self.queue);
-        let writes = next.filter_map(|next| next.command.as_ref().ok()?.as_ref());
-        let reads = first_of(self.reads.ready()).map(|task| &task.command);
-        writes.chain(reads).map(|command| (&self.store, command))
+    /// Adds the next commands for the store.
+    #[inline]
+    pub(crate) fn prefetch_coming<'a>(&'a self, prefetch: &mut Prefetch<'a>) {
+        for next in first_of(&self.queue) {
+            if let Ok(Some(command)) = &next.command {
+                prefetch.add(&self.store, command);
+            }
+        }
+        first_of(self.reads.ready()).for_each(|task| prefetch.add(&self.store, &task.command));
     }
 
     fn apply_entry(&mut self, entry: Committed, turn: &mut Turn<'_, '_>) {
@@ -166,6 +172,9 @@ impl Group {
         clock: LogClock,
         turn: &mut Turn<'_, '_>,
     ) {
+        if !view.has_forward_tag() && view.flags & RECEIPTS == 0 {
+            return;
+        }
         let own = view.forward_tag().map(|tag| (view.slot, tag, Reply::OK));
         let others = view.receipts().map(|(slot, tag, it)| (slot, tag, Reply::Bulk(it.to_vec())));
         for (slot, tag, reply) in own.into_iter().chain(others) {
@@ -178,15 +187,16 @@ impl Group {
 
     /// Executes a command, unless it must wait for a value, or behind one that does.
     #[inline]
-    fn execute_in_order(&mut self, bucket: usize, step: BlockedStep, turn: &mut Turn<'_, '_>) {
+    fn execute_in_order(&mut self, bucket: usize, mut step: BlockedStep, turn: &mut Turn<'_, '_>) {
         if self.blocked.holds(bucket) && !planted(Bug::StalledBucketOvertaken) {
             self.blocked.push(bucket, step);
-        } else if let Some((wanted, first)) = self.execute(bucket, step, &Fetched::new(), turn) {
-            self.block(bucket, wanted, Fetched::new(), first, VecDeque::new(), turn);
+        } else if let Err(wanted) = self.execute(bucket, &mut step, &Fetched::new(), turn) {
+            self.block(bucket, wanted, Fetched::new(), step, VecDeque::new(), turn);
         }
     }
 
     /// Removes up to `max` keys that are due from every bucket.
+    #[cold]
     fn sweep(&mut self, index: LogIndex, clock: LogClock, max: usize, turn: &mut Turn<'_, '_>) {
         for bucket in 0..self.store.buckets().len() {
             if self.blocked.holds(bucket) {
@@ -202,6 +212,7 @@ impl Group {
 
     /// Forgets all keys. What waits in its bucket comes before this and leaves nothing behind; no
     /// client waits for what it would answer, see [`Group::can_apply`].
+    #[cold]
     fn flush(&mut self, index: LogIndex, turn: &mut Turn<'_, '_>) {
         while let Some(bucket) = self.blocked.any() {
             self.journal.skip_to(index);
@@ -220,6 +231,7 @@ impl Group {
 
     /// Forgets the keys of one database. What waits in a bucket may concern another one, so there
     /// the flush waits in line, and later reads behind it.
+    #[cold]
     fn flush_database(
         &mut self,
         index: LogIndex,
@@ -232,61 +244,64 @@ impl Group {
         }
     }
 
-    /// Does what is next in a bucket's line; gives it back with the values that it lacks, or with
-    /// none if they cannot be read any more.
+    /// Does what is next in a bucket's line. The error has the values that it lacks, or none if
+    /// they cannot be read any more.
     fn execute(
         &mut self,
         bucket: usize,
-        step: BlockedStep,
+        step: &mut BlockedStep,
         fetched: &Fetched,
         turn: &mut Turn<'_, '_>,
-    ) -> Option<(Vec<Wanted>, BlockedStep)> {
-        match step {
-            BlockedStep::Write { index, ref command, .. } if self.skipped.contains(&index) => {
-                self.leave_no_receipt(bucket, command);
-            }
-            BlockedStep::Write { ref command, .. } if self.missing.hold_up(bucket, command) => {
-                return Some((Vec::new(), step));
-            }
-            BlockedStep::Write { index, command, location, before, clock, task } => {
-                let (view, payload, needs_reply) =
-                    (command.view(), command.payload(), task.is_some());
-                let applied = LogCommand { view, payload, location, index, clock, needs_reply };
-                let raft = turn.cache.is_on().then_some(&self.raft);
-                let mut values = Values::new(turn.cache, raft, fetched);
-                let mut kinds = ErrorKinds::default();
-                if view.op == Op::Finish {
-                    self.locks.note_finish(&self.store.buckets()[bucket], &view, index);
-                }
-                turn.polls.note_write(&self.store.buckets()[bucket], &view);
-                mem::swap(&mut values.events, turn.events);
-                let result =
-                    execute::apply(&mut self.store, bucket, &mut values, applied, &mut kinds);
-                mem::swap(&mut values.events, turn.events);
-                #[cfg(any(test, feature = "testing"))]
-                if values.has_met_limit {
-                    turn.tally.entry_at_limit = Some((self.id, index));
-                }
-                let Values { work, lookups, .. } = values;
-                self.record_events(index, turn);
-                match result {
-                    Ok(reply) => {
-                        turn.tally.work += work;
-                        if view.op.is_two_phase() {
-                            self.locks.note_change();
-                        }
-                        if let Some(task) = task {
-                            turn.tally.lookups += lookups;
-                            self.answer(task, reply, &kinds, turn);
-                        }
-                    }
-                    Err(wanted) => {
-                        let step =
-                            BlockedStep::Write { index, command, location, before, clock, task };
-                        return Some((wanted, step));
-                    }
-                }
-            }
+    ) -> Result<(), Vec<Wanted>> {
+        let &mut BlockedStep::Write { index, ref command, location, clock, ref mut task, .. } =
+            step
+        else {
+            self.execute_other(bucket, step, turn);
+            return Ok(());
+        };
+        if self.skipped.contains(&index) {
+            self.leave_no_receipt(bucket, command);
+            self.bucket_changed(bucket, turn.tally);
+            return Ok(());
+        } else if self.missing.hold_up(bucket, command) {
+            return Err(Vec::new());
+        }
+        let (view, payload, needs_reply) = (command.view(), command.payload(), task.is_some());
+        let applied = LogCommand { view, payload, location, index, clock, needs_reply };
+        let raft = turn.cache.is_on().then_some(&self.raft);
+        let mut values = Values::new(turn.cache, raft, fetched);
+        let mut kinds = ErrorKinds::default();
+        if view.op == Op::Finish {
+            self.locks.note_finish(&self.store.buckets()[bucket], &view, index);
+        }
+        turn.polls.note_write(&self.store.buckets()[bucket], &view);
+        mem::swap(&mut values.events, turn.events);
+        let result = execute::apply(&mut self.store, bucket, &mut values, applied, &mut kinds);
+        mem::swap(&mut values.events, turn.events);
+        #[cfg(any(test, feature = "testing"))]
+        if values.has_met_limit {
+            turn.tally.entry_at_limit = Some((self.id, index));
+        }
+        let Values { work, lookups, .. } = values;
+        self.record_events(index, turn);
+        let reply = result?;
+        turn.tally.work += work;
+        if view.op.is_two_phase() {
+            self.locks.note_change();
+        }
+        if let Some(task) = task {
+            turn.tally.lookups += lookups;
+            self.answer(task, reply, &kinds, turn);
+        }
+        self.bucket_changed(bucket, turn.tally);
+        Ok(())
+    }
+
+    /// Does a step that is no write, and therefore lacks no value.
+    #[inline(never)]
+    fn execute_other(&mut self, bucket: usize, step: &BlockedStep, turn: &mut Turn<'_, '_>) {
+        match *step {
+            BlockedStep::Write { .. } => unreachable!("a write may have to wait"),
             BlockedStep::Sweep { index, clock, max } => {
                 self.store.sweep(bucket, index, clock, max, turn.events);
                 self.record_events(index, turn);
@@ -294,18 +309,17 @@ impl Group {
             BlockedStep::Flush { index, clock, database } => {
                 self.store.flush_database(bucket, database, (index, clock), turn.drops);
             }
-            BlockedStep::Receipt { index, clock, tag, reply } => {
+            BlockedStep::Receipt { index, clock, tag, ref reply } => {
                 self.store.change(bucket, |bucket| {
                     if index > bucket.base.index {
-                        bucket.change_tables(|tables| tables.receipts.save(tag, &reply, clock.log));
+                        bucket.change_tables(|tables| tables.receipts.save(tag, reply, clock.log));
                     }
                 });
             }
             BlockedStep::Check { index } => self.check_reached(index, bucket, turn),
-            BlockedStep::Read(task) => self.reads.push_ready(task),
+            BlockedStep::Read(ref task) => self.reads.push_ready(task.clone()),
         }
         self.bucket_changed(bucket, turn.tally);
-        None
     }
 
     /// Moves the events that an entry has made so far into the journal.
@@ -322,11 +336,13 @@ impl Group {
     /// Something was applied in a bucket, which may lack the bytes of values.
     fn bucket_changed(&mut self, bucket: usize, tally: &mut Tally) {
         self.store.date_removals(bucket, self.applied);
-        tally.values_repaired += self.missing.fill(bucket, &mut self.store);
+        if !self.missing.is_empty() {
+            tally.values_repaired += self.missing.fill(bucket, &mut self.store);
+        }
     }
 
     /// The write of `task` is applied, with this result: if this replica holds what it should.
-    fn answer(&self, task: Task, reply: Reply, kinds: &ErrorKinds, turn: &mut Turn<'_, '_>) {
+    fn answer(&self, task: &Task, reply: Reply, kinds: &ErrorKinds, turn: &mut Turn<'_, '_>) {
         let reply = match (task.command.op(), reply) {
             (Op::NewClient, Reply::Integer(count)) => {
                 let id = client_id(turn.map.configuration().cluster_id, count.cast_unsigned());
@@ -343,6 +359,7 @@ impl Group {
         turn.out.reply(task.origin, outcome);
     }
 
+    #[cold]
     fn block(
         &mut self,
         bucket: usize,
@@ -370,8 +387,8 @@ impl Group {
             if let Some(first) = line.front_mut().filter(|_| gives_up) {
                 first.abandon(turn);
             }
-            while let Some(next) = line.pop_front() {
-                if let Some((wanted, first)) = self.execute(bucket, next, &fetched, turn) {
+            while let Some(mut first) = line.pop_front() {
+                if let Err(wanted) = self.execute(bucket, &mut first, &fetched, turn) {
                     if !gives_up || !self.may_skip(&first) {
                         self.block(bucket, wanted, fetched, first, line, turn);
                         break;

@@ -2,6 +2,7 @@
 
 use crate::Reply;
 use crate::SlotId;
+use crate::command::Command;
 use crate::command::encoding::CommandView;
 use crate::execute::lookups::KeyLookups;
 use crate::execute::read::{Occasion, PartialReply, ReadBlocked, read, readable};
@@ -55,6 +56,21 @@ impl Group {
         Some(Peek { reply, lookups: values.lookups, work: values.work })
     }
 
+    /// For a sole replica: whether a [peek](Group::peek) is a linearizable read of durable keys.
+    #[inline]
+    pub(crate) fn is_readable_at_once(&self, read: &Command) -> bool {
+        let is_locked = |key| self.store.lock(key).is_some();
+        // A plain `SET` is answered when it is committed.
+        (self.applied == self.raft.commit() || planted(Bug::PeekPassesAnsweredSet))
+            && self.knows_locks()
+            && self.may_serve()
+            && self.blocked.is_empty()
+            && !self.awaits_time()
+            && !self.guards.hold_up_read(read)
+            && !(self.store.totals().prepared > 0 && read.keys().any(is_locked))
+            && !self.shows_unsynced(&read.view())
+    }
+
     /// `None` if a read of the key must wait: for a lock, a value, a flush or the log clock.
     pub(crate) fn glance(&self, slot: SlotId, key: &[u8], clocks: &Clocks) -> Option<Glance<'_>> {
         let index = self.store.index_of_slot(slot)?;
@@ -66,9 +82,13 @@ impl Group {
         if waits || !self.may_serve() || self.awaits_time() {
             return None;
         }
-        let item = readable(bucket.get(key, self.store.clock()), self.now(clocks)).ok()?;
-        let version =
-            item.map_or_else(|| bucket.removal(key).get().wrapping_neg(), |it| it.version.get());
+        let stored = bucket.peek_in(slot, key);
+        let item = stored.filter(|item| !item.is_expired(self.store.clock()));
+        let item = readable(item, self.now(clocks)).ok()?;
+        let version = item.map_or_else(
+            || bucket.removal_given(key, stored).get().wrapping_neg(),
+            |it| it.version.get(),
+        );
         Some(Glance { item, version: version.cast_signed() })
     }
 

@@ -257,7 +257,9 @@ impl Group {
         let is_flush = |task: &Task| task.command.op() == Op::Flush;
         // New locks must not keep a flush waiting for ever.
         let mut must_wait = is_first && self.locks.commands.iter().any(is_flush);
-        for key in view.keys() {
+        // Without locks, an entry that takes none has nothing to ask of its keys.
+        let are_asked = is_first || self.has_locks();
+        for key in are_asked.then(|| view.keys()).into_iter().flatten() {
             must_wait |= self.holder(key).is_some_and(|holder| Some(holder) != own);
             if is_first
                 && !is_piece
@@ -314,7 +316,7 @@ impl Group {
             let preview = self.preview(key, bucket, now, &BTreeSet::new());
             return !self.blocked.holds(index) && preview.is_some_and(|it| it.version() == wanted);
         }
-        let item = bucket.get(key, now);
+        let item = bucket.get_in(condition.slot, key, now);
         let is_absent = |since| item.is_none() && bucket.removal(key).get() <= since;
         if version(item) != wanted
             && !absent_since(wanted).is_some_and(is_absent)

@@ -45,6 +45,10 @@ pub(crate) struct MissingValues {
 }
 
 impl MissingValues {
+    pub(super) const fn is_empty(&self) -> bool {
+        self.list.is_empty()
+    }
+
     pub(crate) fn iter(&self) -> impl Iterator<Item = &MissingValue> {
         self.list.iter()
     }

@@ -540,7 +540,7 @@ impl Group {
     fn committed(&mut self, entry: Entry, is_fetched: bool, out: &mut Outbox, tally: &mut Tally) {
         tally.committed += 1;
         let (position, size_bytes) = (entry.position(), entry.size_bytes());
-        let task = self.resolve(position, out, tally);
+        let own = self.resolve(position, out, tally);
         self.queue_bytes += size_bytes;
         self.compaction.committed(&entry);
         self.term_ends.committed(position, self.raft.term());
@@ -549,42 +549,49 @@ impl Group {
                 let (buckets, is_mixed) = (self.store.bucket_count(), self.has_older_peers);
                 let is_clear =
                     |it: &Command| !is_mixed || it.view().reserved_key(buckets).is_none();
-                Command::parse(entry.payload).filter(is_clear).map(Some).ok_or(UnknownEntry)
+                let command = match &own {
+                    Some(Pending { task, position: own, .. }) if *own == position => {
+                        Some(task.command.as_logged(entry.payload))
+                    }
+                    _ => Command::parse(entry.payload),
+                };
+                command.filter(is_clear).map(Some).ok_or(UnknownEntry)
             }
             _ => Ok(None),
+        };
+        let task = match own {
+            Some(Pending { task, early: true, .. }) => {
+                out.reply(task.origin, Reply::OK);
+                None
+            }
+            own => own.map(|it| it.task),
         };
         self.queue.push_back(Committed { position, size_bytes, command, task, is_fetched });
     }
 
     /// The entry at `position` is committed. Decides the fate of every proposal that this
-    /// decides, and returns the one that waits for this entry to be applied.
+    /// decides, and returns the one that has become this entry.
     ///
     /// Terms never fall along a log: once an entry of a newer term is committed here, no entry
     /// of an older term can ever stand at this index or after it.
+    #[inline]
     fn resolve(
         &mut self,
         position: LogPosition,
         out: &mut Outbox,
         tally: &mut Tally,
-    ) -> Option<Task> {
-        while let Some(front) = self.pending.front() {
-            if front.position > position {
-                return None;
-            }
-            let Pending { position: mine, task, early, .. } = self.pending.pop_front()?;
-            tally.inflight_bytes -= task.size_bytes();
+    ) -> Option<Pending> {
+        while let Some(pending) = self.pending.pop_front_if(|it| it.position <= position) {
+            let mine = pending.position;
+            tally.inflight_bytes -= pending.task.size_bytes();
             let taken = planted(Bug::ProposalMatchedByIndex) && mine.index == position.index;
             if mine.term < position.term && !taken {
                 tally.lost_proposals += 1;
-                out.retries.push(task);
+                out.retries.push(pending.task);
                 continue;
             }
             assert_eq!(mine.index, position.index, "entries are resolved in order, none is left");
-            if early {
-                out.reply(task.origin, Reply::OK);
-                return None;
-            }
-            return Some(task);
+            return Some(pending);
         }
         None
     }

@@ -3,7 +3,7 @@
 
 use coracle_raft::{LogIndex, Term};
 
-use crate::command::encoding::{Header, Op, restamped};
+use crate::command::encoding::{Header, Op};
 use crate::command::flags::TIMED;
 use crate::group::Group;
 use crate::group::clocks::{Clocks, ROUNDING_MS};
@@ -104,13 +104,13 @@ impl Group {
             if self.time.mending.is_due && !task.command.op().is_two_phase() {
                 self.mend_wall_time(clocks, true);
             }
-            task.command = restamped(&task.command, self.time.at(clocks.boot));
+            task.command.restamp(self.time.at(clocks.boot));
         } else if ((is_timed || has_tag) && !self.can_stamp()) || self.awaits_time() {
             return Err(task);
         } else if now.ahead.is_none() {
             let is_ahead = u64::from_le_bytes(*stamp) > now.log + STAMP_AHEAD_MS_MAX;
             if is_timed || is_ahead {
-                task.command = restamped(&task.command, now.log);
+                task.command.restamp(now.log);
             }
         } else if let Some(bucket) = self.store.bucket(task.command.slot()) {
             let coming = self.store.clock().at(self.pending_clock().map_or(0, |(_, stamp)| stamp));

@@ -4,8 +4,6 @@
 //! They show only committed entries, but perhaps not all. The batch finds that out when it commits
 //! or verifies.
 
-use std::sync::Arc;
-
 use coracle_raft::{LogIndex, Term};
 
 use crate::SlotId;
@@ -131,7 +129,7 @@ impl Unconfirmed<'_> {
         let found = Found { expires_at: fetched_expiry(item, now), ..found };
         Some(match item.value() {
             ValueRef::Collection(rows) => {
-                Found { collection: Some(Arc::clone(rows)), need: Need::Whole, ..found }
+                Found { collection: Some(rows.clone()), need: Need::Whole, ..found }
             }
             _ if need == Need::Metadata => found,
             value if value.len() > STRING_BYTES_MAX => return None,

@@ -11,7 +11,7 @@ impl Group {
         self.raft.has_unsynced_commits()
             && (read.op.is_keyspace_wide()
                 || read.op == Op::Recall
-                || read.keys().any(|key| self.is_unsynced(SlotId::of_key(key), key)))
+                || read.keys().any(|key| self.is_unsynced(read.slot_of(key), key)))
     }
 
     /// Whether a key might be different after a crash.
@@ -22,7 +22,7 @@ impl Group {
 
     fn has_changed_since_sync(&self, slot: SlotId, key: &[u8]) -> bool {
         let Some(bucket) = self.store.bucket(slot) else { return true };
-        let changed = match bucket.peek(key) {
+        let changed = match bucket.peek_in(slot, key) {
             None if planted(Bug::MissShowsUnsyncedDelete) => return false,
             None => bucket.removed_by(),
             Some(_) if planted(Bug::ReadShowsUnsynced) => return false,

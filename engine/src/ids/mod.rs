@@ -2,6 +2,7 @@
 
 pub(crate) mod cluster_map;
 pub(crate) mod database;
+pub(crate) mod id_map;
 
 use std::fmt;
 
@@ -87,13 +88,20 @@ pub struct WallMillis(pub u64);
 /// The part of a key between the first `{` and the next `}`, if that part is not empty.
 fn hash_tag(key: &[u8]) -> &[u8] {
     // Most keys are too short for `memchr` to be worth its call.
-    let has_brace = |word: &[u8; 8]| word.iter().fold(false, |has, &byte| has | (byte == b'{'));
-    if let (..=32, Some(last)) = (key.len(), key.last_chunk())
-        && !has_brace(last)
-        && !key.as_chunks().0.iter().any(has_brace)
-    {
-        return key;
-    }
+    let has_brace = |word: &[u8; 8]| {
+        const EACH: u64 = u64::MAX / 0xFF;
+        let others = u64::from_le_bytes(*word) ^ (EACH * u64::from(b'{'));
+        others.wrapping_sub(EACH) & !others & (EACH * 0x80) != 0
+    };
+    let may_have_tag = match key.last_chunk() {
+        Some(last) => key.len() > 48 || has_brace(last) || key.as_chunks().0.iter().any(has_brace),
+        None => key.contains(&b'{'),
+    };
+    if may_have_tag { search_hash_tag(key) } else { key }
+}
+
+#[inline(never)]
+fn search_hash_tag(key: &[u8]) -> &[u8] {
     let Some(open) = memchr::memchr(b'{', key) else { return key };
     let rest = &key[open + 1..];
     match rest.iter().position(|&b| b == b'}') {

@@ -275,6 +275,12 @@ impl Outbox {
         }
     }
 
+    /// Whether commands of clients have come back, or are about to.
+    #[inline]
+    pub(crate) fn has_returned(&self) -> bool {
+        !self.returned.is_empty() || !self.room.recalled.is_empty()
+    }
+
     /// Whether the answers are to be sent before more are made: many commands may ask for one long
     /// value that is in memory.
     pub(crate) const fn is_full(&self) -> bool {

@@ -123,9 +123,13 @@ impl TaskOutcome {
     }
 
     /// As [`Reply::bytes`] of [`TaskOutcome::into_reply`].
+    #[inline]
     pub(crate) fn bytes(&self) -> usize {
+        if let Self::Done(reply) = self { reply.bytes() } else { self.other_bytes() }
+    }
+
+    fn other_bytes(&self) -> usize {
         match self {
-            Self::Done(reply) => reply.bytes(),
             Self::Failed(_, text) => Reply::Null.bytes() + text.len(),
             Self::Parts(parts) => {
                 Reply::Null.bytes() + parts.iter().map(Self::bytes).sum::<usize>()

@@ -123,7 +123,7 @@ impl<'a> PieceItem<'a> {
     /// The item with these first rows.
     pub(super) fn with_rows(&self, kind: Kind, rows: &[u8]) -> Result<Item, Malformed> {
         let collection = Collection::from_rows(kind, decode_rows(rows).ok_or(Malformed)?);
-        Ok(self.with(Value::Collection(collection.into())))
+        Ok(self.with(Value::Collection(collection)))
     }
 
     /// Adds these further rows to the item that the earlier ones have made.

@@ -29,7 +29,9 @@ impl Backlog {
     /// Updates a sum, one of whose terms has changed.
     #[inline]
     pub(crate) fn exchange(&mut self, before: Self, after: Self) {
-        self.0 = std::array::from_fn(|at| self.0[at] - before.0[at] + after.0[at]);
+        self.0 = std::array::from_fn(|at| {
+            self.0[at].wrapping_sub(before.0[at]).wrapping_add(after.0[at])
+        });
     }
 
     /// The estimate for one of so many nodes. As in RQ, each id stands for a hash, unless the

@@ -4,7 +4,7 @@
 use std::{iter, mem};
 
 use crate::Database;
-use crate::store::digest::item_digest;
+use crate::store::digest::KeyDigest;
 use crate::store::expiry::ExpiryIndex;
 use crate::store::item::Item;
 use crate::store::live_bytes::LiveBytes;
@@ -64,8 +64,8 @@ impl DatabaseKeys {
     /// Accounts for an item that has left its table. Its key now expires at `expires_at`. Returns
     /// the digest of the item.
     #[inline]
-    pub(super) fn forget(&mut self, old: &Item, expires_at: u64) -> u64 {
-        let digest = item_digest(old, old.expires_at);
+    pub(super) fn forget(&mut self, old: &Item, of_key: KeyDigest, expires_at: u64) -> u64 {
+        let digest = of_key.with(old, old.expires_at);
         self.expiry.change(old.key(), old.expires_at, expires_at);
         if let Some(share) = &mut self.share {
             share.subtract(old, digest);

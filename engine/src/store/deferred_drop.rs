@@ -101,6 +101,11 @@ impl DropQueue {
         !self.is_due() && self.garbage.is_empty() && self.viewed.is_empty()
     }
 
+    /// See [`Garbage::has_versions`].
+    pub(crate) const fn has_versions(&self) -> bool {
+        self.garbage.has_versions()
+    }
+
     /// Bytes of memory that are still held.
     pub(crate) const fn bytes(&self) -> usize {
         self.bytes + self.garbage.bytes()

@@ -15,10 +15,14 @@ pub(crate) struct ExpiryIndex {
 
 impl ExpiryIndex {
     /// Moves a key from one expiry to another; 0 stands for none.
+    #[inline]
     pub(crate) fn change(&mut self, key: &[u8], from: u64, to: u64) {
-        if from == to {
-            return;
+        if from != to {
+            self.replace(key, from, to);
         }
+    }
+
+    fn replace(&mut self, key: &[u8], from: u64, to: u64) {
         let mut probe = (from, Box::from(key));
         if from != 0 {
             assert!(self.due.remove(&probe), "a key with expiry {from} was not in the index");

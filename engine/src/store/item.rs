@@ -1,8 +1,6 @@
 //! The index entry of a key. It holds the location of the value, or the value itself if that is
 //! small.
 
-use std::sync::Arc;
-
 use coracle_raft::{LogIndex, Payload};
 
 use crate::planted::{Bug, planted};
@@ -45,7 +43,7 @@ impl Item {
 
     /// A key with a collection, and without an expiry.
     pub(crate) fn of_collection(key: &[u8], collection: Collection, version: LogIndex) -> Self {
-        let value = Value::Collection(Arc::new(collection));
+        let value = Value::Collection(collection);
         Self { pair: Pair::new(key, value), version, expires_at: 0, checksum: 0 }
     }
 
@@ -64,6 +62,11 @@ impl Item {
             self.version = version;
         }
         result
+    }
+
+    /// Puts another collection in place of its own, and returns that.
+    pub(crate) fn replace_rows(&mut self, rows: Collection) -> Collection {
+        std::mem::replace(self.pair.collection_mut().expect("the type was checked"), rows)
     }
 
     /// Whether it has a collection without rows, so that the key must not exist.

@@ -16,6 +16,7 @@ mod databases;
 mod deferred_drop;
 mod digest;
 mod expiry;
+mod finished;
 mod hash;
 mod item;
 mod key_changes;
@@ -41,12 +42,13 @@ pub(crate) use self::clock::{LOG_TIME, LogClock};
 pub(crate) use self::collection::{Collection, Editor, Garbage, Kind};
 pub(crate) use self::deferred_drop::DropQueue;
 pub(crate) use self::digest::item_digest;
+pub(crate) use self::finished::Finished;
 pub(crate) use self::hash::{mix, stable_hash};
 pub(crate) use self::item::{Item, SMALL_VALUE_BYTES};
 pub(crate) use self::key_changes::KeyChange;
 pub(crate) use self::pair::{Pair, Value, ValueRef};
 pub(crate) use self::prefetch::{
-    PREFETCHED_KEYS, prefetch, prefetch_keys, prefetch_line, prefetch_value,
+    PREFETCHED_KEYS, Prefetch, prefetch_keys, prefetch_line, prefetch_value,
 };
 pub(crate) use self::reallocation::Reallocation;
 pub(crate) use self::sessions::receipts::{RECEIPT_BYTES, RECEIPT_LIFE_MS};
@@ -77,6 +79,8 @@ pub(crate) struct Store {
     totals: Totals,
     /// What the buckets have let go of since [`Store::hand_over_garbage`].
     garbage: Garbage,
+    /// See [`Store::keep_finished`].
+    has_finished: bool,
     pub(crate) told_times: told_times::ToldTimes,
 }
 
@@ -88,8 +92,17 @@ impl Store {
         let buckets = ids.into_iter().map(|id| Bucket::new(id, map, hasher.clone())).collect();
         let bucket_count = map.bucket_count();
         let (clock, totals) = (LogClock::default(), Totals::default());
-        let (garbage, told_times) = Default::default();
-        Self { buckets, bucket_count, first_bucket, clock, totals, garbage, told_times }
+        let (garbage, has_finished, told_times) = Default::default();
+        Self {
+            buckets,
+            bucket_count,
+            first_bucket,
+            clock,
+            totals,
+            garbage,
+            has_finished,
+            told_times,
+        }
     }
 
     /// The log clock after the last applied entry.
@@ -187,6 +200,22 @@ impl Store {
     #[inline]
     pub(crate) fn date_removals(&mut self, bucket_index: usize, applied: LogIndex) {
         self.buckets[bucket_index].date_removals(applied);
+    }
+
+    /// Keeps a result until its splice is applied, or until [`Store::forget_finished`].
+    pub(crate) fn keep_finished(&mut self, finished: Finished) {
+        if let Some(index) = self.index_of_slot(finished.slot()) {
+            self.buckets[index].finished.keep(finished);
+            self.has_finished = true;
+        }
+    }
+
+    /// Drops the results that no entry has taken. Their memory is not counted.
+    #[inline]
+    pub(crate) fn forget_finished(&mut self) {
+        if std::mem::take(&mut self.has_finished) {
+            self.buckets.iter_mut().for_each(|it| it.finished.clear(&mut self.garbage));
+        }
     }
 
     /// Applies a flush at `index`: removes every key of every bucket that does not have its effect
@@ -394,8 +423,8 @@ mod tests {
         assert_eq!((store.keys_with_expiry(), store.digest()), (0, 0));
         store.change(bucket_index, |bucket| {
             bucket.insert(item(b"k", b"buried", 70));
-            bucket.remove_if_expired(b"k", 69.into(), events);
-            bucket.remove_if_expired(b"k", 70.into(), events);
+            bucket.remove_if_expired(SlotId::of_key(b"k"), b"k", 69.into(), events);
+            bucket.remove_if_expired(SlotId::of_key(b"k"), b"k", 70.into(), events);
             bucket.insert(item(b"k", b"removed", 99));
             bucket.remove(b"k");
         });

@@ -1,7 +1,6 @@
 //! A key with its value. Short ones lie side by side in the item, and need no allocation.
 
 use std::mem;
-use std::sync::Arc;
 
 use crate::store::collection::{Collection, Kind};
 use crate::store::item::SMALL_VALUE_BYTES;
@@ -23,7 +22,7 @@ pub(crate) enum Value {
     /// of a long value.
     Missing(u32),
     /// Always in memory.
-    Collection(Arc<Collection>),
+    Collection(Collection),
 }
 
 /// A borrowed [`Value`].
@@ -32,7 +31,7 @@ pub(crate) enum ValueRef<'a> {
     Memory(&'a [u8]),
     Log(&'a Located),
     Missing(u32),
-    Collection(&'a Arc<Collection>),
+    Collection(&'a Collection),
 }
 
 impl<'a> ValueRef<'a> {
@@ -53,7 +52,7 @@ impl<'a> ValueRef<'a> {
         }
     }
 
-    pub(crate) const fn collection(self) -> Option<&'a Arc<Collection>> {
+    pub(crate) const fn collection(self) -> Option<&'a Collection> {
         match self {
             Self::Collection(collection) => Some(collection),
             Self::Memory(_) | Self::Log(_) | Self::Missing(_) => None,
@@ -62,7 +61,7 @@ impl<'a> ValueRef<'a> {
 
     /// The rows of a long string.
     pub(crate) fn long_string(self) -> Option<&'a Collection> {
-        self.collection().filter(|it| it.kind() == Kind::String).map(|it| &**it)
+        self.collection().filter(|it| it.kind() == Kind::String)
     }
 
     /// The length of any string; 0 for any other type.
@@ -145,7 +144,7 @@ impl Pair {
         }
     }
 
-    pub(super) const fn collection_mut(&mut self) -> Option<&mut Arc<Collection>> {
+    pub(super) const fn collection_mut(&mut self) -> Option<&mut Collection> {
         match &mut self.0 {
             Layout::Apart { value: Value::Collection(collection), .. } => Some(collection),
             _ => None,
@@ -163,6 +162,21 @@ impl Pair {
                 Value::Memory(bytes[usize::from(*key_end)..usize::from(*value_end)].to_vec())
             }
             Layout::Apart { value, .. } => mem::replace(value, Value::Missing(0)),
+        }
+    }
+
+    /// The lengths of the key and of a string in memory, and their bytes beside the item.
+    #[inline]
+    pub(super) fn string_sizes(&self) -> Option<(usize, usize, usize)> {
+        match &self.0 {
+            &Layout::Packed { key_end, value_end, .. } => {
+                Some((key_end.into(), value_end.wrapping_sub(key_end).into(), 0))
+            }
+            Layout::Apart { key, value: Value::Memory(bytes) } => Some(match key {
+                &Key::Inline(len, _) => (len.into(), bytes.len(), bytes.len()),
+                Key::Heap(key) => (key.len(), bytes.len(), key.len() + bytes.len()),
+            }),
+            Layout::Apart { .. } => None,
         }
     }
 

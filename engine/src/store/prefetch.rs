@@ -11,7 +11,7 @@ use crate::command::encoding::Op;
 use crate::command::{Access, Command};
 use crate::store::Store;
 use crate::store::bucket::Bucket;
-use crate::store::item::SMALL_VALUE_BYTES;
+use crate::store::item::{Item, SMALL_VALUE_BYTES};
 use crate::store::pair::ValueRef;
 use crate::store::table::SlotTable;
 use crate::{Database, SlotId};
@@ -25,18 +25,25 @@ pub(crate) const PREFETCHED_KEYS: usize = 32;
 type Found<T> = SmallVec<[T; PREFETCHED_KEYS]>;
 
 /// Prefetches the keys and sessions that commands will touch in their stores.
-pub(crate) fn prefetch<'a>(next: impl Iterator<Item = (&'a Store, &'a Command)>) {
-    let mut commands = Found::new();
-    next.for_each(|command| {
-        commands.push(command);
-        if commands.len() == PREFETCHED_KEYS {
-            look(&commands);
-            commands.clear();
+#[derive(Default)]
+pub(crate) struct Prefetch<'a>(Found<(&'a Store, &'a Command)>);
+
+impl<'a> Prefetch<'a> {
+    #[inline]
+    pub(crate) fn add(&mut self, store: &'a Store, command: &'a Command) {
+        self.0.push((store, command));
+        if self.0.len() == PREFETCHED_KEYS {
+            look(&self.0);
+            self.0.clear();
         }
-    });
-    // A single lookup has no others to overlap with.
-    if commands.len() > 1 {
-        look(&commands);
+    }
+
+    #[inline]
+    pub(crate) fn finish(&mut self) {
+        // A single lookup has no others to overlap with.
+        if self.0.len() > 1 {
+            look(&self.0);
+        }
     }
 }
 
@@ -73,7 +80,9 @@ fn look(commands: &[(&Store, &Command)]) {
             keys.push((bucket, view.slot, key));
         }
     }
-    look_for_items(&keys);
+    if !keys.is_empty() {
+        look_for_items(&keys);
+    }
     if has_tags {
         look_for_sessions(commands);
     }
@@ -83,17 +92,18 @@ fn look(commands: &[(&Store, &Command)]) {
 }
 
 fn look_for_items(keys: &[(&Bucket, SlotId, &[u8])]) {
-    for (bucket, slot, key) in keys {
-        black_box(bucket.slot(Database::of_key(key), *slot).map(SlotTable::is_empty));
+    let mut tables = [None; PREFETCHED_KEYS];
+    for (table, (bucket, slot, key)) in tables.iter_mut().zip(keys) {
+        *table = bucket.slot(Database::of_key(key), *slot);
+        black_box(table.map(SlotTable::is_empty));
     }
-    let mut probes = Found::new();
-    probes.extend(keys.iter().filter_map(|(bucket, slot, key)| bucket.probe(*slot, key)));
-    let mut items = Found::new();
-    items.extend(
-        probes.iter().filter_map(|probe| Some(&**probe.table.iter_hash(probe.hash).next()?)),
-    );
-    items.iter().for_each(|&item| prefetch_value(item));
-    for item in &items {
+    let mut items = [None; PREFETCHED_KEYS];
+    for ((item, table), (bucket, _, key)) in items.iter_mut().zip(&tables).zip(keys) {
+        *item = table.and_then(|it| it.table(key).iter_hash(bucket.hasher.hash_one(key)).next());
+    }
+    let items = items[..keys.len()].iter().flatten();
+    items.clone().for_each(|&item| prefetch_value::<Item>(&**item));
+    for item in items {
         if let ValueRef::Memory(bytes) = item.value() {
             prefetch_line(bytes.as_ptr());
             prefetch_line(bytes.as_ptr().wrapping_add(bytes.len().min(SMALL_VALUE_BYTES)));
@@ -103,24 +113,39 @@ fn look_for_items(keys: &[(&Bucket, SlotId, &[u8])]) {
 
 /// An outcome changes the keys of its prepare, which the store has.
 fn look_for_transactions(commands: &[(&Store, &Command)]) {
-    let prepares = commands.iter().flat_map(|&(store, command)| {
-        let view = command.view();
-        let finished = view.txn_id().filter(|_| view.op == Op::Finish);
-        let kept = finished.into_iter().flat_map(|txn_id| {
-            let buckets = store.buckets().iter();
-            buckets.filter_map(move |it| it.transactions().prepared().get(&txn_id))
-        });
-        let own = (view.op == Op::Apply).then_some(command);
-        kept.map(|it| &it.command).chain(own).map(move |command| (store, command))
-    });
-    let prepares: Found<_> = prepares.collect();
-    for (_, command) in &prepares {
-        prefetch_line(command.payload().bytes().as_ptr());
+    let mut prepares = Found::new();
+    for &(store, command) in commands {
+        if command.op() == Op::Apply {
+            prepares.push((store, command));
+        } else if command.op() == Op::Finish
+            && let Some(txn_id) = command.view().txn_id()
+        {
+            let kept =
+                store.buckets().iter().filter_map(|it| it.transactions().prepared().get(&txn_id));
+            for prepare in kept {
+                prefetch_line(prepare.command.payload().bytes().as_ptr());
+                prepares.push((store, &prepare.command));
+            }
+        }
     }
-    prefetch_keys(prepares.iter().flat_map(|&(store, command)| {
-        let parts = command.view().parts().filter(|part| part.op != Op::Receipt);
-        parts.filter_map(|part| Some((store.bucket(part.slot)?, part.slot, part.key())))
-    }));
+    let mut keys = Found::new();
+    for (store, command) in prepares {
+        // A condition was looked up when its entry was admitted.
+        for part in
+            command.view().parts().filter(|it| !matches!(it.op, Op::Receipt | Op::Unchanged))
+        {
+            if let Some(bucket) = store.bucket(part.slot) {
+                keys.push((bucket, part.slot, part.key()));
+            }
+            if keys.len() == PREFETCHED_KEYS {
+                look_for_items(&keys);
+                keys.clear();
+            }
+        }
+    }
+    if keys.len() > 1 {
+        look_for_items(&keys);
+    }
 }
 
 fn look_for_sessions(commands: &[(&Store, &Command)]) {

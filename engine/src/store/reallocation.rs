@@ -1,7 +1,5 @@
 //! Moves the keys and rows of one bucket to new allocations, for defragmentation.
 
-use std::sync::Arc;
-
 use ahash::RandomState;
 
 use crate::store::databases::Databases;
@@ -47,12 +45,5 @@ fn move_leaf(
     rank: usize,
 ) -> Option<usize> {
     let item = databases.get_mut(database)?.slots[slot].find_mut(hasher.hash_one(key), key)?;
-    let shared = item.pair.collection_mut()?;
-    // A copy of what a checkpoint or a snapshot holds would free nothing.
-    let collection = Arc::get_mut(shared)?;
-    let next = collection.reallocate(rank);
-    if rank == 0 {
-        *shared = Arc::new(collection.clone());
-    }
-    next
+    item.pair.collection_mut()?.reallocate(rank)
 }

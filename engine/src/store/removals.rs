@@ -3,6 +3,7 @@
 use coracle_raft::LogIndex;
 
 use crate::store::bucket::Bucket;
+use crate::store::item::Item;
 
 impl Bucket {
     /// Records that keys of versions up to `index` may have been removed.
@@ -29,7 +30,12 @@ impl Bucket {
     /// The version of a key that is missing. If it is no higher later, on any replica, the key has
     /// been missing all the time: one that was written since would have had a newer version.
     pub(crate) fn removal(&self, key: &[u8]) -> LogIndex {
-        let dead = self.peek(key).map_or(LogIndex::ZERO, |item| item.version);
+        self.removal_given(key, self.peek(key))
+    }
+
+    /// The same for a caller that has looked for the expired item of the key.
+    pub(crate) fn removal_given(&self, key: &[u8], dead: Option<&Item>) -> LogIndex {
+        let dead = dead.map_or(LogIndex::ZERO, |item| item.version);
         let of_any_key = self.removed.max(self.base.index).max(dead);
         self.absences.since(key, &self.hasher).unwrap_or(of_any_key)
     }

@@ -1,8 +1,6 @@
 //! The share that one bucket has in a large transaction: the pieces that are not finished yet
 //! (`docs/internals/large-commands.md`).
 
-use std::sync::Arc;
-
 use coracle_raft::LogIndex;
 
 use crate::command::encoding::CommandView;
@@ -25,7 +23,7 @@ pub(crate) struct Staged {
     /// Whether it is committed, once that is known.
     pub(crate) outcome: Option<bool>,
     /// Sorted. A row is the number of a piece, big-endian, and its entry with this bucket's parts.
-    rows: Arc<Collection>,
+    rows: Collection,
 }
 
 /// A piece that was taken out.
@@ -39,7 +37,7 @@ impl Piece {
 
 impl Staged {
     pub(super) fn new(index: LogIndex) -> Self {
-        Self { index, outcome: None, rows: Arc::new(Collection::new(Kind::List)) }
+        Self { index, outcome: None, rows: Collection::new(Kind::List) }
     }
 
     /// Whether an item of a checkpoint or a snapshot stands for a staged transaction.
@@ -90,7 +88,7 @@ impl Staged {
     pub(super) fn to_item(&self, txn_id: TransactionId) -> Item {
         let outcome = self.outcome.map_or(0, |is_committed| 1 + u8::from(is_committed));
         let key = [&txn_id.encode()[..], &self.index.get().to_le_bytes(), &[outcome]].concat();
-        let pair = Pair::new(&key, Value::Collection(Arc::clone(&self.rows)));
+        let pair = Pair::new(&key, Value::Collection(self.rows.clone()));
         Item { pair, version: ITEM_VERSION, expires_at: 0, checksum: 0 }
     }
 
@@ -100,7 +98,7 @@ impl Staged {
         let staged = Self {
             index: LogIndex::new(u64::from_le_bytes(*index)),
             outcome: (outcome > 0).then_some(outcome == 2),
-            rows: Arc::clone(item.value().collection()?),
+            rows: item.value().collection()?.clone(),
         };
         Some((TransactionId::decode(txn_id)?, staged))
     }

@@ -328,13 +328,6 @@ fn in_order(table: &Table, from: u64) -> impl Iterator<Item = (u64, &Item)> {
     items.into_iter()
 }
 
-/// A table and the hash of a key in it, for a prefetch.
-#[derive(Clone, Copy)]
-pub(super) struct Probe<'a> {
-    pub(super) table: &'a Table,
-    pub(super) hash: u64,
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;

@@ -2,7 +2,7 @@
 
 use crate::planted::{Bug, planted};
 use crate::store::backlog::Backlog;
-use crate::store::item::Item;
+use crate::store::item::{Item, SMALL_VALUE_BYTES};
 
 /// What an item costs beside a key and a value that do not fit into it: its allocation and its
 /// entry in the table.
@@ -13,6 +13,7 @@ const EXPIRY_BYTES: usize = 48;
 const DIRTY_BYTES: usize = 32;
 /// Strings up to this length are not looked up to estimate the size of a reply.
 pub(crate) const SHORT_BYTES: usize = 8 << 10;
+const _: () = assert!(SMALL_VALUE_BYTES <= SHORT_BYTES, "no small string counts as long");
 
 /// The sizes and counts of a bucket, or their sums.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -46,74 +47,72 @@ pub(crate) struct Totals {
 }
 
 impl Totals {
+    #[inline]
     pub(super) fn add(&mut self, item: &Item) {
-        let cost = Self::of(item);
-        self.memory += cost.memory;
-        self.dirty += cost.dirty;
-        self.data += cost.data;
-        self.collections += cost.collections;
-        self.backlog.exchange(Backlog::default(), cost.backlog);
-        self.keys += 1;
-        self.expiring += cost.expiring;
-        self.long += cost.long;
+        self.count(item, |sum, cost| *sum += cost);
     }
 
+    #[inline]
     pub(super) fn subtract(&mut self, item: &Item) {
-        let cost = Self::of(item);
-        self.memory -= cost.memory;
-        self.dirty -= cost.dirty;
-        self.data -= cost.data;
-        self.collections -= cost.collections;
-        self.backlog.exchange(cost.backlog, Backlog::default());
-        self.keys -= 1;
-        self.expiring -= cost.expiring;
-        self.long -= cost.long;
+        self.count(item, |sum, cost| *sum -= cost);
     }
 
     /// Updates a sum for a bucket whose totals changed from `before` to `after`.
+    ///
+    /// Those were checked for overflow item by item. Without checks, vector instructions do this.
+    #[inline]
     pub(crate) fn exchange(&mut self, before: Self, after: Self) {
-        self.memory = self.memory - before.memory + after.memory;
-        self.dirty = self.dirty - before.dirty + after.dirty;
-        self.data = self.data - before.data + after.data;
-        self.collections = self.collections - before.collections + after.collections;
+        macro_rules! exchange {
+            ($($field:ident),*) => {$(
+                self.$field = self.$field.wrapping_sub(before.$field).wrapping_add(after.$field);
+            )*};
+        }
+        exchange!(memory, dirty, data, collections, keys, expiring, long);
+        exchange!(tables, staged, prepared, finishing, databases);
         self.backlog.exchange(before.backlog, after.backlog);
-        self.keys = self.keys - before.keys + after.keys;
-        self.expiring = self.expiring - before.expiring + after.expiring;
-        self.long = self.long - before.long + after.long;
-        self.tables = self.tables - before.tables + after.tables;
-        self.prepared = self.prepared - before.prepared + after.prepared;
-        self.staged = self.staged - before.staged + after.staged;
-        self.finishing = self.finishing - before.finishing + after.finishing;
-        self.databases = self.databases - before.databases + after.databases;
         // A bucket that comes in place of another starts counting at zero.
         self.expired += after.expired.saturating_sub(before.expired);
     }
 
-    #[inline]
     pub(crate) fn of(item: &Item) -> Self {
-        let (key, value) = (item.key().len(), item.value());
-        let (dirty, listed) =
-            if value.is_dirty() { (value.len(), DIRTY_BYTES + key) } else { (0, 0) };
-        let (held, collections) = match value.collection() {
-            Some(collection) => (collection.memory_bytes(), collection.packed_bytes()),
-            None => (item.pair.string_heap_bytes(), 0),
-        };
-        let (memory, data) =
-            (Self::index_bytes(item) + held + listed, key + value.len() + collections);
-        let expiring = usize::from(item.expires_at != 0);
-        let long = usize::from(value.string_len() > SHORT_BYTES);
-        let backlog = value.collection().map(|it| Backlog::of(it, memory)).unwrap_or_default();
-        Self {
-            memory,
-            dirty,
-            data,
-            collections,
-            backlog,
-            keys: 1,
-            expiring,
-            long,
-            ..Self::default()
+        let mut totals = Self::default();
+        totals.add(item);
+        totals
+    }
+
+    /// Has `change` add or subtract each cost of an item.
+    #[inline]
+    fn count(&mut self, item: &Item, change: impl Fn(&mut usize, usize)) {
+        change(&mut self.keys, 1);
+        match item.pair.string_sizes() {
+            Some((key, len @ ..=SMALL_VALUE_BYTES, heap)) if item.expires_at == 0 => {
+                change(&mut self.data, key + len);
+                change(&mut self.memory, ITEM_BYTES + heap);
+            }
+            _ => self.count_other(item, change),
         }
+    }
+
+    /// The rest of that for any item but a small string without an expiry.
+    #[inline(never)]
+    fn count_other(&mut self, item: &Item, change: impl Fn(&mut usize, usize)) {
+        let (mut memory, value) = (Self::index_bytes(item), item.value());
+        change(&mut self.expiring, usize::from(item.expires_at != 0));
+        change(&mut self.data, item.key().len() + value.len());
+        if let Some(collection) = value.collection() {
+            memory += collection.memory_bytes();
+            change(&mut self.data, collection.packed_bytes());
+            change(&mut self.collections, collection.packed_bytes());
+            let backlog = Backlog::of(collection, memory);
+            self.backlog.0.iter_mut().zip(backlog.0).for_each(|(sum, cost)| change(sum, cost));
+        } else if value.is_dirty() {
+            memory += value.len() + DIRTY_BYTES + item.key().len();
+            change(&mut self.dirty, value.len());
+        } else {
+            memory += item.pair.string_heap_bytes();
+        }
+        change(&mut self.memory, memory);
+        change(&mut self.long, usize::from(value.string_len() > SHORT_BYTES));
     }
 
     /// About how many bytes a checkpoint copies of a bucket: all but the rows of collections, with
@@ -135,6 +134,7 @@ impl Totals {
     }
 
     /// Bytes of memory that an item takes without its value.
+    #[inline]
     pub(crate) fn index_bytes(item: &Item) -> usize {
         let key = item.key().len();
         let expiry = if item.expires_at == 0 { 0 } else { EXPIRY_BYTES + key };

@@ -16,7 +16,7 @@ use crate::shared_batches::{key, replies};
 const A_WHILE: u64 = 40;
 
 /// With two cores, `b` is on the first, and `c` and `a` are on the second.
-fn sole(cores: u16) -> Cluster {
+pub(super) fn sole(cores: u16) -> Cluster {
     let version = PROTOCOL_DYNAMIC + FeatureLevel::NEWEST.get() - 1;
     let options = ClusterOptions { nodes: 1, cores, version, ..Default::default() };
     let mut cluster = Cluster::new(options);

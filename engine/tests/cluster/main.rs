@@ -76,6 +76,7 @@ mod script_waits;
 mod scrub;
 mod sessions;
 mod shared_batches;
+mod shortcuts;
 mod sibling_reads;
 mod space;
 mod split_strings;

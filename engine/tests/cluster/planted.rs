@@ -709,6 +709,18 @@ fn stalled_disks_find_the_planted_bugs_of_eager_commits() {
 }
 
 #[test]
+fn shortcuts_find_planted_bugs() {
+    use crate::shortcuts::*;
+    check(&[
+        (Bug::PeekPassesAnsweredSet, no_read_passes_a_set_that_was_answered as fn(), "stale"),
+        (Bug::CopyInstalledForOtherEntry, replicas_take_only_the_copies_of_their_entries, "differ"),
+        (Bug::HsetKeepsDuplicate, many_fields_are_set_as_one_by_one, "a wrong count"),
+        (Bug::LoneLeafStaleChecksum, an_edited_leaf_has_the_checksum_of_its_rows, "differ"),
+        (Bug::AbortedPassCounts, a_pass_that_exceeds_its_step_leaves_nothing, "has counted"),
+    ]);
+}
+
+#[test]
 fn waiters_and_counters_find_the_planted_bugs_of_shared_syncs() {
     use crate::syncs::*;
     let counters = crate::previews::no_write_between_transactions_is_lost_or_repeated;

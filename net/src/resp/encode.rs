@@ -20,6 +20,7 @@ pub fn encode_reply(reply: &Reply, protocol: Protocol, out: &mut Vec<u8>) {
 fn encode_any(reply: &Reply, protocol: Protocol, out: &mut Vec<u8>) {
     let resp3 = protocol == Protocol::Resp3;
     match reply {
+        Reply::Status("QUEUED") => out.extend_from_slice(b"+QUEUED\r\n"),
         Reply::Status(text) => push_line(b'+', text, out),
         Reply::OwnedStatus(text) => push_line(b'+', text, out),
         Reply::Error(text) => push_line(b'-', text, out),

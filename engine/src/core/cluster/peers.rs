@@ -113,7 +113,7 @@ impl Core {
         let gone: Vec<_> =
             ctx.config.map.cores().filter(|it| map.node(it.node).is_none()).collect();
         ctx.clocks.count_nodes(&map);
-        ctx.groups.are_eager = ctx.eager.suits(&map);
+        ctx.groups.are_eager = ctx.eager.review(&map, addr);
         ctx.config.map = map;
         for addr in gone {
             let link = self.ctx.peers.link(addr).copied().filter(|link| link.up);

@@ -2,8 +2,9 @@
 
 use std::mem;
 
-use coracle_raft::GroupId;
+use coracle_raft::{GroupId, LogIndex};
 
+use crate::command::flags::splice;
 use crate::command::tiny_limits::effective;
 use crate::command::two_phase::{
     self, AGAIN, ALLOWS_OOM, EXTENDS, RECEIPTS, RENAMES, Verdict, Vote, WAITS,
@@ -16,11 +17,13 @@ use crate::core::coordinator::plan::ShardKeys;
 use crate::core::coordinator::reading::too_large;
 use crate::core::coordinator::stages::{Ask, Failure, Stage};
 use crate::execute::change::Change;
+use crate::execute::fetch::Found;
 use crate::execute::passes::too_long_to_save;
+use crate::execute::workspace::Known;
 use crate::planted::{Bug, planted};
 use crate::request::TaskOutcome;
 use crate::sorted::SortedMap;
-use crate::store::encode_reply;
+use crate::store::{Collection, Finished, encode_reply};
 use crate::{FeatureLevel, Reply, SlotId};
 
 impl Attempt {
@@ -88,7 +91,7 @@ impl Attempt {
     fn distribute(
         &mut self,
         receipts: Vec<Command>,
-        ctx: &Context,
+        ctx: &mut Context,
     ) -> Result<SortedMap<GroupId, Vec<Command>>, TaskOutcome> {
         let pass = self.evaluation.as_mut().expect("a pass counts");
         let changes =
@@ -102,16 +105,29 @@ impl Attempt {
                 || self.batch.iter().any(|it| it.task.command.keys().any(|own| own == key))
         };
         let told_us = if ctx.config.map.level() >= FeatureLevel::V7 { pass.told_us } else { 0 };
-        let conditions = pass.touched.iter().filter(|key| is_checked(key)).filter_map(|key| {
-            Some(two_phase::condition(key, self.reading.known.get(key)?.condition(), told_us))
-        });
-        let conditions: Vec<_> = conditions.collect();
+        let known = &self.reading.known;
+        for key in pass.touched.iter().filter(|key| !known.is_empty() && is_checked(key)) {
+            if let Some(found) = known.get(key) {
+                let part = two_phase::condition(key, found.condition(), told_us);
+                shards.get_or_default(group_of(&part)).push(part);
+            }
+        }
         // The bucket of a session decides, so it must be prepared.
-        let session = first.keys().take(first.has_tag().into()).map(two_phase::lock);
-        for part in
-            conditions.into_iter().chain(session).chain(changes.into_iter().map(Change::encode))
+        if let Some(part) =
+            first.has_tag().then(|| first.keys().next()).flatten().map(two_phase::lock)
         {
             shards.get_or_default(group_of(&part)).push(part);
+        }
+        for change in changes {
+            let (part, rows) = change.encode();
+            let group = group_of(&part);
+            // Edits count the nodes that they leave to the clones of checkpoints and snapshots.
+            if let Some(rows) = rows.filter(|it| !(it.is_large() && ctx.drops.has_versions()))
+                && let Some(finished) = finished(&part, rows, known)
+            {
+                ctx.groups.keep_finished(group, finished);
+            }
+            shards.get_or_default(group).push(part);
         }
         // An entry replaces or releases the earlier locks only of the buckets that it names.
         for shard in &self.locks {
@@ -236,4 +252,15 @@ impl Attempt {
         work.ctx.tally.uncertain += self.batch.len() as u64;
         self.fail(&TaskOutcome::unknown(why), work);
     }
+}
+
+/// `rows` are the result of a splice on the keys that were read.
+fn finished(splice: &Command, rows: Collection, known: &Known) -> Option<Finished> {
+    let view = splice.view();
+    if view.flags & splice::REPLACES != 0 {
+        return Finished::new(splice, None, rows);
+    }
+    let Found { version, collection, .. } = known.get(view.key())?;
+    let base = (LogIndex::new(version.cast_unsigned()), collection.as_ref()?);
+    Finished::new(splice, Some(base), rows)
 }

@@ -67,7 +67,7 @@ mod timers;
 mod turnstile;
 mod waits;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::mem;
 
 use coracle_raft::{BatchSeq, GroupId, NodeId};
@@ -88,9 +88,11 @@ use crate::command::step::Size;
 use crate::command::transaction_id::TransactionId;
 use crate::core::Core;
 use crate::core::context::Context;
+use crate::core::outgoing::hand_over;
 use crate::core::requests::admission;
 use crate::execute::work_budget::Allowance;
 use crate::execute::workspace::{keys_max, too_many_keys};
+use crate::ids::id_map::IdMap;
 use crate::request::{Origin, Task, TaskOutcome, cross_slot, not_upgraded, overloaded, refused};
 use crate::{
     CoreAddr, Effects, ExecutionCounts, FeatureLevel, Job, JobDone, Publication, ReadMode, Reply,
@@ -105,7 +107,7 @@ const FREED_BYTES_MAX: usize = 16 << 20;
 pub(super) struct Coordinator {
     queues: Queues,
     last_id: u64,
-    attempts: BTreeMap<u64, Attempt>,
+    attempts: IdMap<u64, Box<Attempt>>,
     shared: Shared,
     finisher: Finisher,
 }
@@ -124,7 +126,7 @@ impl Coordinator {
         self.has_due()
             || !self.shared.jobs.is_empty()
             || !self.shared.node_queries.is_empty()
-            || !self.shared.publications.is_empty()
+            || self.has_publications()
             || !self.queues.leftovers.is_empty()
     }
 
@@ -185,10 +187,14 @@ impl Coordinator {
 
     pub(super) fn hand_out(&mut self, effects: &mut Effects) {
         // Ahead of the next large command, which needs the memory.
-        for planner in self.queues.leftovers.drain(..) {
+        while let Some(planner) = self.queues.leftovers.pop() {
             effects.jobs.push(Job { id: 0, work: JobWork::Free(Some(planner), Reply::Null) });
         }
-        effects.jobs.append(&mut self.shared.jobs);
+        hand_over(&mut self.shared.jobs, &mut effects.jobs);
+    }
+
+    pub(super) const fn has_publications(&self) -> bool {
+        !self.shared.publications.is_empty()
     }
 
     pub(super) fn take_publications(&mut self) -> Vec<(Token, (usize, Publication))> {
@@ -217,6 +223,11 @@ impl Core {
     /// for those that [ask for it](crate::command::Command::report_script_reads).
     pub fn take_script_reads(&mut self) -> Vec<(Token, Vec<Box<[u8]>>)> {
         mem::take(&mut self.coordinator.shared.script_reads)
+    }
+
+    /// Whether [`Core::take_script_reads`] would return any.
+    pub const fn has_script_reads(&self) -> bool {
+        !self.coordinator.shared.script_reads.is_empty()
     }
 
     /// Where the commands that this core has coordinated were executed.
@@ -256,14 +267,21 @@ impl Core {
     /// Begins the next batch of each queue that is due, and the next pieces to finish.
     pub(super) fn begin_batches(&mut self, scripts: &mut Option<&mut dyn ShortScripts>) {
         self.coordinator.shared.users_version = scripts.as_ref().map(|it| it.users_version());
+        if self.coordinator.has_due() || self.coordinator.shared.delegations.has_texts() {
+            self.begin_due(scripts);
+        }
+    }
+
+    #[inline(never)]
+    fn begin_due(&mut self, scripts: &mut Option<&mut dyn ShortScripts>) {
         for queue in self.coordinator.queues.take_due() {
             let Coordinator { queues, last_id, attempts, shared, .. } = &mut self.coordinator;
             let batch = queues.begin(queue, &mut self.ctx);
             if !batch.is_empty() {
                 *last_id += 1;
                 let id = *last_id;
-                attempts
-                    .insert(id, Attempt::new(id, (queue, queues.is_shared(queue)), batch, shared));
+                let attempt = Attempt::new(id, (queue, queues.is_shared(queue)), batch, shared);
+                attempts.insert(id, Box::new(attempt));
                 self.advance_attempt(id, |attempt, work| {
                     if !attempt.delegate(scripts.as_deref(), work)
                         && !attempt.await_delegations(work)
@@ -289,7 +307,11 @@ impl Core {
         self.coordinator.finisher.answered(id, txn_id, *outcome == TaskOutcome::Done(Reply::OK));
     }
 
+    #[inline]
     fn return_evicted(&mut self) {
+        if self.coordinator.queues.evicted.is_empty() {
+            return;
+        }
         for (task, serial) in mem::take(&mut self.coordinator.queues.evicted) {
             match task.origin {
                 Origin::Delegated(id) => self.delegated_ended(id, None),
@@ -383,7 +405,8 @@ impl Core {
 
     pub(super) fn tick_coordinator(&mut self) {
         let attempts = self.coordinator.attempts.values();
-        let due: Vec<_> = attempts.filter(|it| it.is_due(&self.ctx)).map(|it| it.id).collect();
+        let mut due: Vec<_> = attempts.filter(|it| it.is_due(&self.ctx)).map(|it| it.id).collect();
+        due.sort_unstable();
         due.into_iter().for_each(|id| self.advance_attempt(id, Attempt::tick));
         self.coordinator.queues.tick(self.ctx.ticks);
         self.coordinator.shared.notes.tick(self.ctx.ticks);

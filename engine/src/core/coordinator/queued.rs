@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use coracle_raft::GroupId;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use crate::FeatureLevel;
 use crate::command::step::Size;
@@ -22,7 +22,7 @@ const KEY_BYTES: usize = 128;
 const SIBLING_CONFLICTS_MAX: u32 = 8;
 
 /// Names a queue of one core. Older queues have lower ids.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(in crate::core) struct QueueId(pub(super) u64);
 
 /// A command that is not answered yet.
@@ -76,11 +76,19 @@ impl Queued {
         // The attempts at a large command find its other shards.
         let is_large = command.size() == Size::Large;
         let keys_max = if is_large { 1 } else { usize::MAX };
-        let mut groups: SmallVec<_> = match command.op().is_multi_key() || command.has_script() {
-            true => command.keys().take(keys_max).map(|key| map.group_of_key(key)).collect(),
-            false => smallvec![map.group_of_slot(command.slot())],
-        };
         let is_colocated = !is_large && command.view().colocated_database().is_some();
+        let mut groups = SmallVec::new();
+        if command.op().is_multi_key() || command.has_script() {
+            let view = command.view();
+            if is_colocated {
+                view.keys().for_each(|key| groups.push(map.group_of_key(key)));
+            } else {
+                view.slots().take(keys_max).for_each(|slot| groups.push(map.group_of_slot(slot)));
+            }
+        } else {
+            groups.push(map.group_of_slot(command.slot()));
+        }
+
         let names_keys = !names.is_empty() && !is_colocated;
         let key_count = if names_keys { names.len().min(groups.len()) } else { groups.len() };
         if is_colocated && groups.is_empty() {

@@ -23,6 +23,7 @@ use crate::core::coordinator::queued::{QueueId, Queued};
 use crate::core::coordinator::sharing::Sharing;
 use crate::execute::large::Planner;
 use crate::execute::listings::Listing;
+use crate::ids::id_map::IdMap;
 use crate::planted::{Bug, planted};
 use crate::request::{APPLIED, Origin, Task, TaskOutcome, contended};
 
@@ -109,10 +110,10 @@ type QueueCounts = SmallVec<[(QueueId, u32); 1]>;
 #[derive(Debug, Default)]
 pub(super) struct Queues {
     last_id: u64,
-    queues: BTreeMap<QueueId, Queue>,
+    queues: IdMap<QueueId, Box<Queue>>,
     names: HashTable<(u64, QueueCounts)>,
     /// Queues to look at with the next drain, so that the commands of a turn share a batch.
-    due: BTreeSet<QueueId>,
+    due: Vec<QueueId>,
     /// Those to look at with the next tick.
     resting: BTreeSet<QueueId>,
     /// The shared queue that takes new commands.
@@ -187,6 +188,20 @@ impl Queues {
         }
     }
 
+    fn set_due(due: &mut Vec<QueueId>, id: QueueId) {
+        if due.last() != Some(&id) {
+            due.push(id);
+        }
+    }
+
+    /// Has a queue looked at with the next drain, or with the next tick if it `rests`.
+    fn schedule(&mut self, id: QueueId, rests: bool) {
+        match rests {
+            true => _ = self.resting.insert(id),
+            false => Self::set_due(&mut self.due, id),
+        }
+    }
+
     /// Puts a command at the end of a queue.
     pub(super) fn push(&mut self, id: QueueId, mut command: Queued) {
         let queue = self.queues.entry(id).or_default();
@@ -206,7 +221,7 @@ impl Queues {
         queue.unsynced = queue.unsynced.max(command.task.follows);
         queue.delegated_count += usize::from(command.delegation().is_some());
         if !queue.is_busy && !queue.in_flight.holds_up(&command) {
-            self.due.insert(id);
+            Self::set_due(&mut self.due, id);
         }
         queue.commands.push_back(command);
     }
@@ -220,31 +235,38 @@ impl Queues {
         !self.due.is_empty()
     }
 
-    pub(super) fn take_due(&mut self) -> BTreeSet<QueueId> {
+    /// The oldest first.
+    pub(super) fn take_due(&mut self) -> Vec<QueueId> {
+        self.due.sort_unstable();
+        self.due.dedup();
         mem::take(&mut self.due)
     }
 
     pub(super) fn tick(&mut self, now: u64) {
         self.sharing.tick(now);
         self.turn.tick(now);
-        self.due.append(&mut self.resting);
+        self.due.extend(mem::take(&mut self.resting));
     }
 
     /// An attempt at a large command is over, so the next one may begin.
     pub(super) fn end_large(&mut self) {
         self.turn.release();
-        self.due.append(&mut self.resting);
+        self.due.extend(mem::take(&mut self.resting));
     }
 
     /// Takes the next batch out of a queue that has no attempt. It is empty if none can begin.
     pub(super) fn begin(&mut self, id: QueueId, ctx: &mut Context) -> Vec<Queued> {
         let mut batch = Vec::new();
-        let is_free = |queue: &&mut Queue| !queue.is_busy && !queue.awaits_delegations();
+        let is_free = |queue: &&mut Box<Queue>| !queue.is_busy && !queue.awaits_delegations();
         let Some(queue) = self.queues.get_mut(&id).filter(is_free) else {
             return batch;
         };
-        queue.lock_set.retain(|_, until| ctx.ticks < *until);
-        self.fill(id, &mut batch, ctx);
+        if !queue.lock_set.is_empty() {
+            queue.lock_set.retain(|_, until| ctx.ticks < *until);
+        }
+        if !queue.commands.is_empty() || !self.stopped.is_empty() {
+            self.fill(id, &mut batch, ctx);
+        }
         let queue = self.get(id);
         queue.is_busy = !batch.is_empty();
         let is_over = !queue.is_busy
@@ -345,7 +367,9 @@ impl Queues {
                 batch.push(next);
             }
         }
-        self.put_back(id, passed);
+        if !passed.is_empty() || !self.stopped.is_empty() {
+            self.put_back(id, passed);
+        }
     }
 
     fn take_large_turn(&mut self, command: &Queued, ctx: &Context) -> bool {
@@ -387,7 +411,7 @@ impl Queues {
     /// Ends the attempt of a queue. The next one begins at once, or with the next tick.
     pub(super) fn end(&mut self, id: QueueId, rests: bool) {
         self.get(id).is_busy = false;
-        if rests { &mut self.resting } else { &mut self.due }.insert(id);
+        self.schedule(id, rests);
     }
 
     /// The attempt of a queue has delegated its batch, so the next one can begin.
@@ -396,14 +420,14 @@ impl Queues {
         queue.in_flight.add(attempt, batch);
         queue.is_busy = false;
         if !queue.commands.is_empty() {
-            self.due.insert(id);
+            Self::set_due(&mut self.due, id);
         }
     }
 
     /// As [`Queues::end`], for such an attempt.
     pub(super) fn end_delegation(&mut self, id: QueueId, attempt: u64, rests: bool) {
         self.get(id).in_flight.remove(attempt);
-        if rests { &mut self.resting } else { &mut self.due }.insert(id);
+        self.schedule(id, rests);
     }
 
     /// Only a planted bug puts commands there.

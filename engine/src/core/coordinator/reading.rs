@@ -264,7 +264,10 @@ impl Attempt {
         self.reading.evaluating_since = work.ctx.ticks;
         if self.reading.is_blind
             && !work.ctx.has_notifications
-            && let Some(pass) = plain_sets::evaluate(self.batch.iter().map(|it| &it.task.command))
+            && let Some(pass) = plain_sets::evaluate(
+                self.batch.iter().map(|it| &it.task.command),
+                !self.locks.is_empty(),
+            )
         {
             return self.evaluated(pass, Known::default(), work);
         }

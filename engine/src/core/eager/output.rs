@@ -23,7 +23,7 @@ impl Core {
     pub fn enable_eager_commits(&mut self, write_bytes_max: usize) {
         let ctx = &mut self.ctx;
         ctx.eager.write_bytes_max = Some(write_bytes_max);
-        ctx.groups.are_eager = ctx.eager.suits(&ctx.config.map);
+        ctx.groups.are_eager = ctx.eager.review(&ctx.config.map, ctx.config.addr);
     }
 
     /// Bytes of the replies and messages that wait for the disk.
@@ -121,7 +121,11 @@ impl Core {
     }
 
     /// Hands out the messages of scripts, or withholds them as long as the replies to those.
+    #[inline]
     pub(in crate::core) fn send_publications(&mut self, effects: &mut Effects) {
+        if !self.coordinator.has_publications() {
+            return;
+        }
         for (token, message) in self.coordinator.take_publications() {
             match self.ctx.eager.newest() {
                 DURABLE => self.coordinator.publish(token, message, effects),

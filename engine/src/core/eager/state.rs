@@ -4,10 +4,10 @@ use std::collections::VecDeque;
 
 use coracle_raft::{BatchSeq, GroupId};
 
-use crate::ClusterMap;
 use crate::core::eager::log_order::LogOrder;
 use crate::core::groups::Groups;
 use crate::group::turn::OpenBatch;
+use crate::{ClusterMap, CoreAddr};
 
 #[derive(Debug, Default)]
 pub(in crate::core) struct Eager {
@@ -17,6 +17,8 @@ pub(in crate::core) struct Eager {
     pub(in crate::core) is_collecting: bool,
     /// The log's buffer has entries that no [`Drain::All`](crate::Drain::All) has followed.
     pub(in crate::core) has_unsealed: bool,
+    /// This core has the only replica of each shard.
+    pub(in crate::core) has_all_shards: bool,
     pub(in crate::core) order: LogOrder,
     /// The batches with unsynced entries, and the bytes of those.
     unsynced: VecDeque<(BatchSeq, usize)>,
@@ -24,10 +26,13 @@ pub(in crate::core) struct Eager {
 }
 
 impl Eager {
-    /// Whether groups are to be asked at all, which replicated clusters need not pay for.
-    pub(in crate::core) fn suits(&self, map: &ClusterMap) -> bool {
-        let has_one_replica = |shard| map.replicas(GroupId::new(shard)).count() == 1;
-        self.write_bytes_max.is_some() && (0..map.group_count()).any(has_one_replica)
+    /// Takes a new layout. Returns whether groups are to be asked at all, which replicated clusters
+    /// need not pay for.
+    pub(in crate::core) fn review(&mut self, map: &ClusterMap, me: CoreAddr) -> bool {
+        let mut shards = (0..map.group_count()).map(GroupId::new);
+        let is_here = |shard| map.replicas(shard).map(|node| map.replica_at(shard, node)).eq([me]);
+        self.has_all_shards = shards.clone().all(is_here);
+        self.write_bytes_max.is_some() && shards.any(|shard| map.replicas(shard).count() == 1)
     }
 
     /// See [`LogOrder::commit`].

@@ -122,6 +122,21 @@ impl Core {
         let (ctx, cached) = (&self.ctx, self.ctx.cache.bytes() as u64);
         let (used, reserved) =
             (ctx.memory_bytes() - cached, self.replica_admission.reserved_bytes(ctx));
+        let (all, reserved_by_all) = (budget.used_bytes(), budget.reserved_bytes.load(Relaxed));
+        let inputs =
+            [used, cached, reserved, all, reserved_by_all, budget.capacity_bytes(), ctx.ticks];
+        // Drivers call this twice in each turn, and most turns change no memory.
+        let is_same = ctx.memory_reports.shared.is_some_and(|before| {
+            before.iter().zip(&inputs).fold(0, |any, (old, new)| any | (old ^ new)) == 0
+        });
+        if !is_same || !self.replay.is_over() || budget.replaying_cores.load(Relaxed) > 0 {
+            self.share_changed(budget, (used, cached, reserved));
+            self.ctx.memory_reports.shared = Some(inputs);
+        }
+    }
+
+    #[inline(never)]
+    fn share_changed(&mut self, budget: &MemoryBudget, (used, cached, reserved): (u64, u64, u64)) {
         let reports = &mut self.ctx.memory_reports;
         if reports.capacity_bytes.replace(budget.capacity_bytes()).is_none() {
             reports.removed = Arc::clone(budget.removed.get_or_init(Arc::default));
@@ -203,7 +218,7 @@ pub(in crate::core) fn reserving_node(
     let node = short_node(ctx, id, MemoryLevel::Low)?;
     let is_long = |key| {
         let item = ctx.groups[id].store.bucket(SlotId::of_key(key)).and_then(|it| it.peek(key));
-        item.and_then(|item| item.value().collection()).is_some_and(|it| is_long_list(it))
+        item.and_then(|item| item.value().collection()).is_some_and(is_long_list)
     };
     let is_exempt = write.allows_oom() || ctx.config.map.configuration().loading.is_some();
     (!is_exempt && write.pushed_keys().any(is_long)).then_some(node)

@@ -29,6 +29,11 @@ pub(in crate::core) struct Replay {
 }
 
 impl Replay {
+    /// Whether it has ended, and no longer holds anything up.
+    pub(super) const fn is_over(&self) -> bool {
+        self.ends.is_empty() && !self.is_published && !self.goes_first
+    }
+
     pub(in crate::core) fn new(groups: &Groups) -> Self {
         let ends = groups.iter().map(|group| (group.id, group.raft.last_index())).collect();
         Self { ends, backlog: 0, changed_at: 0, is_published: false, goes_first: false }

@@ -3,6 +3,7 @@
 //! span shards.
 
 mod asks;
+mod at_once;
 pub(super) mod follower_reads;
 pub(super) mod leases;
 pub(super) mod open_shares;

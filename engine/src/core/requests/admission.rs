@@ -31,7 +31,11 @@ pub(super) fn oversized(ctx: &Context, task: &Task) -> TaskOutcome {
 }
 
 /// The refusal of a command that must reach no log and no other node, if it is one.
-pub(super) fn version_refusal(ctx: &Context, command: &Command) -> Option<TaskOutcome> {
+#[inline]
+pub(in crate::core) fn version_refusal(ctx: &Context, command: &Command) -> Option<TaskOutcome> {
+    if ctx.config.map.level() >= FeatureLevel::NEWEST && !command.has_tag() {
+        return None;
+    }
     level_refusal(ctx, command).or_else(|| unknown_session(ctx, command))
 }
 

@@ -53,6 +53,10 @@ pub(super) enum Turn {
 pub(super) struct Claims(Vec<Held>);
 
 impl Claims {
+    pub(super) const fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub(super) fn covers(&self, bucket: BucketId) -> bool {
         self.0.iter().any(|held| match &held.claim {
             Claim::All => true,

@@ -15,7 +15,9 @@ impl Core {
     /// Turns collected outcomes into effects and sends commands on their next way.
     pub(in crate::core) fn send_outcomes(&mut self, effects: &mut Effects) {
         self.ctx.out.has_failure = false;
-        self.retry_all();
+        if !self.ctx.out.retries.is_empty() {
+            self.retry_all();
+        }
         // What one part answers can be the end of a command, or call for another part that is
         // refused at once.
         while !self.ctx.out.outcomes.is_empty() {

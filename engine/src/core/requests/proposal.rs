@@ -6,6 +6,7 @@ use crate::command::encoding::Op;
 use crate::core::cluster::time;
 use crate::core::context::Context;
 use crate::core::maintenance::{disk_space, memory};
+use crate::core::memory_reports::MemoryLevel;
 use crate::group::leaps::Survey;
 use crate::group::locks::Admission;
 use crate::request::Task;
@@ -53,13 +54,17 @@ pub(in crate::core) fn check(
     // A cluster that is full must still be able to grow.
     let adds_memory = view.adds_memory() && view.slot != SlotId::CONTROLLER;
     let saves_values = task.command.has_tag() && view.returns_values();
-    if (adds_memory || saves_values)
+    let is_short = (adds_memory || saves_values) && memory::worst_level(ctx) > MemoryLevel::Ample;
+    if is_short
         && let Some(node) = memory::full_node(ctx, id)
         && !(view.allows_oom() && memory::may_overdraw(ctx))
     {
         return Err(Obstacle::Memory(node));
     }
-    if adds_memory && let Some(node) = memory::reserving_node(ctx, id, &view) {
+    if is_short
+        && adds_memory
+        && let Some(node) = memory::reserving_node(ctx, id, &view)
+    {
         return Err(Obstacle::Reserve(node));
     }
     // Locks and receipts must go, however much waits.

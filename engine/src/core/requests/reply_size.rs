@@ -113,7 +113,7 @@ impl Estimate {
             self.unseen_strings += 1;
             return;
         };
-        let Some(item) = bucket.peek(key) else { return };
+        let Some(item) = bucket.peek_in(slot, key) else { return };
         let has_rows = has_rows || item.value().long_string().is_some();
         let bytes = match item.value().collection().filter(|_| has_rows) {
             Some(_) if position >= COLLECTIONS_MAX => None,

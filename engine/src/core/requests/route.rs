@@ -83,6 +83,7 @@ impl Core {
     }
 
     /// Sends a command to the sibling for its group if that can take it, or else to the leader.
+    #[inline(never)]
     fn route_without_replica(&mut self, group: GroupId, is_passed_on: bool, mut task: Task) {
         let me = self.ctx.config.addr;
         let sibling = self.ctx.replica_at(group, me.node);
@@ -243,6 +244,7 @@ impl Core {
     }
 
     /// Holds or refuses a write.
+    #[inline(never)]
     fn turn_away(&mut self, id: GroupId, task: Task, obstacle: Obstacle) {
         let ctx = &mut self.ctx;
         let (counter, refusal) = match obstacle {
@@ -323,6 +325,7 @@ impl Core {
     }
 
     /// `-MOVED slot host:port` (Redis Cluster spec, "MOVED Redirection").
+    #[inline(never)]
     pub(in crate::core) fn redirect(&mut self, to: CoreAddr, task: &Task) {
         let Some(node) = self.ctx.config.map.node(to.node) else {
             return self.ctx.answer(task, not_served());
@@ -349,6 +352,7 @@ impl Core {
         self.send_on(group, to, task, bytes);
     }
 
+    #[inline(never)]
     fn park(&mut self, group: GroupId, task: Task) {
         let ctx = &mut self.ctx;
         let (count_max, bytes_max) = (ctx.config.parked_max, ctx.config.inflight_bytes_max);

@@ -4,7 +4,7 @@ use crate::Reply;
 use crate::command::decimal::{DECIMAL_BYTES_MAX, Decimal, is_number_in_redis, sum_out_of_range};
 use crate::command::encoding::EncodedArgs;
 use crate::command::error::CommandError;
-use crate::command::flags::hash::{FIELDS, NO_VALUES, NX, OK, VALUES};
+use crate::command::flags::hash::{FIELDS, NO_VALUES, OK, VALUES};
 use crate::command::flags::random::{HAS_COUNT, WITH_VALUES};
 use crate::command::parse_integer;
 use crate::execute::collections::hash_rows;
@@ -25,11 +25,7 @@ pub(in crate::execute) fn set(
     let added = keys.edit(key, Kind::Hash, |rows| {
         budget.change(pairs.len() / 2)?;
         let before = rows.len();
-        while let (Some(field), Some(value)) = (pairs.next(), pairs.next()) {
-            hash_rows::update(rows, field, flags, |old| {
-                (old.is_none() || flags & NX == 0).then_some(value)
-            });
-        }
+        hash_rows::set_all(rows, std::iter::from_fn(|| pairs.next().zip(pairs.next())), flags);
         Ok(rows.len() - before)
     })?;
     Ok(if flags & OK != 0 { Reply::OK } else { Reply::count(added) })

@@ -3,8 +3,12 @@
 //! A *small* hash may have its rows in any order, and is searched linearly. That keeps the order of
 //! insertion without a byte of memory. Invariant: any other hash is sorted.
 
+use smallvec::SmallVec;
+
 use crate::command::flags::ORDERED;
+use crate::command::flags::hash::NX;
 use crate::execute::collections::shared::FieldRows;
+use crate::planted::{Bug, planted};
 use crate::store::collection::{decode_rows, encode_rows};
 use crate::store::{Collection, Editor};
 
@@ -43,6 +47,65 @@ pub(super) fn remove(rows: &mut Editor<'_>, field: &[u8]) {
 /// Sets a field. `flags` are those of the command.
 pub(super) fn put(rows: &mut Editor<'_>, field: &[u8], value: &[u8], flags: u8) {
     update(rows, field, flags, |_| Some(value));
+}
+
+/// Sets fields in their order. New ones that a small hash gets at its end share one edit.
+pub(super) fn set_all<'a>(
+    rows: &mut Editor<'_>,
+    pairs: impl Iterator<Item = (&'a [u8], &'a [u8])>,
+    flags: u8,
+) {
+    let mut new = NewRows::default();
+    for (field, value) in pairs {
+        let start = new.bytes.len();
+        ROWS.put_prefix(field, &mut new.bytes);
+        let prefix = &new.bytes[start..];
+        let stays_small =
+            is_small(rows.len() + new.ends.len() + 1, rows.bytes() + new.bytes.len() + value.len());
+        let is_repeated =
+            || new.rows().any(|row| row[..4] == prefix[..4] && row.starts_with(prefix));
+        let found = (flags & ORDERED != 0 && stays_small).then(|| rows.find_linearly(prefix));
+        match found {
+            Some(None) if planted(Bug::HsetKeepsDuplicate) || !is_repeated() => {
+                new.bytes.extend_from_slice(value);
+                new.ends.push(new.bytes.len());
+            }
+            Some(Some((rank, _))) if flags & NX == 0 => {
+                new.bytes.extend_from_slice(value);
+                rows.replace(rank, &new.bytes[start..]);
+                new.bytes.truncate(start);
+            }
+            _ => {
+                new.append_to(rows);
+                update(rows, field, flags, |old| {
+                    (old.is_none() || flags & NX == 0).then_some(value)
+                });
+            }
+        }
+    }
+    new.append_to(rows);
+}
+
+/// Rows that are yet to be appended to a hash.
+#[derive(Default)]
+struct NewRows {
+    bytes: SmallVec<[u8; 512]>,
+    ends: SmallVec<[usize; 16]>,
+}
+
+impl NewRows {
+    fn rows(&self) -> impl Iterator<Item = &[u8]> {
+        let (bytes, mut start) = (&self.bytes[..], 0);
+        self.ends.iter().map(move |&end| &bytes[std::mem::replace(&mut start, end)..end])
+    }
+
+    fn append_to(&mut self, rows: &mut Editor<'_>) {
+        if !self.ends.is_empty() {
+            rows.insert_all(rows.len(), &self.rows().collect::<SmallVec<[_; 16]>>());
+            self.ends.clear();
+        }
+        self.bytes.clear();
+    }
 }
 
 /// Sets a field to what `compute` makes of its old value, unless that is `None`.

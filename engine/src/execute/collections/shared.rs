@@ -57,11 +57,31 @@ impl FieldRows {
 
     #[inline]
     pub(super) fn row(self, field: &[u8], payload: &[u8]) -> RowBuffer {
-        let mut row = self.start(Self::cursor_of(field));
-        put_number(field.len(), &mut row);
-        row.extend_from_slice(field);
-        row.extend_from_slice(payload);
+        let mut row = RowBuffer::new();
+        self.put_prefix(field, &mut row);
+        if !payload.is_empty() {
+            row.extend_from_slice(payload);
+        }
         row
+    }
+
+    /// Appends a row without its payload.
+    pub(super) fn put_prefix<A: smallvec::Array<Item = u8>>(
+        self,
+        field: &[u8],
+        out: &mut SmallVec<A>,
+    ) {
+        if let Some(tag) = self.tag {
+            out.push(tag);
+        }
+        let [a, b, c, d] = Self::cursor_of(field).to_be_bytes();
+        if let Ok(len @ ..0x80) = u8::try_from(field.len()) {
+            out.extend_from_slice(&[a, b, c, d, len]);
+        } else {
+            out.extend_from_slice(&[a, b, c, d]);
+            put_number(field.len(), out);
+        }
+        out.extend_from_slice(field);
     }
 
     /// The field and the payload of a row.

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use ahash::RandomState;
 use coracle_raft::{GroupId, LogIndex};
 
+use crate::command::encoding::Op;
 use crate::command::{Access, Command, decode, transaction};
 use crate::execute::log_command::LogCommand;
 use crate::execute::read::{self, Occasion};
@@ -64,7 +65,7 @@ impl Shard {
 
     /// The collection of a key, if it has one.
     pub(in crate::execute) fn collection(&self, key: &[u8]) -> Option<&Collection> {
-        Some(self.store.bucket(SlotId::of_key(key))?.peek(key)?.value().collection()?)
+        self.store.bucket(SlotId::of_key(key))?.peek(key)?.value().collection()
     }
 
     /// Gives a key a collection, as a coordinator's commit would.
@@ -76,11 +77,10 @@ impl Shard {
 
     /// Operations for a coordinator run in the bucket too.
     fn execute(&mut self, mut command: Command) -> Reply {
-        command.dump_any_type();
-        if self.level >= FeatureLevel::V6 {
-            command.keep_sparse();
-            command.touch_unchanged();
-            command.keep_order();
+        let level = self.level.max(FeatureLevel::V5);
+        match command.op() {
+            Op::Sort | Op::SortRo => command.use_newest_forms(level),
+            _ => command.use_forms_of_scripts(level),
         }
         let clock = self.store.clock().at(self.now_ms);
         self.store.set_clock(clock);

@@ -112,7 +112,7 @@ impl Extent<'_> {
         }
     }
 
-    const fn len(&self) -> usize {
+    fn len(&self) -> usize {
         self.rows.len() + self.added()
     }
 

@@ -55,14 +55,14 @@ impl<'a> Cutter<'a> {
             Change::Splice(header, key, rows) => {
                 let first_bytes = match &rows {
                     Rows::Whole(all) => all.row(0).len(),
-                    Rows::Edits(edits) => first_row_bytes(edits),
+                    Rows::Edits(edits, _) => first_row_bytes(edits),
                 };
                 self.make_room(header.slot, Some(first_bytes));
                 let replaces = matches!(rows, Rows::Whole(_));
                 let mut splice = Splice { header, key: &key, replaces, edits: Vec::new() };
                 match &rows {
                     Rows::Whole(all) => self.edit(&mut splice, (0, 0), all.range(0..all.len())),
-                    Rows::Edits(edits) => self.edits(&mut splice, edits),
+                    Rows::Edits(edits, _) => self.edits(&mut splice, edits),
                 }
                 self.parts.push(splice.take_part(true));
                 self.bytes += CommandView::AROUND_PAIR + key.len();

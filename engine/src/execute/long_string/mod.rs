@@ -8,7 +8,6 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::Arc;
 
 use crate::Reply;
 use crate::command::error::CommandError;
@@ -125,9 +124,9 @@ pub(super) fn write<'a>(
         keys.count_rows(key, if logs_patches { patched_bytes } else { 0 });
     } else {
         let expires_at = keys.entry(key)?.map_or(0, Entry::expires_at);
-        let mut rows = Arc::new(rows_of(keys.bytes(old)?.contiguous().expect("it has no rows")));
+        let mut rows = rows_of(keys.bytes(old)?.contiguous().expect("it has no rows"));
         apply(&mut Editor::new(&mut rows, &mut Garbage::default(), None), len, patches, false);
-        keys.store(key, Arc::unwrap_or_clone(rows));
+        keys.store(key, rows);
         keys.silently(|keys| keys.set_expiry(key, Some(expires_at)));
         keys.count_rows(key, if is_long(len) { 0 } else { len });
     }

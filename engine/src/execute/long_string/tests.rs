@@ -22,7 +22,7 @@ struct Pass {
 
 impl Pass {
     fn new(allowance: Allowance, value: Option<&[u8]>) -> Self {
-        let collection = value.map(|bytes| Arc::new(rows_of(bytes)));
+        let collection = value.map(rows_of);
         let (version, mut copies) = (value.is_some().into(), Copies::new(0));
         copies.add(b"k", &Found { version, collection, ..Found::default() });
         copies.add(b"d", &Found::default());
@@ -34,7 +34,7 @@ impl Pass {
             Ok(command) => command,
             Err(reply) => return reply,
         };
-        command.dump_any_type();
+        command.use_newest_forms(crate::FeatureLevel::V5);
         let budget = WorkBudget::of(self.allowance, 0);
         Executor::new(NOW).execute(&mut self.copies, &command.view(), &budget)
     }

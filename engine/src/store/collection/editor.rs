@@ -5,7 +5,8 @@
 //! has [`PATCH`] for the number removed, and one row with an offset and the bytes to write there.
 
 use std::ops::{Deref, Range};
-use std::sync::Arc;
+
+use smallvec::SmallVec;
 
 use crate::store::collection::encoding::{
     decode_rows, encode_rows, put_number, put_row, take_number, take_row,
@@ -23,7 +24,7 @@ const BYTES_PER_EDIT: usize = 128;
 
 /// A collection that may be changed. Its methods panic at a rank that does not exist.
 pub(crate) struct Editor<'a> {
-    collection: &'a mut Arc<Collection>,
+    collection: &'a mut Collection,
     garbage: &'a mut Garbage,
     /// Where the edits are recorded.
     edits: Option<&'a mut Vec<u8>>,
@@ -40,7 +41,7 @@ impl Deref for Editor<'_> {
 
 impl<'a> Editor<'a> {
     pub(crate) const fn new(
-        collection: &'a mut Arc<Collection>,
+        collection: &'a mut Collection,
         garbage: &'a mut Garbage,
         edits: Option<&'a mut Vec<u8>>,
     ) -> Self {
@@ -105,7 +106,7 @@ impl<'a> Editor<'a> {
     /// Repeats the edits that were recorded on the same rows. Stops with `None` at one that is
     /// malformed or does not fit.
     pub(crate) fn replay(&mut self, mut edits: &[u8]) -> Option<()> {
-        let mut rows = Vec::new();
+        let mut rows = SmallVec::<[_; 16]>::new();
         while !edits.is_empty() {
             let (rank, removed) = (take_number(&mut edits)?, take_number(&mut edits)?);
             rows.clear();
@@ -153,11 +154,11 @@ impl<'a> Editor<'a> {
             [ranks.start, ranks.len(), rows.len()].into_iter().for_each(|n| put_number(n, *edits));
             rows.iter().for_each(|row| put_row(row, edits));
         }
-        if Arc::strong_count(self.collection) > 1 {
+        if self.collection.is_shared() {
             self.garbage.superseded(self.collection);
         }
         let mut change = Change::new();
-        Arc::make_mut(self.collection).splice(ranks, rows, &mut change);
+        self.collection.splice(ranks, rows, &mut change);
         self.garbage.changed(change);
         self.is_changed = true;
     }

@@ -28,7 +28,7 @@ pub(crate) struct Garbage {
 
 /// A former state of a collection, of which there may be clones.
 struct Version {
-    collection: Arc<Collection>,
+    tree: Arc<Tree>,
     /// Its bytes that the store does not count otherwise.
     bytes: usize,
 }
@@ -41,16 +41,17 @@ impl std::fmt::Debug for Garbage {
 
 impl Garbage {
     /// Takes a collection that was removed or replaced.
-    pub(crate) fn removed(&mut self, collection: &Arc<Collection>) {
+    pub(crate) fn removed(&mut self, collection: &Collection) {
         self.keep(collection, collection.memory_bytes());
     }
 
     /// Takes a version that is about to be changed. So far it shares all nodes with the next one.
-    pub(super) fn superseded(&mut self, collection: &Arc<Collection>) {
+    pub(crate) fn superseded(&mut self, collection: &Collection) {
         self.keep(collection, 0);
     }
 
     /// Takes what a change has let go of.
+    #[inline]
     pub(super) fn changed(&mut self, change: Change) {
         self.kept_bytes += change.kept_bytes;
         for tree in change.cut {
@@ -75,15 +76,15 @@ impl Garbage {
         // Which version has a node is not known. The oldest one tends to live longest.
         let mut kept = mem::take(&mut self.kept_bytes);
         for version in &mut self.versions {
-            let more = kept.min(version.collection.memory_bytes() - version.bytes);
+            let more = kept.min(version.tree.summary.memory_bytes().saturating_sub(version.bytes));
             (version.bytes, kept) = (version.bytes + more, kept - more);
             self.version_bytes += more;
         }
-        let is_last = |version: &mut Version| Arc::strong_count(&version.collection) == 1;
-        for Version { collection, bytes } in self.versions.extract_if(.., is_last) {
+        let is_last = |version: &mut Version| Arc::strong_count(&version.tree) == 1;
+        for Version { tree, bytes } in self.versions.extract_if(.., is_last) {
             self.version_bytes -= bytes;
             self.tree_bytes += bytes;
-            self.trees.extend(Arc::into_inner(collection).and_then(|it| it.tree));
+            self.trees.extend(Arc::into_inner(tree));
         }
     }
 
@@ -104,6 +105,11 @@ impl Garbage {
         count
     }
 
+    /// Whether former states of collections may still have clones.
+    pub(crate) const fn has_versions(&self) -> bool {
+        !self.versions.is_empty()
+    }
+
     /// Whether [`Garbage::drop_some`] has work.
     pub(crate) const fn is_due(&self) -> bool {
         !self.trees.is_empty()
@@ -119,9 +125,9 @@ impl Garbage {
         self.version_bytes + self.tree_bytes
     }
 
-    fn keep(&mut self, collection: &Arc<Collection>, bytes: usize) {
-        if collection.is_large() && !planted(Bug::CloneFreedAtOnce) {
-            self.versions.push(Version { collection: Arc::clone(collection), bytes });
+    fn keep(&mut self, collection: &Collection, bytes: usize) {
+        if let Some(tree) = collection.root.branch().filter(|_| !planted(Bug::CloneFreedAtOnce)) {
+            self.versions.push(Version { tree: Arc::clone(tree), bytes });
             self.version_bytes += bytes;
         }
     }

@@ -32,9 +32,18 @@ impl Leaf {
         Packed { count, starts: starts.as_chunks().0, bytes }
     }
 
+    #[inline]
+    pub(super) fn len(&self) -> usize {
+        u16::from_le_bytes(*self.0.first_chunk().expect("a leaf begins with its count")).into()
+    }
+
     /// Bytes of its rows and their offsets.
     pub(super) fn size_bytes(&self) -> usize {
         self.0.len()
+    }
+
+    pub(super) fn address(&self) -> usize {
+        Arc::as_ptr(&self.0).addr()
     }
 
     pub(super) fn is_shared(&self) -> bool {
@@ -59,7 +68,7 @@ impl Leaf {
         let size = OFFSET_BYTES * count + before.len() + added + after.len();
         let mut leaf: Arc<[u8]> = std::iter::repeat_n(0, size).collect();
         let (offsets, bytes) = Arc::make_mut(&mut leaf).split_at_mut(OFFSET_BYTES * count);
-        let offsets = offsets.as_chunks_mut().0;
+        let offsets = offsets.as_chunks_mut::<OFFSET_BYTES>().0;
         let offset = |n: usize| u16::try_from(n).expect("several rows are short").to_le_bytes();
 
         let kept = ranks.start.saturating_sub(1);
@@ -72,8 +81,14 @@ impl Leaf {
             bytes[end..end + row.len()].copy_from_slice(row);
             end += row.len();
         }
-        for (start, rank) in moved.iter_mut().zip(ranks.end..) {
-            *start = offset(old.start(rank) - gap_end + end);
+        if let [first, later @ ..] = moved {
+            *first = offset(end);
+            // The last one is checked, so that vector instructions can move all.
+            offset(old.start(old.count - 1) - gap_end + end);
+            let shift = (end as u16).wrapping_sub(gap_end as u16);
+            for (start, old) in later.iter_mut().zip(&old.starts[ranks.end..]) {
+                *start = u16::from_le_bytes(*old).wrapping_add(shift).to_le_bytes();
+            }
         }
         bytes[end..].copy_from_slice(after);
         // The first row begins at 0, which leaves its place for the count.
@@ -106,19 +121,24 @@ impl<'a> Packed<'a> {
         ranks.map(move |rank| self.row(rank))
     }
 
-    /// The number of rows that are less than `bound`, if they are sorted.
-    pub(super) fn rank_of(self, bound: &[u8]) -> usize {
+    /// The number of rows that are less than `bound`, if they are sorted, and the first other row.
+    pub(super) fn search(self, bound: &[u8]) -> (usize, Option<&'a [u8]>) {
         let (mut low, mut high) = (0, self.count);
         while low < high {
             let middle = low.midpoint(high);
             if self.row(middle) < bound { low = middle + 1 } else { high = middle }
         }
-        low
+        (low, (low < self.count).then(|| self.row(low)))
     }
 
-    /// The rank of the first row that begins with `prefix`, whose first bytes are `head`.
+    /// The first row that begins with `prefix`, whose first bytes are `head`, and its rank.
     #[inline]
-    pub(super) fn position(self, head: [u8; 4], prefix: &[u8]) -> Option<usize> {
+    pub(super) fn search_linearly(self, head: [u8; 4], prefix: &[u8]) -> Option<(usize, &'a [u8])> {
+        self.position(head, prefix).map(|rank| (rank, self.row(rank)))
+    }
+
+    #[inline]
+    fn position(self, head: [u8; 4], prefix: &[u8]) -> Option<usize> {
         // One comparison of words rules out nearly every row, wherever that row ends.
         let is_match = |rank, start: usize| {
             self.bytes.get(start..start + head.len()) == Some(&head[..])

@@ -11,6 +11,7 @@ mod encoding;
 mod garbage;
 mod leaf;
 mod limits;
+mod root;
 mod rows;
 mod tree;
 

@@ -5,9 +5,10 @@ use std::ops::Range;
 
 use crate::store::collection::encoding::take_row;
 use crate::store::collection::leaf::Packed;
+use crate::store::collection::root::Root;
 use crate::store::collection::tree::{Change, Summary, Tree};
 
-/// Memory of a collection beside its rows: its own allocation, and the header of its first leaf.
+/// What a collection counts beside its rows: the headers of its first nodes.
 const COLLECTION_BYTES: usize = 80;
 /// Rows that are put into a tree at once when it is built.
 const BATCH_ROWS: usize = 4096;
@@ -54,7 +55,7 @@ pub(crate) struct Collection {
     kind: Kind,
     /// See [`Collection::row_weight_max`].
     row_weight_max: u32,
-    pub(super) tree: Option<Tree>,
+    pub(super) root: Root,
 }
 
 impl fmt::Debug for Collection {
@@ -74,13 +75,12 @@ impl Eq for Collection {}
 
 impl Collection {
     pub(crate) const fn new(kind: Kind) -> Self {
-        Self { kind, row_weight_max: 0, tree: None }
+        Self { kind, row_weight_max: 0, root: Root::EMPTY }
     }
 
     /// Moves the leaf with this rank to a new allocation. Returns where the next leaf begins.
     pub(crate) fn reallocate(&mut self, rank: usize) -> Option<usize> {
-        let tree = self.tree.as_mut()?;
-        Some(tree.reallocate(rank)).filter(|&next| next < tree.summary.rows)
+        self.root.reallocate(rank)
     }
 
     /// What a missing key stands for.
@@ -112,21 +112,24 @@ impl Collection {
     }
 
     /// The number of rows.
-    pub(crate) const fn len(&self) -> usize {
+    #[inline]
+    pub(crate) fn len(&self) -> usize {
         self.summary().rows
     }
 
     pub(crate) const fn is_empty(&self) -> bool {
-        self.tree.is_none()
+        matches!(self.root, Root::Branch(None))
     }
 
     /// Bytes of all rows.
-    pub(crate) const fn bytes(&self) -> usize {
+    #[inline]
+    pub(crate) fn bytes(&self) -> usize {
         self.summary().bytes
     }
 
     /// Bytes of all rows with their lengths, as they are stored or sent, about.
-    pub(crate) const fn packed_bytes(&self) -> usize {
+    #[inline]
+    pub(crate) fn packed_bytes(&self) -> usize {
         self.summary().packed_bytes()
     }
 
@@ -137,18 +140,30 @@ impl Collection {
     }
 
     /// An estimate of its memory, the same on every replica.
-    pub(crate) const fn memory_bytes(&self) -> usize {
+    #[inline]
+    pub(crate) fn memory_bytes(&self) -> usize {
         COLLECTION_BYTES + self.summary().memory_bytes()
     }
 
     /// The sum of its rows' checksums.
-    pub(crate) const fn checksum(&self) -> u64 {
+    #[inline]
+    pub(crate) fn checksum(&self) -> u64 {
         self.summary().checksum
     }
 
     /// Whether freeing it takes more than one step.
-    pub(crate) fn is_large(&self) -> bool {
-        self.tree.as_ref().is_some_and(|tree| !tree.is_leaf())
+    pub(crate) const fn is_large(&self) -> bool {
+        self.root.branch().is_some()
+    }
+
+    /// Whether there is a clone of it.
+    pub(crate) fn is_shared(&self) -> bool {
+        self.root.is_shared()
+    }
+
+    /// Collections that have the same address at the same time have the same rows.
+    pub(crate) fn address(&self) -> usize {
+        self.root.address()
     }
 
     /// Panics if there is no row of this rank.
@@ -159,20 +174,20 @@ impl Collection {
 
     /// The number of rows that are bytewise less than `bound`. The rows must be sorted.
     pub(crate) fn rank_of(&self, bound: &[u8]) -> usize {
-        self.tree.as_ref().map_or(0, |tree| tree.search(bound).0)
+        self.root.search(bound).0
     }
 
     /// The first row that begins with `prefix` and its rank, or else the rank that such a row would
     /// have. The rows must be sorted.
     pub(crate) fn find(&self, prefix: &[u8]) -> Result<(usize, &[u8]), usize> {
-        let (rank, row) = self.tree.as_ref().map_or((0, None), |tree| tree.search(prefix));
+        let (rank, row) = self.root.search(prefix);
         row.filter(|row| row.starts_with(prefix)).map(|row| (rank, row)).ok_or(rank)
     }
 
     /// As [`Collection::find`], for rows in any order. `prefix` must have four bytes or more.
     pub(crate) fn find_linearly(&self, prefix: &[u8]) -> Option<(usize, &[u8])> {
         let head = *prefix.first_chunk().expect("the prefix has four bytes");
-        self.tree.as_ref()?.search_linearly(head, prefix)
+        self.root.search_linearly(head, prefix)
     }
 
     /// The rows with these ranks. Panics if they end behind the last row.
@@ -189,31 +204,31 @@ impl Collection {
             let weight = if self.kind == Kind::Stream { entry_weight(row) } else { row.len() };
             self.row_weight_max = self.row_weight_max.max(weight as u32);
         }
-        if let Some(all) = self.tree.take_if(|tree| tree.summary.rows == ranks.len()) {
-            change.release(all);
-        }
-        let Some(tree) = &mut self.tree else {
-            self.tree = (!rows.is_empty()).then(|| Tree::of(rows, change));
+        if ranks.len() == self.len() {
+            self.root.take().into_iter().for_each(|all| change.release(all));
+            if !rows.is_empty() {
+                self.root = Root::of(Tree::of(rows, change));
+            }
             return;
-        };
-        if ranks.len() > rows.len().min(1) {
-            tree.remove(ranks.clone(), change);
-            ranks.end = ranks.start;
         }
-        if !rows.is_empty() {
-            tree.insert(ranks, rows, change);
-        }
+        self.root.change(|tree| {
+            if ranks.len() > rows.len().min(1) {
+                tree.remove(ranks.clone(), change);
+                ranks.end = ranks.start;
+            }
+            if !rows.is_empty() {
+                tree.insert(ranks, rows, change);
+            }
+        });
     }
 
     fn locate(&self, rank: usize) -> (Packed<'_>, usize) {
-        self.tree.as_ref().expect("an empty collection has no ranks").locate(rank)
+        self.root.locate(rank)
     }
 
-    const fn summary(&self) -> Summary {
-        match &self.tree {
-            Some(tree) => tree.summary,
-            None => Summary { rows: 0, bytes: 0, checksum: 0 },
-        }
+    #[inline]
+    fn summary(&self) -> Summary {
+        self.root.summary()
     }
 }
 

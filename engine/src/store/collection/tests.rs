@@ -1,5 +1,3 @@
-use std::sync::Arc;
-
 use proptest::prelude::*;
 
 use super::*;
@@ -8,8 +6,13 @@ fn rows_of(collection: &Collection) -> Vec<Vec<u8>> {
     collection.range(0..collection.len()).map(<[u8]>::to_vec).collect()
 }
 
-fn numbered(count: u32) -> Arc<Collection> {
-    Arc::new(Collection::from_rows(Kind::List, (0..count).map(u32::to_be_bytes)))
+fn numbered(count: u32) -> Collection {
+    Collection::from_rows(Kind::List, (0..count).map(u32::to_be_bytes))
+}
+
+/// See [`Tree::check`](tree::Tree::check).
+fn check(collection: &Collection) -> Option<(usize, usize)> {
+    collection.root.clone().take().map(|tree| tree.check())
 }
 
 fn limits() -> impl Strategy<Value = TreeLimits> {
@@ -48,10 +51,10 @@ proptest! {
                 editor.insert_all(rank, &rows.iter().map(Vec::as_slice).collect::<Vec<_>>());
             }
             model.splice(rank..end, rows);
-            collection.tree.iter().for_each(|tree| { tree.check(); });
+            check(&collection);
             prop_assert!(collection.range(0..model.len()).rev().eq(model.iter().rev()));
             if removed % 4 == 0 {
-                clones.push((Arc::clone(&collection), model.clone()));
+                clones.push((collection.clone(), model.clone()));
             }
         }
         set_tree_limits(None);
@@ -84,7 +87,7 @@ proptest! {
     fn any_bytes_can_be_replayed(edits in prop::collection::vec(any::<u8>(), 0..24)) {
         let mut collection = numbered(200);
         Editor::new(&mut collection, &mut Garbage::default(), None).replay(&edits);
-        collection.tree.iter().for_each(|tree| { tree.check(); });
+        check(&collection);
     }
 }
 
@@ -94,7 +97,7 @@ fn leaves_are_merged_when_most_rows_are_removed() {
     let (mut collection, mut garbage) = (numbered(50_000), Garbage::default());
     let mut editor = Editor::new(&mut collection, &mut garbage, None);
     (0..1000).for_each(|rank| editor.remove(rank + 1..rank + 50));
-    let (depth, leaves) = collection.tree.as_ref().expect("rows are left").check();
+    let (depth, leaves) = check(&collection).expect("rows are left");
     assert!(depth <= 2 && leaves <= 20, "{leaves} leaves at depth {depth} for 6 KB");
 }
 
@@ -119,7 +122,7 @@ fn drain(garbage: &mut Garbage) -> usize {
 #[test]
 fn a_clone_counts_with_what_has_changed_and_is_freed_in_steps() {
     let (mut collection, mut garbage) = (numbered(100_000), Garbage::default());
-    let (clone, whole) = (Arc::clone(&collection), collection.memory_bytes());
+    let (clone, whole) = (collection.clone(), collection.memory_bytes());
     Editor::new(&mut collection, &mut garbage, None).replace(0, b"new");
     assert_eq!(drain(&mut garbage), 0);
     assert!((1..2000).contains(&garbage.bytes()), "{garbage:?}");
@@ -140,7 +143,7 @@ fn a_clone_counts_with_what_has_changed_and_is_freed_in_steps() {
 #[test]
 fn a_clone_counts_in_full_after_its_collection_was_changed_and_removed() {
     let (mut collection, mut garbage) = (numbered(100_000), Garbage::default());
-    let (clone, whole) = (Arc::clone(&collection), collection.memory_bytes());
+    let (clone, whole) = (collection.clone(), collection.memory_bytes());
     Editor::new(&mut collection, &mut garbage, None).replace(0, b"new");
     garbage.removed(&collection);
     drop(collection);

@@ -82,9 +82,13 @@ impl Child {
 }
 
 /// The first 16 bytes, padded with zeros. Rows with different prefixes compare as those do.
+#[inline]
 fn prefix(row: &[u8]) -> u128 {
-    let (mut bytes, len) = ([0; 16], row.len().min(16));
-    bytes[..len].copy_from_slice(&row[..len]);
+    if let Some(first) = row.first_chunk() {
+        return u128::from_be_bytes(*first);
+    }
+    let mut bytes = [0; 16];
+    bytes[..row.len()].copy_from_slice(row);
     u128::from_be_bytes(bytes)
 }
 
@@ -145,8 +149,8 @@ impl Tree {
 
 /// Reading.
 impl Tree {
-    pub(super) const fn is_leaf(&self) -> bool {
-        matches!(self.node, Node::Leaf(_))
+    pub(super) const fn leaf(&self) -> Option<&Leaf> {
+        if let Node::Leaf(leaf) = &self.node { Some(leaf) } else { None }
     }
 
     /// The leaf with the row of this rank, and the row's rank in it.
@@ -176,8 +180,7 @@ impl Tree {
         loop {
             match &tree.node {
                 Node::Leaf(leaf) => {
-                    let (rows, at) = (leaf.rows(), leaf.rows().rank_of(bound));
-                    let row = (at < rows.len()).then(|| rows.row(at));
+                    let (at, row) = leaf.rows().search(bound);
                     return (rank + at, row.or_else(|| next.map(Self::first)));
                 }
                 Node::Branch(children) => {
@@ -190,13 +193,10 @@ impl Tree {
         }
     }
 
-    /// As [`Packed::position`], and with the row.
+    /// See [`Packed::search_linearly`].
     pub(super) fn search_linearly(&self, head: [u8; 4], prefix: &[u8]) -> Option<(usize, &[u8])> {
         let children = match &self.node {
-            Node::Leaf(leaf) => {
-                let rows = leaf.rows();
-                return rows.position(head, prefix).map(|rank| (rank, rows.row(rank)));
-            }
+            Node::Leaf(leaf) => return leaf.rows().search_linearly(head, prefix),
             Node::Branch(children) => children,
         };
         let mut before = 0;
@@ -237,9 +237,22 @@ fn child_with(children: &[Child], mut rank: usize) -> (usize, usize) {
 
 /// Changing.
 impl Tree {
+    pub(super) const fn of_leaf(leaf: Leaf, summary: Summary) -> Self {
+        Self { node: Node::Leaf(leaf), summary }
+    }
+
+    /// Its leaf, if it has only one.
+    pub(super) fn into_leaf(self) -> Result<Leaf, Self> {
+        if let Node::Leaf(leaf) = self.node { Ok(leaf) } else { Err(self) }
+    }
+
     /// A tree of one or more rows.
     pub(super) fn of(rows: &[&[u8]], change: &Change) -> Self {
-        Self::root(leaves(rows, change.limits), change.limits)
+        let bytes: usize = rows.iter().map(|row| OFFSET_BYTES + row.len()).sum();
+        match bytes <= change.limits.leaf_bytes {
+            true => Self::of_leaf(Leaf::of(rows), Summary::of(rows.iter().copied())),
+            false => Self::root(leaves(rows, change.limits), change.limits),
+        }
     }
 
     /// Puts one or more rows in place of `ranks`, which has one row at most.

@@ -1,13 +1,14 @@
 //! When pipelines are sent, and what a node's server does with their connections.
 
 use coracle_engine::command::Access;
-use coracle_engine::{Core, FeatureLevel, Input, PipelineOrder, ReadMode, Request, Token, Via};
+use coracle_engine::{Core, FeatureLevel, PipelineOrder, ReadMode, Request, Token, Via};
 use coracle_net::resp::Protocol;
 
 use super::client::{Client, Connection, Sent};
 use crate::arrival::{Arrival, Death, IoStep};
 use crate::event::{Event, Step};
 use crate::host::{ANSWER_PARTS, ANSWER_TICKS_MAX, PIPELINED};
+use crate::host::{Host, submit};
 use crate::plan::{Fault, MS, PipelinePlan};
 use crate::queue::Micros;
 use crate::session::Attempt;
@@ -166,7 +167,8 @@ impl World {
             reply: None,
         });
         let request = Request { client: id, token, via: Via::Plain, read_mode, at, command };
-        self.running_core(host).handle(Input::Request(request));
+        let Host { core, effects, .. } = &mut self.hosts[host];
+        submit(core.as_mut().expect("it runs"), effects, request);
     }
 
     /// Opens the gates of a core, and checks that each of its connections gets replies.

@@ -81,6 +81,9 @@ impl Core {
             None => {}
             Some(TaskOutcome::Done(_)) => open.progress = Progress::Executed,
             // A guest is never refused, but the outcome of its entry may be unknown.
+            Some(unknown @ TaskOutcome::Unknown(_)) => {
+                open.progress = Progress::Unknown(unknown.clone());
+            }
             Some(_) => {
                 let why = "its leader does not know the result";
                 open.progress = Progress::Unknown(TaskOutcome::unknown(why));

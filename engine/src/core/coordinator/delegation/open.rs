@@ -47,6 +47,10 @@ pub(super) enum Progress {
 }
 
 impl Delegations {
+    pub(in crate::core::coordinator) const fn has_texts(&self) -> bool {
+        !self.texts.is_empty()
+    }
+
     pub(in crate::core::coordinator) fn take_texts(&mut self) -> Vec<Box<[u8]>> {
         mem::take(&mut self.texts)
     }

@@ -36,6 +36,10 @@ impl Written {
         self.0[word] |= 1 << (group.get() % 64);
     }
 
+    pub(in crate::core) fn count(&self) -> u32 {
+        self.0.iter().map(|word| word.count_ones()).sum()
+    }
+
     fn contains(&self, group: GroupId) -> bool {
         let word = self.0.get(group.get() as usize / 64);
         word.is_some_and(|word| word & 1 << (group.get() % 64) != 0)

@@ -119,6 +119,14 @@ impl Lane {
         self.last_number
     }
 
+    /// Whether a write counts for the replies of its lane: it shows a value, or makes a long one.
+    #[inline]
+    pub(in crate::core) fn must_count(write: &Command) -> bool {
+        let mut growth = Growth::default();
+        growth.add(write);
+        growth.added_bytes > 0 || growth.bytes() > SHORT_BYTES || write.view().returns_data()
+    }
+
     /// Records that a command is in flight.
     pub(in crate::core) fn begin(&mut self, command: &Command, led: Option<Term>) {
         if self.count == 0 {

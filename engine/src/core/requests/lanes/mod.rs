@@ -14,9 +14,8 @@ pub(in crate::core) use self::runs::{Followers, RUN_MAX, Runs};
 
 use std::collections::VecDeque;
 
-use ahash::RandomState;
 use coracle_raft::{BatchSeq, Term};
-use hashbrown::HashMap;
+
 use hashbrown::hash_map::Entry;
 
 use crate::command::Access;
@@ -24,6 +23,7 @@ use crate::command::step::Size;
 use crate::core::requests::claims::{Claim, Claims, Turn};
 use crate::core::requests::keyspace::Written;
 use crate::core::requests::push_order::{self, Deferred, NO_EPOCH, PushOrder};
+use crate::ids::id_map::IdMap;
 use crate::request::room::Room;
 use crate::request::{ClientCommand, DURABLE, TaskOutcome};
 use crate::{BucketId, ClientId, Request, Token, Unblock};
@@ -47,7 +47,7 @@ pub(in crate::core) struct Pipeline {
     /// Bytes of these, and of the queues of the lanes.
     pub(in crate::core) waiting_bytes: usize,
     /// Only those with commands.
-    pub(in crate::core) lanes: HashMap<BucketId, Lane, RandomState>,
+    pub(in crate::core) lanes: IdMap<BucketId, Lane>,
     /// Of the commands without a lane that are in flight.
     pub(super) claims: Claims,
     pushes: PushOrder,
@@ -72,8 +72,7 @@ pub(in crate::core) struct Pipeline {
 }
 
 impl Pipeline {
-    fn new(generation: u32, hasher: RandomState) -> Self {
-        let lanes = HashMap::with_hasher(hasher);
+    fn new(generation: u32) -> Self {
         let (behind, claims, is_delayed, is_listed) =
             (VecDeque::new(), Claims::default(), false, false);
         Self {
@@ -83,7 +82,7 @@ impl Pipeline {
             unsynced: DURABLE,
             behind,
             waiting_bytes: 0,
-            lanes,
+            lanes: IdMap::default(),
             claims,
             pushes: PushOrder::default(),
             is_delayed,
@@ -287,11 +286,10 @@ pub(in crate::core) struct Pipelines {
     pub(super) refused: Vec<Token>,
     /// Writes that the last drain has taken from their pipelines and appended.
     pub(super) proposed: Vec<Token>,
-    hasher: RandomState,
 }
 
 impl Pipelines {
-    pub(in crate::core) const fn new(hasher: RandomState) -> Self {
+    pub(in crate::core) const fn new() -> Self {
         Self {
             list: Vec::new(),
             ready: Vec::new(),
@@ -300,17 +298,21 @@ impl Pipelines {
             stopped: Vec::new(),
             refused: Vec::new(),
             proposed: Vec::new(),
-            hasher,
         }
     }
 
+    #[inline]
     pub(in crate::core) fn of(&mut self, client: ClientId) -> &mut Pipeline {
         let index = client.0 as usize;
         if index >= self.list.len() {
-            let new = || Pipeline::new(0, self.hasher.clone());
-            self.list.resize_with(index + 1, new);
+            self.grow(index + 1);
         }
         &mut self.list[index]
+    }
+
+    #[cold]
+    fn grow(&mut self, len: usize) {
+        self.list.resize_with(len, || Pipeline::new(0));
     }
 
     /// The pipeline of a client that has sent a command.
@@ -505,7 +507,11 @@ impl Pipelines {
             // Nothing on its buckets has passed its claim.
             pipeline.end_without_lane(command.token);
             pipeline.behind.push_front(request);
-            self.delay(command.client);
+            if is_alone {
+                self.list(command.client);
+            } else {
+                self.delay(command.client);
+            }
             return true;
         };
         let lane = pipeline.lane(bucket);
@@ -523,11 +529,18 @@ impl Pipelines {
     /// Drops the commands of a closed connection. Returns the generation of the client id that
     /// ends.
     pub(in crate::core) fn forget(&mut self, client: ClientId) -> u32 {
-        let hasher = self.hasher.clone();
         let pipeline = self.of(client);
         let generation = pipeline.generation;
-        *pipeline = Pipeline::new(generation.wrapping_add(1), hasher);
+        *pipeline = Pipeline::new(generation.wrapping_add(1));
         generation
+    }
+
+    /// Whether all commands of a client are answered, and no answer waits for the disk.
+    #[inline]
+    pub(in crate::core) fn is_idle(&self, client: ClientId, durable: BatchSeq) -> bool {
+        self.list.get(client.0 as usize).is_none_or(|it| {
+            it.behind.is_empty() && !it.has_run() && it.claims.is_empty() && it.unsynced <= durable
+        })
     }
 
     pub(in crate::core) fn is_leaving(&self, client: ClientId) -> bool {

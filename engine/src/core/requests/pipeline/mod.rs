@@ -65,16 +65,17 @@ impl Core {
             request.via = Via::Plain;
         }
         self.note_move(request.client, &mut request.command);
-        let bucket = self.bucket_of(&request);
         let (client, bytes) = (request.client, request.command.payload().len());
         if request.command.access() == Access::Write {
-            self.note_write(client, &request.command, bucket.is_some());
+            self.note_write(client, &request.command);
         }
         let pipeline = self.pipelines.of(client);
         let is_next = !pipeline.is_ordered
             && pipeline.behind.is_empty()
             && !self.ctx.out.room.is_gated(client, request.token);
-        let Some(bucket) = bucket.filter(|&it| is_next && pipeline.may_enter(it, &request)) else {
+        let bucket = if is_next { self.bucket_of(&request) } else { None };
+        let pipeline = self.pipelines.of(client);
+        let Some(bucket) = bucket.filter(|&it| pipeline.may_enter(it, &request)) else {
             pipeline.unblock.take_if(|_| request.command.blocks());
             pipeline.waiting_bytes += bytes;
             pipeline.behind.push_back(request);
@@ -112,15 +113,17 @@ impl Core {
     }
 
     /// Remembers for `WAIT` which shards a client writes to.
-    fn note_write(&mut self, client: ClientId, command: &Command, is_in_one_bucket: bool) {
+    #[inline]
+    fn note_write(&mut self, client: ClientId, command: &Command) {
         let (map, written) = (&self.ctx.config.map, &mut self.pipelines.of(client).written);
-        if is_in_one_bucket {
-            written.insert(map.group_of_slot(command.slot()));
-        } else if command.is_keyspace_wide() || command.size() == Size::Large {
+        if command.is_keyspace_wide() || command.size() == Size::Large {
             (0..map.group_count()).for_each(|group| written.insert(GroupId::new(group)));
-        } else {
-            let keys = command.view().keys();
-            keys.for_each(|key| written.insert(map.group_of_slot(SlotId::of_key(key))));
+        } else if command.op().is_multi_key() && command.slot() != SlotId::CONTROLLER {
+            if written.count() < map.group_count() {
+                command.view().slots().for_each(|slot| written.insert(map.group_of_slot(slot)));
+            }
+        } else if command.slot() != SlotId::CONTROLLER {
+            written.insert(map.group_of_slot(command.slot()));
         }
     }
 
@@ -305,6 +308,7 @@ impl Core {
         lane.queue.iter().take(TOGETHER_MAX).take_while(joins).count()
     }
 
+    #[inline]
     pub(in crate::core) fn task_of(&self, request: Request, id: ClientCommand) -> Task {
         let Request { via, read_mode, at, command, .. } = request;
         let follows = self.pipelines.get(id.client).unsynced;
@@ -468,6 +472,7 @@ impl Core {
 
     /// `None` for a command that concerns several buckets, or all, that blocks, that may use
     /// undeclared keys, or that may have to be undone.
+    #[inline]
     fn bucket_of(&self, request: &Request) -> Option<BucketId> {
         let command = &request.command;
         let is_in_one = command.size() != Size::Large
@@ -475,24 +480,22 @@ impl Core {
             && !command.blocks()
             && !command.has_undeclared_keys()
             && !self.ctx.spans_buckets(command)
-            && !self.may_meet_limit(command)
-            && !self.needs_no_entry(command);
+            && !(command.is_transaction()
+                && (self.may_meet_limit(command) || self.needs_no_entry(command)));
         is_in_one.then(|| self.ctx.config.map.bucket_of(command.slot()))
     }
 
     /// Whether a transaction needs a coordinator to be refused as a whole. There are none below
     /// feature level 1.
     fn may_meet_limit(&self, command: &Command) -> bool {
-        command.is_transaction()
-            && command.slot() != SlotId::CONTROLLER
+        command.slot() != SlotId::CONTROLLER
             && self.ctx.config.map.level() >= FeatureLevel::V1
             && !(bounds::always_fits(&command.view()) || planted(Bug::UnboundedExecLogged))
     }
 
     /// Whether a transaction only reads, which a coordinator does without the log.
     fn needs_no_entry(&self, command: &Command) -> bool {
-        command.is_transaction()
-            && command.slot() != SlotId::CONTROLLER
+        command.slot() != SlotId::CONTROLLER
             && self.ctx.config.map.level() >= FeatureLevel::V6
             && !command.has_tag()
             && !command.view().may_write()

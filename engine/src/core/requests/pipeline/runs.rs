@@ -7,7 +7,7 @@ use crate::core::coordinator::batching::is_slow;
 use crate::core::coordinator::queued::QueueId;
 use crate::core::coordinator::queues::Place;
 use crate::core::reads::spanning_reads::NoRun;
-use crate::core::requests::lanes::{Followers, Order};
+use crate::core::requests::lanes::{Followers, Lane, Order};
 use crate::core::requests::pipeline::stretches::{
     Run, SERIAL_STEPS_MAX, is_colocated, is_plain_read,
 };
@@ -98,14 +98,35 @@ impl Core {
     /// Begins a write, behind which writes to other shards may begin once it is appended.
     #[inline]
     fn overlap(&mut self, client: ClientId, bucket: BucketId) {
-        let slot = self.pipelines.get(client).behind[0].command.slot();
+        let write = &self.pipelines.get(client).behind[0].command;
+        let slot = write.slot();
+        let is_appended = match Lane::must_count(write) {
+            true => self.add_to_lane(client, bucket),
+            false => self.append_without_lane(client),
+        };
         let mut followers = Followers::None;
-        if self.add_to_lane(client, bucket) || planted(Bug::StretchPassesUnappended) {
+        if is_appended || planted(Bug::StretchPassesUnappended) {
             let group = self.ctx.config.map.group_of_slot(slot);
             self.ctx.eager.order.note([(group, self.ctx.groups[group].raft.last_index())]);
             followers = Followers::Overlapped;
         }
         self.pipelines.of(client).runs.followers = followers;
+    }
+
+    /// A sole replica loses no entry, and nothing follows a write that it has not appended. So no
+    /// lane has to keep their order. Returns whether the write was appended at once.
+    #[inline]
+    fn append_without_lane(&mut self, client: ClientId) -> bool {
+        let (id, request) = self.pipelines.of(client).begin_without_lane();
+        let before = self.ctx.counters.proposals;
+        self.route(self.task_of(request, id));
+        let is_appended = self.ctx.counters.proposals > before;
+        if is_appended {
+            self.pipelines.proposed.push(id.token);
+        } else {
+            self.take_back_returned();
+        }
+        is_appended
     }
 
     fn add_to_queue(&mut self, client: ClientId, place: Place) {

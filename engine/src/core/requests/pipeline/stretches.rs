@@ -66,6 +66,14 @@ impl Core {
         if pipeline.behind.len() == 1 || pipeline.runs.is_next_alone {
             return first.run();
         }
+        // With one log no step costs a sync, so only several reads gain from a longer look.
+        if self.ctx.eager.has_all_shards
+            && first.bucket.is_some()
+            && !(first.reads && is_plain_read(&pipeline.behind[1].command))
+            && self.is_on_eager_shard(&pipeline.behind[0].command)
+        {
+            return first.run();
+        }
         let mut later = self.joinable(pipeline).skip(1).map(|it| self.stretch_of(it)).peekable();
         while let Some(longer) = later.peek().and_then(|&next| first.extended(next)) {
             if longer.length >= LONG_STRETCH {

@@ -4,8 +4,6 @@
 //! The elements come from a payload that anybody may have made. All that the other handlers assume
 //! about rows is checked here, before the first change.
 
-use std::sync::Arc;
-
 use coracle_rdb::payload::{self, Part};
 use coracle_rdb::{Error, Value};
 
@@ -83,14 +81,14 @@ pub(in crate::execute) fn restore(
     if flags & REPLACE == 0 && keys.entry(key)?.is_some() {
         return Err(CommandError::BusyKey.into());
     }
-    let mut collection = Arc::new(Collection::new(kind(flags)?));
+    let mut collection = Collection::new(kind(flags)?);
     let garbage = &mut Garbage::default();
     add(&mut Editor::new(&mut collection, garbage, None), 0, flags, elements, keys.budget())?;
     if collection.is_empty() {
         return Err(CommandError::BadPayload.into());
     }
     restoring(keys, key, |keys| {
-        keys.store(key, Arc::unwrap_or_clone(collection));
+        keys.store(key, collection);
         if expiry.unix_ms != 0 {
             keys.set_expiry(key, keys.deadline(expiry));
         }

@@ -73,7 +73,7 @@ fn only_the_whole_set_is_removed_beyond_the_budget() {
     let budget = WorkBudget::new(0);
     let set = build([(&b"a"[..], 1.0), (b"b", 2.0)].into_iter(), &budget).unwrap();
     while budget.change(1).is_ok() {}
-    let (mut set, mut garbage) = (set.into(), Default::default());
+    let (mut set, mut garbage) = (set, Default::default());
     let rows = &mut Editor::new(&mut set, &mut garbage, None);
     assert!(rows::remove_ranks(rows, 0..1, &budget).is_err() && rows.len() == 4);
     assert!(rows::remove_ranks(rows, 0..2, &budget).is_ok() && rows.is_empty());

@@ -1,6 +1,8 @@
 //! The keys of one bucket: a table for each database and slot, so that a slot's keys are found
 //! without looking at the others and no table grows large at once.
 
+mod viewing;
+
 use std::collections::BTreeSet;
 use std::hint::black_box;
 use std::ops::Bound;
@@ -9,26 +11,29 @@ use std::{mem, ptr};
 
 use ahash::RandomState;
 use coracle_raft::{LogIndex, LogPosition};
+use smallvec::SmallVec;
 
+use crate::command::encoding::CommandView;
 use crate::events::EventList;
 use crate::planted::{Bug, planted};
 use crate::store::absences::Absences;
 use crate::store::bucket_slots::slots_of;
 use crate::store::clock::LogClock;
-use crate::store::collection::{Collection, Editor, Garbage, Kind};
+use crate::store::collection::{Collection, Garbage, Kind};
 use crate::store::databases::{DatabaseKeys, Databases, Share};
 use crate::store::deferred_drop::DropQueue;
-use crate::store::digest::item_digest;
+use crate::store::digest::KeyDigest;
+use crate::store::finished::FinishedEdits;
 use crate::store::item::Item;
 use crate::store::key_changes::{KeyChange, KeyChanges};
 use crate::store::live_bytes::LiveBytes;
 use crate::store::reallocation::Reallocation;
 use crate::store::sessions::Sessions;
-use crate::store::table::{Place, Probe, SlotTable, Walk};
+use crate::store::table::{Place, SlotTable, Walk};
 use crate::store::tables::Tables;
 use crate::store::totals::Totals;
 use crate::store::transactions::Transactions;
-use crate::store::views::{Part, View, ViewId};
+use crate::store::views::View;
 use crate::{BucketId, ClusterMap, Database, EventName, SlotId};
 
 /// Due keys removed by each entry from the bucket it touches.
@@ -47,7 +52,7 @@ pub(crate) struct Bucket {
     /// The last of them that was written out.
     written: Box<[u8]>,
     totals: Totals,
-    /// Sum of [`item_digest`] over all items.
+    /// Sum of [`item_digest`](super::item_digest) over all items.
     digest: u64,
     /// Views of what was here, few at any time and none most of the time.
     views: Vec<View>,
@@ -60,6 +65,7 @@ pub(crate) struct Bucket {
     pub(super) removed_by: Option<LogIndex>,
     pub(super) absences: Absences,
     pub(super) changes: KeyChanges,
+    pub(super) finished: FinishedEdits,
     /// Entries up to here are already in: the bucket came from a snapshot.
     pub(crate) base: LogPosition,
     /// What the group's log clock showed there.
@@ -86,6 +92,7 @@ impl Bucket {
             removed_by: Some(LogIndex::ZERO),
             absences: Absences::default(),
             changes: KeyChanges::default(),
+            finished: FinishedEdits::default(),
             base: LogPosition::default(),
             base_clock: LogClock::default(),
         }
@@ -114,17 +121,25 @@ impl Bucket {
 
     /// The item of `key`, unless it is expired at `clock`.
     pub(crate) fn get(&self, key: &[u8], clock: LogClock) -> Option<&Item> {
-        self.peek(key).filter(|item| !item.is_expired(clock))
+        self.get_in(SlotId::of_key(key), key, clock)
+    }
+
+    /// As [`Bucket::get`], for a caller that has the slot of the key. So are all that end in `_in`.
+    #[inline]
+    pub(crate) fn get_in(&self, slot: SlotId, key: &[u8], clock: LogClock) -> Option<&Item> {
+        self.peek_in(slot, key).filter(|item| !item.is_expired(clock))
     }
 
     /// The item of `key`, expired or not.
     pub(crate) fn peek(&self, key: &[u8]) -> Option<&Item> {
-        let (database, slot_index) = self.place(key)?;
-        let table = self.databases.slots(database).get(slot_index)?;
-        table.find(self.hasher.hash_one(key), key)
+        self.peek_in(SlotId::of_key(key), key)
     }
 
-    /// Prefetches the state that every write to the bucket changes, for [`super::prefetch()`].
+    pub(crate) fn peek_in(&self, slot: SlotId, key: &[u8]) -> Option<&Item> {
+        self.slot(Database::of_key(key), slot)?.find(self.hasher.hash_one(key), key)
+    }
+
+    /// Prefetches the state that every write to the bucket changes, for [`super::Prefetch`].
     pub(super) fn prefetch_sums(&self, has_receipt: bool) {
         let receipts = has_receipt.then(|| self.tables.receipts.address());
         let lines = [ptr::from_ref(&self.digest).cast(), ptr::from_ref(&self.views).cast()];
@@ -143,21 +158,29 @@ impl Bucket {
         }
     }
 
-    /// The table and the hash with which to prefetch a key of a slot.
-    pub(super) fn probe(&self, slot: SlotId, key: &[u8]) -> Option<Probe<'_>> {
-        let table = self.slot(Database::of_key(key), slot)?.table(key);
-        Some(Probe { table, hash: self.hasher.hash_one(key) })
+    /// Removes those keys of a command that are expired, so that it sees only live items.
+    #[inline]
+    pub(crate) fn remove_expired(
+        &mut self,
+        of: &CommandView<'_>,
+        clock: LogClock,
+        events: &mut EventList,
+    ) {
+        if self.totals.expiring > 0 {
+            of.keys().for_each(|key| self.remove_if_expired(of.slot_of(key), key, clock, events));
+        }
     }
 
-    /// Removes `key` if it is expired, so that what follows sees only live items.
+    /// The same for one key.
     pub(crate) fn remove_if_expired(
         &mut self,
+        slot: SlotId,
         key: &[u8],
         clock: LogClock,
         events: &mut EventList,
     ) {
-        if self.totals.expiring > 0 && self.peek(key).is_some_and(|item| item.is_expired(clock)) {
-            self.remove(key);
+        if self.peek_in(slot, key).is_some_and(|item| item.is_expired(clock)) {
+            self.remove_in(slot, key);
             self.totals.expired += 1;
             self.changes.mark_expired();
             events.push(EventName::Expired, key);
@@ -166,16 +189,21 @@ impl Bucket {
 
     /// Whether a key belongs to this bucket.
     pub(crate) fn takes(&self, key: &[u8]) -> bool {
-        self.place(key).is_some()
+        self.place(SlotId::of_key(key), key).is_some()
     }
 
     /// Inserts an item, and returns the one that it replaces. Panics if the key is not of this
     /// bucket.
     pub(crate) fn insert(&mut self, item: Item) -> Option<Item> {
+        self.insert_in(SlotId::of_key(item.key()), item)
+    }
+
+    pub(crate) fn insert_in(&mut self, slot: SlotId, item: Item) -> Option<Item> {
         let (key, to) = (item.key(), item.expires_at);
-        let place = self.place(key).expect("a key is put into the bucket of its slot");
+        let place = self.place(slot, key).expect("a key is put into the bucket of its slot");
         let keys = self.databases.get_or_create(place.0);
-        let digest = item_digest(&item, to);
+        let of_key = KeyDigest::of(key);
+        let digest = of_key.with(&item, to);
         if let Some(share) = &mut keys.share {
             share.add(&item, digest);
         }
@@ -184,7 +212,7 @@ impl Bucket {
         if let Some(located) = item.value().located() {
             self.live.add(key.len(), &located);
         }
-        let expiring = (to != 0).then(|| Box::from(key));
+        let expiring = (to != 0).then(|| SmallVec::<[u8; 64]>::from_slice(key));
         let is_dirty = item.value().is_dirty();
         if is_dirty {
             self.dirty.insert(key.into());
@@ -194,7 +222,7 @@ impl Bucket {
         let old = keys.slots[place.1].insert(item, &self.hasher);
         match &old {
             Some(old) => {
-                let digest = keys.forget(old, to);
+                let digest = keys.forget(old, of_key, to);
                 self.save(place, old);
                 self.forget(old, digest);
                 if old.value().is_dirty() && !is_dirty {
@@ -203,7 +231,7 @@ impl Bucket {
             }
             None => {
                 if let Some(key) = expiring {
-                    keys.expiry.add(key, to);
+                    keys.expiry.add((*key).into(), to);
                 }
                 self.totals.databases = self.databases.other_count();
             }
@@ -213,10 +241,14 @@ impl Bucket {
 
     /// Removes an item.
     pub(crate) fn remove(&mut self, key: &[u8]) -> Option<Item> {
-        let place = self.place(key)?;
+        self.remove_in(SlotId::of_key(key), key)
+    }
+
+    pub(crate) fn remove_in(&mut self, slot: SlotId, key: &[u8]) -> Option<Item> {
+        let place = self.place(slot, key)?;
         let keys = self.databases.get_mut(place.0)?;
         let item = keys.slots[place.1].remove(key, &self.hasher)?;
-        let digest = keys.forget(&item, 0);
+        let digest = keys.forget(&item, KeyDigest::of(key), 0);
         self.save(place, &item);
         self.forget(&item, digest);
         if item.value().is_dirty() {
@@ -245,6 +277,7 @@ impl Bucket {
     }
 
     /// Takes an item out of the numbers.
+    #[inline]
     fn forget(&mut self, item: &Item, digest: u64) {
         self.totals.subtract(item);
         self.digest = self.digest.wrapping_sub(digest);
@@ -256,50 +289,70 @@ impl Bucket {
         }
     }
 
-    /// Edits the collection of a key, which holds one of this kind or is missing. The key exists
-    /// afterwards if rows are left.
-    pub(crate) fn edit<R>(
+    /// See [`FinishedEdits::take`].
+    #[inline]
+    pub(crate) fn take_finished(
         &mut self,
-        key: &[u8],
+        splice: &CommandView<'_>,
+        base: Option<(LogIndex, u64)>,
+    ) -> Option<Collection> {
+        self.finished.take(splice, base, &mut self.garbage)
+    }
+
+    /// Changes the item of a key, which holds a collection of this kind or is missing. The key
+    /// exists afterwards if rows are left.
+    pub(crate) fn edit_in<R>(
+        &mut self,
+        (slot, key): (SlotId, &[u8]),
         (kind, version): (Kind, LogIndex),
-        edit: impl FnOnce(&mut Editor<'_>) -> R,
+        edit: impl FnOnce(&mut Item, &mut Garbage) -> R,
     ) -> R {
-        if self.peek(key).is_none() {
-            let mut item = Item::of_collection(key, Collection::new(kind), version);
-            let result = item.edit(version, &mut self.garbage, None, edit);
-            if !item.is_emptied() {
-                self.insert(item);
+        let mut edit = Some(edit);
+        let mut edit = |item: &mut Item, garbage: &mut Garbage| {
+            (edit.take().expect("there is one item")(item, garbage), item.is_emptied())
+        };
+        if let Some((result, is_emptied)) = self.update_in(slot, key, &mut edit) {
+            if is_emptied {
+                self.remove_in(slot, key);
             }
             return result;
         }
-        let mut garbage = mem::take(&mut self.garbage);
-        let edit = |it: &mut Item| (it.edit(version, &mut garbage, None, edit), it.is_emptied());
-        let (result, is_emptied) = self.update(key, edit).expect("the key exists");
-        self.garbage = garbage;
-        if is_emptied {
-            self.remove(key);
+        let mut item = Item::of_collection(key, Collection::new(kind), version);
+        let (result, is_emptied) = edit(&mut item, &mut self.garbage);
+        if !is_emptied {
+            self.insert_in(slot, item);
         }
         result
     }
 
     /// Changes an item in place; `None` if there is none.
     pub(crate) fn update<R>(&mut self, key: &[u8], f: impl FnOnce(&mut Item) -> R) -> Option<R> {
-        let place = self.place(key)?;
+        self.update_in(SlotId::of_key(key), key, |item, _| f(item))
+    }
+
+    fn update_in<R>(
+        &mut self,
+        slot: SlotId,
+        key: &[u8],
+        f: impl FnOnce(&mut Item, &mut Garbage) -> R,
+    ) -> Option<R> {
+        let place = self.place(slot, key)?;
         let DatabaseKeys { slots, expiry, share, .. } = self.databases.get_mut(place.0)?;
         let item = slots[place.1].find_mut(self.hasher.hash_one(key), key)?;
         let seen = self.views.iter().any(|view| view.lacks(item, place)).then(|| item.clone());
         let (totals, live) = (&mut self.totals, &mut self.live);
         let (from, was_dirty) = (item.expires_at, item.value().is_dirty());
         totals.subtract(item);
-        let before = item_digest(item, from);
+        let of_key = KeyDigest::of(key);
+        let before = of_key.with(item, from);
         if let Some(located) = item.value().located() {
             live.subtract(key.len(), &located);
         }
         if let Some(share) = share {
             share.subtract(item, before);
         }
-        let result = f(item);
-        let (to, after) = (item.expires_at, item_digest(item, item.expires_at));
+        let result = f(item, &mut self.garbage);
+        let (to, after) = (item.expires_at, of_key.with(item, item.expires_at));
         if let Some(share) = share {
             share.add(item, after);
         }
@@ -348,8 +401,11 @@ impl Bucket {
     }
 
     /// Removes a few expired keys; each entry does this first in the bucket that it touches.
+    #[inline]
     pub(crate) fn sweep_some(&mut self, clock: LogClock, events: &mut EventList) {
-        self.sweep(clock, SWEEP_KEYS_PER_ENTRY, events);
+        if self.totals.expiring > 0 {
+            self.sweep(clock, SWEEP_KEYS_PER_ENTRY, events);
+        }
     }
 
     /// Removes up to `max` expired keys.
@@ -498,57 +554,7 @@ impl Bucket {
         Share { totals, digest: self.digest, live: self.live.clone() }
     }
 
-    /// Begins a view of what is here now: it has the effect of `at`, and of no entry after it.
-    /// None of the values may be lost.
-    pub(crate) fn begin_view(&mut self, at: LogIndex) -> ViewId {
-        let (view, id) = View::new(at);
-        self.views.push(view);
-        id
-    }
-
-    /// Gives the next part of a view to `take`: what is left of about `keys_max` items, and of some
-    /// hundred at most. That may be nothing, though more comes later.
-    pub(crate) fn read_view(
-        &mut self,
-        id: &ViewId,
-        keys_max: usize,
-        take: &mut dyn FnMut(&Item),
-    ) -> Part {
-        let Some(number) = self.views.iter().position(|view| view.is(id)) else {
-            return Part::Lost;
-        };
-        let (part, freed) = self.views[number].read(&self.databases, keys_max, take);
-        self.totals.memory -= freed;
-        if part == Part::Last {
-            self.views.swap_remove(number);
-        }
-        part
-    }
-
-    /// Bytes of the items that are saved for a view.
-    pub(crate) fn saved_for_view(&self, id: &ViewId) -> usize {
-        self.views.iter().find(|view| view.is(id)).map_or(0, View::saved_bytes)
-    }
-
-    /// Ends a view that is not wanted any more.
-    pub(crate) fn end_view(&mut self, id: &ViewId, drops: &mut DropQueue) {
-        self.end_views(|view| view.is(id), drops);
-    }
-
-    /// Ends all views with the effect of an entry: whoever reads one begins again.
-    pub(crate) fn end_views_from(&mut self, index: LogIndex, drops: &mut DropQueue) {
-        self.end_views(|view| view.has(index), drops);
-    }
-
-    fn end_views(&mut self, ends: impl Fn(&View) -> bool, drops: &mut DropQueue) {
-        for view in self.views.extract_if(.., |view| ends(view)) {
-            let (saved, bytes) = view.end();
-            self.totals.memory -= bytes;
-            drops.defer_saved(saved, bytes);
-        }
-    }
-
-    /// The sum of [`item_digest`] over all items.
+    /// The sum of [`item_digest`](super::item_digest) over all items.
     pub(crate) const fn items_digest(&self) -> u64 {
         self.digest
     }
@@ -562,14 +568,15 @@ impl Bucket {
     #[cfg(any(test, feature = "testing"))]
     pub(crate) fn digest_of_items(&self) -> u64 {
         self.items().fold(self.tables.digest(), |sum, item| {
-            sum.wrapping_add(item_digest(item, item.expires_at))
+            sum.wrapping_add(super::item_digest(item, item.expires_at))
         })
     }
 
     /// `None` for a key of another bucket.
     #[inline]
-    fn place(&self, key: &[u8]) -> Option<Place> {
-        let slot_index = usize::from(SlotId::of_key(key).get().checked_sub(self.first_slot)?);
+    fn place(&self, slot: SlotId, key: &[u8]) -> Option<Place> {
+        debug_assert_eq!(slot, SlotId::of_key(key), "the slot of another key was carried");
+        let slot_index = usize::from(slot.get().checked_sub(self.first_slot)?);
         (slot_index < self.databases.slot_count()).then(|| (Database::of_key(key), slot_index))
     }
 }
