@@ -98,3 +98,8 @@ impl ScriptTrace {
         self.lines
     }
 }
+
+/// Whether [`public_count`] leaves out any arguments of some calls.
+pub(crate) fn may_have_secret(spec: &Spec) -> bool {
+    public_count(spec, &[] as &[&[u8]]) != usize::MAX
+}

@@ -72,4 +72,4 @@ pub use start::{ExitOnSignal, rehearse, run, unfit, wait_for_cluster};
 /// free lists out of the freed blocks. It is declared here because the default build does not
 /// optimize the crate of the binary.
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: memory::allocator::Allocator = memory::allocator::Allocator;

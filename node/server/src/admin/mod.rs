@@ -39,5 +39,5 @@ pub(crate) use self::replies::{
 };
 pub(crate) use self::settings::Settings;
 pub(crate) use self::stats::{ClientUse, NodeStats, ProcessUse, PubSubUse};
-pub(crate) use self::timings::{Event, SlowCommand, Timings, Verdict};
+pub(crate) use self::timings::{Event, QueuedNames, Timings, Verdict};
 pub(crate) use self::user_changes::{Changed, UserChange};

@@ -73,6 +73,9 @@ pub(super) struct Connection {
     pub(super) has_gate: bool,
     /// A reply since the last turn was much longer than its reservation.
     pub(super) is_underestimated: bool,
+    /// The output waits for the reply to `EXEC`, so that a transaction that has arrived whole takes
+    /// one send. That ends within a second.
+    pub(super) awaits_exec: bool,
     /// Whether the client reads its replies.
     pub(super) reading: Reading,
     /// The client has been silent for a second while it was its turn to send.
@@ -135,6 +138,7 @@ impl Connection {
             is_queued: false,
             has_gate: false,
             is_underestimated: false,
+            awaits_exec: false,
             reading: Reading::default(),
             is_stalled: false,
             receive: Receive::Nothing,
@@ -383,28 +387,31 @@ impl Connection {
         let commands = core.waiting_bytes(self.client()).max(self.large.bytes);
         let commands = (commands + self.state.transaction.bytes()).saturating_sub(claimed);
         let (input, reserved) = (self.input.memory_bytes(), self.replies.room().long_bytes());
-        let kept = self.waiting.iter().map(Waiting::call).chain(&self.blocking);
-        let total = input
-            + self.spare.capacity()
-            + self.reply_bytes()
-            + commands
-            + kept.map(KeptCall::bytes).sum::<usize>()
-            + self.calls.bytes()
-            + self.state.tracker.as_ref().map_or(0, |it| it.bytes())
-            + self.tls.as_ref().map_or(0, |tls| tls.bytes())
-            + self.state.scripts.bytes();
-        let is_output_full =
-            self.output.len() >= self.limits.unread || self.replies.has_large_reply();
-        let unread =
-            if is_output_full { self.reply_bytes() - reserved } else { self.unread_bytes() };
-        let unread = if unread > self.limits.long { unread } else { 0 };
-        let large = claimed + if unread > 2 * self.limits.large_bytes { unread } else { 0 };
+        let replies = self.reply_bytes();
+        let mut total = input + self.spare.capacity() + replies + commands + self.calls.bytes();
+        total += self.state.scripts.bytes();
+        let has_more = self.waiting.is_some() | self.blocking.is_some() | self.tls.is_some();
+        if has_more | self.state.tracker.is_some() {
+            let kept = self.waiting.iter().map(Waiting::call).chain(&self.blocking);
+            total += kept.map(KeptCall::bytes).sum::<usize>()
+                + self.state.tracker.as_ref().map_or(0, |it| it.bytes())
+                + self.tls.as_ref().map_or(0, |tls| tls.bytes());
+        }
         let buffered = if self.paused { input } else { 0 };
-        Usage { total, buffered, unread, reserved, claimed, large }
+        let mut usage = Usage { total, buffered, unread: 0, reserved, claimed, large: claimed };
+        if replies > self.limits.long {
+            let is_output_full =
+                self.output.len() >= self.limits.unread || self.replies.has_large_reply();
+            let unread = if is_output_full { replies - reserved } else { self.unread_bytes() };
+            usage.unread = if unread > self.limits.long { unread } else { 0 };
+            usage.large += if usage.unread > 2 * self.limits.large_bytes { unread } else { 0 };
+        }
+        usage
     }
 
     /// The least size of the command and the transaction that the client is in the middle of
     /// sending; 0 without either, or if the node has granted its memory.
+    #[inline]
     pub(super) fn arriving_bytes(&self) -> usize {
         let transaction = &self.state.transaction;
         let is_open = transaction.queued().is_some() && !self.life.has_overflow();

@@ -77,6 +77,16 @@ pub(super) fn resume(
     memory: &mut ClientMemory,
     context: &mut Context<'_>,
 ) {
+    if connection.waiting.is_some() {
+        resume_if_due(connection, memory, context);
+    }
+}
+
+fn resume_if_due(
+    connection: &mut Connection,
+    memory: &mut ClientMemory,
+    context: &mut Context<'_>,
+) {
     let Some(waiting) = connection.waiting.take_if(|it| it.is_due(Instant::now)) else { return };
     let (call, mut progress) = waiting.into_parts();
     // The slow log is to name the command that was slow, and not those behind it.

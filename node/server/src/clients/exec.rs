@@ -44,6 +44,10 @@ pub(super) fn is_named(name: &[u8], id: RowId) -> bool {
     command::lookup(name).is_some_and(|spec| spec.row_id() == id)
 }
 
+/// Decoded commands that a transaction keeps beside their arguments, and bytes of each.
+const DECODED_MAX: usize = 16;
+const DECODED_BYTES_MAX: usize = 1024;
+
 /// Validated commands that wait for `EXEC`.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Queue {
@@ -51,6 +55,9 @@ pub(super) struct Queue {
     len: usize,
     /// The databases of the commands from these positions on.
     selections: Vec<(usize, Selection)>,
+    /// The first commands as they were decoded at this time. Times to live count from `EXEC`, so
+    /// they serve only if that comes in the same millisecond, as it does in a pipeline.
+    decoded: (WallMillis, Vec<Command>),
 }
 
 impl Queue {
@@ -67,9 +74,22 @@ impl Queue {
         &mut self.commands
     }
 
+    /// Keeps the command that was counted last, if that may spare `EXEC` decoding it again.
+    pub(super) fn keep_decoded(&mut self, command: Command, now: WallMillis) {
+        let (at, all) = &mut self.decoded;
+        if all.len() + 1 == self.len
+            && (all.is_empty() || *at == now)
+            && all.len() < DECODED_MAX
+            && command.payload().len() <= DECODED_BYTES_MAX
+        {
+            *at = now;
+            all.push(command);
+        }
+    }
+
     /// Frees the commands, because none will be executed. They still count.
     pub(super) fn discard(&mut self) {
-        (self.commands, self.selections) = Default::default();
+        (self.commands, self.selections, self.decoded) = Default::default();
     }
 }
 
@@ -100,7 +120,10 @@ impl Exec {
         user: &Identity,
         now: WallMillis,
     ) -> Result<(Command, ReplyShape), Failure> {
-        let (mut commands, mut shapes) = (Vec::with_capacity(self.queue.len), Vec::new());
+        let (decoded_at, mut commands) = std::mem::take(&mut self.queue.decoded);
+        commands.retain(|_| decoded_at == now);
+        commands.reserve(self.queue.len - commands.len());
+        let mut shapes = Vec::new();
         let (mut selections, mut gaps) = (&self.queue.selections[..], 0);
         let mut has_script = false;
         for (step, args) in self.queue.commands.commands().enumerate() {
@@ -110,7 +133,9 @@ impl Exec {
                 selections = &selections[1..];
             }
             let caller = Caller { user: user.id(), selection: selections[0].1 };
-            commands.push(decode_queued(caller, spec, &args, now)?);
+            if step == commands.len() {
+                commands.push(decode_queued(caller, spec, &args, now)?);
+            }
             has_script |= spec.scope == Scope::Script;
             while self.gaps.get(gaps) == Some(&(step + gaps)) {
                 gaps += 1;

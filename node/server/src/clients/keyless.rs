@@ -149,9 +149,9 @@ pub(super) fn complete(
     reply: Reply,
     context: &mut Context<'_>,
 ) {
-    let mut effects = pubsub::Effects::default();
     let reply = match (connection.state.transaction.take_keyless(token), reply) {
         (Some(mut keyless), Reply::Array(on_keys)) => {
+            let mut effects = pubsub::Effects::default();
             let has_pubsub = keyless.iter().any(Keyless::is_broadcast);
             let is_early = keyless.iter().any(|it| shows_unsynced(it.call.id(), context));
             let on_keys = match token.filter(|_| on_keys.len() > connection.limits.large_count) {

@@ -12,6 +12,7 @@ use coracle_net::resp::{ProtocolError, RequestPart};
 use super::connection::Connection;
 use super::context::Context;
 use super::large_state::Incoming;
+use super::large_state::Large;
 use super::meter::KEPT_BYTES_MAX;
 use super::packed::{ARGUMENT_BYTES, Packed};
 use super::refusals::refuse_for_limit;
@@ -87,6 +88,14 @@ fn prepare_argument(connection: &mut Connection, context: &Context<'_>) -> bool 
 /// Adapts the claim to what the connection holds, and to the argument that it is about to receive.
 #[inline]
 pub(super) fn update_claim(connection: &mut Connection, context: &Context<'_>) {
+    let Large { incoming, claim, bytes, is_waiting, .. } = &connection.large;
+    let is_unused = incoming.is_none() && claim.is_none() && *bytes == 0 && !is_waiting;
+    if !is_unused || connection.state.transaction.bytes() > connection.limits.large_bytes {
+        resize_claim(connection, context);
+    }
+}
+
+fn resize_claim(connection: &mut Connection, context: &Context<'_>) {
     let is_taken = connection.replies.has_exclusive()
         || connection.waiting.as_ref().is_some_and(Waiting::is_large);
     let (large, limits) = (&mut connection.large, &connection.limits);

@@ -18,7 +18,13 @@ const ELEMENT_BYTES: usize = 32;
 /// [`Reply::bytes`], unless the reply is large. This looks at a bounded number of elements.
 #[inline]
 pub(super) fn small_bytes(reply: &Reply, limits: &SizeLimits) -> Option<usize> {
-    bytes_within(reply, &mut { limits.large_count }).filter(|&bytes| bytes <= limits.large_bytes)
+    let bytes = match reply {
+        Reply::Array(_) | Reply::Set(_) | Reply::Map(_) => {
+            bytes_within(reply, &mut { limits.large_count })?
+        }
+        _ => reply.bytes(),
+    };
+    (bytes <= limits.large_bytes).then_some(bytes)
 }
 
 fn bytes_within(reply: &Reply, count: &mut usize) -> Option<usize> {

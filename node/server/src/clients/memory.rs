@@ -43,13 +43,17 @@ pub(super) struct Usage {
 }
 
 impl Usage {
+    /// Each difference is that of one connection, so no check is needed, and vector instructions
+    /// do this.
+    #[inline]
     const fn exchange(&mut self, old: Self, new: Self) {
-        self.total = self.total - old.total + new.total;
-        self.buffered = self.buffered - old.buffered + new.buffered;
-        self.unread = self.unread - old.unread + new.unread;
-        self.reserved = self.reserved - old.reserved + new.reserved;
-        self.claimed = self.claimed - old.claimed + new.claimed;
-        self.large = self.large - old.large + new.large;
+        macro_rules! exchange {
+            ($($field:ident),*) => {$(
+                debug_assert!(self.$field >= old.$field, "more is given back than was counted");
+                self.$field = self.$field.wrapping_sub(old.$field).wrapping_add(new.$field);
+            )*};
+        }
+        exchange!(total, buffered, unread, reserved, claimed, large);
     }
 }
 
@@ -250,11 +254,12 @@ impl ClientMemory {
     /// As [`Self::recount`]. Pauses the connection's long command if it is not its turn.
     pub(super) fn count(&mut self, index: usize, connection: &mut Connection, core: &Core) {
         self.recount(connection, core);
-        let long_bytes = if self.is_scarce() { self.limits.step } else { self.limits.long };
-        if connection.arriving_bytes() <= long_bytes {
+        let arriving = connection.arriving_bytes();
+        let long_bytes = || if self.is_scarce() { self.limits.step } else { self.limits.long };
+        if arriving == 0 || arriving <= long_bytes() {
             self.admitted.take_if(|admitted| *admitted == index);
             // Its transaction may have ended with input that had arrived already.
-            connection.memory_paused &= connection.arriving_bytes() > 0;
+            connection.memory_paused &= arriving > 0;
         } else if !connection.memory_paused
             && self.is_short()
             && *self.admitted.get_or_insert(index) != index

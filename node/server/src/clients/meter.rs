@@ -8,16 +8,15 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use coracle_engine::command::{RowId, Scope, Spec, parse_integer};
+use coracle_engine::command::{RowId, Scope, Spec};
 use coracle_engine::{CoreId, Reply};
 
 use super::input::InputBuffer;
 use super::key_stats;
-use super::queued_names::QueuedNames;
+
 use super::state::ClientState;
-use crate::admin::{Event, SlowCommand, Timings, Verdict};
+use crate::admin::{Event, QueuedNames, Timings, Verdict};
 use crate::clock::wall;
-use crate::command_text::{REDACTED, public_count};
 
 /// Bytes that are kept of each request.
 pub(super) const KEPT_BYTES_MAX: usize = 256;
@@ -85,14 +84,13 @@ impl Meter {
         }
         let Some(left) = self.allowance.get().checked_sub(1) else { return };
         self.allowance.set(left);
-        let mut args = arguments(request);
-        let shown = public_count(spec, &args);
-        args.iter_mut().skip(shown).for_each(|arg| *arg = REDACTED.to_vec());
-        if matches!(spec.row_id(), RowId::Exec | RowId::KvOnce) {
-            args.extend(queued.describe(arguments));
-        }
-        let (unix_seconds, peer, name) = (wall().0 / 1000, state.peer.clone(), state.name.clone());
-        self.timings.slowlog.push(SlowCommand { unix_seconds, usec, args, peer, name });
+        let has_queued = matches!(spec.row_id(), RowId::Exec | RowId::KvOnce);
+        self.timings.slowlog.push(|entry| {
+            (entry.unix_seconds, entry.usec) = (wall().0 / 1000, usec);
+            entry.set_request(spec, request, has_queued.then_some(queued));
+            entry.peer.clone_from(&state.peer);
+            entry.name.clone_from(&state.name);
+        });
     }
 }
 
@@ -214,7 +212,8 @@ impl Calls {
         if let Some(spec) = spec {
             let request = || &self.requests.rest()[..kept_bytes.into()];
             meter.timings.counters.count(meter.core, spec, verdict, usec);
-            if meter.timings.slowlog.is_slow(usec) && state.user.is_authenticated() {
+            let is_new = || meter.allowance.get() > 0 || usec > meter.longest_us.get();
+            if meter.timings.slowlog.is_slow(usec) && is_new() && state.user.is_authenticated() {
                 meter.slow(spec, usec, request(), &self.queued, state);
             }
             if !is_queued {
@@ -235,54 +234,5 @@ impl Calls {
     pub(super) fn shrink(&mut self) {
         self.requests.shrink();
         self.queued.shrink();
-    }
-}
-
-/// The arguments in the first bytes of a valid request. What is cut off is counted in words, as
-/// Redis does.
-fn arguments(request: &[u8]) -> Vec<Vec<u8>> {
-    let Some((count, mut rest)) = header(request, b'*') else {
-        let words = request.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
-        return words.map(<[u8]>::to_vec).collect();
-    };
-    let mut args = Vec::new();
-    while let Some((len, bytes)) = header(rest, b'$') {
-        let mut arg = bytes[..len.min(bytes.len())].to_vec();
-        if arg.len() < len {
-            arg.extend(format!("... ({} more bytes)", len - arg.len()).bytes());
-        }
-        args.push(arg);
-        rest = bytes.get(len + 2..).unwrap_or_default();
-    }
-    if args.len() < count {
-        args.push(format!("... ({} more arguments)", count - args.len()).into_bytes());
-    }
-    args
-}
-
-/// The number in a line that starts with `kind`, and what follows the line.
-fn header(bytes: &[u8], kind: u8) -> Option<(usize, &[u8])> {
-    let bytes = bytes.strip_prefix(&[kind])?;
-    let end = bytes.windows(2).position(|pair| pair == b"\r\n")?;
-    Some((usize::try_from(parse_integer(&bytes[..end])?).ok()?, &bytes[end + 2..]))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn arguments_are_found_wherever_a_request_is_cut() {
-        let request = b"*3\r\n$3\r\nSET\r\n$4\r\nk\r\nk\r\n$5\r\nvalue\r\n";
-        let cases: &[(&[u8], &[&str])] = &[
-            (request, &["SET", "k\r\nk", "value"]),
-            (&request[..29], &["SET", "k\r\nk", "va... (3 more bytes)"]),
-            (&request[..15], &["SET", "... (2 more arguments)"]),
-            (b"GET  k\r\n", &["GET", "k"]),
-        ];
-        for (request, want) in cases {
-            assert_eq!(arguments(request), want.iter().map(|it| it.as_bytes()).collect::<Vec<_>>());
-        }
-        (4..request.len()).for_each(|end| assert!(!arguments(&request[..end]).is_empty()));
     }
 }

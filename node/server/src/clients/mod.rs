@@ -40,7 +40,7 @@ mod planned_stop;
 mod preparation;
 mod pubsub;
 mod pushes;
-mod queued_names;
+
 mod refusals;
 mod replies;
 mod reply_queue;
@@ -334,6 +334,9 @@ impl Clients {
     /// Stops the pipelines behind the failures that the engine is about to deliver.
     pub(crate) fn stop_pipelines(&mut self, core: &mut Core) {
         let (refused, failed) = (core.take_refused_commands(), core.take_stopped_pipelines());
+        if refused.is_empty() && failed.is_empty() {
+            return;
+        }
         for (tokens, from) in [(refused, StopsAt::NextWrite), (failed, StopsAt::NextCommand)] {
             for token in tokens {
                 self.connection_of(token)
@@ -354,7 +357,12 @@ impl Clients {
             let has_popped = is_popping && !matches!(reply, Reply::Null | Reply::Error(_));
             connection.note_delivery(token, context.core);
             let reply = client_ids::answered(connection, token, reply, context);
-            keyless::complete(connection, Some(token), reply, context);
+            match connection.state.transaction.has_keyless()
+                || connection.state.unsynced_exec.is_some()
+            {
+                true => keyless::complete(connection, Some(token), reply, context),
+                false => connection.reply(token, reply),
+            }
             self.popped_at = has_popped.then_some(self.ticks).or(self.popped_at);
             return self.touch(index);
         }
@@ -468,7 +476,8 @@ impl Clients {
                     tracing::debug!(target: "net", core, client, %why, "client closed");
                 }
                 self.close(index, ring, context);
-            } else if connection.paused
+            } else if std::mem::take(&mut connection.awaits_exec)
+                || connection.paused
                 || connection.has_gate
                 || connection.life.is_closing()
                 || connection.large.is_arriving()
@@ -488,6 +497,13 @@ impl Clients {
         }
         self.take_room_requests(context.core);
         self.has_work = false;
+        if !self.touched.is_empty() {
+            self.flush_touched(ring, context);
+        }
+        self.share_memory(ring, context);
+    }
+
+    fn flush_touched(&mut self, ring: &mut Ring, context: &mut Context<'_>) {
         let mut touched = std::mem::take(&mut self.touched);
         let mut ranges = std::mem::take(&mut self.ranges);
         for index in touched.drain(..) {
@@ -533,7 +549,6 @@ impl Clients {
         touched.append(&mut self.touched);
         self.touched = touched;
         self.ranges = ranges;
-        self.share_memory(ring, context);
     }
 
     /// Tells the waiting command of the client with this slot and id of an event, if it has one.

@@ -20,6 +20,9 @@ use crate::call::Call;
 use crate::failure::Failure;
 use crate::scripts::{Action, Task};
 
+/// Output that may wait for the reply to `EXEC`.
+const HELD_BYTES_MAX: usize = 4 << 10;
+
 /// Queues a command.
 pub(super) fn queue(
     connection: &mut Connection,
@@ -164,6 +167,8 @@ fn submit_exec(
         Ok((command, shape)) => {
             connection.state.transaction.end();
             submit(connection, command, shape, memory, context);
+            connection.awaits_exec =
+                connection.replies.len() == 1 && connection.output.len() <= HELD_BYTES_MAX;
         }
         Err(failure) => refusals::refuse(connection, call, failure, context),
     }

@@ -2,6 +2,7 @@
 
 use coracle_engine::command::{Command, ReplyShape, RowId, Scope, Spec};
 use coracle_engine::{Input, Reply, ReplySize, Request};
+use coracle_net::resp::Protocol;
 
 use super::connection::Connection;
 use super::context::Context;
@@ -48,7 +49,7 @@ pub(super) fn run(
 fn submit_decoded(
     connection: &mut Connection,
     call: &Call<'_>,
-    command: Command,
+    mut command: Command,
     memory: &mut ClientMemory,
     context: &mut Context<'_>,
 ) {
@@ -67,7 +68,24 @@ fn submit_decoded(
         connection.report_unread(context.core);
     }
     let shape = blocked::begin(connection, &command, call);
-    submit(connection, command, shape, memory, context);
+    let size = estimate(connection, &command, context);
+    if size.is_known
+        && size.bytes <= connection.limits.long
+        && connection.replies.is_empty()
+        && connection.state.tracker.is_none()
+        && let Some(read) =
+            context.core.read_at_once(connection.client(), &mut command, connection.limits.long)
+    {
+        if read.has_searched {
+            connection.calls.read_clock();
+        }
+        let before = connection.output.len();
+        let is_flat = connection.state.protocol == Protocol::Resp2 && shape != ReplyShape::Plain;
+        let reply = if is_flat { shape.flatten(read.reply) } else { read.reply };
+        connection.answer_shaped(&reply, &shape);
+        return memory.add(connection, connection.output.len() - before);
+    }
+    submit_sized(connection, command, (shape, size), memory, context);
     if call.treatment.is_pop {
         connection.replies.note_pop();
     }
@@ -95,15 +113,32 @@ pub(super) fn submit(
     memory: &mut ClientMemory,
     context: &mut Context<'_>,
 ) {
+    let size = estimate(connection, &command, context);
+    submit_sized(connection, command, (shape, size), memory, context);
+}
+
+/// Counts the keys of a command, and returns the size of its reply.
+#[inline]
+fn estimate(connection: &Connection, command: &Command, context: &mut Context<'_>) -> ReplySize {
     if !connection.state.no_touch {
-        context.key_stats.note(&command, connection.large.bytes > 0, context.now);
+        context.key_stats.note(command, connection.large.bytes > 0, context.now);
     }
-    let before = connection.replies.room().bytes();
     // To look up all keys of a large command would take too long. The engine asks for more room.
-    let size = match connection.large.bytes {
+    match connection.large.bytes {
         1.. if !command.blocks() => ReplySize::known(connection.limits.long),
-        _ => context.core.reply_size(&command),
-    };
+        _ => context.core.reply_size(command),
+    }
+}
+
+#[inline]
+fn submit_sized(
+    connection: &mut Connection,
+    command: Command,
+    (shape, size): (ReplyShape, ReplySize),
+    memory: &mut ClientMemory,
+    context: &mut Context<'_>,
+) {
+    let before = connection.replies.room().bytes();
     let token = connection.expect_sized(shape, size);
     memory.add(connection, connection.replies.room().bytes() - before);
     if connection.replies.gate().is_some() {

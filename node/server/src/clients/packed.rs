@@ -23,6 +23,16 @@ impl Packed {
     }
 
     pub(super) fn push(&mut self, args: &[&[u8]]) {
+        let bytes = args.iter().map(|arg| NUMBER_BYTES + arg.len()).sum::<usize>();
+        if bytes < BLOCK_BYTES {
+            self.push_number(args.len(), bytes);
+            let block = self.blocks.last_mut().expect("the command has begun");
+            for arg in args {
+                block.extend_from_slice(&(arg.len() as u32).to_le_bytes());
+                block.extend_from_slice(arg);
+            }
+            return;
+        }
         self.begin_command(args.len());
         for arg in args {
             self.begin_argument(arg.len());

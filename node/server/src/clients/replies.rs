@@ -18,16 +18,21 @@ impl Connection {
     pub(super) fn answer(&mut self, reply: Reply) {
         self.has_failed |= matches!(reply, Reply::Error(_));
         if self.replies.is_empty() {
-            let has_stopped = self.is_stopped_by_oldest();
-            self.finish_at_once(&reply);
-            if !self.state.replies.take_muted() {
-                resp::encode_reply(&reply, self.state.protocol, &mut self.output);
-            } else if has_stopped || is_outage(&reply) {
-                self.fail_muted();
-            }
+            self.answer_shaped(&reply, &ReplyShape::Plain);
         } else {
             self.expect(ReplyShape::Plain, 0);
             self.keep_reply(self.replies.len() - 1, reply);
+        }
+    }
+
+    /// Answers a command that no pending one comes before. For RESP2 the reply must be flat.
+    pub(super) fn answer_shaped(&mut self, reply: &Reply, shape: &ReplyShape) {
+        let has_stopped = self.is_stopped_by_oldest();
+        self.finish_at_once(reply);
+        if !self.state.replies.take_muted() {
+            resp::encode_shaped(reply, shape, self.state.protocol, &mut self.output);
+        } else if has_stopped || is_outage(reply) {
+            self.fail_muted();
         }
     }
 
@@ -67,6 +72,7 @@ impl Connection {
     /// Fills in the reply to an earlier command.
     pub(super) fn reply(&mut self, token: Token, reply: Reply) {
         let Some(offset) = self.replies.position(token) else { return };
+        self.awaits_exec = false;
         // A blocking command is always the last one.
         if self.replies.note_reply(offset) && std::mem::take(&mut self.state.is_blocked) {
             self.calls.unblocked(&mut self.replies.at(offset).call);
@@ -175,7 +181,7 @@ impl Connection {
 
     /// Bytes to send now, if any and if no send is under way.
     pub(super) fn take_output(&mut self) -> Option<Vec<Chunk>> {
-        if self.sending {
+        if self.sending || (self.awaits_exec && !self.pushes.has_queued()) {
             return None;
         }
         if self.life.has_overflow() && self.replies.is_empty() && !self.holds_command() {

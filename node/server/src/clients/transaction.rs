@@ -289,7 +289,15 @@ impl Transaction {
             _ if call.treatment.in_multi == InMulti::Committed => {
                 let command =
                     exec::decode_queued(caller, spec, args, now).inspect_err(|_| self.fail())?;
-                self.keep(caller, call, Cost::of(args, &command), |queue| queue.push(args))
+                let step =
+                    self.keep(caller, call, Cost::of(args, &command), |queue| queue.push(args))?;
+                // A script names its caller, who may be another by then.
+                if let Some(queue) =
+                    self.queue.as_mut().filter(|_| !self.failed && !command.has_script())
+                {
+                    queue.keep_decoded(command, now);
+                }
+                Ok(step)
             }
             RowId::Wait | RowId::WaitAof if Wait::of_call(args).is_ok() => {
                 self.push_ahead(call).map(|()| Step::Submit(QUEUED_WAIT.command_for(spec, now)))

@@ -78,7 +78,6 @@ pub(crate) struct EventLoop {
     shared: Arc<Shared>,
     tick: Duration,
     ticks: u64,
-    effects: Effects,
     /// More work is known to wait than this turn took: do not sleep before the next.
     again: bool,
     /// Some mail of the last turn has not fitted into its mailbox.
@@ -136,7 +135,7 @@ impl EventLoop {
             tick: Duration::from_millis(u64::from(config.raft.tick_ms)),
             ticks: 0,
             shared,
-            effects: Effects::default(),
+
             again: false,
             has_overflow: false,
             memory: CoreMemory::default(),
@@ -151,7 +150,7 @@ impl EventLoop {
 
     /// Runs until the node stops or the core cannot go on.
     pub(crate) fn run(&mut self) -> Result<(), Fatal> {
-        let mut events = Vec::new();
+        let (mut events, mut effects) = (Vec::new(), Effects::default());
         let mut next_tick = Instant::now() + self.tick;
         loop {
             self.wait(next_tick, &mut events)?;
@@ -162,7 +161,7 @@ impl EventLoop {
             self.with_clients(now, Clients::follow_users);
             for (count, event) in events.drain(..).enumerate() {
                 if count > 0 && count % EVENTS_TURN_MAX == 0 {
-                    self.act(now);
+                    self.act(now, &mut effects);
                 }
                 self.event(event, now)?;
             }
@@ -181,7 +180,7 @@ impl EventLoop {
                 self.on_tick(now);
             }
             self.shared.failover().publish(&mut self.core);
-            self.act(now);
+            self.act(now, &mut effects);
             if self.shared.stop().phase() == Phase::Stopping
                 && self.finish_clients()
                 && self.shorten_next_start()
@@ -311,27 +310,27 @@ impl EventLoop {
     }
 
     /// Drains the engine's effects and executes them.
-    fn act(&mut self, now: WallMillis) {
+    fn act(&mut self, now: WallMillis, effects: &mut Effects) {
         self.pass_on_relayed();
         let drain = self.storage.begin_drain(&self.core);
-        let mut effects = std::mem::take(&mut self.effects);
+
         failpoint!("apply_before_batch");
         let (scripts, users) = (self.shared.scripts(), self.shared.users());
         let scripts = &mut self.interpreter.for_drain(scripts, users, &mut self.script_tasks);
-        self.core.drain_with(drain, &mut self.storage, Some(scripts), &mut effects);
+        self.core.drain_with(drain, &mut self.storage, Some(scripts), effects);
         failpoint!("apply_after_batch");
         self.core.proposed_writes().iter().for_each(|&it| self.trace.proposed(it, slot_of(it)));
         effects.batch.into_iter().for_each(|batch| self.trace.sealed(batch, Instant::now));
         self.core.share_memory(self.shared.memory().data());
-        memory::limit_loads(&mut effects, &self.core, &self.shared);
-        self.storage.execute(&mut effects);
+        memory::limit_loads(effects, &self.core, &self.shared);
+        self.storage.execute(effects);
         if let Some((bytes, is_urgent)) = self.peers.take_trailer() {
             self.storage.set_trailer(bytes, is_urgent);
         }
         self.storage.submit(&mut self.ring);
         #[cfg(feature = "failpoints")]
         effects.sends.retain(|(_, message)| !crate::failpoints::is_lost(message));
-        for (to, message) in effects.sends.drain(..) {
+        each(&mut effects.sends, |(to, message)| {
             #[cfg(feature = "failpoints")]
             crate::failpoints::sending(&message);
             if to.node == self.me.node {
@@ -339,17 +338,34 @@ impl EventLoop {
             } else {
                 self.peers.push(to, message);
             }
-        }
-        effects.jobs.drain(..).for_each(|job| self.script_tasks.push_job(job));
+        });
+        each(&mut effects.jobs, |job| self.script_tasks.push_job(job));
         if let Some(configuration) = effects.configuration.take() {
             self.shared.layouts().offer(News::Configuration(self.core.topology_of(configuration)));
         }
-        effects.leaders.drain(..).for_each(|new| self.log_leader(&new));
-        for found in effects.divergences.drain(..) {
-            admin::log_divergence(self.me.core.0, &found);
-        }
+        each(&mut effects.leaders, |new| self.log_leader(&new));
+        each(&mut effects.divergences, |found| admin::log_divergence(self.me.core.0, &found));
         self.clients.stop_pipelines(&mut self.core);
-        effects.disconnects.drain(..).for_each(|token| self.clients.disconnect(token));
+        each(&mut effects.disconnects, |token| self.clients.disconnect(token));
+        if !effects.replies.is_empty()
+            || !effects.publications.is_empty()
+            || self.core.has_script_reads()
+        {
+            self.deliver(now, effects);
+        }
+        self.storage.read(effects, &mut self.ring, &mut self.core);
+        self.again |= self.storage.upkeep(&mut self.core);
+        self.run_pubsub(now);
+        self.peers.set_position(self.storage.position());
+        self.with_peers(Peers::flush);
+        self.with_clients(now, Clients::flush);
+        self.memory.publish(self.me.core, self.clients.held(), &self.shared);
+        self.again |= self.flush_mail() | self.pubsub.has_work() | self.clients.has_work();
+        self.again |= self.feeds.has_work();
+    }
+
+    /// Hands replies, and the messages of scripts, to their clients.
+    fn deliver(&mut self, now: WallMillis, effects: &mut Effects) {
         for (message, &step) in effects.publications.drain(..).zip(self.core.publication_steps()) {
             if step == Workspace::TRACE_STEP {
                 self.monitors.recorder.script(&message.1.message);
@@ -376,16 +392,6 @@ impl EventLoop {
             }
             context.pubsub.send_script_messages(|_, _| true);
         });
-        self.storage.read(&mut effects, &mut self.ring, &mut self.core);
-        self.effects = effects;
-        self.again |= self.storage.upkeep(&mut self.core);
-        self.run_pubsub(now);
-        self.peers.set_position(self.storage.position());
-        self.with_peers(Peers::flush);
-        self.with_clients(now, Clients::flush);
-        self.memory.publish(self.me.core, self.clients.held(), &self.shared);
-        self.again |= self.flush_mail() | self.pubsub.has_work() | self.clients.has_work();
-        self.again |= self.feeds.has_work();
     }
 
     fn log_leader(&self, new: &NewLeader) {
@@ -408,8 +414,13 @@ impl EventLoop {
         }
         // Before a poll is answered, because `MONITOR` may return then.
         self.interpreter.set_traced(self.monitors.recorder.is_on(), self.shared.scripts());
-        self.with_clients(now, Clients::run_pubsub);
-        self.with_clients(now, Clients::run_key_events);
+        self.with_clients(now, |clients, ring, context| {
+            clients.run_pubsub(ring, context);
+            clients.run_key_events(ring, context);
+        });
+        if !self.pubsub.has_work() && !self.monitors.has_sends() {
+            return;
+        }
         for (to, frame) in self.pubsub.take_sends().chain(self.monitors.take_sends()) {
             if to.node == self.me.node {
                 self.mailboxes.push(to, frame);
@@ -566,5 +577,13 @@ impl EventLoop {
     fn shorten_next_start(&mut self) -> bool {
         let is_overdue = self.shutdown.are_checkpoints_overdue();
         !self.storage.shortens_start() || is_overdue
+    }
+}
+
+/// Empties a list of effects that most turns do not have.
+#[inline]
+fn each<T>(effects: &mut Vec<T>, execute: impl FnMut(T)) {
+    if !effects.is_empty() {
+        effects.drain(..).for_each(execute);
     }
 }

@@ -5,6 +5,7 @@
 //!
 //! Not here: which commands a full node refuses (`engine`), and how clients wait (`clients`).
 
+pub(crate) mod allocator;
 mod claims;
 mod fragmentation;
 mod huge_pages;

@@ -18,6 +18,9 @@ pub(super) enum Origin {
     Load,
 }
 
+/// While the cache is at most half full, so many of the last uses may be in any order.
+const RECENT_MAX: u64 = 32;
+
 /// The order of eviction: by origin, then by the last use.
 type Rank = (Origin, u64);
 
@@ -63,11 +66,15 @@ impl Cache {
     }
 
     fn touch(&mut self, sha: Sha, origin: Origin) -> Option<Arc<[u8]>> {
+        let recent = if self.bytes <= self.bytes_max / 2 { RECENT_MAX } else { 1 };
         let (body, rank) = self.scripts.get_mut(&sha)?;
-        self.uses += 1;
-        self.ranks.remove(rank);
-        *rank = (rank.0.max(origin), self.uses);
-        self.ranks.insert(*rank, sha);
+        // The few scripts that are in use need no exact order.
+        if origin > rank.0 || self.uses - rank.1 >= recent {
+            self.uses += 1;
+            self.ranks.remove(rank);
+            *rank = (rank.0.max(origin), self.uses);
+            self.ranks.insert(*rank, sha);
+        }
         Some(Arc::clone(body))
     }
 

@@ -42,6 +42,8 @@ pub(crate) struct CoreInterpreter {
     recent: VecDeque<(Box<[u8]>, Sha)>,
     users: Arc<Users>,
     users_generation: u64,
+    /// The caller of the last script. To find out whether it has all rights takes long.
+    caller: Option<(UserId, Identity)>,
     is_traced: bool,
 }
 
@@ -61,6 +63,7 @@ impl CoreInterpreter {
             recent,
             users,
             users_generation,
+            caller: None,
         }
     }
 
@@ -80,6 +83,7 @@ impl CoreInterpreter {
     ) -> Drain<'a> {
         if users.generation() != self.users_generation {
             (self.users_generation, self.users) = (users.generation(), users.current());
+            self.caller = None;
         }
         Drain { core: self, scripts, tasks, began: None, command_began: None }
     }
@@ -175,9 +179,12 @@ impl ShortScripts for Drain<'_> {
         }
         let started = self.command_began.unwrap_or(began);
         let call = Call { body: script.body, keys: &script.keys, args: &script.args, started };
-        let user = Identity::of_id(&self.core.users, UserId(keys.workspace().caller()));
+        let (CoreInterpreter { interpreter, users, caller, .. }, id) =
+            (&mut *self.core, UserId(keys.workspace().caller()));
+        caller.take_if(|(last, _)| *last != id);
+        let (_, user) = caller.get_or_insert_with(|| (id, Identity::of_id(users, id)));
         let mut host = Keys { keys, user, is_unusual: false, trace: self.scripts.trace() };
-        match contain_panic(|| self.core.interpreter.run_by_digest(sha, call, &mut host)) {
+        match contain_panic(|| interpreter.run_by_digest(sha, call, &mut host)) {
             Some(Ok(reply)) if !host.is_unusual => {
                 host.trace.into_iter().for_each(|trace| host.keys.trace(trace.finish()));
                 Ok(reply)
@@ -212,7 +219,7 @@ impl ShortScripts for Drain<'_> {
 /// The host of a script on a core.
 struct Keys<'a, 'b> {
     keys: &'a mut ShortRun<'b>,
-    user: Identity,
+    user: &'a Identity,
     /// It has done what belongs into the logs of its client's node, where a worker repeats it.
     is_unusual: bool,
     trace: Option<ScriptTrace>,
@@ -235,7 +242,7 @@ impl Host for Keys<'_, '_> {
 
     fn allows(&self, args: &[&[u8]]) -> bool {
         let spec = args.first().and_then(|name| lookup(name));
-        spec.is_some_and(|spec| authorize(&self.user, spec, args).is_ok())
+        spec.is_some_and(|spec| authorize(self.user, spec, args).is_ok())
     }
 
     fn is_refused(&self) -> bool {

@@ -15,9 +15,11 @@ use crate::histogram::{Histogram, power_of};
 const USEC: usize = 0;
 const REJECTED: usize = 1;
 const FAILED: usize = 2;
-const UNTIMED: usize = 3;
-const TIMES: usize = 4;
-const ROW: usize = 32;
+/// All calls, also the rejected ones.
+const COUNTED: usize = 3;
+const UNTIMED: usize = 4;
+const TIMES: usize = 5;
+const ROW: usize = 33;
 
 /// The outcome of a command, for `INFO commandstats`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -61,13 +63,18 @@ impl Verdict {
 }
 
 /// The counters of one command on one core, aligned to avoid false sharing.
-#[derive(Default)]
 #[repr(align(128))]
 struct Row([AtomicU64; ROW]);
 
 /// The counters of one command, summed over all cores.
-#[derive(Clone, Copy, Default, PartialEq)]
+#[derive(Clone, Copy, PartialEq)]
 pub(crate) struct Totals([u64; ROW]);
+
+impl Default for Totals {
+    fn default() -> Self {
+        Self([0; ROW])
+    }
+}
 
 impl Totals {
     pub(crate) fn calls(&self) -> u64 {
@@ -108,7 +115,9 @@ pub(crate) struct CommandCounters {
 
 impl CommandCounters {
     pub(super) fn new(cores: u16) -> Self {
-        let rows = (0..usize::from(cores) * SPECS.len()).map(|_| Row::default()).collect();
+        let rows = (0..usize::from(cores) * SPECS.len())
+            .map(|_| Row([const { AtomicU64::new(0) }; ROW]))
+            .collect();
         Self { rows, forgotten: Mutex::new(vec![Totals::default(); SPECS.len()]) }
     }
 
@@ -117,6 +126,7 @@ impl CommandCounters {
         let Row(row) = &self.rows[usize::from(core.0) * SPECS.len() + spec.index()];
         let add =
             |at: usize, n| row[at].store(row[at].load(Ordering::Relaxed) + n, Ordering::Relaxed);
+        add(COUNTED, 1);
         match verdict {
             Verdict::Rejected => return add(REJECTED, 1),
             Verdict::Untimed => return add(UNTIMED, 1),
@@ -144,6 +154,9 @@ impl CommandCounters {
         let mut all = [Histogram::default(); Kind::NAMED.len()];
         for spec in SPECS {
             let totals @ Totals(row) = self.total(spec);
+            if row[COUNTED] == 0 {
+                continue;
+            }
             // It waits for as long as its client asks, and its own counters include that time.
             if matches!(spec.row_id(), RowId::Wait | RowId::WaitAof) {
                 all[Kind::Other as usize].add_counts(0, totals.calls());
@@ -167,8 +180,18 @@ impl CommandCounters {
     }
 
     fn total(&self, spec: &Spec) -> Totals {
-        let rows = || self.rows[spec.index()..].iter().step_by(SPECS.len());
-        Totals(std::array::from_fn(|at| rows().map(|row| row.0[at].load(Ordering::Relaxed)).sum()))
+        let mut totals = Totals::default();
+        for Row(row) in self.rows[spec.index()..].iter().step_by(SPECS.len()) {
+            // Most commands are never used.
+            if row[COUNTED].load(Ordering::Relaxed) != 0 {
+                totals
+                    .0
+                    .iter_mut()
+                    .zip(row)
+                    .for_each(|(sum, it)| *sum += it.load(Ordering::Relaxed));
+            }
+        }
+        totals
     }
 
     fn forgotten(&self) -> MutexGuard<'_, Vec<Totals>> {

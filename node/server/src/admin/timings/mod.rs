@@ -7,6 +7,8 @@ mod counters;
 mod errors;
 mod kind;
 mod latency;
+mod queued_names;
+mod slow_command;
 mod slowlog;
 
 use coracle_setup::config::Config;
@@ -14,7 +16,8 @@ use coracle_setup::config::Config;
 pub(crate) use self::counters::{CommandCounters, Verdict};
 pub(crate) use self::errors::ErrorCounters;
 pub(crate) use self::latency::{Event, Spikes};
-pub(crate) use self::slowlog::{SlowCommand, SlowLog};
+pub(crate) use self::queued_names::QueuedNames;
+pub(crate) use self::slowlog::SlowLog;
 use crate::history::History;
 
 /// The latency statistics that the cores of a node share.

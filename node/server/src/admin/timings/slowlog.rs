@@ -9,6 +9,7 @@ use coracle_engine::command::RowId;
 use coracle_engine::command::parse_integer;
 use crossbeam::utils::CachePadded;
 
+use super::slow_command::SlowCommand;
 use crate::admin::replies::{bulk, help, misuse, number};
 use crate::call::Call;
 
@@ -25,23 +26,9 @@ const HELP: &[&str] = &[
     "    Print this help.",
 ];
 
-/// An entry of the slow log.
-pub(crate) struct SlowCommand {
-    /// Time of the reply.
-    pub(crate) unix_seconds: u64,
-    /// Latency in microseconds.
-    pub(crate) usec: u64,
-    /// Its name and its first arguments.
-    pub(crate) args: Vec<Vec<u8>>,
-    /// The address of its client.
-    pub(crate) peer: String,
-    /// The name of its client.
-    pub(crate) name: String,
-}
-
 struct Entries {
     /// The newest first.
-    list: VecDeque<SlowCommand>,
+    list: VecDeque<Box<SlowCommand>>,
     next_id: u64,
     max_len: u32,
 }
@@ -78,11 +65,16 @@ impl SlowLog {
         entries.list.truncate(max_len as usize);
     }
 
-    pub(crate) fn push(&self, command: SlowCommand) {
+    /// Has `fill` set all of a new entry, which gets the memory of the one that it pushes out.
+    pub(crate) fn push(&self, fill: impl FnOnce(&mut SlowCommand)) {
         let Entries { list, next_id, max_len } = &mut *self.entries();
         *next_id += 1;
-        list.push_front(command);
-        list.truncate(*max_len as usize);
+        if *max_len > 0 {
+            let is_full = list.len() >= *max_len as usize;
+            let mut entry = list.pop_back_if(|_| is_full).unwrap_or_default();
+            fill(&mut entry);
+            list.push_front(entry);
+        }
     }
 
     /// Answers `SLOWLOG`.
@@ -107,11 +99,18 @@ impl SlowLog {
     fn newest(&self, count: usize) -> Reply {
         let entries = self.entries();
         let row = |(id, command): (u64, &SlowCommand)| {
-            let args = Reply::Array(command.args.iter().cloned().map(Reply::Bulk).collect());
+            let args = Reply::Array(command.args().into_iter().map(Reply::Bulk).collect());
             let [id, time, usec] = [id, command.unix_seconds, command.usec].map(number);
             Reply::Array(vec![id, time, usec, args, bulk(&command.peer), bulk(&command.name)])
         };
-        Reply::Array((0..entries.next_id).rev().zip(&entries.list).take(count).map(row).collect())
+        Reply::Array(
+            (0..entries.next_id)
+                .rev()
+                .zip(entries.list.iter().map(|it| &**it))
+                .take(count)
+                .map(row)
+                .collect(),
+        )
     }
 
     fn entries(&self) -> MutexGuard<'_, Entries> {

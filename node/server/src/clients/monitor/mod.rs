@@ -92,6 +92,10 @@ impl Monitors {
         self.sends.drain(..)
     }
 
+    pub(crate) fn has_sends(&self) -> bool {
+        !self.sends.is_empty()
+    }
+
     /// The memory of all lines on this core.
     pub(crate) fn bytes(&self) -> u64 {
         let arrived: usize = self.arrived.iter().map(|(_, lines)| lines.capacity()).sum();

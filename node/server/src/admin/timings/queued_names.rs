@@ -7,7 +7,7 @@ const COMMANDS_MAX: usize = 16;
 const KEPT_BYTES_MAX: usize = 96;
 
 #[derive(Default)]
-pub(super) struct QueuedNames {
+pub(crate) struct QueuedNames {
     /// Each command, and its bytes in `requests`.
     first: Vec<(&'static Spec, usize)>,
     requests: Vec<u8>,
@@ -15,7 +15,7 @@ pub(super) struct QueuedNames {
 }
 
 impl QueuedNames {
-    pub(super) fn push(&mut self, spec: &'static Spec, request: &[u8]) {
+    pub(crate) fn push(&mut self, spec: &'static Spec, request: &[u8]) {
         self.count += 1;
         if self.first.len() < COMMANDS_MAX {
             // The first argument of another command may be a password.
@@ -26,14 +26,21 @@ impl QueuedNames {
         }
     }
 
-    pub(super) fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.first.clear();
         self.requests.clear();
         self.count = 0;
     }
 
+    /// Makes it equal to `other`, in its own memory.
+    pub(super) fn copy_from(&mut self, other: &Self) {
+        self.first.clone_from(&other.first);
+        self.requests.clone_from(&other.requests);
+        self.count = other.count;
+    }
+
     /// Releases the memory, unless a transaction is open.
-    pub(super) fn shrink(&mut self) {
+    pub(crate) fn shrink(&mut self) {
         if self.count == 0 {
             *self = Self::default();
         }
