@@ -55,11 +55,14 @@ def rates(command: str) -> None:
 
 
 def growth(cluster: Cluster, load: Load) -> Sample:
-    before = cluster.first.resident_mib()
-    load.but(value_size=8, plain=(0,)).preload(cluster)
-    # The allocator returns free buffers after about a second.
-    pause(2)
-    return {"memory_mib": cluster.first.resident_mib() - before}
+    """The load runs twice, because buffers grow to their fixed sizes the first time."""
+    resident = []
+    for prefix in "old:", "new:":
+        load.but(f"--key-prefix {prefix}", plain=(0,)).preload(cluster)
+        # The allocator returns free buffers after about a second.
+        pause(2)
+        resident.append(cluster.first.resident_mib())
+    return {"memory_mib": resident[1] - resident[0]}
 
 
 def against_redis(title: str, load: Load) -> None:
@@ -71,8 +74,10 @@ def against_redis(title: str, load: Load) -> None:
 def memory() -> None:
     # A hash is one small request, so more of them must be in flight.
     hashes = ONE_KEY.but("--command hset --elements 10", pipeline=128, keys=HASHES.value)
-    against_redis(f"{HASHES.value:,} hashes", hashes)
-    members = ONE_KEY.but(f"--command zadd --elements {MEMBERS.value}")
+    for size in 8, 16:
+        title = f"{HASHES.value:,} hashes, values of {size} bytes"
+        against_redis(title, hashes.but(value_size=size))
+    members = ONE_KEY.but(f"--command zadd --elements {MEMBERS.value}", value_size=8)
     against_redis(f"a sorted set of {MEMBERS.value:,}", members)
 
 

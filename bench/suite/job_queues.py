@@ -1,7 +1,7 @@
 """Job queues and their commands in databases 100 and 0: one node and three, against one Redis.
 
 Redis has `appendfsync always`, and Coracle its default settings. A library has one producer and one
-worker, with two processes for Celery. A job counts when the producer has its result. About ten
+worker, with two processes for Celery. A job counts when the producer has its result. About 25
 minutes. `cargo xtask test environment` installs Celery and BullMQ.
 """
 
@@ -17,10 +17,10 @@ from harness.launcher import Cluster
 from harness.loads import benchmark
 from harness.options import Missing, Option, fail, size, skip
 from harness.programs import REDIS, ROOT, TARGET, attempt, need, output
-from harness.turns import Sample, compare, take_turns
+from harness.turns import Sample, Turn, compare
 
 ADD_JOB = ("EVAL", scripts.ADD_JOB, "3", "ids", "waiting", "events", "x" * 200)
-# For `redis-benchmark`: a title, the number of requests, the options and the command.
+# For `redis-benchmark`: a title, the requests of a first turn, the options and the command.
 LOADS: dict[str, tuple[str, int, str, tuple[str, ...]]] = {
     "script-alone": ("a script on four keys, one client", 400, "-c 1", ADD_JOB),
     "script": ("the same script, 50 clients", 4000, "", ADD_JOB),
@@ -28,9 +28,10 @@ LOADS: dict[str, tuple[str, int, str, tuple[str, ...]]] = {
     "mset10": ("MSET of 10 keys", 6000, "-t mset", ()),
 }
 PARTS = [*LOADS, "celery", "sidekiq", "bullmq"]
-OLD = Option("old", "", "another build of coracle to measure in database 0, or its folder")
-ROUNDS = options.rounds(3)
-SECONDS = Option("seconds-each", 2.0, "length of a turn", quick=0.1, least=0.1)
+OLD = Option("old", "", "another build of coracle to measure beside it, or its folder")
+DATABASES = Option("databases", "100,0", "the databases to measure")
+ROUNDS = options.rounds(5)
+SECONDS = Option("seconds-each", 4.0, "length of a turn", quick=0.1, least=0.1)
 PYTHON = Option("python", "", "a Python with Celery; by default that of the client tests")
 NODE_PATH = Option("node-path", "", "a folder with BullMQ; by default that of the client tests")
 LIBRARIES = {"celery": "Celery", "sidekiq": "Sidekiq", "rq": "RQ", "bullmq": "BullMQ"}
@@ -43,6 +44,10 @@ class Place:
     cluster: Cluster
     database: int = 0
     node: int = 0
+
+    def flush(self) -> None:
+        if (reply := self.cluster.servers[self.node].call("FLUSHALL")) != "OK":
+            fail(f"FLUSHALL has failed: {reply}")
 
 
 def python() -> str:
@@ -67,16 +72,21 @@ def need_library(part: str) -> None:
         raise Missing(f"{LIBRARIES[part]} is missing: {advice}, or set PYTHON")
 
 
-def command_rate(place: Place, part: str) -> Sample:
+def command_turn(place: Place, part: str) -> Turn:
+    """A first turn warms the server up, and tells how many requests fill the others."""
     _, requests, flags, command = LOADS[part]
     flags += f" -r 100000 --dbnum {place.database}"
-    return benchmark(place.cluster, requests, flags, *command, node=place.node)
+
+    def turn(count: int) -> Sample:
+        place.flush()
+        return benchmark(place.cluster, count, flags, *command, node=place.node)
+
+    return partial(turn, max(requests, int(turn(requests)["rate"] * SECONDS.value)))
 
 
 def job_rate(place: Place, library: str, in_flight: str) -> Sample:
+    place.flush()
     server = place.cluster.servers[place.node]
-    if (reply := server.call("FLUSHALL")) != "OK":
-        fail(f"FLUSHALL has failed: {reply}")
     env = {"NODE_PATH": node_path(), "QUEUE_IN_FLIGHT": in_flight, "PYTHONDONTWRITEBYTECODE": "1"}
     url = f"redis://{server.endpoint}/{place.database}"
     words = [python(), ROOT / "tests/clients/queues.py", library, url, SECONDS.value]
@@ -105,10 +115,16 @@ def start(stack: ExitStack) -> dict[str, Place]:
             places[f"{name}, database 100, a follower"] = Place(cluster, 100, node=1)
         places[f"{name}, database 0"] = Place(cluster)
         if OLD.value:
-            old = launcher.coracle(count, program=programs.coracle_in(OLD.value))
-            places[f"{name}, database 0, other build"] = Place(stack.enter_context(old))
+            program = programs.coracle_in(OLD.value)
+            old = stack.enter_context(launcher.coracle(count, program=program))
+            old.until_colocated()
+            for database in 100, 0:
+                places[f"{name}, database {database}, other build"] = Place(old, database)
     launcher.settle()
-    return places
+    wanted = DATABASES.value.split(",")
+    return {
+        name: it for name, it in places.items() if it.cluster is redis or str(it.database) in wanted
+    }
 
 
 def can_run(part: str) -> bool:
@@ -129,8 +145,7 @@ def main(parts: list[str]) -> None:
         places = start(stack)
         for part in parts:
             if part in LOADS:
-                sides = {side: partial(command_rate, it, part) for side, it in places.items()}
-                take_turns(sides, 1)
+                sides = {side: command_turn(it, part) for side, it in places.items()}
                 compare(LOADS[part][0], sides, ROUNDS.value)
             else:
                 compare_library(part, places, ROUNDS.value)
