@@ -1,7 +1,7 @@
 """Job queues and their commands in databases 100 and 0: one node and three, against one Redis.
 
 Redis has `appendfsync always`, and Coracle its default settings. A library has one producer and one
-worker, with two processes for Celery. A job counts when the producer has its result. About 25
+worker, with two processes for Celery. A job counts when the producer has its result. About 30
 minutes. `cargo xtask test environment` installs Celery and BullMQ.
 """
 
@@ -146,6 +146,7 @@ def main(parts: list[str]) -> None:
         for part in parts:
             if part in LOADS:
                 sides = {side: command_turn(it, part) for side, it in places.items()}
-                compare(LOADS[part][0], sides, ROUNDS.value)
+                # These need all CPUs, whose speed varies more than that of the disk.
+                compare(LOADS[part][0], sides, 2 * ROUNDS.value)
             else:
                 compare_library(part, places, ROUNDS.value)
