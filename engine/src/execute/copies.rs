@@ -48,7 +48,7 @@ pub(super) struct Copies {
     /// Bytes of all strings and edits.
     bytes: usize,
     key_bytes: usize,
-    /// Memory of the collections that commands have built, and of what edits have copied.
+    /// Memory of the collections that commands have built, and of what clones and edits copy.
     tree_bytes: usize,
     carried: CarriedExpiries,
     /// The fetched collections that have changed. They are dropped after `keys`, so that a store
@@ -121,10 +121,14 @@ impl Copies {
             expires_at,
             checksum: 0,
         });
+        self.tree_bytes += item.as_ref().map_or(0, own_tree_bytes);
         let old_expiry = item.is_some().then_some(expires_at);
         let (has_new_value, edits, has_grown) = (false, Vec::new(), false);
-        let old_address =
-            found.collection.as_ref().filter(|it| is_worth_renaming(it)).map(Collection::address);
+        let old_address = found
+            .collection
+            .as_ref()
+            .filter(|it| is_worth_renaming(it))
+            .and_then(Collection::address);
         let copied = Copied {
             old_expiry,
             item,
@@ -351,7 +355,9 @@ impl Copies {
         let bucket_of = |key: &[u8]| SlotId::of_key(key).bucket(bucket_count);
         for (key, copied) in self.keys.iter_mut().filter(|it| it.1.has_new_value) {
             let Some(item) = &copied.item else { continue };
-            let Some(at) = item.value().collection().map(Collection::address) else { continue };
+            let Some(at) = item.value().collection().and_then(Collection::address) else {
+                continue;
+            };
             if sources.get(&at).is_some_and(|old| old != key && bucket_of(old) == bucket_of(key))
                 && let Some(old) = sources.remove(&at)
                 && let Some(left) = room_bytes.checked_sub(RENAME_BYTES + old.len() + key.len())

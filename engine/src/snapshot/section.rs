@@ -186,7 +186,8 @@ impl SectionDraft {
         self.full_bytes + self.last.archive_bytes() + self.tables.len() + clones
     }
 
-    /// An estimate of the length of its collections in bytes. It shares their memory.
+    /// An estimate of the length of its collections in bytes. It shares the memory of all but
+    /// those of a few hundred bytes.
     pub const fn collection_bytes(&self) -> usize {
         self.collection_bytes
     }

@@ -2,6 +2,7 @@
 
 use crate::planted::{Bug, planted};
 use crate::store::backlog::Backlog;
+use crate::store::collection::SHORT_LEAF_BYTES;
 use crate::store::item::{Item, SMALL_VALUE_BYTES};
 
 /// What an item costs beside a key and a value that do not fit into it: its allocation and its
@@ -115,10 +116,11 @@ impl Totals {
         change(&mut self.long, usize::from(value.string_len() > SHORT_BYTES));
     }
 
-    /// About how many bytes a checkpoint copies of a bucket: all but the rows of collections, with
-    /// shorter items.
+    /// About how many bytes a checkpoint copies of a bucket: all but the rows of collections that
+    /// cannot be short, with shorter items.
     pub(crate) const fn checkpoint_copy_bytes(&self) -> usize {
-        let shared = self.collections / 4 * 5 + self.staged;
+        let rows = self.collections.saturating_sub(self.keys * SHORT_LEAF_BYTES);
+        let shared = rows / 4 * 5 + self.staged;
         self.memory.saturating_sub(shared + self.keys * (ITEM_BYTES / 3))
     }
 

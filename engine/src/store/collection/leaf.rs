@@ -3,8 +3,12 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use crate::store::collection::limits::TreeLimits;
+
 /// Bytes that a leaf needs to find a row.
 pub(super) const OFFSET_BYTES: usize = 2;
+/// Bytes of a [`ShortLeaf`]: as many as offsets of one byte reach.
+pub(crate) const SHORT_LEAF_BYTES: usize = 256;
 
 /// One or more rows. It is never changed, so that any number of trees can share it.
 ///
@@ -29,12 +33,15 @@ impl Leaf {
         let (count, rest) = self.0.split_first_chunk().expect("a leaf begins with its count");
         let count = usize::from(u16::from_le_bytes(*count));
         let (starts, bytes) = rest.split_at(OFFSET_BYTES * (count - 1));
-        Packed { count, starts: starts.as_chunks().0, bytes }
+        Packed { count, starts, bytes }
     }
 
+    /// The number of its rows, and their bytes.
     #[inline]
-    pub(super) fn len(&self) -> usize {
-        u16::from_le_bytes(*self.0.first_chunk().expect("a leaf begins with its count")).into()
+    pub(super) fn sizes(&self) -> (usize, usize) {
+        let count = self.0.first_chunk().expect("a leaf begins with its count");
+        let count = usize::from(u16::from_le_bytes(*count));
+        (count, self.0.len() - OFFSET_BYTES * count)
     }
 
     /// Bytes of its rows and their offsets.
@@ -71,8 +78,8 @@ impl Leaf {
         let offsets = offsets.as_chunks_mut::<OFFSET_BYTES>().0;
         let offset = |n: usize| u16::try_from(n).expect("several rows are short").to_le_bytes();
 
-        let kept = ranks.start.saturating_sub(1);
-        offsets[1..=kept].copy_from_slice(&old.starts[..kept]);
+        let (old_starts, kept) = (old.starts.as_chunks().0, ranks.start.saturating_sub(1));
+        offsets[1..=kept].copy_from_slice(&old_starts[..kept]);
         bytes[..gap_start].copy_from_slice(before);
         let (inserted, moved) = offsets[ranks.start..].split_at_mut(rows.len());
         let mut end = gap_start;
@@ -86,7 +93,7 @@ impl Leaf {
             // The last one is checked, so that vector instructions can move all.
             offset(old.start(old.count - 1) - gap_end + end);
             let shift = (end as u16).wrapping_sub(gap_end as u16);
-            for (start, old) in later.iter_mut().zip(&old.starts[ranks.end..]) {
+            for (start, old) in later.iter_mut().zip(&old_starts[ranks.end..]) {
                 *start = u16::from_le_bytes(*old).wrapping_add(shift).to_le_bytes();
             }
         }
@@ -97,11 +104,69 @@ impl Leaf {
     }
 }
 
-/// The rows of a leaf.
+/// The only leaf of a short collection. Reference counts and wide offsets would add a tenth to the
+/// memory of its key, so a clone copies it.
+///
+/// Layout: that of a [`Leaf`] with numbers of one byte, where the first row is not counted.
+#[derive(Clone)]
+pub(super) struct ShortLeaf(Box<[u8]>);
+
+impl ShortLeaf {
+    /// A copy of `old` with `rows` in place of those at `ranks`, unless that is empty or too long.
+    #[inline]
+    pub(super) fn join(
+        old: Packed<'_>,
+        ranks: Range<usize>,
+        rows: &[&[u8]],
+        limits: TreeLimits,
+    ) -> Option<Self> {
+        let count = old.count - ranks.len() + rows.len();
+        let (gap_start, gap_end) = (old.start(ranks.start), old.start(ranks.end));
+        let (before, after) = (&old.bytes[..gap_start], &old.bytes[gap_end..]);
+        let added: usize = rows.iter().map(|row| row.len()).sum();
+        let size = count + before.len() + added + after.len();
+        if count == 0 || size > SHORT_LEAF_BYTES.min(limits.leaf_bytes) {
+            return None;
+        }
+        let (mut leaf, mut end) = (Vec::with_capacity(size), gap_start);
+        leaf.extend((0..ranks.start).map(|rank| old.start(rank) as u8));
+        for row in rows {
+            leaf.push(end as u8);
+            end += row.len();
+        }
+        leaf.extend((ranks.end..old.count).map(|rank| (old.start(rank) - gap_end + end) as u8));
+        leaf[0] = (count - 1) as u8;
+        leaf.extend_from_slice(before);
+        rows.iter().for_each(|row| leaf.extend_from_slice(row));
+        leaf.extend_from_slice(after);
+        Some(Self(leaf.into_boxed_slice()))
+    }
+
+    #[inline]
+    pub(super) fn rows(&self) -> Packed<'_> {
+        let (starts, bytes) = self.0[1..].split_at(self.0[0].into());
+        Packed { count: starts.len() + 1, starts, bytes }
+    }
+
+    /// See [`Leaf::sizes`].
+    #[inline]
+    pub(super) fn sizes(&self) -> (usize, usize) {
+        let count = usize::from(self.0[0]) + 1;
+        (count, self.0.len() - count)
+    }
+
+    pub(super) fn to_leaf(&self) -> Leaf {
+        let rows = self.rows();
+        Leaf::of(&Vec::from_iter(rows.range(0..rows.count)))
+    }
+}
+
+/// The rows of either kind of leaf.
 #[derive(Clone, Copy)]
 pub(super) struct Packed<'a> {
     count: usize,
-    starts: &'a [[u8; OFFSET_BYTES]],
+    /// The offset of each row but the first.
+    starts: &'a [u8],
     bytes: &'a [u8],
 }
 
@@ -147,15 +212,28 @@ impl<'a> Packed<'a> {
         if is_match(0, 0) {
             return Some(0);
         }
-        let mut later = self.starts.iter().enumerate();
-        later.find_map(|(at, start)| {
-            is_match(at + 1, u16::from_le_bytes(*start).into()).then_some(at + 1)
-        })
+        if self.is_short() {
+            let mut later = (1..self.count).zip(self.starts);
+            return later.find(|&(rank, &start)| is_match(rank, start.into())).map(|it| it.0);
+        }
+        let mut later = (1..self.count).zip(self.starts.as_chunks().0);
+        later
+            .find(|&(rank, &start)| is_match(rank, u16::from_le_bytes(start).into()))
+            .map(|it| it.0)
     }
 
     #[inline]
     fn start(self, rank: usize) -> usize {
         let Some(before) = rank.checked_sub(1) else { return 0 };
-        self.starts.get(before).map_or(self.bytes.len(), |at| u16::from_le_bytes(*at).into())
+        let start = match self.is_short() {
+            true => self.starts.get(before).map(|&at| at.into()),
+            false => self.starts.as_chunks().0.get(before).map(|&at| u16::from_le_bytes(at).into()),
+        };
+        start.unwrap_or(self.bytes.len())
+    }
+
+    /// Whether an offset is one byte. A single row has none, so either answer will do.
+    const fn is_short(self) -> bool {
+        self.starts.len() < self.count
     }
 }

@@ -9,6 +9,7 @@
 mod editor;
 mod encoding;
 mod garbage;
+mod kind;
 mod leaf;
 mod limits;
 mod root;
@@ -20,6 +21,8 @@ pub(crate) use self::encoding::{
     decode_rows, encode_rows, put_number, put_row, take_number, take_row,
 };
 pub(crate) use self::garbage::Garbage;
+pub(crate) use self::kind::Kind;
+pub(super) use self::leaf::SHORT_LEAF_BYTES;
 #[cfg_attr(
     not(any(test, feature = "testing")),
     expect(unreachable_pub, reason = "only the module `testing` exports it")
@@ -27,7 +30,7 @@ pub(crate) use self::garbage::Garbage;
 pub use self::limits::TreeLimits;
 #[cfg(any(test, feature = "testing"))]
 pub use self::limits::set_tree_limits;
-pub(crate) use self::rows::{Collection, Kind, STRING_WEIGHT};
+pub(crate) use self::rows::{Collection, STRING_WEIGHT};
 
 #[cfg(test)]
 mod tests;

@@ -4,9 +4,10 @@ use std::fmt;
 use std::ops::Range;
 
 use crate::store::collection::encoding::take_row;
+use crate::store::collection::kind::Kind;
 use crate::store::collection::leaf::Packed;
-use crate::store::collection::root::Root;
-use crate::store::collection::tree::{Change, Summary, Tree};
+use crate::store::collection::root::{Head, Root};
+use crate::store::collection::tree::{Change, Summary};
 
 /// What a collection counts beside its rows: the headers of its first nodes.
 const COLLECTION_BYTES: usize = 80;
@@ -15,59 +16,22 @@ const BATCH_ROWS: usize = 4096;
 /// What a string of a stream's entry adds to a reply. In its row it may take a single byte.
 pub(crate) const STRING_WEIGHT: usize = 16;
 
-/// The type of a collection. The codes are stored in the log and in checkpoints.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[repr(u8)]
-pub(crate) enum Kind {
-    Hash = 1,
-    List = 2,
-    Set = 3,
-    SortedSet = 4,
-    Stream = 5,
-    /// A string in rows. From feature level 6 on.
-    String = 6,
-}
-
-impl Kind {
-    pub(crate) const ALL: [Self; 6] =
-        [Self::Hash, Self::List, Self::Set, Self::SortedSet, Self::Stream, Self::String];
-
-    pub(crate) fn from_code(code: u8) -> Option<Self> {
-        Self::ALL.into_iter().find(|&kind| kind as u8 == code)
-    }
-
-    /// The reply of `TYPE`.
-    pub(crate) const fn name(self) -> &'static str {
-        match self {
-            Self::Hash => "hash",
-            Self::List => "list",
-            Self::Set => "set",
-            Self::SortedSet => "zset",
-            Self::Stream => "stream",
-            Self::String => "string",
-        }
-    }
-}
-
 /// A sequence of rows. A clone takes constant time. No key holds an empty one.
 #[derive(Clone)]
 pub(crate) struct Collection {
-    kind: Kind,
-    /// See [`Collection::row_weight_max`].
-    row_weight_max: u32,
     pub(super) root: Root,
 }
 
 impl fmt::Debug for Collection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?}({:?})", self.kind, self.summary())
+        write!(f, "{:?}({:?})", self.kind(), self.summary())
     }
 }
 
 /// By type and checksum.
 impl PartialEq for Collection {
     fn eq(&self, other: &Self) -> bool {
-        (self.kind, self.summary()) == (other.kind, other.summary())
+        (self.kind(), self.summary()) == (other.kind(), other.summary())
     }
 }
 
@@ -75,7 +39,7 @@ impl Eq for Collection {}
 
 impl Collection {
     pub(crate) const fn new(kind: Kind) -> Self {
-        Self { kind, row_weight_max: 0, root: Root::EMPTY }
+        Self { root: Root::empty(Head { kind, row_weight_max: 0 }) }
     }
 
     /// Moves the leaf with this rank to a new allocation. Returns where the next leaf begins.
@@ -108,7 +72,7 @@ impl Collection {
     }
 
     pub(crate) const fn kind(&self) -> Kind {
-        self.kind
+        self.root.head().kind
     }
 
     /// The number of rows.
@@ -118,7 +82,7 @@ impl Collection {
     }
 
     pub(crate) const fn is_empty(&self) -> bool {
-        matches!(self.root, Root::Branch(None))
+        matches!(self.root, Root::Branch { tree: None, .. })
     }
 
     /// Bytes of all rows.
@@ -136,7 +100,7 @@ impl Collection {
     /// No row takes more bytes in a reply, apart from a fixed overhead. Rows that were removed may
     /// still count, so it differs between replicas, and no result may depend on it.
     pub(crate) const fn row_weight_max(&self) -> usize {
-        self.row_weight_max as usize
+        self.root.head().row_weight_max as usize
     }
 
     /// An estimate of its memory, the same on every replica.
@@ -156,13 +120,20 @@ impl Collection {
         self.root.branch().is_some()
     }
 
-    /// Whether there is a clone of it.
+    /// Whether a clone copies its rows, which are few.
+    #[cfg(test)]
+    pub(super) const fn is_short(&self) -> bool {
+        matches!(self.root, Root::Short { .. })
+    }
+
+    /// Whether a clone shares its rows.
     pub(crate) fn is_shared(&self) -> bool {
         self.root.is_shared()
     }
 
-    /// Collections that have the same address at the same time have the same rows.
-    pub(crate) fn address(&self) -> usize {
+    /// Collections that have the same address at the same time have the same rows. A short one has
+    /// none.
+    pub(crate) fn address(&self) -> Option<usize> {
         self.root.address()
     }
 
@@ -197,29 +168,15 @@ impl Collection {
     }
 
     /// Puts `rows` in place of those at `ranks`.
-    pub(super) fn splice(&mut self, mut ranks: Range<usize>, rows: &[&[u8]], change: &mut Change) {
+    pub(super) fn splice(&mut self, ranks: Range<usize>, rows: &[&[u8]], change: &mut Change) {
         assert!(ranks.start <= ranks.end, "ranks {ranks:?} are reversed");
         assert!(ranks.end <= self.len(), "ranks {ranks:?} of {} rows", self.len());
+        let head = self.root.head_mut();
         for row in rows {
-            let weight = if self.kind == Kind::Stream { entry_weight(row) } else { row.len() };
-            self.row_weight_max = self.row_weight_max.max(weight as u32);
+            let weight = if head.kind == Kind::Stream { entry_weight(row) } else { row.len() };
+            head.row_weight_max = head.row_weight_max.max(weight as u32);
         }
-        if ranks.len() == self.len() {
-            self.root.take().into_iter().for_each(|all| change.release(all));
-            if !rows.is_empty() {
-                self.root = Root::of(Tree::of(rows, change));
-            }
-            return;
-        }
-        self.root.change(|tree| {
-            if ranks.len() > rows.len().min(1) {
-                tree.remove(ranks.clone(), change);
-                ranks.end = ranks.start;
-            }
-            if !rows.is_empty() {
-                tree.insert(ranks, rows, change);
-            }
-        });
+        self.root.splice(ranks, rows, change);
     }
 
     fn locate(&self, rank: usize) -> (Packed<'_>, usize) {

@@ -16,11 +16,8 @@ fn check(collection: &Collection) -> Option<(usize, usize)> {
 }
 
 fn limits() -> impl Strategy<Value = TreeLimits> {
-    (4..80usize, 3..7usize).prop_map(|(leaf_bytes, children)| TreeLimits {
-        leaf_bytes,
-        children,
-        fetch_bytes: 0,
-    })
+    (prop_oneof![3 => 4..80usize, 1 => 250..600usize], 3..7usize)
+        .prop_map(|(leaf_bytes, children)| TreeLimits { leaf_bytes, children, fetch_bytes: 0 })
 }
 
 /// Few different bytes, so that rows share long prefixes.
@@ -88,6 +85,27 @@ proptest! {
         let mut collection = numbered(200);
         Editor::new(&mut collection, &mut Garbage::default(), None).replay(&edits);
         check(&collection);
+    }
+}
+
+/// Empty rows reach the greatest count, and one behind a long row the greatest offset.
+#[test]
+fn a_collection_is_short_up_to_the_last_byte_and_again_when_it_shrinks() {
+    let shapes: [&[usize]; 4] = [&[0; 256], &[255], &[254, 0], &[15; 16]];
+    for lengths in shapes {
+        let model = Vec::from_iter(lengths.iter().enumerate().map(|(n, &len)| vec![n as u8; len]));
+        let (short, end) = (Collection::from_rows(Kind::List, &model), model.len());
+        assert!(short.is_short(), "{lengths:?}");
+        for added in [0, 5000] {
+            let (mut rows, garbage) = (short.clone(), &mut Garbage::default());
+            Editor::new(&mut rows, garbage, None).insert(end, &vec![7; added]);
+            assert_eq!((rows.is_short(), rows.is_large()), (false, added > 0));
+            assert_eq!(rows_of(&rows)[..end], model);
+            Editor::new(&mut rows, garbage, None).remove(end..end + 1);
+            assert!(rows.is_short(), "{lengths:?} after {added} bytes");
+            assert_eq!((&rows, &rows_of(&rows)), (&short, &model));
+            check(&rows);
+        }
     }
 }
 

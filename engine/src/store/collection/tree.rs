@@ -23,18 +23,18 @@ pub(super) struct Summary {
 }
 
 impl Summary {
-    fn of<'a>(rows: impl Iterator<Item = &'a [u8]>) -> Self {
+    pub(super) fn of<'a>(rows: impl Iterator<Item = &'a [u8]>) -> Self {
         let one =
             |row| Self { rows: 1, bytes: <[u8]>::len(row), checksum: stable_hash(row, ROW_SEED) };
         rows.map(one).fold(Self::default(), Self::plus)
     }
 
-    const fn plus(self, other: Self) -> Self {
+    pub(super) const fn plus(self, other: Self) -> Self {
         let checksum = self.checksum.wrapping_add(other.checksum);
         Self { rows: self.rows + other.rows, bytes: self.bytes + other.bytes, checksum }
     }
 
-    const fn minus(self, other: Self) -> Self {
+    pub(super) const fn minus(self, other: Self) -> Self {
         let checksum = self.checksum.wrapping_sub(other.checksum);
         Self { rows: self.rows - other.rows, bytes: self.bytes - other.bytes, checksum }
     }
@@ -94,7 +94,7 @@ fn prefix(row: &[u8]) -> u128 {
 
 /// The context of one change, and the memory that it has let go of but not freed.
 pub(super) struct Change {
-    limits: TreeLimits,
+    pub(super) limits: TreeLimits,
     /// Subtrees that were cut off.
     pub(super) cut: Vec<Tree>,
     /// Bytes of nodes that a clone of the tree still has.
