@@ -98,6 +98,16 @@ impl Log {
         Some(after.checked_sub(1).map_or(self.base.term, |run| self.runs[run].term))
     }
 
+    /// Whether an entry of this term is committed. No entry may have a later one.
+    #[inline]
+    pub(crate) fn has_commit_in(&self, term: Term) -> bool {
+        let newest = self.runs.last().unwrap_or(&self.base);
+        let has_commit =
+            self.base.term == term || (newest.term == term && newest.index <= self.commit());
+        debug_assert_eq!(has_commit, self.term_of(self.commit()) == Some(term));
+        has_commit
+    }
+
     /// The largest position at or before `at.index` whose term is at most `at.term`; the base if
     /// there is none. Skips whole terms (Raft paper §5.3, end).
     pub(crate) fn last_at_most(&self, at: LogPosition) -> LogPosition {
@@ -115,6 +125,7 @@ impl Log {
     }
 
     /// Adds an entry at the end.
+    #[inline(always)]
     pub(crate) fn append(&mut self, entry: Entry) {
         let position = entry.position();
         let last = self.last_position();

@@ -464,8 +464,9 @@ impl Raft {
     }
 
     /// Whether this replica is the leader and has committed an entry of its term, as reads require.
+    #[inline]
     pub fn can_read(&self) -> bool {
-        self.role == Role::Leader && self.log.term_of(self.log.commit()) == Some(self.term)
+        self.role == Role::Leader && self.log.has_commit_in(self.term)
     }
 
     /// The replication progress of every other member; empty unless this replica is the leader.

@@ -81,6 +81,7 @@ impl Raft {
     }
 
     /// Appends a new entry to the leader's own log.
+    #[inline(always)]
     pub(crate) fn append_own(&mut self, kind: EntryKind, payload: Payload) -> LogPosition {
         assert!(self.role == Role::Leader, "a {:?} appends nothing of its own", self.role);
         let entry = Entry { term: self.term, index: self.log.last().next(), kind, payload };
@@ -91,6 +92,7 @@ impl Raft {
         position
     }
 
+    #[inline(always)]
     fn append(&mut self, entry: Entry) {
         let membership = (entry.kind == EntryKind::Membership).then(|| {
             Membership::decode(entry.payload.bytes()).expect("checked before it is appended")
@@ -321,6 +323,9 @@ impl Raft {
     /// Advances the commit index to the quorum's match index, if that entry is of this term
     /// (§5.4.2).
     pub(crate) fn advance_commit(&mut self) {
+        if self.log.commit() == self.log.last() {
+            return;
+        }
         let unwritten = planted(Bug::UnwrittenCounted);
         let durable = if unwritten { self.log.last() } else { self.log.durable() };
         let reached = LogIndex::new(self.reached_by_quorum(durable.get(), |it| it.matched.get()));

@@ -177,7 +177,7 @@ impl Batch {
     }
 
     /// Adds a record of `size` bytes, including header and padding.
-    #[inline]
+    #[inline(always)]
     pub(super) fn put(&mut self, header: &RecordHeader, payload: &[u8], size: usize) {
         let record = &mut self.buffer.bytes[self.used..self.used + size];
         // The padding is within these, and the rest of them is overwritten.

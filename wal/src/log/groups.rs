@@ -133,6 +133,7 @@ impl Group {
     /// Adds an entry. Returns whether the group did not use the segment before.
     ///
     /// The extent of a lost entry has no length: only its batch is known.
+    #[inline(always)]
     pub(crate) fn add_entry(
         &mut self,
         kind: EntryKind,

@@ -121,7 +121,7 @@ impl HeaderCopies {
     }
 
     /// Adds the header of the next record of the batch that is being filled.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn push(&mut self, header: &RecordHeader) {
         if header.kind.is_internal() || !self.is_whole {
             return;

@@ -24,11 +24,13 @@ pub(super) struct PartList {
     /// The number of parts for each `group % 128`. With many groups most parts are the only one of
     /// their group, and need no search.
     filter: [u16; FILTER_CELLS],
+    /// For each of those, a length of the list behind which no part of them can be continued.
+    ends: [u16; FILTER_CELLS],
 }
 
 impl PartList {
     pub(super) const fn new() -> Self {
-        Self { parts: Vec::new(), filter: [0; FILTER_CELLS] }
+        Self { parts: Vec::new(), filter: [0; FILTER_CELLS], ends: [0; FILTER_CELLS] }
     }
 
     pub(super) const fn parts(&self) -> &[PartBytes] {
@@ -46,19 +48,24 @@ impl PartList {
 
     /// Adds a part, or extends the last part of its group if it continues that one and no segment
     /// starts between them.
-    #[inline]
+    #[inline(always)]
     pub(super) fn put(&mut self, part: &PartBytes) {
-        let (group, cell) = (u32_at(part, GROUP_AT), &mut self.filter[cell_of(part)]);
+        let (group, cell) = (u32_at(part, GROUP_AT), cell_of(part));
+        let end = self.len().min(self.ends[cell].into());
         let is_end = |it: &&mut PartBytes| u32_at(it, GROUP_AT) == group || it[0] == KIND_LOG_START;
-        if *cell > 0
-            && let Some(last) = self.parts.iter_mut().rfind(is_end)
+        if self.filter[cell] > 0
+            && let Some(last) = self.parts[..end].iter_mut().rfind(is_end)
             && continues(last, part)
         {
             let count = u32_at(last, COUNT_AT) + u32_at(part, COUNT_AT);
             return put_u32(last, COUNT_AT, count);
         }
-        *cell += 1;
+        if part[0] == KIND_LOG_START {
+            self.ends = [0; FILTER_CELLS];
+        }
         self.parts.push(*part);
+        self.filter[cell] += 1;
+        self.ends[cell] = u16::try_from(self.len()).unwrap_or(u16::MAX);
     }
 
     /// Removes the records of a part that was put. They must be the first ones of their group.
