@@ -128,7 +128,7 @@ macro_rules! declare {
         ];
 
         /// The position in [`ROWS`] of a command, or of the command of a subcommand.
-        #[inline]
+        #[inline(always)]
         pub(super) const fn row_index(id: CommandId, name: &str) -> usize {
             match id {
                 $($( CommandId::$kin if ROWS[RowId::$id as usize].covers(name) => {

@@ -122,7 +122,7 @@ fn try_decode_once(
 }
 
 /// Parses and encodes a call whose arity is right.
-#[inline]
+#[inline(always)]
 fn encode(
     selection: Selection,
     spec: &Spec,
@@ -195,11 +195,17 @@ fn first_key<'a>(spec: &Spec, args: &[&'a [u8]]) -> Option<&'a [u8]> {
     args.get(usize::try_from(spec.first_key).ok()?).copied()
 }
 
+#[inline(always)]
 fn check_sizes(spec: &Spec, args: &[&[u8]], tag_bytes: usize) -> Result<(), CommandError> {
     let total = HEADER_BYTES + tag_bytes + args[1..].iter().map(|arg| 4 + arg.len()).sum::<usize>();
     if total <= effective(KEY_BYTES_MAX) {
         return Ok(());
     }
+    check_long(spec, args, total)
+}
+
+#[inline(never)]
+fn check_long(spec: &Spec, args: &[&[u8]], total: usize) -> Result<(), CommandError> {
     let (row, mut keys) = (spec.row(), spec.key_positions(args.len()).peekable());
     let (bytes_max, too_long) = match row.op {
         // The parser checks the strings inside a payload.

@@ -21,7 +21,7 @@ impl EncodedArgs<'_> {
 impl<'a> Iterator for EncodedArgs<'a> {
     type Item = &'a [u8];
 
-    #[inline]
+    #[inline(always)]
     fn next(&mut self) -> Option<&'a [u8]> {
         self.count = self.count.checked_sub(1)?;
         let (len, tail) = self.rest.split_first_chunk().expect("lengths were checked by parse");

@@ -295,7 +295,7 @@ impl<'a> CommandView<'a> {
 
     /// As [`CommandView::parse`], for bytes that have passed it with this operation and slot. Every
     /// command is looked at many times on its way, so nothing is checked again.
-    #[inline]
+    #[inline(always)]
     pub(super) fn of_checked(bytes: &'a [u8], op: Op, slot: SlotId) -> Self {
         let header = bytes.first_chunk::<HEADER_BYTES>().expect("the bytes were checked before");
         let word = |number: usize| u64::from_le_bytes(header.as_chunks().0[number]);

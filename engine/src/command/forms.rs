@@ -12,7 +12,7 @@ use crate::command::flags::{ANY_TYPE, ORDERED, ROUNDS, STAYS_SPARSE, TOUCHES};
 
 impl Command {
     /// Gives a client's command, or the parts of its transaction, the flags of this level.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn use_newest_forms(&mut self, level: FeatureLevel) {
         if self.op == Op::Exec {
             return self.flag_parts(level);

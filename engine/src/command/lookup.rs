@@ -38,7 +38,7 @@ impl RowId {
 
 impl Spec {
     /// The id that no other command or subcommand has.
-    #[inline]
+    #[inline(always)]
     pub fn row_id(&self) -> RowId {
         let row = self.row();
         if self.name.len() == row.name.len() { row.row_id } else { self.subcommand_id() }
@@ -51,7 +51,7 @@ impl Spec {
     }
 
     /// Its position in [`SPECS`]; for a subcommand, that of its command.
-    #[inline]
+    #[inline(always)]
     pub const fn index(&self) -> usize {
         row_index(self.id, self.name)
     }
@@ -78,7 +78,7 @@ impl Spec {
     }
 
     /// The subcommands, with names such as `client|list`; empty if there are none.
-    #[inline]
+    #[inline(always)]
     pub fn subcommands(&self) -> &'static [Self] {
         let all = SUBCOMMANDS[self.index()];
         if all.is_empty() || self.name.contains('|') { &[] } else { all }
@@ -91,6 +91,7 @@ impl Spec {
         self.subcommands().iter().find(|sub| own_name(sub).eq_ignore_ascii_case(name))
     }
 
+    #[inline(always)]
     pub(super) const fn row(&self) -> &'static Row {
         &ROWS[self.index()]
     }

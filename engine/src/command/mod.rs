@@ -169,7 +169,7 @@ impl Command {
     }
 
     /// A view of the header and the arguments.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn view(&self) -> CommandView<'_> {
         CommandView::of_checked(self.payload.bytes(), self.op, self.slot)
     }

@@ -266,11 +266,14 @@ impl<'a> CommandView<'a> {
     }
 
     /// Whether the reply contains values or elements, so that it may be long.
+    #[inline(always)]
     pub(crate) fn returns_data(&self) -> bool {
-        self.steps().any(|step| matches!(step.old(), Old::Returned | Old::Elements))
+        let returns = |step: &Self| matches!(step.old(), Old::Returned | Old::Elements);
+        if self.has_parts() { self.steps().any(|step| returns(&step)) } else { returns(self) }
     }
 
     /// Whether applying it can make the store larger.
+    #[inline(always)]
     pub(crate) fn adds_memory(&self) -> bool {
         let grows = |view: &Self| match view.op {
             // The element of a hold comes from its queue.

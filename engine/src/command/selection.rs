@@ -72,7 +72,7 @@ impl Selection {
 
     /// Refuses a key of database 0 that would be taken for one of another. `args` are those of the
     /// client.
-    #[inline]
+    #[inline(always)]
     pub(super) fn check_keys(self, command: &Command, args: &[&[u8]]) -> Result<(), CommandError> {
         // Looking at all arguments is faster than finding the keys among them.
         if self.database() != Database::FIRST || !args.iter().any(|arg| is_reserved(arg)) {

@@ -27,7 +27,7 @@ pub enum ReplyShape {
 
 impl ReplyShape {
     /// The shape of a call, whose name is `args[0]`. That of `EXEC` is not known from its call.
-    #[inline]
+    #[inline(always)]
     pub fn of(spec: &Spec, args: &[impl AsRef<[u8]>]) -> Self {
         /// Arguments of `KV.ONCE` before its command.
         const ONCE_ARGS: usize = 5;

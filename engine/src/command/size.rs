@@ -10,7 +10,7 @@ use crate::{FeatureLevel, SlotId};
 impl Command {
     /// Sets the size of a command that has just arrived. That takes less than a step. Below feature
     /// level 6, only a command that no entry could hold is not small.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn measure(&mut self, level: FeatureLevel) {
         if self.is_watch() && level >= FeatureLevel::V6 {
             // Only a fetch tells the version of a missing key.

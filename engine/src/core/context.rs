@@ -217,11 +217,12 @@ impl Context {
     }
 
     /// Whether the keys of a command are in several buckets.
-    #[inline]
+    #[inline(always)]
     pub(super) fn spans_buckets(&self, command: &Command) -> bool {
         command.op().is_multi_key() && self.has_keys_apart(command)
     }
 
+    #[inline(never)]
     fn has_keys_apart(&self, command: &Command) -> bool {
         let mut first = None;
         command.view().slots().any(|slot| {

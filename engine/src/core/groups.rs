@@ -79,7 +79,7 @@ impl Groups {
     pub(super) fn insert(&mut self, group: Group) {
         let id = group.id;
         assert!(!self.contains(id), "{id} has a replica here already");
-        self.recount(id, Totals::default(), group.store.totals());
+        self.recount(id, &Totals::default(), group.store.totals());
         self.ids.insert(self.ids.partition_point(|&other| other < id), id);
         self.by_id[id.get() as usize] = Some(Box::new(group));
         self.mark(id);
@@ -91,7 +91,7 @@ impl Groups {
         let group = *self.by_id[id.get() as usize].take().expect("the group is here");
         self.ids.retain(|&other| other != id);
         self.dirty.retain(|&other| other != id);
-        self.recount(id, group.store.totals(), Totals::default());
+        self.recount(id, group.store.totals(), &Totals::default());
         self.reads_open -= group.reads_open();
         self.journal_bytes -= group.journal().bytes();
         group
@@ -202,6 +202,7 @@ impl Groups {
     }
 
     /// Puts a group on the list of those with work.
+    #[inline]
     pub(super) fn mark(&mut self, id: GroupId) {
         self.wake(id);
         if !self[id].set_dirty(true) {
@@ -210,6 +211,7 @@ impl Groups {
     }
 
     /// Gives a group a turn with the next batch of the log. Many drains may come before that one.
+    #[inline(always)]
     pub(super) fn mark_for_batch(&mut self, id: GroupId) {
         if self.has_eager_entries(id) {
             return self.mark(id);
@@ -282,14 +284,16 @@ impl Groups {
     /// Changes a group where that may change its keys, its journal or its open reads.
     pub(super) fn change<R>(&mut self, id: GroupId, change: impl FnOnce(&mut Group) -> R) -> R {
         self.changes += 1;
+        let is_shard = self.is_shard(id);
         let group = self.by_id[id.get() as usize].as_deref_mut().expect("the group is here");
-        let (totals, reads) = (group.store.totals(), group.reads_open());
+        let (totals, reads) = (*group.store.totals(), group.reads_open());
         self.journal_bytes -= group.journal().bytes();
         let result = change(group);
         self.journal_bytes += group.journal().bytes();
-        let after = group.store.totals();
         self.reads_open = self.reads_open - reads + group.reads_open();
-        self.recount(id, totals, after);
+        if is_shard {
+            self.totals.exchange(&totals, group.store.totals());
+        }
         result
     }
 
@@ -302,7 +306,7 @@ impl Groups {
         self.reads_open = self.reads_open - before + after;
     }
 
-    fn recount(&mut self, id: GroupId, before: Totals, after: Totals) {
+    fn recount(&mut self, id: GroupId, before: &Totals, after: &Totals) {
         if self.is_shard(id) {
             self.totals.exchange(before, after);
         }
@@ -318,8 +322,8 @@ impl Groups {
     }
 
     /// Sums over all shards.
-    pub(super) const fn totals(&self) -> Totals {
-        self.totals
+    pub(super) const fn totals(&self) -> &Totals {
+        &self.totals
     }
 
     /// Reads that wait in any group.
@@ -331,12 +335,14 @@ impl Groups {
 impl Index<GroupId> for Groups {
     type Output = Group;
 
+    #[inline(always)]
     fn index(&self, id: GroupId) -> &Group {
         self.get(id).expect("the group is here")
     }
 }
 
 impl IndexMut<GroupId> for Groups {
+    #[inline(always)]
     fn index_mut(&mut self, id: GroupId) -> &mut Group {
         self.get_mut(id).expect("the group is here")
     }

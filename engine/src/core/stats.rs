@@ -136,7 +136,7 @@ impl Core {
             };
             // Each tick asks, and most clusters have only database 0.
             if group.store.totals().databases == 0 {
-                add(first.get_or_insert_default(), group.store.totals());
+                add(first.get_or_insert_default(), *group.store.totals());
                 continue;
             }
             for (database, totals) in group.store.totals_by_database() {

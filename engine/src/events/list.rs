@@ -37,7 +37,7 @@ impl EventList {
         Self { is_recording: true, ..Self::default() }
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn push(&mut self, name: EventName, key: &[u8]) {
         if !self.is_recording {
             return;

@@ -45,7 +45,7 @@ pub(super) fn read(
 }
 
 /// Applies a write to a bucket. The values that it needs are in memory.
-#[inline]
+#[inline(always)]
 pub(super) fn apply(
     bucket: &mut Bucket,
     values: &mut Values<'_>,
@@ -62,7 +62,7 @@ pub(super) fn apply(
 }
 
 /// Executes a write, see [`Keys::for_write`].
-#[inline]
+#[inline(always)]
 pub(super) fn write(
     items: Items<'_>,
     values: &mut Values<'_>,

@@ -69,7 +69,7 @@ pub(super) struct Keys<'a> {
 }
 
 impl<'a> Keys<'a> {
-    #[inline]
+    #[inline(always)]
     pub(super) fn for_read(
         items: Items<'a>,
         values: &'a mut Values<'_>,
@@ -98,7 +98,7 @@ impl<'a> Keys<'a> {
     }
 
     /// The expired keys of the command are removed, and the values that it needs are loaded.
-    #[inline]
+    #[inline(always)]
     pub(super) fn for_write(
         items: Items<'a>,
         values: &'a mut Values<'_>,
@@ -545,7 +545,7 @@ impl<'a> Keys<'a> {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn insert(&mut self, key: &[u8], item: Item) -> Option<Item> {
         let view = self.view;
         let old = match self.items_mut() {

@@ -66,7 +66,7 @@ use crate::execute::values::Values;
 use crate::execute::work_budget::WorkBudget;
 use crate::planted::{Bug, planted};
 use crate::reply::{ErrorKind, ErrorKinds};
-use crate::store::{Item, Store};
+use crate::store::{Bucket, Item, Store};
 use crate::values::located::Wanted;
 
 /// Bytes of values in one reply: what one frame between nodes holds beside the framing of a million
@@ -80,11 +80,12 @@ pub(crate) fn version(item: Option<&Item>) -> i64 {
 
 /// Applies a command of the log to the bucket with this index in the store, or changes nothing if
 /// values must be read first. `kinds` gets the kinds of errors in the reply.
+#[inline(always)]
 pub(crate) fn apply(
     store: &mut Store,
     bucket_index: usize,
     values: &mut Values<'_>,
-    command: LogCommand<'_>,
+    mut command: LogCommand<'_>,
     kinds: &mut ErrorKinds,
 ) -> Result<Reply, Vec<Wanted>> {
     if matches!(command.view.op, Op::Apply | Op::Prepare | Op::Stage) {
@@ -108,25 +109,42 @@ pub(crate) fn apply(
             let asked = Resolve::of(&command.view);
             return Ok(bucket.change_tables(|tables| tables.receipts.resolve(asked)).into_reply());
         }
-        // The sender of a forwarded write may ask any replica, so all of them compute the reply.
-        let tag = command.view.forward_tag();
-        let command = LogCommand { needs_reply: command.needs_reply || tag.is_some(), ..command };
-        let reply = once::execute(bucket, command, |bucket, command| {
-            // Before anything is changed: the command comes again when the values are there.
-            if command.view.op == Op::Exec {
-                return transaction::execute(bucket, values, command, kinds);
+        // Any replica may be asked for a receipt or get a retry, so all of them compute the reply.
+        let (tag, session) = (command.view.forward_tag(), command.view.tag());
+        command.needs_reply |= tag.is_some() || session.is_some();
+        let reply = match session.map(|it| once::begin(bucket, &command, it)).transpose() {
+            Err(saved) => saved,
+            Ok(attempt) => {
+                let reply = write(bucket, values, &command, kinds)?;
+                if let Some(attempt) = attempt {
+                    once::finish(bucket, &command, attempt, &reply);
+                }
+                reply
             }
-            command.check_loaded(bucket, values)?;
-            let budget = WorkBudget::new(command.seed());
-            let reply = dispatch::apply(bucket, values, &command, &budget);
-            values.work += budget.work();
-            Ok(reply)
-        })?;
+        };
         if let Some(tag) = tag {
             bucket.change_tables(|tables| tables.receipts.save(tag, &reply, command.clock.log));
         }
         Ok(reply)
     })
+}
+
+/// Executes a write or a transaction. If it lacks values, nothing is changed.
+#[inline(always)]
+fn write(
+    bucket: &mut Bucket,
+    values: &mut Values<'_>,
+    command: &LogCommand<'_>,
+    kinds: &mut ErrorKinds,
+) -> Result<Reply, Vec<Wanted>> {
+    if command.view.op == Op::Exec {
+        return transaction::execute(bucket, values, *command, kinds);
+    }
+    command.check_loaded(bucket, values)?;
+    let budget = WorkBudget::new(command.seed());
+    let reply = dispatch::apply(bucket, values, command, &budget);
+    values.work += budget.work();
+    Ok(reply)
 }
 
 #[cfg(test)]

@@ -3,38 +3,41 @@
 use std::collections::BTreeMap;
 
 use crate::Reply;
-use crate::command::VALUE_BYTES_MAX;
 use crate::command::encoding::{CommandView, Op};
 use crate::command::field::Fields;
+use crate::command::{SessionTag, VALUE_BYTES_MAX};
 use crate::execute::REPLY_BYTES_MAX;
 use crate::execute::log_command::LogCommand;
 use crate::execute::value::{Entry, StringValue};
 use crate::store::{Attempt, Bucket, REPLY_BYTES};
-use crate::values::located::Wanted;
 
 /// The bytes counted for each number in the reply to a `BITFIELD`. This is a part of the log
 /// format.
 const FIELD_BYTES: usize = 9;
 
-/// Calls `run` for a command without a session, and for the first attempt of any other.
-#[inline]
-pub(super) fn execute(
+/// Begins a write of a session. The error is its reply if it must not be executed.
+#[inline(never)]
+pub(super) fn begin(
+    bucket: &Bucket,
+    command: &LogCommand<'_>,
+    (tag, fingerprint): (SessionTag, u32),
+) -> Result<Attempt, Reply> {
+    let reply_bytes = u32::try_from(reply_bytes_max(bucket, command)).unwrap_or(u32::MAX);
+    let attempt = Attempt { tag, fingerprint, reply_bytes };
+    bucket.sessions().answer(&attempt).map_or(Ok(attempt), Err)
+}
+
+/// Saves the reply to a first attempt.
+#[inline(never)]
+pub(super) fn finish(
     bucket: &mut Bucket,
-    command: LogCommand<'_>,
-    run: impl FnOnce(&mut Bucket, LogCommand<'_>) -> Result<Reply, Vec<Wanted>>,
-) -> Result<Reply, Vec<Wanted>> {
-    let Some((tag, fingerprint)) = command.view.tag() else { return run(bucket, command) };
-    let reply_bytes = u32::try_from(reply_bytes_max(bucket, &command)).unwrap_or(u32::MAX);
-    let mut attempt = Attempt { tag, fingerprint, reply_bytes };
-    if let Some(reply) = bucket.sessions().answer(&attempt) {
-        return Ok(reply);
-    }
-    // Any replica may get the retry, so all of them compute the reply.
-    let reply = run(bucket, LogCommand { needs_reply: true, ..command })?;
-    let elements = u32::try_from(element_bytes(&command.view, &reply)).unwrap_or(u32::MAX);
+    command: &LogCommand<'_>,
+    mut attempt: Attempt,
+    reply: &Reply,
+) {
+    let elements = u32::try_from(element_bytes(&command.view, reply)).unwrap_or(u32::MAX);
     attempt.reply_bytes = attempt.reply_bytes.saturating_add(elements);
-    bucket.change_tables(|tables| tables.sessions.save(&attempt, &reply, command.clock.log));
-    Ok(reply)
+    bucket.change_tables(|tables| tables.sessions.save(&attempt, reply, command.clock.log));
 }
 
 /// Bytes of the replies that hold elements of collections. No useful bound on them is known in

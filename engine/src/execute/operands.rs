@@ -38,12 +38,12 @@ impl<'a> Operands<'a> {
         Self { args: view.args(), position: 0 }
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn bytes(&mut self) -> &'a [u8] {
         self.value().bytes
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn value(&mut self) -> Argument<'a> {
         let (position, bytes) = (self.position, self.args.next().expect("checked by parse"));
         self.position += 1;

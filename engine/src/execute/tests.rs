@@ -352,7 +352,7 @@ proptest! {
             store.write(&del);
         }
         let totals = store.store.totals();
-        prop_assert_eq!(totals, Totals { expired: totals.expired, ..Totals::default() });
+        prop_assert_eq!(*totals, Totals { expired: totals.expired, ..Totals::default() });
         prop_assert!(store.store.change(0, |bucket| bucket.next_dirty().is_none()));
         prop_assert_eq!((store.store.digest(), store.store.oldest_live()), (0, None));
         prop_assert_eq!(store.store.keys_with_expiry(), 0);

@@ -19,9 +19,9 @@ use crate::group::turn::{Tally, Turn, ValueWait, WORK_PER_TURN, Waiter, rewind};
 use crate::group::{Committed, Group};
 use crate::planted::{Bug, planted};
 use crate::reply::ErrorKinds;
-use crate::request::{Outbox, Task, TaskOutcome};
+use crate::request::{Origin, Outbox, TaskOutcome};
 use crate::store::{LogClock, PREFETCHED_KEYS, Prefetch};
-use crate::values::located::{Fetched, Wanted};
+use crate::values::located::{Fetched, NOT_FETCHED, Wanted};
 use crate::{Database, EventName, Reply, execute};
 
 /// Entries applied by one group in one turn.
@@ -92,7 +92,7 @@ impl Group {
     }
 
     fn apply_entry(&mut self, entry: Committed, turn: &mut Turn<'_, '_>) {
-        let Committed { position, command, task, is_fetched, .. } = entry;
+        let Committed { position, command, requester, is_fetched, .. } = entry;
         let LogPosition { term, index } = position;
         let Some(command) = command.expect("a replica stops before an unknown entry") else {
             return;
@@ -131,8 +131,8 @@ impl Group {
                     Some(database) => self.flush_database(index, clock, database, turn),
                     None => self.flush(index, turn),
                 }
-                if let Some(task) = task {
-                    turn.out.reply(task.origin, Reply::OK);
+                if let Some(requester) = requester {
+                    turn.out.reply(requester.origin, Reply::OK);
                 }
                 return self.leave_receipts(&view, index, clock, turn);
             }
@@ -143,23 +143,24 @@ impl Group {
         }
         if view.op.is_two_phase() && view.op != Op::Decide {
             for (bucket, command) in shares(&self.store, &command, |it| self.blocked.holds(it)) {
-                let (location, task) = (None, None);
-                let step = BlockedStep::Write { index, command, location, before, clock, task };
+                let (location, requester) = (None, None);
+                let step =
+                    BlockedStep::Write { index, command, location, before, clock, requester };
                 self.execute_in_order(bucket, step, turn);
             }
             // All others were answered at commit.
-            if let Some(task) = task {
-                turn.out.reply(task.origin, Reply::OK);
+            if let Some(requester) = requester {
+                turn.out.reply(requester.origin, Reply::OK);
             }
             return self.leave_receipts(&view, index, clock, turn);
         }
         let Some(bucket) = self.store.index_of_slot(view.slot) else {
-            if let Some(task) = task {
-                turn.out.reply(task.origin, Reply::error(FOREIGN_SLOT));
+            if let Some(requester) = requester {
+                turn.out.reply(requester.origin, Reply::error(FOREIGN_SLOT));
             }
             return;
         };
-        let step = BlockedStep::Write { index, command, location, before, clock, task };
+        let step = BlockedStep::Write { index, command, location, before, clock, requester };
         self.execute_in_order(bucket, step, turn);
     }
 
@@ -186,11 +187,11 @@ impl Group {
     }
 
     /// Executes a command, unless it must wait for a value, or behind one that does.
-    #[inline]
+    #[inline(always)]
     fn execute_in_order(&mut self, bucket: usize, mut step: BlockedStep, turn: &mut Turn<'_, '_>) {
         if self.blocked.holds(bucket) && !planted(Bug::StalledBucketOvertaken) {
             self.blocked.push(bucket, step);
-        } else if let Err(wanted) = self.execute(bucket, &mut step, &Fetched::new(), turn) {
+        } else if let Err(wanted) = self.execute(bucket, &mut step, &NOT_FETCHED, turn) {
             self.block(bucket, wanted, Fetched::new(), step, VecDeque::new(), turn);
         }
     }
@@ -253,8 +254,9 @@ impl Group {
         fetched: &Fetched,
         turn: &mut Turn<'_, '_>,
     ) -> Result<(), Vec<Wanted>> {
-        let &mut BlockedStep::Write { index, ref command, location, clock, ref mut task, .. } =
-            step
+        let &mut BlockedStep::Write {
+            index, ref command, location, clock, ref mut requester, ..
+        } = step
         else {
             self.execute_other(bucket, step, turn);
             return Ok(());
@@ -266,7 +268,7 @@ impl Group {
         } else if self.missing.hold_up(bucket, command) {
             return Err(Vec::new());
         }
-        let (view, payload, needs_reply) = (command.view(), command.payload(), task.is_some());
+        let (view, payload, needs_reply) = (command.view(), command.payload(), requester.is_some());
         let applied = LogCommand { view, payload, location, index, clock, needs_reply };
         let raft = turn.cache.is_on().then_some(&self.raft);
         let mut values = Values::new(turn.cache, raft, fetched);
@@ -289,9 +291,9 @@ impl Group {
         if view.op.is_two_phase() {
             self.locks.note_change();
         }
-        if let Some(task) = task {
+        if let Some(requester) = requester {
             turn.tally.lookups += lookups;
-            self.answer(task, reply, &kinds, turn);
+            self.answer(requester.origin, view.op, reply, &kinds, turn);
         }
         self.bucket_changed(bucket, turn.tally);
         Ok(())
@@ -323,7 +325,7 @@ impl Group {
     }
 
     /// Moves the events that an entry has made so far into the journal.
-    #[inline]
+    #[inline(always)]
     fn record_events(&mut self, index: LogIndex, turn: &mut Turn<'_, '_>) {
         #[cfg(any(test, feature = "testing"))]
         crate::events::tap::note(self.id, index, turn.events);
@@ -334,6 +336,7 @@ impl Group {
     }
 
     /// Something was applied in a bucket, which may lack the bytes of values.
+    #[inline(always)]
     fn bucket_changed(&mut self, bucket: usize, tally: &mut Tally) {
         self.store.date_removals(bucket, self.applied);
         if !self.missing.is_empty() {
@@ -341,9 +344,16 @@ impl Group {
         }
     }
 
-    /// The write of `task` is applied, with this result: if this replica holds what it should.
-    fn answer(&self, task: &Task, reply: Reply, kinds: &ErrorKinds, turn: &mut Turn<'_, '_>) {
-        let reply = match (task.command.op(), reply) {
+    /// A write is applied, with this result: if this replica holds what it should.
+    fn answer(
+        &self,
+        origin: Origin,
+        op: Op,
+        reply: Reply,
+        kinds: &ErrorKinds,
+        turn: &mut Turn<'_, '_>,
+    ) {
+        let reply = match (op, reply) {
             (Op::NewClient, Reply::Integer(count)) => {
                 let id = client_id(turn.map.configuration().cluster_id, count.cast_unsigned());
                 Reply::Integer(id.cast_signed())
@@ -356,7 +366,7 @@ impl Group {
             turn.tally.uncertain += 1;
             TaskOutcome::unknown("this replica's data differ from those of the others")
         };
-        turn.out.reply(task.origin, outcome);
+        turn.out.reply(origin, outcome);
     }
 
     #[cold]
@@ -417,10 +427,10 @@ impl Group {
     pub(crate) fn drop_line(&mut self, bucket: usize, out: &mut Outbox, tally: &mut Tally) {
         for step in self.blocked.end(bucket) {
             match step {
-                BlockedStep::Write { task: Some(task), .. } => {
+                BlockedStep::Write { requester: Some(requester), .. } => {
                     tally.uncertain += 1;
                     out.reply(
-                        task.origin,
+                        requester.origin,
                         TaskOutcome::unknown("a snapshot holds the result of the write"),
                     );
                 }
@@ -429,7 +439,7 @@ impl Group {
                     // This bucket has no digest at the check, so it counts as equal to the others.
                     let _ = self.checks.put(index, bucket, None);
                 }
-                BlockedStep::Write { task: None, .. }
+                BlockedStep::Write { requester: None, .. }
                 | BlockedStep::Sweep { .. }
                 | BlockedStep::Receipt { .. }
                 | BlockedStep::Flush { .. } => {}
@@ -451,12 +461,12 @@ fn first_of<T>(queue: &VecDeque<T>) -> impl Iterator<Item = &T> {
 impl BlockedStep {
     /// Tells the client of a write that its outcome is unknown.
     fn abandon(&mut self, turn: &mut Turn<'_, '_>) {
-        if let Self::Write { task, .. } = self
-            && let Some(task) = task.take()
+        if let Self::Write { requester, .. } = self
+            && let Some(requester) = requester.take()
         {
             turn.tally.uncertain += 1;
             let why = "its old value cannot be read, and there is no other replica";
-            turn.out.reply(task.origin, TaskOutcome::unknown(why));
+            turn.out.reply(requester.origin, TaskOutcome::unknown(why));
         }
     }
 }

@@ -8,7 +8,7 @@ use coracle_raft::{LogIndex, LogLocation, Payload};
 use crate::command::Command;
 use crate::command::forward_tag::ForwardTag;
 use crate::planted::{Bug, planted};
-use crate::request::Task;
+use crate::request::{Requester, Task};
 use crate::sorted::SortedMap;
 use crate::store::LogClock;
 use crate::values::located::{Fetched, Wanted};
@@ -28,7 +28,7 @@ pub(crate) enum BlockedStep {
         location: Option<LogLocation>,
         before: LogClock,
         clock: LogClock,
-        task: Option<Task>,
+        requester: Option<Requester>,
     },
     /// A clock entry.
     Sweep { index: LogIndex, clock: LogClock, max: usize },
@@ -123,8 +123,8 @@ impl BlockedBuckets {
     /// Whether a client, a session or a transaction waits for anything in any line.
     pub(crate) fn owe_replies(&self) -> bool {
         let waits = |step: &BlockedStep| match step {
-            BlockedStep::Write { task, command, .. } => {
-                task.is_some() || changes_tables(command) || command.view().has_forward_tag()
+            BlockedStep::Write { requester, command, .. } => {
+                requester.is_some() || changes_tables(command) || command.view().has_forward_tag()
             }
             BlockedStep::Read(_) | BlockedStep::Receipt { .. } => true,
             BlockedStep::Sweep { .. } | BlockedStep::Flush { .. } | BlockedStep::Check { .. } => {
@@ -137,7 +137,7 @@ impl BlockedBuckets {
     /// Whether a task of this core waits for the result of a write in any line.
     pub(crate) fn have_writers(&self) -> bool {
         let mut steps = self.lines.values().flat_map(|line| &line.queue);
-        steps.any(|step| matches!(step, BlockedStep::Write { task: Some(_), .. }))
+        steps.any(|step| matches!(step, BlockedStep::Write { requester: Some(_), .. }))
     }
 
     /// The commands of the log that wait, each bucket's in their order.
@@ -249,7 +249,7 @@ impl BlockedBuckets {
 
     /// Takes out the clients' commands whose deadline has come, reads first: what a write does
     /// comes to pass all the same, only its answer does not.
-    pub(crate) fn overdue(&mut self, now: u64) -> (Vec<Task>, Vec<Task>) {
+    pub(crate) fn overdue(&mut self, now: u64) -> (Vec<Task>, Vec<Requester>) {
         let (mut reads, mut writes) = (Vec::new(), Vec::new());
         for line in self.lines.values_mut() {
             line.queue.retain_mut(|step| match step {
@@ -258,8 +258,8 @@ impl BlockedBuckets {
                     reads.push(task.clone());
                     false
                 }
-                BlockedStep::Write { task, .. } => {
-                    writes.extend(task.take_if(|task| task.deadline <= now));
+                BlockedStep::Write { requester, .. } => {
+                    writes.extend(requester.take_if(|it| it.deadline <= now));
                     true
                 }
                 _ => true,

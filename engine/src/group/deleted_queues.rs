@@ -8,7 +8,7 @@ use crate::store::Kind;
 
 impl Group {
     /// Whether a write that would be appended now may delete a queue that has holds by then.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn may_delete_holds(&self, write: &CommandView<'_>, protected: &Protected) -> bool {
         protected.may_be_deleted_by(write.op) && self.deletes_queue(write, protected)
     }

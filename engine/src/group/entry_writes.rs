@@ -7,7 +7,7 @@ use crate::group::Group;
 use crate::group::turn::OpenBatch;
 
 impl Group {
-    #[inline]
+    #[inline(always)]
     pub(crate) fn write_entry(&mut self, entry: Entry, batch: &mut OpenBatch<'_>) {
         if entry.kind == EntryKind::Command
             && is_one_of_several(entry.payload.bytes())

@@ -65,7 +65,7 @@ impl Journal {
     }
 
     /// Adds events of the entry at `index`.
-    #[inline]
+    #[inline(always)]
     pub(super) fn record(&mut self, index: LogIndex, events: &[u8], tick: u64) {
         let size = HEADER_BYTES + events.len();
         if self.open.bytes.spare_capacity_mut().len() < size {

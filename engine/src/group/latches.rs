@@ -27,7 +27,7 @@ struct Latched {
 impl Latches {
     /// Whether a write has to wait. A transaction with locks never does: the attempt may be waiting
     /// for those.
-    #[inline]
+    #[inline(always)]
     pub(super) fn hold_up(&self, write: &CommandView<'_>) -> bool {
         let has = |key| self.0.values().any(|it| it.keys.contains(key));
         !self.0.is_empty()

@@ -36,7 +36,7 @@ pub(super) struct Leaps {
 }
 
 impl Survey {
-    #[inline]
+    #[inline(always)]
     pub(crate) fn of(write: &CommandView<'_>) -> Self {
         let mut survey = Self { replies_at_commit: write.replies_at_commit(), ..Self::default() };
         match write.op {
@@ -52,7 +52,7 @@ impl Survey {
         self.is_excessive | self.depends_on_data | self.adds_decimal
     }
 
-    #[inline]
+    #[inline(always)]
     fn add(&mut self, step: &CommandView<'_>) {
         self.is_excessive |= bounds::has_excessive_dump(step);
         self.depends_on_data |= bounds::depends_on_data(step);

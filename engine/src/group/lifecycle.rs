@@ -64,11 +64,12 @@ impl Group {
         self.time.note_stamp(base.term);
         self.term_ends.skip_to(Some(base));
         self.queue_bytes = 0;
-        let committed: Vec<_> = self.queue.drain(..).filter_map(|queued| queued.task).collect();
-        for task in committed {
+        let committed: Vec<_> =
+            self.queue.drain(..).filter_map(|queued| queued.requester).collect();
+        for requester in committed {
             tally.uncertain += 1;
             out.reply(
-                task.origin,
+                requester.origin,
                 TaskOutcome::unknown("a snapshot holds the result of the write"),
             );
         }
@@ -102,12 +103,12 @@ impl Group {
         let (reads, mut writes) = self.blocked.overdue(u64::MAX);
         for pending in self.pending.drain(..) {
             tally.inflight_bytes -= pending.task.size_bytes();
-            writes.push(pending.task);
+            writes.push(pending.task.requester());
         }
-        writes.extend(self.queue.drain(..).filter_map(|committed| committed.task));
-        for task in writes {
+        writes.extend(self.queue.drain(..).filter_map(|committed| committed.requester));
+        for requester in writes {
             tally.uncertain += 1;
-            out.reply(task.origin, TaskOutcome::unknown("the shard has moved to other nodes"));
+            out.reply(requester.origin, TaskOutcome::unknown("the shard has moved to other nodes"));
         }
         out.retries.extend(reads);
         tally.held_bytes -= self.held().1;

@@ -199,7 +199,7 @@ fn is_behind(task: &Task, held: &[Task]) -> bool {
 
 impl Group {
     /// As leader: whether a write may be appended now.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn admit(&self, task: &Task, clocks: &Clocks) -> Admission {
         let is_known = self.knows_locks() || planted(Bug::NewLeaderWritesAtOnce);
         if !is_known || self.backups.is_paused() || self.holds_command_before(task) {

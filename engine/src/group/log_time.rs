@@ -124,6 +124,7 @@ impl LogTime {
     }
 
     /// The clock `shown` by the applied entries, extrapolated to now.
+    #[inline(always)]
     pub(super) fn now(&self, shown: LogClock, leads_in: Option<Term>, clocks: &Clocks) -> LogClock {
         if shown.ahead.is_none() {
             shown.at(clocks.wall())

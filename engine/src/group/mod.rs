@@ -88,7 +88,7 @@ use crate::group::turn::{Tally, Turn};
 use crate::group::unapplied_keys::UnappliedKeys;
 use crate::group::waiting_reads::WaitingReads;
 use crate::planted::{Bug, planted};
-use crate::request::{Outbox, Task, TaskOutcome};
+use crate::request::{Outbox, Requester, Task, TaskOutcome};
 use crate::snapshot::consistency_state::{ConsistencyState, Standing};
 use crate::snapshot::state_queue::BucketSnapshots;
 use crate::sorted::SortedSet;
@@ -114,7 +114,7 @@ pub(crate) struct Committed {
     size_bytes: usize,
     /// `Ok(None)` for an entry of consensus itself; `Err` if the command is unknown.
     command: Result<Option<Command>, UnknownEntry>,
-    task: Option<Task>,
+    requester: Option<Requester>,
     /// It came from another replica, and may not be readable at its location.
     is_fetched: bool,
 }
@@ -374,6 +374,7 @@ impl Group {
     }
 
     /// Proposes a write, and keeps its task until the entry is committed or lost.
+    #[inline(always)]
     #[expect(clippy::result_large_err, reason = "it hands the task back")]
     pub(crate) fn propose(
         &mut self,
@@ -416,9 +417,9 @@ impl Group {
             for task in reads {
                 out.reply(task.origin, TaskOutcome::given_up());
             }
-            for task in writes {
+            for Requester { origin, .. } in writes {
                 tally.uncertain += 1;
-                out.reply(task.origin, TaskOutcome::unknown("the value could not be read in time"));
+                out.reply(origin, TaskOutcome::unknown("the value could not be read in time"));
             }
         }
         if self.reads.len() > 0 {
@@ -537,10 +538,14 @@ impl Group {
         }
     }
 
+    #[inline(always)]
     fn committed(&mut self, entry: Entry, is_fetched: bool, out: &mut Outbox, tally: &mut Tally) {
         tally.committed += 1;
         let (position, size_bytes) = (entry.position(), entry.size_bytes());
-        let own = self.resolve(position, out, tally);
+        if self.pending.front().is_some_and(|it| it.position.term < position.term) {
+            self.retry_lost(position, out, tally);
+        }
+        let own = self.pending.front().filter(|it| it.position <= position);
         self.queue_bytes += size_bytes;
         self.compaction.committed(&entry);
         self.term_ends.committed(position, self.raft.term());
@@ -549,7 +554,7 @@ impl Group {
                 let (buckets, is_mixed) = (self.store.bucket_count(), self.has_older_peers);
                 let is_clear =
                     |it: &Command| !is_mixed || it.view().reserved_key(buckets).is_none();
-                let command = match &own {
+                let command = match own {
                     Some(Pending { task, position: own, .. }) if *own == position => {
                         Some(task.command.as_logged(entry.payload))
                     }
@@ -559,40 +564,33 @@ impl Group {
             }
             _ => Ok(None),
         };
-        let task = match own {
-            Some(Pending { task, early: true, .. }) => {
-                out.reply(task.origin, Reply::OK);
-                None
+        let mut requester = None;
+        if let Some(Pending { position: own, task, early, .. }) = own {
+            assert_eq!(own.index, position.index, "entries are resolved in order, none is left");
+            tally.inflight_bytes -= task.size_bytes();
+            match early {
+                true => out.reply(task.origin, Reply::OK),
+                false => requester = Some(task.requester()),
             }
-            own => own.map(|it| it.task),
-        };
-        self.queue.push_back(Committed { position, size_bytes, command, task, is_fetched });
+            self.pending.pop_front();
+        }
+        self.queue.push_back(Committed { position, size_bytes, command, requester, is_fetched });
     }
 
-    /// The entry at `position` is committed. Decides the fate of every proposal that this
-    /// decides, and returns the one that has become this entry.
+    /// Retries the proposals of earlier terms than that of a committed entry.
     ///
     /// Terms never fall along a log: once an entry of a newer term is committed here, no entry
     /// of an older term can ever stand at this index or after it.
-    #[inline]
-    fn resolve(
-        &mut self,
-        position: LogPosition,
-        out: &mut Outbox,
-        tally: &mut Tally,
-    ) -> Option<Pending> {
-        while let Some(pending) = self.pending.pop_front_if(|it| it.position <= position) {
-            let mine = pending.position;
-            tally.inflight_bytes -= pending.task.size_bytes();
-            let taken = planted(Bug::ProposalMatchedByIndex) && mine.index == position.index;
-            if mine.term < position.term && !taken {
-                tally.lost_proposals += 1;
-                out.retries.push(pending.task);
-                continue;
-            }
-            assert_eq!(mine.index, position.index, "entries are resolved in order, none is left");
-            return Some(pending);
+    #[cold]
+    fn retry_lost(&mut self, committed: LogPosition, out: &mut Outbox, tally: &mut Tally) {
+        let is_lost = |Pending { position, .. }: &mut Pending| {
+            position.term < committed.term
+                && !(planted(Bug::ProposalMatchedByIndex) && position.index == committed.index)
+        };
+        while let Some(Pending { task, .. }) = self.pending.pop_front_if(is_lost) {
+            tally.inflight_bytes -= task.size_bytes();
+            tally.lost_proposals += 1;
+            out.retries.push(task);
         }
-        None
     }
 }

@@ -7,7 +7,7 @@
 use coracle_raft::Term;
 
 use crate::command::Command;
-use crate::command::encoding::Op;
+use crate::command::encoding::{CommandView, Op};
 use crate::command::forward_tag::{ForwardTag, Resolve};
 use crate::group::fences::Fences;
 use crate::group::term_ends::{TermEnd, TermEnds};
@@ -20,9 +20,14 @@ use crate::sorted::SortedMap;
 impl Group {
     /// As leader: whether a write must not be appended, because its sender may have concluded that
     /// it never will be.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn is_fenced(&self, command: &Command) -> bool {
-        let view = command.view();
+        let may_have_tags = command.view().has_forward_tag() || command.op() == Op::Apply;
+        may_have_tags && self.has_fenced_tag(&command.view())
+    }
+
+    #[inline(never)]
+    fn has_fenced_tag(&self, view: &CommandView<'_>) -> bool {
         let has_fenced_receipt = || view.receipts().any(|(_, tag, _)| self.fences_off(tag));
         view.forward_tag().is_some_and(|tag| self.fences_off(tag))
             || (view.op == Op::Apply
@@ -66,7 +71,7 @@ impl Group {
 
     /// Whether writes that are not overdue wait for this replica to apply its own log.
     pub(crate) fn owes_replies(&self, now: u64) -> bool {
-        let waits = |it: &Committed| it.task.as_ref().is_some_and(|task| task.deadline > now);
+        let waits = |it: &Committed| it.requester.is_some_and(|it| it.deadline > now);
         !self.pending.is_empty() || self.queue.iter().any(waits) || self.blocked.have_writers()
     }
 

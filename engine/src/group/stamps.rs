@@ -3,11 +3,11 @@
 
 use coracle_raft::{LogIndex, Term};
 
+use crate::command::Command;
 use crate::command::encoding::{Header, Op};
 use crate::command::flags::TIMED;
 use crate::group::Group;
 use crate::group::clocks::{Clocks, ROUNDING_MS};
-use crate::request::Task;
 use crate::store::LogClock;
 use crate::{SlotId, WallMillis};
 
@@ -90,43 +90,44 @@ impl Group {
     }
 
     /// Makes a write ready for the log, at its leader: it gets a stamp if it needs one, and sees no
-    /// key that is past its time. `Err` if it must wait until it is known what time it is.
-    #[expect(clippy::result_large_err, reason = "it hands the task back")]
-    pub(crate) fn stamp(&mut self, mut task: Task, clocks: &Clocks) -> Result<Task, Task> {
+    /// key that is past its time. Returns `false` if it must wait until the time is known.
+    #[inline(always)]
+    #[must_use]
+    pub(crate) fn stamp(&mut self, command: &mut Command, clocks: &Clocks) -> bool {
         let now = self.time.now(self.store.clock(), self.leads_in(), clocks);
-        let Some(header) = task.command.payload().bytes().first_chunk::<24>() else {
-            return Ok(task);
+        let Some(header) = command.payload().bytes().first_chunk::<24>() else {
+            return true;
         };
-        let [_, stamp, expires_at] = header.as_chunks().0 else { return Ok(task) };
-        let (is_timed, has_tag) = (header[1] & TIMED != 0, task.command.has_tag());
+        let [_, stamp, expires_at] = header.as_chunks().0 else { return true };
+        let (is_timed, has_tag) = (header[1] & TIMED != 0, command.has_tag());
         if is_timed && self.gives_time() {
             // The conditions of a transaction were checked by the time as it is.
-            if self.time.mending.is_due && !task.command.op().is_two_phase() {
+            if self.time.mending.is_due && !command.op().is_two_phase() {
                 self.mend_wall_time(clocks, true);
             }
-            task.command.restamp(self.time.at(clocks.boot));
+            command.restamp(self.time.at(clocks.boot));
         } else if ((is_timed || has_tag) && !self.can_stamp()) || self.awaits_time() {
-            return Err(task);
+            return false;
         } else if now.ahead.is_none() {
             let is_ahead = u64::from_le_bytes(*stamp) > now.log + STAMP_AHEAD_MS_MAX;
             if is_timed || is_ahead {
-                task.command.restamp(now.log);
+                command.restamp(now.log);
             }
-        } else if let Some(bucket) = self.store.bucket(task.command.slot()) {
+        } else if let Some(bucket) = self.store.bucket(command.slot()) {
             let coming = self.store.clock().at(self.pending_clock().map_or(0, |(_, stamp)| stamp));
             // A Unix time that has come since ends the key with this command, not after the next.
             let ends = u64::try_from(i64::from_le_bytes(*expires_at)).unwrap_or(0);
             let ends_now = now.is_past(ends) && !coming.is_past(ends);
             let age = now.log.saturating_sub(coming.log);
             let is_stale = (has_tag && age > SESSION_CLOCK_MS)
-                || (age > RECEIPT_CLOCK_MS && task.command.view().has_forward_tag());
+                || (age > RECEIPT_CLOCK_MS && command.view().has_forward_tag());
             // The look at the bucket is a cache miss.
             let has_due = self.store.totals().expiring > 0 && bucket.has_due_between(coming, now);
             if ends_now || is_stale || has_due {
                 self.propose_clock(now);
             }
         }
-        Ok(task)
+        true
     }
 
     /// Whether this replica leads a group with log time, and has not settled what time it is though

@@ -200,10 +200,21 @@ impl Task {
         }
     }
 
+    pub(crate) const fn requester(&self) -> Requester {
+        Requester { origin: self.origin, deadline: self.deadline }
+    }
+
     /// Bytes it holds while it waits.
     pub(crate) fn size_bytes(&self) -> usize {
         size_of::<Self>() + self.command.payload().len()
     }
+}
+
+/// What is left of a task whose write is committed, and so is never routed again.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Requester {
+    pub(crate) origin: Origin,
+    pub(crate) deadline: u64,
 }
 
 /// Bytes that are copied for answers in one turn, unless one alone has more.
@@ -231,6 +242,7 @@ impl Outbox {
     }
 
     /// As [`Outbox::reply`], for an outcome that shows no eager commit of a later batch.
+    #[inline]
     pub(crate) fn reply_showing(&mut self, batch: BatchSeq, origin: Origin, outcome: TaskOutcome) {
         match &outcome {
             TaskOutcome::Done(Reply::Value(_)) => {}

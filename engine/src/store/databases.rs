@@ -38,7 +38,7 @@ impl Share {
     }
 
     fn subtract_all(&mut self, part: &Self) {
-        self.totals.exchange(part.totals, Totals::default());
+        self.totals.exchange(&part.totals, &Totals::default());
         self.digest = self.digest.wrapping_sub(part.digest);
         self.live.subtract_all(&part.live);
     }
@@ -63,7 +63,7 @@ impl DatabaseKeys {
 
     /// Accounts for an item that has left its table. Its key now expires at `expires_at`. Returns
     /// the digest of the item.
-    #[inline]
+    #[inline(always)]
     pub(super) fn forget(&mut self, old: &Item, of_key: KeyDigest, expires_at: u64) -> u64 {
         let digest = of_key.with(old, old.expires_at);
         self.expiry.change(old.key(), old.expires_at, expires_at);

@@ -21,7 +21,7 @@ impl KeyDigest {
         Self(stable_hash(key, KEY_SEED))
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn with(self, item: &Item, expires_at: u64) -> u64 {
         let numbers = mix(item.version.get() ^ 0x9E37_79B9_7F4A_7C15, expires_at ^ KEY_SEED);
         let made = mix(

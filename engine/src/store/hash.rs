@@ -9,7 +9,7 @@ pub(crate) const fn mix(a: u64, b: u64) -> u64 {
 }
 
 /// A hash of bytes that is the same in every version.
-#[inline]
+#[inline(always)]
 pub(crate) fn stable_hash(bytes: &[u8], seed: u64) -> u64 {
     let mut hash = seed ^ mix(bytes.len() as u64 ^ 0xA076_1D64_78BD_642F, KEY_SEED);
     let (chunks, rest) = bytes.as_chunks();

@@ -140,12 +140,12 @@ impl Store {
     }
 
     /// Changes a bucket through `f`. Panics if `bucket_index` is not below the number of buckets.
+    #[inline(always)]
     pub(crate) fn change<R>(&mut self, bucket_index: usize, f: impl FnOnce(&mut Bucket) -> R) -> R {
         let bucket = &mut self.buckets[bucket_index];
-        let before = bucket.totals();
+        let before = *bucket.totals();
         let result = f(bucket);
-        let after = bucket.totals();
-        self.totals.exchange(before, after);
+        self.totals.exchange(&before, bucket.totals());
         if !bucket.garbage.is_empty() {
             self.garbage.append(&mut bucket.garbage);
         }
@@ -289,8 +289,8 @@ impl Store {
         self.bucket_count
     }
 
-    pub(crate) const fn totals(&self) -> Totals {
-        self.totals
+    pub(crate) const fn totals(&self) -> &Totals {
+        &self.totals
     }
 
     pub(crate) const fn keys(&self) -> u64 {
@@ -303,8 +303,8 @@ impl Store {
         // Each bucket that is looked at is a cache miss.
         let buckets = self.buckets.iter().take_while(|_| self.totals.databases > 0);
         for (database, share) in buckets.flat_map(|bucket| bucket.databases().shares()) {
-            all.get_or_default(database).exchange(Totals::default(), share.totals);
-            first.exchange(share.totals, Totals::default());
+            all.get_or_default(database).exchange(&Totals::default(), &share.totals);
+            first.exchange(&share.totals, &Totals::default());
         }
         all.insert(Database::FIRST, first);
         all
@@ -418,7 +418,7 @@ mod tests {
         store.set_clock(70.into());
         let events = &mut EventList::default();
         store.sweep(bucket_index, LogIndex::new(1), 70.into(), 64, events);
-        assert_eq!(store.totals(), Totals { expired: 1, ..Totals::default() });
+        assert_eq!(*store.totals(), Totals { expired: 1, ..Totals::default() });
         assert_eq!((store.keys_in_slot(slot), store.oldest_live()), (0, None));
         assert_eq!((store.keys_with_expiry(), store.digest()), (0, 0));
         store.change(bucket_index, |bucket| {

@@ -99,7 +99,7 @@ enum Layout {
 }
 
 impl Pair {
-    #[inline]
+    #[inline(always)]
     pub(crate) fn new(key: &[u8], value: Value) -> Self {
         match &value {
             Value::Memory(bytes) if fits(key, bytes) => Self::packed(key, bytes),
@@ -108,7 +108,7 @@ impl Pair {
     }
 
     /// A key with a copy of a string.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn of_string(key: &[u8], string: &[u8]) -> Self {
         match fits(key, string) {
             true => Self::packed(key, string),

@@ -61,8 +61,8 @@ impl Totals {
     /// Updates a sum for a bucket whose totals changed from `before` to `after`.
     ///
     /// Those were checked for overflow item by item. Without checks, vector instructions do this.
-    #[inline]
-    pub(crate) fn exchange(&mut self, before: Self, after: Self) {
+    #[inline(always)]
+    pub(crate) fn exchange(&mut self, before: &Self, after: &Self) {
         macro_rules! exchange {
             ($($field:ident),*) => {$(
                 self.$field = self.$field.wrapping_sub(before.$field).wrapping_add(after.$field);
@@ -82,7 +82,7 @@ impl Totals {
     }
 
     /// Has `change` add or subtract each cost of an item.
-    #[inline]
+    #[inline(always)]
     fn count(&mut self, item: &Item, change: impl Fn(&mut usize, usize)) {
         change(&mut self.keys, 1);
         match item.pair.string_sizes() {

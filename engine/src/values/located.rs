@@ -77,6 +77,9 @@ impl Wanted {
 /// Records that were read from the disk for one write.
 pub(crate) type Fetched = BTreeMap<LogLocation, Payload>;
 
+/// For the first try of a command. Even an empty map takes time to drop.
+pub(crate) static NOT_FETCHED: Fetched = Fetched::new();
+
 /// A value record on its way to the log: the index refers to it once its location is known.
 #[derive(Debug)]
 pub(crate) struct Relocation {

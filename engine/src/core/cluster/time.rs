@@ -83,6 +83,7 @@ fn confirm_clock(ctx: &mut Context) {
 
 /// Starts log time, if needed, before a write in a group led here. The others are told at the same
 /// time, so that a replica that has an entry with it knows how it goes on.
+#[inline(always)]
 pub(in crate::core) fn ready_time(ctx: &mut Context, id: GroupId) {
     // Ahead of each write, so that the first time to live is one of log time already.
     if ctx.groups[id].may_start_time() && all_read_log_time(ctx, id) {

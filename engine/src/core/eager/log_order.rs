@@ -17,8 +17,9 @@ use crate::planted::{Bug, planted};
 pub(in crate::core) struct LogOrder {
     /// The entries whose order matters, each with the number of its *unit*. No unit is divided.
     units: Vec<((GroupId, LogIndex), usize)>,
-    entries: Vec<(GroupId, Entry)>,
-    of_group: Vec<Entry>,
+    entries: Vec<Entry>,
+    /// The group of each entry.
+    groups: Vec<GroupId>,
 }
 
 impl LogOrder {
@@ -40,20 +41,23 @@ impl LogOrder {
             if groups.has_eager_entries(id)
                 && !(planted(Bug::CutBetweenApplies) && self.is_second_of_unit(id))
             {
-                groups[id].raft.commit_eagerly(batch.number, &mut self.of_group);
-                self.entries.extend(self.of_group.drain(..).map(|entry| (id, entry)));
+                groups[id].raft.commit_eagerly(batch.number, &mut self.entries);
+                self.groups.resize(self.entries.len(), id);
             }
         }
-        let (count, bytes) = (self.entries.len(), bytes_of(&self.entries));
+        let (count, bytes) = (self.entries.len(), bytes_of(self.entries.iter()));
         if self.units.len() <= 1
             || batch.log.fits_in_one_write(count, bytes)
             || planted(Bug::OverlapLoggedByGroup)
         {
-            self.entries.drain(..).for_each(|(id, entry)| groups[id].write_entry(entry, batch));
+            for (entry, &id) in self.entries.drain(..).zip(&self.groups) {
+                groups[id].write_entry(entry, batch);
+            }
         } else {
             self.append_divided(batch, groups);
         }
         self.units.clear();
+        self.groups.clear();
         (count > 0).then_some(bytes)
     }
 
@@ -61,7 +65,7 @@ impl LogOrder {
     fn append_divided(&mut self, batch: &mut OpenBatch<'_>, groups: &mut Groups) {
         let numbers: BTreeMap<_, _> = self.units.iter().copied().collect();
         let mut ranked = BTreeMap::<_, Vec<_>>::new();
-        for (at, (group, entry)) in self.entries.drain(..).enumerate() {
+        for (at, (entry, &group)) in self.entries.drain(..).zip(&self.groups).enumerate() {
             // Any other entry is a unit of its own, ahead of the next one in its group, or last.
             let rank = match numbers.range((group, entry.index)..).next() {
                 Some((&next, &number)) if next == (group, entry.index) => (number, usize::MAX),
@@ -84,7 +88,7 @@ fn append_units(
     groups: &mut Groups,
 ) {
     let count = units.iter().map(Vec::len).sum();
-    let bytes = units.iter().map(|unit| bytes_of(unit)).sum();
+    let bytes = bytes_of(units.iter().flatten().map(|(_, entry)| entry));
     if count > 1 && !batch.log.fits_in_one_write(count, bytes) {
         if units.len() > 1 {
             let later = units.split_off(units.len() / 2);
@@ -99,6 +103,6 @@ fn append_units(
     entries.into_iter().for_each(|(group, entry)| groups[group].write_entry(entry, batch));
 }
 
-fn bytes_of(entries: &[(GroupId, Entry)]) -> usize {
-    entries.iter().map(|(_, entry)| entry.payload.len()).sum()
+fn bytes_of<'a>(entries: impl Iterator<Item = &'a Entry>) -> usize {
+    entries.map(|entry| entry.payload.len()).sum()
 }

@@ -134,7 +134,7 @@ impl Core {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn withhold(&mut self, batch: BatchSeq, output: Output) {
         self.withheld.push(batch, self.ctx.deadline(), output);
     }

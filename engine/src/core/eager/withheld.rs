@@ -37,7 +37,7 @@ pub(in crate::core) struct Withheld {
 }
 
 impl Withheld {
-    #[inline]
+    #[inline(always)]
     pub(super) fn push(&mut self, batch: BatchSeq, deadline: u64, output: Output) {
         let bytes = match &output {
             Output::Outcome(_, outcome) | Output::Reply(_, outcome) => outcome.bytes(),

@@ -31,7 +31,7 @@ pub(super) fn oversized(ctx: &Context, task: &Task) -> TaskOutcome {
 }
 
 /// The refusal of a command that must reach no log and no other node, if it is one.
-#[inline]
+#[inline(always)]
 pub(in crate::core) fn version_refusal(ctx: &Context, command: &Command) -> Option<TaskOutcome> {
     if ctx.config.map.level() >= FeatureLevel::NEWEST && !command.has_tag() {
         return None;
@@ -58,6 +58,7 @@ pub(in crate::core) fn coordinated_refusal(
 }
 
 /// Refuses a command that some node may not know: that node could not apply its entry.
+#[inline(never)]
 fn level_refusal(ctx: &Context, command: &Command) -> Option<TaskOutcome> {
     let level = ctx.config.map.level();
     if level >= FeatureLevel::NEWEST {
@@ -75,6 +76,7 @@ fn level_refusal(ctx: &Context, command: &Command) -> Option<TaskOutcome> {
 }
 
 /// Refuses a client id that this cluster has not issued.
+#[inline(never)]
 fn unknown_session(ctx: &Context, command: &Command) -> Option<TaskOutcome> {
     if !command.has_tag() || !ctx.config.checks_client_ids {
         return None;

@@ -20,7 +20,7 @@ use crate::{ClientId, RoomRequest, SlotId, Token};
 impl Core {
     /// Estimates the reply to a command. Writes that are not applied here yet can make it longer. A
     /// blocking command needs no room while it waits, and asks for some before each try.
-    #[inline]
+    #[inline(always)]
     pub fn reply_size(&self, command: &Command) -> ReplySize {
         match command.op() {
             _ if command.blocks() => ReplySize::known(0),

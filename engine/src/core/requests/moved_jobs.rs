@@ -35,7 +35,7 @@ impl Core {
     }
 
     /// Remembers the elements in the reply to a pop or a script, while memory is short.
-    #[inline]
+    #[inline(always)]
     pub(super) fn note_taken(&mut self, id: &ClientCommand, outcome: &TaskOutcome) {
         let TaskOutcome::Done(reply @ (Reply::Bulk(_) | Reply::Array(_) | Reply::Set(_))) = outcome
         else {

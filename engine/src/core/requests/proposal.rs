@@ -30,7 +30,7 @@ pub(in crate::core) enum Obstacle {
 }
 
 /// Checks a write for a group that this core leads. It counts and refuses nothing.
-#[inline]
+#[inline(always)]
 pub(in crate::core) fn check(
     ctx: &mut Context,
     id: GroupId,
@@ -80,12 +80,12 @@ pub(in crate::core) fn check(
 
 /// Proposes a write that has passed the [`check`]. It comes back without an error if the leader
 /// does not know the time yet.
-#[inline]
+#[inline(always)]
 #[expect(clippy::result_large_err, reason = "it hands the task back")]
 pub(in crate::core) fn append(
     ctx: &mut Context,
     id: GroupId,
-    task: Task,
+    mut task: Task,
     survey: Survey,
 ) -> Result<(), (Task, Option<ProposeError>)> {
     // Also for a step of a batch: a sender on this node has no tag to ask with later.
@@ -93,7 +93,9 @@ pub(in crate::core) fn append(
     time::ready_time(ctx, id);
     let are_eager = ctx.groups.are_eager;
     let group = &mut ctx.groups[id];
-    let task = group.stamp(task, &ctx.clocks).map_err(|task| (task, None))?;
+    if !group.stamp(&mut task.command, &ctx.clocks) {
+        return Err((task, None));
+    }
     let (op, bytes) = (task.command.op(), task.command.payload().len());
     let polled = (!are_eager && ctx.polls.are_in(id)).then(|| task.command.clone());
     group

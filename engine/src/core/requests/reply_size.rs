@@ -51,7 +51,7 @@ pub(in crate::core) struct Estimate {
 }
 
 impl Estimate {
-    #[inline]
+    #[inline(always)]
     pub(in crate::core) fn of(here: Replicas<'_>, command: &Command) -> Self {
         let (mut estimate, view) = (Self::default(), command.view());
         match view.op {
@@ -77,7 +77,7 @@ impl Estimate {
         ReplySize { bytes, is_known: !self.is_unknown }
     }
 
-    #[inline]
+    #[inline(always)]
     fn add_step(&mut self, here: Replicas<'_>, step: &CommandView<'_>) {
         match step.old() {
             _ if matches!(step.op, Op::Script | Op::List) => {

@@ -201,6 +201,7 @@ impl Core {
             && group.may_serve()
     }
 
+    #[inline(always)]
     fn propose(&mut self, id: GroupId, task: Task) {
         if self.ctx.groups[id].is_fenced(&task.command) {
             return self.route_to_leader(id, None, task);

@@ -27,6 +27,7 @@ use crate::store::finished::FinishedEdits;
 use crate::store::item::Item;
 use crate::store::key_changes::{KeyChange, KeyChanges};
 use crate::store::live_bytes::LiveBytes;
+use crate::store::prefetch_line;
 use crate::store::reallocation::Reallocation;
 use crate::store::sessions::Sessions;
 use crate::store::table::{Place, SlotTable, Walk};
@@ -141,10 +142,10 @@ impl Bucket {
 
     /// Prefetches the state that every write to the bucket changes, for [`super::Prefetch`].
     pub(super) fn prefetch_sums(&self, has_receipt: bool) {
-        let receipts = has_receipt.then(|| self.tables.receipts.address());
-        let lines = [ptr::from_ref(&self.digest).cast(), ptr::from_ref(&self.views).cast()];
-        for line in lines.into_iter().chain(receipts) {
-            branches::prefetch_read_data::<u8, 0>(line);
+        prefetch_line(ptr::from_ref(&self.digest).cast());
+        prefetch_line(ptr::from_ref(&self.views).cast());
+        if has_receipt {
+            prefetch_line(self.tables.receipts.address());
         }
         black_box((self.totals.memory, self.totals.expired, self.base.index));
     }
@@ -152,14 +153,12 @@ impl Bucket {
     /// Prefetches the bucket's own fields, most of which a prepare touches.
     pub(crate) fn prefetch_for_transaction(&self) {
         for offset in (0..size_of::<Self>()).step_by(64) {
-            branches::prefetch_read_data::<u8, 0>(
-                ptr::from_ref(self).cast::<u8>().wrapping_add(offset),
-            );
+            prefetch_line(ptr::from_ref(self).cast::<u8>().wrapping_add(offset));
         }
     }
 
     /// Removes those keys of a command that are expired, so that it sees only live items.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn remove_expired(
         &mut self,
         of: &CommandView<'_>,
@@ -277,7 +276,7 @@ impl Bucket {
     }
 
     /// Takes an item out of the numbers.
-    #[inline]
+    #[inline(always)]
     fn forget(&mut self, item: &Item, digest: u64) {
         self.totals.subtract(item);
         self.digest = self.digest.wrapping_sub(digest);
@@ -442,8 +441,8 @@ impl Bucket {
         }
     }
 
-    pub(crate) const fn totals(&self) -> Totals {
-        self.totals
+    pub(crate) const fn totals(&self) -> &Totals {
+        &self.totals
     }
 
     pub(crate) const fn tables(&self) -> &Tables {
@@ -529,7 +528,7 @@ impl Bucket {
         let Some(mut keys) = self.databases.take(database) else { return };
         self.changes.record(|| KeyChange::Flushed(database));
         let share = keys.share.map_or_else(|| self.databases.first_share(self.sums()), |it| *it);
-        self.totals.exchange(share.totals, Totals::default());
+        self.totals.exchange(&share.totals, &Totals::default());
         self.totals.databases = self.databases.other_count();
         self.digest = self.digest.wrapping_sub(share.digest);
         self.live.subtract_all(&share.live);

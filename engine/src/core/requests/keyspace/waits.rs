@@ -28,6 +28,7 @@ const COMMITTED: i64 = -1;
 pub(in crate::core) struct Written(SmallVec<[u64; 1]>);
 
 impl Written {
+    #[inline(always)]
     pub(in crate::core) fn insert(&mut self, group: GroupId) {
         let word = group.get() as usize / 64;
         if word >= self.0.len() {

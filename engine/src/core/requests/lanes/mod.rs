@@ -133,7 +133,7 @@ impl Pipeline {
     }
 
     /// As [`Pipeline::take_first`], for a command that is in flight without a lane from now on.
-    #[inline]
+    #[inline(always)]
     pub(in crate::core) fn begin_without_lane(&mut self) -> (ClientCommand, Request) {
         let request = self.take_first();
         self.runs.without_lane += 1;

@@ -472,7 +472,7 @@ impl Core {
 
     /// `None` for a command that concerns several buckets, or all, that blocks, that may use
     /// undeclared keys, or that may have to be undone.
-    #[inline]
+    #[inline(always)]
     fn bucket_of(&self, request: &Request) -> Option<BucketId> {
         let command = &request.command;
         let is_in_one = command.size() != Size::Large

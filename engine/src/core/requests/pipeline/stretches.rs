@@ -115,7 +115,7 @@ impl Core {
     }
 
     /// Whether a command of a lane is a write that commits as soon as this core has logged it.
-    #[inline]
+    #[inline(always)]
     pub(super) fn may_overlap(&self, command: &Command) -> bool {
         command.access() == Access::Write && self.is_on_eager_shard(command)
     }
