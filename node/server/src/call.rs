@@ -20,7 +20,7 @@ pub(crate) struct Call<'a> {
 
 impl<'a> Call<'a> {
     /// `None` for an unknown command.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn find(args: &'a [&'a [u8]]) -> Option<Self> {
         let spec = command::lookup(args.first()?)?;
         let row = args.get(1).and_then(|name| spec.subcommand(name)).unwrap_or(spec);

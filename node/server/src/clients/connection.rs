@@ -175,7 +175,7 @@ impl Connection {
     }
 
     /// Finds the next command at the start of `input`. `None` if a large one begins there.
-    #[inline]
+    #[inline(always)]
     pub(super) fn parse(
         &mut self,
         input: &[u8],
@@ -240,7 +240,7 @@ impl Connection {
     }
 
     /// Takes a command whose reply needs room. If that is long, the command is at the gate.
-    #[inline]
+    #[inline(always)]
     pub(super) fn expect_sized(&mut self, shape: ReplyShape, size: ReplySize) -> Token {
         let (protocol, call) = (self.state.protocol, self.calls.take());
         let is_muted = self.state.replies.take_muted();
@@ -301,6 +301,7 @@ impl Connection {
     }
 
     /// Whether no further command may be taken now, given the limit on its replies.
+    #[inline(always)]
     pub(super) fn is_full(&self, unread_limit: usize, core: &Core) -> bool {
         self.fills_engine(core) || self.is_full_of_replies(unread_limit)
     }
@@ -411,7 +412,7 @@ impl Connection {
 
     /// The least size of the command and the transaction that the client is in the middle of
     /// sending; 0 without either, or if the node has granted its memory.
-    #[inline]
+    #[inline(always)]
     pub(super) fn arriving_bytes(&self) -> usize {
         let transaction = &self.state.transaction;
         let is_open = transaction.queued().is_some() && !self.life.has_overflow();
@@ -422,6 +423,15 @@ impl Connection {
             true => queued,
             false => queued + self.input.len() + self.missing_bytes,
         }
+    }
+
+    /// Whether nothing is to be done for it until its client sends more.
+    pub(super) fn is_idle(&self) -> bool {
+        let is_held_up = self.paused || self.has_gate || self.receive != Receive::All;
+        let has_large = self.counted.claimed > 0 || self.large.is_waiting();
+        self.life.is_untroubled()
+            && self.is_drained()
+            && !(is_held_up || has_large || self.has_input())
     }
 
     /// Whether everything taken is answered and handed to the kernel.

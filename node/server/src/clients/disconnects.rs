@@ -50,6 +50,6 @@ impl Clients {
                 let _ = SockRef::from(&socket).shutdown(Shutdown::Both);
             }
         }
-        self.sent(index, chunks, ring);
+        self.sent(index, chunks, ring, core);
     }
 }

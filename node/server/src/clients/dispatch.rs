@@ -23,7 +23,7 @@ use crate::shared::Phase;
 const MONITORED_MAX: usize = 4096;
 
 /// Takes a command that has arrived.
-#[inline]
+#[inline(always)]
 pub(super) fn take(
     connection: &mut Connection,
     args: &[&[u8]],
@@ -71,7 +71,7 @@ pub(super) fn take_large(
 }
 
 /// Lets the command that waits pass admission again, if its reason may be over.
-#[inline]
+#[inline(always)]
 pub(super) fn resume(
     connection: &mut Connection,
     memory: &mut ClientMemory,
@@ -98,7 +98,7 @@ fn resume_if_due(
     }
 }
 
-#[inline]
+#[inline(always)]
 fn arrive(
     connection: &mut Connection,
     call: &Call<'_>,

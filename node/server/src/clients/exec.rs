@@ -14,7 +14,7 @@ use crate::failure::Failure;
 use crate::scripts;
 
 /// Decodes a command on keys or a script as if it were sent `now`: times to live count from then.
-#[inline]
+#[inline(always)]
 pub(super) fn decode(
     caller: Caller,
     spec: &Spec,

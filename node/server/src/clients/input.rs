@@ -66,6 +66,7 @@ impl InputBuffer {
     }
 
     /// Removes the first `count` bytes.
+    #[inline]
     pub(super) fn consume(&mut self, count: usize) {
         self.consumed += count;
         if self.consumed >= self.bytes.len() / 2 {

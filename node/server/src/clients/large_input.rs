@@ -86,7 +86,7 @@ fn prepare_argument(connection: &mut Connection, context: &Context<'_>) -> bool 
 }
 
 /// Adapts the claim to what the connection holds, and to the argument that it is about to receive.
-#[inline]
+#[inline(always)]
 pub(super) fn update_claim(connection: &mut Connection, context: &Context<'_>) {
     let Large { incoming, claim, bytes, is_waiting, .. } = &connection.large;
     let is_unused = incoming.is_none() && claim.is_none() && *bytes == 0 && !is_waiting;

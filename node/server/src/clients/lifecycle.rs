@@ -85,6 +85,12 @@ impl Lifecycle {
         self.closing.is_some()
     }
 
+    /// Whether it is open on both sides, and refuses no command.
+    pub(super) const fn is_untroubled(&self) -> bool {
+        let is_ending = self.is_closing() || self.is_half_closed || self.is_gone;
+        !is_ending && self.stop.is_none() && !self.has_overflow()
+    }
+
     pub(super) const fn is_draining(&self) -> bool {
         self.is_draining
     }

@@ -252,6 +252,7 @@ impl ClientMemory {
     }
 
     /// As [`Self::recount`]. Pauses the connection's long command if it is not its turn.
+    #[inline(always)]
     pub(super) fn count(&mut self, index: usize, connection: &mut Connection, core: &Core) {
         self.recount(connection, core);
         let arriving = connection.arriving_bytes();

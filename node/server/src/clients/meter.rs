@@ -188,6 +188,7 @@ impl Calls {
     }
 
     /// Records the latency and the outcome of a command.
+    #[inline(always)]
     pub(super) fn answered(&self, call: &mut Timing, reply: &Reply) {
         if let Some(core) = self.answered_large(call, reply) {
             count_errors(&self.meter.timings, core, reply);

@@ -405,7 +405,7 @@ impl Clients {
     }
 
     /// Handles a completed send.
-    pub(crate) fn sent(&mut self, index: usize, chunks: Vec<Chunk>, ring: &mut Ring) {
+    pub(crate) fn sent(&mut self, index: usize, chunks: Vec<Chunk>, ring: &mut Ring, core: &Core) {
         if let Some(connection) = self.slots[index].connection.as_mut() {
             connection.note_activity();
             connection.reading.note_send();
@@ -421,6 +421,9 @@ impl Clients {
                 Chunk::Shared { .. } => None,
             });
             connection.sent(buffer.unwrap_or_default());
+            if connection.is_idle() && !self.memory.is_short() {
+                return self.memory.recount(connection, core);
+            }
             stopping::end_if_over(connection);
             self.touch(index);
         }

@@ -1,6 +1,6 @@
 //! Hands admitted commands on keys and scripts to the engine.
 
-use coracle_engine::command::{Command, ReplyShape, RowId, Scope, Spec};
+use coracle_engine::command::{Access, Command, ReplyShape, RowId, Scope, Spec};
 use coracle_engine::{Input, Reply, ReplySize, Request};
 use coracle_net::resp::Protocol;
 
@@ -69,7 +69,8 @@ fn submit_decoded(
     }
     let shape = blocked::begin(connection, &command, call);
     let size = estimate(connection, &command, context);
-    if size.is_known
+    if command.access() == Access::Read
+        && size.is_known
         && size.bytes <= connection.limits.long
         && connection.replies.is_empty()
         && connection.state.tracker.is_none()
@@ -118,7 +119,7 @@ pub(super) fn submit(
 }
 
 /// Counts the keys of a command, and returns the size of its reply.
-#[inline]
+#[inline(always)]
 fn estimate(connection: &Connection, command: &Command, context: &mut Context<'_>) -> ReplySize {
     if !connection.state.no_touch {
         context.key_stats.note(command, connection.large.bytes > 0, context.now);
@@ -130,7 +131,7 @@ fn estimate(connection: &Connection, command: &Command, context: &mut Context<'_
     }
 }
 
-#[inline]
+#[inline(always)]
 fn submit_sized(
     connection: &mut Connection,
     command: Command,

@@ -84,7 +84,7 @@ impl Connection {
     }
 
     /// Returns whether the reply is much longer than its reservation.
-    #[inline]
+    #[inline(always)]
     fn keep_reply(&mut self, position: usize, mut reply: Reply) -> bool {
         let pending = self.replies.at(position);
         let bytes = match small_bytes(&reply, &self.limits) {
@@ -169,9 +169,9 @@ impl Connection {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn finish_oldest(&mut self) {
-        self.calls.finish(self.replies.pop().call, &self.state);
+        self.calls.finish(self.replies.pop(), &self.state);
         self.pushes.release(self.replies.first_sequence(), self.output.len());
     }
 

@@ -115,7 +115,7 @@ impl ReplyQueue {
     }
 
     /// Adds a command. If its reply is long, it is at the gate.
-    #[inline]
+    #[inline(always)]
     pub(super) fn push(&mut self, pending: Pending, size: ReplySize) -> Token {
         let token = self.next_token();
         self.pending.push_back(pending);
@@ -130,11 +130,11 @@ impl ReplyQueue {
     }
 
     /// Removes the oldest command, whose reply is in the output.
-    #[inline]
-    pub(super) fn pop(&mut self) -> Pending {
+    #[inline(always)]
+    pub(super) fn pop(&mut self) -> Timing {
         self.reservations.pop_front();
         self.first += 1;
-        self.pending.pop_front().expect("it has a reservation")
+        self.pending.pop_front().expect("it has a reservation").call
     }
 
     /// Removes the newest command if it has this token, and returns whether it did. The connection

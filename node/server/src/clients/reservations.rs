@@ -79,7 +79,7 @@ impl Reservations {
     }
 
     /// Adds a command. A short reply gets its room at once, unless an earlier one waits.
-    #[inline]
+    #[inline(always)]
     pub(super) fn push(&mut self, size: ReplySize) {
         let need = self.need(size);
         let is_gated = self.gated > 0 || need > self.limits.long;
@@ -98,7 +98,7 @@ impl Reservations {
     }
 
     /// Counts a reply in place of its reservation. Returns whether it is much longer.
-    #[inline]
+    #[inline(always)]
     pub(super) fn answered(&mut self, position: usize, bytes: usize) -> bool {
         let entry = &mut self.entries[position];
         let is_short = entry.bytes.max(bytes) <= self.limits.step;

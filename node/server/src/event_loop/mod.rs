@@ -159,10 +159,14 @@ impl EventLoop {
             self.follow_layout()?;
             self.feeds.set_classes(self.shared.notify_keyspace_events(), &mut self.core);
             self.with_clients(now, Clients::follow_users);
-            for (count, event) in events.drain(..).enumerate() {
-                if count > 0 && count % EVENTS_TURN_MAX == 0 {
+            let mut count = 0;
+            for event in events.drain(..) {
+                if count == EVENTS_TURN_MAX {
                     self.act(now, &mut effects);
+                    count = 0;
                 }
+                // A completed send gives the engine nothing to do.
+                count += usize::from(!matches!(event, Event::Sent { .. }));
                 self.event(event, now)?;
             }
             self.take_mail()?;
@@ -271,7 +275,7 @@ impl EventLoop {
             Event::Sent { socket, key, chunks, .. } => match split(key) {
                 (Kind::Client, index) => {
                     self.trace.sent(index);
-                    self.clients.sent(index, chunks, &mut self.ring);
+                    self.clients.sent(index, chunks, &mut self.ring, &self.core);
                 }
                 (Kind::PeerOut, index) => self.peers.sent(index, socket, chunks, &mut self.ring),
                 // The ring sends only refusals there.

@@ -39,10 +39,18 @@ pub(super) enum Query {
 
 impl KeyStats {
     /// Of a command that `is_large`, only the first key counts: the others would take too long.
-    #[inline]
+    #[inline(always)]
     pub(super) fn note(&mut self, command: &Command, is_large: bool, now: WallMillis) {
+        let weight = self.sampler.pick();
+        if weight.is_some() || command.blocks() {
+            self.count(command, weight, is_large, now);
+        }
+    }
+
+    #[inline(never)]
+    fn count(&mut self, command: &Command, weight: Option<u32>, is_large: bool, now: WallMillis) {
         let keys = || command.key_accesses().take(if is_large { 1 } else { usize::MAX });
-        if let Some(weight) = self.sampler.pick() {
+        if let Some(weight) = weight {
             for (key, is_write) in keys() {
                 self.sampler.charge();
                 self.hot_keys.add(key, is_write, weight, now);
