@@ -178,11 +178,19 @@ impl<'a> Episode<'a> {
         for (step, calls) in steps.iter().zip(&calls) {
             match self.compare_step(step, &answers[at..at + calls.len()]) {
                 Err(End::Differs(how)) => {
+                    let sent = Vec::from_iter(steps.iter().flat_map(Step::calls));
                     let (first, count) = (calls[0].word(0), answers.len());
                     let error =
                         answers[..at].iter().rfind(|it| matches!(it.reply, Reply::Error(_)));
                     let error = error.map_or_else(String::new, |it| text(&it.reply));
-                    let how = format!("{first} at {at} of {count}: {how}\n  last error: {error}");
+                    let before = Vec::from_iter(
+                        sent[at.saturating_sub(3)..at]
+                            .iter()
+                            .map(|it| format!("{:.200}", show(it))),
+                    )
+                    .join("; ");
+                    let how = format!("{first} at {at} of {count}: {how}\n  after: {before}");
+                    let how = format!("{how}\n  last error: {error}");
                     return Err(End::Differs(how));
                 }
                 other => other?,
@@ -323,7 +331,10 @@ impl<'a> Episode<'a> {
         let (watch, between) = (self.generator.fill("WATCH $key $key"), self.any_call());
         let is_open = is_watched_otherwise(&between);
         let unwatch = (self.generator.rng.u8(..8) == 0).then(|| call("UNWATCH"));
-        let before = [watch, between].into_iter().chain(unwatch).map(Step::Plain);
+        // Redis 7 misses a `RESTORE` over a watched key that had expired, unless a look at the key
+        // has removed it (seed 9200298).
+        let look = between.has("RESTORE").then(|| [&call("EXISTS"), &watch[1..]].concat());
+        let before = look.into_iter().chain([watch, between]).chain(unwatch).map(Step::Plain);
         before.chain([self.transaction(is_open)]).collect()
     }
 

@@ -76,7 +76,7 @@ impl Observer {
         };
         for channel in of_all.iter().flat_map(|it| it.events.keys()) {
             let [ours, theirs] = of_all.each_ref().map(|it| it.events.get(channel));
-            if ours != theirs {
+            if ours != theirs && !is_expiry_overtaken(calls, [ours, theirs]) {
                 return differs(format!("{channel}: Coracle {ours:?}, Redis {theirs:?}"));
             }
         }
@@ -99,6 +99,15 @@ impl Observer {
             in_each_database(&call("EXISTS").into_iter().chain(self.keys.clone()).collect());
         self.servers.iter_mut().for_each(|it| drop(hear(&mut it.reader, &reads)));
     }
+}
+
+/// `RESTORE` with `REPLACE` does not look at the old key. So Redis 7 reports the expiry of one that
+/// was set with a time in the past only if its timer comes between the two (seed 9200128).
+fn is_expiry_overtaken(calls: &[Call], events: [Option<&Vec<String>>; 2]) -> bool {
+    let [ours, theirs] = events.map(|names| {
+        names.map(|it| it.join(" ").replace("expire expired new restore", "expire new restore"))
+    });
+    ours == theirs && calls.iter().any(|call| call.has("RESTORE") && call.has("REPLACE"))
 }
 
 fn in_each_database(command: &Call) -> Vec<Call> {
