@@ -1,7 +1,7 @@
 """Job queues and their commands in databases 100 and 0: one node and three, against one Redis.
 
 Redis has `appendfsync always`, and Coracle its default settings. A library has one producer and one
-worker, with two processes for Celery. A job counts when the producer has its result. About 30
+worker, with two processes for Celery. A job counts when the producer has its result. About 40
 minutes. `cargo xtask test environment` installs Celery and BullMQ.
 """
 
@@ -30,7 +30,7 @@ LOADS: dict[str, tuple[str, int, str, tuple[str, ...]]] = {
 PARTS = [*LOADS, "celery", "sidekiq", "bullmq"]
 OLD = Option("old", "", "another build of coracle to measure beside it, or its folder")
 DATABASES = Option("databases", "100,0", "the databases to measure")
-ROUNDS = options.rounds(5)
+ROUNDS = options.rounds(10)
 SECONDS = Option("seconds-each", 4.0, "length of a turn", quick=0.1, least=0.1)
 PYTHON = Option("python", "", "a Python with Celery; by default that of the client tests")
 NODE_PATH = Option("node-path", "", "a folder with BullMQ; by default that of the client tests")
@@ -146,7 +146,6 @@ def main(parts: list[str]) -> None:
         for part in parts:
             if part in LOADS:
                 sides = {side: command_turn(it, part) for side, it in places.items()}
-                # These need all CPUs, whose speed varies more than that of the disk.
-                compare(LOADS[part][0], sides, 2 * ROUNDS.value)
+                compare(LOADS[part][0], sides, ROUNDS.value)
             else:
                 compare_library(part, places, ROUNDS.value)
