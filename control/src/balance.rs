@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::assignment::assign;
-use crate::cores::{CoreCounts, Cores};
+use crate::cores::{CoreCounts, Cores, LeaderPins};
 use crate::{Configuration, NodeState, Role};
 
 impl Configuration {
@@ -48,13 +48,15 @@ impl Configuration {
         free.clone().find(is_adjacent).or_else(|| free.next())
     }
 
-    /// Spreads the preferred leaders over the cores as evenly as the sets allow, then over the
-    /// nodes, with the fewest changes.
-    pub(crate) fn balance_leaders(&mut self, counts: &CoreCounts) {
+    /// Spreads the preferred leaders over the cores as evenly as the sets and pins allow, then
+    /// over the nodes, with the fewest changes.
+    pub(crate) fn balance_leaders(&mut self, counts: &CoreCounts, pins: &LeaderPins) {
         let cores = Cores::of(self, counts);
         let choices = |(shard, &leader): (u32, &u32)| {
             let choice = |&id: &u32| (cores.at(shard, id), i64::from(id != leader));
-            self.replicas(shard).iter().map(choice).collect()
+            let replicas = self.replicas(shard);
+            let pinned = pins.get(&shard).filter(|id| replicas.contains(id));
+            pinned.map_or(replicas, std::slice::from_ref).iter().map(choice).collect()
         };
         let shards: Vec<Vec<_>> = (0..).zip(&self.leaders).map(choices).collect();
         let chosen = assign(&shards, Vec::clone, &vec![0; cores.owners.len()], &cores.owners);
@@ -82,18 +84,22 @@ impl Configuration {
         sizes.into_iter().find(|&size| size <= eligible).unwrap_or(eligible)
     }
 
-    /// Chooses the controller's nodes. Prefers dedicated nodes, then those in a zone with fewer
-    /// controllers, then the current controllers.
+    /// Chooses the controller's nodes. Prefers those in a zone with fewer controllers, then
+    /// dedicated nodes, then the current controllers. It takes fewer if that ends a fatal zone.
     pub(crate) fn choose_controllers(&mut self) {
-        let mut rest = self.active_except(Role::Kv);
+        let (mut rest, most) = (self.active_except(Role::Kv), self.controller_count());
         let mut chosen = Vec::new();
-        for _ in 0..self.controller_count() {
+        for _ in 0..most {
             chosen.extend(rest.iter().copied().min_by_key(|id| {
                 let is_shared = self.nodes[id].role != Role::Ctrl;
-                (is_shared, self.in_zone_of(*id, &chosen), !self.controllers.contains(id))
+                (self.in_zone_of(*id, &chosen), is_shared, !self.controllers.contains(id))
             }));
             rest.retain(|id| !chosen.contains(id));
         }
+        let is_safe =
+            |&size: &usize| self.safety_of(&chosen[..size], |_| true).fatal_zones.is_empty();
+        let size = (self.controllers_needed()..=most).rev().step_by(2).find(is_safe);
+        chosen.truncate(size.unwrap_or(most));
         chosen.sort_unstable();
         self.controllers = chosen;
     }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::configuration::ALIVE_SECONDS;
-use crate::cores::CoreCounts;
+use crate::cores::{CoreCounts, LeaderPins};
 use crate::{
     Configuration, FeatureLevel, InvalidConfiguration, Node, NodeState, Policy, ReplicationFactor,
     Role,
@@ -27,7 +27,7 @@ pub enum Change {
         /// The target set.
         set: u32,
     },
-    /// Lets later changes move a shard again.
+    /// Lets later changes move a shard and its leader again.
     Unpin(u32),
     /// Makes a new node a spare.
     Register {
@@ -50,7 +50,8 @@ pub enum Change {
     Add(Vec<u32>),
     /// Moves all replicas off these nodes.
     Drain(Vec<u32>),
-    /// Replaces one node with another. Only the old node's replicas are copied.
+    /// Replaces one node with another. Only the old node's replicas are copied, unless that would
+    /// add a fatal zone that computing the sets anew avoids.
     Replace {
         /// An active node, which is then removed.
         old: u32,
@@ -150,21 +151,30 @@ pub enum ChangeError {
     /// A core of a new node would never have a shard. Holds its number of cores, and the maximum.
     #[error("the node has {0} cores, but it can use only 1 to {1}, because each needs a shard")]
     CoresOutOfRange(u16, u16),
+    /// A leader is to be pinned to a node without a replica. Holds the shard and the node.
+    #[error("node {1} has no replica of shard {0}")]
+    NoReplica(u32, u32),
+    /// The change needs feature level 7. Holds the cluster's level.
+    #[error("this needs feature level 7, and the cluster has level {0}")]
+    NeedsLevel7(FeatureLevel),
 }
 
 impl Configuration {
     /// The next configuration after this valid one. Equal inputs give equal results.
     pub fn changed(&self, change: &Change) -> Result<Self, ChangeError> {
-        self.changed_on(&CoreCounts::new(), change)
+        self.changed_on(&CoreCounts::new(), &LeaderPins::new(), change)
     }
 
     pub(crate) fn changed_on(
         &self,
         counts: &CoreCounts,
+        leader_pins: &LeaderPins,
         change: &Change,
     ) -> Result<Self, ChangeError> {
         require(self.number > 0, ChangeError::NotReady)?;
         let mut next = Self { number: self.number + 1, ..self.clone() };
+        // A shard with a pinned leader must stay on that node, so it keeps its set meanwhile.
+        next.pins.extend(leader_pins.keys());
         match change {
             Change::Join(sets) => next.join(sets)?,
             Change::Leave(sets) => next.leave(sets)?,
@@ -204,15 +214,19 @@ impl Configuration {
         if is_recomputed || (next.sets != self.sets && !keeps_shards) {
             next.even_out_cores(self, counts, is_recomputed);
         }
+        let moved = if let Change::Move { shard, .. } = change { Some(shard) } else { None };
+        next.pins.retain(|shard| self.pins.contains(shard) || moved == Some(shard));
         let is_placed_anew = (&next.sets, &next.shards) != (&self.sets, &self.shards);
         if next.active_except(Role::Kv) != self.active_except(Role::Kv)
+            || (is_recomputed
+                && !next.safety_of(&next.controllers, |_| true).fatal_zones.is_empty())
             || (is_placed_anew && next.controller_count() != next.controllers.len())
         {
             next.choose_controllers();
             require(!next.controllers.is_empty(), ChangeError::LastController)?;
         }
         if is_placed_anew || is_recomputed {
-            next.balance_leaders(counts);
+            next.balance_leaders(counts, leader_pins);
         }
         next.may_follow(self)?;
         Ok(next)
@@ -280,6 +294,7 @@ impl Configuration {
 
     fn replace(&mut self, old: u32, new: u32) -> Result<(), ChangeError> {
         require(old != new, ChangeError::NamedTwice(old))?;
+        let fatal_before = self.fatal_zones_of_shards();
         let is_in_set = self.sets.values().any(|nodes| nodes.contains(&old));
         let node = self.staying(old)?;
         require(node.state == NodeState::Active, ChangeError::NotInUse(old))?;
@@ -289,6 +304,7 @@ impl Configuration {
         require(!is_in_set || node.role != Role::Ctrl, ChangeError::ControllerOnly(new))?;
         require(is_in_set || node.role != Role::Kv, ChangeError::ShardsOnly(new))?;
         node.state = NodeState::Active;
+        let mut fitted = self.clone();
         let swap = |ids: &mut [u32]| {
             ids.iter_mut().filter(|id| **id == old).for_each(|id| *id = new);
         };
@@ -297,7 +313,18 @@ impl Configuration {
             swap(nodes);
             nodes.sort_unstable();
         }
+        let fatal = self.fatal_zones_of_shards();
+        if !self.has_manual_sets && !fatal.is_subset(&fatal_before) {
+            fitted.fit_sets();
+            if fitted.fatal_zones_of_shards().len() < fatal.len() {
+                (self.sets, self.shards) = (fitted.sets, fitted.shards);
+            }
+        }
         Ok(())
+    }
+
+    fn fatal_zones_of_shards(&self) -> BTreeSet<String> {
+        self.sets.values().flat_map(|nodes| self.safety_of(nodes, |_| true).fatal_zones).collect()
     }
 
     fn replicate(&mut self, factor: ReplicationFactor, recompute: bool) -> Result<(), ChangeError> {
@@ -315,7 +342,7 @@ impl Configuration {
         Ok(())
     }
 
-    fn check_shard(&self, shard: u32) -> Result<(), ChangeError> {
+    pub(crate) fn check_shard(&self, shard: u32) -> Result<(), ChangeError> {
         let count = self.shards.len();
         require((shard as usize) < count, ChangeError::UnknownShard(shard, count - 1))
     }

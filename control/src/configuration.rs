@@ -50,7 +50,7 @@ pub struct Configuration {
     pub has_manual_sets: bool,
     /// The policy for automatic changes.
     pub policy: Policy,
-    /// The feature level that all nodes support. Only the cluster itself raises it.
+    /// The feature level that all nodes support. It never falls.
     #[serde(default, skip_serializing_if = "FeatureLevel::is_implied")]
     pub level: FeatureLevel,
     /// The restore or import that is under way, during which other clients reach no keys.
@@ -303,7 +303,7 @@ impl Configuration {
                        version that the nodes run";
         let is_understood = before.level <= FeatureLevel::NEWEST && self.level >= before.level;
         require(is_understood, &format!("the program that made it {upgrade}"))?;
-        require(self.level == before.level, "only the cluster raises its feature level")?;
+        require(self.level <= FeatureLevel::NEWEST, "its feature level is unknown to this node")?;
         let are_kept = before.nodes.keys().all(|id| self.nodes.contains_key(id));
         require(are_kept && self.removed == before.removed, "nodes go by the state 'leaving'")?;
         // Hosts appear in lines of the Redis protocol, such as `-MOVED`.

@@ -8,6 +8,9 @@ use crate::{Configuration, Role};
 /// The numbers of cores that are not the founders', by node.
 pub(crate) type CoreCounts = BTreeMap<u32, u16>;
 
+/// The pinned leaders, by shard.
+pub(crate) type LeaderPins = BTreeMap<u32, u32>;
+
 /// Shards of a set that are tried as the partner of one swap.
 const PARTNERS_MAX: usize = 64;
 

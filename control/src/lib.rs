@@ -29,10 +29,13 @@ mod configuration;
 mod cores;
 mod level;
 mod load;
+mod plan;
 mod policy;
 mod replication;
 mod report;
+mod safety;
 mod sets;
+mod summary;
 mod topology;
 
 pub use change::{Change, ChangeError};
@@ -42,6 +45,9 @@ pub use configuration::{
 };
 pub use level::FeatureLevel;
 pub use load::{CoreLoad, ShardLoad};
+pub use plan::{Balance, Burden, Relief, ShardCost};
+pub use policy::Decision;
 pub use replication::{InvalidReplicationFactor, ReplicationFactor, may_fail};
-pub use report::{CoreReport, Obstacle, Resources, ShardReport};
+pub use report::{CoreReport, Obstacle, Resources, ShardReport, VoterReport};
+pub use safety::Safety;
 pub use topology::Topology;

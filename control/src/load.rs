@@ -32,4 +32,7 @@ pub struct ShardLoad {
     pub bytes: u64,
     /// Elements of collections that reads and writes have gone through.
     pub elements: u64,
+    /// The time that its core has spent in scripts on its keys, in microseconds.
+    #[serde(default)]
+    pub script_us: u64,
 }

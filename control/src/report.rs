@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::{Configuration, Safety};
+
 /// The replicas that one core holds and leads. The controller counts as the shard after the last
 /// one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,6 +68,30 @@ pub struct ShardReport {
     pub copied_bytes: Vec<(u32, u64)>,
     /// The nodes that a move waits for, and why.
     pub obstacles: Vec<(u32, Obstacle)>,
+}
+
+/// What a leader knows of its voters beside its [`ShardReport`]. Earlier versions do not tell it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct VoterReport {
+    /// Voters that lack entries which were committed a second or two ago.
+    pub lagging: Vec<u32>,
+    /// During joint consensus, the old and the new voters. Each needs its own majority.
+    pub joint: Option<[Vec<u32>; 2]>,
+}
+
+impl VoterReport {
+    /// [`Configuration::safety_on_the_way`] for a group with this report.
+    pub fn safety(
+        &self,
+        configuration: &Configuration,
+        shard: u32,
+        voters: &[u32],
+        is_healthy: impl Fn(u32) -> bool,
+    ) -> Safety {
+        let of = |voters| configuration.safety_on_the_way(shard, voters, &is_healthy);
+        self.joint.as_ref().map_or_else(|| of(voters), |[old, new]| of(old).and(of(new)))
+    }
 }
 
 /// Why a node cannot accept a replica now.

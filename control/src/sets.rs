@@ -100,7 +100,28 @@ impl Configuration {
             }
             ring.rotate_left(1);
         }
-        windows
+        self.evened_by_zone(&ring, &windows).unwrap_or(windows)
+    }
+
+    /// Other windows, if each has one node of every zone, and zones of unequal size make the ring
+    /// prefer some nodes of a zone. These take the nodes of each zone in turn.
+    fn evened_by_zone(&self, ring: &[u32], windows: &[Vec<u32>]) -> Option<Vec<Vec<u32>>> {
+        let mut zones = BTreeMap::<_, Vec<u32>>::new();
+        for &id in ring {
+            zones.entry(self.zone_of(id)?).or_default().push(id);
+        }
+        let uses = |id| windows.iter().filter(|window| window.contains(id)).count();
+        let is_even = zones.values().all(|ids| ids.iter().all(|id| uses(id) == uses(&ids[0])));
+        if is_even || zones.len() != self.replication_factor.get() {
+            return None;
+        }
+        let is_round = |count: &usize| zones.values().all(|ids| count.is_multiple_of(ids.len()));
+        let window = |turn: usize| {
+            let mut window = Vec::from_iter(zones.values().map(|ids| ids[turn % ids.len()]));
+            window.sort_unstable();
+            window
+        };
+        Some((0..(1..=self.shards.len()).find(is_round)?).map(window).collect())
     }
 
     /// The active data nodes, with zones taking turns. Neighbours in the present sets stay

@@ -18,6 +18,12 @@ pub(crate) fn cluster(founders: usize, spares: usize, shards: u32) -> Configurat
     cluster_of(&vec![node(Role::All, None); founders + spares], founders, shards)
 }
 
+/// Twelve shards, and a node for each letter, which is its zone; `-` is none.
+pub(crate) fn zoned(zones: &str, founders: usize) -> Configuration {
+    let node = |zone: char| node(Role::All, Some(&*zone.to_string()).filter(|&it| it != "-"));
+    cluster_of(&Vec::from_iter(zones.chars().map(node)), founders, 12)
+}
+
 pub(crate) fn after(
     start: &Configuration,
     changes: impl IntoIterator<Item = Change>,

@@ -86,7 +86,7 @@ fn a_client_cannot_change_what_is_fixed_or_undo_a_removal() {
 }
 
 #[test]
-fn a_client_cannot_change_the_feature_level() {
+fn a_client_can_only_raise_the_feature_level_to_a_known_one() {
     let at = |number, level| {
         let stored = Configuration::decode(STORED.as_bytes()).expect("valid");
         let json = Configuration { number, level: FeatureLevel::new(level), ..stored }.encode();
@@ -94,10 +94,10 @@ fn a_client_cannot_change_the_feature_level() {
         Configuration::decode(&json).expect("valid")
     };
     let later = FeatureLevel::NEWEST.get() + 1;
-    assert_eq!(at(8, 2).may_follow(&at(7, 2)), Ok(()));
+    assert_eq!([1, 2].map(|before| at(8, 2).may_follow(&at(7, before))), [Ok(()), Ok(())]);
     for (before, next, want) in [
         (2, 1, "older than the cluster"),
-        (1, 2, "only the cluster raises"),
+        (1, later, "unknown to this node"),
         (later, later, "older than the cluster"),
     ] {
         let error = at(8, next).may_follow(&at(7, before)).expect_err(want);

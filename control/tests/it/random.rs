@@ -28,7 +28,9 @@ fn check(before: &Configuration, change: &Change, next: &Configuration) {
     assert_eq!(next.may_follow(before), Ok(()));
     let active = next.nodes.values().filter(|node| node.state == NodeState::Active);
     let eligible = active.filter(|node| node.role != Role::Kv).count();
-    if eligible >= 7 && next.replicas_per_shard().all(|count| count == 7) {
+    if eligible >= 5 && next.controllers.len() == 3 && next.has_zones() {
+        assert!(next.safety_of(&next.controllers, |_| true).fatal_zones.is_empty(), "{next:?}");
+    } else if eligible >= 7 && next.replicas_per_shard().all(|count| count == 7) {
         assert_eq!(next.controllers.len(), 7);
     } else {
         assert_eq!(next.controllers.len(), if eligible >= 5 { 5 } else { eligible.min(3) });
@@ -59,7 +61,7 @@ fn check(before: &Configuration, change: &Change, next: &Configuration) {
 fn check_policy(mut now: Configuration, dead: &[u32]) {
     let silence = |id| Duration::from_secs(if dead.contains(&id) { 60 } else { 0 });
     let live = |ids: &[u32]| ids.iter().filter(|id| !dead.contains(id)).count();
-    for _ in 0..dead.len() + 2 {
+    for _ in 0..dead.len() + 3 {
         let Some(next) = now.by_policy(&silence) else { return };
         assert_eq!(next.may_follow(&now), Ok(()));
         assert!(copies(&now, &next).iter().all(|id| !dead.contains(id)));
@@ -70,6 +72,7 @@ fn check_policy(mut now: Configuration, dead: &[u32]) {
             it.shards_may_fail(|_| true).min(may_fail(&it.controllers, |_| true))
         };
         assert!(survived(&next) >= survived(&now), "{now:?} to {next:?}");
+        assert_eq!(next.leaving().count(), now.leaving().count());
         now = next;
     }
     panic!("the policy goes on and on: {now:?}");
