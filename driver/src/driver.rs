@@ -383,6 +383,8 @@ impl<D: Disk> Driver<D> {
             return;
         }
         self.look_at_space(core);
+        let data_bytes = core.live_bytes() + 2 * self.checkpoints.newest_bytes();
+        core.set_disk_nearly_full(self.space.is_nearly_full(data_bytes));
         let levels = self.levels(core);
         if let Some(bytes) = self.recovered_bytes.take() {
             self.upkeep.started(self.config.full(bytes), &levels);
@@ -395,6 +397,7 @@ impl<D: Disk> Driver<D> {
         let files = if is_saving { 0 } else { self.config.scaled(self.upkeep.files_bytes()) };
         let files = files / self.log.wal.options().segment_bytes;
         self.log.wal.save_space(is_saving);
+        self.log.wal.allow_growth(!self.space.is_at_quota());
         self.log.wal.keep_files(usize::try_from(files).unwrap_or(usize::MAX));
         // An idle log persists its watermark, so that later damage to its last records is not
         // mistaken for a torn write. After that it records where the next recovery may start.
@@ -461,6 +464,15 @@ impl<D: Disk> Driver<D> {
             segment_bytes: config.full(self.log.wal.options().segment_bytes),
             is_pressed: self.space.is_pressed(),
         }
+    }
+
+    /// Takes the disk quota of `config`, and the sizes of log and checkpoint intervals that follow
+    /// from it.
+    pub fn set_disk_limits(&mut self, config: &Config) {
+        let &Config { disk_bytes_max, log_bytes_max, checkpoint_bytes, .. } = config;
+        self.config = Config { disk_bytes_max, log_bytes_max, checkpoint_bytes, ..self.config };
+        self.upkeep.set_config(self.config.in_full_size());
+        self.space.set_quota(disk_bytes_max);
     }
 
     /// The core's current disk usage.

@@ -15,6 +15,11 @@ const CHECKPOINT_MORE_BYTES: u64 = 1 << 20;
 /// large.
 const PRESSED_SEGMENTS: u64 = 8;
 
+/// With room for fewer segments than this, new data is refused.
+const REFUSING_SEGMENTS: u64 = 5;
+/// A disk is nearly full if a part of so many of its data would not fit in addition.
+const NEARLY_FULL_PARTS: u64 = 4;
+
 /// Ticks for which measurements are ignored after the disk refused space that it had reported.
 const IGNORE_FREE_SPACE_TICKS: u32 = 40;
 /// Upper limit of that time, which doubles with each refusal in a row.
@@ -57,6 +62,7 @@ pub(crate) struct FreeSpace {
     free_bytes: u64,
     room_bytes: u64,
     is_saving_space: bool,
+    is_at_quota: bool,
 }
 
 impl FreeSpace {
@@ -75,7 +81,13 @@ impl FreeSpace {
             free_bytes: 0,
             room_bytes: u64::MAX,
             is_saving_space: false,
+            is_at_quota: false,
         }
+    }
+
+    /// Changes the quota of all cores together.
+    pub(crate) fn set_quota(&mut self, bytes_max: Option<u64>) {
+        self.bytes_max = bytes_max.map(|bytes| bytes / self.cores);
     }
 
     /// Whether the free space should be measured now; called once per tick.
@@ -149,7 +161,9 @@ impl FreeSpace {
         self.free_bytes = free;
         let next = sizes.next_checkpoint_bytes;
         let next = next + next / CHECKPOINT_GROWTH + self.checkpoint_more_bytes;
-        let for_log = free.saturating_sub(next.saturating_sub(sizes.written_bytes));
+        let for_checkpoint = next.saturating_sub(sizes.written_bytes);
+        let for_log = free.saturating_sub(for_checkpoint);
+        self.is_at_quota = own.is_some_and(|own| own < for_checkpoint + self.segment_bytes);
         self.is_saving_space = for_log < self.segment_bytes;
         // Only whole segments can be used.
         self.room_bytes =
@@ -176,6 +190,19 @@ impl FreeSpace {
     /// freed.
     pub(crate) const fn is_saving_space(&self) -> bool {
         self.is_saving_space
+    }
+
+    /// Whether another segment and the next checkpoint would exceed the quota. Only a real disk
+    /// refuses that by itself.
+    pub(crate) const fn is_at_quota(&self) -> bool {
+        self.is_at_quota
+    }
+
+    /// Whether new data will soon be refused, or is already. `data_bytes` is what the core needs on
+    /// the disk.
+    pub(crate) fn is_nearly_full(&self, data_bytes: u64) -> bool {
+        let for_data = self.room_bytes.saturating_sub(REFUSING_SEGMENTS * self.segment_bytes);
+        self.is_pressed() || for_data < data_bytes / NEARLY_FULL_PARTS
     }
 
     /// Whether there is enough space for garbage collection to relocate values.

@@ -152,6 +152,10 @@ impl Upkeep {
         }
     }
 
+    pub(crate) const fn set_config(&mut self, config: Config) {
+        self.config = config;
+    }
+
     /// Accounts for the `log_bytes` that recovery has read, starting at the checkpoint before the
     /// newest one. Repeated restarts must not make recovery longer and longer.
     pub(crate) fn started(&mut self, log_bytes: u64, levels: &Levels) {

@@ -81,7 +81,8 @@ pub use api::stats::{
 };
 pub use api::{
     CheckpointWork, ClientId, DiskSpace, Divergence, Effects, Input, Load, LogWriter, NewLeader,
-    PipelineOrder, ReadMode, ReadValue, RepairNews, Request, ScanSegment, Token, Unblock, Via,
+    PipelineOrder, ReadMode, ReadValue, RepairNews, Request, ScanSegment, Token, Unblock,
+    UpgradeConsent, Via,
 };
 pub use command::documents::{Document, StoredDocument, StoredUsers};
 pub use command::glob::matches_name;

@@ -629,4 +629,26 @@ coracle_raft::planted_bugs! {
     RebalanceNeverSettles "rebalance-never-settles"
         "The controller stores leaders that it finds uneven again \
          (docs/internals/decisions/core-counts.md).";
+
+    // Safety, repairs and upgrades.
+    LaggingVoterCounts "lagging-voter-counts"
+        "A voter that lacks committed entries counts as healthy \
+         (docs/internals/decisions/safety.md).";
+    DownNodeHasSpace "down-node-has-space"
+        "A leader takes writes that only a node that is down would have room for \
+         (docs/internals/decisions/safety.md).";
+    StepIgnoresZones "step-ignores-zones"
+        "A step of a move gives one zone a majority (docs/internals/decisions/safety.md).";
+    RepairFillsSurvivors "repair-fills-survivors"
+        "The moves of the auto policy take all memory of a node \
+         (docs/internals/decisions/safety.md).";
+    PolicyTrustsOneLink "policy-trusts-one-link"
+        "The auto policy drains a node that only the controller's leader does not hear \
+         (docs/internals/decisions/safety.md).";
+    OnlyOwnConsentCounts "only-own-consent-counts"
+        "The feature level rises although another node holds it \
+         (docs/internals/decisions/upgrades.md).";
+    LevelRisesWithoutNode "level-rises-without-node"
+        "The feature level rises while a node is down, which may have gone back \
+         (docs/internals/decisions/upgrades.md).";
 }

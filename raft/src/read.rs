@@ -130,6 +130,14 @@ impl Raft {
         matches!(self.catch_up, CatchUp::Done)
     }
 
+    /// Lets [`Self::poll_caught_up`] begin anew if it has succeeded, because the replica has fallen
+    /// behind again.
+    pub const fn restart_catch_up(&mut self) {
+        if matches!(self.catch_up, CatchUp::Done) {
+            self.catch_up = CatchUp::Unknown;
+        }
+    }
+
     pub(crate) fn handle_read_index(&mut self, from: NodeId, context: u64) {
         let asker = Asker { node: Some(from), context };
         if self.role == Role::Leader && self.progress.get(from).is_some() {

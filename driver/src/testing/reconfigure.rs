@@ -24,7 +24,8 @@ impl Cluster {
         self.store_topology(node, next.into())
     }
 
-    fn store_topology(&mut self, node: u32, next: Topology) -> Reply {
+    /// The same with the fields that a configuration lacks.
+    pub fn store_topology(&mut self, node: u32, next: Topology) -> Reply {
         let at = addr(node, 0);
         match self.core(at).store_topology(next, self.wall()) {
             Ok(command) => {

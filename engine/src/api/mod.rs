@@ -422,6 +422,19 @@ impl Effects {
     }
 }
 
+/// Whether a node lets its cluster raise the feature level without an operator.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum UpgradeConsent {
+    /// It does.
+    #[default]
+    Given,
+    /// It will, once it has caught up. Until then it may still have to go back.
+    Pending,
+    /// Only an operator finishes an upgrade.
+    Withheld,
+}
+
 /// The level of free space on a core's disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum DiskSpace {

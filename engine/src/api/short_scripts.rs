@@ -20,6 +20,12 @@ pub trait ShortScripts {
     /// Whether this drain has spent enough time on scripts. The others wait for the next one.
     fn is_late(&mut self) -> bool;
 
+    /// The time since the first script of this drain began, in microseconds, at the last call of
+    /// [`ShortScripts::is_late`]. It is only reported. Default: 0.
+    fn spent_us(&self) -> u64 {
+        0
+    }
+
     /// The version of the users by which calls are authorized. It never falls. A leader runs no
     /// script of a core that has a later one.
     fn users_version(&self) -> u64;

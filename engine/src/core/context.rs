@@ -25,9 +25,10 @@ use crate::group::turn::Tally;
 use crate::planted::{Bug, planted};
 use crate::request::{Outbox, Task, TaskOutcome};
 use crate::snapshot::state_queue::StateQueue;
+use crate::sorted::SortedSet;
 use crate::store::{DropQueue, stable_hash};
 use crate::values::cache::Cache;
-use crate::{CoreAddr, CoreConfig, DiskSpace, Effects, FeatureLevel, SlotId};
+use crate::{CoreAddr, CoreConfig, DiskSpace, Effects, FeatureLevel, SlotId, UpgradeConsent};
 
 /// Flushed keys dropped by one turn: about a hundred microseconds of it.
 const DROPPED_PER_TURN: usize = 512;
@@ -62,6 +63,11 @@ pub(super) struct Context {
     pub(super) space: DiskSpace,
     /// The tick in which another core last said that its disk is filling up.
     pub(super) short_of_space_at: Option<u64>,
+    /// See [`crate::Core::set_disk_nearly_full`].
+    pub(super) is_disk_nearly_full: bool,
+    /// See [`crate::Core::poll_fallen_behind`].
+    pub(super) fallen_behind: SortedSet<GroupId>,
+    pub(super) consent: UpgradeConsent,
     /// A command has waited in vain, and some shard has been without a leader ever since.
     pub(super) has_stalled: bool,
     /// See [`crate::Core::set_notifications`].

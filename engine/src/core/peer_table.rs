@@ -5,7 +5,7 @@ use ahash::RandomState;
 use coracle_raft::{GroupId, NodeId, Term};
 use hashbrown::HashMap;
 
-use crate::{CoreAddr, CoreConfig, DiskSpace, FeatureLevel, feature_level};
+use crate::{CoreAddr, CoreConfig, DiskSpace, FeatureLevel, UpgradeConsent, feature_level};
 
 /// The last known leader of a group.
 #[derive(Clone, Copy, Debug, Default)]
@@ -33,6 +33,8 @@ pub(super) struct Link {
     pub(super) space: (DiskSpace, u64),
     /// The tick in which it last answered a ping.
     pub(super) pong: Option<u64>,
+    /// Its last word about an upgrade on this link, and the tick of that.
+    pub(super) consent: Option<(UpgradeConsent, u64)>,
 }
 
 /// The links of a core, and its leader hints.
@@ -108,6 +110,7 @@ impl PeerTable {
     pub(super) fn note_loss(&mut self, addr: CoreAddr) -> bool {
         let Some(link) = self.links.get_mut(&addr) else { return false };
         (link.up, link.pong, link.losses) = (false, None, link.losses.wrapping_add(1));
+        link.consent = None;
         true
     }
 
@@ -120,6 +123,12 @@ impl PeerTable {
     pub(super) fn note_space(&mut self, from: CoreAddr, space: DiskSpace, tick: u64) {
         if let Some(link) = self.links.get_mut(&from) {
             link.space = (space, tick);
+        }
+    }
+
+    pub(super) fn note_consent(&mut self, from: CoreAddr, consent: UpgradeConsent, tick: u64) {
+        if let Some(link) = self.links.get_mut(&from) {
+            link.consent = Some((consent, tick));
         }
     }
 

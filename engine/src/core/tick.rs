@@ -2,7 +2,7 @@
 
 use coracle_raft::{Drain, GroupId};
 
-use crate::core::cluster::{quiescence, slowness, time};
+use crate::core::cluster::{quiescence, slowness, time, upgrade};
 use crate::core::maintenance::{backups, disk_space, memory};
 use crate::core::reads::leases;
 use crate::core::repair::{bucket_repair, consistency_check};
@@ -58,6 +58,8 @@ impl Core {
         self.entry_repairs.tick(ctx);
         disk_space::tick_space(ctx);
         memory::tick_memory(ctx);
+        upgrade::tick_consent(ctx);
+        self.commit_marks.tick(ctx);
         self.keyspace.scans.tick(ctx);
         self.checkpoints.release_values(ctx);
         for group in self.parked.groups() {

@@ -271,8 +271,8 @@ impl Workspace {
         match is_reached {
             true => Ok(()),
             false => Err(CommandError::Limit(format!(
-                "TRYAGAIN {what} once all nodes have started with this version; see 'coracle ctl \
-                 status'"
+                "TRYAGAIN {what} once all nodes have started with this version, and after \
+                 'coracle ctl upgrade finish' if the upgrade is held; see 'coracle ctl status'"
             ))),
         }
     }

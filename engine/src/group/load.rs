@@ -1,4 +1,4 @@
-//! The work that a replica has done, for `ctl top`.
+//! The work that a replica has done, for `ctl top` and `ctl balance`.
 
 use coracle_control::ShardLoad;
 
@@ -7,6 +7,12 @@ use crate::group::Group;
 impl Group {
     pub(crate) const fn load(&self) -> ShardLoad {
         self.load.get()
+    }
+
+    pub(crate) fn count_script_time(&self, usec: u64) {
+        let mut load = self.load.get();
+        load.script_us += usec;
+        self.load.set(load);
     }
 
     #[inline]

@@ -56,6 +56,31 @@ fn feeds_find_planted_bugs() {
 }
 
 #[test]
+fn safety_finds_planted_bugs() {
+    use crate::held_upgrade::*;
+    use crate::safety::*;
+    let full = a_full_follower_forwards_reads_and_is_no_part_of_a_majority;
+    let finished = an_operator_finishes_a_held_upgrade_once_all_nodes_run_it;
+    check(&[
+        (
+            Bug::LaggingVoterCounts,
+            a_voter_that_answers_and_stores_nothing_does_not_count as fn(),
+            "untrue",
+        ),
+        (Bug::DownNodeHasSpace, full, "not refused"),
+        (Bug::StepIgnoresZones, every_step_of_a_move_survives_any_zone, "a zone is fatal"),
+        (
+            Bug::RepairFillsSurvivors,
+            a_repair_waits_for_room_also_after_the_policy_has_ended,
+            "it is filled",
+        ),
+        (Bug::PolicyTrustsOneLink, a_node_that_others_hear_has_not_failed, "it is drained"),
+        (Bug::OnlyOwnConsentCounts, the_level_waits_until_the_last_node_has_caught_up, "has risen"),
+        (Bug::LevelRisesWithoutNode, finished, "has risen"),
+    ]);
+}
+
+#[test]
 fn guards_find_planted_bugs() {
     use crate::guards::*;
     check(&[

@@ -258,6 +258,12 @@ fn below_level_6_a_matching_pop_takes_nothing() {
     let tokens = pops.map(|pop| Worker::on(1).send(&mut cluster, &pop));
     cluster.run(8 * SECOND);
     assert_eq!(tokens.map(|token| cluster.answer(token)), [None; 2]);
+    // Only an operator ends this wait.
+    cluster.core_mut(addr(1, 0)).set_upgrade_consent(coracle_engine::UpgradeConsent::Withheld);
+    for token in tokens {
+        let reply = show(&cluster.wait(token));
+        assert!(reply.starts_with("-ERR") && reply.contains("upgrade finish"), "{reply}");
+    }
     assert_eq!(call(&mut cluster, 1, &format!("LLEN {A}")), ":1");
 }
 

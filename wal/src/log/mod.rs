@@ -104,6 +104,7 @@ pub struct Wal<D: Disk> {
     files_kept: usize,
     /// Whether a new file is created only if no segment is ready.
     is_saving_space: bool,
+    may_grow: bool,
     /// No segment task is wanted, and nothing that this depends on has changed since that was
     /// found: the files, the end of the closed batches, and the settings above.
     is_supplied: bool,
@@ -194,6 +195,7 @@ impl<D: Disk> Wal<D> {
             short_segment_bytes: 0,
             files_kept: 0,
             is_saving_space: false,
+            may_grow: true,
             is_supplied: false,
             task_running: false,
             is_taking_space: false,

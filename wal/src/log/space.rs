@@ -101,7 +101,10 @@ impl<D: Disk> Wal<D> {
         if let Some(old) = old.filter(|old| !old.reusable || old.file_bytes != next_bytes || many) {
             return Some(Job::Remove { name: old.name.clone() });
         }
-        if !wanted || (self.is_saving_space && old.is_none() && self.spare_count() > 0) {
+        let is_saving = self.is_saving_space && self.spare_count() > 0;
+        // A planned segment may have records already.
+        let is_at_limit = !self.may_grow && planned.is_none();
+        if !wanted || (old.is_none() && (is_saving || is_at_limit)) {
             return None;
         }
         let recycle = old.map(|old| old.name.clone());
@@ -131,6 +134,11 @@ impl<D: Disk> Wal<D> {
     /// segment is ready. It still recycles files that it no longer needs.
     pub const fn save_space(&mut self, is_saving: bool) {
         (self.is_saving_space, self.is_supplied) = (is_saving, false);
+    }
+
+    /// Sets whether the log may create files. If not, it fills up as it does on a full disk.
+    pub const fn allow_growth(&mut self, may_grow: bool) {
+        (self.may_grow, self.is_supplied) = (may_grow, false);
     }
 
     /// Bytes that can be written without allocating disk space: into prepared segments, and into

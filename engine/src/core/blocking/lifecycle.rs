@@ -8,10 +8,10 @@ use crate::core::Core;
 use crate::core::blocking::waiter::{State, Try, Verdict, Waiter};
 use crate::core::blocking::{Blocking, leader};
 use crate::core::maintenance::memory;
+use crate::core::requests::admission::lack_of_level;
 use crate::planted::{Bug, planted};
 use crate::request::{
-    self, ClientCommand, DURABLE, Origin, Task, TaskOutcome, cross_slot, not_configured,
-    not_upgraded, refused,
+    self, ClientCommand, DURABLE, Origin, Task, TaskOutcome, cross_slot, refused,
 };
 use crate::{ClientId, FeatureLevel, Reply, Unblock, Via, WallMillis};
 
@@ -93,12 +93,7 @@ impl Core {
     fn blocking_refusal(&mut self, task: &Task, bytes: usize) -> Option<TaskOutcome> {
         let ctx = &mut self.ctx;
         if ctx.config.map.level() < FeatureLevel::V4 {
-            let is_upgrading = ctx.peers.has_node_below(FeatureLevel::V4);
-            return Some(if is_upgrading {
-                not_upgraded("commands block")
-            } else {
-                not_configured()
-            });
+            return Some(lack_of_level(ctx, FeatureLevel::V4, "commands block"));
         }
         if task.via == Via::Core && ctx.spans_buckets(&task.command) {
             return Some(cross_slot());

@@ -8,29 +8,28 @@
 //! leaders that are even by core, and what the policy wants.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use coracle_control::{ALIVE_SECONDS, Configuration, FeatureLevel, Start, Topology};
+use coracle_control::{Configuration, FeatureLevel, Start, Topology};
 use coracle_raft::{GroupId, NodeId, Term};
 
 use crate::command::{
     BACKUP_KEY, Command, OTHER_KEYS, VALUE_BYTES_MAX, read_configuration, store_configuration,
 };
+use crate::core::cluster::failover::Failover;
 use crate::core::cluster::message::{self, Control};
-use crate::core::cluster::moves;
+use crate::core::cluster::policy::PolicyState;
+use crate::core::cluster::{moves, upgrade};
 use crate::core::context::Context;
 use crate::planted::{Bug, planted};
 use crate::request::TaskOutcome;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::{Store, ValueRef};
-use crate::{ClusterMap, CoreAddr, Reply, WallMillis, feature_level};
+use crate::{ClusterMap, CoreAddr, Reply, WallMillis};
 
 /// Ticks between two reports that groups have left the leaving nodes.
 const VACATED_TICKS: u64 = 4;
 /// Election timeouts without a leader after which the controller counts as lost.
 const LOST_AFTER_TIMEOUTS: u64 = 3;
-/// From this silence on, the policy does not count a node as alive.
-const NOT_ALIVE_MS: u64 = ALIVE_SECONDS as u64 * 1000;
 
 /// The state of configuration gossip on one core.
 #[derive(Debug, Default)]
@@ -47,8 +46,7 @@ pub(in crate::core) struct Controller {
     starts: SortedMap<NodeId, Start>,
     /// Groups that do not need the leaving nodes of the present configuration.
     vacated: SortedSet<GroupId>,
-    /// Leader only: when each node was last known to run, by the boot clock.
-    alive_at: SortedMap<NodeId, u64>,
+    pub(super) policy: PolicyState,
     /// The configuration that each other node follows, as it said last.
     followed: SortedMap<NodeId, u64>,
     /// The Unix time of the last backup in milliseconds, once the controller's leader has told it.
@@ -68,7 +66,11 @@ pub(in crate::core) fn has_lost_controller(ctx: &Context) -> bool {
 
 impl Controller {
     /// Once per tick. Returns a command for the controller; its outcome goes to [`Self::answered`].
-    pub(in crate::core) fn tick(&mut self, ctx: &mut Context) -> Option<Command> {
+    pub(in crate::core) fn tick(
+        &mut self,
+        ctx: &mut Context,
+        failover: &Failover,
+    ) -> Option<Command> {
         if !ctx.config.map.leaving().is_empty() && ctx.ticks.is_multiple_of(VACATED_TICKS) {
             self.tell_vacated(ctx);
         }
@@ -85,15 +87,15 @@ impl Controller {
         }
         let group = ctx.groups.get(ctx.config.map.controller());
         if !group.is_some_and(|group| group.leads()) {
-            self.alive_at.clear();
+            self.policy.pause();
         }
         let group = group.filter(|_| !self.is_waiting)?;
         let (stored, at) = (newest_stored(&group.store), WallMillis(ctx.clocks.own()));
         let command = if stored > self.newest(ctx).number {
             read_configuration(stored, at)
         } else if group.raft.can_read() && stored == ctx.config.map.number() {
-            let next = self.next_configuration(ctx, is_interval)?;
-            let mut next = ctx.config.map.topology().with(self.with_starts(ctx, next));
+            let next = self.next_configuration(ctx, failover, is_interval)?;
+            let mut next = next.with(self.with_starts(ctx, Configuration::clone(&next)));
             if stored == 0 && self.is_new_founder {
                 next = next.with_standalone_databases(true).spread_over_cores();
             }
@@ -108,6 +110,9 @@ impl Controller {
     /// Takes the answer to the command of [`Self::tick`]. A later tick retries a failure.
     pub(in crate::core) fn answered(&mut self, ctx: &mut Context, outcome: &TaskOutcome) {
         self.is_waiting = false;
+        self.policy.answered(
+            matches!(outcome, TaskOutcome::Done(Reply::Status(_))) || outcome.is_unknown(),
+        );
         match outcome {
             TaskOutcome::Done(Reply::Bulk(json)) => self.learn(ctx, json),
             TaskOutcome::Done(Reply::Value(json)) => self.learn(ctx, json.bytes()),
@@ -134,6 +139,12 @@ impl Controller {
         } else {
             match next.following(ctx.config.map.topology()) {
                 Err(invalid) => format!("ERR {invalid}"),
+                Ok(next)
+                    if next.level > ctx.config.map.level()
+                        && let Some(why) = upgrade::obstacle(ctx, next.level) =>
+                {
+                    format!("ERR the feature level cannot rise: {why}")
+                }
                 Ok(next) if next.encode().len() > VALUE_BYTES_MAX / 2 => {
                     format!("ERR the configuration has more than {} bytes", VALUE_BYTES_MAX / 2)
                 }
@@ -186,7 +197,6 @@ impl Controller {
         self.learned.take_if(|learned| learned.number <= map.number());
         self.vacated = SortedSet::new();
         self.starts.retain(|node, _| !map.configuration().removed.contains(&node.get()));
-        self.alive_at.retain(|&node, _| map.node(node).is_some());
         self.followed.retain(|&node, _| map.node(node).is_some());
         if ctx.config.is_controller_core() {
             self.tell_status(ctx);
@@ -286,49 +296,32 @@ impl Controller {
     }
 
     /// What the controller's leader stores by itself.
-    fn next_configuration(&mut self, ctx: &Context, is_interval: bool) -> Option<Configuration> {
-        let map = &ctx.config.map;
+    fn next_configuration(
+        &mut self,
+        ctx: &Context,
+        failover: &Failover,
+        is_interval: bool,
+    ) -> Option<Topology> {
+        let (map, now) = (&ctx.config.map, ctx.config.map.topology());
         if map.number() == 0 {
             let cluster_id = coracle_crc::crc32c(&ctx.config.seed.to_le_bytes());
             // The controller is founded only when all nodes know it.
-            let level = lowest_level(ctx).max(FeatureLevel::V1);
-            return Some(Configuration { cluster_id, level, ..map.first_configuration() });
-        }
-        // A node that is down may come back with an earlier version than it has reported.
-        let are_all_up = || ctx.controller_cores().into_iter().all(|to| ctx.peers.is_linked(to));
-        if is_interval && lowest_level(ctx) > map.level() && are_all_up() {
-            let (number, level) = (map.number() + 1, lowest_level(ctx));
-            return Some(Configuration {
-                number,
+            let level = upgrade::lowest_level(ctx).max(FeatureLevel::V1);
+            return Some(now.with(Configuration {
+                cluster_id,
                 level,
-                ..Configuration::clone(map.configuration())
-            });
+                ..map.first_configuration()
+            }));
+        }
+        if is_interval && let Some(level) = upgrade::agreed_level(ctx) {
+            let number = map.number() + 1;
+            return Some(now.with(Configuration { number, level, ..Configuration::clone(now) }));
         }
         if !map.leaving().is_empty() && self.vacated.len() > map.group_count() as usize {
-            return Some(map.configuration().without_leaving());
+            return Some(now.with(now.without_leaving()));
         }
-        is_interval.then(|| self.apply_policy(ctx).or_else(|| with_leaders_by_core(map)))?
-    }
-
-    /// Silence counts only while this core leads: before that, it may have been the one cut off.
-    fn apply_policy(&mut self, ctx: &Context) -> Option<Configuration> {
-        let (now, patience) =
-            (ctx.clocks.boot_ms(), 2 * u64::from(ctx.config.leads_interval_ticks));
-        let is_heard = |node| {
-            let link = ctx.peers.link(ctx.controller_at(node));
-            link.is_none_or(|link| link.up && ctx.ticks - link.heard <= patience)
-        };
-        for node in ctx.config.map.nodes() {
-            if is_heard(node.id) || !self.alive_at.contains_key(&node.id) {
-                self.alive_at.insert(node.id, now);
-            }
-        }
-        ctx.config.map.topology().by_policy(&|id| {
-            let node = NodeId::new(id);
-            let silent_ms = self.alive_at.get(&node).map_or(0, |at| now - at);
-            // A node that is not heard now is not alive, however briefly it has been watched.
-            Duration::from_millis(if is_heard(node) { 0 } else { silent_ms.max(NOT_ALIVE_MS) })
-        })
+        let by_core = || Some(now.with(with_leaders_by_core(map)?));
+        is_interval.then(|| self.policy.decide(ctx, failover).or_else(by_core))?
     }
 
     /// Records the starts that this core knows better.
@@ -370,12 +363,6 @@ fn tell_silent_nodes(ctx: &mut Context) {
         let message = configuration(ctx);
         silent.into_iter().for_each(|to| message::send_control(ctx, to, &message));
     }
-}
-
-/// The lowest feature level that the nodes have reported to this process.
-fn lowest_level(ctx: &Context) -> FeatureLevel {
-    let of = |to| feature_level(ctx.peers.version(to));
-    ctx.controller_cores().into_iter().map(of).fold(FeatureLevel::NEWEST, Ord::min)
 }
 
 fn configuration(ctx: &Context) -> Control {

@@ -12,11 +12,15 @@ use crate::core::context::Context;
 use crate::core::delays::Condition;
 use crate::core::memory_reports::MemoryLevel;
 use crate::group::term_ends::TermEnd;
-use crate::{Document, StoredDocument};
+use crate::{Document, StoredDocument, UpgradeConsent};
 
 /// The obstacles to a new replica, indexed by their codes in messages.
 const OBSTACLES: [Option<Obstacle>; 4] =
     [None, Some(Obstacle::Busy), Some(Obstacle::Memory), Some(Obstacle::Disk)];
+
+/// The consents to an upgrade, indexed likewise.
+const CONSENTS: [UpgradeConsent; 3] =
+    [UpgradeConsent::Given, UpgradeConsent::Pending, UpgradeConsent::Withheld];
 
 /// A message between cores about configurations, shard moves, documents, and their state.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,8 +72,9 @@ pub(in crate::core) enum Control {
         sent_ms: u64,
         condition: Condition,
     },
-    /// Only to a node of feature level 7.
+    /// Only to a node of feature level 7, like the next.
     Failover(Report),
+    Consent(UpgradeConsent),
 }
 
 /// A leader asks a present or future member for its [`Fitness`].
@@ -126,6 +131,7 @@ impl Control {
                 (12, [*sent_ms, it.write_ms].into_iter().chain(flags).collect())
             }
             Self::Failover(report) => (15, report.encode()),
+            Self::Consent(consent) => (18, vec![*consent as u64]),
             Self::DocumentVersion(Document::Users, version) => (8, vec![*version]),
             Self::DocumentVersion(Document::Settings, version) => (13, vec![*version]),
             Self::Document { document, cluster_id, stored } => {
@@ -197,6 +203,7 @@ impl Control {
                 Self::Condition { sent_ms, condition }
             }
             (15, words) => Self::Failover(Report::parse(words)?),
+            (18, &[code]) => Self::Consent(*CONSENTS.get(usize::try_from(code).ok()?)?),
             _ => return None,
         })
     }
@@ -239,7 +246,8 @@ mod tests {
             Control::Vacated { number: 4, groups: vec![group, GroupId::new(0)] },
             Control::Poll(Poll { group, membership, memory_bytes: u64::MAX }),
         ];
-        for message in messages.into_iter().chain(OBSTACLES.map(fitness).map(Control::Fitness)) {
+        let messages = messages.into_iter().chain(CONSENTS.map(Control::Consent));
+        for message in messages.chain(OBSTACLES.map(fitness).map(Control::Fitness)) {
             let payload = message.encode();
             assert_eq!(Control::parse(&payload.bytes()[..payload.len() - 1]), None);
             assert_eq!(Control::parse(payload.bytes()), Some(message));

@@ -35,6 +35,8 @@ const TRANSFER_TIMEOUTS: u64 = 3;
 #[derive(Debug, Default)]
 struct Move {
     term: Term,
+    /// The tick at which this leader has taken it up.
+    began: u64,
     /// A member has caught up if it reaches this entry before `goal_until` (thesis §4.2.1).
     goal: LogIndex,
     goal_until: u64,
@@ -117,6 +119,7 @@ impl Move {
             ready: ready.map(|(node, _)| node).chain([raft.node()]).collect(),
             willing: willing.collect(),
             unfit: self.unfit.keys().copied().collect(),
+            failed: Vec::new(),
         }
     }
 }
@@ -139,7 +142,7 @@ impl Moves {
         let (raft, open) = (&group.raft, self.open.get_or_default(id));
         if open.term != raft.term() {
             let checked_since = raft.last_index().next();
-            *open = Move { term: raft.term(), checked_since, ..Move::default() };
+            *open = Move { term: raft.term(), began: now, checked_since, ..Move::default() };
         }
         open.answers.retain(|_, (_, until)| *until > now);
         let was_paused = !open.unfit.is_empty();
@@ -162,8 +165,15 @@ impl Moves {
                 || disk_space::is_short_of_space(ctx, ctx.replica_at(id, node));
             (is_unfit, node != ctx.config.map.preferred_leader(id))
         });
-        let membership = raft.membership();
-        let step = next_step(membership, &desired, raft.node(), &survey).or_else(|| {
+        let (membership, zones) = (raft.membership(), ctx.config.map.configuration());
+        let has_failed = |&node: &NodeId| {
+            let at = ctx.replica_at(id, node);
+            let is_silent = now > open.began + timeout && !open.answers.contains_key(&node);
+            (node != raft.node() && (is_silent || !ctx.peers.is_linked(at)))
+                || disk_space::is_short_of_space(ctx, at)
+        };
+        survey.failed = membership.voters.iter().copied().filter(has_failed).collect();
+        let step = next_step(membership, &desired, raft.node(), &survey, zones).or_else(|| {
             let (voters, learners) = (membership.voters.clone(), membership.learners.clone());
             must_confirm(ctx, group).then_some(Step::Change(MembershipChange { voters, learners }))
         });

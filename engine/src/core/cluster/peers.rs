@@ -35,7 +35,7 @@ impl Core {
                     && ctx.is_replica(group, from);
                 if !is_meant || !level_gate::may_store(ctx, &message) {
                     ctx.counters.ignored_messages += 1;
-                } else if disk_space::has_space_for(ctx, &message)
+                } else if disk_space::has_space_for(ctx, group, &message)
                     && !self.replay.defers(group, &message)
                 {
                     if let Body::Append { entries, .. } = &message.body {

@@ -16,9 +16,14 @@ use crate::core::values::value_waiters;
 use crate::group::{Group, GroupState};
 use crate::planted::{Bug, planted};
 use crate::request::{Origin, Task};
-use crate::{CoreAddr, Reply, WallMillis};
+use crate::{CoreAddr, Reply, UpgradeConsent, WallMillis};
 
 impl Core {
+    /// Says whether this node lets the cluster raise its feature level by itself. Tell every core.
+    pub const fn set_upgrade_consent(&mut self, consent: UpgradeConsent) {
+        self.ctx.consent = consent;
+    }
+
     /// The command that stores `next` in the controller, to be given as a client's request on the
     /// plain port. Its answer is OK, or null if another configuration of that number came first.
     ///
@@ -108,6 +113,12 @@ impl Core {
         self.controller.last_backup_ms
     }
 
+    /// A decision of the auto policy with its cause, for the log. A change comes once it is stored,
+    /// and a reason to wait whenever it is new.
+    pub const fn take_policy_decision(&mut self) -> Option<String> {
+        self.controller.policy.take_text()
+    }
+
     /// Whether shards are being copied to this core.
     pub fn is_filling_replicas(&self) -> bool {
         self.replica_admission.is_busy(self.ctx.ticks)
@@ -184,6 +195,7 @@ impl Core {
                 ctx.delays.answered(from, sent_ms, condition, ctx.clocks.boot_ms());
             }
             Some(Control::Failover(report)) => self.failover.on_report(ctx, from.node, report),
+            Some(Control::Consent(consent)) => ctx.peers.note_consent(from, consent, ctx.ticks),
             Some(Control::DocumentVersion(document, version)) => {
                 self.gossip[document as usize].on_version(ctx, from, version);
             }
@@ -202,7 +214,7 @@ impl Core {
                 self.create_replica(id, raft);
             }
         }
-        if let Some(command) = self.controller.tick(&mut self.ctx) {
+        if let Some(command) = self.controller.tick(&mut self.ctx, &self.failover) {
             let at = WallMillis(self.ctx.clocks.own());
             self.route(Task::new(Origin::Controller, command, at, self.ctx.deadline()));
         }

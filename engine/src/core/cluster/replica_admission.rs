@@ -5,6 +5,8 @@ use coracle_raft::GroupId;
 
 use crate::core::cluster::message::{self, Control, Fitness, Poll};
 use crate::core::context::Context;
+use crate::core::maintenance::reserve;
+use crate::planted::{Bug, planted};
 use crate::sorted::SortedMap;
 use crate::{CoreAddr, DiskSpace};
 
@@ -44,7 +46,7 @@ impl ReplicaAdmission {
         } else if group == ctx.config.map.controller() {
             // It is small, and needed most when the cluster is full.
             None
-        } else if ctx.space != DiskSpace::Ample {
+        } else if ctx.space != DiskSpace::Ample || (ctx.is_disk_nearly_full && leaves_room(ctx)) {
             Some(Obstacle::Disk)
         } else {
             self.lacks_memory(ctx, poll).then_some(Obstacle::Memory)
@@ -76,8 +78,14 @@ impl ReplicaAdmission {
             ctx.memory_reports.reserved_elsewhere_bytes,
         ];
         let needed = coming.into_iter().fold(ctx.memory_bytes(), u64::saturating_add);
-        needed > ctx.config.memory_budget_bytes as u64
+        let margin = if leaves_room(ctx) { reserve::margin_bytes(ctx) } else { 0 };
+        needed.saturating_add(margin) > ctx.config.memory_budget_bytes as u64
     }
+}
+
+/// A blocked move is better than a node that refuses its clients.
+fn leaves_room(ctx: &Context) -> bool {
+    ctx.config.map.topology().moves_leave_room() && !planted(Bug::RepairFillsSurvivors)
 }
 
 /// The part of a replica of `memory_bytes` that has not arrived yet.

@@ -19,12 +19,23 @@ impl Core {
             scripts.iter_mut().for_each(|scripts| scripts.learn(&text));
         }
         while let Some(id) = self.coordinator.shared.short_passes.pop_front() {
+            let (before_us, mut slot) = (scripts.as_ref().map_or(0, |it| it.spent_us()), None);
             self.advance_attempt(id, |attempt, work| match scripts {
                 _ if attempt.stage != Stage::Evaluating => {}
-                Some(scripts) => attempt.run_short_pass(&mut **scripts, work),
+                Some(scripts) => {
+                    slot = attempt.batch.first().map(|it| it.task.command.slot());
+                    attempt.run_short_pass(&mut **scripts, work);
+                }
                 None => attempt.leave_core(Note::NeedsThread, work),
             });
-            if scripts.as_mut().is_some_and(|scripts| scripts.is_late()) {
+            let Some(scripts) = scripts else { continue };
+            let is_late = scripts.is_late();
+            if let Some(group) =
+                slot.and_then(|it| self.ctx.groups.get(self.ctx.config.map.group_of_slot(it)))
+            {
+                group.count_script_time(scripts.spent_us().saturating_sub(before_us));
+            }
+            if is_late {
                 self.coordinator.shared.is_late = true;
                 return;
             }

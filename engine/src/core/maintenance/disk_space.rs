@@ -7,8 +7,10 @@
 use coracle_raft::{Body, EntryKind, GroupId, Message, SendState, TransferError};
 
 use crate::api::peer::PeerMessage;
+use crate::core::cluster::voters;
 use crate::core::context::Context;
 use crate::core::maintenance::log_release;
+use crate::planted::{Bug, planted};
 use crate::{CoreAddr, DiskSpace};
 
 /// Ticks between two looks at leaderships that another disk could serve better.
@@ -99,22 +101,24 @@ fn is_recent(ctx: &Context, tick: u64) -> bool {
     ctx.ticks - tick <= REPORTS_MISSED_MAX * u64::from(ctx.config.leads_interval_ticks)
 }
 
-/// How full the disk of another core is, as far as is known.
+/// How full the disk of a core is, as far as is known.
 fn space_of(ctx: &Context, addr: CoreAddr) -> DiskSpace {
     match ctx.peers.link(addr).map(|link| link.space) {
+        _ if addr == ctx.config.addr => ctx.space,
         Some((space, tick)) if is_recent(ctx, tick) => space,
         _ => DiskSpace::Ample,
     }
 }
 
-/// Whether a majority of the group's replicas are at most that full.
+/// Whether a majority of the group's replicas are up, and at most that full.
 fn majority_has(ctx: &Context, id: GroupId, worst: DiskSpace) -> bool {
     let (mut replicas, mut with_space) = (0, 0);
     for &node in &ctx.groups[id].raft.membership().voters {
         let addr = ctx.replica_at(id, node);
-        let space = if addr == ctx.config.addr { ctx.space } else { space_of(ctx, addr) };
+        let is_up =
+            addr == ctx.config.addr || ctx.peers.is_linked(addr) || planted(Bug::DownNodeHasSpace);
         replicas += 1;
-        with_space += usize::from(space <= worst);
+        with_space += usize::from(is_up && space_of(ctx, addr) <= worst);
     }
     2 * with_space > replicas
 }
@@ -130,21 +134,30 @@ pub(in crate::core) fn has_disk_for(ctx: &Context, id: GroupId, adds_data: bool)
         false if id == ctx.config.map.controller() => (DiskSpace::Scarce, DiskSpace::Scarce),
         false => (DiskSpace::Low, DiskSpace::Scarce),
     };
-    ctx.space <= here && majority_has(ctx, id, majority)
+    // Without a full disk among its voters, a group that lacks a majority has another problem.
+    let mut voters = ctx.groups[id].raft.membership().voters.iter();
+    let all_have = voters.all(|&node| space_of(ctx, ctx.replica_at(id, node)) <= majority);
+    ctx.space <= here && (all_have || majority_has(ctx, id, majority))
 }
 
 /// Whether a message of a leader may go to the log: on a disk with space for elections only,
 /// nothing is taken but what needs no space.
-pub(in crate::core) fn has_space_for(ctx: &mut Context, message: &Message) -> bool {
+pub(in crate::core) fn has_space_for(ctx: &mut Context, id: GroupId, message: &Message) -> bool {
     let grows = match &message.body {
         Body::Append { entries, .. } => {
             entries.iter().any(|entry| entry.kind == EntryKind::Command)
         }
-        Body::Snapshot { .. } => true,
+        Body::Snapshot { .. } => {
+            voters::note_fallen_behind(ctx, id);
+            true
+        }
         _ => false,
     };
     let fits = !grows || ctx.space < DiskSpace::Out;
-    ctx.counters.dropped_disk += u64::from(!fits);
+    if !fits {
+        ctx.counters.dropped_disk += 1;
+        voters::note_fallen_behind(ctx, id);
+    }
     fits
 }
 

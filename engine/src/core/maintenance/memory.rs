@@ -18,6 +18,7 @@ use crate::core::Core;
 use crate::core::cluster::message::{Control, send_control};
 use crate::core::context::Context;
 use crate::core::maintenance::large_turns::LargeTurns;
+use crate::core::maintenance::reserve::reserve_bytes;
 use crate::core::memory_reports::MemoryLevel;
 use crate::core::removed_jobs::RemovedJobs;
 use crate::planted::{Bug, planted};
@@ -28,13 +29,6 @@ use crate::{CoreAddr, FeatureLevel, SlotId};
 const PUBLISHED_STEP_BYTES: u64 = 16 << 10;
 /// A follower counts as full until so many of its reports are missing.
 const REPORTS_MISSED_MAX: u64 = 3;
-/// The reserve for workers is one of so many parts of the budget.
-const RESERVE_PARTS: u64 = 8;
-/// The least reserve. Workers that connect add a few megabytes of overhead, and the budget shrinks
-/// by as much.
-const RESERVE_BYTES_MIN: u64 = 8 << 20;
-/// The least reserve takes nothing of this much, which is the smallest budget of a node.
-const UNRESERVED_BYTES: u64 = 12 << 20;
 /// The journals of a node take up to one of so many parts of the budget.
 const JOURNAL_PARTS: u64 = 32;
 /// The reserve applies if the backlog is at least one of so many parts of the budget.
@@ -180,6 +174,11 @@ impl Core {
         self.replay.goes_first = cores > 0 && budget.used_bytes() > budget.capacity_bytes() / 2;
     }
 
+    /// Whether this core refuses data for lack of memory: all of it, or more jobs for long queues.
+    pub fn is_memory_full(&self) -> bool {
+        level(&self.ctx) >= MemoryLevel::Low
+    }
+
     /// An estimate of the memory that a checkpoint needs: it copies one bucket at a time. This
     /// looks at every bucket.
     pub fn checkpoint_copy_bytes(&self) -> u64 {
@@ -277,12 +276,6 @@ fn backlog_bytes(ctx: &Context) -> u64 {
     backlog.bytes(ctx.config.map.nodes().len()) as u64
 }
 
-#[inline]
-fn reserve_bytes(capacity_bytes: u64) -> u64 {
-    let least = capacity_bytes.saturating_sub(UNRESERVED_BYTES).min(RESERVE_BYTES_MIN);
-    least.max(capacity_bytes / RESERVE_PARTS)
-}
-
 /// Repeats this core's report, and forgets those of silent nodes.
 pub(in crate::core) fn tick_memory(ctx: &mut Context) {
     let (now, interval) = (ctx.ticks, u64::from(ctx.config.leads_interval_ticks));
@@ -333,17 +326,4 @@ pub(in crate::core) fn note_memory(ctx: &mut Context, at: CoreAddr, level: Memor
     let cores = &mut ctx.memory_reports.short_cores;
     cores.retain(|&(known, ..)| known != at);
     cores.extend((level > MemoryLevel::Ample).then_some((at, level, ctx.ticks)));
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// An eighth of 24 MiB was gone when Celery's workers had connected, and they exited.
-    #[test]
-    fn a_small_node_reserves_more_than_an_eighth() {
-        for (capacity, want) in [(8, 1), (18, 6), (24, 8), (64, 8), (800, 100)] {
-            assert_eq!(reserve_bytes(capacity << 20), want << 20, "{capacity} MiB");
-        }
-    }
 }

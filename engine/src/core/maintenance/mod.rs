@@ -10,3 +10,4 @@ pub(super) mod large_turns;
 pub(super) mod log_release;
 pub(crate) mod memory;
 pub(super) mod replay;
+pub(super) mod reserve;

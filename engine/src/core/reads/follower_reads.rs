@@ -10,7 +10,7 @@ use crate::api::signal::ReadSignal;
 use crate::command::encoding::Op;
 use crate::core::context::Context;
 use crate::request::{Origin, Task};
-use crate::{CoreAddr, FeatureLevel, ReadMode, SlotId, Via};
+use crate::{CoreAddr, DiskSpace, FeatureLevel, ReadMode, SlotId, Via};
 
 /// Up to so many replicas, a follower and its leader are a quorum.
 const PAIR_IS_QUORUM_MAX: usize = 3;
@@ -19,6 +19,8 @@ const PAIR_IS_QUORUM_MAX: usize = 3;
 pub(in crate::core) fn is_possible(ctx: &Context, id: GroupId) -> bool {
     let leader = ctx.groups.get(id).and_then(|group| group.leader_for_read(ctx.ticks));
     ctx.config.map.level() >= FeatureLevel::V5
+        // It would wait for entries that it drops.
+        && ctx.space < DiskSpace::Out
         && leader.is_some_and(|node| ctx.peers.is_linked(ctx.replica_at(id, node)))
 }
 

@@ -5,6 +5,7 @@ use crate::command::encoding::Op;
 use crate::command::error::CommandError;
 use crate::command::step::Size;
 use crate::command::{Command, ENTRY_BYTES_MAX, is_client_id};
+use crate::core::cluster::upgrade::refusal_if_held;
 use crate::core::context::Context;
 use crate::request::{
     Origin, Task, TaskOutcome, not_configured, not_upgraded, overloaded, refused,
@@ -47,10 +48,8 @@ pub(in crate::core) fn coordinated_refusal(
 ) -> Option<TaskOutcome> {
     let level = ctx.config.map.level();
     if command.size() != Size::Small && level < FeatureLevel::V6 {
-        return Some(match ctx.peers.has_node_below(FeatureLevel::V6) {
-            true => not_upgraded("commands above 9 MiB and strings above 8 MiB work"),
-            false => not_configured(),
-        });
+        let what = "commands above 9 MiB and strings above 8 MiB work";
+        return Some(lack_of_level(ctx, FeatureLevel::V6, what));
     }
     let is_checked = command.has_tag()
         || (level < FeatureLevel::NEWEST && command.view().level() > FeatureLevel::V1);
@@ -65,14 +64,21 @@ fn level_refusal(ctx: &Context, command: &Command) -> Option<TaskOutcome> {
         return None;
     }
     let needed = Some(command.view().level()).filter(|&needed| needed > level)?;
-    let what = if command.has_tag() || command.op() == Op::NewClient {
-        "sessions begin"
-    } else if ctx.peers.has_node_below(needed) {
-        "this command works"
-    } else {
-        return Some(not_configured());
-    };
-    Some(not_upgraded(what))
+    if command.has_tag() || command.op() == Op::NewClient {
+        return refusal_if_held(ctx, needed).or_else(|| Some(not_upgraded("sessions begin")));
+    }
+    Some(lack_of_level(ctx, needed, "this command works"))
+}
+
+/// The refusal of what needs a higher feature level. `what` is a subject with its verb.
+pub(in crate::core) fn lack_of_level(
+    ctx: &Context,
+    needed: FeatureLevel,
+    what: &str,
+) -> TaskOutcome {
+    let is_upgrading = ctx.peers.has_node_below(needed);
+    refusal_if_held(ctx, needed)
+        .unwrap_or_else(|| if is_upgrading { not_upgraded(what) } else { not_configured() })
 }
 
 /// Refuses a client id that this cluster has not issued.

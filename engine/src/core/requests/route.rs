@@ -18,7 +18,7 @@ use crate::request::{
     Origin, Task, TaskOutcome, cross_slot, disk_full, not_served, out_of_memory, overloaded,
     queue_too_long, refused,
 };
-use crate::{CoreAddr, Database, FeatureLevel, Outcome, ReadMode, Reply, SlotId, Via};
+use crate::{CoreAddr, Database, DiskSpace, FeatureLevel, Outcome, ReadMode, Reply, SlotId, Via};
 
 /// Times a command is sent on at once before it waits for a tick.
 const HOPS_AT_ONCE_MAX: u8 = 3;
@@ -197,6 +197,7 @@ impl Core {
             && !task.is_pipelined
             && task.command.op() != Op::Backup
             && group.keeps_up(self.ctx.ticks)
+            && self.ctx.space < DiskSpace::Out
             && group.raft.leader().is_some()
             && group.may_serve()
     }

@@ -80,6 +80,12 @@ impl Failover {
         report.is_some_and(|it| it.contact(ctx.config.addr.node) == Contact::Silent)
     }
 
+    /// Whether some other node, which this one hears, says that it hears a node.
+    pub(super) fn is_heard_by_others(&self, ctx: &Context, node: NodeId) -> bool {
+        let mut others = self.nodes.reports(ctx).filter(|it| it.0 != ctx.config.addr.node);
+        others.any(|(_, report)| report.contact(node) >= Contact::Heard)
+    }
+
     fn tell_all(&mut self, ctx: &mut Context) {
         self.told = self.nodes.own.clone();
         ctx.controller_cores().into_iter().for_each(|to| self.tell(ctx, to));

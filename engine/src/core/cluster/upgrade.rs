@@ -1,0 +1,85 @@
+//! When the feature level may rise: all nodes have the new version, and all consent.
+//!
+//! A node withholds its consent until it has caught up, and for good if its operator wants to
+//! finish the upgrade by hand. Nothing about that is stored, so the earlier version can come back.
+//! While the level is not the newest, each core tells its peer cores in every interval.
+
+use crate::core::cluster::message::{Control, send_control};
+use crate::core::context::Context;
+use crate::planted::{Bug, planted};
+use crate::request::{TaskOutcome, refused};
+use crate::{CoreAddr, FeatureLevel, UpgradeConsent, feature_level};
+
+/// A consent lapses when so many repetitions are missing.
+const REPORTS_MISSED_MAX: u64 = 2;
+
+pub(in crate::core) fn tick_consent(ctx: &mut Context) {
+    let is_due = ctx.ticks.is_multiple_of(ctx.config.leads_interval_ticks.into());
+    if is_due && ctx.config.map.level() < FeatureLevel::NEWEST && ctx.config.map.number() > 0 {
+        for to in ctx.peer_cores() {
+            if ctx.peers.is_linked(to) && level_of(ctx, to) >= FeatureLevel::V7 {
+                send_control(ctx, to, &Control::Consent(ctx.consent));
+            }
+        }
+    }
+}
+
+/// The lowest feature level that the nodes have reported to this process.
+pub(super) fn lowest_level(ctx: &Context) -> FeatureLevel {
+    ctx.controller_cores()
+        .into_iter()
+        .map(|to| level_of(ctx, to))
+        .fold(FeatureLevel::NEWEST, Ord::min)
+}
+
+/// The level to which the cluster rises by itself now, if any. Earlier versions cannot object.
+pub(super) fn agreed_level(ctx: &Context) -> Option<FeatureLevel> {
+    let level = Some(lowest_level(ctx)).filter(|&level| level > ctx.config.map.level())?;
+    let consents = |to| {
+        consent_of(ctx, to) == Some(UpgradeConsent::Given)
+            || level_of(ctx, to) < FeatureLevel::V7
+            || planted(Bug::OnlyOwnConsentCounts)
+    };
+    let is_agreed = ctx.consent == UpgradeConsent::Given
+        && obstacle(ctx, level).is_none()
+        && ctx.controller_cores().into_iter().all(consents);
+    is_agreed.then_some(level)
+}
+
+/// Why the cluster cannot have a higher level now, whoever asks for it.
+pub(super) fn obstacle(ctx: &Context, level: FeatureLevel) -> Option<String> {
+    ctx.peer_cores().into_iter().find_map(|to| {
+        let node = to.node.get();
+        if !ctx.peers.is_linked(to) && !planted(Bug::LevelRisesWithoutNode) {
+            // It may come back with an earlier version than it has reported.
+            Some(format!("this node does not reach node {node}"))
+        } else {
+            let its = level_of(ctx, to);
+            (its < level).then(|| format!("node {node} has only feature level {its}"))
+        }
+    })
+}
+
+/// The refusal of a command that needs a higher level, if some node waits for its operator. A retry
+/// would not help.
+pub(in crate::core) fn refusal_if_held(ctx: &Context, needed: FeatureLevel) -> Option<TaskOutcome> {
+    let holds = |&to: &CoreAddr| consent_of(ctx, to) == Some(UpgradeConsent::Withheld);
+    let is_held = ctx.consent == UpgradeConsent::Withheld || ctx.peer_cores().iter().any(holds);
+    (is_held && ctx.config.map.number() > 0).then(|| {
+        refused(format!(
+            "ERR this command needs feature level {needed}, and the upgrade is held at level {}; \
+             upgrade all nodes, and run 'coracle ctl upgrade finish'",
+            ctx.config.map.level()
+        ))
+    })
+}
+
+fn consent_of(ctx: &Context, at: CoreAddr) -> Option<UpgradeConsent> {
+    let (consent, tick) = ctx.peers.link(at)?.consent?;
+    let patience = REPORTS_MISSED_MAX * u64::from(ctx.config.leads_interval_ticks);
+    (ctx.ticks - tick <= patience).then_some(consent)
+}
+
+fn level_of(ctx: &Context, at: CoreAddr) -> FeatureLevel {
+    feature_level(ctx.peers.version(at))
+}
