@@ -3,9 +3,10 @@
 
 use coracle_engine::Reply;
 
-use crate::common::client::Client;
+use crate::common::client::{Client, text};
 use crate::common::mount::Tmpfs;
 use crate::common::{Cluster, Node, Options, alone, wait_until};
+use crate::ctl_cluster::Ctl;
 
 /// A log that is not emptied before the disk is full, where it can be bypassed or not.
 const FLAGS: &str = "--wal-max-size 1GiB --wal-direct-io false";
@@ -251,6 +252,31 @@ fn a_full_follower_is_left_behind_and_catches_up() {
         offsets[0] != "0" && offsets.iter().all(|offset| *offset == offsets[0])
     });
     assert_eq!(cluster.nodes[2].client().run("GET k300"), Reply::Null);
+}
+
+/// A follower made one more file whenever it had none left, and so ignored its limit.
+#[test]
+fn a_follower_keeps_its_limit_until_that_is_raised() {
+    let _alone = alone();
+    let mut cluster = Cluster::prepare(&options(3, "--raft-leaders 1"));
+    cluster.nodes[2].set("--wal-segment-size", "10MiB");
+    cluster.nodes[2].set("--maxdisk", "120MiB");
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.wait_until_ready();
+    let (mut client, mut full) = (cluster.nodes[0].client(), cluster.nodes[2].client());
+    (0..600).for_each(|number| assert_eq!(set(&mut client, &format!("k{number}")), Reply::OK));
+    wait_until("it drops entries", || full.info::<u64>("coracle_dropped_disk") > 0);
+    assert!(full.info::<u64>("coracle_disk_used_bytes") <= 120 << 20);
+    assert_eq!(full.info::<String>("coracle_health"), "disk_full");
+    check(&mut full, 598..600);
+    let ctl = Ctl(cluster.nodes[0].ports.plain);
+    ctl.says("status", 0, "no node may fail");
+    ctl.says("status", 0, "the disk is full on node 3");
+    assert!(text(&full.run("CONFIG SET maxdisk 100mb")).contains("at least 120mb"));
+    assert_eq!(full.run("CONFIG SET maxdisk 1gb"), Reply::OK);
+    wait_until("it counts again", || ctl.json("status")["may_fail"] == 1);
+    cluster.nodes[1].kill();
+    assert_eq!(set(&mut client, "after"), Reply::OK);
 }
 
 /// All three nodes fill up together: refusals everywhere, deletes go on, and then writes.

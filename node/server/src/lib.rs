@@ -31,6 +31,7 @@ macro_rules! is_planted {
 
 mod access;
 mod admin;
+mod audit;
 mod background;
 mod broadcast;
 mod call;

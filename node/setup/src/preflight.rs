@@ -14,7 +14,7 @@ use coracle_ring::{Backend, Ring, RingConfig};
 use rustix::fs::{Access, access, statfs};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::config::{ByteSize, Config, cgroup_limit_bytes, usable_cpus};
+use crate::config::{ByteSize, Config, available_bytes, usable_cpus};
 use crate::data_dir::{chown_advice, is_used};
 use crate::fatal::{Exit, Fatal};
 use crate::open_files::{FIX, OWN_MIN, OpenFiles};
@@ -47,7 +47,7 @@ pub fn check(config: &mut Config) -> Result<Vec<String>, Fatal> {
     clock(SystemTime::now())?;
     open_files(config, &mut warnings)?;
     place(config, &mut warnings)?;
-    warnings.extend(memory(config.maxmemory_bytes, cgroup_limit_bytes()));
+    warnings.extend(memory(config.maxmemory_bytes, available_bytes()));
     Ok(warnings)
 }
 
@@ -196,8 +196,8 @@ fn open_files(config: &mut Config, warnings: &mut Vec<String>) -> Result<(), Fat
 fn memory(maxmemory_bytes: u64, limit_bytes: Option<u64>) -> Option<String> {
     let limit = ByteSize(limit_bytes.filter(|&limit| limit <= maxmemory_bytes)?);
     Some(format!(
-        "maxmemory is {}, but the cgroup allows only {limit}: the kernel may kill the node before \
-         it refuses writes; lower maxmemory, or give the container more memory",
+        "maxmemory is {}, but the machine or cgroup allows only {limit}: the kernel may kill the \
+         node before it refuses writes; lower maxmemory, or give it more memory",
         ByteSize(maxmemory_bytes)
     ))
 }

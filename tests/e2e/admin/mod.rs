@@ -1,5 +1,6 @@
 //! Administrative commands that treat the whole cluster as one server.
 
+mod audit;
 mod clients;
 mod monitor;
 mod settings;

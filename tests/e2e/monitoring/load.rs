@@ -134,6 +134,7 @@ fn a_node_records_its_history_without_visitors_and_keeps_it_over_a_crash() {
     node.wait_for_configuration(1);
     let mut client = node.client();
     wait_until("the file is read", || writes(&history(&mut client, "DAY")) == Some(50));
+    wait_until("so is the other", || writes(&history(&mut client, "RECENT")) == Some(50));
     let day = history(&mut client, "DAY 0");
     assert!(day.has_started && day.lost.contains(&3) && day.core_cpu_ms.len() == 1, "{day:?}");
     assert!(![day.elections, day.cpu_ms, day.memory_bytes, day.disk_bytes].contains(&0), "{day:?}");

@@ -127,7 +127,8 @@ fn once_upgraded(name: &str, outcome: Outcome, view: &NodeView<'_>) -> Outcome {
 /// The refusal of a command that needs feature level 6.
 pub(crate) fn not_upgraded(name: &str) -> Reply {
     Reply::Error(format!(
-        "ERR {name} works once all nodes have started with this version; see 'coracle ctl status'"
+        "ERR {name} works once all nodes have started with this version, and after 'coracle ctl \
+         upgrade finish' if the upgrade is held; see 'coracle ctl status'"
     ))
 }
 

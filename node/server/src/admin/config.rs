@@ -1,5 +1,8 @@
 //! `CONFIG`: settings under the names that Redis clients ask for. Those of `settings` are stored
-//! for the whole cluster, and `maxmemory` can be set on one node. Others need a restart.
+//! for the whole cluster, and `maxmemory` and `maxdisk` can be set on one node. Others need a
+//! restart, or cannot change.
+
+use std::ops::RangeInclusive;
 
 use coracle_engine::command::RowId;
 use coracle_engine::{Database, Document, Reply, matches_name};
@@ -8,12 +11,13 @@ use coracle_setup::data_dir::StoredSettings;
 
 use super::node_view::NodeView;
 use super::replies::{bulk, help, misuse, printable};
-use super::settings::Setting;
+use super::settings::{Setting, Settings};
 use crate::call::Call;
 use crate::clients::state::order_name;
 use crate::memory::NodeMemory;
 
 const MAXMEMORY: &str = "maxmemory";
+const MAXDISK: &str = "maxdisk";
 
 const HELP: &[&str] = &[
     "CONFIG <subcommand> [<arg> [value] ...]. Subcommands are:",
@@ -21,7 +25,7 @@ const HELP: &[&str] = &[
     "    Return settings whose names match.",
     "SET <name> <value> [<name> <value> ...]",
     "    Store notify-keyspace-events, slowlog-*, timeout or tracking-table-max-keys for the",
-    "    whole cluster. Change maxmemory on this node, until it restarts.",
+    "    whole cluster. Change maxmemory or maxdisk on this node, until it restarts.",
     "    Other settings are accepted if nothing changes.",
     "    Encoding thresholds, such as hash-max-listpack-entries, are kept and have no effect.",
     "UNSET <name> [<name> ...]",
@@ -38,6 +42,7 @@ pub(crate) struct SettingsChange {
     /// `None` removes the stored value.
     values: Vec<(Setting, Option<i64>)>,
     maxmemory: Option<u64>,
+    maxdisk: Option<u64>,
 }
 
 impl SettingsChange {
@@ -54,7 +59,8 @@ impl SettingsChange {
     }
 
     /// Sets what belongs to this node, once the rest can no longer fail.
-    pub(crate) fn finish(&self, memory: &NodeMemory) {
+    pub(crate) fn finish(&self, memory: &NodeMemory, settings: &Settings) {
+        self.maxdisk.into_iter().for_each(|bytes| settings.set_maxdisk_bytes(bytes));
         self.maxmemory.into_iter().for_each(|bytes| memory.set_limit_bytes(bytes));
     }
 
@@ -87,7 +93,7 @@ pub(super) fn execute(call: &Call<'_>, view: &NodeView<'_>) -> Result<SettingsCh
             for &(setting, value) in &change.values {
                 value.into_iter().for_each(|value| view.settings.set(setting, value));
             }
-            change.finish(view.memory);
+            change.finish(view.memory, view.settings);
             Reply::OK
         }
         (RowId::ConfigUnset, names @ [_, ..]) => return parse_unset(names),
@@ -119,6 +125,7 @@ fn settings(view: &NodeView<'_>) -> Vec<(&'static str, String)> {
         ("databases", Database::COUNT.to_string()),
         ("dir", config.data_dir.display().to_string()),
         ("maxclients", view.maxclients.to_string()),
+        (MAXDISK, view.settings.maxdisk_bytes().to_string()),
         (MAXMEMORY, view.memory.limit_bytes().to_string()),
         ("maxmemory-clients", view.memory.client_bytes_max().to_string()),
         ("maxmemory-policy", "noeviction".to_owned()),
@@ -155,7 +162,8 @@ fn parse_set(pairs: &[&[u8]], view: &NodeView<'_>) -> Result<SettingsChange, Rep
         if let Some(setting) = stored {
             let value = setting.parse(value).map_err(|why| failed(&name, &why))?;
             if !can_store(view) && !setting.can_be_local() && value != view.settings.get(setting) {
-                let why = "it can be changed once all nodes have started with this version; see \
+                let why = "it can be changed once all nodes have started with this version, and \
+                           after 'coracle ctl upgrade finish' if the upgrade is held; see \
                            'coracle ctl status'";
                 return Err(failed(&name, why));
             }
@@ -163,11 +171,17 @@ fn parse_set(pairs: &[&[u8]], view: &NodeView<'_>) -> Result<SettingsChange, Rep
             continue;
         }
         match settings.iter().find(is_meant) {
-            Some((MAXMEMORY, _)) => change.maxmemory = Some(parse_maxmemory(value, view)?),
+            Some((MAXMEMORY, _)) => {
+                change.maxmemory =
+                    Some(parse_limit(MAXMEMORY, value, view.config.maxmemory_range())?);
+            }
+            Some((MAXDISK, _)) => {
+                change.maxdisk = Some(parse_limit(MAXDISK, value, view.config.maxdisk_range())?);
+            }
             Some((_, current)) if current.as_bytes().eq_ignore_ascii_case(value) => {}
-            Some(_) => {
-                let why = "can't set immutable config; change the configuration file and restart";
-                return Err(failed(&name, why));
+            Some((known, _)) => {
+                let why = format!("can't set immutable config; {}", advice_for(known));
+                return Err(failed(&name, &why));
             }
             None => {
                 return Err(Reply::error(format!(
@@ -177,6 +191,20 @@ fn parse_set(pairs: &[&[u8]], view: &NodeView<'_>) -> Result<SettingsChange, Rep
         }
     }
     Ok(change)
+}
+
+/// Only some of the names that `CONFIG GET` shows are settings of a node.
+fn advice_for(name: &str) -> &'static str {
+    match name {
+        "maxmemory-policy" => {
+            "Coracle never evicts keys: give them a time to live, or raise maxmemory"
+        }
+        "appendfsync" | "appendonly" | "save" => "Coracle syncs every write before its reply",
+        "maxmemory-clients" => "it follows from maxmemory",
+        "databases" | "proto-max-bulk-len" => "it is fixed; see docs/limits.md",
+        "cluster-enabled" => "change plain_port_mode in the configuration file and restart",
+        _ => "change the configuration file and restart",
+    }
 }
 
 fn parse_unset(names: &[&[u8]]) -> Result<SettingsChange, Reply> {
@@ -191,9 +219,8 @@ fn parse_unset(names: &[&[u8]]) -> Result<SettingsChange, Reply> {
     Ok(change)
 }
 
-fn parse_maxmemory(value: &[u8], view: &NodeView<'_>) -> Result<u64, Reply> {
+fn parse_limit(name: &str, value: &[u8], range: RangeInclusive<u64>) -> Result<u64, Reply> {
     let size = str::from_utf8(value).ok().and_then(|text| text.parse().ok());
-    let range = view.config.maxmemory_range();
     let why = match size.map(ByteSize::bytes) {
         Some(bytes) if bytes == 0 || range.contains(&bytes) => return Ok(bytes),
         Some(bytes) if bytes < *range.start() => {
@@ -202,7 +229,7 @@ fn parse_maxmemory(value: &[u8], view: &NodeView<'_>) -> Result<u64, Reply> {
         Some(_) => format!("it must be at most {}gb", range.end() >> 30),
         None => "argument must be a memory value".to_owned(),
     };
-    Err(failed(MAXMEMORY, &why))
+    Err(failed(name, &why))
 }
 
 fn failed(name: &str, why: &str) -> Reply {

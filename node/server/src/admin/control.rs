@@ -1,6 +1,8 @@
 //! `KV.CONFIG` and `KV.STATUS`: the desired state of the cluster, and this core's actual one.
 
-use coracle_control::{CoreLoad, CoreReport, Topology};
+use std::collections::BTreeMap;
+
+use coracle_control::{CoreLoad, CoreReport, Topology, VoterReport};
 use coracle_engine::Reply;
 use coracle_engine::command::{self, Command, RowId, Spec};
 use serde::Serialize;
@@ -60,6 +62,7 @@ pub(super) fn status(view: &NodeView<'_>) -> Reply {
         #[serde(flatten)]
         report: CoreReport,
         load: CoreLoad,
+        voters: BTreeMap<u32, VoterReport>,
     }
     let mut load = (view.load)();
     (load.started_ms, load.clock_us) = (view.started.0, boot_ms() * 1000);
@@ -70,7 +73,8 @@ pub(super) fn status(view: &NodeView<'_>) -> Reply {
         version: Some(env!("CARGO_PKG_VERSION").to_owned()),
         ..(view.report)()
     };
-    Reply::Bulk(serde_json::to_vec(&Status { report, load }).expect("plain fields become JSON"))
+    let status = Status { report, load, voters: (view.voter_reports)() };
+    Reply::Bulk(serde_json::to_vec(&status).expect("plain fields become JSON"))
 }
 
 /// Answers `KV.STATUS HISTORY`. It has no name of its own, so that the users who could see the

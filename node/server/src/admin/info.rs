@@ -4,7 +4,9 @@ use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use coracle_engine::{CoreAddr, CoreId, CoreStats, Database, NodeInfo, Reply, Via, WallClocks};
+use coracle_engine::{
+    CoreAddr, CoreId, CoreStats, Database, FeatureLevel, NodeInfo, Reply, Via, WallClocks,
+};
 use coracle_setup::output::one_line;
 
 use super::cluster_mode::Visibility;
@@ -217,7 +219,7 @@ fn persistence(w: &mut Writer<'_>) {
     w.sum("coracle_checkpoints", |core| core.checkpoints);
     w.sum("coracle_checkpoints_failed", |core| core.checkpoints_failed);
     w.line("coracle_checkpoint_bytes", checkpoint_bytes);
-    w.line("maxdisk", w.view.config.maxdisk_bytes);
+    w.line("maxdisk", w.view.settings.maxdisk_bytes());
     w.line("coracle_disk_used_bytes", w.stats.log_bytes() + checkpoint_bytes);
     w.line(
         "coracle_disk_free_bytes",
@@ -380,6 +382,10 @@ fn cluster(w: &mut Writer<'_>) {
     w.line("coracle_configuration", w.view.map.number());
     w.line("coracle_address_outdated", u8::from(is_address_outdated(w.view)));
     w.line("coracle_feature_level", w.view.map.level());
+    w.line("coracle_newest_feature_level", FeatureLevel::NEWEST);
+    w.line("coracle_upgrade", if w.view.config.holds_upgrades() { "manual" } else { "auto" });
+    w.line("coracle_disk_nearly_full", u8::from(w.stats.is_disk_nearly_full));
+    w.line("coracle_memory_full", u8::from(w.stats.is_memory_full));
     w.line("coracle_users_version", w.view.users.current().version());
     w.line("coracle_password_file", w.view.config.security.password_file().word());
     let stored = w.view.settings.stored();

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use coracle_control::{CoreLoad, CoreReport, Topology};
+use coracle_control::{CoreLoad, CoreReport, Topology, VoterReport};
 use coracle_engine::command::Command;
 use coracle_engine::{ClusterMap, CoreAddr, Reply, SlotId, WallClocks, WallMillis};
 use coracle_raft::{GroupId, NodeId};
@@ -53,6 +53,8 @@ pub(crate) struct NodeView<'a> {
     pub(crate) voters: &'a dyn Fn(GroupId) -> Vec<NodeId>,
     /// The replicas that this core holds and leads, for `KV.STATUS`.
     pub(crate) report: &'a dyn Fn() -> CoreReport,
+    /// See [`coracle_engine::Core::voter_reports`].
+    pub(crate) voter_reports: &'a dyn Fn() -> std::collections::BTreeMap<u32, VoterReport>,
     /// Their work.
     pub(crate) load: &'a dyn Fn() -> CoreLoad,
     /// Builds the command that stores the next configuration; the error is the reply.

@@ -2,7 +2,7 @@
 //!
 //! Not here: the command (`config`), and how a change reaches the nodes (`clients::changes`).
 
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use coracle_engine::EventClasses;
@@ -154,13 +154,29 @@ fn parse_bytes(text: &[u8]) -> Option<i64> {
 pub(crate) struct Settings {
     values: [AtomicI64; ROWS.len()],
     stored: Mutex<StoredSettings>,
+    maxdisk_bytes: AtomicU64,
     timings: Arc<Timings>,
 }
 
 impl Settings {
     pub(crate) fn new(config: &Config, timings: Arc<Timings>) -> Self {
         let values = ROWS.each_ref().map(|row| AtomicI64::new((row.default)(config)));
-        Self { values, stored: Mutex::default(), timings }
+        Self {
+            values,
+            stored: Mutex::default(),
+            maxdisk_bytes: config.maxdisk_bytes.into(),
+            timings,
+        }
+    }
+
+    /// The current `maxdisk`, which belongs to this node and is not stored; 0 for none.
+    pub(crate) fn maxdisk_bytes(&self) -> u64 {
+        self.maxdisk_bytes.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_maxdisk_bytes(&self, bytes: u64) {
+        tracing::info!(target: "node", bytes, "maxdisk is changed until the next start");
+        self.maxdisk_bytes.store(bytes, Ordering::Relaxed);
     }
 
     pub(crate) fn notify_keyspace_events(&self) -> EventClasses {

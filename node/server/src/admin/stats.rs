@@ -24,6 +24,10 @@ pub(crate) struct NodeStats {
     pub(crate) hosted: BTreeSet<GroupId>,
     /// The numbers of those that it leads, and that commit nothing.
     pub(crate) stuck_groups: Vec<String>,
+    /// Some core's disk will soon refuse new data, or does.
+    pub(crate) is_disk_nearly_full: bool,
+    /// Some core refuses data for lack of memory.
+    pub(crate) is_memory_full: bool,
     /// The hits and misses of the reads of all cores.
     pub(crate) lookups: KeyLookups,
     /// The large commands that all cores have executed.

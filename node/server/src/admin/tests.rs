@@ -75,6 +75,7 @@ impl Fixture {
             leader_of,
             voters: &|group| self.config.map.replicas(group).collect(),
             report: &Default::default,
+            voter_reports: &Default::default,
             store_configuration: &|_| Err(Reply::error("TRYAGAIN")),
             dry_run: &|_| Reply::OK,
             is_reachable: &|addr| addr.node != NodeId::new(3),

@@ -18,6 +18,7 @@ use coracle_setup::error_kind::ErrorKind;
 
 use super::context::Context;
 use crate::admin::{Changed, SettingsChange, UserChange};
+use crate::audit::Entry;
 
 /// Changes that one core may have under way.
 const OPEN_MAX: usize = 256;
@@ -64,6 +65,7 @@ pub(crate) struct Changes {
 struct Queued {
     waiter: Waiter,
     change: Change,
+    entry: Entry,
     deadline: Instant,
 }
 
@@ -85,11 +87,12 @@ struct Applied {
 }
 
 /// Takes a change. [`take_finished`] returns its reply.
-pub(super) fn begin(waiter: Waiter, change: Change, context: &mut Context<'_>) {
+pub(super) fn begin(waiter: Waiter, change: Change, entry: Entry, context: &mut Context<'_>) {
     let (changes, document) = (&mut *context.changes, change.document());
     if context.core.config().map.level() < document.level() {
         let text = format!(
-            "TRYAGAIN {document} can be stored once all nodes have started with this version; see \
+            "TRYAGAIN {document} can be stored once all nodes have started with this version, and \
+             after 'coracle ctl upgrade finish' if the upgrade is held; see \
              'coracle ctl status'"
         );
         return changes.refused.push((waiter, Reply::Error(text)));
@@ -98,7 +101,7 @@ pub(super) fn begin(waiter: Waiter, change: Change, context: &mut Context<'_>) {
         let text = format!("TRYAGAIN {OPEN_MAX} changes of users or settings wait on this core");
         return changes.refused.push((waiter, Reply::Error(text)));
     }
-    changes.queue.push_back(Queued { waiter, change, deadline: Instant::now() + RETRY_MAX });
+    changes.queue.push_back(Queued { waiter, change, entry, deadline: Instant::now() + RETRY_MAX });
     if changes.queue.len() == 1 {
         attempt(context);
     }
@@ -107,8 +110,16 @@ pub(super) fn begin(waiter: Waiter, change: Change, context: &mut Context<'_>) {
 /// Takes the engine's reply with [`TOKEN`].
 pub(super) fn answered(answer: Reply, context: &mut Context<'_>) {
     let storing = context.changes.storing.take();
-    let change = &context.changes.queue.front().expect("it has sent the command").change;
+    let Queued { change, entry, .. } =
+        context.changes.queue.front().expect("it has sent the command");
     let document = change.document();
+    match (&storing, &answer) {
+        (Some(_), Reply::Error(text)) if ErrorKind::of(text) == ErrorKind::Uncertain => {
+            entry.log(&format!("{document} may have changed"));
+        }
+        (None, _) | (_, Reply::Null | Reply::Error(_)) => {}
+        _ => entry.log(&format!("{document} have changed")),
+    }
     let result = match (storing, answer) {
         (_, Reply::Error(text)) => Err(unavailable(document, text)),
         (Some(_), Reply::Null) if !is_planted!("concurrent-change-is-lost") => {
@@ -129,7 +140,7 @@ pub(super) fn answered(answer: Reply, context: &mut Context<'_>) {
     match result {
         Ok((version, reply)) => {
             if let Change::Settings(change) = change {
-                change.finish(context.shared.memory());
+                change.finish(context.shared.memory(), context.shared.settings());
             }
             let deadline = Instant::now() + SPREAD_MAX;
             changes.spreading.push(Spreading { waiter, document, version, reply, deadline });

@@ -16,6 +16,7 @@ use super::transaction::Keyless;
 use super::{refusals, stopping};
 use crate::access::authorize;
 use crate::admin::{self, NodeView, Outcome};
+use crate::audit::Entry;
 use crate::call::Call;
 use crate::scripts::Action;
 
@@ -68,11 +69,17 @@ pub(super) fn run(connection: &mut Connection, call: &Call<'_>, context: &mut Co
         Outcome::UserChange(change) => {
             let sender = connection.state.user.user().cloned().expect("it was authorized");
             let waiter = (connection.expect_exclusive(), None);
-            changes::begin(waiter, Change::Users(change, sender), context);
+            let entry = Entry::of(call, &connection.state);
+            changes::begin(waiter, Change::Users(change, sender), entry, context);
         }
         Outcome::SettingsChange(change) => {
             let waiter = (connection.expect_exclusive(), None);
-            changes::begin(waiter, Change::Settings(change), context);
+            changes::begin(
+                waiter,
+                Change::Settings(change),
+                Entry::of(call, &connection.state),
+                context,
+            );
         }
         Outcome::Monitor => context.monitors.add(connection),
         Outcome::Pause(change) => {
@@ -96,6 +103,15 @@ fn shows_unsynced(id: RowId, context: &Context<'_>) -> bool {
 /// Calls its handler.
 pub(super) fn execute(call: &Call<'_>, state: &mut ClientState, context: &Context<'_>) -> Outcome {
     let outcome = with_view(context, |view| admin::execute(call, state, view));
+    match (call.id, &outcome) {
+        (RowId::ConfigSet, Outcome::Reply(Reply::Status(_))) => {
+            Entry::of(call, state).log("settings of this node are set");
+        }
+        (RowId::KvConfigSet | RowId::KvLoadAbandon, Outcome::Engine(_)) => {
+            Entry::of(call, state).log("a new configuration is requested");
+        }
+        _ => {}
+    }
     if call.id == RowId::Select {
         context.shared.failover().note_database(state.selection.database());
     }
@@ -122,6 +138,7 @@ pub(super) fn with_view<T>(context: &Context<'_>, look: impl FnOnce(&NodeView<'_
         leader_of: &|group| core.leader_of(group),
         voters: &|group| core.voters(group),
         report: &|| core.report(),
+        voter_reports: &|| core.voter_reports(),
         load: &|| core.load(),
         store_configuration: &|next| core.store_topology(next, context.now),
         dry_run: &|frames| context.peers.dry_run(frames, context.shared),
@@ -171,9 +188,14 @@ pub(super) fn complete(
             }
             if has_pubsub || !effects.changes.is_empty() {
                 let token = *token.get_or_insert_with(|| connection.expect(ReplyShape::Plain, 0));
-                for (position, change) in effects.changes.clone() {
+                for (position, change, entry) in effects.changes.clone() {
                     connection.replies.make_exclusive();
-                    changes::begin((token, Some(position)), Change::Settings(change), context);
+                    changes::begin(
+                        (token, Some(position)),
+                        Change::Settings(change),
+                        entry,
+                        context,
+                    );
                 }
                 let Some(whole) = effects.finish(connection, token, replies, context.pubsub) else {
                     return;
@@ -250,6 +272,7 @@ fn answer_part(
         return match scripts.manage(call) {
             Action::Answer(reply) => reply,
             Action::FlushOthers => {
+                Entry::of(call, state).log("scripts are flushed");
                 if context.pubsub.shares_scripts() {
                     context.pubsub.flush_scripts(None);
                 }
@@ -261,12 +284,12 @@ fn answer_part(
     match execute(call, state, context) {
         Outcome::Reply(mut reply) if call.id == RowId::ConfigGet => {
             let config = context.shared.config();
-            effects.changes.iter().for_each(|(_, change)| change.show_in(&mut reply, config));
+            effects.changes.iter().for_each(|(_, change, _)| change.show_in(&mut reply, config));
             reply
         }
         Outcome::Reply(reply) => reply,
         Outcome::SettingsChange(change) => {
-            effects.changes.push((position, change));
+            effects.changes.push((position, change, Entry::of(call, state)));
             Reply::OK
         }
         _ => admin::waits_for_cores(),

@@ -1,5 +1,7 @@
 //! Hands admitted commands on keys and scripts to the engine.
 
+use std::sync::atomic::Ordering;
+
 use coracle_engine::command::{Access, Command, ReplyShape, RowId, Scope, Spec};
 use coracle_engine::{Input, Reply, ReplySize, Request};
 use coracle_net::resp::Protocol;
@@ -13,6 +15,7 @@ use super::state::ClientState;
 use super::tracking::commands as tracking;
 use super::waiting::{Begun, Body, Progress};
 use super::{blocked, client_ids, exec, gates, large_commands, refusals, scripts};
+use crate::audit::Entry;
 use crate::call::Call;
 
 /// Decodes and submits a command that is no part of a transaction.
@@ -59,6 +62,9 @@ fn submit_decoded(
     if call.id == RowId::KvSession {
         return client_ids::ask(connection, command, context);
     }
+    if matches!(call.id, RowId::FlushAll | RowId::FlushDb) {
+        note_flush(connection, call, context);
+    }
     if call.id == RowId::KvOnce
         && let Err(refusal) = client_ids::check(connection, call.args, context)
     {
@@ -90,6 +96,12 @@ fn submit_decoded(
     if call.treatment.is_pop {
         connection.replies.note_pop();
     }
+}
+
+#[cold]
+fn note_flush(connection: &Connection, call: &Call<'_>, context: &Context<'_>) {
+    Entry::of(call, &connection.state).log("a flush of keys begins");
+    context.shared.timings().flushes.fetch_add(1, Ordering::Relaxed);
 }
 
 /// Leaves out a command of a client that is gone, if it is of no use without its reply. Returns

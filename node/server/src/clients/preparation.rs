@@ -71,7 +71,8 @@ pub(super) fn refusal(context: &Context<'_>) -> Reply {
         }
         false => {
             "TRYAGAIN notifications and tracking work once all nodes have started with this \
-             version; see 'coracle ctl status'"
+             version, and after 'coracle ctl upgrade finish' if the upgrade is held; see 'coracle \
+             ctl status'"
         }
     })
 }

@@ -17,7 +17,11 @@ pub(super) fn manage(
     context: &mut Context<'_>,
 ) -> Begun {
     look_up(connection, call, progress, context)?;
-    match context.shared.scripts().manage(call) {
+    let action = context.shared.scripts().manage(call);
+    if matches!(action, Action::FlushOthers) {
+        crate::audit::Entry::of(call, &connection.state).log("scripts are flushed");
+    }
+    match action {
         Action::Answer(reply) => connection.answer(reply),
         Action::FlushOthers if context.pubsub.shares_scripts() => {
             context.pubsub.flush_scripts(Some(connection.expect_exclusive()));

@@ -6,6 +6,7 @@
 
 mod arrivals;
 mod clock_warnings;
+mod cluster;
 mod failover;
 mod held_clients;
 mod mail;
@@ -487,6 +488,7 @@ impl EventLoop {
     fn on_tick(&mut self, now: WallMillis) {
         self.ticks += 1;
         failover::tick(self.ticks, &mut self.core, &self.clients, &self.shared);
+        cluster::tick(&mut self.core, &self.shared);
         // The core compares the two clocks, and the turn may have stalled since `now`.
         let (boot, at) = boot_and_wall();
         self.core.handle(Input::Boot(boot));
@@ -498,7 +500,11 @@ impl EventLoop {
         let is_slow = |it: CoreAddr| it.node != self.me.node && self.core.is_slow(it.node);
         self.pubsub.tick(|core| self.peers.reaches(core), is_slow);
         self.pubsub.tick_sharing(self.me.core.0 == 0, &self.shared);
-        self.storage.tick(&mut self.core);
+        self.storage.tick(
+            &mut self.core,
+            self.shared.config(),
+            self.shared.settings().maxdisk_bytes(),
+        );
         self.reserve_files(now);
         self.with_clients(now, Clients::tick);
         self.script_tasks.check_waiters(&mut self.core);

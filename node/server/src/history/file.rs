@@ -1,4 +1,5 @@
-//! `history.jsonl`: the points of the last day, so that they outlive the crash that they explain.
+//! `history.jsonl` and `history-recent.jsonl`: the points of one resolution, so that they outlive
+//! the crash that they explain.
 //!
 //! Nothing depends on the file. It is never synced, and a damaged line costs only its own point.
 
@@ -6,7 +7,7 @@ use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 
-use super::point::HistoryPoint;
+use super::point::{HistoryPoint, Resolution};
 
 /// The file is written anew when so much has been appended, and so loses its old lines.
 const APPENDED_BYTES_MAX: usize = 1 << 20;
@@ -20,8 +21,10 @@ pub(crate) struct HistoryFile {
 }
 
 impl HistoryFile {
-    pub(crate) fn new(data_dir: &Path) -> Self {
-        Self { path: data_dir.join("history.jsonl"), open: None }
+    pub(crate) fn new(data_dir: &Path, resolution: Resolution) -> Self {
+        let name =
+            if resolution == Resolution::Day { "history.jsonl" } else { "history-recent.jsonl" };
+        Self { path: data_dir.join(name), open: None }
     }
 
     /// The readable points in the order written. A later one replaces one of the same time.
@@ -31,7 +34,7 @@ impl HistoryFile {
         if let Err(error) = File::open(&self.path).and_then(read)
             && error.kind() != io::ErrorKind::NotFound
         {
-            tracing::warn!(target: "node", %error, "cannot read the history of the last day");
+            tracing::warn!(target: "node", %error, "cannot read the history of the load");
         }
         HistoryPoint::parse_all(&coracle_text::decode(&bytes)).collect()
     }
@@ -71,7 +74,7 @@ mod tests {
     #[test]
     fn the_file_stays_small_and_damage_costs_one_line() {
         let dir = tempfile::tempdir().unwrap();
-        let mut file = HistoryFile::new(dir.path());
+        let mut file = HistoryFile::new(dir.path(), Resolution::Day);
         assert_eq!(file.read(), []);
         let point = |time_ms| HistoryPoint {
             time_ms,

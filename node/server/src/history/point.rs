@@ -13,7 +13,7 @@ use crate::histogram::Histogram;
 pub enum Resolution {
     /// Five minutes, in steps of two seconds.
     Recent,
-    /// A day, in steps of a minute. It outlives a restart.
+    /// A day, in steps of a minute.
     Day,
 }
 
@@ -54,6 +54,15 @@ pub struct HistoryPoint {
     pub memory_bytes: u64,
     /// The highest size of logs and checkpoints.
     pub disk_bytes: u64,
+    /// The keys of all its replicas at the end. Earlier versions lack this and the next two.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keys: Option<u64>,
+    /// Error replies, without those that are part of a protocol: `MOVED` and `NOSCRIPT`.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub errors: u64,
+    /// The `FLUSHALL` and `FLUSHDB` of its clients.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub flushes: u64,
     /// The elections that the node has won.
     pub elections: u64,
     /// The active nodes that it had reached before, and did not reach.
@@ -84,6 +93,9 @@ impl HistoryPoint {
         self.elapsed_ms = self.elapsed_ms.saturating_add(other.elapsed_ms);
         self.cpu_ms = self.cpu_ms.saturating_add(other.cpu_ms);
         self.elections = self.elections.saturating_add(other.elections);
+        self.errors = self.errors.saturating_add(other.errors);
+        self.flushes = self.flushes.saturating_add(other.flushes);
+        self.keys = other.keys.or(self.keys);
         self.memory_bytes = self.memory_bytes.max(other.memory_bytes);
         self.disk_bytes = self.disk_bytes.max(other.disk_bytes);
         self.lost.extend(&other.lost);
@@ -93,6 +105,10 @@ impl HistoryPoint {
     pub(crate) fn line(&self) -> String {
         serde_json::to_string(self).expect("plain fields become JSON") + "\n"
     }
+}
+
+const fn is_zero(count: &u64) -> bool {
+    *count == 0
 }
 
 fn add_each(sums: &mut Vec<u64>, more: &[u64]) {

@@ -2,7 +2,10 @@
 //! is a counter, and any other a gauge. `tests/e2e/monitoring` keeps docs/metrics.md and the files
 //! in deploy/ in step with this.
 
-use coracle_engine::{ClusterMap, DiskSpace, WallMillis};
+use std::collections::BTreeSet;
+
+use coracle_control::{NodeState, Safety};
+use coracle_engine::{ClusterMap, DiskSpace, FeatureLevel, WallMillis};
 use coracle_raft::GroupId;
 use coracle_setup::config::Config;
 use coracle_setup::output::printable;
@@ -19,6 +22,8 @@ pub(super) struct Node<'a> {
     pub(super) map: &'a ClusterMap,
     /// See [`Shared::led_groups`].
     pub(super) led: &'a [(GroupId, bool)],
+    /// See [`Shared::safety`].
+    pub(super) safety: Option<Safety>,
     pub(super) process: ProcessUse,
     pub(super) started: WallMillis,
 }
@@ -234,6 +239,9 @@ const OF_CORES: &[(&str, &str, Number)] = &[
     ("coracle_value_cache_bytes", "Memory for values that were read from the log.", |c| {
         c.stats.value_cache_bytes
     }),
+    ("coracle_disk_nearly_full", "1 if the disk will soon refuse new data, or does.", |c| {
+        c.service.is_disk_nearly_full.into()
+    }),
     ("coracle_log_bytes", "Size of the log files.", |c| c.disk.log_bytes),
     ("coracle_log_live_bytes", "Bytes of the log that hold values in use.", |c| c.stats.live_bytes),
     ("coracle_log_moved_bytes_total", "Bytes of values moved out of old segments.", |c| {
@@ -322,6 +330,7 @@ pub(super) fn histograms(shared: &Shared) -> Vec<Family<Histogram>> {
 pub(super) fn families(node: &Node<'_>) -> Vec<Family> {
     let mut families = of_node(node);
     families.extend(of_cluster(node));
+    families.extend(of_safety(node));
     families.extend(of_cores(node.sample));
     families
 }
@@ -459,6 +468,35 @@ fn of_cluster(&Node { sample, map, config, led, .. }: &Node<'_>) -> Vec<Family> 
             "coracle_clock_error_seconds",
             "How far the clock is ahead of the majority. Absent while no majority agrees.",
             sample.clock_error_ms.map(|error_ms| error_ms as f64 / 1000.0),
+        ),
+    ]
+}
+
+fn of_safety(Node { map, safety, .. }: &Node<'_>) -> Vec<Family> {
+    let active = map.configuration().nodes.values().filter(|it| it.state == NodeState::Active);
+    let zones = BTreeSet::from_iter(active.filter_map(|node| node.zone.as_ref()));
+    let zone = |name: &String| Series {
+        labels: vec![("zone", printable(name.as_bytes()).into_owned())],
+        value: f64::from(safety.as_ref().is_some_and(|it| it.fatal_zones.contains(name))),
+    };
+    let may_fail = safety.as_ref().map(|it| it.nodes_may_fail).filter(|&it| it < usize::MAX);
+    let level = |level: FeatureLevel| Some(f64::from(level.get()));
+    vec![
+        single(
+            "coracle_nodes_may_fail",
+            "How many more nodes may fail before a shard that is led here stops.",
+            may_fail.map(|count| count as f64),
+        ),
+        Family {
+            name: "coracle_zone_fatal",
+            help: "1 if a group that is led here would stop without this zone, otherwise 0.",
+            series: zones.into_iter().map(zone).collect(),
+        },
+        single("coracle_feature_level", "The feature level of the cluster.", level(map.level())),
+        single(
+            "coracle_newest_feature_level",
+            "The feature level of this node's version.",
+            level(FeatureLevel::NEWEST),
         ),
     ]
 }

@@ -23,6 +23,7 @@ pub(super) fn render(shared: &Shared) -> String {
         config: shared.config(),
         map: &shared.layouts().current(),
         led: &Vec::from_iter(shared.led_groups()),
+        safety: shared.safety(),
         process: ProcessUse::now(),
         started: shared.started(),
     };
@@ -100,7 +101,8 @@ mod tests {
 
     fn text(config: &Config, sample: &Sample) -> String {
         let (process, started) = (ProcessUse::default(), WallMillis(1500));
-        let node = Node { sample, config, map: &config.map, led: &[], process, started };
+        let node =
+            Node { sample, config, map: &config.map, led: &[], safety: None, process, started };
         encode(Scrape { numbers: catalog::families(&node), histograms: Vec::new() })
     }
 

@@ -1,6 +1,8 @@
 //! The thread that records the node's history from what the cores publish.
 
 use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -12,7 +14,7 @@ use crate::histogram::Histogram;
 use crate::history::{HistoryFile, HistoryPoint, Resolution};
 use crate::shared::{CoreSample, Sample, Shared};
 
-/// A restart loses at most so much of the history.
+/// A restart loses at most so much of the current minute.
 const SAVE_MS: u64 = 10_000;
 
 /// The counters of the process at one moment.
@@ -21,11 +23,16 @@ struct Reading {
     sample: Sample,
     histograms: Vec<(&'static str, Histogram)>,
     cpu_seconds: f64,
+    errors: u64,
+    flushes: u64,
 }
 
 /// Records for ever, on the calling thread.
-pub(crate) fn record_history(shared: &Shared, mut file: HistoryFile) {
+pub(crate) fn record_history(shared: &Shared, data_dir: &Path) {
     let (history, mut last) = (&shared.timings().history, Reading::of(shared));
+    let [mut recent, mut file] =
+        [Resolution::Recent, Resolution::Day].map(|it| HistoryFile::new(data_dir, it));
+    recent.read().iter().for_each(|point| history.put(Resolution::Recent, point));
     let saved = file.read().into_iter().inspect(|point| history.put(Resolution::Day, point));
     let mut minute = saved.fold(HistoryPoint::default(), |_, later| later);
     let (mut met, mut has_started, mut has_failed) = (BTreeSet::new(), true, false);
@@ -40,6 +47,8 @@ pub(crate) fn record_history(shared: &Shared, mut file: HistoryFile) {
         let point = HistoryPoint { time_ms, lost, has_started, ..next.since(&last) };
         (last, has_started) = (next, false);
         history.put(Resolution::Recent, &point);
+        // A disk that refuses this also refuses the other file, which is logged.
+        let _ = recent.save(&point, || history.since(Resolution::Recent, 0));
         let time_ms = time_ms / minute_ms * minute_ms;
         if minute.time_ms != time_ms {
             minute = HistoryPoint { time_ms, ..HistoryPoint::default() };
@@ -73,7 +82,11 @@ impl Reading {
         let ProcessUse { user_seconds, system_seconds, .. } = ProcessUse::now();
         // The other commands include the polls of the console.
         let histograms = shared.timings().counters.histograms().filter(|it| it.0 != "other");
+        let errors = shared.timings().errors.sum();
+        let expected = ["MOVED", "NOSCRIPT"].iter().filter_map(|code| errors.by_code.get(*code));
         Self {
+            errors: errors.total - expected.sum::<u64>(),
+            flushes: shared.timings().flushes.load(Ordering::Relaxed),
             at: Instant::now(),
             sample: shared.sample(),
             histograms: histograms.collect(),
@@ -102,6 +115,10 @@ impl Reading {
             core_cpu_ms: busy.collect(),
             memory_bytes: self.sum(|core| core.stats.memory_bytes) + self.sample.overhead_bytes,
             disk_bytes: self.sum(|core| core.disk.log_bytes + core.disk.checkpoint_bytes),
+            keys: self.sample.cores.iter().map(|core| core.map(|it| it.stats.keys)).sum(),
+            // `CONFIG RESETSTAT` lowers the count.
+            errors: self.errors.saturating_sub(before.errors),
+            flushes: self.flushes - before.flushes,
             elections: elections(self) - elections(before),
             ..HistoryPoint::default()
         }

@@ -85,7 +85,14 @@ impl CoreInterpreter {
             (self.users_generation, self.users) = (users.generation(), users.current());
             self.caller = None;
         }
-        Drain { core: self, scripts, tasks, began: None, command_began: None }
+        Drain {
+            core: self,
+            scripts,
+            tasks,
+            began: None,
+            command_began: None,
+            spent: Duration::ZERO,
+        }
     }
 
     /// Short scripts come with their text, which is faster to compare than to hash.
@@ -125,6 +132,8 @@ pub(crate) struct Drain<'a> {
     began: Option<Instant>,
     /// The scripts of one command share their time limit.
     command_began: Option<Instant>,
+    /// The time from `began` to the last look at the clock.
+    spent: Duration,
 }
 
 impl Drain<'_> {
@@ -194,7 +203,12 @@ impl ShortScripts for Drain<'_> {
     }
 
     fn is_late(&mut self) -> bool {
-        self.began.is_some_and(|began| began.elapsed() >= DRAIN_TIME)
+        self.spent = self.began.map_or(Duration::ZERO, |began| began.elapsed());
+        self.spent >= DRAIN_TIME
+    }
+
+    fn spent_us(&self) -> u64 {
+        self.spent.as_micros() as u64
     }
 
     fn users_version(&self) -> u64 {

@@ -1,9 +1,11 @@
-//! Finds *stuck* groups: their leader has entries that wait, and its commit index does not move.
+//! Watches the groups that a core leads: how safe they are, and which are *stuck*. A stuck group's
+//! leader has entries that wait, and its commit index does not move.
 //!
 //! Raft does not notice that, as long as a majority answers the leader's heartbeats.
 
 use std::collections::BTreeMap;
 
+use coracle_control::Safety;
 use coracle_engine::Core;
 use coracle_raft::{GroupId, LogIndex, Role};
 
@@ -16,6 +18,9 @@ pub(super) struct Commits {
     ticks: u64,
     /// Each group with its wait, if it has uncommitted entries.
     led: BTreeMap<GroupId, Option<Wait>>,
+    /// What all of them survive. The loss of the controller stops no shard, so it adds only its
+    /// fatal zones.
+    pub(super) safety: Option<Safety>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -33,6 +38,13 @@ impl Commits {
             let groups = config.map.groups_for(config.addr).filter_map(|id| core.group_status(id));
             let led = groups.filter(|it| it.role == Role::Leader);
             self.look(led.map(|it| (it.group, it.commit, it.last)));
+            let of_group = |(id, mut safety): (GroupId, Safety)| {
+                if id == config.map.controller() {
+                    safety.nodes_may_fail = usize::MAX;
+                }
+                safety
+            };
+            self.safety = core.safety().map(of_group).reduce(Safety::and);
         }
     }
 

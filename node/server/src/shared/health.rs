@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use coracle_engine::DiskSpace;
+
 use super::sample::Sample;
 use super::service::Leaders;
 use super::stop::Phase;
@@ -17,9 +19,13 @@ pub(crate) enum Health {
     Ok,
     /// It reads its log, or does not know the leaders yet.
     Starting,
-    /// It cannot stand in for another node yet: since its start, replicas are behind or do not
-    /// vote.
+    /// It cannot stand in for another node yet: since its start, or since they have missed entries,
+    /// replicas are behind or do not vote.
     CatchingUp,
+    /// Its disk takes no new data, so it cannot stand in for another node. It still forwards.
+    DiskFull,
+    /// Its shards take no new data, or no more jobs, for lack of its memory.
+    MemoryFull,
     /// Writes have one copy, because the founding of the cluster is unfinished.
     Founding,
     /// A restore or an import is under way, and other clients reach no keys.
@@ -70,10 +76,15 @@ impl Health {
             Self::NoLeader
         } else if any_has(Leaders::Awaited) {
             Self::Starting
-        } else if cores().any(|core| !core.service.has_caught_up) {
+        } else if cores().any(|core| core.disk.space != DiskSpace::Ample) {
+            Self::DiskFull
+        } else if cores().any(|core| !core.service.has_caught_up || core.service.has_fallen_behind)
+        {
             Self::CatchingUp
         } else if sample.is_loading {
             Self::Loading
+        } else if cores().any(|core| core.service.is_memory_full) {
+            Self::MemoryFull
         } else if cores().any(|core| core.service.is_slow) {
             Self::Slow
         } else if cores().any(|core| core.service.has_slow_disk) {
@@ -118,9 +129,9 @@ impl Health {
         }
     }
 
-    /// Whether nothing but its speed is wrong, if anything.
+    /// Whether nothing but its speed or its room is wrong, if anything. A restart would not help.
     pub(crate) const fn serves(self) -> bool {
-        matches!(self, Self::Ok | Self::Slow | Self::SlowDisk)
+        matches!(self, Self::Ok | Self::Slow | Self::SlowDisk | Self::DiskFull | Self::MemoryFull)
     }
 
     /// The state as one machine-readable word.
@@ -136,6 +147,14 @@ impl Health {
             Self::CatchingUp => {
                 "catching_up: replicas of this node are behind or do not vote yet; stop no other \
                  node until it is ok\n"
+            }
+            Self::DiskFull => {
+                "disk_full: the disk of this node takes no new data; stop no other node, and free \
+                 space, raise maxdisk, or replace the node\n"
+            }
+            Self::MemoryFull => {
+                "memory_full: the shards of this node refuse new data or jobs; delete keys, raise \
+                 maxmemory, or add nodes\n"
             }
             Self::Founding => {
                 "founding: writes have one copy until `coracle ctl init` has added the other \
@@ -253,6 +272,23 @@ mod tests {
             (core.service.is_slow, core.service.has_slow_disk) = (is_slow, true);
             let sample = Sample::of(vec![Some(core)]);
             assert_eq!((Health::of(&sample), Health::for_readiness(&sample)), (health, readiness));
+        }
+    }
+
+    /// A full node still forwards commands, and takes the deletes that help it.
+    #[test]
+    fn a_full_node_is_ready_and_not_healthy() {
+        for (space, is_memory_full, want) in [
+            (DiskSpace::Low, false, Health::DiskFull),
+            (DiskSpace::Out, true, Health::DiskFull),
+            (DiskSpace::Ample, true, Health::MemoryFull),
+        ] {
+            let mut core = core(4, Leaders::Known, 0).expect("it runs");
+            core.service.has_caught_up_with_leaders = true;
+            (core.disk.space, core.service.is_memory_full) = (space, is_memory_full);
+            let sample = Sample::of(vec![Some(core)]);
+            let states = [Health::of, Health::for_readiness, Health::for_container];
+            assert_eq!(states.map(|of| of(&sample)), [want, Health::Ok, Health::Ok]);
         }
     }
 

@@ -397,6 +397,8 @@ impl Shared {
             process: ProcessUse::now(),
             health,
             tls: self.tls_counts(),
+            is_disk_nearly_full: self.services().flatten().any(|it| it.is_disk_nearly_full),
+            is_memory_full: self.services().flatten().any(|it| it.is_memory_full),
             stuck_groups: self
                 .led_groups()
                 .filter(|it| it.1)

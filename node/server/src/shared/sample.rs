@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use coracle_control::Safety;
 use coracle_engine::{
     ClusterMap, Core, CoreAddr, CoreStats, ExecutionCounts, KeyLookups, RedeliveryCounts,
     WallClocks,
@@ -151,6 +152,16 @@ impl Shared {
         (pulse.service.is_forked, pulse.service.conflicts) = forks;
         *lock(published) = Some(pulse);
         pulse.service
+    }
+
+    /// The readiness of each core; `None` while it reads its log.
+    pub(crate) fn services(&self) -> impl Iterator<Item = Option<Service>> {
+        self.cores.iter().map(|core| lock(&core.pulse).map(|pulse| pulse.service))
+    }
+
+    /// The safety of the groups that this node leads; `None` if it leads none.
+    pub(crate) fn safety(&self) -> Option<Safety> {
+        self.cores.iter().filter_map(|core| lock(&core.commits).safety.clone()).reduce(Safety::and)
     }
 
     /// The groups that this node leads, and whether each has been stuck for as long as a failover

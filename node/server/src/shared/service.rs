@@ -49,6 +49,12 @@ pub(crate) struct Service {
     pub(crate) is_slow: bool,
     /// See [`Core::has_slow_disk`].
     pub(crate) has_slow_disk: bool,
+    /// See [`Core::poll_fallen_behind`].
+    pub(crate) has_fallen_behind: bool,
+    /// See [`Core::is_disk_nearly_full`].
+    pub(crate) is_disk_nearly_full: bool,
+    /// See [`Core::is_memory_full`].
+    pub(crate) is_memory_full: bool,
     /// It knows of a fork.
     pub(crate) is_forked: bool,
     /// The conflicts that it has found since its start.
@@ -91,6 +97,8 @@ impl Pulse {
         let at = Instant::now();
         let mut pulse = before.map_or(Self::first(at), |it| Self { at, ticks: it.ticks + 1, ..it });
         pulse.service.is_slow = core.is_slow(core.config().addr.node);
+        pulse.service.is_disk_nearly_full = core.is_disk_nearly_full();
+        pulse.service.is_memory_full = core.is_memory_full();
         // This looks at every shard, which an idle core must not do in every tick.
         if pulse.ticks.is_multiple_of(core.config().heartbeat_ticks.into()) {
             let service = &mut pulse.service;
@@ -111,6 +119,7 @@ impl Pulse {
             let election_ticks = 2 * u64::from(core.config().election_timeout_ticks);
             service.is_stranded = pulse.ticks - pulse.connected_at > election_ticks;
             service.has_slow_disk = core.has_slow_disk();
+            service.has_fallen_behind = core.poll_fallen_behind();
             if !service.has_caught_up_with_leaders {
                 let is_behind = service.is_cut_off || !core.poll_caught_up_with_leaders();
                 pulse.note_lag(is_behind, failover_ticks);

@@ -46,8 +46,20 @@ pub(super) fn save(shared: &Shared, file: &ClusterFile, starts: &Starts) -> Fata
             Ok(()) => {
                 was_full = false;
                 let (number, nodes) = (next.number, next.nodes.len());
+                let (before, level) = (own.configuration(), next.level);
+                let changes =
+                    if before.number > 0 { next.changes_since(before) } else { Vec::new() };
                 layouts.publish(shared.config().map_of_topology(next));
-                tracing::info!(target: "node", number, nodes, "new configuration");
+                let changes = Some(changes.join(", ")).filter(|it| !it.is_empty());
+                tracing::info!(target: "node", number, nodes, changes, "new configuration");
+                if before.number > 0 && level > before.level {
+                    tracing::warn!(
+                        target: "node",
+                        "the feature level has risen from {} to {level}: no node can go back to an \
+                         earlier version",
+                        before.level
+                    );
+                }
             }
             Err(error) if error.is_full_disk => {
                 if !std::mem::replace(&mut was_full, true) {

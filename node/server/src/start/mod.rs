@@ -30,7 +30,6 @@ use self::listeners::{listen, listen_for_admin, listen_on};
 use self::recovery::recover;
 use crate::background::Background;
 use crate::event_loop::{EventLoop, Mailbox, Mailboxes};
-use crate::history::HistoryFile;
 use crate::monitoring::{AdminPort, Console, LocalNode, health_socket, record_history};
 use crate::peers::{KnownStarts, Peers};
 use crate::scripts;
@@ -98,8 +97,8 @@ pub fn run(
     let node = Arc::clone(&shared);
     spawn("memory".to_owned(), move || node.memory().watch())?;
     start_monitoring(&shared, console)?;
-    let (node, file) = (Arc::clone(&shared), HistoryFile::new(data_dir.path()));
-    spawn("history".to_owned(), move || record_history(&node, file))?;
+    let (node, dir) = (Arc::clone(&shared), data_dir.path().to_owned());
+    spawn("history".to_owned(), move || record_history(&node, &dir))?;
     let withdrawal = start_sentinel(&shared)?;
     start_workers(&shared)?;
     let threads = start_cores(&shared, data_dir, &ending)?;

@@ -34,6 +34,8 @@ pub(super) struct Storage {
     /// The ring's handles on segments.
     files: BTreeMap<SegmentId, FileId>,
     background: Background,
+    /// The `maxdisk` that the driver has.
+    maxdisk_bytes: u64,
     #[cfg(feature = "failpoints")]
     named: crate::failpoints::Named,
 }
@@ -46,13 +48,15 @@ impl Storage {
         background: Background,
         config: &Config,
     ) -> Result<Self, Fatal> {
-        let config = driver_config(config);
-        let driver = Driver::open(wal, newest, config, Duration::ZERO)?;
+        let maxdisk_bytes = config.maxdisk_bytes;
+        let driver =
+            Driver::open(wal, newest, driver_config(config, maxdisk_bytes), Duration::ZERO)?;
         Ok(Self {
             driver,
             began: Instant::now(),
             files: BTreeMap::new(),
             background,
+            maxdisk_bytes,
             #[cfg(feature = "failpoints")]
             named: crate::failpoints::Named::default(),
         })
@@ -154,8 +158,11 @@ impl Storage {
         Ok(())
     }
 
-    /// Advances the timers of the log by a tick.
-    pub(super) fn tick(&mut self, core: &mut Core) {
+    /// Advances the timers of the log by a tick, under the current `maxdisk`.
+    pub(super) fn tick(&mut self, core: &mut Core, config: &Config, maxdisk_bytes: u64) {
+        if std::mem::replace(&mut self.maxdisk_bytes, maxdisk_bytes) != maxdisk_bytes {
+            self.driver.set_disk_limits(&driver_config(config, maxdisk_bytes));
+        }
         self.background.nudge();
         self.driver.tick(core, self.began.elapsed());
     }
@@ -291,15 +298,16 @@ impl LogWriter for Storage {
 }
 
 /// The driver's settings, with one core's share of the node's disk limits.
-fn driver_config(config: &Config) -> coracle_driver::Config {
-    let (log, checkpoint) = (config.wal_per_core(), config.checkpoint_per_core());
+fn driver_config(config: &Config, maxdisk_bytes: u64) -> coracle_driver::Config {
+    let (log, checkpoint) =
+        (config.wal_per_core_at(maxdisk_bytes), config.checkpoint_per_core_at(maxdisk_bytes));
     coracle_driver::Config {
         log_bytes_min: log.bytes_min,
         log_bytes_max: log.bytes_max,
         checkpoint_bytes: checkpoint.bytes,
         checkpoint_period: checkpoint.period,
         cores: config.core_count(),
-        disk_bytes_max: Some(config.maxdisk_bytes).filter(|&bytes| bytes > 0),
+        disk_bytes_max: Some(maxdisk_bytes).filter(|&bytes| bytes > 0),
         ..coracle_driver::Config::default()
     }
 }

@@ -10,7 +10,7 @@ use super::Config;
 
 /// The smallest budget of a core. With less, its buffers and those of a restart do not fit.
 pub(super) const CORE_BYTES_MIN: u64 = 64 << 20;
-/// The default budget of a core is at least this, unless a cgroup allows less.
+/// The default budget of a core is at least this, unless the machine or a cgroup allows less.
 const CORE_BYTES_DEFAULT: u64 = 1 << 30;
 
 impl Config {
@@ -45,7 +45,18 @@ pub fn default_maxmemory_bytes(nodes: u64, cores: u64, needed_bytes: u64) -> u64
     let machine = machine_bytes(&fs::read_to_string("/proc/meminfo").unwrap_or_default());
     let limit = cgroup_limit_bytes();
     let share = (usable_bytes(machine, limit) / nodes.max(1)) >> 20 << 20;
-    share.max(least_default_bytes(cores, limit, needed_bytes))
+    let room = memory_bytes(machine, limit).map(|bytes| bytes / nodes.max(1));
+    share.max(least_default_bytes(cores, room, needed_bytes))
+}
+
+/// The memory of this machine, or the limit of this process's cgroup if that is lower.
+pub(crate) fn available_bytes() -> Option<u64> {
+    let machine = machine_bytes(&fs::read_to_string("/proc/meminfo").unwrap_or_default());
+    memory_bytes(machine, cgroup_limit_bytes())
+}
+
+fn memory_bytes(machine_bytes: u64, limit_bytes: Option<u64>) -> Option<u64> {
+    limit_bytes.into_iter().chain((machine_bytes > 0).then_some(machine_bytes)).min()
 }
 
 /// Half of a machine, which has other processes too, or three quarters of a cgroup's limit. The
@@ -56,7 +67,8 @@ fn usable_bytes(machine_bytes: u64, limit_bytes: Option<u64>) -> u64 {
     limit.map_or(machine_bytes / 2, |limit| limit / 4 * 3)
 }
 
-/// The default of earlier releases: settings and data that fitted it must still fit.
+/// The default of earlier releases, as far as it fits into the limit: settings and data that fitted
+/// both must still fit.
 fn least_default_bytes(cores: u64, limit_bytes: Option<u64>, needed_bytes: u64) -> u64 {
     let fitting = limit_bytes.map_or(u64::MAX, |limit| (limit / 4 * 3) >> 20 << 20);
     fitting.max(cores * CORE_BYTES_MIN).max(needed_bytes).min(cores * CORE_BYTES_DEFAULT)
@@ -70,7 +82,7 @@ fn machine_bytes(meminfo: &str) -> u64 {
 
 /// The lowest memory limit of this process's cgroup and its parents. Version 1 gives a huge number
 /// for none.
-pub(crate) fn cgroup_limit_bytes() -> Option<u64> {
+fn cgroup_limit_bytes() -> Option<u64> {
     limit_bytes(&|path| fs::read_to_string(path).unwrap_or_default())
 }
 
@@ -159,6 +171,15 @@ mod tests {
             assert_eq!(usable_bytes(machine, limit), want_gib << 30, "{limit:?}");
         }
         assert_eq!(usable_bytes(machine_bytes(""), Some(u64::MAX >> 1)), 0);
+    }
+
+    /// Sixteen cores on a machine of 8 GiB got a budget of 16 GiB.
+    #[test]
+    fn the_default_is_below_the_memory_of_the_machine() {
+        let (machine, no_limit) = (8 << 30, Some(u64::MAX >> 1));
+        for limit in [None, no_limit] {
+            assert_eq!(least_default_bytes(16, memory_bytes(machine, limit), 0), 6 << 30);
+        }
     }
 
     #[test]

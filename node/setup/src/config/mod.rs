@@ -49,7 +49,7 @@ pub(crate) use defaults::usable_cpus;
 pub use environment::{ignore_service_links, is_service_link, misspelt};
 use listed::Listed;
 pub use listed::has_first_nodes;
-pub(crate) use memory::cgroup_limit_bytes;
+pub(crate) use memory::available_bytes;
 pub use memory::default_maxmemory_bytes;
 use resolve::resolve;
 pub use setting::{Origin, Setting};
@@ -403,12 +403,17 @@ impl Config {
     /// The checkpoint settings of one core. Only checkpoints free disk space, so a small disk
     /// budget makes them more frequent. So does little memory, which a long replay would exceed.
     pub fn checkpoint_per_core(&self) -> CheckpointConfig {
+        self.checkpoint_per_core_at(self.maxdisk_bytes)
+    }
+
+    /// The same under a `maxdisk` that may have changed since the start.
+    pub fn checkpoint_per_core_at(&self, maxdisk_bytes: u64) -> CheckpointConfig {
         let mut checkpoint = self.checkpoint;
         if !self.is_set("checkpoint.bytes") {
             checkpoint.bytes = checkpoint.bytes.min(self.memory_per_core_bytes() / 4);
         }
-        if self.maxdisk_bytes > 0 {
-            let share = self.maxdisk_bytes / u64::from(self.core_count()) / 8;
+        if maxdisk_bytes > 0 {
+            let share = maxdisk_bytes / u64::from(self.core_count()) / 8;
             checkpoint.bytes = checkpoint.bytes.min(share);
         }
         checkpoint
@@ -416,12 +421,22 @@ impl Config {
 
     /// The log settings of one core. The log takes at most two thirds of a disk budget.
     pub fn wal_per_core(&self) -> WalConfig {
+        self.wal_per_core_at(self.maxdisk_bytes)
+    }
+
+    /// The same under a `maxdisk` that may have changed since the start.
+    pub fn wal_per_core_at(&self, maxdisk_bytes: u64) -> WalConfig {
         let mut wal = self.wal;
-        if self.maxdisk_bytes > 0 {
-            let share = self.maxdisk_bytes / u64::from(self.core_count());
+        if maxdisk_bytes > 0 {
+            let share = maxdisk_bytes / u64::from(self.core_count());
             wal.bytes_max = wal.bytes_max.min(share / 3 * 2);
         }
         wal
+    }
+
+    /// Whether the feature level rises only at an operator's command.
+    pub fn holds_upgrades(&self) -> bool {
+        self.values.upgrade == types::UpgradeMode::Manual
     }
 
     /// Value cache of one core.

@@ -219,7 +219,7 @@ fn own_entry(sources: &Sources, values: &Values) -> Result<NodeEntry, Fatal> {
         core_port: number("core_port", &values.core_port)?,
         peer_port: number("peer_port", &values.peer_port)?,
         role: None,
-        zone: None,
+        zone: zone_name(&values.zone),
     })
 }
 

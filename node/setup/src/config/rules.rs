@@ -60,6 +60,11 @@ impl Config {
         Err(Fatal::usage(what, why, "use the name of the master in the settings of your clients"))
     }
 
+    /// The valid values of `maxdisk` beside 0.
+    pub fn maxdisk_range(&self) -> std::ops::RangeInclusive<u64> {
+        CORE_SEGMENTS * u64::from(self.core_count()) * self.wal.segment_bytes..=1 << 50
+    }
+
     /// The ranges that depend on other settings. Constant ones are in the table.
     fn validate_ranges(&self) -> Result<(), Fatal> {
         let cores = u64::from(self.core_count());
@@ -76,9 +81,9 @@ impl Config {
         self.wal.validate_segment_size()?;
         size_in_range("wal.max_size", self.wal.bytes_max, 4 * self.wal.segment_bytes, 1 << 50)?;
         if self.maxdisk_bytes > 0 {
-            let min = CORE_SEGMENTS * cores * self.wal.segment_bytes;
+            let (min, max) = self.maxdisk_range().into_inner();
             let maxdisk = "maxdisk (twelve segments per core, or 0)";
-            size_in_range(maxdisk, self.maxdisk_bytes, min, 1 << 50)?;
+            size_in_range(maxdisk, self.maxdisk_bytes, min, max)?;
         }
         let lost = self.replaces_disk.len() as u64;
         // A majority must be left to ask.

@@ -32,7 +32,7 @@ use super::row::{Row, in_range, settings};
 use super::size::{ByteSize, mib};
 use super::types::{
     CpuList, Events, FollowerReads, Io, NodeEntry, Order, PlainPortMode, PortText, SentinelMode,
-    SettingType, Switch, parse_role,
+    SettingType, Switch, UpgradeMode, parse_role,
 };
 use crate::data_dir::Hex;
 use crate::fatal::Fatal;
@@ -173,6 +173,8 @@ settings! { |given|
     pub(super) allow_insecure: bool = false;
     /// With false, an empty directory never founds a new cluster
     pub(super) allow_founding: bool = true;
+    /// With manual, nodes can go back to their earlier version until `ctl upgrade finish`
+    pub(super) upgrade: UpgradeMode = UpgradeMode::Auto;
     /// Most client connections at once
     pub(super) maxclients: u32 = 10_000, range 1..=1_000_000;
     /// Seconds after which an idle client is closed; 0: never
@@ -196,8 +198,8 @@ settings! { |given|
     /// Threads that run Lua scripts, beside one for large ones [default: one per core, at least 2]
     pub(super) script_threads: u32 = core_count.get().clamp(2, 256).into(), range 1..=256;
     /// Memory budget of the node, for example 4GiB or 4gb: writes that add data are refused at
-    /// seven eighths of it; 0 for the default [default: half of the machine's memory and at least
-    /// 1GiB per core, or three quarters of the cgroup's limit]
+    /// seven eighths of it; 0 for the default [default: half of the machine's memory or 1GiB per
+    /// core, at most three quarters of it or of the cgroup's limit]
     pub(super) maxmemory: ByteSize =
         defaults::maxmemory(core_count.get(), given.value_cache, given.prefault);
     /// Most memory for values that were read from the log; data and clients come first

@@ -59,6 +59,7 @@ setting_types! {
     Order: "ORDER", word;
     PlainPortMode: "MODE", word;
     SentinelMode: "MODE", word;
+    UpgradeMode: "MODE", word;
     PeerTls: "MODE", word;
     Requirement: "MODE", word;
     Role: "ROLE", word;
@@ -114,6 +115,14 @@ pub enum SentinelMode {
     Shared,
     /// Its own
     Local,
+}
+
+/// The values of `upgrade`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum UpgradeMode {
+    Auto,
+    Manual,
 }
 
 /// The values of `io`.

@@ -11,6 +11,8 @@ mod queued_names;
 mod slow_command;
 mod slowlog;
 
+use std::sync::atomic::AtomicU64;
+
 use coracle_setup::config::Config;
 
 pub(crate) use self::counters::{CommandCounters, Verdict};
@@ -32,6 +34,8 @@ pub(crate) struct Timings {
     pub(crate) spikes: Spikes,
     /// The load of the last day.
     pub(crate) history: History,
+    /// The flushes of keys that clients of this node have sent.
+    pub(crate) flushes: AtomicU64,
 }
 
 impl Timings {
@@ -43,6 +47,7 @@ impl Timings {
             slowlog: SlowLog::new(config.slowlog_slower_than_us, config.slowlog_max_len),
             spikes: Spikes::default(),
             history: History::default(),
+            flushes: AtomicU64::new(0),
         }
     }
 }

@@ -18,7 +18,8 @@ use crate::clients::waiting::{Begun, Progress};
 use crate::clients::{key_stats, preparation, refusals};
 use crate::failure::Failure;
 
-const NOT_UPGRADED: &str = "TRYAGAIN pub/sub works once all nodes have started with this version; \
+const NOT_UPGRADED: &str = "TRYAGAIN pub/sub works once all nodes have started with this version, \
+                            and after 'coracle ctl upgrade finish' if the upgrade is held; \
                             see 'coracle ctl status'";
 
 /// What a pub/sub command results in.
@@ -204,7 +205,7 @@ pub(in crate::clients) struct Effects {
     /// A command has one place in the reply, so its further confirmations follow that.
     confirmations: Vec<Reply>,
     /// Its changes of settings with their positions. The reply waits for those too.
-    pub(in crate::clients) changes: Vec<(usize, admin::SettingsChange)>,
+    pub(in crate::clients) changes: Vec<(usize, admin::SettingsChange, crate::audit::Entry)>,
 }
 
 /// Executes a pub/sub command of a committed transaction.
