@@ -5,12 +5,11 @@ use std::collections::VecDeque;
 use std::sync::Mutex;
 use std::time::UNIX_EPOCH;
 
-use coracle_control::Configuration;
 use coracle_server::Observation;
 use serde::Serialize;
 
 use super::logins::lock;
-use crate::text::{counted, word};
+use crate::text::counted;
 
 const EVENTS_MAX: usize = 50;
 
@@ -80,7 +79,7 @@ fn differences(me: u32, old: &Observation, new: &Observation) -> Vec<(Level, Str
     }
     let (before, after) = (&old.configuration, &new.configuration);
     if before.number > 0 && after.number != before.number {
-        let changes = changes(before, after);
+        let changes = after.changes_since(before);
         let changes = if changes.is_empty() { "stored".to_owned() } else { changes.join(", ") };
         news.push((Level::Plain, format!("Configuration {}: {changes}.", after.number)));
     }
@@ -98,34 +97,6 @@ fn differences(me: u32, old: &Observation, new: &Observation) -> Vec<(Level, Str
         news.push((Level::Good, "A backup was made.".to_owned()));
     }
     news
-}
-
-fn changes(before: &Configuration, after: &Configuration) -> Vec<String> {
-    let mut changes = Vec::new();
-    for (id, node) in &after.nodes {
-        if before.nodes.get(id).is_none_or(|known| known.state != node.state) {
-            let verb = if before.nodes.contains_key(id) { "is now" } else { "joined as" };
-            changes.push(format!("node {id} {verb} {}", word(node.state)));
-        }
-    }
-    let removed = after.removed.difference(&before.removed);
-    changes.extend(removed.map(|id| format!("node {id} is removed")));
-    let shards = 0..after.shards.len() as u32;
-    let moved = shards.filter(|&shard| before.replicas(shard) != after.replicas(shard)).count();
-    if moved > 0 {
-        changes.push(format!("{} to move", counted(moved, "shard")));
-    }
-    if after.level != before.level {
-        changes.push(format!("feature level {}", after.level));
-    }
-    if after.policy != before.policy {
-        changes.push("another policy".to_owned());
-    }
-    if after.loading.is_some() != before.loading.is_some() {
-        let verb = if after.loading.is_some() { "began" } else { "ended" };
-        changes.push(format!("a restore or import {verb}"));
-    }
-    changes
 }
 
 #[cfg(test)]

@@ -28,9 +28,13 @@ struct Point {
     time_ms: u64,
     kinds: BTreeMap<String, Figures>,
     nodes: BTreeMap<u32, Usage>,
+    /// Error replies per second.
+    errors: u64,
     elections: u64,
     lost: BTreeSet<u32>,
     started: Vec<u32>,
+    /// The nodes whose clients have flushed keys.
+    flushed: Vec<u32>,
 }
 
 /// The commands of one kind.
@@ -48,6 +52,7 @@ struct Usage {
     busiest_core: u64,
     memory: u64,
     disk: u64,
+    keys: Option<u64>,
 }
 
 impl Series {
@@ -117,14 +122,19 @@ impl Point {
             busiest_core: percent(it.core_cpu_ms.iter().copied().fold(0, u64::max), it),
             memory: it.memory_bytes,
             disk: it.disk_bytes,
+            keys: it.keys,
         };
         // A node that is cut off misses all others, so it takes half of the witnesses.
         sum.lost.retain(|id| {
             let witnesses = points.iter().filter(|(_, it)| it.lost.contains(id)).count();
             2 * witnesses >= points.len() || !lines.contains_key(id)
         });
+        let errors =
+            points.iter().map(|(_, it)| it.errors as f64 * 1000.0 / it.elapsed_ms.max(1) as f64);
         Self {
             time_ms,
+            errors: errors.sum::<f64>().ceil() as u64,
+            flushed: points.iter().filter(|(_, it)| it.flushes > 0).map(|it| it.0).collect(),
             kinds: sum.commands.into_iter().map(figures).collect(),
             nodes: points.iter().map(|(id, point)| (*id, usage(point))).collect(),
             elections: sum.elections,

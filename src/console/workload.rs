@@ -11,7 +11,9 @@ use super::http::{Query, Refusal};
 use super::keys::{Inspector, cut};
 use crate::hot_keys::{HotKey, KeyRow};
 
-/// Queues that are shown: the longest ones.
+/// Part of the names of Celery's reply boxes, which hold no jobs.
+const REPLY_BOX: &[u8] = b".reply.celery.pidbox";
+/// Queues that are shown: the longest ones, and then those with the most workers.
 const SHOWN_COUNT: usize = 10;
 /// Time for reading their lengths.
 const LENGTHS_MAX: Duration = Duration::from_secs(1);
@@ -29,15 +31,20 @@ struct Queue {
 pub(super) fn read(inspector: &mut Inspector, _: &Query) -> Result<Value, Refusal> {
     let hot_keys = HotKey::all(&inspector.call(&[b"KV.HOTKEYS"])?);
     let mut rows = KeyRow::all(&inspector.call(&[b"KV.QUEUES", b"COUNT", b"1000"])?);
-    // Nobody waits on a queue with a backlog, so those come first.
-    rows.sort_by_key(|row| (row.figure("waiting") > 0, row.figure("database")));
+    // Queues with workers come first, as far as they are shown. Nobody waits on one with a backlog,
+    // so all others are read too, while there is time.
+    rows.sort_by_key(|row| Reverse(row.figure("waiting")));
+    let awaited = rows.iter().filter(|row| row.figure("waiting") > 0).count();
     let (began, mut queues) = (Instant::now(), Vec::new());
-    for row in &rows {
+    for (at, row) in rows.iter().enumerate() {
         // The workers of BullMQ wait on a marker beside the list of jobs.
         let key = row.key.strip_suffix(b":marker").map(|start| [start, b":wait"].concat());
         let (key, database) = (key.as_ref().unwrap_or(&row.key), row.figure("database"));
-        let is_wanted = row.figure("waiting") == 0 || queues.len() < SHOWN_COUNT;
-        let may_read = is_wanted && began.elapsed() < LENGTHS_MAX;
+        let may_read = !(SHOWN_COUNT..awaited).contains(&at) && began.elapsed() < LENGTHS_MAX;
+        // Celery makes such a list for the answers to each broadcast.
+        if key.windows(REPLY_BOX.len()).any(|part| part == REPLY_BOX) {
+            continue;
+        }
         queues.push(Queue {
             name: cut(key, false),
             database,
@@ -46,9 +53,11 @@ pub(super) fn read(inspector: &mut Inspector, _: &Query) -> Result<Value, Refusa
             idle_seconds: row.figure("idle"),
         });
     }
-    queues.sort_by_key(|it| (Reverse((it.length, it.waiting)), it.name.clone()));
+    let count = queues.len();
+    let rank = |it: &Queue| (Reverse((it.length.unwrap_or(0), it.waiting)), it.idle_seconds);
+    queues.sort_by_key(|it| (rank(it), it.name.clone()));
     queues.truncate(SHOWN_COUNT);
-    Ok(json!({ "hot_keys": hot_keys, "queues": queues, "queue_count": rows.len() }))
+    Ok(json!({ "hot_keys": hot_keys, "queues": queues, "queue_count": count }))
 }
 
 fn length(inspector: &mut Inspector, database: u64, key: &[u8]) -> Result<u64, Refusal> {

@@ -1,19 +1,23 @@
 //! The commands and flags of `coracle ctl`.
 
-use std::collections::BTreeMap;
 use std::ffi::OsString;
 
 use clap::{ArgGroup, Args, CommandFactory as _, Parser, Subcommand, ValueEnum};
-use coracle_control::{Change, ChangeError, InvalidReplicationFactor, Policy, ReplicationFactor};
+use coracle_control::{InvalidReplicationFactor, ReplicationFactor};
 use coracle_dial::Access;
 
 use super::acl::AclCommand;
+use super::balance::BalanceArgs;
+use super::change_args::{ChangeCommand, ChangeFlags};
 use super::config::ConfigCommand;
-use super::digest::{DigestArgs, from_one};
+use super::digest::DigestArgs;
 use super::dump::DumpArgs;
 use super::init::InitArgs;
+use super::lead::LeadArgs;
 use super::logs::Target;
 use super::top::TopArgs;
+use super::upgrade::UpgradeCommand;
+use super::watch::StatusArgs;
 
 /// Show and change a cluster, or examine data directories; without a command, open a prompt
 #[derive(Parser, Debug)]
@@ -54,8 +58,15 @@ pub(super) enum Command {
     Top(TopArgs),
     /// Show or change the number of replicas of each shard
     Replicas(ReplicasArgs),
-    /// Move shards so that the cores of each node hold equally many
-    Balance(ChangeFlags),
+    /// Move shards or leaders to even out the cores, by number or by measured load
+    Balance(BalanceArgs),
+    /// Let a node lead a shard, and pin the leader there; nothing is copied
+    Lead(LeadArgs),
+    /// Show how far an upgrade is, or finish it
+    Upgrade {
+        #[command(subcommand)]
+        command: Option<UpgradeCommand>,
+    },
     #[command(flatten)]
     Change(ChangeCommand),
     /// Show or change the settings that are stored for the whole cluster
@@ -84,160 +95,22 @@ pub(super) enum WalCommand {
 }
 
 #[derive(Args, Debug)]
-pub(super) struct StatusArgs {
-    /// Keep showing it until Ctrl-C
-    #[arg(long, conflicts_with = "wait")]
-    pub(super) watch: bool,
-    #[command(flatten)]
-    pub(super) waiting: Waiting,
-}
-
-#[derive(Args, Debug)]
 #[command(group = ArgGroup::new("changing").multiple(true).requires("factor")
     .args(["computed", "plan", "expect", "wait"]))]
 pub(super) struct ReplicasArgs {
     /// 3, 5 or 7, which survive 1, 2 or 3 failed nodes; without it, nothing changes
     #[arg(value_name = "N", value_parser = replication_factor)]
     pub(super) factor: Option<ReplicationFactor>,
-    /// Give up manual sets, and spread the shards over all active nodes
+    /// Give up manual sets, and spread the shards over all active nodes and their zones
     #[arg(long)]
     pub(super) computed: bool,
     #[command(flatten)]
     pub(super) flags: ChangeFlags,
 }
 
-#[derive(Subcommand, Debug)]
-pub(super) enum ChangeCommand {
-    /// Create sets of nodes, and give them their share of the shards
-    Join {
-        /// The number of a new set and its nodes: 2=4,5,6
-        #[arg(required = true, value_name = "SET=NODES", value_parser = set_of_nodes)]
-        sets: Vec<(u32, Vec<u32>)>,
-        #[command(flatten)]
-        flags: ChangeFlags,
-    },
-    /// Dissolve sets, and give their shards to the others
-    Leave(Numbers),
-    /// Move a shard to a set, and pin it there
-    Move {
-        /// The number of the shard, from 0
-        shard: u32,
-        /// The number of the set
-        set: u32,
-        #[command(flatten)]
-        flags: ChangeFlags,
-    },
-    /// Let later changes move a pinned shard again
-    Unpin {
-        /// The number of the shard, from 0
-        shard: u32,
-        #[command(flatten)]
-        flags: ChangeFlags,
-    },
-    /// Add, drain, replace or remove nodes
-    #[command(subcommand)]
-    Node(NodeCommand),
-    /// Choose what the cluster changes by itself
-    #[command(subcommand)]
-    Policy(PolicyCommand),
-}
-
-#[derive(Subcommand, Debug)]
-pub(super) enum NodeCommand {
-    /// Give spare or drained nodes their share of the shards
-    Add(Numbers),
-    /// Move everything away from nodes, which stay in the cluster
-    Drain(Numbers),
-    /// Put a spare in the place of a node, and remove that node for good
-    Replace {
-        /// The node that goes; it may be down
-        old: u32,
-        /// The spare
-        new: u32,
-        #[command(flatten)]
-        flags: ChangeFlags,
-    },
-    /// Drain nodes, and then remove them for good
-    Remove(Numbers),
-}
-
-#[derive(Subcommand, Debug)]
-pub(super) enum PolicyCommand {
-    /// Change nothing without a command (the default)
-    Manual(ChangeFlags),
-    /// Add spares, and replace failed nodes
-    Auto {
-        /// A node has failed when it has been silent for so long
-        #[arg(default_value_t = 300)]
-        seconds: u32,
-        #[command(flatten)]
-        flags: ChangeFlags,
-    },
-}
-
-#[derive(Args, Debug)]
-pub(super) struct Numbers {
-    /// Their numbers, separated by spaces or commas
-    #[arg(required = true, value_delimiter = ',', value_name = "NUMBER")]
-    numbers: Vec<u32>,
-    #[command(flatten)]
-    flags: ChangeFlags,
-}
-
-#[derive(Args, Debug)]
-pub(super) struct ChangeFlags {
-    /// Print the moves, and change nothing
-    #[arg(long)]
-    pub(super) plan: bool,
-    /// Refuse unless the newest configuration has this number
-    #[arg(long, value_name = "N")]
-    pub(super) expect: Option<u64>,
-    #[command(flatten)]
-    pub(super) waiting: Waiting,
-}
-
-#[derive(Args, Debug)]
-pub(super) struct Waiting {
-    /// Wait until all shards have arrived and have leaders, and all leaving nodes are removed
-    #[arg(long, overrides_with = "wait")]
-    pub(super) wait: bool,
-    /// Stop waiting after so long, with status 1, or 3 if no node answers; the moves go on
-    #[arg(long, requires = "wait", value_name = "SECONDS", value_parser = from_one)]
-    pub(super) timeout: Option<u64>,
-}
-
 impl CtlArgs {
     pub(super) fn wants_json(&self) -> bool {
         self.json || self.output == Some(Format::Json)
-    }
-}
-
-impl ChangeCommand {
-    pub(super) fn into_parts(self) -> Result<(Change, ChangeFlags), ChangeError> {
-        Ok(match self {
-            Self::Join { sets, flags } => {
-                let mut by_number = BTreeMap::new();
-                for (set, nodes) in sets {
-                    if by_number.insert(set, nodes).is_some() {
-                        return Err(ChangeError::NamedTwice(set));
-                    }
-                }
-                (Change::Join(by_number), flags)
-            }
-            Self::Leave(sets) => (Change::Leave(sets.numbers), sets.flags),
-            Self::Move { shard, set, flags } => (Change::Move { shard, set }, flags),
-            Self::Unpin { shard, flags } => (Change::Unpin(shard), flags),
-            Self::Node(NodeCommand::Add(nodes)) => (Change::Add(nodes.numbers), nodes.flags),
-            Self::Node(NodeCommand::Drain(nodes)) => (Change::Drain(nodes.numbers), nodes.flags),
-            Self::Node(NodeCommand::Remove(nodes)) => (Change::Remove(nodes.numbers), nodes.flags),
-            Self::Node(NodeCommand::Replace { old, new, flags }) => {
-                (Change::Replace { old, new }, flags)
-            }
-            Self::Policy(PolicyCommand::Manual(flags)) => (Change::Policy(Policy::Manual), flags),
-            Self::Policy(PolicyCommand::Auto { seconds, flags }) => {
-                (Change::Policy(Policy::Auto { timeout_seconds: seconds }), flags)
-            }
-        })
     }
 }
 
@@ -266,14 +139,6 @@ pub(crate) fn with_lower_case(mut words: Vec<OsString>) -> Vec<OsString> {
 
 fn replication_factor(text: &str) -> Result<ReplicationFactor, InvalidReplicationFactor> {
     text.parse::<usize>().map_err(|_| InvalidReplicationFactor)?.try_into()
-}
-
-fn set_of_nodes(text: &str) -> Result<(u32, Vec<u32>), &'static str> {
-    let parsed = text.split_once('=').and_then(|(set, nodes)| {
-        let nodes: Option<_> = nodes.split(',').map(|id| id.trim().parse().ok()).collect();
-        set.trim().parse().ok().zip(nodes)
-    });
-    parsed.ok_or("write the number of the set and the ids of its nodes, as in 2=4,5,6")
 }
 
 #[cfg(test)]

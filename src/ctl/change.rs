@@ -3,18 +3,18 @@
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use coracle_control::{Change, ChangeError, Configuration, Topology};
+use coracle_control::{Change, ChangeError, Configuration, Policy, Topology};
 use coracle_dial::configuration::without_starts;
 use coracle_setup::fatal::Fatal;
 use serde_json::json;
 
-use super::args::{ChangeCommand, ChangeFlags};
+use super::change_args::{ChangeCommand, ChangeFlags};
 use super::cluster_report::ClusterReport;
 use super::plan::Plan;
 use super::redundancy::{self, Replicas};
 use super::remote::{PAUSE, outdated};
-use super::{Remote, print, watch};
-use crate::text::ranges;
+use super::{Remote, print, watch, zones};
+use crate::text::{named, ranges};
 
 /// A new node is in the configuration a moment before it opens its ports and measures its room.
 const STARTING_MAX: Duration = Duration::from_secs(2);
@@ -26,15 +26,30 @@ pub(super) fn run(
     command: ChangeCommand,
     json: bool,
 ) -> Result<ExitCode, Fatal> {
+    let spares_kept = command.spares_kept();
     let (change, flags) =
         command.into_parts().map_err(|error| Fatal::failed(error.to_string(), "", ""))?;
-    apply(remote, &change, &flags, json)
+    let next = |before: &Topology| {
+        before.changed(&change)?.with_spares_kept(spares_kept.unwrap_or(before.spares_kept()))
+    };
+    store(remote, Some(&change), &next, &flags, json)
 }
 
 /// Plans a change, stores it unless the flags say otherwise, and prints what happens.
 pub(super) fn apply(
     remote: &mut Remote,
     change: &Change,
+    flags: &ChangeFlags,
+    json: bool,
+) -> Result<ExitCode, Fatal> {
+    store(remote, Some(change), &|before| before.changed(change), flags, json)
+}
+
+/// The same for any next configuration, which `compute` makes of the newest one.
+pub(super) fn store(
+    remote: &mut Remote,
+    change: Option<&Change>,
+    compute: &dyn Fn(&Topology) -> Result<Topology, ChangeError>,
     flags: &ChangeFlags,
     json: bool,
 ) -> Result<ExitCode, Fatal> {
@@ -47,10 +62,10 @@ pub(super) fn apply(
         if let Some(expected) = flags.expect.filter(|&expected| expected != base) {
             return Err(outdated(format!("the newest configuration is {base}, not {expected}")));
         }
-        let next = before.changed(change).map_err(|error| refusal(&error, &before))?;
+        let next = compute(&before).map_err(|error| refusal(&error, &before))?;
         let cluster = check(remote, change, &before, &next)?;
-        let is_due =
-            !flags.plan && *before != Configuration { number: base, ..Configuration::clone(&next) };
+        let is_due = !flags.plan
+            && before != next.with(Configuration { number: base, ..Configuration::clone(&next) });
         if !is_due || remote.store(&next)? {
             break (next, cluster, is_due);
         }
@@ -75,6 +90,8 @@ pub(super) fn apply(
     };
     if json {
         let [may_fail_before, may_fail] = redundancy::before_and_after(&plan.cluster, &next);
+        let [zones_before, zones] =
+            [&before, &next].map(|it| zones::safety_under(&plan.cluster, it));
         let all = json!({
             "config": base + u64::from(is_stored),
             "stored": is_stored,
@@ -84,6 +101,11 @@ pub(super) fn apply(
             "replicas": Replicas::of(&next).replicas,
             "may_fail": may_fail,
             "may_fail_before": may_fail_before,
+            "zones_may_fail": next.has_zones().then_some(zones.zones_may_fail),
+            "fatal_zones": zones.fatal_zones,
+            "fatal_zones_before": zones_before.fatal_zones,
+            "leaders": next.leaders,
+            "leader_moves": plan.new_leaders(),
             "moves": plan.moves(),
             "notes": plan.notes(),
         });
@@ -92,7 +114,9 @@ pub(super) fn apply(
         print(&(plan.text() + &outcome));
     }
     if flags.waiting.wait && !flags.plan {
-        let number = watch::wait(remote, flags.waiting.timeout, json)?.config;
+        let number =
+            watch::wait_for_leaders(remote, &plan.new_leaders(), flags.waiting.timeout, json)?
+                .config;
         if !json {
             let seconds = start.elapsed().as_secs_f64();
             print(&format!("configuration {number} is in effect after {seconds:.1} s\n"));
@@ -104,9 +128,9 @@ pub(super) fn apply(
 /// The state of the cluster, if that allows the change.
 fn check(
     remote: &mut Remote,
-    change: &Change,
+    change: Option<&Change>,
     before: &Topology,
-    next: &Configuration,
+    next: &Topology,
 ) -> Result<ClusterReport, Fatal> {
     let start = Instant::now();
     let mut plan = Plan { change, cluster: remote.poll_nodes(before)?, next };
@@ -130,13 +154,25 @@ pub(super) fn is_follow_up(before: &Configuration, after: &Configuration) -> boo
     decided(before) == decided(after)
 }
 
-fn refusal(error: &ChangeError, before: &Configuration) -> Fatal {
+pub(super) fn refusal(error: &ChangeError, before: &Configuration) -> Fatal {
     let has = |what: &str, numbers: Vec<u32>| {
         format!("the {what} of configuration {} are: {}", before.number, ranges(&numbers))
     };
     let sets = has("sets", before.sets.keys().copied().collect());
     let nodes = has("nodes", before.nodes.keys().copied().collect());
+    let holders = match *error {
+        ChangeError::NoReplica(shard, _) => {
+            format!("it is on {}", named("node", before.replicas(shard)))
+        }
+        _ => String::new(),
+    };
     let (cause, fix) = match error {
+        ChangeError::NoReplica(..) => (&*holders, "name one of them, or `move` the shard first"),
+        ChangeError::InUse(_) if before.policy != Policy::Manual => (
+            "the auto policy adds each new node, unless it is to keep spares",
+            "take the old node out with `node remove`; `policy auto --keep-spares 1` leaves the \
+             next new one for `node replace`",
+        ),
         ChangeError::TooFewNodes(..) if before.has_manual_sets => (
             "with manual sets, `node add` leaves a node a spare",
             "give the spares a set with `join`, and repeat the command",
@@ -149,9 +185,9 @@ fn refusal(error: &ChangeError, before: &Configuration) -> Fatal {
             "somebody has made sets with `join`",
             "add --computed to replace them; with --plan you see the moves first",
         ),
-        ChangeError::LowLevel(_) => (
+        ChangeError::LowLevel(_) | ChangeError::NeedsLevel7(_) => (
             "the level rises when all nodes, spares too, run this version",
-            "upgrade, start or remove the remaining nodes; `status` shows the versions",
+            "upgrade, start or remove the remaining nodes; then use `upgrade finish`",
         ),
         ChangeError::UnknownSet(_) => (&*sets, "name one of them"),
         ChangeError::SetExists(_) => (&*sets, "give the new set another number"),

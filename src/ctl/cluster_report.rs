@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coracle_control::{
-    Configuration, CoreLoad, CoreReport, Obstacle, Resources, ShardReport, Topology, may_fail,
+    CoreLoad, CoreReport, Obstacle, Resources, ShardReport, Topology, VoterReport,
 };
 use coracle_dial::Info;
 use serde::{Deserialize, Serialize};
@@ -38,6 +38,20 @@ pub(super) struct Condition {
     pub(super) users_version: Option<u64>,
     /// The state of its `requirepass_file`. Older versions do not tell it.
     pub(super) password_file: Option<String>,
+    /// `ok`, or how full its fullest core's disk is.
+    pub(super) disk_space: Option<String>,
+    /// Its disk will soon refuse new data, or does. Older versions tell neither this nor the next
+    /// three.
+    pub(super) disk_nearly_full: bool,
+    /// It refuses data or jobs for lack of memory.
+    pub(super) memory_full: bool,
+    /// The feature level of its version.
+    pub(super) newest_feature_level: Option<u16>,
+    /// Its setting `upgrade`.
+    pub(super) upgrade: Option<String>,
+    /// By shard that it leads. Older versions do not tell it.
+    #[serde(skip)]
+    pub(super) voters: BTreeMap<u32, VoterReport>,
     /// The Unix time of the cluster's last backup, if it knows of one.
     #[serde(skip)]
     pub(super) last_backup_ms: Option<u64>,
@@ -53,23 +67,38 @@ pub(super) struct Condition {
 }
 
 impl Condition {
-    /// Takes the counters from the `KV.STATUS` of one core.
-    pub(super) fn read_load(&mut self, status: &[u8]) {
+    /// Takes what the `KV.STATUS` of one core has beside its report.
+    pub(super) fn read_status(&mut self, status: &[u8]) {
         #[derive(Deserialize)]
         struct Status {
             core: u16,
             load: CoreLoad,
+            #[serde(default)]
+            voters: BTreeMap<u32, VoterReport>,
         }
-        self.loads.extend(serde_json::from_slice(status).map(|Status { core, load }| (core, load)));
+        if let Ok(Status { core, load, voters }) = serde_json::from_slice(status) {
+            self.loads.insert(core, load);
+            self.voters.extend(voters);
+        }
     }
 
-    /// Merges the `INFO cluster` of one core.
+    /// Merges the `INFO cluster persistence` of one core.
     pub(super) fn read(&mut self, info: &Info) {
         for (name, value) in info.fields() {
             if name == "coracle_health" {
                 self.health = Some(value.to_owned());
             } else if name == "coracle_io" {
                 self.io = Some(value.to_owned());
+            } else if name == "coracle_disk_space" {
+                self.disk_space = Some(value.to_owned());
+            } else if name == "coracle_disk_nearly_full" {
+                self.disk_nearly_full = value == "1";
+            } else if name == "coracle_memory_full" {
+                self.memory_full = value == "1";
+            } else if name == "coracle_newest_feature_level" {
+                self.newest_feature_level = value.parse().ok();
+            } else if name == "coracle_upgrade" {
+                self.upgrade = Some(value.to_owned());
             } else if name == "coracle_users_version" {
                 self.users_version = value.parse().ok();
             } else if name == "coracle_password_file" {
@@ -215,38 +244,28 @@ impl ClusterReport {
         settings
     }
 
-    fn is_catching_up(&self, id: u32) -> bool {
-        self.conditions.get(&id).is_some_and(|it| it.health.as_deref() == Some("catching_up"))
-    }
-
-    fn is_forked(&self, id: u32) -> bool {
-        self.conditions.get(&id).is_some_and(|it| it.health.as_deref() == Some("forked"))
+    /// The nodes in the setting `raft.leaders`.
+    pub(super) fn preferred_leaders(&self) -> Vec<u32> {
+        let lists =
+            self.conditions.values().filter_map(|it| it.uniform_settings.get("raft.leaders"));
+        let ids = lists.flat_map(|list| list.split(|c: char| !c.is_ascii_digit()));
+        BTreeSet::from_iter(ids.filter_map(|id| id.parse().ok())).into_iter().collect()
     }
 
     pub(super) fn holds(&self, id: u32, shard: u32) -> bool {
         self.cores(id).iter().any(|core| core.replicas.contains(&shard))
     }
 
-    fn is_filling(&self, id: u32, shard: u32) -> bool {
+    pub(super) fn is_filling(&self, id: u32, shard: u32) -> bool {
         self.cores(id).iter().any(|core| core.filling.contains(&shard))
     }
 
-    fn has_stopped(&self, id: u32, shard: u32) -> bool {
+    pub(super) fn has_stopped(&self, id: u32, shard: u32) -> bool {
         self.cores(id).iter().any(|core| core.stopped.contains(&shard))
     }
 
-    /// Whether a voter helps its shard to survive the failure of another.
-    fn is_healthy(&self, id: u32, Leader { node: leader, report, .. }: &Leader) -> bool {
-        let misses =
-            |from, to| self.conditions.get(from).is_some_and(|it| it.unreachable.contains(to));
-        let is_cut_off = misses(&id, leader) || misses(leader, &id);
-        let is_behind = self.is_filling(id, report.shard) || self.is_catching_up(id);
-        let is_unfit = self.has_stopped(id, report.shard) || report.diverged.contains(&id);
-        self.is_up(id) && !is_cut_off && !is_behind && !is_unfit && !self.is_forked(id)
-    }
-
     pub(super) fn shard(&self, shard: u32) -> Shard {
-        let target = members(&self.configuration, shard);
+        let target = self.configuration.members(shard);
         let leader = self.leader(shard);
         let (state, phase) = self.progress(shard, target);
         let report = leader.map(|leader| leader.report.clone()).unwrap_or_default();
@@ -260,7 +279,7 @@ impl ClusterReport {
             target: target.to_vec(),
             copied_bytes: copied.map(|(_, bytes)| bytes).sum(),
             total_bytes: report.data_bytes.saturating_mul(new.len() as u64),
-            may_fail: leader.map_or(0, |it| may_fail(&report.voters, |id| self.is_healthy(id, it))),
+            may_fail: self.safety(shard).nodes_may_fail,
             problems: self.problems(shard, target),
             voters: report.voters,
         }
@@ -306,7 +325,7 @@ impl ClusterReport {
                 .map(|id| format!("node {id} is down"))
                 .collect()
         };
-        let Some(Leader { node: leader, report, .. }) = self.leader(shard) else {
+        let Some(led @ Leader { node: leader, report, .. }) = self.leader(shard) else {
             let why = if target.iter().any(|&id| self.is_out_of_reach(id)) {
                 "no leader within reach of this machine"
             } else if self.has_majority(target) {
@@ -317,25 +336,19 @@ impl ClusterReport {
             return [vec![why.to_owned()], down(target)].concat();
         };
         let mut problems = down(&report.voters);
-        if self.conditions.get(leader).is_some_and(|it| it.stuck_shards.contains(&shard)) {
+        if self.is_stuck(led) {
             problems.push(format!("node {leader} leads but commits nothing"));
         }
-        // During a move, a new voter may have reported just before it was filled and promoted.
-        let rebuilt =
-            report.voters.iter().filter(|&&id| !report.is_moving && self.is_filling(id, shard));
-        problems.extend(rebuilt.map(|id| format!("node {id} is rebuilding its replica")));
-        // A sole voter has nobody to catch up with, whatever its node says just after a start.
-        let behind = report.voters.iter().filter(|&&id| {
-            report.voters.len() > 1 && self.is_catching_up(id) && !self.is_filling(id, shard)
-        });
-        problems.extend(behind.map(|id| format!("node {id} is catching up")));
+        for &id in &report.voters {
+            problems.extend(self.ailments(id, led).iter().map(|it| format!("node {id} {it}")));
+        }
         // Every node forwards commands to the leader, and any voter may be the next one.
         let is_needed = |ends: &[u32; 2]| {
             ends.contains(leader) || ends.iter().all(|id| report.voters.contains(id))
         };
         let broken = self.broken_links().into_iter().filter(is_needed);
         problems.extend(broken.map(|[a, b]| format!("no link between nodes {a} and {b}")));
-        if report.voters.iter().any(|&id| self.is_forked(id)) {
+        if report.voters.iter().any(|&id| self.health(id) == Some("forked")) {
             problems.push("its replicas may have forked".to_owned());
         }
         let diverged = report.diverged.iter();
@@ -370,13 +383,4 @@ fn leaders(answers: &BTreeMap<u32, Answer>) -> BTreeMap<u32, Leader> {
         }
     }
     leaders
-}
-
-/// The nodes that are to hold a shard or the controller.
-pub(super) fn members(configuration: &Configuration, shard: u32) -> &[u32] {
-    if shard as usize == configuration.shards.len() {
-        &configuration.controllers
-    } else {
-        configuration.replicas(shard)
-    }
 }

@@ -18,6 +18,7 @@ use coracle_dial::{Client, ClientError, Member, Resend, Timeouts};
 use coracle_engine::Reply;
 use serde_json::json;
 
+use super::change_args::from_one;
 use super::{Remote, print};
 use coracle_setup::fatal::{Exit, Fatal};
 
@@ -32,11 +33,6 @@ pub(super) struct DigestArgs {
     /// Seconds to wait for all replicas
     #[arg(long, default_value_t = 10, value_name = "SECONDS", value_parser = from_one)]
     timeout: u64,
-}
-
-/// A whole number of seconds, at least one.
-pub(super) fn from_one(text: &str) -> Result<u64, &'static str> {
-    text.parse().ok().filter(|&seconds| seconds > 0).ok_or("it must be a whole number from 1 on")
 }
 
 /// The report of one replica at one check.

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use coracle_setup::fatal::Fatal;
 
 use super::Remote;
-use super::cluster_report::members;
 
 /// A summary of a cluster's health at one moment.
 #[derive(Clone, Debug)]
@@ -31,7 +30,7 @@ impl Health {
         // During a move, the voters are not yet those of the configuration.
         let voters = |shard| match cluster.leader(shard) {
             Some(leader) => &leader.report.voters[..],
-            None => members(&known, shard),
+            None => known.members(shard),
         };
         let has_majority = |shard| cluster.has_majority(voters(shard));
         let (shards, controller) = (0..cluster.controller(), cluster.controller());

@@ -18,8 +18,8 @@ use coracle_setup::fatal::{Exit, Fatal};
 use coracle_setup::membership::{Candidate, is_unfinished};
 use serde_json::json;
 
+use super::change_args::from_one;
 use super::cluster_report::Shard;
-use super::digest::from_one;
 use super::remote::{PAUSE, failure};
 use super::{Remote, print, watch};
 use crate::cli::style::say;

@@ -8,7 +8,9 @@
 
 mod acl;
 mod args;
+mod balance;
 mod change;
+mod change_args;
 mod check;
 mod cluster_report;
 mod config;
@@ -17,7 +19,9 @@ mod dump;
 mod findings;
 mod health;
 mod init;
+mod lead;
 mod logs;
+mod outlook;
 mod password_file;
 mod plan;
 mod poll;
@@ -26,11 +30,14 @@ mod rates;
 mod redundancy;
 mod remote;
 mod replicas;
+mod safety;
 mod shell;
 mod status;
 mod top;
+mod upgrade;
 mod view;
 mod watch;
+mod zones;
 
 use std::process::ExitCode;
 
@@ -65,7 +72,9 @@ fn execute(command: Command, remote: &mut Remote, json: bool) -> Result<ExitCode
         Command::Status(args) => watch::run(remote, &args, json),
         Command::Top(args) => top::run(remote, &args, json),
         Command::Replicas(args) => replicas::run(remote, &args, json),
-        Command::Balance(flags) => replicas::balance(remote, flags, json),
+        Command::Balance(args) => balance::run(remote, args, json),
+        Command::Lead(args) => lead::run(remote, &args, json),
+        Command::Upgrade { command } => upgrade::run(remote, command, json),
         Command::Change(command) => change::run(remote, command, json),
         Command::Wal(WalCommand::Dump(mut args)) => {
             args.target.json = json;

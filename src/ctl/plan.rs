@@ -2,20 +2,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coracle_control::{Change, Configuration, CoreReport, Founders, NodeState};
+use coracle_control::{Change, Configuration, CoreReport, Founders, NodeState, Topology};
 use coracle_setup::fatal::Fatal;
 use serde::Serialize;
 
-use super::cluster_report::{ClusterReport, members};
+use super::cluster_report::ClusterReport;
 use super::query::policy;
-use super::redundancy;
+use super::{redundancy, zones};
 use crate::text::{counted, ids, line, named, ranges, size, table, word};
 
 pub(super) struct Plan<'a> {
-    pub(super) change: &'a Change,
+    /// `None` for the changes of leaders and for balancing.
+    pub(super) change: Option<&'a Change>,
     /// The cluster before the change.
     pub(super) cluster: ClusterReport,
-    pub(super) next: &'a Configuration,
+    pub(super) next: &'a Topology,
 }
 
 #[derive(Serialize)]
@@ -60,8 +61,8 @@ impl Plan<'_> {
             false => format!("the group of {} has no live majority", named("node", nodes)),
         };
         let added = match self.change {
-            Change::Add(ids) => ids,
-            Change::Replace { new, .. } => std::slice::from_ref(new),
+            Some(Change::Add(ids)) => ids,
+            Some(Change::Replace { new, .. }) => std::slice::from_ref(new),
             _ => &[],
         };
         for &id in added {
@@ -89,15 +90,7 @@ impl Plan<'_> {
     pub(super) fn check_room(&self) -> Result<(), Fatal> {
         for core in self.receiving_cores() {
             let id = core.node;
-            let (mut memory, mut disk) = (0_u64, 0_u64);
-            for shard in 0..self.cluster.controller() {
-                let comes =
-                    self.next.replicas(shard).contains(&id) && !self.cluster.holds(id, shard);
-                if let Some(leader) = self.cluster.leader(shard).filter(|_| comes) {
-                    memory = memory.saturating_add(leader.report.memory_bytes);
-                    disk = disk.saturating_add(leader.report.data_bytes);
-                }
-            }
+            let (memory, disk) = self.needs_of(id);
             let memory_free = self.cluster.resources(id).memory_free_bytes;
             for (what, setting, needed, free) in [
                 ("memory", "maxmemory", memory, memory_free),
@@ -140,13 +133,15 @@ impl Plan<'_> {
         let kind = |it: &Configuration| if it.has_manual_sets { "manual" } else { "computed" };
         compare("sets", kind(before).to_owned(), kind(next).to_owned());
         compare("controller", ids(&before.controllers), ids(&next.controllers));
-        compare("policy", policy(before.policy), policy(next.policy));
+        let [old, new] = [before, next].map(|it| policy(it.policy, it.spares_kept()));
+        compare("policy", old, new);
         for (pins, others, what) in
             [(&next.pins, &before.pins, "pinned"), (&before.pins, &next.pins, "unpinned")]
         {
             notes.extend(pins.difference(others).map(|shard| format!("shard {shard}: {what}")));
         }
-        if let Change::Add(added) = self.change {
+        notes.extend(self.leader_notes());
+        if let Some(Change::Add(added)) = self.change {
             for id in added.iter().filter(|id| next.nodes[id].state == NodeState::Spare) {
                 notes.push(format!(
                     "node {id} is a spare: sets are manual, so use it in a `join`, or first return \
@@ -165,7 +160,9 @@ impl Plan<'_> {
             notes
                 .push(format!("warning: node {id} is down, and moves to it wait until it is back"));
         }
+        notes.extend(self.memory_warnings());
         notes.extend(redundancy::notes(&self.cluster, next));
+        notes.extend(zones::notes(&self.cluster, next));
         notes
     }
 
@@ -198,10 +195,73 @@ impl Plan<'_> {
         format!("{table}{} to move, {bytes} to copy\n{notes}", counted(moves.len(), "shard"))
     }
 
+    /// The shards whose pinned leader is new, with that node.
+    pub(super) fn new_leaders(&self) -> BTreeMap<u32, u32> {
+        let (before, mut pins) =
+            (self.cluster.configuration.leader_pins(), self.next.leader_pins());
+        pins.retain(|shard, id| before.get(shard) != Some(id));
+        pins
+    }
+
+    fn leader_notes(&self) -> Vec<String> {
+        let (before, pins) = (&self.cluster.configuration, self.next.leader_pins());
+        let mut notes = Vec::new();
+        for (shard, id) in self.new_leaders() {
+            notes.push(match before.leaders[shard as usize] {
+                old if old == id => format!("shard {shard}: its leader is pinned to node {id}"),
+                old => format!("shard {shard}: leader {old} -> {id}, pinned"),
+            });
+            if !self.cluster.is_up(id) || self.cluster.has_full_disk(id) {
+                notes.push(format!(
+                    "warning: node {id} is down or full, and leads only once it is not"
+                ));
+            }
+        }
+        let ended = before.leader_pins().into_keys().filter(|shard| !pins.contains_key(shard));
+        notes.extend(ended.map(|shard| format!("shard {shard}: its leader is unpinned")));
+        notes
+    }
+
+    /// The memory and the disk space of the replicas that a node has yet to get.
+    fn needs_of(&self, id: u32) -> (u64, u64) {
+        let comes = |&shard: &u32| {
+            self.next.replicas(shard).contains(&id) && !self.cluster.holds(id, shard)
+        };
+        let leaders =
+            (0..self.cluster.controller()).filter(comes).filter_map(|it| self.cluster.leader(it));
+        leaders.fold((0, 0), |(memory, disk): (u64, u64), it| {
+            (
+                memory.saturating_add(it.report.memory_bytes),
+                disk.saturating_add(it.report.data_bytes),
+            )
+        })
+    }
+
+    /// Warns of nodes that the moves, also earlier ones, leave with little memory.
+    fn memory_warnings(&self) -> impl Iterator<Item = String> {
+        self.next.nodes.keys().filter_map(|&id| {
+            let (needed, free) =
+                (self.needs_of(id).0, self.cluster.resources(id).memory_free_bytes?);
+            let held =
+                (0..self.cluster.controller()).filter(|&shard| self.cluster.holds(id, shard));
+            let held: u64 =
+                held.filter_map(|it| Some(self.cluster.leader(it)?.report.memory_bytes)).sum();
+            let result = match self.next.moves_leave_room() {
+                true => "so some moves may wait; raise its `maxmemory`",
+                false => "so it may refuse jobs and new data",
+            };
+            (needed > 0 && free.saturating_sub(needed) < held.saturating_add(free) / 5).then(|| {
+                format!(
+                    "warning: node {id} would use over four fifths of its memory for data, {result}"
+                )
+            })
+        })
+    }
+
     /// Whether the operator works with sets. To all others their numbers mean nothing.
     fn names_sets(&self) -> bool {
         let is_named =
-            matches!(self.change, Change::Join(_) | Change::Leave(_) | Change::Move { .. });
+            matches!(self.change, Some(Change::Join(_) | Change::Leave(_) | Change::Move { .. }));
         is_named || self.cluster.configuration.has_manual_sets
     }
 
@@ -209,7 +269,7 @@ impl Plan<'_> {
     fn unguarded_founder(&self) -> Option<u32> {
         let Founders { data, controllers } = &self.next.founders;
         let &[id] = &data[..] else { return None };
-        let grows = matches!(self.change, Change::Add(_) | Change::Join(_));
+        let grows = matches!(self.change, Some(Change::Add(_) | Change::Join(_)));
         let is_guarded = self.cluster.cores(id).iter().any(|core| core.forbids_founding);
         (grows && controllers == data && self.next.nodes.contains_key(&id) && !is_guarded)
             .then_some(id)
@@ -225,7 +285,7 @@ impl Plan<'_> {
     }
 
     fn receivers_of(&self, shard: u32) -> impl Iterator<Item = u32> {
-        let old = members(&self.cluster.configuration, shard);
-        members(self.next, shard).iter().copied().filter(|id| !old.contains(id))
+        let old = self.cluster.configuration.members(shard);
+        self.next.members(shard).iter().copied().filter(|id| !old.contains(id))
     }
 }

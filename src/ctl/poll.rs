@@ -62,8 +62,8 @@ pub(super) fn poll_through(at: &str, dialer: &Dialer, cluster: &mut ClusterRepor
         }
         let (reports, condition) = found.entry(id).or_default();
         reports.insert(report.core, report);
-        condition.read_load(&json);
-        if let Ok(info) = pool.call(at, &[b"INFO", b"cluster"]) {
+        condition.read_status(&json);
+        if let Ok(info) = pool.call(at, &[b"INFO", b"cluster", b"persistence"]) {
             condition.read(&Info::of(&info));
         }
         if reports.len() == usize::from(known.cores_of(id)) {
@@ -89,8 +89,8 @@ fn report(
                 Err(format!("{at}: a node of another cluster answers there"))
             }
             Ok(report) if report.node == id => {
-                condition.read_load(&json);
-                if let Ok(info) = pool.call(&at, &[b"INFO", b"cluster"]) {
+                condition.read_status(&json);
+                if let Ok(info) = pool.call(&at, &[b"INFO", b"cluster", b"persistence"]) {
                     condition.read(&Info::of(&info));
                 }
                 Ok(report)

@@ -72,6 +72,9 @@ fn as_json(configuration: &Topology) -> Value {
         "manual_sets": configuration.has_manual_sets,
         "replicas": Replicas::of(configuration).replicas,
         "policy": configuration.policy,
+        "spares_kept": configuration.spares_kept(),
+        "leader_pins": configuration.leader_pins(),
+        "feature_level": configuration.level,
     })
 }
 
@@ -85,7 +88,7 @@ fn as_text(configuration: &Topology) -> String {
         "configuration {number}: {}, {}, policy {}",
         counted(shards.len(), "shard"),
         counted(sets.len(), kind),
-        policy(configuration.policy),
+        policy(configuration.policy, configuration.spares_kept()),
     ));
     text += &line(&format!("set of each shard: {}", ids(shards).replace(',', " ")));
     text += &line(&Replicas::of(configuration).to_string());
@@ -106,6 +109,13 @@ fn as_text(configuration: &Topology) -> String {
             text += &line(&format!("{label}: {}", named(noun, &Vec::from_iter(numbers.clone()))));
         }
     }
+    if !configuration.leader_pins().is_empty() {
+        let each = configuration
+            .leader_pins()
+            .into_iter()
+            .map(|(shard, id)| format!("shard {shard} on node {id}"));
+        text += &line(&format!("pinned leaders: {}", Vec::from_iter(each).join(", ")));
+    }
     let set_rows = sets.iter().map(|(set, nodes)| {
         let held: Vec<u32> = (0..).zip(shards).filter(|it| it.1 == set).map(|it| it.0).collect();
         [set.to_string(), ids(nodes), ranges(&held)]
@@ -121,9 +131,14 @@ fn as_text(configuration: &Topology) -> String {
     format!("{text}\n{sets}\n{nodes}")
 }
 
-pub(super) fn policy(policy: Policy) -> String {
+pub(super) fn policy(policy: Policy, spares_kept: u32) -> String {
     match policy {
         Policy::Manual => "manual".to_owned(),
-        Policy::Auto { timeout_seconds } => format!("auto ({timeout_seconds} s)"),
+        Policy::Auto { timeout_seconds } if spares_kept == 0 => {
+            format!("auto ({timeout_seconds} s)")
+        }
+        Policy::Auto { timeout_seconds } => {
+            format!("auto ({timeout_seconds} s, keeps {})", counted(spares_kept as usize, "spare"))
+        }
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use coracle_control::{Configuration, NodeState, Role, may_fail};
+use coracle_control::{Configuration, NodeState, ReplicationFactor, Role};
 use serde::Serialize;
 
 use super::cluster_report::ClusterReport;
@@ -57,10 +57,13 @@ pub(super) fn margin(may_fail: usize) -> String {
     }
 }
 
-/// How many more nodes may fail before a change, and once it has taken effect. Nodes that are down
-/// count as failed in both.
+/// How many more nodes may fail before a change, and once it has taken effect. Replicas that store
+/// no entries count as failed in both.
 pub(super) fn before_and_after(cluster: &ClusterReport, next: &Configuration) -> [usize; 2] {
-    [&cluster.configuration, next].map(|it| it.shards_may_fail(|id| cluster.is_up(id)))
+    [&cluster.configuration, next].map(|it| {
+        let each = (0..cluster.controller()).map(|shard| cluster.safety_under(it, shard));
+        each.map(|safety| safety.nodes_may_fail).min().unwrap_or(0)
+    })
 }
 
 /// What a change does to the number of nodes that may fail. Every loss is a warning.
@@ -81,8 +84,18 @@ pub(super) fn notes(cluster: &ClusterReport, next: &Configuration) -> Vec<String
 
 /// The command that ends manual sets, and costs no shard a failure that it survives.
 pub(super) fn return_to_computed(configuration: &Configuration) -> String {
+    format!("replicas {} --computed", factor_to_keep(configuration))
+}
+
+/// The replication factor with which no shard survives fewer failures than now.
+pub(super) fn factor_to_keep(configuration: &Configuration) -> ReplicationFactor {
     let most = configuration.replicas_per_shard().max().unwrap_or(0);
-    format!("replicas {} --computed", 2 * survived_by(most).max(1) + 1)
+    let factor = (2 * survived_by(most).max(1) + 1).try_into().unwrap_or(ReplicationFactor::SEVEN);
+    if configuration.has_manual_sets {
+        factor
+    } else {
+        factor.max(configuration.replication_factor)
+    }
 }
 
 /// The failed nodes that so many replicas survive.
@@ -146,7 +159,8 @@ fn weak_controller(cluster: &ClusterReport, next: &Configuration) -> Option<Stri
             "warning: with under three nodes, one failure stops the controller".to_owned(),
         );
     }
-    let [old, new] = [before, next].map(|it| may_fail(&it.controllers, |id| cluster.is_up(id)));
+    let [old, new] =
+        [before, next].map(|it| cluster.safety_under(it, cluster.controller()).nodes_may_fail);
     let [shards_old, shards_new] = before_and_after(cluster, next);
     (new < shards_new && (new < old || shards_old < shards_new)).then(|| {
         format!(

@@ -3,15 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use coracle_control::{Configuration, Loading, NodeState, Resources};
+use coracle_control::{Configuration, FeatureLevel, Loading, NodeState, Resources};
 use coracle_dial::endpoint;
 use coracle_engine::{ClusterMap, Database};
 use serde::Serialize;
 
 use super::cluster_report::{ClusterReport, Condition, Shard};
+use super::outlook::Outlook;
 use super::password_file;
 use super::rates::{Rates, Speed};
 use super::redundancy::{self, Replicas};
+use super::upgrade::Upgrade;
+use super::zones::Zones;
 use crate::text::{counted, duration, line, named, ranges, size, table, wide_table, word};
 
 /// The status of a cluster. Its fields are those of the JSON output.
@@ -30,6 +33,12 @@ pub(crate) struct Status {
     /// How many more nodes may fail, whichever they are, before a shard stops. The controller has
     /// its own figure.
     may_fail: usize,
+    #[serde(flatten)]
+    zones: Zones,
+    #[serde(flatten)]
+    outlook: Outlook,
+    feature_level: FeatureLevel,
+    upgrade: Option<Upgrade>,
     pub(super) remaining_bytes: u64,
     #[serde(flatten)]
     speed: Speed,
@@ -61,6 +70,7 @@ struct NodeStatus {
     #[serde(flatten)]
     condition: Condition,
     state: NodeState,
+    zone: Option<String>,
     config: Option<u64>,
     cores: u16,
     version: Option<String>,
@@ -114,6 +124,10 @@ impl Status {
             unhealthy,
             replicas: Replicas::of(&cluster.configuration),
             may_fail: shards.iter().map(|shard| shard.facts.may_fail).min().unwrap_or(0),
+            zones: Zones::of(cluster),
+            outlook: Outlook::of(cluster),
+            feature_level: all.level,
+            upgrade: Upgrade::of(cluster),
             remaining_bytes,
             speed: rates.speed(None),
             loading: cluster.configuration.loading.clone(),
@@ -172,6 +186,13 @@ impl Status {
         line(&format!("configuration {config}: {counts}"))
             + &line(&format!("controller: {controller}{moves}{ails}"))
             + &self.redundancy()
+            + &self.zones.text()
+            + &line(&format!(
+                "policy: {}; feature level {}",
+                self.outlook.policy(),
+                self.feature_level
+            ))
+            + &self.upgrade.as_ref().map(Upgrade::text).unwrap_or_default()
             + &self.epoll()
             + &self.split()
             + &self.empty_cores()
@@ -281,8 +302,10 @@ impl Status {
             }
             let state = if node.out_of_reach { "out of reach from here" } else { "down" };
             text.extend(node.error.iter().map(|why| line(&format!("node {id} is {state}: {why}"))));
-            // The summary tells of a load.
-            let health = node.condition.health.iter().filter(|&it| it != "ok" && it != "loading");
+            // Other lines tell of these.
+            let is_told =
+                |it: &&String| ["ok", "loading", "disk_full", "memory_full"].contains(&it.as_str());
+            let health = node.condition.health.iter().filter(|it| !is_told(it));
             text.extend(health.map(|health| match health.as_str() {
                 "slow" => {
                     line(&format!("node {id} is slow: check its CPU limit, disk and network"))
@@ -297,6 +320,7 @@ impl Status {
                 _ => line(&format!("node {id} is not ready: {health}")),
             }));
         }
+        text += &self.outlook.shortages();
         for [a, b] in &self.broken_links {
             text +=
                 &line(&format!("the link between nodes {a} and {b} is broken; their logs say why"));
@@ -310,7 +334,7 @@ impl Status {
         for (name, reasons) in shards.chain([controller]).filter(|it| !it.1.is_empty()) {
             text += &line(&format!("unhealthy {name}: {}", reasons.join(", ")));
         }
-        text
+        text + &self.outlook.advice()
     }
 
     fn moves(&self) -> String {
@@ -351,6 +375,7 @@ impl NodeStatus {
             error: cluster.answers[&id].as_ref().err().cloned(),
             condition: cluster.conditions.get(&id).cloned().unwrap_or_default(),
             state: node.state,
+            zone: node.zone.clone(),
             config: cluster.followed_by(id),
             cores: cluster.configuration.cores_of(id),
             version: cluster.cores(id).first().and_then(|core| core.version.clone()),

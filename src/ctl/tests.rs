@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant};
 
 use coracle_control::{
-    Change, Configuration, CoreReport, FeatureLevel, Node, Obstacle, Role, ShardReport, Start,
+    Change, Configuration, CoreLoad, CoreReport, FeatureLevel, Node, Obstacle, Role, ShardReport,
+    Start,
 };
 use coracle_dial::Info;
 use serde_json::json;
@@ -164,7 +165,13 @@ fn only_healthy_voters_count_for_the_nodes_that_may_fail() {
         let status = Status::of(&cluster(before(), edit), &mut Rates::default());
         assert_eq!(json!(status)["may_fail"], want, "{name}");
     }
-    for info in ["coracle_health:catching_up", "coracle_node1:reachable=0"] {
+    for info in [
+        "coracle_health:catching_up",
+        "coracle_health:stalled",
+        "coracle_node1:reachable=0",
+        "coracle_node3:reachable=0",
+        "coracle_disk_space:low",
+    ] {
         let mut cluster = cluster(before(), |_| {});
         cluster.conditions.entry(2).or_default().read(&Info::new(info.as_bytes()));
         assert_eq!(cluster.shard(0).may_fail, 0, "{info}");
@@ -172,6 +179,55 @@ fn only_healthy_voters_count_for_the_nodes_that_may_fail() {
     let weak = cluster(before(), |it| it[1].filling.push(1));
     let text = Status::of(&weak, &mut Rates::default()).text();
     assert!(text.contains("1 more node may fail, but the controller survives"), "{text}");
+}
+
+#[test]
+fn a_voter_that_its_leader_sees_lag_does_not_count() {
+    let mut cluster = cluster(before(), |_| {});
+    let load = CoreLoad::default();
+    let status = json!({"core": 0, "load": load, "voters": {"0": {"lagging": [2]}}});
+    cluster.conditions.entry(1).or_default().read_status(status.to_string().as_bytes());
+    assert_eq!(cluster.shard(0).problems, ["node 2 is catching up"]);
+    assert_eq!(cluster.shard(0).may_fail, 0);
+}
+
+#[test]
+fn a_status_names_what_lacks_room_and_the_spare_for_a_node_that_is_down() {
+    for (info, want) in [
+        ("coracle_disk_nearly_full:1", "1 more node may fail\n"),
+        ("coracle_disk_nearly_full:1", "the disk is nearly full on node 2"),
+        ("coracle_disk_space:low", "the disk is full on node 2"),
+        ("coracle_memory_full:1", "memory is full on node 2"),
+    ] {
+        let mut cluster = cluster(before(), |_| {});
+        cluster.conditions.entry(2).or_default().read(&Info::new(info.as_bytes()));
+        let text = Status::of(&cluster, &mut Rates::default()).text();
+        assert!(text.contains(want), "{want}: {text}");
+    }
+    let cases: [(Edit, &str); 2] =
+        [(|it| it[1].node = 0, "`node replace 2 4`"), (|it| it[3].node = 0, "`node remove 4`")];
+    for (edit, want) in cases {
+        let text = Status::of(&cluster(before(), edit), &mut Rates::default()).text();
+        assert!(text.contains(want), "{want}: {text}");
+    }
+}
+
+#[test]
+fn a_plan_warns_of_a_zone_that_gets_a_majority() {
+    let zoned = |zone: &str| Node { zone: Some(zone.to_owned()), ..Node::default() };
+    let first = Configuration::first((1..).zip(["a", "b", "c"].map(zoned)).collect(), 1, 1, 1);
+    for (node, want) in [
+        (zoned("c"), "afterwards 1 zone may fail"),
+        (zoned("a"), "warning: the loss of zone a would stop shard 0 and the controller"),
+        (Node::default(), "warning: no `zone` is set for node 4"),
+    ] {
+        let before = first.changed(&Change::Register { id: 4, node, cores: 1 }).expect("new");
+        let text = planned(&before, &REPLACE, 0);
+        assert!(
+            text.contains(want) && text.contains("warning") == want.contains("warning"),
+            "{text}"
+        );
+    }
 }
 
 /// Node 1 has this version, and the others one that reports none of this.
@@ -215,7 +271,8 @@ fn a_plan_needs_live_nodes_with_room() {
         (|it| (it[0].node, it[2].node) = (0, 0), "its shards cannot move"),
     ];
     for (edit, want) in cases {
-        let plan = Plan { change: &REPLACE, cluster: cluster(before(), edit), next: &next() };
+        let plan =
+            Plan { change: Some(&REPLACE), cluster: cluster(before(), edit), next: &next().into() };
         let checked = plan.check_nodes().and_then(|()| plan.check_room());
         let got = checked.map_or_else(|error| error.what, |()| "accepted".to_owned());
         assert!(got.contains(want), "{want}: {got}");
@@ -238,7 +295,7 @@ fn planned(before: &Configuration, change: &Change, down: u32) -> String {
     let answer = |id| if id == down { Err(String::new()) } else { Ok(vec![CoreReport::default()]) };
     let answers = before.nodes.keys().map(|&id| (id, answer(id))).collect();
     let (cluster, next) = (ClusterReport::new(before.clone(), answers), before.changed(change));
-    let text = Plan { change, cluster, next: &next.expect("possible") }.text();
+    let text = Plan { change: Some(change), cluster, next: &next.expect("possible").into() }.text();
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 

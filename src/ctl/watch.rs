@@ -1,13 +1,15 @@
 //! `coracle ctl status`: once, again and again, or until the cluster has settled.
 
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use clap::Args;
 use coracle_setup::fatal::Fatal;
 use serde_json::json;
 
-use super::args::StatusArgs;
+use super::change_args::Waiting;
 use super::rates::Rates;
 use super::remote::{PAUSE, PollError};
 use super::status::Status;
@@ -19,6 +21,15 @@ use crate::cli::style::say;
 const INTERVAL: Duration = Duration::from_millis(500);
 /// How long `--wait` waits for a cluster that does not answer before it says so.
 const QUIET_MAX: Duration = Duration::from_secs(3);
+
+#[derive(Args, Debug)]
+pub(super) struct StatusArgs {
+    /// Keep showing it until Ctrl-C
+    #[arg(long, conflicts_with = "wait")]
+    pub(super) watch: bool,
+    #[command(flatten)]
+    pub(super) waiting: Waiting,
+}
 
 pub(super) fn run(remote: &mut Remote, args: &StatusArgs, json: bool) -> Result<ExitCode, Fatal> {
     if args.watch {
@@ -65,14 +76,29 @@ fn watch(remote: &mut Remote, json: bool) -> Result<ExitCode, Fatal> {
 
 /// Waits until the cluster has settled. It need not run yet. A terminal shows the moves meanwhile.
 pub(super) fn wait(remote: &mut Remote, seconds: Option<u64>, json: bool) -> Result<Status, Fatal> {
+    wait_for_leaders(remote, &BTreeMap::new(), seconds, json)
+}
+
+/// The same, and until these shards are led by these nodes.
+pub(super) fn wait_for_leaders(
+    remote: &mut Remote,
+    leaders: &BTreeMap<u32, u32>,
+    seconds: Option<u64>,
+    json: bool,
+) -> Result<Status, Fatal> {
     let (mut view, mut rates, start) = (View::open(json), Rates::default(), Instant::now());
     let is_over = |view: &View| {
         !view.is_open() || seconds.is_some_and(|most| start.elapsed().as_secs() >= most)
     };
     let mut has_told = false;
     loop {
-        let status = match remote.poll() {
-            Ok(cluster) => Status::of(&cluster, &mut rates),
+        let (status, elsewhere) = match remote.poll() {
+            Ok(cluster) => {
+                let is_elsewhere = |&(&shard, &id): &(&u32, &u32)| {
+                    cluster.leader(shard).is_none_or(|it| it.node != id)
+                };
+                (Status::of(&cluster, &mut rates), leaders.iter().find(is_elsewhere))
+            }
             Err(PollError::Starting(error)) if !is_over(&view) => {
                 // A wrong address must not look like a slow start.
                 if !has_told && start.elapsed() >= QUIET_MAX {
@@ -85,7 +111,7 @@ pub(super) fn wait(remote: &mut Remote, seconds: Option<u64>, json: bool) -> Res
             }
             Err(error) => return Err(error.into()),
         };
-        if status.settled {
+        if status.settled && elsewhere.is_none() {
             view.draw("");
             return Ok(status);
         }
@@ -93,7 +119,10 @@ pub(super) fn wait(remote: &mut Remote, seconds: Option<u64>, json: bool) -> Res
         if is_over(&view) {
             return Err(Fatal::failed(
                 format!("configuration {} has not taken full effect yet", status.config),
-                status.delay(),
+                elsewhere.filter(|_| status.settled).map_or_else(
+                    || status.delay(),
+                    |(shard, id)| format!("node {id} does not lead shard {shard} yet"),
+                ),
                 "the cluster keeps trying; follow it with `status --watch`",
             ));
         }

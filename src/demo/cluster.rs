@@ -18,7 +18,7 @@ use super::security::Security;
 use super::{Plan, screen};
 use crate::text::line;
 
-/// How long nodes may take until every group has a leader.
+/// How long nodes may take until every shard has a leader.
 const READY_MAX: Duration = Duration::from_secs(60);
 /// How long the leaderships may take to move to the preferred nodes.
 const PLACED_MAX: Duration = Duration::from_secs(3);

@@ -16,7 +16,7 @@ const FIRST: [Example; 10] = [
     ("exit", "stop all nodes; only --keep saves their data"),
 ];
 
-const MORE: [Example; 17] = [
+const MORE: [Example; 19] = [
     ("subscribe news", "print the messages of a channel until Ctrl-C"),
     ("publish news hi", "send one; use `coracle cli` in another terminal"),
     ("blpop jobs 0", "wait for an element of a list, or until Ctrl-C"),
@@ -27,6 +27,8 @@ const MORE: [Example; 17] = [
     ("restore", "replace the cluster by a new one with the last backup"),
     ("replicas 5", "keep five replicas of each shard; needs five nodes"),
     ("query", "show the set of each shard, and the nodes of each set"),
+    ("top", "show the busiest cores, shards and keys until Ctrl-C"),
+    ("lead 7 2", "let node 2 lead shard 7, and pin it there"),
     ("move 7 2", "move shard 7 to set 2, and pin it there"),
     ("unpin 7", "let later changes move shard 7 again"),
     ("join 2=4,5,6", "make nodes 4 to 6 a new set, and give it shards"),

@@ -44,7 +44,7 @@ pub(super) fn overview(cluster: &Cluster) {
     };
     let commands: String = commands.iter().map(|it| format!("  {}\n", command(it))).collect();
     let text = format!(
-        "{}\n{}\n\n{intro}Every group has a leader. From another terminal:\n{commands}\n",
+        "{}\n{}\n\n{intro}Every shard has a leader. From another terminal:\n{commands}\n",
         heading(&title),
         cluster.table(),
     );

@@ -19,12 +19,14 @@ use crate::text::{counted, named};
 
 const OWN: [&str; 7] = ["nodes", "kill", "start", "add", "remove", "backup", "restore"];
 /// Commands of `ctl` that move nothing.
-const AT_ONCE: [&str; 5] = ["query", "status", "unpin", "policy", "digest"];
+const AT_ONCE: [&str; 7] = ["query", "status", "top", "unpin", "policy", "digest", "upgrade"];
 /// Commands of `ctl` whose moves are shown until they are over.
-const WATCHED: [&str; 5] = ["move", "join", "leave", "node", "replicas"];
+const WATCHED: [&str; 7] = ["move", "join", "leave", "node", "replicas", "lead", "balance"];
 /// Commands that store a configuration.
-const CHANGES: [&str; 9] =
-    ["add", "remove", "unpin", "policy", "move", "join", "leave", "node", "replicas"];
+const CHANGES: [&str; 11] = [
+    "add", "remove", "unpin", "policy", "move", "join", "leave", "node", "replicas", "lead",
+    "balance",
+];
 
 /// How long `kill` waits for new leaders.
 const ELECTION_MAX: Duration = Duration::from_secs(10);

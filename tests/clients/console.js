@@ -1,4 +1,4 @@
-// Drives the web console in headless Chromium, against demos that it starts itself.
+// Drives the web console in headless Chromium, against clusters that it starts itself.
 // Screenshots go to the folder in SCREENSHOTS.
 'use strict';
 
@@ -8,12 +8,29 @@ const assert = require('node:assert/strict');
 const { spawn } = require('node:child_process');
 const { once } = require('node:events');
 const fs = require('node:fs');
+const net = require('node:net');
+const os = require('node:os');
 const path = require('node:path');
 const { Redis } = require('ioredis');
 const { chromium } = require('playwright-core');
 
 const PATIENCE_MS = 60000;
+/** No outgoing connection takes a port of this address. */
+const ZONES_HOST = '127.0.2.1';
 const MARKUP = '<img src=x onerror="window.pwned=1"><script>window.pwned=1</script>&amp;';
+
+/** A browser page on a console, and what goes wrong in it. */
+async function openPage(browser, url) {
+  const context = await browser.newContext({ ignoreHTTPSErrors: true });
+  context.setDefaultTimeout(PATIENCE_MS);
+  const page = await context.newPage();
+  const mishaps = [];
+  page.on('pageerror', (error) => mishaps.push(error.message));
+  page.on('request', (it) => it.url().startsWith(url) || mishaps.push(`asks ${it.url()}`));
+  page.on('console', (it) => /Failed to load/.test(it.text()) || mishaps.push(it.text()));
+  await page.goto(url);
+  return { url, page, mishaps };
+}
 
 /** A running `coracle demo`, and a browser page on the console whose address it has printed. */
 async function startDemo(browser, flags) {
@@ -30,28 +47,64 @@ async function startDemo(browser, flags) {
       check();
     });
   await printed('redis-cli');
-  const url = output.match(/Web console: (\S+)/)[1];
-  const context = await browser.newContext({ ignoreHTTPSErrors: true });
-  context.setDefaultTimeout(PATIENCE_MS);
-  const page = await context.newPage();
-  const mishaps = [];
-  page.on('pageerror', (error) => mishaps.push(error.message));
-  page.on('request', (it) => it.url().startsWith(url) || mishaps.push(`asks ${it.url()}`));
-  page.on('console', (it) => /Failed to load/.test(it.text()) || mishaps.push(it.text()));
-  await page.goto(url);
+  const opened = await openPage(browser, output.match(/Web console: (\S+)/)[1]);
   return {
-    url,
-    page,
-    mishaps,
+    ...opened,
     printed,
     output: () => output,
     type: (line) => demo.stdin.write(`${line}\n`),
     ports: [...output.matchAll(/^ *\d +127\.0\.0\.1:(\d+)/gm)].map(([, port]) => Number(port)),
     stop: async () => {
-      await context.close();
+      await opened.page.context().close();
       demo.stdin.end();
       await ended;
     },
+  };
+}
+
+async function freePorts(host, count) {
+  const servers = Array.from({ length: count }, () => net.createServer().listen(0, host));
+  await Promise.all(servers.map((server) => once(server, 'listening')));
+  const ports = servers.map((server) => server.address().port);
+  await Promise.all(servers.map((server) => once(server.close(), 'close')));
+  return ports;
+}
+
+/** One node for each letter of `zones`, and a browser page on the console of the first. */
+async function startZones(browser, zones) {
+  const ports = await freePorts(ZONES_HOST, 4 * zones.length);
+  const dir = fs.mkdtempSync(path.join(os.tmpdir(), 'coracle-console-'));
+  const table = [...zones].map((zone, at) => {
+    return `--node=${at + 1}=${ZONES_HOST}:${ports.slice(4 * at, 4 * at + 3).join('/')}/all/${zone}`;
+  });
+  let output = '';
+  const nodes = [...zones].map((_, at) => {
+    const own = `--id ${at + 1} --bind ${ZONES_HOST} --admin-port ${ports[4 * at + 3]}`;
+    const all = '--cluster zones --shard-count 12 --pin false --wal-segment-size 10MiB';
+    const flags = [...`${own} ${all}`.split(' '), '--data-dir', path.join(dir, `${at}`), ...table];
+    const node = spawn(process.env.CORACLE_BINARY, ['node', ...flags]);
+    node.stderr.on('data', (text) => (output += text));
+    return { node, ended: once(node, 'exit') };
+  });
+  const kill = (id) => nodes[id - 1].node.kill('SIGKILL');
+  const stop = async () => {
+    nodes.forEach((_, at) => kill(at + 1));
+    await Promise.all(nodes.map((it) => it.ended));
+    fs.rmSync(dir, { recursive: true });
+  };
+  const url = `http://${ZONES_HOST}:${ports[3]}/`;
+  const deadline = Date.now() + PATIENCE_MS;
+  while (!(await fetch(`${url}ready`).catch(() => null))?.ok) {
+    if (Date.now() > deadline) return stop().then(() => assert.fail(output));
+    await new Promise((resolve) => setTimeout(resolve, 100));
+  }
+  const opened = await openPage(browser, url);
+  return {
+    ...opened,
+    kill,
+    output: () => output,
+    ports: ports.filter((_, at) => at % 4 === 0),
+    stop: () => opened.page.context().close().then(stop),
   };
 }
 
@@ -136,6 +189,7 @@ const OPEN_CASES = {
       for (const id of [1, 2, 3]) await worker.xadd('orders', id, 'field', 'value');
       await worker.xreadgroup(...'GROUP billing me COUNT 1 BLOCK 0 STREAMS orders >'.split(' '));
       await worker.rpush('bull:mail:wait', 1);
+      for (let box = 0; box < 12; box++) await worker.brpop(`${box}.reply.celery.pidbox`, 0.01);
       worker.bzpopmin('bull:mail:marker', 0).catch(() => {});
       await see(page, '#queues tr', /^db 100 bull:mail:wait11 waiting$/);
       assert.deepEqual(await texts(page, '#queues td:nth-child(2)'), ['3', '2', '1']);
@@ -151,6 +205,28 @@ const OPEN_CASES = {
       await page.locator('#overview').waitFor();
     } finally {
       worker.disconnect();
+    }
+  },
+
+  async 'nodes have colours that differ'({ page }) {
+    for (const colorScheme of ['dark', 'light']) {
+      await page.emulateMedia({ colorScheme });
+      const colours = await page.evaluate(() =>
+        Array.from({ length: 8 }, (_, at) => {
+          const probe = document.body.appendChild(document.createElement('i'));
+          probe.className = `colour${at}`;
+          probe.style.color = 'var(--colour)';
+          const { color } = getComputedStyle(probe);
+          probe.remove();
+          return color.match(/\d+/g);
+        }),
+      );
+      for (const [at, one] of colours.entries()) {
+        for (const other of colours.slice(0, at)) {
+          const distance = Math.hypot(...one.map((part, index) => part - other[index]));
+          assert.ok(distance >= 70, `${colorScheme}: ${one} and ${other}`);
+        }
+      }
     }
   },
 
@@ -285,6 +361,48 @@ const OPEN_CASES = {
   },
 };
 
+const ZONE_CASES = {
+  async 'a zone may fail'({ page }) {
+    const margin = 'all shards serve, and 1 node may fail. 1 zone may fail.';
+    await see(page, '#sentence', `All 6 nodes are up, ${margin}`);
+  },
+
+  async 'keys, errors and a flush leave their marks'({ page }, redis) {
+    await redis.mset(Array.from({ length: 3000 }, (_, at) => [`key${at}`, 'text']).flat());
+    await see(page, '#key-count .legend', /node 6 1,\d{3}/);
+    let isDrawn = false;
+    const drawn = see(page, '#rate .legend', /errors [1-9]/);
+    drawn.catch(() => {}).finally(() => (isDrawn = true));
+    while (!isDrawn) await assert.rejects(redis.incr('key0'));
+    await drawn;
+    await redis.flushall();
+    await see(page, '#marks .flushes', 'keys flushed through node 3');
+    await see(page, '#key-count .legend', /node 6 0/);
+    await page.locator('#key-count path.flushes').waitFor();
+  },
+
+  async 'a full node is named'({ page }, redis) {
+    await redis.config('SET', 'maxmemory', '64mb');
+    const fill = async (at) => redis.rpush(`list${at % 64}`, 'x'.repeat(1 << 18));
+    await assert.rejects(async () => {
+      for (let at = 0; at < 4000; at++) await fill(at);
+    }, /OOM/);
+    await see(page, '#sentence', 'Memory is full on node 3, and 1 node may fail.');
+    await see(page, '#advice', 'raise maxmemory on node 3');
+    await shoot(page, 'full-memory');
+    await redis.config('SET', 'maxmemory', '1gb');
+    await see(page, '#sentence', 'All 6 nodes are up');
+  },
+
+  async 'a zone is down'({ page, kill }) {
+    [5, 6].forEach(kill);
+    const margin = 'no more node may fail. Zones a and b must not fail.';
+    await see(page, '#sentence', `Zone c (nodes 5 and 6) is down; all shards serve, and ${margin}`);
+    await see(page, '#marks .lost', 'node 6 lost');
+    await shoot(page, 'zone-down');
+  },
+};
+
 const SECURE_CASES = {
   async 'a wrong password shows nothing'({ page, url }) {
     await logIn(page, 'default', 'wrong');
@@ -354,8 +472,7 @@ const SECURE_CASES = {
   },
 };
 
-async function run(browser, flags, cases, optionsOf) {
-  const demo = await startDemo(browser, flags);
+async function run(demo, cases, optionsOf) {
   const redis = new Redis({ host: '127.0.0.1', port: demo.ports[2], ...optionsOf(demo.output()) });
   redis.on('error', () => {});
   try {
@@ -384,8 +501,9 @@ async function main() {
     args: ['--disable-gpu', '--disable-quic'],
   });
   try {
-    await run(browser, ['--groups', '12'], OPEN_CASES, () => ({}));
-    await run(browser, ['--groups', '3', '--secure'], SECURE_CASES, (output) => {
+    await run(await startDemo(browser, ['--groups', '12']), OPEN_CASES, () => ({}));
+    await run(await startZones(browser, 'aabbcc'), ZONE_CASES, () => ({ host: ZONES_HOST }));
+    await run(await startDemo(browser, ['--groups', '3', '--secure']), SECURE_CASES, (output) => {
       const file = (name) =>
         fs.readFileSync(output.match(`CORACLE_${name}='?([^'\n]+)`)[1], 'utf8');
       return { tls: { ca: file('CACERT') }, password: file('REQUIREPASS_FILE').trim() };

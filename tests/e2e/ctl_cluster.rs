@@ -28,6 +28,10 @@ impl Ctl {
         finish(self.spawn(line), code)
     }
 
+    pub(crate) fn succeeds(&self, line: &str) -> bool {
+        self.spawn(line).wait_with_output().expect("it ends").status.success()
+    }
+
     pub(crate) fn says(&self, line: &str, code: i32, want: &str) {
         let text = self.run(line, code);
         assert!(text.contains(want), "{line}: '{want}' is not in\n{text}");

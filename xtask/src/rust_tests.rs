@@ -16,10 +16,10 @@ use crate::process::CARGO_LIMIT;
 use crate::report::Outcome;
 use crate::{process, releases};
 
-/// Seeds in a soak run: of each random test of `coracle-raft`, of the comparison with Redis, and of
-/// the tools under faults.
-const FRESH_SEED_COUNTS: [(&str, u64); 3] =
-    [("RAFT_SEEDS", 1000), ("LIKE_REDIS_SEEDS", 480), ("TOOL_SEEDS", 84)];
+/// Seeds in a soak run: of each random test of `coracle-raft`, of the comparison with Redis, of the
+/// tools under faults, and of the clusters in random states.
+const FRESH_SEED_COUNTS: [(&str, u64); 4] =
+    [("RAFT_SEEDS", 1000), ("LIKE_REDIS_SEEDS", 480), ("TOOL_SEEDS", 84), ("SAFETY_SEEDS", 16)];
 /// Size of the hash of `tests/e2e/large_collection.rs` in a soak run.
 const LARGE_COLLECTION_MIB: &str = "1024";
 /// Cases of each property test in the test command. A soak run has hundreds.

@@ -7,6 +7,8 @@ const HEIGHT = 150;
 const [LEFT, TOP, RIGHT, BOTTOM] = [58, 10, 2, 20];
 /** A narrower chart has no room for a time in its middle. */
 const NARROW = 420;
+/** The marks above a chart, as paths from their lowest point. */
+const SHAPES = { started: 'v-8', elections: 'l-4 -7h8z', flushes: 'l-4 -4l4 -4l4 4z' };
 
 /**
  * @param {number} highest
@@ -90,14 +92,14 @@ export function chart(id, { points, marks, chosen, end, span, step }, axis, line
   const shapes = marks.map(({ kind, from, to }) =>
     kind === 'lost'
       ? el('rect.lost', { x: x(from), y: TOP, width: Math.max((to - from) * scale, 2), height })
-      : el(`path.${kind}`, { d: `M${x(from)} 8${kind === 'started' ? 'v-8' : 'l-4 -7h8z'}` }),
+      : el(`path.${kind}`, { d: `M${x(from)} 8${SHAPES[kind]}` }),
   );
   const at = chosen && x(chosen.time_ms);
   const cursor = at && el('line.cursor', { x1: at, x2: at, y1: TOP, y2: HEIGHT - BOTTOM });
   const attributes = {
     viewBox: `0 0 ${width} ${HEIGHT}`,
     role: 'img',
-    'aria-label': `Chart of the ${id}`,
+    'aria-label': `Chart of the ${id.replace('-', ' ')}`,
   };
   const tag = points.length > width / 2 ? 'svg.chart.dense' : 'svg.chart';
   return el(tag, attributes, grid, times, shapes, lines.map(path), cursor);

@@ -2,12 +2,21 @@
 
 const WHOLE = new Intl.NumberFormat('en');
 const SHORT = new Intl.NumberFormat('en', { maximumSignificantDigits: 3 });
+const COMPACT = new Intl.NumberFormat('en', { notation: 'compact', maximumSignificantDigits: 3 });
 const LIST = new Intl.ListFormat('en-GB');
 const UNKNOWN = '–';
 
 /** @param {number | null | undefined} value */
 export function number(value) {
   return typeof value === 'number' ? WHOLE.format(value) : UNKNOWN;
+}
+
+/**
+ * A count that fits beside a chart.
+ * @param {number} value
+ */
+export function short(value) {
+  return value < 1e6 ? number(value) : COMPACT.format(value);
 }
 
 /**
@@ -24,6 +33,14 @@ export function counted(count, noun) {
  */
 export function nodes(ids) {
   return `${ids.length === 1 ? 'node' : 'nodes'} ${LIST.format(ids.map(String))}`;
+}
+
+/**
+ * Such as "zones a and b".
+ * @param {string[]} names
+ */
+export function zones(names) {
+  return `${names.length === 1 ? 'zone' : 'zones'} ${LIST.format(names)}`;
 }
 
 /** @param {string} text */

@@ -3,7 +3,7 @@
 import { request } from './api.js';
 import { chart, linear, logarithmic, timeAt } from './charts.js';
 import { byId, el, show } from './dom.js';
-import { counted, number, size, time } from './format.js';
+import { counted, number, short, size, time } from './format.js';
 import { colour } from './nodes.js';
 
 const [RECENT_MS, RECENT_STEP_MS] = [300e3, 2e3];
@@ -62,7 +62,7 @@ export function drawHistory() {
       classes: colour(id),
       // A node that still reads its log has no sizes yet.
       value: (point) => {
-        const value = point.nodes[id]?.[figure];
+        const value = point.nodes[id]?.[figure] ?? undefined;
         return value === 0 && ['memory', 'disk'].includes(figure) ? undefined : value;
       },
     }));
@@ -75,7 +75,13 @@ export function drawHistory() {
     const most = highest([4, ...values]);
     return linear(most, size, 1024 ** Math.floor(Math.log2(most / 4) / 10));
   };
-  draw('rate', period, (values) => linear(highest(values), number), ofKinds('rate', 0));
+  /** @type {(values: number[]) => Axis} */
+  const counts = (values) => linear(highest(values), short);
+  /** @type {Line} */
+  const errors = { name: 'errors', classes: 'errors', value: (point) => point.errors };
+  // On top, because its line is that of the writes while all of them are refused.
+  draw('rate', period, counts, [...ofKinds('rate', 0), errors]);
+  draw('key-count', period, counts, ofNodes('keys'));
   draw('latency', period, logarithmic, ofKinds('p99_usec'), ofKinds('p50_usec'));
   draw('cpu', period, percents, ofNodes('cpu'), ofNodes('busiest_core'));
   draw('memory', period, sizes, ofNodes('memory'));
@@ -86,7 +92,12 @@ export function drawHistory() {
   show('moment', chosen ? `Values at ${time(chosen.time_ms, step)}` : note);
   const items = marks.slice(-LISTED_MAX).map((mark) => {
     const until = mark.kind === 'lost' ? `–${time(mark.to, step)}` : '';
-    const text = mark.node ? `node ${mark.node} ${mark.kind}` : counted(mark.count, 'election');
+    const text =
+      mark.kind === 'flushes'
+        ? `keys flushed through node ${mark.node}, whose log says by whom`
+        : mark.node
+          ? `node ${mark.node} ${mark.kind}`
+          : counted(mark.count, 'election');
     return el(`li.${mark.kind}`, {}, el('time', {}, time(mark.from, step), until), ` ${text}`);
   });
   show('marks', items.length ? items.reverse() : el('li.quiet', {}, 'No elections or lost nodes.'));
@@ -114,7 +125,7 @@ function periodOf({ load, time_ms: end }) {
 function marksOf(points, step) {
   /** @type {Mark[]} */
   const marks = [];
-  for (const { time_ms: from, lost, started, elections } of points) {
+  for (const { time_ms: from, lost, started, flushed, elections } of points) {
     /** @type {(kind: Mark['kind'], node: number, count: number) => void} */
     const add = (kind, node, count) => {
       const last = marks.filter((it) => it.kind === kind && it.node === node).at(-1);
@@ -126,6 +137,7 @@ function marksOf(points, step) {
     };
     lost.forEach((node) => add('lost', node, 1));
     started.forEach((node) => add('started', node, 1));
+    flushed.forEach((node) => add('flushes', node, 1));
     if (elections) add('elections', 0, elections);
   }
   return marks;

@@ -30,6 +30,22 @@ interface Status {
   config: number;
   replicas: number;
   may_fail: number;
+  zones: Record<string, number[]>;
+  /** Null in a cluster without zones. */
+  zones_may_fail: number | null;
+  fatal_zones: string[];
+  nodes_without_zone: number[];
+  /** The words after `coracle ctl`. */
+  zone_repair: string | null;
+  full_disks: number[];
+  nearly_full_disks: number[];
+  full_memory: number[];
+  policy_decision: string | null;
+  /** A node that is down, and a spare for its place. */
+  replacements: [number, number][];
+  spares_kept: number;
+  feature_level: number;
+  upgrade: { available: number; held_by: number[]; blockers: string[] } | null;
   remaining_bytes: number;
   remaining_seconds: number | null;
   loading: object | null;
@@ -84,9 +100,12 @@ interface Point {
   time_ms: number;
   kinds: Record<string, Figures | undefined>;
   nodes: Record<string, Usage | undefined>;
+  /** Per second. */
+  errors: number;
   elections: number;
   lost: number[];
   started: number[];
+  flushed: number[];
 }
 
 interface Usage {
@@ -94,6 +113,7 @@ interface Usage {
   busiest_core: number;
   memory: number;
   disk: number;
+  keys: number | null;
 }
 
 interface Figures {
@@ -177,7 +197,7 @@ interface Period {
 }
 
 interface Mark {
-  kind: 'lost' | 'started' | 'elections';
+  kind: 'lost' | 'started' | 'flushes' | 'elections';
   /** 0 for elections. */
   node: number;
   count: number;

@@ -4,12 +4,13 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use coracle_control::{CoreLoad, CoreReport, ShardLoad};
+use coracle_engine::{ClusterMap, Database};
 use coracle_text::one_line;
 use serde::Serialize;
 
 use crate::ctl::cluster_report::ClusterReport;
 use crate::hot_keys::HotKey;
-use crate::text::{counted, line, size, wide_table};
+use crate::text::{counted, line, ranges, size, wide_table};
 
 /// In the order of shards, so many elements or bytes weigh as much as a read or an entry.
 const ELEMENTS_PER_COMMAND: u64 = 100;
@@ -47,6 +48,8 @@ struct Shard {
     leader: Option<u32>,
     /// Its core on the leader's node.
     core: Option<u16>,
+    /// The colocated databases that are in it, wholly or in part.
+    databases: Vec<u32>,
     #[serde(flatten)]
     work: Work,
 }
@@ -89,18 +92,26 @@ impl Frame {
         for (shard, work) in shards.into_iter().filter(|it| it.1 != Work::default()) {
             let leader = now.leader(shard).map(|leader| leader.node);
             let core = leader.map(|id| (shard % u32::from(now.configuration.cores_of(id))) as u16);
-            frame.shards.push(Shard { shard, leader, core, work });
+            frame.shards.push(Shard { shard, leader, core, work, databases: Vec::new() });
         }
         frame.shards.sort_by_key(|shard| Reverse(shard.work.weight()));
         frame.shards.truncate(limit);
+        let map = ClusterMap::of_topology(now.configuration.clone());
+        for Shard { shard, databases, .. } in &mut frame.shards {
+            let is_here = |&it: &Database| map.groups_of_database(it).any(|it| it.get() == *shard);
+            databases.extend(Database::colocated().filter(is_here).map(|it| u32::from(it.get())));
+        }
         frame
     }
 
     /// If there are only so many `rows`, each table keeps its busiest lines.
     pub(super) fn text(mut self, rows: Option<usize>) -> String {
         let commands: u64 = self.cores.iter().map(|core| core.commands_per_second).sum();
-        let mut head =
-            line(&format!("{commands} commands/s on {}", counted(self.cores.len(), "core")));
+        let mut head = line(&format!(
+            "{}/s on {}",
+            counted(commands as usize, "command"),
+            counted(self.cores.len(), "core")
+        ));
         head.extend(self.missing.iter().map(|(id, why)| line(&format!("node {id} {why}"))));
         let no_keys = self.keys_error.as_ref().map(|why| format!("keys are not shown: {why}"));
         let no_keys = line(no_keys.as_deref().unwrap_or("no key was used lately"));
@@ -155,9 +166,19 @@ impl Frame {
                 it.work.entries_per_second.to_string(),
                 size(it.work.bytes_per_second),
                 it.work.elements_per_second.to_string(),
+                ranges(&it.databases),
             ]
         };
-        let header = ["shard", "leader", "core", "reads/s", "entries/s", "written/s", "elements/s"];
+        let header = [
+            "shard",
+            "leader",
+            "core",
+            "reads/s",
+            "entries/s",
+            "written/s",
+            "elements/s",
+            "database",
+        ];
         wide_table(header, self.shards.iter().map(row).collect())
     }
 

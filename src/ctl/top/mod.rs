@@ -63,7 +63,7 @@ pub(super) fn run(remote: &mut Remote, args: &TopArgs, json: bool) -> Result<Exi
 }
 
 /// Returns false after Ctrl-C.
-fn pause(view: &View, time: Duration) -> bool {
+pub(super) fn pause(view: &View, time: Duration) -> bool {
     let end = Instant::now() + time;
     while let Some(rest) = end.checked_duration_since(Instant::now()).filter(|_| view.is_open()) {
         thread::sleep(rest.min(PAUSE));
@@ -84,7 +84,7 @@ fn hot_keys(remote: &Remote, count: u16) -> Result<Vec<HotKey>, String> {
     }
 }
 
-fn interval(text: &str) -> Result<Duration, &'static str> {
+pub(super) fn interval(text: &str) -> Result<Duration, &'static str> {
     let with_unit = || humantime::parse_duration(text).ok().map(|it| it.as_secs_f64());
     let seconds = text.parse().ok().or_else(with_unit).filter(|it| (0.1..=3600.0).contains(it));
     seconds.map(Duration::from_secs_f64).ok_or("give 0.1 to 3600 seconds")

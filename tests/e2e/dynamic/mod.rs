@@ -3,16 +3,20 @@
 
 mod addresses;
 mod cores;
+mod going_back;
 mod history;
 mod identity;
+mod leaders;
 mod load;
 mod many_cores;
 mod moves;
 mod nodes;
 mod pipelines;
 mod replicas;
+mod safety;
 mod shard_count;
 mod upgrade;
+mod zones;
 
 use crate::common::Node;
 use crate::common::stored::lose_disk;
