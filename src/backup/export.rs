@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Args, ValueEnum};
-use coracle_backup::redis::{Exported, NewFile, export_counting_jobs};
+use coracle_backup::redis::{Exported, NewFile, check_databases, export_counting_jobs};
 use coracle_backup::{Backup, CreateOptions, DatabaseMap, Mapped, Target, create};
 use coracle_rdb::Version;
 use coracle_setup::fatal::Fatal;
@@ -109,6 +109,8 @@ fn from_cluster(
     file: NewFile,
     version: Version,
 ) -> Result<((Exported, u64), u64), Fatal> {
+    let cluster = args.common.cluster()?;
+    check_databases(&cluster, map)?;
     let mut names = tempfile::Builder::new();
     let folder = names.prefix("coracle-").suffix(".partial").tempdir_in(file.folder());
     let folder = folder.map_err(|error| {
@@ -117,7 +119,7 @@ fn from_cluster(
     })?;
     let target = Target::folder(folder.path());
     let options = CreateOptions { is_noted: false, ..CreateOptions::default() };
-    create(&args.common.cluster()?, &target, &options, &Screen::new())?;
+    create(&cluster, &target, &options, &Screen::new())?;
     convert(&target, None, map, file, version)
 }
 

@@ -81,6 +81,7 @@ pub fn create(
     let first_settings = SavedSettings::of(cluster)?;
     let draft = Draft::new(target)?;
     draft.check_owner(cluster_id)?;
+    let keys_before = draft.previous().and_then(|name| name.summary(target).ok()).map(|it| it.keys);
     let warn = |error: Fatal| progress.warn(&format!("{}: {}", error.what, error.cause));
     let prune = |draft: &Draft<'_>| {
         let prune = |keep| catalog::prune(target, &draft.lock, keep);
@@ -101,10 +102,22 @@ pub fn create(
     let parts: Vec<_> = parts.into_iter().filter_map(|(_, part)| part).collect();
     let summary = draft.publish(summary, (shards.map.bucket_count(), &parts), &frames.objects)?;
     // The backup exists, whatever fails from here on.
+    if let Some(before) = keys_before.filter(|&before| has_shrunk(before, summary.keys)) {
+        progress.warn(&format!(
+            "the number of keys has fallen from {before} to {} since the last backup. If that is a \
+             mistake, stop the backups now: with --keep, new ones displace those with the keys",
+            summary.keys
+        ));
+    }
     if options.is_noted {
         crate::note_backup(cluster, time_ms).unwrap_or_else(warn);
     }
     Ok(Created { summary, pruned: pruned + prune(&draft) })
+}
+
+/// Whether most keys are gone. A few keys come and go in any cluster.
+const fn has_shrunk(keys_before: u64, keys: u64) -> bool {
+    keys_before >= 100 && keys < keys_before / 2
 }
 
 /// Half of a restore or an import is no state that the data ever had.

@@ -2,13 +2,14 @@
 
 use std::io::Seek as _;
 
+use coracle_dial::Info;
 use coracle_engine::Database;
 use coracle_rdb::{Dropped, Record, Value, Version, Writer};
 use coracle_setup::fatal::Fatal;
 
 use super::held_jobs::HeldJobs;
 use super::new_file::{NewFile, unwritable};
-use crate::{DatabaseMap, Mapped, Progress, Source};
+use crate::{Cluster, DatabaseMap, Mapped, Progress, Source};
 
 /// What an export has written.
 #[derive(Clone, Copy, Debug)]
@@ -83,6 +84,35 @@ pub fn export_counting_jobs(
     file.publish().map(|_| (exported, held.returned))
 }
 
+/// Finds before the copy what would make an export of a cluster fail after it: a database with keys
+/// that has no number of its own for Redis.
+///
+/// # Errors
+/// With the first such database. If the cluster does not tell, the export finds out later.
+pub fn check_databases(cluster: &Cluster, map: &DatabaseMap) -> Result<(), Fatal> {
+    let Ok(keyspace) = cluster.call(&[b"INFO", b"keyspace"]) else { return Ok(()) };
+    for (name, _) in Info::of(&keyspace).fields().filter(|it| !it.1.starts_with("keys=0,")) {
+        let Some(Ok(database)) = name.strip_prefix("db").map(str::parse) else { continue };
+        map.number(database)?.map_or(Ok(()), |to| check_number(to, map))?;
+    }
+    Ok(())
+}
+
+/// `database` is the number in the dump.
+fn check_number(database: u32, map: &DatabaseMap) -> Result<(), Fatal> {
+    if (database as usize) < Database::COUNT || map.is_chosen(database) {
+        return Ok(());
+    }
+    Err(Fatal::usage(
+        format!("database {database} has keys, and no number for Redis"),
+        format!("Redis has {} databases by default, and would not start", Database::COUNT),
+        format!(
+            "give it a free one with --map-db {database}:N, or keep it with --map-db \
+             {database}:{database} and raise `databases` in Redis"
+        ),
+    ))
+}
+
 /// Replaces the content of `file` with the records that `produce` passes on.
 fn write_dump(
     file: &NewFile,
@@ -94,17 +124,7 @@ fn write_dump(
     file.file().set_len(0).and_then(|()| file.file().rewind()).map_err(failed)?;
     let (mut writer, mut keys) = (Writer::new(file.file(), version), 0);
     produce(&mut |record| {
-        let database = record.database;
-        if database as usize >= Database::COUNT && !map.is_chosen(database) {
-            return Err(Fatal::usage(
-                format!("database {database} has keys, and no number for Redis"),
-                format!("Redis has {} databases by default, and would not start", Database::COUNT),
-                format!(
-                    "give it a free one with --map-db {database}:N, or keep it with --map-db \
-                     {database}:{database} and raise `databases` in Redis"
-                ),
-            ));
-        }
+        check_number(record.database, map)?;
         keys += u64::from(record.is_first);
         writer.write(&record).map_err(failed)
     })?;

@@ -13,7 +13,7 @@ mod server;
 mod survey;
 
 pub use dump::Dump;
-pub use export::{Exported, export, export_counting_jobs, export_mapped};
+pub use export::{Exported, check_databases, export, export_counting_jobs, export_mapped};
 pub use fetch::{Fetched, check_before_fetch, fetch};
 pub use import::Import;
 pub use new_file::NewFile;

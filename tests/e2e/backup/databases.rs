@@ -3,9 +3,12 @@
 use std::collections::BTreeMap;
 use std::process::Command;
 
+use coracle_engine::Reply;
+
 use super::{
     assert_fails, contents_of, endpoints, json, run, scratch, single, stderr, write_all_types,
 };
+use crate::common::client::text;
 use crate::common::{CORACLE, Cluster};
 
 const PAGE: &str = include_str!("../../../docs/colocated-databases.md");
@@ -60,8 +63,15 @@ fn keys_go_to_colocated_databases_and_back() {
     json(&old, &second, "restore TARGET");
     assert!(all(&old, [100, 163]) == wanted, "the contents differ");
 
+    let mut client = new.nodes[0].client();
+    assert_eq!(client.run("CONFIG RESETSTAT"), Reply::OK);
     assert_fails(&run(&new, &dump, "export TARGET --map-db 100:0"), 2, "--map-db 163:N");
+    let calls = text(&client.run("INFO commandstats"));
+    assert!(!calls.contains("kv.backup"), "it has copied data: {calls}");
+    let from_backup = format!("export TARGET --map-db 100:0 --backup {}", second.display());
+    assert_fails(&run(&new, &dump, &from_backup), 2, "--map-db 163:N");
     json(&new, &dump, "export TARGET --rdb-version 11 --map-db 100:0 --map-db 163:40");
+    assert!(text(&client.run("INFO commandstats")).contains("kv.backup"));
     old.nodes[0].client().run("FLUSHALL");
     assert!(!run(&old, &dump, "import TARGET").status.success());
     json(&old, &dump, "import TARGET --map-db 40:9");

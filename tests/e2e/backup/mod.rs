@@ -149,7 +149,10 @@ fn each_backup_restores_its_moment_and_stores_only_changes() {
     let (third, then) = (json(&cluster, target, "backup create TARGET"), contents(&cluster));
     assert_eq!(size(&third, "keys"), then.len() as u64);
     cluster.nodes[0].client().run("FLUSHALL");
-    assert_eq!(json(&cluster, target, "backup create TARGET --keep 2")["pruned"], 2);
+    let empty = run(&cluster, target, "backup create TARGET --keep 2 -o json");
+    assert_eq!(serde_json::from_slice::<Value>(&empty.stdout).expect("JSON")["pruned"], 2);
+    let warning = format!("keys has fallen from {} to 0", third["keys"]);
+    assert!(stderr(&empty).contains(&warning), "{}", stderr(&empty));
 
     let other = Cluster::start(&Options { cores: 2, groups: 3, ..Options::default() });
     let time = third["time"].as_str().expect("a time");
