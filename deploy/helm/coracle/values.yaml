@@ -34,6 +34,11 @@ keepPods: 0
 # When a Job founds the cluster: onInstall, always or never. On an existing cluster it does nothing.
 # onInstall includes the upgrade from one node to more.
 init: onInstall
+# At least three zones, as in the label topology.kubernetes.io/zone of the machines. The pods are
+# spread evenly over them, and each node learns its zone. That needs Kubernetes 1.35.
+zones: []
+# With manual, `helm rollback` works until `coracle ctl upgrade finish`.
+upgrade: auto
 
 # Further settings of the nodes, by their names in docs/settings.md:
 #   maxmemory: 8GiB

@@ -72,6 +72,7 @@ fn the_chart_is_valid_with_the_usual_values() {
         values::check_monitoring(server, &everything);
         values::check_images(server);
         values::check_removed_ids(server);
+        values::check_zones(server);
         values::check_settings(server);
         network::check_policies(server, &everything);
         dependency::check_aliases(server, &dir.join("app"));
@@ -108,6 +109,9 @@ fn check_refusals(server: &ApiServer) {
         ("replicas=5", "replicas"),
         ("tls.secret=a,tls.trust.secret=b,tls.trust.configMap=c", "either tls.trust.configMap"),
         ("nodes=2", "nodes"),
+        ("zones={a,b}", "fewer than three zones"),
+        ("zones={a,b,c},settings.zone=a", "settings.zone cannot be set"),
+        ("upgrade=later", "upgrade"),
         ("settings.replaces_disk=2f48", "settings.replaces_disk cannot be set"),
         ("settings.data_dir=/tmp", "settings.data_dir cannot be set"),
         ("tls.secret=a,settings.tls.peers=dial", "settings.tls.peers cannot be set"),

@@ -134,6 +134,9 @@ impl Machine {
                 Some("metadata.name") => self.pod_name(pod.ordinal),
                 Some("metadata.labels['apps.kubernetes.io/pod-index']") => pod.ordinal.to_string(),
                 Some("metadata.annotations['coracle/replaces-disk']") => pod.replaces_disk.into(),
+                Some("metadata.labels['topology.kubernetes.io/zone']") => {
+                    ["c", "a", "b"][usize::from(pod.ordinal % 3)].into()
+                }
                 Some(other) => panic!("the test does not know {other}"),
                 // Only earlier variables are expanded.
                 None => variables

@@ -28,7 +28,7 @@ pub(super) struct Release<'a> {
 impl<'a> Release<'a> {
     /// Starts the pods, of which none is ready before the Job has founded the cluster.
     pub(super) fn install(server: &'a ApiServer, dir: &Path, places: &mut Cluster) -> Self {
-        let mut release = Self::prepare(server, dir, places, "");
+        let mut release = Self::prepare(server, dir, places, "--set zones={a,b,c},upgrade=manual");
         let set = server.get("statefulset/coracle");
         assert_eq!([&set["spec"]["ordinals"]["start"], &set["spec"]["replicas"]], [1, 3]);
         (1..=3).for_each(|ordinal| release.start(ordinal, ""));
@@ -40,6 +40,8 @@ impl<'a> Release<'a> {
         succeed(&mut release.machine.container(init, Pod::default()));
         (1..=3).for_each(|ordinal| release.wait_for(ordinal, "readinessProbe"));
         release.assert_voters(&[1, 2, 3]);
+        let zones = "zones: a (node 1), b (node 2), c (node 3); 1 zone may fail";
+        wait_until(zones, || succeed(&mut release.exec(1, "ctl status")).contains(zones));
         release
     }
 

@@ -97,6 +97,34 @@ pub(super) fn context_without_ids() -> Value {
     })
 }
 
+pub(super) fn check_zones(server: &ApiServer) {
+    const ZONE: &str = "topology.kubernetes.io/zone";
+    const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
+    let in_zones = json!({"key": ZONE, "operator": "In", "values": ["a", "b", "3"]});
+    let pool = json!({"key": "pool", "operator": "Exists"});
+    let own = json!({"nodeSelectorTerms": [{"matchExpressions": [pool]}]});
+    for (affinity, want) in [
+        (json!({}), json!([in_zones])),
+        (json!({"nodeAffinity": {REQUIRED: own}}), json!([pool, in_zones])),
+    ] {
+        let values = json!({"zones": ["a", "b", 3], "upgrade": "manual", "affinity": affinity});
+        let objects = server.render(CHART, &values.to_string());
+        let spec = &objects.pod("StatefulSet")["spec"];
+        let terms = &spec["affinity"]["nodeAffinity"][REQUIRED]["nodeSelectorTerms"];
+        assert_eq!(*terms, json!([{"matchExpressions": want}]));
+        let spread = json!([{
+            "topologyKey": ZONE, "maxSkew": 1, "minDomains": 3,
+            "whenUnsatisfiable": "DoNotSchedule",
+            "labelSelector": objects.only("StatefulSet")["spec"]["selector"],
+        }]);
+        assert_eq!(spec["topologySpreadConstraints"], spread);
+        let variable = |name: &str| named(&spec["containers"][0]["env"], &json!(name));
+        let label = &variable("CORACLE_ZONE")["valueFrom"]["fieldRef"]["fieldPath"];
+        assert_eq!(text(label), format!("metadata.labels['{ZONE}']"));
+        assert_eq!(variable("CORACLE_UPGRADE")["value"], "manual");
+    }
+}
+
 pub(super) fn check_settings(server: &ApiServer) {
     let values = "settings: {raft: {leaders: [1, 2], tick_ms: 10}, raft.tick_ms: 50, zone: null, \
                   sentinel_names: [], tls: {client_certificates: off}, console: off, timeout: 0}";

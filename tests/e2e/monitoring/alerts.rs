@@ -43,7 +43,7 @@ fn nodes_that_are_down() {
     let Some((mut cluster, prometheus)) = watched("nodes_that_are_down", 3, "") else { return };
     let one = ["CoracleNodeDown", "CoraclePeerUnreachable"];
     cluster.nodes[2].kill();
-    prometheus.expect(&one);
+    prometheus.expect(&[one[0], one[1], "CoracleNoNodeMayFail"]);
     cluster.nodes[1].kill();
     prometheus.expect(&[one, ["CoracleNodeUnhealthy", "CoracleShardsWithoutLeader"]].concat());
     cluster.nodes[1..].iter_mut().for_each(Node::start);
@@ -54,7 +54,7 @@ fn nodes_that_are_down() {
 fn too_few_replicas() {
     let Some((mut cluster, prometheus)) = watched("too_few_replicas", 1, "") else { return };
     cluster.join(2);
-    prometheus.expect(&["CoracleTooFewReplicas"]);
+    prometheus.expect(&["CoracleNoNodeMayFail", "CoracleTooFewReplicas"]);
     cluster.change(&Change::Add(vec![2, 3]));
     prometheus.expect(&[]);
 }
@@ -88,9 +88,10 @@ fn a_whole_set_that_hangs() {
     cluster.settle();
     wait_until_healthy(&[port]);
     let prometheus = Prometheus::watch(&[port]);
-    prometheus.expect(&[]);
+    prometheus.expect(&["CoracleNoNodeMayFail"]);
     cluster.nodes[0].pause();
     prometheus.expect(&[
+        "CoracleNoNodeMayFail",
         "CoracleNodeUnhealthy",
         "CoraclePeerUnreachable",
         "CoracleShardsWithoutLeader",
@@ -140,14 +141,54 @@ fn full_memory() {
         return;
     };
     fill(&cluster.nodes[0], 60_000, 1);
-    prometheus.expect(&["CoracleMemoryNearlyFull"]);
+    prometheus.expect(&["CoracleMemoryNearlyFull", "CoracleNodeUnhealthy"]);
 }
 
 #[test]
 fn a_full_disk() {
     let Some((cluster, prometheus)) = watched("a_full_disk", 1, "--maxdisk 192MiB") else { return };
+    let (mut client, value) = (cluster.nodes[0].client(), "v".repeat(512 << 10));
+    for number in
+        (0..).take_while(|_| cluster.nodes[0].client().info::<u8>("coracle_disk_nearly_full") == 0)
+    {
+        assert_eq!(
+            client.call(&["SET", &format!("first{number}"), &value]).expect("a reply"),
+            Reply::OK
+        );
+    }
+    prometheus.expect(&["CoracleDiskNearlyFull"]);
     fill(&cluster.nodes[0], 8, 512 << 10);
-    prometheus.expect(&["CoracleDiskFull"]);
+    prometheus.expect(&["CoracleDiskFull", "CoracleDiskNearlyFull", "CoracleNodeUnhealthy"]);
+}
+
+#[test]
+fn a_zone_with_a_majority() {
+    if !Prometheus::is_installed("a_zone_with_a_majority") {
+        return;
+    }
+    let (mut cluster, ports) = super::prepare(&Options { nodes: 4, ..Options::default() });
+    for (node, zone) in cluster.nodes.iter_mut().zip(["a", "a", "b", "c"]) {
+        node.set("--zone", zone);
+        node.start();
+    }
+    wait_until_healthy(&ports);
+    let prometheus = Prometheus::watch(&ports);
+    prometheus.expect_within(30, |_, now| now.to_owned(), &["CoracleZoneMustNotFail"]);
+    cluster.change(&Change::Replicas { factor: Default::default(), recompute: true });
+    prometheus.expect_within(30, |_, now| now.to_owned(), &[]);
+}
+
+/// No release is at hand, so the level is lowered in what Prometheus is given.
+#[test]
+fn an_upgrade_that_is_forgotten() {
+    let Some((_cluster, prometheus)) = watched("an_upgrade_that_is_forgotten", 1, "") else {
+        return;
+    };
+    let held = |name: &str, now: &str| {
+        if name.starts_with("coracle_feature_level{") { "6" } else { now }.to_owned()
+    };
+    prometheus.expect_within(6 * 24 * 60, held, &[]);
+    prometheus.expect_within(8 * 24 * 60, held, &["CoracleUpgradeUnfinished"]);
 }
 
 #[cfg(feature = "failpoints")]
@@ -188,7 +229,12 @@ fn a_fork() {
     let (mut cluster, ports) = crate::old_copies::forked(true, Node::kill);
     let prometheus = Prometheus::watch(&ports[1..2]);
     cluster.nodes[0].start();
-    prometheus.expect(&["CoracleConflict", "CoracleNodeUnhealthy", "CoraclePeerUnreachable"]);
+    prometheus.expect(&[
+        "CoracleConflict",
+        "CoracleNoNodeMayFail",
+        "CoracleNodeUnhealthy",
+        "CoraclePeerUnreachable",
+    ]);
 }
 
 #[test]

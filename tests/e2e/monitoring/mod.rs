@@ -138,7 +138,8 @@ fn check_query(query: &str, legend: &str, catalog: &Catalog) {
 
 #[test]
 fn docs_dashboard_and_alerts_fit_what_is_served() {
-    let (_cluster, ports) = start(&Options { nodes: 2, ..Options::default() });
+    let flags = vec!["--zone=a".to_owned()];
+    let (_cluster, ports) = start(&Options { nodes: 2, flags, ..Options::default() });
     // Some series appear a little after the start.
     wait_until("every metric has a series", || {
         let text = scrape(ports[0]);

@@ -51,12 +51,23 @@ impl Prometheus {
 
     /// Waits until exactly these alerts would fire if the nodes stayed as they are.
     pub(crate) fn expect(&self, alerts: &[&str]) {
-        self.wait_for(alerts, |_, now| [now; 7].join(" "));
+        self.wait_for(alerts, 8, |_, now| [now; 7].join(" "));
+    }
+
+    /// The same after so many minutes, in which each series has the `value` for its name and its
+    /// present value.
+    pub(crate) fn expect_within(
+        &self,
+        minutes: u32,
+        value: impl Fn(&str, &str) -> String,
+        alerts: &[&str],
+    ) {
+        self.wait_for(alerts, minutes, |name, now| format!("{}+0x{minutes}", value(name, now)));
     }
 
     /// The same if in each minute the histograms grew by as much as since the first scrape.
     pub(crate) fn expect_if_repeated(&self, alerts: &[&str]) {
-        self.wait_for(alerts, |name, now| match self.first.get(name) {
+        self.wait_for(alerts, 8, |name, now| match self.first.get(name) {
             Some(first) if name.contains("_bucket{") => {
                 let [first, last] = [first, now].map(|it| it.parse::<u64>().expect(name));
                 format!("{now}+{}x6", last - first)
@@ -65,18 +76,19 @@ impl Prometheus {
         });
     }
 
-    fn wait_for(&self, alerts: &[&str], future: impl Fn(&str, &str) -> String) {
+    fn wait_for(&self, alerts: &[&str], minutes: u32, future: impl Fn(&str, &str) -> String) {
         let start = Instant::now();
-        while let Err(difference) = self.evaluate(alerts, &future) {
+        while let Err(difference) = self.evaluate(alerts, minutes, &future) {
             assert!(start.elapsed() < PATIENCE, "{difference}");
         }
     }
 
-    /// The first scrape stands for two minutes, and a new one for the six after them. `future`
+    /// The first scrape stands for two minutes, and a new one for those after them. `future`
     /// makes the values of those from the name and the new value of a series.
     fn evaluate(
         &self,
         alerts: &[&str],
+        minutes: u32,
         future: impl Fn(&str, &str) -> String,
     ) -> Result<(), String> {
         let now = scrape(&self.ports);
@@ -92,12 +104,13 @@ impl Prometheus {
         let firing = |name| json!({"labels": format!("{{alertname=\"{name}\"}}"), "value": 1});
         let test = json!({
             "rule_files": [RULES],
+            "evaluation_interval": if minutes.is_multiple_of(120) { "2h" } else { "1m" },
             "tests": [{
                 "interval": "1m",
                 "input_series": series.collect::<Value>(),
                 "promql_expr_test": [{
                     "expr": "group by (alertname) (ALERTS{alertstate=\"firing\"})",
-                    "eval_time": "8m",
+                    "eval_time": format!("{minutes}m"),
                     "exp_samples": alerts.iter().map(firing).collect::<Value>(),
                 }],
             }],

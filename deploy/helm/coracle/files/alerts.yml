@@ -45,6 +45,29 @@ groups:
         annotations:
           summary: "{{ $value }} shards have fewer replicas than they should. Finish coracle ctl init, or add nodes."
 
+      # A single node is meant to have one copy.
+      - alert: CoracleNoNodeMayFail
+        expr: min by (job) (coracle_nodes_may_fail) == 0 and on (job) count by (job) (coracle_peer_reachable) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "One more failure would stop shards. Stop no node, and run coracle ctl status."
+
+      # With under three zones, some zone always has a majority.
+      - alert: CoracleZoneMustNotFail
+        expr: max by (job, zone) (coracle_zone_fatal) == 1 and on (job) count by (job) (max by (job, zone) (coracle_zone_fatal)) >= 3
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The loss of zone {{ $labels.zone }} would stop shards or the controller. Run coracle ctl status."
+
+      - alert: CoracleUpgradeUnfinished
+        expr: max by (job) (coracle_newest_feature_level) > max by (job) (coracle_feature_level)
+        for: 7d
+        labels: {severity: warning}
+        annotations:
+          summary: "An upgrade has been open for a week. Run coracle ctl upgrade, and finish it."
+
       - alert: CoraclePeerUnreachable
         expr: coracle_peer_reachable == 0
         for: 1m
@@ -69,6 +92,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has found damage in its files. Check its disk."
+
+      - alert: CoracleDiskNearlyFull
+        expr: max by (job, instance) (coracle_disk_nearly_full) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} will soon refuse new data. Delete keys, or add disk space or nodes."
 
       - alert: CoracleDiskFull
         expr: max by (job, instance) (coracle_disk_pressure) > 0

@@ -38,7 +38,7 @@ securityContext:
   {{- include "coracle.podSecurityContext" (list . (dict "type" "RuntimeDefault")) | nindent 2 }}
 {{- end }}
 
-{{/* The affinity of the nodes: `affinity`, and the term of `antiAffinity`. */}}
+{{/* The affinity of the nodes: `affinity`, the term of `antiAffinity`, and `zones`. */}}
 {{- define "coracle.affinity" -}}
 {{- $affinity := .Values.affinity | default dict | deepCopy -}}
 {{- if ne .Values.antiAffinity "none" -}}
@@ -51,6 +51,17 @@ securityContext:
   {{- $anti := $affinity.podAntiAffinity | default dict -}}
   {{- $_ := set $anti $key (append (get $anti $key | default list) $term) -}}
   {{- $_ := set $affinity "podAntiAffinity" $anti -}}
+{{- end -}}
+{{- with .Values.zones -}}
+  {{- $key := "requiredDuringSchedulingIgnoredDuringExecution" -}}
+  {{- $inZones := dict "key" "topology.kubernetes.io/zone" "operator" "In" "values" (toStrings .) -}}
+  {{- $ofNodes := $affinity.nodeAffinity | default dict -}}
+  {{- $terms := list -}}
+  {{- /* Any one of the terms suffices, so each needs the zones. */ -}}
+  {{- range dig $key "nodeSelectorTerms" list $ofNodes | default (list dict) -}}
+    {{- $terms = append $terms (set . "matchExpressions" (append (.matchExpressions | default list) $inZones)) -}}
+  {{- end -}}
+  {{- $_ := set $affinity "nodeAffinity" (set $ofNodes $key (dict "nodeSelectorTerms" $terms)) -}}
 {{- end -}}
 {{- with $affinity }}{{ toYaml . }}{{ end -}}
 {{- end }}

@@ -8,6 +8,10 @@
 {{- if and $isAlone (gt (int (include "coracle.installed" . | fromJson).replicas) 1) }}
 {{- fail "nodes cannot go back to 1, which is no majority: restore a backup into a new release" }}
 {{- end }}
+{{- $zones := .Values.zones | default list }}
+{{- if and $zones (lt (len $zones) 3) }}
+{{- fail "with fewer than three zones, one of them has a majority: list three, or none" }}
+{{- end }}
 {{- $selector := include "coracle.selector" (list . "node") }}
 {{- $host := printf "$(POD_NAME).%s" (include "coracle.domain" .) }}
 {{- $scheme := ternary "HTTP" "HTTPS" (empty .Values.tls.secret) }}
@@ -47,11 +51,14 @@
   "sentinel_port" .Values.sentinel.port
   "sentinel_name" .Values.sentinel.name) }}
 {{- end }}
+{{- /* Only by its variable: an earlier version refuses a setting that it does not know. */}}
+{{- if eq (toString .Values.upgrade) "manual" }}{{ $_ := set $settings "upgrade" "manual" }}{{ end }}
 {{- $variables := dict }}
 {{- range $key, $value := $settings }}
 {{- $_ := set $variables (include "coracle.variable" $key) $value }}
 {{- end }}
 {{- $taken := concat (keys $variables) (list "POD_NAME" "CORACLE_ID" "CORACLE_REPLACES_DISK") }}
+{{- if $zones }}{{ $taken = append $taken "CORACLE_ZONE" }}{{ end }}
 {{- range $key, $value := include "coracle.settings" . | fromJson }}
 {{- $variable := include "coracle.variable" $key }}
 {{- if and (has $variable $taken) (ne $key "bind") }}
@@ -95,7 +102,12 @@ spec:
       {{- with include "coracle.affinity" . }}
       affinity: {{- nindent 8 . }}
       {{- end }}
-      {{- with .Values.topologySpreadConstraints }}
+      {{- $spread := .Values.topologySpreadConstraints | default list }}
+      {{- if and $zones (not $isAlone) }}
+      {{- $spread = append $spread (dict "topologyKey" "topology.kubernetes.io/zone" "maxSkew" 1
+        "minDomains" 3 "whenUnsatisfiable" "DoNotSchedule") }}
+      {{- end }}
+      {{- with $spread }}
       topologySpreadConstraints:
         {{- range . }}
         {{- $pods := .labelSelector | default (dict "matchLabels" (fromYaml $selector)) }}
@@ -120,6 +132,13 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.annotations['coracle/replaces-disk']
+            {{- if $zones }}
+            # Kubernetes copies this label from the machine to the pod.
+            - name: CORACLE_ZONE
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.labels['topology.kubernetes.io/zone']
+            {{- end }}
             {{- /* Before the settings, which can then refer to them as $(NAME). */}}
             {{- with include "coracle.extraEnv" (list .Values.extraEnv $taken) }}
             {{- nindent 12 . }}
