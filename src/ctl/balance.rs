@@ -1,6 +1,7 @@
 //! `coracle ctl balance`: evens out the shards of the cores, their measured load, or the bytes of
 //! the nodes.
 
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use super::remote::not_ready;
 use super::view::View;
 use super::{Remote, change, query, top};
 use crate::cli::style::say;
-use crate::text::{line, size};
+use crate::text::{line, named, size};
 
 /// Rough costs in nanoseconds: of a read, and on each replica of an entry, a byte and an element.
 /// Only their ratios matter.
@@ -199,9 +200,16 @@ fn summary(Relief { burdens, dominant_shard, .. }: &Relief, by: Balance) -> Stri
     };
     let most = if by == Balance::Load { "busiest" } else { "fullest" };
     let mut text = line(&format!("{most} now: {}", highest(|it| it.before)));
-    text += &line(&match burdens.iter().all(|it| it.before == it.after) {
-        true => "no move would relieve it by a tenth".to_owned(),
-        false => format!("{most} afterwards: {}", highest(|it| it.after)),
+    let relieved = burdens.iter().filter(|it| it.after < it.before);
+    let nodes = BTreeSet::from_iter(relieved.map(|it| it.node));
+    let peak = |figure: fn(&Burden) -> u64| burdens.iter().map(figure).max();
+    text += &line(&if peak(|it| it.after) < peak(|it| it.before) {
+        format!("{most} afterwards: {}", highest(|it| it.after))
+    } else if nodes.is_empty() {
+        "no move would relieve it by a tenth".to_owned()
+    } else {
+        let others = named("node", &Vec::from_iter(nodes));
+        format!("no move would relieve it by a tenth, but these relieve {others}")
     });
     let cause = |shard| {
         line(&format!("most of that is shard {shard}, which cannot be split; `top` shows its keys"))
