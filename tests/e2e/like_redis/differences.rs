@@ -118,9 +118,7 @@ fn known_whole(version: (u32, u32), call: &Call, ours: &Reply, redis: &Reply) ->
             version < (7, 2) && a.starts_with("ERR Unbalanced") && b.starts_with("ERR Unbalanced")
         }
         // Redis 7.0 lacks these two checks.
-        ("XSETID", Error(error), Error(_)) => {
-            version < (7, 2) && error.contains("current max_deleted")
-        }
+        ("XSETID", _, Error(_)) => version < (7, 2) && is_below_a_deleted_id(ours),
         ("LPOS", Error(_), _) => version < (7, 2) && call.has(&i64::MIN.to_string()),
         // The version in the payload, and so its checksum.
         ("DUMP", Bulk(a), Bulk(b)) if a[0] == 0 => a[..a.len() - 10] == b[..b.len() - 10],
@@ -136,6 +134,11 @@ fn known_whole(version: (u32, u32), call: &Call, ours: &Reply, redis: &Reply) ->
         _ => false,
     };
     in_reply.then_some(Known::InReply)
+}
+
+/// Whether `XSETID` was refused, because the stream has deleted an entry with a higher id.
+pub(crate) fn is_below_a_deleted_id(reply: &Reply) -> bool {
+    matches!(reply, Reply::Error(error) if error.contains("current max_deleted"))
 }
 
 /// Whether `call` can end in [`Known::InContents`].

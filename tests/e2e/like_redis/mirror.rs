@@ -3,6 +3,7 @@
 
 use coracle_engine::Reply;
 
+use super::differences::is_below_a_deleted_id;
 use super::wire::{self, Answer, Call, Words};
 
 /// A key that no generated command uses.
@@ -39,6 +40,10 @@ impl Mirror {
         if call.has("DBSIZE") {
             // Redis counts a key whose expiry was in the past until something looks at it.
             mirror.before.push(wire::call("SCAN 0 COUNT 1000000"));
+        }
+        if version < (7, 2) && is_below_a_deleted_id(&ours.reply) {
+            // Redis 7.0 would store this id (seed 275576026), so it gets one that it refuses.
+            mirror.call[2] = b"no id".to_vec();
         }
         if matches!(ours.reply, Reply::Error(_)) || call.len() < 2 {
             return mirror;

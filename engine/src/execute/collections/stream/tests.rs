@@ -40,6 +40,17 @@ fn ids_only_go_forward() {
     ]);
 }
 
+/// Redis 7.0 lacks this check, so the comparison with it cannot show it.
+#[test]
+fn the_last_id_is_not_set_below_a_deleted_one() {
+    with_entries(3).check(&[
+        ("XDEL s 3", "1"),
+        ("XSETID s 2", "-ERR The ID specified in XSETID is smaller than current max_deleted"),
+        ("XADD s 3 f v", "-ERR The ID specified in XADD is equal or smaller"),
+        ("XSETID s 3", "OK"),
+    ]);
+}
+
 #[test]
 fn trimming_is_exact_and_leaves_the_key() {
     with_entries(9).check(&[
