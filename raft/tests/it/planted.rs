@@ -63,7 +63,7 @@ fn random_runs_find_planted_bugs() {
         let found = found_at_random(bug, seed, Run::new);
         assert!(wanted.iter().any(|text| found.contains(text)), "{}: {found}", bug.name());
     }
-    let found = found_at_random(Bug::ForgottenAsNew, 0, Run::with_wipes);
+    let found = found_at_random(Bug::ForgottenAsNew, 4, Run::with_wipes);
     assert!(["both lead", "leads", "committed in"].iter().any(|t| found.contains(t)), "{found}");
 }
 
