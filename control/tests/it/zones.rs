@@ -57,6 +57,17 @@ fn a_replacement_in_another_zone_moves_what_it_must() {
     assert_eq!((fatal(&next, &[]), copies(&before, &next)), (String::new(), vec![8; 6]));
 }
 
+/// Found by the random changes below, which took the removal of a spare for a repair.
+#[test]
+fn a_fatal_zone_from_before_a_replacement_is_left_to_the_repair() {
+    let in_two_zones =
+        after(&zoned("abcaba", 3), [Change::Drain(vec![3]), Change::Add(vec![4, 5])]);
+    let next = after(&in_two_zones, [Change::Replace { old: 1, new: 3 }, Change::Remove(vec![6])]);
+    assert_eq!(fatal(&next, &[]), "b");
+    let repaired = Topology::from(next).with_repaired_zones().expect("there are three zones");
+    assert_eq!(fatal(&repaired, &[]), "");
+}
+
 /// One node of zone b had 38 of 64 shards, and one of zone a had 13.
 #[test]
 fn the_nodes_of_a_zone_share_its_replicas_evenly() {
@@ -95,10 +106,16 @@ proptest! {
             let Ok(next) = now.changed(&change) else { continue };
             let holders = (1..13).filter(|&id| next.sets.values().any(|set| set.contains(&id)));
             let used = std::collections::BTreeSet::from_iter(holders.map(|id| next.zone_of(id)));
-            // A replacement copies no more than it must, so it repairs nothing.
-            let was_bad = matches!(change, Change::Replace { .. }) && !fatal(&now, &[]).is_empty();
-            let is_safe = fatal(&next, &[]).is_empty();
-            prop_assert!(used.len() < 3 || was_bad || is_safe, "{change:?}: {next:?}");
+            // These copy no more than they must, so they leave a fatal zone to the repair.
+            let repairs_nothing = match change {
+                Change::Replace { .. } => true,
+                Change::Drain(_) | Change::Remove(_) => next.sets == now.sets,
+                _ => false,
+            };
+            let was_bad = repairs_nothing && !fatal(&now, &[]).is_empty();
+            let repaired = was_bad.then(|| Topology::from(next.clone()).with_repaired_zones());
+            let last = repaired.flatten().map_or_else(|| next.clone(), |it| (*it).clone());
+            prop_assert!(used.len() < 3 || fatal(&last, &[]).is_empty(), "{change:?}: {last:?}");
             now = next;
         }
     }
