@@ -36,6 +36,7 @@ fn the_first_configuration_has_the_zone_of_its_founder() {
     cluster.nodes[0].wait_for_configuration(1);
     let ctl = Ctl(cluster.nodes[0].ports.plain);
     assert_eq!(ctl.json("query 1")["nodes"]["1"]["zone"], "a");
+    wait_for(&ctl, "its replicas count", |it| it["fatal_zones"] == json!(["a"]));
     ctl.says("status", 0, "zones: a (node 1); zone a must not fail");
 }
 
