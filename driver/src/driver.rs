@@ -199,6 +199,9 @@ impl<D: Disk> Driver<D> {
         self.sharing.has_unsealed |= self.sharing.is_urgent;
         let appended = self.log.wal.pending_bytes().saturating_sub(pending_before) as u64;
         self.new_bytes += appended.saturating_sub(moved_bytes);
+        if self.space.appended(appended) {
+            self.checkpoints.measure();
+        }
         self.upkeep.appended(self.config.full(appended), self.config.full(moved_bytes));
     }
 
@@ -358,7 +361,7 @@ impl<D: Disk> Driver<D> {
     }
 
     /// Completes a job on checkpoint files, and tells the core which checkpoints finished or
-    /// failed.
+    /// failed, and how full the disk is.
     pub fn checkpoint_done(&mut self, done: CheckpointDone<D>, core: &mut Core, now: Duration) {
         let seconds = self.upkeep.since_begin(now).as_secs_f64();
         for input in self.checkpoints.done(done, seconds, &mut self.log.events) {
@@ -366,6 +369,10 @@ impl<D: Disk> Driver<D> {
                 self.upkeep.checkpoint_failed(now);
             }
             core.handle(input);
+        }
+        // The job has measured the free space, and until the next tick much can be written.
+        if !self.log.wal.is_latched() {
+            self.look_at_space(core);
         }
     }
 
@@ -381,6 +388,9 @@ impl<D: Disk> Driver<D> {
         self.log.segments.is_for_bulk = core.is_filling_replicas();
         if self.log.wal.is_latched() {
             return;
+        }
+        if self.space.is_measuring_due() {
+            self.checkpoints.measure();
         }
         self.look_at_space(core);
         let data_bytes = core.live_bytes() + 2 * self.checkpoints.newest_bytes();
@@ -416,9 +426,6 @@ impl<D: Disk> Driver<D> {
 
     /// Tells the core how full the disk is, when that changes.
     fn look_at_space(&mut self, core: &mut Core) {
-        if self.space.is_measuring_due() {
-            self.checkpoints.measure();
-        }
         let newest = self.checkpoints.newest_bytes();
         let index = newest.saturating_sub(core.checkpointed_collection_bytes());
         let (checkpoint_bytes, next_checkpoint_bytes) = match newest {

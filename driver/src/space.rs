@@ -7,6 +7,9 @@ use crate::config::Config;
 
 /// Ticks between two measurements of the free space.
 const MEASURE_TICKS: u32 = 10;
+/// Measurements for each segment that the log fills. By ticks alone, fast writers would use up the
+/// spare segments before it is known that somebody else has filled the disk.
+const MEASUREMENTS_PER_SEGMENT: u64 = 8;
 /// The next checkpoint is expected to grow by its estimated length divided by this.
 const CHECKPOINT_GROWTH: u64 = 4;
 /// Further bytes by which the next checkpoint is expected to grow.
@@ -56,6 +59,8 @@ pub(crate) struct FreeSpace {
     /// The free space at the last measurement, and the log's size at that time.
     measured: Option<(u64, u64)>,
     measure_in_ticks: u32,
+    /// Bytes appended since a measurement was last due.
+    unmeasured_bytes: u64,
     /// Ticks until measurements are trusted again, and the length of the last such pause.
     ignore_free_space_ticks: u32,
     ignored_ticks_last: u32,
@@ -76,6 +81,7 @@ impl FreeSpace {
             checkpoint_more_bytes: config.scaled(CHECKPOINT_MORE_BYTES),
             measured: None,
             measure_in_ticks: 0,
+            unmeasured_bytes: 0,
             ignore_free_space_ticks: 0,
             ignored_ticks_last: 0,
             free_bytes: 0,
@@ -94,11 +100,21 @@ impl FreeSpace {
     pub(crate) const fn is_measuring_due(&mut self) -> bool {
         self.ignore_free_space_ticks = self.ignore_free_space_ticks.saturating_sub(1);
         if self.measure_in_ticks == 0 {
-            self.measure_in_ticks = MEASURE_TICKS;
+            (self.measure_in_ticks, self.unmeasured_bytes) = (MEASURE_TICKS, 0);
             return true;
         }
         self.measure_in_ticks -= 1;
         false
+    }
+
+    /// Records that the log has grown. Returns whether the free space should be measured now.
+    pub(crate) const fn appended(&mut self, bytes: u64) -> bool {
+        self.unmeasured_bytes += bytes;
+        let is_due = self.unmeasured_bytes >= self.segment_bytes / MEASUREMENTS_PER_SEGMENT;
+        if is_due {
+            self.unmeasured_bytes = 0;
+        }
+        is_due
     }
 
     /// Records a measurement of the file system's free space.
@@ -316,6 +332,15 @@ mod tests {
         room.measured(91 * MIB, &during);
         room.look(&during);
         assert_eq!(room.free_bytes(), 81 * MIB, "and gave some back");
+    }
+
+    /// Between two measurements by ticks, one client once filled the segment that is for elections.
+    #[test]
+    fn fast_writers_cause_measurements_between_ticks() {
+        let mut room = FreeSpace::new(16 * MIB, &Config::default());
+        assert_eq!((0..16).filter(|_| room.appended(MIB)).count(), 8);
+        assert!(!room.appended(MIB) && room.is_measuring_due());
+        assert!(!room.appended(MIB), "the tick has measured what came before");
     }
 
     /// A disk that has no space although it says so is not believed for a while, the longer the

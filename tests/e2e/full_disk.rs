@@ -57,6 +57,13 @@ fn check(client: &mut Client, keys: impl Iterator<Item = u32>) {
     }
 }
 
+/// `INFO` shows the state of the last tick, so it can be behind the reply to a write.
+fn wait_for_space(client: &mut Client, level: &str) {
+    wait_until(&format!("the space is {level}"), || {
+        client.info::<String>("coracle_disk_space") == level
+    });
+}
+
 fn wait_until_written(node: &Node, key: &str) {
     let mut client = node.client();
     wait_until("writes are taken again", || !is_full(&set(&mut client, key)));
@@ -78,7 +85,7 @@ fn fills_up_and_goes_on(cluster: &mut Cluster, budget: u64) {
             });
         }
         assert!(next - first > 100, "round {round}: {} values", next - first);
-        assert_eq!(client.info::<String>("coracle_disk_space"), "low", "round {round}");
+        wait_for_space(&mut client, "low");
         let used: u64 = client.info::<String>("coracle_disk_used_bytes").parse().expect("a number");
         assert!(used <= budget, "round {round}: {used}");
         check(&mut client, first..next);
@@ -158,7 +165,7 @@ fn a_disk_filled_by_others_stops_writes_until_there_is_space() {
     disk.unfill();
     wait_until_written(&cluster.nodes[0], "after");
     check(&mut client, 1..refused);
-    assert_eq!(client.info::<String>("coracle_disk_space"), "ok");
+    wait_for_space(&mut client, "ok");
     cluster.nodes[0].kill();
     cluster.nodes[0].start();
     cluster.wait_until_ready();
@@ -211,7 +218,7 @@ fn a_full_follower_is_left_behind_and_catches_up() {
     for number in 0..COUNT {
         assert_eq!(set(&mut client, &format!("k{number}")), Reply::OK, "k{number}");
     }
-    assert_eq!(full.info::<String>("coracle_disk_space"), "out");
+    wait_for_space(&mut full, "out");
     check(&mut full, 0..10);
     for number in 100..COUNT {
         assert_eq!(client.run(&format!("DEL k{number}")), Reply::Integer(1), "k{number}");
