@@ -28,11 +28,13 @@ impl Group {
         }
     }
 
-    /// A write of an earlier term may have been applied and acknowledged before a restart.
+    /// A write of an earlier term may have been applied and acknowledged before a restart, and one
+    /// of an earlier membership by a replica that has since been removed.
     pub(crate) fn may_skip(&self, step: &BlockedStep) -> bool {
         let BlockedStep::Write { index, .. } = step else { return false };
         self.leads()
             && self.raft.term_of(*index) == Some(self.raft.term())
+            && *index > self.raft.membership_index()
             && !step.must_keep_its_place()
     }
 

@@ -4,11 +4,11 @@
 use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::command::{Command, SessionLimits, SessionTag, transaction, transaction_once};
 use coracle_engine::testing::{addr, show};
-use coracle_engine::{CoreAddr, FeatureLevel, PROTOCOL_DYNAMIC, Reply, SlotId};
+use coracle_engine::{CoreAddr, FeatureLevel, PROTOCOL_DYNAMIC, Reply, SlotId, Token};
 use coracle_raft::GroupId;
 
 use crate::cross_shard::{call, command, run, submit};
-use crate::moves::{checkpoint, restart};
+use crate::moves::{checkpoint, place, restart, voters};
 use crate::repair::{followers, read_at, set};
 use crate::values::long;
 
@@ -220,6 +220,40 @@ fn a_lone_replica_skips_no_write_that_it_has_acknowledged() {
     cluster.damage_values(at, long(1).as_bytes());
     assert!(cluster.run_until(2000, |it| it.core(at).stats().failed_reads > 0));
     cluster.run(50);
+    cluster.mend_values(at);
+    assert_eq!(call(&mut cluster, 1, "GET k"), format!("${}a", long(1)));
+}
+
+/// Sends a command on a value that no replica can read, and removes all replicas but that of node 1
+/// while it waits.
+fn left_alone(args: &[&[u8]]) -> (Cluster, CoreAddr, Token) {
+    let (mut cluster, nodes) = cluster();
+    let at = addr(1, 0);
+    set(&mut cluster, "k", &long(1));
+    cluster.assert_replicas_agree();
+    nodes.into_iter().for_each(|at| cluster.damage_values(at, long(1).as_bytes()));
+    place(&mut cluster, 1, &[1]);
+    assert!(cluster.run_until(2000, |it| voters(it, 1) == [1]));
+    let token = cluster.submit(at, args);
+    assert!(cluster.run_until(2000, |it| {
+        it.core(at).raft(GroupId::new(0)).is_some_and(|it| it.membership().members().len() == 1)
+    }));
+    assert!(cluster.core(at).stats().failed_reads > 0 && cluster.answer(token).is_none());
+    (cluster, at, token)
+}
+
+/// The repair outlived the other replicas, and refused the read for an error of long ago.
+#[test]
+fn a_replica_that_is_left_alone_tries_its_disk_again() {
+    let (mut cluster, at, read) = left_alone(&[b"GET", b"k"]);
+    cluster.mend_values(at);
+    assert_eq!(show(&cluster.wait(read)), format!("${}", long(1)));
+}
+
+#[test]
+fn a_replica_that_is_left_alone_skips_no_write_that_others_may_have_applied() {
+    let (mut cluster, at, _) = left_alone(&[b"APPEND", b"k", b"a"]);
+    cluster.run(1000);
     cluster.mend_values(at);
     assert_eq!(call(&mut cluster, 1, "GET k"), format!("${}a", long(1)));
 }

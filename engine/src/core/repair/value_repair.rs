@@ -225,6 +225,11 @@ impl ValueRepairs {
             return self.close(ctx, &key, None);
         };
         let version = item.version;
+        if ctx.peers_of(key.0).is_empty() {
+            // The other replicas were removed. The own disk decides, and it may have recovered.
+            let waiters = self.open.remove(&key).map_or_else(Vec::new, |open| open.waiters);
+            return value_waiters::look_again(ctx, key.0, &wanted, waiters);
+        }
         let Some(repair) = self.open.get_mut(&key) else { return };
         let fits = coming.0 == 0
             || (coming.0 < COMING_MAX
