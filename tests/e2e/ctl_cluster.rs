@@ -35,7 +35,21 @@ impl Ctl {
     pub(crate) fn says(&self, line: &str, code: i32, want: &str) {
         let text = self.run(line, code);
         assert!(text.contains(want), "{line}: '{want}' is not in\n{text}");
-        assert!(code == 2 || text.lines().all(|line| line.len() <= 80), "too wide:\n{text}");
+        if code != 2 {
+            assert_fits(&text);
+        }
+    }
+
+    /// While a leader hands over, its shard has none, and `status` says that nothing may fail.
+    pub(crate) fn wait_for_status(&self, want: &str) {
+        wait_until(want, || {
+            let text = self.run("status", 0);
+            let is_said = text.contains(want);
+            if is_said {
+                assert_fits(&text);
+            }
+            is_said
+        });
     }
 
     pub(crate) fn json(&self, line: &str) -> Value {
@@ -46,6 +60,10 @@ impl Ctl {
     pub(crate) fn settle(&self, line: &str) -> Value {
         self.json(&format!("{line} --wait --timeout 90"))
     }
+}
+
+fn assert_fits(text: &str) {
+    assert!(text.lines().all(|line| line.len() <= 80), "too wide:\n{text}");
 }
 
 fn finish(child: Child, code: i32) -> String {

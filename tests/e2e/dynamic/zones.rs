@@ -21,11 +21,6 @@ fn wait_for(ctl: &Ctl, what: &str, is_reached: impl Fn(&Value) -> bool) {
     wait_until(what, || is_reached(&ctl.json("status")));
 }
 
-/// While a leader hands over, its shard has none, and `status` says that nothing may fail.
-fn wait_for_text(ctl: &Ctl, want: &str) {
-    wait_until(want, || ctl.run("status", 0).contains(want));
-}
-
 fn is_safe(status: &Value) -> bool {
     status["settled"] == true && status["zones_may_fail"] == 1
 }
@@ -41,7 +36,7 @@ fn the_first_configuration_has_the_zone_of_its_founder() {
     cluster.nodes[0].wait_for_configuration(1);
     let ctl = Ctl(cluster.nodes[0].ports.plain);
     assert_eq!(ctl.json("query 1")["nodes"]["1"]["zone"], "a");
-    wait_for_text(&ctl, "zones: a (node 1); zone a must not fail");
+    ctl.wait_for_status("zones: a (node 1); zone a must not fail");
 }
 
 /// The policy repairs the placement by id. Then a node of zone c is lost while the only spare is in
@@ -54,11 +49,11 @@ fn the_policy_keeps_zones_and_its_reserve_and_says_why() {
     cluster.wait_until_ready();
     let (ctl, load) = (Ctl(cluster.nodes[2].ports.plain), Load::start(&cluster.nodes[2..5]));
     wait_for(&ctl, "all zones are known", |it| it["fatal_zones"] == json!(["a", "b", "c"]));
-    wait_for_text(&ctl, "`replicas 3 --computed` spreads the replicas over the zones");
+    ctl.wait_for_status("`replicas 3 --computed` spreads the replicas over the zones");
     ctl.says("replicas 3 --computed --plan", 0, "afterwards 1 zone may fail");
     ctl.says("policy auto 3 --keep-spares 1", 0, "policy: manual -> auto (3 s, keeps 1 spare)");
     wait_for(&ctl, "the zones are repaired", is_safe);
-    wait_for_text(&ctl, "c (nodes 5,6); 1 zone may fail");
+    ctl.wait_for_status("c (nodes 5,6); 1 zone may fail");
 
     let spare = cluster.add_node();
     cluster.nodes[spare].set("--zone", "a");
@@ -67,7 +62,7 @@ fn the_policy_keeps_zones_and_its_reserve_and_says_why() {
     ctl.says("node remove 5 6 --plan", 0, "warning: the loss of zone a would stop shards");
     cluster.nodes[5].kill();
     wait_for(&ctl, "node 6 is drained", |it| it["nodes"]["6"]["state"] == "spare" && is_safe(it));
-    wait_for_text(&ctl, "node 6 was drained by the policy, and is down");
+    ctl.wait_for_status("node 6 was drained by the policy, and is down");
     assert_eq!(ctl.json("status")["nodes"]["7"]["state"], "spare");
     let logged = |cluster: &Cluster, text: &str| {
         wait_until(text, || cluster.nodes.iter().any(|node| node.log().contains(text)));
