@@ -242,7 +242,7 @@ fn left_alone(args: &[&[u8]]) -> (Cluster, CoreAddr, Token) {
     (cluster, at, token)
 }
 
-/// The repair outlived the other replicas, and refused the read for an error of long ago.
+/// The repair outlived the other replicas, and refused the read for a stale read error.
 #[test]
 fn a_replica_that_is_left_alone_tries_its_disk_again() {
     let (mut cluster, at, read) = left_alone(&[b"GET", b"k"]);

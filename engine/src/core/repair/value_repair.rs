@@ -226,7 +226,7 @@ impl ValueRepairs {
         };
         let version = item.version;
         if ctx.peers_of(key.0).is_empty() {
-            // The other replicas were removed. The own disk decides, and it may have recovered.
+            // The other replicas were removed. Retry the local disk, which may have recovered.
             let waiters = self.open.remove(&key).map_or_else(Vec::new, |open| open.waiters);
             return value_waiters::look_again(ctx, key.0, &wanted, waiters);
         }
