@@ -53,11 +53,11 @@ pub enum Unsupported {
     ModuleData(String),
     /// What modules have attached to a key.
     KeyMetadata,
-    /// A library of functions.
+    /// A library of functions, which only an [`Entry`](crate::Entry) holds.
     Functions,
     /// The value of a key is an array.
     Array,
-    /// Fields of a hash expire.
+    /// Fields of a hash expire, which only a [`Timed`](crate::Timed) value holds.
     FieldExpiry,
     /// Pending entries of a stream that `XNACK` has released, so that they have no consumer.
     ReleasedEntries,

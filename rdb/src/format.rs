@@ -82,14 +82,30 @@ pub(crate) const ENTRY_SAME_FIELDS: i64 = 2;
 /// In place of the number of entries that a group has read.
 pub(crate) const ENTRIES_READ_UNKNOWN: u64 = u64::MAX;
 
-/// Whose meaning the types above [`kind::STREAM_3`] have.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Dialect {
+/// The first version with libraries of functions.
+pub(crate) const FUNCTIONS_VERSION: u16 = 10;
+
+/// The two servers have different formats for what came after Redis 7.2, and neither reads that of
+/// the other.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Dialect {
+    /// Fields expire from Redis 7.4 on.
+    #[default]
     Redis,
+    /// Fields expire from Valkey 9.0 on.
     Valkey,
 }
 
 impl Dialect {
+    /// The first version with expiring fields.
+    pub(crate) const fn field_times_version(self) -> u16 {
+        match self {
+            Self::Redis => 12,
+            Self::Valkey => 80,
+        }
+    }
+
     /// Valkey went from version 11 to 80, and leaves those between to Redis.
     pub(crate) const fn of(version: u16) -> Option<Self> {
         match version {

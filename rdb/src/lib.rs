@@ -17,8 +17,9 @@ mod value;
 mod writer;
 
 pub use error::{Error, Unsupported};
-pub use reader::{Event, Reader};
+pub use format::Dialect;
+pub use reader::{Entry, Event, Reader};
 pub use value::{
-    Consumer, Group, Pending, Record, Stream, StreamEntry, StreamHead, StreamId, Value,
+    Consumer, Group, Pending, Record, Stream, StreamEntry, StreamHead, StreamId, Timed, Value,
 };
 pub use writer::{Dropped, Version, Writer};

@@ -7,8 +7,9 @@
 //! are not compared with each other.
 
 use crate::decode::{Cursor, Input, Start, pass_key_metadata};
-use crate::format::{CHECKSUM, Dialect, kind, opcode};
-use crate::{Error, Unsupported, Value, encode};
+use crate::encode::timed_hash;
+use crate::format::{CHECKSUM, Dialect, FUNCTIONS_VERSION, kind, opcode};
+use crate::{Error, Timed, Unsupported, Value, encode};
 
 /// Bytes that the payload of a string has at most beside the string.
 pub const STRING_OVERHEAD_BYTES: usize = 1 + 5 + 2 + 8;
@@ -25,6 +26,47 @@ pub fn encode(value: &Value) -> Vec<u8> {
     let mut out = Vec::new();
     encode_body(value, &mut out);
     seal(out, version)
+}
+
+/// As [`encode()`], with the [times](Timed::field_times) of a hash. If there are any, only Redis
+/// 7.4 and later read the payload.
+pub fn encode_timed(value: &Value, field_times: &[u64]) -> Vec<u8> {
+    if field_times.is_empty() {
+        return encode(value);
+    }
+    let mut out = Vec::new();
+    encode_timed_body(value, field_times, &mut out);
+    seal(out, Dialect::Redis.field_times_version())
+}
+
+/// The payload of `FUNCTION DUMP` for the sources of libraries.
+pub fn encode_libraries<'a>(sources: impl IntoIterator<Item = &'a [u8]>) -> Vec<u8> {
+    let mut out = Vec::new();
+    for source in sources {
+        out.push(opcode::FUNCTIONS);
+        encode::string(source, &mut out);
+    }
+    seal(out, FUNCTIONS_VERSION)
+}
+
+/// The sources in a payload of `FUNCTION DUMP`. Together they may have `bytes_max`.
+///
+/// # Errors
+/// As [`decode()`].
+pub fn decode_libraries(payload: &[u8], bytes_max: usize) -> Result<Vec<Vec<u8>>, Error> {
+    let (_, body) = unseal(payload)?;
+    let mut input = Input::new(body, body.len() as u64, bytes_max as u64);
+    let (mut sources, mut room) = (Vec::new(), bytes_max);
+    while input.left_bytes() > 0 {
+        match input.byte()? {
+            opcode::FUNCTIONS => {}
+            other => return Err(Error::Unsupported(Unsupported::Type(other))),
+        }
+        let source = input.string()?;
+        room = room.checked_sub(source.len().max(1)).ok_or(Error::TooLarge)?;
+        sources.push(source);
+    }
+    Ok(sources)
 }
 
 /// As [`encode()`], for a string that is borrowed.
@@ -50,6 +92,24 @@ pub fn encode_body(value: &Value, out: &mut Vec<u8>) {
     encode::value(value, kind::STREAM_3, out);
 }
 
+/// As [`encode_body`], with the [times](Timed::field_times) of a hash.
+pub fn encode_timed_body(value: &Value, field_times: &[u64], out: &mut Vec<u8>) {
+    match value {
+        Value::Hash(fields) if !field_times.is_empty() => {
+            out.push(timed_hash::kind_of(Dialect::Redis));
+            timed_hash::head(Dialect::Redis, out);
+            encode::number(fields.len() as u64, out);
+            timed_hash::rows(fields, field_times, Dialect::Redis, out);
+        }
+        _ => encode_body(value, out),
+    }
+}
+
+/// Whether a body that [`encode_timed_body`] has written has times.
+pub fn has_field_times(body: &[u8]) -> bool {
+    body.first() == Some(&timed_hash::kind_of(Dialect::Redis))
+}
+
 /// Whether a body that [`encode_body`] has written holds a string.
 pub fn is_string(body: &[u8]) -> bool {
     body.first() == Some(&kind::STRING)
@@ -65,6 +125,14 @@ pub fn is_string(body: &[u8]) -> bool {
 /// [`Error::Checksum`], [`Error::Version`], [`Error::TooLarge`] and [`Error::Unsupported`]; all
 /// others mean bad data.
 pub fn decode(payload: &[u8], bytes_max: usize) -> Result<Value, Error> {
+    decode_timed(payload, bytes_max).and_then(without_times)
+}
+
+/// As [`decode()`], for a hash whose fields may expire. A time counts 12 bytes.
+///
+/// # Errors
+/// As [`decode()`].
+pub fn decode_timed(payload: &[u8], bytes_max: usize) -> Result<Timed<Value>, Error> {
     let (dialect, body) = unseal(payload)?;
     decode_in(dialect, body, bytes_max)
 }
@@ -80,6 +148,18 @@ pub fn decode_admitted(
     element_bytes_max: usize,
     admit: &mut dyn FnMut(Part) -> bool,
 ) -> Result<Value, Error> {
+    decode_timed_admitted(payload, element_bytes_max, admit).and_then(without_times)
+}
+
+/// As [`decode_admitted`], for a hash whose fields may expire.
+///
+/// # Errors
+/// As [`decode()`].
+pub fn decode_timed_admitted(
+    payload: &[u8],
+    element_bytes_max: usize,
+    admit: &mut dyn FnMut(Part) -> bool,
+) -> Result<Timed<Value>, Error> {
     let (dialect, body) = unseal(payload)?;
     let mut bytes_max = element_bytes_max;
     if let Some(string) = body.strip_prefix(&[kind::STRING]) {
@@ -108,7 +188,22 @@ pub enum Part {
 /// # Errors
 /// As [`decode()`], without the first two.
 pub fn decode_body(body: &[u8], bytes_max: usize) -> Result<Value, Error> {
+    decode_timed_body(body, bytes_max).and_then(without_times)
+}
+
+/// The value that [`encode_timed_body`] has written. The bytes may be any.
+///
+/// # Errors
+/// As [`decode_body`].
+pub fn decode_timed_body(body: &[u8], bytes_max: usize) -> Result<Timed<Value>, Error> {
     decode_in(Dialect::Redis, body, bytes_max)
+}
+
+fn without_times(value: Timed<Value>) -> Result<Value, Error> {
+    match value.has_expiring_fields() {
+        true => Err(Error::Unsupported(Unsupported::FieldExpiry)),
+        false => Ok(value.inner),
+    }
 }
 
 fn seal(mut body: Vec<u8>, version: u16) -> Vec<u8> {
@@ -132,11 +227,13 @@ fn unseal(payload: &[u8]) -> Result<(Dialect, &[u8]), Error> {
     }
 }
 
-fn decode_in(dialect: Dialect, body: &[u8], bytes_max: usize) -> Result<Value, Error> {
+fn decode_in(dialect: Dialect, body: &[u8], bytes_max: usize) -> Result<Timed<Value>, Error> {
     let (input, mut room) = (Input::new(body, body.len() as u64, bytes_max as u64), bytes_max);
     let fits = |_: &mut _, bytes| room.checked_sub(bytes).map(|rest| room = rest).is_some();
     match decode_items(dialect, input, fits)? {
-        Value::String(string) if string.len() > bytes_max => Err(Error::TooLarge),
+        Timed { inner: Value::String(string), .. } if string.len() > bytes_max => {
+            Err(Error::TooLarge)
+        }
         value => Ok(value),
     }
 }
@@ -146,20 +243,20 @@ fn decode_items<'a>(
     dialect: Dialect,
     mut input: Input<&'a [u8]>,
     mut admit: impl FnMut(&mut Input<&'a [u8]>, usize) -> bool,
-) -> Result<Value, Error> {
+) -> Result<Timed<Value>, Error> {
     let kind = input.byte()?;
     if (dialect, kind) == (Dialect::Redis, opcode::KEY_METADATA) {
         pass_key_metadata(&mut input)?;
         return Err(Error::Unsupported(Unsupported::KeyMetadata));
     }
     let value = match Cursor::start(&mut input, dialect, kind, 0)? {
-        Start::String(string) => Value::String(string),
+        Start::String(string) => Value::String(string).into(),
         Start::Unsupported(what) => return Err(Error::Unsupported(what)),
         Start::Collection(mut cursor) => {
-            let mut value = cursor.empty_value();
+            let mut value = Timed::from(cursor.empty_value());
             while let Some(item) = cursor.next(&mut input)? {
                 admit(&mut input, item.bytes()).then_some(()).ok_or(Error::TooLarge)?;
-                item.add_to(&mut value);
+                item.add_to(&mut value.inner, &mut value.field_times);
             }
             if let Some(what) = cursor.take_losses().pop_first() {
                 return Err(Error::Unsupported(what));

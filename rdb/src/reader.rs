@@ -9,7 +9,7 @@ use crate::decode::{
     Cursor, Input, Item, Start, module_name, pass_key_metadata, pass_module_parts,
 };
 use crate::format::{CHECKSUM, Dialect, opcode};
-use crate::{Error, Record, Unsupported, Value};
+use crate::{Error, Record, Timed, Unsupported, Value};
 
 const PIECE_BYTES: usize = 256 << 10;
 const PIECE_ITEMS: usize = 16_384;
@@ -20,6 +20,23 @@ const TAIL_BYTES_MAX: u64 = 4096;
 const CHECKSUM_SINCE_VERSION: u16 = 5;
 
 /// What a dump holds.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub enum Entry {
+    /// A key, or a piece of about 256 KiB or 16,384 elements.
+    Record(Timed<Record>),
+    /// The source of a library of functions.
+    Library(Vec<u8>),
+    /// As [`Event::Unsupported`].
+    Unsupported {
+        /// What it is.
+        what: Unsupported,
+        /// The database and the key that it belongs to.
+        key: Option<(u32, Vec<u8>)>,
+    },
+}
+
+/// An [`Entry`] for a reader that knows neither expiring fields nor functions.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Event {
     /// A key, or a piece of about 256 KiB or 16,384 elements.
@@ -33,7 +50,7 @@ pub enum Event {
     },
 }
 
-/// The [`Event`]s of a dump of Redis or Valkey, which may be any bytes.
+/// The entries of a dump of Redis or Valkey, which may be any bytes.
 ///
 /// The checksum comes last, so no event can be trusted before the end was reached. Like the
 /// servers, it leaves out empty collections other than streams, and hash fields that had expired
@@ -50,7 +67,9 @@ pub struct Reader<R> {
     /// The collection whose next piece is due.
     open: Option<Open>,
     /// What the last key has lost.
-    queued: VecDeque<Event>,
+    queued: VecDeque<Entry>,
+    /// For [`Reader::read`]: an earlier piece of the current key had expiring fields.
+    has_dropped_times: bool,
     /// That of the file's bytes, once they are read.
     checksum: Option<u64>,
 }
@@ -87,6 +106,7 @@ impl<R: Read> Reader<R> {
             database: 0,
             open: None,
             queued: VecDeque::new(),
+            has_dropped_times: false,
             checksum: None,
         })
     }
@@ -112,15 +132,33 @@ impl<R: Read> Reader<R> {
         self.checksum
     }
 
-    /// The next event, or `None` if the dump has ended and is whole.
+    /// The [next entry](Self::next_entry) as an event.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn read(&mut self) -> Result<Option<Event>, Error> {
+        Ok(self.next_entry()?.map(|entry| match entry {
+            Entry::Record(record) => {
+                self.has_dropped_times |= record.has_expiring_fields();
+                if record.is_last && std::mem::take(&mut self.has_dropped_times) {
+                    self.queue(Unsupported::FieldExpiry, &record.key);
+                }
+                Event::Record(record.inner)
+            }
+            Entry::Library(_) => Event::Unsupported { what: Unsupported::Functions, key: None },
+            Entry::Unsupported { what, key } => Event::Unsupported { what, key },
+        }))
+    }
+
+    /// The next entry, or `None` if the dump has ended and is whole.
     ///
     /// # Errors
     /// If the dump cannot be read. The reader is of no further use then.
-    pub fn read(&mut self) -> Result<Option<Event>, Error> {
+    pub fn next_entry(&mut self) -> Result<Option<Entry>, Error> {
         loop {
             if let Some(open) = self.open.take() {
                 if let Some(record) = self.piece(open)? {
-                    return Ok(Some(Event::Record(record)));
+                    return Ok(Some(Entry::Record(record)));
                 }
             } else if let Some(event) = self.queued.pop_front() {
                 return Ok(Some(event));
@@ -132,8 +170,8 @@ impl<R: Read> Reader<R> {
         }
     }
 
-    /// Reads up to the next key, unsupported thing or the end.
-    fn advance(&mut self) -> Result<Option<Event>, Error> {
+    /// Reads up to the next key, library, unsupported thing or the end.
+    fn advance(&mut self) -> Result<Option<Entry>, Error> {
         let (mut expires_at_ms, mut has_metadata) = (None, false);
         let what = loop {
             let input = &mut self.input;
@@ -152,7 +190,7 @@ impl<R: Read> Reader<R> {
                 opcode::IDLE => input.pass_numbers(1)?,
                 opcode::RESIZE => input.pass_numbers(2)?,
                 opcode::SLOT_INFO => input.pass_numbers(3)?,
-                opcode::FUNCTIONS => break input.pass_string().map(|()| Unsupported::Functions)?,
+                opcode::FUNCTIONS => return input.string().map(|it| Some(Entry::Library(it))),
                 opcode::MODULE_DATA => {
                     let name = module_name(input.number()?);
                     break pass_module_parts(input).map(|()| Unsupported::ModuleData(name))?;
@@ -166,7 +204,7 @@ impl<R: Read> Reader<R> {
                 kind => return self.key(kind, expires_at_ms, has_metadata),
             }
         };
-        Ok(Some(Event::Unsupported { what, key: None }))
+        Ok(Some(Entry::Unsupported { what, key: None }))
     }
 
     fn aux(&mut self) -> Result<(), Error> {
@@ -195,7 +233,7 @@ impl<R: Read> Reader<R> {
         kind: u8,
         expires_at_ms: Option<u64>,
         has_metadata: bool,
-    ) -> Result<Option<Event>, Error> {
+    ) -> Result<Option<Entry>, Error> {
         let (database, key) = (self.database, self.input.string()?);
         if has_metadata {
             self.queue(Unsupported::KeyMetadata, &key);
@@ -209,7 +247,9 @@ impl<R: Read> Reader<R> {
             is_last: true,
         };
         match Cursor::start(&mut self.input, self.dialect, kind, self.dumped_at_ms)? {
-            Start::String(it) => return Ok(Some(Event::Record(record(key, Value::String(it))))),
+            Start::String(it) => {
+                return Ok(Some(Entry::Record(record(key, Value::String(it)).into())));
+            }
             Start::Unsupported(what) => self.queue(what, &key),
             Start::Collection(cursor) => {
                 let record = record(key, cursor.empty_value());
@@ -220,9 +260,9 @@ impl<R: Read> Reader<R> {
     }
 
     /// The next piece; `None` for an empty collection.
-    fn piece(&mut self, open: Open) -> Result<Option<Record>, Error> {
+    fn piece(&mut self, open: Open) -> Result<Option<Timed<Record>>, Error> {
         let Open { mut cursor, mut record, mut carried } = open;
-        let (mut bytes, mut items) = (0, 0);
+        let (mut bytes, mut items, mut field_times) = (0, 0, Vec::new());
         while let Some(item) =
             carried.take().map_or_else(|| cursor.next(&mut self.input), |it| Ok(Some(it)))?
         {
@@ -232,18 +272,18 @@ impl<R: Read> Reader<R> {
                 let (key, value) = (record.key.clone(), item.piece_after(&record.value));
                 let next = Record { key, value, is_first: false, ..record };
                 self.open = Some(Open { cursor, record: next, carried: Some(item) });
-                return Ok(Some(Record { is_last: false, ..record }));
+                return Ok(Some(Timed { inner: Record { is_last: false, ..record }, field_times }));
             }
             (bytes, items) = (bytes + item.bytes(), items + 1);
-            item.add_to(&mut record.value);
+            item.add_to(&mut record.value, &mut field_times);
         }
         cursor.take_losses().into_iter().for_each(|what| self.queue(what, &record.key));
-        Ok((items > 0).then_some(record))
+        Ok((items > 0).then_some(Timed { inner: record, field_times }))
     }
 
     fn queue(&mut self, what: Unsupported, key: &[u8]) {
         self.queued
-            .push_back(Event::Unsupported { what, key: Some((self.database, key.to_vec())) });
+            .push_back(Entry::Unsupported { what, key: Some((self.database, key.to_vec())) });
     }
 
     fn end(&mut self) -> Result<(), Error> {

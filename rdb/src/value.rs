@@ -1,5 +1,7 @@
 //! Values as applications see them, independent of any encoding.
 
+use std::ops::{Deref, DerefMut};
+
 /// A key with its value, or with one piece of a large collection.
 ///
 /// The pieces of a key follow each other without another record between them.
@@ -34,6 +36,43 @@ pub enum Value {
     Hash(Vec<(Vec<u8>, Vec<u8>)>),
     /// A stream.
     Stream(Stream),
+}
+
+/// A [`Value`] or a [`Record`], with the expiry times of its fields if it is a hash.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Timed<T> {
+    /// The value or the record.
+    pub inner: T,
+    /// For each field the Unix time in milliseconds at which it expires, or 0. It may be empty if
+    /// no field of the whole hash expires, and then is empty in all pieces.
+    pub field_times: Vec<u64>,
+}
+
+impl<T> Timed<T> {
+    /// Whether one of its own fields expires.
+    pub fn has_expiring_fields(&self) -> bool {
+        self.field_times.iter().any(|&at| at != 0)
+    }
+}
+
+impl<T> From<T> for Timed<T> {
+    fn from(inner: T) -> Self {
+        Self { inner, field_times: Vec::new() }
+    }
+}
+
+impl<T> Deref for Timed<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.inner
+    }
+}
+
+impl<T> DerefMut for Timed<T> {
+    fn deref_mut(&mut self) -> &mut T {
+        &mut self.inner
+    }
 }
 
 /// A stream, or a piece of one.

@@ -2,12 +2,13 @@
 
 use std::io::{self, Read, Seek, SeekFrom, Write};
 
-use crate::format::{CHECKSUM, Extent, LENGTH_64, kind, opcode};
+use crate::encode::timed_hash;
+use crate::format::{CHECKSUM, Dialect, Extent, FUNCTIONS_VERSION, LENGTH_64, kind, opcode};
 use crate::{Group, Record, Stream, StreamHead, Value, encode};
 
 const BUFFER_BYTES: usize = 256 << 10;
 
-/// The RDB version of a file.
+/// The RDB version of a file, unless functions or expiring fields [raise it](Writer::version).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Version {
     /// For Redis 5 and later, and Valkey. It lacks what [`Dropped`] counts.
@@ -40,6 +41,9 @@ pub struct Dropped {
 pub struct Writer<F> {
     file: F,
     version: Version,
+    dialect: Dialect,
+    /// See [`Writer::version`].
+    raised_version: u16,
     /// What follows the `written_bytes` that the file has.
     buffer: Vec<u8>,
     written_bytes: u64,
@@ -54,6 +58,7 @@ struct Open {
     /// Where the file has room for `rows`, unless the key has only one piece.
     count_offset: Option<u64>,
     rows: u64,
+    has_field_times: bool,
     extent: Extent,
     groups: Vec<Group>,
 }
@@ -61,9 +66,42 @@ struct Open {
 impl<F: Read + Write + Seek> Writer<F> {
     /// Begins a dump in an empty file, which needs no buffer.
     pub fn new(file: F, version: Version) -> Self {
-        let buffer = format!("REDIS{:04}", version as u8).into_bytes();
-        let dropped = Dropped::default();
-        Self { file, version, buffer, written_bytes: 0, database: None, open: None, dropped }
+        Self::in_dialect(file, version, Dialect::default())
+    }
+
+    /// As [`Self::new`]. The dialect matters only if fields expire.
+    pub fn in_dialect(file: F, version: Version, dialect: Dialect) -> Self {
+        let raised_version = version as u16;
+        Self {
+            file,
+            version,
+            dialect,
+            raised_version,
+            buffer: header(raised_version).into_bytes(),
+            written_bytes: 0,
+            database: None,
+            open: None,
+            dropped: Dropped::default(),
+        }
+    }
+
+    /// The version that the file needs for what it holds so far.
+    pub const fn version(&self) -> u16 {
+        self.raised_version
+    }
+
+    /// Adds the source of a library of functions.
+    ///
+    /// # Errors
+    /// As [`Self::write`].
+    pub fn write_library(&mut self, source: &[u8]) -> io::Result<()> {
+        if self.open.is_some() {
+            return Err(missing_piece());
+        }
+        self.raised_version = self.raised_version.max(FUNCTIONS_VERSION);
+        self.buffer.push(opcode::FUNCTIONS);
+        encode::string(source, &mut self.buffer);
+        self.flush()
     }
 
     /// Adds a key, or a piece of one. No key may come twice.
@@ -71,12 +109,31 @@ impl<F: Read + Write + Seek> Writer<F> {
     /// # Errors
     /// Those of the file, and `InvalidInput` if the pieces of a key do not follow each other.
     pub fn write(&mut self, record: &Record) -> io::Result<()> {
+        self.write_timed(record, &[])
+    }
+
+    /// As [`Self::write`], with the [times](crate::Timed::field_times) of a hash.
+    ///
+    /// # Errors
+    /// The same, and `InvalidInput` if a piece has times and the first one had none.
+    pub fn write_timed(&mut self, record: &Record, field_times: &[u64]) -> io::Result<()> {
         let mut open = match (self.open.take(), record.is_first) {
-            (None, true) => self.begin(record),
+            (None, true) => self.begin(record, !field_times.is_empty()),
             (Some(open), false) => open,
             _ => return Err(missing_piece()),
         };
-        encode::rows(&record.value, self.stream_kind(), &mut self.buffer);
+        match &record.value {
+            Value::Hash(fields) if open.has_field_times => {
+                timed_hash::rows(fields, field_times, self.dialect, &mut self.buffer);
+            }
+            value if field_times.is_empty() => {
+                encode::rows(value, self.stream_kind(), &mut self.buffer);
+            }
+            _ => {
+                let text = "only a hash that begins with times can have any";
+                return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
+            }
+        }
         open.rows += encode::row_count(&record.value);
         if let Value::Stream(piece) = &record.value {
             open.add(piece);
@@ -109,6 +166,8 @@ impl<F: Read + Write + Seek> Writer<F> {
         self.buffer.push(opcode::END);
         self.flush()?;
         self.file.rewind()?;
+        self.file.write_all(header(self.raised_version).as_bytes())?;
+        self.file.rewind()?;
         let (mut digest, mut left) = (CHECKSUM.digest(), self.written_bytes);
         while left > 0 {
             self.buffer.resize(left.min(BUFFER_BYTES as u64) as usize, 0);
@@ -121,8 +180,12 @@ impl<F: Read + Write + Seek> Writer<F> {
     }
 
     /// Writes all that comes before the rows of a key.
-    fn begin(&mut self, record: &Record) -> Open {
-        let (kind, out) = (encode::kind_of(&record.value, self.stream_kind()), &mut self.buffer);
+    fn begin(&mut self, record: &Record, has_field_times: bool) -> Open {
+        let kind = match has_field_times {
+            true => timed_hash::kind_of(self.dialect),
+            false => encode::kind_of(&record.value, self.stream_kind()),
+        };
+        let out = &mut self.buffer;
         if self.database.replace(record.database) != Some(record.database) {
             out.push(opcode::SELECT);
             encode::number(record.database.into(), out);
@@ -133,7 +196,11 @@ impl<F: Read + Write + Seek> Writer<F> {
         }
         out.push(kind);
         encode::string(&record.key, out);
-        let mut open = Open::default();
+        if has_field_times {
+            self.raised_version = self.dialect.field_times_version();
+            timed_hash::head(self.dialect, out);
+        }
+        let mut open = Open { has_field_times, ..Open::default() };
         match &record.value {
             Value::String(string) => encode::string(string, out),
             whole if record.is_last => encode::number(encode::row_count(whole), out),
@@ -191,6 +258,14 @@ impl Open {
                 }
             }
         }
+    }
+}
+
+/// Both forms have nine bytes.
+fn header(version: u16) -> String {
+    match Dialect::of(version) {
+        Some(Dialect::Valkey) => format!("VALKEY{version:03}"),
+        _ => format!("REDIS{version:04}"),
     }
 }
 

@@ -4,6 +4,7 @@ use crate::{Consumer, Group, Pending, Stream, StreamEntry, StreamHead, Value};
 
 const STRING_BYTES: usize = 4;
 const ID_BYTES: usize = 16;
+const TIME_BYTES: usize = 8;
 
 /// An element of a collection, or another part of a stream.
 #[derive(Debug)]
@@ -11,7 +12,8 @@ pub(crate) enum Item {
     /// Of a list or set.
     Element(Vec<u8>),
     Scored(Vec<u8>, f64),
-    Field(Vec<u8>, Vec<u8>),
+    /// With its expiry time or 0, if the hash has a type with those.
+    Field(Vec<u8>, Vec<u8>, Option<u64>),
     Entry(StreamEntry),
     Head(StreamHead),
     /// Without its consumers, which follow.
@@ -28,7 +30,8 @@ impl Item {
         match self {
             Self::Element(element) => STRING_BYTES + element.len(),
             Self::Scored(member, _) => STRING_BYTES + member.len() + size_of::<f64>(),
-            Self::Field(field, value) => pair(field, value),
+            Self::Field(field, value, None) => pair(field, value),
+            Self::Field(field, value, Some(_)) => pair(field, value) + STRING_BYTES + TIME_BYTES,
             Self::Entry(entry) => {
                 ID_BYTES + entry.fields.iter().map(|it| pair(&it.0, &it.1)).sum::<usize>()
             }
@@ -40,11 +43,14 @@ impl Item {
         }
     }
 
-    pub(crate) fn add_to(self, value: &mut Value) {
+    pub(crate) fn add_to(self, value: &mut Value, field_times: &mut Vec<u64>) {
         match (self, value) {
             (Self::Element(element), Value::List(all) | Value::Set(all)) => all.push(element),
             (Self::Scored(member, score), Value::SortedSet(all)) => all.push((member, score)),
-            (Self::Field(field, value), Value::Hash(all)) => all.push((field, value)),
+            (Self::Field(field, value, at), Value::Hash(all)) => {
+                all.push((field, value));
+                field_times.extend(at);
+            }
             (Self::Entry(entry), Value::Stream(stream)) => {
                 // These hold until the real counters come, which follow all entries.
                 stream.head.last_id = entry.id;

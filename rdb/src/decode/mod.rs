@@ -142,7 +142,7 @@ impl Cursor {
     /// The next item. After `None` the input is behind the value, and the cursor is used up.
     pub(crate) fn next(&mut self, input: &mut Input<impl Read>) -> Result<Option<Item>, Error> {
         match &mut self.position {
-            Position::Rows(rows) => rows.next(input, &mut self.losses),
+            Position::Rows(rows) => rows.next(input),
             Position::Stream(stream) => stream.next(input, &mut self.losses),
         }
     }
@@ -195,25 +195,17 @@ fn form(
 }
 
 impl Rows {
-    fn next(
-        &mut self,
-        input: &mut Input<impl Read>,
-        losses: &mut BTreeSet<Unsupported>,
-    ) -> Result<Option<Item>, Error> {
-        while let Some((item, expires_at_ms)) = self.row(input)? {
-            match expires_at_ms {
-                0 => {}
-                // The server had not yet removed it. Without its expiry it would come back.
-                _ if expires_at_ms <= self.dumped_at_ms => continue,
-                _ => drop(losses.insert(Unsupported::FieldExpiry)),
+    fn next(&mut self, input: &mut Input<impl Read>) -> Result<Option<Item>, Error> {
+        loop {
+            match self.row(input)? {
+                // The server had not yet removed it.
+                Some(Item::Field(_, _, Some(at @ 1..))) if at <= self.dumped_at_ms => {}
+                item => return Ok(item),
             }
-            return Ok(Some(item));
         }
-        Ok(None)
     }
 
-    /// The next row, and its expiry time or 0.
-    fn row(&mut self, input: &mut Input<impl Read>) -> Result<Option<(Item, u64)>, Error> {
+    fn row(&mut self, input: &mut Input<impl Read>) -> Result<Option<Item>, Error> {
         loop {
             if let Some(packed) = &mut self.packed
                 && !packed.is_done()?
@@ -237,11 +229,11 @@ impl Rows {
     }
 }
 
-fn plain_row(input: &mut Input<impl Read>, shape: Shape) -> Result<(Item, u64), Error> {
+fn plain_row(input: &mut Input<impl Read>, shape: Shape) -> Result<Item, Error> {
     Ok(match shape {
-        Shape::List | Shape::Set => (Item::Element(input.string()?), 0),
+        Shape::List | Shape::Set => Item::Element(input.string()?),
         Shape::SortedSet { is_binary: true } => {
-            (scored(input.string()?, f64::from_le_bytes(input.array()?))?, 0)
+            scored(input.string()?, f64::from_le_bytes(input.array()?))?
         }
         Shape::SortedSet { is_binary: false } => {
             let member = input.string()?;
@@ -251,31 +243,32 @@ fn plain_row(input: &mut Input<impl Read>, shape: Shape) -> Result<(Item, u64), 
                 255 => f64::NEG_INFINITY,
                 len => parse_score(&input.bytes(len.into())?),
             };
-            (scored(member, score)?, 0)
+            scored(member, score)?
         }
-        Shape::Hash(Expiry::Nowhere) => (Item::Field(input.string()?, input.string()?), 0),
+        Shape::Hash(Expiry::Nowhere) => Item::Field(input.string()?, input.string()?, None),
         Shape::Hash(Expiry::Before { base_ms }) => {
             let distance = input.number()?;
             let expires_at_ms = if distance == 0 { 0 } else { base_ms.saturating_add(distance) };
-            (Item::Field(input.string()?, input.string()?), expires_at_ms)
+            Item::Field(input.string()?, input.string()?, Some(expires_at_ms))
         }
         Shape::Hash(Expiry::Behind) => {
-            (Item::Field(input.string()?, input.string()?), input.time_ms()?.max(0).cast_unsigned())
+            let (field, value) = (input.string()?, input.string()?);
+            Item::Field(field, value, Some(input.time_ms()?.max(0).cast_unsigned()))
         }
     })
 }
 
-fn packed_row(packed: &mut Packed, shape: Shape) -> Result<(Item, u64), Error> {
+fn packed_row(packed: &mut Packed, shape: Shape) -> Result<Item, Error> {
     let first = packed.string()?;
     Ok(match shape {
-        Shape::List | Shape::Set => (Item::Element(first), 0),
+        Shape::List | Shape::Set => Item::Element(first),
         Shape::SortedSet { .. } => match packed.element()? {
-            Element::Integer(score) => (Item::Scored(first, score as f64), 0),
-            Element::Bytes(text) => (scored(first, parse_score(text))?, 0),
+            Element::Integer(score) => Item::Scored(first, score as f64),
+            Element::Bytes(text) => scored(first, parse_score(text))?,
         },
-        Shape::Hash(Expiry::Nowhere) => (Item::Field(first, packed.string()?), 0),
+        Shape::Hash(Expiry::Nowhere) => Item::Field(first, packed.string()?, None),
         Shape::Hash(_) => {
-            (Item::Field(first, packed.string()?), packed.integer()?.max(0).cast_unsigned())
+            Item::Field(first, packed.string()?, Some(packed.integer()?.max(0).cast_unsigned()))
         }
     })
 }

@@ -1,6 +1,7 @@
 //! Encodes values in the plain encodings. A server packs small collections when it loads them.
 
 pub(crate) mod stream;
+pub(crate) mod timed_hash;
 
 use crate::Value;
 use crate::format::{

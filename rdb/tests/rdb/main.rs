@@ -6,3 +6,4 @@ mod damage;
 mod files;
 mod payloads;
 mod samples;
+mod times;
