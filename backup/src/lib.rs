@@ -13,6 +13,7 @@ mod cluster;
 mod create;
 mod databases;
 mod format;
+mod libraries;
 mod load;
 mod progress;
 mod read;

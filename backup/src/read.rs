@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use coracle_rdb::Record;
+use coracle_rdb::{Record, Timed};
 use coracle_setup::fatal::Fatal;
 
 use crate::catalog::{self, Name};
@@ -10,7 +10,8 @@ use crate::format::damaged;
 use crate::format::frames::{DATA, FrameReader};
 use crate::format::manifest::{Manifest, Summary};
 use crate::format::part::Part;
-use crate::{Progress, SavedSettings, SavedUsers, Source, Target};
+use crate::load::without_times;
+use crate::{Progress, SavedSettings, SavedUsers, Source, Target, libraries};
 
 /// A backup whose objects are all there. Their content is checked as it is read.
 pub struct Backup<'a> {
@@ -81,7 +82,7 @@ impl<'a> Backup<'a> {
             part.layers.iter().try_for_each(|layer| layer.read_ids(&mut frames, &mut |_, _| {}))?;
             part.read(&mut frames, progress, &mut |_| Ok(()))?;
         }
-        Ok(())
+        self.libraries().map(drop)
     }
 
     fn frames(&self) -> FrameReader<'a> {
@@ -108,7 +109,24 @@ impl Source for Backup<'_> {
         progress: &dyn Progress,
         take: &mut dyn FnMut(Record) -> Result<(), Fatal>,
     ) -> Result<(), Fatal> {
+        self.read_timed(progress, &mut without_times(take))
+    }
+
+    fn read_timed(
+        &self,
+        progress: &dyn Progress,
+        take: &mut dyn FnMut(Timed<Record>) -> Result<(), Fatal>,
+    ) -> Result<(), Fatal> {
         let mut frames = self.frames();
         self.parts.iter().try_for_each(|part| part.read(&mut frames, progress, take))
+    }
+
+    fn libraries(&self) -> Result<Vec<Vec<u8>>, Fatal> {
+        let (extents, mut frames) = (&self.manifest.libraries, self.frames());
+        if extents.is_empty() {
+            return Ok(Vec::new());
+        }
+        let payload = frames.read_all(extents)?;
+        libraries::decode(&payload).map_err(|_| frames.misfit(extents, "holds no libraries"))
     }
 }

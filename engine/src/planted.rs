@@ -651,4 +651,26 @@ coracle_raft::planted_bugs! {
     LevelRisesWithoutNode "level-rises-without-node"
         "The feature level rises while a node is down, which may have gone back \
          (docs/internals/decisions/upgrades.md).";
+
+    // Expiry of fields.
+    ConditionIgnoresSweep "condition-ignores-sweep"
+        "A transaction commits its edits of a hash behind a sweep that is not applied yet \
+         (docs/internals/field-expiry.md).";
+    SweepIgnoresLock "sweep-ignores-lock"
+        "Fields are removed from a hash that a transaction has locked \
+         (docs/internals/field-expiry.md).";
+    SweepKeepsVersion "sweep-keeps-version"
+        "A hash keeps its version when fields expire (docs/internals/field-expiry.md).";
+    ExecSeesDueFields "exec-sees-due-fields"
+        "A transaction on one bucket is appended without a sweep of its keys \
+         (docs/internals/field-expiry.md).";
+    AnsweringReplicaSweeps "answering-replica-sweeps"
+        "The replica that answers a transaction removes the fields that are due by a clock of \
+         its own, which is a minute ahead (Valkey #3060).";
+    ReadTakesNewTime "read-takes-new-time"
+        "A read waits for the fields that have come due since it arrived \
+         (docs/internals/field-expiry.md).";
+    HsetKeepsTime "hset-keeps-time" "HSET leaves the time of a field (Redis, \"HEXPIRE\").";
+    IncrementDropsTime "increment-drops-time"
+        "An increment removes the time of its field (Redis #14218).";
 }

@@ -77,12 +77,13 @@ pub struct Outcome {
 /// Runs a seed. All events go to `file` as well.
 pub fn run(seed: u64, options: &Options, file: Option<Box<dyn Write>>) -> Outcome {
     let started = Instant::now();
-    let replicated = options.profile.without_sole_replicas(seed);
+    let timeless = options.profile.without_field_times(seed);
+    let replicated = timeless.without_sole_replicas(seed);
     let base = replicated.without_walks(seed);
     let uniform = base.without_limits().without_restores().without_core_counts(seed);
     let sharded = uniform.without_events(seed).without_failover(seed).without_colocation(seed);
     let whole = sharded.without_small_steps(seed);
-    let profile = whole.without_backups(seed).without_pipelines(seed);
+    let profile = whole.without_backups(seed).without_pipelines(seed).with_hashes(options.profile);
     let plan = Plan::draw(seed, profile, options.seconds);
     let plan = if options.fixed { plan } else { plan.with_changes(profile) };
     let plan = plan.with_sessions(profile).with_leases(profile).with_transactions(profile);
@@ -90,7 +91,8 @@ pub fn run(seed: u64, options: &Options, file: Option<Box<dyn Write>>) -> Outcom
     let plan = plan.with_pipelines(whole).with_small_steps(sharded).with_colocation(uniform);
     let plan = plan.with_failover(uniform).with_events(uniform).with_core_counts(options.profile);
     let plan = plan.with_limits(options.profile).with_restores(options.profile);
-    let plan = plan.with_walks(replicated).with_sole_replicas(options.profile);
+    let plan =
+        plan.with_walks(replicated).with_field_times(options.profile).with_sole_replicas(timeless);
     let mut world = None;
     plant_named(options.bug);
     coracle_engine::testing::tap_events(plan.has_events);

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Args, ValueEnum};
-use coracle_backup::redis::{Exported, NewFile, check_databases, export_counting_jobs};
+use coracle_backup::redis::{Export, Exported, NewFile, check_databases, export_in_dialect};
 use coracle_backup::{Backup, CreateOptions, DatabaseMap, Mapped, Target, create};
-use coracle_rdb::Version;
+use coracle_rdb::{Dialect, Version};
 use coracle_setup::fatal::Fatal;
 use serde_json::json;
 
@@ -26,9 +26,12 @@ pub(crate) struct ExportArgs {
     /// With --backup, take the last one up to this time [default: the newest]
     #[arg(long, value_name = "TIME", requires = "backup", value_parser = parse_time)]
     at: Option<u64>,
-    /// The version of the format
+    /// The version of the format; functions and expiring fields raise it
     #[arg(long, value_name = "VERSION", default_value = "9")]
     rdb_version: RdbVersion,
+    /// The server that is to load it; matters only if fields of hashes expire
+    #[arg(long, value_name = "SERVER", default_value = "redis")]
+    dialect: Server,
     /// Replace the file if it exists
     #[arg(long)]
     force: bool,
@@ -43,9 +46,17 @@ enum RdbVersion {
     /// For Redis 5 and later, and Valkey; lacks some counters of streams
     #[value(name = "9")]
     V9,
-    /// For Redis 7.2 and later, and Valkey; holds everything
+    /// For Redis 7.2 and later, and Valkey; holds all counters
     #[value(name = "11")]
     V11,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Server {
+    /// Redis 7.4 and later
+    Redis,
+    /// Valkey 9 and later
+    Valkey,
 }
 
 pub(crate) fn run(args: &ExportArgs) -> Result<ExitCode, Fatal> {
@@ -53,16 +64,32 @@ pub(crate) fn run(args: &ExportArgs) -> Result<ExitCode, Fatal> {
         RdbVersion::V9 => Version::V9,
         RdbVersion::V11 => Version::V11,
     };
+    let format = match args.dialect {
+        Server::Redis => (version, Dialect::Redis),
+        Server::Valkey => (version, Dialect::Valkey),
+    };
     let map = &args.databases.for_dump()?;
     let file = NewFile::create(&args.file, args.force, "replace it with --force")?;
-    let ((exported, held_jobs), time_ms) = match &args.backup {
-        Some(source) => convert(&Target::parse(source)?, args.at, map, file, version)?,
-        None => from_cluster(args, map, file, version)?,
+    let (export, time_ms) = match &args.backup {
+        Some(source) => convert(&Target::parse(source)?, args.at, map, file, format)?,
+        None => from_cluster(args, map, file, format)?,
     };
+    let Export { exported, held_jobs, libraries, rdb_version: number, .. } = export;
     let Exported { keys, bytes, dropped } = exported;
-    let (name, number) = (args.file.display().to_string(), version as u8);
-    let count = counted(keys as usize, "key");
+    let (name, count) = (args.file.display().to_string(), counted(keys as usize, "key"));
     let mut text = line(&format!("{name}: {count}, {}, RDB version {number}", size(bytes)));
+    if libraries > 0 {
+        text +=
+            &line(&format!("libraries of functions: {libraries}, which need Redis 7 or Valkey"));
+    }
+    if number > Version::V11 as u16 {
+        text += &line(match args.dialect {
+            Server::Redis => {
+                "fields expire, so it needs Redis 7.4; for Valkey use --dialect valkey"
+            }
+            Server::Valkey => "fields expire, so it needs Valkey 9; for Redis use --dialect redis",
+        });
+    }
     if held_jobs > 0 {
         let jobs = counted(held_jobs as usize, "held job");
         text += &line(&format!("back in their queues: {jobs}, which may have run already"));
@@ -87,6 +114,7 @@ pub(crate) fn run(args: &ExportArgs) -> Result<ExitCode, Fatal> {
         "file": name,
         "keys": keys,
         "held_jobs": held_jobs,
+        "libraries": libraries,
         "bytes": bytes,
         "rdb_version": number,
         "time_ms": time_ms,
@@ -107,8 +135,8 @@ fn from_cluster(
     args: &ExportArgs,
     map: &DatabaseMap,
     file: NewFile,
-    version: Version,
-) -> Result<((Exported, u64), u64), Fatal> {
+    format: (Version, Dialect),
+) -> Result<(Export, u64), Fatal> {
     let cluster = args.common.cluster()?;
     check_databases(&cluster, map)?;
     let mut names = tempfile::Builder::new();
@@ -120,18 +148,18 @@ fn from_cluster(
     let target = Target::folder(folder.path());
     let options = CreateOptions { is_noted: false, ..CreateOptions::default() };
     create(&cluster, &target, &options, &Screen::new())?;
-    convert(&target, None, map, file, version)
+    convert(&target, None, map, file, format)
 }
 
-/// Returns also the number of held jobs, and the moment whose state the file has.
+/// Returns also the moment whose state the file has.
 fn convert(
     target: &Target,
     at_ms: Option<u64>,
     map: &DatabaseMap,
     file: NewFile,
-    version: Version,
-) -> Result<((Exported, u64), u64), Fatal> {
+    format: (Version, Dialect),
+) -> Result<(Export, u64), Fatal> {
     let backup = Backup::open(target, at_ms)?;
     let keys = Mapped { source: &backup, map };
-    Ok((export_counting_jobs(&keys, file, version, &Screen::new())?, backup.time_ms()))
+    Ok((export_in_dialect(&keys, file, format, &Screen::new())?, backup.time_ms()))
 }

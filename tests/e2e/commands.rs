@@ -101,6 +101,20 @@ const COLLECTIONS: &str = "
     XPENDING @x g => 1 1-0 1-0 e 1; XACK @x g 1 => 1; XGROUP DESTROY @x g => 1
     XINFO GROUPS @x =>; XDEL @x 1 => 1; XTRIM @x MAXLEN 0 => 1; XSETID @x 5 => OK; DEL @x => 1
 
+    HSETEX @h EX 90 FIELDS 2 f 1 g 2 => 1; HEXPIRE @h 99 GT FIELDS 2 f x => 1 -2
+    HPEXPIRE @h 9000 NX FIELDS 1 f => 0; HEXPIREAT @h 9000000000 FIELDS 1 f => 1
+    HPEXPIREAT @h 9000000000001 FIELDS 1 g => 1; HEXPIRETIME @h FIELDS 1 g => 9000000001
+    HPEXPIRETIME @h FIELDS 1 f => 9000000000000; HPERSIST @h FIELDS 1 f => 1
+    HGETEX @h PERSIST FIELDS 1 g => 2; HTTL @h FIELDS 1 f => -1; HPTTL @h FIELDS 1 g => -1
+    HGETDEL @h FIELDS 2 f g => 1 2
+
+    MSETEX 2 @s 12 @t b NX => 1; DIGEST @s => 7ecd2e572c949f74; SET @s a IFEQ 12 => OK
+    DELEX @s IFNE a => 0; DELIFEQ @s a => 1; DELEX @t => 1
+
+    XADD @x 1 f a => 1-0; XADD @x 2 f b => 2-0; XGROUP CREATE @x g 0 => OK
+    XREADGROUP GROUP g c COUNT 1 STREAMS @x > => @x 1-0 f a; XDELEX @x ACKED IDS 1 2 => 2
+    XACKDEL @x g ACKED IDS 1 1 => 1; DEL @x => 1
+
     PFADD @p a b => 1; PFMERGE @q @p => OK; PFCOUNT @p @q => 2; DEL @p @q => 2
 
     GEOADD @g 13 38 a 15 37 b => 2; GEODIST @g a a => 0.0000; GEOHASH @g x => _; GEOPOS @g x => _

@@ -9,28 +9,22 @@ use crate::redis_dumps::server::{Kind, Server};
 
 /// Calls, by how their errors begin in a script of Redis 7.2.
 const MISSING: &[(&str, &str)] = &[
-    ("ERR Unknown Redis command", "HEXPIRE k 9 FIELDS 1 f; delifeq k v; JSON.SET k $ 1; VCARD k"),
+    ("ERR Unknown Redis command", "XNACK k g FAIL IDS 1 1; increx k; JSON.SET k $ 1; VCARD k"),
     ("ERR Wrong number of args", "SISMEMBER k m XX; MOVE k 1 REPLACE"),
-    (
-        "ERR Invalid stream ID",
-        "XADD k ACKED * f v; XADD k MAXLEN ~ 5 KEEPREF * f v; XADD k NOMKSTREAM DELREF * f v; \
-         XADD k IDMP p i * f v; XADD k IDMPAUTO p * f v",
-    ),
+    ("ERR Invalid stream ID", "XADD k IDMP p i * f v; XADD k NOMKSTREAM IDMPAUTO p * f v"),
     (
         "ERR syntax error",
-        "SET k v IFEQ a; SET k v EX 9 GET IFNE a; SET k v IFDEQ a; SET k v IFDNE a; \
-         BITOP DIFF k a b; BITOP DIFF1 k a b; BITOP ANDOR k a b; BITOP ONE k a; BITCOUNT k 1; \
+        "BITOP DIFF k a b; BITOP DIFF1 k a b; BITOP ANDOR k a b; BITOP ONE k a; BITCOUNT k 1; \
          ZUNION 1 k AGGREGATE COUNT; ZUNIONSTORE k 1 a AGGREGATE COUNT; ZSCAN k 0 NOSCORES; \
          ZINTER 1 k AGGREGATE COUNT; ZINTERSTORE k 1 a AGGREGATE COUNT; ZRANGE k 0 1 xx; \
          ZREVRANGEBYSCORE k 1 0 XX; GEOSEARCH k BYPOLYGON 3 0 0 0 1 1 0; \
-         GEOSEARCHSTORE k a BYPOLYGON 3 0 0 0 1 1 0; XTRIM k MAXLEN 5 ACKED; \
-         XTRIM k KEEPREF MINID 5; XTRIM k MAXLEN ~ 5 LIMIT 1 DELREF; \
+         GEOSEARCHSTORE k a BYPOLYGON 3 0 0 0 1 1 0; \
          XREAD MAXCOUNT 1 STREAMS k 0; XREADGROUP GROUP g c CLAIM 5 STREAMS k >",
     ),
 ];
 
 /// Calls that fail on those servers too, although they have the word of a newer option.
-const MISTAKES: &str = "SET k IFEQ EX 0; XADD k x ACKED v; ZUNION 1 k COUNT; HSCAN k 0 NOSCORES";
+const MISTAKES: &str = "XADD k x IDMP v; ZUNION 1 k COUNT; HSCAN k 0 NOSCORES";
 
 /// Ends of a script that has written, and whether it commits if its call is a missing one.
 const ENDINGS: &[(&str, bool)] = &[
@@ -84,7 +78,7 @@ fn a_newer_command_or_option_aborts_the_whole_unless_a_script_catches_it() {
             );
         }
         for &(ending, commits) in ENDINGS {
-            for call in ["HTTL k FIELDS 1 f", "SET k v IFEQ a", "SISMEMBER k m XX"] {
+            for call in ["INCREX k", "BITOP ONE k a", "SISMEMBER k m XX"] {
                 let reply = script(client, ending, call);
                 assert_eq!(has_written(client), commits, "{ending}: {reply}");
             }
@@ -101,7 +95,7 @@ fn a_newer_command_or_option_aborts_the_whole_unless_a_script_catches_it() {
             let reply = script(client, ending, "");
             assert_eq!(has_written(client), commits, "{ending}: {reply}");
         }
-        let reply = transaction(client, "EVAL redis.call('DIGEST','k') 0");
+        let reply = transaction(client, "EVAL redis.call('INCREX','k') 0");
         assert!(!has_written(client), "{reply}");
     }
 }

@@ -4,7 +4,7 @@ use std::hash::{BuildHasher as _, RandomState};
 
 use coracle_control::Topology;
 use coracle_engine::backup::EntryId;
-use coracle_rdb::Record;
+use coracle_rdb::{Record, Timed};
 use coracle_setup::fatal::{Exit, Fatal};
 
 use crate::catalog::{self, Name, Run};
@@ -12,7 +12,7 @@ use crate::format::frames::{FrameWriter, Objects, objects_of};
 use crate::format::layer::{LayerWriter, Stored, Writers};
 use crate::format::manifest::{Manifest, Summary};
 use crate::format::part::Part;
-use crate::{Backup, Lock, SavedSettings, SavedUsers, Target};
+use crate::{Backup, Lock, SavedSettings, SavedUsers, Target, libraries};
 
 /// The next backup of a target. If it is dropped unpublished, its objects are removed.
 pub(crate) struct Draft<'a> {
@@ -24,6 +24,8 @@ pub(crate) struct Draft<'a> {
     /// They go into its manifest.
     pub(super) users: Option<SavedUsers>,
     pub(super) settings: Option<SavedSettings>,
+    /// The sources of the libraries of functions.
+    pub(crate) libraries: Vec<Vec<u8>>,
     pub(super) standalone_databases: bool,
     run: Run,
     /// A manifest may refer to its objects.
@@ -48,6 +50,7 @@ impl<'a> Draft<'a> {
             writers,
             users: None,
             settings: None,
+            libraries: Vec::new(),
             standalone_databases: false,
             run,
             is_published: false,
@@ -103,6 +106,8 @@ impl<'a> Draft<'a> {
     ) -> Result<Summary, Fatal> {
         let json = serde_json::to_vec(parts).expect("it has no maps");
         let index = self.writers.lists.append_all(&json)?;
+        let payload = libraries::encode(&self.libraries);
+        let libraries = payload.map_or(Ok(Vec::new()), |it| self.writers.lists.append_all(&it))?;
         let own = self.flush()?;
         let summary = Summary {
             number: self.run.number,
@@ -112,14 +117,22 @@ impl<'a> Draft<'a> {
             written_bytes: own.values().sum(),
             ..summary
         };
-        let used = objects_of(parts.iter().flat_map(Part::extents).chain(&index));
+        let used = objects_of(parts.iter().flat_map(Part::extents).chain(&index).chain(&libraries));
         let mut objects: Objects = older.clone().into_iter().chain(own).collect();
         objects.retain(|object, _| used.contains(object.as_str()));
         let name = Name { number: self.run.number, time_ms: summary.time_ms };
         let (users, settings) = (self.users.clone(), self.settings.clone());
         let standalone_databases = self.standalone_databases;
-        let manifest =
-            Manifest { summary, buckets, index, objects, users, settings, standalone_databases };
+        let manifest = Manifest {
+            summary,
+            buckets,
+            index,
+            objects,
+            users,
+            settings,
+            libraries,
+            standalone_databases,
+        };
         self.lock.check()?;
         // Also if storing it seems to fail.
         self.is_published = true;
@@ -177,7 +190,7 @@ impl<'a> RecordWriter<'a> {
         Ok(Self { draft, cluster_id, layer: LayerWriter::default(), body: Vec::new() })
     }
 
-    pub(crate) fn add(&mut self, record: &Record) -> Result<(), Fatal> {
+    pub(crate) fn add(&mut self, record: &Timed<Record>) -> Result<(), Fatal> {
         let stored = Stored::of_record(record, &mut self.body);
         self.layer.add(EntryId::default(), &stored, &mut self.draft.writers)
     }

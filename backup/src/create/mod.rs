@@ -20,7 +20,7 @@ use crate::format::frames::{FrameReader, Objects};
 use crate::format::manifest::Summary;
 use crate::format::part::Part;
 use crate::shards::{Reader, Shards, Stop, bucket_order};
-use crate::{Backup, Cluster, Progress, SavedSettings, SavedUsers, Target};
+use crate::{Backup, Cluster, Progress, SavedSettings, SavedUsers, Target, libraries};
 
 /// Cuts whose views may be lost before a backup fails.
 const CUTS_MAX: u32 = 10;
@@ -79,6 +79,7 @@ pub fn create(
     // Also before the copy, so that a missing right is found at once.
     let first_users = SavedUsers::of(cluster)?;
     let first_settings = SavedSettings::of(cluster)?;
+    let first_libraries = libraries::of(cluster)?;
     let draft = Draft::new(target)?;
     draft.check_owner(cluster_id)?;
     let keys_before = draft.previous().and_then(|name| name.summary(target).ok()).map(|it| it.keys);
@@ -98,6 +99,7 @@ pub fn create(
     draft.standalone_databases = topology.has_standalone_databases();
     draft.users = SavedUsers::of(cluster).map_err(warn).ok().flatten().or(first_users);
     draft.settings = SavedSettings::of(cluster).map_err(warn).unwrap_or(first_settings);
+    draft.libraries = libraries::of(cluster).map_err(warn).unwrap_or(first_libraries);
     let summary = Summary { cluster_id, time_ms, ..Summary::default() };
     let parts: Vec<_> = parts.into_iter().filter_map(|(_, part)| part).collect();
     let summary = draft.publish(summary, (shards.map.bucket_count(), &parts), &frames.objects)?;

@@ -6,7 +6,7 @@
 use coracle_engine::Database;
 use coracle_engine::backup::{Content, Entry, EntryId, ShardClock};
 use coracle_engine::command::STRING_BYTES_MAX;
-use coracle_rdb::{Record, Value, payload};
+use coracle_rdb::{Record, Timed, Value, payload};
 use coracle_setup::fatal::Fatal;
 use serde::{Deserialize, Serialize};
 
@@ -40,6 +40,9 @@ pub(crate) struct Layer {
     /// Some are of a colocated database.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_colocated_keys: bool,
+    /// Some are of a hash whose fields expire.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_field_times: bool,
 }
 
 /// A string or a piece, as a layer has it.
@@ -66,12 +69,12 @@ impl<'a> Stored<'a> {
     }
 
     /// A record of one of a cluster's databases. `body` is room for its encoding.
-    pub(crate) fn of_record(record: &'a Record, body: &'a mut Vec<u8>) -> Self {
+    pub(crate) fn of_record(record: &'a Timed<Record>, body: &'a mut Vec<u8>) -> Self {
         let (kind, value) = match &record.value {
             Value::String(value) if record.is_first && record.is_last => (STRING, value.as_slice()),
             piece => {
                 body.clear();
-                payload::encode_body(piece, body);
+                payload::encode_timed_body(piece, &record.field_times, body);
                 (piece_kind(record.is_first, record.is_last), body.as_slice())
             }
         };
@@ -99,19 +102,20 @@ impl<'a> Stored<'a> {
     }
 
     /// `None` if its piece is malformed.
-    fn to_record(self, clock: ShardClock) -> Option<Record> {
-        let value = match self.kind {
-            STRING => Value::String(self.value.to_vec()),
-            _ => payload::decode_body(self.value, PIECE_BYTES_MAX).ok()?,
+    fn to_record(self, clock: ShardClock) -> Option<Timed<Record>> {
+        let Timed { inner: value, field_times } = match self.kind {
+            STRING => Value::String(self.value.to_vec()).into(),
+            _ => payload::decode_timed_body(self.value, PIECE_BYTES_MAX).ok()?,
         };
-        Some(Record {
+        let inner = Record {
             database: self.database.into(),
             key: self.key.to_vec(),
             expires_at_ms: clock.expires_at_ms(self.expiry),
             value,
             is_first: self.is_first(),
             is_last: self.is_last(),
-        })
+        };
+        Some(Timed { inner, field_times })
     }
 
     /// Takes one off the front of a frame.
@@ -150,8 +154,8 @@ impl Decoder {
         &mut self,
         stored: Stored<'_>,
         clock: ShardClock,
-    ) -> Result<Option<Record>, Malformed> {
-        let mut record = stored.to_record(clock).ok_or(Malformed)?;
+    ) -> Result<Option<Timed<Record>>, Malformed> {
+        let Timed { inner: mut record, field_times } = stored.to_record(clock).ok_or(Malformed)?;
         match (&mut record.value, self.string.take(), record.is_first) {
             (Value::String(_), None, true) => {}
             (Value::String(piece), Some(mut string), false)
@@ -165,7 +169,7 @@ impl Decoder {
         }
         match record.value {
             Value::String(string) if !record.is_last => self.string = Some(string),
-            _ => return Ok(Some(record)),
+            _ => return Ok(Some(Timed { inner: record, field_times })),
         }
         Ok(None)
     }
@@ -202,6 +206,8 @@ impl LayerWriter {
         record.put(&mut self.records);
         self.key_bytes += record.bytes();
         self.layer.has_long_strings |= record.is_string_piece();
+        self.layer.has_field_times |=
+            record.kind != STRING && payload::has_field_times(record.value);
         self.layer.has_colocated_keys |= Database::COLOCATED.contains(&record.database);
         if record.is_last() {
             put_number(id.version, &mut self.ids);

@@ -12,9 +12,11 @@ use crate::format::frames::{Extent, FrameReader, Objects};
 use crate::format::part::Part;
 use crate::{SavedSettings, SavedUsers, Target};
 
-/// The newest version of the format. It adds pieces of strings, and colocated databases.
-const FORMAT: u32 = 2;
-/// What a backup without any is written as, so that earlier releases can read it.
+/// The newest version of the format. It adds the times of fields, and libraries. A backup gets the
+/// lowest version that holds it, so that earlier releases can read it.
+const FORMAT: u32 = 3;
+/// It adds pieces of strings, and colocated databases.
+const SECOND_FORMAT: u32 = 2;
 const FIRST_FORMAT: u32 = 1;
 
 /// Room for the objects of a backup of 10 TiB.
@@ -61,6 +63,9 @@ pub(crate) struct Manifest {
     pub(crate) users: Option<SavedUsers>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) settings: Option<SavedSettings>,
+    /// The libraries of functions, as `FUNCTION DUMP` returns them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) libraries: Vec<Extent>,
     /// As in the configuration of its cluster.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) standalone_databases: bool,
@@ -84,9 +89,12 @@ struct Sealed<'a> {
 impl Manifest {
     /// `parts` are those of its index.
     pub(crate) fn encode(&self, parts: &[Part]) -> Vec<u8> {
-        let mut layers = parts.iter().flat_map(|part| &part.layers);
-        let is_new = layers.any(|layer| layer.has_long_strings || layer.has_colocated_keys);
-        let format = if is_new { FORMAT } else { FIRST_FORMAT };
+        let layers = || parts.iter().flat_map(|part| &part.layers);
+        let format = match () {
+            () if !self.libraries.is_empty() || layers().any(|it| it.has_field_times) => FORMAT,
+            () if layers().any(|it| it.has_long_strings || it.has_colocated_keys) => SECOND_FORMAT,
+            () => FIRST_FORMAT,
+        };
         let backup = serde_json::value::to_raw_value(self).expect("all keys are strings");
         let sealed = Sealed { format, sha256: sha256(&backup), backup: &backup };
         let mut bytes = serde_json::to_vec(&sealed).expect("all keys are strings");

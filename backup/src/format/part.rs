@@ -1,7 +1,7 @@
 //! Parts: what a backup has of one bucket. The index of a backup is the list of its parts, as JSON.
 
 use coracle_engine::backup::ShardClock;
-use coracle_rdb::Record;
+use coracle_rdb::{Record, Timed};
 use coracle_setup::fatal::Fatal;
 use serde::{Deserialize, Serialize};
 
@@ -44,7 +44,7 @@ impl Part {
         &self,
         frames: &mut FrameReader<'_>,
         progress: &dyn Progress,
-        take: &mut dyn FnMut(Record) -> Result<(), Fatal>,
+        take: &mut dyn FnMut(Timed<Record>) -> Result<(), Fatal>,
     ) -> Result<(), Fatal> {
         let live = frames.read_all(&self.live)?;
         let counts = |n: u64| {

@@ -11,19 +11,19 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
 use coracle_control::{FeatureLevel, Loading};
-use coracle_engine::command::{matches_pattern, owning_queue, parse_integer};
+use coracle_engine::command::{FIELD_TIME_MS_MAX, matches_pattern, owning_queue, parse_integer};
 use coracle_engine::{Database, Reply};
-use coracle_rdb::Record;
+use coracle_rdb::{Record, Timed};
 use coracle_setup::fatal::Fatal;
 use crossbeam::channel::{self, RecvTimeoutError};
 
 use self::digest::Digest;
 use self::hold::{HEARTBEAT, Hold, State};
-use self::link::{DISPLACED, PLAIN_PORTS, require_loader, unexpected};
+use self::link::{DISPLACED, Link, PLAIN_PORTS, require_loader, unexpected};
 use self::pieces::{Mode, named, size};
 use self::send::{Feed, Ledger, send};
 use crate::shards::scan;
-use crate::{Cluster, LeftOut, Progress};
+use crate::{Cluster, LeftOut, Progress, libraries};
 
 /// How far the clock of a shard may be ahead of the one that the loader has read.
 const CLOCK_ERROR_MS: u64 = 5000;
@@ -53,12 +53,46 @@ pub trait Source {
     /// Passes every record to `take`, and advances `progress`.
     ///
     /// # Errors
-    /// If the source cannot be read, and the first error of `take`.
+    /// If the source cannot be read or has fields that expire, and the first error of `take`.
     fn read(
         &self,
         progress: &dyn Progress,
         take: &mut dyn FnMut(Record) -> Result<(), Fatal>,
     ) -> Result<(), Fatal>;
+
+    /// As [`Source::read`], with the times of fields.
+    ///
+    /// # Errors
+    /// If the source cannot be read, and the first error of `take`.
+    fn read_timed(
+        &self,
+        progress: &dyn Progress,
+        take: &mut dyn FnMut(Timed<Record>) -> Result<(), Fatal>,
+    ) -> Result<(), Fatal> {
+        self.read(progress, &mut |record| take(record.into()))
+    }
+
+    /// The sources of its libraries of functions.
+    ///
+    /// # Errors
+    /// If they cannot be read.
+    fn libraries(&self) -> Result<Vec<Vec<u8>>, Fatal> {
+        Ok(Vec::new())
+    }
+}
+
+/// For [`Source::read`]. Fields without their times would never expire, so it refuses those.
+pub(crate) fn without_times(
+    take: &mut dyn FnMut(Record) -> Result<(), Fatal>,
+) -> impl FnMut(Timed<Record>) -> Result<(), Fatal> {
+    |record| match record.has_expiring_fields() {
+        true => Err(Fatal::failed(
+            format!("cannot read {}", named(record.database, &record.key)),
+            "its fields expire, and a record does not hold their times",
+            "use Source::read_timed",
+        )),
+        false => take(record.inner),
+    }
 }
 
 /// What to load, and how.
@@ -202,6 +236,7 @@ impl Run<'_> {
     fn fill(&self, hold: &Hold<'_>, confirmed: u64) -> Result<Loaded, Fatal> {
         let ledger = &Ledger::after(confirmed);
         let mut link = hold.link()?;
+        self.store_libraries(&mut link)?;
         let outcome = std::thread::scope(|scope| {
             let ((_running, ended), link) = (channel::bounded::<()>(0), &mut link);
             scope.spawn(move || {
@@ -238,6 +273,15 @@ impl Run<'_> {
         }
     }
 
+    /// They replace libraries of the same names, so a load that resumes may store them again.
+    fn store_libraries(&self, link: &mut Link<'_>) -> Result<(), Fatal> {
+        let Some(payload) = libraries::encode(&self.source.libraries()?) else { return Ok(()) };
+        match link.call(0, &[b"FUNCTION", b"RESTORE", &payload, b"REPLACE"])? {
+            Reply::Status(_) => Ok(()),
+            other => Err(unexpected("cannot store the libraries of functions", other)),
+        }
+    }
+
     /// Reads the source, and sends the keys that `ledger` does not have as confirmed. `see` gets
     /// those too, as the cluster is to have them.
     fn transfer(
@@ -245,14 +289,17 @@ impl Run<'_> {
         mode: Mode,
         started_ms: u64,
         ledger: &Ledger,
-        see: &mut dyn FnMut(&Record),
+        see: &mut dyn FnMut(&Timed<Record>),
     ) -> Result<Loaded, Fatal> {
         let shift_ms = self.options.paused_at_ms.map_or(0, |at| started_ms.saturating_sub(at));
         let (confirmed, mut loaded) = (ledger.confirmed(), Loaded::default());
         let (mut count, mut is_wanted) = (0, false);
-        let mut take = |mut record: Record, feed: &mut Feed<'_>| {
+        let mut take = |mut record: Timed<Record>, feed: &mut Feed<'_>| {
             if let Some(at) = &mut record.expires_at_ms {
                 *at = at.saturating_add(shift_ms).min(i64::MAX.cast_unsigned());
+            }
+            for at in record.field_times.iter_mut().filter(|at| **at != 0) {
+                *at = at.saturating_add(shift_ms).min(FIELD_TIME_MS_MAX);
             }
             if record.is_first {
                 count += 1;
@@ -275,7 +322,7 @@ impl Run<'_> {
         };
         self.progress.begin("loading", self.source.total_bytes());
         send(self.cluster, mode, (ledger, self.progress), |feed| {
-            self.source.read(self.progress, &mut |record| take(record, feed))
+            self.source.read_timed(self.progress, &mut |record| take(record, feed))
         })?;
         Ok(loaded)
     }

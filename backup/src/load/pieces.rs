@@ -8,7 +8,7 @@ use std::time::Duration;
 use coracle_dial::Batch;
 use coracle_dial::error_kind::ErrorKind;
 use coracle_engine::{Reply, SlotId};
-use coracle_rdb::{Record, Value, payload};
+use coracle_rdb::{Record, Timed, Value, payload};
 use coracle_setup::fatal::Fatal;
 use coracle_text::one_line;
 use crossbeam::channel::{Receiver, RecvTimeoutError};
@@ -39,7 +39,7 @@ pub(super) enum Mode {
 pub(super) fn write_keys(
     link: &mut Link<'_>,
     mode: Mode,
-    records: &[Record],
+    records: &[Timed<Record>],
 ) -> Result<Vec<usize>, Fatal> {
     let replies = match mode {
         Mode::Fill(_) => {
@@ -68,12 +68,15 @@ pub(super) fn write_keys(
 pub(super) fn write_collection(
     link: &mut Link<'_>,
     mode: Mode,
-    first: &Record,
+    first: &mut Timed<Record>,
     rest: &mut Rest<'_>,
 ) -> Result<Option<LeftOut>, Fatal> {
+    let (anchor, first) = (add_anchor(first), &*first);
+    let end = |link: &mut Link<'_>, key| remove_anchor(link, first, key, anchor.as_deref());
     let Mode::Copy { replaces, can_rename } = mode else {
         write_keys(link, mode, std::slice::from_ref(first))?;
-        return append(link, first, None, rest).map(|()| None);
+        append(link, first, None, rest)?;
+        return end(link, &first.key).map(|()| None);
     };
     if !replaces {
         match link.call(first.database, &[b"PEXPIRETIME", &first.key])? {
@@ -88,6 +91,7 @@ pub(super) fn write_collection(
     }
     let temporary = begin_temporary(link, first)?;
     let outcome = append(link, first, Some(&temporary), rest)
+        .and_then(|()| end(link, &temporary))
         .and_then(|()| rename(link, &temporary, first, replaces));
     if outcome != Ok(None) {
         // If this fails too, it expires.
@@ -96,9 +100,34 @@ pub(super) fn write_collection(
     outcome
 }
 
+/// Adds a field that does not expire to the first piece of a hash whose fields do, and returns its
+/// name. Without it, the key could be gone before the pieces with its lasting fields arrive.
+fn add_anchor(first: &mut Timed<Record>) -> Option<Vec<u8>> {
+    let Timed { inner: Record { value: Value::Hash(fields), .. }, field_times } = first else {
+        return None;
+    };
+    let name = (!field_times.is_empty()).then(|| format!("coracle-restore:{:x}", random_id()))?;
+    fields.push((name.clone().into(), Vec::new()));
+    field_times.push(0);
+    Some(name.into())
+}
+
+fn remove_anchor(
+    link: &mut Link<'_>,
+    first: &Record,
+    key: &[u8],
+    anchor: Option<&[u8]>,
+) -> Result<(), Fatal> {
+    let Some(anchor) = anchor else { return Ok(()) };
+    match link.call(first.database, &[b"HDEL", key, anchor])? {
+        Reply::Integer(_) => Ok(()),
+        other => Err(cannot_write(first, other)),
+    }
+}
+
 /// The pieces of a collection behind its first.
 pub(super) struct Rest<'a> {
-    pub(super) pieces: &'a Receiver<Record>,
+    pub(super) pieces: &'a Receiver<Timed<Record>>,
     /// The [`size`] of those that were taken.
     pub(super) bytes: u64,
     pub(super) is_over: bool,
@@ -106,7 +135,7 @@ pub(super) struct Rest<'a> {
 
 impl Rest<'_> {
     /// The next piece, unless it takes longer than `timeout`.
-    pub(super) fn next(&mut self, timeout: Duration) -> Result<Option<Record>, Fatal> {
+    pub(super) fn next(&mut self, timeout: Duration) -> Result<Option<Timed<Record>>, Fatal> {
         match self.pieces.recv_timeout(timeout) {
             Ok(piece) => {
                 (self.bytes, self.is_over) = (self.bytes + size(&piece), piece.is_last);
@@ -119,9 +148,8 @@ impl Rest<'_> {
 }
 
 /// Writes the first piece under a new name in the slot of its key, and returns that name.
-fn begin_temporary(link: &mut Link<'_>, first: &Record) -> Result<Vec<u8>, Fatal> {
-    let (own, payload) =
-        (format!("coracle-restore:{:x}:", random_id()), payload::encode(&first.value));
+fn begin_temporary(link: &mut Link<'_>, first: &Timed<Record>) -> Result<Vec<u8>, Fatal> {
+    let (own, payload) = (format!("coracle-restore:{:x}:", random_id()), encode(first));
     let mut reply = Reply::Null;
     // The first matches no pattern of the application. The second is for a user who is limited to
     // such patterns.
@@ -159,7 +187,7 @@ fn append(
             && !rest.is_over
             && let Some(piece) = rest.next(std::mem::take(&mut timeout))?
         {
-            pieces.push((position.to_string(), payload::encode(&piece.value)));
+            pieces.push((position.to_string(), encode(&piece)));
             position += element_count(&piece.value);
             // Those that follow have the same position, so a wrong order would not be refused.
             if matches!(&piece.value, Value::Stream(stream) if !stream.groups.is_empty()) {
@@ -196,7 +224,7 @@ fn append(
 fn rename(
     link: &mut Link<'_>,
     temporary: &[u8],
-    record: &Record,
+    record: &Timed<Record>,
     replaces: bool,
 ) -> Result<Option<LeftOut>, Fatal> {
     let at = record.expires_at_ms.map(|at| at.to_string());
@@ -206,12 +234,15 @@ fn rename(
     match link.execute_once(|writes| writes.push(record.database, &args))?.swap_remove(0) {
         Reply::Integer(1) => Ok(None),
         Reply::Integer(_) => Ok(Some(LeftOut::Appeared)),
+        Reply::Error(text) if !record.field_times.is_empty() && text == "ERR no such key" => {
+            Ok(Some(LeftOut::Expired))
+        }
         other => Err(cannot_write(record, other)),
     }
 }
 
 /// Gives `take` the command that writes a whole value, or the first piece of one.
-fn command(record: &Record, replaces: bool, take: impl FnOnce(&[&[u8]])) {
+fn command(record: &Timed<Record>, replaces: bool, take: impl FnOnce(&[&[u8]])) {
     let (key, at) = (&record.key[..], record.expires_at_ms.map(|at| at.to_string()));
     match (&record.value, at.as_ref().map(String::as_bytes)) {
         (Value::String(value), None) => {
@@ -220,12 +251,16 @@ fn command(record: &Record, replaces: bool, take: impl FnOnce(&[&[u8]])) {
         (Value::String(value), Some(at)) => {
             take(&[b"SET", key, value, b"PXAT", at, b"NX"][..6 - usize::from(replaces)]);
         }
-        (collection, at) => {
-            let payload = payload::encode(collection);
+        (_, at) => {
+            let payload = encode(record);
             let args = [b"RESTORE", key, at.unwrap_or(b"0"), &payload, b"ABSTTL", b"REPLACE"];
             take(&args[..5 + usize::from(replaces)]);
         }
     }
+}
+
+fn encode(record: &Timed<Record>) -> Vec<u8> {
+    payload::encode_timed(&record.value, &record.field_times)
 }
 
 /// The bytes of a record's elements, and for the first piece those of its key.

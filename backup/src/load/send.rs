@@ -8,7 +8,7 @@ use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use coracle_engine::command::VALUE_BYTES_MAX;
-use coracle_rdb::{Record, Value};
+use coracle_rdb::{Record, Timed, Value};
 use coracle_setup::fatal::Fatal;
 use crossbeam::channel::{self, Receiver, Sender};
 
@@ -84,21 +84,21 @@ struct Job {
 }
 
 enum Work {
-    Keys(Vec<Record>),
+    Keys(Vec<Timed<Record>>),
     /// The sender is dropped when the string has been written.
-    LongString(Record, Sender<()>),
-    Pieces(Receiver<Record>),
+    LongString(Timed<Record>, Sender<()>),
+    Pieces(Receiver<Timed<Record>>),
 }
 
 /// The reader's end of the workers.
 pub(super) struct Feed<'a> {
     ledger: &'a Ledger,
     jobs: Sender<Job>,
-    batch: Vec<Record>,
+    batch: Vec<Timed<Record>>,
     batch_bytes: u64,
     /// The first and the last key of `batch`.
     span: (u64, u64),
-    pieces: Option<Sender<Record>>,
+    pieces: Option<Sender<Timed<Record>>>,
 }
 
 struct Worker<'a> {
@@ -131,7 +131,12 @@ pub(super) fn send(
 
 impl Feed<'_> {
     /// Takes a record of the key with this number. `bytes` is its [`size`].
-    pub(super) fn push(&mut self, number: u64, record: Record, bytes: u64) -> Result<(), Fatal> {
+    pub(super) fn push(
+        &mut self,
+        number: u64,
+        record: Timed<Record>,
+        bytes: u64,
+    ) -> Result<(), Fatal> {
         if matches!(&record.value, Value::String(bytes) if bytes.len() > VALUE_BYTES_MAX) {
             // One at a time: each takes several times its size here, and on a node.
             let (sending, sent) = channel::bounded(0);
@@ -196,17 +201,17 @@ impl Worker<'_> {
         }
     }
 
-    fn send_keys(&mut self, records: &[Record]) -> Result<(), Fatal> {
+    fn send_keys(&mut self, records: &[Timed<Record>]) -> Result<(), Fatal> {
         for position in write_keys(&mut self.link, self.mode, records)? {
             self.leave_out(&records[position], size(&records[position]), LeftOut::Exists);
         }
         Ok(())
     }
 
-    fn send_pieces(&mut self, pieces: &Receiver<Record>) -> Result<(), Fatal> {
-        let first = pieces.recv().map_err(|_| cut_short())?;
+    fn send_pieces(&mut self, pieces: &Receiver<Timed<Record>>) -> Result<(), Fatal> {
+        let mut first = pieces.recv().map_err(|_| cut_short())?;
         let mut rest = Rest { pieces, bytes: size(&first), is_over: false };
-        if let Some(why) = write_collection(&mut self.link, self.mode, &first, &mut rest)? {
+        if let Some(why) = write_collection(&mut self.link, self.mode, &mut first, &mut rest)? {
             while !rest.is_over {
                 rest.next(Duration::MAX)?;
             }
@@ -220,7 +225,7 @@ impl Worker<'_> {
         let skipped = &mut self.ledger.tally().skipped;
         skipped.keys += 1;
         skipped.bytes += bytes;
-        if why != LeftOut::Exists {
+        if !matches!(why, LeftOut::Exists | LeftOut::Expired) {
             skipped.missed += 1;
             skipped.first_missed.get_or_insert_with(|| (named(*database, key), why));
         }

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, Read as _, Seek as _};
 use std::path::{Path, PathBuf};
 
-use coracle_rdb::{Error, Event, Reader, Unsupported};
+use coracle_rdb::{Entry, Error, Reader, Unsupported};
 use coracle_setup::fatal::Fatal;
 
 use crate::{DatabaseMap, Progress};
@@ -80,19 +80,21 @@ impl Dump {
         Some(format!("{newer} is newer than {path}, which may lack the last writes"))
     }
 
-    /// Passes the events of the chosen `databases` to `take`, with their new numbers. Advances
+    /// Passes the entries of the chosen `databases` to `take`, with their new numbers. Advances
     /// `progress` by the length of the file.
     pub(super) fn read(
         &self,
         databases: &DatabaseMap,
         progress: &dyn Progress,
-        mut take: impl FnMut(Event) -> Result<(), Fatal>,
+        mut take: impl FnMut(Entry) -> Result<(), Fatal>,
     ) -> Result<Summary, Fatal> {
         let mut file = &self.file;
         let reader = file.rewind().map_err(Error::from).and_then(|()| Reader::new(file, self.len));
         let (mut reader, mut reported) = (reader.map_err(|error| self.explain(&error, 0))?, 0);
-        while let Some(event) = reader.read().map_err(|it| self.explain(&it, reader.offset()))? {
-            renumbered(event, databases)?.map_or(Ok(()), &mut take)?;
+        while let Some(entry) =
+            reader.next_entry().map_err(|it| self.explain(&it, reader.offset()))?
+        {
+            renumbered(entry, databases)?.map_or(Ok(()), &mut take)?;
             if reader.offset() - reported >= STEP_BYTES {
                 progress.advance(reader.offset() - reported);
                 reported = reader.offset();
@@ -134,15 +136,15 @@ impl Dump {
 }
 
 /// `None` if its database is left out.
-fn renumbered(mut event: Event, databases: &DatabaseMap) -> Result<Option<Event>, Fatal> {
-    let database = match &mut event {
-        Event::Record(record) => &mut record.database,
-        Event::Unsupported { key: Some((database, _)), .. } => database,
-        Event::Unsupported { key: None, .. } => return Ok(Some(event)),
+fn renumbered(mut entry: Entry, databases: &DatabaseMap) -> Result<Option<Entry>, Fatal> {
+    let database = match &mut entry {
+        Entry::Record(record) => &mut record.database,
+        Entry::Unsupported { key: Some((database, _)), .. } => database,
+        _ => return Ok(Some(entry)),
     };
     let Some(number) = databases.number(*database)? else { return Ok(None) };
     *database = number;
-    Ok(Some(event))
+    Ok(Some(entry))
 }
 
 /// Whether it is a folder with a manifest, or a file that a manifest beside it names. Not every

@@ -4,7 +4,7 @@ use std::io::Seek as _;
 
 use coracle_dial::Info;
 use coracle_engine::Database;
-use coracle_rdb::{Dropped, Record, Value, Version, Writer};
+use coracle_rdb::{Dialect, Dropped, Record, Timed, Value, Version, Writer};
 use coracle_setup::fatal::Fatal;
 
 use super::held_jobs::HeldJobs;
@@ -20,6 +20,20 @@ pub struct Exported {
     pub bytes: u64,
     /// What the version of the file cannot hold.
     pub dropped: Dropped,
+}
+
+/// The same, with what later releases have added.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Export {
+    /// The keys and the file.
+    pub exported: Exported,
+    /// The held jobs that it has put into their queues.
+    pub held_jobs: u64,
+    /// The number of libraries of functions.
+    pub libraries: u64,
+    /// The version of the file, which libraries and expiring fields raise.
+    pub rdb_version: u16,
 }
 
 /// Writes all keys of `source` to `file`. Jobs that are held for redelivery go into their queues.
@@ -59,16 +73,32 @@ pub fn export_counting_jobs(
     version: Version,
     progress: &dyn Progress,
 ) -> Result<(Exported, u64), Fatal> {
+    let export = export_in_dialect(source, file, (version, Dialect::Redis), progress)?;
+    Ok((export.exported, export.held_jobs))
+}
+
+/// [`export_mapped`] for Redis or for Valkey, which have different formats for expiring fields.
+///
+/// # Errors
+/// The same.
+pub fn export_in_dialect(
+    source: &Mapped<'_>,
+    file: NewFile,
+    format: (Version, Dialect),
+    progress: &dyn Progress,
+) -> Result<Export, Fatal> {
     let mut held = HeldJobs::default();
     progress.begin("exporting", source.total_bytes());
-    let mut exported = write_dump(&file, version, source.map, |write| {
-        source.read(progress, &mut |record| held.collect(record).map_or(Ok(()), &mut *write))
+    let mut export = write_dump(&file, format, source, |write| {
+        source.read_timed(progress, &mut |record| held.collect(record).map_or(Ok(()), &mut *write))
     })?;
     // A queue may come before its holds. Most sources have none, and are read only once.
     if held.has_jobs() {
         progress.begin("returning held jobs", source.total_bytes());
-        exported = write_dump(&file, version, source.map, |write| {
-            source.read(progress, &mut |record| held.merge(record).map_or(Ok(()), &mut *write))?;
+        export = write_dump(&file, format, source, |write| {
+            source.read_timed(progress, &mut |record| {
+                held.merge(record).map_or(Ok(()), &mut *write)
+            })?;
             let rest = held.rest();
             for hash in rest.iter().filter(|it| matches!(it.value, Value::Hash(_))) {
                 progress.warn(&format!(
@@ -78,10 +108,10 @@ pub fn export_counting_jobs(
                     hash.database
                 ));
             }
-            rest.into_iter().try_for_each(write)
+            rest.into_iter().map(Timed::from).try_for_each(write)
         })?;
     }
-    file.publish().map(|_| (exported, held.returned))
+    file.publish().map(|_| Export { held_jobs: held.returned, ..export })
 }
 
 /// Finds before the copy what would make an export of a cluster fail after it: a database with keys
@@ -113,22 +143,26 @@ fn check_number(database: u32, map: &DatabaseMap) -> Result<(), Fatal> {
     ))
 }
 
-/// Replaces the content of `file` with the records that `produce` passes on.
+/// Replaces the content of `file` with the libraries of `source`, and the records that `produce`
+/// passes on.
 fn write_dump(
     file: &NewFile,
-    version: Version,
-    map: &DatabaseMap,
-    produce: impl FnOnce(&mut dyn FnMut(Record) -> Result<(), Fatal>) -> Result<(), Fatal>,
-) -> Result<Exported, Fatal> {
+    (version, dialect): (Version, Dialect),
+    source: &Mapped<'_>,
+    produce: impl FnOnce(&mut dyn FnMut(Timed<Record>) -> Result<(), Fatal>) -> Result<(), Fatal>,
+) -> Result<Export, Fatal> {
     let failed = |error| unwritable(file.path(), &error);
     file.file().set_len(0).and_then(|()| file.file().rewind()).map_err(failed)?;
-    let (mut writer, mut keys) = (Writer::new(file.file(), version), 0);
+    let (mut writer, mut keys) = (Writer::in_dialect(file.file(), version, dialect), 0);
+    let libraries = source.libraries()?;
+    libraries.iter().try_for_each(|it| writer.write_library(it)).map_err(failed)?;
     produce(&mut |record| {
-        check_number(record.database, map)?;
+        check_number(record.database, source.map)?;
         keys += u64::from(record.is_first);
-        writer.write(&record).map_err(failed)
+        writer.write_timed(&record, &record.field_times).map_err(failed)
     })?;
-    let dropped = writer.finish().map_err(failed)?;
+    let (rdb_version, dropped) = (writer.version(), writer.finish().map_err(failed)?);
     let bytes = file.file().metadata().map_err(failed)?.len();
-    Ok(Exported { keys, bytes, dropped })
+    let (exported, libraries) = (Exported { keys, bytes, dropped }, libraries.len() as u64);
+    Ok(Export { exported, held_jobs: 0, libraries, rdb_version })
 }

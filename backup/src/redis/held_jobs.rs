@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use coracle_engine::command::{HoldField, queue_of_holds};
-use coracle_rdb::{Record, Value};
+use coracle_rdb::{Record, Timed, Value};
 
 /// The holds of one queue.
 #[derive(Default)]
@@ -46,14 +46,14 @@ pub(super) struct HeldJobs {
 
 impl HeldJobs {
     /// Keeps a record if it is of a hash of holds, and otherwise gives it back.
-    pub(super) fn collect(&mut self, record: Record) -> Option<Record> {
+    pub(super) fn collect(&mut self, record: Timed<Record>) -> Option<Timed<Record>> {
         let (Some(queue), Value::Hash(fields)) = (queue_of_holds(&record.key), &record.value)
         else {
             return Some(record);
         };
         let held = self.queues.entry(record.database).or_default().entry(queue.into()).or_default();
         held.fields.extend_from_slice(fields);
-        held.key = record.key;
+        held.key = record.inner.key;
         None
     }
 
@@ -62,18 +62,19 @@ impl HeldJobs {
     }
 
     /// What becomes of a record, once all holds are collected.
-    pub(super) fn merge(&mut self, mut record: Record) -> Option<Record> {
+    pub(super) fn merge(&mut self, mut record: Timed<Record>) -> Option<Timed<Record>> {
         if queue_of_holds(&record.key).is_some() && matches!(record.value, Value::Hash(_)) {
             return None;
         }
         let Some(queues) = self.queues.get_mut(&record.database) else { return Some(record) };
-        match (queues.get_mut(&record.key), &mut record.value) {
+        let Record { key, value, is_first, is_last, .. } = &mut record.inner;
+        match (queues.get_mut(key), value) {
             (None, _) => {}
             (Some(held), Value::List(piece)) => {
-                held.add_to(piece, record.is_first, record.is_last);
-                if record.is_last {
+                held.add_to(piece, *is_first, *is_last);
+                if *is_last {
                     self.returned += held.len();
-                    queues.remove(&record.key);
+                    queues.remove(key);
                 }
             }
             (Some(held), _) => held.is_stranded = true,

@@ -4,21 +4,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
 use coracle_engine::{SLOT_COUNT, SlotId};
-use coracle_rdb::{Event, Record};
+use coracle_rdb::{Entry, Record, Timed, Unsupported};
 use coracle_setup::fatal::Fatal;
 use sha2::{Digest as _, Sha256};
 
 use super::dump::Dump;
 use super::server::origin;
 use super::survey::{Obstacle, Origin, Size, Survey};
-use crate::load::matches_key;
+use crate::load::{matches_key, without_times};
 use crate::{DatabaseMap, Progress, Source};
+
+/// What a cluster stores.
+const LIBRARY_BYTES_MAX: usize = 4 << 20;
 
 /// Dumps that were read once and are whole. As a [`Source`] it leaves out what cannot be moved.
 #[derive(Debug)]
 pub struct Import {
     parts: Vec<Part>,
     databases: DatabaseMap,
+    libraries: BTreeSet<Vec<u8>>,
 }
 
 #[derive(Debug)]
@@ -37,6 +41,8 @@ struct Surveyor<'a> {
     now_ms: u64,
     /// For each slot of each database, the first dump that has a key in it.
     owners: BTreeMap<u32, Vec<Option<usize>>>,
+    /// Each primary of a Redis Cluster has them all.
+    libraries: BTreeSet<Vec<u8>>,
 }
 
 impl Import {
@@ -64,11 +70,18 @@ impl Import {
     ) -> Result<(Self, Survey), Fatal> {
         progress.begin("checking", dumps.iter().map(|dump| dump.len).sum());
         let now_ms = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |it| it.as_millis() as u64);
-        let (survey, owners) = Default::default();
-        let mut surveyor = Surveyor { survey, pattern, databases: &databases, now_ms, owners };
+        let (survey, owners, libraries) = Default::default();
+        let mut surveyor =
+            Surveyor { survey, pattern, databases: &databases, now_ms, owners, libraries };
         let parts = dumps.into_iter().map(|dump| surveyor.read(dump, progress));
-        let (parts, survey) = (parts.collect::<Result<_, _>>()?, surveyor.survey);
-        Ok((Self { parts, databases }, survey))
+        let parts = parts.collect::<Result<_, _>>()?;
+        let Surveyor { mut survey, mut libraries, .. } = surveyor;
+        if libraries.iter().map(Vec::len).sum::<usize>() > LIBRARY_BYTES_MAX {
+            for _ in std::mem::take(&mut libraries) {
+                survey.note(Obstacle::Feature(Unsupported::Functions), None);
+            }
+        }
+        Ok((Self { parts, databases, libraries }, survey))
     }
 }
 
@@ -98,10 +111,22 @@ impl Source for Import {
         progress: &dyn Progress,
         take: &mut dyn FnMut(Record) -> Result<(), Fatal>,
     ) -> Result<(), Fatal> {
+        self.read_timed(progress, &mut without_times(take))
+    }
+
+    fn libraries(&self) -> Result<Vec<Vec<u8>>, Fatal> {
+        Ok(self.libraries.iter().cloned().collect())
+    }
+
+    fn read_timed(
+        &self,
+        progress: &dyn Progress,
+        take: &mut dyn FnMut(Timed<Record>) -> Result<(), Fatal>,
+    ) -> Result<(), Fatal> {
         for part in &self.parts {
             let (mut position, mut is_wanted) = (0, false);
-            let summary = part.dump.read(&self.databases, progress, |event| {
-                let Event::Record(record) = event else { return Ok(()) };
+            let summary = part.dump.read(&self.databases, progress, |entry| {
+                let Entry::Record(record) = entry else { return Ok(()) };
                 if record.is_first {
                     position += 1;
                     is_wanted = Size::of(&record).is_ok() && !part.left_out.contains(&position);
@@ -122,16 +147,21 @@ impl Surveyor<'_> {
         // The size of the current key is `None` once it is known that it will not be imported.
         let (mut position, mut key_size, mut left_out) = (0, None, BTreeSet::new());
         let mut overlap = None;
-        let summary = dump.read(self.databases, progress, |event| {
-            let record = match event {
-                Event::Record(record) => record,
-                Event::Unsupported { what, key } => {
+        let summary = dump.read(self.databases, progress, |entry| {
+            let record = match entry {
+                Entry::Record(record) => record,
+                Entry::Library(source) => {
+                    self.libraries.extend(self.pattern.is_none().then_some(source));
+                    return Ok(());
+                }
+                Entry::Unsupported { what, key } => {
                     let key = key.as_ref().map(|(database, key)| (*database, &key[..]));
                     if key.map_or(self.pattern.is_none(), |(_, key)| self.matches(key)) {
                         self.survey.note(Obstacle::Feature(what), key);
                     }
                     return Ok(());
                 }
+                other => unreachable!("the reader of this release returns no {other:?}"),
             };
             if record.is_first {
                 position += 1;

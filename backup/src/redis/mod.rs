@@ -13,7 +13,10 @@ mod server;
 mod survey;
 
 pub use dump::Dump;
-pub use export::{Exported, check_databases, export, export_counting_jobs, export_mapped};
+pub use export::{
+    Export, Exported, check_databases, export, export_counting_jobs, export_in_dialect,
+    export_mapped,
+};
 pub use fetch::{Fetched, check_before_fetch, fetch};
 pub use import::Import;
 pub use new_file::NewFile;

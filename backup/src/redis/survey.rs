@@ -9,7 +9,7 @@ use coracle_engine::Database;
 use coracle_engine::command::{
     COMMAND_BYTES_MAX, KEY_BYTES_MAX, STRING_BYTES_MAX, VALUE_BYTES_MAX,
 };
-use coracle_rdb::{Record, Unsupported, Value};
+use coracle_rdb::{Record, Timed, Unsupported, Value};
 use coracle_setup::fatal::Fatal;
 use serde::Serialize;
 
@@ -34,6 +34,8 @@ const NAMED_ROW_BYTES: usize = 7;
 /// A member of a sorted set has two rows, each with its score.
 const SCORED_BYTES: usize = 27;
 const ENTRY_BYTES: usize = 18;
+/// A field that expires has two more rows, each with its name and time.
+const TIMED_BYTES: usize = 39;
 const GROUP_BYTES: usize = 48;
 const PENDING_BYTES: usize = 80;
 
@@ -191,7 +193,6 @@ impl Obstacle {
     pub const fn consequence(&self) -> &'static str {
         match self {
             Self::Feature(Unsupported::Functions | Unsupported::ModuleData(_)) => "left out",
-            Self::Feature(Unsupported::FieldExpiry) => "the fields will never expire",
             Self::Feature(Unsupported::ReleasedEntries) => "they will not be pending",
             Self::Feature(Unsupported::KeyMetadata | Unsupported::IdempotentIds) => {
                 "the keys are imported without that"
@@ -205,6 +206,9 @@ impl Obstacle {
 impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::Feature(Unsupported::Functions) => {
+                f.write_str("libraries of functions that together exceed the limit of size")
+            }
             Self::Feature(what) => what.fmt(f),
             Self::Database => {
                 let (last, Range { start, end }) = (Database::COUNT - 1, Database::COLOCATED);
@@ -225,7 +229,7 @@ impl fmt::Display for Obstacle {
 
 impl Size {
     /// The size of a piece, or why Coracle cannot store it.
-    pub(super) fn of(record: &Record) -> Result<Self, Obstacle> {
+    pub(super) fn of(record: &Timed<Record>) -> Result<Self, Obstacle> {
         let key = record.key.len();
         match record.database {
             number if Database::numbered(number).is_none() => return Err(Obstacle::Database),
@@ -236,11 +240,16 @@ impl Size {
             _ => {}
         }
         let (mut strings, mut bytes, mut longest) = (0, 0, 0);
-        let rows_bytes = rows_bytes(&record.value, |string| {
+        let mut rows_bytes = rows_bytes(&record.value, |string| {
             (strings, bytes, longest) =
                 (strings + 1, bytes + string.len(), longest.max(string.len()));
             string.len()
         });
+        if let Value::Hash(fields) = &record.value {
+            let timed = fields.iter().zip(&record.field_times).filter(|it| *it.1 != 0);
+            rows_bytes += timed.map(|((field, _), _)| TIMED_BYTES + 2 * field.len()).sum::<usize>();
+            strings += 2 * record.field_times.len();
+        }
         let command_bytes = COMMAND_OVERHEAD_BYTES + key + bytes + FRAMING_BYTES * strings;
         let is_too_long = match record.value {
             Value::String(_) => bytes > STRING_BYTES_MAX,

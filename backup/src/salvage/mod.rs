@@ -11,7 +11,7 @@ mod report;
 use std::path::PathBuf;
 
 use coracle_engine::CoreId;
-use coracle_engine::salvage::{self, Doubt, Salvage, TakeRecord};
+use coracle_engine::salvage::{self, Doubt, Salvage, TakeTimed};
 use coracle_setup::fatal::{Exit, Fatal};
 
 use self::directories::{Directories, old_copies};
@@ -56,7 +56,7 @@ pub fn create(
 fn read(
     directories: &Directories,
     progress: &dyn Progress,
-    take: &mut TakeRecord<'_, Fatal>,
+    take: &mut TakeTimed<'_, Fatal>,
 ) -> Result<salvage::Report, Fatal> {
     let mut salvage = Salvage::in_parts(directories.part_count(), directories.map.clone());
     let parts = || (0..directories.part_count()).map(CoreId);
@@ -76,13 +76,13 @@ fn read(
             progress.advance(log.file_bytes());
         }
         let read = &mut |at: usize, location| readers[at].as_mut()?.value(location).ok();
-        salvage.extract(part, read, take)?;
+        salvage.extract_timed(part, read, take)?;
         for (at, log) in logs.iter().enumerate() {
             if logs.len() > 1 && salvage.lacks_values(part) {
-                salvage.repair(at, log.recover(&())?, read, take)?;
+                salvage.repair(at, log.recover(&())?, read, &mut |record| take(record.into()))?;
             }
         }
         progress.advance(bytes(part));
     }
-    salvage.finish(take)
+    salvage.finish_timed(take)
 }

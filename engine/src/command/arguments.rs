@@ -56,6 +56,19 @@ impl<'a> Arguments<'a> {
         integer(self.bytes()?)
     }
 
+    /// Takes the next argument as a count that is positive and fits 32 bits, or fails with `error`.
+    pub(super) fn count(&mut self, error: &'static str) -> Result<usize, CommandError> {
+        let count = parse_integer(self.bytes()?).and_then(|it| i32::try_from(it).ok());
+        let count = count.and_then(|it| usize::try_from(it).ok()).filter(|&it| it > 0);
+        count.ok_or_else(|| CommandError::other(error))
+    }
+
+    /// The same for a count that may have 63 bits.
+    pub(super) fn long_count(&mut self, error: &'static str) -> Result<usize, CommandError> {
+        let count = parse_integer(self.bytes()?).and_then(|it| usize::try_from(it).ok());
+        count.filter(|&it| it > 0).ok_or_else(|| CommandError::other(error))
+    }
+
     /// Takes the next argument as a number, if there is one.
     pub(super) fn integer_or(&mut self, default: i64) -> Result<i64, CommandError> {
         if self.is_empty() { Ok(default) } else { self.integer() }

@@ -210,7 +210,7 @@ fn check_long(spec: &Spec, args: &[&[u8]], total: usize) -> Result<(), CommandEr
     let (bytes_max, too_long) = match row.op {
         // The parser checks the strings inside a payload.
         _ if row.signature.has_dump => (usize::MAX, CommandError::ElementTooLong),
-        Some(Op::Set | Op::MSet | Op::MSetNx | Op::Append | Op::SetRange) => {
+        Some(Op::Set | Op::MSet | Op::MSetNx | Op::MSetEx | Op::Append | Op::SetRange) => {
             (STRING_BYTES_MAX, CommandError::StringTooLong)
         }
         _ => (VALUE_BYTES_MAX, CommandError::ElementTooLong),
@@ -238,6 +238,12 @@ fn has_long_row(spec: &Spec, args: &[&[u8]]) -> bool {
     };
     match spec.row().op {
         Some(Op::HSet) => args[2..].chunks(2).any(is_long),
+        Some(Op::HSetEx) => {
+            let options = args.iter().skip(2).position(|it| it.eq_ignore_ascii_case(b"fields"));
+            options
+                .and_then(|count| args.get(count + 4..))
+                .is_some_and(|it| it.chunks(2).any(is_long))
+        }
         Some(Op::XAdd) => is_long(&args[2..]),
         // The name of a consumer follows that of its group.
         _ => matches!(spec.row().family, Family::Stream) && args.windows(2).any(is_long),

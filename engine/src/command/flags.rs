@@ -27,6 +27,31 @@ pub(crate) mod set {
     pub(crate) const BUSY: u8 = 32;
 }
 
+/// Flags of the conditional writes of strings, beside those of `Op::Set` up to [`set::KEEP_TTL`].
+pub(crate) mod compare {
+    /// Only if the value differs.
+    pub(crate) const DIFFERS: u8 = 16;
+    /// The digest of the value is compared.
+    pub(crate) const DIGEST: u8 = 32;
+    /// `Op::DelIf`, `Op::DelIfLong`: a key of another type gets `WRONGTYPE`, as in Valkey.
+    pub(crate) const WRONG_TYPE: u8 = 1;
+}
+
+/// Flags of the writes that give fields a time, beside [`ORDERED`]. `Op::HExpire` has those of
+/// `Op::Expire` too. Without [`TIMED`] the command gives no time.
+pub(crate) mod field_time {
+    /// `Op::HSetEx`: only if none of the fields exists.
+    pub(crate) const ALL_NEW: u8 = 1;
+    /// `Op::HSetEx`: only if all of them exist.
+    pub(crate) const ALL_OLD: u8 = 2;
+    /// `Op::HSetEx`: the fields keep their times.
+    pub(crate) const KEEP: u8 = 4;
+    /// `Op::HGetEx`: the fields lose their times.
+    pub(crate) const PERSIST: u8 = 8;
+    /// The time is a time to live, not a Unix time.
+    pub(crate) const RELATIVE: u8 = 16;
+}
+
 /// Flags of `Op::Expire`.
 pub(crate) mod expire {
     /// Only if the key has no expiry.
@@ -94,6 +119,9 @@ pub(crate) mod restore {
     pub(crate) const STREAM: u8 = 5;
     /// `Op::Restore`: also if the key exists.
     pub(crate) const REPLACE: u8 = 8;
+    /// The fields of a hash come with their times; for `Op::RestoreLarge`, they may. From feature
+    /// level 7 on.
+    pub(crate) const FIELD_TIMES: u8 = 16;
 }
 
 /// Flags of the operations that pick random elements.
@@ -150,7 +178,7 @@ pub(crate) mod sort {
     pub(crate) const PATTERNS: u8 = 8;
 }
 
-/// Flags of `Op::Ttl`.
+/// Flags of `Op::Ttl` and `Op::HTtl`.
 pub(crate) mod ttl {
     /// In milliseconds instead of seconds.
     pub(crate) const MILLIS: u8 = 1;
@@ -217,6 +245,8 @@ pub(crate) mod describe {
     pub(crate) const FREQ: u8 = 8;
     /// `MEMORY USAGE`.
     pub(crate) const USAGE: u8 = 16;
+    /// The same as an estimate for Redis, in place of the memory here. From feature level 7 on.
+    pub(crate) const USAGE_IN_REDIS: u8 = USAGE | 32;
 }
 
 /// Flag of `Op::Rename`, `Op::RenameInSlot` and `Op::Copy`: do nothing if the destination exists.
@@ -230,6 +260,11 @@ pub(crate) mod stream {
     pub(crate) const MIN_ID: u8 = 2;
     /// `Op::XAdd`: do not create the stream.
     pub(crate) const ONLY_EXISTING: u8 = 4;
+    /// `Op::XAdd`, `Op::XTrim`, `Op::XDelEx`, `Op::XAckDel`: the entries are no longer pending in
+    /// any group. This and the next are from feature level 7 on.
+    pub(crate) const DEL_REF: u8 = 8;
+    /// The same four: only entries that all groups have read and acknowledged are removed.
+    pub(crate) const ACKED: u8 = 16;
     /// `Op::XRange`: newest first.
     pub(crate) const REVERSE: u8 = 1;
     /// `Op::XRead`: in place of null, reply with the last id of each stream. From feature level 4

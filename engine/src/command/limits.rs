@@ -22,3 +22,9 @@ pub const MESSAGE_BYTES_MAX: usize = 32 * 1024 * 1024;
 pub(crate) const HYPERLOGLOG_BYTES: usize = 12_304;
 /// Longest value of Redis with its default settings.
 pub(super) const REDIS_VALUE_BYTES_MAX: usize = 512 * 1024 * 1024;
+
+/// The latest Unix time at which a field can expire, in milliseconds, as in Redis.
+pub const FIELD_TIME_MS_MAX: u64 = (1 << 46) - 1;
+
+/// Strings up to this length are compared on their shard, because every replica has them in memory.
+pub(crate) const COMPARED_BYTES_MAX: usize = 64;

@@ -51,6 +51,7 @@ pub(crate) mod span;
 mod spec;
 pub(crate) mod step;
 pub(crate) mod stream_id;
+pub(crate) mod sweep;
 pub(crate) mod table;
 mod tag;
 pub(crate) mod tiny_limits;
@@ -80,11 +81,11 @@ pub use decode_error::DecodeError;
 pub use double::format_double;
 pub use glob::matches as matches_pattern;
 pub use holds::{HoldField, owning_queue, queue_of_holds};
-pub(crate) use limits::HYPERLOGLOG_BYTES;
 pub use limits::{
-    COMMAND_BYTES_MAX, ENTRY_BYTES_MAX, KEY_BYTES_MAX, MESSAGE_BYTES_MAX, REQUEST_BYTES_MAX,
-    STRING_BYTES_MAX, VALUE_BYTES_MAX,
+    COMMAND_BYTES_MAX, ENTRY_BYTES_MAX, FIELD_TIME_MS_MAX, KEY_BYTES_MAX, MESSAGE_BYTES_MAX,
+    REQUEST_BYTES_MAX, STRING_BYTES_MAX, VALUE_BYTES_MAX,
 };
+pub(crate) use limits::{COMPARED_BYTES_MAX, HYPERLOGLOG_BYTES};
 pub use lookup::lookup;
 pub use once::Once;
 pub(crate) use once::already_acknowledged;

@@ -3,7 +3,8 @@
 use crate::command::encoding::CommandView;
 use crate::command::field::Fields;
 use crate::command::flags::{
-    ANY_TYPE, ONE_DATABASE, ORDERED, STAYS_SPARSE, TIMED, TOUCHES, hash, set, sort, splice, stream,
+    ANY_TYPE, ONE_DATABASE, ORDERED, STAYS_SPARSE, TIMED, TOUCHES, describe, hash, restore, set,
+    sort, splice, stream,
 };
 use crate::command::geo::Search;
 use crate::command::geo::option::MEMBER_LIST;
@@ -39,6 +40,11 @@ impl Op {
     /// Whether it is a log entry of two-phase commit.
     pub(crate) const fn is_two_phase(self) -> bool {
         matches!(self.properties().on, Role::TwoPhase)
+    }
+
+    /// Whether it is a leader's removal of the fields that are due.
+    pub(crate) const fn is_sweep(self) -> bool {
+        matches!(self, Self::ExpireFields)
     }
 
     /// Whether only a [`Workspace`](crate::Workspace) executes it, wherever its keys are. It
@@ -84,11 +90,17 @@ impl Op {
         self.pops()
             || self.removes_arguments()
             || matches!(self, Self::LTrim | Self::ZRemRange | Self::HDel | Self::XDel)
+            || matches!(self, Self::HGetDel | Self::XDelEx | Self::XAckDel)
     }
 
     /// Whether it may add its arguments to a list.
     pub(crate) const fn may_push_arguments(self) -> bool {
         matches!(self, Self::LPush | Self::LInsert | Self::Script)
+    }
+
+    /// Whether it sets or shows the times of fields, which takes the exact time of the command.
+    pub(crate) const fn uses_field_times(self) -> bool {
+        matches!(self, Self::HExpire | Self::HGetEx | Self::HSetEx | Self::HTtl)
     }
 
     /// Whether it holds an element for redelivery.
@@ -98,7 +110,7 @@ impl Op {
 
     /// Whether it takes the flag [`ORDERED`].
     pub(super) const fn has_order(self) -> bool {
-        matches!(self, Self::HSet | Self::HIncrBy | Self::HIncrByFloat)
+        matches!(self, Self::HSet | Self::HSetEx | Self::HIncrBy | Self::HIncrByFloat)
             || matches!(self, Self::Restore | Self::RestoreLarge | Self::AppendPiece)
             || matches!(self, Self::SMembers | Self::SScan | Self::SPop | Self::SRandMember)
             || matches!(self, Self::Sort | Self::SortRo)
@@ -115,6 +127,16 @@ impl Op {
             Self::XRead => stream::LAST_ENTRY,
             Self::Sort | Self::SortRo => sort::PATTERNS | ORDERED,
             _ if self.has_order() => ORDERED,
+            _ => 0,
+        }
+    }
+
+    /// The same for feature level 7.
+    const fn flags_of_level_7(self) -> u8 {
+        match self {
+            Self::Describe => describe::USAGE_IN_REDIS & !describe::USAGE,
+            Self::XAdd | Self::XTrim => stream::DEL_REF | stream::ACKED,
+            Self::Restore | Self::RestoreLarge | Self::AppendPiece => restore::FIELD_TIMES,
             _ => 0,
         }
     }
@@ -143,7 +165,14 @@ impl<'a> CommandView<'a> {
 
     /// The feature level from which all nodes know it and its parts.
     pub(crate) fn level(&self) -> FeatureLevel {
-        if self.concerns_failed_deliveries() || self.op == Op::Guard {
+        let is_of_level_7 = |step: Self| {
+            step.op.definition().level == FeatureLevel::V7
+                || step.flags & step.op.flags_of_level_7() != 0
+        };
+        if self.concerns_failed_deliveries()
+            || self.op == Op::Guard
+            || self.steps().any(is_of_level_7)
+        {
             return FeatureLevel::V7;
         }
         if self.is_paged()
@@ -185,6 +214,13 @@ impl<'a> CommandView<'a> {
             }
             op => self.flags & op.flags_of_level_6() != 0,
         }
+    }
+
+    /// Whether it removes entries of a stream with a look at all consumer groups.
+    #[inline]
+    pub(crate) const fn looks_at_groups(&self) -> bool {
+        matches!(self.op, Op::XAdd | Op::XTrim | Op::XDelEx | Op::XAckDel)
+            && self.flags & (stream::DEL_REF | stream::ACKED) != 0
     }
 
     /// The databases that it uses. Its parts answer for themselves.
@@ -258,6 +294,11 @@ impl<'a> CommandView<'a> {
             Op::Script => !step.is_read_only_script(),
             op => op.access() == Access::Write,
         })
+    }
+
+    /// Whether this step of two-phase commit takes locks and does nothing under them.
+    pub(crate) fn only_locks(&self) -> bool {
+        self.parts().all(|part| part.op == Op::Exists)
     }
 
     /// Whether the reply contains values of its keys.

@@ -75,7 +75,9 @@ fn has_many_arguments(view: &CommandView<'_>, limits: StepLimits) -> bool {
             keys += step.keys().take(limits.keys + 1).count();
             // A script only gets its arguments, and a backup's loader chooses the size of a piece.
             let changes = !matches!(step.op, Op::Script | Op::AppendPiece);
-            elements += if changes { step.arg_count() } else { 1 };
+            // A time has two rows, and an earlier one as many.
+            let weight = if step.op.uses_field_times() && step.may_write() { 4 } else { 1 };
+            elements += if changes { weight * step.arg_count() } else { 1 };
             // Most elements come in pairs.
             keys > limits.keys || elements > 2 * limits.changed
         })

@@ -572,14 +572,16 @@ commands {
     Set "set" "1.0.0" V0 String Slow []
         "Sets the string value of a key, ignoring its type. The key is made if it does not exist."
         (key: Key, value: Value)
-        "key value [NX | XX] [GET] [EX s | PX ms | EXAT unix-s | PXAT unix-ms | KEEPTTL]"
+        "key value [NX | XX | IFEQ value | IFNE value | IFDEQ digest | IFDNE digest] [GET] [EX s | \
+         PX ms | EXAT unix-s | PXAT unix-ms | KEEPTTL]"
         parse(string::set)
         op(Set = 2, (key: Key, value: Value, flags: Flags, expiry: Expiry)) => string::set
         { access: Write, on: Shard, old: Ignored, growth: Replaces, cost: Constant, joins: true };
     Put "put" "0.1.0" V0 String Slow []
         "Another name for SET."
         (key: Key, value: Value)
-        "key value [NX | XX] [GET] [EX s | PX ms | EXAT unix-s | PXAT unix-ms | KEEPTTL]"
+        "key value [NX | XX | IFEQ value | IFNE value | IFDEQ digest | IFDNE digest] [GET] [EX s | \
+         PX ms | EXAT unix-s | PXAT unix-ms | KEEPTTL]"
         parse(string::set) like(Set);
     Append "append" "2.0.0" V0 String Fast []
         "Appends a string to the value of a key. Creates the key if it does not exist."
@@ -1192,7 +1194,8 @@ commands {
     XAdd "xadd" "5.0.0" V3 Stream Fast []
         "Appends an entry to a stream, and returns its id."
         (key: Key, id: Bytes, field: Bytes, value: Bytes)
-        "key [NOMKSTREAM] [MAXLEN | MINID [= | ~] threshold [LIMIT count]] id field value ..."
+        "key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [MAXLEN | MINID [= | ~] threshold [LIMIT \
+         count]] id field value ..."
         tips["nondeterministic_output"] parse(stream::add)
         op(XAdd = 160, (key: Key, flags: Flags, threshold: Bytes, limit: Integer, id: Bytes,
             pairs: List)) => stream::add
@@ -1200,7 +1203,8 @@ commands {
     XTrim "xtrim" "5.0.0" V3 Stream Slow []
         "Deletes the oldest entries of a stream."
         (key: Key, strategy: Bytes, threshold: Bytes)
-        "key MAXLEN | MINID [= | ~] threshold [LIMIT count]" parse(stream::trim)
+        "key MAXLEN | MINID [= | ~] threshold [LIMIT count] [KEEPREF | DELREF | ACKED]"
+        parse(stream::trim)
         op(XTrim = 161, (key: Key, flags: Flags, threshold: Bytes, limit: Integer)) => stream::trim
         { access: Write, on: Shard, old: Rows, growth: Never, cost: Constant, joins: true };
     XDel "xdel" "5.0.0" V3 Stream Fast []
@@ -1561,6 +1565,134 @@ commands {
         parse(restore::rename)
         op(RenameInSlot = 199, (key: Key, newkey: Key, flags: Flags, expiry: Expiry))
         => restore::rename
+        { access: Write, on: Shard, old: Rows, growth: Never, cost: Constant, joins: false };
+
+    // Expiry of hash fields.
+    HExpire as ExpireAt "hexpire" "7.4.0" V7 Hash Fast []
+        "Sets the time to live in seconds of fields."
+        (key: Key, time: Integer, keyword: Bytes, numfields: Integer, field: Bytes)
+        "key seconds [NX | XX | GT | LT] FIELDS numfields field [field ...]"
+        parse(hash_expiry::expire)
+        op(HExpire = 140, (key: Key, flags: Flags, time: Integer, field: List))
+        => hash_expiry::expire
+        { access: Write, on: Shard, old: Rows, growth: Never, cost: Constant, joins: false }
+        // A leader's own entry, see `group::field_expiry`.
+        op(ExpireFields = 141, (time: Integer, count: Integer, key: Keys)) => hash_expiry::sweep
+        { access: Write, on: Shard, old: Rows, growth: Never, cost: Constant, joins: false };
+    HPExpire as PExpireAt "hpexpire" "7.4.0" V7 Hash Fast []
+        "Sets the time to live in milliseconds of fields."
+        (key: Key, time: Integer, keyword: Bytes, numfields: Integer, field: Bytes)
+        "key milliseconds [NX | XX | GT | LT] FIELDS numfields field [field ...]"
+        parse(hash_expiry::pexpire) like(HExpire);
+    HExpireAt as ExpireAt "hexpireat" "7.4.0" V7 Hash Fast []
+        "Sets the expiration time in Unix seconds of fields."
+        (key: Key, time: Integer, keyword: Bytes, numfields: Integer, field: Bytes)
+        "key unix-time-seconds [NX | XX | GT | LT] FIELDS numfields field [field ...]"
+        parse(hash_expiry::expire_at) like(HExpire);
+    HPExpireAt as PExpireAt "hpexpireat" "7.4.0" V7 Hash Fast []
+        "Sets the expiration time in Unix milliseconds of fields."
+        (key: Key, time: Integer, keyword: Bytes, numfields: Integer, field: Bytes)
+        "key unix-time-milliseconds [NX | XX | GT | LT] FIELDS numfields field [field ...]"
+        parse(hash_expiry::pexpire_at) like(HExpire);
+    HPersist as Persist "hpersist" "7.4.0" V7 Hash Fast []
+        "Removes the expiration time of fields."
+        (key: Key, keyword: Bytes, numfields: Integer, field: Bytes)
+        "key FIELDS numfields field [field ...]" parse(hash_expiry::fields)
+        op(HPersist = 142, (key: Key, field: List)) => hash_expiry::persist
+        { access: Write, on: Shard, old: Rows, growth: Never, cost: Constant, joins: false };
+    HTtl as ExpireTime "httl" "7.4.0" V7 Hash Fast []
+        "Returns the time to live in seconds of fields."
+        (key: Key, keyword: Bytes, numfields: Integer, field: Bytes)
+        "key FIELDS numfields field [field ...]" tips["nondeterministic_output"]
+        parse(hash_expiry::fields)
+        op(HTtl = 143, (key: Key, flags: Flags, field: List)) => hash_expiry::ttl
+        { access: Read, on: Shard, old: Rows, growth: Never, cost: Constant, joins: false };
+    HPTtl as PExpireTime "hpttl" "7.4.0" V7 Hash Fast []
+        "Returns the time to live in milliseconds of fields."
+        (key: Key, keyword: Bytes, numfields: Integer, field: Bytes)
+        "key FIELDS numfields field [field ...]" tips["nondeterministic_output"]
+        parse(hash_expiry::fields) like(HTtl, ttl::MILLIS);
+    HExpireTime as ExpireTime "hexpiretime" "7.4.0" V7 Hash Fast []
+        "Returns the expiration time in Unix seconds of fields."
+        (key: Key, keyword: Bytes, numfields: Integer, field: Bytes)
+        "key FIELDS numfields field [field ...]" parse(hash_expiry::fields)
+        like(HTtl, ttl::ABSOLUTE);
+    HPExpireTime as PExpireTime "hpexpiretime" "7.4.0" V7 Hash Fast []
+        "Returns the expiration time in Unix milliseconds of fields."
+        (key: Key, keyword: Bytes, numfields: Integer, field: Bytes)
+        "key FIELDS numfields field [field ...]" parse(hash_expiry::fields)
+        like(HTtl, ttl::MILLIS | ttl::ABSOLUTE);
+    HGetDel as GetDel "hgetdel" "8.0.0" V7 Hash Fast []
+        "Returns the values of fields, and deletes the fields."
+        (key: Key, keyword: Bytes, numfields: Integer, field: Bytes)
+        "key FIELDS numfields field [field ...]" parse(hash_expiry::fields)
+        op(HGetDel = 144, (key: Key, field: List)) => hash_expiry::get_del
+        { access: Write, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
+    HGetEx as GetEx "hgetex" "8.0.0" V7 Hash Fast []
+        "Returns the values of fields, and sets their expiration time."
+        (key: Key, keyword: Bytes, numfields: Integer, field: Bytes)
+        "key [EX s | PX ms | EXAT unix-s | PXAT unix-ms | PERSIST] FIELDS numfields field \
+         [field ...]"
+        parse(hash_expiry::get_ex)
+        op(HGetEx = 145, (key: Key, flags: Flags, time: Integer, field: List))
+        => hash_expiry::get_ex
+        { access: Write, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
+    HSetEx as HSetNx "hsetex" "8.0.0" V7 Hash Fast []
+        "Sets fields of a hash, and their expiration time."
+        (key: Key, keyword: Bytes, numfields: Integer, field: Bytes, value: Bytes)
+        "key [FNX | FXX] [EX s | PX ms | EXAT unix-s | PXAT unix-ms | KEEPTTL] FIELDS numfields \
+         field value [field value ...]"
+        parse(hash_expiry::set_ex)
+        op(HSetEx = 146, (key: Key, flags: Flags, time: Integer, pairs: List))
+        => hash_expiry::set_ex
+        { access: Write, on: Shard, old: Rows, growth: Appends, cost: Constant, joins: true };
+
+    // Conditional writes. The operations that end in `Long` need bytes that may be on the disk.
+    DelEx as Unlink "delex" "8.4.0" V7 String Fast []
+        "Deletes a key, if its value or the digest of that meets a condition."
+        (key: Key) "key [IFEQ value | IFNE value | IFDEQ digest | IFDNE digest]"
+        parse(conditional::del_ex)
+        op(DelIf = 42, (key: Key, other: Bytes, flags: Flags)) => conditional::del_if
+        { access: Write, on: Shard, old: Short, growth: Never, cost: Constant, joins: true }
+        op(DelIfLong = 43, (key: Key, other: Bytes, flags: Flags)) => conditional::del_if
+        { access: Write, on: Coordinator, old: Bytes, growth: Never, cost: Linear, joins: false }
+        // `SET` with such a condition.
+        op(SetIf = 44, (key: Key, value: Value, other: Bytes, flags: Flags, expiry: Expiry))
+        => conditional::set_if
+        { access: Write, on: Shard, old: Short, growth: Replaces, cost: Constant, joins: true }
+        op(SetIfLong = 45, (key: Key, value: Value, other: Bytes, flags: Flags, expiry: Expiry))
+        => conditional::set_if
+        { access: Write, on: Coordinator, old: Returned, growth: Replaces,
+          cost: Linear, joins: false };
+    DelIfEq as Unlink "delifeq" "9.0.0" V7 String Fast []
+        "Deletes a key if it has the given value."
+        (key: Key, value: Bytes) parse(conditional::del_if_eq)
+        like(DelIf, flags::compare::WRONG_TYPE);
+    Digest as SubStr "digest" "8.4.0" V7 String Fast []
+        "Returns the XXH3 hash of a string value."
+        (key: Key) op(Digest = 46) => conditional::digest
+        { access: Read, on: Shard, old: Bytes, growth: Never, cost: Linear, joins: false };
+    MSetEx as MSetNx "msetex" "8.4.0" V7 String Slow [MovableKeys]
+        "Atomically sets the string values of one or more keys, and their expiration time."
+        (numkeys: Integer, key: Bytes, value: Bytes)
+        "numkeys key value [key value ...] [NX | XX] [EX s | PX ms | EXAT unix-s | PXAT unix-ms | \
+         KEEPTTL]"
+        tips["request_policy:multi_shard" "response_policy:all_succeeded"] parse(string::mset_ex)
+        op(MSetEx = 47, (flags: Flags, expiry: Expiry, value: Pairs)) => conditional::mset_ex
+        { access: Write, on: Shard, old: Metadata, growth: Replaces, cost: Constant, joins: true };
+
+    // Entries of streams, and the groups that refer to them.
+    XDelEx as XDel "xdelex" "8.2.0" V7 Stream Fast []
+        "Deletes entries of a stream, with a choice of what happens to those that groups need."
+        (key: Key, keyword: Bytes, numids: Integer, id: Bytes)
+        "key [KEEPREF | DELREF | ACKED] IDS numids id [id ...]" parse(stream::del_ex)
+        op(XDelEx = 174, (key: Key, flags: Flags, id: List)) => stream::del_ex
+        { access: Write, on: Shard, old: Rows, growth: Never, cost: Constant, joins: false };
+    XAckDel as XDel "xackdel" "8.2.0" V7 Stream Fast []
+        "Acknowledges pending entries of a group, and deletes them from the stream."
+        (key: Key, group: Bytes, keyword: Bytes, numids: Integer, id: Bytes)
+        "key group [KEEPREF | DELREF | ACKED] IDS numids id [id ...]" parse(stream::ack_del)
+        op(XAckDel = 175, (key: Key, flags: Flags, group: Bytes, id: List)) => stream::ack_del
         { access: Write, on: Shard, old: Rows, growth: Never, cost: Constant, joins: false };
 }
 }

@@ -18,15 +18,13 @@ const WITHOUT_KEYS: &[&str] = &[
 
 /// Commands of later versions. A `*` stands for the rest of a name.
 const NEWER_ON_KEYS: &[&str] = &[
-    "bitrangeintarray delex delifeq digest increx msetex",
+    "bitrangeintarray himport increx",
     "bless clusterscan sflush trimslots",
-    "hexpire hexpireat hexpiretime hpersist hpexpire hpexpireat hpexpiretime hpttl httl",
-    "hgetdel hgetex himport hsetex",
     "blmovem lmovem",
     "sexpire sexpireat sexpiretime spersist spexpire spexpireat spexpiretime spttl sttl",
     "sdiffcard sunioncard",
     "bzmove zmove zmovemember",
-    "xackdel xcfgset xdelex xidmprecord xnack",
+    "xcfgset xidmprecord xnack",
     "arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen armget",
     "armset arnext arop arring arscan arseek arset",
     "vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr vsim",
@@ -39,7 +37,6 @@ const NEWER_WITHOUT_KEYS: &[&str] = &["backup commandlog ft._list ft.config hotk
 const fn newer_options(command: CommandId) -> &'static str {
     use CommandId::*;
     match command {
-        Set => "ifdeq ifdne ifeq ifne",
         BitOp => "andor diff diff1 one",
         Move => "replace",
         SIsMember | ZRange | ZRangeByLex | ZRangeByScore => "xx",
@@ -48,8 +45,7 @@ const fn newer_options(command: CommandId) -> &'static str {
         ZInter | ZInterStore | ZUnion | ZUnionStore => "count",
         ZScan => "noscores",
         GeoSearch | GeoSearchStore => "bypolygon",
-        XAdd => "acked delref idmp idmpauto keepref",
-        XTrim => "acked delref keepref",
+        XAdd => "idmp idmpauto",
         XRead => "maxcount maxsize",
         XReadGroup => "claim maxcount maxsize",
         _ => "",
@@ -117,7 +113,7 @@ mod tests {
 
     #[test]
     fn only_commands_on_data_are_missing_on_keys() {
-        for name in ["HEXPIRE", "fcall", "SwapDB", "JSON.SET", "ft.search", "PHSET"] {
+        for name in ["XNACK", "fcall", "SwapDB", "JSON.SET", "ft.search", "PHSET"] {
             assert!(is_missing_on_keys(name.as_bytes()), "{name}");
         }
         for name in ["", "GET", "nosuch", "json", "MODULE", "DEBUG", "FT._LIST", "COMMANDLOG"] {

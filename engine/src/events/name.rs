@@ -112,4 +112,7 @@ names! {
     XGroupDestroy = 61 "xgroup-destroy" STREAM;
     XGroupCreateConsumer = 62 "xgroup-createconsumer" STREAM;
     XGroupDelConsumer = 63 "xgroup-delconsumer" STREAM;
+    HExpire = 64 "hexpire" HASH;
+    HPersist = 65 "hpersist" HASH;
+    HExpired = 66 "hexpired" HASH;
 }

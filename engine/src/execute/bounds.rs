@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::Reply;
 use crate::command::encoding::{CommandView, Op};
 use crate::command::properties::Old;
 use crate::command::step::StepLimits;
@@ -46,6 +47,7 @@ fn content_bytes_max(part: &CommandView<'_>) -> Option<usize> {
         Op::Set if part.old() == Old::Returned => one_value,
         // An element from a dump may be a little longer than one from an argument.
         Op::HGet | Op::LIndex | Op::LMove => effective(ROW_BYTES_MAX),
+        Op::HGetDel | Op::HGetEx if !depends_on_data(part) => effective(ROW_BYTES_MAX),
         Op::LPop if part.number(1) <= 1 => effective(ROW_BYTES_MAX),
         // A field takes more than half as much in the command as its number in the reply.
         Op::BitField | Op::BitFieldRead => 2 * part.bytes().len(),
@@ -57,7 +59,13 @@ fn content_bytes_max(part: &CommandView<'_>) -> Option<usize> {
         Op::LPush | Op::LLen | Op::LSet | Op::LTrim => 0,
         Op::SAdd | Op::SRem | Op::SMove | Op::SCard | Op::SIsMember => 0,
         Op::ZAdd | Op::ZRem | Op::ZCard | Op::ZScore | Op::ZRank | Op::ZCount => 0,
+        _ if part.looks_at_groups() => return None,
         Op::XAdd | Op::XTrim | Op::XDel | Op::XLen | Op::XAck => 0,
+        Op::SetIf | Op::DelIf | Op::MSetEx | Op::HSetEx => 0,
+        // A number for each argument.
+        Op::HExpire | Op::HPersist | Op::HTtl | Op::XDelEx | Op::XAckDel => {
+            part.arg_count() * Reply::Null.bytes()
+        }
         _ => return None,
     })
 }
@@ -70,6 +78,10 @@ pub(crate) fn depends_on_data(step: &CommandView<'_>) -> bool {
         Op::LMPop | Op::ZMPop => step.number(0) > 1,
         Op::LRem | Op::LInsert | Op::ZRemRange => true,
         Op::XReadGroup | Op::XClaim | Op::XAutoClaim | Op::XGroup => true,
+        // Several values may be too long for a reply.
+        Op::HGetDel => step.arg_count() > 2,
+        Op::HGetEx => step.arg_count() > 3,
+        Op::XAdd | Op::XTrim | Op::XDelEx | Op::XAckDel => step.looks_at_groups(),
         _ => uses_bytes(step),
     }
 }

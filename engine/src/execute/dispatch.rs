@@ -7,7 +7,8 @@ use crate::command::field::Fields;
 use crate::command::properties::{Access, Cost, Properties, Role};
 use crate::command::table::with_handlers;
 use crate::execute::collections::{
-    geo, hash, holds, hyperloglog, list, restore, set, set_algebra, sort, sorted_set, stream,
+    geo, hash, hash_expiry, holds, hyperloglog, list, restore, set, set_algebra, sort, sorted_set,
+    stream,
 };
 use crate::execute::keys::{Items, Keys};
 use crate::execute::log_command::LogCommand;
@@ -15,7 +16,7 @@ use crate::execute::operands::{Expiry, Operands};
 use crate::execute::stop::{CommandResult, ReadBlocked, Stop};
 use crate::execute::values::Values;
 use crate::execute::work_budget::WorkBudget;
-use crate::execute::{bitmap, generic, lcs, string};
+use crate::execute::{bitmap, conditional, generic, lcs, string};
 use crate::store::{Bucket, LogClock};
 
 /// Executes a read. `clocks` are the log clock and the time of the read.

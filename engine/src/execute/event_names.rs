@@ -10,13 +10,16 @@ pub(super) const fn of(view: &CommandView<'_>) -> EventName {
     let flags = view.flags;
     match view.op {
         Op::Set | Op::MSet | Op::MSetNx | Op::MSetIfNewer | Op::Bitwise => Set,
+        Op::SetIf | Op::SetIfLong => Set,
         Op::Append => Append,
         Op::SetRange => SetRange,
         Op::IncrBy => IncrBy,
         Op::IncrByFloat => IncrByFloat,
         Op::PfAdd | Op::PfMerge => PfAdd,
-        Op::HSet | Op::RenewHolds => HSet,
-        Op::HDel | Op::ForgetFailures => HDel,
+        Op::HSet | Op::HSetEx | Op::RenewHolds => HSet,
+        Op::HPersist => HPersist,
+        Op::ExpireFields => HExpired,
+        Op::HDel | Op::HGetDel | Op::ForgetFailures => HDel,
         Op::HIncrBy => HIncrBy,
         Op::HIncrByFloat => HIncrByFloat,
         Op::LPush => push(flags),

@@ -9,6 +9,7 @@ use crate::execute::collections::restore;
 use crate::execute::keys::{Keys, Transfer};
 use crate::execute::operands::{Expiry, KeyList};
 use crate::execute::stop::{CommandResult, Stop};
+use crate::execute::usage;
 use crate::execute::value::Entry;
 use crate::planted::{Bug, planted};
 use crate::store::Kind;
@@ -141,6 +142,7 @@ pub(super) fn describe(keys: &Keys<'_>, key: &[u8], flags: u8) -> CommandResult 
             "An LFU maxmemory policy is not selected, access frequency not tracked. Coracle never \
              evicts keys.",
         ))?,
+        describe::USAGE_IN_REDIS => Ok(Reply::count(usage::as_in_redis(keys.name(key), entry))),
         _ => Ok(Reply::count(entry.bytes_used())),
     }
 }
@@ -157,6 +159,9 @@ fn encoding(entry: Entry<'_>) -> &'static str {
     match collection.kind() {
         Kind::Stream => "stream",
         Kind::String => "raw",
+        _ if collection.has_field_times() && collection.field_count() <= PACKED_ROWS_MAX => {
+            "listpackex"
+        }
         _ if collection.len() <= PACKED_ROWS_MAX => "listpack",
         Kind::Hash | Kind::Set => "hashtable",
         Kind::List => "quicklist",

@@ -13,7 +13,7 @@ pub(crate) enum Leap {
     Replaces,
     /// It gets an element of another key. That key is the first of the command.
     Moves,
-    /// A consumer group may get entries again that it has had.
+    /// A consumer group may be new, or get entries again that it has had.
     Rewinds,
     /// A string is padded up to an offset.
     Pads,
@@ -31,7 +31,7 @@ impl Leap {
             Op::Splice if step.flags & splice::KIND == Kind::String as u8 => Self::Replaces,
             Op::LMove | Op::Requeue => Self::Moves,
             Op::XGroup if step.flags & (stream::CREATE | stream::SET_ID) != 0 => Self::Rewinds,
-            Op::Apply | Op::Splice | Op::AppendPiece => Self::Rewinds,
+            Op::Apply | Op::Splice | Op::Restore | Op::AppendPiece => Self::Rewinds,
             Op::SetRange | Op::BitField | Op::PfAdd => Self::Pads,
             _ => return None,
         })

@@ -8,7 +8,7 @@ use std::cell::{Cell, RefCell};
 
 use coracle_raft::{LogIndex, LogLocation, Payload};
 
-use crate::command::encoding::CommandView;
+use crate::command::encoding::{CommandView, Op};
 use crate::command::error::CommandError;
 use crate::events::EventList;
 use crate::execute::copies::{Copies, StringEdits};
@@ -23,6 +23,7 @@ use crate::execute::value::{Bytes, Entry, StringValue};
 use crate::execute::values::{Values, unknown_here};
 use crate::execute::work_budget::WorkBudget;
 use crate::execute::{event_names, long_string};
+use crate::planted::{Bug, planted};
 use crate::store::{
     Bucket, Collection, Editor, Item, Kind, LogClock, Pair, SMALL_VALUE_BYTES, Value, ValueRef,
 };
@@ -414,7 +415,10 @@ impl<'a> Keys<'a> {
             debug_assert!(result.is_ok() || !editor.is_changed(), "an error changes nothing");
             result.map(|result| (result, editor.is_changed(), editor.is_empty()))
         };
-        let (version, view) = (self.origin().index, self.view);
+        let (mut version, view) = (self.origin().index, self.view);
+        if planted(Bug::SweepKeepsVersion) && view.op == Op::ExpireFields {
+            version = self.entry(key)?.map_or(version, |it| it.0.version);
+        }
         let (result, is_changed, is_emptied) = match self.items_mut() {
             ItemsMut::Bucket(bucket) => {
                 bucket.edit_in((view.slot_of(key), key), (kind, version), |item, garbage| {

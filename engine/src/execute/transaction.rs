@@ -13,6 +13,7 @@ use coracle_raft::Payload;
 use crate::Reply;
 use crate::command::encoding::{CommandView, Op};
 use crate::command::properties::Old;
+use crate::command::sweep::sweep_of;
 use crate::command::tiny_limits::effective;
 use crate::command::{Access, VALUE_BYTES_MAX};
 use crate::execute::keys::Items;
@@ -20,6 +21,7 @@ use crate::execute::log_command::LogCommand;
 use crate::execute::values::Values;
 use crate::execute::work_budget::WorkBudget;
 use crate::execute::{REPLY_BYTES_MAX, dispatch, version};
+use crate::planted::{Bug, planted};
 use crate::reply::{ErrorKind, ErrorKinds};
 use crate::store::Bucket;
 use crate::values::located::{Fetched, Wanted};
@@ -58,6 +60,12 @@ pub(super) fn execute(
     let (mut results, mut bytes, mut taken_bytes) = (Vec::new(), 0, 0);
     for part in command.view.parts().filter(|part| part.op != Op::Unchanged) {
         let needs_reply = command.needs_reply && bytes <= effective(REPLY_BYTES_MAX);
+        if planted(Bug::AnsweringReplicaSweeps)
+            && needs_reply
+            && let Some(sweep) = sweep_of(command.clock.wall() + 60_000, 1 << 10, part.keys())
+        {
+            write_part(bucket, &mut values, LogCommand { view: sweep.view(), ..command }, &writes);
+        }
         let (reply, kind) = match part.op.access() {
             Access::Write => {
                 writes.begin_reply(taken_bytes);

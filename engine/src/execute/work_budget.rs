@@ -212,6 +212,11 @@ impl WorkBudget {
         self.hold(count.saturating_mul(CHANGE_BYTES))
     }
 
+    /// Counts changes whose number was limited when their entry was made.
+    pub(super) fn note_changes(&self, count: usize) {
+        self.changed.update(|before| before + count);
+    }
+
     /// Refuses at once what would change at least so many elements. It counts nothing.
     #[inline]
     pub(super) fn check_change(&self, count: usize) -> Result<(), CommandError> {

@@ -158,6 +158,7 @@ impl Workspace {
                 is_short = true;
             }
         }
+        self.pass.needs_round |= self.setting.is_wall_of_follower && view.op.uses_field_times();
         self.budget.set_held(self.held_bytes());
         let reply = match () {
             () if is_short => self.assume_empty(view),

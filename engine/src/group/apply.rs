@@ -288,7 +288,7 @@ impl Group {
         self.record_events(index, turn);
         let reply = result?;
         turn.tally.work += work;
-        if view.op.is_two_phase() {
+        if view.op.is_two_phase() || view.op.is_sweep() {
             self.locks.note_change();
         }
         if let Some(requester) = requester {

@@ -44,6 +44,10 @@ impl Group {
     ) -> Option<Peek> {
         let (raft, fetched, now) =
             (cache.is_on().then_some(&self.raft), Fetched::new(), self.now(clocks));
+        let is_due = |key| self.has_due_fields(key, now.wall());
+        if self.store.totals().timed_hashes > 0 && view.keys().any(is_due) {
+            return None;
+        }
         let mut values = Values::new(cache, raft, &fetched);
         let seed = !seed ^ now.log.rotate_left(32);
         let occasion = Occasion { now, seed, is_local: true, allowance, previews: &[] };
@@ -71,7 +75,8 @@ impl Group {
             && !self.shows_unsynced(&read.view())
     }
 
-    /// `None` if a read of the key must wait: for a lock, a value, a flush or the log clock.
+    /// `None` if a read of the key must wait: for a lock, a value, a flush, a sweep or the log
+    /// clock.
     pub(crate) fn glance(&self, slot: SlotId, key: &[u8], clocks: &Clocks) -> Option<Glance<'_>> {
         let index = self.store.index_of_slot(slot)?;
         let bucket = &self.store.buckets()[index];
@@ -84,7 +89,13 @@ impl Group {
         }
         let stored = bucket.peek_in(slot, key);
         let item = stored.filter(|item| !item.is_expired(self.store.clock()));
-        let item = readable(item, self.now(clocks)).ok()?;
+        let now = self.now(clocks);
+        let item = readable(item, now).ok()?;
+        if self.store.totals().timed_hashes > 0
+            && item.is_some_and(|it| it.has_due_fields(now.wall()))
+        {
+            return None;
+        }
         let version = item.map_or_else(
             || bucket.removal_given(key, stored).get().wrapping_neg(),
             |it| it.version.get(),

@@ -29,10 +29,13 @@ impl Latches {
     /// for those.
     #[inline(always)]
     pub(super) fn hold_up(&self, write: &CommandView<'_>) -> bool {
-        let has = |key| self.0.values().any(|it| it.keys.contains(key));
         !self.0.is_empty()
             && (!write.op.is_two_phase() || (write.op == Op::Apply && write.txn_id().is_none()))
-            && write.keys().any(has)
+            && write.keys().any(|key| self.has(key))
+    }
+
+    pub(super) fn has(&self, key: &[u8]) -> bool {
+        self.0.values().any(|it| it.keys.contains(key))
     }
 
     pub(super) fn add<'a>(&mut self, attempt: u64, keys: impl Iterator<Item = &'a [u8]>, now: u64) {

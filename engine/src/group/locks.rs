@@ -290,7 +290,7 @@ impl Group {
     }
 
     /// The transaction that has a key at the end of the log.
-    fn holder(&self, key: &[u8]) -> Option<TransactionId> {
+    pub(super) fn holder(&self, key: &[u8]) -> Option<TransactionId> {
         self.newest_lock(key).filter(|&lock| !self.locks.is_released(lock)).map(|lock| lock.txn_id)
     }
 

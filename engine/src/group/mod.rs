@@ -13,6 +13,7 @@ mod deleted_queues;
 pub(crate) mod entry_locations;
 mod entry_writes;
 mod fences;
+mod field_expiry;
 mod follower_reads;
 pub(crate) mod glance;
 mod guard_state;
@@ -46,6 +47,7 @@ mod snapshot_sender;
 mod snapshot_transfer;
 pub(crate) mod stamps;
 mod status;
+mod sweep_state;
 pub(crate) mod term_ends;
 pub(crate) mod turn;
 mod unapplied;
@@ -83,6 +85,7 @@ use crate::group::long_transactions::Renewals;
 use crate::group::missing_values::MissingValues;
 use crate::group::snapshot_receiver::SnapshotReceiver;
 use crate::group::snapshot_sender::SnapshotSender;
+use crate::group::sweep_state::Sweeps;
 use crate::group::term_ends::TermEnds;
 use crate::group::turn::{Tally, Turn};
 use crate::group::unapplied_keys::UnappliedKeys;
@@ -148,6 +151,7 @@ pub(crate) struct Group {
     reads: WaitingReads,
     locks: Locks,
     latches: Latches,
+    sweeps: Sweeps,
     guards: Guards,
     renewals: Renewals,
     leaps: Leaps,
@@ -238,6 +242,7 @@ impl Group {
             store,
             reads: WaitingReads::default(),
             latches: Latches::default(),
+            sweeps: Sweeps::default(),
             guards: Guards::default(),
             renewals: Renewals::default(),
             leaps: Leaps::default(),

@@ -25,7 +25,11 @@ impl Group {
         for (position, key) in fetch.keys().enumerate() {
             let bucket = self.store.bucket(SlotId::of_key(key))?;
             if bucket.transactions().lock(key).is_some() {
-                previews.push((position, self.preview(key, bucket, now, commits)?.into_item()?));
+                let item = self.preview(key, bucket, now, commits)?.into_item()?;
+                if item.as_ref().is_some_and(|it| it.has_due_fields(now.wall())) {
+                    return None;
+                }
+                previews.push((position, item));
             }
         }
         Some(previews)

@@ -103,6 +103,13 @@ impl Group {
                     }
                 }
             }
+            if self.store.totals().timed_hashes > 0 && self.meets_due_fields(&mut task, now) {
+                match self.leads() {
+                    true => self.hold_read(task, turn),
+                    false => turn.out.retries.push(Task { read_mode: ReadMode::Leader, ..task }),
+                }
+                continue;
+            }
             if task.command.op() == Op::JournalEnd {
                 turn.out.reply(task.origin, self.journal.end(settled).into_reply());
                 continue;

@@ -51,7 +51,7 @@ impl Group {
     #[cold]
     fn unsettled_now(&self, clocks: &Clocks) -> LogClock {
         let now = self.time.now(self.store.clock(), self.leads_in(), clocks);
-        let wall = clocks.trusted().filter(|_| self.store.totals().expiring == 0).unwrap_or(0);
+        let wall = clocks.trusted().filter(|_| !self.store.totals().has_expiries()).unwrap_or(0);
         let least = wall.cast_signed().saturating_sub_unsigned(now.log);
         LogClock { ahead: now.ahead.map(|ahead| ahead.max(least)), ..now }
     }
@@ -85,7 +85,7 @@ impl Group {
 
     /// Whether keys may have expired by a log time that this replica does not know yet.
     pub(crate) fn awaits_time(&self) -> bool {
-        let has_expiries = self.store.totals().expiring > 0 && self.store.clock().ahead.is_some();
+        let has_expiries = self.store.totals().has_expiries() && self.store.clock().ahead.is_some();
         has_expiries && self.time.is_awaited(self.leads_in())
     }
 
@@ -261,8 +261,8 @@ impl Group {
         }
     }
 
-    /// As leader: proposes a clock entry if keys are due. Returns whether it did.
-    /// `groups_behind` counts the groups of the core that have many such keys.
+    /// As leader: proposes the removal of keys and fields that are due. Returns whether it did.
+    /// `groups_behind` counts the groups of the core that have many of those.
     pub(crate) fn propose_due_expiry(&mut self, clocks: &Clocks, groups_behind: usize) -> bool {
         let now = self.now(clocks);
         let is_due = self.store.buckets_due(now) > 0;
@@ -270,7 +270,9 @@ impl Group {
         self.time.set_behind_expiry(is_due && self.time.is_behind_expiry());
         let may_propose = self.can_stamp() && self.pending_clock().is_none();
         let share = CORE_SWEEP_KEYS.checked_div(groups_behind).unwrap_or(0);
-        is_due && may_propose && self.propose_sweep(now, share.max(SWEEP_KEYS)).is_some()
+        let count = share.max(SWEEP_KEYS);
+        self.sweep_in_background(now, count)
+            | (is_due && may_propose && self.propose_sweep(now, count).is_some())
     }
 
     /// Proposes a clock entry; `None` if this replica does not lead or may not propose now.

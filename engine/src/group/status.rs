@@ -73,7 +73,7 @@ impl Group {
     }
 
     pub(crate) const fn is_behind_expiry(&self) -> bool {
-        self.time.is_behind_expiry()
+        self.time.is_behind_expiry() || self.sweeps.is_behind
     }
 
     pub(crate) const fn journal(&self) -> &Journal {

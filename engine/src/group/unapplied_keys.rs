@@ -9,6 +9,7 @@ use hashbrown::HashTable;
 
 use crate::command::encoding::{CommandView, Op};
 use crate::execute::growth::Growth;
+use crate::planted::{Bug, planted};
 
 /// Keys for which an empty index keeps its memory.
 const KEPT_KEYS: usize = 64;
@@ -49,6 +50,9 @@ impl UnappliedKeys {
     pub(super) fn add(&mut self, entry: &CommandView<'_>, hasher: &RandomState) {
         // A new distance from the wall clock may end any key.
         self.changes_any |= matches!(entry.op, Op::Flush | Op::Time);
+        if planted(Bug::ConditionIgnoresSweep) && entry.op.is_sweep() {
+            return;
+        }
         for step in entry.steps().filter(CommandView::may_write) {
             for (position, key) in step.keys().enumerate() {
                 let hash = hasher.hash_one(key);

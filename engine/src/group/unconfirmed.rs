@@ -123,7 +123,7 @@ impl Unconfirmed<'_> {
         let (version, told_us) = (glance.version, group.store.told_times.get(key, time.wall));
         let found = Found { version, time, told_us, need, is_from_follower, ..Found::default() };
         let Some(item) = glance.item else { return Some(Found { need: Need::Whole, ..found }) };
-        if is_from_follower && item.expires_at != 0 {
+        if is_from_follower && (item.expires_at != 0 || item.first_field_time() != 0) {
             return None;
         }
         let found = Found { expires_at: fetched_expiry(item, now), ..found };

@@ -167,6 +167,8 @@ pub(crate) struct Task {
     pub(crate) settled: bool,
     /// A read that has met locks waits for those up to this entry, not for later ones.
     pub(crate) locks_up_to: LogIndex,
+    /// A read that has met due fields waits for those up to this Unix time, not for later ones.
+    pub(crate) fields_due_at: u64,
     /// The newest batch whose eager commits it may depend on, or its answer may show.
     pub(crate) follows: BatchSeq,
     /// Tick from which it is given up where that is certain to be harmless.
@@ -195,6 +197,7 @@ impl Task {
             is_for_follower: false,
             settled,
             locks_up_to,
+            fields_due_at: 0,
             follows: APPLIED,
             deadline,
         }

@@ -50,6 +50,8 @@ pub(super) struct DatabaseKeys {
     pub(super) database: Database,
     pub(super) slots: Vec<SlotTable>,
     pub(super) expiry: ExpiryIndex,
+    /// Hashes by the earliest time of their fields.
+    pub(super) field_expiry: ExpiryIndex,
     /// `None` for database 0. Its share is what the others leave, so its writes count only once.
     pub(super) share: Option<Box<Share>>,
 }
@@ -58,7 +60,8 @@ impl DatabaseKeys {
     fn new(database: Database, slot_count: usize) -> Self {
         let slots = iter::repeat_with(SlotTable::default).take(slot_count).collect();
         let share = (database != Database::FIRST).then(Box::default);
-        Self { database, slots, expiry: ExpiryIndex::default(), share }
+        let (expiry, field_expiry) = Default::default();
+        Self { database, slots, expiry, field_expiry, share }
     }
 
     /// Accounts for an item that has left its table. Its key now expires at `expires_at`. Returns
@@ -67,6 +70,7 @@ impl DatabaseKeys {
     pub(super) fn forget(&mut self, old: &Item, of_key: KeyDigest, expires_at: u64) -> u64 {
         let digest = of_key.with(old, old.expires_at);
         self.expiry.change(old.key(), old.expires_at, expires_at);
+        self.field_expiry.change(old.key(), old.first_field_time(), 0);
         if let Some(share) = &mut self.share {
             share.subtract(old, digest);
         }

@@ -26,9 +26,14 @@ pub(crate) struct DropQueue {
 
 impl DropQueue {
     /// Takes what a database held in a bucket, which cost `bytes` of memory.
-    pub(super) fn defer(&mut self, slots: Arc<Vec<SlotTable>>, expiry: ExpiryIndex, bytes: usize) {
+    pub(super) fn defer(
+        &mut self,
+        slots: Arc<Vec<SlotTable>>,
+        indexes: [ExpiryIndex; 2],
+        bytes: usize,
+    ) {
         self.defer_tables(slots);
-        self.expiries.extend((!expiry.is_empty()).then_some(expiry));
+        self.expiries.extend(indexes.into_iter().filter(|index| !index.is_empty()));
         self.bytes += bytes;
     }
 

@@ -94,4 +94,16 @@ impl Item {
     pub(crate) const fn is_expired(&self, clock: LogClock) -> bool {
         clock.is_past(self.expires_at)
     }
+
+    /// See [`Collection::first_field_time`].
+    #[inline]
+    pub(crate) fn first_field_time(&self) -> u64 {
+        self.value().collection().map_or(0, Collection::first_field_time)
+    }
+
+    /// Whether it is a hash with a field whose time is not after `now_ms`.
+    #[inline]
+    pub(crate) fn has_due_fields(&self, now_ms: u64) -> bool {
+        (1..=now_ms).contains(&self.first_field_time())
+    }
 }

@@ -31,6 +31,8 @@ pub(crate) struct Totals {
     pub(crate) keys: usize,
     /// Keys with an expiry.
     pub(crate) expiring: usize,
+    /// Hashes with fields that expire.
+    pub(crate) timed_hashes: usize,
     /// Strings above [`SHORT_BYTES`]. Without any, no key is looked at to estimate a reply.
     pub(crate) long: usize,
     /// Bytes of sessions and transactions; they are a part of `memory`.
@@ -68,11 +70,16 @@ impl Totals {
                 self.$field = self.$field.wrapping_sub(before.$field).wrapping_add(after.$field);
             )*};
         }
-        exchange!(memory, dirty, data, collections, keys, expiring, long);
+        exchange!(memory, dirty, data, collections, keys, expiring, timed_hashes, long);
         exchange!(tables, staged, prepared, finishing, databases);
         self.backlog.exchange(before.backlog, after.backlog);
         // A bucket that comes in place of another starts counting at zero.
         self.expired += after.expired.saturating_sub(before.expired);
+    }
+
+    /// Whether any key or field expires.
+    pub(crate) const fn has_expiries(&self) -> bool {
+        self.expiring > 0 || self.timed_hashes > 0
     }
 
     pub(crate) fn of(item: &Item) -> Self {
@@ -102,6 +109,10 @@ impl Totals {
         change(&mut self.data, item.key().len() + value.len());
         if let Some(collection) = value.collection() {
             memory += collection.memory_bytes();
+            if collection.has_field_times() {
+                memory += EXPIRY_BYTES + item.key().len();
+                change(&mut self.timed_hashes, 1);
+            }
             change(&mut self.data, collection.packed_bytes());
             change(&mut self.collections, collection.packed_bytes());
             let backlog = Backlog::of(collection, memory);

@@ -80,3 +80,13 @@ pub(super) fn a_wider_filter_holds_for_the_next_write() {
     assert_eq!(call(&mut cluster, leader, &format!("SET {A} 1")), "+OK");
     assert_eq!(events(&mut cluster, listener), ["New", "Set"], "events are missing");
 }
+
+/// Subscribers pair each `rename_to` with the event before it.
+#[test]
+fn the_events_of_one_bucket_keep_their_order_across_keys() {
+    let (mut cluster, leader, listener) = following(EventFilter::All);
+    (1..=3).for_each(|node| cluster.core_mut(addr(node, 0)).set_notifications(true));
+    call(&mut cluster, leader, &format!("SET {A} 1"));
+    assert_eq!(call(&mut cluster, leader, &format!("RENAME {A} {{{A}}}new")), "+OK");
+    assert_eq!(events(&mut cluster, listener), ["New", "Set", "New", "RenameFrom", "RenameTo"]);
+}

@@ -28,6 +28,7 @@ mod eager_commits;
 mod expiry;
 mod failover;
 mod faults;
+mod field_expiry;
 mod follower_reads;
 mod growing_keys;
 mod guards;

@@ -56,6 +56,33 @@ fn feeds_find_planted_bugs() {
 }
 
 #[test]
+fn expiring_fields_find_planted_bugs() {
+    use crate::field_expiry::*;
+    let (script, time) = (
+        a_script_conflicts_with_a_sweep_that_is_still_in_the_log,
+        a_new_value_ends_a_time_and_an_increment_keeps_it,
+    );
+    check(&[
+        (Bug::ConditionIgnoresSweep, script, "misplaced"),
+        (Bug::SweepIgnoresLock, a_locked_hash_keeps_its_fields_until_the_outcome, "misplaced"),
+        (Bug::SweepKeepsVersion, a_field_that_expires_breaks_a_watch, "the watch holds"),
+        (Bug::ExecSeesDueFields, no_way_of_a_command_sees_a_field_whose_time_has_passed, "way 2"),
+        (
+            Bug::AnsweringReplicaSweeps,
+            replicas_agree_after_a_transaction_has_read_a_field_with_a_time,
+            "differ",
+        ),
+        (
+            Bug::ReadTakesNewTime,
+            commands_get_through_while_a_field_expires_at_every_moment,
+            "starves",
+        ),
+        (Bug::HsetKeepsTime, time, "after HSET"),
+        (Bug::IncrementDropsTime, time, "after HINCRBYFLOAT"),
+    ]);
+}
+
+#[test]
 fn safety_finds_planted_bugs() {
     use crate::held_upgrade::*;
     use crate::safety::*;

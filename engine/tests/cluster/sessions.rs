@@ -94,7 +94,7 @@ fn long() -> String {
 
 /// For each type: what makes the keys `k` and `{k}2`, what shows them, and the writes. All words
 /// before a command's first key are in capitals.
-const COLLECTIONS: [(&str, &str, &str); 7] = [
+const COLLECTIONS: [(&str, &str, &str); 8] = [
     (
         "HSET k f 1 g 2",
         "HGETALL @",
@@ -126,7 +126,14 @@ const COLLECTIONS: [(&str, &str, &str); 7] = [
         "XRANGE @ - +,XPENDING @ G,XINFO GROUPS @",
         "XADD k 2-* f c,XDEL k 1,XTRIM k MAXLEN 1,XSETID k 9,XGROUP CREATE k H $,XACK k G 1,\
          XGROUP DELCONSUMER k G C,XREADGROUP GROUP G D STREAMS k >,XCLAIM k G D 0 1,\
-         XAUTOCLAIM k G D 0 0",
+         XAUTOCLAIM k G D 0 0,XDELEX k DELREF IDS 1 1,XACKDEL k G IDS 1 1,XTRIM k MAXLEN 0 DELREF",
+    ),
+    (
+        "HSET k f 1 g 2,HPEXPIREAT k 70000000000000 FIELDS 1 f",
+        "HGETALL @,HPEXPIRETIME @ FIELDS 1 f",
+        "HEXPIRE k 9 NX FIELDS 1 g,HPEXPIRE k 0 FIELDS 1 f,HEXPIREAT k 9000000000 LT FIELDS 1 f,\
+         HPEXPIREAT k 1 FIELDS 1 g,HPERSIST k FIELDS 1 f,HGETDEL k FIELDS 2 f g,\
+         HGETEX k PERSIST FIELDS 1 f,HSETEX k FNX FIELDS 1 h 3",
     ),
     ("PFADD k a,PFADD {k}2 b", "PFCOUNT @", "PFADD k b,PFMERGE k {k}2"),
     (
@@ -176,7 +183,8 @@ fn every_write_answers_as_without_a_session_and_its_retry_changes_nothing() {
         INCRBYFLOAT @ 0.5,MSET @ v {@}2 w,MSETNX @ v,GETDEL @,GETEX @,GETEX @ EX 9,GETEX @ PERSIST,\
         DEL @ {@}2,UNLINK @,EXPIRE @ 9,PEXPIRE @ 0,EXPIREAT @ 1,PEXPIREAT @ 1,PERSIST @,\
         SETBIT @ 9 1,BITFIELD @ INCRBY u8 3 1 GET i4 0,BITFIELD @ GET u8 0,BITOP XOR @ @ @ @,\
-        COPY {@}0 @,RENAME @ @,RENAMENX @ @";
+        COPY {@}0 @,RENAME @ @,RENAMENX @ @,SET @ v IFEQ 5,SET @ v IFNE 5 GET,DELEX @ IFEQ 5,\
+        DELEX @ IFDNE 0123456789abcdef,DELIFEQ @ 5,MSETEX 1 @ v XX EX 9";
     for spec in SPECS.iter().filter(|it| it.scope == Scope::Data && it.has_flag("write")) {
         let name = format!("{} ", spec.name.to_uppercase());
         // `restore.rs` has those that take no text. `like_redis` sends `MOVE` in sessions.
@@ -188,7 +196,8 @@ fn every_write_answers_as_without_a_session_and_its_retry_changes_nothing() {
         let has_case = all.flat_map(|it| it.split(',')).any(|it| it.starts_with(&name));
         assert!(is_apart || has_case, "{name}");
     }
-    let (mut session, mut number) = (Session::new(), 0);
+    let version = PROTOCOL_DYNAMIC + FeatureLevel::NEWEST.get() - 1;
+    let (mut session, mut number) = (Session::with(ClusterOptions { version, ..options() }), 0);
     for old in ["5".to_owned(), "x".repeat(200)] {
         for write in writes.split(',') {
             number += 1;

@@ -12,7 +12,8 @@ impl Plan {
         }
         let mut rng = Rng::new(self.seed, "collections");
         let fetch_bytes = *rng.pick(&[None, None, Some(0), Some(150)]);
-        self.collections = Some(CollectionPlan { fetch_bytes, are_queues: profile.has_queues() });
+        let (are_queues, have_field_times) = (profile.has_queues(), false);
+        self.collections = Some(CollectionPlan { fetch_bytes, are_queues, have_field_times });
         self
     }
 }

@@ -13,6 +13,7 @@ mod draw_colocated;
 mod draw_cores;
 mod draw_events;
 mod draw_failover;
+mod draw_fields;
 mod draw_limits;
 mod draw_pipelines;
 mod draw_restores;

@@ -78,6 +78,9 @@ pub enum Profile {
     /// One of the short profiles, chosen per seed, on a single node with one core or two, whose
     /// crashes drop unsynced writes. In some runs it grows to three nodes.
     Sole,
+    /// One of the short profiles, chosen per seed, on hashes whose fields expire. Wall clocks are
+    /// wrong.
+    Fields,
 }
 
 impl Profile {

@@ -161,14 +161,15 @@ impl State {
         if let Some((Content::String(value), _)) = self.0[key] { Some(value) } else { None }
     }
 
-    /// The states after one key has expired, for each key that can.
+    /// The states after one key or field has expired, for each that can.
     pub(crate) fn expirations(&self) -> impl Iterator<Item = Self> {
         let can_expire = move |&key: &Key| matches!(self.0[key], Some((_, Ttl::Short(_))));
-        (0..self.0.len()).filter(can_expire).map(move |key| {
+        let of_keys = (0..self.0.len()).filter(can_expire).map(move |key| {
             let mut next = self.clone();
             next.0[key] = None;
             next
-        })
+        });
+        of_keys.chain((0..self.0.len()).flat_map(|key| self.field_expirations(key)))
     }
 
     /// Every legal answer to a command, each with the state after it.

@@ -24,6 +24,23 @@ const HASH_WRITES: Templates = &[
 const HASH_READS: Templates =
     &[(1, "HGET {key} {member}"), (1, "HMGET {key} {members}"), (1, "HLEN {key}")];
 
+/// Only `t1` and `t2` get short times. A long one is longer than any clock is wrong.
+const TIMED_HASH_WRITES: Templates = &[
+    (4, "HSET {key} {fields}"),
+    (2, "HDEL {key} {members}"),
+    (2, "HSET {key} t1|t2 {score}"),
+    (8, "HSETEX {key} PX {short} FIELDS 1 t1|t2 {score}"),
+    (3, "HSETEX {key} PX {short} FIELDS 2 t1 {score} t2 {score}"),
+    (2, "HSETEX {key} PX 9000000000000 FIELDS 1 {member} {value}"),
+    (2, "HPEXPIRE {key} {short} FIELDS 1 t1|t2"),
+    (2, "HPEXPIRE {key} 9000000000000|9000000000000|0 FIELDS 2 t1|t2 {member}"),
+    (2, "HGETEX {key} PX {short} FIELDS 1 t1|t2"),
+    (2, "HPERSIST|HGETDEL {key} FIELDS 2 t1|t2 {member}"),
+    (6, "HINCRBY {key} t1|t2 {score}"),
+];
+const TIMED_HASH_READS: Templates =
+    &[(1, "HMGET {key} t1 t2"), (2, "HPTTL {key} FIELDS 3 t1 t2 {member}"), (1, "HLEN {key}")];
+
 const LIST_WRITES: Templates = &[
     (4, "LPUSH {key} {values}"),
     (4, "RPUSH {key} {values}"),
@@ -125,6 +142,7 @@ impl Collections {
     /// The writes and the reads of a type.
     const fn templates(self, of: Type) -> (Templates, Templates) {
         match of {
+            Type::Hash if self.has_field_times => (TIMED_HASH_WRITES, TIMED_HASH_READS),
             Type::Hash => (HASH_WRITES, HASH_READS),
             Type::List => (LIST_WRITES, LIST_READS),
             Type::Set => (SET_WRITES, SET_READS),
@@ -213,6 +231,10 @@ impl Workload<'_> {
                 "{next}" => format!("@{}", (key + 1) % self.set.names.len()),
                 "{count}" => self.rng.between(1, 4).to_string(),
                 "{rank}" | "{score}" => self.small_number(),
+                "{short}" => {
+                    let longest = *self.rng.pick(&[3, 30, 300]);
+                    self.rng.between(1, longest).to_string()
+                }
                 "{member}" => self.member(of),
                 "{value}" => self.element(),
                 "{members}" => self.several(|it| it.member(of)),

@@ -42,6 +42,8 @@ pub(super) struct Collections {
     pub(super) has_clock_ids: bool,
     /// The keys are job queues, and the last one is a hash with the data of jobs.
     pub(super) are_queues: bool,
+    /// Fields get short times to live.
+    pub(super) has_field_times: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,7 +72,24 @@ impl Kind {
         let types =
             std::array::from_fn(|_| if rng.chance(others) { *rng.pick(Type::ALL) } else { usual });
         let (expires, has_clock_ids) = (rng.chance(0.3), rng.chance(0.4));
-        Self::Collections(Collections { types, expires, has_clock_ids, are_queues: false })
+        let (are_queues, has_field_times) = (false, false);
+        Self::Collections(Collections {
+            types,
+            expires,
+            has_clock_ids,
+            are_queues,
+            has_field_times,
+        })
+    }
+
+    pub(super) fn of_timed_hashes(rng: &mut Rng) -> Self {
+        Self::Collections(Collections {
+            types: [Type::Hash; KEYS_MAX],
+            expires: rng.chance(0.15),
+            has_clock_ids: false,
+            are_queues: false,
+            has_field_times: true,
+        })
     }
 
     pub(super) const fn of_queues(of: Type) -> Self {
@@ -80,6 +99,7 @@ impl Kind {
             expires: false,
             has_clock_ids: false,
             are_queues: true,
+            has_field_times: false,
         })
     }
 }

@@ -190,6 +190,11 @@ impl World {
                 let types = [Type::List, Type::List, Type::SortedSet, Type::Stream];
                 Kind::of_queues(*self.rng.pick(&types))
             }
+            // The checker guesses which fields have expired, so there are few keys.
+            Some(plan) if plan.have_field_times => {
+                let kind = Kind::of_timed_hashes(&mut self.rng);
+                return self.add_set(kind, (2, 3));
+            }
             Some(_) => Kind::of_collections(&mut self.rng),
             None => Kind::of_strings(&mut self.rng),
         };

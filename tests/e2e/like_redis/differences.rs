@@ -1,4 +1,4 @@
-//! Where Coracle may answer otherwise than Redis. `docs/commands.md` lists the same for users.
+//! Where Coracle may answer otherwise than Redis. `docs/compatibility.md` lists the same for users.
 
 use coracle_engine::Reply;
 use coracle_engine::command::parse_integer;
@@ -10,6 +10,17 @@ use super::tree::{Mismatch, Tree};
 use super::unordered::{is_possible, ordered};
 use super::wire::{Answer, Call, Words};
 use crate::common::client::{text, words};
+
+/// What `XINFO` of Redis 8 says of `XADD IDMP` and `XNACK`.
+const FIELDS_OF_MISSING_COMMANDS: &[&str] = &[
+    "idmp-duration",
+    "idmp-maxsize",
+    "pids-tracked",
+    "iids-tracked",
+    "iids-added",
+    "iids-duplicates",
+    "nacked-count",
+];
 
 /// What a known difference leaves behind.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -44,6 +55,8 @@ fn comparable(version: (u32, u32), call: &Call, answer: &Answer) -> Tree {
         reply
             .without(&["inactive", "active-time", "entries-read", "lag"])
             .with_sorted_maps(b"seen-time")
+    } else if call.word(0) == "XINFO" && version >= (8, 6) {
+        reply.without(FIELDS_OF_MISSING_COMMANDS)
     } else {
         reply
     }
@@ -55,6 +68,12 @@ fn is_known_part(version: (u32, u32), call: &Call, part: &Mismatch<'_>) -> bool 
     let is_same_time =
         ours.min(redis) >= 0.0 && (ours - redis).abs() < (TTL_STEP_SECONDS * 1000 / 2) as f64;
     match (call.word(0).as_str(), part.label) {
+        // The servers do not execute a command at the same moment.
+        ("HPTTL", _) => is_same_time,
+        ("HPEXPIRETIME", _) => is_same_time && redis < (ABSOLUTE_FROM * 1000) as f64,
+        ("HTTL" | "HEXPIRETIME", _) => {
+            is_same_time && redis < ABSOLUTE_FROM as f64 && (ours - redis).abs() < 500.0
+        }
         // Coracle has no radix tree.
         ("XINFO", b"radix-tree-keys" | b"radix-tree-nodes") => true,
         // The servers do not execute a command at the same moment.
@@ -95,6 +114,11 @@ fn known_whole(version: (u32, u32), call: &Call, ours: &Reply, redis: &Reply) ->
             ["radius", "unsupported unit"]
                 .iter()
                 .any(|it| error.contains(it) && !text(redis).contains(it))
+        }
+        // Redis is sent a `DELEX`, and Coracle has the errors of Valkey.
+        ("DELIFEQ", Error(a), Error(b)) => {
+            (a.starts_with("WRONGTYPE") && b.contains("should be of string type"))
+                || (a.contains("wrong number") && b.contains("wrong number"))
         }
         ("SETRANGE", Error(a), Error(b)) => a.contains("maximum") && b.starts_with("WRONGTYPE"),
         ("BITCOUNT", Error(_), Integer(0)) | ("BITPOS", Error(_), Integer(0 | -1)) => {
@@ -163,8 +187,15 @@ pub(crate) fn is_comparable(version: (u32, u32), call: &Call) -> bool {
     let is_of_7_4 = call.has("NOVALUES") || (call.word(0) == "XREAD" && call.has("+"));
     (version >= (7, 4) || !is_of_7_4)
         && !is_cut
+        && !is_answered_twice(call)
         && !overflows_in_redis(call)
         && (version >= (7, 2) || !is_newer)
+}
+
+/// Whether Redis 8.8 may send the old value and then an error, as if these were two commands.
+fn is_answered_twice(call: &Call) -> bool {
+    let is_digest = |word: &[u8]| word.to_ascii_uppercase().starts_with(b"IFD");
+    call.has("GET") && call.windows(2).any(|it| is_digest(&it[0]) && it[1].len() != 16)
 }
 
 /// Whether `call` may saturate a signed field with a number so low that Redis overflows in its
@@ -192,6 +223,7 @@ pub(crate) fn is_watched_otherwise(call: &Call) -> bool {
         "SETBIT" | "BITFIELD" => true,
         // For Redis the groups and counters of a stream are no part of its value.
         "XREADGROUP" | "XACK" | "XCLAIM" | "XAUTOCLAIM" | "XGROUP" | "XSETID" => true,
+        "XACKDEL" | "XDELEX" => true,
         // Redis keeps the count in the value.
         "PFCOUNT" => true,
         // With this time in the past Redis 7 creates a missing key. Redis 8.8 does not.
@@ -215,6 +247,9 @@ fn is_about_the_key(name: &str, redis: &Reply) -> bool {
         "GETEX" | "BITCOUNT" | "BITPOS" | "INCRBYFLOAT" | "LINDEX" | "LSET" if is_wrong_type => {
             true
         }
+        "HEXPIRE" | "HPEXPIRE" | "HEXPIREAT" | "HPEXPIREAT" | "HPERSIST" | "HGETDEL" | "HGETEX"
+        | "HTTL" | "HPTTL" | "HEXPIRETIME" | "HPEXPIRETIME" | "XDELEX" | "XACKDEL" => is_wrong_type,
+        "DELEX" => *redis == Reply::Integer(0) || text(redis).contains("should be of string type"),
         "LINDEX" => *redis == Reply::Null,
         "LSET" => text(redis) == "ERR no such key",
         "LCS" => text(redis).contains("must contain string values"),
@@ -246,6 +281,8 @@ fn is_known_of_object(subcommand: &str, ours: &Reply, redis: &Reply) -> bool {
                 | ("hashtable" | "skiplist" | "quicklist", "listpack")
                 | ("listpack", "hashtable" | "skiplist" | "quicklist")
                 | ("hashtable" | "listpack", "intset")
+                | ("hashtable" | "listpack", "listpackex")
+                | ("listpackex", "hashtable")
         ),
         // Redis shares small integers, and values with the queue of a transaction.
         "REFCOUNT" => matches!((ours, redis), (Reply::Integer(1), Reply::Integer(2..))),

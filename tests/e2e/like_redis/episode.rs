@@ -1,8 +1,8 @@
 //! The same random commands on both servers, from empty databases to a comparison of all contents.
 
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 
-use coracle_engine::command::{self, Command, CommandId, Scope};
+use coracle_engine::command::{self, Command, RowId, Scope};
 use coracle_engine::{Reply, SlotId, WallMillis};
 
 use super::differences::{
@@ -85,7 +85,7 @@ pub(crate) struct Episode<'a> {
     /// The id for `KV.ONCE`, and its last number.
     session: (i64, u64),
     /// The commands that both servers have executed without an error.
-    compared: &'a mut BTreeSet<CommandId>,
+    compared: &'a mut HashSet<RowId>,
 }
 
 impl<'a> Episode<'a> {
@@ -93,7 +93,7 @@ impl<'a> Episode<'a> {
         generator: Generator,
         (port, redis): (u16, &Redis),
         protocol: u64,
-        compared: &'a mut BTreeSet<CommandId>,
+        compared: &'a mut HashSet<RowId>,
     ) -> Self {
         let mut ours = Wire::connect(port, protocol);
         let theirs = Wire::connect(redis.port, protocol);
@@ -233,13 +233,13 @@ impl<'a> Episode<'a> {
     }
 
     fn compare(&mut self, call: &Call, ours: &Answer, echo: &Echo) -> Result<(), End> {
-        let id = command::lookup(&call[0]).expect("a command of the table").id;
+        let id = command::lookup(&call[0]).expect("a command of the table").row_id();
         let theirs = &echo.answer;
         if !matches!(ours.reply, Reply::Error(_)) {
             self.compared.insert(id);
         }
         let is_other_name = || text(&ours.reply).replace("'put'", "'set'") == text(&theirs.reply);
-        if ours.bytes == theirs.bytes || (id == CommandId::Put && is_other_name()) {
+        if ours.bytes == theirs.bytes || (id == RowId::Put && is_other_name()) {
             return Ok(());
         }
         match known(self.version, call, ours, echo) {
@@ -277,7 +277,7 @@ impl<'a> Episode<'a> {
         }
         let echo = self.ask_redis(&Mirror::of(self.version, &write, &first));
         self.compare(&write, &first, &echo)?;
-        self.compared.insert(CommandId::KvOnce);
+        self.compared.insert(RowId::KvOnce);
         Ok(())
     }
 
@@ -321,7 +321,7 @@ impl<'a> Episode<'a> {
         mirror.call = [head.clone(), mirror.call].concat();
         let echo = self.ask_redis(&mirror);
         if !matches!(ours.reply, Reply::Error(_)) {
-            self.compared.insert(command::lookup(&head[0]).expect("it exists").id);
+            self.compared.insert(command::lookup(&head[0]).expect("it exists").row_id());
         }
         if is_beyond_lua(&ours.reply) { Ok(()) } else { self.compare(inner, ours, &echo) }
     }
@@ -383,7 +383,7 @@ impl<'a> Episode<'a> {
         if !matches!(answer.reply, Reply::Array(_)) {
             return self.compare(&call("EXEC"), outcome, &Echo { answer, choices: None });
         }
-        self.compared.extend([CommandId::Multi, CommandId::Exec]);
+        self.compared.extend([RowId::Multi, RowId::Exec]);
         self.compare_all(calls, &ours, &mirrors, answer.items())
     }
 
@@ -447,6 +447,13 @@ impl<'a> Episode<'a> {
             _ => "GET @",
         };
         let properties = [on_key("TYPE @"), on_key("PEXPIRETIME @")];
+        if read == "HGETALL @" && self.version >= (7, 4) {
+            let names = self.theirs.call(&on_key("HKEYS @")).tree();
+            let fields = Vec::from_iter(names.texts().into_iter().map(Vec::from));
+            reads.push(
+                [on_key(&format!("HPEXPIRETIME @ FIELDS {}", fields.len())), fields].concat(),
+            );
+        }
         let registers = self.theirs.call(&on_key("PFDEBUG GETREG @"));
         if matches!(registers.reply, Reply::Error(_)) {
             reads.extend(properties.into_iter().chain([on_key(read)]));

@@ -15,7 +15,7 @@ const ALL: &[u8] = b"(all keys)";
 /// Coracle invalidates whenever these store something. Redis does not for consumer groups, nor if
 /// no bit changes; and it does for the count that `PFCOUNT` caches.
 const INVALIDATE_OTHERWISE: &str =
-    "XGROUP XREADGROUP XACK XCLAIM XAUTOCLAIM XSETID SETBIT BITFIELD PFADD PFCOUNT";
+    "XGROUP XREADGROUP XACK XACKDEL XDELEX XCLAIM XAUTOCLAIM XSETID SETBIT BITFIELD PFADD PFCOUNT";
 
 type Keys = BTreeSet<Vec<u8>>;
 

@@ -77,7 +77,7 @@ const DATABASES: &[Form] = &[
     ("COPY $any $any DB 0|1|15|16", &["REPLACE"]),
 ];
 
-const ANY_TYPE: &[Form] = &[
+pub(crate) const ANY_TYPE: &[Form] = &[
     ("TYPE|PERSIST $any", &[]),
     ("EXISTS|TOUCH|DEL|UNLINK $any", &["$any"]),
     ("EXPIRE $any $s", &["NX|XX|GT|LT"]),

@@ -67,6 +67,11 @@ impl Generator {
         }
     }
 
+    /// As [`Self::new`], with one of other themes.
+    pub(crate) fn among(themes: &'static [Theme], seed: u64, payloads: &[Vec<u8>]) -> Self {
+        Self { theme: &themes[seed as usize % themes.len()], ..Self::new(seed, payloads) }
+    }
+
     /// The same with other keys and another theme.
     pub(crate) fn on(self, keys: &'static [&'static str], theme: &'static Theme) -> Self {
         Self { keys, theme, ..self }
@@ -135,6 +140,23 @@ impl Generator {
             "$count" => "-1|0|1|1|2|2|3|5",
             "$group" => "g|g|g|h",
             "$consumer" => "ann|bob|",
+            "$fields" => self.pick(&[
+                "FIELDS 1 $member",
+                "FIELDS 2 $member $member",
+                "FIELDS 4 $member $member $member $member",
+            ]),
+            "$pairs" => {
+                self.pick(&["FIELDS 1 $member $value", "FIELDS 2 $member 7 $member $value"])
+            }
+            "$expiry" => self.pick(&["EX $s", "PX $ms", "EXAT $at", "PXAT $atms"]),
+            "$ids" => self.pick(&["IDS 1 $id", "IDS 2 $id $id", "IDS 4 $id $id $id $id"]),
+            "$references" => "KEEPREF|DELREF|DELREF|ACKED|ACKED|ACKED",
+            // The digests are those of the empty string and of 12.
+            "$condition" => self.pick(&[
+                "IFEQ|IFNE $token",
+                "IFEQ|IFNE $token",
+                "IFDEQ|IFDNE 2d06800538d394c2|7ecd2e572c949f74",
+            ]),
             "$place" => return self.place(),
             word => return vec![self.word(word)],
         };
@@ -162,6 +184,11 @@ impl Generator {
             // Between the idle times that `$ms` sets.
             "$idle" => ((self.seconds() - TTL_STEP_SECONDS / 2) * 1000).to_string(),
             "$value" => return self.value(),
+            // Values that meet often. The last two are compared by a coordinator.
+            "$token" => match self.rng.u8(..6) {
+                number @ 4.. => format!("{}{number}", "long".repeat(20)),
+                number => ["", "12", "12", &"t".repeat(64)][usize::from(number)].to_owned(),
+            },
             "$payload" => return self.payloads[self.rng.usize(..self.payloads.len())].clone(),
             "$number" => self.number().to_string(),
             "$index" => {

@@ -100,11 +100,14 @@ impl Mirror {
     }
 }
 
-/// Redis has no `PUT`.
+/// Redis has no `PUT`, and no `DELIFEQ`.
 pub(crate) fn for_redis(call: &Call) -> Call {
     let mut call = call.clone();
     if call.word(0) == "PUT" {
         call[0] = b"SET".to_vec();
+    } else if call.word(0) == "DELIFEQ" {
+        call[0] = b"DELEX".to_vec();
+        call.insert(call.len().min(2), b"IFEQ".to_vec());
     }
     call
 }

@@ -7,6 +7,7 @@ mod events;
 mod forms;
 mod generate;
 mod mirror;
+mod newer_forms;
 mod payloads;
 mod pipelines;
 mod redis;
@@ -17,11 +18,11 @@ mod unordered;
 mod watch;
 mod wire;
 
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 use std::ops::Range;
 
 use coracle_engine::Reply;
-use coracle_engine::command::{CommandId, SPECS, Scope, VALUE_BYTES_MAX, lookup};
+use coracle_engine::command::{RowId, SPECS, Scope, Spec, VALUE_BYTES_MAX, lookup};
 use episode::{Databases, End, Episode};
 pub(crate) use generate::Generator;
 pub(crate) use redis::{Redis, installed_version};
@@ -29,24 +30,49 @@ pub(crate) use redis::{Redis, installed_version};
 use crate::common::client::Client;
 use crate::common::{Cluster, Options, wait_until};
 
-const SEEDS: Range<u64> = 0..102;
+/// A server, and the commands that are compared with it.
+struct Suite {
+    start: fn(&str, u16) -> Option<Redis>,
+    themes: &'static [forms::Theme],
+    seeds: Range<u64>,
+    /// Those that must have succeeded in the end.
+    covers: fn(&Spec) -> bool,
+}
+
+const OF_7: Suite = Suite {
+    start: Redis::start,
+    themes: &forms::THEMES,
+    seeds: 0..102,
+    covers: |it| !is_newer(it),
+};
+const OF_8: Suite = Suite {
+    start: Redis::start_newest,
+    themes: &newer_forms::THEMES,
+    seeds: 0..45,
+    covers: is_newer,
+};
+
 /// Further seeds, which run only while some command has never succeeded.
 const SPARE_SEEDS: u64 = 100;
 
-/// Commands on keys that Redis 7 lacks, and that no form stands for.
-const NOT_IN_REDIS: &[CommandId] = &[CommandId::KvAppend];
+/// Commands on keys that Redis lacks, and that no form stands for.
+const NOT_IN_REDIS: &[RowId] = &[RowId::KvAppend, RowId::KvRename];
 
 /// Each call on an empty key would wait for a timeout. `blocking.rs` has their replies.
-const BLOCKING: &[CommandId] = {
-    use CommandId::*;
+const BLOCKING: &[RowId] = {
+    use RowId::*;
     &[BLPop, BRPop, BLMPop, BLMove, BRPopLPush, BZPopMin, BZPopMax, BZMPop]
 };
 
 /// One node, so that no election can leave the outcome of a command open. Its shards are on two
 /// cores.
 fn servers(test: &str) -> Option<(Cluster, Redis)> {
+    servers_with(test, Redis::start)
+}
+
+fn servers_with(test: &str, start: fn(&str, u16) -> Option<Redis>) -> Option<(Cluster, Redis)> {
     let mut cluster = Cluster::start_with_all_buckets(&Options { cores: 2, ..Options::single() });
-    let redis = Redis::start(test, cluster.free_ports().plain)?;
+    let redis = start(test, cluster.free_ports().plain)?;
     let mut client = cluster.nodes[0].client();
     wait_until("there is a configuration", || {
         matches!(client.run("KV.SESSION"), Reply::Integer(_))
@@ -80,30 +106,41 @@ fn payloads_of(redis: &Redis) -> Vec<Vec<u8>> {
 
 #[test]
 fn random_commands_are_answered_as_by_redis() {
-    compare_random_commands("random_commands_are_answered_as_by_redis", Databases::Sharded);
+    compare_random_commands("random_commands_are_answered_as_by_redis", Databases::Sharded, &OF_7);
 }
 
 #[test]
 fn database_100_answers_as_redis() {
-    compare_random_commands("database_100_answers_as_redis", Databases::Colocated);
+    compare_random_commands("database_100_answers_as_redis", Databases::Colocated, &OF_7);
 }
 
-fn compare_random_commands(test: &str, kind: Databases) {
-    let Some((cluster, redis)) = servers(test) else { return };
+#[test]
+fn newer_commands_are_answered_as_by_redis_8() {
+    compare_random_commands("newer_commands_are_answered_as_by_redis_8", Databases::Sharded, &OF_8);
+}
+
+#[test]
+fn database_100_answers_as_redis_8() {
+    compare_random_commands("database_100_answers_as_redis_8", Databases::Colocated, &OF_8);
+}
+
+fn compare_random_commands(test: &str, kind: Databases, suite: &Suite) {
+    let Some((cluster, redis)) = servers_with(test, suite.start) else { return };
     let payloads = payloads_of(&redis);
-    let seeds = seeds(SEEDS);
-    let is_usual = seeds == SEEDS;
+    let seeds = seeds(suite.seeds.clone());
+    let is_usual = seeds == suite.seeds;
     let count = seeds.end - seeds.start;
-    let (mut compared, mut differences, mut parted) = (BTreeSet::new(), Vec::new(), 0);
+    let (mut compared, mut differences, mut parted) = (HashSet::new(), Vec::new(), 0);
     compared.extend(NOT_IN_REDIS.iter().chain(BLOCKING));
     for seed in seeds.start..seeds.end + SPARE_SEEDS {
-        if seed >= seeds.end && (!is_usual || left_out(&compared).is_empty()) {
+        if seed >= seeds.end && (!is_usual || left_out(&compared, suite).is_empty()) {
             break;
         }
-        let generator = Generator::new(seed, &payloads);
+        let generator = Generator::among(suite.themes, seed, &payloads);
         let (servers, protocol) = ((cluster.nodes[0].ports.plain, &redis), 2 + seed % 2);
         // That takes several times as long. The other test has notifications off.
-        let has_events = kind == Databases::Sharded && (seed % 5 == 0 || !is_usual);
+        let every = if redis.version < (8, 0) { 5 } else { 2 };
+        let has_events = kind == Databases::Sharded && (seed % every == 0 || !is_usual);
         let ports = has_events.then_some([servers.0, redis.port]);
         let episode = Episode::new(generator, servers, protocol, &mut compared).in_databases(kind);
         match episode.run(ports) {
@@ -114,29 +151,37 @@ fn compare_random_commands(test: &str, kind: Databases) {
     }
     assert!(differences.is_empty(), "Redis {:?}\n{}", redis.version, differences.join("\n"));
     assert!(parted <= count / 4, "{parted} of {count} seeds ended before the final comparison");
-    let left = left_out(&compared);
+    let left = left_out(&compared, suite);
     assert!(left.is_empty() || !is_usual, "never executed without an error: {left:?}");
 }
 
-fn left_out(compared: &BTreeSet<CommandId>) -> Vec<&'static str> {
+fn left_out(compared: &HashSet<RowId>, suite: &Suite) -> Vec<&'static str> {
     let on_keys = SPECS
         .iter()
         .filter(|it| matches!(it.scope, Scope::Data | Scope::Transaction | Scope::Script));
-    on_keys.filter(|it| !compared.contains(&it.id)).map(|it| it.name).collect()
+    let left = on_keys.filter(|it| (suite.covers)(it) && !compared.contains(&it.row_id()));
+    // `functions/` compares these two.
+    left.map(|it| it.name).filter(|name| !name.starts_with("fcall")).collect()
+}
+
+fn is_newer(spec: &Spec) -> bool {
+    spec.since >= "7.4"
 }
 
 /// Holds a new command to the comparison also on a machine without Redis.
 #[test]
 fn every_data_command_is_generated() {
-    let mut generated = BTreeSet::new();
-    for seed in 0..forms::THEMES.len() as u64 {
-        let mut generator = Generator::new(seed, &[Vec::new()]);
-        let names = (0..2000).map(|_| generator.call().remove(0));
-        generated.extend(names.map(|name| lookup(&name).expect("known").id));
+    let mut generated = HashSet::new();
+    for themes in [OF_7.themes, OF_8.themes] {
+        for seed in 0..themes.len() as u64 {
+            let mut generator = Generator::among(themes, seed, &[Vec::new()]);
+            let names = (0..2000).map(|_| generator.call().remove(0));
+            generated.extend(names.map(|name| lookup(&name).expect("known").row_id()));
+        }
     }
-    generated.extend(NOT_IN_REDIS.iter().chain(BLOCKING).chain([&CommandId::KvOnce]));
+    generated.extend(NOT_IN_REDIS.iter().chain(BLOCKING).chain([&RowId::KvOnce]));
     for spec in SPECS.iter().filter(|spec| spec.scope == Scope::Data) {
-        assert!(generated.contains(&spec.id), "add {} to forms.rs", spec.name);
+        assert!(generated.contains(&spec.row_id()), "add {} to forms.rs", spec.name);
     }
 }
 

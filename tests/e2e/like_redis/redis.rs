@@ -1,11 +1,12 @@
 //! A real Redis server for one test.
 
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use tempfile::TempDir;
 
 use crate::common::client::{Client, text};
-use crate::common::{skip, wait_until};
+use crate::common::{conda, skip, wait_until};
 
 /// A server on loopback that saves nothing, and is killed when this is dropped.
 pub(crate) struct Redis {
@@ -23,8 +24,18 @@ impl Redis {
             skip(test, "redis-server 7.0 or newer is not installed");
             return None;
         };
+        Some(Self::of(Path::new("redis-server"), version, port))
+    }
+
+    /// The same for Redis 8, which the test command installs.
+    pub(crate) fn start_newest(test: &str, port: u16) -> Option<Self> {
+        let program = conda::program(test, "redis-server")?;
+        Some(Self::of(&program, version_of(&program).expect("it runs"), port))
+    }
+
+    fn of(program: &Path, version: (u32, u32), port: u16) -> Self {
         let dir = TempDir::new().expect("make a directory");
-        let child = Command::new("redis-server")
+        let child = Command::new(program)
             .args(["--bind", "127.0.0.1", "--port", &port.to_string()])
             // With one entry in each node of a stream, `~` trims exactly, as in Coracle.
             .args(["--save", "", "--stream-node-max-entries", "1"])
@@ -44,7 +55,7 @@ impl Redis {
             let info = Client::connect(port).and_then(|mut it| it.call(&["INFO", "server"]));
             info.is_ok_and(|info| text(&info).contains(&own))
         });
-        Some(redis)
+        redis
     }
 }
 
@@ -56,9 +67,13 @@ impl Drop for Redis {
     }
 }
 
-/// From `Redis server v=7.0.15 …`.
 pub(crate) fn installed_version() -> Option<(u32, u32)> {
-    let output = Command::new("redis-server").arg("--version").output().ok()?;
+    version_of(Path::new("redis-server"))
+}
+
+/// From `Redis server v=7.0.15 …`.
+fn version_of(program: &Path) -> Option<(u32, u32)> {
+    let output = Command::new(program).arg("--version").output().ok()?;
     let line = String::from_utf8(output.stdout).ok()?;
     let mut numbers = line.split_once(" v=")?.1.split('.').map(str::parse);
     Some((numbers.next()?.ok()?, numbers.next()?.ok()?))

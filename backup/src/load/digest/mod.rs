@@ -2,7 +2,8 @@
 //!
 //! It is a sum of hashes, one for each key and one for each element. Keys expire while a load runs,
 //! so there is a sum for each class of expiry times, and only those that cannot have passed are
-//! compared. The sums are also kept by database and range of slots, to say where a difference is.
+//! compared. A field counts for its own time, and its hash for the latest of those. The sums are
+//! also kept by database and range of slots, to say where a difference is.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -10,7 +11,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use ahash::RandomState;
 use coracle_engine::SlotId;
-use coracle_rdb::{Record, Stream, StreamId, Value};
+use coracle_rdb::{Record, Stream, StreamId, Timed, Value};
 
 /// Both digests are made by one process, so the hash need not be the same on all machines.
 const HASHER: RandomState = RandomState::with_seeds(
@@ -50,6 +51,8 @@ impl Sum {
 #[derive(Default)]
 struct Carry {
     list_len: usize,
+    /// When the last field of a hash expires.
+    fields_end_ms: u64,
     /// The last group of a stream, and its last consumer.
     group: Option<Vec<u8>>,
     consumer: Option<Vec<u8>>,
@@ -68,13 +71,14 @@ impl Digest {
         Self { origin_ms, sums: HashMap::with_hasher(HASHER), carry: Carry::default() }
     }
 
-    pub(super) fn add(&mut self, record: &Record) {
+    pub(super) fn add(&mut self, record: &Timed<Record>) {
         if record.is_first {
             self.carry = Carry::default();
         }
         let kind = std::mem::discriminant(&record.value);
         let key = hash((record.database, &record.key, kind, record.expires_at_ms));
-        let mut hashes = if record.is_first { key } else { 0 };
+        let mut hashes = if record.is_last { key } else { 0 };
+        let (class, mut end_ms) = (self.class_of(record), record.expires_at_ms.unwrap_or(NEVER));
         let mut add = |element: u64| hashes = hashes.wrapping_add(hash((key, element)));
         match &record.value {
             Value::String(bytes) => add(hash(bytes)),
@@ -87,11 +91,20 @@ impl Digest {
                 // The sum turns -0 into 0, which is the same score.
                 members.iter().for_each(|(name, score)| add(hash((name, (score + 0.0).to_bits()))));
             }
-            Value::Hash(fields) => fields.iter().for_each(|field| add(hash(field))),
+            Value::Hash(fields) => {
+                let times = record.field_times.iter().copied().chain(std::iter::repeat(0));
+                for (field, at) in fields.iter().zip(times) {
+                    let own_end_ms = if at == 0 { end_ms } else { at.min(end_ms) };
+                    self.carry.fields_end_ms = self.carry.fields_end_ms.max(own_end_ms);
+                    let sum = Sum { keys: 0, hashes: hash((key, field, at)) };
+                    self.sums.entry(class(own_end_ms)).or_default().add(sum);
+                }
+                end_ms = self.carry.fields_end_ms;
+            }
             Value::Stream(stream) => add_stream(stream, record.is_last, &mut self.carry, &mut add),
         }
-        let sum = Sum { keys: record.is_first.into(), hashes };
-        self.sums.entry(self.class_of(record)).or_default().add(sum);
+        let sum = Sum { keys: record.is_last.into(), hashes };
+        self.sums.entry(class(end_ms)).or_default().add(sum);
     }
 
     /// Moves all that `other` has into this digest.
@@ -129,14 +142,20 @@ impl Digest {
         ))
     }
 
-    fn class_of(&self, record: &Record) -> Class {
-        let expires_from_ms = record.expires_at_ms.map_or(NEVER, |at| {
-            let left = at.saturating_sub(self.origin_ms);
-            let low_bits = (u64::BITS - left.leading_zeros()).saturating_sub(CLASS_BITS);
-            self.origin_ms + (left >> low_bits << low_bits)
-        });
+    /// The class of what a record has, by the time at which that expires.
+    fn class_of(&self, record: &Record) -> impl Fn(u64) -> Class + use<> {
+        let (database, origin_ms) = (record.database, self.origin_ms);
         let first_slot = SlotId::of_key(&record.key).get() / RANGE_SLOTS * RANGE_SLOTS;
-        Class { database: record.database, first_slot, expires_from_ms }
+        move |end_ms| {
+            let left = end_ms.saturating_sub(origin_ms);
+            let low_bits = (u64::BITS - left.leading_zeros()).saturating_sub(CLASS_BITS);
+            let from_ms = origin_ms + (left >> low_bits << low_bits);
+            Class {
+                database,
+                first_slot,
+                expires_from_ms: if end_ms == NEVER { NEVER } else { from_ms },
+            }
+        }
     }
 }
 

@@ -26,7 +26,7 @@ fn in_pieces(values: Vec<Value>) -> Vec<Record> {
 
 fn digest(records: &[Record]) -> Digest {
     let mut digest = Digest::new(NOW);
-    records.iter().for_each(|record| digest.add(record));
+    records.iter().for_each(|record| digest.add(&record.clone().into()));
     digest
 }
 
@@ -182,6 +182,25 @@ fn only_keys_that_may_have_expired_are_left_out() {
     let compared = source.compare(&digest(&keys[1000..]), horizon_ms).unwrap();
     assert!((8875..=9000).contains(&compared), "{compared}");
     assert!(source.compare(&digest(&keys[1126..]), horizon_ms).is_err());
+}
+
+#[test]
+fn only_fields_that_may_have_expired_are_left_out() {
+    let (soon, late) = (NOW + 1000, NOW + 1_000_000);
+    let of = |words: &str, field_times: &[u64]| {
+        let (inner, mut digest) = (whole("k", Value::Hash(pairs(words))), Digest::new(NOW));
+        digest.add(&Timed { inner, field_times: field_times.into() });
+        digest
+    };
+    let compare = |source: &Digest, cluster| source.compare(&cluster, 2 * soon - NOW).ok();
+    let source = of("a 1 b 2 c 3", &[soon, late, 0]);
+    assert_eq!(compare(&source, of("b 2 c 3", &[late, 0])), Some(1));
+    assert_eq!(compare(&source, of("b 2 c 3", &[late + 1, 0])), None, "another time");
+    assert_eq!(compare(&source, of("b 2 c 3", &[])), None, "a time is lost");
+    assert_eq!(compare(&source, of("c 3", &[])), None, "a field is lost");
+    assert_eq!(compare(&of("a 1 c 3", &[soon, 0]), of("c 3", &[])), Some(1), "no time is left");
+    assert_eq!(compare(&of("a 1", &[soon]), Digest::new(NOW)), Some(0), "no field is left");
+    assert_eq!(compare(&of("b 2", &[late]), Digest::new(NOW)), None, "the key is lost");
 }
 
 #[test]

@@ -8,9 +8,9 @@ use crate::command::flags::TIMED;
 /// What the number of an expiry counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Unit {
-    ms: i64,
+    pub(super) ms: i64,
     /// A time to live, not a Unix time.
-    is_relative: bool,
+    pub(super) is_relative: bool,
 }
 
 impl Unit {

@@ -7,10 +7,12 @@
 mod bitmap;
 mod blocking;
 mod collection;
+mod conditional;
 mod expiry;
 mod generic;
 mod geo;
 mod hash;
+mod hash_expiry;
 mod keyspace;
 mod list;
 mod restore;

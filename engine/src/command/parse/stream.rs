@@ -10,8 +10,8 @@ use crate::command::encoding::Header;
 use crate::command::error::CommandError;
 use crate::command::flags::TIMED;
 use crate::command::flags::stream::{
-    CREATE, CREATE_CONSUMER, DELETE_CONSUMER, DESTROY, JUST_ID, LAST_ENTRY, MAKE_STREAM, MAX_LEN,
-    MIN_ID, NO_ACK, ONLY_EXISTING, REVERSE, SET_ID, SUMMARY,
+    ACKED, CREATE, CREATE_CONSUMER, DEL_REF, DELETE_CONSUMER, DESTROY, JUST_ID, LAST_ENTRY,
+    MAKE_STREAM, MAX_LEN, MIN_ID, NO_ACK, ONLY_EXISTING, REVERSE, SET_ID, SUMMARY,
 };
 use crate::command::parse::generic::check_subcommand;
 use crate::command::parse::{Parsed, blocking};
@@ -47,6 +47,9 @@ const INFO_HELP: &[&str] = &[
     "    Print this help.",
 ];
 
+/// What happens to the entries that groups refer to.
+const REFERENCES: &[(&str, u8)] = &[("keepref", 0), ("delref", DEL_REF), ("acked", ACKED)];
+
 /// The default `COUNT` of `XAUTOCLAIM`.
 const CLAIM_COUNT: i64 = 100;
 /// The greatest one that Redis accepts.
@@ -78,7 +81,7 @@ pub(super) fn add(mut args: Arguments<'_>, mut header: Header) -> Parsed {
     let limit = trimming.limit.unwrap_or(0).to_le_bytes();
     let mut encoded = SmallVec::<[&[u8]; 16]>::from_slice(&[key, trimming.threshold, &limit]);
     encoded.extend_from_slice(args.rest());
-    Ok(header.with_flags(trimming.strategy).encode(&encoded))
+    Ok(header.with_flags(trimming.flags()).encode(&encoded))
 }
 
 /// `XTRIM key MAXLEN | MINID [= | ~] threshold [LIMIT count]`.
@@ -86,10 +89,39 @@ pub(super) fn trim(mut args: Arguments<'_>, header: Header) -> Parsed {
     let key = args.bytes()?;
     let mut trimming = Trimming::default();
     while trimming.take_option(&mut args)? {}
-    args.finish().map_err(|_| args.unknown_option())?;
+    args.finish()?;
     trimming.check(true)?;
     let limit = trimming.limit.unwrap_or(0).to_le_bytes();
-    Ok(header.with_flags(trimming.strategy).encode(&[key, trimming.threshold, &limit]))
+    Ok(header.with_flags(trimming.flags()).encode(&[key, trimming.threshold, &limit]))
+}
+
+/// `XDELEX key [KEEPREF | DELREF | ACKED] IDS numids id [id ...]`.
+pub(super) fn del_ex(mut args: Arguments<'_>, header: Header) -> Parsed {
+    let key = args.array::<1>()?;
+    with_ids(args, header, &key)
+}
+
+/// `XACKDEL key group [KEEPREF | DELREF | ACKED] IDS numids id [id ...]`.
+pub(super) fn ack_del(mut args: Arguments<'_>, header: Header) -> Parsed {
+    let names = args.array::<2>()?;
+    with_ids(args, header, &names)
+}
+
+/// `IDS` again replaces the first, as in Redis.
+fn with_ids(mut args: Arguments<'_>, header: Header, first: &[&[u8]]) -> Parsed {
+    let (mut references, mut ids) = (None, None);
+    while !args.is_empty() {
+        if option(&mut args, "ids") {
+            let count = args.long_count("Number of IDs must be a positive integer")?;
+            let text = "The `numids` parameter must match the number of arguments";
+            ids = Some(args.take(count).ok_or_else(|| CommandError::other(text))?);
+        } else {
+            let chosen = args.choice(REFERENCES).filter(|_| references.is_none());
+            references = Some(chosen.ok_or(CommandError::Syntax)?);
+        }
+    }
+    let ids = ids.ok_or_else(|| CommandError::other("IDS option is required"))?;
+    Ok(header.with_flags(references.unwrap_or(0)).encode(&[first, ids].concat()))
 }
 
 /// The options that `XADD` and `XTRIM` share.
@@ -101,6 +133,8 @@ struct Trimming<'a> {
     /// `~` only permits a `LIMIT`: trimming is always exact.
     is_approximate: bool,
     limit: Option<i64>,
+    /// One of [`REFERENCES`].
+    references: Option<u8>,
 }
 
 impl<'a> Trimming<'a> {
@@ -113,7 +147,9 @@ impl<'a> Trimming<'a> {
         let strategies = [("maxlen", MAX_LEN), ("minid", MIN_ID)];
         let Some((_, strategy)) = strategies.into_iter().find(|(word, _)| option(args, word))
         else {
-            return Ok(false);
+            let chosen = self.references.is_none().then(|| args.choice(REFERENCES)).flatten();
+            self.references = self.references.or(chosen);
+            return Ok(chosen.is_some());
         };
         if self.strategy != 0 {
             return Err(syntax("MAXLEN and MINID options at the same time are not compatible"));
@@ -126,6 +162,10 @@ impl<'a> Trimming<'a> {
             StreamId::parse(self.threshold)?;
         }
         Ok(true)
+    }
+
+    fn flags(&self) -> u8 {
+        self.strategy | self.references.filter(|_| self.strategy != 0).unwrap_or(0)
     }
 
     fn check(&self, is_required: bool) -> Result<(), CommandError> {

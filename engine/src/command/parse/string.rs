@@ -7,35 +7,77 @@ use crate::command::error::CommandError;
 use crate::command::flags::{getex, lcs, set};
 use crate::command::limits::{REDIS_VALUE_BYTES_MAX, STRING_BYTES_MAX};
 use crate::command::parse::Parsed;
+use crate::command::parse::conditional::{self, CONDITIONS};
 use crate::command::parse::expiry::Unit;
 use crate::command::table::Op;
 use crate::command::tiny_limits::effective;
 
-/// `SET key value [NX | XX] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]`.
+/// `SET key value [NX | XX | condition] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]`.
 pub(super) fn set(mut args: Arguments<'_>, mut header: Header) -> Parsed {
     let pair = args.array::<2>()?;
-    let mut expiry: Option<(Unit, &[u8])> = None;
+    let (mut expiry, mut condition) = (None, None::<(u8, &[u8])>);
     while !args.is_empty() {
-        let lacks = |flag: u8| header.flags & flag == 0;
-        if lacks(set::XX) && args.keyword("nx") {
-            header.flags |= set::NX;
-        } else if lacks(set::NX) && args.keyword("xx") {
-            header.flags |= set::XX;
+        if take_set_option(&mut args, &mut header, &mut expiry)? {
+            continue;
         } else if args.keyword("get") {
             header.flags |= set::GET;
-        } else if expiry.is_none() && args.keyword("keepttl") {
-            header.flags |= set::KEEP_TTL;
-        } else {
-            // The same option again replaces the first, as in Redis.
-            let fits = |unit: &Unit| lacks(set::KEEP_TTL) && expiry.is_none_or(|it| it.0 == *unit);
-            let unit = Unit::take(&mut args).filter(fits).ok_or_else(|| args.unknown_option())?;
-            expiry = Some((unit, args.bytes()?));
+            continue;
         }
+        // As in Redis, `NX` and `XX` may follow a condition, but not come before it.
+        let fits = |flags: &u8| {
+            header.flags & (set::NX | set::XX) == 0 && condition.is_none_or(|it| it.0 == *flags)
+        };
+        let flags = args.choice(CONDITIONS).filter(fits).ok_or(CommandError::Syntax)?;
+        condition = Some((flags, args.bytes()?));
     }
     if let Some((unit, number)) = expiry {
         header = unit.apply_positive(number, args.spec.name, header)?;
     }
-    Ok(header.encode(&pair))
+    match condition {
+        Some((flags, other)) => conditional::set(header.with_flags(flags), pair, other),
+        None => Ok(header.encode(&pair)),
+    }
+}
+
+/// `MSETEX numkeys key value [key value ...] [NX | XX] [EX s | PX ms | EXAT s | PXAT ms |
+/// KEEPTTL]`.
+pub(super) fn mset_ex(mut args: Arguments<'_>, mut header: Header) -> Parsed {
+    let count = args.count("invalid numkeys value")?;
+    let pairs = args.take(count.saturating_mul(2));
+    let pairs = pairs.ok_or_else(|| CommandError::other("wrong number of key-value pairs"))?;
+    let mut expiry = None;
+    while take_set_option(&mut args, &mut header, &mut expiry)? {}
+    args.finish()?;
+    if let Some((unit, number)) = expiry {
+        header = unit.apply_positive(number, args.spec.name, header)?;
+    }
+    Ok(header.on(pairs[0]).encode(pairs))
+}
+
+/// Takes an option that `SET` and `MSETEX` share, if one is next. The same option again replaces
+/// the first, as in Redis.
+#[inline]
+fn take_set_option<'a>(
+    args: &mut Arguments<'a>,
+    header: &mut Header,
+    expiry: &mut Option<(Unit, &'a [u8])>,
+) -> Result<bool, CommandError> {
+    let lacks = |flag: u8| header.flags & flag == 0;
+    if lacks(set::XX) && args.keyword("nx") {
+        header.flags |= set::NX;
+    } else if lacks(set::NX) && args.keyword("xx") {
+        header.flags |= set::XX;
+    } else if let Some(unit) = Unit::take(args) {
+        if !lacks(set::KEEP_TTL) || expiry.is_some_and(|it| it.0 != unit) {
+            return Err(CommandError::Syntax);
+        }
+        *expiry = Some((unit, args.bytes()?));
+    } else if expiry.is_none() && args.keyword("keepttl") {
+        header.flags |= set::KEEP_TTL;
+    } else {
+        return Ok(false);
+    }
+    Ok(true)
 }
 
 /// `SETEX key seconds value`.

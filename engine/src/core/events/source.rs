@@ -93,7 +93,10 @@ impl Source {
         self.shards.retain(|&id, (polled_at, polls)| {
             polls.retain_mut(|it| !it.answer(ctx.groups.get(id), release, &mut ctx.out));
             // A quiescent leader would look much later.
-            let is_due = |it: &Group| it.leads() && it.store.buckets_due(it.now(&ctx.clocks)) > 0;
+            let is_due = |it: &Group| {
+                let now = it.now(&ctx.clocks);
+                it.leads() && (it.store.buckets_due(now) > 0 || it.has_hashes_due(now))
+            };
             if expires && ctx.groups.get(id).is_some_and(is_due) {
                 ctx.groups.mark(id);
                 ctx.groups[id].propose_due_expiry(&ctx.clocks, 0);

@@ -29,7 +29,8 @@ pub(in crate::core) enum Obstacle {
     },
 }
 
-/// Checks a write for a group that this core leads. It counts and refuses nothing.
+/// Checks a write for a group that this core leads. It counts and refuses nothing, but has the due
+/// fields of its keys removed.
 #[inline(always)]
 pub(in crate::core) fn check(
     ctx: &mut Context,
@@ -42,6 +43,9 @@ pub(in crate::core) fn check(
         Admission::Refused(vote) => return Err(Obstacle::Conflict(vote)),
     }
     let view = task.command.view();
+    if !ctx.groups[id].sweep_before(&view, &ctx.clocks) {
+        return Err(Obstacle::Waits);
+    }
     let survey = Survey::of(&view);
     let Context { config, groups, clocks, protected, out, tally, .. } = ctx;
     if config.map.level() >= FeatureLevel::V6

@@ -11,6 +11,7 @@ use crate::command::flags::splice;
 use crate::execute::collections::hash_rows;
 use crate::execute::collections::shared::FieldRows;
 use crate::store::collection::added_rows;
+use crate::store::collection::field_times::is_time_row;
 use crate::store::{Bucket, Kind, SMALL_VALUE_BYTES, ValueRef};
 
 /// Digits before the point of a moderate number, and of an increment. The range has 21, which
@@ -44,8 +45,10 @@ pub(crate) fn may_store_extreme(step: &CommandView<'_>) -> bool {
         Op::Set | Op::MSet | Op::MSetNx | Op::HSet | Op::Restore | Op::AppendPiece => {
             !step.args().skip(1).all(is_moderate)
         }
+        Op::SetIf | Op::MSetEx | Op::HSetEx => !step.args().skip(1).all(is_moderate),
         Op::Splice if step.flags & splice::KIND == Kind::Hash as u8 => {
-            !added_rows(step.arg(1)).all(|row| is_moderate(FieldRows::UNTAGGED.split(row).1))
+            let mut fields = added_rows(step.arg(1)).filter(|row| !is_time_row(row));
+            !fields.all(|row| is_moderate(FieldRows::UNTAGGED.split(row).1))
         }
         Op::Append | Op::SetRange | Op::BitField | Op::RenameInSlot => true,
         _ => false,

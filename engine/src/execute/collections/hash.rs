@@ -4,13 +4,14 @@ use crate::Reply;
 use crate::command::decimal::{DECIMAL_BYTES_MAX, Decimal, is_number_in_redis, sum_out_of_range};
 use crate::command::encoding::EncodedArgs;
 use crate::command::error::CommandError;
-use crate::command::flags::hash::{FIELDS, NO_VALUES, OK, VALUES};
+use crate::command::flags::hash::{FIELDS, NO_VALUES, NX, OK, VALUES};
 use crate::command::flags::random::{HAS_COUNT, WITH_VALUES};
 use crate::command::parse_integer;
 use crate::execute::collections::hash_rows;
 use crate::execute::collections::shared::{FieldRows, Scan, random_ranks};
 use crate::execute::keys::Keys;
 use crate::execute::stop::{CommandResult, Stop};
+use crate::planted::{Bug, planted};
 use crate::store::Kind;
 
 const ROWS: FieldRows = FieldRows::UNTAGGED;
@@ -24,9 +25,12 @@ pub(in crate::execute) fn set(
     let budget = keys.budget();
     let added = keys.edit(key, Kind::Hash, |rows| {
         budget.change(pairs.len() / 2)?;
-        let before = rows.len();
+        let before = rows.field_count();
+        if flags & NX == 0 && !planted(Bug::HsetKeepsTime) {
+            hash_rows::clear_times(rows, pairs.clone().step_by(2));
+        }
         hash_rows::set_all(rows, std::iter::from_fn(|| pairs.next().zip(pairs.next())), flags);
-        Ok(rows.len() - before)
+        Ok(rows.field_count() - before)
     })?;
     Ok(if flags & OK != 0 { Reply::OK } else { Reply::count(added) })
 }
@@ -39,11 +43,11 @@ pub(in crate::execute) fn del(
     let budget = keys.budget();
     keys.edit(key, Kind::Hash, |rows| {
         budget.change(fields.len())?;
-        let before = rows.len();
+        let before = rows.field_count();
         for field in fields {
             hash_rows::remove(rows, field);
         }
-        Ok(Reply::count(before - rows.len()))
+        Ok(Reply::count(before - rows.field_count()))
     })
 }
 
@@ -99,6 +103,9 @@ fn update(
             result = Ok(reply);
             Some(value)
         });
+        if planted(Bug::IncrementDropsTime) && result.is_ok() {
+            hash_rows::clear_time(rows, field);
+        }
         result
     })
 }
@@ -123,8 +130,9 @@ pub(in crate::execute) fn get_many(
 
 pub(in crate::execute) fn get_all(keys: &Keys<'_>, key: &[u8], flags: u8) -> CommandResult {
     let (rows, budget) = (keys.collection(key, Kind::Hash)?, keys.budget());
-    budget.check_elements(rows.len())?;
-    let pairs = rows.range(0..rows.len()).map(|row| ROWS.split(row));
+    let count = rows.field_count();
+    budget.check_elements(count)?;
+    let pairs = rows.range(0..count).map(|row| ROWS.split(row));
     Ok(match flags {
         FIELDS => Reply::Array(pairs.map(|it| budget.bulk(it.0)).collect::<Result<_, _>>()?),
         VALUES => Reply::Array(pairs.map(|it| budget.bulk(it.1)).collect::<Result<_, _>>()?),
@@ -136,7 +144,7 @@ pub(in crate::execute) fn get_all(keys: &Keys<'_>, key: &[u8], flags: u8) -> Com
 }
 
 pub(in crate::execute) fn len(keys: &Keys<'_>, key: &[u8]) -> CommandResult {
-    Ok(Reply::count(keys.collection(key, Kind::Hash)?.len()))
+    Ok(Reply::count(keys.collection(key, Kind::Hash)?.field_count()))
 }
 
 pub(in crate::execute) fn exists(keys: &Keys<'_>, key: &[u8], field: &[u8]) -> CommandResult {
@@ -160,7 +168,7 @@ pub(in crate::execute) fn random(
         }
         (field, _) => budget.bulk(field),
     };
-    let picks = random_ranks(rows.len(), count, budget)?.into_iter().map(element);
+    let picks = random_ranks(rows.field_count(), count, budget)?.into_iter().map(element);
     let mut picks: Vec<_> = picks.collect::<Result<_, _>>()?;
     Ok(if flags & HAS_COUNT != 0 {
         Reply::Array(picks)
@@ -180,8 +188,8 @@ pub(in crate::execute) fn scan(
     let (rows, scan) = (keys.collection(key, Kind::Hash)?, Scan { cursor, count, pattern });
     let show = |value: &[u8]| (flags & NO_VALUES == 0).then(|| Reply::Bulk(value.into()));
     Ok(match hash_rows::is_sorted(rows) {
-        true => ROWS.scan((rows, rows.len()), scan, keys.budget(), show),
-        false => ROWS.scan_whole(rows.range(0..rows.len()), scan, keys.budget(), show),
+        true => ROWS.scan((rows, rows.field_count()), scan, keys.budget(), show),
+        false => ROWS.scan_whole(rows.range(0..rows.field_count()), scan, keys.budget(), show),
     }?)
 }
 

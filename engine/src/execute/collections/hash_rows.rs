@@ -1,7 +1,8 @@
 //! Finds and stores the fields of a hash.
 //!
 //! A *small* hash may have its rows in any order, and is searched linearly. That keeps the order of
-//! insertion without a byte of memory. Invariant: any other hash is sorted.
+//! insertion without a byte of memory. Invariant: any other hash is sorted. The rows of
+//! [times](field_times) come behind those of all fields, and count towards the size.
 
 use smallvec::SmallVec;
 
@@ -9,7 +10,7 @@ use crate::command::flags::ORDERED;
 use crate::command::flags::hash::NX;
 use crate::execute::collections::shared::FieldRows;
 use crate::planted::{Bug, planted};
-use crate::store::collection::{decode_rows, encode_rows};
+use crate::store::collection::{decode_rows, encode_rows, field_times};
 use crate::store::{Collection, Editor};
 
 const ROWS: FieldRows = FieldRows::UNTAGGED;
@@ -37,8 +38,76 @@ pub(super) fn get<'a>(rows: &'a Collection, field: &[u8]) -> Option<&'a [u8]> {
     find(rows, &prefix).ok().map(|(_, row)| &row[prefix.len()..])
 }
 
-/// Removes a field, if it exists.
+/// Removes a field with its time, if it exists.
 pub(super) fn remove(rows: &mut Editor<'_>, field: &[u8]) {
+    clear_time(rows, field);
+    remove_value(rows, field);
+}
+
+/// Removes up to `max` fields whose time is not after `now_ms`, or all rows at once if no other
+/// field would be left. Returns the number of removals.
+pub(super) fn remove_due(rows: &mut Editor<'_>, now_ms: u64, max: usize) -> usize {
+    let due = rows.due_fields(now_ms);
+    if due.len() == rows.field_count() {
+        rows.remove(0..rows.len());
+        return 1;
+    }
+    let due = due.start..due.start + due.len().min(max);
+    let fields = rows.range(due.clone()).filter_map(field_times::split_by_time);
+    let fields = Vec::from_iter(fields.map(|(_, field)| field.to_vec()));
+    rows.remove(due);
+    for field in &fields {
+        if let Some((_, rank)) = rows.field_time(field) {
+            rows.remove(rank..rank + 1);
+        }
+        remove_value(rows, field);
+    }
+    fields.len()
+}
+
+/// Gives an existing field a time, which is not 0.
+pub(super) fn set_time(rows: &mut Editor<'_>, field: &[u8], at_ms: u64) {
+    let (mut by_field, by_time) =
+        (field_times::by_field(field), field_times::by_time(at_ms, field));
+    by_field.extend_from_slice(&at_ms.to_be_bytes());
+    if let Some((old_ms, rank)) = rows.field_time(field) {
+        rows.replace(rank, &by_field);
+        remove_by_time(rows, old_ms, field);
+    } else {
+        let (len, bytes) = (rows.len(), rows.bytes());
+        if is_small(len, bytes) && !is_small(len + 2, bytes + by_field.len() + by_time.len()) {
+            sort(rows);
+        }
+        rows.insert(rows.rank_of(&by_field), &by_field);
+    }
+    rows.insert(rows.rank_of(&by_time), &by_time);
+}
+
+/// Takes the time from a field. Returns whether it had one.
+#[inline]
+pub(super) fn clear_time(rows: &mut Editor<'_>, field: &[u8]) -> bool {
+    let time = rows.has_field_times().then(|| rows.field_time(field)).flatten();
+    let Some((at_ms, rank)) = time else { return false };
+    remove_by_time(rows, at_ms, field);
+    rows.remove(rank..rank + 1);
+    true
+}
+
+/// The same for fields that are about to get new values.
+#[inline]
+pub(super) fn clear_times<'a>(rows: &mut Editor<'_>, fields: impl Iterator<Item = &'a [u8]>) {
+    if rows.has_field_times() {
+        fields.for_each(|field| _ = clear_time(rows, field));
+    }
+}
+
+fn remove_by_time(rows: &mut Editor<'_>, at_ms: u64, field: &[u8]) {
+    let rank = rows.rank_of(&field_times::by_time(at_ms, field));
+    rows.remove(rank..rank + 1);
+}
+
+#[inline]
+fn remove_value(rows: &mut Editor<'_>, field: &[u8]) {
     if let Ok((rank, _)) = find(rows, &ROWS.row(field, &[])) {
         rows.remove(rank..rank + 1);
     }
@@ -49,7 +118,8 @@ pub(super) fn put(rows: &mut Editor<'_>, field: &[u8], value: &[u8], flags: u8) 
     update(rows, field, flags, |_| Some(value));
 }
 
-/// Sets fields in their order. New ones that a small hash gets at its end share one edit.
+/// Sets fields in their order, and leaves their times. New ones that a small hash gets at its end
+/// share one edit.
 pub(super) fn set_all<'a>(
     rows: &mut Editor<'_>,
     pairs: impl Iterator<Item = (&'a [u8], &'a [u8])>,
@@ -101,7 +171,7 @@ impl NewRows {
 
     fn append_to(&mut self, rows: &mut Editor<'_>) {
         if !self.ends.is_empty() {
-            rows.insert_all(rows.len(), &self.rows().collect::<SmallVec<[_; 16]>>());
+            rows.insert_all(rows.field_count(), &self.rows().collect::<SmallVec<[_; 16]>>());
             self.ends.clear();
         }
         self.bytes.clear();
@@ -140,7 +210,7 @@ pub(super) fn update<V: AsRef<[u8]>>(
 #[inline]
 fn find<'a>(rows: &'a Collection, prefix: &[u8]) -> Result<(usize, &'a [u8]), usize> {
     match is_small(rows.len(), rows.bytes()) {
-        true => rows.find_linearly(prefix).ok_or(rows.len()),
+        true => rows.find_linearly(prefix).ok_or_else(|| rows.field_count()),
         false => rows.find(prefix),
     }
 }

@@ -7,6 +7,7 @@
 pub(crate) mod decimal_range;
 pub(super) mod geo;
 pub(super) mod hash;
+pub(super) mod hash_expiry;
 mod hash_rows;
 pub(super) mod holds;
 pub(super) mod hyperloglog;

@@ -1,7 +1,7 @@
 //! Cuts a collection into *pieces*, which are values as applications see them: for backups and
 //! `DUMP`. [`restore`](super::restore) puts them together again.
 
-use coracle_rdb::Value;
+use coracle_rdb::{Timed, Value};
 
 use crate::execute::collections::shared::FieldRows;
 use crate::execute::collections::sorted_set::SortedSet;
@@ -12,6 +12,7 @@ use crate::store::{Collection, Kind};
 const ELEMENTS_MAX: usize = 16_384;
 /// What each string counts beside its bytes, as an argument of a command does.
 const STRING_BYTES: usize = 4;
+const TIME_BYTES: usize = 8;
 
 /// The size of a piece that is being filled.
 #[derive(Debug)]
@@ -47,13 +48,18 @@ pub(crate) fn piece(
     collection: &Collection,
     from: usize,
     bytes_max: usize,
-) -> (Value, Option<usize>) {
+) -> (Timed<Value>, Option<usize>) {
     cut(collection, from, &mut Room::new(ELEMENTS_MAX, bytes_max))
 }
 
 /// As [`piece`], with any limits.
-pub(super) fn cut(collection: &Collection, from: usize, room: &mut Room) -> (Value, Option<usize>) {
-    let (set, mut len) = (SortedSet::of(collection), collection.len());
+pub(super) fn cut(
+    collection: &Collection,
+    from: usize,
+    room: &mut Room,
+) -> (Timed<Value>, Option<usize>) {
+    let (set, mut len) = (SortedSet::of(collection), collection.field_count());
+    let mut field_times = Vec::new();
     let rows = collection.range(from.min(len)..len);
     let split = |row| FieldRows::UNTAGGED.split(row);
     let value = match collection.kind() {
@@ -61,6 +67,16 @@ pub(super) fn cut(collection: &Collection, from: usize, room: &mut Room) -> (Val
         Kind::Set => {
             let members = rows.map(|row| split(row).0).take_while(|&it| room.take([it]));
             Value::Set(members.map(Vec::from).collect())
+        }
+        Kind::Hash if collection.has_field_times() => {
+            let time = &[0; TIME_BYTES][..];
+            let pairs =
+                rows.map(split).take_while(|&(field, value)| room.take([field, value, time]));
+            let pair = |(field, value): (&[u8], &[u8])| {
+                field_times.push(collection.field_time(field).map_or(0, |(at_ms, _)| at_ms));
+                (field.into(), value.into())
+            };
+            Value::Hash(pairs.map(pair).collect())
         }
         Kind::Hash => {
             let pairs = rows.map(split).take_while(|&(field, value)| room.take([field, value]));
@@ -77,8 +93,8 @@ pub(super) fn cut(collection: &Collection, from: usize, room: &mut Room) -> (Val
         }
         Kind::Stream => {
             let (piece, next) = stream::cut(collection, from, room);
-            return (Value::Stream(piece), next);
+            return (Value::Stream(piece).into(), next);
         }
     };
-    (value, Some(from + room.elements).filter(|&next| next < len))
+    (Timed { inner: value, field_times }, Some(from + room.elements).filter(|&next| next < len))
 }

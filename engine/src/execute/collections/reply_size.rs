@@ -33,7 +33,7 @@ fn count(view: &CommandView<'_>, position: usize, rows: &Collection) -> Option<u
         Op::HGet | Op::LIndex | Op::BLPop | Op::BZPop => 1,
         Op::LMove => usize::from(position == 0),
         Op::PopAndHold => usize::from(position.is_multiple_of(2)),
-        Op::HMGet | Op::XClaim => view.arg_count() - 1,
+        Op::HMGet | Op::HGetDel | Op::HGetEx | Op::XClaim => view.arg_count() - 1,
         Op::SMIsMember | Op::ZMScore | Op::GeoPos | Op::GeoHash => 0,
         Op::LMPop | Op::ZMPop => at_most(0),
         // A negative count allows repetitions.

@@ -10,7 +10,7 @@ use crate::command::tiny_limits::effective;
 use crate::execute::REPLY_BYTES_MAX;
 use crate::execute::collections::shared::to_count;
 use crate::execute::collections::sorted_set::SortedSet;
-use crate::execute::collections::stream::count_undelivered;
+use crate::execute::collections::stream::{count_groups, count_undelivered};
 use crate::execute::growth::Growth;
 use crate::execute::work_budget::{CHANGED_MAX, ELEMENT_BYTES, SEARCHED_MAX};
 use crate::store::collection::STRING_WEIGHT;
@@ -90,6 +90,17 @@ pub(in crate::execute) fn fits(
             });
             room.is_some()
         }
+        // They may name one field again and again.
+        Op::HGetDel | Op::HGetEx => {
+            let hash = extent(write.key(), Kind::Hash);
+            let each = ELEMENT_WEIGHT + hash.rows.row_weight_max().max(hash.added_bytes());
+            write.arg_count().saturating_mul(each) <= weight_max
+        }
+        Op::XDelEx | Op::XAckDel => write.arg_count() * (stream().groups() + 1) <= changed_max,
+        Op::XAdd | Op::XTrim => {
+            let (len, groups) = (stream().len() + 1, stream().groups());
+            len < changed_max && len * (groups + 1) < effective(SEARCHED_MAX)
+        }
         _ => false,
     }
 }
@@ -149,6 +160,10 @@ impl Extent<'_> {
             true => self.rows.len(),
             false => count_undelivered(self.rows, group).unwrap_or(0),
         }
+    }
+
+    fn groups(&self) -> usize {
+        count_groups(self.rows) + if self.growth.is_rewound { self.added() } else { 0 }
     }
 
     fn len_of_span(&self, span: &[u8]) -> usize {

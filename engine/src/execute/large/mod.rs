@@ -398,11 +398,11 @@ impl Planner {
     }
 
     /// Makes requests of parts. They go by ascending slot, the order in which locks may be waited
-    /// for, and those of one key keep their order, behind its notes.
+    /// for, and those of one key keep their order, behind all notes in theirs.
     fn cut(&mut self, flags: u8, mut parts: Vec<Change>) {
         let Brief { txn_id, map, member, .. } = &mut self.brief;
         parts.sort_by_cached_key(|it| {
-            (map.bucket_of(it.slot()), !it.is_note(), !it.renames(), it.slot())
+            (map.bucket_of(it.slot()), (!it.is_note()).then(|| (!it.renames(), it.slot())))
         });
         let flags = flags | (u8::from(parts.iter().any(Change::is_note)) * NOTED);
         if let Some(first) = parts.first().filter(|_| self.piece_counts.is_empty()) {

@@ -212,6 +212,8 @@ impl Bucket {
             self.live.add(key.len(), &located);
         }
         let expiring = (to != 0).then(|| SmallVec::<[u8; 64]>::from_slice(key));
+        let first_time = item.first_field_time();
+        let timed_hash = (first_time != 0).then(|| Box::from(key));
         let is_dirty = item.value().is_dirty();
         if is_dirty {
             self.dirty.insert(key.into());
@@ -219,9 +221,12 @@ impl Bucket {
         self.absences.end(key, &self.hasher);
         self.changes.inserting(&item, || keys.slots[place.1].find(self.hasher.hash_one(key), key));
         let old = keys.slots[place.1].insert(item, &self.hasher);
-        match &old {
-            Some(old) => {
-                let digest = keys.forget(old, of_key, to);
+        let digest = old.as_ref().map(|old| keys.forget(old, of_key, to));
+        if let Some(key) = timed_hash {
+            keys.field_expiry.add(key, first_time);
+        }
+        match old.as_ref().zip(digest) {
+            Some((old, digest)) => {
                 self.save(place, old);
                 self.forget(old, digest);
                 if old.value().is_dirty() && !is_dirty {
@@ -336,11 +341,13 @@ impl Bucket {
         f: impl FnOnce(&mut Item, &mut Garbage) -> R,
     ) -> Option<R> {
         let place = self.place(slot, key)?;
-        let DatabaseKeys { slots, expiry, share, .. } = self.databases.get_mut(place.0)?;
+        let DatabaseKeys { slots, expiry, field_expiry, share, .. } =
+            self.databases.get_mut(place.0)?;
         let item = slots[place.1].find_mut(self.hasher.hash_one(key), key)?;
         let seen = self.views.iter().any(|view| view.lacks(item, place)).then(|| item.clone());
         let (totals, live) = (&mut self.totals, &mut self.live);
         let (from, was_dirty) = (item.expires_at, item.value().is_dirty());
+        let first_time = item.first_field_time();
         totals.subtract(item);
         let of_key = KeyDigest::of(key);
         let before = of_key.with(item, from);
@@ -366,6 +373,7 @@ impl Bucket {
         }
         self.digest = self.digest.wrapping_sub(before).wrapping_add(after);
         expiry.change(key, from, to);
+        field_expiry.change(key, first_time, item.first_field_time());
         if let Some(old) = seen {
             // Where its value is may change without a new version, and any location will do.
             let is_other = item.version != old.version || item.value().is_missing();
@@ -430,6 +438,11 @@ impl Bucket {
             let first = Some(expiry.first_due(clock)?);
             first.filter(is_free).or_else(|| expiry.all_due(clock).find(is_free))
         })
+    }
+
+    /// The keys of the hashes with fields that are due.
+    pub(crate) fn hashes_due(&self, clock: LogClock) -> impl Iterator<Item = &[u8]> {
+        self.databases.iter().flat_map(move |keys| keys.field_expiry.all_due(clock))
     }
 
     /// Adds what `other` holds beyond this: only a planted bug does that.
@@ -540,7 +553,7 @@ impl Bucket {
         }
         let slots = Arc::new(keys.slots);
         self.views.iter_mut().for_each(|view| view.keep_flushed(database, &slots));
-        drops.defer(slots, keys.expiry, share.totals.memory);
+        drops.defer(slots, [keys.expiry, keys.field_expiry], share.totals.memory);
     }
 
     /// The sums over all items.

@@ -8,6 +8,7 @@
 
 mod editor;
 mod encoding;
+pub(crate) mod field_times;
 mod garbage;
 mod kind;
 mod leaf;

@@ -37,6 +37,7 @@ pub(super) enum Root {
 #[repr(Rust, packed)]
 pub(super) struct Head {
     pub(super) kind: Kind,
+    pub(super) has_field_times: bool,
     pub(super) row_weight_max: u32,
 }
 

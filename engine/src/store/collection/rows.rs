@@ -4,6 +4,7 @@ use std::fmt;
 use std::ops::Range;
 
 use crate::store::collection::encoding::take_row;
+use crate::store::collection::field_times::is_time_row;
 use crate::store::collection::kind::Kind;
 use crate::store::collection::leaf::Packed;
 use crate::store::collection::root::{Head, Root};
@@ -39,7 +40,7 @@ impl Eq for Collection {}
 
 impl Collection {
     pub(crate) const fn new(kind: Kind) -> Self {
-        Self { root: Root::empty(Head { kind, row_weight_max: 0 }) }
+        Self { root: Root::empty(Head { kind, has_field_times: false, row_weight_max: 0 }) }
     }
 
     /// Moves the leaf with this rank to a new allocation. Returns where the next leaf begins.
@@ -73,6 +74,12 @@ impl Collection {
 
     pub(crate) const fn kind(&self) -> Kind {
         self.root.head().kind
+    }
+
+    /// Whether it is a hash with [times](super::field_times).
+    #[inline]
+    pub(crate) const fn has_field_times(&self) -> bool {
+        self.root.head().has_field_times
     }
 
     /// The number of rows.
@@ -176,7 +183,14 @@ impl Collection {
             let weight = if head.kind == Kind::Stream { entry_weight(row) } else { row.len() };
             head.row_weight_max = head.row_weight_max.max(weight as u32);
         }
+        let may_have_times = head.kind == Kind::Hash
+            && (head.has_field_times || rows.last().is_some_and(|row| is_time_row(row)));
         self.root.splice(ranks, rows, change);
+        if may_have_times {
+            let has_times =
+                self.len().checked_sub(1).is_some_and(|last| is_time_row(self.row(last)));
+            self.root.head_mut().has_field_times = has_times;
+        }
     }
 
     fn locate(&self, rank: usize) -> (Packed<'_>, usize) {

@@ -27,7 +27,7 @@ const ERROR: &str = "-ERR";
 const READS: &[&str] = &[
     "TYPE", "HGET", "HMGET", "HLEN", "HGETALL", "LLEN", "LINDEX", "LRANGE", "SISMEMBER", "SCARD",
     "SMEMBERS", "SRANDMEMBER", "SINTER", "SUNION", "SDIFF", "ZSCORE", "ZRANK", "ZCARD", "ZCOUNT",
-    "ZRANGE", "XLEN", "XRANGE", "XREVRANGE", "XPENDING", "XREAD",
+    "ZRANGE", "XLEN", "XRANGE", "XREVRANGE", "XPENDING", "XREAD", "HPTTL",
     // No client sends these. They stand for what a backup shows.
     "GONE", "XSTATE",
 ];
@@ -77,6 +77,7 @@ impl Call {
         match self.name() {
             "HGETALL" => reply.as_chunks_mut::<2>().0.sort(),
             "SMEMBERS" | "SPOP" | "SRANDMEMBER" | "SINTER" | "SUNION" | "SDIFF" => reply.sort(),
+            "HPTTL" => reply = reply.iter().map(|it| hash::time_word(it).to_owned()).collect(),
             "XSTATE" if self.words.len() > 2 => reply.retain(|word| !is_id(word)),
             _ => {}
         }
@@ -170,6 +171,19 @@ impl State {
             _ => list::execute(&mut self, &words),
         };
         vec![(answer(reply), self)]
+    }
+
+    /// The states after one field of a key has expired, for each that can.
+    pub(super) fn field_expirations(&self, key: Key) -> Vec<Self> {
+        let Some((Content::Collection(found), ttl)) = &self.0[key] else { return Vec::new() };
+        let Collection::Hash(hash) = &**found else { return Vec::new() };
+        let with = |rest: hash::Hash| {
+            let mut next = self.clone();
+            let content = (!rest.is_empty()).then(|| Rc::new(Collection::Hash(rest)));
+            next.0[key] = content.map(|it| (Content::Collection(it), *ttl));
+            next
+        };
+        hash::expirations(hash).map(with).collect()
     }
 
     /// The commands for keys of any type.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use coracle_engine::Reply;
 use coracle_engine::backup::{Content, EntryId, Lost, Pages, ShardClock, ViewHead, Words};
 use coracle_rdb::Value;
-use coracle_rdb::payload::decode_body;
+use coracle_rdb::payload::decode_timed_body;
 
 /// The copies of all buckets, by their first slots.
 pub(super) type Parts = BTreeMap<u16, Part>;
@@ -98,9 +98,9 @@ impl Pass {
                 }
                 Content::String(bytes) => (whole(vec![Value::String(bytes.to_vec())]), true, true),
                 Content::Piece { body, is_first, is_last } => {
-                    let piece = decode_body(body, usize::MAX)
+                    let piece = decode_timed_body(body, usize::MAX)
                         .map_err(|error| Stop::Wrong(format!("{entry:?}: {error}")))?;
-                    (whole(vec![piece]), is_first, is_last)
+                    (whole(vec![piece.inner]), is_first, is_last)
                 }
             };
             let before = std::mem::replace(&mut self.unfinished, (!is_last).then_some(entry.id));

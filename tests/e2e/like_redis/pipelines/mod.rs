@@ -4,7 +4,7 @@
 mod bursts;
 mod mix;
 
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 use std::ops::Range;
 use std::sync::LazyLock;
 
@@ -65,7 +65,7 @@ fn compare(test: &str, options: &Options, kind: Databases, usual: Range<u64>) {
         wait_until("all features work", || node.configuration().level == FeatureLevel::NEWEST);
     }
     let payloads = payloads_of(&redis);
-    let (mut compared, mut differences) = (BTreeSet::new(), Vec::new());
+    let (mut compared, mut differences) = (HashSet::new(), Vec::new());
     for seed in seeds(usual).take(SEED_COUNT_MAX) {
         let mut generator = Generator::new(seed, &payloads);
         let keys = &KEYS[..generator.pick(&[21, 70, KEYS.len()])];

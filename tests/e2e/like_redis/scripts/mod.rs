@@ -4,7 +4,7 @@
 mod load;
 mod pieces;
 
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 use std::ops::Range;
 
 use coracle_control::FeatureLevel;
@@ -49,7 +49,7 @@ fn compare(test: &str, kind: Databases, usual: Range<u64>) {
 #[expect(clippy::print_stderr, reason = "it names the seed if a reply never comes")]
 fn run(seed: u64, cluster: &Cluster, redis: &Redis, kind: Databases) -> usize {
     let mut load = Load::new(seed);
-    let (count, mut compared) = (cluster.nodes.len(), BTreeSet::new());
+    let (count, mut compared) = (cluster.nodes.len(), HashSet::new());
     for turn in 0..count {
         let node = &cluster.nodes[(seed as usize + turn) % count];
         let (servers, protocol) = ((node.ports.plain, redis), 2 + turn as u64 % 2);

@@ -5,16 +5,16 @@
 //! about rows is checked here, before the first change.
 
 use coracle_rdb::payload::{self, Part};
-use coracle_rdb::{Error, Value};
+use coracle_rdb::{Error, Timed, Unsupported, Value};
 
 use crate::command::encoding::{EncodedArgs, Header, Op};
 use crate::command::error::CommandError;
-use crate::command::flags::restore::{KIND, REPLACE};
+use crate::command::flags::restore::{FIELD_TIMES, KIND, REPLACE};
 use crate::command::flags::{IF_ABSENT, ORDERED};
 use crate::command::span::Score;
 use crate::command::tiny_limits::effective;
 use crate::command::{
-    COMMAND_BYTES_MAX, KEY_BYTES_MAX, REQUEST_BYTES_MAX, ROW_BYTES_MAX, elements,
+    COMMAND_BYTES_MAX, FIELD_TIME_MS_MAX, KEY_BYTES_MAX, REQUEST_BYTES_MAX, ROW_BYTES_MAX, elements,
 };
 use crate::execute::collections::pieces::{Room, cut};
 use crate::execute::collections::shared::{FieldRows, to_count};
@@ -48,7 +48,7 @@ pub(in crate::execute) fn dump(
     budget.hold(collection.bytes() + ELEMENT_BYTES * collection.len())?;
     budget.allocate(collection.packed_bytes())?;
     let (value, _) = cut(collection, 0, &mut Room::new(usize::MAX, usize::MAX));
-    Ok(Reply::Bulk(payload::encode(&value)))
+    Ok(Reply::Bulk(payload::encode_timed(&value, &value.field_times)))
 }
 
 /// The reply of `DUMP`, if one log entry can restore it.
@@ -58,7 +58,7 @@ fn dump_within_entry(collection: &Collection, budget: &WorkBudget) -> Result<Rep
     let (value, next) = cut(collection, 0, &mut room);
     budget.search_many(room.elements, room.bytes)?;
     let is_whole = next.is_none() && room.bytes <= effective(DUMP_BYTES_MAX);
-    match is_whole.then(|| payload::encode(&value)) {
+    match is_whole.then(|| payload::encode_timed(&value, &value.field_times)) {
         Some(payload) if payload.len() <= effective(DUMP_BYTES_MAX) => {
             budget.element(Reply::Bulk(payload))
         }
@@ -130,11 +130,15 @@ pub(in crate::execute) fn restore_large(
         Allowance::Large(_) => decode_large(keys, payload),
     };
     match elements::encode(value?) {
+        Ok((kind, _)) if kind & !flags & FIELD_TIMES != 0 => {
+            let what = Unsupported::FieldExpiry;
+            Err(CommandError::limit(format!("{what} needs feature level 7; finish the upgrade")))?
+        }
         Ok((kind, elements)) => {
             let header = Header::new(Op::Restore, SlotId::of_key(key), WallMillis(0));
             let command = elements::command(header, &[], &elements)?;
             drop(elements);
-            restore(keys, key, flags | kind, expiry, command.view().args())
+            restore(keys, key, flags & !FIELD_TIMES | kind, expiry, command.view().args())
         }
         Err(bytes) => restoring(keys, key, |keys| {
             keys.set_string(key, Argument { position: 0, bytes: &bytes }, 0)?;
@@ -147,7 +151,7 @@ pub(in crate::execute) fn restore_large(
 }
 
 /// Counts the memory as it is taken: a short payload may expand to any size.
-fn decode_large(keys: &Keys<'_>, payload: &[u8]) -> Result<Value, CommandError> {
+fn decode_large(keys: &Keys<'_>, payload: &[u8]) -> Result<Timed<Value>, CommandError> {
     let (budget, mut total, mut refusal) = (keys.budget(), 0, None);
     let mut count = |part| match part {
         Part::String(len) => long_string::check_len(keys, len).and_then(|()| budget.hold(len)),
@@ -167,7 +171,7 @@ fn decode_large(keys: &Keys<'_>, payload: &[u8]) -> Result<Value, CommandError> 
         }
     };
     let admit = &mut |part| count(part).map_err(|error| refusal = Some(error)).is_ok();
-    payload::decode_admitted(payload, COMMAND_BYTES_MAX, admit).map_err(|error| match error {
+    payload::decode_timed_admitted(payload, COMMAND_BYTES_MAX, admit).map_err(|error| match error {
         Error::TooLarge => refusal.unwrap_or(CommandError::ElementTooLong),
         other => other.into(),
     })
@@ -235,10 +239,12 @@ fn add(
 ) -> Result<(), CommandError> {
     budget.search_many(args.len(), args.clone().map(<[u8]>::len).sum())?;
     let kind = rows.kind();
+    let has_times = kind == Kind::Hash && flags & FIELD_TIMES != 0;
+    let width = if has_times { 3 } else { 2 };
     match kind {
         Kind::Stream => return stream::restore(rows, position, args, budget),
         Kind::List | Kind::Set => budget.change(args.len())?,
-        _ if args.len().is_multiple_of(2) => budget.change(args.len() / 2)?,
+        _ if args.len().is_multiple_of(width) => budget.change(args.len() / width)?,
         _ => return Err(CommandError::BadPayload),
     }
     if kind == Kind::List {
@@ -246,8 +252,17 @@ fn add(
         rows.insert_all(rows.len(), &new);
         return Ok(());
     }
-    let pair = || args.next().zip(if kind == Kind::Set { Some(&[][..]) } else { args.next() });
-    let mut pairs = Vec::from_iter(std::iter::from_fn(pair));
+    let (mut pairs, mut times) = (Vec::with_capacity(args.len() / width), Vec::new());
+    while let Some(field) = args.next() {
+        pairs.push((field, if kind == Kind::Set { &[] } else { args.next().unwrap_or_default() }));
+        if has_times {
+            let at_ms = args.next().and_then(|it| it.try_into().ok()).map(u64::from_be_bytes);
+            let at_ms = at_ms.filter(|&it| it <= FIELD_TIME_MS_MAX);
+            times.push((field, at_ms.ok_or(CommandError::BadPayload)?));
+        } else if rows.has_field_times() {
+            times.push((field, 0));
+        }
+    }
     let may_be_small = kind == Kind::Hash && hash_rows::is_small(pairs.len(), 0);
     let in_order = (may_be_small && flags & ORDERED != 0).then(|| pairs.clone());
     pairs.sort_unstable_by_key(|&(field, _)| field);
@@ -262,6 +277,13 @@ fn add(
         put_fields(rows, &pairs, ORDERED);
     } else {
         put_fields(rows, &pairs, 0);
+    }
+    for (field, at_ms) in times {
+        match at_ms {
+            _ if rows.field_time(field).map_or(0, |it| it.0) == at_ms => {}
+            0 => _ = hash_rows::clear_time(rows, field),
+            _ => hash_rows::set_time(rows, field, at_ms),
+        }
     }
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! Collections that are cut into pieces and put together again, and payloads that no server makes.
 
 use coracle_rdb::{
-    Consumer, Group, Pending, Stream, StreamEntry, StreamHead, StreamId, Value, payload,
+    Consumer, Group, Pending, Stream, StreamEntry, StreamHead, StreamId, Timed, Value, payload,
 };
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
@@ -65,7 +65,7 @@ fn pieces(shard: &Shard, bytes_max: usize) -> Vec<(usize, Value)> {
     let (mut pieces, mut position, mut next) = (Vec::new(), 0, Some(0));
     while let Some((from, collection)) = next.zip(shard.collection(b"k")) {
         let value;
-        (value, next) = piece(collection, from, bytes_max);
+        (Timed { inner: value, .. }, next) = piece(collection, from, bytes_max);
         assert!(next.is_none_or(|next| next > from), "{next:?} after {from}");
         let len = match &value {
             Value::String(_) => panic!("a string"),
@@ -324,7 +324,6 @@ fn payloads_that_cannot_be_read_are_refused_with_their_reason() {
         (sealed(b"\x02\x01\x01a", 999), "DUMP payload version or checksum are wrong"),
         (sealed(b"\x02\x02\x01a", 6), "Bad data format"),
         (sealed(b"\x00\xC3\x02\x80\x7F\x00\x00\x00\x00a", 6), "exceeds maximum"),
-        (sealed(b"\x18\0\0\0\0\0\x10\0\0\x01\x01\x01f\x01v", 12), "support expiry of hash fields"),
         (sealed(b"\x07\x81\x45\xE2\x52\x38\xDF\x91\x2C\x03\0", 9), "module type ReJSON-RL"),
     ];
     for (payload, want) in cases {

@@ -1,16 +1,18 @@
 //! Handlers of the commands on the entries of one stream.
 
 use super::edit::{StreamEditor, edit};
+use super::references::{References, Removals};
 use super::rows::{Entry, Head};
 use super::view::{ALL, Stream};
 use super::{at_most, list};
 use crate::command::encoding::EncodedArgs;
 use crate::command::error::CommandError;
-use crate::command::flags::stream::{MAX_LEN, MIN_ID, ONLY_EXISTING, REVERSE};
+use crate::command::flags::stream::{ACKED, DEL_REF, MAX_LEN, MIN_ID, ONLY_EXISTING, REVERSE};
 use crate::command::parse_integer;
 use crate::command::stream_id::{NewId, StreamId};
 use crate::execute::keys::Keys;
 use crate::execute::stop::CommandResult;
+use crate::execute::work_budget::WorkBudget;
 use crate::{EventName, Reply};
 
 pub(in crate::execute) fn add(
@@ -28,9 +30,10 @@ pub(in crate::execute) fn add(
     }
     let id = choose_id(NewId::parse(id)?, stream.head().last_id, keys.now().wall())?;
     keys.budget().change(1)?;
+    let chosen = keep.choose(stream, Some(id), (flags, limit), keys.budget())?;
     let trimmed = edit(keys, key, |stream| {
         stream.append(id, strings);
-        keep.trim(stream, limit)
+        keep.trim(stream, limit, chosen)
     })?;
     if trimmed > 0 {
         keys.notify(EventName::XTrim, key);
@@ -61,7 +64,12 @@ pub(in crate::execute) fn trim(
 ) -> CommandResult {
     let keep = Keep::parse(flags, threshold)?;
     keys.budget().change(1)?;
-    edit(keys, key, |stream| Reply::count(keep.trim(stream, limit)))
+    // A further lookup would count as work, which is a part of the log format.
+    let chosen = match flags & (DEL_REF | ACKED) {
+        0 => None,
+        _ => keep.choose(Stream::of(keys, key)?, None, (flags, limit), keys.budget())?,
+    };
+    edit(keys, key, |stream| Reply::count(keep.trim(stream, limit, chosen)))
 }
 
 /// The entries that trimming leaves.
@@ -83,8 +91,39 @@ impl Keep {
         })
     }
 
-    /// Removes the other entries, but at most `limit` unless that is 0. Returns how many.
-    fn trim(self, stream: &mut StreamEditor<'_, '_>, limit: i64) -> usize {
+    /// What trimming removes after the entry `added`, if that depends on the consumer groups.
+    #[inline]
+    fn choose(
+        self,
+        stream: Stream<'_>,
+        added: Option<StreamId>,
+        (flags, limit): (u8, i64),
+        budget: &WorkBudget,
+    ) -> Result<Option<Removals>, CommandError> {
+        let Some(references) = References::of(stream, flags) else { return Ok(None) };
+        let len = stream.len() + usize::from(added.is_some());
+        let (excess, least_kept) = match self {
+            Self::All => return Ok(None),
+            Self::Newest(count) => (len.saturating_sub(count), None),
+            Self::From(id) => (len, Some(id)),
+        };
+        let count = if limit == 0 { excess } else { excess.min(at_most(limit)) };
+        let ids = stream.entries(ALL).map(|entry| entry.id).chain(added);
+        let candidates = ids.take_while(|&id| least_kept.is_none_or(|least| id < least));
+        references.choose(stream, candidates, count, budget).map(Some)
+    }
+
+    /// Removes the `chosen` entries, or else all others, but at most `limit` unless that is 0.
+    /// Returns how many.
+    fn trim(
+        self,
+        stream: &mut StreamEditor<'_, '_>,
+        limit: i64,
+        chosen: Option<Removals>,
+    ) -> usize {
+        if let Some(removals) = chosen {
+            return removals.apply(stream);
+        }
         let kept = match self {
             Self::All => return 0,
             Self::Newest(count) => count,

@@ -12,6 +12,7 @@ mod lag;
 mod page;
 mod pieces;
 mod read;
+mod references;
 mod restore;
 mod rows;
 mod view;
@@ -25,6 +26,7 @@ pub(in crate::execute) use groups::{ack, group, pending};
 pub(in crate::execute) use info::info;
 pub(super) use pieces::cut;
 pub(in crate::execute) use read::{count_after, count_undelivered, read, read_group};
+pub(in crate::execute) use references::{ack_del, count_groups, del_ex};
 pub(super) use restore::restore;
 
 use crate::Reply;

@@ -1,0 +1,26 @@
+//! What a leader keeps of its sweeps of due fields, see `field_expiry`.
+
+use std::collections::BTreeMap;
+
+use coracle_raft::LogPosition;
+
+/// The sweeps that this leader has appended.
+#[derive(Debug, Default)]
+pub(super) struct Sweeps {
+    /// The last one of each key, unless it is applied.
+    pub(super) pending: BTreeMap<Box<[u8]>, Sweep>,
+    /// `pending` has none up to here.
+    pub(super) pruned_at: LogPosition,
+    /// The last one in the background.
+    pub(super) background: LogPosition,
+    /// That has left fields that are due.
+    pub(super) is_behind: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Sweep {
+    pub(super) position: LogPosition,
+    pub(super) time_ms: u64,
+    /// It leaves no field whose time is not after that.
+    pub(super) is_whole: bool,
+}

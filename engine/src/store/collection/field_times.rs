@@ -1,0 +1,83 @@
+//! The rows in which a hash has the expiry times of its fields (`docs/internals/collections.md`).
+//!
+//! An expiring field has two of them, behind the rows of all fields: one is found by the field, the
+//! other by the time. Times are Unix milliseconds. A field exists until a log entry removes it,
+//! whatever its time is.
+
+use std::ops::Range;
+
+use smallvec::SmallVec;
+
+use crate::store::collection::encoding::put_number;
+use crate::store::collection::rows::Collection;
+
+/// The row of a field that began like this would be longer than any command.
+const PREFIX: [u8; 8] = [0xFF; 8];
+const BY_FIELD: u8 = 0;
+const BY_TIME: u8 = 1;
+
+/// A row that is being put together.
+pub(crate) type TimeRow = SmallVec<[u8; 128]>;
+
+#[inline]
+pub(crate) fn is_time_row(row: &[u8]) -> bool {
+    row.first_chunk() == Some(&PREFIX)
+}
+
+/// The row that is found by a field, without the time at its end.
+pub(crate) fn by_field(field: &[u8]) -> TimeRow {
+    let mut row = TimeRow::from_slice(&PREFIX);
+    row.push(BY_FIELD);
+    put_number(field.len(), &mut row);
+    row.extend_from_slice(field);
+    row
+}
+
+/// The row that is found by a time.
+pub(crate) fn by_time(at_ms: u64, field: &[u8]) -> TimeRow {
+    let mut row = TimeRow::from_slice(&PREFIX);
+    row.push(BY_TIME);
+    row.extend_from_slice(&at_ms.to_be_bytes());
+    row.extend_from_slice(field);
+    row
+}
+
+/// The time and the field of a row [`by_time`]; `None` for any other row of a hash.
+pub(crate) fn split_by_time(row: &[u8]) -> Option<(u64, &[u8])> {
+    let (at_ms, field) =
+        row.strip_prefix(&PREFIX)?.strip_prefix(&[BY_TIME])?.split_first_chunk()?;
+    Some((u64::from_be_bytes(*at_ms), field))
+}
+
+/// The fields of a small hash are not sorted, but all come before these rows, so searches work.
+impl Collection {
+    /// The number of fields of a hash. Their rows are the first.
+    #[inline]
+    pub(crate) fn field_count(&self) -> usize {
+        if self.has_field_times() { self.rank_of(&PREFIX) } else { self.len() }
+    }
+
+    /// The time of a field, and the rank of its row [`by_field`].
+    pub(crate) fn field_time(&self, field: &[u8]) -> Option<(u64, usize)> {
+        let (rank, row) = self.has_field_times().then(|| self.find(&by_field(field)).ok())??;
+        Some((u64::from_be_bytes(*row.last_chunk()?), rank))
+    }
+
+    /// The earliest time of a field; 0 if none has any.
+    #[inline]
+    pub(crate) fn first_field_time(&self) -> u64 {
+        if self.has_field_times() { self.search_first_time() } else { 0 }
+    }
+
+    /// The ranks of the rows [`by_time`] of the fields whose time is not after `now_ms`.
+    pub(crate) fn due_fields(&self, now_ms: u64) -> Range<usize> {
+        let rank = |at_ms| self.rank_of(&by_time(at_ms, &[]));
+        if self.has_field_times() { rank(0)..rank(now_ms.saturating_add(1)) } else { 0..0 }
+    }
+
+    #[inline(never)]
+    fn search_first_time(&self) -> u64 {
+        let first = self.root.search(&by_time(0, &[])).1;
+        first.and_then(split_by_time).map_or(0, |(at_ms, _)| at_ms)
+    }
+}
