@@ -1,6 +1,9 @@
 //! Conversion between replies and Lua values (Redis, "Lua API reference", "Data type conversion"),
 //! in the protocol that a script has chosen with `redis.setresp`.
 
+use std::ffi::CStr;
+use std::fmt::Display;
+
 use coracle_engine::Reply;
 use coracle_engine::command::format_double;
 
@@ -8,9 +11,7 @@ use crate::bridge::{Stack, Table, Value};
 use crate::budget::{Budget, REPLY_DEPTH_MAX, Stopped};
 use crate::error::Result;
 use crate::kept::Name;
-use crate::library::SCRIPT_NAME;
 use crate::run::Run;
-use crate::source::Sha;
 
 /// A log line, and the text of an uncaught error, are cut to this length.
 pub(crate) const TEXT_BYTES_MAX: usize = 1024;
@@ -190,9 +191,20 @@ impl Reader<'_> {
 pub(crate) fn error_reply(
     stack: &Stack<'_>,
     error: Value<'_>,
-    sha: Sha,
+    script: &dyn Display,
+    chunk: &CStr,
     line: Option<usize>,
 ) -> Result<Reply> {
+    let (text, chunk) = (cut(&error_text(stack, error)?), chunk.to_string_lossy());
+    Ok(Reply::Error(match line {
+        Some(line) => format!("{text} script: {script}, on {chunk}:{line}."),
+        // After `return f()` of a Lua function, Lua has no frame of the script any more.
+        None => format!("{text} script: {script}, on {chunk}."),
+    }))
+}
+
+/// What an error says, with its code.
+pub(crate) fn error_text(stack: &Stack<'_>, error: Value<'_>) -> Result<String> {
     let text_of = |value: Value<'_>| -> Result<_> {
         Ok(stack.to_text(value)?.map(|text| String::from_utf8_lossy(&text).into_owned()))
     };
@@ -207,12 +219,7 @@ pub(crate) fn error_reply(
     if let Some((_, rest)) = text.strip_prefix("ERR sandbox:").and_then(|at| at.split_once(' ')) {
         text = format!("ERR {rest}");
     }
-    let (text, name) = (cut(&text), SCRIPT_NAME.to_string_lossy());
-    Ok(Reply::Error(match line {
-        Some(line) => format!("{text} script: {sha}, on {name}:{line}."),
-        // After `return f()` of a Lua function, Lua has no frame of the script any more.
-        None => format!("{text} script: {sha}, on {name}."),
-    }))
+    Ok(text)
 }
 
 pub(crate) fn cut(text: &str) -> String {

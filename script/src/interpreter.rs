@@ -3,7 +3,7 @@
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use coracle_engine::Reply;
 
@@ -11,6 +11,7 @@ use crate::bridge::Dump;
 use crate::budget::{Budget, CpuClock, ENDED_FOR_HOST, Limits, REPLY_BYTES_MAX, Stopped};
 use crate::convert::cut;
 use crate::error::{self, Cause, NO_MEMORY};
+use crate::functions::{Function, Registered};
 use crate::machine::{COMPILED_EACH_BYTES, Machine};
 use crate::source::Sha;
 
@@ -18,6 +19,10 @@ use crate::source::Sha;
 pub const LOG_LINES_MAX: usize = 16;
 /// Limit of the source text of cached compiled scripts; beyond it the Lua state is recreated.
 const COMPILED_BYTES_MAX: usize = 2 << 20;
+/// The same for the memory that libraries keep.
+const LIBRARIES_BYTES_MAX: usize = 16 << 20;
+/// The time limit of a library's top level at `FUNCTION LOAD`, as in Redis.
+const TOP_LEVEL_TIME: Duration = Duration::from_millis(500);
 /// A run that leaves more garbage than this is followed by a full collection.
 const GARBAGE_BYTES_MAX: usize = 1 << 20;
 
@@ -64,7 +69,7 @@ pub trait Host {
 /// One run of a script.
 #[derive(Clone, Copy, Debug)]
 pub struct Call<'a> {
-    /// The script, which [`Flags::of`](crate::Flags::of) has accepted.
+    /// The script, which [`Flags::of`](crate::Flags::of) has accepted, or the function's library.
     pub body: &'a [u8],
     /// `KEYS`.
     pub keys: &'a [&'a [u8]],
@@ -74,13 +79,14 @@ pub struct Call<'a> {
     pub started: Instant,
 }
 
-/// A script that one interpreter has compiled for another. Lua does not verify bytecode, so only
-/// [`Interpreter::bytecode`] makes this, and it never leaves the process.
+/// A script or library that one interpreter has compiled for another. Lua does not verify bytecode,
+/// so only an [`Interpreter`] makes this, and it never leaves the process.
 #[derive(Debug)]
 pub struct Bytecode {
     sha: Sha,
     dump: Dump,
     uses_counts: bool,
+    is_library: bool,
 }
 
 impl Bytecode {
@@ -128,7 +134,7 @@ impl Interpreter {
         let sha = Sha::of(body);
         self.with_machine(Instant::now(), |machine| {
             let (dump, uses_counts) = machine.dump(sha, body)?;
-            Ok(Bytecode { sha, dump, uses_counts })
+            Ok(Bytecode { sha, dump, uses_counts, is_library: false })
         })
     }
 
@@ -137,10 +143,11 @@ impl Interpreter {
         self.machine.as_ref().is_some_and(|machine| machine.is_compiled(sha))
     }
 
-    /// Takes a compiled script. It may be forgotten after any run that is stopped.
+    /// Takes a compiled script or library. It may be forgotten after any run that is stopped.
     pub fn load(&mut self, bytecode: &Bytecode) -> Result<(), Stopped> {
-        let Bytecode { sha, dump, uses_counts } = bytecode;
-        self.with_machine(Instant::now(), |machine| machine.load(*sha, dump, *uses_counts))
+        let Bytecode { sha, dump, uses_counts, is_library } = bytecode;
+        let load = if *is_library { Machine::load_library } else { Machine::load };
+        self.with_machine(Instant::now(), |machine| load(machine, *sha, dump, *uses_counts))
     }
 
     /// Changes the limits of Lua's heap and of the reply, for all later runs.
@@ -182,6 +189,62 @@ impl Interpreter {
         })
     }
 
+    /// Runs the top level of a library that [`library_name`](crate::library_name) has accepted, and
+    /// returns its functions. The host only logs. The error is the reply to `FUNCTION LOAD`.
+    pub fn describe(
+        &mut self,
+        sha: Sha,
+        source: &[u8],
+        host: &mut dyn Host,
+    ) -> Result<Vec<Registered>, Reply> {
+        let limits = self.limits;
+        let compiled = self.with_machine(Instant::now(), |it| it.compile_library(sha, source));
+        self.limits.time = limits.time.min(TOP_LEVEL_TIME);
+        let described = compiled
+            .and_then(|()| self.with_machine(Instant::now(), |it| it.describe(sha, source, host)));
+        self.limits = limits;
+        Err(Reply::Error(match described {
+            Ok(functions) if functions.is_empty() => "ERR No functions registered".to_owned(),
+            Ok(functions) => return Ok(functions),
+            Err(Stopped::Syntax(text)) => format!("ERR Error compiling function: {text}"),
+            Err(Stopped::Failed(text)) => format!("ERR Error registering functions: {text}"),
+            Err(Stopped::Time(_)) => {
+                "ERR Error registering functions: ERR FUNCTION LOAD timeout".to_owned()
+            }
+            Err(why) => return Err(why.reply()),
+        }))
+    }
+
+    /// [`Interpreter::bytecode`] for a library with the digest `sha`.
+    pub fn library_bytecode(&mut self, sha: Sha, source: &[u8]) -> Result<Bytecode, Stopped> {
+        self.with_machine(Instant::now(), |machine| {
+            let (dump, uses_counts) = machine.dump_library(sha, source)?;
+            Ok(Bytecode { sha, dump, uses_counts, is_library: true })
+        })
+    }
+
+    /// Whether [`Interpreter::call`] would not have to compile this library.
+    pub fn has_library(&self, sha: Sha) -> bool {
+        self.machine.as_ref().is_some_and(|machine| machine.has_library(sha))
+    }
+
+    /// As [`Interpreter::run`], for a function that [`Interpreter::describe`] has returned. One
+    /// that leaves a variable of its library changed is stopped.
+    pub fn call(
+        &mut self,
+        function: Function<'_>,
+        call: Call<'_>,
+        host: &mut dyn Host,
+    ) -> Result<Reply, Stopped> {
+        self.with_machine(call.started, |machine| {
+            let result = machine.call_function(function, call, host);
+            if machine.budget.patience.get() == Some(0) {
+                host.interrupt();
+            }
+            result
+        })
+    }
+
     fn with_machine<T>(
         &mut self,
         started: Instant,
@@ -213,7 +276,9 @@ impl Interpreter {
                 Cause::OnStack => unreachable!("no error outlives the stack that it is on"),
             },
         };
-        if machine.compiled_bytes <= COMPILED_BYTES_MAX {
+        if machine.compiled_bytes <= COMPILED_BYTES_MAX
+            && machine.libraries.bytes <= LIBRARIES_BYTES_MAX
+        {
             if machine.state.heap().used() > before + GARBAGE_BYTES_MAX {
                 machine.collect();
             }

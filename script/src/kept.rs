@@ -13,8 +13,13 @@ pub(crate) const NOTE_LINE: c_int = 2;
 pub(crate) const GLOBALS: c_int = 3;
 /// An empty table, the globals of every script but the current one.
 pub(crate) const NO_GLOBALS: c_int = 4;
-const FIRST_NAME: c_int = 5;
-/// The compiled scripts follow each other from here on.
+/// The result of `sandbox.lua`.
+pub(crate) const SANDBOX: c_int = 5;
+/// The results of `functions.lua`.
+pub(crate) const RUN_TOP_LEVEL: c_int = 6;
+pub(crate) const RENEW_GLOBALS: c_int = 7;
+const FIRST_NAME: c_int = 8;
+/// The compiled scripts and libraries follow each other from here on.
 pub(crate) const FIRST_SCRIPT: c_int = FIRST_NAME + NAMES.len() as c_int;
 
 /// The name of a field. Lua would otherwise hash and allocate it again and again.

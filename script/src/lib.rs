@@ -1,9 +1,9 @@
-//! Internal to the `coracle` binary: a sandbox for the Lua 5.1 scripts of Redis clients.
+//! Internal to the `coracle` binary: a sandbox for the Lua 5.1 code of Redis clients.
 //!
-//! It follows Redis, "Scripting with Lua" and "Lua API reference".
+//! It follows Redis, "Scripting with Lua", "Redis functions" and "Lua API reference".
 //!
-//! In: a script with its keys and arguments, and a [`Host`] that executes its commands. Out: a
-//! [`Reply`](coracle_engine::Reply), or the reason why the script was stopped.
+//! In: a script or a function with its keys and arguments, and a [`Host`] that executes its
+//! commands. Out: a [`Reply`](coracle_engine::Reply), or the reason why it was stopped.
 //!
 //! A script reaches nothing but its host: no file, clock or socket, and nothing that an earlier run
 //! has left. So it may be run again any number of times. With the same replies and the same
@@ -18,6 +18,8 @@ mod budget;
 mod commands;
 mod convert;
 mod error;
+mod functions;
+mod instances;
 mod interpreter;
 mod json;
 mod json_settings;
@@ -35,5 +37,6 @@ mod strings;
 mod values;
 
 pub use budget::{CpuClock, Limits, REPLY_BYTES_MAX, REPLY_DEPTH_MAX, Stopped};
+pub use functions::{Function, FunctionFlags, LIBRARY_BYTES_MAX, Registered, library_name};
 pub use interpreter::{Bytecode, Call, Host, Interpreter, LOG_LINES_MAX, LogLevel};
 pub use source::{Flags, SCRIPT_BYTES_MAX, Sha};

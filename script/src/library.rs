@@ -10,6 +10,8 @@ use crate::{bit, commands, json, msgpack, pack, strings};
 
 /// The chunk name of a script in error messages; the `@` makes Lua show it like a file name.
 pub(crate) const SCRIPT_NAME: &CStr = c"@user_script";
+/// That of a library of functions.
+pub(crate) const LIBRARY_NAME: &CStr = c"@user_function";
 /// Frames that are searched for the script's own, from the innermost.
 const FRAMES_MAX: u8 = 16;
 
@@ -22,6 +24,7 @@ const FUNCTIONS: &[(&str, Native)] = &[
         run.has_spoiled_views.set(true);
         Ok(())
     }),
+    ("upvalues", |stack, _| stack.push_upvalues(1)),
     ("set_resp3", |stack, run| {
         run.is_resp3.set(stack.arg(1).is_true());
         Ok(())
@@ -36,7 +39,7 @@ const FUNCTIONS: &[(&str, Native)] = &[
     ("randomseed", |stack, run| stack.number_arg(1).map(|seed| run.seed(seed as i64 as u32))),
 ];
 
-/// Installs the libraries, and pushes the function of `sandbox.lua` that makes globals.
+/// Installs the libraries, and pushes the result of `sandbox.lua`.
 pub(crate) fn install(stack: &Stack<'_>) -> Result<()> {
     let push_library = |functions| {
         stack.push_table(0)?;
@@ -67,6 +70,7 @@ pub(crate) fn check_caught(error: Value<'_>, run: &Run<'_>) -> Result<()> {
 
 /// The handler of uncaught errors: notes the line that the script has reached.
 pub(crate) fn note_line(stack: &mut Stack<'_>, run: &Run<'_>) -> Result<()> {
-    run.error_line.set((1..=FRAMES_MAX).find_map(|level| stack.line_of_caller(level, SCRIPT_NAME)));
+    let line = |level| stack.line_of_caller(level, &[SCRIPT_NAME, LIBRARY_NAME]);
+    run.error_line.set((1..=FRAMES_MAX).find_map(line));
     stack.push_arg(1)
 }

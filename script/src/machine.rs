@@ -1,7 +1,8 @@
-//! A Lua state with what it keeps between runs: compiled scripts, and the globals.
+//! A Lua state with what it keeps between runs: compiled scripts, and their globals.
 
 use std::collections::HashMap;
-use std::ffi::c_int;
+use std::ffi::{CStr, c_int};
+use std::fmt::Display;
 
 use coracle_engine::Reply;
 
@@ -9,8 +10,9 @@ use crate::bridge::{Dump, Stack, State, Value};
 use crate::budget::Budget;
 use crate::convert::{error_reply, result_reply};
 use crate::error::Result;
+use crate::instances::Instances;
 use crate::interpreter::{Call, Host};
-use crate::kept::{FIRST_SCRIPT, GLOBALS, NEW_GLOBALS, NO_GLOBALS, NOTE_LINE, Name};
+use crate::kept::{FIRST_SCRIPT, GLOBALS, NEW_GLOBALS, NO_GLOBALS, NOTE_LINE, Name, SANDBOX};
 use crate::library::{self, SCRIPT_NAME, check_caught};
 use crate::planted::{Bug, planted};
 use crate::receivers::uses_receiver_counts;
@@ -25,6 +27,8 @@ pub(crate) struct Machine {
     pub(crate) budget: Budget,
     pub(crate) compiled_bytes: usize,
     compiled: HashMap<Sha, Compiled>,
+    pub(crate) libraries: Instances,
+    next_slot: c_int,
     /// The script that ran last, if the globals are still there. Only it refers to them.
     current: Option<(Sha, Compiled)>,
 }
@@ -41,6 +45,10 @@ impl Machine {
         let mut state = State::new();
         let installed = state.enter(None, |stack| {
             library::install(stack)?;
+            stack.keep(SANDBOX)?;
+            stack.push_kept(SANDBOX)?;
+            stack.push_bytes(b"new_globals")?;
+            stack.index()?;
             stack.keep(NEW_GLOBALS)?;
             stack.push_function(library::note_line, 0.0)?;
             stack.keep(NOTE_LINE)?;
@@ -49,8 +57,14 @@ impl Machine {
             Name::keep_all(stack)
         });
         installed.expect("the sandbox is valid, and memory has no limit yet");
-        let compiled = HashMap::new();
-        Self { state, budget, compiled_bytes: 0, compiled, current: None }
+        let ((compiled, libraries), next_slot) = (Default::default(), FIRST_SCRIPT);
+        Self { state, budget, compiled_bytes: 0, compiled, libraries, next_slot, current: None }
+    }
+
+    /// The first of `count` unused slots. The limits on compiled bytes bound their number.
+    pub(crate) const fn take_slots(&mut self, count: c_int) -> c_int {
+        self.next_slot += count;
+        self.next_slot - count
     }
 
     pub(crate) fn is_compiled(&self, sha: Sha) -> bool {
@@ -154,8 +168,7 @@ impl Machine {
         uses_counts: bool,
         push: impl FnOnce(&Stack<'_>) -> Result<()>,
     ) -> Result<Compiled> {
-        let count = c_int::try_from(self.compiled.len()).expect("few scripts stay compiled");
-        let compiled = Compiled { slot: FIRST_SCRIPT + count, uses_counts };
+        let compiled = Compiled { slot: self.take_slots(1), uses_counts };
         self.state.enter(None, |stack| push(stack).and_then(|()| stack.keep(compiled.slot)))?;
         self.compiled.insert(sha, compiled);
         self.compiled_bytes += COMPILED_EACH_BYTES + bytes;
@@ -166,26 +179,42 @@ impl Machine {
 /// Puts `KEYS` or `ARGV` into the globals, which are on top.
 fn set_list(stack: &Stack<'_>, budget: &Budget, name: Name, items: &[&[u8]]) -> Result<()> {
     name.push(stack)?;
+    push_strings(stack, budget, items)?;
+    stack.set()
+}
+
+#[inline(always)]
+pub(crate) fn push_strings(stack: &Stack<'_>, budget: &Budget, items: &[&[u8]]) -> Result<()> {
     // Lua hashes at most 32 bytes of a string, so it may compare each with all before it.
     stack.push_list(items.len(), items, |item| {
         budget.step()?;
         stack.push_bytes(item)
-    })?;
-    stack.set()
+    })
 }
 
-/// Calls a script, and converts its result or its error.
 fn execute(stack: &Stack<'_>, run: &Run<'_>, sha: Sha, script: c_int) -> Result<Reply> {
     stack.push_kept(NOTE_LINE)?;
     stack.push_kept(script)?;
-    let is_ok = stack.call_with_handler().is_ok();
+    let is_ok = stack.call_with_handler(0).is_ok();
+    finish(stack, run, is_ok, &sha, SCRIPT_NAME)
+}
+
+/// Converts the result or the error of a call. An error names its `script` and `chunk`.
+#[inline(always)]
+pub(crate) fn finish(
+    stack: &Stack<'_>,
+    run: &Run<'_>,
+    is_ok: bool,
+    script: &dyn Display,
+    chunk: &CStr,
+) -> Result<Reply> {
     stack.take(|result| {
         if is_ok {
             run.budget.check()?;
             result_reply(stack, run, result)
         } else {
             check_caught(result, run)?;
-            error_reply(stack, result, sha, run.error_line.get())
+            error_reply(stack, result, script, chunk, run.error_line.get())
         }
     })
 }

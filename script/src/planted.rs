@@ -7,6 +7,9 @@ coracle_raft::planted_bugs! {
     ArgvSurvivesRun "argv-survives-run"
         "A run without arguments finds the `ARGV` of the run before it \
          (docs/internals/lua.md).";
+    LibraryKeepsState "library-keeps-state"
+        "A function finds what an earlier call has left in the variables of its library \
+         (docs/internals/lua.md).";
     HostOutlivesRun "host-outlives-run"
         "A Lua state keeps its pointer to the host of a run that has ended \
          (docs/internals/lua.md).";

@@ -1,5 +1,5 @@
--- What scripts see of Lua. `native` has the functions that are written in Rust. The result is a
--- function that makes the globals of scripts.
+-- What scripts see of Lua. `native` has the functions that are written in Rust. The result has a
+-- function that makes the globals of scripts, and what `functions.lua` builds on.
 local native = ...
 
 local error, pcall, rawget, select, setmetatable, tonumber, tostring, type, unpack =
@@ -238,8 +238,13 @@ local on_first_use = {
   end,
 }
 
-return function()
+local function new_globals()
   local globals = setmetatable({ KEYS = false, ARGV = false }, on_first_use)
   globals._G = new_view(view_of(globals))
   return globals
 end
+
+return {
+  new_globals = new_globals, native = native, redis = redis, fail = fail,
+  view_of = view_of, new_view = new_view, on_first_use = on_first_use,
+}

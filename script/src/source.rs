@@ -17,6 +17,16 @@ impl Sha {
         Self(sha1_smol::Sha1::from(bytes).digest().bytes())
     }
 
+    /// The digest that has these bytes.
+    pub const fn from_bytes(bytes: [u8; 20]) -> Self {
+        Self(bytes)
+    }
+
+    /// Its bytes.
+    pub const fn to_bytes(self) -> [u8; 20] {
+        self.0
+    }
+
     /// The digest as the reply of `SCRIPT LOAD`.
     pub fn reply(self) -> Reply {
         Reply::Bulk(self.to_string().into_bytes())

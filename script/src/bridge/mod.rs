@@ -12,6 +12,7 @@
 //! catches panics, which [`State::enter`] resumes.
 
 mod heap;
+mod snapshot;
 mod stack;
 
 use std::any::Any;
@@ -24,6 +25,7 @@ use std::rc::Rc;
 use mlua::ffi::{self, lua_State};
 
 use self::heap::Heap;
+pub(crate) use self::snapshot::Snapshot;
 pub(crate) use self::stack::{Dump, Stack, Table, Value};
 use crate::error::Result;
 use crate::planted::{Bug, planted};

@@ -242,6 +242,20 @@ impl<'a> Stack<'a> {
         if self.has_arg(position) { self.push_copy(position as c_int) } else { self.push_nil() }
     }
 
+    /// Pushes the upvalues of an argument. Only a function has any.
+    pub(crate) fn push_upvalues(&self, position: usize) -> Result<()> {
+        assert!(self.has_arg(position), "the argument is there");
+        for number in 1.. {
+            self.reserve(1)?;
+            // SAFETY: there is room. Lua pushes one value, unless it returns null.
+            if unsafe { ffi::lua_getupvalue(self.state, position as c_int, number) }.is_null() {
+                break;
+            }
+            self.top.update(|top| top + 1);
+        }
+        Ok(())
+    }
+
     /// Pushes the metatable, or nil.
     pub(crate) fn push_metatable(&self, table: Table<'_>) -> Result<()> {
         let table = self.table_at(table.0);
@@ -333,10 +347,10 @@ impl<'a> Stack<'a> {
         self.call_protected(args.into(), 0)
     }
 
-    /// Calls a function without arguments. The function below it sees errors as they are raised.
+    /// Calls a function with its `args`. The function below it sees errors as they are raised.
     #[inline]
-    pub(crate) fn call_with_handler(&self) -> Result<()> {
-        self.call_protected(0, self.below(2) + 1)
+    pub(crate) fn call_with_handler(&self, args: u8) -> Result<()> {
+        self.call_protected(args.into(), self.below(c_int::from(args) + 2) + 1)
     }
 
     /// Compiles `code`, and pushes the function.
@@ -378,14 +392,14 @@ impl<'a> Stack<'a> {
         Dump(out.into())
     }
 
-    /// The line that the caller at `level` has reached, if it is of the chunk `name`.
-    pub(crate) fn line_of_caller(&self, level: u8, name: &CStr) -> Option<usize> {
+    /// The line that the caller at `level` has reached, if it is of a chunk with such a name.
+    pub(crate) fn line_of_caller(&self, level: u8, names: &[&CStr]) -> Option<usize> {
         let mut frame = Self::no_frame();
         // SAFETY: `lua_getinfo` gets what `lua_getstack` has filled in, and sets `source`.
         let is_of_chunk = unsafe {
             ffi::lua_getstack(self.state, level.into(), &raw mut frame) != 0
                 && ffi::lua_getinfo(self.state, c"Sl".as_ptr(), &raw mut frame) != 0
-                && CStr::from_ptr(frame.source) == name
+                && names.contains(&CStr::from_ptr(frame.source))
         };
         usize::try_from(frame.currentline).ok().filter(|_| is_of_chunk)
     }
