@@ -16,9 +16,10 @@ const PROGRESS_KEY: &[u8] = b"{config}/load";
 /// The Unix time of the last backup in milliseconds, as a little-endian u64.
 pub(crate) const BACKUP_KEY: &[u8] = b"{config}/backup";
 /// All keys of the controller that are no configurations.
-pub(crate) const OTHER_KEYS: [&[u8]; 7] = {
-    let (users, settings) = (document_keys(Document::Users), document_keys(Document::Settings));
-    [CLIENTS_KEY, PROGRESS_KEY, BACKUP_KEY, users[0], users[1], settings[0], settings[1]]
+pub(crate) const OTHER_KEYS: [&[u8]; 9] = {
+    let ([a, b], [c, d]) = (document_keys(Document::Users), document_keys(Document::Settings));
+    let [e, f] = document_keys(Document::Libraries);
+    [CLIENTS_KEY, PROGRESS_KEY, BACKUP_KEY, a, b, c, d, e, f]
 };
 
 /// The keys of a document's version and of its bytes. The version, in decimal digits, has a key of
@@ -27,6 +28,7 @@ pub(crate) const fn document_keys(document: Document) -> [&'static [u8]; 2] {
     match document {
         Document::Users => [b"{config}/users/version", b"{config}/users"],
         Document::Settings => [b"{config}/settings/version", b"{config}/settings"],
+        Document::Libraries => [b"{config}/libraries/version", b"{config}/libraries"],
     }
 }
 
@@ -73,22 +75,25 @@ pub fn read_document(document: Document, at: WallMillis) -> Command {
 
 /// The answer to [`read_document`], of version 0 if nothing is stored; `None` for an error.
 pub fn parse_document(reply: &Reply) -> Option<StoredDocument> {
-    fn bytes(reply: &Reply) -> Option<&[u8]> {
-        match reply {
-            Reply::Bulk(bytes) => Some(bytes),
-            Reply::Value(slice) => Some(slice.bytes()),
-            _ => None,
-        }
-    }
     let Reply::Array(values) = reply else { return None };
     match values.as_slice() {
         [Reply::Null, Reply::Null] => Some(StoredDocument::default()),
         [version, content] => Some(StoredDocument {
-            version: parse_integer(bytes(version)?)?.try_into().ok()?,
+            version: parse_document_version(version).filter(|&it| it > 0)?,
             bytes: bytes(content)?.into(),
         }),
         _ => None,
     }
+}
+
+/// The command that reads only the version. [`parse_document_version`] takes its answer.
+pub fn read_document_version(document: Document, at: WallMillis) -> Command {
+    Header::new(Op::Get, SlotId::CONTROLLER, at).encode(&document_keys(document)[..1])
+}
+
+/// The answer to [`read_document_version`], 0 if nothing is stored; `None` for an error.
+pub fn parse_document_version(reply: &Reply) -> Option<u64> {
+    if *reply == Reply::Null { Some(0) } else { parse_integer(bytes(reply)?)?.try_into().ok() }
 }
 
 /// The command that stores a document. Its answer is OK, or null unless the stored version is
@@ -112,6 +117,14 @@ pub fn parse_users(reply: &Reply) -> Option<StoredUsers> {
 /// [`store_document`] for the users.
 pub fn store_users(users: &StoredUsers, at: WallMillis) -> Command {
     store_document(Document::Users, users, at)
+}
+
+fn bytes(reply: &Reply) -> Option<&[u8]> {
+    match reply {
+        Reply::Bulk(bytes) => Some(bytes),
+        Reply::Value(slice) => Some(slice.bytes()),
+        _ => None,
+    }
 }
 
 fn key(number: u64) -> String {

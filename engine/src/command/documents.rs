@@ -1,4 +1,4 @@
-//! The users and the settings of a cluster as the engine knows them: bytes with a version.
+//! The users, settings and libraries of a cluster as the engine knows them: bytes with a version.
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,16 +13,19 @@ pub enum Document {
     Users,
     /// The values that `CONFIG SET` has stored.
     Settings,
+    /// The libraries that `FUNCTION LOAD` has stored.
+    Libraries,
 }
 
 impl Document {
-    pub(crate) const ALL: [Self; 2] = [Self::Users, Self::Settings];
+    pub(crate) const ALL: [Self; 3] = [Self::Users, Self::Settings, Self::Libraries];
 
     /// The feature level from which it can be stored.
     pub const fn level(self) -> FeatureLevel {
         match self {
             Self::Users => FeatureLevel::V5,
             Self::Settings => FeatureLevel::V6,
+            Self::Libraries => FeatureLevel::V7,
         }
     }
 }
@@ -32,6 +35,7 @@ impl fmt::Display for Document {
         f.write_str(match self {
             Self::Users => "users",
             Self::Settings => "settings",
+            Self::Libraries => "libraries",
         })
     }
 }

@@ -4,8 +4,9 @@
 use coracle_raft::NodeId;
 
 use crate::core::Core;
+use crate::core::requests::admission::lack_of_level;
 use crate::request::{Origin, Task};
-use crate::{Document, StoredDocument, StoredUsers, WallMillis};
+use crate::{Document, Reply, StoredDocument, StoredUsers, WallMillis};
 
 impl Core {
     /// A newer version. It is to be saved, and then given to [`Core::use_document`]; until then it
@@ -31,6 +32,13 @@ impl Core {
         let nodes = self.ctx.config.map.nodes().iter().map(|node| node.id);
         let reached = nodes.filter(|&node| self.is_reachable(self.ctx.controller_at(node)));
         reached.map(|node| (node, gossip.version_of(&self.ctx, node))).collect()
+    }
+
+    /// The error for a command that needs a document, while the cluster lacks the level for that.
+    #[inline]
+    pub fn document_refusal(&self, document: Document) -> Option<Reply> {
+        (self.ctx.config.map.level() < document.level())
+            .then(|| lack_of_level(&self.ctx, document.level(), "this command works").into_reply())
     }
 
     /// [`Core::take_document_to_save`] for the users.

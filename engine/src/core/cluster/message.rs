@@ -132,10 +132,9 @@ impl Control {
             }
             Self::Failover(report) => (15, report.encode()),
             Self::Consent(consent) => (18, vec![*consent as u64]),
-            Self::DocumentVersion(Document::Users, version) => (8, vec![*version]),
-            Self::DocumentVersion(Document::Settings, version) => (13, vec![*version]),
+            Self::DocumentVersion(document, version) => (kinds(*document)[0], vec![*version]),
             Self::Document { document, cluster_id, stored } => {
-                let kind = if *document == Document::Users { 9 } else { 14 };
+                let kind = kinds(*document)[1];
                 (kind, vec![u64::from(*cluster_id), stored.version, stored.bytes.len() as u64])
             }
         };
@@ -156,8 +155,10 @@ impl Control {
         if kind == 0 {
             return Some(Self::Configuration(rest.to_vec()));
         }
+        let [announced, sent] =
+            [0, 1].map(|at| Document::ALL.into_iter().find(|&it| kinds(it)[at] == kind));
         let (rest, tail) =
-            if matches!(kind, 9 | 14) { rest.split_at_checked(24)? } else { (rest, &[][..]) };
+            if sent.is_some() { rest.split_at_checked(24)? } else { (rest, &[][..]) };
         let (words, []) = rest.as_chunks() else { return None };
         let words: Vec<u64> = words.iter().copied().map(u64::from_le_bytes).collect();
         let id = |group: &u64| u32::try_from(*group).ok().map(GroupId::new);
@@ -186,13 +187,14 @@ impl Control {
                 Self::TermEnd { group: id(&group)?, end }
             }
             (7, &[unix_ms]) => Self::LastBackup { unix_ms },
-            (8, &[version]) => Self::DocumentVersion(Document::Users, version),
-            (13, &[version]) => Self::DocumentVersion(Document::Settings, version),
-            (9 | 14, &[cluster_id, version, len]) if len == tail.len() as u64 => Self::Document {
-                document: if kind == 9 { Document::Users } else { Document::Settings },
-                cluster_id: cluster_id.try_into().ok()?,
-                stored: StoredDocument { version, bytes: tail.into() },
-            },
+            (_, &[version]) if announced.is_some() => Self::DocumentVersion(announced?, version),
+            (_, &[cluster_id, version, len]) if sent.is_some() && len == tail.len() as u64 => {
+                Self::Document {
+                    document: sent?,
+                    cluster_id: cluster_id.try_into().ok()?,
+                    stored: StoredDocument { version, bytes: tail.into() },
+                }
+            }
             (10, &[code]) => Self::Memory(*MemoryLevel::ALL.get(usize::try_from(code).ok()?)?),
             (11, &[sent_ms, slow]) => Self::ConditionWanted { sent_ms, finds_slow: slow != 0 },
             (12, &[sent_ms, write_ms, replicas, busy, slow, replays]) => {
@@ -206,6 +208,15 @@ impl Control {
             (18, &[code]) => Self::Consent(*CONSENTS.get(usize::try_from(code).ok()?)?),
             _ => return None,
         })
+    }
+}
+
+/// The kinds of the messages with the version of a document, and with its bytes.
+const fn kinds(document: Document) -> [u8; 2] {
+    match document {
+        Document::Users => [8, 9],
+        Document::Settings => [13, 14],
+        Document::Libraries => [19, 20],
     }
 }
 
@@ -238,15 +249,15 @@ mod tests {
                 sent_ms: 3,
                 condition: Condition { write_ms: 4, is_busy: true, ..Condition::default() },
             },
-            Control::DocumentVersion(Document::Users, 6),
-            Control::DocumentVersion(Document::Settings, 6),
-            Control::Document { document: Document::Users, cluster_id: 8, stored: stored.clone() },
-            Control::Document { document: Document::Settings, cluster_id: 8, stored },
             Control::Status { number: 3, is_unborn: true },
             Control::Vacated { number: 4, groups: vec![group, GroupId::new(0)] },
             Control::Poll(Poll { group, membership, memory_bytes: u64::MAX }),
         ];
-        let messages = messages.into_iter().chain(CONSENTS.map(Control::Consent));
+        let documents = Document::ALL.into_iter().flat_map(|document| {
+            let whole = Control::Document { document, cluster_id: 8, stored: stored.clone() };
+            [Control::DocumentVersion(document, 6), whole]
+        });
+        let messages = messages.into_iter().chain(documents).chain(CONSENTS.map(Control::Consent));
         for message in messages.chain(OBSTACLES.map(fitness).map(Control::Fitness)) {
             let payload = message.encode();
             assert_eq!(Control::parse(&payload.bytes()[..payload.len() - 1]), None);
