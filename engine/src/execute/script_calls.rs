@@ -176,7 +176,8 @@ impl Workspace {
         source: Option<&mut KeySource<'_>>,
     ) -> Result<Reply, CommandError> {
         let mut command =
-            decode_call(self.script.selection, spec, args, WallMillis(self.setting.wall))?;
+            decode_call(self.script.selection, spec, args, WallMillis(self.setting.wall))
+                .map_err(|error| self.decode_error(spec, error))?;
         command.use_forms_of_scripts(self.setting.level);
         let view = command.view();
         if self.setting.level < FeatureLevel::NEWEST {
@@ -275,6 +276,12 @@ impl Workspace {
                  'coracle ctl upgrade finish' if the upgrade is held; see 'coracle ctl status'"
             ))),
         }
+    }
+
+    /// Redis refuses a write before it looks at the arguments.
+    #[cold]
+    fn decode_error(&self, spec: &Spec, error: CommandError) -> CommandError {
+        self.check_write().err().filter(|_| spec.has_flag("write")).unwrap_or(error)
     }
 
     fn check_write(&self) -> Result<(), CommandError> {
