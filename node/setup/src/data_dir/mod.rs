@@ -3,13 +3,14 @@
 //! `LOCK` is locked by the running process and names it; `identity.json` says which node of
 //! which cluster wrote here and with which fixed counts; `starts.json` and `peers-0.json`, … are
 //! described in `starts`, `cluster.json` in `cluster_file`, `users.json` in `users_file`, `LEASES`
-//! in `promises`, `settings.json` in `settings_file`, `timelines-0.json`, … and `old-copy.json` in
-//! `timelines`; `core-0`, `core-1`, … hold the logs.
+//! in `promises`, `settings.json` in `settings_file`, `libraries.bin` in `libraries_file`,
+//! `timelines-0.json`, … and `old-copy.json` in `timelines`; `core-0`, `core-1`, … hold the logs.
 
 mod cluster_file;
 mod files;
 mod holder;
 mod identity;
+mod libraries_file;
 mod offline;
 mod promises;
 mod sealed;
@@ -28,6 +29,7 @@ pub use self::cluster_file::ClusterFile;
 pub(crate) use self::files::chown_advice;
 pub(crate) use self::identity::CHANGING_CORES;
 pub use self::identity::{Identity, is_used};
+pub use self::libraries_file::{LibrariesFile, StoredFunction, StoredLibraries, StoredLibrary};
 pub use self::offline::Offline;
 pub use self::settings_file::{SettingsFile, StoredSettings};
 pub use self::starts::{Hex, PeersFile, Starts};
@@ -128,6 +130,11 @@ impl DataDir {
     /// The file in which the node keeps the stored settings.
     pub fn settings_file(&self) -> SettingsFile {
         SettingsFile::new(&self.path)
+    }
+
+    /// The file in which the node keeps the libraries of functions.
+    pub fn libraries_file(&self) -> LibrariesFile {
+        LibrariesFile::new(&self.path)
     }
 
     /// The file in which the node keeps the users.

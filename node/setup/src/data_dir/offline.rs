@@ -15,6 +15,7 @@ use coracle_wal::Identity as LogIdentity;
 use super::cluster_file::{CLUSTER, ClusterFile};
 use super::files::{LOCK, core_dir, disk};
 use super::identity::{IDENTITY, Identity};
+use super::libraries_file::{LIBRARIES, LibrariesFile, StoredLibraries};
 use super::settings_file::{SETTINGS, SettingsFile, StoredSettings};
 use super::starts::{PeersFile, STARTS, Starts};
 use super::timelines::TimelinesFile;
@@ -99,8 +100,8 @@ impl Offline {
         path.join(IDENTITY).exists()
     }
 
-    /// Reads the files about the starts of the node and of its peers, its configuration, users
-    /// and settings: for each file whether it exists, or what is wrong with it.
+    /// Reads the files about the starts of the node and of its peers, its configuration, users,
+    /// settings and libraries: for each file whether it exists, or what is wrong with it.
     pub fn starts_files(&self) -> Vec<(PathBuf, Result<bool, Fatal>)> {
         let starts = Starts::open(&self.path, &[]).map(|starts| starts.are_any());
         let mut files = vec![(self.path.join(STARTS), starts)];
@@ -121,6 +122,9 @@ impl Offline {
         if let Some(read) = self.settings().transpose() {
             files.push((self.path.join(SETTINGS), read.map(|_| true)));
         }
+        if let Some(read) = self.libraries().transpose() {
+            files.push((self.path.join(LIBRARIES), read.map(|_| true)));
+        }
         files
     }
 
@@ -134,6 +138,11 @@ impl Offline {
     /// The settings that the node has saved, as [`SettingsFile::read`] returns them.
     pub fn settings(&self) -> Result<Option<StoredSettings>, Fatal> {
         SettingsFile::new(&self.path).read()
+    }
+
+    /// The libraries that the node has saved, as [`LibrariesFile::read`] returns them.
+    pub fn libraries(&self) -> Result<Option<StoredLibraries>, Fatal> {
+        LibrariesFile::new(&self.path).read()
     }
 
     /// The users that the node has saved, as [`UsersFile::read`] returns them.
