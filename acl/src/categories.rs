@@ -46,7 +46,9 @@ fn is_for_applications(spec: &Spec) -> bool {
     // finds the nodes in the configuration.
     is_among(spec, "info client|list sort sort_ro kv.config|get")
         // These reach the scripts of other applications.
-        || !(has("dangerous", spec) || is_among(spec, "script|flush script|kill function|flush"))
+        || !(has("dangerous", spec)
+            || is_among(spec, "script|flush script|kill")
+            || is_among(spec, "function|flush function|kill function|restore"))
 }
 
 fn is_for_monitoring(spec: &Spec) -> bool {
@@ -58,8 +60,8 @@ fn is_for_monitoring(spec: &Spec) -> bool {
 }
 
 fn is_for_backups(spec: &Spec) -> bool {
-    // Backups include the users.
-    is_for_tools(spec) || is_among(spec, "kv.backup kv.notebackup acl|list")
+    // Backups include the users and the libraries.
+    is_for_tools(spec) || is_among(spec, "kv.backup kv.notebackup acl|list function|dump")
 }
 
 /// What a tool needs to connect and to find all nodes.

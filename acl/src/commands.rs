@@ -1,9 +1,11 @@
 //! The commands that a user may execute: the rules by name, and the bits that follow from them.
 
-use coracle_engine::command::{CommandId, SPECS, Spec, is_of_redis, lookup};
+use coracle_engine::FeatureLevel;
+use coracle_engine::command::{SPECS, Spec, is_of_redis, lookup};
 
 use crate::categories;
 use crate::error::RuleError;
+use crate::user::Unknown;
 
 /// Rules for commands and categories of one user.
 const RULES_MAX: usize = 1024;
@@ -22,7 +24,6 @@ const LACKING: &[(&str, &str)] = &[
     ),
     ("command", "getkeysandflags"),
     ("config", "rewrite"),
-    ("function", "delete dump kill load restore stats"),
     ("latency", "graph"),
     ("memory", "doctor malloc-stats purge stats"),
 ];
@@ -33,10 +34,11 @@ pub(crate) struct Commands {
     begin_with_all: bool,
     /// Whether each rule allows, and its subject: `get`, `config|get`, `select|1` or `@read`.
     rules: Vec<(bool, String)>,
-    /// By [`CommandId`].
+    /// By [`Spec::index`].
     bits: Box<[u32]>,
-    /// Forbidden commands that are allowed with one first argument, as by `+select|1`.
-    first_arguments: Vec<(CommandId, String)>,
+    /// Forbidden commands that are allowed with one first argument, as by `+select|1`, by
+    /// their index: different commands can have the same id.
+    first_arguments: Vec<(usize, String)>,
 }
 
 impl Commands {
@@ -48,7 +50,12 @@ impl Commands {
 
     /// Applies `+subject` or `-subject`. A subject that does not exist here has no effect, but it
     /// is kept for versions that have it.
-    pub(crate) fn apply(&mut self, allows: bool, subject: &str) -> Result<(), RuleError> {
+    pub(crate) fn apply(
+        &mut self,
+        allows: bool,
+        subject: &str,
+        unknown: Unknown,
+    ) -> Result<(), RuleError> {
         let subject = subject.to_ascii_lowercase();
         if subject == "@all" {
             *self = Self::all(allows);
@@ -59,7 +66,7 @@ impl Commands {
         }
         match subject.strip_prefix('@') {
             Some(category) => self.apply_category(allows, category),
-            None => self.apply_command(allows, &subject)?,
+            None => self.apply_command(allows, &subject, unknown)?,
         }
         // This rule overrides all of these, so dropping them changes nothing.
         self.rules.retain(|(_, old)| *old != subject && split(old).0 != subject);
@@ -82,16 +89,30 @@ impl Commands {
         }
     }
 
-    fn apply_command(&mut self, allows: bool, subject: &str) -> Result<(), RuleError> {
+    fn apply_command(
+        &mut self,
+        allows: bool,
+        subject: &str,
+        unknown: Unknown,
+    ) -> Result<(), RuleError> {
         let (name, second) = split(subject);
         let Some(spec) = lookup(name.as_bytes()) else { return Ok(()) };
         match second {
             None => self.set(spec, ALL, allows),
+            // A version that lacked the command has stored this. To refuse it would end the node.
+            Some(_)
+                if !allows
+                    && unknown == Unknown::Keep
+                    && spec.subcommands().is_empty()
+                    && spec.level() >= FeatureLevel::V7 =>
+            {
+                self.set(spec, ALL, false);
+            }
             Some(argument) if spec.subcommands().is_empty() => {
                 if !allows {
                     return Err(RuleError::UnknownName);
                 }
-                let entry = (spec.id, argument.to_owned());
+                let entry = (spec.index(), argument.to_owned());
                 self.first_arguments.retain(|old| *old != entry);
                 self.first_arguments.push(entry);
             }
@@ -107,7 +128,7 @@ impl Commands {
     fn set(&mut self, spec: &Spec, bits: u32, allows: bool) {
         let old = &mut self.bits[spec.index()];
         *old = if allows { *old | bits } else { *old & !bits };
-        self.first_arguments.retain(|(id, _)| *id != spec.id);
+        self.first_arguments.retain(|(index, _)| *index != spec.index());
     }
 
     /// Whether every form of every command is allowed.
@@ -131,8 +152,8 @@ impl Commands {
             Some(name) if !spec.subcommands().is_empty() => subcommand(spec, name)?,
             _ => (spec, ITSELF),
         };
-        let is_excepted = |(id, first): &(CommandId, String)| {
-            *id == spec.id
+        let is_excepted = |(index, first): &(usize, String)| {
+            *index == spec.index()
                 && args.get(1).is_some_and(|it| it.eq_ignore_ascii_case(first.as_bytes()))
         };
         let has_bit = self.bits[spec.index()] & bit != 0;

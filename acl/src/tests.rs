@@ -27,6 +27,15 @@ fn verdict(user: &User, line: &str) -> String {
     }
 }
 
+/// Release 0.4.0 takes this rule, because it does not know that `FCALL` has no subcommands.
+#[test]
+fn a_stored_rule_against_one_function_forbids_all() {
+    let stored = with("+@all").encode().replace("resetchannels +@all", "+@all -fcall|f");
+    let users = Users::decode(stored.as_bytes()).unwrap();
+    assert_eq!(verdict(users.find(b"u").unwrap(), "FCALL g 0"), "fcall");
+    assert!(set(&users, "u", "-fcall|g").is_err());
+}
+
 #[test]
 fn later_rules_for_commands_override_earlier_ones() {
     let cases = [
@@ -46,6 +55,9 @@ fn later_rules_for_commands_override_earlier_ones() {
         ("+select|1", "SELECT 1", "ok"),
         ("+select|1", "SELECT 2", "select"),
         ("+select|1 -@connection", "SELECT 1", "select"),
+        ("+fcall|f", "FCALL f 0", "ok"),
+        ("+fcall|f", "FCALL_RO f 0", "fcall_ro"),
+        ("+fcall|f -function", "FCALL f 0", "ok"),
         ("+@all -debug -config|rewrite", "PING", "ok"),
         ("-@all", "AUTH x", "ok"),
         ("+kv.once", "KV.ONCE k 1 1 0 INCR k", "incr"),

@@ -208,7 +208,7 @@ impl User {
             Some(("+" | "-", name)) if unknown == Unknown::Refuse && !commands::is_known(name) => {
                 Err(RuleError::UnknownName)
             }
-            Some((sign @ ("+" | "-"), name)) => self.commands.apply(sign == "+", name),
+            Some((sign @ ("+" | "-"), name)) => self.commands.apply(sign == "+", name, unknown),
             _ => self.apply_flag(&rule.to_ascii_lowercase()),
         }
     }

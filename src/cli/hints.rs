@@ -3,9 +3,6 @@
 use coracle_engine::command::{CommandId, Spec, lookup};
 use coracle_setup::error_kind::ErrorKind;
 
-/// Common commands of Redis that Coracle lacks. A hint at a similar name would hide the reason.
-const MISSING: [(&str, &str); 1] = [("functions", "fcall fcall_ro")];
-
 /// Advice for the error reply to `words`. `names` are the commands that the prompt knows.
 pub(super) fn hint(error: &str, words: &[Vec<u8>], names: &[String]) -> Option<String> {
     let kind = ErrorKind::of(error);
@@ -32,9 +29,6 @@ pub(super) fn hint(error: &str, words: &[Vec<u8>], names: &[String]) -> Option<S
 /// Advice for an unknown command.
 pub(super) fn unknown(name: &[u8], names: &[String]) -> String {
     let name = String::from_utf8_lossy(name).to_ascii_lowercase();
-    if let Some((what, _)) = MISSING.iter().find(|(_, all)| all.split(' ').any(|it| it == name)) {
-        return format!("Coracle has no {what}; `help all` lists its commands");
-    }
     match closest(&name, names) {
         Some(meant) => format!("did you mean `{meant}`?"),
         None => "`help` lists the commands".to_owned(),
@@ -95,7 +89,6 @@ mod tests {
             ("gte k", unknown, Some("did you mean `get`?")),
             ("HLEP", unknown, Some("did you mean `help`?")),
             ("delete k", unknown, Some("did you mean `del`?")),
-            ("fcall f 0", unknown, Some("has no functions")),
             ("frobnicate", unknown, Some("`help` lists")),
             ("set k two words", syntax, Some("`set k \"two words\"`")),
             ("set 'a b' c d", syntax, Some("`set \"a b\" \"c d\"`")),

@@ -28,6 +28,7 @@ mod failover;
 mod failpoints;
 mod faults;
 mod full_disk;
+mod functions;
 mod history;
 mod key_events;
 mod keyless;

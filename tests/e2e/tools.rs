@@ -62,25 +62,6 @@ async fn our_tools_find_the_cores_behind_a_standalone_port() {
 }
 
 #[test]
-fn there_are_no_functions() {
-    let cluster = node();
-    let mut client = cluster.nodes[0].client();
-    let cases = [
-        ("LIST", Reply::Array(vec![])),
-        ("list WITHCODE LIBRARYNAME a*", Reply::Array(vec![])),
-        ("LIST LIBRARYNAME", Reply::error("ERR library name argument was not given")),
-        ("LIST x", Reply::error("ERR unknown argument 'x'")),
-        ("FLUSH async", Reply::OK),
-        ("FLUSH x", Reply::error("ERR FUNCTION FLUSH only supports SYNC|ASYNC option")),
-        ("load x", Reply::error("ERR FUNCTION LOAD is not supported by Coracle; use EVAL")),
-        ("x", Reply::error("ERR unknown subcommand 'x'. Try FUNCTION HELP.")),
-    ];
-    for (line, want) in cases {
-        assert_eq!(client.run(&format!("FUNCTION {line}")), want, "{line}");
-    }
-}
-
-#[test]
 fn errors_are_counted_by_their_code_until_a_reset() {
     let cluster = node();
     let mut client = cluster.nodes[0].client();

@@ -38,7 +38,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         "node/server",
         &[
             "raft", "control", "ring", "engine", "wal", "driver", "net", "text", "tls", "acl",
-            "script", "setup", "crc",
+            "script", "setup", "crc", "rdb",
         ],
     ),
     (

@@ -1503,18 +1503,39 @@ commands {
             ScriptHelp "help" [] () { reach: Node, in_multi: AfterCommit, paused_by: All }
                 => "Describes the subcommands.";
         };
-    Function "function" "7.0.0" V0 Scripting Slow [NoScript]
-        "Answers as a server without functions."
-        (subcommand: Bytes) "LIST [LIBRARYNAME pattern] [WITHCODE] | FLUSH [ASYNC | SYNC]"
-        scope(Node) { reach: Node, in_multi: Unsupported, paused_by: All }
+    Function "function" "7.0.0" V0 Scripting Slow [NoScript NeedsSettings]
+        "Manages the libraries of functions, which all nodes share."
+        (subcommand: Bytes) "subcommand [arguments ...]"
+        scope(Node) { reach: Node, in_multi: AfterCommit, paused_by: All }
         subcommands {
             FunctionList "list" [] () "[LIBRARYNAME pattern] [WITHCODE]"
-                { reach: Node, in_multi: AfterCommit, paused_by: All } => "Returns an empty list.";
+                { reach: Node, in_multi: Report, paused_by: All }
+                => "Describes the libraries and their functions.";
             FunctionFlush "flush" [Write] () "[ASYNC | SYNC]"
+                { reach: Node, in_multi: AfterCommit, paused_by: Write }
+                => "Removes all libraries from all nodes.";
+            FunctionHelp "help" [] ()
                 { reach: Node, in_multi: AfterCommit, paused_by: All }
-                => "Does nothing: there are no functions.";
-            FunctionHelp "help" [] () { reach: Node, in_multi: AfterCommit, paused_by: All }
                 => "Describes the subcommands.";
+            FunctionLoad "load" [Write] (source: Bytes) "[REPLACE] source"
+                { reach: Node, in_multi: WaitsForCores, paused_by: Write }
+                => "Stores a library on all nodes.";
+            FunctionDelete "delete" [Write] (library: Bytes)
+                { reach: Node, in_multi: WaitsForCores, paused_by: Write }
+                => "Removes a library from all nodes.";
+            FunctionDump "dump" [] ()
+                { reach: Node, in_multi: Report, paused_by: All }
+                => "Returns all libraries as a payload.";
+            FunctionRestore "restore" [Write] (payload: Bytes)
+                "payload [FLUSH | APPEND | REPLACE]"
+                { reach: Node, in_multi: WaitsForCores, paused_by: Write }
+                => "Stores the libraries of a payload on all nodes.";
+            FunctionKill "kill" [AllowBusy] ()
+                { reach: Node, in_multi: AfterCommit, paused_by: All }
+                => "Stops the functions that run on this node.";
+            FunctionStats "stats" [AllowBusy] ()
+                { reach: Node, in_multi: AfterCommit, paused_by: All }
+                => "Returns a running function, and counts the libraries.";
         };
 
     // Sessions.
@@ -1694,5 +1715,17 @@ commands {
         "key group [KEEPREF | DELREF | ACKED] IDS numids id [id ...]" parse(stream::ack_del)
         op(XAckDel = 175, (key: Key, flags: Flags, group: Bytes, id: List)) => stream::ack_del
         { access: Write, on: Shard, old: Rows, growth: Never, cost: Constant, joins: false };
+
+    // Functions.
+    FCall as Function "fcall" "7.0.0" V7 Scripting Slow
+        [NoScript Stale SkipMonitor MovableKeys NeedsSettings]
+        "Executes a function of a library as one transaction on the given keys."
+        (function: Bytes, numkeys: Integer) "function numkeys [key ...] [arg ...]" scope(Script)
+        { reach: Keys, in_multi: Committed, paused_by: Write };
+    FCallRo as Function "fcall_ro" "7.0.0" V7 Scripting Slow
+        [ReadOnly NoScript Stale SkipMonitor MovableKeys NeedsSettings]
+        "Executes a function that only reads."
+        (function: Bytes, numkeys: Integer) "function numkeys [key ...] [arg ...]" scope(Script)
+        { reach: Keys, in_multi: Committed, paused_by: All };
 }
 }

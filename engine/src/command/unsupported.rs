@@ -10,7 +10,7 @@ use crate::command::{CommandId, Spec};
 pub(super) const NOTE: &str = "(not supported by Coracle; docs/commands.md lists what is)";
 
 /// Commands of Redis 7.2, the version that Coracle reports.
-const ON_KEYS: &[&str] = &["fcall fcall_ro migrate pfdebug restore-asking swapdb"];
+const ON_KEYS: &[&str] = &["migrate pfdebug restore-asking swapdb"];
 const WITHOUT_KEYS: &[&str] = &[
     "failover psync replconf replicaof slaveof sync",
     "bgrewriteaof debug lolwut module pfselftest shutdown",
@@ -113,7 +113,7 @@ mod tests {
 
     #[test]
     fn only_commands_on_data_are_missing_on_keys() {
-        for name in ["XNACK", "fcall", "SwapDB", "JSON.SET", "ft.search", "PHSET"] {
+        for name in ["XNACK", "SwapDB", "JSON.SET", "ft.search", "PHSET"] {
             assert!(is_missing_on_keys(name.as_bytes()), "{name}");
         }
         for name in ["", "GET", "nosuch", "json", "MODULE", "DEBUG", "FT._LIST", "COMMANDLOG"] {

@@ -1,4 +1,4 @@
-//! The log of who has flushed keys, or changed users, settings or the configuration.
+//! The log of who has flushed keys, or changed users, settings, libraries or the configuration.
 //!
 //! A flush is logged before it is executed, so that no crash and no lost connection hides its
 //! author. A change of users or settings is logged once it is stored: only then are its arguments
@@ -26,8 +26,9 @@ impl Entry {
     #[cold]
     pub(crate) fn of(call: &Call<'_>, state: &ClientState) -> Self {
         let mut command = call.row.name.replace('|', " ").to_ascii_uppercase();
-        // The one is a whole configuration, and the other has hashes of passwords.
-        let is_document = matches!(call.id, RowId::KvConfigSet | RowId::KvUsersImport);
+        // These are a whole configuration, hashes of passwords, and a binary payload.
+        let is_document =
+            matches!(call.id, RowId::KvConfigSet | RowId::KvUsersImport | RowId::FunctionRestore);
         for (at, &arg) in call.rest().iter().enumerate().filter(|_| !is_document) {
             if command.len() >= TEXT_BYTES_MAX {
                 command += " ...";

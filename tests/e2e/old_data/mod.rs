@@ -2,6 +2,7 @@
 //! about.
 //! `tests/fixtures/README.md` says how they were made.
 
+mod held_functions;
 mod jobs;
 mod recordings;
 mod reserved_keys;

@@ -15,7 +15,7 @@ use super::core_queries::CoreQuery;
 use super::node_view::{NodeView, REDIS_VERSION};
 use super::replies::{bulk, number, printable};
 use super::user_changes::UserChange;
-use super::{acl, client, cluster, config, control, function, info, load, login};
+use super::{acl, client, cluster, config, control, info, load, login};
 use crate::call::Call;
 use crate::clients::state::{ClientState, first_read_mode, order_name, valid_name};
 
@@ -78,7 +78,6 @@ fn handle(call: &Call<'_>, state: &mut ClientState, view: &NodeView<'_>) -> Resu
         (Id::Cluster, _) => cluster::answer(call, Visibility::of(state, view), view).into(),
         (Id::Command, _) => command::docs::answer(call.args).into(),
         (Id::Config, _) => Outcome::SettingsChange(config::execute(call, view)?),
-        (Id::Function, _) => function::answer(call).into(),
         (Id::Hello, _) => hello(rest, state, view).into(),
         (Id::Info, _) => info::answer(rest, state, view).into(),
         (Id::KvConfig, _) => Outcome::Engine(control::config(call, view)?),

@@ -193,6 +193,8 @@ fn memory(w: &mut Writer<'_>) {
     let clients: u64 = w.stats.client_uses.iter().map(|clients| clients.bytes).sum();
     w.line("mem_clients_normal", clients);
     w.line("number_of_cached_scripts", w.stats.cached_scripts);
+    w.line("number_of_functions", w.stats.functions);
+    w.line("number_of_libraries", w.stats.libraries);
     w.line("number_of_functions", 0);
     w.line("number_of_libraries", 0);
     w.line("coracle_data_memory_bytes", data);

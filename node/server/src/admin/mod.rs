@@ -12,7 +12,6 @@ mod config;
 mod control;
 mod core_queries;
 mod digests;
-mod function;
 mod info;
 mod load;
 mod login;

@@ -54,6 +54,9 @@ pub(crate) struct NodeStats {
     pub(crate) overhead_bytes: u64,
     /// Scripts that `EVALSHA` can name.
     pub(crate) cached_scripts: u64,
+    /// Libraries of functions, and their functions.
+    pub(crate) libraries: u64,
+    pub(crate) functions: u64,
     /// Memory and CPU time of the process.
     pub(crate) process: ProcessUse,
     /// Handshakes and outdated links.

@@ -1,4 +1,4 @@
-//! Stores the changes of users and settings that this core's clients ask for, one after the other.
+//! Stores the changes of documents that this core's clients ask for, one after the other.
 //!
 //! Each reads the newest version of its document from the controller, and stores the next one by
 //! compare-and-set. If another core came first, it begins again. Its reply waits until all
@@ -13,12 +13,13 @@ use coracle_engine::command::{self, Command};
 use coracle_engine::{
     ClientId, Document, Input, ReadMode, Reply, Request, StoredDocument, Token, Via,
 };
-use coracle_setup::data_dir::StoredSettings;
+use coracle_setup::data_dir::{StoredLibraries, StoredSettings};
 use coracle_setup::error_kind::ErrorKind;
 
 use super::context::Context;
 use crate::admin::{Changed, SettingsChange, UserChange};
 use crate::audit::Entry;
+use crate::scripts::LibraryChange;
 
 /// Changes that one core may have under way.
 const OPEN_MAX: usize = 256;
@@ -36,6 +37,10 @@ pub(super) enum Change {
     /// With the client's user, as this node knew it then.
     Users(UserChange, Arc<User>),
     Settings(SettingsChange),
+    Libraries {
+        change: LibraryChange,
+        may_be_repeated: bool,
+    },
 }
 
 impl Change {
@@ -43,6 +48,7 @@ impl Change {
         match self {
             Self::Users(..) => Document::Users,
             Self::Settings(_) => Document::Settings,
+            Self::Libraries { .. } => Document::Libraries,
         }
     }
 }
@@ -98,7 +104,9 @@ pub(super) fn begin(waiter: Waiter, change: Change, entry: Entry, context: &mut 
         return changes.refused.push((waiter, Reply::Error(text)));
     }
     if changes.queue.len() + changes.spreading.len() >= OPEN_MAX {
-        let text = format!("TRYAGAIN {OPEN_MAX} changes of users or settings wait on this core");
+        let text = format!(
+            "TRYAGAIN {OPEN_MAX} changes of users, settings or libraries wait on this core"
+        );
         return changes.refused.push((waiter, Reply::Error(text)));
     }
     changes.queue.push_back(Queued { waiter, change, entry, deadline: Instant::now() + RETRY_MAX });
@@ -129,7 +137,11 @@ pub(super) fn answered(answer: Reply, context: &mut Context<'_>) {
         (None, answer) => match apply(change, &answer, context) {
             Ok(Applied { next: Some(next), reply, .. }) => {
                 context.changes.storing = Some((next.version, reply));
-                return submit(command::store_document(document, &next, context.now), context);
+                return submit(
+                    TOKEN,
+                    command::store_document(document, &next, context.now),
+                    context,
+                );
             }
             Ok(Applied { base_version, reply, .. }) => Ok((base_version, reply)),
             Err(refusal) => Err(refusal),
@@ -158,6 +170,7 @@ pub(super) fn take_finished(context: &mut Context<'_>) -> Vec<(Token, Reply)> {
         let reply = match context.shared.document(document).behind(version, context.me.node) {
             None => change.reply.clone(),
             Some(_) if Instant::now() < deadline => return true,
+            Some(_) if matches!(change.reply, Reply::Error(_)) => change.reply.clone(),
             Some(node) => Reply::Error(format!(
                 "ERR the change is stored, but node {} still uses older {document}; its log says \
                  why",
@@ -180,7 +193,7 @@ fn attempt(context: &mut Context<'_>) {
         changes.refused.push((late.waiter, Reply::Error(text)));
     }
     if let Some(first) = changes.queue.front() {
-        submit(command::read_document(first.change.document(), context.now), context);
+        submit(TOKEN, command::read_document(first.change.document(), context.now), context);
     }
 }
 
@@ -213,18 +226,33 @@ fn apply(change: &Change, answer: &Reply, context: &Context<'_>) -> Result<Appli
             let next = change.apply(&newest).map(|next| next.encode());
             Ok(Applied { base_version: newest.version, next, reply: Reply::OK })
         }
+        Change::Libraries { change, may_be_repeated } => {
+            let mut newest = context.shared.scripts().libraries().current().stored().clone();
+            if stored.version > newest.version {
+                newest = StoredLibraries::decode(&stored).ok_or_else(unreadable)?;
+            }
+            // A refusal waits too: who is told that a library exists will call it next.
+            let (next, reply) =
+                change.apply(&newest, *may_be_repeated).unwrap_or_else(|refusal| (None, refusal));
+            Ok(Applied { base_version: newest.version, next: next.map(|it| it.encode()), reply })
+        }
     }
 }
 
-fn submit(command: Command, context: &mut Context<'_>) {
+/// Sends a command to the controller, on behalf of no connection.
+pub(super) fn submit(token: Token, command: Command, context: &mut Context<'_>) {
     let (via, read_mode, at) = (Via::Plain, ReadMode::Leader, context.now);
-    let request = Request { client: CLIENT, token: TOKEN, via, read_mode, at, command };
+    let request = Request { client: CLIENT, token, via, read_mode, at, command };
     context.core.handle(Input::Request(request));
 }
 
 /// Says what an error of the controller means for the change.
 fn unavailable(document: Document, text: String) -> Reply {
-    let query = if document == Document::Users { "ACL LIST" } else { "CONFIG GET" };
+    let query = match document {
+        Document::Users => "ACL LIST",
+        Document::Libraries => "FUNCTION LIST",
+        _ => "CONFIG GET",
+    };
     Reply::Error(match ErrorKind::of(&text) {
         ErrorKind::Uncertain => format!("{text}; {query} shows whether {document} have changed"),
         kind if kind.is_retryable() => format!(

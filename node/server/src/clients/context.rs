@@ -5,6 +5,7 @@ use coracle_engine::{Core, CoreAddr, WallMillis};
 use super::changes::Changes;
 use super::feeds::Feeds;
 use super::key_stats::KeyStats;
+use super::library_checks::LibraryChecks;
 use super::monitor::Monitors;
 use super::pubsub::PubSub;
 use super::tracking::table::Tracking;
@@ -33,8 +34,10 @@ pub(crate) struct Context<'a> {
     pub(crate) trace: &'a mut WriteTrace,
     /// The queue to the script workers.
     pub(crate) script_tasks: &'a mut TaskQueue,
-    /// The changes of users and settings that are under way.
+    /// The changes of users, settings and libraries that are under way.
     pub(crate) changes: &'a mut Changes,
+    /// The commands that wait for the newest libraries.
+    pub(crate) library_checks: &'a mut LibraryChecks,
     /// Its monitors, and the lines for those of all cores.
     pub(crate) monitors: &'a mut Monitors,
     /// Its hot keys and queues.

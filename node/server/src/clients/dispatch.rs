@@ -15,7 +15,7 @@ use super::packed::Packed;
 use super::pubsub::{ScriptMessages, commands as pubsub};
 use super::tracking::commands as tracking;
 use super::waiting::{Begun, Body, Progress, Reason, Waiting};
-use super::{keyless, large_commands, multi, on_keys, refusals, scripts};
+use super::{functions, keyless, large_commands, multi, on_keys, refusals, scripts};
 use crate::call::{Call, KeptCall};
 use crate::shared::Phase;
 
@@ -140,6 +140,7 @@ fn enter(
         Verdict::Run(Handler::PubSub) => pubsub::execute(connection, call, progress, context)?,
         Verdict::Run(Handler::Tracking) => tracking::execute(connection, call, progress, context)?,
         Verdict::Run(Handler::ScriptCache) => scripts::manage(connection, call, progress, context)?,
+        Verdict::Run(Handler::Libraries) => functions::manage(connection, call, progress, context)?,
         Verdict::Run(Handler::Node) => keyless::run(connection, call, context),
         Verdict::Queue => multi::queue(connection, call, progress, memory, context)?,
         Verdict::Wait(reason) => return Err(reason),

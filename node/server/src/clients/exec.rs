@@ -11,7 +11,7 @@ use coracle_engine::{Database, Reply, WallMillis};
 use super::packed::Packed;
 use crate::access::{Caller, Identity, authorize};
 use crate::failure::Failure;
-use crate::scripts;
+use crate::scripts::{self, CurrentLibraries, FunctionCall, is_function_call};
 
 /// Decodes a command on keys or a script as if it were sent `now`: times to live count from then.
 #[inline(always)]
@@ -114,10 +114,11 @@ impl Exec {
     }
 
     /// Makes the command for the engine, and the shape of its reply. The queued commands are
-    /// authorized again, because rights may have changed since.
+    /// authorized again, because rights may have changed since. So may libraries.
     pub(super) fn build(
         mut self,
         user: &Identity,
+        libraries: &CurrentLibraries,
         now: WallMillis,
     ) -> Result<(Command, ReplyShape), Failure> {
         let (decoded_at, mut commands) = std::mem::take(&mut self.queue.decoded);
@@ -134,7 +135,12 @@ impl Exec {
             }
             let caller = Caller { user: user.id(), selection: selections[0].1 };
             if step == commands.len() {
-                commands.push(decode_queued(caller, spec, &args, now)?);
+                commands.push(match is_function_call(spec) {
+                    true => {
+                        FunctionCall::new(&libraries.current(), spec, &args).decode_queued(caller)
+                    }
+                    false => decode_queued(caller, spec, &args, now),
+                }?);
             }
             has_script |= spec.scope == Scope::Script;
             while self.gaps.get(gaps) == Some(&(step + gaps)) {

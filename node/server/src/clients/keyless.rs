@@ -13,7 +13,7 @@ use super::pubsub::{commands as pubsub, key_counts};
 use super::state::ClientState;
 use super::tracking::commands as tracking;
 use super::transaction::Keyless;
-use super::{refusals, stopping};
+use super::{functions, refusals, stopping};
 use crate::access::authorize;
 use crate::admin::{self, NodeView, Outcome};
 use crate::audit::Entry;
@@ -266,6 +266,9 @@ fn answer_part(
         return Reply::error(
             "ERR logins from this address have to wait; send AUTH outside of MULTI",
         );
+    }
+    if call.spec.row_id() == RowId::Function {
+        return functions::answer(call, context);
     }
     if call.spec.scope == Scope::Script {
         let scripts = context.shared.scripts();

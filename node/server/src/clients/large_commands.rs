@@ -19,7 +19,7 @@ use super::waiting::{Body, Progress, Reason, Returned};
 use crate::access::authorize;
 use crate::call::Call;
 use crate::failure::Failure;
-use crate::scripts;
+use crate::scripts::{self, FunctionCall, is_function_call};
 use crate::shared::Shared;
 
 /// The core keeps so many arguments of such a command, and so many bytes of each: enough for its
@@ -84,6 +84,16 @@ pub(super) fn decode(
     context: &mut Context<'_>,
 ) -> Result<Body, Reason> {
     super::scripts::look_up(connection, call, progress, context)?;
+    if is_function_call(call.spec)
+        && let Err(failure) = super::functions::prepare(connection, call, progress, context)?
+    {
+        let is_queued = connection.state.transaction.is_open();
+        return Ok(if is_queued {
+            Body::Queued(Err(failure))
+        } else {
+            Body::Command(Err(failure))
+        });
+    }
     let packed = match take_body(progress).expect("it is large") {
         Body::Arguments(packed, _) => packed,
         decoded => return Ok(decoded),
@@ -95,9 +105,13 @@ pub(super) fn decode(
         let body = if is_queued {
             let validated = with_text(spec, &packed, true, shared, |args| {
                 let cost = Cost::of(args, &exec::decode_queued(caller, spec, args, now)?);
-                Ok(((spec.scope == Scope::Script).then(|| Packed::of(args)), cost))
+                Ok((has_text(spec).then(|| Packed::of(args)), cost))
             });
             Body::Queued(validated.map(|(with_text, cost)| (with_text.unwrap_or(packed), cost)))
+        } else if is_function_call(spec) {
+            let (libraries, args) =
+                (shared.scripts().libraries().current(), packed.first(usize::MAX));
+            Body::Command(FunctionCall::new(&libraries, spec, &args).decode(caller))
         } else {
             let decode = |args: &[&[u8]]| exec::decode(caller, spec, args, now);
             Body::Command(with_text(spec, &packed, false, shared, decode))
@@ -116,8 +130,8 @@ pub(super) fn build(
 ) -> Reason {
     let user = connection.state.user.clone();
     (connection.large.bytes, progress.body) = (exec.bytes, Some(Box::new(Body::Gone)));
-    run_elsewhere(connection, move |_| Returned {
-        body: Body::Exec(exec.build(&user, now)),
+    run_elsewhere(connection, move |shared| Returned {
+        body: Body::Exec(exec.build(&user, shared.scripts().libraries(), now)),
         authorized_at: None,
     });
     Reason::Decoding
@@ -146,6 +160,11 @@ fn run_elsewhere(connection: &Connection, work: impl FnOnce(&Shared) -> Returned
     connection.offload.run(move |shared| Finished::Command(slot, id, work(shared)));
 }
 
+/// Whether a command has the text of a script, or its digest.
+fn has_text(spec: &Spec) -> bool {
+    spec.scope == Scope::Script && !is_function_call(spec)
+}
+
 /// Lends out all arguments, with the text of a script in place of its digest.
 fn with_text<T>(
     spec: &Spec,
@@ -155,7 +174,7 @@ fn with_text<T>(
     then: impl FnOnce(&[&[u8]]) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     let (body, mut args) = (&mut None, packed.first(usize::MAX));
-    if spec.scope == Scope::Script {
+    if has_text(spec) {
         match shared.scripts().resolve(spec, &args) {
             Ok((_, text)) => args[1] = body.insert(text),
             Err(_) if is_queued => args = scripts::unresolved(spec, &args),

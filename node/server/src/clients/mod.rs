@@ -16,6 +16,7 @@ mod draining;
 mod encryption;
 mod exec;
 mod feeds;
+mod functions;
 mod gates;
 mod input;
 mod key_events;
@@ -25,6 +26,7 @@ mod large_commands;
 mod large_input;
 mod large_replies;
 mod large_state;
+mod library_checks;
 mod lifecycle;
 mod limits;
 mod memory;
@@ -85,6 +87,7 @@ pub(crate) use self::context::Context;
 pub(crate) use self::feeds::Feeds;
 pub(crate) use self::key_stats::KeyStats;
 pub(crate) use self::large_state::Finished;
+pub(crate) use self::library_checks::LibraryChecks;
 pub(crate) use self::meter::Meter;
 pub(crate) use self::monitor::Monitors;
 pub(crate) use self::pubsub::PubSub;
@@ -348,8 +351,10 @@ impl Clients {
 
     /// Delivers a reply of the engine.
     pub(crate) fn reply(&mut self, token: Token, reply: Reply, context: &mut Context<'_>) {
-        if token == changes::TOKEN {
-            return changes::answered(reply, context);
+        match token {
+            changes::TOKEN => return changes::answered(reply, context),
+            library_checks::TOKEN => return self.library_version_read(&reply, context),
+            _ => {}
         }
         let index = slot_of(token);
         if let Some(connection) = self.connection_of(token) {
@@ -446,6 +451,7 @@ impl Clients {
             }
             self.reply(token, reply, context);
         }
+        self.end_library_checks(context);
         self.tick_monitors(ring, context);
         while let Some(deadline) = self.draining.next() {
             let client = self.slots[deadline.index].connection.as_mut();

@@ -3,7 +3,7 @@
 //! Not here: what a transaction keeps (`transaction`), and its commands without keys (`keyless`).
 
 use coracle_engine::Reply;
-use coracle_engine::command::{Command, InMulti, ReplyShape, RowId, Scope};
+use coracle_engine::command::{Command, CommandId, InMulti, ReplyShape, RowId, Scope};
 
 use super::connection::Connection;
 use super::context::Context;
@@ -13,7 +13,9 @@ use super::on_keys::submit;
 use super::pubsub::commands as pubsub;
 use super::transaction::Step;
 use super::waiting::{Begun, Body, Progress};
-use super::{client_ids, keyless, large_commands, preparation, refusals, scripts, stopping};
+use super::{
+    client_ids, functions, keyless, large_commands, preparation, refusals, scripts, stopping,
+};
 use crate::access::authorize;
 use crate::admin;
 use crate::call::Call;
@@ -39,6 +41,9 @@ pub(super) fn queue(
             unreachable!("no transaction ends while a command waits")
         };
         validated.and_then(|it| connection.state.transaction.push_validated(caller, call, it))
+    } else if call.spec.id == CommandId::Function {
+        functions::prepare(connection, call, progress, context)?
+            .and_then(|()| take(connection, call))
     } else if call.treatment.in_multi != InMulti::Committed {
         scripts::look_up(connection, call, progress, context)?;
         // A queued `EVALSHA` looks for its script at once, so a queued load caches it at once.
@@ -142,7 +147,11 @@ fn follow(
             return Err(large_commands::build(connection, exec, progress, context.now));
         }
         Ok(Step::Execute(exec)) => {
-            let built = exec.build(&connection.state.user, context.now);
+            let built = exec.build(
+                &connection.state.user,
+                context.shared.scripts().libraries(),
+                context.now,
+            );
             submit_exec(connection, call, built, memory, context);
         }
     }

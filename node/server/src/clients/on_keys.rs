@@ -14,9 +14,10 @@ use super::reply_queue::slot_of;
 use super::state::ClientState;
 use super::tracking::commands as tracking;
 use super::waiting::{Begun, Body, Progress};
-use super::{blocked, client_ids, exec, gates, large_commands, refusals, scripts};
+use super::{blocked, client_ids, exec, functions, gates, large_commands, refusals, scripts};
 use crate::audit::Entry;
 use crate::call::Call;
+use crate::scripts::is_function_call;
 
 /// Decodes and submits a command that is no part of a transaction.
 #[inline]
@@ -34,12 +35,14 @@ pub(super) fn run(
             unreachable!("no transaction begins while a command waits")
         };
         decoded
-    } else if call.spec.scope == Scope::Script {
+    } else if call.spec.scope != Scope::Script {
+        exec::decode(caller, call.spec, call.args, now)
+    } else if is_function_call(call.spec) {
+        functions::decode(connection, call, progress, context)?
+    } else {
         let decode =
             |_: &mut Connection, call: &Call<'_>| exec::decode(caller, call.spec, call.args, now);
         scripts::with_text(connection, call, progress, context, decode)?
-    } else {
-        exec::decode(caller, call.spec, call.args, now)
     };
     match decoded {
         Ok(command) => submit_decoded(connection, call, command, memory, context),

@@ -378,7 +378,7 @@ impl Transaction {
         if self.report_count > REPORTS_MAX {
             return Err(format!(
                 "ERR a transaction may have {REPORTS_MAX} calls of ACL, CLUSTER, COMMAND, \
-                 KV.STATUS, LATENCY and SLOWLOG; split it"
+                 FUNCTION, KV.STATUS, LATENCY and SLOWLOG; split it"
             ));
         }
         Ok(())
@@ -534,7 +534,9 @@ mod tests {
         let built = step.and_then(|step| match step {
             Step::Answer(reply) => Err(reply.into()),
             Step::Submit(command) => Ok((command, ReplyShape::Plain)),
-            Step::Execute(exec) if !exec.is_empty() => exec.build(&user, WallMillis(now)),
+            Step::Execute(exec) if !exec.is_empty() => {
+                exec.build(&user, &Default::default(), WallMillis(now))
+            }
             Step::Execute(_) | Step::Load(_) => Err(Reply::Array(Vec::new()).into()),
         });
         built.map_err(|it| match it {

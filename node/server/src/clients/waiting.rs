@@ -31,6 +31,8 @@ pub(super) enum Reason {
     LoginDelay(Instant),
     /// The other nodes are asked for its script.
     ScriptLookup,
+    /// The controller is asked for the version of the libraries, and the node gets that.
+    Libraries,
     /// The cores are asked for the target of its `REDIRECT`. The wait for the feeds follows.
     TargetSearch(Wait),
     Feeds(Wait),
@@ -51,13 +53,15 @@ pub(super) struct Progress {
     pub(super) body: Option<Box<Body>>,
 }
 
-/// The result of a command's login delay, script lookup, or wait for feeds. None has two of them.
+/// The result of a command's login delay, script lookup, or wait for libraries or feeds. None has
+/// two of them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Preparation {
     #[default]
     None,
     Done,
     NoTarget,
+    NoLibraries,
 }
 
 /// A large command, as far as threads have got with it.
@@ -126,6 +130,12 @@ impl Waiting {
     pub(super) fn end_script_lookup(&mut self) {
         if matches!(self.reason, Some(Reason::ScriptLookup)) {
             self.end(Preparation::Done);
+        }
+    }
+
+    pub(super) fn end_library_check(&mut self, is_current: bool) {
+        if matches!(self.reason, Some(Reason::Libraries)) {
+            self.end(if is_current { Preparation::Done } else { Preparation::NoLibraries });
         }
     }
 

@@ -34,7 +34,9 @@ use self::slowness::Slowness;
 use self::unknown_entries::UnknownEntries;
 use crate::admin;
 use crate::clients::tracking::table::Tracking;
-use crate::clients::{self, Changes, Clients, Feeds, KeyStats, Meter, Monitors, PubSub, slot_of};
+use crate::clients::{
+    self, Changes, Clients, Feeds, KeyStats, LibraryChecks, Meter, Monitors, PubSub, slot_of,
+};
 use crate::clock::{boot_and_wall, boot_ms, wall};
 use crate::peers::{self, Peers};
 use crate::ring_key::{Kind, split};
@@ -65,6 +67,7 @@ pub(crate) struct EventLoop {
     clients: Clients,
     held_clients: HeldClients,
     changes: Changes,
+    library_checks: LibraryChecks,
     pubsub: PubSub,
     monitors: Monitors,
     key_stats: KeyStats,
@@ -127,6 +130,7 @@ impl EventLoop {
             ),
             held_clients: HeldClients::default(),
             changes: Changes::default(),
+            library_checks: LibraryChecks::default(),
             monitors: Monitors::default(),
             key_stats: KeyStats::default(),
             meter,
@@ -457,6 +461,7 @@ impl EventLoop {
             trace,
             script_tasks,
             changes,
+            library_checks: &mut self.library_checks,
             now,
         };
         act(&mut self.clients, &mut self.ring, &mut context)
@@ -476,6 +481,9 @@ impl EventLoop {
                 Some(Done::Job(done)) => self.core.handle(Input::JobDone(done)),
                 Some(Done::Reply(token, reply)) => self.with_clients(now, |clients, _, context| {
                     clients.script_loaded(token, reply, context);
+                }),
+                Some(Done::Described(result)) => self.with_clients(now, |clients, _, context| {
+                    clients.libraries_described(*result, context);
                 }),
                 Some(Done::Compiled(sha, bytecode)) => self.interpreter.compiled(sha, bytecode),
                 None if count == 0 => return,
@@ -560,6 +568,7 @@ impl EventLoop {
         if self.core.config().is_controller_core() {
             self.shared.user_sync().exchange(&mut self.core);
             self.shared.settings_sync().exchange(&mut self.core);
+            self.shared.library_sync().exchange(&mut self.core);
         }
         if self.held_clients.take_logout(&self.shared) {
             self.with_clients(now, Clients::close_all);

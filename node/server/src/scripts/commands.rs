@@ -7,6 +7,8 @@ use coracle_engine::command::{self, Command, RowId, Script, Selection, Spec};
 use coracle_script::{Flags, SCRIPT_BYTES_MAX, Sha};
 
 use super::cache::Origin;
+use super::function_calls::{self, is_function_call};
+use super::running::Kind;
 use super::{Scripts, lock};
 use crate::access::Caller;
 use crate::admin::misuse;
@@ -26,6 +28,10 @@ const HELP: &[&str] = &[
     "HELP",
     "    Print this help.",
 ];
+
+pub(super) const NO_CLUSTER: &str = "ERR Can not run script on cluster, 'no-cluster' flag is set.";
+pub(super) const WRITE_FLAG: &str =
+    "ERR Can not execute a script with write flag using *_ro command.";
 
 /// Stands for the text of a script that is not cached. Lua does not compile it.
 const UNKNOWN: &[u8] = b"\0";
@@ -52,6 +58,9 @@ pub(crate) fn decode_queued(
     spec: &Spec,
     args: &[&[u8]],
 ) -> Result<Command, Failure> {
+    if is_function_call(spec) {
+        return function_calls::measure(caller, args);
+    }
     match parse(caller, spec, args) {
         Ok(script) => script.command_in(caller.selection, caller.user.0).map_err(Failure::Limit),
         Err(Reply::Error(text)) if args[1].len() <= SCRIPT_BYTES_MAX => {
@@ -75,6 +84,7 @@ fn is_by_digest(spec: &Spec) -> bool {
 }
 
 fn parse<'a>(caller: Caller, spec: &Spec, args: &[&'a [u8]]) -> Result<Script<'a>, Reply> {
+    assert!(!is_function_call(spec), "the name of a function is not run as a script");
     let (keys, rest) = args[3..].split_at(key_count(args)?);
     if is_by_digest(spec) && args[1] == UNKNOWN {
         return Err(no_script());
@@ -82,11 +92,10 @@ fn parse<'a>(caller: Caller, spec: &Spec, args: &[&'a [u8]]) -> Result<Script<'a
     let flags = Flags::of(args[1])?;
     let is_read_only = matches!(spec.row_id(), RowId::EvalRo | RowId::EvalShaRo);
     if flags.no_cluster && caller.selection == Selection::CLUSTER {
-        return Err(Reply::error("ERR Can not run script on cluster, 'no-cluster' flag is set."));
+        return Err(Reply::error(NO_CLUSTER));
     }
     if is_read_only && flags.is_declared && !flags.no_writes {
-        let text = "ERR Can not execute a script with write flag using *_ro command.";
-        return Err(Reply::error(text));
+        return Err(Reply::error(WRITE_FLAG));
     }
     let is_read_only = is_read_only || flags.no_writes;
     Ok(Script { body: args[1], keys: keys.to_vec(), args: rest.to_vec(), is_read_only })
@@ -96,7 +105,7 @@ pub(super) fn no_script() -> Reply {
     Reply::error("NOSCRIPT No matching script. Please use EVAL.")
 }
 
-fn key_count(args: &[&[u8]]) -> Result<usize, Reply> {
+pub(super) fn key_count(args: &[&[u8]]) -> Result<usize, Reply> {
     let refusal = match command::parse_integer(args[2]).map(usize::try_from) {
         Some(Ok(count)) if count <= args.len() - 3 => return Ok(count),
         Some(Ok(_)) => "ERR Number of keys can't be greater than number of args",
@@ -151,13 +160,7 @@ impl Scripts {
             (RowId::ScriptFlush, _) => {
                 Reply::error("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
             }
-            (RowId::ScriptKill, []) => {
-                let waiting = usize::from(self.kills.kill());
-                match waiting + self.workers.iter().filter(|worker| worker.kill()).count() {
-                    0 => Reply::error("NOTBUSY No scripts in execution right now."),
-                    _ => Reply::OK,
-                }
-            }
+            (RowId::ScriptKill, []) => self.kill(Kind::Script),
             (RowId::ScriptHelp, []) => {
                 Reply::Array(HELP.iter().map(|line| Reply::Status(line)).collect())
             }

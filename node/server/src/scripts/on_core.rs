@@ -9,11 +9,15 @@ use coracle_acl::{UserId, Users};
 use coracle_engine::command::{Script, lookup};
 use coracle_engine::{Declined, Reply, ShortRun, ShortScripts};
 use coracle_script::{Bytecode, Call, Flags, Host, Interpreter, Limits, LogLevel, Sha};
+use coracle_setup::data_dir::StoredLibrary;
 use coracle_setup::fatal::contain_panic;
 use rustix::time::{ClockId, clock_gettime};
 
+use super::function_calls::Named;
+use super::libraries::Libraries;
 use super::references::{REFERENCED_BYTES_MIN, referenced};
 use super::task_queue::{Task, TaskQueue};
+use super::worker::Code;
 use super::{Scripts, lock};
 use crate::access::{Identity, authorize};
 use crate::command_text::ScriptTrace;
@@ -23,7 +27,7 @@ use crate::users::CurrentUsers;
 const LIMITS: Limits = Limits { time: Duration::from_millis(1), memory_bytes: 1 << 20 };
 /// A drain begins no further command after this time.
 const DRAIN_TIME: Duration = Duration::from_millis(4);
-/// The longest script that runs on a core.
+/// The longest script or library that runs on a core.
 const TEXT_BYTES_MAX: usize = 256 << 10;
 /// Bytecode that a core keeps. It begins again when it has more.
 const BYTECODE_BYTES_MAX: usize = 1 << 20;
@@ -40,6 +44,7 @@ pub(crate) struct CoreInterpreter {
     bytecode_bytes: usize,
     compiling: Vec<Sha>,
     recent: VecDeque<(Box<[u8]>, Sha)>,
+    libraries: Arc<Libraries>,
     users: Arc<Users>,
     users_generation: u64,
     /// The caller of the last script. To find out whether it has all rights takes long.
@@ -61,6 +66,7 @@ impl CoreInterpreter {
             is_traced: false,
             compiling,
             recent,
+            libraries: scripts.libraries.current(),
             users,
             users_generation,
             caller: None,
@@ -153,7 +159,7 @@ impl Drain<'_> {
             }
             None => {
                 let text = reference.map_or_else(|| Some(body.into()), |_| self.text(body));
-                text.inspect(|text| self.compile(sha, text));
+                text.inspect(|text| self.compile_script(sha, text));
                 return Err(Declined::NotCompiled);
             }
         };
@@ -163,14 +169,90 @@ impl Drain<'_> {
         }
     }
 
-    fn compile(&mut self, sha: Sha, text: &[u8]) {
+    /// The same for a library.
+    fn prepare_library(&mut self, library: &Arc<StoredLibrary>) -> Result<(), Declined> {
+        let CoreInterpreter { interpreter, bytecode, .. } = self.core;
+        let sha = Sha::from_bytes(library.digest);
+        if interpreter.has_library(sha) {
+            return Ok(());
+        }
+        if library.source.len() > TEXT_BYTES_MAX {
+            return Err(Declined::NeedsThread);
+        }
+        let Some(bytecode) = bytecode.get(&sha) else {
+            self.compile(sha, || Task::CompileLibrary(Arc::clone(library)));
+            return Err(Declined::NotCompiled);
+        };
+        match contain_panic(|| interpreter.load(bytecode)) {
+            Some(Ok(())) if interpreter.has_library(sha) => Ok(()),
+            _ => Err(Declined::NeedsThread),
+        }
+    }
+
+    fn compile_script(&mut self, sha: Sha, text: &[u8]) {
+        self.compile(sha, || Task::Compile(sha, text.into()));
+    }
+
+    fn compile(&mut self, sha: Sha, task: impl FnOnce() -> Task) {
         let CoreInterpreter { compiling, bytecode, .. } = self.core;
         if compiling.len() < COMPILING_MAX
             && !compiling.contains(&sha)
             && !bytecode.contains_key(&sha)
         {
             compiling.push(sha);
-            self.tasks.push(Task::Compile(sha, text.into()));
+            self.tasks.push(task());
+        }
+    }
+
+    #[inline(never)]
+    fn run_function(
+        &mut self,
+        named: Named<'_>,
+        script: &Script<'_>,
+        began: Instant,
+        keys: &mut ShortRun<'_>,
+    ) -> Result<Reply, Declined> {
+        if self.core.libraries.stored().version != self.scripts.libraries.version() {
+            self.core.libraries = self.scripts.libraries.current();
+        }
+        let libraries = Arc::clone(&self.core.libraries);
+        // A leader must run no version that the node of the client knows to be replaced.
+        if libraries.stored().version < named.version {
+            return Err(Declined::NotCompiled);
+        }
+        let found =
+            named.find(&libraries, script.is_read_only).map_err(|_| Declined::NeedsThread)?;
+        self.prepare_library(found.library)?;
+        keys.declare_allow_oom(found.flags().allows_oom());
+        self.run_code(Code::Function(found.function()), &found.library.source, script, began, keys)
+    }
+
+    /// `body` is the source of the code, or a reference to it. The drain `began` then.
+    #[inline(always)]
+    fn run_code(
+        &mut self,
+        code: Code<'_>,
+        body: &[u8],
+        script: &Script<'_>,
+        began: Instant,
+        keys: &mut ShortRun<'_>,
+    ) -> Result<Reply, Declined> {
+        if keys.workspace().is_first_script() {
+            self.command_began = Some(Instant::now());
+        }
+        let started = self.command_began.unwrap_or(began);
+        let call = Call { body, keys: &script.keys, args: &script.args, started };
+        let (CoreInterpreter { interpreter, users, caller, .. }, id) =
+            (&mut *self.core, UserId(keys.workspace().caller()));
+        caller.take_if(|(last, _)| *last != id);
+        let (_, user) = caller.get_or_insert_with(|| (id, Identity::of_id(users, id)));
+        let mut host = Keys { keys, user, is_unusual: false, trace: self.scripts.trace() };
+        match contain_panic(|| code.run(interpreter, call, &mut host)) {
+            Some(Ok(reply)) if !host.is_unusual => {
+                host.trace.into_iter().for_each(|trace| host.keys.trace(trace.finish()));
+                Ok(reply)
+            }
+            _ => Err(Declined::NeedsThread),
         }
     }
 }
@@ -178,28 +260,15 @@ impl Drain<'_> {
 impl ShortScripts for Drain<'_> {
     fn run(&mut self, script: Script<'_>, keys: &mut ShortRun<'_>) -> Result<Reply, Declined> {
         let began = *self.began.get_or_insert_with(Instant::now);
-        let sha = self.prepare(script.body)?;
-        if keys.workspace().is_first_script() {
-            self.command_began = Some(Instant::now());
+        if let Some(named) = Named::parse(script.body) {
+            return self.run_function(named, &script, began, keys);
         }
+        let sha = self.prepare(script.body)?;
         // A reference has the first line of its script.
         if let Some(is_allowed) = Flags::allows_oom(script.body) {
             keys.declare_allow_oom(is_allowed);
         }
-        let started = self.command_began.unwrap_or(began);
-        let call = Call { body: script.body, keys: &script.keys, args: &script.args, started };
-        let (CoreInterpreter { interpreter, users, caller, .. }, id) =
-            (&mut *self.core, UserId(keys.workspace().caller()));
-        caller.take_if(|(last, _)| *last != id);
-        let (_, user) = caller.get_or_insert_with(|| (id, Identity::of_id(users, id)));
-        let mut host = Keys { keys, user, is_unusual: false, trace: self.scripts.trace() };
-        match contain_panic(|| interpreter.run_by_digest(sha, call, &mut host)) {
-            Some(Ok(reply)) if !host.is_unusual => {
-                host.trace.into_iter().for_each(|trace| host.keys.trace(trace.finish()));
-                Ok(reply)
-            }
-            _ => Err(Declined::NeedsThread),
-        }
+        self.run_code(Code::Script(sha), script.body, &script, began, keys)
     }
 
     fn is_late(&mut self) -> bool {
@@ -225,7 +294,7 @@ impl ShortScripts for Drain<'_> {
 
     fn learn(&mut self, text: &[u8]) {
         if text.len() <= TEXT_BYTES_MAX && Flags::of(text).is_ok() {
-            self.compile(Sha::of(text), text);
+            self.compile_script(Sha::of(text), text);
         }
     }
 }

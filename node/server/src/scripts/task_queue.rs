@@ -6,9 +6,13 @@ use std::sync::Arc;
 use coracle_engine::{Core, Job, JobDone, Reply, Token, WaitId};
 use coracle_ring::Waker;
 use coracle_script::{Bytecode, Sha};
+use coracle_setup::data_dir::StoredLibrary;
 use crossbeam::channel::{Receiver, Sender, bounded};
 
+use super::library_changes::{LibraryChange, Sources};
+use super::running::Kind;
 use super::waiters::{Handoff, Waiters};
+use crate::audit::Entry;
 
 /// Tasks of one core that can be with the workers; further ones wait in its [`TaskQueue`].
 pub(super) const TASKS_AWAY_MAX: usize = 256;
@@ -21,6 +25,17 @@ pub(crate) enum Task {
     Load(Token, Box<[u8]>),
     /// Compile the script with this digest for the core's own interpreter.
     Compile(Sha, Box<[u8]>),
+    /// The same for a library.
+    CompileLibrary(Arc<StoredLibrary>),
+    /// Find the functions of the libraries that a client has sent.
+    Describe(Box<(Sources, Author)>),
+}
+
+/// Who has asked for a change of libraries.
+pub(crate) struct Author {
+    pub(crate) token: Token,
+    pub(crate) entry: Entry,
+    pub(crate) is_cluster_client: bool,
 }
 
 /// The result of a [`Task`].
@@ -31,6 +46,8 @@ pub(crate) enum Done {
     Reply(Token, Reply),
     /// For the core's interpreter; `None` if the script does not compile.
     Compiled(Sha, Option<Bytecode>),
+    /// For the controller, or an error for the client.
+    Described(Box<(Result<LibraryChange, Reply>, Author)>),
 }
 
 /// A task, and where its result goes.
@@ -40,7 +57,7 @@ pub(super) struct Order {
 }
 
 /// A result. With a wait it is an interim one, and its task goes on.
-type Delivery = (Done, Option<(WaitId, Arc<Handoff>)>);
+type Delivery = (Done, Option<(WaitId, Kind, Arc<Handoff>)>);
 
 /// The return channel from the workers to a core.
 pub(super) struct Home {
@@ -112,8 +129,8 @@ impl TaskQueue {
             return None;
         }
         let (done, wait) = self.results.try_recv().ok()?;
-        if let Some((id, handoff)) = wait {
-            self.waiters.add(id, handoff);
+        if let Some((id, kind, handoff)) = wait {
+            self.waiters.add(id, kind, handoff);
             return Some(done);
         }
         self.away -= 1;

@@ -10,25 +10,28 @@ use std::time::{Duration, Instant};
 use coracle_engine::{Core, Job, WaitId};
 use coracle_script::Stopped;
 
+use super::running::Kind;
+
 /// How often a waiting thread looks whether it is needed elsewhere.
 const POLL_TIME: Duration = Duration::from_millis(2);
 
-/// What `SCRIPT KILL` needs of all cores.
+/// What `SCRIPT KILL` and `FUNCTION KILL` need of all cores, by [`Kind`].
 #[derive(Default)]
 pub(super) struct Kills {
-    count: AtomicU64,
-    waiters: AtomicUsize,
+    counts: [AtomicU64; 2],
+    waiters: [AtomicUsize; 2],
 }
 
 impl Kills {
-    pub(super) fn count(&self) -> u64 {
-        self.count.load(Ordering::Relaxed)
+    fn counts(&self) -> [u64; 2] {
+        self.counts.each_ref().map(|count| count.load(Ordering::Relaxed))
     }
 
-    /// Returns whether there is a script to stop.
-    pub(super) fn kill(&self) -> bool {
-        self.count.fetch_add(1, Ordering::Relaxed);
-        self.waiters.load(Ordering::Relaxed) > 0
+    /// Stops the waiters of one kind. Returns the kinds of which there are any.
+    pub(super) fn kill(&self, kind: Kind) -> impl Iterator<Item = Kind> {
+        self.counts[kind as usize].fetch_add(1, Ordering::Relaxed);
+        let has_any = |it: &Kind| self.waiters[*it as usize].load(Ordering::Relaxed) > 0;
+        [Kind::Script, Kind::Function].into_iter().filter(has_any)
     }
 }
 
@@ -36,13 +39,13 @@ impl Kills {
 pub(crate) struct Handoff {
     state: Mutex<(Option<Box<Job>>, bool)>,
     changed: Condvar,
-    /// [`Kills::count`] when the script began.
-    kills: u64,
+    /// [`Kills::counts`] when the script began.
+    kills: [u64; 2],
 }
 
 impl Handoff {
     pub(super) fn new(kills: &Kills) -> Self {
-        Self { state: Mutex::default(), changed: Condvar::new(), kills: kills.count() }
+        Self { state: Mutex::default(), changed: Condvar::new(), kills: kills.counts() }
     }
 
     /// Waits for a job. `None` if none will come, or the thread `must_leave`.
@@ -75,7 +78,8 @@ impl Handoff {
 
 struct Waiter {
     id: WaitId,
-    kills: u64,
+    kind: Kind,
+    kills: [u64; 2],
     /// The wait that is not answered yet, and its start.
     open: Option<(Arc<Handoff>, Instant)>,
     /// The time of those that are.
@@ -94,13 +98,14 @@ impl Waiters {
         Self { all: Vec::new(), kills, time_max }
     }
 
-    pub(super) fn add(&mut self, id: WaitId, handoff: Arc<Handoff>) {
+    pub(super) fn add(&mut self, id: WaitId, kind: Kind, handoff: Arc<Handoff>) {
         let (kills, open) = (handoff.kills, Some((handoff, Instant::now())));
+        self.kills.waiters[kind as usize].fetch_add(1, Ordering::Relaxed);
         if let Some(waiter) = self.all.iter_mut().find(|it| it.id == id) {
-            waiter.open = open;
+            self.kills.waiters[waiter.kind as usize].fetch_sub(1, Ordering::Relaxed);
+            (waiter.kind, waiter.open) = (kind, open);
         } else {
-            self.kills.waiters.fetch_add(1, Ordering::Relaxed);
-            self.all.push(Waiter { id, kills, open, waited: Duration::ZERO });
+            self.all.push(Waiter { id, kind, kills, open, waited: Duration::ZERO });
         }
     }
 
@@ -116,8 +121,8 @@ impl Waiters {
 
     /// Stops the scripts that are killed or out of time, and forgets those that wait no more.
     pub(super) fn check(&mut self, core: &mut Core) {
-        self.all.retain(|Waiter { id, kills, open, waited }| {
-            if *kills != self.kills.count() {
+        self.all.retain(|Waiter { id, kind, kills, open, waited }| {
+            if kills[*kind as usize] != self.kills.counts()[*kind as usize] {
                 core.stop_waiting(*id, Stopped::Killed.reply());
             } else if open.as_ref().is_some_and(|it| *waited + it.1.elapsed() > self.time_max) {
                 core.stop_waiting(*id, Stopped::Time(self.time_max).reply());
@@ -125,7 +130,7 @@ impl Waiters {
             let is_waiting = core.is_waiting(*id);
             if !is_waiting {
                 open.iter().for_each(|(handoff, _)| drop(handoff.put(None)));
-                self.kills.waiters.fetch_sub(1, Ordering::Relaxed);
+                self.kills.waiters[*kind as usize].fetch_sub(1, Ordering::Relaxed);
             }
             is_waiting
         });

@@ -8,15 +8,20 @@ use std::time::{Duration, Instant};
 use coracle_acl::UserId;
 use coracle_engine::command::{Script, lookup};
 use coracle_engine::{Exchange, Job, JobDone, Reply, Workspace};
-use coracle_script::{Call, Flags, Host, Interpreter, LogLevel, REPLY_BYTES_MAX, Sha, Stopped};
+use coracle_script::{
+    Call, Flags, Function, Host, Interpreter, LogLevel, REPLY_BYTES_MAX, Sha, Stopped,
+};
 use coracle_setup::fatal::contain_panic;
 
 use super::cache::Origin;
 use super::commands::no_script;
+use super::function_calls::Named;
+use super::library_changes::{LibraryChange, Sources};
 use super::references::referenced;
+use super::running::{RunningFunction, WorkerState};
 use super::task_queue::{Done, Home, Order, Task};
 use super::waiters::Handoff;
-use super::{Scripts, WorkerState, lock};
+use super::{Scripts, lock};
 use crate::access::{Identity, authorize};
 use crate::clock::wall;
 use crate::command_text::ScriptTrace;
@@ -48,10 +53,21 @@ impl Scripts {
         for Order { task, home } in if is_large { &self.large_queue.1 } else { &self.queue.1 } {
             self.idle_workers.fetch_sub(usize::from(!is_large), Ordering::Relaxed);
             let done = match task {
-                Task::Job(job) => Done::Job(worker.run(*job, self.exchange(&home, is_large))),
+                Task::Job(job) => {
+                    Done::Job(worker.run(*job, self.exchange(state, &home, is_large)))
+                }
                 Task::Load(token, body) => Done::Reply(token, worker.load(&body)),
                 Task::Compile(sha, body) => {
                     Done::Compiled(sha, worker.interpret(|lua| lua.bytecode(&body)).ok())
+                }
+                Task::CompileLibrary(library) => {
+                    let sha = Sha::from_bytes(library.digest);
+                    let bytecode =
+                        worker.interpret(|lua| lua.library_bytecode(sha, &library.source));
+                    Done::Compiled(sha, bytecode.ok())
+                }
+                Task::Describe(task) => {
+                    Done::Described(Box::new((worker.describe(task.0), task.1)))
                 }
             };
             self.idle_workers.fetch_add(usize::from(!is_large), Ordering::Relaxed);
@@ -61,10 +77,15 @@ impl Scripts {
 
     /// Lets the scripts of a job that begins now wait for their core. A large command keeps its
     /// thread, since no other may begin.
-    fn exchange(&self, home: &Arc<Home>, is_large: bool) -> Box<Exchange> {
+    fn exchange(
+        &self,
+        state: &Arc<WorkerState>,
+        home: &Arc<Home>,
+        is_large: bool,
+    ) -> Box<Exchange> {
         let (home, handoff) = (Arc::clone(home), Arc::new(Handoff::new(&self.kills)));
         let (queue, idle) = (self.queue.0.clone(), Arc::clone(&self.idle_workers));
-        let (began, mut keep_time) = (Instant::now(), None);
+        let (state, began, mut keep_time) = (Arc::clone(state), Instant::now(), None);
         Box::new(move |id, done| {
             let keep_time = *keep_time.get_or_insert_with(|| KEEP_FACTOR * began.elapsed());
             let is_needed = || !is_large && queue.len() > idle.load(Ordering::Relaxed);
@@ -73,9 +94,31 @@ impl Scripts {
             if must_leave() {
                 handoff.put(None);
             }
-            home.deliver((Done::Job(done), Some((id, Arc::clone(&handoff)))));
+            home.deliver((Done::Job(done), Some((id, state.kind(), Arc::clone(&handoff)))));
             handoff.take(must_leave).map(|job| *job)
         })
+    }
+}
+
+/// What an interpreter is to run.
+#[derive(Clone, Copy)]
+pub(super) enum Code<'a> {
+    Script(Sha),
+    Function(Function<'a>),
+}
+
+impl Code<'_> {
+    #[inline(always)]
+    pub(super) fn run(
+        self,
+        lua: &mut Interpreter,
+        call: Call<'_>,
+        host: &mut dyn Host,
+    ) -> Result<Reply, Stopped> {
+        match self {
+            Self::Script(sha) => lua.run_by_digest(sha, call, host),
+            Self::Function(function) => lua.call(function, call, host),
+        }
     }
 }
 
@@ -97,7 +140,11 @@ impl Worker<'_> {
                 state.set_running(true);
                 started.set(Some(Instant::now()));
             }
-            self.run_script(&script, started.get().unwrap_or(began), workspace)
+            let started = started.get().unwrap_or(began);
+            match Named::parse(script.body) {
+                Some(named) => self.run_function(named, &script, started, workspace),
+                None => self.run_script(&script, started, workspace),
+            }
         };
         let mut is_late = || {
             started.set(None);
@@ -126,6 +173,36 @@ impl Worker<'_> {
             workspace.declare_allow_oom(is_allowed);
         }
         let call = Call { body, keys: &script.keys, args: &script.args, started };
+        self.run_code(Code::Script(sha), call, workspace)
+    }
+
+    fn run_function(
+        &mut self,
+        named: Named<'_>,
+        script: &Script<'_>,
+        started: Instant,
+        workspace: &mut Workspace,
+    ) -> Result<Reply, Reply> {
+        let libraries = self.scripts.libraries.current();
+        let found = match named.find(&libraries, script.is_read_only) {
+            Ok(found) => found,
+            Err(result) => return result,
+        };
+        workspace.declare_allow_oom(found.flags().allows_oom());
+        let (function, body) = (found.function(), &found.library.source);
+        self.state.set_function(Some(RunningFunction::new(function.name, script, started)));
+        let call = Call { body, keys: &script.keys, args: &script.args, started };
+        let result = self.run_code(Code::Function(function), call, workspace);
+        self.state.set_function(None);
+        result
+    }
+
+    fn run_code(
+        &mut self,
+        code: Code<'_>,
+        call: Call<'_>,
+        workspace: &mut Workspace,
+    ) -> Result<Reply, Reply> {
         let user = Identity::of_id(&self.users.current(), UserId(workspace.caller()));
         let Scripts { limits, lends_memory, .. } = *self.scripts;
         let (is_large, room) =
@@ -134,12 +211,14 @@ impl Worker<'_> {
         let reply_bytes = REPLY_BYTES_MAX.max(room / REPLY_PART);
         self.interpreter.set_sizes(heap_bytes, reply_bytes);
         let mut host = Keys { workspace, user, denials: self.denials, trace: self.scripts.trace() };
-        let result = self.interpret(|lua| lua.run_by_digest(sha, call, &mut host));
+        let result = self.interpret(|lua| code.run(lua, call, &mut host));
         host.trace.into_iter().for_each(|trace| workspace.trace(trace.finish()));
         match result {
             // As in Redis, the other commands of a transaction are executed all the same.
             Err(why @ Stopped::Syntax(_)) => {
-                lock(&self.scripts.cache).remove(sha);
+                if let Code::Script(sha) = code {
+                    lock(&self.scripts.cache).remove(sha);
+                }
                 Ok(why.reply())
             }
             Err(why @ Stopped::Killed) => {
@@ -169,6 +248,14 @@ impl Worker<'_> {
         let sha = Sha::of(body);
         lock(&self.scripts.cache).insert(sha, body, Origin::Load);
         sha.reply()
+    }
+
+    fn describe(&mut self, sources: Sources) -> Result<LibraryChange, Reply> {
+        self.interpreter.set_sizes(self.scripts.limits.memory_bytes, REPLY_BYTES_MAX);
+        sources.run(|sha, source| {
+            let described = self.interpret(|lua| Ok(lua.describe(sha, source, &mut TopLevel)));
+            described.map_err(|why| why.reply())?
+        })
     }
 
     /// Contains a panic of the interpreter: no script may end the node, and all that it can damage
@@ -238,12 +325,29 @@ impl Host for Keys<'_> {
     }
 
     fn log(&mut self, level: LogLevel, line: &str) {
-        // As a field it is quoted, so a script cannot make up log lines of the node.
-        match level {
-            LogLevel::Debug => tracing::debug!(target: "node", line, "script says"),
-            LogLevel::Notice => tracing::info!(target: "node", line, "script says"),
-            LogLevel::Warning => tracing::warn!(target: "node", line, "script says"),
-        }
+        log(level, line);
+    }
+}
+
+/// The host of a library's top level, which can only log.
+struct TopLevel;
+
+impl Host for TopLevel {
+    fn call(&mut self, _: &[&[u8]]) -> Reply {
+        unreachable!("a top level has no `redis.call`")
+    }
+
+    fn log(&mut self, level: LogLevel, line: &str) {
+        log(level, line);
+    }
+}
+
+fn log(level: LogLevel, line: &str) {
+    // As a field it is quoted, so a script cannot make up log lines of the node.
+    match level {
+        LogLevel::Debug => tracing::debug!(target: "node", line, "script says"),
+        LogLevel::Notice => tracing::info!(target: "node", line, "script says"),
+        LogLevel::Warning => tracing::warn!(target: "node", line, "script says"),
     }
 }
 

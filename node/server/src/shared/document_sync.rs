@@ -59,6 +59,11 @@ impl DocumentSync {
         self.lock().used = stored;
     }
 
+    /// The nodes that could be reached at the last tick, with this one. 0 without a version.
+    pub(super) fn reached_count(&self) -> usize {
+        self.lock().versions.len()
+    }
+
     /// A node that can be reached, and does not use this version or a later one yet.
     pub(crate) fn behind(&self, version: u64, me: NodeId) -> Option<NodeId> {
         let state = self.lock();

@@ -7,6 +7,7 @@ mod document_sync;
 mod failover;
 mod health;
 mod layouts;
+mod library_sync;
 mod replication;
 mod sample;
 mod service;
@@ -32,6 +33,7 @@ use coracle_setup::password::PeerSecrets;
 use self::client_limit::ClientLimit;
 use self::document_sync::DocumentSync;
 use self::failover::Failover;
+use self::library_sync::LibrarySync;
 use self::sample::Neighbours;
 use self::service::Pulse;
 use self::settings_sync::SettingsSync;
@@ -95,6 +97,7 @@ pub(crate) struct Shared {
     layouts: Layouts,
     user_sync: UserSync,
     settings_sync: SettingsSync,
+    library_sync: LibrarySync,
     has_peer: AtomicBool,
     standings: Standings,
     client_limit: ClientLimit,
@@ -140,6 +143,7 @@ impl Shared {
             cores: (0..core_count).map(|_| Published::default()).collect(),
             settings: Settings::new(&config, Arc::clone(&timings)),
             settings_sync: SettingsSync::new(core_count),
+            library_sync: LibrarySync::default(),
             timings,
             scripts: Scripts::new(&config),
             users: CurrentUsers::new(config.password.as_ref()),
@@ -187,9 +191,14 @@ impl Shared {
         &self.settings_sync
     }
 
+    pub(crate) const fn library_sync(&self) -> &LibrarySync {
+        &self.library_sync
+    }
+
     pub(crate) const fn document(&self, document: Document) -> &DocumentSync {
         match document {
             Document::Users => &self.user_sync.document,
+            Document::Libraries => &self.library_sync.document,
             _ => &self.settings_sync.document,
         }
     }
@@ -394,6 +403,8 @@ impl Shared {
             dropped_log_lines: self.log_drops.count(),
             overhead_bytes: self.memory.overhead_bytes(),
             cached_scripts: self.scripts.cached_count() as u64,
+            libraries: self.scripts.libraries().current().stored().libraries.len() as u64,
+            functions: self.scripts.libraries().current().function_count() as u64,
             process: ProcessUse::now(),
             health,
             tls: self.tls_counts(),

@@ -1,6 +1,7 @@
 //! Start and stop of a node: recovery, listeners, threads, signals.
 
 mod configurations;
+mod libraries;
 mod listeners;
 mod readiness;
 mod recovery;
@@ -94,6 +95,7 @@ pub fn run(
     let node = Arc::clone(&shared);
     spawn("reload".to_owned(), move || reload::watch(&node, &hangups))?;
     settings::load(&shared, &data_dir.settings_file());
+    libraries::load(&shared, &data_dir.libraries_file());
     let node = Arc::clone(&shared);
     spawn("memory".to_owned(), move || node.memory().watch())?;
     start_monitoring(&shared, console)?;
@@ -216,6 +218,8 @@ fn follow_cluster(
     })?;
     let (node, file) = (Arc::clone(shared), data_dir.settings_file());
     spawn("settings".to_owned(), move || settings::save(&node, &file))?;
+    let (node, file) = (Arc::clone(shared), data_dir.libraries_file());
+    spawn("libraries".to_owned(), move || libraries::save(&node, &file))?;
     let (node, starts, end) = (Arc::clone(shared), Arc::clone(data_dir.starts()), ending.clone());
     spawn("announcer".to_owned(), move || {
         if let Err(fatal) = configurations::announce(&node, announcer, &starts) {

@@ -9,7 +9,7 @@ pub(crate) enum Kind {
     Write,
     /// `EXEC`.
     Transaction,
-    /// `EVAL` and its variants.
+    /// `EVAL`, `FCALL` and their variants.
     Script,
     /// All that says nothing about the latency of keys, such as the commands of monitoring tools.
     Other,
@@ -51,7 +51,7 @@ mod tests {
             (Kind::Read, "get mget hgetall scan xread xinfo object"),
             (Kind::Write, "set del getex xadd xgroup xreadgroup flushall kv.once"),
             (Kind::Transaction, "exec"),
-            (Kind::Script, "eval evalsha eval_ro"),
+            (Kind::Script, "eval evalsha eval_ro fcall fcall_ro"),
             (Kind::Other, "info ping auth slowlog cluster dbsize script multi watch publish wait"),
             (Kind::Other, "kv.status kv.hotkeys kv.config kv.users kv.backup"),
         ] {

@@ -12,7 +12,7 @@ mod tests;
 use std::net::IpAddr;
 use std::time::Instant;
 
-use coracle_engine::command::{PausedBy, Reach, RowId, Scope};
+use coracle_engine::command::{CommandId, PausedBy, Reach, RowId, Scope};
 use coracle_engine::{PipelineOrder, Reply, Via};
 use coracle_net::resp::Protocol;
 
@@ -49,6 +49,7 @@ pub(super) enum Handler {
     PubSub,
     Tracking,
     ScriptCache,
+    Libraries,
     Node,
 }
 
@@ -268,6 +269,7 @@ impl<N: NodeState> Admission<'_, N> {
             (scope, _) if scope == Scope::Transaction || self.is_end => Handler::Transaction,
             _ if self.reach == Reach::Keys => Handler::Engine,
             (Scope::Script, _) => Handler::ScriptCache,
+            _ if self.call.spec.id == CommandId::Function => Handler::Libraries,
             (_, RowId::ClientTracking) => Handler::Tracking,
             (_, RowId::Ping) if self.is_in_subscribed_mode() => Handler::PubSub,
             _ if self.uses_broadcast() => Handler::PubSub,

@@ -1,0 +1,49 @@
+//! Functions wait for the end of an upgrade, and until then leave nothing in a data directory.
+
+use coracle_control::FeatureLevel;
+use coracle_engine::testing::show;
+
+use super::recordings::{recordings, unpack};
+use crate::common::wait_until;
+use crate::ctl_cluster::Ctl;
+
+const SOURCE: &str = "#!lua name=app\nredis.register_function('f',function()return(1)end)";
+
+#[test]
+fn functions_are_refused_while_an_upgrade_is_held() {
+    let folder =
+        recordings("jobs").into_iter().find(|it| it.to_string_lossy().contains("a7a95321"));
+    let mut cluster = unpack(&folder.expect("release 0.4.0 has this recording"), 1);
+    cluster.nodes[0].set("--upgrade", "manual");
+    cluster.nodes[0].start();
+    cluster.wait_until_ready();
+    let node = &cluster.nodes[0];
+    let mut client = node.client();
+    let mut call = |line: &str| {
+        let args = line.split(' ').map(|word| if word == "SOURCE" { SOURCE } else { word });
+        show(&client.call(&args.collect::<Vec<_>>()).expect("a reply"))
+    };
+    let held = "-ERR this command needs feature level 7, and the upgrade is held at level 6; \
+        upgrade all nodes, and run 'coracle ctl upgrade finish'";
+    for (line, want) in [
+        ("FUNCTION LOAD SOURCE", held),
+        ("FUNCTION RESTORE x", held),
+        ("FUNCTION DELETE app", held),
+        ("FUNCTION DUMP", held),
+        ("FCALL f 0", held),
+        ("FUNCTION LIST", "[]"),
+        ("FUNCTION FLUSH", "+OK"),
+        ("MULTI", "+OK"),
+        ("FUNCTION FLUSH", "+QUEUED"),
+        ("EXEC", "[+OK]"),
+        ("MULTI", "+OK"),
+        ("FCALL_RO f 0", held),
+        ("DISCARD", "+OK"),
+    ] {
+        assert_eq!(call(line), want, "{line}");
+    }
+    assert!(!node.data_dir.join("libraries.bin").exists());
+    Ctl(node.ports.plain).settle("upgrade finish");
+    wait_until("the level rises", || node.configuration().level == FeatureLevel::NEWEST);
+    assert_eq!([call("FUNCTION LOAD SOURCE"), call("FCALL f 0")], ["$app", ":1"]);
+}
