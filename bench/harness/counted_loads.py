@@ -18,7 +18,7 @@ from .connection import Connection
 from .launcher import Server
 from .options import size
 from .programs import ROOT
-from .scripts import ADD_JOB, Words
+from .scripts import ADD_JOB, JOBS_LIBRARY, Words
 
 KEYS = 5000
 VALUE = "v" * 64
@@ -140,6 +140,19 @@ def add_job() -> list[Words]:
     return [("EVALSHA", digest, 3, "ids", "waiting", "events", VALUE)]
 
 
+@contextmanager
+def function(server: Server, database: int) -> Iterator[Running]:
+    """The same work as `add_job`, by any function of a library."""
+
+    def call() -> list[Words]:
+        return [("FCALL", f"add_job_{random.randrange(100)}", 3, "ids", "waiting", "events", VALUE)]
+
+    with closing(Connection(server, database)) as connection:
+        connection.call([("FUNCTION", "LOAD", "REPLACE", JOBS_LIBRARY)])
+    with commands(call)(server, database) as running:
+        yield running
+
+
 def toggles() -> list[Words]:
     return [("SETBIT", "bits", 999_999, n % 2) for n in range(200)]
 
@@ -164,6 +177,7 @@ LOADS: dict[str, tuple[Load, list[int]]] = {
     ),
     "script": (commands(add_job), [0, 100]),
     "lone-script": (commands(add_job, clients=1), [0, 100]),
+    "function": (function, [0, 100]),
     "wake": (wake, [0, 100]),
     "bullmq": (partial(library, "BullMQ"), [0, 100]),
     "sidekiq": (partial(library, "Sidekiq"), [0, 100]),

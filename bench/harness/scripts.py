@@ -15,6 +15,13 @@ ADD_JOB = (
     "return id"
 )
 
+# A library of 100 functions that reach each other through a table. Each adds a job.
+JOBS_LIBRARY = "#!lua name=jobs\nlocal jobs = {}\n" + "".join(
+    f"function jobs.add_{n}(KEYS, ARGV) if not jobs then return end {ADD_JOB} end\n"
+    f"redis.register_function('add_job_{n}', jobs.add_{n})\n"
+    for n in range(100)
+)
+
 SUM = """local sum = 0
 for _, id in ipairs(redis.call('LRANGE', KEYS[1], 0, -1)) do
   sum = sum + redis.call('HGET', KEYS[1] .. ':' .. id, 'price')
