@@ -181,6 +181,8 @@ fn script() -> Vec<(&'static str, Want)> {
         ("TIME", Want::Like(|reply| matches!(reply, Reply::Array(parts) if parts.len() == 2))),
         ("ROLE", Want::Like(is_list)),
         ("FUNCTION FLUSH", ok()),
+        ("FCALL f 1 {t}a", is(Reply::error("ERR Function not found"))),
+        ("FCALL_RO f 1 {t}a", is(Reply::error("ERR Function not found"))),
         ("SLOWLOG LEN", Want::Like(|reply| matches!(reply, Reply::Integer(0..)))),
         ("LATENCY DOCTOR", Want::Like(is_text)),
         ("WAIT 0 0", Want::Like(|reply| matches!(reply, Reply::Integer(0..)))),

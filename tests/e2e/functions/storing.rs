@@ -23,10 +23,11 @@ fn expect_version(node: &Node, version: i64) {
     assert_eq!(reply, Reply::Integer(version), "node {}", node.id);
 }
 
-/// Waits only until it listens, so that the first command meets a node that has not caught up.
+/// Waits only until it answers, so that the first command meets a node that has not caught up.
 fn restart(node: &mut Node) {
     node.start();
-    wait_until("it listens", || Client::connect(node.ports.plain).is_ok());
+    let ping = || Client::connect(node.ports.plain)?.call(&["PING"]);
+    wait_until("it answers", || ping().is_ok_and(|reply| show(&reply) == "+PONG"));
 }
 
 fn restore(client: &mut Client, sources: &[String], policy: &str) -> String {

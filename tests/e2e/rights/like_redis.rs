@@ -22,7 +22,8 @@ const PATTERNS: &[&str] =
 const OTHER_CALLS: &str = "BLPOP a b 0; BRPOP c 0; BLMPOP 0 2 a d LEFT; BLMOVE a b LEFT LEFT 0; \
     BRPOPLPUSH c d 0; BZPOPMIN a c 0; BZPOPMAX b 0; BZMPOP 0 1 d MIN; WATCH a d; EVAL s 2 a b c; \
     EVALSHA s 1 c; EVAL_RO s 1 a d; EVALSHA_RO s 2 b c; PUBLISH a b; SPUBLISH d a; SUBSCRIBE a b; \
-    SSUBSCRIBE c; PSUBSCRIBE d*; PSUBSCRIBE ?; UNSUBSCRIBE a; SUNSUBSCRIBE b; SELECT 1; SELECT 2";
+    SSUBSCRIBE c; PSUBSCRIBE d*; PSUBSCRIBE ?; UNSUBSCRIBE a; SUNSUBSCRIBE b; SELECT 1; SELECT 2; \
+    FCALL f 2 a b c; FCALL_RO f 1 d";
 
 /// They return entries and change a group, so they need both rights here, and only one in Redis.
 const STRICTER: &[&str] = &["xreadgroup", "xclaim", "xautoclaim"];

@@ -419,12 +419,16 @@ fn command_lists_the_whole_table() {
     }
 }
 
-/// Every command of node scope but pub/sub is answered with its least arguments, whatever they are.
+/// Every command of node scope is answered with its least arguments, whatever they are. Pub/sub
+/// and `FUNCTION` have handlers of their own.
 #[test]
 fn every_node_command_has_an_answer() {
     let fixture = Fixture::new("");
     for spec in command::SPECS.iter().filter(|it| it.scope == command::Scope::Node) {
-        if spec.is_pubsub() || spec.row_id().treatment().reach == command::Reach::AllCores {
+        if spec.is_pubsub()
+            || spec.name == "function"
+            || spec.row_id().treatment().reach == command::Reach::AllCores
+        {
             continue;
         }
         let line = format!("{}{}", spec.name, " 0".repeat(spec.arity.unsigned_abs() as usize - 1));
