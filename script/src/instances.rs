@@ -22,7 +22,8 @@ use crate::run::Run;
 use crate::source::{Sha, code};
 
 const CHANGED: &str = "the function has changed a variable or table of its library's top level, \
-    which Coracle does not keep between calls; declare it inside the function, or store it in a key";
+    which Coracle does not keep between calls; declare it inside the function, or store it in a \
+    key";
 
 /// The libraries that a state has compiled.
 #[derive(Default)]

@@ -12,7 +12,7 @@ const SOURCES: [&str; 5] = ["acl", "engine", "net", "node/server", "script"];
 /// Words in capitals that begin a string, and are neither codes nor in the command table. Only
 /// nodes get `REROUTE`.
 const OTHER_WORDS: &str =
-    "ARGV CKQUORUM CPU FAILOVER MASTER NULL PONG QUEUED REROUTE SENTINEL SENTINELS STATE TLS";
+    "ARGV CKQUORUM CPU FAILOVER LUA MASTER NULL PONG QUEUED REROUTE SENTINEL SENTINELS STATE TLS";
 
 /// The names, subcommands and options of all commands.
 fn command_words() -> BTreeSet<String> {

@@ -183,11 +183,13 @@ impl<'a> Live<'a> {
     /// The value of an upvalue, if this is a function of Lua that has so many.
     #[inline]
     fn upvalue(self, number: usize) -> Option<Self> {
+        if self.0.kind != ffi::LUA_TFUNCTION {
+            return None;
+        }
         // SAFETY: the value is a closure, and is alive. One of Lua is followed by pointers to its
         // upvalues, each of which points to its value.
         unsafe {
-            let closure = (self.0.kind == ffi::LUA_TFUNCTION).then(|| self.0.payload.object)?;
-            let closure = closure.cast::<Closure>();
+            let closure = self.0.payload.object.cast::<Closure>();
             ((*closure).is_c == 0 && number < usize::from((*closure).upvalue_count)).then(|| {
                 let upvalues = (&raw const (*closure).upvalues).cast::<*const Upvalue>();
                 Live(&*(**upvalues.add(number)).value)

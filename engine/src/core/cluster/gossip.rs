@@ -1,4 +1,4 @@
-//! Gossip of documents, such as the users: the controller group stores them, and nodes pass them on.
+//! Gossip of documents: the controller group stores them, and nodes pass them on.
 //!
 //! As with configurations, the core that would hold the controller does this for its node, and a
 //! version is used and passed on only once the driver has saved it. Versions only rise. A cluster

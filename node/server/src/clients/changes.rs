@@ -4,7 +4,7 @@
 //! compare-and-set. If another core came first, it begins again. Its reply waits until all
 //! reachable nodes use that version. The connection takes no other command meanwhile.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -59,6 +59,8 @@ type Waiter = (Token, Option<usize>);
 /// The changes of one core that are not answered yet.
 #[derive(Default)]
 pub(crate) struct Changes {
+    /// Those whose libraries a worker is still running. A connection has at most one.
+    pub(super) authors: HashMap<Token, Author>,
     /// The first one has a command in the engine.
     queue: VecDeque<Queued>,
     /// The version that this command stores, and the reply for it; `None` if it is the read.
@@ -66,6 +68,12 @@ pub(crate) struct Changes {
     spreading: Vec<Spreading>,
     /// Replies for the next tick.
     refused: Vec<(Waiter, Reply)>,
+}
+
+/// Who has asked for a change of libraries.
+pub(super) struct Author {
+    pub(super) entry: Entry,
+    pub(super) is_cluster_client: bool,
 }
 
 struct Queued {
@@ -113,6 +121,17 @@ pub(super) fn begin(waiter: Waiter, change: Change, entry: Entry, context: &mut 
     if changes.queue.len() == 1 {
         attempt(context);
     }
+}
+
+/// [`begin`] for the libraries.
+pub(super) fn begin_for_libraries(
+    token: Token,
+    change: LibraryChange,
+    author: Author,
+    context: &mut Context<'_>,
+) {
+    let change = Change::Libraries { change, may_be_repeated: author.is_cluster_client };
+    begin((token, None), change, author.entry, context);
 }
 
 /// Takes the engine's reply with [`TOKEN`].

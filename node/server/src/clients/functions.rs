@@ -3,17 +3,17 @@
 use coracle_engine::command::{Command, RowId};
 use coracle_engine::{Document, Reply, Via};
 
-use super::changes::{self, Change};
+use super::changes::{self, Author};
 use super::connection::Connection;
 use super::context::Context;
 use super::waiting::{Begun, Preparation, Progress, Reason};
-use super::{Clients, library_checks, refusals};
+use super::{library_checks, refusals};
 use crate::access::refusal_by_load;
 use crate::admin::waits_for_cores;
 use crate::audit::Entry;
 use crate::call::Call;
 use crate::failure::Failure;
-use crate::scripts::{Author, FunctionCall, LibraryChange, Request, Task};
+use crate::scripts::{FunctionCall, Request, Task};
 
 /// The outer error is a wait, and the inner one a refusal.
 type Prepared<T = ()> = Result<Result<T, Failure>, Reason>;
@@ -131,36 +131,16 @@ fn begin_change(
     request: Request,
     context: &mut Context<'_>,
 ) {
-    let author = Author {
-        // Exclusive, because the next command may call a function.
-        token: connection.expect_exclusive(),
-        entry: Entry::of(call, &connection.state),
-        is_cluster_client: connection.state.via == Via::Core,
-    };
+    // Exclusive, because the next command may call a function.
+    let (token, state) = (connection.expect_exclusive(), &connection.state);
+    let author =
+        Author { entry: Entry::of(call, state), is_cluster_client: state.via == Via::Core };
     match request {
         Request::Sources(sources) => {
-            context.script_tasks.push(Task::Describe(Box::new((sources, author))))
+            context.changes.authors.insert(token, author);
+            context.script_tasks.push(Task::Describe(token, sources));
         }
-        Request::Change(change) => store(change, author, context),
-    }
-}
-
-fn store(change: LibraryChange, author: Author, context: &mut Context<'_>) {
-    let change = Change::Libraries { change, may_be_repeated: author.is_cluster_client };
-    changes::begin((author.token, None), change, author.entry, context);
-}
-
-impl Clients {
-    /// Takes the result of a [`Task::Describe`].
-    pub(crate) fn libraries_described(
-        &mut self,
-        (result, author): (Result<LibraryChange, Reply>, Author),
-        context: &mut Context<'_>,
-    ) {
-        match result {
-            Ok(change) => store(change, author, context),
-            Err(refusal) => self.reply(author.token, refusal, context),
-        }
+        Request::Change(change) => changes::begin_for_libraries(token, change, author, context),
     }
 }
 

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use coracle_engine::{Document, Reply, Token, command};
 
+use super::changes;
 use super::context::Context;
-use super::{Clients, changes};
 
 /// How long a command waits. This is longer than an election.
 const WAIT_MAX: Duration = Duration::from_secs(5);
@@ -44,6 +44,32 @@ pub(super) fn begin((slot, client_id): (usize, u64), context: &mut Context<'_>) 
     read(context);
 }
 
+/// Takes the engine's reply with [`TOKEN`], and returns whether it has a version. The next tick
+/// retries a failure.
+pub(super) fn answered(reply: &Reply, context: &mut Context<'_>) -> bool {
+    let (checks, version) = (&mut *context.library_checks, command::parse_document_version(reply));
+    checks.is_reading = false;
+    checks.advance(Stage::Asked, version.map_or(Stage::Unasked, Stage::Answered));
+    version.is_some()
+}
+
+/// The clients whose wait is over, each with whether the node has the newest libraries.
+pub(super) fn take_finished(context: &mut Context<'_>) -> Vec<((usize, u64), bool)> {
+    let (shared, mut finished) = (context.shared, Vec::new());
+    let own = shared.scripts().libraries().version();
+    context.library_checks.open.retain(|&slot, check| {
+        let is_current = matches!(check.stage, Stage::Answered(needed) if needed <= own);
+        let is_over = is_current || check.deadline <= Instant::now();
+        if is_over {
+            shared.library_sync().checked(is_current);
+            finished.push(((slot, check.client_id), is_current));
+        }
+        !is_over
+    });
+    read(context);
+    finished
+}
+
 fn read(context: &mut Context<'_>) {
     let checks = &mut *context.library_checks;
     if !checks.is_reading && checks.advance(Stage::Unasked, Stage::Asked) {
@@ -58,37 +84,5 @@ impl LibraryChecks {
     fn advance(&mut self, from: Stage, to: Stage) -> bool {
         let due = self.open.values_mut().filter(|check| check.stage == from);
         due.map(|check| check.stage = to).count() > 0
-    }
-}
-
-impl Clients {
-    /// Takes the engine's reply with [`TOKEN`]. The next tick retries a failure.
-    pub(super) fn library_version_read(&mut self, reply: &Reply, context: &mut Context<'_>) {
-        let (checks, version) =
-            (&mut *context.library_checks, command::parse_document_version(reply));
-        checks.is_reading = false;
-        checks.advance(Stage::Asked, version.map_or(Stage::Unasked, Stage::Answered));
-        if version.is_some() {
-            self.end_library_checks(context);
-        }
-    }
-
-    /// Wakes the commands whose wait is over. It is due with each tick.
-    pub(super) fn end_library_checks(&mut self, context: &mut Context<'_>) {
-        if context.library_checks.open.is_empty() {
-            return;
-        }
-        let (shared, now) = (context.shared, Instant::now());
-        let own = shared.scripts().libraries().version();
-        context.library_checks.open.retain(|&slot, check| {
-            let is_current = matches!(check.stage, Stage::Answered(needed) if needed <= own);
-            let is_over = is_current || check.deadline <= now;
-            if is_over {
-                shared.library_sync().checked(is_current);
-                self.wake((slot, check.client_id), |it| it.end_library_check(is_current));
-            }
-            !is_over
-        });
-        read(context);
     }
 }

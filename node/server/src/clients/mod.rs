@@ -27,6 +27,7 @@ mod large_input;
 mod large_replies;
 mod large_state;
 mod library_checks;
+mod library_results;
 mod lifecycle;
 mod limits;
 mod memory;

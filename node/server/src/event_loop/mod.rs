@@ -7,6 +7,7 @@
 mod arrivals;
 mod clock_warnings;
 mod cluster;
+mod documents;
 mod failover;
 mod held_clients;
 mod mail;
@@ -20,9 +21,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use coracle_engine::{
-    Core, CoreAddr, Document, Drain, Effects, Input, NewLeader, WallMillis, Workspace,
-};
+use coracle_engine::{Core, CoreAddr, Drain, Effects, Input, NewLeader, WallMillis, Workspace};
 use coracle_ring::{Event, ListenerId, Ring, SocketId};
 use coracle_setup::fatal::{Exit, Fatal};
 
@@ -482,9 +481,11 @@ impl EventLoop {
                 Some(Done::Reply(token, reply)) => self.with_clients(now, |clients, _, context| {
                     clients.script_loaded(token, reply, context);
                 }),
-                Some(Done::Described(result)) => self.with_clients(now, |clients, _, context| {
-                    clients.libraries_described(*result, context);
-                }),
+                Some(Done::Described(token, result)) => {
+                    self.with_clients(now, |clients, _, context| {
+                        clients.libraries_described(token, result, context);
+                    });
+                }
                 Some(Done::Compiled(sha, bytecode)) => self.interpreter.compiled(sha, bytecode),
                 None if count == 0 => return,
                 None => return self.script_tasks.check_waiters(&mut self.core),
@@ -559,24 +560,6 @@ impl EventLoop {
         if have_ended && is_planted!("each-core-stops-by-itself") {
             self.finish_clients();
         }
-    }
-
-    fn tick_documents(&mut self, now: WallMillis) -> Result<(), Fatal> {
-        let version = self.shared.document(Document::Settings).version();
-        self.feeds.set_classes(self.shared.notify_keyspace_events(), &mut self.core);
-        self.shared.settings_sync().note_ready(self.me.core, version);
-        if self.core.config().is_controller_core() {
-            self.shared.user_sync().exchange(&mut self.core);
-            self.shared.settings_sync().exchange(&mut self.core);
-            self.shared.library_sync().exchange(&mut self.core);
-        }
-        if self.held_clients.take_logout(&self.shared) {
-            self.with_clients(now, Clients::close_all);
-        }
-        for (kind, fd) in self.held_clients.release(self.peers.standing(), &self.shared) {
-            self.accepted(kind, fd, now)?;
-        }
-        Ok(())
     }
 
     /// One turn of a graceful shutdown. Returns whether the core has finished with its clients.

@@ -169,6 +169,21 @@ impl Scripts {
         })
     }
 
+    /// Stops all scripts or all functions of this node.
+    pub(super) fn kill(&self, kind: Kind) -> Reply {
+        let on_workers = self.workers.iter().filter_map(|worker| worker.kill(kind));
+        let found: Vec<_> = self.kills.kill(kind).chain(on_workers).collect();
+        let other = if kind == Kind::Script { "FUNCTION" } else { "SCRIPT" };
+        match () {
+            () if found.contains(&kind) => Reply::OK,
+            () if found.is_empty() => Reply::error("NOTBUSY No scripts in execution right now."),
+            () => Reply::Error(format!(
+                "BUSY Redis is busy running a script. You can only call {other} KILL or SHUTDOWN \
+                 NOSAVE."
+            )),
+        }
+    }
+
     fn load(&self, body: &[u8]) -> Action {
         if let Err(refusal) = Flags::of(body) {
             return Action::Answer(refusal);

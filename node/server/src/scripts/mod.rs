@@ -11,6 +11,7 @@ mod function_calls;
 mod libraries;
 mod library_changes;
 mod library_reports;
+mod mutex;
 pub(crate) mod on_core;
 mod references;
 mod running;
@@ -19,7 +20,7 @@ mod waiters;
 mod worker;
 
 use std::sync::atomic::{AtomicIsize, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use coracle_ring::Waker;
@@ -28,6 +29,7 @@ use coracle_setup::config::Config;
 use crossbeam::channel::{Receiver, Sender, bounded};
 
 use self::cache::Cache;
+use self::mutex::lock;
 use self::running::WorkerState;
 use self::task_queue::{Order, TASKS_AWAY_MAX};
 use self::waiters::{Kills, Waiters};
@@ -38,7 +40,7 @@ pub(crate) use self::function_calls::{FunctionCall, is_function_call};
 pub(crate) use self::libraries::CurrentLibraries;
 pub(crate) use self::library_changes::{LibraryChange, Request};
 pub(crate) use self::references::Pins;
-pub(crate) use self::task_queue::{Author, Done, Task, TaskQueue};
+pub(crate) use self::task_queue::{Done, Task, TaskQueue};
 pub(crate) use self::worker::STACK_BYTES;
 
 /// The script cache, the libraries and the worker pool of a node.
@@ -103,8 +105,4 @@ impl Scripts {
     pub(crate) const fn worker_count(&self) -> usize {
         self.workers.len()
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

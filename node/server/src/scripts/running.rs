@@ -4,10 +4,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-use coracle_engine::Reply;
 use coracle_engine::command::Script;
 
-use super::{Scripts, lock};
+use super::mutex::lock;
 
 /// `FUNCTION STATS` shows so many arguments of a call, and so many bytes of each.
 const SHOWN_COUNT: usize = 32;
@@ -67,27 +66,10 @@ impl WorkerState {
     }
 
     /// Stops what it runs if that is of this kind. Returns the kind that it has found.
-    fn kill(&self, kind: Kind) -> Option<Kind> {
+    pub(super) fn kill(&self, kind: Kind) -> Option<Kind> {
         let is_running = lock(&self.is_running);
         let found = is_running.then(|| self.kind());
         self.kill.fetch_or(found == Some(kind), Ordering::Relaxed);
         found
-    }
-}
-
-impl Scripts {
-    /// Stops all scripts or all functions of this node.
-    pub(super) fn kill(&self, kind: Kind) -> Reply {
-        let on_workers = self.workers.iter().filter_map(|worker| worker.kill(kind));
-        let found: Vec<_> = self.kills.kill(kind).chain(on_workers).collect();
-        let other = if kind == Kind::Script { "FUNCTION" } else { "SCRIPT" };
-        match () {
-            () if found.contains(&kind) => Reply::OK,
-            () if found.is_empty() => Reply::error("NOTBUSY No scripts in execution right now."),
-            () => Reply::Error(format!(
-                "BUSY Redis is busy running a script. You can only call {other} KILL or SHUTDOWN \
-                 NOSAVE."
-            )),
-        }
     }
 }

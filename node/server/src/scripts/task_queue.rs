@@ -12,7 +12,6 @@ use crossbeam::channel::{Receiver, Sender, bounded};
 use super::library_changes::{LibraryChange, Sources};
 use super::running::Kind;
 use super::waiters::{Handoff, Waiters};
-use crate::audit::Entry;
 
 /// Tasks of one core that can be with the workers; further ones wait in its [`TaskQueue`].
 pub(super) const TASKS_AWAY_MAX: usize = 256;
@@ -27,15 +26,8 @@ pub(crate) enum Task {
     Compile(Sha, Box<[u8]>),
     /// The same for a library.
     CompileLibrary(Arc<StoredLibrary>),
-    /// Find the functions of the libraries that a client has sent.
-    Describe(Box<(Sources, Author)>),
-}
-
-/// Who has asked for a change of libraries.
-pub(crate) struct Author {
-    pub(crate) token: Token,
-    pub(crate) entry: Entry,
-    pub(crate) is_cluster_client: bool,
+    /// Find the functions of the libraries in the command with this token.
+    Describe(Token, Sources),
 }
 
 /// The result of a [`Task`].
@@ -47,7 +39,7 @@ pub(crate) enum Done {
     /// For the core's interpreter; `None` if the script does not compile.
     Compiled(Sha, Option<Bytecode>),
     /// For the controller, or an error for the client.
-    Described(Box<(Result<LibraryChange, Reply>, Author)>),
+    Described(Token, Result<LibraryChange, Reply>),
 }
 
 /// A task, and where its result goes.

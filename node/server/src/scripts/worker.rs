@@ -66,9 +66,7 @@ impl Scripts {
                         worker.interpret(|lua| lua.library_bytecode(sha, &library.source));
                     Done::Compiled(sha, bytecode.ok())
                 }
-                Task::Describe(task) => {
-                    Done::Described(Box::new((worker.describe(task.0), task.1)))
-                }
+                Task::Describe(token, sources) => Done::Described(token, worker.describe(sources)),
             };
             self.idle_workers.fetch_add(usize::from(!is_large), Ordering::Relaxed);
             home.deliver((done, None));
