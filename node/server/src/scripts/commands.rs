@@ -6,6 +6,7 @@ use coracle_engine::Reply;
 use coracle_engine::command::{self, Command, RowId, Script, Selection, Spec};
 use coracle_script::{Flags, SCRIPT_BYTES_MAX, Sha};
 
+use super::arguments::{NO_CLUSTER, WRITE_FLAG, key_count};
 use super::cache::Origin;
 use super::function_calls::{self, is_function_call};
 use super::running::Kind;
@@ -28,10 +29,6 @@ const HELP: &[&str] = &[
     "HELP",
     "    Print this help.",
 ];
-
-pub(super) const NO_CLUSTER: &str = "ERR Can not run script on cluster, 'no-cluster' flag is set.";
-pub(super) const WRITE_FLAG: &str =
-    "ERR Can not execute a script with write flag using *_ro command.";
 
 /// Stands for the text of a script that is not cached. Lua does not compile it.
 const UNKNOWN: &[u8] = b"\0";
@@ -103,16 +100,6 @@ fn parse<'a>(caller: Caller, spec: &Spec, args: &[&'a [u8]]) -> Result<Script<'a
 
 pub(super) fn no_script() -> Reply {
     Reply::error("NOSCRIPT No matching script. Please use EVAL.")
-}
-
-pub(super) fn key_count(args: &[&[u8]]) -> Result<usize, Reply> {
-    let refusal = match command::parse_integer(args[2]).map(usize::try_from) {
-        Some(Ok(count)) if count <= args.len() - 3 => return Ok(count),
-        Some(Ok(_)) => "ERR Number of keys can't be greater than number of args",
-        Some(Err(_)) => "ERR Number of keys can't be negative",
-        None => "ERR value is not an integer or out of range",
-    };
-    Err(Reply::error(refusal))
 }
 
 impl Scripts {

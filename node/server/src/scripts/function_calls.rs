@@ -6,7 +6,7 @@
 use coracle_engine::Reply;
 use coracle_engine::command::{self, Command, CommandId, RowId, Scope, Script, Selection, Spec};
 
-use super::commands::{NO_CLUSTER, WRITE_FLAG, key_count};
+use super::arguments::{NO_CLUSTER, WRITE_FLAG, key_count};
 use super::libraries::{Found, Libraries};
 use crate::access::Caller;
 use crate::failure::Failure;

@@ -4,6 +4,7 @@
 //!
 //! Not here: Lua (`coracle-script`), and how a script becomes a transaction (`engine`).
 
+mod arguments;
 mod cache;
 mod commands;
 mod exchange;
