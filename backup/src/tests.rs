@@ -193,9 +193,9 @@ fn a_newer_format_and_another_cluster_are_refused() {
     let (dir, target) = with_two();
     let owner = |cluster_id| Draft::new(&target).unwrap().check_owner(cluster_id);
     assert_eq!((owner(7), owner(8).unwrap_err().exit), (Ok(()), Exit::WrongIdentity));
-    fs::write(&files(dir.path())[1], r#"{"format":3,"anything":"else"}"#).unwrap();
+    fs::write(&files(dir.path())[1], r#"{"format":99,"anything":"else"}"#).unwrap();
     let error = read(&target, None).unwrap_err();
-    assert!(error.cause.contains("format 3"), "{error:?}");
+    assert!(error.cause.contains("format 99"), "{error:?}");
     assert_eq!([error.exit, owner(7).unwrap_err().exit], [Exit::UnknownFormat; 2]);
     assert_eq!(read(&target, Some(TIME_MS)).unwrap(), all_types());
     assert!(

@@ -75,7 +75,8 @@ pub(crate) fn run(args: &ImportArgs) -> Result<ExitCode, Fatal> {
         Import::survey_mapped(dumps, options.pattern.as_deref(), databases, &screen)?
     };
     // JSON is one object, printed at the end; people get the report before the wait.
-    args.common.print_text(&report(&survey));
+    let libraries = import.library_count();
+    args.common.print_text(&report(&survey, libraries));
     let loaded = refuse_obstacles(args, &survey).and_then(|()| {
         let Some(cluster) = &cluster else { return Ok(None) };
         let screen = Screen::new();
@@ -86,7 +87,7 @@ pub(crate) fn run(args: &ImportArgs) -> Result<ExitCode, Fatal> {
     let exposed = done.and(cluster.as_ref()).and_then(|it| databases_in_cluster_mode(it, &survey));
     let exposed = exposed.unwrap_or_default();
     let text = done.map(result).unwrap_or_default() + &advice(&exposed);
-    args.common.print(&text, &to_json(&survey, done, &exposed));
+    args.common.print(&text, &to_json(&survey, libraries, done, &exposed));
     loaded.map(|_| ExitCode::SUCCESS)
 }
 
@@ -171,7 +172,7 @@ fn check_memory(memory: NodeMemory, screen: &Screen) -> Result<(), Fatal> {
     Ok(())
 }
 
-fn report(survey: &Survey) -> String {
+fn report(survey: &Survey, libraries: usize) -> String {
     let mut text = String::new();
     for origin in &survey.origins {
         let (name, bytes, version) = (&origin.name, size(origin.bytes), origin.rdb_version);
@@ -188,6 +189,9 @@ fn report(survey: &Survey) -> String {
         true => line("no keys to import"),
         false => table(header, rows.collect()),
     };
+    if libraries > 0 {
+        text += &line(&format!("libraries of functions: {libraries}"));
+    }
     if survey.expired > 0 {
         text += &line(&format!("already expired: {}", counted(survey.expired as usize, "key")));
     }
@@ -241,7 +245,12 @@ fn advice(exposed: &[u32]) -> String {
     ))
 }
 
-fn to_json(survey: &Survey, loaded: Option<&Loaded>, exposed: &[u32]) -> serde_json::Value {
+fn to_json(
+    survey: &Survey,
+    libraries: usize,
+    loaded: Option<&Loaded>,
+    exposed: &[u32],
+) -> serde_json::Value {
     let unsupported = survey.obstacles.iter().map(|(obstacle, found)| {
         json!({
             "what": obstacle.to_string(),
@@ -253,6 +262,7 @@ fn to_json(survey: &Survey, loaded: Option<&Loaded>, exposed: &[u32]) -> serde_j
     json!({
         "dumps": survey.origins,
         "databases": survey.databases,
+        "libraries": libraries,
         "expired": survey.expired,
         "data_bytes": survey.data_bytes,
         "memory_bytes": survey.memory_bytes,

@@ -201,8 +201,10 @@ impl<'a> RecordWriter<'a> {
         report: serde_json::Value,
         users: Option<SavedUsers>,
         settings: Option<SavedSettings>,
+        libraries: Vec<Vec<u8>>,
     ) -> Result<Summary, Fatal> {
-        (self.draft.users, self.draft.settings) = (users, settings);
+        (self.draft.users, self.draft.settings, self.draft.libraries) =
+            (users, settings, libraries);
         let cluster_id = self.cluster_id;
         let layer = self.layer.finish(0, &mut self.draft.writers)?;
         let (keys, bytes) = (layer.keys, layer.bytes);

@@ -19,7 +19,7 @@ use crossbeam::channel::{self, RecvTimeoutError};
 
 use self::digest::Digest;
 use self::hold::{HEARTBEAT, Hold, State};
-use self::link::{DISPLACED, Link, PLAIN_PORTS, require_loader, unexpected};
+use self::link::{DISPLACED, PLAIN_PORTS, require_loader, unexpected};
 use self::pieces::{Mode, named, size};
 use self::send::{Feed, Ledger, send};
 use crate::shards::scan;
@@ -127,9 +127,9 @@ pub struct Loaded {
 /// source; or resumes that. With a pattern, copies keys into a cluster that goes on serving.
 ///
 /// # Errors
-/// If the cluster is not empty or has another load, nothing has changed. After a later error the
-/// cluster stays loading, and the same call resumes. With a pattern, also if a key is
-/// [left out](LeftOut) for another reason than that it exists or has expired.
+/// If the cluster is not empty, has another load or refuses a library, nothing has changed. After a
+/// later error the cluster stays loading, and the same call resumes. With a pattern, also if a key
+/// is [left out](LeftOut) for another reason than that it exists or has expired.
 pub fn load(
     cluster: &Cluster,
     source: &dyn Source,
@@ -150,7 +150,12 @@ pub fn load(
         hold.set_standalone_databases(wanted).map_err(stays_loading)?;
     }
     run.warn_of_other_answers().map_err(stays_loading)?;
-    run.fill(&hold, confirmed).map_err(stays_loading)
+    match run.store_libraries(&hold) {
+        Ok(()) => run.fill(&hold, confirmed).map_err(stays_loading),
+        Err(error) if hold.is_resumed => Err(stays_loading(error)),
+        // No key has been sent, and another attempt may be refused just the same.
+        Err(error) => Err(hold.end().map_or_else(stays_loading, |()| error)),
+    }
 }
 
 /// Checks that [`load`] would begin with a source from `origin`, and changes nothing.
@@ -236,7 +241,6 @@ impl Run<'_> {
     fn fill(&self, hold: &Hold<'_>, confirmed: u64) -> Result<Loaded, Fatal> {
         let ledger = &Ledger::after(confirmed);
         let mut link = hold.link()?;
-        self.store_libraries(&mut link)?;
         let outcome = std::thread::scope(|scope| {
             let ((_running, ended), link) = (channel::bounded::<()>(0), &mut link);
             scope.spawn(move || {
@@ -274,11 +278,18 @@ impl Run<'_> {
     }
 
     /// They replace libraries of the same names, so a load that resumes may store them again.
-    fn store_libraries(&self, link: &mut Link<'_>) -> Result<(), Fatal> {
+    fn store_libraries(&self, hold: &Hold<'_>) -> Result<(), Fatal> {
         let Some(payload) = libraries::encode(&self.source.libraries()?) else { return Ok(()) };
-        match link.call(0, &[b"FUNCTION", b"RESTORE", &payload, b"REPLACE"])? {
+        match hold.link()?.call(0, &[b"FUNCTION", b"RESTORE", &payload, b"REPLACE"])? {
             Reply::Status(_) => Ok(()),
-            other => Err(unexpected("cannot store the libraries of functions", other)),
+            other => {
+                let mut error = unexpected("cannot store the libraries of functions", other);
+                if error.fix.is_empty() {
+                    error.fix += "correct or delete that library at the source, or copy only the \
+                                  keys with --match '*'";
+                }
+                Err(error)
+            }
         }
     }
 

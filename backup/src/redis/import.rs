@@ -5,6 +5,7 @@ use std::time::SystemTime;
 
 use coracle_engine::{SLOT_COUNT, SlotId};
 use coracle_rdb::{Entry, Record, Timed, Unsupported};
+use coracle_setup::data_dir::StoredLibraries;
 use coracle_setup::fatal::Fatal;
 use sha2::{Digest as _, Sha256};
 
@@ -13,9 +14,6 @@ use super::server::origin;
 use super::survey::{Obstacle, Origin, Size, Survey};
 use crate::load::{matches_key, without_times};
 use crate::{DatabaseMap, Progress, Source};
-
-/// What a cluster stores.
-const LIBRARY_BYTES_MAX: usize = 4 << 20;
 
 /// Dumps that were read once and are whole. As a [`Source`] it leaves out what cannot be moved.
 #[derive(Debug)]
@@ -46,6 +44,11 @@ struct Surveyor<'a> {
 }
 
 impl Import {
+    /// The number of libraries of functions that it will store.
+    pub fn library_count(&self) -> usize {
+        self.libraries.len()
+    }
+
     /// Reads all dumps. With a `pattern`, the survey has only the keys that match it.
     ///
     /// # Errors
@@ -76,7 +79,7 @@ impl Import {
         let parts = dumps.into_iter().map(|dump| surveyor.read(dump, progress));
         let parts = parts.collect::<Result<_, _>>()?;
         let Surveyor { mut survey, mut libraries, .. } = surveyor;
-        if libraries.iter().map(Vec::len).sum::<usize>() > LIBRARY_BYTES_MAX {
+        if libraries.iter().map(Vec::len).sum::<usize>() > StoredLibraries::BYTES_MAX {
             for _ in std::mem::take(&mut libraries) {
                 survey.note(Obstacle::Feature(Unsupported::Functions), None);
             }

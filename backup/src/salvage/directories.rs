@@ -62,6 +62,14 @@ impl Directories {
         SavedSettings::new(read.max_by_key(|settings| settings.version)?.values)
     }
 
+    /// The sources of the newest libraries of functions that any of them has.
+    pub(super) fn libraries(&self, progress: &dyn Progress) -> Vec<Vec<u8>> {
+        let warn = |error: Fatal| progress.warn(&format!("{}: {}", error.what, error.cause));
+        let read = self.all.iter().filter_map(|dir| dir.libraries().map_err(warn).ok()?);
+        let newest = read.max_by_key(|libraries| libraries.version).unwrap_or_default();
+        newest.sources().map(Vec::from).collect()
+    }
+
     /// The fewest parts for which each directory has all shards of a part on one core. Usually that
     /// is the number of cores. If those differ, logs are read more than once.
     pub(super) fn part_count(&self) -> u16 {

@@ -49,7 +49,8 @@ pub fn create(
     }
     let time_ms = found.shards.iter().map(|shard| shard.time_ms).max().unwrap_or(0);
     let (users, settings) = (directories.users(progress), directories.settings(progress));
-    let summary = writer.finish(time_ms, serde_json::json!(report), users, settings)?;
+    let libraries = directories.libraries(progress);
+    let summary = writer.finish(time_ms, serde_json::json!(report), users, settings, libraries)?;
     Ok((report, Some(summary)))
 }
 

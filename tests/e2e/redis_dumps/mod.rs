@@ -4,6 +4,7 @@
 
 mod bad_input;
 mod data;
+mod fields_and_functions;
 mod from;
 mod page;
 mod producers;

@@ -77,7 +77,7 @@ fn old_and_new_servers_get_their_form_of_a_disputed_length() {
 }
 
 /// After `script`, each of `losses` is reported with its count. Returns the keys that are imported
-/// with the flag, and the values of the hashes `small` and `large`.
+/// with the flag.
 fn import_with_losses(
     test: &str,
     kind: Kind,
@@ -104,22 +104,12 @@ fn import_with_losses(
     let keys = words(&client.run("KEYS *"));
     let mut keys = Vec::from_iter(keys.split(' '));
     keys.sort_unstable();
-    let values = ["small", "large"].map(|key| words(&client.run(&format!("HMGET {key} a b"))));
-    Some(format!("{}: {}", keys.join(" "), values.join(" ")))
-}
-
-fn expiring_fields() -> String {
-    let long = "x".repeat(100);
-    format!(
-        "HSET small a 1 b 2\nHSET large a 3 b 4 c {long}
-         HEXPIRE small 9999 FIELDS 1 a\nHEXPIRE large 9999 FIELDS 1 b\n"
-    )
+    Some(keys.join(" "))
 }
 
 #[test]
 fn features_of_redis_8_are_lost_only_with_the_flag() {
-    let script = expiring_fields()
-        + "ARSET array 0 short 7 1.5 a-string-that-is-not-short
+    let script = "ARSET array 0 short 7 1.5 a-string-that-is-not-short
            ARINSERT array more
            VADD vectors VALUES 2 0.5 1.5 point
            XADD once IDMP producer message * a 1
@@ -128,22 +118,13 @@ fn features_of_redis_8_are_lost_only_with_the_flag() {
            XREADGROUP GROUP workers ada STREAMS released >
            XNACK released workers FAIL IDS 1 1-1";
     let losses = [
-        ("expiry of hash fields", 2),
         ("arrays", 1),
         ("values of the module type vectorset", 1),
         ("the ids of XADD IDMP", 1),
         ("pending entries that XNACK has released", 1),
     ];
-    if let Some(left) = import_with_losses("features_of_redis_8", Kind::Redis8, &script, &losses) {
-        assert_eq!(left, "large once released small: 1 2 3 4");
-    }
-}
-
-#[test]
-fn expiring_fields_of_valkey_are_kept_only_with_the_flag() {
-    let (script, losses) = (expiring_fields(), [("expiry of hash fields", 2)]);
-    if let Some(left) = import_with_losses("fields_of_valkey", Kind::Valkey9, &script, &losses) {
-        assert_eq!(left, "large small: 1 2 3 4");
+    if let Some(left) = import_with_losses("features_of_redis_8", Kind::Redis8, script, &losses) {
+        assert_eq!(left, "once released");
     }
 }
 
@@ -169,7 +150,7 @@ fn keys_beyond_the_limits_are_left_out_whole_and_only_with_the_flag() {
         ("keys in databases above 15, except 100 to 163", 1),
     ];
     if let Some(left) = import_with_losses("keys_beyond_limits", Kind::Redis7, &script, &losses) {
-        assert_eq!(left, "fits: _ _ _ _");
+        assert_eq!(left, "fits");
     }
 }
 
@@ -180,15 +161,13 @@ fn reserved_key() -> String {
 }
 
 #[test]
-fn a_dry_run_reports_functions_and_needs_no_cluster() {
+fn a_dry_run_counts_libraries_and_needs_no_cluster() {
     let Some(source) = Server::start("a_dry_run", Kind::Redis7) else { return };
     source.run("DEBUG SET-ACTIVE-EXPIRE 0\nSET kept 1\nSET gone 1 PX 1");
     let library = "#!lua name=one\nredis.register_function('one', function() return 1 end)";
     source.client().call(&["FUNCTION", "LOAD", library]).unwrap();
-    let dry_run =
-        |flags| coracle(source.save(), None, &format!("import dump.rdb --dry-run {flags}"));
-    assert_refused(&dry_run(""), "unsupported: libraries of functions (1); left out");
-    let report = json(&dry_run("--skip-unsupported -o json"));
+    let report = json(&coracle(source.save(), None, "import dump.rdb --dry-run -o json"));
+    assert_eq!(report["libraries"], 1, "{report}");
     assert_eq!((&report["expired"], &report["imported"]), (&json!(1), &json!(null)), "{report}");
     assert_eq!(report["databases"]["0"]["strings"], 1, "{report}");
 }

@@ -16,8 +16,7 @@ use coracle_setup::data_dir::{StoredFunction, StoredLibraries, StoredLibrary};
 use crate::admin::{misuse, printable};
 use crate::call::Call;
 
-/// Bytes of all libraries as they are stored. Each change sends them to every node.
-const STORED_BYTES_MAX: usize = 4 << 20;
+const STORED_BYTES_MAX: usize = StoredLibraries::BYTES_MAX;
 /// Functions of all libraries. A core goes through them for a change.
 const FUNCTIONS_MAX: usize = 10_000;
 /// A restore begins no further library after this time: it holds a worker, and nothing kills it.

@@ -57,6 +57,9 @@ pub struct StoredFunction {
 }
 
 impl StoredLibraries {
+    /// Bytes of all libraries as they are stored. Each change sends them to every node.
+    pub const BYTES_MAX: usize = 4 << 20;
+
     /// Reads the controller's document; `None` if it is something else.
     pub fn decode(stored: &StoredDocument) -> Option<Self> {
         let libraries = list(stored.bytes.strip_prefix(&[FORMAT])?, |bytes| {
