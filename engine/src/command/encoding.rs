@@ -59,6 +59,11 @@ impl Header {
         Self { operand: expires_at, ..self }
     }
 
+    /// See [`CommandView::place`].
+    pub(crate) const fn with_place(self, place: u16) -> Self {
+        Self { operand: place as i64, ..self }
+    }
+
     /// See [`CommandView::counted_keys`].
     pub(crate) const fn with_counted_keys(self, count: usize) -> Self {
         Self { operand: count as i64, ..self }
@@ -447,6 +452,11 @@ impl<'a> CommandView<'a> {
     /// For a write: when its key expires, in milliseconds; 0 for never.
     pub(crate) const fn expires_at(&self) -> i64 {
         self.operand
+    }
+
+    /// For [`Op::Note`]: its number among those of its batch, or 0.
+    pub(crate) const fn place(&self) -> u16 {
+        self.operand as u16
     }
 
     /// The time to live in milliseconds, if the expiry was not given as a Unix time.

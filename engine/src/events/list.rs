@@ -29,6 +29,10 @@ pub struct KeyEvent<'a> {
 pub(crate) struct EventList {
     bytes: Vec<u8>,
     last_key: Range<usize>,
+    /// The offset at which each part but the first begins, and its place.
+    parts: Vec<(usize, u16)>,
+    /// The offset of the last part.
+    part_start: usize,
     is_recording: bool,
 }
 
@@ -42,13 +46,35 @@ impl EventList {
         if !self.is_recording {
             return;
         }
-        if !self.bytes.is_empty() && self.bytes[self.last_key.clone()] == *key {
+        if self.bytes.len() > self.part_start && self.bytes[self.last_key.clone()] == *key {
             return self.bytes.push(name as u8 | SAME_KEY);
         }
         let [a, b, c, ..] = key.len().to_le_bytes();
         self.bytes.extend_from_slice(&[name as u8, a, b, c]);
         self.last_key = self.bytes.len()..self.bytes.len() + key.len();
         self.bytes.extend_from_slice(key);
+    }
+
+    /// Gives the following events a *place* among those of their entry, which other buckets record
+    /// apart. The first ones have place 0.
+    pub(crate) fn begin_part(&mut self, place: u16) {
+        if self.is_recording {
+            self.part_start = self.bytes.len();
+            self.parts.push((self.part_start, place));
+        }
+    }
+
+    /// Passes on the events of each place, which can be read by themselves.
+    #[inline(always)]
+    pub(crate) fn for_each_part(&self, mut take: impl FnMut(u16, &[u8])) {
+        let (mut start, mut place) = (0, 0);
+        for &(end, next) in &self.parts {
+            if start < end {
+                take(place, &self.bytes[start..end]);
+            }
+            (start, place) = (end, next);
+        }
+        take(place, &self.bytes[start..]);
     }
 
     pub(crate) const fn is_empty(&self) -> bool {
@@ -63,6 +89,8 @@ impl EventList {
     pub(crate) fn clear(&mut self) {
         self.bytes.clear();
         self.bytes.shrink_to(KEPT_BYTES);
+        self.parts.clear();
+        self.part_start = 0;
     }
 }
 

@@ -1,6 +1,6 @@
 //! A coordinator logs one final change for each key. A *note* beside it has the names of the events
 //! that have led there, and replicas record them at the commit. A key gets a further note when
-//! events of other keys have come between, so those of one bucket keep their order.
+//! events of other keys have come between, so those of one shard keep their order.
 
 use crate::command::encoding::{CommandView, Header, Op};
 use crate::command::step::StepLimits;
@@ -68,13 +68,15 @@ impl Notes {
         is_blind: bool,
         was_missing: impl Fn(&[u8]) -> bool,
     ) {
+        let (mut place, has_order) = (0u16, self.keys.len() > 1);
         for Note { key, is_first, names, writer } in self.notes {
+            place = place.saturating_add(has_order.into());
             let (key, _) = self.keys.get_index(key).expect("no key is removed");
             let mut flags = u8::from(is_first)
                 * ((u8::from(was_missing(key)) * WAS_MISSING) | (u8::from(is_blind) * WAS_ASSUMED));
             for names in names.chunks(StepLimits::current().piece_bytes.max(1)) {
                 let header = Header::new(Op::Note, SlotId::of_key(key), WallMillis(0));
-                let header = header.with_flags(std::mem::take(&mut flags));
+                let header = header.with_flags(std::mem::take(&mut flags)).with_place(place);
                 changes.push(Change::Command(header.encode(&[key, &writer.to_le_bytes(), names])));
             }
         }
@@ -89,6 +91,9 @@ pub(super) fn apply(
     events: &mut EventList,
 ) {
     let (key, has_writer) = (note.key(), note.number(1) != 0);
+    if note.place() != 0 {
+        events.begin_part(note.place());
+    }
     if note.flags & WAS_MISSING != 0 && !planted(Bug::DeadKeyReplacedSilently) {
         bucket.remove_if_expired(note.slot_of(key), key, clock, events);
     }

@@ -330,7 +330,7 @@ impl Group {
         #[cfg(any(test, feature = "testing"))]
         crate::events::tap::note(self.id, index, turn.events);
         if !turn.events.is_empty() && (!planted(Bug::OnlyLeadersRecord) || self.leads()) {
-            self.journal.record(index, turn.events.bytes(), turn.tick);
+            turn.events.for_each_part(|place, it| self.journal.record(index, place, it, turn.tick));
         }
         turn.events.clear();
     }

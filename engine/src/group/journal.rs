@@ -15,8 +15,8 @@ use crate::{EventFilter, EventReader};
 
 /// The capacity of a chunk, unless one record needs more.
 const CHUNK_BYTES: usize = 2048;
-/// A record begins with its log index and the length of its events.
-const HEADER_BYTES: usize = 8 + 4;
+/// A record begins with its log index, its place in that entry, and the length of its events.
+const HEADER_BYTES: usize = 8 + 2 + 4;
 /// A page ends with the entry that brings the chunks that it has gone through to this size.
 const PAGE_BYTES: usize = 64 << 10;
 /// More would not fit into a peer frame.
@@ -64,15 +64,16 @@ impl Journal {
         }
     }
 
-    /// Adds events of the entry at `index`.
+    /// Adds events of the entry at `index`. They will follow those with a lower `place`.
     #[inline(always)]
-    pub(super) fn record(&mut self, index: LogIndex, events: &[u8], tick: u64) {
+    pub(super) fn record(&mut self, index: LogIndex, place: u16, events: &[u8], tick: u64) {
         let size = HEADER_BYTES + events.len();
         if self.open.bytes.spare_capacity_mut().len() < size {
             self.begin_chunk(index, size.max(CHUNK_BYTES));
         }
         let (chunk, len) = (&mut self.open, u32::try_from(events.len()).unwrap_or(u32::MAX));
         chunk.bytes.extend_from_slice(&index.get().to_le_bytes());
+        chunk.bytes.extend_from_slice(&place.to_le_bytes());
         chunk.bytes.extend_from_slice(&len.to_le_bytes());
         chunk.bytes.extend_from_slice(events);
         (chunk.first, chunk.last, chunk.tick) =
@@ -112,7 +113,8 @@ impl Journal {
         JournalEnd { cursor: settled.max(self.floor), last_event: self.open.last.max(self.floor) }
     }
 
-    /// The first events after `cursor`, up to `settled`. `None` if some are missing.
+    /// The first events after `cursor`, up to `settled`, in the order of the log. `None` if some
+    /// are missing.
     pub(crate) fn page(
         &self,
         cursor: LogIndex,
@@ -131,20 +133,23 @@ impl Journal {
             false => self.full.partition_point(|it| it.last <= cursor),
         };
         let chunks = self.full.range(start..).chain([&self.open]).filter(|it| it.last > cursor);
-        let (mut all, mut some, mut seen_bytes) = (Vec::new(), EventList::recording(), 0);
+        let (mut records, mut seen_bytes) = (Vec::new(), 0);
         for chunk in chunks {
             if chunk.first > last {
                 continue;
             }
-            for (_, events) in chunk.records().filter(|it| cursor < it.0 && it.0 <= last) {
-                match filter {
-                    EventFilter::All => all.extend_from_slice(events),
-                    EventFilter::Classes(_) => select(events, filter, &mut some),
-                }
-            }
+            records.extend(chunk.records().filter(|it| cursor < it.0 && it.0 <= last));
             seen_bytes += chunk.bytes.len();
             if seen_bytes >= PAGE_BYTES {
                 last = last.min(chunk.last);
+            }
+        }
+        records.sort_by_key(|&(index, place, _)| (index, place));
+        let (mut all, mut some) = (Vec::new(), EventList::recording());
+        for (.., events) in records {
+            match filter {
+                EventFilter::All => all.extend_from_slice(events),
+                EventFilter::Classes(_) => select(events, filter, &mut some),
             }
         }
         all.extend_from_slice(some.bytes());
@@ -173,14 +178,15 @@ impl Journal {
 }
 
 impl Chunk {
-    fn records(&self) -> impl Iterator<Item = (LogIndex, &[u8])> {
+    fn records(&self) -> impl Iterator<Item = (LogIndex, u16, &[u8])> {
         let mut rest = &self.bytes[..];
         std::iter::from_fn(move || {
             let (index, tail) = rest.split_first_chunk()?;
+            let (place, tail) = tail.split_first_chunk()?;
             let (len, tail) = tail.split_first_chunk()?;
             let events;
             (events, rest) = tail.split_at(u32::from_le_bytes(*len) as usize);
-            Some((LogIndex::new(u64::from_le_bytes(*index)), events))
+            Some((LogIndex::new(u64::from_le_bytes(*index)), u16::from_le_bytes(*place), events))
         })
     }
 }
@@ -212,7 +218,7 @@ mod tests {
                     [EventName::Set, EventName::Del][index as usize % 2],
                     &index.to_le_bytes(),
                 );
-                journal.record(LogIndex::new(index), list.bytes(), number);
+                journal.record(LogIndex::new(index), 0, list.bytes(), number);
             }
         }
         journal
@@ -231,12 +237,11 @@ mod tests {
             }
             cursor = page.cursor.get();
         }
-        indexes.sort_unstable();
         Some(indexes)
     }
 
     #[test]
-    fn pages_have_each_event_once_although_some_are_applied_late() {
+    fn pages_have_each_event_once_and_in_order_although_some_are_applied_late() {
         let (journal, strings) = (journal(10_000), EventFilter::Classes(EventClasses::STRING));
         assert_eq!(read(&journal, 0, 10_000, EventFilter::All), Some((1..=10_000).collect()));
         assert_eq!(read(&journal, 99, 9000, strings), Some((100..=9000).step_by(2).collect()));

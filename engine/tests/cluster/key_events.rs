@@ -83,10 +83,17 @@ pub(super) fn a_wider_filter_holds_for_the_next_write() {
 
 /// Subscribers pair each `rename_to` with the event before it.
 #[test]
-fn the_events_of_one_bucket_keep_their_order_across_keys() {
+fn the_events_of_one_shard_keep_their_order_across_keys() {
     let (mut cluster, leader, listener) = following(EventFilter::All);
     (1..=3).for_each(|node| cluster.core_mut(addr(node, 0)).set_notifications(true));
     call(&mut cluster, leader, &format!("SET {A} 1"));
-    assert_eq!(call(&mut cluster, leader, &format!("RENAME {A} {{{A}}}new")), "+OK");
-    assert_eq!(events(&mut cluster, listener), ["New", "Set", "New", "RenameFrom", "RenameTo"]);
+    assert_eq!(events(&mut cluster, listener), ["New", "Set"]);
+    // Most of these are in other buckets, before and behind each other.
+    let others = (0..).map(|number| format!("k{number}"));
+    let others = others.filter(|key| shard_of(&cluster, key) == shard_of(&cluster, A));
+    let keys = Vec::from_iter([A.into(), format!("{{{A}}}new")].into_iter().chain(others.take(8)));
+    for pair in keys.windows(2) {
+        assert_eq!(call(&mut cluster, leader, &format!("RENAME {} {}", pair[0], pair[1])), "+OK");
+        assert_eq!(events(&mut cluster, listener), ["New", "RenameFrom", "RenameTo"], "{pair:?}");
+    }
 }

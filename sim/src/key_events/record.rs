@@ -97,19 +97,26 @@ impl Record {
     /// A key must be new exactly if it was missing, so no removal lacks its event.
     pub(crate) fn implied(&self) -> Result<BTreeMap<(GroupId, &str), Implied>, String> {
         use EventName::*;
-        let mut keys = BTreeMap::<_, Implied>::new();
+        // The notes of a large `RENAME` may be in several entries (seed 9400129 of `fields`).
+        let mut histories = BTreeMap::<_, Vec<_>>::new();
         for (&(shard, index), events) in &self.made {
             for (key, names) in events {
-                let state = keys.entry((shard, key.as_str())).or_default();
-                for (at, &name) in names.iter().enumerate().filter(|it| *it.1 != Changed) {
-                    let replaces = matches!(names.get(at + 1), Some(RenameTo | CopyTo | Restore));
-                    state.is_unknown |= name == Unknown;
-                    if (name == New) == state.exists && !replaces && !state.is_unknown {
-                        return Err(format!("{shard} {index}: {names:?} for {key:?}, {state:?}"));
-                    }
-                    state.exists = !matches!(name, Del | Expired | RenameFrom | MoveFrom);
-                    state.increments += u64::from(name == IncrBy);
+                let history = histories.entry((shard, key.as_str())).or_default();
+                history.extend(names.iter().filter(|&&it| it != Changed).map(|&it| (index, it)));
+            }
+        }
+        let mut keys = BTreeMap::<_, Implied>::new();
+        for ((shard, key), history) in histories {
+            let state = keys.entry((shard, key)).or_default();
+            for (at, &(index, name)) in history.iter().enumerate() {
+                let replaces =
+                    matches!(history.get(at + 1), Some((_, RenameTo | CopyTo | Restore)));
+                state.is_unknown |= name == Unknown;
+                if (name == New) == state.exists && !replaces && !state.is_unknown {
+                    return Err(format!("{shard} {index}: {name:?} for {key:?}, {state:?}"));
                 }
+                state.exists = !matches!(name, Del | Expired | RenameFrom | MoveFrom);
+                state.increments += u64::from(name == IncrBy);
             }
         }
         Ok(keys)
