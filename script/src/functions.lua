@@ -87,9 +87,10 @@ local closed = {
 -- `redis` for a top level, and for a function.
 local top_redis, function_redis = setmetatable({ register_function = register }, closed), {}
 for name, value in next, sandbox.redis do
-  if name == 'log' or name:find('^LOG_') or name:find('^REDIS_') then top_redis[name] = value end
+  if name == 'log' or name:find('^LOG_') then top_redis[name] = value end
   function_redis[name] = value
 end
+for name, value in next, sandbox.version do top_redis[name], function_redis[name] = value, value end
 function_redis.replicate_commands, function_redis.breakpoint, function_redis.debug = nil, nil, nil
 
 -- All that the callbacks can reach: its tables and functions, and the set of its values, which
@@ -130,7 +131,8 @@ end
 local function run_top_level(chunk)
   local result = { {}, {} }
   loaded, is_taken = result, {}
-  behind.__index = setmetatable({ redis = new_view(view_of(top_redis)) }, closed)
+  local redis = new_view(view_of(top_redis))
+  behind.__index = setmetatable({ redis = redis, server = redis }, closed)
   setfenv(chunk, environment)()
   loaded, is_taken = nil, nil
   renew_globals()

@@ -91,9 +91,17 @@ local function nothing() end
 local redis = {
   LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
   REPL_NONE = 0, REPL_AOF = 1, REPL_SLAVE = 2, REPL_REPLICA = 2, REPL_ALL = 3,
-  REDIS_VERSION = '7.2.4', REDIS_VERSION_NUM = 0x070204,
   call = native.call, pcall = native.pcall, debug = nothing,
 }
+
+-- Scripts choose their commands by these, and the state outlives an upgrade.
+local version = { REDIS_VERSION = '7.4.0', REDIS_VERSION_NUM = 0x070400 }
+local former_version = { REDIS_VERSION = '7.2.4', REDIS_VERSION_NUM = 0x070204 }
+setmetatable(redis, {
+  __index = function(_, name)
+    return (native.lacks_redis_7_4() and former_version or version)[name]
+  end,
+})
 
 local function fail(text) error({ err = 'ERR ' .. text }) end
 
@@ -222,13 +230,15 @@ local on_first_use = {
   __index = function(globals, name)
     -- Few scripts use it, and a wrapper would change its errors.
     if name == 'rawset' then native.spoil_views() end
+    -- `server` is Valkey's name for `redis`.
     local value = functions[name] or libraries[name] and new_view(libraries[name])
+      or name == 'server' and globals.redis
     if not value then
       local why = "Script attempted to access nonexistent global variable '" .. tostring(name)
       -- Redis has these two, so the script must not keep what it has written so far.
       if name == 'load' or name == 'loadstring' then native.refuse(why .. "'") end
-      -- Newer servers have these. The engine knows this note, as that of a newer command.
-      if name == 'os' or name == 'server' then
+      -- Newer servers have this. The engine knows this note, as that of a newer command.
+      if name == 'os' then
         error(why .. "' (it is not supported by Coracle)", 2)
       end
       error(why .. "'", 2)
@@ -245,6 +255,6 @@ local function new_globals()
 end
 
 return {
-  new_globals = new_globals, native = native, redis = redis, fail = fail,
+  new_globals = new_globals, native = native, redis = redis, version = version, fail = fail,
   view_of = view_of, new_view = new_view, on_first_use = on_first_use,
 }

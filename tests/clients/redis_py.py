@@ -4,6 +4,7 @@ import threading
 import time
 
 import redis
+from redis.cache import CacheConfig
 from redis.exceptions import ResponseError, WatchError
 
 from cases import PLAIN_PORTS, case, equal, raises, run, true
@@ -236,6 +237,20 @@ def _():
     true("get" in r.command(), "COMMAND lists get")
     seconds, _ = r.time()
     true(abs(seconds - time.time()) < 60, "TIME")
+
+
+@case("its cache, which asks for Redis 7.4, forgets a field that has expired")
+def _():
+    cached, writer = client(protocol=3, cache_config=CacheConfig()), client(1)
+    writer.hset("py:cached", "kept", "1")
+    writer.hsetex("py:cached", "old", "2", ex=600)
+    equal(cached.hlen("py:cached"), 2)
+    equal(cached.get_cache().size, 1, "entries of the cache")
+    writer.hpexpire("py:cached", 50, "old")
+    deadline = time.time() + 30
+    while cached.hlen("py:cached") == 2 and time.time() < deadline:
+        time.sleep(0.01)
+    equal(cached.hgetall("py:cached"), {"kept": "1"})
 
 
 @case("SELECT refuses a database that does not exist")

@@ -11,6 +11,7 @@ use crate::redis_dumps::server::{Kind, Server};
 const MISSING: &[(&str, &str)] = &[
     ("ERR Unknown Redis command", "XNACK k g FAIL IDS 1 1; increx k; JSON.SET k $ 1; VCARD k"),
     ("ERR Wrong number of args", "SISMEMBER k m XX; MOVE k 1 REPLACE"),
+    ("ERR unknown argument", "HSETEX k NX FIELDS 1 f v; HSETEX k XX FIELDS 1 f v"),
     ("ERR Invalid stream ID", "XADD k IDMP p i * f v; XADD k NOMKSTREAM IDMPAUTO p * f v"),
     (
         "ERR syntax error",
@@ -88,7 +89,7 @@ fn a_newer_command_or_option_aborts_the_whole_unless_a_script_catches_it() {
             }
         }
         for (ending, commits) in [
-            ("server.call('PING')", false),
+            ("server.call('PING')", true),
             ("os.clock()", false),
             ("pcall(function() return os end)", true),
         ] {

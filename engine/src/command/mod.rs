@@ -102,7 +102,7 @@ pub use transaction::{Watched, transaction, transaction_once};
 pub(crate) use transaction::{absence, absent_since, batch, mixed_run};
 pub use treatment::{InMulti, PausedBy, Reach, Treatment};
 pub(crate) use unsupported::{arity_error, is_for_scripts_of_redis, is_newer};
-pub use unsupported::{is_missing_on_keys, is_of_redis};
+pub use unsupported::{is_missing_on_keys, is_of_redis, lacks_redis_7_4};
 pub use wait::Wait;
 
 use crate::SlotId;

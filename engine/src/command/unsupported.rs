@@ -3,6 +3,7 @@
 //! Their errors must not be taken for mistakes of the client, which fail only one command of a
 //! transaction or script. Only calls that have failed are looked up here.
 
+use crate::FeatureLevel;
 use crate::command::error::CommandError;
 use crate::command::{CommandId, Spec};
 
@@ -34,11 +35,13 @@ const NEWER_ON_KEYS: &[&str] = &[
 const NEWER_WITHOUT_KEYS: &[&str] = &["backup commandlog ft._list ft.config hotkeys"];
 
 /// The options that later versions have added to a command on keys.
-const fn newer_options(command: CommandId) -> &'static str {
+fn newer_options(spec: &Spec) -> &'static str {
     use CommandId::*;
-    match command {
+    match spec.id {
         BitOp => "andor diff diff1 one",
         Move => "replace",
+        // It shares its id with `HSETNX`.
+        HSetNx if spec.name == "hsetex" => "nx xx",
         SIsMember | ZRange | ZRangeByLex | ZRangeByScore => "xx",
         ZRevRange | ZRevRangeByLex | ZRevRangeByScore => "xx",
         // After `AGGREGATE`.
@@ -50,6 +53,12 @@ const fn newer_options(command: CommandId) -> &'static str {
         XReadGroup => "claim maxcount maxsize",
         _ => "",
     }
+}
+
+/// Whether a cluster at this level is known to lack the commands of Redis 7.4. One that is just
+/// being founded has level 0, and will have them before it serves.
+pub fn lacks_redis_7_4(level: FeatureLevel) -> bool {
+    (FeatureLevel::V1..FeatureLevel::V7).contains(&level)
 }
 
 /// Whether Redis 7.2 has a command that the table lacks.
@@ -77,7 +86,7 @@ pub fn is_missing_on_keys(name: &[u8]) -> bool {
 /// option.
 #[cold]
 pub(super) fn option_error(spec: &Spec, word: &[u8], error: CommandError) -> CommandError {
-    if is_among(&[newer_options(spec.id)], word) { error.missing(word) } else { error }
+    if is_among(&[newer_options(spec)], word) { error.missing(word) } else { error }
 }
 
 /// The same for the `error` of a call with the wrong number of arguments.

@@ -6,7 +6,8 @@ use crate::command::encoding::CommandView;
 use crate::command::error::{CommandError, MISSING, excerpt};
 use crate::command::{
     CommandId, KEY_BYTES_MAX, MESSAGE_BYTES_MAX, Scope, Selection, Spec, VALUE_BYTES_MAX,
-    arity_error, decode_call, is_for_scripts_of_redis, is_newer, lookup, wrong_arity,
+    arity_error, decode_call, is_for_scripts_of_redis, is_newer, lacks_redis_7_4, lookup,
+    wrong_arity,
 };
 use crate::execute::listings::Listing;
 use crate::execute::questions::NodeAnswers;
@@ -181,6 +182,11 @@ impl Workspace {
         command.use_forms_of_scripts(self.setting.level);
         let view = command.view();
         if self.setting.level < FeatureLevel::NEWEST {
+            // Libraries that try it under `pcall` go on as they did before the upgrade began.
+            if view.level() == FeatureLevel::V7 && lacks_redis_7_4(self.setting.level) {
+                let text = "Unknown Redis command called from script before the upgrade's end";
+                return Err(CommandError::other(text).missing(args[0]));
+            }
             self.check_level(view.level(), "this command works")?;
             if view.keys().any(|key| !self.known.contains_key(key)) {
                 self.check_level(

@@ -88,6 +88,11 @@ impl Workspace {
         (self.setting, self.known)
     }
 
+    /// The feature level of the cluster.
+    pub const fn level(&self) -> FeatureLevel {
+        self.setting.level
+    }
+
     /// In a large command, the bytes of memory that it may take.
     pub const fn room_bytes(&self) -> Option<usize> {
         match self.setting.allowance {

@@ -63,7 +63,7 @@ use ahash::RandomState;
 use coracle_control::ShardLoad;
 use coracle_raft::{
     BatchSeq, Drain, Entry, EntryKind, GroupId, HardState, LogIndex, LogLocation, LogPosition,
-    NodeId, Payload, ProposeError, Raft, Record, Role, Term,
+    Payload, ProposeError, Raft, Record, Role, Term,
 };
 
 use crate::command::Command;
@@ -306,15 +306,6 @@ impl Group {
     /// Lets a confirmed read look at its keys again in the next turn.
     pub(crate) fn retry_read(&mut self, task: Task) {
         self.reads.push_for_next_turn(task);
-    }
-
-    /// The nodes with a replica.
-    pub(crate) fn members(&self) -> Vec<NodeId> {
-        self.raft.membership().members()
-    }
-
-    pub(crate) fn has_member(&self, node: NodeId) -> bool {
-        self.raft.membership().has(node)
     }
 
     /// Values that are to be asked for once more, see [`MissingValues::take_overdue`].

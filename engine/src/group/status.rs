@@ -1,6 +1,6 @@
 //! Read-only queries on a group, for its core.
 
-use coracle_raft::{Drain, LogIndex};
+use coracle_raft::{Drain, LogIndex, NodeId};
 
 use crate::group::Group;
 use crate::group::blocked_buckets::BlockedBuckets;
@@ -34,6 +34,15 @@ impl Group {
     /// The entry before which the replica has stopped, because this version does not know it.
     pub(crate) fn unknown_entry(&self) -> Option<LogIndex> {
         self.queue.front().filter(|next| next.command.is_err()).map(|next| next.position.index)
+    }
+
+    /// The nodes with a replica.
+    pub(crate) fn members(&self) -> Vec<NodeId> {
+        self.raft.membership().members()
+    }
+
+    pub(crate) fn has_member(&self, node: NodeId) -> bool {
+        self.raft.membership().has(node)
     }
 
     pub(crate) fn has_unapplied(&self) -> bool {

@@ -174,13 +174,13 @@ pub(super) fn a_script_conflicts_with_a_sweep_that_is_still_in_the_log() {
 #[test]
 pub(super) fn a_locked_hash_keeps_its_fields_until_the_outcome() {
     let mut cluster = locked_reads::cluster();
-    call(&mut cluster, 1, &format!("DEL {A}"));
-    give_field(&mut cluster, 60_000);
-    call(&mut cluster, 1, &format!("HSET {A} last 1"));
-    stall(&mut cluster, 4, &[format!("INCR {B}"), format!("HINCRBY {A} last 1")], 3);
+    call(&mut cluster, 1, &format!("DEL {B}"));
+    call(&mut cluster, 1, &format!("HSETEX {B} PX 60000 FIELDS 1 old 5"));
+    call(&mut cluster, 1, &format!("HSET {B} kept 1 last 1"));
+    stall(&mut cluster, 4, &[format!("INCR {A}"), format!("HINCRBY {B} last 1")], 3);
     cluster.advance_wall(60_001);
     cluster.run(50);
-    let read = command(&cluster, &format!("HVALS {A}"));
+    let read = command(&cluster, &format!("HVALS {B}"));
     let token = submit(&mut cluster, 1, read);
     let all = show(&cluster.wait(token));
     assert_eq!(all, "[$1 $2]", "the edit is misplaced");
@@ -190,11 +190,11 @@ pub(super) fn a_locked_hash_keeps_its_fields_until_the_outcome() {
 #[test]
 fn a_write_behind_a_late_outcome_does_not_see_a_field_that_it_brings() {
     let mut cluster = locked_reads::cluster();
-    call(&mut cluster, 1, &format!("DEL {A}"));
-    stall(&mut cluster, 4, &[format!("INCR {B}"), format!("HSETEX {A} PX 100 FIELDS 1 n 5")], 3);
+    call(&mut cluster, 1, &format!("DEL {B}"));
+    stall(&mut cluster, 4, &[format!("INCR {A}"), format!("HSETEX {B} PX 100 FIELDS 1 n 5")], 3);
     cluster.advance_wall(101);
-    assert_eq!(call(&mut cluster, 1, &format!("HINCRBY {A} n 1")), ":1");
-    assert_eq!(call(&mut cluster, 1, &format!("GET {B}")), "$1");
+    assert_eq!(call(&mut cluster, 1, &format!("HINCRBY {B} n 1")), ":1");
+    assert_eq!(call(&mut cluster, 1, &format!("GET {A}")), "$1");
 }
 
 #[test]
@@ -265,8 +265,10 @@ fn the_newer_commands_wait_for_feature_level_7() {
         XADD k DELREF MINID 1 * f v";
     for line in lines.split(',') {
         let in_multi = multi(&cluster, &[], &[format!("INCR {A}"), line.to_owned()]);
-        let in_script = eval(&cluster, &format!("INCR {A};{line}"), &[A, "k"], false);
-        for command in [command(&cluster, line), in_multi, in_script] {
+        let in_script = eval(&cluster, line, &["k"], false);
+        let reply = run(&mut cluster, 1, in_script);
+        assert!(reply.contains("Unknown Redis command"), "a script can catch it: {reply}");
+        for command in [command(&cluster, line), in_multi] {
             let reply = run(&mut cluster, 1, command);
             assert!(reply.starts_with("-TRYAGAIN"), "{line}: {reply}");
         }

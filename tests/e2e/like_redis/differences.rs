@@ -115,6 +115,10 @@ fn known_whole(version: (u32, u32), call: &Call, ours: &Reply, redis: &Reply) ->
                 .iter()
                 .any(|it| error.contains(it) && !text(redis).contains(it))
         }
+        // `NX` and `XX` are options in Valkey, so they are a limit, which stops the pipeline.
+        ("HSETEX", Error(a), Error(b)) if a.contains("not supported") && a.starts_with(&**b) => {
+            return Some(Known::InContents);
+        }
         // Redis is sent a `DELEX`, and Coracle has the errors of Valkey.
         ("DELIFEQ", Error(a), Error(b)) => {
             (a.starts_with("WRONGTYPE") && b.contains("should be of string type"))

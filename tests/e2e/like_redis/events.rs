@@ -82,7 +82,9 @@ impl Observer {
         }
         let is_excused = |key: &Vec<u8>| {
             let mut on_key = calls.iter().filter(|call| call.contains(key));
-            on_key.any(|call| INVALIDATE_OTHERWISE.split(' ').any(|name| call.has(name)))
+            let calls =
+                |call: &Call, name| call.has(name) || call.word(1).contains(&format!("'{name}'"));
+            on_key.any(|call| INVALIDATE_OTHERWISE.split(' ').any(|name| calls(call, name)))
         };
         for [ours, theirs] in [of_all, of_readers].map(|both| both.map(|it| it.invalidated)) {
             let other = ours.symmetric_difference(&theirs).find(|key| !is_excused(key));

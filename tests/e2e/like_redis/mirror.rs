@@ -107,7 +107,10 @@ pub(crate) fn for_redis(call: &Call) -> Call {
         call[0] = b"SET".to_vec();
     } else if call.word(0) == "DELIFEQ" {
         call[0] = b"DELEX".to_vec();
-        call.insert(call.len().min(2), b"IFEQ".to_vec());
+        match call.len() {
+            3 => call.insert(2, b"IFEQ".to_vec()),
+            _ => call.truncate(1),
+        }
     }
     call
 }

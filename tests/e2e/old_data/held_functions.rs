@@ -1,4 +1,5 @@
-//! Functions wait for the end of an upgrade, and until then leave nothing in a data directory.
+//! The commands of Redis 7.4 wait for the end of an upgrade, and so does the version that nodes
+//! report. Until then functions leave nothing in a data directory.
 
 use coracle_control::FeatureLevel;
 use coracle_engine::testing::show;
@@ -39,11 +40,17 @@ fn functions_are_refused_while_an_upgrade_is_held() {
         ("MULTI", "+OK"),
         ("FCALL_RO f 0", held),
         ("DISCARD", "+OK"),
+        ("HTTL k FIELDS 1 f", held),
+        ("EVAL return(redis.REDIS_VERSION) 0", "$7.2.4"),
+        ("EVAL redis.pcall('HTTL','k','FIELDS',1,'f')return(1) 0", ":1"),
     ] {
         assert_eq!(call(line), want, "{line}");
     }
+    assert!(call("HELLO").contains("$7.2.4") && call("INFO server").contains("version:7.2.4"));
     assert!(!node.data_dir.join("libraries.bin").exists());
     Ctl(node.ports.plain).settle("upgrade finish");
     wait_until("the level rises", || node.configuration().level == FeatureLevel::NEWEST);
     assert_eq!([call("FUNCTION LOAD SOURCE"), call("FCALL f 0")], ["$app", ":1"]);
+    assert!(call("HELLO").contains("$7.4.0") && call("INFO server").contains("version:7.4.0"));
+    assert_eq!(call("EVAL return(redis.REDIS_VERSION) 0"), "$7.4.0");
 }

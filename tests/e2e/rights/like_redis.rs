@@ -25,6 +25,12 @@ const OTHER_CALLS: &str = "BLPOP a b 0; BRPOP c 0; BLMPOP 0 2 a d LEFT; BLMOVE a
     SSUBSCRIBE c; PSUBSCRIBE d*; PSUBSCRIBE ?; UNSUBSCRIBE a; SUNSUBSCRIBE b; SELECT 1; SELECT 2; \
     FCALL f 2 a b c; FCALL_RO f 1 d";
 
+const NEWER_CALLS: &str = "HEXPIRE a 1 FIELDS 1 f; HPEXPIRE a 1 FIELDS 1 f; HTTL a FIELDS 1 f; \
+    HEXPIREAT a 1 FIELDS 1 f; HPEXPIREAT a 1 FIELDS 1 f; HPERSIST a FIELDS 1 f; DIGEST a; \
+    HPTTL a FIELDS 1 f; HEXPIRETIME a FIELDS 1 f; HPEXPIRETIME a FIELDS 1 f; HGETEX a FIELDS 1 f; \
+    HGETDEL a FIELDS 1 f; HSETEX a FIELDS 1 f v; SET a v IFEQ b; SET a v IFNE b GET; DELEX a; \
+    DELEX a IFEQ b; MSETEX 1 a b; MSETEX 2 a a b b NX; XDELEX a IDS 1 1; XACKDEL a b IDS 1 1";
+
 /// They return entries and change a group, so they need both rights here, and only one in Redis.
 const STRICTER: &[&str] = &["xreadgroup", "xclaim", "xautoclaim"];
 
@@ -61,6 +67,27 @@ fn rules_mean_what_they_mean_in_redis() {
     let shown: Vec<_> = differences.iter().take(40).collect();
     assert!(shown.is_empty(), "Redis {:?}: {shown:#?}", server.version);
     assert_eq!(Vec::from_iter(verdicts), ["OK", "channel", "command", "error", "key"]);
+}
+
+#[test]
+fn the_commands_of_redis_8_need_the_rights_that_they_need_there() {
+    let mut scene = Scene::new();
+    let port = scene.secured.cluster.free_ports().plain;
+    let Some(server) = Redis::start_newest("the_commands_of_redis_8_need", port) else { return };
+    let mut redis = Client::connect(server.port).expect("it serves");
+    let calls = NEWER_CALLS.split("; ").map(|line| line.split(' ').map(Vec::from).collect());
+    let calls: Vec<Call> = calls.collect();
+    let of_keys = ["%R~*", "%W~*", "~a", "~b"].map(|keys| format!("+@all {keys}"));
+    let categories = ["read", "write", "hash", "string", "stream", "keyspace", "fast", "slow"];
+    // Older commands whose rows these borrow must not grant them.
+    let names = "hexpire expireat hsetnx hsetex unlink delex substr getex xdel msetnx".split(' ');
+    let of_commands =
+        categories.map(|it| format!("@{it}")).into_iter().chain(names.map(Into::into));
+    for rules in of_commands.map(|it| format!("+{it} ~*")).chain(of_keys) {
+        scene.set("u", &format!("reset {rules}"));
+        assert_eq!(redis.run(&format!("ACL SETUSER u reset {rules}")), Reply::OK);
+        assert_eq!(dry_run(&mut scene.admin, &calls), dry_run(&mut redis, &calls), "{rules}");
+    }
 }
 
 /// Returns the categories, and the commands and subcommands, that both servers have.

@@ -11,6 +11,7 @@ use crate::command::flags::field_time::{ALL_NEW, ALL_OLD, KEEP, PERSIST, RELATIV
 use crate::command::flags::{TIMED, expire};
 use crate::command::parse::Parsed;
 use crate::command::parse::expiry::Unit;
+use crate::command::unsupported::option_error;
 
 type Fields<'a> = &'a [&'a [u8]];
 
@@ -164,7 +165,12 @@ fn encode(header: Header, first: &[&[u8]], fields: Fields<'_>) -> Parsed {
 }
 
 fn unknown_argument(args: &Arguments<'_>) -> CommandError {
-    CommandError::other(format!("unknown argument: {}", excerpt(args.rest()[0])))
+    let word = args.rest()[0];
+    option_error(
+        args.spec,
+        word,
+        CommandError::other(format!("unknown argument: {}", excerpt(word))),
+    )
 }
 
 fn too_few_fields() -> CommandError {

@@ -12,7 +12,7 @@ use super::client::PauseChange;
 use super::cluster_mode::Visibility;
 use super::config::SettingsChange;
 use super::core_queries::CoreQuery;
-use super::node_view::{NodeView, REDIS_VERSION};
+use super::node_view::NodeView;
 use super::replies::{bulk, number, printable};
 use super::user_changes::UserChange;
 use super::{acl, client, cluster, config, control, info, load, login};
@@ -195,7 +195,7 @@ fn hello(args: &[&[u8]], state: &mut ClientState, view: &NodeView<'_>) -> Reply 
     };
     Reply::Map(vec![
         (bulk("server"), bulk("redis")),
-        (bulk("version"), bulk(REDIS_VERSION)),
+        (bulk("version"), bulk(view.redis_version())),
         (bulk("proto"), Reply::Integer(version)),
         (bulk("id"), number(state.id)),
         (bulk("mode"), bulk(Visibility::of(state, view).mode())),

@@ -12,7 +12,7 @@ use coracle_setup::output::one_line;
 use super::cluster_mode::Visibility;
 use super::cluster_view;
 use super::control::is_address_outdated;
-use super::node_view::{NodeView, REDIS_VERSION};
+use super::node_view::NodeView;
 use super::replies::{bulk, number};
 use super::stats::{ClientUse, NodeStats, PubSubUse};
 use crate::clients::state::ClientState;
@@ -122,7 +122,7 @@ fn server(w: &mut Writer<'_>) {
         Via::Plain => me.plain_port,
         Via::Core => me.core_port + view.me.core.0,
     };
-    w.line("redis_version", REDIS_VERSION);
+    w.line("redis_version", view.redis_version());
     w.line("coracle_version", env!("CARGO_PKG_VERSION"));
     w.line("redis_mode", Visibility::of(w.state, view).mode());
     w.line("os", std::env::consts::OS);
@@ -195,8 +195,6 @@ fn memory(w: &mut Writer<'_>) {
     w.line("number_of_cached_scripts", w.stats.cached_scripts);
     w.line("number_of_functions", w.stats.functions);
     w.line("number_of_libraries", w.stats.libraries);
-    w.line("number_of_functions", 0);
-    w.line("number_of_libraries", 0);
     w.line("coracle_data_memory_bytes", data);
     w.sum_pubsub("coracle_pubsub_bytes", |core| core.bytes);
     w.sum_clients("coracle_tracking_bytes", |core| core.tracking.bytes);
@@ -481,7 +479,7 @@ mod tests {
     fn clients_find_their_lines() {
         let all = info("--cores 0,0", &[]);
         for line in [
-            "redis_version:7.2.4",
+            "redis_version:7.4.0",
             "loading:0",
             "connected_clients:3",
             "role:master",
