@@ -64,8 +64,11 @@ impl EventList {
         }
     }
 
+    pub(crate) const fn has_parts(&self) -> bool {
+        !self.parts.is_empty()
+    }
+
     /// Passes on the events of each place, which can be read by themselves.
-    #[inline(always)]
     pub(crate) fn for_each_part(&self, mut take: impl FnMut(u16, &[u8])) {
         let (mut start, mut place) = (0, 0);
         for &(end, next) in &self.parts {

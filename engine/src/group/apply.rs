@@ -330,7 +330,10 @@ impl Group {
         #[cfg(any(test, feature = "testing"))]
         crate::events::tap::note(self.id, index, turn.events);
         if !turn.events.is_empty() && (!planted(Bug::OnlyLeadersRecord) || self.leads()) {
-            turn.events.for_each_part(|place, it| self.journal.record(index, place, it, turn.tick));
+            match turn.events.has_parts() {
+                true => self.journal.record_parts(index, turn.events, turn.tick),
+                false => self.journal.record(index, 0, turn.events.bytes(), turn.tick),
+            }
         }
         turn.events.clear();
     }

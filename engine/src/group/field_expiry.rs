@@ -21,6 +21,9 @@ use crate::store::{Bucket, Collection, Item, Kind, LogClock};
 
 /// Bytes of keys after which a sweep takes no more.
 const KEY_BYTES_MAX: usize = 256 << 10;
+/// In the background a hash counts as so many fields at least. Its key is logged and looked up, so
+/// at the pace of expired keys its sweeps would take all of a core.
+const HASH_COST: usize = 4;
 
 /// The key of a hash to sweep, and its [`Sweep::is_whole`].
 type Chosen = (Box<[u8]>, bool);
@@ -126,7 +129,7 @@ impl Group {
             if count == room || bytes >= KEY_BYTES_MAX {
                 break;
             }
-            let removals = self.removals(key, now.wall());
+            let removals = self.removals(key, now.wall()).max(HASH_COST);
             hashes.push((key.into(), count + removals <= room));
             (count, bytes) = (room.min(count + removals), bytes + key.len());
         }

@@ -80,6 +80,12 @@ impl Journal {
             (chunk.first.min(index), chunk.last.max(index), tick);
     }
 
+    /// Adds events that have places.
+    #[inline(never)]
+    pub(super) fn record_parts(&mut self, index: LogIndex, events: &EventList, tick: u64) {
+        events.for_each_part(|place, part| self.record(index, place, part, tick));
+    }
+
     /// Records that this replica has the effects of entries up to `index` without their events.
     pub(super) fn skip_to(&mut self, index: LogIndex) {
         if !planted(Bug::FloorIgnoresSnapshots) {

@@ -94,7 +94,7 @@ pub(super) fn clear_time(rows: &mut Editor<'_>, field: &[u8]) -> bool {
 }
 
 /// The same for fields that are about to get new values.
-#[inline]
+#[inline(always)]
 pub(super) fn clear_times<'a>(rows: &mut Editor<'_>, fields: impl Iterator<Item = &'a [u8]>) {
     if rows.has_field_times() {
         fields.for_each(|field| _ = clear_time(rows, field));

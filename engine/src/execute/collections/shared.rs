@@ -66,6 +66,7 @@ impl FieldRows {
     }
 
     /// Appends a row without its payload.
+    #[inline(always)]
     pub(super) fn put_prefix<A: smallvec::Array<Item = u8>>(
         self,
         field: &[u8],

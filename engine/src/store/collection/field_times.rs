@@ -52,9 +52,14 @@ pub(crate) fn split_by_time(row: &[u8]) -> Option<(u64, &[u8])> {
 /// The fields of a small hash are not sorted, but all come before these rows, so searches work.
 impl Collection {
     /// The number of fields of a hash. Their rows are the first.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn field_count(&self) -> usize {
-        if self.has_field_times() { self.rank_of(&PREFIX) } else { self.len() }
+        if self.has_field_times() { self.rank_of_times() } else { self.len() }
+    }
+
+    #[inline(never)]
+    fn rank_of_times(&self) -> usize {
+        self.rank_of(&PREFIX)
     }
 
     /// The time of a field, and the rank of its row [`by_field`].
