@@ -42,7 +42,7 @@ fn a_limit_stops_the_pipeline_at_its_next_write() {
             ("EVAL redis.call('SWAPDB',0,1) 0", "ERR"),
             ("SWAPDB 0 1", "ERR unknown command"),
             ("INCREX h", "ERR unknown command"),
-            ("SET a b IFEQ c", "ERR syntax error"),
+            ("BITOP DIFF a b c", "ERR syntax error"),
             ("SET {kept}n 1e300; INCRBYFLOAT {kept}n 1", "ERR value is not"),
             ("HSET h f 9e20; HINCRBYFLOAT h f 9e20", "ERR increment would"),
             ("MULTI; SET # v; EXEC", "EXECABORT"),

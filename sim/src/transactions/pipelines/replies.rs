@@ -64,6 +64,7 @@ impl World {
         // A read that was lost may have been executed with the writes behind it.
         let is_definite = text.contains("disk is full")
             || text == scripts::KILLED
+            || text.contains(scripts::TOO_EARLY)
             || (Stop::of(reply) == Some(Stop::Refused) && !text.contains("was lost"));
         for sent in
             self.pipelines.clients[client].sent.iter_mut().filter(|_| is_definite || is_listed)
@@ -167,7 +168,7 @@ impl World {
             _ if error == scripts::KILLED => {
                 matches!(&sent.awaited, Awaited::Request(it) if it.shape == Shape::KilledScript)
             }
-            _ => false,
+            _ => error.contains(scripts::TOO_EARLY),
         }
     }
 
