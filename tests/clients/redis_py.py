@@ -251,6 +251,7 @@ def _():
     while cached.hlen("py:cached") == 2 and time.time() < deadline:
         time.sleep(0.01)
     equal(cached.hgetall("py:cached"), {"kept": "1"})
+    writer.delete("py:cached")
 
 
 @case("SELECT refuses a database that does not exist")
