@@ -133,6 +133,9 @@ pub fn run() -> ExitCode {
     let matches = config::ignore_service_links(Cli::command()).try_get_matches_from(&words);
     let (cli, matches) = match matches.and_then(|it| Ok((Cli::from_arg_matches(&it)?, it))) {
         Ok(parsed) => parsed,
+        Err(error) if let Some(fatal) = like_redis::explain(&error, &words) => {
+            return fatal.report();
+        }
         Err(error) if cli::style::print_usage(&error, &words) => return ExitCode::SUCCESS,
         Err(_) => return fatal::Exit::Usage.into(),
     };

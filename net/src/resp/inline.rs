@@ -55,7 +55,12 @@ enum Quote {
     Double,
 }
 
-fn split_quoted(line: &[u8]) -> Result<Vec<Vec<u8>>, ProtocolError> {
+/// Splits a line whose words may have quotes and escapes. Redis reads the lines of its
+/// configuration file by the same rules.
+///
+/// # Errors
+/// A quote is not closed, or not followed by a space.
+pub fn split_quoted(line: &[u8]) -> Result<Vec<Vec<u8>>, ProtocolError> {
     let mut words = Vec::new();
     let mut bytes = line.iter().copied().peekable();
     loop {

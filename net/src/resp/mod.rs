@@ -18,6 +18,7 @@ pub use encode::{
     encode_shaped,
 };
 pub use error::ProtocolError;
+pub use inline::split_quoted;
 pub use reader::ReplyReader;
 pub use reply::{ReplyParser, parse_reply};
 pub use request::{Limits, Parsed, RequestParser};

@@ -1,6 +1,7 @@
 //! What clients, strangers and operators get wrong: a clear error each, nothing lost, other
 //! clients unaffected, the process alive.
 
+mod redis_settings;
 mod text;
 
 use std::collections::VecDeque;

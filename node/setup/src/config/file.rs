@@ -8,6 +8,7 @@ use serde::Deserialize;
 use toml::Spanned;
 use toml::de::{DeString, DeTable, DeValue, Deserializer};
 
+use super::redis;
 use super::row::SECTIONS;
 use super::table::{Given, ROWS};
 use super::types::NodeEntry;
@@ -18,13 +19,13 @@ use crate::spelling::closest;
 struct Mistake {
     span: Option<Range<usize>>,
     cause: String,
-    /// The key that was probably meant.
-    suggestion: Option<String>,
+    /// What to do, if the key tells it.
+    fix: Option<String>,
 }
 
 impl From<toml::de::Error> for Mistake {
     fn from(error: toml::de::Error) -> Self {
-        Self { span: error.span(), cause: error.message().trim_end().to_owned(), suggestion: None }
+        Self { span: error.span(), cause: error.message().trim_end().to_owned(), fix: None }
     }
 }
 
@@ -36,15 +37,29 @@ pub(super) fn read(path: &Path) -> Result<Given, Fatal> {
     parse(&text, &path.display().to_string())
 }
 
+/// The error for a file that is named without `--config`, as `redis-server` takes it.
+pub fn refuse_file_argument(path: &Path) -> Fatal {
+    read(path).err().unwrap_or_else(|| {
+        Fatal::usage(
+            format!("unexpected argument {}", path.display()),
+            "a node takes its configuration file by a flag",
+            format!("write --config {}", path.display()),
+        )
+    })
+}
+
 /// Parses the text of a file; `name` is for messages.
 pub(super) fn parse(text: &str, name: &str) -> Result<Given, Fatal> {
-    deserialize(text).map_err(|Mistake { span, mut cause, suggestion }| {
+    deserialize(text).map_err(|Mistake { span, mut cause, fix }| {
+        if let Some(error) = redis::refuse_conf(text, name) {
+            return error;
+        }
         let line = span
             .and_then(|span| text.get(..span.start))
             .map_or(1, |before| 1 + before.matches('\n').count());
         let written = text.lines().nth(line - 1).unwrap_or_default();
-        let fix = if let Some(key) = suggestion {
-            format!("did you mean `{key}`?")
+        let fix = if let Some(fix) = fix {
+            fix
         } else if written.trim_start().starts_with("```") {
             "delete the lines with ```, which are Markdown".to_owned()
         } else if written.contains('\r') {
@@ -52,6 +67,8 @@ pub(super) fn parse(text: &str, name: &str) -> Result<Given, Fatal> {
         } else if let Some(found) = lookalike(written) {
             cause += &format!("; the line has {found}");
             "type that character anew".to_owned()
+        } else if let Some(advice) = redis::line_advice(written) {
+            advice
         } else {
             "`coracle node --help` tells the form of every setting".to_owned()
         };
@@ -66,8 +83,9 @@ fn deserialize(text: &str) -> Result<Given, Mistake> {
     let top_keys: Vec<_> = keys.clone().filter(|key| !key.contains('.')).chain(SECTIONS).collect();
     let mut rows = DeTable::new();
     for (key, value) in DeTable::parse(text)?.into_inner() {
-        check_key(&key, &top_keys)?;
         let name: &str = key.get_ref();
+        check_key(&key, &top_keys)
+            .map_err(|it| Mistake { fix: redis::key_advice(name).or(it.fix), ..it })?;
         if name == "nodes" {
             check_node_keys(value.get_ref())?;
         }
@@ -77,7 +95,7 @@ fn deserialize(text: &str) -> Result<Given, Mistake> {
         }
         let DeValue::Table(section) = value.into_inner() else {
             let cause = format!("`{name}` is a table: write [{name}], and its keys below that");
-            return Err(Mistake { span: Some(key.span()), cause, suggestion: None });
+            return Err(Mistake { span: Some(key.span()), cause, fix: None });
         };
         let prefix = format!("{name}.");
         let known: Vec<_> = keys.clone().filter_map(|key| key.strip_prefix(&prefix)).collect();
@@ -104,7 +122,7 @@ fn check_key(key: &Spanned<DeString<'_>>, known: &[&str]) -> Result<(), Mistake>
     Err(Mistake {
         span: Some(key.span()),
         cause: format!("unknown field `{name}`, expected one of `{}`", known.join("`, `")),
-        suggestion: closest(name, known.iter().copied()),
+        fix: closest(name, known.iter().copied()).map(|key| format!("did you mean `{key}`?")),
     })
 }
 

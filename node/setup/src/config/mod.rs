@@ -4,7 +4,8 @@
 //! each value came from. No other module parses files or flags of the server.
 //!
 //! Each setting is a row in `table`. `sources` merges what is given, `resolve` builds the
-//! [`Config`], and `rules` checks the settings against each other.
+//! [`Config`], and `rules` checks the settings against each other. `redis` explains the settings of
+//! Redis.
 
 mod addresses;
 mod core_count;
@@ -15,6 +16,7 @@ mod listed;
 mod machine;
 mod memory;
 mod patterns;
+mod redis;
 mod resolve;
 mod row;
 mod rules;
@@ -47,10 +49,12 @@ use crate::security::LiveSecurity;
 pub(crate) use addresses::leads_home;
 pub(crate) use defaults::usable_cpus;
 pub use environment::{ignore_service_links, is_service_link, misspelt};
+pub use file::refuse_file_argument;
 use listed::Listed;
 pub use listed::has_first_nodes;
 pub(crate) use memory::available_bytes;
 pub use memory::default_maxmemory_bytes;
+pub use redis::redis_flag_advice;
 use resolve::resolve;
 pub use setting::{Origin, Setting};
 pub use size::ByteSize;
