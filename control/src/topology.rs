@@ -40,6 +40,9 @@ struct Level7 {
     /// See [`Topology::vacancies`].
     #[serde(skip_serializing_if = "Option::is_none")]
     vacancies: Option<BTreeSet<u32>>,
+    /// See [`Topology::holds_expiry`]. `None` whenever the cluster is not loading.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    holds_expiry: Option<bool>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -78,6 +81,19 @@ impl Topology {
     pub fn with_standalone_databases(mut self, are_standalone: bool) -> Self {
         self.of_level_7.standalone_databases = self.has_level_7().then_some(are_standalone);
         self
+    }
+
+    /// Whether the load that is under way keeps Unix time at 0, so that no key expires by it. An
+    /// import that follows Redis needs that: a renewal may arrive after the time that it prolongs.
+    pub fn holds_expiry(&self) -> bool {
+        self.of_level_7.holds_expiry == Some(true)
+    }
+
+    /// Sets [`Self::holds_expiry`]. It stays false without a load, and below feature level 7.
+    #[must_use]
+    pub fn with_expiry_held(mut self, is_held: bool) -> Self {
+        self.of_level_7.holds_expiry = self.has_level_7().then_some(is_held);
+        self.without_outdated()
     }
 
     /// The pinned leaders, by shard.
@@ -231,6 +247,7 @@ impl Topology {
             leader_pins: new.leader_pins.or(old.leader_pins),
             spares_kept: new.spares_kept.or(old.spares_kept),
             vacancies: new.vacancies.or(old.vacancies),
+            holds_expiry: new.holds_expiry.or(old.holds_expiry),
         };
         Ok(self.without_outdated())
     }
@@ -332,6 +349,7 @@ impl Topology {
         if let Some(pins) = &mut of_level_7.leader_pins {
             pins.retain(|&shard, pin| configuration.leaders.get(shard as usize) == Some(&pin.node));
         }
+        of_level_7.holds_expiry.take_if(|_| configuration.loading.is_none());
         if let Some(vacancies) = &mut of_level_7.vacancies {
             vacancies.retain(|id| {
                 configuration.nodes.get(id).is_some_and(|it| it.state == NodeState::Spare)

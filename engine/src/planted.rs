@@ -673,4 +673,11 @@ coracle_raft::planted_bugs! {
     HsetKeepsTime "hset-keeps-time" "HSET leaves the time of a field (Redis, \"HEXPIRE\").";
     IncrementDropsTime "increment-drops-time"
         "An increment removes the time of its field (Redis #14218).";
+
+    // Held expiry.
+    NewLeaderReleasesExpiry "new-leader-releases-expiry"
+        "A new leader corrects the Unix time of a shard that holds expiry (RedisShake #981).";
+    DeliveryTimesBecomeZero "delivery-times-become-0"
+        "While expiry is held, XCLAIM cuts the time of a delivery down to the shard's \
+         (docs/internals/following.md).";
 }

@@ -48,6 +48,11 @@ impl ShardClock {
         self.log_clock().wall()
     }
 
+    /// Whether the shard holds expiry, as an import that follows Redis has it do.
+    pub const fn holds_expiry(self) -> bool {
+        self.log_clock().held_since().is_some()
+    }
+
     /// Whether a key with this expiry has expired.
     pub const fn is_past(self, expiry: u64) -> bool {
         self.log_clock().is_past(expiry)

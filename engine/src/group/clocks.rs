@@ -53,15 +53,28 @@ pub(crate) struct Clocks {
     walls: SortedMap<NodeId, Readings>,
     /// The ticks for which this node's clock still counts as confirmed.
     confirmed_ticks: u32,
+    /// The number of the newest known configuration.
+    pub(super) configuration: u64,
+    /// Whether that one holds expiry.
+    pub(super) holds_expiry: bool,
 }
 
 impl Clocks {
     pub(crate) fn new(me: NodeId, map: &ClusterMap) -> Self {
-        Self { me, active: active_nodes(map), boot: 0, walls: SortedMap::new(), confirmed_ticks: 0 }
+        Self {
+            me,
+            active: active_nodes(map),
+            boot: 0,
+            walls: SortedMap::new(),
+            confirmed_ticks: 0,
+            configuration: map.number(),
+            holds_expiry: map.topology().holds_expiry(),
+        }
     }
 
-    /// Adopts the nodes of a new layout.
-    pub(crate) fn count_nodes(&mut self, map: &ClusterMap) {
+    /// Adopts a new layout.
+    pub(crate) fn adopt(&mut self, map: &ClusterMap) {
+        (self.configuration, self.holds_expiry) = (map.number(), map.topology().holds_expiry());
         self.active = active_nodes(map);
         self.walls.retain(|&node, _| map.node(node).is_some());
     }

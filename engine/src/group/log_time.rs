@@ -224,6 +224,11 @@ impl LogTime {
         self.running.correction = Some(Correction { ahead, floor });
     }
 
+    /// Shows the log clock as it is.
+    pub(super) const fn drop_correction(&mut self) {
+        self.running.correction = None;
+    }
+
     /// Ends an applied correction if the log clock has caught up with what was shown.
     pub(super) fn end_correction(&mut self, wall: u64) {
         self.running.correction.take_if(|it| it.floor <= wall);

@@ -8,6 +8,7 @@ use crate::command::encoding::{Header, Op};
 use crate::command::flags::TIMED;
 use crate::group::Group;
 use crate::group::clocks::{Clocks, ROUNDING_MS};
+use crate::planted::{Bug, planted};
 use crate::store::LogClock;
 use crate::{SlotId, WallMillis};
 
@@ -51,6 +52,9 @@ impl Group {
     #[cold]
     fn unsettled_now(&self, clocks: &Clocks) -> LogClock {
         let now = self.time.now(self.store.clock(), self.leads_in(), clocks);
+        if now.held_since().is_some() {
+            return now;
+        }
         let wall = clocks.trusted().filter(|_| !self.store.totals().has_expiries()).unwrap_or(0);
         let least = wall.cast_signed().saturating_sub_unsigned(now.log);
         LogClock { ahead: now.ahead.map(|ahead| ahead.max(least)), ..now }
@@ -150,6 +154,9 @@ impl Group {
             && let Some(log) = self.time.inherited(clocks.boot)
         {
             self.settle(log, clocks);
+            if planted(Bug::NewLeaderReleasesExpiry) {
+                self.propose_time(log, clocks.wall().cast_signed() - log.cast_signed());
+            }
             self.mend_wall_time(clocks, true);
         }
     }
@@ -238,6 +245,9 @@ impl Group {
         if !self.gives_time() || now.ahead.is_none() || is_pending {
             return;
         }
+        if now.held_since().is_some() || clocks.holds_expiry {
+            return self.hold_or_release_expiry(now, clocks);
+        }
         self.time.end_correction(now.wall());
         let mending = &mut self.time.mending;
         let Some(wall) = clocks.trusted().filter(|_| !mending.is_disk_full) else { return };
@@ -258,6 +268,25 @@ impl Group {
             // One by the readings of others is not exact, and the next need not wait.
             let pause_ms = clocks.confirmed().map_or(0, |_| MENDING_INTERVAL_MS);
             self.time.mending.not_before = clocks.boot + pause_ms;
+        }
+    }
+
+    /// As leader: makes the log hold expiry for as long as the configuration says. Either change
+    /// shows only once it is applied, so that a loader which sees it can rely on it.
+    #[cold]
+    fn hold_or_release_expiry(&mut self, now: LogClock, clocks: &Clocks) {
+        let ahead = match now.held_since() {
+            // A load begins without keys. With keys, this leader has missed the end of one.
+            None if self.store.totals().keys == 0 => LogClock::holding(clocks.configuration),
+            // With an older configuration, it has missed the beginning.
+            Some(since) if clocks.configuration > since && !clocks.holds_expiry => {
+                let Some(wall) = clocks.trusted() else { return };
+                wall.cast_signed().saturating_sub_unsigned(now.log) & !UNSURE
+            }
+            _ => return,
+        };
+        if !self.time.mending.is_disk_full && self.propose_time(now.log, ahead) {
+            self.time.drop_correction();
         }
     }
 

@@ -12,6 +12,9 @@
 /// Marks expiries that are moments of log time; all others, which are less, are Unix times.
 pub(crate) const LOG_TIME: u64 = 1 << 63;
 
+/// Distances of the wall clock below this hold expiry: they keep Unix time at 0.
+const HELD: i64 = i64::MIN / 2;
+
 /// The log clock of a group at one entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LogClock {
@@ -33,6 +36,20 @@ impl LogClock {
         match self.ahead {
             Some(ahead) => self.log.saturating_add_signed(ahead),
             None => self.log,
+        }
+    }
+
+    /// The distance that holds expiry, by order of the configuration with this number. It is odd,
+    /// since it measures no outage.
+    pub(crate) const fn holding(number: u64) -> i64 {
+        (HELD - 1).saturating_sub_unsigned(number.saturating_mul(2))
+    }
+
+    /// The number of the configuration by which expiry is held, if it is.
+    pub(crate) const fn held_since(self) -> Option<u64> {
+        match self.ahead {
+            Some(ahead @ ..HELD) => Some(HELD.abs_diff(ahead) / 2),
+            _ => None,
         }
     }
 
@@ -140,6 +157,16 @@ mod tests {
         assert!(before.at(6_000).is_past(6_000) && !before.is_past(6_000) && !before.is_past(0));
         assert!(!clock(5_999).is_past(6_000) && clock(6_000).is_past(6_000));
         assert_eq!(before.at(4_000), before, "it does not go back");
+    }
+
+    #[test]
+    fn a_held_clock_names_its_configuration_and_lets_no_unix_time_pass() {
+        for number in [0, 1, 7, 1 << 40] {
+            let held = LogClock { log: 1 << 50, ahead: Some(LogClock::holding(number)) };
+            assert_eq!((held.held_since(), held.wall()), (Some(number), 0));
+            assert!(!held.is_past(1) && held.expiry_at(1) == Some(1));
+        }
+        assert_eq!(clock(-50_000).held_since(), None);
     }
 
     #[test]

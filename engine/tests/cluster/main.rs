@@ -32,6 +32,7 @@ mod field_expiry;
 mod follower_reads;
 mod growing_keys;
 mod guards;
+mod held_expiry;
 mod held_upgrade;
 mod hot_keys;
 mod incarnations;

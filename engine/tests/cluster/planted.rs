@@ -56,6 +56,15 @@ fn feeds_find_planted_bugs() {
 }
 
 #[test]
+fn held_expiry_finds_planted_bugs() {
+    use crate::held_expiry::*;
+    check(&[
+        (Bug::NewLeaderReleasesExpiry, the_hold_outlasts_leaders_and_restarts, "new leader"),
+        (Bug::DeliveryTimesBecomeZero, a_claim_keeps_the_time_of_its_delivery, "abandoned"),
+    ]);
+}
+
+#[test]
 fn expiring_fields_find_planted_bugs() {
     use crate::field_expiry::*;
     let (script, time) = (

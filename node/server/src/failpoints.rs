@@ -1,5 +1,6 @@
 //! Failpoints that depend on the records in a batch.
 
+use coracle_engine::planted::Bug;
 use coracle_engine::{PeerMessage, Signal};
 use coracle_raft::{BatchSeq, Body, Record};
 
@@ -69,4 +70,11 @@ pub(crate) fn is_lost(message: &PeerMessage) -> bool {
 /// Whether a test wants all size limits to be so small that little data reaches them.
 pub(crate) fn has_tiny_limits() -> bool {
     std::env::var_os("TINY_LIMITS").is_some()
+}
+
+/// Gives the engine on this thread the limits and the planted bug that a test wants.
+pub(crate) fn prepare_core() {
+    coracle_engine::set_tiny_limits(has_tiny_limits());
+    let name = std::env::var("PLANTED_BUG").unwrap_or_default();
+    coracle_engine::planted::plant(Bug::ALL.iter().copied().find(|bug| bug.name() == name));
 }

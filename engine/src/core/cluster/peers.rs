@@ -112,7 +112,7 @@ impl Core {
         let cores: Vec<CoreAddr> = map.cores().filter(|&other| other != addr).collect();
         let gone: Vec<_> =
             ctx.config.map.cores().filter(|it| map.node(it.node).is_none()).collect();
-        ctx.clocks.count_nodes(&map);
+        ctx.clocks.adopt(&map);
         ctx.groups.are_eager = ctx.eager.review(&map, addr);
         ctx.config.map = map;
         for addr in gone {

@@ -281,7 +281,7 @@ fn start_cores(
         let ending = ending.clone();
         threads.push(spawn_for_scripts(format!("core-{core}"), move || {
             #[cfg(feature = "failpoints")]
-            coracle_engine::set_tiny_limits(crate::failpoints::has_tiny_limits());
+            crate::failpoints::prepare_core();
             let core = start.me.core;
             let (event_loop, result) = match start_core(start) {
                 Ok(mut event_loop) => {

@@ -16,6 +16,7 @@ use crate::command::stream_id::StreamId;
 use crate::execute::keys::Keys;
 use crate::execute::stop::{CommandResult, Stop};
 use crate::execute::work_budget::WorkBudget;
+use crate::planted::{Bug, planted};
 
 /// `XAUTOCLAIM` looks at so many pending entries for each one that it may claim.
 const ATTEMPTS_PER_CLAIM: usize = 10;
@@ -140,8 +141,10 @@ impl Plan {
                 return Err(CommandError::other(text));
             }
         }
-        // An impossible time is no error: the client's clock may differ from ours.
-        if !(0..=self.now_ms).contains(&self.delivered_ms) {
+        // An impossible time is no error: the client's clock may differ from ours. While expiry is
+        // held ours shows 0, and the time is that of a delivery in Redis.
+        let is_held = self.now_ms == 0 && !planted(Bug::DeliveryTimesBecomeZero);
+        if self.delivered_ms < 0 || (self.delivered_ms > self.now_ms && !is_held) {
             self.delivered_ms = self.now_ms;
         }
         self.group.last_delivered_id = self.group.last_delivered_id.max(last_id);
