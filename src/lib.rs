@@ -56,7 +56,7 @@ enum Command {
     Backup(backup::BackupArgs),
     /// Fill a new cluster from a backup, or bring back some keys
     Restore(backup::restore::RestoreArgs),
-    /// Load a dump of Redis or Valkey
+    /// Load a dump of Redis or Valkey, or follow a running one
     Import(backup::import::ImportArgs),
     /// Write a dump for Redis or Valkey
     Export(backup::export::ExportArgs),

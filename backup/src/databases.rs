@@ -5,13 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use coracle_engine::Database;
 use coracle_rdb::{Record, Timed};
 use coracle_setup::fatal::Fatal;
+use serde::{Deserialize, Serialize};
 
 use crate::load::the_databases;
 use crate::load::without_times;
 use crate::{Progress, Source};
 
 /// The choices of `--db` and `--map-db`. The default reads all databases as they are.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DatabaseMap {
     /// Empty: all.
     only: BTreeSet<u32>,

@@ -31,7 +31,7 @@ pub use create::{CreateOptions, Created, create};
 pub use databases::{DatabaseMap, Mapped};
 pub use format::manifest::Summary;
 pub use load::{LoadOptions, Loaded, Source, load, note_backup};
-pub use progress::{LeftOut, Progress};
+pub use progress::{Lag, LeftOut, Progress};
 pub use read::Backup;
 pub use settings::SavedSettings;
 pub use target::{Lock, Target};

@@ -1,5 +1,7 @@
 //! How a long operation tells its user what it does.
 
+use std::time::Duration;
+
 /// Receives the progress of an operation, from any of its threads.
 pub trait Progress: Sync {
     /// Begins a stage, such as `copying`, that goes through about `total_bytes`.
@@ -13,6 +15,25 @@ pub trait Progress: Sync {
 
     /// A key that a pattern selects is not copied.
     fn leave_out(&self, _database: u32, _key: &[u8], _why: LeftOut) {}
+
+    /// How far an import that follows a server is. It is called many times a second.
+    fn follow(&self, _lag: &Lag) {}
+}
+
+/// How far a cluster is behind the server that it follows.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Lag {
+    /// The writes that were replayed, also by earlier attempts.
+    pub writes: u64,
+    /// The size of the writes that are known, and not yet replayed.
+    pub bytes: u64,
+    /// How long the oldest of those has waited in the spool.
+    pub age: Duration,
+    /// Whether writes arrive. Otherwise the server may be further ahead.
+    pub is_receiving: bool,
+    /// Whether the last transaction took all writes that had arrived, and they were the newest.
+    pub has_caught_up: bool,
 }
 
 /// Why a key is not copied into a serving cluster.

@@ -115,6 +115,12 @@ pub fn is_string(body: &[u8]) -> bool {
     body.first() == Some(&kind::STRING)
 }
 
+/// Whether a payload or a body holds a stream.
+pub fn is_stream(body: &[u8]) -> bool {
+    use kind::{STREAM_1, STREAM_2, STREAM_3, STREAM_4, STREAM_5};
+    matches!(body.first(), Some(&(STREAM_1 | STREAM_2 | STREAM_3 | STREAM_4 | STREAM_5)))
+}
+
 /// The value in a payload of Redis or Valkey, which may be any bytes.
 ///
 /// `bytes_max` bounds the size of the value, and with it time and memory. A string counts its

@@ -5,9 +5,10 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::Args;
+use clap::{ArgGroup, Args};
 use coracle_backup::redis::{
-    Dump, Import, NewFile, NodeMemory, Server, Survey, check_before_fetch, fetch,
+    Dump, Finding, FollowOptions, Following, Import, NewFile, NodeMemory, Obstacle, Server, Survey,
+    check_before_fetch, fetch, fetch_as_follower, inspect,
 };
 use coracle_backup::{Cluster, LoadOptions, Loaded, Progress as _, load};
 use coracle_dial::{Access, Info, Password, Secret};
@@ -15,10 +16,12 @@ use coracle_setup::fatal::Fatal;
 use serde_json::json;
 
 use super::flags::{Common, Databases};
+use super::follow::{FollowArgs, cut_over};
 use super::screen::Screen;
 use crate::text::{counted, line, named, size, table};
 
 #[derive(Args, Debug)]
+#[command(group = ArgGroup::new("step").multiple(true))]
 pub(crate) struct ImportArgs {
     /// A dump, or one of each primary of a Redis Cluster; with --from, where to keep the dump
     #[arg(value_name = "FILE.rdb", required_unless_present = "from")]
@@ -43,7 +46,7 @@ pub(crate) struct ImportArgs {
     #[arg(long, value_name = "FILE", requires = "from")]
     #[arg(conflicts_with = "from_cacert")]
     from_pin: Option<PathBuf>,
-    /// Only report what the dump holds; needs no cluster
+    /// Only report what the dump holds, and what --from uses that Coracle lacks; needs no cluster
     #[arg(long)]
     dry_run: bool,
     /// Go on without what the report lists as unsupported
@@ -59,19 +62,29 @@ pub(crate) struct ImportArgs {
     databases: Databases,
     #[command(flatten)]
     common: Common,
+    #[command(flatten)]
+    following: FollowArgs,
 }
 
 pub(crate) fn run(args: &ImportArgs) -> Result<ExitCode, Fatal> {
     let (servers, databases) = (servers(args)?, args.databases.for_cluster()?);
     let cluster = (!args.dry_run).then(|| args.common.cluster()).transpose()?;
+    let followed = args.following.options(&servers, &databases)?;
+    if let (Some(cluster), Some((server, options))) = (&cluster, &followed) {
+        return follow(args, cluster, server, options).map(|()| ExitCode::SUCCESS);
+    }
     let pattern = args.pattern.as_deref().map(|pattern| pattern.as_bytes().to_vec());
     let options = LoadOptions { pattern, replace: args.replace, ..LoadOptions::default() };
     if let Some(cluster) = cluster.as_ref().filter(|_| !servers.is_empty()) {
         check_before_fetch(cluster, &servers, &options)?;
     }
+    let findings = findings(args, &servers)?;
     let (import, survey) = {
         let screen = Screen::new();
-        let dumps = dumps(args, &servers, &screen)?;
+        let dumps = match &followed {
+            Some((server, options)) => vec![fetch_as_follower(server, options, &screen)?],
+            None => dumps(args, &servers, &screen)?,
+        };
         Import::survey_mapped(dumps, options.pattern.as_deref(), databases, &screen)?
     };
     // JSON is one object, printed at the end; people get the report before the wait.
@@ -87,8 +100,56 @@ pub(crate) fn run(args: &ImportArgs) -> Result<ExitCode, Fatal> {
     let exposed = done.and(cluster.as_ref()).and_then(|it| databases_in_cluster_mode(it, &survey));
     let exposed = exposed.unwrap_or_default();
     let text = done.map(result).unwrap_or_default() + &advice(&exposed);
-    args.common.print(&text, &to_json(&survey, libraries, done, &exposed));
+    let mut json = to_json(&survey, libraries, done, &exposed);
+    json["findings"] = json!(findings);
+    args.common.print(&text, &json);
     loaded.map(|_| ExitCode::SUCCESS)
+}
+
+fn follow(
+    args: &ImportArgs,
+    cluster: &Cluster,
+    server: &Server,
+    options: &FollowOptions,
+) -> Result<(), Fatal> {
+    let screen = Screen::new();
+    let following = Following { cluster, server, options, progress: &screen };
+    let (text, json) = if args.following.cutover {
+        cut_over(following)?
+    } else {
+        following.follow(&|import, survey| {
+            screen.suspend(|| args.common.print_text(&report(survey, import.library_count())));
+            refuse_obstacles(args, survey)?;
+            survey.node_memory(cluster)?.map_or(Ok(()), |memory| check_memory(memory, &screen))
+        })?;
+        (line("a cut-over has taken over"), json!({ "cut_over": true }))
+    };
+    drop(screen);
+    args.common.print(&text, &json);
+    Ok(())
+}
+
+/// For a dry run, prints what the servers' statistics and settings say.
+fn findings(args: &ImportArgs, servers: &[Server]) -> Result<Vec<Finding>, Fatal> {
+    let mut all = Vec::new();
+    for server in servers.iter().filter(|_| args.dry_run) {
+        let findings = match inspect(server, args.following.follow) {
+            // A user that may only fetch dumps still gets their report. Other errors come again.
+            Err(_) if !args.following.follow => {
+                args.common.print_text(&line(&format!("{server}: no statistics could be read")));
+                continue;
+            }
+            findings => findings?,
+        };
+        for Finding { what, fix, .. } in findings.iter().filter(|it| !it.stops_following) {
+            args.common.print_text(&line(&format!("{server}: {what}; {fix}")));
+        }
+        if let Some(stop) = findings.iter().find(|it| it.stops_following) {
+            return Err(Fatal::failed(format!("cannot follow {server}"), &stop.what, stop.fix));
+        }
+        all.extend(findings);
+    }
+    Ok(all)
 }
 
 fn servers(args: &ImportArgs) -> Result<Vec<Server>, Fatal> {
@@ -146,14 +207,20 @@ fn dumps(args: &ImportArgs, servers: &[Server], screen: &Screen) -> Result<Vec<D
 }
 
 fn refuse_obstacles(args: &ImportArgs, survey: &Survey) -> Result<(), Fatal> {
-    if survey.obstacles.is_empty() || args.skip_unsupported {
+    // Later writes to a key that was left out would make a wrong one.
+    let is_final = |it: &Obstacle| args.following.follow && it.loses_keys();
+    let all = survey.obstacles.keys().filter(|it| !args.skip_unsupported || is_final(it));
+    let all: Vec<_> = all.map(ToString::to_string).collect();
+    if all.is_empty() {
         return Ok(());
     }
-    let all: Vec<_> = survey.obstacles.keys().map(ToString::to_string).collect();
     Err(Fatal::failed(
         "not everything can be moved, so nothing was imported",
         format!("Coracle does not support {}", all.join("; ")),
-        "remove that from the source, or accept the loss with --skip-unsupported",
+        match survey.obstacles.keys().any(is_final) {
+            true => "remove that from the source: --follow leaves out no keys",
+            false => "remove that from the source, or accept the loss with --skip-unsupported",
+        },
     ))
 }
 

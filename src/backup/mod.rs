@@ -7,6 +7,7 @@
 mod create;
 pub(crate) mod export;
 mod flags;
+mod follow;
 mod from_data;
 pub(crate) mod import;
 mod list;

@@ -1,15 +1,15 @@
 //! Progress on stderr: a bar at a terminal, and a line now and then in a log.
 
 use std::io::{self, IsTerminal as _};
-use std::sync::Mutex;
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use coracle_backup::{LeftOut, Progress};
+use coracle_backup::{Lag, LeftOut, Progress};
 use coracle_text::one_line;
 use indicatif::{ProgressBar, ProgressStyle};
 
 use crate::cli::style::say;
-use crate::text::{duration, size};
+use crate::text::{counted, duration, size};
 
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -18,6 +18,15 @@ pub(crate) struct Screen {
     bar: ProgressBar,
     /// When the next line is due; `None` at a terminal.
     line_due: Option<Mutex<Instant>>,
+    shown_lag: Mutex<Option<ShownLag>>,
+}
+
+/// The last report about a server that is followed.
+#[derive(Clone, Copy)]
+struct ShownLag {
+    at: Instant,
+    writes: u64,
+    has_ever_caught_up: bool,
 }
 
 impl Screen {
@@ -25,7 +34,13 @@ impl Screen {
         let template = "{msg:10} {bar:30} {bytes}/{total_bytes}, {eta} left";
         let style = ProgressStyle::with_template(template).expect("the template is valid");
         let line_due = (!io::stderr().is_terminal()).then(|| Instant::now() + LINE_INTERVAL);
-        Self { bar: ProgressBar::new(0).with_style(style), line_due: line_due.map(Mutex::new) }
+        let bar = ProgressBar::new(0).with_style(style);
+        Self { bar, line_due: line_due.map(Mutex::new), shown_lag: Mutex::new(None) }
+    }
+
+    /// Hides the bar while something else is printed.
+    pub(crate) fn suspend(&self, print: impl FnOnce()) {
+        self.bar.suspend(print);
     }
 }
 
@@ -55,6 +70,38 @@ impl Progress for Screen {
     fn leave_out(&self, database: u32, key: &[u8], why: LeftOut) {
         let text = format!("left out: key '{}' of database {database}: {why}", one_line(key));
         self.bar.suspend(|| say(&text));
+    }
+
+    fn follow(&self, lag: &Lag) {
+        let mut shown = self.shown_lag.lock().unwrap_or_else(PoisonError::into_inner);
+        let had_caught_up = shown.is_some_and(|it| it.has_ever_caught_up);
+        let is_news = lag.has_caught_up && !had_caught_up;
+        let interval = self.line_due.as_ref().map_or(Duration::from_secs(1), |_| LINE_INTERVAL);
+        if !is_news && shown.is_some_and(|it| it.at.elapsed() < interval) {
+            return;
+        }
+        let rate = shown.map_or(String::new(), |it| {
+            let count = lag.writes.saturating_sub(it.writes);
+            format!(", {:.0}/s", count as f64 / it.at.elapsed().as_secs_f64())
+        });
+        let text = format!(
+            "following: {} replayed{rate}; lag {}, {:.1} s{}",
+            counted(lag.writes as usize, "write"),
+            size(lag.bytes),
+            lag.age.as_secs_f64(),
+            if lag.is_receiving { "" } else { " or more: no writes arrive" },
+        );
+        if self.line_due.is_some() {
+            say(&text);
+        } else {
+            self.bar.set_style(ProgressStyle::with_template("{msg}").expect("it is valid"));
+            self.bar.set_message(text);
+        }
+        if is_news {
+            self.bar.suspend(|| say("caught up: pause the server's writes and run --cutover"));
+        }
+        let has_ever_caught_up = had_caught_up || is_news;
+        *shown = Some(ShownLag { at: Instant::now(), writes: lag.writes, has_ever_caught_up });
     }
 }
 

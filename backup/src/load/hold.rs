@@ -12,12 +12,16 @@ use serde::{Deserialize, Serialize};
 
 use super::link::{Link, TIMEOUT, require_loader, unexpected};
 use crate::cluster::unanswered;
+use crate::shards::shard_clocks;
 use crate::{Cluster, Progress};
 
 /// Time between two saves of the progress, which also show that the loader runs.
-pub(super) const HEARTBEAT: Duration = Duration::from_secs(1);
+pub(crate) const HEARTBEAT: Duration = Duration::from_secs(1);
 /// A loader that saves nothing for this long counts as killed.
 const SILENCE_MAX: Duration = Duration::from_secs(4);
+
+/// What stops a loader that would take over.
+pub(crate) const ANOTHER_RUNS: &str = "another loader is running";
 
 /// In the name of a load it stands between the id of the source and its origin.
 const FETCHED_FROM: &str = " fetched from ";
@@ -38,7 +42,7 @@ struct Saved {
 /// What a loader has said last about itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum State {
+pub(crate) enum State {
     Running,
     /// It has ended with an error, so the next one need not wait.
     Stopped,
@@ -47,16 +51,16 @@ pub(super) enum State {
 }
 
 /// The exclusive access of one attempt to a cluster that is loading.
-pub(super) struct Hold<'a> {
-    cluster: &'a Cluster,
-    pub(super) loading: Loading,
+pub(crate) struct Hold<'a> {
+    pub(crate) cluster: &'a Cluster,
+    pub(crate) loading: Loading,
     pub(super) is_resumed: bool,
 }
 
 impl<'a> Hold<'a> {
     /// Begins a load in an empty cluster, or takes over an interrupted one of the same source. One
     /// of an older source with the same origin begins again.
-    pub(super) fn take(
+    pub(crate) fn take(
         cluster: &'a Cluster,
         (id, origin): (&str, Option<&str>),
         paused_at_ms: Option<u64>,
@@ -92,6 +96,52 @@ impl<'a> Hold<'a> {
         Ok(Self { cluster, loading, is_resumed: false })
     }
 
+    /// Acts as the loader that holds the cluster, beside it or because it is known to have ended.
+    pub(crate) const fn share(cluster: &'a Cluster, loading: Loading) -> Self {
+        Self { cluster, loading, is_resumed: true }
+    }
+
+    /// Removes all keys, and makes it a new load.
+    pub(crate) fn start_over(&mut self, now_ms: u64) -> Result<(), Fatal> {
+        self.displace_others()?;
+        remove_keys(&mut self.link()?)?;
+        self.loading.started_ms = now_ms.max(self.loading.started_ms + 1);
+        self.is_resumed = false;
+        change(self.cluster, Some(self.loading.loader), Some(&self.loading))
+    }
+
+    /// Takes a new id, which stops those that share the old one.
+    pub(crate) fn displace_others(&mut self) -> Result<(), Fatal> {
+        let old = std::mem::replace(&mut self.loading.loader, random_id());
+        change(self.cluster, Some(old), Some(&self.loading))?;
+        wait_until_followed(self.cluster)
+    }
+
+    /// Has all shards hold or release expiry, and waits until they do.
+    pub(crate) fn set_expiry_held(&self, is_held: bool) -> Result<(), Fatal> {
+        store(self.cluster, |newest| {
+            require_loader(newest, Some(self.loading.loader))?;
+            Ok((newest.holds_expiry() != is_held).then(|| newest.clone().with_expiry_held(is_held)))
+        })?;
+        wait_until_followed(self.cluster)?;
+        let retry = Retry::within(TIMEOUT);
+        while let Some(count) = self.shards_that_differ(is_held)? {
+            if !retry.pause() {
+                let verb = if is_held { "hold" } else { "release" };
+                let fix = "see what `coracle ctl status` says about clocks and disks";
+                return Err(Fatal::failed(format!("{count} shards do not {verb} expiry"), "", fix));
+            }
+        }
+        Ok(())
+    }
+
+    /// How many shards do the other thing about expiry, if any do.
+    pub(crate) fn shards_that_differ(&self, is_held: bool) -> Result<Option<usize>, Fatal> {
+        let clocks = shard_clocks(self.cluster)?;
+        let count = clocks.iter().filter(|clock| clock.holds_expiry() != is_held).count();
+        Ok((count > 0).then_some(count))
+    }
+
     /// Makes the cluster ready for keys. Returns how many of them an earlier attempt has confirmed,
     /// or the error if clients have written before they were refused; the load has ended then.
     pub(super) fn prepare(&self) -> Result<Result<u64, Fatal>, Fatal> {
@@ -106,10 +156,7 @@ impl<'a> Hold<'a> {
                 }
                 0
             }
-            Some(Saved { state: State::Differs, .. }) => match link.call(0, &[b"FLUSHALL"])? {
-                Reply::Status(_) => 0,
-                other => return Err(unexpected("cannot remove the keys that differ", other)),
-            },
+            Some(Saved { state: State::Differs, .. }) => remove_keys(&mut link).map(|()| 0)?,
             Some(saved) => saved.confirmed,
         };
         self.save(&mut link, State::Running, confirmed)?;
@@ -126,11 +173,11 @@ impl<'a> Hold<'a> {
         })
     }
 
-    pub(super) fn link(&self) -> Result<Link<'a>, Fatal> {
+    pub(crate) fn link(&self) -> Result<Link<'a>, Fatal> {
         Link::new(self.cluster, Some(self.loading.loader))
     }
 
-    pub(super) fn save(
+    pub(crate) fn save(
         &self,
         link: &mut Link<'_>,
         state: State,
@@ -146,7 +193,7 @@ impl<'a> Hold<'a> {
     }
 
     /// Ends the `loading` state, and waits until the nodes serve.
-    pub(super) fn end(&self) -> Result<(), Fatal> {
+    pub(crate) fn end(&self) -> Result<(), Fatal> {
         change(self.cluster, Some(self.loading.loader), None)?;
         // The load is complete all the same, and a node that is behind follows by itself.
         let _ = wait_until_followed(self.cluster);
@@ -154,14 +201,21 @@ impl<'a> Hold<'a> {
     }
 }
 
+fn remove_keys(link: &mut Link<'_>) -> Result<(), Fatal> {
+    match link.call(0, &[b"FLUSHALL"])? {
+        Reply::Status(_) => Ok(()),
+        other => Err(unexpected("cannot remove the keys of the last attempt", other)),
+    }
+}
+
 /// Above 0, and exact in the numbers of every JSON parser.
-pub(super) fn random_id() -> u64 {
+pub(crate) fn random_id() -> u64 {
     RandomState::new().hash_one(()) >> 11 | 1
 }
 
 /// Checks that a load of this source may begin or go on, and changes nothing. Returns the
 /// unfinished load, if there is one.
-pub(super) fn check(
+pub(crate) fn check(
     cluster: &Cluster,
     source: (&str, Option<&str>),
     paused_at_ms: Option<u64>,
@@ -202,13 +256,13 @@ fn require_same(
 }
 
 /// Taking over from a loader that runs would be safe, but is not what its user wants.
-pub(super) fn require_stopped(cluster: &Cluster, earlier: &Loading) -> Result<(), Fatal> {
+pub(crate) fn require_stopped(cluster: &Cluster, earlier: &Loading) -> Result<(), Fatal> {
     let first = read_saved(cluster, earlier)?;
     let (mut saved, deadline) = (first, Instant::now() + SILENCE_MAX);
     while saved.is_none_or(|it| it.loader != earlier.loader || it.state == State::Running) {
         if saved != first {
             return Err(Fatal::failed(
-                "another loader is running",
+                ANOTHER_RUNS,
                 format!("it is loading {} into this cluster", earlier.source),
                 "wait until it ends, or stop it and run this command again",
             ));

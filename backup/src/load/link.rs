@@ -12,17 +12,17 @@ use crate::Cluster;
 use crate::cluster::{does_not_serve, is_transient, unanswered};
 
 /// How long the cluster may answer nothing. Finding out that a node hangs takes a quarter of it.
-pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a node may be full during a load. It soon frees the buffers of the last batches.
 const FULL_TIMEOUT: Duration = Duration::from_secs(5);
 /// No session of this age has been evicted for its age (`docs/sessions.md`).
 const SESSION_AGE_MAX: Duration = Duration::from_secs(240);
 /// What has happened to a loader whose id is no longer in the configuration.
-pub(super) const DISPLACED: &str = "this load no longer holds the cluster";
+pub(crate) const DISPLACED: &str = "this load no longer holds the cluster";
 pub(super) const PLAIN_PORTS: &str = "name the plain ports of Coracle nodes with --endpoints";
 
 /// A client of any node that sends commands again, through elections and restarts.
-pub(super) struct Link<'a> {
+pub(crate) struct Link<'a> {
     cluster: &'a Cluster,
     loader: Option<u64>,
     client: Client,
@@ -47,14 +47,19 @@ struct Session {
 
 impl<'a> Link<'a> {
     /// A link of this loader, or of an ordinary client.
-    pub(super) fn new(cluster: &'a Cluster, loader: Option<u64>) -> Result<Self, Fatal> {
+    pub(crate) fn new(cluster: &'a Cluster, loader: Option<u64>) -> Result<Self, Fatal> {
         let mut client = cluster.client()?.on_connect(move |it| greet(it, loader));
         client.set_retry(TIMEOUT);
         Ok(Self { cluster, loader, client, resend: Resend::Always, session: None })
     }
 
+    /// Hands over a connection, for a transaction.
+    pub(crate) fn into_connection(mut self) -> Result<Connection, Fatal> {
+        self.client.take_connection().map_err(unanswered)
+    }
+
     /// Runs `calls` on this link, but sends each command only once.
-    pub(super) fn without_retries<T>(&mut self, calls: impl FnOnce(&mut Self) -> T) -> T {
+    pub(crate) fn without_retries<T>(&mut self, calls: impl FnOnce(&mut Self) -> T) -> T {
         self.resend = Resend::Never;
         let outcome = calls(self);
         self.resend = Resend::Always;
@@ -62,14 +67,14 @@ impl<'a> Link<'a> {
     }
 
     /// Executes one idempotent command. An error that another attempt would not change is a reply.
-    pub(super) fn call(&mut self, database: u32, args: &[&[u8]]) -> Result<Reply, Fatal> {
+    pub(crate) fn call(&mut self, database: u32, args: &[&[u8]]) -> Result<Reply, Fatal> {
         let mut batch = Batch::default();
         batch.push(database, args);
         Ok(self.execute(&batch)?.swap_remove(0))
     }
 
     /// Executes idempotent commands in any order, and returns their replies.
-    pub(super) fn execute(&mut self, batch: &Batch) -> Result<Vec<Reply>, Fatal> {
+    pub(crate) fn execute(&mut self, batch: &Batch) -> Result<Vec<Reply>, Fatal> {
         let (cluster, loader) = (self.cluster, self.loader);
         let (mut held, mut full_since) = (Ok(()), None);
         let replies = self.client.pipeline_with(batch, self.resend, &mut |kind| match kind {
@@ -147,7 +152,7 @@ fn greet(connection: &mut Connection, loader: Option<u64>) -> Result<(), DialErr
 }
 
 /// Checks that the cluster is held by `loader`, or for `None` by nobody.
-pub(super) fn require_loader(newest: &Configuration, loader: Option<u64>) -> Result<(), Fatal> {
+pub(crate) fn require_loader(newest: &Configuration, loader: Option<u64>) -> Result<(), Fatal> {
     match (&newest.loading, loader) {
         _ if newest.loader() == loader => Ok(()),
         (Some(loading), None) => Err(Fatal::failed(
@@ -161,7 +166,7 @@ pub(super) fn require_loader(newest: &Configuration, loader: Option<u64>) -> Res
 }
 
 /// The error for a reply that a command should not have.
-pub(super) fn unexpected(what: impl Into<String>, reply: Reply) -> Fatal {
+pub(crate) fn unexpected(what: impl Into<String>, reply: Reply) -> Fatal {
     match reply {
         Reply::Error(text) if ErrorKind::of(&text) == ErrorKind::OutOfMemory => {
             let fix = "raise maxmemory or maxdisk, free disk space, or add nodes";

@@ -2,8 +2,8 @@
 //! `docs/internals/loading.md` has the protocol.
 
 mod digest;
-mod hold;
-mod link;
+pub(crate) mod hold;
+pub(crate) mod link;
 mod pieces;
 mod send;
 
@@ -20,7 +20,8 @@ use crossbeam::channel::{self, RecvTimeoutError};
 use self::digest::Digest;
 use self::hold::{HEARTBEAT, Hold, State};
 use self::link::{DISPLACED, PLAIN_PORTS, require_loader, unexpected};
-use self::pieces::{Mode, named, size};
+pub(crate) use self::pieces::named;
+use self::pieces::{Mode, size};
 use self::send::{Feed, Ledger, send};
 use crate::shards::scan;
 use crate::{Cluster, LeftOut, Progress, libraries};
@@ -151,11 +152,35 @@ pub fn load(
     }
     run.warn_of_other_answers().map_err(stays_loading)?;
     match run.store_libraries(&hold) {
-        Ok(()) => run.fill(&hold, confirmed).map_err(stays_loading),
+        Ok(()) => (run.fill(&hold, confirmed, true))
+            .and_then(|loaded| hold.end().map(|()| loaded))
+            .map_err(stays_loading),
         Err(error) if hold.is_resumed => Err(stays_loading(error)),
         // No key has been sent, and another attempt may be refused just the same.
         Err(error) => Err(hold.end().map_or_else(stays_loading, |()| error)),
     }
+}
+
+/// Has the cluster hold expiry, and fills it with all keys of `source`, also the expired ones. It
+/// stays loading, for the writes that follow.
+pub(crate) fn load_held(
+    hold: &Hold<'_>,
+    source: &dyn Source,
+    progress: &dyn Progress,
+) -> Result<Loaded, Fatal> {
+    let confirmed = hold.prepare()??;
+    hold.set_expiry_held(true)?;
+    let (cluster, options) = (hold.cluster, &LoadOptions::default());
+    let clock = Clock { unix_ms: 0, read_at: Instant::now() };
+    let run = Run { cluster, source, options, progress, clock };
+    run.store_libraries(hold)?;
+    run.fill(hold, confirmed, false)
+}
+
+/// Unix time by the clock of the cluster. It also checks that the endpoints are plain ports.
+pub(crate) fn cluster_time_ms(cluster: &Cluster) -> Result<u64, Fatal> {
+    require_plain_port(cluster)?;
+    Clock::of(cluster).map(|clock| clock.now_ms())
 }
 
 /// Checks that [`load`] would begin with a source from `origin`, and changes nothing.
@@ -238,7 +263,7 @@ impl Run<'_> {
         ))
     }
 
-    fn fill(&self, hold: &Hold<'_>, confirmed: u64) -> Result<Loaded, Fatal> {
+    fn fill(&self, hold: &Hold<'_>, confirmed: u64, replaces: bool) -> Result<Loaded, Fatal> {
         let ledger = &Ledger::after(confirmed);
         let mut link = hold.link()?;
         let outcome = std::thread::scope(|scope| {
@@ -253,14 +278,13 @@ impl Run<'_> {
             let (origin_ms, Loading { loader, started_ms, .. }) =
                 (self.clock.now_ms(), &hold.loading);
             let mut digest = Digest::new(origin_ms);
-            let loaded =
-                self.transfer(Mode::Fill(*loader), *started_ms, ledger, &mut |it| digest.add(it))?;
+            let mode = Mode::Fill { loader: *loader, replaces };
+            let loaded = self.transfer(mode, *started_ms, ledger, &mut |it| digest.add(it))?;
             let found = self.digest_of_cluster(origin_ms)?;
             Ok((loaded, digest.compare(&found, self.clock.now_ms() + CLOCK_ERROR_MS)))
         });
         match outcome {
             Ok((loaded, Ok(compared))) => {
-                hold.end()?;
                 Ok(Loaded { resumed: hold.is_resumed, compared, ..loaded })
             }
             Ok((_, Err(difference))) => {
@@ -374,20 +398,23 @@ struct Clock {
 impl Clock {
     fn of(cluster: &Cluster) -> Result<Self, Fatal> {
         let reply = cluster.call(&[b"TIME"])?;
-        let number =
-            |text| parse_integer(text).and_then(|it| u32::try_from(it).ok()).map(u64::from);
-        if let Reply::Array(parts) = &reply
-            && let [Reply::Bulk(seconds), Reply::Bulk(micros)] = &parts[..]
-            && let (Some(seconds), Some(micros)) = (number(seconds), number(micros))
-        {
-            return Ok(Self { unix_ms: seconds * 1000 + micros / 1000, read_at: Instant::now() });
+        match time_ms(&reply) {
+            Some(unix_ms) => Ok(Self { unix_ms, read_at: Instant::now() }),
+            None => Err(unexpected("cannot read the clock of the cluster", reply)),
         }
-        Err(unexpected("cannot read the clock of the cluster", reply))
     }
 
     fn now_ms(&self) -> u64 {
         self.unix_ms + self.read_at.elapsed().as_millis() as u64
     }
+}
+
+/// The Unix time in a reply to `TIME`.
+pub(crate) fn time_ms(reply: &Reply) -> Option<u64> {
+    let number = |text| parse_integer(text).and_then(|it| u32::try_from(it).ok()).map(u64::from);
+    let Reply::Array(parts) = reply else { return None };
+    let [Reply::Bulk(seconds), Reply::Bulk(micros)] = &parts[..] else { return None };
+    Some(number(seconds)? * 1000 + number(micros)? / 1000)
 }
 
 fn require_plain_port(cluster: &Cluster) -> Result<(), Fatal> {
@@ -398,7 +425,7 @@ fn require_plain_port(cluster: &Cluster) -> Result<(), Fatal> {
 }
 
 /// Adds to an error what has become of the cluster.
-fn stays_loading(mut fatal: Fatal) -> Fatal {
+pub(crate) fn stays_loading(mut fatal: Fatal) -> Fatal {
     if fatal.what != DISPLACED {
         fatal.fix += if fatal.fix.is_empty() { "the" } else { ". The" };
         fatal.fix += " cluster refuses clients until you run this command again to finish the \

@@ -29,8 +29,9 @@ const HALF_COPY_MS: i64 = 253_402_212_345_678;
 /// Whose commands these are, and what happens to keys that exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mode {
-    /// The loader with this id holds the cluster, and overwrites them.
-    Fill(u64),
+    /// The loader with this id holds the cluster. Unless it `replaces` them, a command that arrives
+    /// late and a second time cannot undo a later write.
+    Fill { loader: u64, replaces: bool },
     /// The cluster serves. It `can_rename` if it knows `KV.RENAME`.
     Copy { replaces: bool, can_rename: bool },
 }
@@ -42,9 +43,12 @@ pub(super) fn write_keys(
     records: &[Timed<Record>],
 ) -> Result<Vec<usize>, Fatal> {
     let replies = match mode {
-        Mode::Fill(_) => {
+        Mode::Fill { replaces, .. } => {
             let mut batch = Batch::default();
-            records.iter().for_each(|it| command(it, true, |args| batch.push(it.database, args)));
+            for it in records {
+                // The anchor of an earlier attempt would stay.
+                command(it, replaces || !it.is_last, |args| batch.push(it.database, args));
+            }
             link.execute(&batch)
         }
         Mode::Copy { replaces, .. } => link.execute_once(|writes| {
@@ -57,7 +61,10 @@ pub(super) fn write_keys(
     for (position, reply) in replies?.into_iter().enumerate() {
         match reply {
             Reply::Status(_) => {}
-            reply if says_it_exists(&reply) => existing.push(position),
+            // In a cluster that is loading, it is of an earlier attempt.
+            reply if says_it_exists(&reply) => {
+                existing.extend(matches!(mode, Mode::Copy { .. }).then_some(position));
+            }
             other => return Err(cannot_write(&records[position], other)),
         }
     }
@@ -277,7 +284,7 @@ pub(super) fn size(record: &Record) -> u64 {
 }
 
 /// Names a key in an error.
-pub(super) fn named(database: u32, key: &[u8]) -> String {
+pub(crate) fn named(database: u32, key: &[u8]) -> String {
     const SHOWN_BYTES_MAX: usize = 200;
     format!("key '{}' of database {database}", one_line(&key[..key.len().min(SHOWN_BYTES_MAX)]))
 }

@@ -115,7 +115,7 @@ pub(super) fn send(
     (ledger, progress): (&Ledger, &dyn Progress),
     read: impl FnOnce(&mut Feed<'_>) -> Result<(), Fatal>,
 ) -> Result<(), Fatal> {
-    let loader = if let Mode::Fill(loader) = mode { Some(loader) } else { None };
+    let loader = if let Mode::Fill { loader, .. } = mode { Some(loader) } else { None };
     std::thread::scope(|scope| {
         let (jobs, queue) = channel::bounded(2);
         for queue in std::iter::repeat_n(queue, WORKERS) {

@@ -4,19 +4,18 @@ use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::time::Duration;
 
-use coracle_dial::{DialError, Info, advice};
+use coracle_dial::Info;
 use coracle_net::resp::encode_request;
 use coracle_setup::fatal::Fatal;
 use coracle_tls::Stream;
 
 use super::dump::Dump;
 use super::new_file::{NewFile, unwritable};
-use super::server::{Server, for_source, origin};
+use super::server::{Server, origin};
 use crate::{Cluster, LoadOptions, Progress};
 
-const CONNECT_MAX: Duration = Duration::from_secs(5);
 /// The default `repl-timeout`. While a server prepares a dump, it sends a newline each second.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
+pub(super) const SILENCE_MAX: Duration = Duration::from_secs(60);
 const LINE_BYTES_MAX: u64 = 4096;
 const INFO_BYTES_MAX: u64 = 1 << 20;
 const BUFFER_BYTES: usize = 256 << 10;
@@ -24,9 +23,6 @@ const BUFFER_BYTES: usize = 256 << 10;
 const MARK_BYTES: usize = 40;
 /// The mark is looked for in so many of the last bytes.
 const TAIL_BYTES: usize = 1024;
-const LOGIN_FIX: &str =
-    "give user and password as redis://USER:PASSWORD@HOST:PORT, or set REDISCLI_AUTH";
-const PIN_FIX: &str = "name the file of that very certificate with --from-pin";
 
 /// The dump of a server.
 #[derive(Debug)]
@@ -94,37 +90,20 @@ pub fn fetch(
 }
 
 /// How the end of a dump is found.
-enum End {
+pub(super) enum End {
     Length(u64),
     Mark(String),
 }
 
-struct Link<'a> {
+/// The connection of a replica.
+pub(super) struct Link<'a> {
     server: &'a Server,
-    stream: BufReader<Stream>,
+    pub(super) stream: BufReader<Stream>,
 }
 
 impl<'a> Link<'a> {
-    fn open(server: &'a Server) -> Result<Self, Fatal> {
-        let connect = || {
-            let stream = server.dialer.open(&server.endpoint, CONNECT_MAX)?;
-            stream.socket().set_read_timeout(Some(SILENCE_MAX))?;
-            stream.socket().set_write_timeout(Some(SILENCE_MAX))?;
-            Ok(stream)
-        };
-        let stream = connect().map_err(|error| match error {
-            DialError::Unreachable(why) => {
-                Fatal::failed(format!("cannot reach {server}"), why, "check --from")
-            }
-            DialError::Refused { cause, fix } => {
-                let fix = match () {
-                    () if Some(&*fix) == advice("NOAUTH") => LOGIN_FIX.to_owned(),
-                    () if coracle_tls::lacks_names(&cause) => PIN_FIX.to_owned(),
-                    () => for_source(&fix),
-                };
-                Fatal::failed(format!("cannot connect to {server}"), cause, fix)
-            }
-        })?;
+    pub(super) fn open(server: &'a Server) -> Result<Self, Fatal> {
+        let stream = server.connect(SILENCE_MAX).map_err(|error| server.explain(error))?;
         Ok(Self { server, stream: BufReader::with_capacity(BUFFER_BYTES, stream) })
     }
 
@@ -140,24 +119,35 @@ impl<'a> Link<'a> {
 
     /// Returns when the server begins to send it.
     fn ask_for_dump(&mut self) -> Result<End, Fatal> {
-        // A server that lacks one of these refuses it, and works without it. Valkey 9 needs the
-        // version to send fields that expire; without `rdb-only` a server also queues its writes.
-        for (option, value) in [("capa", "eof"), ("rdb-only", "1"), ("version", "9.0.0")] {
-            self.call(&[b"REPLCONF", option.as_bytes(), value.as_bytes()])?;
-        }
+        // Without `rdb-only` a server also queues its writes.
+        self.announce(("rdb-only", "1"))?;
         let reply = self.call(&[b"SYNC"])?;
         if let Some(error) = reply.strip_prefix('-') {
             let fix = "use a user with +sync and +replconf, or import a dump file of that server";
             let what = format!("{} does not send its dump", self.server);
             return Err(Fatal::failed(what, error, fix));
         }
+        self.end_of(&reply)
+    }
+
+    /// Says what this replica can do. A server that lacks an option refuses it, and works without.
+    pub(super) fn announce(&mut self, option: (&str, &str)) -> Result<(), Fatal> {
+        // Valkey 9 needs the version to send fields that expire.
+        for (option, value) in [("capa", "eof"), option, ("version", "9.0.0")] {
+            self.call(&[b"REPLCONF", option.as_bytes(), value.as_bytes()])?;
+        }
+        Ok(())
+    }
+
+    /// Reads the line that precedes a dump.
+    pub(super) fn end_of(&self, reply: &str) -> Result<End, Fatal> {
         let mark = reply.strip_prefix("$EOF:").filter(|mark| mark.len() == MARK_BYTES);
         let len = || reply.strip_prefix('$')?.parse().ok().map(End::Length);
         mark.map(|mark| End::Mark(mark.to_owned())).or_else(len).ok_or_else(|| self.foreign())
     }
 
     /// Writes the dump to `file`. Returns its length.
-    fn receive(
+    pub(super) fn receive(
         &mut self,
         end: &End,
         mut file: &File,
@@ -197,11 +187,19 @@ impl<'a> Link<'a> {
     }
 
     /// Sends a command, and returns the first line of its reply.
-    fn call(&mut self, args: &[&[u8]]) -> Result<String, Fatal> {
+    pub(super) fn call(&mut self, args: &[&[u8]]) -> Result<String, Fatal> {
+        self.send(args).map_err(|error| self.broken(&error))?;
+        self.line()
+    }
+
+    pub(super) fn send(&mut self, args: &[&[u8]]) -> io::Result<()> {
         let mut request = Vec::new();
         encode_request(args, &mut request);
-        let sent = self.stream.get_mut().write_all(&request);
-        sent.map_err(|error| self.broken(&error))?;
+        self.stream.get_mut().write_all(&request)
+    }
+
+    /// The next line that is not empty.
+    pub(super) fn line(&mut self) -> Result<String, Fatal> {
         loop {
             let mut line = Vec::new();
             let read = self.stream.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line);
@@ -227,7 +225,7 @@ impl<'a> Link<'a> {
         Fatal::failed(format!("cannot fetch the dump of {}", self.server), cause, fix)
     }
 
-    fn foreign(&self) -> Fatal {
+    pub(super) fn foreign(&self) -> Fatal {
         let what = format!("cannot fetch the dump of {}", self.server);
         Fatal::failed(what, "it does not answer as Redis does", "check the port in --from")
     }

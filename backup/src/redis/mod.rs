@@ -1,14 +1,17 @@
 //! Moves data from and to Redis and Valkey, as RDB files.
 //!
 //! An import reads its dumps twice: [`Import::survey`] checks them and finds what cannot be moved,
-//! before the loader changes anything.
+//! before the loader changes anything. [`Following`] then keeps up with a running server.
 
 mod dump;
 mod export;
 mod fetch;
+mod follow;
 mod held_jobs;
 mod import;
+mod inspect;
 mod new_file;
+mod query;
 mod server;
 mod survey;
 
@@ -18,7 +21,9 @@ pub use export::{
     export_mapped,
 };
 pub use fetch::{Fetched, check_before_fetch, fetch};
+pub use follow::{CutOver, FollowOptions, Following, fetch_as_follower};
 pub use import::Import;
+pub use inspect::{Finding, inspect};
 pub use new_file::NewFile;
 pub use server::Server;
 pub use survey::{Counts, Found, NodeMemory, Obstacle, Origin, Survey};

@@ -2,15 +2,22 @@
 
 use std::fmt;
 use std::path::Path;
+use std::time::Duration;
 
-use coracle_dial::{Access, Dialer, FileError, Url};
+use coracle_dial::{Access, DialError, Dialer, FileError, Url, advice};
 use coracle_setup::fatal::Fatal;
+use coracle_tls::Stream;
+
+const CONNECT_MAX: Duration = Duration::from_secs(5);
+const LOGIN_FIX: &str =
+    "give user and password as redis://USER:PASSWORD@HOST:PORT, or set REDISCLI_AUTH";
+const PIN_FIX: &str = "name the file of that very certificate with --from-pin";
 
 /// Where a server is, and how to log in. It is displayed as its address.
 #[derive(Debug)]
 pub struct Server {
     pub(super) endpoint: String,
-    pub(super) dialer: Dialer,
+    dialer: Dialer,
     access: Access,
 }
 
@@ -47,6 +54,31 @@ impl Server {
         })
     }
 
+    /// Connects and logs in. Later reads and writes may take `timeout`.
+    pub(super) fn connect(&self, timeout: Duration) -> Result<Stream, DialError> {
+        let stream = self.dialer.open(&self.endpoint, CONNECT_MAX)?;
+        stream.socket().set_read_timeout(Some(timeout))?;
+        stream.socket().set_write_timeout(Some(timeout))?;
+        Ok(stream)
+    }
+
+    /// What to tell the user about an error of [`Self::connect`].
+    pub(super) fn explain(&self, error: DialError) -> Fatal {
+        match error {
+            DialError::Unreachable(why) => {
+                Fatal::failed(format!("cannot reach {self}"), why, "check --from")
+            }
+            DialError::Refused { cause, fix } => {
+                let fix = match () {
+                    () if Some(&*fix) == advice("NOAUTH") => LOGIN_FIX.to_owned(),
+                    () if coracle_tls::lacks_names(&cause) => PIN_FIX.to_owned(),
+                    () => for_source(&fix),
+                };
+                Fatal::failed(format!("cannot connect to {self}"), cause, fix)
+            }
+        }
+    }
+
     /// Its user and its address, which mark a file as fetched from it.
     pub(super) fn mark(&self) -> Vec<u8> {
         [self.access.user.as_deref().unwrap_or_default(), b"@", self.endpoint.as_bytes()].concat()
@@ -71,7 +103,7 @@ impl fmt::Display for Server {
 }
 
 /// A fix that names the flags for the cluster, with those for the source in their place.
-pub(super) fn for_source(fix: &str) -> String {
+fn for_source(fix: &str) -> String {
     let flags = ["cacert", "cert", "key", "sni"];
     flags
         .iter()

@@ -189,6 +189,17 @@ impl Survey {
 }
 
 impl Obstacle {
+    /// Whether whole keys are left out for it.
+    pub const fn loses_keys(&self) -> bool {
+        use Unsupported::{Functions, IdempotentIds, KeyMetadata, ModuleData, ReleasedEntries};
+        !matches!(
+            self,
+            Self::Feature(
+                ModuleData(_) | KeyMetadata | IdempotentIds | Functions | ReleasedEntries
+            )
+        )
+    }
+
     /// What an import does about it, if it is told to go on.
     pub const fn consequence(&self) -> &'static str {
         match self {

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use coracle_dial::error_kind::{ErrorDetail, ErrorKind};
 use coracle_dial::{Batch, Client, ClientError, Resend};
-use coracle_engine::backup::{Cut, Lost, ViewHead, Words, first_slots};
+use coracle_engine::backup::{Cut, Lost, ShardClock, ViewHead, Words, first_slots};
 use coracle_engine::{ClusterMap, Reply, SlotId};
 use coracle_setup::fatal::Fatal;
 
@@ -181,6 +181,15 @@ impl<'a> Shards<'a> {
         }
         Ok(replies)
     }
+}
+
+/// The clock of each shard, as its leader has it.
+pub(crate) fn shard_clocks(cluster: &Cluster) -> Result<Vec<ShardClock>, Fatal> {
+    Shards::new(cluster, None, &())?.retry("cannot read the clocks of the shards", |shards| {
+        let views = shards.cut(Duration::MAX)?;
+        shards.end(&views);
+        Ok(views.iter().map(|view| view.clock).collect())
+    })
 }
 
 /// The first slot of each bucket, with the shards in turn: to read or restore them in this order

@@ -25,6 +25,7 @@ use coracle_engine::Reply;
 use coracle_engine::command::{RowId, SPECS, Scope, Spec, VALUE_BYTES_MAX, lookup};
 use episode::{Databases, End, Episode};
 pub(crate) use generate::Generator;
+pub(crate) use newer_forms::THEMES as NEWER_THEMES;
 pub(crate) use redis::{Redis, installed_version};
 
 use crate::common::client::Client;

@@ -5,6 +5,7 @@
 mod bad_input;
 mod data;
 mod fields_and_functions;
+mod follow;
 mod from;
 mod page;
 mod producers;

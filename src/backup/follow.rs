@@ -1,0 +1,95 @@
+//! `coracle import --follow` and `--cutover`: moves in from a running server.
+
+use std::path::PathBuf;
+use std::time::Instant;
+
+use clap::Args;
+use coracle_backup::DatabaseMap;
+use coracle_backup::redis::{FollowOptions, Following, Server};
+use coracle_setup::config::ByteSize;
+use coracle_setup::fatal::Fatal;
+use serde_json::json;
+
+use crate::text::{counted, line};
+
+#[derive(Args, Debug)]
+#[command(next_help_heading = "Following a running server")]
+#[group(id = "following", multiple = true, requires = "from")]
+#[group(conflicts_with_all = ["files", "pattern"])]
+pub(super) struct FollowArgs {
+    /// Load a dump of --from, and then replay its writes until a cut-over; the same command resumes
+    #[arg(long, group = "step")]
+    pub(super) follow: bool,
+    /// After CLIENT PAUSE ... WRITE on that server: wait for its last write, compare, and open the
+    /// cluster
+    #[arg(long, group = "step", conflicts_with_all = ["dry_run", "restart"])]
+    pub(super) cutover: bool,
+    /// With --follow, remove what was imported and begin with a new dump
+    #[arg(long, requires = "follow")]
+    restart: bool,
+    /// With --cutover, compare all keys and not a sample, however long that takes
+    #[arg(long, requires = "cutover")]
+    compare_all: bool,
+    /// The folder for the dump and for writes that wait [default: coracle-spool-HOST-PORT]
+    #[arg(long, value_name = "FOLDER", requires = "step")]
+    spool: Option<PathBuf>,
+    /// The most that waiting writes take there [default: 4GiB]
+    #[arg(long, value_name = "SIZE", requires = "step", value_parser = spool_size)]
+    spool_size: Option<u64>,
+    /// The name that the server has for PSYNC
+    #[arg(long, value_name = "NAME", requires = "step")]
+    psync_command: Option<String>,
+}
+
+impl FollowArgs {
+    /// The server to follow and how, if one is.
+    pub(super) fn options<'a>(
+        &self,
+        servers: &'a [Server],
+        databases: &DatabaseMap,
+    ) -> Result<Option<(&'a Server, FollowOptions)>, Fatal> {
+        if !self.follow && !self.cutover {
+            return Ok(None);
+        }
+        let [server] = servers else {
+            let fix = "for a Redis Cluster, stop its writers and import without --follow";
+            return Err(Fatal::usage("only one server can be followed", "", fix));
+        };
+        let mut options = FollowOptions::new(server);
+        options.spool = self.spool.clone().unwrap_or(options.spool);
+        options.spool_bytes_max = self.spool_size.unwrap_or(options.spool_bytes_max);
+        options.psync_command = self.psync_command.clone().unwrap_or(options.psync_command);
+        options.databases = databases.clone();
+        (options.restart, options.compare_all) = (self.restart, self.compare_all);
+        Ok(Some((server, options)))
+    }
+}
+
+/// Returns the result as text and as JSON.
+pub(super) fn cut_over(following: Following<'_>) -> Result<(String, serde_json::Value), Fatal> {
+    let began = Instant::now();
+    let done = following.cut_over()?;
+    let seconds = began.elapsed().as_secs_f64();
+    let checked = match done.resumed {
+        true => "an earlier attempt has compared the data".to_owned(),
+        false => format!("{}, {} compared", counted(done.keys as usize, "key"), done.compared),
+    };
+    let text = line(&format!("cut over in {seconds:.1} s: {checked}"))
+        + &line(&format!(
+            "The cluster is open. Point the clients to it, and stop {} before its pause ends.",
+            following.server
+        ));
+    let json = json!({
+        "keys": done.keys,
+        "compared": done.compared,
+        "writes": done.writes,
+        "resumed": done.resumed,
+        "seconds": seconds,
+    });
+    Ok((text, json))
+}
+
+fn spool_size(text: &str) -> Result<u64, String> {
+    let size: ByteSize = text.parse()?;
+    Some(size.bytes()).filter(|&it| it >= 1 << 20).ok_or_else(|| "write 1MiB or more".to_owned())
+}
