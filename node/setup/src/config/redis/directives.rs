@@ -68,8 +68,8 @@ pub(super) static GROUPS: &[Group] = &[
     ),
     differs(
         "replicaof slaveof",
-        "a node cannot follow Redis; `coracle import` copies its data, and nodes form a cluster \
-         with {join}",
+        "a node is no replica of Redis; `coracle import --follow` moves its data in, and nodes \
+         form a cluster with {join}",
     ),
     differs("loadmodule", "there are no modules, so their commands and types are missing"),
     differs(
