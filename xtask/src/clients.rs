@@ -16,7 +16,7 @@ use crate::output::say;
 use crate::report::{Outcome, Tally};
 use crate::{environment, process, secure};
 
-/// Longest that one script may take; the longest takes some ten seconds.
+/// Longest that one script may take; the longest takes under two minutes.
 const SCRIPT_LIMIT: Duration = Duration::from_secs(5 * 60);
 
 /// Longest that the jobs of a soak run may take.
@@ -25,11 +25,28 @@ const SOAK_JOBS_LIMIT: Duration = Duration::from_secs(60 * 60);
 /// Longest that all scenarios of `sizes.py` may take on one cluster.
 const SIZES_LIMIT: Duration = Duration::from_secs(60 * 60);
 
+/// The script that moves applications in from a running Redis. It starts its own servers.
+const MOVING_IN: &str = "moving_in.py";
+
+/// Seconds of random faults for each seed of that script in a soak run.
+const MOVING_SECONDS: u64 = 60;
+
+/// What that script must find.
+const MOVING_BUGS: [&str; 5] = [
+    "marker-written-separately",
+    "retry-lacks-watch",
+    "resume-forgets-select",
+    "new-leader-releases-expiry",
+    "delivery-times-become-0",
+];
+
 pub(crate) fn run(context: &Context) -> Result<Outcome> {
     let mut outcome = run_on(context, Kind::Fixed)?;
     outcome.absorb(run_on(context, Kind::Changing)?);
     outcome.absorb(run_on(context, Kind::Failing)?);
     outcome.absorb(run_on(context, Kind::Secure)?);
+    // This seed has all faults of the fetch and the load, and kills the cut-over.
+    outcome.absorb(move_in(context, Path::new("redis-server"), "--seed 25")?);
     if context.soak_seed().is_some() || env::var_os("QUEUE_JOBS").is_some() {
         outcome.absorb(run_queues(context, "queues_under_faults.py", "20000")?);
         outcome.absorb(run_queues(context, "failover.py", "10000")?);
@@ -66,6 +83,39 @@ pub(crate) fn sizes(context: &Context) -> Result<Outcome> {
         outcome.absorb(process::run_counted(command.args(args), SIZES_LIMIT)?);
     }
     Ok(outcome)
+}
+
+/// Moves in from each server with a fresh seed, and looks for the planted bugs. These need the
+/// test build.
+pub(crate) fn moving(context: &Context) -> Result<Outcome> {
+    let first = context.soak_seed().context("only a soak run has fresh seeds")?;
+    let conda = |prefix, name| environment::conda_bin(context, prefix).join(name);
+    let servers = [
+        PathBuf::from("redis-server"),
+        conda("redis-6", "redis-server"),
+        conda("redis-server", "redis-server"),
+        conda("valkey-server", "valkey-server"),
+    ];
+    let mut outcome = Outcome::default();
+    for (seed, server) in (first..).zip(&servers) {
+        let args = format!("--seed {seed} --seconds {MOVING_SECONDS}");
+        outcome.absorb(move_in(context, server, &args)?);
+    }
+    // With a seed that has just run without a bug, so that a failure is due to the bug.
+    for bug in MOVING_BUGS {
+        let args = format!("--seed {first} --planted-bug {bug}");
+        outcome.absorb(move_in(context, &servers[0], &args)?);
+    }
+    Ok(outcome)
+}
+
+fn move_in(context: &Context, server: &Path, args: &str) -> Result<Outcome> {
+    if let Some(skipped) = skip_without_libraries(context, MOVING_IN) {
+        return Ok(skipped);
+    }
+    say(format_args!("-- {MOVING_IN}"));
+    let mut command = script_command(context, &environment::python(context), MOVING_IN);
+    process::run_counted(command.args(args.split(' ')).arg("--server").arg(server), SCRIPT_LIMIT)
 }
 
 fn skip_without_libraries(context: &Context, name: &str) -> Option<Outcome> {

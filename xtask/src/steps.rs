@@ -61,6 +61,7 @@ pub(crate) const SOAK: Plan = Plan(&[&[Lane::Normal(&[
     BUILD,
     step("upgrade", "a rolling upgrade from each release", &[], rust_tests::upgrades),
     step("system", "tests with their wall-clock limits", TOOLS_AND_BUILD, rust_tests::system),
+    step("moving", "moves from a running Redis, under faults", TOOLS_AND_BUILD, clients::moving),
     step("logic", "tests with long loops and fresh seeds", &["build"], rust_tests::logic),
     step("memcheck", "the bridge to Lua under valgrind", TOOLS_AND_BUILD, rust_tests::memcheck),
     step("sim", "simulated clusters, fresh seeds", &["build"], simulator::fresh_seeds),

@@ -1,0 +1,1 @@
+"""The parts of moving_in.py."""
