@@ -1,4 +1,4 @@
-"""How fast `coracle import --follow` replays, how long its cut-over takes, and its memory.
+"""How fast `coracle import --follow` replays, how long its cut-over and the way back take.
 
 The source is a Redis that syncs nothing, and the cluster has three nodes.
 """
@@ -144,7 +144,19 @@ def cutover() -> None:
     compare("the cut-over, and the follower's memory", sides, ROUNDS.value, figures)
 
 
-PARTS = {part.__name__: part for part in [replay, cutover]}
+def exported() -> Sample:
+    with new_cluster() as cluster:
+        fill(cluster, KEYS.value)
+        began, file = time.monotonic(), cluster.folder / "back.rdb"
+        output([coracle(), "export", file, "--endpoints", cluster.first.endpoint])
+        return {"seconds": time.monotonic() - began}
+
+
+def back() -> None:
+    compare("the export", {f"{KEYS.value:,} keys": exported}, ROUNDS.value, "seconds")
+
+
+PARTS = {part.__name__: part for part in [replay, cutover, back]}
 
 
 def main(parts: list[str]) -> None:

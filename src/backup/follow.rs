@@ -80,8 +80,8 @@ pub(super) fn cut_over(following: Following<'_>) -> Result<(String, serde_json::
             following.server
         ));
     let json = json!({
-        "keys": done.keys,
-        "compared": done.compared,
+        "keys": (!done.resumed).then_some(done.keys),
+        "compared": (!done.resumed).then_some(done.compared),
         "writes": done.writes,
         "resumed": done.resumed,
         "seconds": seconds,

@@ -24,7 +24,7 @@ use crate::text::{counted, line, named, size, table};
 #[command(group = ArgGroup::new("step").multiple(true))]
 pub(crate) struct ImportArgs {
     /// A dump, or one of each primary of a Redis Cluster; with --from, where to keep the dump
-    #[arg(value_name = "FILE.rdb", required_unless_present = "from")]
+    #[arg(value_name = "FILE.rdb", required_unless_present_any = ["from", "step"])]
     files: Vec<PathBuf>,
     /// Fetch the dump from redis[s]://[USER:PASSWORD@]HOST:PORT; repeat it for each primary of a
     /// Redis Cluster (the password may be in REDISCLI_AUTH)
@@ -78,7 +78,8 @@ pub(crate) fn run(args: &ImportArgs) -> Result<ExitCode, Fatal> {
     if let Some(cluster) = cluster.as_ref().filter(|_| !servers.is_empty()) {
         check_before_fetch(cluster, &servers, &options)?;
     }
-    let findings = findings(args, &servers)?;
+    // A server that cannot be followed is spared the fork.
+    let early = followed.as_ref().map(|_| findings(args, &servers)).transpose()?;
     let (import, survey) = {
         let screen = Screen::new();
         let dumps = match &followed {
@@ -87,6 +88,7 @@ pub(crate) fn run(args: &ImportArgs) -> Result<ExitCode, Fatal> {
         };
         Import::survey_mapped(dumps, options.pattern.as_deref(), databases, &screen)?
     };
+    let findings = early.map_or_else(|| findings(args, &servers), Ok)?;
     // JSON is one object, printed at the end; people get the report before the wait.
     let libraries = import.library_count();
     args.common.print_text(&report(&survey, libraries));
@@ -134,7 +136,7 @@ fn findings(args: &ImportArgs, servers: &[Server]) -> Result<Vec<Finding>, Fatal
     let mut all = Vec::new();
     for server in servers.iter().filter(|_| args.dry_run) {
         let findings = match inspect(server, args.following.follow) {
-            // A user that may only fetch dumps still gets their report. Other errors come again.
+            // A user that may only fetch dumps still gets their report.
             Err(_) if !args.following.follow => {
                 args.common.print_text(&line(&format!("{server}: no statistics could be read")));
                 continue;

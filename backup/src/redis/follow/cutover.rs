@@ -71,7 +71,10 @@ impl<'a> Following<'a> {
             Some(loading) => Ending::of(self.cluster, loading)?,
             None => Some(Ending::read(self.cluster)?.ok_or_else(not_following)?),
         };
-        let mut query = Query::open(self.server)?;
+        let mut query = Query::open(self.server).map_err(|fatal| Fatal {
+            fix: format!("{}. A CLIENT PAUSE must end in WRITE, or it holds up logins", fatal.fix),
+            ..fatal
+        })?;
         let pause = Pause::require(&mut query)?;
         let info = query.info("default")?;
         let end = self.end_of(&info)?;

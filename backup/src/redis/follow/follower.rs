@@ -21,6 +21,7 @@ use crate::redis::fetch;
 use crate::redis::import::Import;
 use crate::redis::inspect::inspect;
 use crate::redis::new_file::{NewFile, unwritable};
+use crate::redis::query::Query;
 use crate::redis::server::Server;
 use crate::redis::survey::Survey;
 use crate::{Cluster, DatabaseMap, Progress, libraries};
@@ -29,6 +30,7 @@ use crate::{Cluster, DatabaseMap, Progress, libraries};
 pub(super) const SOURCE: &str = "the writes of a running Redis";
 /// Streams that are noted for the cut-over with one command.
 const NOTES_MAX: usize = 1000;
+const CLOCK_ERROR_MS_MAX: u64 = 2000;
 
 /// How a server is followed.
 #[derive(Clone, Debug)]
@@ -207,6 +209,7 @@ impl<'a> Following<'a> {
             }
             self.progress.warn(&format!("{}; {}", finding.what, finding.fix));
         }
+        self.warn_of_clocks()?;
         spool.clear()?;
         let new = NewFile::create(&spool.dump_path(), true, "")?;
         let failed = |error| unwritable(new.path(), &error);
@@ -223,6 +226,21 @@ impl<'a> Following<'a> {
             spool.relabel(|label| label.load = Some(hold.loading.started_ms))?;
             self.load_and_replay(receiver, &hold, &import)
         })
+    }
+
+    /// Expiry times are Unix times, so after the cut-over keys last longer or shorter by as much.
+    fn warn_of_clocks(&self) -> Result<(), Fatal> {
+        let theirs = Query::open(self.server)?.time_ms()?;
+        let error_ms = cluster_time_ms(self.cluster)?.abs_diff(theirs);
+        if error_ms > CLOCK_ERROR_MS_MAX {
+            self.progress.warn(&format!(
+                "the clocks of {} and the cluster are {} s apart, and times to live would change \
+                 by that much; set them before the cut-over",
+                self.server,
+                (error_ms + 500) / 1000
+            ));
+        }
+        Ok(())
     }
 
     /// Goes on from a marker, until it `is_enough`.

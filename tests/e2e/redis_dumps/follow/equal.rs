@@ -9,6 +9,7 @@ use super::super::data::{assert_same, contents, fill};
 use super::super::{files_in, json, printed};
 use super::{KINDS, Kind, Move};
 use crate::common::client::{text, words};
+use crate::common::relay::Relay;
 use crate::common::wait_until;
 use crate::like_redis::{Generator, NEWER_THEMES};
 
@@ -92,12 +93,23 @@ fn is_abuse(call: &[Vec<u8>]) -> bool {
 #[test]
 fn a_lock_that_is_renewed_during_an_outage_survives() {
     for kind in KINDS {
-        let Some(it) = Move::new("a_lock_that_is_renewed", kind) else { continue };
-        let (follower, mut client) = (it.follow(""), it.source.client());
-        it.source.run("MULTI\nSET lock me PX 700\nSET brief x PX 700\nEXEC\nWAIT 1 10000");
-        drop(follower);
-        it.source.run("EXPIRE lock 5000\nSETEX a 6000 v\nRENAME a b\nCOPY b c DB 2");
-        wait_until("the first time has passed", || words(&client.run("EXISTS brief")) == "0");
+        let Some(mut it) = Move::new("a_lock_that_is_renewed", kind) else { continue };
+        let relay = Relay::start(it.cluster.nodes[0].ports.plain, "RENAME");
+        let direct = std::mem::replace(&mut it.endpoints, relay.endpoint.clone());
+        let (_follower, mut client) = (it.follow(""), it.source.client());
+        it.endpoints = direct;
+        // The filler puts the renewal into a later transaction.
+        let script = "redis.call('SET', 'lock', 'me', 'PX', 1000)
+                      redis.call('SET', 'brief', 'x', 'PX', 1300)
+                      for i = 1, 2500 do redis.call('SET', 'filler', i) end
+                      redis.call('SETEX', 'a', 6000, 'v')
+                      redis.call('RENAME', 'a', 'b')
+                      redis.call('EXPIRE', 'lock', 5000)
+                      return redis.call('COPY', 'b', 'c', 'DB', 2)";
+        assert_eq!(words(&client.call(&["EVAL", script, "0"]).unwrap()), "1");
+        relay.release_after(|| {
+            wait_until("the first time has passed", || words(&client.run("EXISTS brief")) == "0");
+        });
         it.cut_over("");
         assert_eq!((it.ask("GET lock"), it.ask("EXISTS brief")), ("me".into(), "0".into()));
         for (database, key) in [(0, "lock"), (0, "b"), (2, "c")] {

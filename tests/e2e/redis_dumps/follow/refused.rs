@@ -2,6 +2,7 @@
 
 use super::super::{assert_refused, files_in, json, printed};
 use super::{KINDS, Kind, Move, assert_stops};
+use crate::common::clock::Clock;
 use crate::common::relay::{Relay, has_word, tap};
 
 #[test]
@@ -124,6 +125,16 @@ fn psync_may_have_another_name() {
     let Some(it) = Move::with(test, Kind::Redis8, "--rename-command PSYNC XPSYNC") else { return };
     assert_refused(&it.run("--follow"), "--psync-command");
     assert_refused(&it.run("--follow --psync-command XPSYNC"), "rename-command");
+}
+
+#[test]
+fn clocks_that_are_apart_are_reported() {
+    let Some(mut it) = Move::new("clocks_that_are_apart", Kind::Redis8) else { return };
+    let clock = Clock::new(it.dir.path(), 600);
+    it.cluster.nodes[0].kill();
+    it.cluster.nodes[0].start_with(&clock.environment());
+    it.cluster.wait_until_ready();
+    assert!(it.follow("").output().contains("the cluster are 600 s apart"));
 }
 
 #[test]
