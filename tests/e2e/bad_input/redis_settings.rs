@@ -44,7 +44,7 @@ fn flags_of_redis_get_advice_and_misspelt_ones_a_suggestion() {
     for (line, want) in [
         ("node --tcp-keepalive 60", "TCP keepalive is always on"),
         ("node check-config --dir=/data", "set --data-dir"),
-        ("--port 7000 --masterauth canary --replicaof h 1", "--replicaof: a node cannot follow"),
+        ("--port 7000 --masterauth canary --replicaof h 1", "--replicaof: a node is no replica"),
         ("node --maxclient 5", "--maxclients"),
     ] {
         let (status, told) = run(dir.path(), line);
