@@ -137,8 +137,8 @@ fn findings(args: &ImportArgs, servers: &[Server]) -> Result<Vec<Finding>, Fatal
     for server in servers.iter().filter(|_| args.dry_run) {
         let findings = match inspect(server, args.following.follow) {
             // A user that may only fetch dumps still gets their report.
-            Err(_) if !args.following.follow => {
-                args.common.print_text(&line(&format!("{server}: no statistics could be read")));
+            Err(Fatal { what, cause, .. }) if !args.following.follow => {
+                args.common.print_text(&line(&format!("no statistics: {what}: {cause}")));
                 continue;
             }
             findings => findings?,

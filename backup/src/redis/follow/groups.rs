@@ -97,7 +97,11 @@ pub(super) fn copy(
             pair.query.ask_timed(&questions)?.into_iter().zip(pair.ask_cluster(&questions)?);
         for (rest, ((theirs, now_ms), ours)) in round.into_iter().zip(replies) {
             // The stream may have expired meanwhile.
-            let Some(theirs) = pending(&theirs, now_ms) else { continue };
+            if matches!(&theirs, Reply::Error(text) if text.starts_with("NOGROUP")) {
+                continue;
+            }
+            let theirs =
+                pending(&theirs, now_ms).ok_or_else(|| pair.query.malformed("XPENDING"))?;
             let ours = pending(&ours, 0).unwrap_or_default();
             rests.extend(rest.correct(pair, &mut commands, &theirs, &ours));
             write_if_full(pair, &mut commands, write)?;
