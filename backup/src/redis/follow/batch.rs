@@ -125,8 +125,8 @@ impl Batch {
     }
 
     /// Notes the keys that replay may not make equal. A replica lacks some of the state of consumer
-    /// groups, the distances of a search may have another last digit, and Redis saturates a number
-    /// near -2^63 to the highest value.
+    /// groups, the distances of a search may have another last digit, Redis saturates a number
+    /// near -2^63 to the highest value, and servers disagree about a negative offset in `LIMIT`.
     fn take_notes(&mut self, name: &[u8], args: &[&[u8]]) {
         let key = |name: &[u8]| Key::new(self.next.database, name);
         let note = match (name, &args[1..]) {
@@ -138,6 +138,11 @@ impl Batch {
             (b"restore", [stream, _, value, ..]) if payload::is_stream(value) => key(stream),
             (b"geosearchstore", [result, ..]) => key(result),
             (b"bitfield", [bits, rest @ ..]) if rest.iter().any(is_near_lowest) => key(bits),
+            (b"zrangestore", [result, rest @ ..])
+                if rest.windows(2).any(|it| is(it[0], "limit") && it[1].starts_with(b"-")) =>
+            {
+                key(result)
+            }
             (b"georadius" | b"georadiusbymember", rest) => {
                 let is_store = |pair: &&[&[u8]]| is(pair[0], "store") || is(pair[0], "storedist");
                 let Some(pair) = rest.windows(2).rfind(is_store) else { return };
@@ -335,5 +340,20 @@ mod tests {
             Note::Remove(key(0, "u")),
         ];
         assert_eq!(batch.notes, want);
+    }
+
+    #[test]
+    fn results_that_may_differ_are_noted() {
+        let cases = [
+            ("GEORADIUS places 1 2 3 km STOREDIST k", true),
+            ("BITFIELD k OVERFLOW SAT SET i8 0 -9223372036854775808", true),
+            ("BITFIELD k OVERFLOW SAT SET i8 0 -5", false),
+            ("ZRANGESTORE k z 9 0 BYSCORE LIMIT -1 -1 REV", true),
+            ("ZRANGESTORE k z 0 9 BYSCORE LIMIT 0 -1", false),
+        ];
+        for (line, is_noted) in cases {
+            let want = Vec::from_iter(is_noted.then(|| Note::Add(Key::new(0, b"k"))));
+            assert_eq!(batch_of(line).unwrap().notes, want, "{line}");
+        }
     }
 }

@@ -84,7 +84,6 @@ fn is_abuse(call: &[Vec<u8>]) -> bool {
         || has("bitop", "")
         || has("hincrbyfloat", "inf")
         || has("georadius", " -1 ")
-        || has("zrangestore", "limit -")
         || (has("hgetdel", "") && !line.contains(" fields "))
         || (has("hsetex", "") && call[1].len() > 1 && !call[1].starts_with(b"{"))
 }
