@@ -61,6 +61,12 @@ impl Config {
         bytes.saturating_mul(self.scale_down)
     }
 
+    /// The padding that counts for upkeep. Blocks are not scaled down, so that of a small log would
+    /// outweigh its records and cause checkpoints without a break.
+    pub(crate) const fn full_padding(&self, bytes: u64) -> u64 {
+        if self.scale_down == 1 { bytes } else { 0 }
+    }
+
     /// Scales bytes of a full-size log down to this log.
     pub(crate) const fn scaled(&self, full_bytes: u64) -> u64 {
         full_bytes / self.scale_down

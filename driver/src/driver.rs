@@ -275,13 +275,20 @@ impl<D: Disk> Driver<D> {
     /// [`Self::written`].
     pub fn next_write(&mut self, now: Duration) -> Option<WriteOp> {
         let wal = &self.log.wal;
-        let may_gather = wal.inflight() == 0 && wal.pending_bytes() < self.config.overlap_bytes;
+        let pending = wal.pending_bytes();
+        let may_gather = wal.inflight() == 0 && pending < self.config.overlap_bytes;
         if self.sharing.delays_write(may_gather, now, self.log.batching.last_time()) {
             return None;
         }
         let op = self.log.next_write(now)?;
         self.sharing.write_started();
         let new_bytes = std::mem::take(&mut self.new_bytes);
+        // Small writes fill the log mostly with padding. That of a batch without records does not
+        // count, or an idle log would keep making checkpoints.
+        if new_bytes > 0 {
+            let padding = (op.len + self.log.wal.pending_bytes()).saturating_sub(pending);
+            self.upkeep.appended(self.config.full_padding(padding as u64), 0);
+        }
         let pause = self.upkeep.pause_after(self.config.full(new_bytes));
         self.log.batching.pause_until(now + pause);
         Some(op)

@@ -50,6 +50,25 @@ fn the_log_keeps_its_bound() {
     assert!(most[0] > MAX_BYTES / 2, "{most:?} bytes of log: it was never put to the test");
 }
 
+/// Each of these writes takes a block of 4 KiB. Only its record counted towards a checkpoint, so
+/// the ageing step of the soak saw a log of three times `wal.max_size`.
+#[test]
+fn small_writes_keep_the_bound_too() {
+    const BOUND: u64 = 96 << 20;
+    let _alone = alone();
+    let flags = ["--wal-max-size", "96MiB"].map(str::to_owned);
+    let cluster = Cluster::start(&Options { flags: flags.to_vec(), ..Options::single() });
+    let mut client = cluster.nodes[0].client();
+    for number in 1..=2 * BOUND / 4096 {
+        assert_eq!(client.run("INCR counter"), Reply::Integer(number as i64));
+        if number % 1000 == 0 {
+            let bytes = log_bytes(&mut client);
+            assert!(bytes <= BOUND * 3 / 2, "{bytes} bytes of log after {number} writes");
+        }
+    }
+    assert!(info(&mut client, "coracle_checkpoints") >= 2);
+}
+
 /// A node that is told to stop writes checkpoints: its next start reads little of a long log.
 #[test]
 fn a_clean_stop_makes_the_next_start_short() {
