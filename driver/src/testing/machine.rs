@@ -170,6 +170,7 @@ impl Machine {
         };
         // Some of what is in memory after a start, and all of what follows.
         let mut recovery = Recovery::new(map, at)
+            .with_seed(seed)
             .on_replacement(self.is_replacement)
             .with_tail_of(seed % (400 << 10));
         let read = coracle_wal::read_checkpoints(&self.disk, self.identity, &mut |section| {

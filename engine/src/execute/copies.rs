@@ -25,8 +25,8 @@ pub(super) const WRITTEN: LogIndex = LogIndex::new(i64::MAX as u64);
 const RENAME_BYTES: usize = 4 + CommandView::AROUND_PAIR;
 
 /// Keys in the order of their insertion, which is the same in every run. A tree would spend most of
-/// the time of a large script on comparing prefixes. The hash needs no secret: on a core the map
-/// has only the keys of a step.
+/// the time of a large script on comparing prefixes. No result depends on the hash, so the
+/// node gives it random seeds, by the feature `runtime-rng` of `ahash`.
 pub(crate) type KeyMap<V> = IndexMap<Box<[u8]>, V, BuildHasherDefault<AHasher>>;
 
 /// What becomes of a string that is worth [splitting](super::long_string) when it is edited.

@@ -139,6 +139,7 @@ impl List {
     }
 }
 
+/// Seeded like a [`KeyMap`](super::copies::KeyMap).
 fn hash(id: &[u8]) -> u64 {
     BuildHasherDefault::<AHasher>::default().hash_one(id)
 }

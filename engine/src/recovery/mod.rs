@@ -84,6 +84,14 @@ impl Recovery {
         self
     }
 
+    /// Seeds the hash tables of the keys that it reads from now on. With a seed that clients can
+    /// know, such as the default, they can choose keys that collide.
+    #[must_use]
+    pub const fn with_seed(mut self, seed: u64) -> Self {
+        self.hasher = RandomState::with_seeds(seed, 0x5EED, seed.rotate_left(32), 4);
+        self
+    }
+
     /// An empty recovery, as for a new disk.
     pub fn new(map: ClusterMap, addr: CoreAddr) -> Self {
         let count = map.groups_on(addr).count().max(1);

@@ -122,6 +122,22 @@ fn snapshots_show_what_is_committed() {
     }
 }
 
+/// Buckets from checkpoints once had fixed seeds, so after a restart keys could be made to collide.
+#[test]
+fn recovered_keys_are_hashed_by_the_seed() {
+    let group = GroupId::new(0);
+    let hash_with = |seed| {
+        let mut recovery = Recovery::new(map_of(1, 1, 1, 1), addr(1, 0)).with_seed(seed);
+        let (at, clock) = (position(7, 1), 0.into());
+        let about = About { group, bucket: BucketId(0), at, clock, values_from: 1 };
+        recovery.section(1, &section::SectionDraft::new(about).encode());
+        let found = recovery.groups.get(&group).and_then(|it| it.buckets.get(&BucketId(0)));
+        found.expect("a bucket").bucket.hasher.hash_one(b"key")
+    };
+    assert_eq!(hash_with(1), hash_with(1));
+    assert_ne!(hash_with(1), hash_with(2));
+}
+
 /// The log before a checkpoint may go only once another one holds the bucket as well.
 #[test]
 fn one_checkpoint_alone_is_no_reason_to_forget_the_log() {

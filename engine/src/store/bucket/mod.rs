@@ -46,7 +46,7 @@ pub(crate) struct Bucket {
     pub(crate) id: BucketId,
     databases: Databases,
     first_slot: u16,
-    pub(super) hasher: RandomState,
+    pub(crate) hasher: RandomState,
     live: LiveBytes,
     /// Keys whose values are to be written out, but for those that are on their way to the log.
     dirty: BTreeSet<Box<[u8]>>,

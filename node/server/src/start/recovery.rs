@@ -67,6 +67,7 @@ pub(super) fn recover(
         ..usual
     };
     let mut recovery = Recovery::new(map.clone(), me)
+        .with_seed(seed())
         .on_replacement(starts.is_replacement())
         .with_tail_of(replay_bytes.min(TAIL_BYTES_MAX));
     let began = Instant::now();
@@ -308,5 +309,26 @@ fn log_recovery(me: CoreAddr, report: &RecoveryReport, seconds: f64) {
             "contents of entries are lost: {}",
             first.damage
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::hash::{BuildHasher as _, BuildHasherDefault};
+    use std::process::Command;
+
+    /// The engine's tables of script passes use this hasher. The test runs itself to see another
+    /// process.
+    #[test]
+    fn the_default_hasher_has_other_seeds_in_each_process() {
+        const VARIABLE: &str = "HASH_OF_PARENT";
+        let hash = BuildHasherDefault::<ahash::AHasher>::default().hash_one("key").to_string();
+        if let Ok(of_parent) = std::env::var(VARIABLE) {
+            return assert_ne!(hash, of_parent);
+        }
+        let mut again = Command::new(std::env::current_exe().expect("it runs"));
+        let output = again.arg("the_default_hasher_has").env(VARIABLE, hash).output().expect("run");
+        let text = String::from_utf8_lossy(&output.stdout);
+        assert!(text.contains(" 1 passed"), "{text}");
     }
 }
