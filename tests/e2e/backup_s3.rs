@@ -4,6 +4,8 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -119,6 +121,37 @@ fn a_cluster_is_backed_up_pruned_and_restored() {
     assert!(client.run("GET large") == bulk(&large));
     assert_eq!(words(&client.run("LRANGE list 0 -1")), "a b c");
     assert_eq!(words(&client.run("DBSIZE")), "2");
+}
+
+/// The agent of EKS Pod Identity is a mock. `coracle-backup` tests the other kinds of role.
+#[test]
+fn a_role_takes_the_place_of_keys() {
+    let Some(server) = S3Server::start("a_role_takes_the_place_of_keys", &[]) else { return };
+    let (cluster, agent) = (small_cluster(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let url = format!("http://{}/v1/credentials", agent.local_addr().unwrap());
+    let keys = serde_json::json!({
+        "AccessKeyId": KEY, "SecretAccessKey": SECRET, "Token": "a/token",
+        "Expiration": "2100-01-01T00:00:00Z"
+    });
+    // One answer for each command, which makes many requests to S3.
+    let answering = std::thread::spawn(move || {
+        for mut stream in agent.incoming().flatten().take(2) {
+            let lines = BufReader::new(&stream).lines().map(Result::unwrap);
+            assert!(lines.take_while(|line| !line.is_empty()).count() > 0);
+            write!(stream, "HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n{keys}").unwrap();
+        }
+    });
+    let changes = [
+        ("AWS_ACCESS_KEY_ID", ""),
+        ("AWS_SECRET_ACCESS_KEY", ""),
+        ("AWS_CONTAINER_CREDENTIALS_FULL_URI", &url),
+    ];
+    let shell = Shell { server: &server, cluster: &cluster, changes: &changes };
+    cluster.nodes[0].client().run("SET key value");
+    shell.json(CREATE);
+    assert_eq!(numbers(&shell.json(VERIFY)), [1]);
+    answering.join().unwrap();
+    shell.fails(CREATE, 1, "by the role of the container");
 }
 
 #[test]

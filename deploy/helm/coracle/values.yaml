@@ -82,6 +82,13 @@ resources:
   limits:
     memory: 3Gi
 
+# For nodes and Jobs. Default: the account `default` of the namespace.
+serviceAccount:
+  create: false
+  # An existing account, or the one to create. Default for that: NAME.
+  name: ""
+  annotations: {}
+
 # For nodes and Jobs. null removes a field, and `enabled: false` all ids, as OpenShift requires.
 podSecurityContext:
   runAsNonRoot: true
@@ -119,8 +126,15 @@ backup:
   s3:
     # s3://BUCKET/PREFIX
     url: ""
-    # A Secret whose keys are the AWS_* variables of docs/operations/backup-s3.md.
+    # A Secret whose keys are the AWS_* variables of docs/operations/backup-s3.md. Without one, the
+    # Job uses the role of its service account or of its machine.
     secret: ""
+  # An account for this Job alone, so that nodes get no rights on the backups. Default name:
+  # NAME-backup.
+  serviceAccount:
+    create: false
+    name: ""
+    annotations: {}
   # Who logs in, and a Secret with the key `password`. Default: the user `default`, and auth.secret.
   user: ""
   secret: ""

@@ -62,6 +62,7 @@ impl S3Server {
             ("AWS_ENDPOINT_URL", self.endpoint.as_str()),
             ("AWS_ACCESS_KEY_ID", KEY),
             ("AWS_SECRET_ACCESS_KEY", SECRET),
+            ("AWS_EC2_METADATA_DISABLED", "true"),
         ];
         fitting.iter().chain(changes).copied().collect()
     }

@@ -13,11 +13,13 @@ backup:
   enabled: true
   keep: 3
   s3: {url: s3://backups/main, secret: s3}
+  serviceAccount: {create: true}
   user: backup
   secret: backup-password
   extraEnv: {AWS_CA_BUNDLE: /s3/ca.crt}
   extraVolumes: [{name: s3-ca, configMap: {name: s3-ca}}]
   extraVolumeMounts: [{name: s3-ca, mountPath: /s3}]
+serviceAccount: {create: true}
 service: {type: LoadBalancer, annotations: {example.com/internal: "true"}}
 sentinel: {enabled: true, name: jobs, port: 26380}
 antiAffinity: preferred

@@ -72,6 +72,7 @@ fn the_chart_is_valid_with_the_usual_values() {
         values::check_monitoring(server, &everything);
         values::check_images(server);
         values::check_removed_ids(server);
+        values::check_service_accounts(server);
         values::check_zones(server);
         values::check_settings(server);
         network::check_policies(server, &everything);
@@ -123,7 +124,6 @@ fn check_refusals(server: &ApiServer) {
         ("image.digest=abc", "digest"),
         ("cores=1 --set-json image.tag=20270101120000123", "put it in quotes"),
         ("backup.enabled=true", "either backup.claim or backup.s3.url"),
-        ("backup.enabled=true,backup.s3.url=s3://a/b", "set backup.s3.secret"),
     ] {
         assert_refused(&mut server.helm(&format!("template {CHART} --set {values}")), want);
     }

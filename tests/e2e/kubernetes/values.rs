@@ -79,6 +79,44 @@ pub(super) fn check_images(server: &ApiServer) {
     }
 }
 
+pub(super) fn check_service_accounts(server: &ApiServer) {
+    let role = json!({"eks.amazonaws.com/role-arn": "arn:aws:iam::1:role/backups"});
+    let none = Value::Null;
+    for (for_all, for_backups, created, want) in [
+        (json!({}), json!({}), vec![], [none.clone(), none.clone(), none.clone()]),
+        (json!({"name": "own"}), json!({}), vec![], ["own"; 3].map(Value::from)),
+        (
+            json!({}),
+            json!({"create": true, "annotations": role}),
+            vec!["queue-backup"],
+            [none.clone(), none, "queue-backup".into()],
+        ),
+        (
+            json!({"create": true}),
+            json!({"name": "s3"}),
+            vec!["queue"],
+            ["queue", "queue", "s3"].map(Value::from),
+        ),
+    ] {
+        let backup =
+            json!({"enabled": true, "s3": {"url": "s3://a/b"}, "serviceAccount": for_backups});
+        let values =
+            json!({"fullnameOverride": "queue", "serviceAccount": for_all, "backup": backup});
+        let objects = server.render(CHART, &values.to_string());
+        let account = |kind| objects.pod(kind)["spec"]["serviceAccountName"].clone();
+        assert_eq!(["StatefulSet", "Job", "CronJob"].map(account), want, "{values}");
+        let accounts = objects.all("ServiceAccount");
+        assert_eq!(
+            Vec::from_iter(accounts.iter().map(|it| text(&it["metadata"]["name"]))),
+            created
+        );
+        if for_backups["create"] == true {
+            assert!(has_labels(&accounts[0]["metadata"]["annotations"], &role));
+        }
+        assert!(objects.container("CronJob")["envFrom"].is_null(), "a role needs no Secret");
+    }
+}
+
 pub(super) fn check_removed_ids(server: &ApiServer) {
     for context in ["{runAsUser: null, runAsGroup: null, fsGroup: null}", "{enabled: false}"] {
         let values = format!("podSecurityContext: {context}\nbackup: {{enabled: true, claim: a}}");

@@ -1,29 +1,23 @@
 //! Signed requests over HTTP, with timeouts and retries. Every request may be sent twice.
 
 use std::hash::{BuildHasher as _, RandomState};
-use std::net::IpAddr;
-use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 use std::{fmt, thread};
 
 use base64::Engine as _;
 use coracle_setup::fatal::Fatal;
-use coracle_tls::{Authorities, Connector};
 use md5::{Digest as _, Md5};
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject as _;
 use rusty_s3::{Credentials, S3Action};
 use ureq::http::{self, HeaderMap};
-use ureq::unversioned::resolver::DefaultResolver;
 
+use super::agent::new_agent;
 use super::failure::{Failure, Kind};
 use super::settings::Settings;
 use crate::target::read_at_most;
 
 /// How long a signature is valid. Each attempt is signed anew.
 const SIGNED_FOR: Duration = Duration::from_secs(15 * 60);
-const CONNECT_LIMIT: Duration = Duration::from_secs(10);
 const BACKOFF_MAX: Duration = Duration::from_secs(20);
 /// The most that is read of a response that is no object or listing.
 const MESSAGE_BYTES_MAX: u64 = 64 << 10;
@@ -194,7 +188,10 @@ impl Client {
     }
 
     fn agent(&self) -> Result<&ureq::Agent, Fatal> {
-        self.agent.get_or_init(|| new_agent(&self.settings)).as_ref().map_err(Fatal::clone)
+        let (url, ca_bundle) = (self.settings.bucket().base_url(), &self.settings.ca_bundle);
+        let new =
+            || new_agent(url.scheme(), url.host_str().unwrap_or_default(), ca_bundle.as_deref());
+        self.agent.get_or_init(new).as_ref().map_err(Fatal::clone)
     }
 }
 
@@ -263,38 +260,4 @@ pub(super) fn backoff(first: Duration, attempt: u32, at_least: Duration) -> Dura
     let ceiling = first.saturating_mul(2_u32.saturating_pow(attempt - 1)).min(BACKOFF_MAX);
     let share = RandomState::new().hash_one(()) as f64 / u64::MAX as f64;
     ceiling.mul_f64(share).max(at_least.min(BACKOFF_MAX))
-}
-
-fn new_agent(settings: &Settings) -> Result<ureq::Agent, Fatal> {
-    let url = settings.bucket().base_url();
-    let authorities = match (url.scheme(), &settings.ca_bundle) {
-        ("http", _) => Authorities::of(Vec::new()),
-        (_, Some(path)) => Authorities::of(ca_bundle(path)?),
-        (_, None) => Authorities::system(),
-    };
-    let mut config = ureq::Agent::config_builder()
-        .user_agent(concat!("coracle/", env!("CARGO_PKG_VERSION")))
-        .http_status_as_error(false)
-        // A signature is valid for one host, and must not reach another.
-        .max_redirects(0)
-        .timeout_resolve(Some(CONNECT_LIMIT))
-        .timeout_connect(Some(CONNECT_LIMIT));
-    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
-    if host.rsplit('.').next() == Some("localhost")
-        || host.parse().is_ok_and(|address: IpAddr| address.is_loopback())
-    {
-        config = config.proxy(None);
-    }
-    let connector = super::tls::connector(&Connector::new(&authorities, None));
-    Ok(ureq::Agent::with_parts(config.build(), connector, DefaultResolver::default()))
-}
-
-fn ca_bundle(path: &Path) -> Result<Vec<CertificateDer<'static>>, Fatal> {
-    let what = format!("cannot use {}, which AWS_CA_BUNDLE names", path.display());
-    let text = coracle_text::read_file(path).map_err(|it| Fatal::usage(&what, it.cause, it.fix))?;
-    let roots = CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>();
-    roots.ok().filter(|roots| !roots.is_empty()).ok_or_else(|| {
-        let fix = "name a PEM file, with the line -----BEGIN CERTIFICATE-----";
-        Fatal::usage(what, "it holds no certificate, or a damaged one", fix)
-    })
 }

@@ -1,12 +1,14 @@
-//! Access keys from the environment, or from the credentials file of the AWS CLI.
+//! Access keys from the environment, from the credentials file of the AWS CLI, or of a role.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
+use std::time::SystemTime;
 
 use coracle_setup::fatal::Fatal;
 use rusty_s3::Credentials;
 
+use super::role::Role;
 use super::settings::Environment;
 
 /// The variables. In lower case they are the settings of a profile.
@@ -18,25 +20,33 @@ const FIX: &str = "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or name a fi
 pub(super) enum Source {
     Variables([Option<String>; 3]),
     File { path: PathBuf, profile: String, last_good: Mutex<Option<Credentials>> },
+    Role(Box<Role>),
 }
 
 impl Source {
-    pub(super) fn new(environment: Environment<'_>) -> Self {
+    /// Keys that were given on purpose come before a role, which a platform may add by itself.
+    pub(super) fn new(environment: Environment<'_>) -> Result<Self, Fatal> {
         let values = NAMES.map(|name| environment.text(name));
-        let path = environment.path("AWS_SHARED_CREDENTIALS_FILE");
-        let path = path.or_else(|| Some(environment.path("HOME")?.join(".aws/credentials")));
-        match (&values, path) {
-            ([None, None, _], Some(path)) => {
-                let profile = environment.text("AWS_PROFILE").unwrap_or_else(|| "default".into());
-                Self::File { path, profile, last_good: Mutex::default() }
-            }
-            _ => Self::Variables(values),
+        if values[..2] != [None, None] {
+            return Ok(Self::Variables(values));
         }
+        let (named, profile) =
+            (environment.path("AWS_SHARED_CREDENTIALS_FILE"), environment.text("AWS_PROFILE"));
+        let usual = environment.path("HOME").map(|home| home.join(".aws/credentials"));
+        let wants_file =
+            named.is_some() || profile.is_some() || usual.as_deref().is_some_and(Path::exists);
+        if !wants_file && let Some(role) = Role::new(environment)? {
+            return Ok(Self::Role(Box::new(role)));
+        }
+        let profile = profile.unwrap_or_else(|| "default".into());
+        let file = |path| Self::File { path, profile, last_good: Mutex::default() };
+        Ok(named.or(usual).map_or(Self::Variables(values), file))
     }
 
     /// The file is read for every request, because temporary keys are replaced while backups run.
     pub(super) fn current(&self) -> Result<Credentials, Fatal> {
         let credentials = match self {
+            Self::Role(role) => return role.keys_at(SystemTime::now()),
             Self::Variables(values) => checked(values.clone(), NAMES.map(str::to_owned)),
             Self::File { path, profile, last_good } => {
                 let mut last_good = last_good.lock().expect("no panic while it is held");
@@ -113,8 +123,10 @@ mod tests {
     fn source(home: &Path, variables: &[(&str, &str)]) -> Source {
         Source::new(Environment(&|name| match name {
             "HOME" => Some(home.into()),
+            "AWS_EC2_METADATA_DISABLED" => Some("true".into()),
             _ => variables.iter().find(|it| it.0 == name).map(|it| it.1.into()),
         }))
+        .unwrap()
     }
 
     fn shown(source: &Source) -> String {
@@ -130,11 +142,12 @@ mod tests {
     }
 
     #[test]
-    fn variables_come_before_the_file() {
+    fn variables_come_before_the_file_and_that_before_a_role() {
         let home = tempfile::tempdir().unwrap();
         save(home.path(), FILE);
         let [key, secret, token] = NAMES;
-        let cases: [(&[_], _); 7] = [
+        let cases: [(&[_], _); 8] = [
+            (&[("AWS_CONTAINER_CREDENTIALS_FULL_URI", "no address")], "id a#b/c= -"),
             (&[(key, "")], "id a#b/c= -"),
             (&[("AWS_PROFILE", "other")], "2 3 4"),
             (&[("AWS_SHARED_CREDENTIALS_FILE", "~/.aws/credentials")], "id a#b/c= -"),

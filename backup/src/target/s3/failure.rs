@@ -12,7 +12,7 @@ use super::settings::is_region;
 const SKEW_MAX: Duration = Duration::from_secs(10 * 60);
 
 /// How much of a text from the network is repeated.
-const QUOTED_CHARS_MAX: usize = 300;
+pub(super) const QUOTED_CHARS_MAX: usize = 300;
 
 pub(super) struct Failure {
     pub cause: String,
@@ -151,7 +151,7 @@ fn fix(status: u16, code: &str) -> &'static str {
         }
         (_, "") => "check that AWS_ENDPOINT_URL names an S3 server, and not its web console",
         (401 | 403, _) => {
-            "allow this access key s3:ListBucket and s3:GetObject, and for writing backups \
+            "allow this access key or role s3:ListBucket and s3:GetObject, and for writing backups \
              s3:PutObject and s3:DeleteObject"
         }
         _ => "",

@@ -65,7 +65,7 @@ impl Mock {
     /// A client that makes four attempts, with hardly a pause.
     pub(super) fn client(&self, address: &str) -> S3 {
         let variables = |name: &str| match name {
-            "AWS_ENDPOINT_URL" => Some(format!("http://{}", self.address).into()),
+            "AWS_ENDPOINT_URL" => Some(self.url().into()),
             "AWS_ACCESS_KEY_ID" => Some("key".into()),
             "AWS_SECRET_ACCESS_KEY" => Some(SECRET.into()),
             "AWS_SESSION_TOKEN" => Some(TOKEN.into()),
@@ -75,6 +75,10 @@ impl Mock {
         let mut s3 = S3::new(address, Environment(&variables)).unwrap();
         s3.client.timeouts.backoff = Duration::from_micros(10);
         s3
+    }
+
+    pub(super) fn url(&self) -> String {
+        format!("http://{}", self.address)
     }
 
     pub(super) fn seen(&self) -> Vec<Seen> {

@@ -1,11 +1,13 @@
 //! Objects below a prefix in an S3 bucket.
 
+mod agent;
 mod client;
 mod credentials;
 mod failure;
 mod lease;
 #[cfg(test)]
 mod mock;
+mod role;
 mod settings;
 #[cfg(test)]
 mod tests;

@@ -59,7 +59,7 @@ impl Settings {
             buckets,
             uses_virtual_host: AtomicBool::new(prefers_host),
             prefix: checked_prefix(prefix)?,
-            credentials: Source::new(environment),
+            credentials: Source::new(environment)?,
             ca_bundle: environment.path("AWS_CA_BUNDLE"),
             attempts: attempts(environment)?,
         })
@@ -128,7 +128,7 @@ fn buckets(
     Ok(((in_path, may_be_host.then(|| bucket(UrlStyle::VirtualHost)).flatten()), prefers_host))
 }
 
-fn region(environment: Environment<'_>) -> Result<String, Fatal> {
+pub(super) fn region(environment: Environment<'_>) -> Result<String, Fatal> {
     match environment.first(["AWS_REGION", "AWS_DEFAULT_REGION"]) {
         None => Ok("us-east-1".to_owned()),
         Some((_, region)) if is_region(&region) => Ok(region),

@@ -34,6 +34,14 @@
 {{- end -}}
 {{- end }}
 
+{{/* Takes the root, and `node` or `backup`. Empty if the values name no account for it. */}}
+{{- define "coracle.serviceAccount" -}}
+{{- $isBackup := eq (last .) "backup" -}}
+{{- $own := ternary (first .).Values.backup (first .).Values $isBackup -}}
+{{- $name := print (include "coracle.name" (first .)) (ternary "-backup" "" $isBackup) -}}
+{{- with $own.serviceAccount }}{{ .name | default (ternary $name "" (not (empty .create))) }}{{ end -}}
+{{- end }}
+
 {{/* Takes the root and a component. Kubernetes refuses any change of a selector. */}}
 {{- define "coracle.selector" -}}
 app.kubernetes.io/name: {{ include "coracle.app" (first .) | toYaml }}

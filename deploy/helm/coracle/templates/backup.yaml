@@ -3,9 +3,6 @@
 {{- if eq (empty $backup.claim) (empty $backup.s3.url) }}
 {{- fail "backups need one target: set either backup.claim or backup.s3.url" }}
 {{- end }}
-{{- if and $backup.s3.url (not $backup.s3.secret) }}
-{{- fail "backups to S3 need credentials: set backup.s3.secret" }}
-{{- end }}
 {{- $name := include "coracle.name" . -}}
 apiVersion: batch/v1
 kind: CronJob
@@ -27,6 +24,9 @@ spec:
           {{- include "coracle.podMetadata" (list . "backup" dict) | nindent 10 }}
         spec:
           {{- include "coracle.jobPod" . | nindent 10 }}
+          {{- with include "coracle.serviceAccount" (list . "backup") | default (include "coracle.serviceAccount" (list . "node")) }}
+          serviceAccountName: {{ quote . }}
+          {{- end }}
           # The pod of a failed attempt stays, with its log.
           restartPolicy: Never
           containers:
@@ -48,7 +48,7 @@ spec:
                 - name: CORACLE_USER
                   value: {{ quote . }}
                 {{- end }}
-              {{- if $backup.s3.url }}
+              {{- if and $backup.s3.url $backup.s3.secret }}
               envFrom:
                 - secretRef:
                     name: {{ quote $backup.s3.secret }}

@@ -17,6 +17,9 @@ spec:
       {{- include "coracle.podMetadata" (list . "init" dict) | nindent 6 }}
     spec:
       {{- include "coracle.jobPod" . | nindent 6 }}
+      {{- with include "coracle.serviceAccount" (list . "node") }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       restartPolicy: OnFailure
       containers:
         - name: init

@@ -93,6 +93,9 @@ spec:
       {{- include "coracle.podMetadata" (list . "node" .Values.podAnnotations) | nindent 6 }}
     spec:
       {{- include "coracle.pod" . | nindent 6 }}
+      {{- with include "coracle.serviceAccount" (list . "node") }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       {{- with .Values.priorityClassName }}
       priorityClassName: {{ quote . }}
       {{- end }}
