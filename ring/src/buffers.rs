@@ -9,6 +9,7 @@ use std::rc::Rc;
 use std::sync::atomic::{AtomicU16, Ordering};
 
 use io_uring::types::BufRingEntry;
+use rustix::param::page_size;
 
 use crate::aligned::ALIGNMENT_BYTES;
 
@@ -67,7 +68,7 @@ impl Pool {
         assert!(count.is_power_of_two() && count <= 1 << 15, "the kernel masks by {count}");
         assert!(size > 0, "a buffer holds something");
         let pool = Rc::new(Self {
-            table: allocate(Self::table_layout(count)).cast(),
+            table: allocate(Self::table_layout(count, page_size())).cast(),
             memory: allocate(Self::memory_layout(count, size)),
             count,
             size,
@@ -145,9 +146,12 @@ impl Pool {
         unsafe { self.memory.add(usize::from(id) * self.size as usize) }
     }
 
-    fn table_layout(count: u16) -> Layout {
+    /// The kernel refuses a table that does not begin on a page, and pins whole pages. On Arm and
+    /// POWER they may have 16 or 64 KiB.
+    fn table_layout(count: u16, page_bytes: usize) -> Layout {
         let size = usize::from(count) * size_of::<BufRingEntry>();
-        Layout::from_size_align(size, ALIGNMENT_BYTES).expect("at most 2^15 entries of 16 bytes")
+        let layout = Layout::from_size_align(size, page_bytes);
+        layout.expect("at most 2^15 entries of 16 bytes").pad_to_align()
     }
 
     fn memory_layout(count: u16, size: u32) -> Layout {
@@ -162,7 +166,7 @@ impl Drop for Pool {
         // each holds the pool. The kernel is done with both: the ring holds the pool, and before
         // it lets go it has waited for all receives and taken the table back, or leaks the pool.
         unsafe {
-            dealloc(self.table.as_ptr().cast(), Self::table_layout(self.count));
+            dealloc(self.table.as_ptr().cast(), Self::table_layout(self.count, page_size()));
             dealloc(self.memory.as_ptr(), Self::memory_layout(self.count, self.size));
         }
     }
@@ -209,6 +213,18 @@ mod tests {
         let (tail, entries) = table(&pool);
         assert_eq!((tail, pool.in_kernel()), (6, 4));
         assert_eq!(entries[..2], [(base + 100, 100, 1), (base, 100, 0)]);
+    }
+
+    /// io_uring_register_buf_ring(3): "must be page aligned".
+    #[test]
+    fn the_table_has_whole_pages_of_any_size() {
+        let cases =
+            [(4, 4096, 4096), (512, 4096, 8192), (512, 16_384, 16_384), (8192, 65_536, 1 << 17)];
+        for (count, page_bytes, want) in cases {
+            let layout = Pool::table_layout(count, page_bytes);
+            assert_eq!((layout.align(), layout.size()), (page_bytes, want), "{count} entries");
+        }
+        assert_eq!(Pool::new(4, 100).table_address() % page_size() as u64, 0);
     }
 
     #[test]
