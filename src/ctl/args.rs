@@ -82,7 +82,7 @@ pub(super) enum Command {
     Wal(WalCommand),
     /// Check a data directory: logs, checkpoints, and that every value is where the index says
     Check(Target),
-    /// Compare what the replicas of each group hold, at the same entry
+    /// Compare what the replicas of each shard hold, at the same entry
     Digest(DigestArgs),
 }
 

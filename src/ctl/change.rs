@@ -27,8 +27,7 @@ pub(super) fn run(
     json: bool,
 ) -> Result<ExitCode, Fatal> {
     let spares_kept = command.spares_kept();
-    let (change, flags) =
-        command.into_parts().map_err(|error| Fatal::failed(error.to_string(), "", ""))?;
+    let (change, flags) = command.into_parts(remote)?;
     let next = |before: &Topology| {
         before.changed(&change)?.with_spares_kept(spares_kept.unwrap_or(before.spares_kept()))
     };

@@ -1,17 +1,19 @@
 //! The commands of `coracle ctl` that change the configuration, and the flags of all changes.
 
-use std::collections::BTreeMap;
-
 use clap::{Args, Subcommand};
-use coracle_control::{Change, ChangeError, Policy};
+use coracle_control::{Change, Policy};
+use coracle_setup::fatal::Fatal;
+
+use super::Remote;
+use super::sets::Sets;
 
 #[derive(Subcommand, Debug)]
 pub(super) enum ChangeCommand {
     /// Create sets of nodes, and give them their share of the shards
     Join {
-        /// The number of a new set and its nodes: 2=4,5,6
-        #[arg(required = true, value_name = "SET=NODES", value_parser = set_of_nodes)]
-        sets: Vec<(u32, Vec<u32>)>,
+        /// The number of a new set and its nodes, by id or HOST:PORT: 2=4,5,6, or 2 4,5,6
+        #[arg(required = true, value_name = "SET=NODES")]
+        sets: Vec<String>,
         #[command(flatten)]
         flags: ChangeFlags,
     },
@@ -118,16 +120,12 @@ impl ChangeCommand {
         }
     }
 
-    pub(super) fn into_parts(self) -> Result<(Change, ChangeFlags), ChangeError> {
+    pub(super) fn into_parts(self, remote: &mut Remote) -> Result<(Change, ChangeFlags), Fatal> {
         Ok(match self {
             Self::Join { sets, flags } => {
-                let mut by_number = BTreeMap::new();
-                for (set, nodes) in sets {
-                    if by_number.insert(set, nodes).is_some() {
-                        return Err(ChangeError::NamedTwice(set));
-                    }
-                }
-                (Change::Join(by_number), flags)
+                let (sets, mut newest) = (Sets::parse(&sets)?, remote.known()?);
+                remote.update(&mut newest)?;
+                (Change::Join(sets.ids(&newest.nodes)?), flags)
             }
             Self::Leave(sets) => (Change::Leave(sets.numbers), sets.flags),
             Self::Move { shard, set, flags } => (Change::Move { shard, set }, flags),
@@ -144,14 +142,6 @@ impl ChangeCommand {
             }
         })
     }
-}
-
-fn set_of_nodes(text: &str) -> Result<(u32, Vec<u32>), &'static str> {
-    let parsed = text.split_once('=').and_then(|(set, nodes)| {
-        let nodes: Option<_> = nodes.split(',').map(|id| id.trim().parse().ok()).collect();
-        set.trim().parse().ok().zip(nodes)
-    });
-    parsed.ok_or("write the number of the set and the ids of its nodes, as in 2=4,5,6")
 }
 
 /// A whole number of seconds, at least one.

@@ -31,6 +31,7 @@ mod redundancy;
 mod remote;
 mod replicas;
 mod safety;
+mod sets;
 mod shell;
 mod status;
 mod top;

@@ -113,6 +113,10 @@ fn sets_join_and_leave_as_planned() {
 
     ctl.says("join 2=4,5,6 --plan", 0, "5 shards to move");
     let plan = ctl.json("JOIN 2=4,5,6 --PLAN");
+    let [a, b, c] = [3, 4, 5].map(|at| cluster.nodes[at].ports.plain);
+    for nodes in ["4,5,6".to_owned(), format!(":{a},localhost:{b},127.0.0.1:{c}")] {
+        assert_eq!(ctl.json(&format!("join 2 {nodes} --plan"))["moves"], plan["moves"]);
+    }
     assert_eq!(ctl.json("query"), before);
     let done = ctl.settle(&format!("join 2=4,5,6 --expect {}", plan["config"]));
     assert_eq!(done["moves"], plan["moves"]);
@@ -192,6 +196,7 @@ fn bad_input_is_explained_and_changes_nothing() {
         ("join 2", 2, "as in 2=4,5,6"),
         ("join 2=1 2=3", 1, "2 is named twice"),
         ("join 1=2", 1, "set 1 exists already"),
+        ("join 2 :1", 1, "there is no node at :1"),
         ("join 2=1,2,9", 1, "there is no node 9"),
         ("join 2=3,4", 1, "set 2 has no majority of live nodes"),
         ("leave 7", 1, "there is no set 7"),
