@@ -1,25 +1,19 @@
 //! The check for lost writes (`--check-acked`): reads back every key of a ledger file.
 
-use std::collections::{BTreeMap, HashMap};
 use std::fmt;
-use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
 
 use anyhow::bail;
-use coracle_dial::error_kind::ErrorKind;
-use coracle_dial::{Connection, Dialer};
-use coracle_engine::{Reply, SLOT_COUNT, SlotId};
+use coracle_dial::Dialer;
+use coracle_engine::Reply;
 use indicatif::ProgressBar;
 use serde::Serialize;
 
-use crate::address::Address;
-use crate::client::{Unreachable, connect};
-use crate::layout::{self, parse_moved};
-use crate::ledger::{self, Header, KeyRecord};
-use crate::options::Options;
-use crate::request::{Encoder, filler};
+use crate::ledger::{self, KeyRecord};
+use crate::options::{Command, Options};
+use crate::per_key::PerKey;
+use crate::request::filler;
 use crate::stamp::{STAMP_BYTES, read_stamp};
 
 /// Number of keys read in one pipeline.
@@ -27,9 +21,6 @@ const BATCH: usize = 128;
 
 /// Maximum number of losses described in the report; all are counted.
 const EXAMPLES_MAX: usize = 20;
-
-/// How long a key may be unavailable before the check gives up.
-const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Result of the check for lost writes. Counts are of keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -168,7 +159,14 @@ pub(crate) fn run(
         path.display()
     );
     bar.set_length(records.len() as u64);
-    let mut reader = Reader::new(&header, options, dialer)?;
+    let mut writer = Options {
+        keys: header.keys,
+        key_prefix: header.key_prefix,
+        command: Command::Set,
+        ..options.clone()
+    };
+    writer.access.database = options.access.database.or(header.database);
+    let mut reader = PerKey::new(b"GET", &writer, dialer)?;
     let tail = filler(header.value_size).split_off(STAMP_BYTES.min(header.value_size));
     let mut report = CheckReport::default();
     let numbers: Vec<u64> = records.keys().copied().collect();
@@ -176,7 +174,7 @@ pub(crate) fn run(
         if stop.load(Ordering::Relaxed) {
             bail!("stopped after {} of {} keys", report.keys, records.len());
         }
-        for (number, reply) in reader.read(batch)? {
+        for (number, reply) in reader.run(batch)? {
             let key = String::from_utf8_lossy(reader.key(number)).into_owned();
             let value = match &reply {
                 Reply::Null => Value::Missing,
@@ -188,158 +186,6 @@ pub(crate) fn run(
         bar.inc(batch.len() as u64);
     }
     Ok(report)
-}
-
-/// Reads keys in batches, following redirections and waiting out elections.
-struct Reader {
-    encoder: Encoder,
-    endpoints: Vec<String>,
-    dialer: Dialer,
-    cluster: bool,
-    timeout: Duration,
-    owners: Vec<Address>,
-    clients: HashMap<Address, Connection>,
-}
-
-impl Reader {
-    fn new(header: &Header, options: &Options, dialer: &Dialer) -> anyhow::Result<Self> {
-        let writer = Options {
-            keys: header.keys,
-            key_prefix: header.key_prefix.clone(),
-            value_size: header.value_size,
-            ..Options::default()
-        };
-        let mut reader = Self {
-            encoder: Encoder::new(&writer),
-            endpoints: options.endpoints.clone(),
-            dialer: dialer.clone(),
-            cluster: options.cluster,
-            timeout: Duration::from_millis(options.timeout_ms),
-            owners: Vec::new(),
-            clients: HashMap::new(),
-        };
-        reader.locate(0)?;
-        Ok(reader)
-    }
-
-    fn key(&mut self, number: u64) -> &[u8] {
-        self.encoder.set_key(number);
-        self.encoder.key()
-    }
-
-    /// Finds the owner of each slot. Without `--cluster` one endpoint that answers owns everything;
-    /// `attempt` rotates through them.
-    fn locate(&mut self, attempt: usize) -> Result<(), Unreachable> {
-        if self.cluster {
-            let ranges = layout::ask(&self.endpoints, &self.dialer)?;
-            self.owners.resize(usize::from(SLOT_COUNT), ranges[0].owner.clone());
-            for range in ranges {
-                self.owners[usize::from(range.first.get())..=usize::from(range.last.get())]
-                    .fill(range.owner);
-            }
-            return Ok(());
-        }
-        let mut failures = Vec::new();
-        for offset in 0..self.endpoints.len() {
-            let endpoint = &self.endpoints[(attempt + offset) % self.endpoints.len()];
-            let connected = Address::resolve(endpoint).and_then(|addr| {
-                connect(&addr, self.timeout, &self.dialer)
-                    .map(|client| (addr, client))
-                    .map_err(|error| format!("{endpoint}: {error}"))
-            });
-            match connected {
-                Ok((addr, client)) => {
-                    self.owners = vec![addr.clone(); usize::from(SLOT_COUNT)];
-                    self.clients.insert(addr, client);
-                    return Ok(());
-                }
-                Err(error) => failures.push(error),
-            }
-        }
-        Err(Unreachable(failures.join("; ")))
-    }
-
-    /// The values of these keys, in any order.
-    fn read(&mut self, numbers: &[u64]) -> anyhow::Result<Vec<(u64, Reply)>> {
-        let mut done = Vec::with_capacity(numbers.len());
-        let mut open = numbers.to_vec();
-        let started = Instant::now();
-        let mut pause = Duration::from_millis(20);
-        for attempt in 0.. {
-            let (mut trouble, mut redirected) = (String::new(), false);
-            let mut parts: BTreeMap<Address, Vec<u64>> = BTreeMap::new();
-            for number in open.drain(..) {
-                let slot = SlotId::of_key(self.key(number));
-                parts.entry(self.owners[usize::from(slot.get())].clone()).or_default().push(number);
-            }
-            for (owner, part) in parts {
-                let mut replies = match self.exchange(&owner, &part) {
-                    Ok(replies) => replies,
-                    Err(error) => {
-                        trouble = format!("{owner}: {error}");
-                        self.clients.remove(&owner);
-                        Vec::new()
-                    }
-                };
-                // What was not answered is asked again.
-                open.extend(&part[replies.len()..]);
-                for (number, reply) in part.into_iter().zip(replies.drain(..)) {
-                    match reply {
-                        Reply::Error(text) if ErrorKind::of(&text) == ErrorKind::NoPermission => {
-                            bail!("{owner}: {text}")
-                        }
-                        Reply::Error(text) => {
-                            redirected |= self.redirect(&text, &owner);
-                            trouble = text;
-                            open.push(number);
-                        }
-                        reply => done.push((number, reply)),
-                    }
-                }
-            }
-            if open.is_empty() {
-                return Ok(done);
-            }
-            if started.elapsed() > PATIENCE {
-                return Err(Unreachable(format!("{} keys: {trouble}", open.len())).into());
-            }
-            // Also backs off in a redirection loop between two endpoints.
-            if !redirected || attempt > 8 {
-                std::thread::sleep(pause);
-                pause = (pause * 2).min(Duration::from_secs(1));
-                // A failure here is retried until `PATIENCE` runs out.
-                let _ = self.locate(attempt + 1);
-            }
-        }
-        Ok(done)
-    }
-
-    fn exchange(&mut self, owner: &Address, numbers: &[u64]) -> io::Result<Vec<Reply>> {
-        let timeout = self.timeout;
-        let client = match self.clients.entry(owner.clone()) {
-            std::collections::hash_map::Entry::Occupied(entry) => entry.into_mut(),
-            std::collections::hash_map::Entry::Vacant(entry) => {
-                entry.insert(connect(owner, timeout, &self.dialer)?)
-            }
-        };
-        for &number in numbers {
-            self.encoder.set_key(number);
-            client.send(&[b"GET", self.encoder.key()]);
-        }
-        // All requests leave before the first reply is read.
-        numbers.iter().map(|_| client.receive()).collect()
-    }
-
-    /// Follows a `MOVED` redirection. Returns whether the error was one.
-    fn redirect(&mut self, error: &str, asked: &Address) -> bool {
-        match parse_moved(error, asked) {
-            Some((slot, Some(owner))) if owner != *asked => {
-                self.owners[usize::from(slot.get())] = owner;
-                true
-            }
-            _ => false,
-        }
-    }
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use std::io;
 use std::time::Duration;
 
 use coracle_dial::{Connection, DialError, Dialer};
+use coracle_engine::Reply;
 
 use crate::address::Address;
 use crate::options::UsageError;
@@ -28,15 +29,23 @@ impl fmt::Display for Unreachable {
 impl std::error::Error for Unreachable {}
 
 /// Greets every endpoint. Returns those that answer, and an error for each of the others. A wrong
-/// password or certificate is one error here, and not one for each request.
+/// password, certificate or database is one error here, and not one for each request.
 pub(crate) fn greet(
     endpoints: &[String],
+    database: u32,
     dialer: &Dialer,
 ) -> anyhow::Result<(Vec<String>, Vec<Unreachable>)> {
     let (mut answering, mut silent) = (Vec::new(), Vec::new());
     for endpoint in endpoints {
         match dialer.open(endpoint, GREETING_TIMEOUT) {
-            Ok(_) => answering.push(endpoint.clone()),
+            Ok(stream) => match select(&mut Connection::new(stream, REPLY_BYTES_MAX), database) {
+                Ok(None) => answering.push(endpoint.clone()),
+                Ok(Some(refusal)) => {
+                    let what = format!("{endpoint} refuses database {database}: {refusal}");
+                    return Err(UsageError(what).into());
+                }
+                Err(error) => silent.push(Unreachable(format!("{endpoint}: {error}"))),
+            },
             Err(DialError::Refused { cause, fix }) if !fix.is_empty() => {
                 return Err(UsageError(format!("{endpoint}: {cause}; {fix}")).into());
             }
@@ -54,4 +63,16 @@ pub(crate) fn greet(
 pub(crate) fn connect(to: &Address, timeout: Duration, dialer: &Dialer) -> io::Result<Connection> {
     let stream = dialer.open_at(to.socket, &to.host, timeout).map_err(io::Error::other)?;
     Ok(Connection::new(stream, REPLY_BYTES_MAX))
+}
+
+/// Returns the server's refusal, if there is one.
+pub(crate) fn select(connection: &mut Connection, database: u32) -> io::Result<Option<String>> {
+    if database == 0 {
+        return Ok(None);
+    }
+    connection.send(&[b"SELECT", database.to_string().as_bytes()]);
+    Ok(match connection.receive()? {
+        Reply::Error(refusal) => Some(refusal),
+        _ => None,
+    })
 }

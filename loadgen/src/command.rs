@@ -17,8 +17,12 @@ use signal_hook::flag;
 use crate::client::Unreachable;
 use crate::options::{Options, UsageError};
 use crate::output::Output;
+use crate::per_key::remove_keys;
 use crate::run::run;
 use crate::show::{self, Comparison};
+use crate::words::counted;
+
+const REMOVED_KEYS_MAX: u64 = 100_000_000;
 
 /// Load generator for Redis endpoints: open loop, HdrHistogram percentiles, honest about itself.
 ///
@@ -33,6 +37,12 @@ struct Line {
     other: Option<Other>,
     #[command(flatten)]
     options: Options,
+    /// The database, in place of that of the URL [default: 0]
+    #[arg(short = 'n', long, visible_alias = "db", value_name = "NUMBER")]
+    database: Option<u32>,
+    /// Afterwards remove all keys that this load can write, also those that were there before.
+    #[arg(long, conflicts_with_all = ["verify_acked", "check_acked"])]
+    remove_keys: bool,
 }
 
 /// What is done instead of a load.
@@ -59,7 +69,7 @@ enum Other {
 /// it. `args` does not include it. A load installs handlers for SIGINT and SIGTERM, which stay.
 pub fn main(program: &str, args: impl IntoIterator<Item = OsString>) -> ExitCode {
     let args: Vec<_> = args.into_iter().collect();
-    let line = match parse(program, args.clone()) {
+    let mut line = match parse(program, args.clone()) {
         Ok(line) => line,
         Err(error) => {
             // Help and the version arrive here too. A closed stream changes no exit code.
@@ -74,9 +84,9 @@ pub fn main(program: &str, args: impl IntoIterator<Item = OsString>) -> ExitCode
             return ExitCode::from(if error.use_stderr() { 2 } else { 0 });
         }
     };
-    let result = match line.other {
+    let result = match line.other.take() {
         Some(Other::Compare { a, b, html }) => compare([a, b], html).map(|text| (text, 0)),
-        None => load(line.options),
+        None => load(line),
     };
     match result {
         Ok((text, code)) => match print(io::stdout(), &text) {
@@ -107,12 +117,25 @@ fn parse(program: &str, args: impl IntoIterator<Item = OsString>) -> Result<Line
 }
 
 /// Runs the load. Returns the text for stdout, and the exit code.
-fn load(mut options: Options) -> anyhow::Result<(String, u8)> {
+fn load(line: Line) -> anyhow::Result<(String, u8)> {
+    let mut options = line.options;
+    options.access.database = line.database.or(options.access.database);
     if options.password.is_none() {
         options.password = std::env::var_os(PASSWORD_VARIABLE).map(Password::new);
     }
+    if line.remove_keys && options.keys > REMOVED_KEYS_MAX {
+        let limit =
+            format!("--remove-keys names each key, so --keys may be {REMOVED_KEYS_MAX} at most");
+        return Err(UsageError(limit).into());
+    }
     let report = run(options, stop_on_signals()?)?;
-    Ok((report.to_string(), report.exit_code()))
+    if !line.remove_keys {
+        return Ok((report.to_string(), report.exit_code()));
+    }
+    // The result must not depend on the removal.
+    print(io::stdout(), &report.to_string())?;
+    let count = remove_keys(&report.options)?;
+    Ok((format!("\nRemoved {}.\n", counted(count, "key")), report.exit_code()))
 }
 
 fn compare(paths: [PathBuf; 2], html: Option<PathBuf>) -> anyhow::Result<String> {

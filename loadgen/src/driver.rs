@@ -427,22 +427,33 @@ impl<'a> Driver<'a> {
             Ok(tls) => tls,
             Err(error) => return self.lose(index, "", &error.to_string(), now_ns),
         };
-        self.fleet.introduce(index, self.introduction(index), &mut self.ring);
+        self.fleet.introduce(index, self.introduction(index).concat(), &mut self.ring);
         self.introduced(index, socket, &[], now_ns);
     }
 
-    fn introduction(&self, index: usize) -> Vec<u8> {
-        let session = if self.lacks_session(index) { session::REQUEST } else { &[] };
-        [&self.dialer.login_request(), session].concat()
+    /// The requests with which a connection begins.
+    fn introduction(&self, index: usize) -> Vec<Vec<u8>> {
+        let mut requests = vec![self.dialer.login_request()];
+        if let database @ 1.. = self.options.database() {
+            let number = database.to_string();
+            requests
+                .push(format!("*2\r\n$6\r\nSELECT\r\n${}\r\n{number}\r\n", number.len()).into());
+        }
+        requests.extend(self.lacks_session(index).then(|| session::REQUEST.into()));
+        requests.retain(|request| !request.is_empty());
+        requests
     }
 
     /// Handles bytes of the replies to `introduce`, which are one line each.
     fn introduced(&mut self, index: usize, socket: SocketId, data: &[u8], now_ns: u64) {
-        let awaits_reply = !self.introduction(index).is_empty();
+        let awaited = self.introduction(index).len();
         let Conn { partial, tls, .. } = &mut self.fleet.conns[index];
         partial.extend_from_slice(data);
         let is_handshaking = tls.as_ref().is_some_and(coracle_tls::Session::is_handshaking);
-        if is_handshaking || (awaits_reply && !partial.ends_with(b"\n")) {
+        // A server may close the connection after an error, whose text would then be lost.
+        let is_refused = partial.starts_with(b"-") && partial.ends_with(b"\n");
+        let lines = partial.iter().filter(|&&byte| byte == b'\n').count();
+        if is_handshaking || (lines < awaited && !is_refused) {
             return;
         }
         for line in String::from_utf8_lossy(&std::mem::take(partial)).lines() {

@@ -36,6 +36,8 @@ pub(crate) struct Header {
     pub(crate) key_prefix: String,
     pub(crate) keys: u64,
     pub(crate) value_size: usize,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) database: Option<u32>,
 }
 
 /// Records writes during a run.
@@ -96,6 +98,7 @@ impl Ledger {
             key_prefix: options.key_prefix.clone(),
             keys: options.keys,
             value_size: options.value_size,
+            database: options.access.database,
         };
         let mut journal = BufWriter::with_capacity(1 << 16, File::create(path)?);
         serde_json::to_writer(&mut journal, &header)?;

@@ -40,6 +40,7 @@ mod ledger;
 mod meter;
 mod options;
 mod output;
+mod per_key;
 mod probe;
 mod progress;
 mod records;

@@ -24,9 +24,9 @@ macro_rules! options {
             #[serde(skip)]
             pub password: Option<Password>,
             $($(#[doc = $doc])* pub $name: $kind,)*
-            /// TLS and the user. A command line leaves its endpoints and password empty; if a
-            /// program sets them, they replace `endpoints` and `password`.
-            #[serde(skip)]
+            /// TLS, the user and the database. A command line leaves its endpoints and password
+            /// empty; if a program sets them, they replace `endpoints` and `password`.
+            #[serde(rename = "database", serialize_with = "serialize_database")]
             pub access: Access,
         }
 
@@ -209,6 +209,10 @@ impl FromArgMatches for Options {
     }
 }
 
+fn serialize_database<S: serde::Serializer>(access: &Access, to: S) -> Result<S::Ok, S::Error> {
+    to.serialize_u32(access.database.unwrap_or(0))
+}
+
 /// How an open loop spaces its requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
@@ -332,8 +336,9 @@ impl Options {
         if self.endpoints.is_empty() && self.access.endpoints.is_empty() {
             return Err(UsageError("--endpoints needs at least one HOST:PORT".to_owned()));
         }
-        if self.access.database.is_some_and(|database| database != 0) {
-            return Err(UsageError("a load uses database 0; end the URL with the port".to_owned()));
+        if self.cluster && self.database() != 0 {
+            let fix = "cluster clients have only database 0: leave out --cluster";
+            return Err(UsageError(fix.to_owned()));
         }
         range("rate", self.rate.unwrap_or(1.0), 0.001, 1e8)?;
         range("seconds", self.seconds, 0.0, Self::SECONDS_MAX)?;
@@ -357,6 +362,10 @@ impl Options {
         }
         self.validate_history()?;
         self.validate_verify()
+    }
+
+    pub(crate) fn database(&self) -> u32 {
+        self.access.database.unwrap_or(0)
     }
 
     /// Settles the endpoints, and reads the password and the certificates.
@@ -500,7 +509,7 @@ mod tests {
         let cases: &[(&str, &str)] = &[
             ("--rate 0", "--rate is 0"),
             ("--read-ratio 1.5", "--read-ratio is 1.5, but must be from 0 to 1"),
-            ("-u redis://a/1", "database 0"),
+            ("-u redis://a/1 --cluster", "only database 0"),
             ("--keys 0", "--keys is 0"),
             ("--elements 0", "--elements is 0"),
             ("--command zadd --preload --elements 1000000000", "--keys x --elements is"),

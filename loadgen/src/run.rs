@@ -44,7 +44,8 @@ pub fn run(mut options: Options, stop: Arc<AtomicBool>) -> anyhow::Result<Report
         check: None,
     };
     let files = Files::open(&report.options)?;
-    let (answering, silent) = client::greet(&report.options.endpoints, &dialer)?;
+    let (answering, silent) =
+        client::greet(&report.options.endpoints, report.options.database(), &dialer)?;
     report.options.endpoints = answering;
     for Unreachable(why) in silent {
         let why = coracle_text::one_line(why.as_bytes());

@@ -41,6 +41,32 @@ fn until_delegated(node: &Node, mut call: impl FnMut()) {
 }
 
 #[test]
+fn a_load_uses_any_database_and_can_remove_its_keys() {
+    let (cluster, _secret) = start(Options { groups: 2, ..Options::single() });
+    let (node, acked) = (&cluster.nodes[0], NamedTempFile::new().expect("a file"));
+    let load = |status, line: &str| {
+        let mut command = Command::new(CORACLE);
+        command.env_clear().env("CORACLE_ENDPOINTS", node.endpoint()).arg("load");
+        command.args("--seconds 0.1 --warmup 0 --keys 1500 --preload --fail-on-error".split(' '));
+        let output = command.args(line.split(' ')).output().expect("start coracle");
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).expect("UTF-8");
+        assert_eq!(output.status.code(), Some(status), "{line}: {text}");
+        text
+    };
+    let (mut client, acked) = (connect(node), acked.path().display());
+    assert_eq!(client.run("SET key:own 1"), Reply::OK);
+    load(0, &format!("-u redis://{}/100 --sessions --verify-acked {acked}", node.endpoint()));
+    assert_eq!(client.run("DBSIZE"), Reply::Integer(1501));
+    assert!(load(0, &format!("--check-acked {acked}")).contains("No acknowledged write is lost"));
+
+    assert!(load(0, "-n 100 --remove-keys").ends_with("Removed 1,500 keys.\n"));
+    assert!(load(0, "-n 100 --remove-keys --command hset").ends_with("Removed 1,500 keys.\n"));
+    assert_eq!(client.run("KEYS *"), Reply::Array(vec![Reply::Bulk(b"key:own".into())]));
+    assert!(load(2, "-n 16").contains("refuses database 16"));
+    assert_eq!(node.client().run("DBSIZE"), Reply::Integer(0));
+}
+
+#[test]
 fn the_tools_show_colocated_databases() {
     let (cluster, _secret) = start(Options { groups: 3, ..Options::single() });
     let node = &cluster.nodes[0];

@@ -4,6 +4,7 @@ use std::fmt;
 
 use super::plot::{Bars, Timeline, side_by_side};
 use super::run::Run;
+use crate::report::RATE_SHARE_MIN;
 use crate::words::{counted, duration, grouped, paragraph, rate, short};
 
 /// Rates and latencies that differ by less than these parts are called about the same.
@@ -24,7 +25,7 @@ pub(crate) struct Comparison {
 }
 
 impl Comparison {
-    /// The comparison in one sentence.
+    /// The comparison in a sentence or two.
     pub(super) fn conclusion(&self) -> String {
         let [a, b] = &self.runs;
         if let Some(who) = self.those(|run| run.load.reads_stale > 0) {
@@ -56,6 +57,14 @@ impl Comparison {
             (a, b) => format!("{} failed (A: {})", counted(b, "request"), grouped(a as f64)),
         };
         let latency = format!("{latency} ({} against {})", duration(to), duration(from));
+        // A rate that was asked for says nothing about what the server could do.
+        if a.rate() != b.rate() {
+            let (a, b) = (throughput(a), throughput(b));
+            return format!(
+                "The loads differ: A {a}, and B {b}. The 99th percentile of B was {latency}, and \
+                 {failures}."
+            );
+        }
         format!("B answered {rates}, its 99th percentile was {latency}, and {failures}.")
     }
 
@@ -154,6 +163,17 @@ impl fmt::Display for Comparison {
             paragraph(f, "  ", &format!("warning: {warning}"))?;
         }
         Ok(())
+    }
+}
+
+fn throughput(run: &Run) -> String {
+    let answers = run.load.answers_per_second;
+    match run.rate() {
+        None => format!("answered {} requests/s at full speed", rate(answers)),
+        Some(asked) if answers < asked * RATE_SHARE_MIN => {
+            format!("answered only {} of {} requests/s", rate(answers), rate(asked))
+        }
+        Some(asked) => format!("sustained {} requests/s", rate(asked)),
     }
 }
 

@@ -14,7 +14,7 @@ use crate::report::{Latency, LoadReport, Percentile, Report};
 use crate::words;
 
 /// The options that shape a load, by their keys in the JSON.
-const SETTINGS: [&str; 16] = [
+const SETTINGS: [&str; 17] = [
     "rate",
     "arrival",
     "seconds",
@@ -30,6 +30,7 @@ const SETTINGS: [&str; 16] = [
     "preload",
     "sessions",
     "cluster",
+    "database",
     "endpoints",
 ];
 
@@ -121,6 +122,7 @@ impl Run {
                 ("rate", Some(Value::Null)) => "closed loop".to_owned(),
                 // The first release had no sessions.
                 ("sessions", None) => setting(&Value::Bool(false)),
+                ("database", None) => "0".to_owned(),
                 ("elements", _) if !self.has_collections() => "none".to_owned(),
                 (_, None | Some(Value::Null)) => "unknown".to_owned(),
                 (_, Some(value)) => setting(value),

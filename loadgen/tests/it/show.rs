@@ -183,6 +183,12 @@ fn a_comparison_says_how_b_differs_from_a() {
              30 % lower (7 ms against 10 ms), and no request failed.",
         ),
         (&[(rate, json!(1010))], "about as many requests/s as A"),
+        (
+            &[("/options/rate", json!(2000)), (rate, json!(2000))],
+            "The loads differ: A answered 1,000 requests/s at full speed, and B sustained 2,000 \
+             requests/s. The 99th percentile of B was about the same",
+        ),
+        (&[("/options/rate", json!(2000))], "B answered only 1,000 of 2,000 requests/s"),
         (&[(p99, json!(10.4))], "was about the same"),
         (&[(rate, json!(500))], "50 % fewer"),
         (&[(rate, json!(1e12)), (p99, json!(1e12))], "1,000,000,000 times as many"),
