@@ -3,10 +3,11 @@ FROM rust:1.95-bookworm AS build
 # `release` builds in less than half the time, and its nodes need more CPU.
 ARG PROFILE=dist
 WORKDIR /src
-# .dockerignore lets only the crates through.
+# .dockerignore lets only the crates and their notices through.
 COPY . .
 RUN cargo build --locked --profile "$PROFILE" --bin coracle \
     && install -s "target/$PROFILE/coracle" /usr/local/bin/coracle
+RUN deploy/notices/make.sh /notices && cp LICENSE /notices/
 
 FROM debian:bookworm-slim
 # A new volume gets the mode of /data, so a node with any user id can make its private folder there.
@@ -14,6 +15,8 @@ RUN useradd --uid 10001 --user-group --home-dir /data --no-create-home coracle \
     && install -d -o coracle -g coracle -m 1777 /data
 # For backups to S3.
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
+COPY --from=build /usr/share/doc/ca-certificates/copyright /usr/share/doc/ca-certificates/
+COPY --from=build /notices/ /usr/share/doc/coracle/
 COPY --from=build /usr/local/bin/coracle /usr/local/bin/coracle
 USER 10001:10001
 WORKDIR /data

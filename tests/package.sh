@@ -49,6 +49,15 @@ count() {
     wait $!
 }
 
+# A crate, the C code inside two others, the Apache License's NOTICE, and Rust's standard library.
+check_notices() {
+    local text
+    for text in '  rustls ' 'Mozilla Public License' PUC-Rio 'Daan Leijen' 'NOTICE of reqsign'; do
+        zgrep --count "$text" "$1"/THIRD-PARTY-NOTICES*
+    done
+    grep -q 'Rust Standard Library' "$1/RUST-NOTICES.html"
+}
+
 check() {
     local unit=/lib/systemd/system/coracle.service
     (cd /new && sha256sum --check SHA256SUMS)
@@ -62,6 +71,7 @@ check() {
     [ "$(coracle --version)" = "coracle $(dpkg-query --show --showformat='${Version}' coracle)" ]
     grep -q direct_io /etc/coracle/coracle.toml
     count $unit 2
+    check_notices /usr/share/doc/coracle
     ls /usr/share/{man/man1/coracle-ctl-status.1.gz,zsh/vendor-completions/_coracle}
     bash -ec '. /usr/share/bash-completion/completions/coracle; complete -p coracle'
     [ "$(printf 'set greeting hello\nkill 1\nget greeting\n' | coracle demo | tail -1)" = hello ]
@@ -74,6 +84,7 @@ check() {
     tar -xf /new/*.tar.gz -C /usr/local --strip-components 1
     install -D -t /etc/coracle /usr/local/share/doc/coracle/coracle.toml
     count /usr/local$unit 3
+    check_notices /usr/local/share/doc/coracle
 }
 
 case $1 in

@@ -101,6 +101,8 @@ fn fill(context: &Context, binary: &Path, tree: &Path) -> Result<()> {
     };
     install("--strip", binary, "bin")?;
     FILES.iter().try_for_each(|(file, folder)| install("--mode=644", Path::new(file), folder))?;
+    let mut notices = context.command("deploy/notices/make.sh");
+    process::run(notices.arg(tree.join("share/doc/coracle")), CARGO_LIMIT)?;
     for (shell, file) in COMPLETIONS {
         let script = process::output(context.command(binary).args(["completions", shell]))?;
         write(&tree.join(file), &(script + "\n"))?;

@@ -182,6 +182,13 @@ fn the_build_has_the_supported_compiler_and_nothing_but_the_crates() {
     let mut copy = command("cp -R --parents");
     copy.args(rules.lines().filter_map(|line| line.strip_prefix('!'))).arg(context.path());
     check(copy.current_dir(env!("CARGO_MANIFEST_DIR")), 0, "");
+    // `cargo xtask soak dist` runs this script for the packages.
+    let (script, notices) =
+        between(&file, "\nRUN deploy/", " &&").split_once(' ').expect("a folder");
+    assert!(file.contains(&format!("COPY --from=build {notices}/ /usr/share/doc/coracle/")));
+    for needed in [&format!("deploy/{script}"), "deploy/notices/about.toml", "LICENSE"] {
+        assert!(context.path().join(needed).is_file(), "{needed}");
+    }
     let mut cargo = Command::new(env!("CARGO"));
     check(
         cargo.args(["metadata", "--no-deps", "--offline"]).current_dir(&context),
