@@ -192,7 +192,7 @@ commands {
                 { reach: Node, in_multi: WaitsForCores, paused_by: Nothing } => "Ends a pause.";
             ClientNoEvict "no-evict" [Admin] (state: Bytes)
                 { reach: Node, in_multi: AfterCommit, paused_by: All }
-                => "Accepted; connections are never evicted.";
+                => "Accepted without effect.";
             ClientNoTouch "no-touch" [] (state: Bytes)
                 { reach: Node, in_multi: AfterCommit, paused_by: All }
                 => "Keeps the connection's commands out of KV.HOTKEYS.";

@@ -30,7 +30,7 @@ const HELP: &[&str] = &[
     "LIST [TYPE (NORMAL|PUBSUB)] [ID <client-id> [<client-id> ...]]",
     "    Describe the connections of all nodes; on a core's port, those of this node.",
     "NO-EVICT (ON|OFF)",
-    "    Accepted; connections are never evicted.",
+    "    Accepted without effect.",
     "NO-TOUCH (ON|OFF)",
     "    Keep this connection's commands out of KV.HOTKEYS.",
     "PAUSE <milliseconds> [WRITE|ALL]",
