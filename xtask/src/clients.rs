@@ -3,6 +3,7 @@
 //! A script finds the ports in `CORACLE_PLAIN_PORTS` and `CORACLE_CORE_PORTS`, separated by
 //! spaces, and prints one line per case: `ok NAME`, `FAIL NAME: why` or `skip NAME: why`.
 
+use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -25,6 +26,9 @@ const SOAK_JOBS_LIMIT: Duration = Duration::from_secs(60 * 60);
 /// Longest that all scenarios of `sizes.py` may take on one cluster.
 const SIZES_LIMIT: Duration = Duration::from_secs(60 * 60);
 
+/// Longest that the hour of `ageing.py` may take.
+const AGEING_LIMIT: Duration = Duration::from_secs(70 * 60);
+
 /// The script that moves applications in from a running Redis. It starts its own servers.
 const MOVING_IN: &str = "moving_in.py";
 
@@ -45,6 +49,7 @@ pub(crate) fn run(context: &Context) -> Result<Outcome> {
     outcome.absorb(run_on(context, Kind::Changing)?);
     outcome.absorb(run_on(context, Kind::Failing)?);
     outcome.absorb(run_on(context, Kind::Secure)?);
+    outcome.absorb(run_alone(context, "recipes.py", &[])?);
     // This seed has all faults of the fetch and the load, and kills the cut-over.
     outcome.absorb(move_in(context, Path::new("redis-server"), "--seed 25")?);
     if context.soak_seed().is_some() || env::var_os("QUEUE_JOBS").is_some() {
@@ -85,6 +90,11 @@ pub(crate) fn sizes(context: &Context) -> Result<Outcome> {
     Ok(outcome)
 }
 
+/// Constant live data for an hour.
+pub(crate) fn ageing(context: &Context) -> Result<Outcome> {
+    run_on(context, Kind::Ageing)
+}
+
 /// Moves in from each server with a fresh seed, and looks for the planted bugs. These need the
 /// test build.
 pub(crate) fn moving(context: &Context) -> Result<Outcome> {
@@ -110,12 +120,18 @@ pub(crate) fn moving(context: &Context) -> Result<Outcome> {
 }
 
 fn move_in(context: &Context, server: &Path, args: &str) -> Result<Outcome> {
-    if let Some(skipped) = skip_without_libraries(context, MOVING_IN) {
+    let args = args.split(' ').chain(["--server"]).map(OsStr::new).chain([server.as_os_str()]);
+    run_alone(context, MOVING_IN, &Vec::from_iter(args))
+}
+
+/// Runs a Python script that starts its own servers.
+fn run_alone(context: &Context, name: &str, args: &[&OsStr]) -> Result<Outcome> {
+    if let Some(skipped) = skip_without_libraries(context, name) {
         return Ok(skipped);
     }
-    say(format_args!("-- {MOVING_IN}"));
-    let mut command = script_command(context, &environment::python(context), MOVING_IN);
-    process::run_counted(command.args(args.split(' ')).arg("--server").arg(server), SCRIPT_LIMIT)
+    say(format_args!("-- {name}"));
+    let mut command = script_command(context, &environment::python(context), name);
+    process::run_counted(command.args(args), SCRIPT_LIMIT)
 }
 
 fn skip_without_libraries(context: &Context, name: &str) -> Option<Outcome> {
@@ -153,7 +169,8 @@ fn run_on(context: &Context, kind: Kind) -> Result<Outcome> {
             Some(why) => outcome.skip(script.name, why),
             None => {
                 say(format_args!("-- {}", script.name));
-                outcome.absorb(run_script(context, &cluster, &script)?);
+                let limit = if kind == Kind::Ageing { AGEING_LIMIT } else { SCRIPT_LIMIT };
+                outcome.absorb(run_script(context, &cluster, &script, limit)?);
             }
         }
     }
@@ -192,6 +209,9 @@ fn scripts(context: &Context, kind: Kind) -> Vec<Script> {
     if kind == Kind::Failing {
         return vec![Script { name: "exactly_once.py", program: python, missing: no_python }];
     }
+    if kind == Kind::Ageing {
+        return vec![Script { name: "ageing.py", program: python, missing: no_python }];
+    }
     if kind == Kind::Secure {
         return vec![
             Script { name: "secure.py", program: python, missing: no_python },
@@ -214,7 +234,12 @@ fn scripts(context: &Context, kind: Kind) -> Vec<Script> {
     ]
 }
 
-fn run_script(context: &Context, cluster: &Cluster, script: &Script) -> Result<Outcome> {
+fn run_script(
+    context: &Context,
+    cluster: &Cluster,
+    script: &Script,
+    limit: Duration,
+) -> Result<Outcome> {
     let words = |ports: &[u16]| ports.iter().map(u16::to_string).collect::<Vec<_>>().join(" ");
     let mut command = script_command(context, &script.program, script.name);
     command
@@ -223,7 +248,7 @@ fn run_script(context: &Context, cluster: &Cluster, script: &Script) -> Result<O
     if let Some(ca) = Some(cluster.dir().join("ca.crt")).filter(|ca| ca.exists()) {
         command.env("CORACLE_CACERT", ca).env("SHOP_PASSWORD", secure::SHOP_PASSWORD);
     }
-    process::run_counted(&mut command, SCRIPT_LIMIT)
+    process::run_counted(&mut command, limit)
 }
 
 fn script_command(context: &Context, program: &Path, name: &str) -> Command {

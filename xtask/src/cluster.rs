@@ -32,6 +32,8 @@ pub(crate) enum Kind {
     Failing,
     /// Three nodes that require TLS, and have a user with limited rights.
     Secure,
+    /// Three nodes with redelivery, which run for an hour.
+    Ageing,
 }
 
 /// How long the nodes may take to elect leaders for every group.
@@ -260,6 +262,9 @@ fn config(kind: Kind, number: usize, dir: &Path, cpus: &[u16], ports: &[Ports]) 
     );
     if kind == Kind::Changing {
         text.push_str("advertise_replicas = true\n");
+    }
+    if kind == Kind::Ageing {
+        text.push_str("redeliver = [\"redelivered*\"]\n");
     }
     let mut listed = 1..=FOUNDER_COUNT;
     if !listed.contains(&number) {

@@ -71,6 +71,7 @@ pub(crate) const SOAK: Plan = Plan(&[&[Lane::Normal(&[
     step("dist", "the Debian package: install, upgrade, remove", &[], dist::check),
     step("clients", "Redis clients against them", TOOLS_AND_PRODUCT, clients::run),
     step("sizes", "libraries with data of production size", TOOLS_AND_PRODUCT, clients::sizes),
+    step("ageing", "an hour without growth", TOOLS_AND_PRODUCT, clients::ageing),
     step("benchmarks", "each benchmark for a moment", TOOLS_AND_PRODUCT, benchmarks::run_each),
     step(
         "counts",
