@@ -517,6 +517,8 @@ coracle_raft::planted_bugs! {
          (docs/internals/scripts.md).";
     TimeNotRevised "time-not-revised"
         "A script keeps its `TIME` although it has read a newer key (docs/internals/scripts.md).";
+    ToldTimeRestamped "told-time-restamped"
+        "A leader's stamp replaces the `TIME` that a commit carries (docs/internals/scripts.md).";
 
     // Listings and flushes.
     GuardIgnoresPrepares "guard-ignores-prepares"

@@ -184,10 +184,12 @@ impl Command {
         })
     }
 
-    /// Gives it another timestamp. A time to live keeps its length.
+    /// Gives it another timestamp. A time to live keeps its length. The conditions and locks of a
+    /// coordinator keep theirs, which is the `TIME` of a script.
     pub(crate) fn restamp(&mut self, at: u64) {
         let Signature { has_commands, first_key, .. } = *self.view().signature();
         let count = if has_commands { self.view().count } else { 0 };
+        let has_told_times = self.op().is_two_phase() && !planted(Bug::ToldTimeRestamped);
         self.edit(|bytes| {
             restamp(bytes, at);
             let mut rest = &mut bytes[HEADER_BYTES..];
@@ -195,7 +197,8 @@ impl Command {
                 let (len, tail) = rest.split_first_chunk_mut().expect("lengths were checked");
                 let arg;
                 (arg, rest) = tail.split_at_mut(u32::from_le_bytes(*len) as usize);
-                if position >= first_key {
+                let is_told = || matches!(op_of(arg), Some(Op::Unchanged | Op::Exists));
+                if position >= first_key && !(has_told_times && is_told()) {
                     restamp(arg, at);
                 }
             }

@@ -303,6 +303,7 @@ fn waiting_scripts_find_planted_bugs() {
         (Bug::UndeclaredKeyUnchecked, waits::a_key_that_was_waited_for_is_a_condition, "stale"),
         (Bug::StaleErrorReported, waits::an_error_counts_only_if_the_keys_still_hold, "stale"),
         (Bug::TimeNotRevised, waits::scripts_on_one_key_are_told_rising_times, "goes back"),
+        (Bug::ToldTimeRestamped, waits::time_rises_within_a_millisecond_too, "goes back"),
     ]);
 }
 

@@ -1,10 +1,10 @@
 //! Scripts that wait for their keys, and the time that they are told.
 
-use coracle_driver::testing::Cluster;
-use coracle_engine::Reply;
+use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::testing::{
     StepLimits, TreeLimits, addr, set_step_limits, set_tree_limits, show,
 };
+use coracle_engine::{FeatureLevel, PROTOCOL_DYNAMIC, Reply};
 
 use crate::cross_shard::{A, A2, B, C, assert_nothing_is_left, call, cluster_of, shard_of, total};
 use crate::passes::{begin, script};
@@ -206,6 +206,27 @@ pub(super) fn scripts_on_one_key_are_told_rising_times() {
         let mut all: Vec<(u32, u64)> = tokens.into_iter().map(told).collect();
         all.sort_unstable();
         assert!(all.is_sorted_by(|a, b| a.1 < b.1), "time goes back: {all:?}");
+    }
+}
+
+/// Each node begins at a random microsecond, so only the told times order these scripts. They were
+/// lost when the leader stamped the entry.
+#[test]
+pub(super) fn time_rises_within_a_millisecond_too() {
+    for body in [format!("TIME;INCR {B}"), format!("TIME;INCR {A};INCR {B}")] {
+        let version = PROTOCOL_DYNAMIC + FeatureLevel::NEWEST.get() - 1;
+        let options = ClusterOptions { version, tick_steps: 200, ..ClusterOptions::default() };
+        let mut cluster = Cluster::new(options);
+        cluster.configuration();
+        cluster.run(6000);
+        let told = |turn: u32| {
+            let token = begin(&mut cluster, 1 + turn % 3, &body, &[]);
+            let Reply::Array(all) = cluster.wait(token) else { panic!("it has failed") };
+            micros(&all[0])
+        };
+        let all: Vec<u64> = (0..40).map(told).collect();
+        assert!(all.is_sorted_by(|a, b| a < b), "time goes back: {all:?}");
+        assert!(all.windows(2).any(|pair| pair[0] / 1000 == pair[1] / 1000), "{all:?}");
     }
 }
 
