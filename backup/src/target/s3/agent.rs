@@ -11,6 +11,8 @@ use rustls::pki_types::pem::PemObject as _;
 use ureq::unversioned::resolver::DefaultResolver;
 
 const CONNECT_LIMIT: Duration = Duration::from_secs(10);
+/// How much of a text from the network is repeated.
+pub(super) const QUOTED_CHARS_MAX: usize = 300;
 
 pub(super) fn new_agent(
     scheme: &str,

@@ -8,8 +8,8 @@ use std::time::SystemTime;
 use coracle_setup::fatal::Fatal;
 use rusty_s3::Credentials;
 
+use super::environment::Environment;
 use super::role::Role;
-use super::settings::Environment;
 
 /// The variables. In lower case they are the settings of a profile.
 const NAMES: [&str; 3] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"];

@@ -5,14 +5,12 @@ use std::time::{Duration, SystemTime};
 use coracle_setup::fatal::Fatal;
 use rusty_s3::Credentials;
 
+use super::agent::QUOTED_CHARS_MAX;
 use super::client::Response;
-use super::settings::is_region;
+use super::environment::is_region;
 
 /// A refusal is put down to the clock from this difference on. S3 allows 15 minutes.
 const SKEW_MAX: Duration = Duration::from_secs(10 * 60);
-
-/// How much of a text from the network is repeated.
-pub(super) const QUOTED_CHARS_MAX: usize = 300;
 
 pub(super) struct Failure {
     pub cause: String,

@@ -3,6 +3,7 @@
 mod agent;
 mod client;
 mod credentials;
+mod environment;
 mod failure;
 mod lease;
 #[cfg(test)]
@@ -20,9 +21,9 @@ use coracle_setup::fatal::Fatal;
 use rusty_s3::actions::ListObjectsV2;
 
 use self::client::{Client, Request};
+pub(super) use self::environment::Environment;
 use self::lease::Holding;
 pub(super) use self::lease::Lease;
-pub(super) use self::settings::Environment;
 use self::settings::Settings;
 
 /// A page lists up to 1,000 objects.

@@ -18,9 +18,8 @@ use reqsign_core::{Context, Error, FileRead, HttpSend, ProvideCredentialDyn, Sta
 use rusty_s3::Credentials;
 use ureq::http;
 
-use super::agent::new_agent;
-use super::failure::QUOTED_CHARS_MAX;
-use super::settings::{Environment, region};
+use super::agent::{QUOTED_CHARS_MAX, new_agent};
+use super::environment::{Environment, region};
 use crate::target::read_at_most;
 
 /// EC2 offers new keys at least so long before the old ones expire.
