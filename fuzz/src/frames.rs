@@ -31,6 +31,7 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
         }
     }
     frames.extend(messages.into_iter().map(|message| Incoming::Messages(vec![message])));
+    frames.push(Incoming::Messages(Vec::new()));
     frames.iter().map(encode).collect()
 }
 
@@ -101,7 +102,10 @@ fn encode(incoming: &Incoming) -> Vec<u8> {
         Incoming::Admission => frame::encode_admission(out),
         Incoming::Handover => frame::encode_handover(out),
         Incoming::Refusal(it) => frame::encode_refusal(it.kind, &it.text, out),
-        Incoming::Messages(it) => frame::encode(it, out).expect("a frame has held them"),
+        // A frame without messages exists only to carry a position of the log.
+        Incoming::Messages(it) => {
+            frame::encode_at(it.is_empty().into(), it, out).expect("a frame has held them");
+        }
     }
     out.parts().iter().map(|part| part.bytes()).collect::<Vec<_>>().concat()
 }
