@@ -33,9 +33,6 @@ pub(crate) enum Known {
 
 /// Whether it is known that the replies to `call` differ like this, in this version of Redis.
 pub(crate) fn known(version: (u32, u32), call: &Call, ours: &Answer, echo: &Echo) -> Option<Known> {
-    if echo.has_order(call) {
-        return None;
-    }
     let [our_tree, redis_tree] = [ours, &echo.answer].map(|it| comparable(version, call, it));
     let choices = echo.choices.as_ref().map(Answer::tree).filter(|it| b"*~%".contains(&it.kind));
     if our_tree.matches(&redis_tree, &|part| is_known_part(version, call, part))
@@ -136,14 +133,16 @@ fn known_whole(version: (u32, u32), call: &Call, ours: &Reply, redis: &Reply) ->
         ("RESTORE", Error(error), Reply::Status("OK")) if error.contains("invalid expire") => {
             return (word(2) == i64::MAX.to_string()).then_some(Known::InContents);
         }
-        // Redis reads a negative cursor as a large one, and an empty one as 0.
+        // Redis reads a negative cursor as a large one, and an empty one as 0. Redis 8.8 also skips
+        // spaces (seed 180972574).
         ("HSCAN" | "SSCAN" | "ZSCAN", Error(error), _) => {
-            error == "ERR invalid cursor" && (word(2).starts_with('-') || word(2).is_empty())
+            error == "ERR invalid cursor" && (word(2).starts_with(['-', ' ']) || word(2).is_empty())
         }
         // Redis writes the count into the value, which a read-only script may not.
         ("PFCOUNT", _, Error(error)) => error.contains("not allowed from read-only scripts"),
         ("XREAD" | "XREADGROUP", Error(a), Error(b)) => {
-            version < (7, 2) && a.starts_with("ERR Unbalanced") && b.starts_with("ERR Unbalanced")
+            let is_worded_otherwise = !((7, 2)..(8, 0)).contains(&version);
+            is_worded_otherwise && [a, b].iter().all(|it| it.starts_with("ERR Unbalanced"))
         }
         // Redis 7.0 lacks these two checks.
         ("XSETID", _, Error(_)) => version < (7, 2) && is_below_a_deleted_id(ours),

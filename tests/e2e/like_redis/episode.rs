@@ -82,6 +82,9 @@ pub(crate) struct Episode<'a> {
     theirs: Wire,
     version: (u32, u32),
     protocol: u64,
+    /// Redis moves fields that get a time to the front. Once none has one, a restored copy keeps
+    /// that order, but its encoding no longer shows it (seed 180972533).
+    may_hide_moved_fields: bool,
     /// The id for `KV.ONCE`, and its last number.
     session: (i64, u64),
     /// The commands that both servers have executed without an error.
@@ -108,6 +111,7 @@ impl<'a> Episode<'a> {
             theirs,
             version,
             protocol,
+            may_hide_moved_fields: false,
             session,
             compared,
         }
@@ -168,6 +172,9 @@ impl<'a> Episode<'a> {
     /// Sends Coracle all steps at once, then Redis one after the other, and compares the replies.
     pub(crate) fn pipeline(&mut self, steps: &[Step]) -> Result<(), End> {
         let calls: Vec<_> = steps.iter().map(Step::calls).collect();
+        let restores = |word: &Vec<u8>| word.windows(9).any(|it| it == b"'RESTORE'");
+        self.may_hide_moved_fields |=
+            self.version >= (7, 4) && calls.iter().flatten().flatten().any(restores);
         // That is a limit, which would stop the pipeline. No error of Redis may.
         let is_limit = |call: &Call| {
             call.has("IDLETIME") && call.iter().any(|it| it.eq_ignore_ascii_case(b"object"))
@@ -242,7 +249,9 @@ impl<'a> Episode<'a> {
         if ours.bytes == theirs.bytes || (id == RowId::Put && is_other_name()) {
             return Ok(());
         }
-        match known(self.version, call, ours, echo) {
+        let has_order =
+            echo.has_order(call) && !(self.may_hide_moved_fields && call.word(0).starts_with('H'));
+        match known(self.version, call, ours, echo).filter(|_| !has_order) {
             Some(Known::InReply) => Ok(()),
             Some(Known::InContents) => Err(End::Parted),
             None => Err(End::Differs(format!(
