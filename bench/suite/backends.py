@@ -1,6 +1,6 @@
 """epoll against io_uring, and what an empty node takes until and after its first write.
 
-With --old, an earlier build takes part. docs/operations/containers.md explains the results.
+With --old, an earlier build takes part. docs/benchmarks.md has the results.
 """
 
 import time

@@ -1,7 +1,7 @@
 """What backups cost clients, how large they are, and the speed and memory of the tools.
 
 Values are random, so they do not compress. `memory` needs 25 GiB of disk.
-docs/operations/backup.md explains the results.
+docs/benchmarks.md has the results.
 """
 
 import json

@@ -1,7 +1,6 @@
 """What open web consoles cost: CPU of idle nodes, and latency of writes and of health checks.
 
 A console is a thread that asks for the overview as the page does. About five minutes.
-docs/operations/console.md has the results.
 """
 
 import statistics

@@ -1,6 +1,6 @@
 """What key events cost writes, and how soon `expired` comes.
 
-With --old, an earlier build takes part. docs/notifications.md explains the results.
+With --old, an earlier build takes part.
 """
 
 import socket

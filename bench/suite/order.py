@@ -2,7 +2,7 @@
 
 Two clusters take turns under loads of about a second. A load has 50 connections to the first node,
 16 commands deep, on 100,000 keys, unless its title says otherwise. `conflicts` are those of each
-batch that committed as a transaction. docs/pipelines.md explains the results.
+batch that committed as a transaction. docs/benchmarks.md has the results.
 """
 
 from collections.abc import Callable

@@ -1,7 +1,7 @@
 """What TLS and key patterns cost, and what a storm of handshakes does to a cluster.
 
 `off` compares this build, without TLS and users, with an earlier one.
-docs/operations/security.md explains the results.
+docs/benchmarks.md has the results.
 """
 
 import signal

@@ -4,7 +4,7 @@ set    SUNIONSTORE of two halves, and SMEMBERS
 zset   ZUNIONSTORE of two halves, ZRANGE, RENAME, and ZREMRANGEBYRANK of half
 list   LRANGE
 
-Each part and size has new servers. docs/benchmarks.md has the method.
+Each part and size has new servers. docs/against-redis.md has the results.
 """
 
 import socket

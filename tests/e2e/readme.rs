@@ -1,4 +1,4 @@
-//! The commands of the README work as printed.
+//! The commands of the README, and of its tutorial, work as printed.
 
 use std::fs;
 use std::io::Write as _;
@@ -9,6 +9,7 @@ use std::process::{Child, Command, Stdio};
 use crate::common::{CORACLE, skip, wait_until};
 
 const README: &str = include_str!("../../README.md");
+const TUTORIAL: &str = include_str!("../../docs/three-machines.md");
 
 /// The code blocks of a page, without their indentation.
 fn blocks(page: &str) -> Vec<String> {
@@ -97,11 +98,11 @@ fn the_translation_has_the_same_commands() {
 
 #[test]
 fn every_listed_command_exists() {
-    let listed =
-        README.lines().filter_map(|line| line.strip_prefix("| `coracle ")?.split_once('`'));
+    let index = include_str!("../../docs/README.md");
+    let listed = index.lines().filter_map(|line| line.strip_prefix("| `coracle ")?.split_once('`'));
     let lines: Vec<_> = listed.map(|(words, _)| format!("coracle {words} --help")).collect();
     let help = succeed(shell(scratch().path(), &lines.join("\n")), "");
-    assert_eq!(help.matches("Usage: coracle ").count(), 12, "{help}");
+    assert_eq!(help.matches("Usage: coracle ").count(), 10, "{help}");
     assert!(help.contains("Usage: coracle load") && help.contains("--verify-acked"), "{help}");
 }
 
@@ -131,7 +132,7 @@ impl Machine {
 /// Whether the default ports of a node with two cores are free. Tests must not talk to a server
 /// that they have not started.
 fn has_free_ports(host: &str) -> bool {
-    let ports = [6379, 7379, 17950, 17951, 27950, 27951];
+    let ports = [6379, 7379, 26379, 17950, 17951, 27950, 27951];
     ports.into_iter().all(|port| TcpListener::bind((host, port)).is_ok())
 }
 
@@ -141,22 +142,28 @@ fn answers(block: &str) -> String {
 }
 
 #[test]
-fn one_node_needs_no_settings() {
+fn a_pinned_node_takes_the_load_and_keeps_its_data() {
     if !has_free_ports("127.0.0.1") {
-        return skip("one_node_needs_no_settings", "a default port is in use on 127.0.0.1");
+        return skip("a_pinned_node_takes_the_load", "a default port is in use on 127.0.0.1");
     }
-    let (dir, steps) = (scratch(), blocks_below("Run one node"));
-    let [start, usage] = &steps[..] else { panic!("{steps:?}") };
-    let (node, log) = Machine::start(dir.path(), &script(start), "the console is at");
-    let log =
-        log.replace(&*dir.path().canonicalize().expect("it exists").to_string_lossy(), "/srv");
-    for line in answers(start).lines() {
-        assert!(log.contains(line.trim_start_matches("… ")), "'{line}' is not in: {log}");
+    let (dir, uses) = (scratch(), script(&blocks_below("Three uses")[0]));
+    let lines = Vec::from_iter(uses.lines().filter_map(|line| line.split(" #").next()));
+    // The soak runs the benches.
+    let [start, load, bench] = lines[..] else { panic!("{lines:?}") };
+    assert_eq!(bench.trim(), "cargo bench");
+    let (node, log) = Machine::start(dir.path(), start, "the console is at");
+    let cpus = rustix::thread::sched_getaffinity(None).expect("the CPUs of this process");
+    if cpus.is_set(0) && cpus.is_set(1) {
+        assert!(log.contains("core=0 cpu=0") && log.contains("core=1 cpu=1"), "{log}");
     }
-    assert_eq!(succeed(shell(dir.path(), &script(usage)), ""), answers(usage));
+    let report = succeed(shell(dir.path(), &format!("{load} --seconds 0.2 --warmup 0")), "");
+    assert!(report.contains("20,000 requests/s"), "{report}");
+    let histogram = fs::read_to_string(dir.path().join("latency.hgrm")).expect("it is written");
+    assert!(histogram.contains("Percentile"), "{histogram}");
+    assert_eq!(succeed(shell(dir.path(), "coracle cli set greeting hello"), ""), "ok\n");
     drop(node);
     fs::remove_file(dir.path().join("log")).expect("remove the log");
-    let _node = Machine::start(dir.path(), &script(start), "ready: ");
+    let _node = Machine::start(dir.path(), start, "ready: ");
     assert_eq!(succeed(shell(dir.path(), "coracle cli get greeting"), ""), "hello\n");
 }
 
@@ -174,8 +181,8 @@ fn three_machines_keep_a_job_queue_through_the_loss_of_one() {
         let count = format!("--core-count {}", cpus.min(2));
         block.replace("10.0.0.", &network).replace("--core-count 2", &count)
     };
-    let steps: Vec<_> = blocks_below("Run three machines").into_iter().map(local).collect();
-    let [password, start, init, produce, consume] = &steps[..] else { panic!("{steps:?}") };
+    let steps: Vec<_> = blocks(TUTORIAL).into_iter().map(local).collect();
+    let [password, start, init, produce, ask, consume] = &steps[..] else { panic!("{steps:?}") };
 
     let dirs = [(); 3].map(|()| scratch());
     let first = dirs[0].path();
@@ -193,11 +200,19 @@ fn three_machines_keep_a_job_queue_through_the_loss_of_one() {
     let init_script = script(init);
     assert_eq!(succeed(shell(first, &init_script), ""), answers(init));
     let exports: Vec<_> = init_script.lines().filter(|line| line.starts_with("export ")).collect();
-    let check = |block: &str| {
-        let script = format!("{}\n{}", exports.join("\n"), script(block));
-        assert_eq!(succeed(shell(first, &script), ""), answers(block));
+    let run = |block: &str| shell(first, &format!("{}\n{}", exports.join("\n"), script(block)));
+    let master = || {
+        let mut found = None;
+        wait_until("the Sentinels name a master", || {
+            let out = String::from_utf8(run(ask).output().expect("run").stdout).expect("text");
+            found = (1..=3).find(|id| out == answers(ask).replace(".1\n", &format!(".{id}\n")));
+            found.is_some()
+        });
+        found.expect("it has waited for one")
     };
-    check(produce);
-    machines.remove(0);
-    check(consume);
+    assert_eq!(succeed(run(produce), ""), answers(produce));
+    let killed = master();
+    machines.remove(killed - 1);
+    wait_until("another node is the master", || master() != killed);
+    assert_eq!(succeed(run(consume), ""), answers(consume));
 }

@@ -53,7 +53,8 @@ fn codes_in_source() -> BTreeMap<String, String> {
 fn every_error_code_is_explained() {
     let page = read(&root().join("docs/errors.md"));
     let mut explained = BTreeSet::new();
-    for row in page.lines().filter_map(|line| line.strip_prefix("| `")) {
+    let (codes, _) = page.split_once("\n## Closed connections").expect("the section after them");
+    for row in codes.lines().filter_map(|line| line.strip_prefix("| `")) {
         assert_eq!(row.split('|').filter(|it| !it.trim().is_empty()).count(), 4, "{row}");
         explained.extend(row.split(['`', ' ']).next());
     }

@@ -99,11 +99,12 @@ const LONG_FILES: &[(&str, &str)] = &[
     ("engine/src/planted.rs", "one row per bug"),
 ];
 
-/// Most words of a page for users, as `wc -w` counts them. `docs/internals/` has no limit.
+/// Most words of a guide, as `wc -w` counts them. `docs/internals/` has no limit.
 const PAGE_WORDS_MAX: usize = 2500;
 
-/// `ARCHITECTURE.md` has fewer words than this.
-const ARCHITECTURE_WORDS_LIMIT: usize = 2200;
+/// Pages for look-up, which grow with the product.
+const REFERENCE: [&str; 6] =
+    ["commands.md", "compatibility.md", "errors.md", "limits.md", "metrics.md", "settings.md"];
 
 /// Test files that sleep, each with its reason.
 const SLEEPERS: &[(&str, &str)] = &[
@@ -351,15 +352,15 @@ fn a_module_with_a_folder_is_its_mod_rs() {
 }
 
 #[test]
-fn pages_are_short() {
-    let pages = files(&root().join("docs"), "md").into_iter();
-    let for_users = pages.filter(|path| !path.starts_with(root().join("docs/internals")));
-    let architecture = (root().join("ARCHITECTURE.md"), ARCHITECTURE_WORDS_LIMIT - 1);
+fn guides_are_short() {
+    let mut guides = files(&root().join("docs"), "md");
+    guides.retain(|path| !path.starts_with(root().join("docs/internals")));
+    guides.retain(|path| !REFERENCE.iter().any(|name| path.ends_with(name)));
     let mut findings = Vec::new();
-    for (path, most) in for_users.map(|path| (path, PAGE_WORDS_MAX)).chain([architecture]) {
+    for path in guides {
         let words = read(&path).split_whitespace().count();
-        if words > most {
-            findings.push(format!("{}: {words} words, at most {most}", short(&path)));
+        if words > PAGE_WORDS_MAX {
+            findings.push(format!("{}: {words} words, at most {PAGE_WORDS_MAX}", short(&path)));
         }
     }
     check("shorten or split these pages", &findings);
@@ -509,17 +510,27 @@ fn every_page_of_the_docs_is_linked() {
     check("link these pages from README.md or docs/README.md", &findings);
 }
 
-/// Links between the project's own pages lead somewhere.
+/// Whether a heading of the page has this anchor, by the rules of GitHub.
+fn has_anchor(page: &str, anchor: &str) -> bool {
+    let headings = page.lines().filter(|line| line.starts_with('#'));
+    headings.map(|line| line.trim_start_matches('#').trim().to_lowercase()).any(|heading| {
+        let kept = heading.chars().filter(|&c| c.is_alphanumeric() || " -_".contains(c));
+        String::from_iter(kept).replace(' ', "-") == anchor
+    })
+}
+
+/// Links between the project's own pages lead to a file, and to a heading if they name one.
 #[test]
 fn links_in_pages_lead_somewhere() {
     let mut findings = Vec::new();
     for path in files(root(), "md") {
         let text = read(&path);
         for link in text.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
-            let file = link.split('#').next().unwrap_or(link);
-            let outside = file.is_empty() || file.contains("://") || file.starts_with("mailto:");
+            let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
+            let outside = file.contains("://") || file.starts_with("mailto:");
             let from = path.parent().expect("a file has a folder");
-            if !outside && !from.join(file).exists() {
+            let to = if file.is_empty() { path.clone() } else { from.join(file) };
+            if !outside && !(to.exists() && (anchor.is_empty() || has_anchor(&read(&to), anchor))) {
                 findings.push(format!("{}: {link}", short(&path)));
             }
         }

@@ -421,7 +421,7 @@ fn the_unit_restarts_only_what_a_restart_may_help() {
     let unit = read("deploy/coracle.service");
     let listed = unit.lines().find_map(|line| line.strip_prefix("RestartPreventExitStatus="));
     let listed: Vec<_> = listed.expect("the setting").split(' ').collect();
-    let page = read("docs/settings.md");
+    let page = read("docs/errors.md");
     let hopeless = page.lines().filter(|line| line.ends_with("| no |"));
     assert_eq!(listed, hopeless.filter_map(|line| words(line).next()).collect::<Vec<_>>());
     let exits =
