@@ -46,12 +46,16 @@ def under_failover(work, count):
     if REFUSAL:
         raise Skip(REFUSAL)
     cluster.settle()
+    # The first master is appointed a moment after all nodes are ready. `call` waits for one.
+    page["call"]("PING")
     host = page["sentinel"].discover_master("mymaster")[0]
+    # The last third starts after the kill, however fast the rest is.
+    last_third = 2 * count // 3
     with ThreadPoolExecutor(WORKERS) as pool:
-        futures = [pool.submit(work, number) for number in range(count)]
+        futures = [pool.submit(work, number) for number in range(last_third)]
         futures[count // 3].result()
         with cluster.machines[machines.HOSTS.index(host)].killed():
-            true(not futures[-1].done(), "work is left")
+            futures += [pool.submit(work, number) for number in range(last_third, count)]
             return [future.result() for future in futures]
 
 
