@@ -28,8 +28,13 @@ impl Group {
 
     /// While a long transaction or sweep makes progress, the commands that wait lose no time.
     /// Returns those of other cores that are half way to their deadline: their senders would give
-    /// up, so they must send them again.
-    pub(crate) fn extend_waits(&mut self, now: u64, timeout_ticks: u64) -> Vec<Task> {
+    /// up, so they must send them again. `extended` gets the origins of this core's.
+    pub(crate) fn extend_waits(
+        &mut self,
+        now: u64,
+        timeout_ticks: u64,
+        extended: &mut Vec<Origin>,
+    ) -> Vec<Task> {
         let is_renewed = self.renewals.0.values().any(|at| now - at <= RENEWED_TICKS);
         let is_finishing = self.store.totals().finishing > 0 && self.blocked.is_empty();
         let is_barred = self.barrier_ticks(now) >= RENEWAL_TICKS;
@@ -42,9 +47,16 @@ impl Group {
             }
             _ => {
                 task.deadline = now + timeout_ticks;
+                extended.push(task.origin);
                 false
             }
         })
+    }
+
+    /// Takes out the requests of an attempt that wait for locks.
+    pub(crate) fn take_held_requests(&mut self, attempt: u64) -> Vec<Task> {
+        self.locks
+            .extract(|it| matches!(it.origin, Origin::Coordinated { id, .. } if id == attempt))
     }
 
     /// Whether this replica leads, and has staged transactions with an outcome.

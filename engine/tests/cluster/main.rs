@@ -47,6 +47,7 @@ mod leader_execution;
 mod leases;
 mod levels;
 mod limits;
+mod lock_waits;
 mod locked_reads;
 mod long_keys;
 mod lost;

@@ -4,13 +4,27 @@
 use coracle_raft::GroupId;
 
 use crate::FeatureLevel;
+use crate::core::Core;
 use crate::core::context::Context;
 use crate::core::coordinator::attempt::{Attempt, Work};
 use crate::core::coordinator::stages::Stage;
 use crate::core::outages::has_leader;
 use crate::group::long_transactions::RENEWAL_TICKS;
 use crate::planted::{Bug, planted};
-use crate::request::not_served;
+use crate::request::{Origin, not_served};
+
+impl Core {
+    /// A request has got new time, because it waits for a long transaction. So do the commands that
+    /// it is for: if its attempt fails, they need theirs for the next one.
+    pub(in crate::core) fn extend_attempt(&mut self, request: Origin) {
+        let Origin::Coordinated { id, .. } = request else { return };
+        self.advance_attempt(id, |attempt, work| {
+            if attempt.stage != Stage::Over {
+                attempt.renew_deadlines(work);
+            }
+        });
+    }
+}
 
 impl Attempt {
     /// Whether a tick has something to do.

@@ -6,6 +6,7 @@ use coracle_raft::GroupId;
 use crate::command::two_phase::Vote;
 use crate::core::maintenance::backups;
 use crate::core::{Core, outages};
+use crate::group::Group;
 use crate::request::{Origin, Task, TaskOutcome, contended, overloaded};
 
 impl Core {
@@ -72,9 +73,23 @@ impl Core {
         match task.origin {
             Origin::Forwarded { .. } => return self.ctx.answer(&task, TaskOutcome::Locked),
             Origin::Batch { id, .. } => self.forwarded_batches.extend(id, task.deadline),
-            _ => {}
+            origin => self.extend_attempt(origin),
         }
         self.retry(task, None);
+    }
+
+    /// Answers the held commands of a group that `take` takes out. They were not executed.
+    pub(in crate::core) fn return_held(
+        &mut self,
+        id: GroupId,
+        take: impl FnOnce(&mut Group) -> Vec<Task>,
+    ) {
+        let ctx = &mut self.ctx;
+        let before = ctx.groups[id].held().1;
+        for task in ctx.groups.change(id, take) {
+            ctx.out.reply(task.origin, TaskOutcome::Locked);
+        }
+        ctx.tally.held_bytes -= before - ctx.groups[id].held().1;
     }
 
     /// Ends the guards of a group whose cores are silent, and the long waits at its barrier.
@@ -92,12 +107,10 @@ impl Core {
     /// Times out held commands, and resolves in-doubt transactions.
     pub(in crate::core) fn tick_locks(&mut self, id: GroupId) {
         if self.ctx.groups[id].recheck_held() {
-            let ctx = &mut self.ctx;
-            let (before, time) = (ctx.groups[id].held().1, ctx.config.forward_timeout_ticks.into());
-            for task in ctx.groups.change(id, |group| group.extend_waits(ctx.ticks, time)) {
-                ctx.out.reply(task.origin, TaskOutcome::Locked);
-            }
-            ctx.tally.held_bytes -= before - ctx.groups[id].held().1;
+            let (now, time) = (self.ctx.ticks, self.ctx.config.forward_timeout_ticks.into());
+            let mut extended = Vec::new();
+            self.return_held(id, |group| group.extend_waits(now, time, &mut extended));
+            extended.into_iter().for_each(|origin| self.extend_attempt(origin));
             outages::end_lock_waits(&mut self.ctx, id);
             self.ctx.groups.mark(id);
         }

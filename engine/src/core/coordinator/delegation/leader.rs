@@ -21,8 +21,8 @@ use crate::request::{Origin, Task, TaskOutcome};
 use crate::sorted::SortedSet;
 use crate::{FeatureLevel, Reply};
 
-/// Ticks for which commands wait in a queue here. Behind a long script their deadlines would end,
-/// which their own coordinator can renew.
+/// Ticks for which commands wait here, in a queue or for locks. Behind a long script their
+/// deadlines would end, which their own coordinator can renew.
 const PATIENCE_TICKS: u64 = 20;
 
 impl Core {
@@ -103,13 +103,28 @@ impl Core {
 
     /// Returns the commands that have waited for too long.
     pub(in crate::core::coordinator) fn tick_delegations(&mut self) {
-        let coordinator = &mut self.coordinator;
+        let (coordinator, mut overdue) = (&mut self.coordinator, SortedSet::new());
         for (&id, open) in &coordinator.shared.delegations.open {
             if open.arrived_at + PATIENCE_TICKS < self.ctx.ticks {
                 coordinator.queues.dismiss_delegation(open.queue, id);
+                overdue.insert(id);
             }
         }
         self.return_evicted();
+        if overdue.is_empty() {
+            return;
+        }
+        // An attempt whose request is refused dismisses its guests. A sibling has no deadline.
+        let late = |attempt: &Attempt| {
+            let is_late = attempt.delegations().iter().any(|id| overdue.contains(id));
+            let group = attempt.delegated_shard().filter(|&it| self.ctx.groups.contains(it))?;
+            is_late.then_some((attempt.id, group))
+        };
+        let late: SortedSet<_> =
+            self.coordinator.attempts.values().filter_map(|it| late(it)).collect();
+        for &(attempt, group) in late.iter() {
+            self.return_held(group, |group| group.take_held_requests(attempt));
+        }
     }
 }
 

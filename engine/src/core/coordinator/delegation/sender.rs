@@ -143,6 +143,8 @@ impl Attempt {
             let note =
                 note.map(|it| if it == Note::StaysHome { stays(is_for_sibling) } else { it });
             note.inspect(|&note| work.shared.notes.add(&first.task.command, note, work.ctx));
+            // The next batch may have no room for them, and may wait for long.
+            self.batch.iter_mut().for_each(|command| command.is_begun = false);
             self.made_progress(work);
             return self.give_back(false, work);
         }
