@@ -153,6 +153,8 @@ struct Receiver {
     cores: usize,
     /// It has acknowledged the items before this one, in this or an earlier start.
     acked: u64,
+    /// Its answers count from this item on.
+    first_counted: u64,
     /// It gets each new item, and is waited for. Otherwise it lags.
     is_current: bool,
     is_slow: bool,
@@ -161,6 +163,16 @@ struct Receiver {
     /// Counts the times that items were sent again. Many probes may wait at a paused core, and only
     /// one of their answers must have that effect.
     round: u64,
+}
+
+impl Receiver {
+    /// When a node changes its version, another of its cores may have answered the items before
+    /// `end` for the same cores.
+    const fn set_cores(&mut self, cores: usize, end: u64) {
+        if self.cores != cores {
+            (self.cores, self.first_counted) = (cores, end);
+        }
+    }
 }
 
 #[derive(Default)]
@@ -226,7 +238,7 @@ impl<W> Broadcast<W> {
     /// Sets the nodes of the cluster, and those among them whose cores each need their own stream.
     /// New receivers lag until they answer a probe.
     pub(crate) fn follow(&mut self, map: &ClusterMap, meshed: &BTreeSet<NodeId>) {
-        let me = self.me;
+        let (me, end) = (self.me, self.end());
         self.peers.retain(|core, _| core.node == me.node || map.has_core(*core));
         map.cores_of(me.node).for_each(|sibling| _ = self.peers.entry(sibling).or_default());
         for core in map.cores().filter(|core| core.node != me.node) {
@@ -235,9 +247,9 @@ impl<W> Broadcast<W> {
             peer.is_relayed_here = relay_for(map, core, me.node) == me;
             peer.is_source = is_meshed || peer.is_relayed_here;
             if is_meshed {
-                peer.receiver.cores = 1;
+                peer.receiver.set_cores(1, end);
             } else if relay_for(map, me, core.node) == core {
-                peer.receiver.cores = map.core_count_of(core.node).into();
+                peer.receiver.set_cores(map.core_count_of(core.node).into(), end);
             } else if peer.is_source {
                 peer.receiver = Receiver::default();
             } else {
@@ -346,7 +358,7 @@ impl<W> Broadcast<W> {
     }
 
     /// The waiter of the oldest finished item, and the answers that are not empty. Those of cores
-    /// that lagged, or whose link broke, are missing.
+    /// that lagged, whose link broke, or whose node has changed its version, are missing.
     pub(crate) fn take_finished(&mut self) -> Option<(W, Vec<Vec<u8>>)> {
         self.finished.pop_front()
     }
@@ -394,8 +406,9 @@ impl<W> Broadcast<W> {
     fn handle_ack(&mut self, from: CoreAddr, next: u64, answers: &[(u64, &[u8])]) {
         let end = self.end();
         let Some(Peer { receiver, .. }) = self.peers.get_mut(&from) else { return };
+        let counted = receiver.acked.max(receiver.first_counted).max(self.first_open)..end;
         for &(position, answer) in answers {
-            if (receiver.acked.max(self.first_open)..end).contains(&position) {
+            if counted.contains(&position) {
                 self.window[(position - self.first) as usize].answers.push(answer.to_vec());
             }
         }

@@ -491,6 +491,26 @@ fn the_first_message_after_an_unnoticed_restart_waits_for_one_probe() {
     assert_eq!(world.losses, 0);
 }
 
+/// Seed 2084080030: a node answers a query, and comes back with another version while that is open.
+/// Its cores then get the stream in another way, and used to be counted again.
+#[test]
+fn a_core_answers_once_although_its_node_changes_its_version() {
+    let mut world = World::of(&[2, 2], None);
+    world.cores[1].is_paused = true;
+    let query = world.send(0, Kind::Query);
+    world.settle();
+    world.old.insert(world.addresses[2].node);
+    world.restart(2);
+    // Cores that are still starting would skip it.
+    for _ in 0..LIMITS.start_ticks {
+        (2..4).for_each(|at| world.tick(at));
+    }
+    (2..4).for_each(|at| _ = world.cores[at].broadcast.take_sends().count());
+    world.run(2 * PROBE_TICKS);
+    world.heal();
+    assert_eq!(world.items[query].answers, Some(vec![0, 1, 2, 3]));
+}
+
 #[test]
 fn a_removed_core_is_not_waited_for() {
     let mut world = World::new();
