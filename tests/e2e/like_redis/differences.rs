@@ -116,6 +116,10 @@ fn known_whole(version: (u32, u32), call: &Call, ours: &Reply, redis: &Reply) ->
         ("HSETEX", Error(a), Error(b)) if a.contains("not supported") && a.starts_with(&**b) => {
             return Some(Known::InContents);
         }
+        // A limit is refused when it is queued (seed 2084079310).
+        ("HSETEX", Error(a), _) if a.contains("not supported") && text(redis) == "QUEUED" => {
+            return Some(Known::InContents);
+        }
         // Redis is sent a `DELEX`, and Coracle has the errors of Valkey.
         ("DELIFEQ", Error(a), Error(b)) => {
             (a.starts_with("WRONGTYPE") && b.contains("should be of string type"))
