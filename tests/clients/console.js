@@ -325,6 +325,8 @@ const OPEN_CASES = {
   async 'a node is added'({ page, type, printed, ports }) {
     type('add spare');
     await see(page, '#advice code', 'coracle ctl node add 4 --wait');
+    // Events are sampled, and two changes between samples would become one.
+    await see(page, '#events', 'node 4 joined as spare');
     await runCopied((await texts(page, '#advice code'))[0]);
     await see(page, '#nodes tr:last-child', /active.* of 9/);
     await see(page, '#events', 'node 4 is now active, 9 shards to move');
