@@ -96,11 +96,13 @@ fn connections_come_and_go() {
     }
 }
 
+/// Random bytes are slow to make, so the long reads outlast many time slices. Those of `/dev/zero`
+/// can end before this thread runs again.
 fn the_ring_is_dropped_during_reads() {
-    let zeros = Arc::new(File::open("/dev/zero").expect("open"));
-    for _ in 0..20 {
+    let random = Arc::new(File::open("/dev/urandom").expect("open"));
+    for _ in 0..5 {
         let mut ring = ring();
-        let file = ring.add_file(Arc::clone(&zeros));
+        let file = ring.add_file(Arc::clone(&random));
         // The short read is taken last, so the long ones have begun when it ends.
         for buf in [16 << 20, 16 << 20, 16 << 20, 4096].map(AlignedBuf::zeroed) {
             let len = buf.len();
@@ -108,6 +110,6 @@ fn the_ring_is_dropped_during_reads() {
         }
         wait_for(1, &mut ring);
         drop(ring);
-        assert_eq!(Arc::strong_count(&zeros), 1, "a thread still has its job");
+        assert_eq!(Arc::strong_count(&random), 1, "a thread still has its job");
     }
 }
