@@ -133,7 +133,10 @@ impl World {
 
     /// The delay until others notice that a process is gone.
     fn silence(&mut self, power: bool) -> Micros {
-        if power { self.rng.between(100 * MS, 10 * SECOND) } else { self.rng.between(50, 5 * MS) }
+        let (shortest, longest) = if power { (100 * MS, 10 * SECOND) } else { (50, 5 * MS) };
+        let delay = self.rng.between(shortest, longest);
+        self.crashes_noticed_at = self.crashes_noticed_at.max(self.now + delay);
+        delay
     }
 
     /// Starts a node after a while, if nothing else happens to it before.

@@ -64,6 +64,8 @@ pub(crate) struct World {
     pub(crate) key_events: Record,
     /// What every operation of every disk takes at least.
     pub(crate) least_disk_latency: Micros,
+    /// By then, all peers have noticed the crashes so far.
+    pub(crate) crashes_noticed_at: Micros,
     pub(crate) operators: Operators,
     pub(crate) history: Vec<Op>,
     /// Commands on all keys, that are not in the history yet.
@@ -150,6 +152,7 @@ impl World {
             listeners: BTreeMap::new(),
             key_events: Record::default(),
             least_disk_latency: 0,
+            crashes_noticed_at: 0,
             history: Vec::new(),
             keyspace_ops: Vec::new(),
             phantom_key: None,

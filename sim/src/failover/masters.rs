@@ -21,10 +21,15 @@ const PATIENCE: Micros = 30 * SECOND;
 
 impl World {
     pub(crate) fn expect_stable_masters(&mut self) -> Step {
-        let configuration = Arc::clone(self.invariants.configuration());
-        if !self.plan.has_redelivery || configuration.level < FeatureLevel::V7 {
+        if !self.plan.has_redelivery || self.invariants.configuration().level < FeatureLevel::V7 {
             return Ok(());
         }
+        // Links end for seconds after a power loss, and each of them would be a second fault.
+        if self.crashes_noticed_at > self.now {
+            self.run_until(self.crashes_noticed_at)?;
+            self.settle()?;
+        }
+        let configuration = Arc::clone(self.invariants.configuration());
         let listed = configuration.nodes.keys();
         let all: Vec<_> = listed.map(|&id| index_of(NodeId::new(id))).collect();
         let before = self.agreed_masters(&all, &[])?;
