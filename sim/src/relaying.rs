@@ -65,6 +65,9 @@ impl World {
     pub(crate) fn inbound_ended(&mut self, host: usize, link: usize, epoch: u64) {
         let (from, me) = (self.net.links[link].from, self.hosts[host].addr);
         self.net.receiver_knows(link, epoch);
+        if self.net.links[link].epoch != epoch && self.net.can_answer(link) {
+            self.note_late_link_end(from);
+        }
         self.tell_loss(host, from);
         self.update_trailer(host, true);
         let mut behind = self.reached_by(self.host_at(from), host);
