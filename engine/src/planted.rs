@@ -682,4 +682,21 @@ coracle_raft::planted_bugs! {
     DeliveryTimesBecomeZero "delivery-times-become-0"
         "While expiry is held, XCLAIM cuts the time of a delivery down to the shard's \
          (docs/internals/following.md).";
+
+    // Waits, and commands on the whole keyspace.
+    HoldStopsSweep "hold-stops-sweep"
+        "The hold of a guard stops the sweep that its own command waits for \
+         (docs/internals/waits.md).";
+    FetchWaitsForLockedSweep "fetch-waits-for-locked-sweep"
+        "A fetch that holds locks waits for the due fields of a hash whose lock waits for those \
+         (docs/internals/waits.md).";
+    SizeUnguarded "size-unguarded"
+        "DBSIZE adds the counts that shards had at different moments (docs/internals/guards.md).";
+    RandomKeyUnguarded "random-key-unguarded"
+        "RANDOMKEY finds no key because it has moved between shards (docs/internals/guards.md).";
+    ListingShowsDueHash "listing-shows-due-hash"
+        "A listing returns a hash whose last field has expired (docs/internals/field-expiry.md).";
+    ConditionIgnoresEndedHash "condition-ignores-ended-hash"
+        "A transaction brings back a hash that a listing has missed since its last field expired \
+         (docs/internals/field-expiry.md).";
 }

@@ -421,9 +421,13 @@ impl<'a> Keys<'a> {
         }
         let (result, is_changed, is_emptied) = match self.items_mut() {
             ItemsMut::Bucket(bucket) => {
-                bucket.edit_in((view.slot_of(key), key), (kind, version), |item, garbage| {
-                    item.edit(version, garbage, None, edit)
-                })
+                let edit =
+                    |item: &mut Item, garbage: &mut _| item.edit(version, garbage, None, edit);
+                let edited = bucket.edit_in((view.slot_of(key), key), (kind, version), edit);
+                if view.op.is_sweep() && matches!(edited, Ok((_, true, true))) {
+                    bucket.note_last_field_expired();
+                }
+                edited
             }
             ItemsMut::Copies(copies) => copies.edit(key, kind, edit),
         }?;

@@ -79,11 +79,14 @@ pub(crate) fn read(
 
 /// Whether an item can be shown: `Err` if it is past its time now and not by the log clock.
 fn shown(item: &Item, store: &Store, now: LogClock) -> Result<bool, ReadBlocked> {
-    let is_expired = item.is_expired(store.clock());
-    if !(is_expired || item.is_expired(now)) {
-        return Ok(true);
+    let has_ended = |clock| match planted(Bug::ListingShowsDueHash) {
+        true => item.is_expired(clock),
+        false => item.has_ended(clock),
+    };
+    match has_ended(store.clock()) {
+        false if has_ended(now) => Err(ReadBlocked::ClockBehind),
+        is_gone => Ok(!is_gone),
     }
-    if is_expired { Ok(false) } else { Err(ReadBlocked::ClockBehind) }
 }
 
 /// The key of an item as clients know it.

@@ -68,8 +68,13 @@ impl Group {
         }
         let is_first = task.fields_due_at == 0 || planted(Bug::ReadTakesNewTime);
         let due_at = if is_first { now.wall() } else { task.fields_due_at.min(now.wall()) };
-        let is_own = |key| self.store.lock(key).is_some_and(|it| Some(it.txn_id) == view.txn_id());
-        let due = view.keys().filter(|key| self.has_due_fields(key, due_at) && !is_own(key));
+        // No sweep passes a lock. One that may wait for the locks of this fetch is a conflict.
+        let passes = |key| {
+            self.store.lock(key).zip(view.txn_id()).is_some_and(|(lock, own)| {
+                lock.txn_id == own || (lock.may_wait && !planted(Bug::FetchWaitsForLockedSweep))
+            })
+        };
+        let due = view.keys().filter(|key| self.has_due_fields(key, due_at) && !passes(key));
         let due = Vec::from_iter(due);
         if self.leads() && self.knows_locks() {
             task.fields_due_at = due_at;
@@ -123,6 +128,7 @@ impl Group {
         let is_free = |key: &&[u8]| {
             (self.holder(key).is_none() || planted(Bug::SweepIgnoresLock))
                 && !self.latches.has(key)
+                && !self.guards.hold_up_key(key)
                 && !self.sweeps.pending.contains_key(*key)
         };
         for key in bucket.hashes_due(now).filter(is_free) {
@@ -195,7 +201,7 @@ impl Group {
     ) -> Option<LogPosition> {
         let command = sweep_of(time_ms, count, hashes.iter().map(|it| &*it.0))?;
         if self.backups.is_paused()
-            || self.guards.hold_up_write(&command)
+            || (planted(Bug::HoldStopsSweep) && self.guards.hold_up_write(&command))
             || (!passes_latches && self.latches.hold_up(&command.view()))
         {
             return None;

@@ -66,6 +66,11 @@ impl Guards {
         self.barrier.as_ref().is_some_and(|it| it.stops(&write.view()))
     }
 
+    /// Whether a hold stops the plain writes on a key.
+    pub(super) fn hold_up_key(&self, key: &[u8]) -> bool {
+        self.barrier.as_ref().is_some_and(|it| cover(it.filters(), key))
+    }
+
     /// Whether other shards may be flushed and this one not, or the reverse.
     #[inline]
     pub(super) fn is_flushing(&self) -> bool {

@@ -136,7 +136,7 @@ fn stops(bucket: &Bucket, key: &[u8], lock: Lock, up_to: LogIndex, now: LogClock
 /// Whether a locked key is past its time. No read can come before the transaction then: that may
 /// have seen the key alive or missing, and the store does not know which.
 fn is_expired(bucket: &Bucket, key: &[u8], now: LogClock) -> bool {
-    bucket.peek(key).is_some_and(|item| item.is_expired(now))
+    bucket.peek(key).is_some_and(|item| item.has_ended(now))
 }
 
 /// A client that follows a stream waits for every outcome. Hurrying for it would cost each

@@ -312,7 +312,16 @@ impl Group {
         let (key, wanted) = (condition.key(), condition.number(1));
         let Some(index) = self.store.index_of_slot(condition.slot) else { return false };
         let (bucket, lock) = (&self.store.buckets()[index], self.newest_lock(key));
-        if lock.is_some_and(|lock| Some(lock.txn_id) != own) {
+        // A listing may have missed such a hash, although no sweep has changed its version.
+        let is_own = lock.is_some_and(|lock| Some(lock.txn_id) == own);
+        if self.store.totals().timed_hashes > 0
+            && !is_own
+            && bucket.get_in(condition.slot, key, now).is_some_and(|it| it.has_ended(now))
+            && !planted(Bug::ConditionIgnoresEndedHash)
+        {
+            return false;
+        }
+        if lock.is_some() && !is_own {
             let preview = self.preview(key, bucket, now, &BTreeSet::new());
             return !self.blocked.holds(index) && preview.is_some_and(|it| it.version() == wanted);
         }

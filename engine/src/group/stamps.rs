@@ -258,7 +258,7 @@ impl Group {
         let is_unsure = now.ahead.is_some_and(|ahead| ahead & UNSURE != 0);
         let is_off = is_unsure || error > WALL_ERROR_MS || (mending.is_due && is_writing);
         // Keys that are dead by now are removed first: they would live again.
-        if !is_off || (now.wall() > wall && self.time.is_behind_expiry()) {
+        if !is_off || (now.wall() > wall && self.is_behind_expiry()) {
             return;
         }
         let ahead = wall.cast_signed().saturating_sub_unsigned(now.log) & !UNSURE;

@@ -95,6 +95,13 @@ impl Item {
         clock.is_past(self.expires_at)
     }
 
+    /// Whether it is expired, or a hash all of whose fields are due.
+    #[inline]
+    pub(crate) fn has_ended(&self, clock: LogClock) -> bool {
+        self.is_expired(clock)
+            || self.value().collection().is_some_and(|it| it.are_all_fields_due(clock.wall()))
+    }
+
     /// See [`Collection::first_field_time`].
     #[inline]
     pub(crate) fn first_field_time(&self) -> u64 {

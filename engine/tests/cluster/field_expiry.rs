@@ -257,6 +257,62 @@ fn a_hash_whose_fields_all_expire_takes_one_entry() {
     });
 }
 
+/// Gives the bucket of `A` hashes that expire in a minute, and take many sweeps in the background.
+fn keep_sweeps_busy(cluster: &mut Cluster) {
+    let lines = (0..5000).map(|n| format!("HSETEX {{{A}}}{n} EX 60 FIELDS 2 a 1 b 2"));
+    let all = multi(cluster, &[], &Vec::from_iter(lines));
+    run(cluster, 1, all);
+}
+
+#[test]
+pub(super) fn no_listing_has_a_hash_whose_last_field_has_expired() {
+    let mut cluster = cluster_of(3, 1);
+    let listings = [
+        ("KEYS *", "[$stays]"),
+        ("SCAN 0 COUNT 9999", "[$0 [$stays]]"),
+        ("SCAN 0 COUNT 9999 TYPE hash", "[$0 [$stays]]"),
+        ("RANDOMKEY", "$stays"),
+    ];
+    for ((line, want), is_script) in listings.into_iter().flat_map(|it| [(it, false), (it, true)]) {
+        keep_sweeps_busy(&mut cluster);
+        call(&mut cluster, 1, "HSETEX stays EX 60 FIELDS 1 a 1");
+        call(&mut cluster, 1, "HSET stays b 2");
+        cluster.advance_wall(60_001);
+        let (listing, want) = match is_script {
+            true => (eval(&cluster, line, &[], true), format!("[{want}]")),
+            false => (command(&cluster, line), want.to_owned()),
+        };
+        assert_eq!(run(&mut cluster, 1, listing), want, "{line} lists an expired hash");
+        call(&mut cluster, 1, "FLUSHALL");
+    }
+}
+
+/// The script reads the field before its time, and commits after a listing has missed the hash.
+#[test]
+pub(super) fn a_hash_that_a_listing_has_missed_does_not_come_back() {
+    let mut missed = 0;
+    for delay in (0..12).step_by(2) {
+        let mut cluster = locked_reads::cluster();
+        call(&mut cluster, 1, &format!("DEL {A}"));
+        keep_sweeps_busy(&mut cluster);
+        call(&mut cluster, 1, &format!("HSETEX {A} EX 60 FIELDS 1 old 5"));
+        let script = eval(&cluster, &format!("HPERSIST {A} FIELDS 1 old;INCR {B}"), &[A, B], false);
+        let script = submit(&mut cluster, 4, script);
+        cluster.run(delay);
+        cluster.pause(4, true);
+        cluster.advance_wall(60_001);
+        let listing = command(&cluster, &format!("SCAN 0 COUNT 9999 MATCH {A}"));
+        let listing = submit(&mut cluster, 1, listing);
+        cluster.run_until(100, |it| it.answer(listing).is_some());
+        let is_missed = cluster.answer(listing).is_some_and(|it| show(it) == "[$0 []]");
+        cluster.pause(4, false);
+        let reply = show(&cluster.wait(script));
+        assert!(!is_missed || reply == "[[:-2] :1]", "it comes back after {delay}: {reply}");
+        missed += u32::from(is_missed);
+    }
+    assert!(missed > 1, "{missed}");
+}
+
 #[test]
 fn the_newer_commands_wait_for_feature_level_7() {
     let mut cluster = cluster_at(FeatureLevel::V6, 3, 1);

@@ -14,7 +14,7 @@ use crate::cross_shard::{
 use crate::passes::begin;
 
 /// A client that sends its next write as soon as it has the reply to the last.
-struct Writer {
+pub(super) struct Writer {
     node: u32,
     line: fn(usize) -> String,
     sent: usize,
@@ -22,7 +22,7 @@ struct Writer {
 }
 
 impl Writer {
-    const fn new(node: u32, line: fn(usize) -> String) -> Self {
+    pub(super) const fn new(node: u32, line: fn(usize) -> String) -> Self {
         Self { node, line, sent: 0, token: None }
     }
 
@@ -40,19 +40,19 @@ impl Writer {
     }
 }
 
-fn send(cluster: &mut Cluster, node: u32, line: &str) -> Token {
+pub(super) fn send(cluster: &mut Cluster, node: u32, line: &str) -> Token {
     let command = command(cluster, line);
     submit(cluster, node, command)
 }
 
-fn run_beside(cluster: &mut Cluster, writers: &mut [Writer], steps: u64) {
+pub(super) fn run_beside(cluster: &mut Cluster, writers: &mut [Writer], steps: u64) {
     for _ in 0..steps {
         writers.iter_mut().for_each(|writer| writer.step(cluster));
         cluster.step();
     }
 }
 
-fn wait_beside(cluster: &mut Cluster, writers: &mut [Writer], token: Token) -> Reply {
+pub(super) fn wait_beside(cluster: &mut Cluster, writers: &mut [Writer], token: Token) -> Reply {
     for _ in 0..5000 {
         if cluster.answer(token).is_some() {
             return cluster.wait(token);
@@ -261,4 +261,50 @@ fn scripts_list_one_moment_beside_clients_that_create_keys() {
             }
         }
     }
+}
+
+/// Each reply to `line`, while the only key is renamed from shard to shard.
+fn replies_beside_renames(line: &str) -> BTreeSet<String> {
+    let mut cluster = cluster_of(3, 8);
+    call(&mut cluster, 1, "SET r0 v");
+    let mut writers = [Writer::new(1, |n| format!("RENAME r{n} r{}", n + 1))];
+    let reply = |round: u32| {
+        run_beside(&mut cluster, &mut writers, (round % 13).into());
+        let token = send(&mut cluster, 2, line);
+        // Node 3 answers for its shards after the key has moved on.
+        cluster.pause(3, round.is_multiple_of(2));
+        run_beside(&mut cluster, &mut writers, 30);
+        cluster.pause(3, false);
+        show(&wait_beside(&mut cluster, &mut writers, token))
+    };
+    (0..60).map(reply).collect()
+}
+
+#[test]
+pub(super) fn dbsize_counts_the_keys_of_one_moment() {
+    assert_eq!(Vec::from_iter(replies_beside_renames("DBSIZE")), [":1"], "torn");
+}
+
+#[test]
+pub(super) fn randomkey_finds_a_key_that_moves_between_shards() {
+    let names = replies_beside_renames("RANDOMKEY");
+    assert!(names.iter().all(|name| name.starts_with("$r")), "torn: {names:?}");
+}
+
+/// Each `MSET` adds three keys, and none of the writers ever rests.
+#[test]
+fn dbsize_gets_through_beside_writers_and_changes_of_leaders() {
+    let (mut cluster, [_, msets]) = (cluster_of(3, 9), creators());
+    let (mut writers, mut last) = ([msets], 0);
+    for round in 0..24 {
+        let token = send(&mut cluster, 1 + round % 3, "DBSIZE");
+        run_beside(&mut cluster, &mut writers, round.into());
+        if round % 2 == 1 {
+            move_leader(&mut cluster, round / 2 % 4);
+        }
+        let reply = wait_beside(&mut cluster, &mut writers, token);
+        let Reply::Integer(size) = reply else { panic!("{reply:?}") };
+        assert!(size % 3 == 0 && size >= std::mem::replace(&mut last, size), "torn: {size}");
+    }
+    assert!(last > 24, "the writer starves: {last}");
 }

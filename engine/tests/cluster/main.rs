@@ -98,6 +98,7 @@ mod users;
 mod values;
 mod views;
 mod wait;
+mod wait_order;
 mod watches;
 
 use coracle_engine::LogWriter;

@@ -86,6 +86,12 @@ fn expiring_fields_find_planted_bugs() {
             commands_get_through_while_a_field_expires_at_every_moment,
             "starves",
         ),
+        (Bug::ListingShowsDueHash, no_listing_has_a_hash_whose_last_field_has_expired, "lists"),
+        (
+            Bug::ConditionIgnoresEndedHash,
+            a_hash_that_a_listing_has_missed_does_not_come_back,
+            "comes back",
+        ),
         (Bug::HsetKeepsTime, time, "after HSET"),
         (Bug::IncrementDropsTime, time, "after HINCRBYFLOAT"),
     ]);
@@ -124,6 +130,21 @@ fn guards_find_planted_bugs() {
         (Bug::GuardMissesRemoval, keys_shows_one_moment, "torn"),
         (Bug::ReadIndexPassesFlush, no_follower_shows_half_a_flush, "torn"),
         (Bug::CutSplitsFlush, no_backup_has_half_a_flush, "torn"),
+        (Bug::SizeUnguarded, dbsize_counts_the_keys_of_one_moment, "torn"),
+        (Bug::RandomKeyUnguarded, randomkey_finds_a_key_that_moves_between_shards, "torn"),
+    ]);
+}
+
+#[test]
+fn circles_of_waits_are_found() {
+    use crate::wait_order::*;
+    check(&[
+        (Bug::HoldStopsSweep, a_hold_lets_the_sweeps_pass_that_its_command_waits_for, "hangs"),
+        (
+            Bug::FetchWaitsForLockedSweep,
+            scripts_that_lock_expiring_hashes_crosswise_do_not_wait_for_each_other,
+            "hangs",
+        ),
     ]);
 }
 

@@ -341,9 +341,10 @@ impl Guard {
                 self.accept_changes();
                 Ok(Finding::Reached)
             }
-            (Step::Check, is_done) if !is_done || self.has_changed => {
+            (Step::Check, is_done) => {
+                let passes = is_done && !self.has_changed;
                 self.accept_changes();
-                Ok(Finding::Changed)
+                Ok(if passes { Finding::Reached } else { Finding::Changed })
             }
             _ => Ok(Finding::Reached),
         }

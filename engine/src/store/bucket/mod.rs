@@ -186,6 +186,11 @@ impl Bucket {
         }
     }
 
+    /// Records that the last key was removed because its last field has expired.
+    pub(crate) fn note_last_field_expired(&mut self) {
+        self.changes.mark_expired();
+    }
+
     /// Whether a key belongs to this bucket.
     pub(crate) fn takes(&self, key: &[u8]) -> bool {
         self.place(SlotId::of_key(key), key).is_some()

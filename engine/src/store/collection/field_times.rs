@@ -15,6 +15,8 @@ use crate::store::collection::rows::Collection;
 const PREFIX: [u8; 8] = [0xFF; 8];
 const BY_FIELD: u8 = 0;
 const BY_TIME: u8 = 1;
+/// Its value, and the two of its time.
+const ROWS_PER_TIMED_FIELD: usize = 3;
 
 /// A row that is being put together.
 pub(crate) type TimeRow = SmallVec<[u8; 128]>;
@@ -78,6 +80,15 @@ impl Collection {
     pub(crate) fn due_fields(&self, now_ms: u64) -> Range<usize> {
         let rank = |at_ms| self.rank_of(&by_time(at_ms, &[]));
         if self.has_field_times() { rank(0)..rank(now_ms.saturating_add(1)) } else { 0..0 }
+    }
+
+    /// Whether it is a hash that has no field without a time, nor with one after `now_ms`.
+    #[inline]
+    pub(crate) fn are_all_fields_due(&self, now_ms: u64) -> bool {
+        let last_time = || split_by_time(self.row(self.len() - 1)).map(|(at_ms, _)| at_ms);
+        self.has_field_times()
+            && last_time().is_some_and(|at_ms| at_ms <= now_ms)
+            && self.len() == ROWS_PER_TIMED_FIELD * self.rank_of_times()
     }
 
     #[inline(never)]

@@ -38,6 +38,8 @@ const CAPACITY_MAX: usize = 1 << 28;
 #[derive(Debug, Default)]
 pub(super) struct Gathering {
     pub(super) pattern: Option<Vec<u8>>,
+    /// For a `RANDOMKEY` that has drawn no key: chooses among the first ones that the walk finds.
+    pub(super) dice: Option<u64>,
     pub(super) keys: Vec<Reply>,
     pub(super) bytes: usize,
     pub(super) seen: u64,
@@ -96,6 +98,13 @@ impl Gathering {
         memory.free_bytes = memory.free_bytes.saturating_sub(bytes + EACH_BYTES * count);
         (self.bytes, self.seen) = (self.bytes + bytes, self.seen + part.seen);
         self.keys.extend(part.keys);
+    }
+
+    /// The reply of `KEYS` or `RANDOMKEY`.
+    pub(super) fn take_reply(&mut self) -> Reply {
+        let mut keys = std::mem::take(&mut self.keys);
+        let Some(dice) = self.dice else { return Reply::Array(keys) };
+        dice.checked_rem(keys.len() as u64).map_or(Reply::Null, |at| keys.swap_remove(at as usize))
     }
 
     /// Applies some corrections. Returns whether none is left.

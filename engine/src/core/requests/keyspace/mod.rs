@@ -6,7 +6,7 @@
 //! leads, because a cluster client asks every endpoint and puts the answers together; a flush
 //! always means all. `WAIT` asks groups in the same way, see [`waits`].
 //!
-//! `KEYS` and flushes are atomic, see [`moment`].
+//! All but `SCAN` are atomic, see [`moment`].
 
 mod gathering;
 mod moment;
@@ -35,6 +35,7 @@ use crate::core::requests::admission;
 use crate::core::requests::guards::Guards;
 use crate::core::requests::scan_coverage::Scans;
 use crate::execute::scan::{PART_KEYS_MAX, Part};
+use crate::planted::{Bug, planted};
 use crate::request::{Origin, TaskOutcome, not_served, overloaded};
 use crate::sorted::SortedMap;
 use crate::{CoreConfig, Database, FeatureLevel, Reply, SlotId, Via, WallMillis};
@@ -47,7 +48,7 @@ const KEYS_OPEN_MAX: usize = 8;
 const SCAN_KEYS_MAX: u64 = 1_000_000;
 /// The room that is reserved for the reply of `KEYS` before it begins.
 pub(super) const KEYS_BYTES_MAX: usize = 8 << 20;
-/// Groups that are asked for a random key before it is believed that there is none.
+/// Groups that are asked for a random key before the keyspace is walked.
 const DRAWS_MAX: u32 = 8;
 
 /// The keyspace commands of one core.
@@ -153,7 +154,8 @@ impl Keyspace {
     }
 
     fn has_room_for_keys(&self) -> bool {
-        let count = self.open.values().filter(|open| matches!(open.work, Work::Keys(_))).count();
+        let gathers = |open: &&Open| matches!(&open.work, Work::Keys(it) if it.dice.is_none());
+        let count = self.open.values().filter(gathers).count();
         count - self.queued.len() < KEYS_OPEN_MAX
     }
 
@@ -283,7 +285,7 @@ impl Keyspace {
         // It may have been answered already, because another group could not.
         let Some(mut open) = self.open.remove(&id) else { return Step::Wait };
         open.waiting -= 1;
-        let next = self.after(ctx, &mut open, group, outcome);
+        let next = self.after(ctx, (id, &mut open), group, outcome);
         self.open.insert(id, open);
         self.advance(ctx, id, next)
     }
@@ -291,7 +293,7 @@ impl Keyspace {
     fn after(
         &mut self,
         ctx: &mut Context,
-        open: &mut Open,
+        (id, open): (u64, &mut Open),
         group: GroupId,
         outcome: TaskOutcome,
     ) -> Next {
@@ -322,7 +324,7 @@ impl Keyspace {
                 }
                 *draws += 1;
                 let drawn = draw(sizes, dice(&mut self.random)).filter(|_| *draws <= DRAWS_MAX);
-                let Some(group) = drawn else { return Next::Done(Reply::Null.into()) };
+                let Some(group) = drawn else { return self.search_any_key(ctx, (id, open)) };
                 let dice = dice(&mut self.random).to_le_bytes();
                 let command = open.header(Op::RandomKey, first_slot(ctx, group)).encode(&[&dice]);
                 Next::Ask(vec![(group, command)])
@@ -344,6 +346,17 @@ impl Keyspace {
                 }
             }
         }
+    }
+
+    /// Goes on with a `RANDOMKEY` that has drawn no key. Keys may have moved between the shards or
+    /// have expired, so only a listing shows that there is none.
+    fn search_any_key(&mut self, ctx: &mut Context, (id, open): (u64, &mut Open)) -> Next {
+        let (dice, began_ms) = (Some(dice(&mut self.random)), ctx.clocks.boot_ms());
+        open.work = Work::Keys(Gathering { dice, began_ms, ..Gathering::default() });
+        let all = open.header(Op::Keys, SlotId::new(0).expect("slot 0 exists")).encode(&[b"*"]);
+        let guarded =
+            (!planted(Bug::RandomKeyUnguarded)).then(|| self.guard(ctx, (id, open), &all));
+        guarded.flatten().unwrap_or(Next::Done(Reply::Null.into()))
     }
 
     /// Goes on with the part that a `SCAN` or `KEYS` waits for, if it has come.
@@ -390,10 +403,11 @@ impl Keyspace {
                 if let Some(refusal) = gathering.refusal(&self.memory, ctx.clocks.boot_ms()) {
                     return Next::Done(refusal.into());
                 }
-                if cursor.is_none() && open.moment.is_some() {
-                    return self.check(ctx, open);
+                let has_drawn = gathering.dice.is_some() && !gathering.keys.is_empty();
+                if has_drawn || (cursor.is_none() && open.moment.is_none()) {
+                    return Next::Done(gathering.take_reply().into());
                 } else if cursor.is_none() {
-                    return Next::Done(Reply::Array(std::mem::take(&mut gathering.keys)).into());
+                    return self.check(ctx, open);
                 }
                 (
                     PART_KEYS_MAX as u64,

@@ -1,13 +1,14 @@
-//! Gives a client's `KEYS` or flush one moment in all shards (`docs/internals/guards.md`).
+//! Gives a client's `KEYS`, `DBSIZE` or flush one moment in all shards
+//! (`docs/internals/guards.md`).
 //!
 //! ```text
 //!  KEYS:   Opening ─► Working ─► Checking ─► Correcting
 //!                                  ▲   └─► Holding ─┐    keys have changed
 //!                                  └────────────────┘
+//!  DBSIZE: the same without Working: each check brings the counts
 //!  flush:  Opening ─► Holding ─► Working ─► Checking
 //! ```
 
-use std::mem;
 use std::sync::Arc;
 
 use coracle_raft::GroupId;
@@ -17,6 +18,7 @@ use crate::command::Command;
 use crate::command::cursor::Cursor;
 use crate::core::context::Context;
 use crate::core::requests::guards::{self, Finding, Goal, GuardId};
+use crate::planted::{Bug, planted};
 use crate::request::{Origin, TaskOutcome, contended};
 use crate::{FeatureLevel, Reply, Via};
 
@@ -67,6 +69,8 @@ impl Keyspace {
         let needs_one = match open.work {
             // A coordinator has a guard of its own.
             Work::Keys(_) => open.origin.is_own_client() && !open.shards(ctx).is_empty(),
+            Work::Size { .. } if open.via == Via::Core || planted(Bug::SizeUnguarded) => false,
+            Work::Size { .. } => open.origin.is_own_client() && open.shards(ctx).len() > 1,
             Work::Flush { .. } => open.shards(ctx).len() > 1,
             _ => false,
         };
@@ -110,6 +114,7 @@ impl Keyspace {
             (_, Err(failure)) => return Next::Done(failure),
             (_, Ok(Finding::Lost)) => return self.fall_back(Phase::Opening, ctx, open),
             (Phase::Opening, _) if is_flush => Phase::Holding,
+            (Phase::Opening, _) if matches!(open.work, Work::Size { .. }) => Phase::Checking,
             (Phase::Holding, _) if !is_flush => Phase::Checking,
             (Phase::Opening | Phase::Holding, _) => Phase::Working,
             // A cluster client combines the answers of endpoints, so each shard has its own moment.
@@ -154,9 +159,7 @@ impl Keyspace {
         let (shards, moment) = (open.shards(ctx), open.moment());
         moment.phase = phase;
         let goal = match phase {
-            Phase::Opening if shards.is_empty() => {
-                return Next::Done(Reply::Array(Vec::new()).into());
-            }
+            Phase::Opening if shards.is_empty() => return correct(open),
             Phase::Opening => Goal::Open(moment.filter.clone(), shards),
             Phase::Holding => Goal::Hold(None),
             Phase::Checking => Goal::Check(None),
@@ -169,9 +172,11 @@ impl Keyspace {
                     return self.fall_back(Phase::Opening, ctx, open);
                 };
                 self.guards.end(&moment.guard, ctx);
-                if let Work::Keys(gathering) = &mut open.work {
-                    gathering.corrections = Arc::unwrap_or_clone(corrections);
-                }
+                let Work::Keys(gathering) = &mut open.work else {
+                    let size = corrections.size.expect("a check has counted the keys");
+                    return Next::Done(Reply::Integer(size.cast_signed()).into());
+                };
+                gathering.corrections = Arc::unwrap_or_clone(corrections);
                 return correct(open);
             }
         };
@@ -183,7 +188,7 @@ impl Keyspace {
 fn correct(open: &mut Open) -> Next {
     let Work::Keys(gathering) = &mut open.work else { return Next::Wait };
     match gathering.correct(open.database) {
-        true => Next::Done(Reply::Array(mem::take(&mut gathering.keys)).into()),
+        true => Next::Done(gathering.take_reply().into()),
         false => Next::Wait,
     }
 }

@@ -1,0 +1,68 @@
+//! No commands wait for each other in a circle (`docs/internals/waits.md`).
+
+use coracle_driver::testing::Cluster;
+use coracle_engine::testing::{StepLimits, set_step_limits, show};
+
+use crate::cross_shard::{A, B, C, cluster_of, multi, submit, total};
+use crate::guards::{Writer, run_beside};
+use crate::passes::begin;
+
+/// Steps of a second.
+const SECOND: u64 = 400;
+
+/// Gives each hash a field that stays, and one that expires every 10 ms for the next 3 s.
+fn let_fields_expire(cluster: &mut Cluster, keys: &[&str]) {
+    let start = cluster.wall().0 + 600_000;
+    for key in keys {
+        let timed =
+            (0..300).map(|n| format!("HSETEX {key} PXAT {} FIELDS 1 f{n} v", start + 10 * n));
+        let lines = Vec::from_iter(timed.chain([format!("HSET {key} kept 1")]));
+        let all = multi(cluster, &[], &lines);
+        let token = submit(cluster, 1, all);
+        cluster.wait(token);
+    }
+    cluster.advance_wall(start - cluster.wall().0);
+}
+
+/// The writer makes the checks of the listings fail, so each command comes to hold its keys.
+#[test]
+pub(super) fn a_hold_lets_the_sweeps_pass_that_its_command_waits_for() {
+    for listing in ["DBSIZE", "KEYS *", "SCAN 0 COUNT 100"] {
+        for rest in [format!("HLEN {A};HLEN {B}"), format!("HSET {A} new 1;HDEL {C} new")] {
+            let mut cluster = cluster_of(3, 1);
+            let_fields_expire(&mut cluster, &[A, B, C]);
+            let mut writers = [Writer::new(2, |n| format!("SET new{n} v"))];
+            run_beside(&mut cluster, &mut writers, 20);
+            let token = begin(&mut cluster, 1, &format!("{listing};{rest}"), &[]);
+            run_beside(&mut cluster, &mut writers, 2 * SECOND);
+            let reply = cluster.answer(token).map(show).unwrap_or_default();
+            assert!(reply.starts_with('['), "{listing};{rest} hangs: {reply}");
+        }
+    }
+}
+
+/// A large script locks the hash that it declares, and then finds the one that its rival has.
+#[test]
+pub(super) fn scripts_that_lock_expiring_hashes_crosswise_do_not_wait_for_each_other() {
+    let mut cluster = cluster_of(3, 1);
+    let_fields_expire(&mut cluster, &[A, B]);
+    let (changed, searched, keys) = (2, 10_000, 1000);
+    set_step_limits(Some(StepLimits {
+        changed,
+        searched,
+        keys,
+        piece_items: 64,
+        piece_bytes: 999,
+    }));
+    for _ in 0..5 {
+        let tokens = [(1, A, B), (2, B, A)].map(|(node, own, other)| {
+            begin(&mut cluster, node, &format!("HSET {own} a 1 b 2 c 3;HLEN {other}"), &[own])
+        });
+        cluster.run_until(SECOND, |it| tokens.iter().all(|&token| it.answer(token).is_some()));
+        for reply in tokens.map(|token| cluster.answer(token).map(show).unwrap_or_default()) {
+            assert!(reply.starts_with('['), "a script hangs: {reply}");
+        }
+    }
+    set_step_limits(None);
+    assert!(total(&cluster, |it| it.transaction_conflicts) > 0);
+}
