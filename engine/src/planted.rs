@@ -699,4 +699,14 @@ coracle_raft::planted_bugs! {
     ConditionIgnoresEndedHash "condition-ignores-ended-hash"
         "A transaction brings back a hash that a listing has missed since its last field expired \
          (docs/internals/field-expiry.md).";
+
+    // Hidden fields.
+    WriteSeesHiddenField "write-sees-hidden-field"
+        "A write on a coordinator's copy finds a field that is hidden \
+         (docs/internals/field-expiry.md).";
+    EntrySeesHiddenField "entry-sees-hidden-field"
+        "A write is appended behind a sweep that only hides fields (docs/internals/field-expiry.md).";
+    HidingOutlivesRestart "hiding-outlives-restart"
+        "A leader that has loaded a locked hash trusts that its due fields are still hidden \
+         (docs/internals/field-expiry.md).";
 }

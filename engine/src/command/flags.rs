@@ -52,6 +52,11 @@ pub(crate) mod field_time {
     pub(crate) const RELATIVE: u8 = 16;
 }
 
+/// Flag of `Op::ExpireFields`: the due fields that it leaves are hidden. On the part of a
+/// transaction that only locks a key: its coordinator knows of hidden fields. Neither changes the
+/// replicated state, so both are harmless to ignore.
+pub(crate) const HIDES: u8 = 1;
+
 /// Flags of `Op::Expire`.
 pub(crate) mod expire {
     /// Only if the key has no expiry.

@@ -1598,7 +1598,8 @@ commands {
         => hash_expiry::expire
         { access: Write, on: Shard, old: Rows, growth: Never, cost: Constant, joins: false }
         // A leader's own entry, see `group::field_expiry`.
-        op(ExpireFields = 141, (time: Integer, count: Integer, key: Keys)) => hash_expiry::sweep
+        op(ExpireFields = 141, (flags: Flags, time: Integer, count: Integer, key: Keys))
+        => hash_expiry::sweep
         { access: Write, on: Shard, old: Rows, growth: Never, cost: Constant, joins: false };
     HPExpire as PExpireAt "hpexpire" "7.4.0" V7 Hash Fast []
         "Sets the time to live in milliseconds of fields."

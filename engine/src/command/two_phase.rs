@@ -12,7 +12,7 @@
 use smallvec::SmallVec;
 
 use crate::command::encoding::{CommandView, Header, Op};
-use crate::command::flags::TIMED;
+use crate::command::flags::{HIDES, TIMED};
 use crate::command::transaction_id::{TransactionId, encode_slots};
 use crate::command::{Command, SessionTag};
 use crate::{Reply, SlotId, WallMillis};
@@ -218,7 +218,9 @@ pub(crate) fn lock(key: &[u8]) -> Command {
 
 /// The same, with the stamp of a [`condition`].
 pub(crate) fn lock_at(key: &[u8], told_us: u64) -> Command {
-    Header::new(Op::Exists, SlotId::of_key(key), WallMillis(told_us)).encode(&[key])
+    Header::new(Op::Exists, SlotId::of_key(key), WallMillis(told_us))
+        .with_flags(HIDES)
+        .encode(&[key])
 }
 
 /// Its answer is a [`Vote`].

@@ -45,6 +45,8 @@ pub(super) struct Copies {
     /// The index of the key that was found last. A command asks for its key many times.
     last: Cell<usize>,
     pub(super) string_edits: StringEdits,
+    /// A hash with hidden fields was fetched.
+    pub(super) has_hidden_fields: bool,
     /// Bytes of all strings and edits.
     bytes: usize,
     key_bytes: usize,
@@ -87,6 +89,7 @@ impl Copies {
             keys: KeyMap::default(),
             last: Cell::new(0),
             string_edits: StringEdits::Whole,
+            has_hidden_fields: false,
             bytes: 0,
             key_bytes: 0,
             tree_bytes: 0,
@@ -122,6 +125,8 @@ impl Copies {
             checksum: 0,
         });
         self.tree_bytes += item.as_ref().map_or(0, own_tree_bytes);
+        self.has_hidden_fields |=
+            found.collection.as_ref().is_some_and(|it| it.hidden_until() != 0);
         let old_expiry = item.is_some().then_some(expires_at);
         let (has_new_value, edits, has_grown) = (false, Vec::new(), false);
         let old_address = found

@@ -1,5 +1,6 @@
 //! Calls the handler of one command on copies of its keys. Time stands still meanwhile.
 
+use std::mem;
 use std::sync::LazyLock;
 
 use ahash::RandomState;
@@ -9,6 +10,7 @@ use crate::Reply;
 use crate::command::Access;
 use crate::command::encoding::{CommandView, Op};
 use crate::events::EventList;
+use crate::execute::collections::hidden_fields;
 use crate::execute::copies::{Copies, WRITTEN};
 use crate::execute::dispatch;
 use crate::execute::keys::Items;
@@ -66,10 +68,16 @@ impl Executor {
         let (view, payload) = (*view, &*NO_ENTRY);
         let command =
             LogCommand { view, payload, location: None, index: WRITTEN, clock, needs_reply: true };
-        values.events = std::mem::take(&mut self.events);
-        let reply = dispatch::write(items, &mut values, &command, budget);
-        self.events = values.events;
-        reply
+        let mut write = |copies: &mut Copies, events: &mut EventList| {
+            mem::swap(&mut values.events, events);
+            let reply = dispatch::write(Items::Copies(copies), &mut values, &command, budget);
+            mem::swap(&mut values.events, events);
+            reply
+        };
+        match copies.has_hidden_fields {
+            true => hidden_fields::write_past((copies, &mut self.events), &view, budget, write),
+            false => write(copies, &mut self.events),
+        }
     }
 }
 

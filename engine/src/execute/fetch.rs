@@ -235,6 +235,12 @@ pub(super) fn fetch(
     PartialReply::of_list(replies, missing).map_err(ReadBlocked::Cold)
 }
 
+/// The answer to a fetch that shows no key, and that its coordinator takes for a conflict.
+pub(crate) fn contested(fetch: &CommandView<'_>) -> Reply {
+    let numbers = [0, LOCKED | CONTESTED].into_iter().chain(fetch.keys().flat_map(|_| [0, 0]));
+    Reply::Array(vec![Reply::Bulk(numbers.flat_map(u64::to_le_bytes).collect())])
+}
+
 /// See [`Found::expires_at`].
 pub(crate) fn fetched_expiry(item: &Item, now: LogClock) -> u64 {
     match item.expires_at & LOG_TIME {
@@ -248,8 +254,8 @@ pub(super) fn too_large(allowance: Allowance, refusal: Reply) -> Result<Reply, R
     if allowance == Allowance::Step { Err(ReadBlocked::Large) } else { Ok(refusal) }
 }
 
-/// Answers an [`Op::Rows`](crate::command::encoding::Op::Rows): the next rows, and the number of
-/// all. Null if the key has another version by now.
+/// Answers an [`Op::Rows`](crate::command::encoding::Op::Rows): the next rows, the number of all,
+/// and until when fields are hidden, if any are. Null if the key has another version by now.
 pub(super) fn rows(bucket: &Bucket, values: &mut Values<'_>, view: &CommandView<'_>) -> Reply {
     let item = bucket.peek(view.key()).filter(|&item| version(Some(item)) == view.number(1));
     let first = usize::try_from(view.number(2)).unwrap_or(usize::MAX);
@@ -258,10 +264,13 @@ pub(super) fn rows(bucket: &Bucket, values: &mut Values<'_>, view: &CommandView<
     let mut rows = Vec::new();
     let next = encode_rows(collection, first, 4 * StepLimits::current().piece_bytes, &mut rows);
     values.work += (next - first) as u64;
-    Reply::Array(vec![Reply::Bulk(rows), Reply::count(collection.len())])
+    let hidden = Some(collection.hidden_until().cast_signed()).filter(|&at_ms| at_ms != 0);
+    let parts = [Reply::Bulk(rows), Reply::count(collection.len())];
+    Reply::Array(parts.into_iter().chain(hidden.map(Reply::Integer)).collect())
 }
 
-/// The rows for a coordinator on another node; null if they are too large.
+/// The rows for a coordinator on another node; null if they are too large, or would show
+/// hidden fields.
 fn encoded_rows(collection: &Collection, flags: u8) -> Reply {
     let small_bytes = TreeLimits::current().fetch_bytes;
     let bytes_max = match flags {
@@ -269,7 +278,7 @@ fn encoded_rows(collection: &Collection, flags: u8) -> Reply {
         _ if flags & MAY_PROBE != 0 => small_bytes,
         _ => REPLY_BYTES_MAX,
     };
-    if collection.packed_bytes() > effective(bytes_max) {
+    if collection.packed_bytes() > effective(bytes_max) || collection.hidden_until() != 0 {
         return Reply::Null;
     }
     let mut rows = Vec::with_capacity(collection.packed_bytes());

@@ -62,7 +62,7 @@ pub(super) fn execute(
         let needs_reply = command.needs_reply && bytes <= effective(REPLY_BYTES_MAX);
         if planted(Bug::AnsweringReplicaSweeps)
             && needs_reply
-            && let Some(sweep) = sweep_of(command.clock.wall() + 60_000, 1 << 10, part.keys())
+            && let Some(sweep) = sweep_of(command.clock.wall() + 60_000, (1 << 10, 0), part.keys())
         {
             write_part(bucket, &mut values, LogCommand { view: sweep.view(), ..command }, &writes);
         }

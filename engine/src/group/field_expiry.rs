@@ -3,21 +3,26 @@
 //! A *sweep* is a write like any other, on the keys that it names. So it gives them new versions,
 //! conflicts with transactions, and respects their locks. It is appended ahead of each command that
 //! finds a due field, and for all others in the background.
+//!
+//! One that cannot remove all due fields of a hash *hides* the rest. No entry may read the rows of
+//! such a hash, so coordinators execute the writes on it.
 
 use coracle_raft::LogPosition;
 
-use crate::SlotId;
 use crate::command::encoding::{CommandView, Op};
-use crate::command::flags::splice;
+use crate::command::flags::{HIDES, splice};
 use crate::command::step::StepLimits;
 use crate::command::sweep::sweep_of;
+use crate::execute::fetch::contested;
 use crate::group::Group;
 use crate::group::clocks::Clocks;
 use crate::group::sweep_state::Sweep;
+use crate::group::turn::Turn;
 use crate::planted::{Bug, planted};
 use crate::request::Task;
 use crate::store::collection::{added_rows, field_times};
 use crate::store::{Bucket, Collection, Item, Kind, LogClock};
+use crate::{ReadMode, Reply, SlotId};
 
 /// Bytes of keys after which a sweep takes no more.
 const KEY_BYTES_MAX: usize = 256 << 10;
@@ -25,79 +30,155 @@ const KEY_BYTES_MAX: usize = 256 << 10;
 /// at the pace of expired keys its sweeps would take all of a core.
 const HASH_COST: usize = 4;
 
-/// The key of a hash to sweep, and its [`Sweep::is_whole`].
-type Chosen = (Box<[u8]>, bool);
+/// What the due fields of its keys mean for a write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Clearance {
+    /// It may be appended now.
+    Clear,
+    /// A sweep cannot be appended yet.
+    Waits,
+    /// It would see hidden fields.
+    NeedsCoordinator,
+}
+
+/// The command for which a sweep is appended.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Cause {
+    /// The batch that has latched a key may be the one that fetches it.
+    Fetch,
+    /// The last change of a locked hash must be the sweep that hides its fields.
+    Lock,
+    Other,
+}
+
+/// The hashes of one bucket for the sweeps of a tick.
+#[derive(Default)]
+struct Choice {
+    /// Those whose due fields one sweep removes, and its removals.
+    whole: Vec<Box<[u8]>>,
+    count: usize,
+    /// The first one that does not fit into that.
+    hiding: Option<Box<[u8]>>,
+    /// Due fields are left for the next tick.
+    is_behind: bool,
+}
+
+/// Removals of the longest sweep: two pieces.
+fn removals_max() -> usize {
+    StepLimits::current().piece_items.max(1) * 2
+}
+
+/// Removals of a sweep that hides, in the background. They take a quarter of a tick, so a command
+/// with several rounds meets few.
+fn hiding_removals() -> usize {
+    removals_max().div_ceil(4)
+}
 
 impl Group {
-    /// As leader: appends the sweeps that have to come before a write. Returns false if the write
-    /// must wait for further ones.
+    /// As leader: appends the sweeps that have to come before a write.
     #[inline(always)]
-    pub(crate) fn sweep_before(&mut self, write: &CommandView<'_>, clocks: &Clocks) -> bool {
-        (self.store.totals().timed_hashes == 0 && !self.locks.has_releases())
-            || self.sweep_keys_of(write, clocks)
+    pub(crate) fn sweep_before(&mut self, write: &CommandView<'_>, clocks: &Clocks) -> Clearance {
+        if self.store.totals().timed_hashes == 0 && !self.locks.has_releases() {
+            return Clearance::Clear;
+        }
+        self.sweep_keys_of(write, self.now(clocks).wall())
     }
 
     #[inline(never)]
-    fn sweep_keys_of(&mut self, write: &CommandView<'_>, clocks: &Clocks) -> bool {
-        let now_ms = self.now(clocks).wall();
-        match write.op {
+    fn sweep_keys_of(&mut self, write: &CommandView<'_>, now_ms: u64) -> Clearance {
+        let cause = match write.op {
             // Its owner reads the keys next, and nothing is removed under its locks. The keys of
             // any other transaction have been read, and a sweep would only make it fail.
-            Op::Prepare | Op::Stage if write.only_locks() => {}
-            op if op.is_two_phase() => return true,
-            Op::Exec if planted(Bug::ExecSeesDueFields) => {
-                return true;
-            }
-            _ => {}
+            Op::Prepare | Op::Stage if write.only_locks() => Cause::Lock,
+            op if op.is_two_phase() => return Clearance::Clear,
+            Op::Exec if planted(Bug::ExecSeesDueFields) => return Clearance::Clear,
+            _ => Cause::Other,
+        };
+        // Release 0.5.0 would read the hidden fields under its lock.
+        let sees_hidden = || match cause {
+            Cause::Lock => write.parts().any(|part| part.flags & HIDES == 0),
+            _ => write.steps().any(|it| it.needs_rows()) && !planted(Bug::EntrySeesHiddenField),
+        };
+        let hides = |key| !self.is_one_sweep(key, self.due_time(key, now_ms));
+        if write.keys().any(|key| hides(key) && self.holder(key).is_none()) && sees_hidden() {
+            return if cause == Cause::Lock {
+                Clearance::Waits
+            } else {
+                Clearance::NeedsCoordinator
+            };
         }
-        let mut are_gone = true;
+        let mut are_swept = true;
         for key in write.keys() {
-            are_gone &= self.holder(key).is_some() || self.sweep_key(key, now_ms, false);
+            are_swept &= self.holder(key).is_some() || self.sweep_key(key, now_ms, cause);
         }
-        are_gone
+        if are_swept { Clearance::Clear } else { Clearance::Waits }
     }
 
-    /// Whether a read has to wait for fields that were due when it was first looked at. A leader
-    /// sweeps them.
+    /// Returns a confirmed read, unless it has to wait for the fields that were due when it was
+    /// first looked at. A leader sweeps them.
     #[inline(never)]
-    pub(super) fn meets_due_fields(&mut self, task: &mut Task, now: LogClock) -> bool {
+    pub(super) fn pass_due_fields(
+        &mut self,
+        mut task: Task,
+        now: LogClock,
+        turn: &mut Turn<'_, '_>,
+    ) -> Option<Task> {
         let view = task.command.view();
-        // The last two name the version that they read.
-        if matches!(view.op, Op::Recall | Op::Probe | Op::Rows) {
-            return false;
-        }
         let is_first = task.fields_due_at == 0 || planted(Bug::ReadTakesNewTime);
         let due_at = if is_first { now.wall() } else { task.fields_due_at.min(now.wall()) };
-        // No sweep passes a lock. One that may wait for the locks of this fetch is a conflict.
-        let passes = |key| {
-            self.store.lock(key).zip(view.txn_id()).is_some_and(|(lock, own)| {
-                lock.txn_id == own || (lock.may_wait && !planted(Bug::FetchWaitsForLockedSweep))
-            })
-        };
-        let due = view.keys().filter(|key| self.has_due_fields(key, due_at) && !passes(key));
-        let due = Vec::from_iter(due);
-        if self.leads() && self.knows_locks() {
-            task.fields_due_at = due_at;
-            // The batch that has latched a key may be the one that fetches it.
-            due.iter().for_each(|key| _ = self.sweep_key(key, now.wall(), view.op == Op::Fetch));
+        let names_version = matches!(view.op, Op::Probe | Op::Rows);
+        let (mut due, mut is_in_doubt) = (Vec::new(), false);
+        for key in
+            view.keys().filter(|key| view.op != Op::Recall && self.has_due_fields(key, due_at))
+        {
+            let lock = self.store.lock(key).zip(view.txn_id());
+            match lock {
+                _ if names_version => is_in_doubt |= self.may_show_hidden_fields(key),
+                Some((lock, own)) if lock.txn_id == own => {
+                    is_in_doubt |= self.may_show_hidden_fields(key);
+                }
+                // Its owner may be waiting for the locks of this fetch, which reports a conflict.
+                Some((lock, _)) if lock.may_wait && !planted(Bug::FetchWaitsForLockedSweep) => {}
+                _ => due.push(key),
+            }
         }
-        !due.is_empty()
+        if due.is_empty() && !is_in_doubt {
+            return Some(task);
+        } else if !self.leads() {
+            turn.out.retries.push(Task { read_mode: ReadMode::Leader, ..task });
+        } else if is_in_doubt {
+            // Either is a conflict, and the next attempt gets a sweep.
+            turn.out.reply(task.origin, if names_version { Reply::Null } else { contested(&view) });
+        } else {
+            if self.knows_locks() {
+                task.fields_due_at = due_at;
+                let cause = if view.op == Op::Fetch { Cause::Fetch } else { Cause::Other };
+                due.iter().for_each(|key| _ = self.sweep_key(key, now.wall(), cause));
+            }
+            self.hold_read(task, turn);
+        }
+        None
     }
 
-    /// Whether a stored hash has a field whose time is not after `now_ms`.
+    /// Whether other replicas may hide fields of this version of a hash, and this one does not know
+    /// it because it has loaded the hash since. A sweep that this leader has appended is newer.
+    fn may_show_hidden_fields(&self, key: &[u8]) -> bool {
+        let base = self.store.bucket(SlotId::of_key(key)).map(|bucket| bucket.base.index);
+        let is_old =
+            |version| Some(version) <= base || self.raft.term_of(version) != Some(self.raft.term());
+        self.stored(key).is_some_and(|it| is_old(it.version))
+            && !planted(Bug::HidingOutlivesRestart)
+    }
+
+    /// See [`Item::has_due_fields`].
     pub(super) fn has_due_fields(&self, key: &[u8], now_ms: u64) -> bool {
         self.stored(key).is_some_and(|item| item.has_due_fields(now_ms))
     }
 
-    /// Whether any has.
+    /// Whether any hash has fields that are due.
     pub(crate) fn has_hashes_due(&self, now: LogClock) -> bool {
         self.store.totals().timed_hashes > 0
             && self.store.buckets().iter().any(|bucket| bucket.hashes_due(now).next().is_some())
-    }
-
-    /// Whether commands may be waiting for a hash that takes many sweeps.
-    pub(super) fn is_sweeping_long(&self) -> bool {
-        self.sweeps.pending.values().any(|it| !it.is_whole && self.is_pending(it.position))
     }
 
     /// As leader: sweeps about `room` fields that no command has asked for.
@@ -110,57 +191,84 @@ impl Group {
             return false;
         }
         self.prune_sweeps();
-        let last = self.raft.last_index();
+        let (last, mut hiding_room) = (self.raft.last_index(), hiding_removals().min(room));
         for index in 0..self.store.buckets().len() {
-            let (hashes, count) = self.choose_hashes(&self.store.buckets()[index], now, room);
-            if let Some(position) = self.propose_sweep_of(&hashes, now.wall(), count, false) {
-                self.sweeps.background = position;
-                room -= count;
+            let choice = self.choose_hashes(&self.store.buckets()[index], now, room);
+            self.sweeps.is_behind |= choice.is_behind;
+            let whole = self.propose_sweep_of(&choice.whole, now.wall(), (choice.count, 0), false);
+            room -= whole.map_or(0, |_| choice.count);
+            let (hiding, count) = (choice.hiding.as_slice(), hiding_room.min(room));
+            let hiding = self.propose_sweep_of(hiding, now.wall(), (count, HIDES), false);
+            if hiding.is_some() {
+                (room, hiding_room) = (room - count, 0);
             }
+            self.sweeps.background = hiding.or(whole).unwrap_or(self.sweeps.background);
         }
-        self.sweeps.is_behind = room == 0;
         self.raft.last_index() > last
     }
 
-    /// Due hashes that nothing else uses, and their removals.
-    fn choose_hashes(&self, bucket: &Bucket, now: LogClock, room: usize) -> (Vec<Chosen>, usize) {
-        let (mut hashes, mut count, mut bytes) = (Vec::new(), 0, 0);
-        let is_free = |key: &&[u8]| {
+    /// Due hashes that nothing else uses.
+    fn choose_hashes(&self, bucket: &Bucket, now: LogClock, room: usize) -> Choice {
+        let (mut choice, mut bytes) = (Choice::default(), 0);
+        let is_free = |key: &[u8]| {
             (self.holder(key).is_none() || planted(Bug::SweepIgnoresLock))
                 && !self.latches.has(key)
                 && !self.guards.hold_up_key(key)
-                && !self.sweeps.pending.contains_key(*key)
+                && !self.sweeps.pending.contains_key(key)
         };
-        for key in bucket.hashes_due(now).filter(is_free) {
-            if count == room || bytes >= KEY_BYTES_MAX {
+        for key in bucket.hashes_due(now) {
+            if !is_free(key) {
+                choice.is_behind |= self.stored(key).is_some_and(|it| it.hidden_until() != 0);
+                continue;
+            }
+            let removals = self.removals(key, now.wall());
+            let count = choice.count + removals.max(HASH_COST);
+            if count <= room && removals <= removals_max() && bytes < KEY_BYTES_MAX {
+                choice.whole.push(key.into());
+                (choice.count, bytes) = (count, bytes + key.len());
+            } else if choice.hiding.is_none() {
+                (choice.hiding, choice.is_behind) = (Some(key.into()), true);
+            } else {
                 break;
             }
-            let removals = self.removals(key, now.wall()).max(HASH_COST);
-            hashes.push((key.into(), count + removals <= room));
-            (count, bytes) = (room.min(count + removals), bytes + key.len());
         }
-        (hashes, count)
+        choice
     }
 
-    /// Appends a sweep of one key if it needs one. Returns whether no due field is left at the end
-    /// of the log.
-    fn sweep_key(&mut self, key: &[u8], now_ms: u64, passes_latches: bool) -> bool {
-        let due = self.count_due(key, now_ms);
+    /// Appends a sweep of one key if it needs one. Returns whether all its due fields are removed or
+    /// hidden at the end of the log.
+    fn sweep_key(&mut self, key: &[u8], now_ms: u64, cause: Cause) -> bool {
+        let time_ms = self.due_time(key, now_ms);
+        let due = self.count_due(key, time_ms);
         if due == 0 {
             return true;
         } else if self.holder(key).is_some() {
             return false;
         }
         self.prune_sweeps();
-        match self.sweeps.pending.get(key) {
-            Some(sweep) if !sweep.is_whole => return false,
-            Some(sweep) if self.count_due(key, sweep.time_ms) == due => return true,
-            _ => {}
+        let is_whole = self.is_one_sweep(key, time_ms);
+        let suffices = |sweep: &Sweep| {
+            (sweep.is_whole || (!is_whole && cause != Cause::Lock))
+                && self.count_due(key, sweep.time_ms) == due
+        };
+        if self.sweeps.pending.get(key).is_some_and(suffices) {
+            return true;
         }
-        let room = StepLimits::current().piece_items.max(1) * 2;
-        let is_whole = due <= room || self.removals(key, now_ms) <= room;
-        self.propose_sweep_of(&[(key.into(), is_whole)], now_ms, room, passes_latches).is_some()
-            && is_whole
+        // A command waits for it.
+        let size =
+            if is_whole { (removals_max(), 0) } else { (hiding_removals().div_ceil(4), HIDES) };
+        self.propose_sweep_of(&[key.into()], time_ms, size, cause == Cause::Fetch).is_some()
+    }
+
+    /// The time up to which the fields of a key count as due. Hidden ones do after the clocks were
+    /// set back too.
+    fn due_time(&self, key: &[u8], now_ms: u64) -> u64 {
+        self.stored(key).map_or(0, Item::hidden_until).max(now_ms)
+    }
+
+    /// Whether one sweep can remove all due fields of a key.
+    fn is_one_sweep(&self, key: &[u8], now_ms: u64) -> bool {
+        self.count_due(key, now_ms) <= removals_max() || self.removals(key, now_ms) == 1
     }
 
     /// The removals that a sweep needs for a key, as its handler counts them, or more.
@@ -194,23 +302,22 @@ impl Group {
 
     fn propose_sweep_of(
         &mut self,
-        hashes: &[Chosen],
+        hashes: &[Box<[u8]>],
         time_ms: u64,
-        count: usize,
+        (count, flags): (usize, u8),
         passes_latches: bool,
     ) -> Option<LogPosition> {
-        let command = sweep_of(time_ms, count, hashes.iter().map(|it| &*it.0))?;
-        if self.backups.is_paused()
+        let command = sweep_of(time_ms, (count, flags), hashes.iter().map(|key| &**key))?;
+        if count == 0
+            || self.backups.is_paused()
             || (planted(Bug::HoldStopsSweep) && self.guards.hold_up_write(&command))
             || (!passes_latches && self.latches.hold_up(&command.view()))
         {
             return None;
         }
         let position = self.raft.propose(command.payload().clone()).ok()?;
-        let sweeps = hashes
-            .iter()
-            .map(|(key, is_whole)| (key.clone(), Sweep { position, time_ms, is_whole: *is_whole }));
-        self.sweeps.pending.extend(sweeps);
+        let sweep = Sweep { position, time_ms, is_whole: flags & HIDES == 0 };
+        self.sweeps.pending.extend(hashes.iter().map(|key| (key.clone(), sweep)));
         Some(position)
     }
 

@@ -26,7 +26,7 @@ impl Group {
         self.renewals.0.get(&txn_id).is_some_and(|&at| counts(at, now))
     }
 
-    /// While a long transaction or sweep makes progress, the commands that wait lose no time.
+    /// While a long transaction makes progress, the commands that wait lose no time.
     /// Returns those of other cores that are half way to their deadline: their senders would give
     /// up, so they must send them again. `extended` gets the origins of this core's.
     pub(crate) fn extend_waits(
@@ -38,7 +38,7 @@ impl Group {
         let is_renewed = self.renewals.0.values().any(|at| now - at <= RENEWED_TICKS);
         let is_finishing = self.store.totals().finishing > 0 && self.blocked.is_empty();
         let is_barred = self.barrier_ticks(now) >= RENEWAL_TICKS;
-        if !(is_renewed || is_finishing || is_barred || self.is_sweeping_long()) || !self.leads() {
+        if !(is_renewed || is_finishing || is_barred) || !self.leads() {
             return Vec::new();
         }
         self.locks.extract(|task| match task.origin {

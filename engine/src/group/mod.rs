@@ -13,7 +13,7 @@ mod deleted_queues;
 pub(crate) mod entry_locations;
 mod entry_writes;
 mod fences;
-mod field_expiry;
+pub(crate) mod field_expiry;
 mod follower_reads;
 pub(crate) mod glance;
 mod guard_state;

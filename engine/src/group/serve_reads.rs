@@ -103,12 +103,9 @@ impl Group {
                     }
                 }
             }
-            if self.store.totals().timed_hashes > 0 && self.meets_due_fields(&mut task, now) {
-                match self.leads() {
-                    true => self.hold_read(task, turn),
-                    false => turn.out.retries.push(Task { read_mode: ReadMode::Leader, ..task }),
-                }
-                continue;
+            if self.store.totals().timed_hashes > 0 {
+                let Some(clear) = self.pass_due_fields(task, now, turn) else { continue };
+                task = clear;
             }
             if task.command.op() == Op::JournalEnd {
                 turn.out.reply(task.origin, self.journal.end(settled).into_reply());

@@ -21,6 +21,6 @@ pub(super) struct Sweeps {
 pub(super) struct Sweep {
     pub(super) position: LogPosition,
     pub(super) time_ms: u64,
-    /// It leaves no field whose time is not after that.
+    /// It removes all fields whose time is not after that. Otherwise it hides the rest.
     pub(super) is_whole: bool,
 }

@@ -56,8 +56,12 @@ impl Item {
         edit: impl FnOnce(&mut Editor<'_>) -> R,
     ) -> R {
         let collection = self.pair.collection_mut().expect("the type was checked");
+        let hidden_until = collection.hidden_until();
         let mut editor = Editor::new(collection, garbage, edits);
         let result = edit(&mut editor);
+        if hidden_until != 0 {
+            editor.hide_until(hidden_until.max(editor.hidden_until()));
+        }
         if editor.is_changed() && !planted(Bug::EditKeepsVersion) {
             self.version = version;
         }
@@ -108,9 +112,15 @@ impl Item {
         self.value().collection().map_or(0, Collection::first_field_time)
     }
 
-    /// Whether it is a hash with a field whose time is not after `now_ms`.
+    /// See [`Collection::hidden_until`].
+    #[inline]
+    pub(crate) fn hidden_until(&self) -> u64 {
+        self.value().collection().map_or(0, Collection::hidden_until)
+    }
+
+    /// Whether it is a hash with a field that is not hidden, and whose time is not after `now_ms`.
     #[inline]
     pub(crate) fn has_due_fields(&self, now_ms: u64) -> bool {
-        (1..=now_ms).contains(&self.first_field_time())
+        (1..=now_ms).contains(&self.value().collection().map_or(0, Collection::first_visible_time))
     }
 }

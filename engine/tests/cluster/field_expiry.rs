@@ -40,7 +40,7 @@ fn fill(cluster: &mut Cluster, key: &str, count: u64, time_of: impl Fn(u64) -> u
 }
 
 /// Sweeps of eight fields.
-fn with_small_sweeps(test: impl FnOnce()) {
+pub(super) fn with_small_sweeps(test: impl FnOnce()) {
     let (changed, searched, keys) = (1000, 10_000, 1000);
     let limits = StepLimits { changed, searched, keys, piece_items: 4, piece_bytes: 1 << 10 };
     set_step_limits(Some(limits));
@@ -219,29 +219,6 @@ pub(super) fn commands_get_through_while_a_field_expires_at_every_moment() {
         cluster.run_until(400, |it| it.answer(token).is_some());
         assert_eq!(cluster.answer(token).map(show).as_deref(), Some(want), "it starves");
     }
-}
-
-#[test]
-fn many_fields_that_expire_together_delay_only_the_commands_on_their_hash() {
-    with_small_sweeps(|| {
-        let mut cluster = cluster_of(3, 1);
-        let (at, near) = (cluster.wall().0 + 60_000, format!("{{{A}}}near"));
-        call(&mut cluster, 1, &format!("HSET {A} kept 1"));
-        fill(&mut cluster, A, 300, |_| at);
-        fill(&mut cluster, &near, 2, |number| at + 1 + 60_000 * number);
-        cluster.advance_wall(at + 1 - cluster.wall().0);
-        let lines = [format!("HLEN {A}"), format!("HSET {A} f299 new"), format!("HLEN {near}")];
-        let tokens = lines.map(|line| {
-            let command = command(&cluster, &line);
-            submit(&mut cluster, 1, command)
-        });
-        assert_eq!(show(&cluster.wait(tokens[2])), ":1");
-        assert!(cluster.answer(tokens[0]).is_none() && cluster.answer(tokens[1]).is_none());
-        assert_eq!(show(&cluster.wait(tokens[1])), ":1");
-        assert!([":1", ":2"].contains(&show(&cluster.wait(tokens[0])).as_str()));
-        cluster.run(100);
-        cluster.assert_replicas_agree();
-    });
 }
 
 #[test]

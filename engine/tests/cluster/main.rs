@@ -34,6 +34,7 @@ mod growing_keys;
 mod guards;
 mod held_expiry;
 mod held_upgrade;
+mod hidden_fields;
 mod hot_keys;
 mod incarnations;
 mod key_events;

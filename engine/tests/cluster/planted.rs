@@ -98,6 +98,17 @@ fn expiring_fields_find_planted_bugs() {
 }
 
 #[test]
+fn hidden_fields_find_planted_bugs() {
+    use crate::hidden_fields::*;
+    let all = every_command_passes_over_hidden_fields_in_every_way;
+    check(&[
+        (Bug::WriteSeesHiddenField, all, "it shows"),
+        (Bug::EntrySeesHiddenField, all, "it shows"),
+        (Bug::HidingOutlivesRestart, fields_stay_hidden_after_a_restart, "it shows"),
+    ]);
+}
+
+#[test]
 fn safety_finds_planted_bugs() {
     use crate::held_upgrade::*;
     use crate::safety::*;

@@ -7,6 +7,7 @@ use crate::core::cluster::time;
 use crate::core::context::Context;
 use crate::core::maintenance::{disk_space, memory};
 use crate::core::memory_reports::MemoryLevel;
+use crate::group::field_expiry::Clearance;
 use crate::group::leaps::Survey;
 use crate::group::locks::Admission;
 use crate::request::Task;
@@ -43,8 +44,10 @@ pub(in crate::core) fn check(
         Admission::Refused(vote) => return Err(Obstacle::Conflict(vote)),
     }
     let view = task.command.view();
-    if !ctx.groups[id].sweep_before(&view, &ctx.clocks) {
-        return Err(Obstacle::Waits);
+    match ctx.groups[id].sweep_before(&view, &ctx.clocks) {
+        Clearance::Clear => {}
+        Clearance::Waits => return Err(Obstacle::Waits),
+        Clearance::NeedsCoordinator => return Err(Obstacle::Large),
     }
     let survey = Survey::of(&view);
     let Context { config, groups, clocks, protected, out, tally, .. } = ctx;

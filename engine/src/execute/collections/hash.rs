@@ -1,5 +1,7 @@
 //! Handlers of the commands on hashes. A row is a field with its value as the payload.
 
+use std::borrow::Cow;
+
 use crate::Reply;
 use crate::command::decimal::{DECIMAL_BYTES_MAX, Decimal, is_number_in_redis, sum_out_of_range};
 use crate::command::encoding::EncodedArgs;
@@ -8,6 +10,7 @@ use crate::command::flags::hash::{FIELDS, NO_VALUES, NX, OK, VALUES};
 use crate::command::flags::random::{HAS_COUNT, WITH_VALUES};
 use crate::command::parse_integer;
 use crate::execute::collections::hash_rows;
+use crate::execute::collections::hidden_fields::Visible;
 use crate::execute::collections::shared::{FieldRows, Scan, random_ranks};
 use crate::execute::keys::Keys;
 use crate::execute::stop::{CommandResult, Stop};
@@ -119,9 +122,9 @@ pub(in crate::execute) fn get_many(
     key: &[u8],
     fields: EncodedArgs<'_>,
 ) -> CommandResult {
-    let (rows, budget) = (keys.collection(key, Kind::Hash)?, keys.budget());
+    let (hash, budget) = (visible(keys, key)?, keys.budget());
     budget.check_elements(fields.len())?;
-    let reply = |field| match hash_rows::get(rows, field) {
+    let reply = |field| match hash.get(field) {
         Some(value) => budget.bulk(value),
         None => budget.element(Reply::Null),
     };
@@ -129,7 +132,7 @@ pub(in crate::execute) fn get_many(
 }
 
 pub(in crate::execute) fn get_all(keys: &Keys<'_>, key: &[u8], flags: u8) -> CommandResult {
-    let (rows, budget) = (keys.collection(key, Kind::Hash)?, keys.budget());
+    let (rows, budget) = (visible(keys, key)?.whole(keys.budget())?, keys.budget());
     let count = rows.field_count();
     budget.check_elements(count)?;
     let pairs = rows.range(0..count).map(|row| ROWS.split(row));
@@ -144,7 +147,7 @@ pub(in crate::execute) fn get_all(keys: &Keys<'_>, key: &[u8], flags: u8) -> Com
 }
 
 pub(in crate::execute) fn len(keys: &Keys<'_>, key: &[u8]) -> CommandResult {
-    Ok(Reply::count(keys.collection(key, Kind::Hash)?.field_count()))
+    Ok(Reply::count(visible(keys, key)?.count()))
 }
 
 pub(in crate::execute) fn exists(keys: &Keys<'_>, key: &[u8], field: &[u8]) -> CommandResult {
@@ -161,15 +164,18 @@ pub(in crate::execute) fn random(
     count: i64,
     flags: u8,
 ) -> CommandResult {
-    let (rows, budget) = (keys.collection(key, Kind::Hash)?, keys.budget());
+    let (hash, budget) = (visible(keys, key)?, keys.budget());
+    let (rows, ranks) = match hash.hides_any().then(|| hash.draw(count, budget)).flatten() {
+        Some(ranks) => (Cow::Borrowed(hash.rows), ranks),
+        None => (hash.whole(budget)?, random_ranks(hash.count(), count, budget)?),
+    };
     let element = |rank| match ROWS.split(rows.row(rank)) {
         (field, value) if flags & WITH_VALUES != 0 => {
             budget.element(Reply::Array(vec![Reply::Bulk(field.into()), Reply::Bulk(value.into())]))
         }
         (field, _) => budget.bulk(field),
     };
-    let picks = random_ranks(rows.field_count(), count, budget)?.into_iter().map(element);
-    let mut picks: Vec<_> = picks.collect::<Result<_, _>>()?;
+    let mut picks: Vec<_> = ranks.into_iter().map(element).collect::<Result<_, _>>()?;
     Ok(if flags & HAS_COUNT != 0 {
         Reply::Array(picks)
     } else {
@@ -185,14 +191,28 @@ pub(in crate::execute) fn scan(
     pattern: &[u8],
     flags: u8,
 ) -> CommandResult {
-    let (rows, scan) = (keys.collection(key, Kind::Hash)?, Scan { cursor, count, pattern });
+    let (hash, scan) = (visible(keys, key)?, Scan { cursor, count, pattern });
+    let (rows, width) = (hash.rows, if flags & NO_VALUES == 0 { 2 } else { 1 });
     let show = |value: &[u8]| (flags & NO_VALUES == 0).then(|| Reply::Bulk(value.into()));
-    Ok(match hash_rows::is_sorted(rows) {
+    let mut page = match hash_rows::is_sorted(rows) {
         true => ROWS.scan((rows, rows.field_count()), scan, keys.budget(), show),
         false => ROWS.scan_whole(rows.range(0..rows.field_count()), scan, keys.budget(), show),
-    }?)
+    }?;
+    if hash.hides_any()
+        && let Reply::Array(page) = &mut page
+        && let [_, Reply::Array(elements)] = &mut page[..]
+    {
+        let is_visible = |it: &&[Reply]| it[0].as_bytes().is_some_and(|field| !hash.hides(field));
+        *elements = elements.chunks(width).filter(is_visible).flatten().cloned().collect();
+    }
+    Ok(page)
+}
+
+#[inline]
+fn visible<'k>(keys: &'k Keys<'_>, key: &[u8]) -> Result<Visible<'k>, Stop> {
+    Ok(Visible::of(keys.collection(key, Kind::Hash)?, keys.budget()))
 }
 
 fn value<'k>(keys: &'k Keys<'_>, key: &[u8], field: &[u8]) -> Result<Option<&'k [u8]>, Stop> {
-    Ok(hash_rows::get(keys.collection(key, Kind::Hash)?, field))
+    Ok(visible(keys, key)?.get(field))
 }

@@ -1,7 +1,7 @@
 //! Handlers of the commands that set, show or remove the times of fields.
 //!
-//! No handler hides a field whose time has passed: replicas would differ. The leader has it removed
-//! first, by [`sweep`] (`docs/internals/field-expiry.md`).
+//! No handler asks whether the time of a field has passed: replicas would differ. The leader has it
+//! removed or hidden first, by [`sweep`] (`docs/internals/field-expiry.md`).
 
 use std::collections::BTreeSet;
 
@@ -9,8 +9,9 @@ use crate::command::FIELD_TIME_MS_MAX;
 use crate::command::encoding::EncodedArgs;
 use crate::command::error::CommandError;
 use crate::command::flags::field_time::{ALL_NEW, ALL_OLD, KEEP, PERSIST, RELATIVE};
-use crate::command::flags::{ORDERED, TIMED, expire, ttl};
+use crate::command::flags::{HIDES, ORDERED, TIMED, expire, ttl};
 use crate::execute::collections::hash_rows;
+use crate::execute::collections::hidden_fields::Visible;
 use crate::execute::collections::shared::to_count;
 use crate::execute::keys::Keys;
 use crate::execute::stop::{CommandResult, Stop};
@@ -113,6 +114,7 @@ pub(in crate::execute) fn ttl(
     let from_ms = if flags & ttl::ABSOLUTE == 0 { keys.now().wall() } else { 0 };
     let unit_ms = if flags & ttl::MILLIS == 0 { 1000 } else { 1 };
     let number = |field| match rows.field_time(field) {
+        Some(_) if Visible::of(rows, budget).hides(field) => MISSING,
         // It may have come due since the command arrived.
         Some((at_ms, _)) => at_ms.saturating_sub(from_ms).max(1).div_ceil(unit_ms).cast_signed(),
         None => hash_rows::get(rows, field).map_or(MISSING, |_| WITHOUT_TIME),
@@ -182,6 +184,7 @@ pub(in crate::execute) fn set_ex(
 /// as one.
 pub(in crate::execute) fn sweep(
     keys: &mut Keys<'_>,
+    flags: u8,
     time_ms: i64,
     count: i64,
     hashes: EncodedArgs<'_>,
@@ -190,8 +193,14 @@ pub(in crate::execute) fn sweep(
     for key in hashes {
         let rows = keys.entry(key)?.and_then(|it| it.rows());
         if rows.is_some_and(Collection::has_field_times) {
-            let removed =
-                keys.edit(key, Kind::Hash, |rows| Ok(hash_rows::remove_due(rows, time_ms, room)))?;
+            let removed = keys.edit(key, Kind::Hash, |rows| {
+                let removed = hash_rows::remove_due(rows, time_ms, room);
+                // One version of a hash must always show the same fields.
+                if flags & HIDES != 0 && rows.is_changed() {
+                    rows.hide_until(time_ms);
+                }
+                Ok(removed)
+            })?;
             keys.budget().note_changes(removed);
             room = room.saturating_sub(removed);
         }

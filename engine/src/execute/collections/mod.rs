@@ -9,6 +9,7 @@ pub(super) mod geo;
 pub(super) mod hash;
 pub(super) mod hash_expiry;
 mod hash_rows;
+pub(super) mod hidden_fields;
 pub(super) mod holds;
 pub(super) mod hyperloglog;
 pub(super) mod list;

@@ -182,7 +182,7 @@ impl FieldRows {
         self.tag.is_some() as usize + CURSOR_BYTES
     }
 
-    fn cursor(self, row: &[u8]) -> u32 {
+    pub(super) fn cursor(self, row: &[u8]) -> u32 {
         u32::from_be_bytes(*row[..self.start_bytes()].last_chunk().expect("a row has its cursor"))
     }
 }

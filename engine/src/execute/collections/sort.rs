@@ -12,7 +12,7 @@ use crate::command::error::CommandError;
 use crate::command::flags::ORDERED;
 use crate::command::flags::sort::{ALPHA, DESCENDING, UNSORTED};
 use crate::command::sort::{Column, Pattern};
-use crate::execute::collections::hash_rows;
+use crate::execute::collections::hidden_fields::Visible;
 use crate::execute::collections::set::{ascending, member_of};
 use crate::execute::collections::shared::{to_count, tree_bytes};
 use crate::execute::collections::sorted_set::SortedSet;
@@ -219,7 +219,7 @@ impl<'a> Sort<'a> {
                 Some(Vec::from_iter(rows.range(0..rows.len())).concat().into())
             }
             (Some(ValueRef::Collection(rows)), Some(field)) if rows.kind() == Kind::Hash => {
-                hash_rows::get(rows, field).map(Cow::from)
+                Visible::of(rows, budget).get(field).map(Cow::from)
             }
             _ => None,
         };

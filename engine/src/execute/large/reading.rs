@@ -141,12 +141,14 @@ impl Planner {
     }
 
     fn take_rows(&mut self, request: &CommandView<'_>, reply: Reply) -> Result<(), Order> {
-        let (bytes, len) = match &reply {
+        let (bytes, len, rest) = match &reply {
             Reply::Null => return Err(Order::Retry),
             Reply::Array(parts) => match &parts[..] {
-                [Reply::Bulk(bytes), Reply::Integer(len)] => (&bytes[..], *len),
-                [Reply::Value(slice), Reply::Integer(len)] => (slice.bytes(), *len),
-                _ => (&[][..], 0),
+                [Reply::Bulk(bytes), Reply::Integer(len), rest @ ..] => (&bytes[..], *len, rest),
+                [Reply::Value(slice), Reply::Integer(len), rest @ ..] => {
+                    (slice.bytes(), *len, rest)
+                }
+                _ => (&[][..], 0, &[][..]),
             },
             _ => return Err(Order::Refuse(reply)),
         };
@@ -163,6 +165,8 @@ impl Planner {
                 found.version,
                 collection.len(),
             ));
+        } else if let [Reply::Integer(hidden_until)] = rest {
+            collection.hide_until(hidden_until.cast_unsigned());
         }
         Ok(())
     }

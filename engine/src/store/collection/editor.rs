@@ -52,6 +52,11 @@ impl<'a> Editor<'a> {
         self.is_changed
     }
 
+    /// See [`Collection::hide_until`]. It is not recorded.
+    pub(crate) fn hide_until(&mut self, at_ms: u64) {
+        self.collection.hide_until(at_ms);
+    }
+
     /// Inserts a row, which then has this rank.
     pub(crate) fn insert(&mut self, rank: usize, row: &[u8]) {
         self.splice(rank..rank, &[row]);

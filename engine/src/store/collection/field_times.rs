@@ -1,7 +1,7 @@
 //! The rows in which a hash has the expiry times of its fields (`docs/internals/collections.md`).
 //!
 //! An expiring field has two of them, behind the rows of all fields: one is found by the field, the
-//! other by the time. Times are Unix milliseconds. A field exists until a log entry removes it,
+//! other by the time. Times are Unix milliseconds. A field is stored until a log entry removes it,
 //! whatever its time is.
 
 use std::ops::Range;
@@ -73,7 +73,39 @@ impl Collection {
     /// The earliest time of a field; 0 if none has any.
     #[inline]
     pub(crate) fn first_field_time(&self) -> u64 {
-        if self.has_field_times() { self.search_first_time() } else { 0 }
+        if self.has_field_times() { self.first_time_from(0) } else { 0 }
+    }
+
+    /// The earliest time of a field that is not hidden; 0 if none has any.
+    #[inline]
+    pub(crate) fn first_visible_time(&self) -> u64 {
+        if self.has_field_times() { self.first_time_from(self.hidden_until() + 1) } else { 0 }
+    }
+
+    /// The fields with a time up to this one are *hidden*: they have expired, but were too many to
+    /// remove at once. It is 0 if there are none. It is no part of the replicated state
+    /// (`docs/internals/field-expiry.md`).
+    #[inline]
+    pub(crate) const fn hidden_until(&self) -> u64 {
+        self.root.hidden_until()
+    }
+
+    /// Hides the fields whose time is not after `at_ms`, and no others.
+    pub(crate) fn hide_until(&mut self, at_ms: u64) {
+        let hides_any = (1..=at_ms).contains(&self.first_field_time());
+        self.root.set_hidden_until(if hides_any { at_ms } else { 0 });
+    }
+
+    /// The rows of the times of the fields that are not hidden, in their order.
+    pub(crate) fn visible_time_rows(&self) -> impl Iterator<Item = &[u8]> {
+        let hidden = self.due_fields(self.hidden_until());
+        let is_visible = |row: &&[u8]| {
+            row.last_chunk().is_some_and(|at_ms| u64::from_be_bytes(*at_ms) > self.hidden_until())
+        };
+        // Most often all fields with a time have expired together.
+        let end = if hidden.end == self.len() { self.field_count() } else { hidden.start };
+        let by_field = self.range(self.field_count()..end).filter(is_visible);
+        by_field.chain(self.range(hidden.end..self.len()))
     }
 
     /// The ranks of the rows [`by_time`] of the fields whose time is not after `now_ms`.
@@ -92,8 +124,8 @@ impl Collection {
     }
 
     #[inline(never)]
-    fn search_first_time(&self) -> u64 {
-        let first = self.root.search(&by_time(0, &[])).1;
+    fn first_time_from(&self, at_ms: u64) -> u64 {
+        let first = self.root.search(&by_time(at_ms, &[])).1;
         first.and_then(split_by_time).map_or(0, |(at_ms, _)| at_ms)
     }
 }

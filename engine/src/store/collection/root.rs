@@ -28,6 +28,9 @@ pub(super) enum Root {
     Branch {
         head: Head,
         tree: Option<Arc<Tree>>,
+        /// See [`Collection::hidden_until`](super::Collection::hidden_until). Only this variant has
+        /// room for it, so a single leaf with hidden fields is kept in a tree.
+        hidden_until: u64,
     },
 }
 
@@ -43,7 +46,7 @@ pub(super) struct Head {
 
 impl Root {
     pub(super) const fn empty(head: Head) -> Self {
-        Self::Branch { head, tree: None }
+        Self::Branch { head, tree: None, hidden_until: 0 }
     }
 
     pub(super) const fn head(&self) -> Head {
@@ -70,6 +73,21 @@ impl Root {
 
     pub(super) const fn branch(&self) -> Option<&Arc<Tree>> {
         if let Self::Branch { tree, .. } = self { tree.as_ref() } else { None }
+    }
+
+    #[inline]
+    pub(super) const fn hidden_until(&self) -> u64 {
+        if let Self::Branch { hidden_until, .. } = self { *hidden_until } else { 0 }
+    }
+
+    /// A change of its rows may reset this to 0.
+    pub(super) fn set_hidden_until(&mut self, at_ms: u64) {
+        if let Self::Branch { hidden_until, .. } = self {
+            *hidden_until = at_ms;
+        } else if at_ms != 0 {
+            let (head, tree) = (self.head(), self.take().map(Arc::new));
+            *self = Self::Branch { head, tree, hidden_until: at_ms };
+        }
     }
 
     /// See [`Tree::locate`].
@@ -205,7 +223,7 @@ impl Root {
                 Some(leaf) => Self::Short { head, leaf, checksum },
                 None => Self::Leaf { head, leaf, checksum },
             },
-            Err(tree) => Self::Branch { head, tree: Some(Arc::new(tree)) },
+            Err(tree) => Self::Branch { head, tree: Some(Arc::new(tree)), hidden_until: 0 },
         }
     }
 }

@@ -16,6 +16,7 @@ use crate::command::tiny_limits::effective;
 use crate::command::{
     COMMAND_BYTES_MAX, FIELD_TIME_MS_MAX, KEY_BYTES_MAX, REQUEST_BYTES_MAX, ROW_BYTES_MAX, elements,
 };
+use crate::execute::collections::hidden_fields::Visible;
 use crate::execute::collections::pieces::{Room, cut};
 use crate::execute::collections::shared::{FieldRows, to_count};
 use crate::execute::collections::{hash_rows, sorted_set, stream};
@@ -44,6 +45,7 @@ pub(in crate::execute) fn dump(
     if budget.allowance() == Allowance::Log {
         return dump_within_entry(collection, budget);
     }
+    let collection = &*Visible::of(collection, budget).whole(budget)?;
     budget.search_many(collection.len(), collection.bytes())?;
     budget.hold(collection.bytes() + ELEMENT_BYTES * collection.len())?;
     budget.allocate(collection.packed_bytes())?;
