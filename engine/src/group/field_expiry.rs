@@ -4,8 +4,10 @@
 //! conflicts with transactions, and respects their locks. It is appended ahead of each command that
 //! finds a due field, and for all others in the background.
 //!
-//! One that cannot remove all due fields of a hash *hides* the rest. No entry may read the rows of
-//! such a hash, so coordinators execute the writes on it.
+//! If a command finds too many, the sweep removes a few and *hides* the rest. No entry may read the
+//! rows of such a hash, so coordinators execute the writes on it.
+
+use std::mem;
 
 use coracle_raft::LogPosition;
 
@@ -16,7 +18,7 @@ use crate::command::sweep::sweep_of;
 use crate::execute::fetch::contested;
 use crate::group::Group;
 use crate::group::clocks::Clocks;
-use crate::group::sweep_state::Sweep;
+use crate::group::sweep_state::{Rest, Sweep};
 use crate::group::turn::Turn;
 use crate::planted::{Bug, planted};
 use crate::request::Task;
@@ -29,6 +31,8 @@ const KEY_BYTES_MAX: usize = 256 << 10;
 /// In the background a hash counts as so many fields at least. Its key is logged and looked up, so
 /// at the pace of expired keys its sweeps would take all of a core.
 const HASH_COST: usize = 4;
+/// Groups that a core often leads.
+const USUAL_GROUPS: usize = 64;
 
 /// What the due fields of its keys mean for a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,27 +55,27 @@ enum Cause {
     Other,
 }
 
-/// The hashes of one bucket for the sweeps of a tick.
-#[derive(Default)]
-struct Choice {
-    /// Those whose due fields one sweep removes, and its removals.
-    whole: Vec<Box<[u8]>>,
-    count: usize,
-    /// The first one that does not fit into that.
-    hiding: Option<Box<[u8]>>,
+/// The key of a hash to sweep, and what the sweep leaves of its due fields.
+type Chosen = (Box<[u8]>, Rest);
+
+/// What the sweeps of a group may still do in a tick.
+struct Room {
+    /// Removals, counting [`HASH_COST`] for a hash at least.
+    all: usize,
+    /// Those in hashes with more.
+    fields: usize,
     /// Due fields are left for the next tick.
-    is_behind: bool,
+    is_exhausted: bool,
 }
 
-/// Removals of the longest sweep: two pieces.
-fn removals_max() -> usize {
-    StepLimits::current().piece_items.max(1) * 2
+/// Fields that the groups of a core remove in a tick while they are behind: half of its time.
+fn core_fields_max() -> usize {
+    StepLimits::current().piece_items.max(2 * HASH_COST)
 }
 
-/// Removals of a sweep that hides, in the background. They take a quarter of a tick, so a command
-/// with several rounds meets few.
-fn hiding_removals() -> usize {
-    removals_max().div_ceil(4)
+/// Removals of a sweep that a command waits for: a millisecond or two.
+fn awaited_removals_max() -> usize {
+    (StepLimits::current().piece_items / 8).max(2)
 }
 
 impl Group {
@@ -181,35 +185,39 @@ impl Group {
             && self.store.buckets().iter().any(|bucket| bucket.hashes_due(now).next().is_some())
     }
 
-    /// As leader: sweeps about `room` fields that no command has asked for.
-    pub(super) fn sweep_in_background(&mut self, now: LogClock, mut room: usize) -> bool {
+    /// As leader: sweeps about `all` fields that no command has asked for. `groups_behind` counts
+    /// the groups of the core that have many of those.
+    pub(super) fn sweep_in_background(
+        &mut self,
+        now: LogClock,
+        all: usize,
+        groups_behind: usize,
+    ) -> bool {
         if self.is_pending(self.sweeps.background) {
             return false;
         }
-        self.sweeps.is_behind = false;
+        let was_behind = mem::take(&mut self.sweeps.is_behind);
         if self.store.totals().timed_hashes == 0 || !self.leads() || !self.knows_locks() {
             return false;
         }
         self.prune_sweeps();
-        let (last, mut hiding_room) = (self.raft.last_index(), hiding_removals().min(room));
+        // Fields may come due in all groups at once. One hash is not to wait for half a tick.
+        let sharers = if was_behind { groups_behind.max(2) } else { USUAL_GROUPS };
+        let fields = core_fields_max().div_ceil(sharers);
+        let (last, mut room) = (self.raft.last_index(), Room { all, fields, is_exhausted: false });
         for index in 0..self.store.buckets().len() {
-            let choice = self.choose_hashes(&self.store.buckets()[index], now, room);
-            self.sweeps.is_behind |= choice.is_behind;
-            let whole = self.propose_sweep_of(&choice.whole, now.wall(), (choice.count, 0), false);
-            room -= whole.map_or(0, |_| choice.count);
-            let (hiding, count) = (choice.hiding.as_slice(), hiding_room.min(room));
-            let hiding = self.propose_sweep_of(hiding, now.wall(), (count, HIDES), false);
-            if hiding.is_some() {
-                (room, hiding_room) = (room - count, 0);
-            }
-            self.sweeps.background = hiding.or(whole).unwrap_or(self.sweeps.background);
+            let before = room.all;
+            let hashes = self.choose_hashes(&self.store.buckets()[index], now, &mut room);
+            let position = self.propose_sweep_of(&hashes, now.wall(), before - room.all, false);
+            self.sweeps.background = position.unwrap_or(self.sweeps.background);
         }
+        self.sweeps.is_behind = room.is_exhausted;
         self.raft.last_index() > last
     }
 
-    /// Due hashes that nothing else uses.
-    fn choose_hashes(&self, bucket: &Bucket, now: LogClock, room: usize) -> Choice {
-        let (mut choice, mut bytes) = (Choice::default(), 0);
+    /// Due hashes that nothing else uses. Only the last may keep due fields.
+    fn choose_hashes(&self, bucket: &Bucket, now: LogClock, room: &mut Room) -> Vec<Chosen> {
+        let (mut hashes, mut bytes) = (Vec::new(), 0);
         let is_free = |key: &[u8]| {
             (self.holder(key).is_none() || planted(Bug::SweepIgnoresLock))
                 && !self.latches.has(key)
@@ -218,21 +226,24 @@ impl Group {
         };
         for key in bucket.hashes_due(now) {
             if !is_free(key) {
-                choice.is_behind |= self.stored(key).is_some_and(|it| it.hidden_until() != 0);
+                room.is_exhausted |= self.stored(key).is_some_and(|it| it.hidden_until() != 0);
                 continue;
             }
             let removals = self.removals(key, now.wall());
-            let count = choice.count + removals.max(HASH_COST);
-            if count <= room && removals <= removals_max() && bytes < KEY_BYTES_MAX {
-                choice.whole.push(key.into());
-                (choice.count, bytes) = (count, bytes + key.len());
-            } else if choice.hiding.is_none() {
-                (choice.hiding, choice.is_behind) = (Some(key.into()), true);
-            } else {
+            let mut taken = removals.max(HASH_COST).min(room.all);
+            if removals > HASH_COST {
+                taken = taken.min(room.fields);
+                room.fields -= taken;
+            }
+            (room.all, bytes) = (room.all - taken, bytes + key.len());
+            let rest = if removals <= taken { Rest::Nothing } else { Rest::Visible };
+            hashes.extend((taken > 0).then(|| (key.into(), rest)));
+            if rest == Rest::Visible || bytes >= KEY_BYTES_MAX {
+                room.is_exhausted = true;
                 break;
             }
         }
-        choice
+        hashes
     }
 
     /// Appends a sweep of one key if it needs one. Returns whether all its due fields are removed or
@@ -246,18 +257,19 @@ impl Group {
             return false;
         }
         self.prune_sweeps();
-        let is_whole = self.is_one_sweep(key, time_ms);
+        let (rest, count) = match self.is_one_sweep(key, time_ms) {
+            true => (Rest::Nothing, awaited_removals_max()),
+            false => (Rest::Hidden, awaited_removals_max().div_ceil(4)),
+        };
         let suffices = |sweep: &Sweep| {
-            (sweep.is_whole || (!is_whole && cause != Cause::Lock))
+            (sweep.rest == Rest::Nothing || (sweep.rest == rest && cause != Cause::Lock))
                 && self.count_due(key, sweep.time_ms) == due
         };
-        if self.sweeps.pending.get(key).is_some_and(suffices) {
-            return true;
-        }
-        // A command waits for it.
-        let size =
-            if is_whole { (removals_max(), 0) } else { (hiding_removals().div_ceil(4), HIDES) };
-        self.propose_sweep_of(&[key.into()], time_ms, size, cause == Cause::Fetch).is_some()
+        let passes_latches = cause == Cause::Fetch;
+        self.sweeps.pending.get(key).is_some_and(suffices)
+            || self
+                .propose_sweep_of(&[(key.into(), rest)], time_ms, count, passes_latches)
+                .is_some()
     }
 
     /// The time up to which the fields of a key count as due. Hidden ones do after the clocks were
@@ -268,7 +280,7 @@ impl Group {
 
     /// Whether one sweep can remove all due fields of a key.
     fn is_one_sweep(&self, key: &[u8], now_ms: u64) -> bool {
-        self.count_due(key, now_ms) <= removals_max() || self.removals(key, now_ms) == 1
+        self.count_due(key, now_ms) <= awaited_removals_max() || self.removals(key, now_ms) == 1
     }
 
     /// The removals that a sweep needs for a key, as its handler counts them, or more.
@@ -302,28 +314,28 @@ impl Group {
 
     fn propose_sweep_of(
         &mut self,
-        hashes: &[Box<[u8]>],
+        hashes: &[Chosen],
         time_ms: u64,
-        (count, flags): (usize, u8),
+        count: usize,
         passes_latches: bool,
     ) -> Option<LogPosition> {
-        let command = sweep_of(time_ms, (count, flags), hashes.iter().map(|key| &**key))?;
-        if count == 0
-            || self.backups.is_paused()
+        let flags = if matches!(hashes, [(_, Rest::Hidden)]) { HIDES } else { 0 };
+        let command = sweep_of(time_ms, (count, flags), hashes.iter().map(|it| &*it.0))?;
+        if self.backups.is_paused()
             || (planted(Bug::HoldStopsSweep) && self.guards.hold_up_write(&command))
             || (!passes_latches && self.latches.hold_up(&command.view()))
         {
             return None;
         }
         let position = self.raft.propose(command.payload().clone()).ok()?;
-        let sweep = Sweep { position, time_ms, is_whole: flags & HIDES == 0 };
-        self.sweeps.pending.extend(hashes.iter().map(|key| (key.clone(), sweep)));
+        let sweep = |(key, rest): &Chosen| (key.clone(), Sweep { position, time_ms, rest: *rest });
+        self.sweeps.pending.extend(hashes.iter().map(sweep));
         Some(position)
     }
 
     fn prune_sweeps(&mut self) {
         let now = LogPosition { term: self.raft.term(), index: self.settled() };
-        if std::mem::replace(&mut self.sweeps.pruned_at, now) != now {
+        if mem::replace(&mut self.sweeps.pruned_at, now) != now {
             self.sweeps.pending.retain(|_, it| is_after(it.position, now));
         }
     }

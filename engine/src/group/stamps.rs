@@ -300,7 +300,7 @@ impl Group {
         let may_propose = self.can_stamp() && self.pending_clock().is_none();
         let share = CORE_SWEEP_KEYS.checked_div(groups_behind).unwrap_or(0);
         let count = share.max(SWEEP_KEYS);
-        self.sweep_in_background(now, count)
+        self.sweep_in_background(now, count, groups_behind)
             | (is_due && may_propose && self.propose_sweep(now, count).is_some())
     }
 

@@ -21,6 +21,13 @@ pub(super) struct Sweeps {
 pub(super) struct Sweep {
     pub(super) position: LogPosition,
     pub(super) time_ms: u64,
-    /// It removes all fields whose time is not after that. Otherwise it hides the rest.
-    pub(super) is_whole: bool,
+    pub(super) rest: Rest,
+}
+
+/// What a sweep leaves of the fields of a hash that are due by its time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Rest {
+    Nothing,
+    Hidden,
+    Visible,
 }

@@ -39,7 +39,7 @@ fn fill(cluster: &mut Cluster, key: &str, count: u64, time_of: impl Fn(u64) -> u
     }
 }
 
-/// Sweeps of eight fields.
+/// Commands wait for sweeps of two fields, and a tick removes four.
 pub(super) fn with_small_sweeps(test: impl FnOnce()) {
     let (changed, searched, keys) = (1000, 10_000, 1000);
     let limits = StepLimits { changed, searched, keys, piece_items: 4, piece_bytes: 1 << 10 };
