@@ -23,6 +23,7 @@ mod demo;
 mod dns;
 mod dynamic;
 mod exactly_once;
+mod expiring_fields;
 mod failover;
 #[cfg(feature = "failpoints")]
 mod failpoints;
