@@ -2,14 +2,15 @@
 
 use crate::bridge::{Native, Stack};
 use crate::error::Result;
+use crate::run::Run;
 
 pub(crate) const FUNCTIONS: &[(&str, Native)] = &[
     ("tobit", |stack, _| unary(stack, |x| x)),
     ("bnot", |stack, _| unary(stack, |x| !x)),
     ("bswap", |stack, _| unary(stack, i32::swap_bytes)),
-    ("band", |stack, _| fold(stack, |a, b| a & b)),
-    ("bor", |stack, _| fold(stack, |a, b| a | b)),
-    ("bxor", |stack, _| fold(stack, |a, b| a ^ b)),
+    ("band", |stack, run| fold(stack, run, |a, b| a & b)),
+    ("bor", |stack, run| fold(stack, run, |a, b| a | b)),
+    ("bxor", |stack, run| fold(stack, run, |a, b| a ^ b)),
     ("lshift", |stack, _| shift(stack, |x, by| x << by)),
     ("rshift", |stack, _| shift(stack, |x, by| (x.cast_unsigned() >> by).cast_signed())),
     ("arshift", |stack, _| shift(stack, |x, by| x >> by)),
@@ -22,9 +23,10 @@ fn unary(stack: &Stack<'_>, op: fn(i32) -> i32) -> Result<()> {
     stack.push_number(op(bits(stack.number_arg(1)?)).into())
 }
 
-fn fold(stack: &Stack<'_>, op: fn(i32, i32) -> i32) -> Result<()> {
+fn fold(stack: &Stack<'_>, run: &Run<'_>, op: fn(i32, i32) -> i32) -> Result<()> {
     let mut result = bits(stack.number_arg(1)?);
     for position in 2..=stack.arg_count() {
+        run.budget.step()?;
         result = op(result, bits(stack.as_number_arg(stack.arg(position), None, "f64")?));
     }
     stack.push_number(result.into())

@@ -7,7 +7,9 @@ use std::time::{Duration, Instant};
 
 use coracle_engine::Reply;
 
-use crate::error::{Error, Result};
+use crate::bridge::Heap;
+use crate::convert::cut;
+use crate::error::{Cause, Error, Result};
 
 /// Maximum size of a script's reply, as [`Reply::bytes`] counts it, unless
 /// [`Interpreter::set_sizes`](crate::Interpreter::set_sizes) allows more.
@@ -16,13 +18,19 @@ pub const REPLY_BYTES_MAX: usize = 16 << 20;
 pub const REPLY_DEPTH_MAX: usize = 64;
 
 /// See [`Budget::end_for_host`].
-pub(crate) const ENDED_FOR_HOST: &str = "a command of the script was refused";
+const ENDED_FOR_HOST: &str = "a command of the script was refused";
 
 /// Calls of [`Budget::step`] between two checks.
 const STEPS_PER_CHECK: u32 = 16;
 
-/// Elements that a short script may sort.
-const SHORT_SORT_MAX: usize = 128;
+/// The most instructions between two checks.
+pub(crate) const CHECK_INSTRUCTIONS: usize = 200;
+/// Bytes that Lua may go through between two checks, for each millisecond of the time limit and at
+/// least. Its slowest loop, the comparison of strings of zeros, takes about 8 ns for a byte.
+const WORK_BYTES_PER_MS: usize = 8 << 10;
+const WORK_BYTES_MIN: usize = 2 << 20;
+/// To go through so few bytes takes no longer than some instructions.
+const TRIVIAL_BYTES: usize = 4 << 10;
 
 /// Resource limits of a script.
 #[derive(Clone, Copy, Debug)]
@@ -56,6 +64,11 @@ pub enum Stopped {
 }
 
 impl Stopped {
+    /// Whether the run has ended as by an error, and may soon be repeated.
+    pub(crate) fn is_ordinary(&self) -> bool {
+        matches!(self, Self::Syntax(_)) || matches!(self, Self::Failed(it) if it == ENDED_FOR_HOST)
+    }
+
     /// The error reply for the client.
     pub fn reply(&self) -> Reply {
         let why = match self {
@@ -81,56 +94,98 @@ impl Stopped {
     }
 }
 
+pub(crate) type Outcome<T> = std::result::Result<T, Stopped>;
+
 /// Enforces the limits of the current run. Once it has stopped the run, every later check fails
 /// too, so a script gains nothing by catching the error.
 pub(crate) struct Budget {
-    limits: Cell<Limits>,
-    reply_bytes_max: Cell<usize>,
+    /// Those of the next run, or of the current one.
+    pub(crate) limits: Limits,
+    pub(crate) reply_bytes_max: usize,
     kill: Arc<AtomicBool>,
-    started: Cell<Instant>,
+    started: Instant,
     /// The end of the time limit, if an `Instant` can hold it.
-    deadline: Cell<Option<Instant>>,
+    deadline: Option<Instant>,
     /// See [`Interpreter::short`](crate::Interpreter::short).
     cpu_clock: Option<CpuClock>,
     /// What it showed when the time limit was first found to be exceeded.
     late_at: Cell<Option<Duration>>,
     stopped: Cell<Option<Stopped>>,
     steps: Cell<u32>,
-    /// See [`Host::patience`](crate::Host::patience).
-    pub(crate) patience: Cell<Option<usize>>,
+    /// Instructions that the script may run without a call of its host.
+    patience: Cell<Option<usize>>,
+    /// See [`Interpreter::fail_allocation`](crate::Interpreter::fail_allocation).
+    #[cfg(feature = "testing")]
+    pub(crate) allocations_left: Option<usize>,
 }
 
 impl Budget {
     pub(crate) fn new(limits: Limits, kill: Arc<AtomicBool>, cpu_clock: Option<CpuClock>) -> Self {
-        let (stopped, steps, reply_bytes_max, late_at, patience, deadline) = Default::default();
-        let (limits, started) = (Cell::new(limits), Cell::new(Instant::now()));
         Self {
             limits,
-            reply_bytes_max,
+            reply_bytes_max: REPLY_BYTES_MAX,
             kill,
-            started,
-            deadline,
+            started: Instant::now(),
+            deadline: None,
             cpu_clock,
-            late_at,
-            stopped,
-            steps,
-            patience,
+            late_at: Cell::default(),
+            stopped: Cell::default(),
+            steps: Cell::default(),
+            patience: Cell::default(),
+            #[cfg(feature = "testing")]
+            allocations_left: None,
         }
     }
 
-    /// Begins a run, whose time counts from `started`.
-    pub(crate) fn begin(&self, started: Instant, limits: Limits, reply_bytes_max: usize) {
-        if self.started.replace(started) != started {
+    /// Begins a run in this heap, whose time counts from `started`.
+    pub(crate) fn begin(&mut self, heap: &Heap, started: Instant) {
+        if std::mem::replace(&mut self.started, started) != started {
             self.late_at.set(None);
         }
-        self.deadline.set(started.checked_add(limits.time));
-        self.limits.set(limits);
-        self.patience.set(None);
-        self.reply_bytes_max.set(reply_bytes_max);
+        self.deadline = started.checked_add(self.limits.time);
+        // A panic may have ended the last one.
+        (self.stopped, self.patience) = Default::default();
+        heap.set_limit(heap.used().saturating_add(self.limits.memory_bytes));
+        #[cfg(feature = "testing")]
+        heap.allocations_left.set(self.allocations_left);
     }
 
-    pub(crate) const fn reply_bytes_max(&self) -> usize {
-        self.reply_bytes_max.get()
+    /// Ends the run, and lifts the limit of its heap. Its `result` counts only if no limit was met.
+    pub(crate) fn end<T>(&mut self, heap: &Heap, result: Result<T>) -> Outcome<T> {
+        // Another failure, such as that of a top level, may be only the consequence of that.
+        if heap.is_exhausted() {
+            let first = self.stopped.take().filter(|it| it.is_ordinary() || *it == Stopped::Killed);
+            self.stopped.set(first.or(Some(Stopped::Memory(self.limits.memory_bytes))));
+        }
+        #[cfg(feature = "testing")]
+        {
+            self.allocations_left = heap.allocations_left.get();
+        }
+        heap.lift_limit();
+        if let Some(why) = self.stopped.take() {
+            return Err(why);
+        }
+        result.map_err(|error| match error.cause() {
+            Cause::Syntax(message) => Stopped::Syntax(cut(message)),
+            Cause::Runtime(text) => Stopped::Failed(format!("the Lua interpreter failed: {text}")),
+            Cause::OnStack => unreachable!("no error outlives the stack that it is on"),
+        })
+    }
+
+    /// Bytes that Lua may go through between two checks.
+    pub(crate) fn work_bytes(&self) -> usize {
+        let time_ms = usize::try_from(self.limits.time.as_millis()).unwrap_or(usize::MAX);
+        time_ms.saturating_mul(WORK_BYTES_PER_MS).max(WORK_BYTES_MIN)
+    }
+
+    /// Takes the result of [`Host::patience`](crate::Host::patience).
+    pub(crate) fn set_patience(&self, patience: Option<usize>) {
+        self.patience.set(patience.map(|it| it.saturating_mul(CHECK_INSTRUCTIONS)));
+    }
+
+    /// Whether the script has exceeded that.
+    pub(crate) fn has_lost_patience(&self) -> bool {
+        self.patience.get() == Some(0)
     }
 
     /// Fails if the script was stopped or killed, or has exceeded its time limit.
@@ -139,19 +194,17 @@ impl Budget {
             Err(self.stop(why))
         } else if self.kill.load(Ordering::Relaxed) {
             Err(self.stop(Stopped::Killed))
-        } else if self.deadline.get().is_some_and(|end| Instant::now() > end)
-            && self.has_used_grace()
-        {
-            Err(self.stop(Stopped::Time(self.limits.get().time)))
+        } else if self.deadline.is_some_and(|end| Instant::now() > end) && self.has_used_grace() {
+            Err(self.stop(Stopped::Time(self.limits.time)))
         } else {
             Ok(())
         }
     }
 
-    /// As [`Budget::check`], after some hundred instructions.
-    pub(crate) fn check_instructions(&self) -> Result<()> {
-        self.patience.set(self.patience.get().map(|left| left.saturating_sub(1)));
-        if self.patience.get() == Some(0) { Err(self.end_for_host()) } else { self.check() }
+    /// As [`Budget::check`], after so many instructions.
+    pub(crate) fn check_instructions(&self, count: usize) -> Result<()> {
+        self.patience.set(self.patience.get().map(|left| left.saturating_sub(count)));
+        if self.has_lost_patience() { Err(self.end_for_host()) } else { self.check() }
     }
 
     /// Stops the run for a reason that its host knows.
@@ -167,15 +220,20 @@ impl Budget {
             let now = clock();
             let since = self.late_at.get().unwrap_or(now);
             self.late_at.set(Some(since));
-            now.saturating_sub(since) > self.limits.get().time
+            now.saturating_sub(since) > self.limits.time
         })
     }
 
-    /// Fails if a sort of so many elements is too long: nothing can stop it once it has begun.
-    pub(crate) fn check_sort(&self, count: usize) -> Result<()> {
-        match self.cpu_clock.is_some() && count > SHORT_SORT_MAX {
-            true => Err(self.stop(Stopped::Time(self.limits.get().time))),
-            false => self.check(),
+    /// Comes before a step through so many bytes, which nothing can stop once it has begun. A short
+    /// script may take no long one.
+    #[inline]
+    pub(crate) fn check_work(&self, bytes: usize) -> Result<()> {
+        if bytes <= TRIVIAL_BYTES {
+            Ok(())
+        } else if self.cpu_clock.is_some() && bytes > self.work_bytes() {
+            Err(self.stop(Stopped::Time(self.limits.time)))
+        } else {
+            self.check()
         }
     }
 
@@ -194,12 +252,12 @@ impl Budget {
 
     /// Fails if a buffer of `bytes` outside of Lua's heap would exceed the memory limit.
     pub(crate) fn check_size(&self, bytes: usize) -> Result<()> {
-        if bytes > self.limits.get().memory_bytes { Err(self.out_of_memory()) } else { Ok(()) }
+        if bytes > self.limits.memory_bytes { Err(self.out_of_memory()) } else { Ok(()) }
     }
 
     /// Stops the run for lack of memory.
     pub(crate) fn out_of_memory(&self) -> Error {
-        self.stop(Stopped::Memory(self.limits.get().memory_bytes))
+        self.stop(Stopped::Memory(self.limits.memory_bytes))
     }
 
     /// Stops the run at a limit that Redis does not have, so that it keeps none of its writes.
@@ -212,10 +270,5 @@ impl Budget {
     pub(crate) fn stop(&self, why: Stopped) -> Error {
         self.stopped.set(self.stopped.take().or(Some(why)));
         Error::runtime("the script was stopped")
-    }
-
-    /// Ends the run, and says why it was stopped, if it was.
-    pub(crate) fn end(&self) -> Option<Stopped> {
-        self.stopped.take()
     }
 }

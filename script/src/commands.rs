@@ -54,7 +54,7 @@ fn ask(
     if host.is_refused() {
         return Err(run.budget.end_for_host());
     }
-    run.budget.patience.set(host.patience());
+    run.budget.set_patience(host.patience());
     // The arguments may have taken all places of the frame.
     stack.clear();
     push_reply(stack, run, &reply)?;

@@ -180,7 +180,7 @@ impl Reader<'_> {
 
     fn count(&mut self, bytes: usize) -> Result<()> {
         self.bytes += bytes;
-        if self.bytes > self.budget.reply_bytes_max() {
+        if self.bytes > self.budget.reply_bytes_max {
             return Err(self.budget.stop(Stopped::ReplySize));
         }
         Ok(())

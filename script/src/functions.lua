@@ -1,8 +1,7 @@
--- What libraries of functions see of Lua, beside what `sandbox.lua` gives to scripts. The result is
--- a function that runs the top level of a library, and one that makes the globals of functions.
-local sandbox, flag_bits = ...
-local native, fail = sandbox.native, sandbox.fail
-local new_view, view_of = sandbox.new_view, sandbox.view_of
+-- What a library of functions sees of Lua, beside what `sandbox.lua` gives to scripts. The result
+-- is a function that runs its top level, and returns a list: its callbacks, and their details.
+local sandbox, flag_bits, barrier = ...
+local native, globals, fail = sandbox.native, sandbox.globals, sandbox.fail
 local error, next, select, setfenv, setmetatable, tostring, type =
   error, next, select, setfenv, setmetatable, tostring, type
 
@@ -84,60 +83,26 @@ local closed = {
   end,
 }
 
--- `redis` for a top level, and for a function.
-local top_redis, function_redis = setmetatable({ register_function = register }, closed), {}
-for name, value in next, sandbox.redis do
-  if name == 'log' or name:find('^LOG_') then top_redis[name] = value end
-  function_redis[name] = value
+-- `redis` for the top level, and for the functions.
+local top_redis, redis = setmetatable({ register_function = register }, closed), sandbox.redis
+for name, value in next, redis do
+  if name == 'log' or name:sub(1, 4) == 'LOG_' then top_redis[name] = value end
 end
-for name, value in next, sandbox.version do top_redis[name], function_redis[name] = value, value end
-function_redis.replicate_commands, function_redis.breakpoint, function_redis.debug = nil, nil, nil
+for name, value in next, sandbox.version do top_redis[name], redis[name] = value, value end
+setmetatable(redis, nil)
+redis.replicate_commands, redis.breakpoint, redis.debug = nil, nil, nil
+globals.KEYS, globals.ARGV = nil, nil
 
--- All that the callbacks can reach: its tables and functions, and the set of its values, which
--- keeps their addresses from being used again.
-local function find_state(callbacks)
-  local objects, is_seen = {}, { [native] = true, [register] = true }
-  local function add(value)
-    local kind = type(value)
-    if (kind == 'table' or kind == 'function' or kind == 'string') and not is_seen[value] then
-      is_seen[value] = true
-      if kind ~= 'string' then objects[#objects + 1] = value end
-    end
-  end
-  for at = 1, #callbacks do add(callbacks[at]) end
-  local at = 1
-  while objects[at] do
-    local object = objects[at]
-    if type(object) == 'function' then object = { native.upvalues(object) } end
-    for key, value in next, object do
-      add(key)
-      add(value)
-    end
-    at = at + 1
-  end
-  return objects, is_seen
-end
-
--- The globals of all libraries. No code can reach this table, but only what is behind it.
-local behind = view_of(nil)
-local environment = setmetatable({}, behind)
-
-local function renew_globals()
-  local globals = setmetatable({ redis = new_view(view_of(function_redis)) }, sandbox.on_first_use)
-  globals._G = new_view(view_of(globals))
-  behind.__index = globals
-end
-
-local function run_top_level(chunk)
-  local result = { {}, {} }
+-- The top level gets nothing that makes a metatable or a coroutine, so all that it can keep is
+-- found through entries and upvalues. No code can reach its table of globals, but only what is
+-- behind it.
+return function(chunk)
+  local result, view = { {}, {} }, setmetatable({}, sandbox.view_of(top_redis))
+  local behind = {
+    __index = setmetatable({ redis = view, server = view }, closed), __newindex = barrier,
+  }
   loaded, is_taken = result, {}
-  local redis = new_view(view_of(top_redis))
-  behind.__index = setmetatable({ redis = redis, server = redis }, closed)
-  setfenv(chunk, environment)()
-  loaded, is_taken = nil, nil
-  renew_globals()
-  result[3], result[4] = find_state(result[1])
+  setfenv(chunk, setmetatable({}, behind))()
+  loaded, is_taken, behind.__index = nil, nil, globals
   return result
 end
-
-return { run_top_level, renew_globals }

@@ -1,4 +1,4 @@
-//! The interpreter: the interface of the crate, and when a Lua state is kept or dropped.
+//! The interpreter: the interface of the crate, and when the state for scripts is kept or dropped.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
@@ -8,19 +8,19 @@ use std::time::{Duration, Instant};
 use coracle_engine::Reply;
 
 use crate::bridge::Dump;
-use crate::budget::{Budget, CpuClock, ENDED_FOR_HOST, Limits, REPLY_BYTES_MAX, Stopped};
-use crate::convert::cut;
-use crate::error::{self, Cause, NO_MEMORY};
+use crate::budget::{Budget, CpuClock, Limits, Stopped};
+use crate::error;
 use crate::functions::{Function, Registered};
+use crate::instances::Library;
+use crate::loaded::Loaded;
 use crate::machine::{COMPILED_EACH_BYTES, Machine};
+use crate::planted::{Bug, planted};
 use crate::source::Sha;
 
 /// Maximum number of lines that one run may log; further ones are dropped.
 pub const LOG_LINES_MAX: usize = 16;
 /// Limit of the source text of cached compiled scripts; beyond it the Lua state is recreated.
 const COMPILED_BYTES_MAX: usize = 2 << 20;
-/// The same for the memory that libraries keep.
-const LIBRARIES_BYTES_MAX: usize = 16 << 20;
 /// The time limit of a library's top level at `FUNCTION LOAD`, as in Redis.
 const TOP_LEVEL_TIME: Duration = Duration::from_millis(500);
 /// A run that leaves more garbage than this is followed by a full collection.
@@ -83,14 +83,13 @@ pub struct Call<'a> {
     pub started: Instant,
 }
 
-/// A script or library that one interpreter has compiled for another. Lua does not verify bytecode,
+/// A script that one interpreter has compiled for another. Lua does not verify bytecode,
 /// so only an [`Interpreter`] makes this, and it never leaves the process.
 #[derive(Debug)]
 pub struct Bytecode {
     sha: Sha,
     dump: Dump,
     uses_counts: bool,
-    is_library: bool,
 }
 
 impl Bytecode {
@@ -102,43 +101,34 @@ impl Bytecode {
 
 /// Runs one script at a time, on the thread that created it. That thread needs 8 MiB of stack.
 pub struct Interpreter {
-    limits: Limits,
-    reply_bytes_max: usize,
-    kill: Arc<AtomicBool>,
-    cpu_clock: Option<CpuClock>,
+    budget: Budget,
     /// Created on demand, and dropped after a run that has exceeded a limit or panicked.
     machine: Option<Box<Machine>>,
-    /// See [`Interpreter::fail_allocation`].
-    #[cfg(feature = "testing")]
-    allocations_left: Option<usize>,
+    libraries: Loaded,
 }
 
 impl Interpreter {
     /// An interpreter that stops its scripts while `kill` is set.
-    pub const fn new(limits: Limits, kill: Arc<AtomicBool>) -> Self {
-        Self {
-            limits,
-            reply_bytes_max: REPLY_BYTES_MAX,
-            kill,
-            cpu_clock: None,
-            machine: None,
-            #[cfg(feature = "testing")]
-            allocations_left: None,
-        }
+    pub fn new(limits: Limits, kill: Arc<AtomicBool>) -> Self {
+        Self::with_budget(Budget::new(limits, kill, None))
     }
 
     /// An interpreter for a thread that has other work. A script that has reached the time limit
-    /// gets as much again of CPU time, and none may begin a long sort.
+    /// gets as much again of CPU time, and none may begin a long step that cannot be interrupted.
     pub fn short(limits: Limits, cpu_clock: CpuClock) -> Self {
-        Self { cpu_clock: Some(cpu_clock), ..Self::new(limits, Arc::default()) }
+        Self::with_budget(Budget::new(limits, Arc::default(), Some(cpu_clock)))
+    }
+
+    fn with_budget(budget: Budget) -> Self {
+        Self { budget, machine: None, libraries: Loaded::default() }
     }
 
     /// Compiles a script for [`Interpreter::load`]. Some take long to compile, but none to load.
     pub fn bytecode(&mut self, body: &[u8]) -> Result<Bytecode, Stopped> {
         let sha = Sha::of(body);
-        self.with_machine(Instant::now(), |machine| {
-            let (dump, uses_counts) = machine.dump(sha, body)?;
-            Ok(Bytecode { sha, dump, uses_counts, is_library: false })
+        self.with_machine(Instant::now(), |machine, budget| {
+            let (dump, uses_counts) = machine.dump(budget, sha, body)?;
+            Ok(Bytecode { sha, dump, uses_counts })
         })
     }
 
@@ -147,27 +137,42 @@ impl Interpreter {
         self.machine.as_ref().is_some_and(|machine| machine.is_compiled(sha))
     }
 
-    /// Takes a compiled script or library. It may be forgotten after any run that is stopped.
+    /// Takes a compiled script. It may be forgotten after any run that is stopped.
     pub fn load(&mut self, bytecode: &Bytecode) -> Result<(), Stopped> {
-        let Bytecode { sha, dump, uses_counts, is_library } = bytecode;
-        let load = if *is_library { Machine::load_library } else { Machine::load };
-        self.with_machine(Instant::now(), |machine| load(machine, *sha, dump, *uses_counts))
+        let Bytecode { sha, dump, uses_counts } = bytecode;
+        self.with_machine(Instant::now(), |machine, _| machine.load(*sha, dump, *uses_counts))
     }
 
     /// Changes the limits of Lua's heap and of the reply, for all later runs.
     pub const fn set_sizes(&mut self, memory_bytes: usize, reply_bytes: usize) {
-        (self.limits.memory_bytes, self.reply_bytes_max) = (memory_bytes, reply_bytes);
+        (self.budget.limits.memory_bytes, self.budget.reply_bytes_max) =
+            (memory_bytes, reply_bytes);
     }
 
-    /// Lets the next run or compilation make `count` allocations in Lua's heap, and no more.
+    /// Refuses the allocation in Lua's heap that follows the next `count`; `None` takes that back.
     #[cfg(feature = "testing")]
-    pub const fn fail_allocation(&mut self, count: usize) {
-        self.allocations_left = Some(count);
+    pub const fn fail_allocation(&mut self, count: Option<usize>) {
+        self.budget.allocations_left = count;
+    }
+
+    /// The names of all functions that a script finds through its globals, such as `table.sort`.
+    #[cfg(feature = "testing")]
+    pub fn function_names() -> Vec<String> {
+        let mut names = Vec::new();
+        let walked = Machine::new().state.enter(None, |stack| {
+            stack.push_kept(crate::kept::GLOBALS)?;
+            stack.take(|globals| crate::library::list_functions(stack, globals, "", &mut names))
+        });
+        walked.expect("memory has no limit");
+        names.sort();
+        names
     }
 
     /// Compiles a script without running it.
     pub fn compile(&mut self, body: &[u8]) -> Result<(), Stopped> {
-        self.with_machine(Instant::now(), |machine| machine.compiled(Sha::of(body), body).map(drop))
+        self.with_machine(Instant::now(), |machine, budget| {
+            machine.compiled(budget, Sha::of(body), body).map(drop)
+        })
     }
 
     /// Runs a script. An error that it raises is a reply like any other: as in Redis, its earlier
@@ -184,32 +189,23 @@ impl Interpreter {
         call: Call<'_>,
         host: &mut dyn Host,
     ) -> Result<Reply, Stopped> {
-        self.with_machine(call.started, |machine| {
-            let result = machine.run(sha, call, host);
-            if machine.budget.patience.get() == Some(0) {
-                host.interrupt();
-            }
-            result
-        })
+        let result = self.with_machine(call.started, |it, budget| it.run(budget, sha, call, host));
+        self.report_interruption(host);
+        result
     }
 
-    /// Runs the top level of a library that [`library_name`](crate::library_name) has accepted, and
-    /// returns its functions. The host only logs. The error is the reply to `FUNCTION LOAD`.
+    /// Runs the top level of a library that [`library_name`](crate::library_name) has accepted. The
+    /// host only logs. Returns its functions and [`Library::bytes`], or the reply to `FUNCTION
+    /// LOAD`.
     pub fn describe(
         &mut self,
-        sha: Sha,
         source: &[u8],
         host: &mut dyn Host,
-    ) -> Result<Vec<Registered>, Reply> {
-        let limits = self.limits;
-        let compiled = self.with_machine(Instant::now(), |it| it.compile_library(sha, source));
-        self.limits.time = limits.time.min(TOP_LEVEL_TIME);
-        let described = compiled
-            .and_then(|()| self.with_machine(Instant::now(), |it| it.describe(sha, source, host)));
-        self.limits = limits;
-        Err(Reply::Error(match described {
-            Ok(functions) if functions.is_empty() => "ERR No functions registered".to_owned(),
-            Ok(functions) => return Ok(functions),
+    ) -> Result<(Vec<Registered>, usize), Reply> {
+        let loaded = Library::load(&mut self.budget, source, TOP_LEVEL_TIME, host);
+        Err(Reply::Error(match loaded {
+            Ok((_, functions)) if functions.is_empty() => "ERR No functions registered".to_owned(),
+            Ok((library, functions)) => return Ok((functions, library.bytes())),
             Err(Stopped::Syntax(text)) => format!("ERR Error compiling function: {text}"),
             Err(Stopped::Failed(text)) => format!("ERR Error registering functions: {text}"),
             Err(Stopped::Time(_)) => {
@@ -219,17 +215,28 @@ impl Interpreter {
         }))
     }
 
-    /// [`Interpreter::bytecode`] for a library with the digest `sha`.
-    pub fn library_bytecode(&mut self, sha: Sha, source: &[u8]) -> Result<Bytecode, Stopped> {
-        self.with_machine(Instant::now(), |machine| {
-            let (dump, uses_counts) = machine.dump_library(sha, source)?;
-            Ok(Bytecode { sha, dump, uses_counts, is_library: true })
-        })
+    /// Makes a library that [`Interpreter::describe`] has accepted ready for any interpreter.
+    pub fn load_library(&mut self, source: &[u8]) -> Result<Library, Stopped> {
+        Library::load(&mut self.budget, source, Duration::MAX, &mut Silent).map(|it| it.0)
     }
 
-    /// Whether [`Interpreter::call`] would not have to compile this library.
+    /// Keeps a library for the calls of the one with the digest `sha`, or returns it for lack of
+    /// room.
+    pub fn keep_library(&mut self, sha: Sha, library: Library) -> Option<Library> {
+        if self.libraries.has_room_for(&library) {
+            return self.libraries.insert(sha, library);
+        }
+        Some(library)
+    }
+
+    /// Gives up the libraries that are not `wanted`. To free a large one takes milliseconds.
+    pub fn release_libraries(&mut self, wanted: impl Fn(Sha) -> bool) -> Vec<Library> {
+        self.libraries.release(wanted)
+    }
+
+    /// Whether [`Interpreter::call`] would not have to load this library.
     pub fn has_library(&self, sha: Sha) -> bool {
-        self.machine.as_ref().is_some_and(|machine| machine.has_library(sha))
+        self.libraries.contains(sha)
     }
 
     /// As [`Interpreter::run`], for a function that [`Interpreter::describe`] has returned. One
@@ -240,48 +247,42 @@ impl Interpreter {
         call: Call<'_>,
         host: &mut dyn Host,
     ) -> Result<Reply, Stopped> {
-        self.with_machine(call.started, |machine| {
-            let result = machine.call_function(function, call, host);
-            if machine.budget.patience.get() == Some(0) {
-                host.interrupt();
-            }
-            result
-        })
+        let (sha, slack_bytes) = (function.library, self.libraries.slack_bytes());
+        let Some(place) = self.libraries.place(sha) else {
+            let library = self.load_library(call.body)?;
+            self.libraries.make_room_for(&library);
+            self.libraries.insert(sha, library);
+            return self.call(function, call, host);
+        };
+        // A panic drops it.
+        let mut library = place.take().expect("the place is filled");
+        let result = library.call(&mut self.budget, function, call, host, slack_bytes);
+        *place = Some(library);
+        if planted(Bug::LibraryReloaded) && (result.is_err() || self.libraries.bytes() > 16 << 20) {
+            self.libraries.release(|_| false);
+        }
+        self.report_interruption(host);
+        result
+    }
+
+    fn report_interruption(&self, host: &mut dyn Host) {
+        if self.budget.has_lost_patience() {
+            host.interrupt();
+        }
     }
 
     fn with_machine<T>(
         &mut self,
         started: Instant,
-        act: impl FnOnce(&mut Machine) -> error::Result<T>,
+        act: impl FnOnce(&mut Machine, &Budget) -> error::Result<T>,
     ) -> Result<T, Stopped> {
-        let mut machine = self.machine.take().unwrap_or_else(|| {
-            Box::new(Machine::new(Budget::new(self.limits, Arc::clone(&self.kill), self.cpu_clock)))
-        });
-        machine.budget.begin(started, self.limits, self.reply_bytes_max);
-        let heap = machine.state.heap();
-        let before = heap.used();
-        heap.set_limit(before.saturating_add(self.limits.memory_bytes));
-        #[cfg(feature = "testing")]
-        heap.allocations_left.set(self.allocations_left.take());
-        let result = machine.budget.check().and_then(|()| act(&mut machine));
-        let result = match (machine.budget.end(), result) {
-            // It has unwound as for any error, and may soon run again.
-            (Some(Stopped::Failed(why)), _) if why == ENDED_FOR_HOST => Err(Stopped::Failed(why)),
-            (Some(why), _) => return Err(why),
-            (None, Ok(value)) => Ok(value),
-            (None, Err(error)) => match error.cause() {
-                Cause::Syntax(message) => Err(Stopped::Syntax(cut(message))),
-                Cause::Runtime(text) if text == NO_MEMORY => {
-                    return Err(Stopped::Memory(self.limits.memory_bytes));
-                }
-                Cause::Runtime(text) => {
-                    return Err(Stopped::Failed(format!("the Lua interpreter failed: {text}")));
-                }
-                Cause::OnStack => unreachable!("no error outlives the stack that it is on"),
-            },
-        };
-        if machine.compiled_bytes <= COMPILED_BYTES_MAX
-            && machine.libraries.bytes <= LIBRARIES_BYTES_MAX
+        let mut machine = self.machine.take().unwrap_or_else(|| Box::new(Machine::new()));
+        let (budget, before) = (&mut self.budget, machine.state.heap().used());
+        budget.begin(machine.state.heap(), started);
+        let result = budget.check().and_then(|()| act(&mut machine, budget));
+        let result = budget.end(machine.state.heap(), result);
+        if result.as_ref().err().is_none_or(Stopped::is_ordinary)
+            && machine.compiled_bytes <= COMPILED_BYTES_MAX
         {
             if machine.state.heap().used() > before + GARBAGE_BYTES_MAX {
                 machine.collect();
@@ -289,5 +290,20 @@ impl Interpreter {
             self.machine = Some(machine);
         }
         result
+    }
+}
+
+/// The host of a top level that has run before, at `FUNCTION LOAD`.
+struct Silent;
+
+impl Host for Silent {
+    fn call(&mut self, _: &[&[u8]]) -> Reply {
+        unreachable!("a top level has no `redis.call`")
+    }
+
+    fn log(&mut self, _: LogLevel, _: &str) {}
+
+    fn seed(&self) -> u64 {
+        0
     }
 }

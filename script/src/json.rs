@@ -165,7 +165,7 @@ impl Encoder<'_> {
         let has_only_indexes = stack.all(table, |key, _| {
             let Some(index @ ..=0x7FFF_FFFF) = key.index() else { return Ok(false) };
             (length, count) = (length.max(index), count + 1);
-            Ok(true)
+            self.budget.step().map(|()| true)
         })?;
         if !has_only_indexes {
             return Ok(None);

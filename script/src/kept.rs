@@ -5,27 +5,23 @@ use std::ffi::c_int;
 use crate::bridge::Stack;
 use crate::error::Result;
 
-/// The function of `sandbox.lua` that makes globals.
-pub(crate) const NEW_GLOBALS: c_int = 1;
-/// [`note_line`](crate::library::note_line).
-pub(crate) const NOTE_LINE: c_int = 2;
+/// The handler of uncaught errors.
+pub(crate) const NOTE_LINE: c_int = 1;
 /// The table behind the read-only `_G`.
-pub(crate) const GLOBALS: c_int = 3;
-/// An empty table, the globals of every script but the current one.
-pub(crate) const NO_GLOBALS: c_int = 4;
-/// The result of `sandbox.lua`.
-pub(crate) const SANDBOX: c_int = 5;
-/// The results of `functions.lua`.
-pub(crate) const RUN_TOP_LEVEL: c_int = 6;
-pub(crate) const RENEW_GLOBALS: c_int = 7;
-const FIRST_NAME: c_int = 8;
-/// The compiled scripts and libraries follow each other from here on.
+pub(crate) const GLOBALS: c_int = 2;
+/// `_G`.
+pub(crate) const VIEW_OF_GLOBALS: c_int = 3;
+/// The result of `functions.lua`.
+pub(crate) const RUN_TOP_LEVEL: c_int = 4;
+/// The compiled library, until its top level has run. Then the list of its functions.
+pub(crate) const LIBRARY: c_int = 5;
+const FIRST_NAME: c_int = 6;
+/// The compiled scripts follow each other from here on.
 pub(crate) const FIRST_SCRIPT: c_int = FIRST_NAME + NAMES.len() as c_int;
 
 /// The name of a field. Lua would otherwise hash and allocate it again and again.
 #[derive(Clone, Copy)]
 pub(crate) enum Name {
-    Globals,
     Keys,
     Args,
     Ok,
@@ -41,8 +37,7 @@ pub(crate) enum Name {
     ArrayMark,
 }
 
-const NAMES: [(Name, &str); 13] = [
-    (Name::Globals, "_G"),
+const NAMES: [(Name, &str); 12] = [
     (Name::Keys, "KEYS"),
     (Name::Args, "ARGV"),
     (Name::Ok, "ok"),

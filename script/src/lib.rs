@@ -12,6 +12,7 @@
 //! Not here: threads and the cache of scripts (`node/server`), keys and transactions (`engine`).
 
 mod bit;
+mod bounds;
 #[expect(unsafe_code, reason = "Lua's stack is reached only through its C API")]
 mod bridge;
 mod budget;
@@ -25,6 +26,7 @@ mod json;
 mod json_settings;
 mod kept;
 mod library;
+mod loaded;
 mod machine;
 mod msgpack;
 mod pack;
@@ -38,5 +40,7 @@ mod values;
 
 pub use budget::{CpuClock, Limits, REPLY_BYTES_MAX, REPLY_DEPTH_MAX, Stopped};
 pub use functions::{Function, FunctionFlags, LIBRARY_BYTES_MAX, Registered, library_name};
+pub use instances::Library;
 pub use interpreter::{Bytecode, Call, Host, Interpreter, LOG_LINES_MAX, LogLevel};
+pub use loaded::LIBRARIES_MEMORY_BYTES_MAX;
 pub use source::{Flags, SCRIPT_BYTES_MAX, Sha};

@@ -1,12 +1,13 @@
 //! Sets up a Lua state: the functions written in Rust, and `sandbox.lua` around them.
 
-use std::ffi::CStr;
+use std::ffi::{CStr, c_int};
 
-use crate::bridge::{Native, Stack, Value};
-use crate::error::{NO_MEMORY, Result};
+use crate::bridge::{Native, Stack, Table, Value};
+use crate::error::Result;
+use crate::kept::{GLOBALS, NOTE_LINE, Name, VIEW_OF_GLOBALS};
 use crate::run::Run;
 use crate::source::Sha;
-use crate::{bit, commands, json, msgpack, pack, strings};
+use crate::{bit, bounds, commands, json, msgpack, pack, strings};
 
 /// The chunk name of a script in error messages; the `@` makes Lua show it like a file name.
 pub(crate) const SCRIPT_NAME: &CStr = c"@user_script";
@@ -16,15 +17,16 @@ pub(crate) const LIBRARY_NAME: &CStr = c"@user_function";
 const FRAMES_MAX: u8 = 16;
 
 const FUNCTIONS: &[(&str, Native)] = &[
-    ("check", |_, run| run.budget.check()),
-    ("check_sort", |stack, run| run.budget.check_sort(stack.number_arg(1)? as usize)),
-    ("refuse", |stack, run| Err(run.budget.refuse(String::from_utf8_lossy(&stack.text_arg(1)?)))),
-    ("caught", |stack, run| check_caught(stack.arg(1), run).and_then(|()| stack.push_arg(1))),
-    ("spoil_views", |_, run| {
-        run.has_spoiled_views.set(true);
-        Ok(())
+    ("check_resume", |stack, run| {
+        stack.pace_coroutine(1);
+        run.budget.check()
     }),
-    ("upvalues", |stack, _| stack.push_upvalues(1)),
+    ("check_collect", |stack, run| run.budget.check_work(stack.heap_bytes())),
+    ("refuse", |stack, run| Err(run.budget.refuse(String::from_utf8_lossy(&stack.text_arg(1)?)))),
+    ("caught", |stack, run| run.budget.check().and_then(|()| stack.push_arg(1))),
+    ("is_native", |stack, _| stack.push_boolean(stack.is_native_arg(1))),
+    ("will_write", |stack, run| bounds::write(stack, run).map(drop)),
+    ("sort_plain", bounds::sort_plain),
     ("set_resp3", |stack, run| {
         run.is_resp3.set(stack.arg(1).is_true());
         Ok(())
@@ -39,13 +41,19 @@ const FUNCTIONS: &[(&str, Native)] = &[
     ("randomseed", |stack, run| stack.number_arg(1).map(|seed| run.seed(seed as i64 as u32))),
 ];
 
-/// Installs the libraries, and pushes the result of `sandbox.lua`.
-pub(crate) fn install(stack: &Stack<'_>) -> Result<()> {
+/// Installs the libraries, and calls `then` with the result of `sandbox.lua`.
+pub(crate) fn install(stack: &Stack<'_>, then: impl FnOnce(Table<'_>) -> Result<()>) -> Result<()> {
     let push_library = |functions| {
         stack.push_table(0)?;
         stack.set_functions(0.0, functions)
     };
-    stack.compile(include_bytes!("sandbox.lua"), c"@sandbox")?;
+    for &(library, name, front) in bounds::FRONTS {
+        stack.put_front(library, name, front)?;
+    }
+    stack.push_function(note_line, 0.0)?;
+    stack.keep(NOTE_LINE)?;
+    Name::keep_all(stack)?;
+    stack.compile(include_bytes!("sandbox.lua"), c"@sandbox", &|| Ok(()))?;
     push_library(FUNCTIONS)?;
     stack.set_functions(0.0, commands::FUNCTIONS)?;
     stack.set_functions(0.0, strings::FUNCTIONS)?;
@@ -56,21 +64,63 @@ pub(crate) fn install(stack: &Stack<'_>) -> Result<()> {
         push_library(msgpack::FUNCTIONS)?;
         stack.set_field("_NAME", || stack.push_bytes(b"cmsgpack"))
     })?;
-    stack.call(1)
+    stack.call(1)?;
+    stack.take(|results| {
+        let results = table(results);
+        keep_element(stack, results, 1, GLOBALS)?;
+        keep_element(stack, results, 2, VIEW_OF_GLOBALS)?;
+        stack.element(results, 3, |views| Ok(stack.protect(table(views))))?;
+        then(results)
+    })
 }
 
-/// Fails if the script must stop although `error` was caught.
-pub(crate) fn check_caught(error: Value<'_>, run: &Run<'_>) -> Result<()> {
-    run.budget.check()?;
-    match error {
-        Value::String(text) if text == NO_MEMORY.as_bytes() => Err(run.budget.out_of_memory()),
-        _ => Ok(()),
-    }
+pub(crate) fn keep_element(
+    stack: &Stack<'_>,
+    list: Table<'_>,
+    position: usize,
+    slot: c_int,
+) -> Result<()> {
+    stack.push_count(position)?;
+    stack.look_up(list);
+    stack.keep(slot)
+}
+
+/// A table that `sandbox.lua` or `functions.lua` has made.
+pub(crate) fn table(value: Value<'_>) -> Table<'_> {
+    let Value::Table(table) = value else { unreachable!("the sandbox makes a table here") };
+    table
 }
 
 /// The handler of uncaught errors: notes the line that the script has reached.
-pub(crate) fn note_line(stack: &mut Stack<'_>, run: &Run<'_>) -> Result<()> {
+fn note_line(stack: &mut Stack<'_>, run: &Run<'_>) -> Result<()> {
     let line = |level| stack.line_of_caller(level, &[SCRIPT_NAME, LIBRARY_NAME]);
     run.error_line.set((1..=FRAMES_MAX).find_map(line));
     stack.push_arg(1)
+}
+
+/// Adds the names of the functions in `value`, and in the tables that it has or is a view of.
+#[cfg(feature = "testing")]
+pub(crate) fn list_functions(
+    stack: &Stack<'_>,
+    value: Value<'_>,
+    path: &str,
+    names: &mut Vec<String>,
+) -> Result<()> {
+    let Value::Table(table) = value else { return Ok(()) };
+    stack.all(table, |key, value| {
+        let name = format!("{path}{}", stack.to_text(key)?.unwrap_or_default().escape_ascii());
+        match value {
+            Value::Function => names.push(name),
+            _ if name == "_G" => {}
+            _ => list_functions(stack, value, &format!("{name}."), names)?,
+        }
+        Ok(true)
+    })?;
+    stack.push_metatable(table)?;
+    stack.take(|metatable| {
+        let Value::Table(metatable) = metatable else { return Ok(()) };
+        stack.push_bytes(b"__index")?;
+        stack.look_up(metatable);
+        stack.take(|behind| list_functions(stack, behind, path, names))
+    })
 }

@@ -1,4 +1,4 @@
-//! A Lua state with what it keeps between runs: compiled scripts, and their globals.
+//! The Lua state for scripts, with those that it has compiled.
 
 use std::collections::HashMap;
 use std::ffi::{CStr, c_int};
@@ -6,14 +6,13 @@ use std::fmt::Display;
 
 use coracle_engine::Reply;
 
-use crate::bridge::{Dump, Stack, State, Value};
+use crate::bridge::{Dump, Stack, State};
 use crate::budget::Budget;
 use crate::convert::{error_reply, result_reply};
 use crate::error::Result;
-use crate::instances::Instances;
 use crate::interpreter::{Call, Host};
-use crate::kept::{FIRST_SCRIPT, GLOBALS, NEW_GLOBALS, NO_GLOBALS, NOTE_LINE, Name, SANDBOX};
-use crate::library::{self, SCRIPT_NAME, check_caught};
+use crate::kept::{FIRST_SCRIPT, GLOBALS, NOTE_LINE, Name, VIEW_OF_GLOBALS};
+use crate::library::{self, SCRIPT_NAME};
 use crate::planted::{Bug, planted};
 use crate::receivers::uses_receiver_counts;
 use crate::run::Run;
@@ -24,13 +23,10 @@ pub(crate) const COMPILED_EACH_BYTES: usize = 512;
 
 pub(crate) struct Machine {
     pub(crate) state: State,
-    pub(crate) budget: Budget,
     pub(crate) compiled_bytes: usize,
     compiled: HashMap<Sha, Compiled>,
-    pub(crate) libraries: Instances,
-    next_slot: c_int,
-    /// The script that ran last, if the globals are still there. Only it refers to them.
-    current: Option<(Sha, Compiled)>,
+    /// The script that ran last, which saves looking it up.
+    last: Option<(Sha, Compiled)>,
 }
 
 #[derive(Clone, Copy)]
@@ -38,33 +34,16 @@ pub(crate) struct Compiled {
     slot: c_int,
     /// The result of [`uses_receiver_counts`].
     uses_counts: bool,
+    /// None of its strings is longer.
+    longest_bytes: usize,
 }
 
 impl Machine {
-    pub(crate) fn new(budget: Budget) -> Self {
+    pub(crate) fn new() -> Self {
         let mut state = State::new();
-        let installed = state.enter(None, |stack| {
-            library::install(stack)?;
-            stack.keep(SANDBOX)?;
-            stack.push_kept(SANDBOX)?;
-            stack.push_bytes(b"new_globals")?;
-            stack.index()?;
-            stack.keep(NEW_GLOBALS)?;
-            stack.push_function(library::note_line, 0.0)?;
-            stack.keep(NOTE_LINE)?;
-            stack.push_table(0)?;
-            stack.keep(NO_GLOBALS)?;
-            Name::keep_all(stack)
-        });
+        let installed = state.enter(None, |stack| library::install(stack, |_| Ok(())));
         installed.expect("the sandbox is valid, and memory has no limit yet");
-        let ((compiled, libraries), next_slot) = (Default::default(), FIRST_SCRIPT);
-        Self { state, budget, compiled_bytes: 0, compiled, libraries, next_slot, current: None }
-    }
-
-    /// The first of `count` unused slots. The limits on compiled bytes bound their number.
-    pub(crate) const fn take_slots(&mut self, count: c_int) -> c_int {
-        self.next_slot += count;
-        self.next_slot - count
+        Self { state, compiled_bytes: 0, compiled: HashMap::new(), last: None }
     }
 
     pub(crate) fn is_compiled(&self, sha: Sha) -> bool {
@@ -72,17 +51,19 @@ impl Machine {
     }
 
     /// Compiles a script unless that was done before.
-    pub(crate) fn compiled(&mut self, sha: Sha, body: &[u8]) -> Result<Compiled> {
+    pub(crate) fn compiled(&mut self, budget: &Budget, sha: Sha, body: &[u8]) -> Result<Compiled> {
         if let Some(compiled) = self.compiled.get(&sha) {
             return Ok(*compiled);
         }
         let code = code(body);
-        self.add(sha, code.len(), uses_receiver_counts(code), |it| it.compile(code, SCRIPT_NAME))
+        self.add(sha, code.len(), uses_receiver_counts(code), |stack| {
+            stack.compile(code, SCRIPT_NAME, &|| budget.check())
+        })
     }
 
     /// The bytecode of a script, and the result of [`uses_receiver_counts`].
-    pub(crate) fn dump(&mut self, sha: Sha, body: &[u8]) -> Result<(Dump, bool)> {
-        let Compiled { slot, uses_counts } = self.compiled(sha, body)?;
+    pub(crate) fn dump(&mut self, budget: &Budget, sha: Sha, body: &[u8]) -> Result<(Dump, bool)> {
+        let Compiled { slot, uses_counts, .. } = self.compiled(budget, sha, body)?;
         self.state.enter(None, |stack| stack.push_kept(slot).map(|()| (stack.dump(), uses_counts)))
     }
 
@@ -93,14 +74,22 @@ impl Machine {
         Ok(())
     }
 
-    pub(crate) fn run(&mut self, sha: Sha, call: Call<'_>, host: &mut dyn Host) -> Result<Reply> {
-        let script = match self.current {
-            Some((current, script)) if current == sha => script,
-            _ => self.make_current(sha, call.body)?,
+    pub(crate) fn run(
+        &mut self,
+        budget: &Budget,
+        sha: Sha,
+        call: Call<'_>,
+        host: &mut dyn Host,
+    ) -> Result<Reply> {
+        let script = match self.last {
+            Some((last, script)) if last == sha => script,
+            _ => self.compiled(budget, sha, call.body)?,
         };
+        self.last = Some((sha, script));
         host.begin(script.uses_counts);
-        let run = Run::new(&self.budget, host);
+        let run = Run::new(budget, host);
         let reply = self.state.enter(Some(&run), |stack| {
+            stack.note_block(script.longest_bytes);
             stack.push_kept(GLOBALS)?;
             set_list(stack, run.budget, Name::Keys, call.keys)?;
             if !(planted(Bug::ArgvSurvivesRun) && call.args.is_empty()) {
@@ -109,55 +98,24 @@ impl Machine {
             execute(stack, &run, sha, script.slot)
         });
         // The state is used again after a host has ended the run, so this follows errors too.
-        if run.has_spoiled_views.get() && !planted(Bug::ViewSurvivesRawset) {
-            self.drop_globals();
+        if !planted(Bug::ViewSurvivesRawset) {
+            self.state.roll_back();
         }
         reply
     }
 
-    /// Frees all that runs have made, also the last `KEYS` and `ARGV`.
+    /// Frees all that runs have made, also the last `KEYS` and `ARGV`. It comes between runs.
     pub(crate) fn collect(&mut self) {
-        self.drop_globals();
-        self.state.collect();
-    }
-
-    /// Gives the globals to a script, and makes them if there are none.
-    fn make_current(&mut self, sha: Sha, body: &[u8]) -> Result<Compiled> {
-        let script = self.compiled(sha, body)?;
-        let former = self.current.take();
-        self.state.enter(None, |stack| {
-            match former {
-                Some((_, former)) => take_globals(stack, former)?,
-                None => {
-                    stack.push_kept(NEW_GLOBALS)?;
-                    stack.call(0)?;
-                    stack.keep(GLOBALS)?;
-                }
-            }
+        let cleared = self.state.enter(None, |stack| {
             stack.push_kept(GLOBALS)?;
-            stack.take(|globals| {
-                let Value::Table(globals) = globals else { unreachable!("globals are a table") };
-                stack.push_kept(script.slot)?;
-                Name::Globals.push(stack)?;
-                stack.look_up(globals);
-                stack.set_globals();
-                Ok(())
+            [Name::Keys, Name::Args].into_iter().try_for_each(|name| {
+                name.push(stack)?;
+                stack.push_boolean(false)?;
+                stack.set()
             })
-        })?;
-        self.current = Some((sha, script));
-        Ok(script)
-    }
-
-    fn drop_globals(&mut self) {
-        let Some((_, script)) = self.current.take() else { return };
-        // The run is over, whatever it has left of its memory.
-        self.state.heap().lift_limit();
-        let dropped = self.state.enter(None, |stack| {
-            take_globals(stack, script)?;
-            stack.push_boolean(false)?;
-            stack.keep(GLOBALS)
         });
-        dropped.expect("this allocates nothing that could be refused");
+        cleared.expect("memory has no limit between runs");
+        self.state.collect();
     }
 
     /// Keeps the function that `push` makes of `bytes` of text or bytecode.
@@ -168,8 +126,17 @@ impl Machine {
         uses_counts: bool,
         push: impl FnOnce(&Stack<'_>) -> Result<()>,
     ) -> Result<Compiled> {
-        let compiled = Compiled { slot: self.take_slots(1), uses_counts };
-        self.state.enter(None, |stack| push(stack).and_then(|()| stack.keep(compiled.slot)))?;
+        // The limit on compiled bytes bounds their number.
+        let slot = FIRST_SCRIPT + self.compiled.len() as c_int;
+        self.state.enter(None, |stack| {
+            push(stack)?;
+            stack.push_kept(VIEW_OF_GLOBALS)?;
+            stack.set_globals();
+            stack.keep(slot)
+        })?;
+        // Lua has read each string into a buffer.
+        let longest_bytes = self.state.heap().largest_bytes().min(bytes);
+        let compiled = Compiled { slot, uses_counts, longest_bytes };
         self.compiled.insert(sha, compiled);
         self.compiled_bytes += COMPILED_EACH_BYTES + bytes;
         Ok(compiled)
@@ -208,20 +175,9 @@ pub(crate) fn finish(
     script: &dyn Display,
     chunk: &CStr,
 ) -> Result<Reply> {
-    stack.take(|result| {
-        if is_ok {
-            run.budget.check()?;
-            result_reply(stack, run, result)
-        } else {
-            check_caught(result, run)?;
-            error_reply(stack, result, script, chunk, run.error_line.get())
-        }
+    run.budget.check()?;
+    stack.take(|result| match is_ok {
+        true => result_reply(stack, run, result),
+        false => error_reply(stack, result, script, chunk, run.error_line.get()),
     })
-}
-
-fn take_globals(stack: &Stack<'_>, script: Compiled) -> Result<()> {
-    stack.push_kept(script.slot)?;
-    stack.push_kept(NO_GLOBALS)?;
-    stack.set_globals();
-    Ok(())
 }

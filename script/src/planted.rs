@@ -13,4 +13,16 @@ coracle_raft::planted_bugs! {
     HostOutlivesRun "host-outlives-run"
         "A Lua state keeps its pointer to the host of a run that has ended \
          (docs/internals/lua.md).";
+    RefusalSwallowed "refusal-swallowed"
+        "A run goes on, or ends with an ordinary error, after Lua was refused memory \
+         (docs/internals/lua.md).";
+    UnpackTrustsLength "unpack-trusts-length"
+        "`unpack` checks the indexes that it is passed, but not the length of its table \
+         (docs/internals/lua.md).";
+    TableLoopUnchecked "table-loop-unchecked"
+        "`table.insert` and `table.remove` go through the length of a sparse table without a \
+         check of the time (docs/internals/lua.md).";
+    LibraryReloaded "library-reloaded"
+        "A library is dropped after a call that was stopped, or once libraries take 16 MiB, and \
+         its top level runs again (docs/internals/lua.md).";
 }

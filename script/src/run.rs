@@ -13,8 +13,6 @@ pub(crate) struct Run<'a> {
     pub(crate) host: RefCell<&'a mut dyn Host>,
     /// `redis.setresp(3)` was called.
     pub(crate) is_resp3: Cell<bool>,
-    /// The script may have written to a read-only view.
-    pub(crate) has_spoiled_views: Cell<bool>,
     /// The line of the script at which an uncaught error was raised.
     pub(crate) error_line: Cell<Option<usize>>,
     /// Bytes in the buffers of `gsub`.
@@ -33,7 +31,6 @@ impl<'a> Run<'a> {
             random: Cell::new(scrambled(host.seed())),
             host: RefCell::new(host),
             is_resp3: Cell::new(false),
-            has_spoiled_views: Cell::new(false),
             error_line: Cell::new(None),
             buffer_bytes: Cell::new(0),
             log_lines: Cell::new(0),

@@ -1,10 +1,11 @@
--- What scripts see of Lua. `native` has the functions that are written in Rust. The result has a
--- function that makes the globals of scripts, and what `functions.lua` builds on.
+-- What scripts see of Lua. `native` has the functions that are written in Rust, and `bounds.rs` has
+-- put checks before some of Lua's own. The result is a list: the globals, their view, all views,
+-- and what `functions.lua` builds on.
 local native = ...
 
-local error, pcall, rawget, select, setmetatable, tonumber, tostring, type, unpack =
-  error, pcall, rawget, select, setmetatable, tonumber, tostring, type, unpack
-local check, caught = native.check, native.caught
+local error, pcall, rawget, select, setmetatable, tonumber, tostring, type =
+  error, pcall, rawget, select, setmetatable, tonumber, tostring, type
+local caught = native.caught
 
 -- Every way to catch an error leads through here: `caught` raises it again if the run was stopped.
 local function guard(ok, ...)
@@ -33,7 +34,7 @@ end
 -- A new coroutine counts its instructions from zero, so many short ones would never be checked.
 local create, resume = coroutine.create, coroutine.resume
 function coroutine.resume(...)
-  check()
+  native.check_resume((...))
   return guard(resume(...))
 end
 function coroutine.wrap(body)
@@ -41,45 +42,32 @@ function coroutine.wrap(body)
   return function(...) return raise(coroutine.resume(thread, ...)) end
 end
 
--- One call can take long, and the next check would be many calls away.
-local sort = table.sort
-function table.sort(...)
-  native.check_sort(type((...)) == 'table' and #(...) or 0)
-  return sort(...)
+-- The limits are checked only as Lua instructions run. These loops may be as long as a sparse table
+-- says, or take quadratic time, so each of their steps must run one.
+local function counted(callback)
+  if not native.is_native(callback) then return callback end
+  return function(first, second) return callback(first, second) end
 end
 
--- The C functions count in an `int`: they overflow, or loop for seconds without a check.
-local function check_index(name, index)
-  index = tonumber(index)
-  if index and not (index > -2^24 and index < 2^24) then
-    native.refuse("bad argument to '" .. name .. "' (index out of range)")
-  end
+local function is_less(first, second) return first < second end
+
+local foreach, foreachi, sort = table.foreach, table.foreachi, table.sort
+function table.foreach(list, callback) return foreach(list, counted(callback)) end
+function table.foreachi(list, callback) return foreachi(list, counted(callback)) end
+function table.sort(list, less)
+  if less ~= nil then return sort(list, counted(less)) end
+  if not native.sort_plain(list) then return sort(list, is_less) end
 end
 
--- The read-only views that later runs may use again. Only `rawset` and `table.insert` can write to
--- an empty table past its metatable.
-local is_view = setmetatable({}, { __mode = 'k' })
+-- Redis has it, so the script must not keep what it has written so far.
+function string.dump() native.refuse("'string.dump' is not supported by Coracle") end
 
-local insert = table.insert
-function table.insert(list, ...)
-  if is_view[list] then native.spoil_views() end
-  if select('#', ...) > 1 then
-    check()
-    check_index('insert', (...))
-  end
-  return insert(list, ...)
-end
-
-string.dump = nil
 string.find, string.match, string.gsub, string.rep =
   native.find, native.match, native.gsub, native.rep
+local match_next = native.match_next
 function string.gmatch(text, pattern)
-  local position = 0
-  local function advance(next_position, ...)
-    position = next_position or position
-    return ...
-  end
-  return function() return advance(native.match_from(text, pattern, position)) end
+  local progress = { 0 }
+  return function() return match_next(text, pattern, progress) end
 end
 string.gfind = string.gmatch
 getmetatable('').__metatable = false
@@ -160,34 +148,28 @@ function redis.acl_check_cmd(...)
   return native.allows(...) == 1
 end
 
-local functions = {
+local globals = {
+  KEYS = false, ARGV = false,
   _VERSION = _VERSION, assert = assert, error = error, gcinfo = gcinfo,
   ipairs = ipairs, next = next, pairs = pairs, rawequal = rawequal, rawget = rawget,
   rawset = rawset, select = select, tonumber = tonumber, tostring = tostring, type = type,
+  unpack = unpack,
 }
 
-function functions.pcall(...)
+function globals.pcall(...)
   if ... == nil and select('#', ...) == 0 then error('not enough arguments to pcall', 0) end
   return with_error_text(guard(pcall(...)))
 end
 
 -- Lua's own would call the handler inside the hook that stops a script, where no hook runs.
-function functions.xpcall(body, handler) return handle(handler, guard(pcall(body))) end
-
-function functions.unpack(list, first, last)
-  -- Each argument takes one of the 8,000 places of the results.
-  if not (first or last) then return unpack(list) end
-  check_index('unpack', first)
-  check_index('unpack', last)
-  return unpack(list, first, last)
-end
+function globals.xpcall(body, handler) return handle(handler, guard(pcall(body))) end
 
 -- The settings of the collector would outlive the run.
-function functions.collectgarbage(option, ...)
-  if option == 'stop' or option == 'restart' or option == 'setpause' or option == 'setstepmul' then
-    return 0
-  end
-  check()
+local is_setting = { stop = true, restart = true, setpause = true, setstepmul = true }
+function globals.collectgarbage(option, ...)
+  -- Lua reads the option only up to its first zero.
+  if type(option) == 'string' and is_setting[option:match('^%Z*')] then return 0 end
+  if option ~= 'count' then native.check_collect() end
   return collectgarbage(option, ...)
 end
 
@@ -201,60 +183,49 @@ local function view_of(contents)
 end
 
 local getmetatable = getmetatable
-function functions.getmetatable(value)
+function globals.getmetatable(value)
   local metatable = getmetatable(value)
   if metatable == hidden then return setmetatable({}, view_of(nil)) end
   return metatable
 end
 
-function functions.setmetatable(value, ...)
+function globals.setmetatable(value, ...)
   if getmetatable(value) == hidden then error('Attempt to modify a readonly table', 2) end
+  native.will_write(value)
   return setmetatable(value, ...)
 end
 
-local libraries = {
-  bit = view_of(native.bit), cjson = view_of(native.cjson), cmsgpack = view_of(native.cmsgpack),
-  coroutine = view_of(coroutine), math = view_of(math), redis = view_of(redis),
-  string = view_of(string), struct = view_of(native.struct), table = view_of(table),
-}
-
-local function new_view(metatable)
-  local view = setmetatable({}, metatable)
-  is_view[view] = true
-  return view
+-- Scripts get empty tables in front of the libraries. `rawset` and `table.insert` can write to
+-- those past their metatables, which the journal undoes after the run.
+local views = {}
+local function new_view(contents)
+  views[#views + 1] = setmetatable({}, view_of(contents))
+  return views[#views]
 end
 
--- Scripts get empty tables in front of the libraries, because they can write to any table that they
--- can reach.
-local on_first_use = {
-  __index = function(globals, name)
-    -- Few scripts use it, and a wrapper would change its errors.
-    if name == 'rawset' then native.spoil_views() end
-    -- `server` is Valkey's name for `redis`.
-    local value = functions[name] or libraries[name] and new_view(libraries[name])
-      or name == 'server' and globals.redis
-    if not value then
-      local why = "Script attempted to access nonexistent global variable '" .. tostring(name)
-      -- Redis has these two, so the script must not keep what it has written so far.
-      if name == 'load' or name == 'loadstring' then native.refuse(why .. "'") end
-      -- Newer servers have this. The engine knows this note, as that of a newer command.
-      if name == 'os' then
-        error(why .. "' (it is not supported by Coracle)", 2)
-      end
-      error(why .. "'", 2)
-    end
-    globals[name] = value
-    return value
+for name, library in next, {
+  _G = globals, bit = native.bit, cjson = native.cjson, cmsgpack = native.cmsgpack,
+  coroutine = coroutine, math = math, redis = redis, string = string, struct = native.struct,
+  table = table,
+} do
+  globals[name] = new_view(library)
+end
+-- Valkey's name for it.
+globals.server = globals.redis
+
+setmetatable(globals, {
+  __index = function(_, name)
+    local why = "Script attempted to access nonexistent global variable '" .. tostring(name)
+    -- Redis has these two, so the script must not keep what it has written so far.
+    if name == 'load' or name == 'loadstring' then native.refuse(why .. "'") end
+    -- Newer servers have this. The engine knows this note, as that of a newer command.
+    if name == 'os' then error(why .. "' (it is not supported by Coracle)", 2) end
+    error(why .. "'", 2)
   end,
-}
-
-local function new_globals()
-  local globals = setmetatable({ KEYS = false, ARGV = false }, on_first_use)
-  globals._G = new_view(view_of(globals))
-  return globals
-end
+})
 
 return {
-  new_globals = new_globals, native = native, redis = redis, version = version, fail = fail,
-  view_of = view_of, new_view = new_view, on_first_use = on_first_use,
+  globals, globals._G, views,
+  { native = native, globals = globals, redis = redis, version = version, fail = fail,
+    view_of = view_of },
 }

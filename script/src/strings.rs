@@ -11,7 +11,7 @@ use crate::run::Run;
 pub(crate) const FUNCTIONS: &[(&str, Native)] = &[
     ("find", find),
     ("match", first_match),
-    ("match_from", match_from),
+    ("match_next", match_next),
     ("gsub", gsub),
     ("rep", repeat),
 ];
@@ -54,12 +54,16 @@ fn first_match(stack: &mut Stack<'_>, run: &Run<'_>) -> Result<()> {
     }
 }
 
-/// A step of `gmatch`: the offset for the next step, and the captures.
-fn match_from(stack: &mut Stack<'_>, run: &Run<'_>) -> Result<()> {
+/// A step of `gmatch`. Its third argument is a list with the offset, which the top level of a
+/// library may have kept.
+fn match_next(stack: &mut Stack<'_>, run: &Run<'_>) -> Result<()> {
     let (text, pattern) = (stack.text_arg(1)?, stack.text_arg(2)?);
+    let Value::Table(progress) = stack.arg(3) else { unreachable!("`gmatch` passes a table") };
+    let from = stack.element(progress, 1, |it| Ok(it.index().unwrap_or(0)))?;
     let mut matcher = Matcher::new(&text, &pattern, run.budget);
-    let Some(found) = matcher.find(stack.number_arg(3)? as usize, false)? else { return Ok(()) };
-    stack.push_count(next_offset(&found))?;
+    let Some(found) = matcher.find(from, false)? else { return Ok(()) };
+    stack.will_write(progress)?;
+    stack.set_element(3, 1, || stack.push_count(next_offset(&found)))?;
     push_captures(stack, &text, captures_or_all(&mut matcher, &found))
 }
 

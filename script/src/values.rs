@@ -130,6 +130,20 @@ impl Stack<'_> {
         self.set()
     }
 
+    /// Gives the table in an argument an element, whose value `push` pushes.
+    pub(crate) fn set_element(
+        &self,
+        position: usize,
+        index: i64,
+        push: impl FnOnce() -> Result<()>,
+    ) -> Result<()> {
+        self.push_arg(position)?;
+        self.push_number(index as f64)?;
+        push()?;
+        self.set()?;
+        self.take(|_| Ok(()))
+    }
+
     /// Pushes a table with one field, whose value `push` pushes.
     pub(crate) fn push_tagged(&self, tag: Name, push: impl FnOnce() -> Result<()>) -> Result<()> {
         self.push_table(1)?;

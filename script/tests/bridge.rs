@@ -67,16 +67,19 @@ fn on_large_stack(test: impl FnOnce() + Send + 'static) {
     thread.expect("a thread starts").join().expect("the test passes");
 }
 
-/// Calls `act` with memory for no allocation, then for one, and so on, until it succeeds. Each
-/// failure drops a Lua state, which asserts that its heap is empty. Memcheck finds other leaks.
+/// Calls `act` with its first allocation refused, then its second, and so on, until it succeeds.
+/// Each failure drops a Lua state, which asserts that its heap is empty. Memcheck finds other
+/// leaks.
 fn fail_each_allocation<T>(
     name: &str,
     mut act: impl FnMut(&mut Interpreter) -> Result<T, Stopped>,
 ) -> T {
     let mut lua = interpreter();
     for count in 0.. {
-        lua.fail_allocation(count);
-        match act(&mut lua) {
+        lua.fail_allocation(Some(count));
+        let result = act(&mut lua);
+        lua.fail_allocation(None);
+        match result {
             Ok(_) if count == 0 => panic!("{name} allocates nothing"),
             Ok(result) => return result,
             Err(why) => assert_eq!(why, Stopped::Memory(LIMITS.memory_bytes), "{count}: {name}"),
@@ -104,6 +107,8 @@ const ALLOCATING: &[&str] = &[
     "for a in ('a b'):gmatch('%w') do string.find(123, '(2)') end return ('ab'):match('(.)()')",
     "return {struct.unpack('Bc0', struct.pack('Bc0', 2, 12)), struct.size('i'), \
      bit.tohex(bit.bor('1', 2)), math.randomseed('1'), math.random('9')}",
+    "local t = {} for i = 99, 1, -1 do t[-i] = i end table.insert(t, -99, 1) \
+     return {table.concat({1, 2}), ('%d'):format(1), pcall(unpack, t, 1, 9000)}",
     "local t = {2, 1} table.sort(t) table.insert(math, 1) rawset(_G, 'x', t) \
      for i = 1, 100 do t[1] = i end collectgarbage() return xpcall(bit.bor, tostring)",
 ];
@@ -115,6 +120,66 @@ fn a_run_ends_cleanly_at_whichever_allocation_fails() {
         assert!(!want.starts_with("-ERR user_script"), "{want}");
         assert_eq!(fail_each_allocation(body, |lua| run(lua, body)), want);
     }
+}
+
+/// Lua makes an error of its own of these refusals, or a script catches them.
+#[test]
+fn a_refusal_ends_the_run_whatever_becomes_of_its_error() {
+    let growing = [
+        "return select('#', unpack({}, 1, 500))",
+        "return select('#', ('a'):rep(500):byte(1, -1))",
+        "return coroutine.wrap(function(...) return 1 end)(unpack({}, 1, 500))",
+        "return select('#', coroutine.wrap(function() return unpack({}, 1, 500) end)())",
+        "return select('#', struct.unpack(('b'):rep(99), ('a'):rep(99)))",
+    ];
+    let catchers = [
+        "return f()",
+        "return {pcall(f)}",
+        "return {xpcall(f, function() return 'handled' end)}",
+        "return {xpcall(error, f)}",
+        "return {coroutine.resume(coroutine.create(f))}",
+        "return {pcall(string.gsub, 'a', 'a', f)}",
+    ];
+    for (grow, catcher) in growing.iter().flat_map(|it| catchers.map(|catcher| (it, catcher))) {
+        let body = format!("local function f() {grow} end {catcher}");
+        let want = run(&mut interpreter(), &body).unwrap();
+        assert_eq!(fail_each_allocation(&body, |lua| run(lua, &body)), want, "{body}");
+    }
+}
+
+/// The heap is full when the jobs have been taken, and before they are put back.
+#[test]
+fn no_command_follows_a_refusal() {
+    let body = b"local jobs = redis.call('echo', unpack(ARGV)) redis.call('calls') \
+                 redis.call('echo', select(2, pcall(unpack, jobs, 1, 5000)))";
+    let (mut stops, args) = (0, vec![&b"job"[..]; 100]);
+    for memory_bytes in (1..16).map(|it| it << 13) {
+        let mut lua = Interpreter::new(Limits { memory_bytes, ..LIMITS }, Arc::default());
+        let (mut host, started) = (Echo::default(), Instant::now());
+        let result = lua.run(Call { body, keys: &[], args: &args, started }, &mut host);
+        stops += usize::from(result.is_err() && host.calls == 2);
+        assert!(result.is_ok() || host.calls < 3, "{memory_bytes}: {result:?}");
+        assert!(
+            memory_bytes > 80_000 || result == Err(Stopped::Memory(memory_bytes)),
+            "{result:?}"
+        );
+    }
+    assert!(stops > 0);
+}
+
+#[test]
+fn a_script_may_raise_the_text_of_a_refusal() {
+    let body = "return select(2, pcall(error, 'not enough memory', 0))";
+    assert_eq!(run(&mut interpreter(), body).as_deref(), Ok("$not enough memory"));
+}
+
+/// Lua would stop collecting for all later runs.
+#[test]
+fn no_spelling_changes_a_setting_of_the_collector() {
+    let lua = &mut interpreter();
+    run(lua, "collectgarbage('setpause\\0x', 1e6) collectgarbage()").unwrap();
+    let body = "for _ = 1, 2^11 do local _ = {('x'):rep(2^8):byte(1, -1)} end return gcinfo()";
+    assert!(run(lua, body).unwrap()[1..].parse::<usize>().unwrap() < 4096);
 }
 
 #[test]
@@ -248,7 +313,8 @@ fn a_run_leaves_only_garbage() {
 
 #[test]
 fn each_planted_bug_fails_its_test() {
-    let cases: [(Bug, fn()); 3] = [
+    let cases: [(Bug, fn()); 4] = [
+        (Bug::RefusalSwallowed, a_refusal_ends_the_run_whatever_becomes_of_its_error),
         (Bug::ViewSurvivesRawset, no_write_to_a_view_reaches_the_next_run),
         (Bug::ArgvSurvivesRun, keys_and_arguments_end_with_their_run),
         (Bug::HostOutlivesRun, each_run_calls_its_own_host),

@@ -7,8 +7,8 @@ use coracle_engine::Reply;
 use coracle_engine::testing::show;
 use coracle_script::planted::{Bug, plant};
 use coracle_script::{
-    Call, Function, Host, Interpreter, LIBRARY_BYTES_MAX, Limits, LogLevel, Registered, Sha,
-    Stopped, library_name,
+    Call, Function, Host, Interpreter, LIBRARIES_MEMORY_BYTES_MAX, LIBRARY_BYTES_MAX, Limits,
+    LogLevel, Registered, Sha, Stopped, library_name,
 };
 
 const LIMITS: Limits = Limits { time: Duration::from_secs(600), memory_bytes: 16 << 20 };
@@ -33,6 +33,10 @@ impl Host for Echo {
     fn log(&mut self, _: LogLevel, line: &str) {
         self.lines.push(line.to_owned());
     }
+
+    fn seed(&self) -> u64 {
+        1
+    }
 }
 
 fn interpreter() -> Interpreter {
@@ -46,7 +50,7 @@ fn library(top: &str, body: &str) -> String {
 
 fn describe(code: &str) -> Result<Vec<Registered>, String> {
     let source = format!("#!lua name=l\n{code}").into_bytes();
-    interpreter().describe(Sha::of(&source), &source, &mut Echo::default()).map_err(|it| show(&it))
+    interpreter().describe(&source, &mut Echo::default()).map(|it| it.0).map_err(|it| show(&it))
 }
 
 fn try_call(lua: &mut Interpreter, source: &str, host: &mut Echo) -> Result<Reply, Stopped> {
@@ -152,7 +156,7 @@ fn a_function_has_its_arguments_and_the_globals_of_scripts() {
 fn only_loading_logs_the_lines_of_a_top_level() {
     let source = library("redis.log(redis.LOG_NOTICE, 'top')", "redis.log(2, 'call')");
     let (bytes, host) = (source.as_bytes(), &mut Echo::default());
-    interpreter().describe(Sha::of(bytes), bytes, host).unwrap();
+    interpreter().describe(bytes, host).unwrap();
     try_call(&mut interpreter(), &source, host).unwrap();
     assert_eq!(host.lines, ["top", "call"]);
 }
@@ -179,7 +183,21 @@ const CHANGES: &[&str] = &[
     "map.a = {b = 1}",
     "for key in pairs(map) do if type(key) == 'table' then key.x = 1 end end",
     "setmetatable(map.a, {})",
-    "rawset(top, 'x', 1)",
+    "rawset(map, 'x', 1)",
+    "table.insert(list, 1)",
+    "table.insert(list, -99, 1)",
+    "table.sort(list, function(a, b) return a > b end)",
+    "setmetatable({}, {__newindex = setmetatable({}, {__newindex = map})}).x = 1",
+    "local own = setmetatable({}, {}) getmetatable(own).__newindex = map own.x = 1",
+    "setmetatable({}, {__newindex = function(_, key) map[key] = 1 end}).x = 1",
+    "(keys and map or {}).x = 1",
+    "(not keys and {} or map).x = 1",
+    "local own = {} own = map own.x = 1",
+    "local own = {} for _ = 1, 2 do own.x = 1 own = map end",
+    "local own = {} local function swap() own = map end swap() own.x = 1",
+    "local _ = {a = 1, b = (function() map.x = 1 end)(), c = 1}",
+    "coroutine.wrap(function() n = 1 coroutine.yield() end)()",
+    "pcall(function() local own = {} own.a, map.a.b = 1, 2 error('x') end)",
     "words()",
 ];
 
@@ -204,6 +222,8 @@ fn a_call_may_read_its_library_and_undo_its_changes() {
         "bump(1) local seen = n bump(-1) return seen",
         "for i = 4, 99 do list[i] = i end for i = 4, 99 do list[i] = nil end return list[2]",
         "map.a.c = 1 map.a.c = nil collectgarbage() return map.a.b",
+        "rawset(top, 'x', (rawget(top, 'x') or 0) + 1) return top.x",
+        "setmetatable(map, {__mode = 'kv'}) setmetatable(map, nil) collectgarbage() return map.a.b",
         "local own = 0 local function add() own = own + 1 end add() return own",
     ] {
         let source = library(STATE, body);
@@ -228,10 +248,12 @@ fn a_run_that_its_host_ends_leaves_nothing_behind() {
 }
 
 #[test]
-fn scripts_and_libraries_share_a_state_but_no_globals() {
+fn scripts_and_libraries_share_an_interpreter_but_no_globals() {
     let (lua, source) = (&mut interpreter(), library("local n = 7", "return n"));
     let sha = Sha::of(source.as_bytes());
-    lua.load(&interpreter().library_bytecode(sha, source.as_bytes()).unwrap()).unwrap();
+    let sent = source.clone();
+    let loaded = std::thread::spawn(move || interpreter().load_library(sent.as_bytes()).unwrap());
+    assert!(lua.keep_library(sha, loaded.join().unwrap()).is_none());
     assert!(lua.has_library(sha) && !lua.is_compiled(sha));
     let script =
         Call { body: b"return KEYS[1]", keys: &[b"k"], args: &[], started: Instant::now() };
@@ -239,19 +261,196 @@ fn scripts_and_libraries_share_a_state_but_no_globals() {
         assert_eq!(show(&lua.run(script, &mut Echo::default()).unwrap()), "$k");
         assert_eq!(call(lua, &source), ":7");
         let broken = b"#!lua name=l\nx()";
-        assert!(lua.describe(Sha::of(broken), broken, &mut Echo::default()).is_err());
+        assert!(lua.describe(broken, &mut Echo::default()).is_err());
         assert_eq!(call(lua, &library("", "return type(keys)")), "$table");
     }
 }
 
 #[test]
 fn a_call_ends_cleanly_at_whichever_allocation_fails() {
-    let (lua, source) = (&mut interpreter(), library(STATE, "rawset(_G, 1, 1) return text .. n"));
-    for count in 0.. {
-        lua.fail_allocation(count);
-        match try_call(lua, &source, &mut Echo::default()) {
-            Ok(reply) => return assert_eq!((show(&reply).as_str(), count > 100), ("$a10", true)),
-            Err(why) => assert_eq!(why, Stopped::Memory(LIMITS.memory_bytes), "{count}"),
+    let body = "rawset(_G, 1, 1) bump(1) list[4] = text .. n local seen = list[4] \
+                list[4] = nil bump(-1) return seen";
+    let source = library(STATE, body);
+    for is_loaded in [false, true] {
+        let lua = &mut interpreter();
+        for count in 0.. {
+            if is_loaded {
+                assert_eq!(call(lua, &source), "$a11", "{count}");
+            } else {
+                lua.release_libraries(|_| false);
+            }
+            lua.fail_allocation(Some(count));
+            let result = try_call(lua, &source, &mut Echo::default());
+            lua.fail_allocation(None);
+            let Err(why) = result else {
+                assert_eq!((result, count > 5), (Ok(Reply::Bulk(b"a11".to_vec())), true));
+                break;
+            };
+            assert_eq!(why, Stopped::Memory(LIMITS.memory_bytes), "{count}");
         }
     }
+}
+
+/// Also the order of `pairs`, and the length of a list with holes, are as before. The collector
+/// takes its steps at other moments in each round.
+#[test]
+fn a_refused_call_leaves_no_trace_in_its_library() {
+    let look = "local seen = {n, tostring(yes), text, tostring(unset), #list, map.a.b, type(bump)} \
+                for key in pairs(map.a) do seen[#seen + 1] = key end \
+                for key, it in pairs(list) do seen[#seen + 1] = key .. it end \
+                return table.concat(seen, ' ') .. tostring(getmetatable(map.a))";
+    let more = [
+        "for i = 1, 99 do map.a[i .. 'x'] = {} list[i] = {} end",
+        "setmetatable(map, {__mode = 'kv'}) collectgarbage()",
+        "map.a, text, bump, module, list[2] = nil collectgarbage()",
+    ];
+    for change in CHANGES.iter().chain(&more) {
+        let body = format!(
+            "if #args == 0 then {look} end \
+             local function churn() for _ = 1, #args[1] do local _ = {{}} end end \
+             churn() do {change} end churn()"
+        );
+        let (lua, source) = (&mut interpreter(), library(STATE, &body));
+        let mut run = |args: &[&[u8]]| {
+            let body = source.as_bytes();
+            let function = Function { library: Sha::of(body), position: 0, name: "f" };
+            let call = Call { body, keys: &[], args, started: Instant::now() };
+            show(&lua.call(function, call, &mut Echo::default()).unwrap_or_else(|it| it.reply()))
+        };
+        let before = run(&[]);
+        assert!(before.starts_with("$0 true a1 nil 3 1 function b 13"), "{before}");
+        for round in 0..40 {
+            assert!(run(&[&vec![0; round * 13]]).starts_with(CHANGED), "{change}");
+            assert_eq!(run(&[]), before, "{change}");
+        }
+    }
+}
+
+/// Barriers move jumps, lines and the ranges of variables, which errors name.
+#[test]
+fn a_function_answers_as_the_same_script_does() {
+    let long_list = format!("local t = {{{}}} t.n = #t return t.n", "1,".repeat(26_000));
+    let others = [
+        "local t, n = {}, 0 for i = 1, 9 do if i % 2 == 0 then t[i] = i else t.x = i end end \
+         while n < 3 do n = n + 1 t[n] = n if n == 2 then break end end \
+         repeat t.y = n n = n - 1 until n == 0 for k, v in pairs({a = 1}) do t[k] = v end \
+         return {t[1], t[2], t[8], t.x, t.y, t.a}",
+        "local n = 0 local function f() n = n + 1 return n < 3 and f() or {a = n, n} end \
+         return f()",
+        "local a = {} a.b = 1 local c a.d = 2\n c.e = 3",
+        "local a = {} a.b = {}\n a.b.c.d = 1",
+        "local a = {} a[nil] = 1",
+        "setmetatable({}, {__newindex = function() error('mine', 2) end}).x = 1",
+        "local t = {} setmetatable(t, {__newindex = t}).x = 1",
+        &long_list,
+    ];
+    let cases = include_str!("cases.txt").lines().filter(|it| !it.starts_with('#'));
+    let cases = cases.filter_map(|line| Some(line.split_once(" => ")?.0));
+    let is_portable =
+        |it: &&str| !["KEYS", "ARGV", "replicate"].iter().any(|word| it.contains(word));
+    let bodies: Vec<_> = cases.filter(is_portable).chain(others).map(str::to_owned).collect();
+    let compare = move || {
+        let lua = &mut interpreter();
+        for body in bodies {
+            let (script, started) = (format!("\n\n{body}").into_bytes(), Instant::now());
+            let script = Call { body: &script, keys: &[], args: &[], started };
+            let want = match lua.run(script, &mut Echo::default()) {
+                Err(Stopped::Syntax(_)) => continue,
+                want => show(&want.unwrap_or_else(|why| why.reply())),
+            };
+            let got = call(lua, &library("", &body)).replace("user_function", "user_script");
+            let start = |text: &str| text.split(" script: ").next().map(str::to_owned);
+            assert_eq!(start(&got), start(&want), "{body:.200}");
+        }
+    };
+    std::thread::Builder::new().stack_size(8 << 20).spawn(compare).unwrap().join().unwrap();
+}
+
+/// A library of `rows` small tables, whose function runs `body`.
+fn with_rows(number: usize, rows: usize, body: &str) -> String {
+    library(&format!("local rows = {{}} for i = 1, {rows} do rows[i] = {{i, {number}}} end"), body)
+}
+
+/// It fails if the library is not loaded, since it has no source.
+fn call_loaded(lua: &mut Interpreter, library: Sha, action: &str) -> Result<Reply, Stopped> {
+    assert!(lua.has_library(library), "{action}");
+    let call = Call { body: b"", keys: &[], args: &[action.as_bytes()], started: Instant::now() };
+    lua.call(Function { library, position: 0, name: "f" }, call, &mut Echo::default())
+}
+
+#[test]
+fn twelve_large_libraries_stay_loaded_whatever_runs_beside_them() {
+    let body = "if args[1] == 'change' then rows[8][2] = -1 end \
+                if args[1] == 'grow' then local s = 'x' while true do s = s .. s end end \
+                if args[1] == 'refuse' then rows[8] = nil redis.call('refuse') end \
+                return rows[8][2]";
+    let lua = &mut interpreter();
+    let sources: Vec<_> = (0..12).map(|number| with_rows(number, 20_000, body)).collect();
+    sources.iter().for_each(|source| assert!(call(lua, source).starts_with(':')));
+    let greedy =
+        Call { body: b"return ('x'):rep(2^30)", keys: &[], args: &[], started: Instant::now() };
+    assert!(lua.run(greedy, &mut Echo::default()).is_err());
+    for (number, source) in (0..).zip(&sources) {
+        let library = Sha::of(source.as_bytes());
+        for action in ["change", "grow", "refuse"] {
+            assert!(call_loaded(lua, library, action).is_err(), "{action}");
+            assert_eq!(call_loaded(lua, library, "read"), Ok(Reply::Integer(number)));
+        }
+    }
+}
+
+#[test]
+fn a_reloaded_library_is_noticed() {
+    plant(Some(Bug::LibraryReloaded));
+    let result =
+        std::panic::catch_unwind(twelve_large_libraries_stay_loaded_whatever_runs_beside_them);
+    plant(None);
+    assert!(result.is_err());
+}
+
+/// The memory of a run stands for its work here: the journal has a copy of all that is compared.
+#[test]
+fn a_call_pays_only_for_the_tables_that_it_writes_to() {
+    let body = "rows[8][1] = 0 rows[8][1] = 8 return #rows";
+    let lua = &mut Interpreter::new(Limits { memory_bytes: 2048, ..LIMITS }, Arc::default());
+    let source = with_rows(0, 50_000, body);
+    let library = Sha::of(source.as_bytes());
+    lua.keep_library(library, interpreter().load_library(source.as_bytes()).unwrap());
+    assert_eq!(call_loaded(lua, library, ""), Ok(Reply::Integer(50_000)));
+}
+
+#[test]
+fn the_garbage_of_calls_stays_near_the_size_of_their_library() {
+    for (rows, bytes) in [(1, 200_000), (1, 4_000_000), (5000, 100_000), (5000, 4_000_000)] {
+        let body = format!(
+            "local before = gcinfo() local _ = ('x'):rep({bytes}) .. args[1] return before"
+        );
+        let (lua, source) = (&mut interpreter(), with_rows(0, rows, &body));
+        let (sha, library) = (Sha::of(source.as_bytes()), lua.load_library(source.as_bytes()));
+        let resident = library.as_ref().unwrap().bytes();
+        lua.keep_library(sha, library.unwrap());
+        for round in 0..40 {
+            let Ok(Reply::Integer(used)) = call_loaded(lua, sha, &round.to_string()) else {
+                panic!()
+            };
+            assert!(
+                used as usize * 1024 < 4 * resident + (1 << 20),
+                "{rows}, {bytes}: {used} KiB of {resident}"
+            );
+        }
+    }
+}
+
+/// An earlier release, or a dump of Redis, may have brought more than `FUNCTION LOAD` takes.
+#[test]
+fn libraries_beyond_the_limit_still_run_in_bounded_memory() {
+    let lua = &mut Interpreter::new(Limits { memory_bytes: 64 << 20, ..LIMITS }, Arc::default());
+    let top = |number| format!("local text = ('{number}'):rep(2^25)");
+    let sources: Vec<_> = (0..6).map(|it| library(&top(it), "return text:byte() - 48")).collect();
+    for (number, source) in sources.iter().enumerate() {
+        assert_eq!(call(lua, source), format!(":{number}"));
+    }
+    let another = lua.load_library(sources[0].as_bytes()).unwrap();
+    assert!(lua.keep_library(Sha::of(b""), another).is_some());
+    assert_eq!(lua.release_libraries(|_| false).len(), LIBRARIES_MEMORY_BYTES_MAX >> 25);
 }

@@ -251,6 +251,11 @@ const ENDLESS: &[&str] = &[
     "local t = {} for i = 1, 9 do t[i] = t end cmsgpack.pack(t)",
     "cjson.encode_sparse_array(false, 0) cjson.encode({[2^31 - 1] = 1})",
     "table.sort({1, 2}, function() while true do end end)",
+    "local t = {} for n = 29, 0, -1 do t[2^n] = 1 end table.remove(t, 1)",
+    "local t = {} for n = 29, 0, -1 do t[2^n] = 1 end table.foreachi(t, coroutine.running)",
+    "local t = {} for n = 29, 0, -1 do t[2^n] = 1 end table.sort(t, coroutine.running)",
+    "table.insert({}, -2^31, 1)",
+    "local s, t = ('\\0'):rep(2^16), {} for i = 1, 2^16 do t[i] = s end table.sort(t)",
 ];
 
 #[test]
@@ -363,6 +368,27 @@ fn patterns_match_as_in_lua() {
     });
 }
 
+/// Lists of numbers and of strings are sorted in Rust, and others by Lua.
+#[test]
+fn sorting_gives_the_order_of_lua() {
+    let body = r#"
+        local seed, out, zero = 1, {}, tonumber('0')
+        local function pick(list) seed = seed * 16807 % 2147483647 return list[seed % #list + 1] end
+        local kinds = {{1, 2, -1, 0.5, 1/0, -1/0, 0}, {1, 0, -zero, 2}, {1, 2, 3, 'a'},
+          {'', 'a', 'B', 'a\0', 'a\0b', 'ab', '\200', '10', '9'}}
+        for _ = 1, 200 do
+          local list, values = {}, pick(kinds)
+          for i = 1, pick({0, 1, 2, 5, 40}) do list[i] = pick(values) end
+          out[#out + 1] = tostring((pcall(table.sort, list)))
+          for _, it in ipairs(list) do
+            out[#out + 1] = table.concat({tostring(it):byte(1, -1)}, '.')
+          end
+        end
+        return table.concat(out, ' ')"#;
+    let want: String = mlua::Lua::new().load(body).eval().unwrap();
+    with(AMPLE, move |lua| assert_eq!(lua.show(body), format!("${want}")));
+}
+
 #[test]
 fn the_first_line_declares_flags() {
     let flags = |body: &str| Flags::of(body.as_bytes()).map_err(|refusal| show(&refusal));
@@ -400,7 +426,7 @@ fn a_short_script_is_stopped_by_its_cpu_time_and_not_for_waiting() {
         let limits = Limits { time: Duration::from_millis(1), ..AMPLE };
         lua.interpreter = Interpreter::short(limits, || Duration::ZERO);
         assert_eq!(lua.show("redis.call('slow') return 1"), ":1");
-        let sort = "local t = {} for i = 1, 129 do t[i] = i end pcall(table.sort, t)";
+        let sort = "local t = {} for i = 1, 5000 do t[i] = i end pcall(table.sort, t)";
         assert_eq!(lua.run(sort), Err(Stopped::Time(limits.time)));
         lua.interpreter = Interpreter::short(limits, || UNIX_EPOCH.elapsed().unwrap());
         assert_eq!(lua.run("while true do end"), Err(Stopped::Time(limits.time)));

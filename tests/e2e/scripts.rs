@@ -417,3 +417,53 @@ fn a_full_node_runs_the_scripts_that_redis_runs() {
     }
     assert_eq!(client.run("LLEN active"), Reply::Integer(2));
 }
+
+/// The jobs fill the memory of a core's interpreter, and `unpack` has none left for its results.
+#[test]
+fn a_script_near_the_memory_of_a_core_moves_all_jobs() {
+    let cluster = start(&Options::single());
+    let mut client = cluster.nodes[0].client();
+    for size in (960..1040).step_by(8) {
+        let jobs: Vec<_> = (0..1000).map(|job| format!("{job:0size$}")).collect();
+        let push = ["RPUSH", "held"].into_iter().chain(jobs.iter().map(String::as_str));
+        assert_eq!(client.call(&push.collect::<Vec<_>>()).unwrap(), Reply::Integer(1000));
+        // A script that has needed a thread avoids cores for a moment, so each has its own text.
+        let body = format!(
+            "local jobs = redis.call('LRANGE', KEYS[1], 0, -1) redis.call('DEL', KEYS[1], KEYS[2]) \
+             return redis.call('RPUSH', KEYS[2], unpack(jobs)) -- {size}"
+        );
+        assert_eq!(
+            eval(&mut client, &body, &["held", "ready"], &[]),
+            Reply::Integer(1000),
+            "{size}"
+        );
+    }
+}
+
+/// Lua makes "too many results to unpack" of the refusal to grow its stack.
+#[test]
+fn a_script_that_catches_a_lack_of_memory_writes_nothing() {
+    let cluster = single("--script-memory=1MiB");
+    let mut client = cluster.nodes[0].client();
+    let body = format!(
+        "{SET_THEN} local s = ('x'):rep(2^20 - 2^16) return {{pcall(unpack, {{}}, 1, 7000)}}"
+    );
+    assert_error(
+        &eval(&mut client, &body, &["k"], &[]),
+        "bytes of memory (script_memory); nothing",
+    );
+    assert_eq!(client.run("GET k"), Reply::Null);
+}
+
+#[test]
+fn a_sparse_table_neither_ends_a_node_nor_holds_a_core() {
+    let cluster = single("--script-time-ms=60000");
+    let (mut client, mut other) = (cluster.nodes[0].client(), cluster.nodes[0].client());
+    let keys: String = (0..30).map(|power| format!("[2^{power}] = 1, ")).collect();
+    let unpack = format!("return {{unpack({{{keys}}}, -2^31)}}");
+    assert_error(&eval(&mut client, &unpack, &[], &[]), "too many results to unpack");
+    client.send(&["EVAL", &format!("{SET_THEN} table.remove({{{keys}}}, 1)"), "1", "k"]).unwrap();
+    wait_until("it is killed", || other.run("SCRIPT KILL") == Reply::OK);
+    assert_error(&client.reply().unwrap(), "Script killed by user");
+    assert_eq!(client.run("GET k"), Reply::Null);
+}

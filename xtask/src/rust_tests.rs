@@ -64,10 +64,11 @@ pub(crate) fn memcheck(context: &Context) -> Result<Outcome> {
     let runner = "target.'cfg(all())'.runner = 'valgrind --quiet --tool=memcheck \
                   --error-exitcode=1 --leak-check=full --show-leak-kinds=definite \
                   --errors-for-leak-kinds=definite'";
-    let mut command = in_test_build(context, &["test", "--test=bridge", "--test=lua"]);
+    let mut command =
+        in_test_build(context, &["test", "--test=bridge", "--test=functions", "--test=lua"]);
     command.args(["--no-fail-fast", "--config", runner]);
-    // Under valgrind, one of its scripts reaches the time limit before the memory limit.
-    command.args(["--", "--skip=no_script_outgrows_its_memory"]);
+    // Under valgrind, a script and a library reach the time limit before the memory limit.
+    command.args(["--", "--skip=no_script_outgrows_its_memory", "--skip=a_wrong_top_level"]);
     process::run_counted(&mut command, CARGO_LIMIT)
 }
 

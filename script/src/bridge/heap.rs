@@ -4,6 +4,9 @@ use std::alloc::{self, Layout};
 use std::cell::Cell;
 use std::ptr;
 
+use super::pace::Pace;
+use crate::planted::{Bug, planted};
+
 /// That of a double and of a pointer, the widest that Lua's objects need.
 const ALIGNMENT: usize = 8;
 
@@ -15,7 +18,12 @@ pub(crate) struct Heap {
     limit: Cell<usize>,
     /// Lua is in a protected call, with no Rust code inside it.
     is_refusing: Cell<bool>,
-    /// Allocations until the limit drops to zero.
+    /// See [`Heap::is_exhausted`].
+    is_exhausted: Cell<bool>,
+    /// The bytes of a library, which stay from run to run.
+    pub(crate) resident: Cell<usize>,
+    pub(super) pace: Pace,
+    /// Allocations before the one that fails.
     #[cfg(feature = "testing")]
     pub(crate) allocations_left: Cell<Option<usize>>,
 }
@@ -26,7 +34,19 @@ impl Heap {
         self.used.get()
     }
 
+    /// Whether memory was refused since the limit was set. Lua's errors do not tell: it swallows a
+    /// refusal to grow its stack, and a script can catch any other.
+    pub(crate) fn is_exhausted(&self) -> bool {
+        self.is_exhausted.get()
+    }
+
+    /// At least the size of the largest block since [`State::enter`](super::State::enter).
+    pub(crate) const fn largest_bytes(&self) -> usize {
+        self.pace.largest_bytes()
+    }
+
     pub(crate) fn set_limit(&self, bytes: usize) {
+        self.is_exhausted.set(false);
         self.limit.set(bytes.min(isize::MAX as usize / 2));
     }
 
@@ -38,6 +58,10 @@ impl Heap {
 
     pub(super) fn limit(&self) -> usize {
         self.limit.get()
+    }
+
+    pub(super) fn exhaust(&self) {
+        self.is_exhausted.set(true);
     }
 
     pub(super) fn set_refusing(&self, is_refusing: bool) {
@@ -62,12 +86,14 @@ impl Heap {
             }
             return ptr::null_mut();
         }
-        #[cfg(feature = "testing")]
         if bytes > old_bytes {
-            self.count_allocation();
-        }
-        if used > self.limit.get() && bytes > old_bytes && self.is_refusing.get() {
-            return ptr::null_mut();
+            if (self.is_failing() || used > self.limit.get()) && self.is_refusing.get() {
+                if !planted(Bug::RefusalSwallowed) {
+                    self.exhaust();
+                }
+                return ptr::null_mut();
+            }
+            self.pace.note(bytes);
         }
         // No caller gets here with so large a size, and a panic must not enter Lua.
         let Ok(new) = Layout::from_size_align(bytes, ALIGNMENT) else { std::process::abort() };
@@ -79,11 +105,21 @@ impl Heap {
         if block.is_null() { alloc::handle_alloc_error(new) } else { block }
     }
 
+    #[cfg(not(feature = "testing"))]
+    const fn is_failing(&self) -> bool {
+        false
+    }
+
+    /// Later allocations succeed again, as small ones do after a large one was refused. Rust code
+    /// is refused none, and finds the heap above its limit instead.
     #[cfg(feature = "testing")]
-    fn count_allocation(&self) {
-        if self.allocations_left.get() == Some(0) {
-            self.limit.set(0);
-        }
+    fn is_failing(&self) -> bool {
+        let is_failing = self.allocations_left.get() == Some(0);
         self.allocations_left.update(|left| left?.checked_sub(1));
+        if is_failing && !self.is_refusing.get() {
+            self.limit.set(0);
+            self.exhaust();
+        }
+        is_failing
     }
 }

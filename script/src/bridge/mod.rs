@@ -11,8 +11,13 @@
 //! Only [`dispatch`] and the C functions beside it raise, and they own nothing. `dispatch` also
 //! catches panics, which [`State::enter`] resumes.
 
+mod barriers;
+mod chunks;
+mod fronts;
 mod heap;
-mod snapshot;
+mod journal;
+mod objects;
+mod pace;
 mod stack;
 
 use std::any::Any;
@@ -24,15 +29,13 @@ use std::rc::Rc;
 
 use mlua::ffi::{self, lua_State};
 
-use self::heap::Heap;
-pub(crate) use self::snapshot::Snapshot;
-pub(crate) use self::stack::{Dump, Stack, Table, Value};
+pub(crate) use self::chunks::Dump;
+pub(crate) use self::fronts::{Front, Next};
+pub(crate) use self::heap::Heap;
+pub(crate) use self::stack::{Stack, Table, Value};
 use crate::error::Result;
 use crate::planted::{Bug, planted};
 use crate::run::Run;
-
-/// Instructions between two checks of the limits. One instruction can copy megabytes.
-const CHECK_INSTRUCTIONS: c_int = 200;
 
 /// A function for Lua. Its results are what it leaves on the stack above its arguments.
 pub(crate) type Native = fn(&mut Stack<'_>, &Run<'_>) -> Result<()>;
@@ -42,6 +45,10 @@ pub(crate) struct State {
     main: *mut lua_State,
     shared: Rc<Shared>,
 }
+
+// SAFETY: Lua keeps nothing of a state in a thread or a global. The `Rc` is never cloned, and the
+// pointer to a run is set only while the state is borrowed.
+unsafe impl Send for State {}
 
 /// What all coroutines of a state can reach, as the user data of its allocator.
 #[derive(Default)]
@@ -77,10 +84,10 @@ impl State {
     ) -> Result<T> {
         let former = self.shared.run.replace(run.map_or(ptr::null(), ptr::from_ref).cast());
         assert!(former.is_null(), "the host of an earlier run is still there");
-        // SAFETY: no Lua code is running, so this is the main thread's own frame.
+        // SAFETY: no Lua code is running, so this is the main thread's own frame. The state is
+        // there for as long as it allocates.
         let mut stack = unsafe {
-            let mask = if run.is_some() { ffi::LUA_MASKCOUNT } else { 0 };
-            ffi::lua_sethook(self.main, Some(hook), mask, CHECK_INSTRUCTIONS);
+            self.shared.heap.pace.begin(self.main, run.map_or(0, |it| it.budget.work_bytes()));
             Stack::new(self.main, &self.shared.heap)
         };
         let result = act(&mut stack).map_err(|error| stack.detach(error));
@@ -95,6 +102,13 @@ impl State {
     pub(crate) fn collect(&mut self) {
         // SAFETY: the state is valid. Nothing raises, as the module's header says.
         unsafe { ffi::lua_gc(self.main, ffi::LUA_GCCOLLECT, 0) };
+    }
+
+    /// Lets the collector work as much as it would for small allocations of so many bytes in all.
+    pub(crate) fn collect_for(&mut self, bytes: usize) {
+        let kilobytes = c_int::try_from(bytes >> 10).unwrap_or(c_int::MAX);
+        // SAFETY: as above.
+        unsafe { ffi::lua_gc(self.main, ffi::LUA_GCSTEP, kilobytes) };
     }
 }
 
@@ -119,6 +133,8 @@ unsafe extern "C-unwind" fn open(state: *mut lua_State) -> c_int {
             ffi::lua_pushnil(state);
             ffi::lua_setglobal(state, name.as_ptr());
         }
+        ffi::lua_pushcfunction(state, protected_call);
+        ffi::lua_setglobal(state, c"pcall".as_ptr());
         // Lua makes these texts outside of the protected call or coroutine that has failed. While
         // they exist, that takes no memory, and so cannot raise a second error.
         for text in [c"error in error handling", c"C stack overflow"] {
@@ -141,7 +157,10 @@ unsafe extern "C" fn allocate(
 
 unsafe extern "C-unwind" fn hook(state: *mut lua_State, _: *mut ffi::lua_Debug) {
     // SAFETY: a hook has a frame like a C function's, and may raise.
-    unsafe { dispatch(state, |_, run| run.budget.check_instructions()) };
+    unsafe {
+        let count = ffi::lua_gethookcount(state) as usize;
+        dispatch(state, |_, run| run.budget.check_instructions(count));
+    }
 }
 
 /// The C function of every [`Native`].
@@ -150,6 +169,22 @@ unsafe extern "C-unwind" fn call_native(state: *mut lua_State) -> c_int {
     unsafe {
         let native = ffi::lua_touserdata(state, ffi::lua_upvalueindex(1));
         dispatch(state, std::mem::transmute::<*mut c_void, Native>(native))
+    }
+}
+
+/// `pcall(function, ...)`. Lua's own pushes its status past the end of a frame that the results
+/// have filled, which ends a debug build.
+unsafe extern "C-unwind" fn protected_call(state: *mut lua_State) -> c_int {
+    // SAFETY: the frame has room for one more value before the call, and after one that has failed.
+    unsafe {
+        ffi::luaL_checkany(state, 1);
+        ffi::lua_pushboolean(state, 1);
+        ffi::lua_insert(state, 1);
+        if ffi::lua_pcall(state, ffi::lua_gettop(state) - 2, ffi::LUA_MULTRET, 0) != ffi::LUA_OK {
+            ffi::lua_pushboolean(state, 0);
+            ffi::lua_replace(state, 1);
+        }
+        ffi::lua_gettop(state)
     }
 }
 
@@ -173,7 +208,10 @@ unsafe extern "C-unwind" fn index(state: *mut lua_State) -> c_int {
 ///
 /// Lua must have just called the caller, which owns nothing, on a coroutine of a [`State`].
 #[inline]
-unsafe fn dispatch(state: *mut lua_State, native: Native) -> c_int {
+unsafe fn dispatch(
+    state: *mut lua_State,
+    native: impl Fn(&mut Stack<'_>, &Run<'_>) -> Result<()> + Copy,
+) -> c_int {
     let mut shared = ptr::null_mut();
     // SAFETY: the state outlives its calls. Lua code runs only inside `State::enter`, which has
     // set `run` and borrows it. A `Native` takes any lifetime, so it can keep nothing of it.
@@ -185,6 +223,10 @@ unsafe fn dispatch(state: *mut lua_State, native: Native) -> c_int {
     shared.heap.set_refusing(false);
     let is_ok = run.is_some_and(|run| {
         let call = AssertUnwindSafe(|| {
+            if shared.heap.is_exhausted() {
+                // The next check ends the run. Each way to catch an error has one.
+                run.budget.out_of_memory();
+            }
             native(&mut stack, run).map_err(|error| stack.push_error(&error)).is_ok()
         });
         catch_unwind(call).unwrap_or_else(|panic| {

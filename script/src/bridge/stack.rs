@@ -10,7 +10,8 @@ use mlua::ffi::{self, lua_State};
 use super::{Heap, Native, call_native, index, raw_set};
 use crate::error::{Cause, Error, NO_MEMORY, Result};
 
-/// In a larger heap, a table may overflow or grow far beyond the memory limit in one step.
+/// In a larger heap, a table may overflow or grow far beyond the memory limit in one step. What a
+/// library keeps does not count: a run has a copy of each table of that which it writes to.
 const SMALL_HEAP_BYTES: usize = 2 << 20;
 /// The size of an element of a list.
 const ELEMENT_BYTES: usize = 16;
@@ -31,30 +32,20 @@ pub(crate) enum Value<'a> {
 
 /// The place of a table on the stack.
 #[derive(Clone, Copy)]
-pub(crate) struct Table<'a>(c_int, PhantomData<&'a ()>);
-
-/// Bytecode. Lua does not verify it, so only [`Stack::dump`] makes it.
-#[derive(Debug)]
-pub(crate) struct Dump(Box<[u8]>);
-
-impl Dump {
-    pub(crate) const fn bytes(&self) -> usize {
-        self.0.len()
-    }
-}
+pub(crate) struct Table<'a>(pub(super) c_int, PhantomData<&'a ()>);
 
 /// The arguments of a function, and what it has pushed. After an error, more may be left on it.
 pub(crate) struct Stack<'a> {
-    state: *mut lua_State,
-    heap: &'a Heap,
+    pub(super) state: *mut lua_State,
+    pub(super) heap: &'a Heap,
     args: c_int,
     /// The values up to here may be borrowed, so they cannot be popped or replaced.
     floor: Cell<c_int>,
-    top: Cell<c_int>,
+    pub(super) top: Cell<c_int>,
     /// Lua has room up to here.
     room: Cell<c_int>,
     /// [`Stack::all`] is under way.
-    is_walking: Cell<bool>,
+    pub(super) is_walking: Cell<bool>,
 }
 
 impl<'a> Stack<'a> {
@@ -186,6 +177,8 @@ impl<'a> Stack<'a> {
     #[inline]
     pub(crate) fn push_bytes(&self, bytes: &[u8]) -> Result<()> {
         self.check_size(bytes.len())?;
+        // Lua allocates nothing for a string that it still has.
+        self.note_block(bytes.len());
         // C needs a valid pointer even for no bytes.
         let start = if bytes.is_empty() { c"".as_ptr() } else { bytes.as_ptr().cast() };
         // SAFETY: `push` makes room, and Lua copies the bytes.
@@ -210,7 +203,7 @@ impl<'a> Stack<'a> {
         mut push: impl FnMut(T) -> Result<()>,
     ) -> Result<()> {
         self.check_size(length.saturating_mul(ELEMENT_BYTES).saturating_add(self.heap.used()))?;
-        let length = c_int::try_from(length).map_err(|_| Error::runtime(NO_MEMORY))?;
+        let length = c_int::try_from(length).map_err(|_| self.out_of_memory())?;
         // SAFETY: `push` makes room.
         self.push(|state| unsafe { ffi::lua_createtable(state, length, 0) })?;
         let list = self.top.get();
@@ -240,20 +233,6 @@ impl<'a> Stack<'a> {
 
     pub(crate) fn push_arg(&self, position: usize) -> Result<()> {
         if self.has_arg(position) { self.push_copy(position as c_int) } else { self.push_nil() }
-    }
-
-    /// Pushes the upvalues of an argument. Only a function has any.
-    pub(crate) fn push_upvalues(&self, position: usize) -> Result<()> {
-        assert!(self.has_arg(position), "the argument is there");
-        for number in 1.. {
-            self.reserve(1)?;
-            // SAFETY: there is room. Lua pushes one value, unless it returns null.
-            if unsafe { ffi::lua_getupvalue(self.state, position as c_int, number) }.is_null() {
-                break;
-            }
-            self.top.update(|top| top + 1);
-        }
-        Ok(())
     }
 
     /// Pushes the metatable, or nil.
@@ -295,7 +274,7 @@ impl<'a> Stack<'a> {
             Value::Number(number) => !number.is_nan(),
             other => !matches!(other, Value::Nil),
         };
-        if is_key && self.heap.used() <= SMALL_HEAP_BYTES {
+        if is_key && self.heap.used() <= self.heap.resident.get() + SMALL_HEAP_BYTES {
             // SAFETY: the table takes this key, and is too small to overflow.
             unsafe { ffi::lua_rawset(self.state, table) };
             self.top.set(table);
@@ -353,43 +332,28 @@ impl<'a> Stack<'a> {
         self.call_protected(args.into(), self.below(c_int::from(args) + 2) + 1)
     }
 
-    /// Compiles `code`, and pushes the function.
-    pub(crate) fn compile(&self, code: &[u8], name: &CStr) -> Result<()> {
-        if code.first() == ffi::LUA_SIGNATURE.first() {
-            return Err(Error::syntax("attempt to load a binary chunk (mode is 't')"));
-        }
-        // SAFETY: Lua does not take it for bytecode.
-        unsafe { self.load_chunk(code, name) }
+    /// Makes the checks of the limits close enough for a string or table of this size.
+    #[inline]
+    pub(crate) fn note_block(&self, bytes: usize) {
+        self.heap.pace.note(bytes);
     }
 
-    /// Pushes the function that was dumped.
-    pub(crate) fn load(&self, dump: &Dump) -> Result<()> {
-        // SAFETY: Lua has made this bytecode.
-        unsafe { self.load_chunk(&dump.0, c"") }
-    }
-
-    /// The bytecode of the top value, a function that was compiled.
-    pub(crate) fn dump(&self) -> Dump {
-        unsafe extern "C-unwind" fn write(
-            _: *mut lua_State,
-            start: *const c_void,
-            length: usize,
-            out: *mut c_void,
-        ) -> c_int {
-            if length > 0 {
-                // SAFETY: Lua passes bytes of its own, and the pointer to `out`.
-                unsafe {
-                    (*out.cast::<Vec<u8>>()).extend(slice::from_raw_parts(start.cast(), length));
-                }
+    /// The same for an argument that is a coroutine, and for any block that it may make.
+    pub(crate) fn pace_coroutine(&self, position: usize) {
+        if let Value::Thread = self.arg(position) {
+            let room_bytes = self.heap.limit().saturating_sub(self.heap.used());
+            // SAFETY: the coroutine is on the stack.
+            unsafe {
+                self.heap
+                    .pace
+                    .set_for(ffi::lua_tothread(self.state, position as c_int), room_bytes);
             }
-            0
         }
-        self.below(1);
-        let mut out = Vec::<u8>::new();
-        // SAFETY: there is a top value, and `out` outlives the call.
-        let status = unsafe { ffi::lua_dump_(self.state, write, (&raw mut out).cast()) };
-        assert_eq!(status, 0, "only a compiled function is dumped");
-        Dump(out.into())
+    }
+
+    /// Bytes in use in Lua's heap.
+    pub(crate) fn heap_bytes(&self) -> usize {
+        self.heap.used()
     }
 
     /// The line that the caller at `level` has reached, if it is of a chunk with such a name.
@@ -434,7 +398,7 @@ impl<'a> Stack<'a> {
         }
     }
 
-    fn top_text(&self) -> String {
+    pub(super) fn top_text(&self) -> String {
         assert!(self.top.get() > 0, "an error is on the stack");
         // SAFETY: the text is copied at once.
         match unsafe { self.value(self.top.get()) } {
@@ -468,24 +432,6 @@ impl<'a> Stack<'a> {
         }
     }
 
-    /// # Safety
-    ///
-    /// `chunk` must be text, or bytecode that Lua has made.
-    unsafe fn load_chunk(&self, chunk: &[u8], name: &CStr) -> Result<()> {
-        self.reserve(1)?;
-        let (start, length) = (chunk.as_ptr().cast(), chunk.len());
-        self.heap.set_refusing(true);
-        // SAFETY: the call is protected, and there is room for the function or the error.
-        let status = unsafe { ffi::luaL_loadbuffer(self.state, start, length, name.as_ptr()) };
-        self.heap.set_refusing(false);
-        self.top.set(self.top.get() + 1);
-        match status {
-            ffi::LUA_OK => Ok(()),
-            ffi::LUA_ERRSYNTAX => Err(Error::syntax(self.top_text())),
-            _ => Err(Error::on_stack()),
-        }
-    }
-
     /// Calls `function` with copies of the top `count` values, and pushes its result.
     #[inline(never)]
     fn call_on_copies(&self, function: ffi::lua_CFunction, count: c_int) -> Result<()> {
@@ -515,7 +461,7 @@ impl<'a> Stack<'a> {
 
     /// Makes room for the one value that `push` pushes.
     #[inline]
-    fn push(&self, push: impl FnOnce(*mut lua_State)) -> Result<()> {
+    pub(super) fn push(&self, push: impl FnOnce(*mut lua_State)) -> Result<()> {
         self.reserve(1)?;
         push(self.state);
         self.top.set(self.top.get() + 1);
@@ -523,7 +469,7 @@ impl<'a> Stack<'a> {
     }
 
     #[inline]
-    fn reserve(&self, count: c_int) -> Result<()> {
+    pub(super) fn reserve(&self, count: c_int) -> Result<()> {
         if self.top.get() + count <= self.room.get() { Ok(()) } else { self.grow(count) }
     }
 
@@ -540,7 +486,7 @@ impl<'a> Stack<'a> {
 
     /// Pops down to `top`, where nothing above is borrowed.
     #[inline]
-    fn cut(&self, top: c_int) {
+    pub(super) fn cut(&self, top: c_int) {
         // SAFETY: the callers name a place in the frame.
         unsafe { ffi::lua_settop(self.state, top) };
         self.top.set(top);
@@ -557,36 +503,42 @@ impl<'a> Stack<'a> {
 
     /// The place below the top `count` values, which may be popped.
     #[inline]
-    fn below(&self, count: c_int) -> c_int {
+    pub(super) fn below(&self, count: c_int) -> c_int {
         let below = self.top.get() - count;
         assert!(below >= self.floor.get(), "the values have been pushed, and are not borrowed");
         below
     }
 
     #[inline]
-    fn table_at(&self, at: c_int) -> c_int {
+    pub(super) fn table_at(&self, at: c_int) -> c_int {
         // SAFETY: the place is in the frame.
         let kind = (at <= self.top.get()).then(|| unsafe { ffi::lua_type(self.state, at) });
         assert!(kind == Some(ffi::LUA_TTABLE), "a table is expected");
         at
     }
 
-    const fn has_arg(&self, position: usize) -> bool {
+    pub(super) const fn has_arg(&self, position: usize) -> bool {
         1 <= position && position <= self.arg_count()
     }
 
-    const fn no_frame() -> ffi::lua_Debug {
+    pub(super) const fn no_frame() -> ffi::lua_Debug {
         // SAFETY: it has only integers and raw pointers.
         unsafe { std::mem::zeroed() }
     }
 
     #[inline]
-    fn check_heap(&self) -> Result<()> {
+    pub(super) fn check_heap(&self) -> Result<()> {
         self.check_size(self.heap.used())
     }
 
     #[inline]
-    fn check_size(&self, bytes: usize) -> Result<()> {
-        if bytes <= self.heap.limit() { Ok(()) } else { Err(Error::runtime(NO_MEMORY)) }
+    pub(super) fn check_size(&self, bytes: usize) -> Result<()> {
+        if bytes <= self.heap.limit() { Ok(()) } else { Err(self.out_of_memory()) }
+    }
+
+    #[cold]
+    fn out_of_memory(&self) -> Error {
+        self.heap.exhaust();
+        Error::runtime(NO_MEMORY)
     }
 }

@@ -2,6 +2,7 @@
 
 mod calls;
 mod like_redis;
+mod loading;
 mod storing;
 
 use coracle_control::FeatureLevel;

@@ -486,7 +486,7 @@ impl EventLoop {
                         clients.libraries_described(token, result, context);
                     });
                 }
-                Some(Done::Compiled(sha, bytecode)) => self.interpreter.compiled(sha, bytecode),
+                Some(Done::Prepared(it)) => self.interpreter.take(it, &mut self.script_tasks),
                 None if count == 0 => return,
                 None => return self.script_tasks.check_waiters(&mut self.core),
             }

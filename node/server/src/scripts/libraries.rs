@@ -2,7 +2,7 @@
 //!
 //! Not here: how they are changed (`library_changes`), and how they reach this node.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -25,6 +25,7 @@ pub(crate) struct Libraries {
     stored: StoredLibraries,
     /// By name in lower case: the position of the library, and of the function in it.
     places: HashMap<Box<[u8]>, (usize, usize)>,
+    digests: HashSet<Sha>,
 }
 
 /// A function of [`Libraries`].
@@ -54,7 +55,8 @@ impl CurrentLibraries {
                 );
             }
         }
-        let (version, next) = (stored.version, Arc::new(Libraries { stored, places }));
+        let digests = stored.libraries.iter().map(|it| Sha::from_bytes(it.digest)).collect();
+        let (version, next) = (stored.version, Arc::new(Libraries { stored, places, digests }));
         // It is freed without the lock.
         let _former = std::mem::replace(&mut *lock(&self.current), next);
         self.version.store(version, Ordering::Release);
@@ -68,6 +70,11 @@ impl Libraries {
 
     pub(crate) fn function_count(&self) -> usize {
         self.places.len()
+    }
+
+    /// Whether one of them has a source with this digest.
+    pub(super) fn has(&self, sha: Sha) -> bool {
+        self.digests.contains(&sha)
     }
 
     /// Finds a function, whatever the case of its name.

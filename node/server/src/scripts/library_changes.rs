@@ -100,12 +100,12 @@ impl Sources {
     /// Has `describe` run the top level of each library. `Err` is the reply.
     pub(super) fn run(
         self,
-        mut describe: impl FnMut(Sha, &[u8]) -> Result<Vec<Registered>, Reply>,
+        mut describe: impl FnMut(&[u8]) -> Result<Vec<Registered>, Reply>,
     ) -> Result<LibraryChange, Reply> {
         let mut room = Room::default();
         let mut library = |name, source: Vec<u8>| {
             let sha = Sha::of(&source);
-            let functions = describe(sha, &source)?.into_iter().map(|it| StoredFunction {
+            let functions = describe(&source)?.into_iter().map(|it| StoredFunction {
                 name: it.name,
                 flags: it.flags.0,
                 description: it.description,

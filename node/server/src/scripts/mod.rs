@@ -12,6 +12,7 @@ mod function_calls;
 mod libraries;
 mod library_changes;
 mod library_reports;
+mod library_sizes;
 mod mutex;
 pub(crate) mod on_core;
 mod references;
@@ -30,6 +31,7 @@ use coracle_setup::config::Config;
 use crossbeam::channel::{Receiver, Sender, bounded};
 
 use self::cache::Cache;
+use self::library_sizes::LibrarySizes;
 use self::mutex::lock;
 use self::running::WorkerState;
 use self::task_queue::{Order, TASKS_AWAY_MAX};
@@ -51,6 +53,7 @@ pub(crate) struct Scripts {
     lends_memory: bool,
     cache: Mutex<Cache>,
     libraries: CurrentLibraries,
+    library_sizes: LibrarySizes,
     /// It has room for all tasks that the cores can have in flight, so no core ever blocks on it.
     queue: (Sender<Order>, Receiver<Order>),
     /// The same for the jobs of large commands, which only the last worker takes.
@@ -72,6 +75,7 @@ impl Scripts {
             limits: Limits { time, memory_bytes: config.memory_bytes as usize },
             cache: Mutex::new(Cache::new(config.cache_bytes as usize)),
             libraries: CurrentLibraries::default(),
+            library_sizes: LibrarySizes::default(),
             queue: bounded(usize::from(cores) * TASKS_AWAY_MAX),
             large_queue: bounded(usize::from(cores) * TASKS_AWAY_MAX),
             idle_workers: Arc::new(AtomicUsize::new(config.threads as usize)),

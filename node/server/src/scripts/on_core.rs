@@ -1,6 +1,6 @@
 //! Runs short scripts on the thread of a core, which saves two hand-offs for each pass.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use coracle_acl::{UserId, Users};
 use coracle_engine::command::{Script, lacks_redis_7_4, lookup};
 use coracle_engine::{Declined, Reply, ShortRun, ShortScripts};
-use coracle_script::{Bytecode, Call, Flags, Host, Interpreter, Limits, LogLevel, Sha};
+use coracle_script::{Bytecode, Call, Flags, Host, Interpreter, Library, Limits, LogLevel, Sha};
 use coracle_setup::data_dir::StoredLibrary;
 use coracle_setup::fatal::contain_panic;
 use rustix::time::{ClockId, clock_gettime};
@@ -16,7 +16,7 @@ use rustix::time::{ClockId, clock_gettime};
 use super::function_calls::Named;
 use super::libraries::Libraries;
 use super::references::{REFERENCED_BYTES_MIN, referenced};
-use super::task_queue::{Task, TaskQueue};
+use super::task_queue::{Prepared, Task, TaskQueue};
 use super::worker::Code;
 use super::{Scripts, lock};
 use crate::access::{Identity, authorize};
@@ -27,11 +27,11 @@ use crate::users::CurrentUsers;
 const LIMITS: Limits = Limits { time: Duration::from_millis(1), memory_bytes: 1 << 20 };
 /// A drain begins no further command after this time.
 const DRAIN_TIME: Duration = Duration::from_millis(4);
-/// The longest script or library that runs on a core.
+/// The longest script that runs on a core.
 const TEXT_BYTES_MAX: usize = 256 << 10;
 /// Bytecode that a core keeps. It begins again when it has more.
 const BYTECODE_BYTES_MAX: usize = 1 << 20;
-/// Scripts that the workers compile for one core at a time.
+/// Scripts and libraries that the workers prepare for one core at a time.
 const COMPILING_MAX: usize = 4;
 /// Short scripts whose digests are remembered.
 const RECENT_MAX: usize = 8;
@@ -39,12 +39,15 @@ const RECENT_MAX: usize = 8;
 /// The interpreter of one core.
 pub(crate) struct CoreInterpreter {
     interpreter: Interpreter,
-    /// A Lua state is dropped with each run that is stopped, and gets its scripts from here again.
+    /// The state for scripts is dropped with each run that is stopped, and gets them from here
+    /// again.
     bytecode: HashMap<Sha, Bytecode>,
     bytecode_bytes: usize,
     compiling: Vec<Sha>,
     recent: VecDeque<(Box<[u8]>, Sha)>,
     libraries: Arc<Libraries>,
+    /// Those of them for which the interpreter has no room.
+    left_to_threads: HashSet<Sha>,
     users: Arc<Users>,
     users_generation: u64,
     /// The caller of the last script. To find out whether it has all rights takes long.
@@ -67,6 +70,7 @@ impl CoreInterpreter {
             compiling,
             recent,
             libraries: scripts.libraries.current(),
+            left_to_threads: HashSet::new(),
             users,
             users_generation,
             caller: None,
@@ -91,6 +95,7 @@ impl CoreInterpreter {
             (self.users_generation, self.users) = (users.generation(), users.current());
             self.caller = None;
         }
+        self.follow_libraries(scripts, tasks);
         Drain {
             core: self,
             scripts,
@@ -114,15 +119,47 @@ impl CoreInterpreter {
         sha
     }
 
-    /// Takes the result of a [`Task::Compile`].
-    pub(crate) fn compiled(&mut self, sha: Sha, bytecode: Option<Bytecode>) {
+    /// Takes the newest libraries, and gives up those that are no longer among them.
+    #[inline]
+    fn follow_libraries(&mut self, scripts: &Scripts, tasks: &mut TaskQueue) {
+        if self.libraries.stored().version != scripts.libraries.version() {
+            self.libraries = scripts.libraries.current();
+            self.left_to_threads.clear();
+            free(self.interpreter.release_libraries(|sha| self.libraries.has(sha)), tasks);
+        }
+    }
+
+    /// Takes the result of a task that it has asked for.
+    pub(crate) fn take(&mut self, prepared: Prepared, tasks: &mut TaskQueue) {
+        let (Prepared::Script(sha, _) | Prepared::Library(sha, _)) = prepared else { return };
         self.compiling.retain(|&other| other != sha);
-        let Some(bytecode) = bytecode else { return };
+        match prepared {
+            Prepared::Script(_, Some(bytecode)) => self.keep_bytecode(sha, bytecode),
+            Prepared::Library(_, Some(library)) if !self.libraries.has(sha) => {
+                free(vec![library], tasks);
+            }
+            Prepared::Library(_, Some(library)) => {
+                if let Some(library) = self.interpreter.keep_library(sha, library) {
+                    self.left_to_threads.insert(sha);
+                    free(vec![library], tasks);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn keep_bytecode(&mut self, sha: Sha, bytecode: Bytecode) {
         if self.bytecode_bytes + bytecode.bytes() > BYTECODE_BYTES_MAX {
             (self.bytecode, self.bytecode_bytes) = Default::default();
         }
         self.bytecode_bytes += bytecode.bytes();
         self.bytecode.insert(sha, bytecode);
+    }
+}
+
+fn free(libraries: Vec<Library>, tasks: &mut TaskQueue) {
+    if !libraries.is_empty() {
+        tasks.push(Task::Free(libraries));
     }
 }
 
@@ -169,24 +206,17 @@ impl Drain<'_> {
         }
     }
 
-    /// The same for a library.
+    /// The same for a library, which comes with its top level run.
     fn prepare_library(&mut self, library: &Arc<StoredLibrary>) -> Result<(), Declined> {
-        let CoreInterpreter { interpreter, bytecode, .. } = self.core;
         let sha = Sha::from_bytes(library.digest);
-        if interpreter.has_library(sha) {
+        if self.core.interpreter.has_library(sha) {
             return Ok(());
         }
-        if library.source.len() > TEXT_BYTES_MAX {
+        if self.core.left_to_threads.contains(&sha) {
             return Err(Declined::NeedsThread);
         }
-        let Some(bytecode) = bytecode.get(&sha) else {
-            self.compile(sha, || Task::CompileLibrary(Arc::clone(library)));
-            return Err(Declined::NotCompiled);
-        };
-        match contain_panic(|| interpreter.load(bytecode)) {
-            Some(Ok(())) if interpreter.has_library(sha) => Ok(()),
-            _ => Err(Declined::NeedsThread),
-        }
+        self.compile(sha, || Task::LoadLibrary(Arc::clone(library)));
+        Err(Declined::NotCompiled)
     }
 
     fn compile_script(&mut self, sha: Sha, text: &[u8]) {
@@ -212,9 +242,7 @@ impl Drain<'_> {
         began: Instant,
         keys: &mut ShortRun<'_>,
     ) -> Result<Reply, Declined> {
-        if self.core.libraries.stored().version != self.scripts.libraries.version() {
-            self.core.libraries = self.scripts.libraries.current();
-        }
+        self.core.follow_libraries(self.scripts, self.tasks);
         let libraries = Arc::clone(&self.core.libraries);
         // A leader must run no version that the node of the client knows to be replaced.
         if libraries.stored().version < named.version {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use coracle_engine::{Core, Job, JobDone, Reply, Token, WaitId};
 use coracle_ring::Waker;
-use coracle_script::{Bytecode, Sha};
+use coracle_script::{Bytecode, Library, Sha};
 use coracle_setup::data_dir::StoredLibrary;
 use crossbeam::channel::{Receiver, Sender, bounded};
 
@@ -24,8 +24,10 @@ pub(crate) enum Task {
     Load(Token, Box<[u8]>),
     /// Compile the script with this digest for the core's own interpreter.
     Compile(Sha, Box<[u8]>),
-    /// The same for a library.
-    CompileLibrary(Arc<StoredLibrary>),
+    /// Run the top level of a library for the core's own interpreter.
+    LoadLibrary(Arc<StoredLibrary>),
+    /// Free libraries that the core has given up.
+    Free(Vec<Library>),
     /// Find the functions of the libraries in the command with this token.
     Describe(Token, Sources),
 }
@@ -36,10 +38,19 @@ pub(crate) enum Done {
     Job(JobDone),
     /// For a client.
     Reply(Token, Reply),
-    /// For the core's interpreter; `None` if the script does not compile.
-    Compiled(Sha, Option<Bytecode>),
+    /// For the core's interpreter.
+    Prepared(Prepared),
     /// For the controller, or an error for the client.
     Described(Token, Result<LibraryChange, Reply>),
+}
+
+/// What a worker has done for the interpreter of a core.
+pub(crate) enum Prepared {
+    /// `None` if the script does not compile.
+    Script(Sha, Option<Bytecode>),
+    /// `None` if the library does not load.
+    Library(Sha, Option<Library>),
+    Freed,
 }
 
 /// A task, and where its result goes.

@@ -9,8 +9,9 @@ use coracle_acl::UserId;
 use coracle_engine::command::{Script, lacks_redis_7_4, lookup};
 use coracle_engine::{Exchange, Job, JobDone, Reply, Workspace};
 use coracle_script::{
-    Call, Flags, Function, Host, Interpreter, LogLevel, REPLY_BYTES_MAX, Sha, Stopped,
+    Call, Flags, Function, Host, Interpreter, Library, LogLevel, REPLY_BYTES_MAX, Sha, Stopped,
 };
+use coracle_setup::data_dir::StoredLibrary;
 use coracle_setup::fatal::contain_panic;
 
 use super::cache::Origin;
@@ -19,7 +20,7 @@ use super::function_calls::Named;
 use super::library_changes::{LibraryChange, Sources};
 use super::references::referenced;
 use super::running::{RunningFunction, WorkerState};
-use super::task_queue::{Done, Home, Order, Task};
+use super::task_queue::{Done, Home, Order, Prepared, Task};
 use super::waiters::Handoff;
 use super::{Scripts, lock};
 use crate::access::{Identity, authorize};
@@ -48,23 +49,27 @@ impl Scripts {
         prepare_thread();
         let state = &self.workers[number];
         let interpreter = Interpreter::new(self.limits, Arc::clone(&state.kill));
-        let mut worker = Worker { scripts: self, users, denials, state, interpreter };
+        let mut worker = Worker { scripts: self, users, denials, state, interpreter, version: 0 };
         let is_large = number + 1 == self.workers.len();
         for Order { task, home } in if is_large { &self.large_queue.1 } else { &self.queue.1 } {
             self.idle_workers.fetch_sub(usize::from(!is_large), Ordering::Relaxed);
+            worker.release_libraries();
             let done = match task {
                 Task::Job(job) => {
                     Done::Job(worker.run(*job, self.exchange(state, &home, is_large)))
                 }
                 Task::Load(token, body) => Done::Reply(token, worker.load(&body)),
                 Task::Compile(sha, body) => {
-                    Done::Compiled(sha, worker.interpret(|lua| lua.bytecode(&body)).ok())
+                    let bytecode = worker.interpret(|lua| lua.bytecode(&body));
+                    Done::Prepared(Prepared::Script(sha, bytecode.ok()))
                 }
-                Task::CompileLibrary(library) => {
+                Task::LoadLibrary(library) => {
                     let sha = Sha::from_bytes(library.digest);
-                    let bytecode =
-                        worker.interpret(|lua| lua.library_bytecode(sha, &library.source));
-                    Done::Compiled(sha, bytecode.ok())
+                    Done::Prepared(Prepared::Library(sha, worker.load_library(&library)))
+                }
+                Task::Free(libraries) => {
+                    drop(libraries);
+                    Done::Prepared(Prepared::Freed)
                 }
                 Task::Describe(token, sources) => Done::Described(token, worker.describe(sources)),
             };
@@ -126,6 +131,8 @@ struct Worker<'a> {
     denials: &'a Denials,
     state: &'a WorkerState,
     interpreter: Interpreter,
+    /// That of the libraries when the interpreter last gave up those that are gone.
+    version: u64,
 }
 
 impl Worker<'_> {
@@ -250,10 +257,38 @@ impl Worker<'_> {
 
     fn describe(&mut self, sources: Sources) -> Result<LibraryChange, Reply> {
         self.interpreter.set_sizes(self.scripts.limits.memory_bytes, REPLY_BYTES_MAX);
-        sources.run(|sha, source| {
-            let described = self.interpret(|lua| Ok(lua.describe(sha, source, &mut TopLevel)));
-            described.map_err(|why| why.reply())?
-        })
+        let (sizes, current) = (&self.scripts.library_sizes, self.scripts.libraries.current());
+        let mut bytes = 0;
+        let mut change = sources.run(|source| {
+            let described = self.interpret(|lua| Ok(lua.describe(source, &mut TopLevel)));
+            let functions;
+            (functions, bytes) = described.map_err(|why| why.reply())??;
+            Ok(functions)
+        })?;
+        // To measure the others can take seconds, so all other reasons for a refusal come first.
+        if change.apply(current.stored(), true).is_ok()
+            && let LibraryChange::Load(_, loaded, _) = &mut change
+            && let Ok(library) = loaded
+            && let Err(refusal) = sizes
+                .check(library, bytes, &current, |it| self.load_library(it).map(|it| it.bytes()))
+        {
+            *loaded = Err(refusal);
+        }
+        Ok(change)
+    }
+
+    fn load_library(&mut self, library: &StoredLibrary) -> Option<Library> {
+        self.interpreter.set_sizes(self.scripts.limits.memory_bytes, REPLY_BYTES_MAX);
+        self.interpret(|lua| lua.load_library(&library.source)).ok()
+    }
+
+    /// Frees the libraries that were deleted or replaced.
+    fn release_libraries(&mut self) {
+        if self.version != self.scripts.libraries.version() {
+            let libraries = self.scripts.libraries.current();
+            self.version = libraries.stored().version;
+            self.interpreter.release_libraries(|sha| libraries.has(sha));
+        }
     }
 
     /// Contains a panic of the interpreter: no script may end the node, and all that it can damage
@@ -387,7 +422,8 @@ mod tests {
         let state = &scripts.workers[0];
         let interpreter = Interpreter::new(scripts.limits, Arc::clone(&state.kill));
         let (users, denials) = (&CurrentUsers::new(None), &Denials::default());
-        let mut worker = Worker { scripts: &scripts, users, denials, state, interpreter };
+        let mut worker =
+            Worker { scripts: &scripts, users, denials, state, interpreter, version: 0 };
 
         let spec = lookup(b"EVAL").expect("it exists");
         let caller = Caller { user, selection: Selection::CLUSTER };
