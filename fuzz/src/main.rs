@@ -1,4 +1,4 @@
-//! Coverage-guided fuzzing of everything that parses bytes from outside, with libFuzzer.
+//! Coverage-guided fuzzing of everything that parses or runs bytes from outside, with libFuzzer.
 //!
 //! `FUZZ_TARGET` names one of [`TARGETS`], and the arguments are those of libFuzzer. With
 //! `FUZZ_SEEDS`, the program only writes the target's first inputs into that directory.
@@ -11,6 +11,7 @@ mod arguments;
 mod commands;
 mod dumps;
 mod frames;
+mod lua;
 mod node;
 mod resp;
 mod seeds;
@@ -32,6 +33,7 @@ const TARGETS: &[Target] = &[
     Target { name: "frames", seeds: frames::seeds, check: frames::check },
     Target { name: "commands", seeds: commands::seeds, check: commands::check },
     Target { name: "dumps", seeds: dumps::seeds, check: dumps::check },
+    Target { name: "lua", seeds: lua::seeds, check: lua::check },
 ];
 
 static TARGET: LazyLock<&Target> = LazyLock::new(|| {

@@ -14,7 +14,7 @@ use crate::process::{self, CARGO_LIMIT};
 use crate::report::Outcome;
 
 /// Unless `FUZZ_TARGET` names one of them.
-const TARGETS: &str = "resp arguments frames commands dumps";
+const TARGETS: &str = "resp arguments frames commands dumps lua";
 /// For each target, unless `FUZZ_SECONDS` is set.
 const SECONDS: u64 = 20;
 
