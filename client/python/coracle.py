@@ -9,7 +9,7 @@ from typing import Any
 
 import redis
 
-__version__ = "0.5.0"
+__version__ = "0.6.0"
 
 PASSING = {"TRYAGAIN", "CLUSTERDOWN", "SESSIONFULL", "UNCERTAIN"}
 REFUSALS = {"OOM", "NOPERM"}
