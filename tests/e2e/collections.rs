@@ -233,3 +233,22 @@ fn a_command_beyond_a_limit_is_refused_and_changes_nothing() {
     }
     check(client, "RENAME list copy => OK; LLEN copy => 16; LLEN list => 0");
 }
+
+/// As in Redis 8.8, the count is cut down when it is given, so no later entry catches up.
+#[test]
+fn a_group_starts_with_no_more_entries_read_than_its_stream_has_had() {
+    let cluster = Cluster::start(&Options::default());
+    let mut client = cluster.nodes[0].client();
+    wait_until("the level is raised", || client.run("DELEX s") == Reply::Integer(0));
+    for lines in [
+        "XGROUP CREATE s g $ ENTRIESREAD 3",
+        "XGROUP CREATE s g 0; XGROUP SETID s g $ ENTRIESREAD 3",
+        "MULTI; XGROUP CREATE s g $ ENTRIESREAD 3; EXEC",
+        "EVAL redis.call('XGROUP','CREATE',KEYS[1],'g','$','ENTRIESREAD',3) 1 s",
+    ] {
+        let all = format!("DEL s; XADD s 1 f v; {lines}; XADD s 2 f v; XADD s 3 f v; XADD s 4 f v");
+        all.split("; ").for_each(|line| drop(client.run(line)));
+        let found = words(&client.run("XINFO GROUPS s"));
+        assert!(found.ends_with("entries-read 1 lag 3"), "{lines}: {found}");
+    }
+}

@@ -16,6 +16,10 @@ impl Command {
             // Only a fetch tells the version of a missing key.
             self.set_coordinated();
         }
+        if self.op == Op::XGroup && self.view().number(3) > 0 && level >= FeatureLevel::V6 {
+            // Only a coordinator cuts `ENTRIESREAD` down to the entries that the stream has had.
+            self.set_coordinated();
+        }
         // An argument has four bytes at least.
         let step = StepLimits::current();
         let is_short = self.payload.len() <= 4 * step.keys.min(step.changed);

@@ -19,6 +19,8 @@ pub(super) struct StreamCursor {
     extent: Extent,
     /// Of the entries so far; behind them, that of the counters.
     last_id: StreamId,
+    /// Of the counters.
+    entries_added: u64,
     /// `None` before the counters.
     groups_left: Option<u64>,
     group_names: BTreeSet<Vec<u8>>,
@@ -33,6 +35,7 @@ impl StreamCursor {
             node: None,
             extent: Extent::default(),
             last_id: StreamId::default(),
+            entries_added: 0,
             groups_left: None,
             group_names: BTreeSet::new(),
             group: None,
@@ -98,7 +101,8 @@ impl StreamCursor {
         if head.last_id < self.last_id {
             return Err(OUT_OF_ORDER);
         }
-        (self.last_id, self.groups_left) = (head.last_id, Some(input.count()?));
+        (self.last_id, self.entries_added) = (head.last_id, head.entries_added);
+        self.groups_left = Some(input.count()?);
         Ok(head)
     }
 
@@ -111,6 +115,8 @@ impl StreamCursor {
             kind::STREAM_1 => self.extent.assumed_read(self.last_id, last_id),
             _ => Some(input.number()?).filter(|&read| read != ENTRIES_READ_UNKNOWN),
         };
+        // Redis 7 stores any count that it is told, and one above that of the stream is wrong.
+        let entries_read = entries_read.filter(|&read| read <= self.entries_added);
         self.group = Some(GroupCursor::read(input)?);
         Ok(Group { name, last_id, entries_read, consumers: Vec::new() })
     }

@@ -174,12 +174,31 @@ fn stream() -> impl Strategy<Value = Stream> {
     (entries, id(), id(), any::<u64>(), btree_map(string(), group(), 0..3)).prop_map(|parts| {
         let (entries, last_id, max_deleted_id, entries_added, groups) = parts;
         let last_id = entries.keys().copied().fold(last_id, StreamId::max);
+        let named = |(name, group): (_, Group)| Group {
+            name,
+            entries_read: group.entries_read.map(|it| it.min(entries_added)),
+            ..group
+        };
         Stream {
             entries: entries.into_iter().map(|(id, fields)| StreamEntry { id, fields }).collect(),
             head: StreamHead { last_id, max_deleted_id, entries_added },
-            groups: groups.into_iter().map(|(name, group)| Group { name, ..group }).collect(),
+            groups: groups.into_iter().map(named).collect(),
         }
     })
+}
+
+#[test]
+fn a_count_of_entries_read_above_that_of_the_stream_is_unknown() {
+    let stream = |entries_read| {
+        let last_id = StreamId::default();
+        let groups = vec![Group { name: "g".into(), last_id, entries_read, consumers: Vec::new() }];
+        let head = StreamHead { entries_added: 3, ..StreamHead::default() };
+        Value::Stream(Stream { entries: Vec::new(), head, groups })
+    };
+    for (stored, want) in [(3, Some(3)), (4, None)] {
+        let decoded = decode(&encode(&stream(Some(stored))), usize::MAX);
+        assert_eq!(decoded.expect("it is valid"), stream(want));
+    }
 }
 
 pub(crate) fn value() -> impl Strategy<Value = Value> {

@@ -52,8 +52,11 @@ fn comparable(version: (u32, u32), call: &Call, answer: &Answer) -> Tree {
         reply
             .without(&["inactive", "active-time", "entries-read", "lag"])
             .with_sorted_maps(b"seen-time")
-    } else if call.word(0) == "XINFO" && version >= (8, 6) {
-        reply.without(FIELDS_OF_MISSING_COMMANDS)
+    } else if call.word(0) == "XINFO" {
+        let reply =
+            if version >= (8, 6) { reply.without(FIELDS_OF_MISSING_COMMANDS) } else { reply };
+        // Earlier versions store any `ENTRIESREAD`.
+        if version < (8, 8) { reply.without(&["entries-read", "lag"]) } else { reply }
     } else {
         reply
     }
@@ -71,6 +74,9 @@ fn is_known_part(version: (u32, u32), call: &Call, part: &Mismatch<'_>) -> bool 
         ("HTTL" | "HEXPIRETIME", _) => {
             is_same_time && redis < ABSOLUTE_FROM as f64 && (ours - redis).abs() < 500.0
         }
+        // In Redis a group can still come to count more entries than its stream has had.
+        ("XINFO", b"entries-read") => ours < redis,
+        ("XINFO", b"lag") => redis < 0.0 && ours >= 0.0,
         // Coracle has no radix tree.
         ("XINFO", b"radix-tree-keys" | b"radix-tree-nodes") => true,
         // The servers do not execute a command at the same moment.

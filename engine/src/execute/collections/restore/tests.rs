@@ -230,6 +230,11 @@ proptest! {
         }
         prop_assert_eq!(contents(&mut target), contents(&mut source));
         assert_sound(&mut target, &[]);
+        // A group that counts too many entries keeps that count, but its pieces correct it.
+        if kind == 4 && !pieces.is_empty() {
+            let whole = dumped(&mut source);
+            prop_assert_eq!(replace(&mut source, &whole), "OK");
+        }
         // `SPOP` chooses by the index of its entry.
         if kind != 2 {
             write(&mut source, kind, &after);

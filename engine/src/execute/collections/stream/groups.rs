@@ -32,7 +32,9 @@ pub(in crate::execute) fn group(
         return Err(CommandError::other(NO_STREAM).into());
     }
     keys.budget().change(1)?;
-    let entries_read = Some(entries_read).filter(|&count| count >= 0);
+    // Earlier releases apply an entry with any count, and all replicas must store the same.
+    let count_max = if keys.is_applied() { i64::MAX } else { stream.head().entries_added };
+    let entries_read = Some(entries_read.min(count_max)).filter(|&count| count >= 0);
     if flags & CREATE != 0 {
         return create(keys, key, name, subject, entries_read);
     }

@@ -1,6 +1,6 @@
 //! `XINFO`, which describes a stream, its groups and their consumers.
 
-use super::lag::History;
+use super::lag::{History, corrected};
 use super::rows::{Consumer, Entry, Group, Pending, Serial};
 use super::view::{ALL, Stream};
 use super::{at_most, list, no_group, now_ms};
@@ -120,10 +120,11 @@ impl Report<'_> {
     }
 
     fn progress_fields(&self, group: &Group) -> [Field; 3] {
+        let group = corrected(self.stream, *group);
         [
             ("last-delivered-id", group.last_delivered_id.into()),
             ("entries-read", group.entries_read.map_or(Reply::Null, Reply::Integer)),
-            ("lag", self.history.lag(group).map_or(Reply::Null, Reply::Integer)),
+            ("lag", self.history.lag(&group).map_or(Reply::Null, Reply::Integer)),
         ]
     }
 

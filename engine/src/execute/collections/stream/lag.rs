@@ -2,12 +2,13 @@
 //!
 //! Both count entries that were ever added, so ranks do not give them once entries are deleted.
 //! They are known and unknown in the same cases as in Redis 7.2.11. Earlier versions miscount
-//! after entries that a group has not read were trimmed or deleted.
+//! after entries that a group has not read were trimmed or deleted. Unlike there, no
+//! lag is negative.
 
 use std::cmp::Ordering;
 
 use super::rows::{Group, Head};
-use super::view::Stream;
+use super::view::{Stream, after};
 use crate::command::stream_id::StreamId;
 
 /// What a stream knows about the entries that it has had.
@@ -15,6 +16,16 @@ pub(super) struct History {
     head: Head,
     first_id: StreamId,
     len: i64,
+}
+
+/// A group as clients, dumps and backups see it. One that counts more entries than its stream has
+/// had, as after `XSETID` has lowered that number, has read all but those that are behind it.
+pub(super) fn corrected(stream: Stream<'_>, group: Group) -> Group {
+    let added = stream.head().entries_added;
+    let waiting = || stream.entries(after(group.last_delivered_id)).len() as i64;
+    let entries_read =
+        group.entries_read.map(|read| if read > added { added - waiting() } else { read });
+    Group { entries_read, ..group }
 }
 
 impl History {
@@ -33,7 +44,7 @@ impl History {
         };
     }
 
-    /// The number of entries that a group has yet to read, if it is known.
+    /// The number of entries that a [corrected] group has yet to read, if it is known.
     pub(super) fn lag(&self, group: &Group) -> Option<i64> {
         let (added, id) = (self.head.entries_added, group.last_delivered_id);
         if self.len == 0 || id.max(self.head.max_deleted_id) < self.first_id {

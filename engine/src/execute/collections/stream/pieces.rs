@@ -8,6 +8,7 @@ use std::ops::Range;
 
 use coracle_rdb as rdb;
 
+use super::lag::corrected;
 use super::rows::{Entry, Group, Row, Serial, Tag, group_name, named_consumer, owned_id};
 use super::view::Stream;
 use crate::execute::collections::pieces::Room;
@@ -48,7 +49,7 @@ pub(in crate::execute::collections) fn cut(
     let groups = rows.range(skip(&stream.ranks(Row::new(Tag::Group)), first));
     for (row, index) in groups.zip(first..) {
         let start = entries.len() + index * stride;
-        let (name, group) = (group_name(row), Group::decode(row));
+        let (name, group) = (group_name(row), corrected(stream, Group::decode(row)));
         if step == 0 && !room.take([&name, NUMBERS]) {
             return (piece, Some(start));
         }

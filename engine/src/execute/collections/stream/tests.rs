@@ -152,6 +152,26 @@ fn lag_leaves_out_trimmed_entries_and_is_unknown_before_a_gap() {
     }
 }
 
+/// An entry of the log stores any count, as in earlier releases.
+#[test]
+fn a_group_that_counts_too_many_entries_shows_those_that_wait() {
+    for lines in [
+        "XGROUP SETID s g 2 ENTRIESREAD 500",
+        "XGROUP SETID s g 1 ENTRIESREAD 3,XREADGROUP GROUP g c COUNT 1 STREAMS s >",
+        "XSETID s 3 ENTRIESADDED 9,XGROUP SETID s g 2 ENTRIESREAD 8,XSETID s 3 ENTRIESADDED 3",
+    ] {
+        let mut shard = with_entries(3);
+        lines.split(',').for_each(|line| drop(shard.run(line)));
+        for read in ["XINFO GROUPS s", "XINFO STREAM s FULL"] {
+            let found = shard.run(read);
+            assert!(found.contains("entries-read 2 lag 1"), "{lines}: {found}");
+        }
+        let crate::Reply::Bulk(payload) = shard.call(&["DUMP", "s"]) else { panic!("no payload") };
+        shard.call(&[&b"RESTORE"[..], b"copy", b"0", &payload]);
+        assert_eq!(shard.run("XINFO GROUPS copy"), shard.run("XINFO GROUPS s"), "{lines}");
+    }
+}
+
 #[test]
 fn deleting_a_group_or_consumer_leaves_no_rows() {
     let mut shard = with_entries(3);
