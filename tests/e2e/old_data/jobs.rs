@@ -2,6 +2,7 @@
 
 use coracle_engine::Reply;
 
+use super::is_before_0_5;
 use super::recordings::{
     expect_digests, expect_replies, open_twice, prepare, recordings, restore, start, unpack,
 };
@@ -19,7 +20,7 @@ const HELD: [(u8, &str); 7] = [
     (100, "deleted"),
 ];
 
-/// The log has deletions of queues with holds. Whatever they do today, the release kept the holds.
+/// The log has deletions of queues with holds. Whatever they do today, 0.4.0 kept the holds.
 #[test]
 fn holds_long_strings_and_large_commits_are_replayed_as_the_release_applied_them() {
     for folder in recordings("jobs") {
@@ -39,9 +40,12 @@ fn held_jobs_return_and_settings_are_in_force_after_an_upgrade_and_a_restore() {
         expect_replies(&restored.nodes[0], &folder, "state.txt");
 
         let nodes = [("upgraded", &upgraded.nodes[0]), ("restored", &restored.nodes[0])];
-        let workers = nodes.map(|(_, node)| HELD.map(|held| waiting_worker(node, held)));
+        // Later releases delete the holds of a queue with it.
+        let held = || HELD.into_iter().filter(|it| it.1 != "deleted" || is_before_0_5(&folder));
+        let workers =
+            nodes.map(|(_, node)| Vec::from_iter(held().map(|it| waiting_worker(node, it))));
         for ((how, node), workers) in nodes.into_iter().zip(workers) {
-            for ((database, name), mut worker) in HELD.into_iter().zip(workers) {
+            for ((database, name), mut worker) in held().zip(workers) {
                 let job = words(&worker.reply().expect("a reply"));
                 assert_eq!(job, format!("queue:{name} {name}-job"), "{how}, database {database}");
             }

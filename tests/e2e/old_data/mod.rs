@@ -2,6 +2,8 @@
 //! about.
 //! `tests/fixtures/README.md` says how they were made.
 
+mod fields;
+mod groups;
 mod held_functions;
 mod jobs;
 mod recordings;
@@ -184,6 +186,17 @@ fn expect_no_worries(node: &Node) {
     assert_eq!(lines.next(), None, "node {}", node.id);
 }
 
+/// Only clusters that were founded before 0.5.0 show themselves in all databases.
+fn expect_cluster_mode(node: &Node, folder: &Path) {
+    assert_eq!(shows_cluster(node, 5), is_before_0_5(folder), "{}", folder.display());
+}
+
+/// `folder` is that of a release, or one in it.
+fn is_before_0_5(folder: &Path) -> bool {
+    let releases = ["20e0d2e", "876ff7b", "328ad74b", "a7a95321"];
+    folder.iter().rev().take(2).any(|name| releases.iter().any(|it| name == *it))
+}
+
 fn compare_replicas(cluster: &Cluster) {
     let addr = format!("127.0.0.1:{}", cluster.nodes[0].ports.plain);
     let told = coracle(&["ctl", "digest", "--timeout", "30", "--addr", &addr]);
@@ -328,7 +341,7 @@ fn everything_is_there_after_an_upgrade() {
         read_configuration(&cluster, &release);
         for node in &mut cluster.nodes {
             node.wait_for_configuration(1);
-            assert!(shows_cluster(node, 5));
+            expect_cluster_mode(node, &release);
         }
         // The session has ended long ago. The keys are read again below: nothing is executed twice.
         for (reply, saved) in retry(&cluster.nodes[0], &release) {
@@ -409,6 +422,6 @@ fn a_backup_is_made_from_the_directories_of_a_release() {
         assert!(output.status.success(), "{output:?}");
         let keys: Vec<_> = rows(&release, "keys.txt").iter().map(|it| Key::parse(it)).collect();
         read_back(&new, &keys);
-        assert!(shows_cluster(&new.nodes[0], 5));
+        expect_cluster_mode(&new.nodes[0], &release);
     }
 }

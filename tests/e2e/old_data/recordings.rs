@@ -12,10 +12,9 @@ use coracle_engine::testing::show;
 use coracle_script::Sha;
 
 use super::{
-    check, clock_after_the_stop, compare_replicas, coracle, expect_no_worries, extract, is_final,
-    releases, rows,
+    check, clock_after_the_stop, compare_replicas, coracle, expect_cluster_mode, expect_no_worries,
+    extract, is_final, releases, rows,
 };
-use crate::cluster_mode::shows_cluster;
 use crate::common::{CORACLE, Cluster, Node, Options, wait_until};
 
 const PEER_SECRET: &str = "fixture-peers-0123456789abcdef";
@@ -108,7 +107,7 @@ pub(super) fn restore(cluster: &mut Cluster, folder: &Path) {
     restore.arg("restore").arg(backup).args(["--endpoints", &cluster.nodes[0].endpoint()]);
     let output = restore.output().expect("it runs");
     assert!(output.status.success(), "{output:?}");
-    assert!(shows_cluster(&cluster.nodes[0], 5));
+    expect_cluster_mode(&cluster.nodes[0], folder);
 }
 
 /// The second start has the newest feature level from the beginning.
@@ -121,7 +120,7 @@ pub(super) fn open_twice(folder: &Path, nodes: u32, expect: impl Fn(&Cluster)) {
             expect_replies(node, folder, "state.txt");
             expect_replies(node, folder, "retries.txt");
             expect_no_worries(node);
-            assert!(shows_cluster(node, 5));
+            expect_cluster_mode(node, folder);
         }
         expect(&cluster);
         cluster.nodes.iter_mut().for_each(Node::kill);
