@@ -76,6 +76,24 @@ fn a_large_transaction_has_its_commands_without_keys_in_their_places() {
 }
 
 #[test]
+fn conditional_deletions_compare_with_a_long_string() {
+    let cluster = single("");
+    let (client, long) = (&mut cluster.nodes[0].client(), "v".repeat((8 << 20) + 1));
+    wait_until("the level is raised", || client.run("DELEX k") == Reply::Integer(0));
+    let id = words(&client.run("KV.SESSION"));
+    for (lines, want) in [
+        ("DELEX k IFNE #;DELEX k IFEQ #w;DELEX k IFEQ #", "0 0 1"),
+        ("KV.ONCE k @ 1 0 DELIFEQ k #", "1"),
+        ("MULTI;DELIFEQ k #w;DELEX k IFNE #w;EXEC", "OK QUEUED QUEUED 0 1"),
+        ("EVAL return(redis.call('DELEX',KEYS[1],'IFEQ',ARGV[1])) 1 k #", "1"),
+    ] {
+        let lines = format!("SET k #;{lines};EXISTS k").replace('@', &id);
+        let got = pipeline_words(client, &lines.replace('#', &long)).join(" ");
+        assert_eq!(got, format!("OK {want} 0"), "{lines}");
+    }
+}
+
+#[test]
 fn large_commands_and_transactions_need_their_rights() {
     let (secured, all) = (Secured::start(Options::single()), numbers());
     let node = &secured.cluster.nodes[0];

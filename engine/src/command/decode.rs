@@ -213,6 +213,8 @@ fn check_long(spec: &Spec, args: &[&[u8]], total: usize) -> Result<(), CommandEr
         Some(Op::Set | Op::MSet | Op::MSetNx | Op::MSetEx | Op::Append | Op::SetRange) => {
             (STRING_BYTES_MAX, CommandError::StringTooLong)
         }
+        // It compares with a whole string.
+        Some(Op::DelIf) => (STRING_BYTES_MAX, CommandError::StringTooLong),
         _ => (VALUE_BYTES_MAX, CommandError::ElementTooLong),
     };
     for (i, arg) in args.iter().enumerate().skip(1) {
