@@ -51,6 +51,7 @@ mod old_copies;
 mod old_data;
 mod old_peers;
 mod once;
+mod one_clock;
 mod order;
 mod outage;
 mod own_node;

@@ -20,6 +20,16 @@ const EXPIRY_CHECK_TICKS: u64 = 4;
 const QUIESCENT_TICKS: u64 = 16;
 
 impl Core {
+    /// In place of [`Input::Boot`](crate::Input::Boot), with a reading of the wall clock from the
+    /// same moment. On a node that is the whole cluster, the Unix time of all shards is then
+    /// exactly that of the wall clock. A driver uses only one of the two.
+    #[inline]
+    pub fn read_clocks(&mut self, boot_ms: u64, wall: WallMillis) {
+        if self.ctx.clocks.read_both(boot_ms, wall) {
+            time::mend_times(&mut self.ctx);
+        }
+    }
+
     pub(super) fn tick(&mut self, at: WallMillis) {
         self.ctx.ticks += 1;
         self.ctx.clocks.read(self.ctx.config.addr.node, at);

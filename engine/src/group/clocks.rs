@@ -1,5 +1,7 @@
 //! Tracks the offsets of all nodes' wall clocks, and the time on which a majority agrees.
 
+use std::ops::RangeInclusive;
+
 use coracle_control::NodeState;
 use coracle_raft::NodeId;
 
@@ -19,6 +21,10 @@ const CONFIRMED_MS: u64 = 25;
 const CONFIRMED_TICKS: u32 = 80;
 /// Both clocks of a node are read in whole milliseconds, so their distance varies by so much.
 pub(super) const ROUNDING_MS: u64 = 1;
+
+/// How far the time of a node that is alone may be ahead of its boot clock. The milliseconds of the
+/// two clocks begin at different moments, so that alone varies by one.
+const SLIP_MS: RangeInclusive<i64> = -2..=1;
 
 /// The offset of a wall clock from this node's boot clock, by its newest readings.
 #[derive(Clone, Copy, Debug)]
@@ -53,6 +59,10 @@ pub(crate) struct Clocks {
     walls: SortedMap<NodeId, Readings>,
     /// The ticks for which this node's clock still counts as confirmed.
     confirmed_ticks: u32,
+    /// This node is the whole cluster.
+    is_alone: bool,
+    /// It is alone, and its driver gives it the wall clock with each reading of the boot clock.
+    pub(super) follows_wall: bool,
     /// The number of the newest known configuration.
     pub(super) configuration: u64,
     /// Whether that one holds expiry.
@@ -67,6 +77,8 @@ impl Clocks {
             boot: 0,
             walls: SortedMap::new(),
             confirmed_ticks: 0,
+            is_alone: is_alone(me, map),
+            follows_wall: false,
             configuration: map.number(),
             holds_expiry: map.topology().holds_expiry(),
         }
@@ -75,13 +87,45 @@ impl Clocks {
     /// Adopts a new layout.
     pub(crate) fn adopt(&mut self, map: &ClusterMap) {
         (self.configuration, self.holds_expiry) = (map.number(), map.topology().holds_expiry());
-        self.active = active_nodes(map);
+        (self.active, self.is_alone) = (active_nodes(map), is_alone(self.me, map));
+        self.follows_wall &= self.is_alone;
         self.walls.retain(|&node, _| map.node(node).is_some());
     }
 
     /// Records a reading of this node's boot clock.
     pub(crate) fn boot(&mut self, boot: u64) {
         self.boot = self.boot.max(boot);
+    }
+
+    /// Records readings of both clocks of this node. Returns whether their distance has changed,
+    /// which all groups are to log at once.
+    ///
+    /// A node that is alone counts the milliseconds of its wall clock in place of those of its boot
+    /// clock, while the two are within [`SLIP_MS`]. So its own Unix time is exactly `wall`, on all
+    /// cores, and the distance changes only by even numbers, as that in a log must.
+    #[inline]
+    pub(crate) fn read_both(&mut self, boot: u64, wall: WallMillis) -> bool {
+        if !self.is_alone {
+            self.boot(boot);
+            return false;
+        }
+        let (wall, read) = (wall.0.cast_signed(), boot.cast_signed());
+        let known = self.walls.get(&self.me).map(Readings::ahead);
+        let mut ahead = known.unwrap_or(wall - read);
+        let lead = wall - ahead - read;
+        let step = lead / 2 * 2;
+        // Time cannot go back, so such a step waits for a pause while that is harmless.
+        let waits = lead == 2 && wall - ahead - step < self.boot.cast_signed();
+        if !SLIP_MS.contains(&lead) && !waits {
+            ahead += step;
+        }
+        self.boot(u64::try_from(wall - ahead).unwrap_or(boot));
+        let is_new = !self.follows_wall || known != Some(ahead);
+        if is_new {
+            self.walls.insert(self.me, Readings([ahead; READINGS]));
+            (self.follows_wall, self.confirmed_ticks) = (true, CONFIRMED_TICKS);
+        }
+        is_new
     }
 
     pub(crate) const fn boot_ms(&self) -> u64 {
@@ -92,6 +136,9 @@ impl Clocks {
     pub(crate) fn read(&mut self, node: NodeId, wall: WallMillis) {
         let ahead = wall.0.cast_signed().saturating_sub_unsigned(self.boot);
         if node == self.me {
+            if self.follows_wall {
+                return;
+            }
             let was_set = wall.0.abs_diff(self.own()) > ROUNDING_MS;
             self.confirmed_ticks = if was_set { 0 } else { self.confirmed_ticks.saturating_sub(1) };
             self.walls.insert(node, Readings([ahead; READINGS]));
@@ -187,9 +234,39 @@ impl Clocks {
     }
 }
 
+fn is_alone(me: NodeId, map: &ClusterMap) -> bool {
+    matches!(map.nodes(), [only] if only.id == me)
+}
+
 fn active_nodes(map: &ClusterMap) -> Vec<NodeId> {
     let listed = &map.configuration().nodes;
     let is_active =
         |id: &NodeId| listed.get(&id.get()).is_none_or(|it| it.state == NodeState::Active);
     map.nodes().iter().map(|node| node.id).filter(is_active).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::map_of;
+
+    /// The wall clock is read 0.4 ms after the boot clock ticks, and gains or loses 1 %.
+    #[test]
+    fn a_node_that_is_alone_has_the_time_of_its_wall_clock_and_the_pace_of_its_boot_clock() {
+        for (pace, pause_us) in [(100, 300), (101, 300), (99, 300), (101, 2500), (99, 2500)] {
+            let (mut clocks, mut steps) = (Clocks::new(NodeId::new(1), &map_of(1, 1, 4, 1)), 0);
+            for now_us in (1_000_000..3_000_000).step_by(pause_us) {
+                let (boot, wall) = (now_us / 1000, 5_000_000 + (now_us * pace / 100 + 400) / 1000);
+                let (before, own) = (clocks.boot, clocks.own());
+                let is_step = clocks.read_both(boot, WallMillis(wall)) && before > 0;
+                // Without any pause, time must stand still for a millisecond.
+                let excess_max = u64::from(pace > 100 && pause_us < 1000);
+                assert!((wall..=wall + excess_max).contains(&clocks.own()), "{pace} %, {boot}");
+                assert!(clocks.boot >= before && clocks.boot.abs_diff(boot) <= 2);
+                assert!(before == 0 || (clocks.own() - clocks.boot) % 2 == (own - before) % 2);
+                steps += u64::from(is_step);
+            }
+            assert!(steps <= 10 * pace.abs_diff(100), "{steps} steps at {pace} %");
+        }
+    }
 }

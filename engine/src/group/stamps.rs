@@ -237,9 +237,10 @@ impl Group {
     }
 
     /// As leader: corrects the distance of log time from the wall clock. Small errors are measured
-    /// only by its own clock, and wait until the group `is_writing` anyway.
-    fn mend_wall_time(&mut self, clocks: &Clocks, is_writing: bool) {
-        let now = self.store.clock().at(self.time.at(clocks.boot));
+    /// only by its own clock, and wait until the group `is_writing` anyway. A node that is alone
+    /// does not wait.
+    pub(crate) fn mend_wall_time(&mut self, clocks: &Clocks, is_writing: bool) {
+        let mut now = self.store.clock().at(self.time.at(clocks.boot));
         let is_pending = self.time.has_pending_time(self.raft.term(), self.applied);
         self.time.mending.is_due = false;
         if !self.gives_time() || now.ahead.is_none() || is_pending {
@@ -247,6 +248,11 @@ impl Group {
         }
         if now.held_since().is_some() || clocks.holds_expiry {
             return self.hold_or_release_expiry(now, clocks);
+        }
+        if clocks.follows_wall && (now.log ^ clocks.own()) & 1 != 0 {
+            // No correction makes up for one millisecond.
+            self.settle(now.log, clocks);
+            now = self.store.clock().at(self.time.at(clocks.boot));
         }
         self.time.end_correction(now.wall());
         let mending = &mut self.time.mending;
@@ -256,13 +262,16 @@ impl Group {
             (mending.compared_at, mending.is_due) = (self.raft.last_index(), error > ROUNDING_MS);
         }
         let is_unsure = now.ahead.is_some_and(|ahead| ahead & UNSURE != 0);
-        let is_off = is_unsure || error > WALL_ERROR_MS || (mending.is_due && is_writing);
+        let error_max = if clocks.follows_wall { ROUNDING_MS } else { WALL_ERROR_MS };
+        let is_off = is_unsure || error > error_max || (mending.is_due && is_writing);
         // Keys that are dead by now are removed first: they would live again.
         if !is_off || (now.wall() > wall && self.is_behind_expiry()) {
             return;
         }
         let ahead = wall.cast_signed().saturating_sub_unsigned(now.log) & !UNSURE;
-        let floor = if error <= STANDSTILL_MS_MAX { self.now(clocks).wall() } else { 0 };
+        // By a wall clock that it follows, it has shown no later time.
+        let stands_still = error <= STANDSTILL_MS_MAX && !clocks.follows_wall;
+        let floor = if stands_still { self.now(clocks).wall() } else { 0 };
         if self.propose_time(now.log, ahead) {
             self.time.begin_correction(ahead, floor);
             // One by the readings of others is not exact, and the next need not wait.

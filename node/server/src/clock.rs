@@ -6,6 +6,9 @@ use coracle_engine::WallMillis;
 use rustix::time::{ClockId, clock_gettime};
 
 const NS_PER_MS: u64 = 1_000_000;
+/// A reading of both clocks that takes longer had a pause.
+const READING_NS_MAX: u64 = 100_000;
+const READINGS_MAX: u32 = 3;
 
 /// Milliseconds since boot, including time in suspend. This clock is monotonic.
 ///
@@ -16,17 +19,40 @@ pub(super) fn boot_ms() -> u64 {
     boot_ns() / NS_PER_MS
 }
 
-/// The boot clock, and the wall time at the start of that millisecond. So their distance does not
-/// depend on when they are read, and the wall time that a core derives from it is never ahead.
-pub(super) fn boot_and_wall() -> (u64, WallMillis) {
-    // A pause between the two clocks makes the distance too small, so the better of two counts.
-    let [first, second] = [(); 2].map(|()| {
-        let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        (u64::try_from(wall.as_nanos()).unwrap_or(u64::MAX), boot_ns())
-    });
-    let (wall, boot) =
-        (second.0.max(first.0.saturating_add(second.1.saturating_sub(first.1))), second.1);
-    (boot / NS_PER_MS, WallMillis(wall.saturating_sub(boot % NS_PER_MS) / NS_PER_MS))
+/// Both clocks at one moment.
+pub(super) struct Reading {
+    boot_ns: u64,
+    wall_ns: u64,
+}
+
+impl Reading {
+    /// A pause between the two clocks would look as if the wall clock had been set, so a reading
+    /// with one is repeated.
+    pub(super) fn now() -> Self {
+        let mut attempts = 1;
+        loop {
+            let (before, boot_ns, wall_ns) = (wall_ns(), boot_ns(), wall_ns());
+            if wall_ns.abs_diff(before) <= READING_NS_MAX || attempts == READINGS_MAX {
+                return Self { boot_ns, wall_ns };
+            }
+            attempts += 1;
+        }
+    }
+
+    /// As [`boot_ms`].
+    pub(super) const fn boot_ms(&self) -> u64 {
+        self.boot_ns / NS_PER_MS
+    }
+
+    pub(super) const fn wall(&self) -> WallMillis {
+        WallMillis(self.wall_ns / NS_PER_MS)
+    }
+
+    /// The wall time at the start of the boot clock's millisecond. So their distance does not
+    /// depend on when they are read, and the wall time that a core derives is never ahead.
+    pub(super) const fn wall_at_boot_ms(&self) -> WallMillis {
+        WallMillis(self.wall_ns.saturating_sub(self.boot_ns % NS_PER_MS) / NS_PER_MS)
+    }
 }
 
 fn boot_ns() -> u64 {
@@ -42,8 +68,12 @@ fn boot_ns() -> u64 {
 
 /// Wall time; a clock before 1970 counts as 0.
 pub(super) fn wall() -> WallMillis {
+    WallMillis(wall_ns() / NS_PER_MS)
+}
+
+fn wall_ns() -> u64 {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    WallMillis(u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX))
+    u64::try_from(since_epoch.as_nanos()).unwrap_or(u64::MAX)
 }
 
 /// The CPU time that the calling thread has used.

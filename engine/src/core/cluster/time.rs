@@ -55,6 +55,16 @@ impl Times {
     }
 }
 
+/// Has all groups led here follow a new distance between this node's clocks.
+#[cold]
+pub(in crate::core) fn mend_times(ctx: &mut Context) {
+    let led: Vec<_> = ctx.groups.iter().filter(|it| it.leads()).map(|it| it.id).collect();
+    for id in led {
+        ctx.groups[id].mend_wall_time(&ctx.clocks, false);
+        ctx.groups.mark(id);
+    }
+}
+
 /// Advances and announces log time; called once per tick.
 pub(in crate::core) fn tick_times(ctx: &mut Context, groups: &[GroupId]) {
     confirm_clock(ctx);

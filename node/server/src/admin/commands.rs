@@ -233,7 +233,8 @@ fn background_save(options: &[&[u8]]) -> Reply {
     }
 }
 
-fn time(now: WallMillis) -> Reply {
+/// The reply to `TIME`.
+pub(crate) fn time(now: WallMillis) -> Reply {
     let (seconds, millis) = (now.0 / 1000, now.0 % 1000);
     Reply::Array(vec![bulk(&seconds.to_string()), bulk(&(millis * 1000).to_string())])
 }

@@ -1,7 +1,9 @@
 //! Commands without keys, which the node executes itself: alone, or as parts of a transaction.
 
+use std::ops::RangeInclusive;
+
 use coracle_engine::command::{ReplyShape, RowId, Scope};
-use coracle_engine::{Input, ReadMode, Reply, Request, Token, Via};
+use coracle_engine::{Input, ReadMode, Reply, Request, Token, Via, WallMillis};
 use coracle_script::Sha;
 
 use super::changes::{self, Change};
@@ -19,6 +21,9 @@ use crate::admin::{self, NodeView, Outcome};
 use crate::audit::Entry;
 use crate::call::Call;
 use crate::scripts::Action;
+
+/// The length of a stream id whose two numbers are the highest.
+const ID_BYTES_MAX: usize = 41;
 
 /// Executes a command that concerns the node itself.
 pub(super) fn run(connection: &mut Connection, call: &Call<'_>, context: &mut Context<'_>) {
@@ -225,12 +230,29 @@ fn execute_parts(
     context: &mut Context<'_>,
 ) -> Vec<Reply> {
     let (mut on_keys, mut replies) = (on_keys.into_iter(), Vec::new());
-    for command in keyless {
+    for mut command in keyless {
         replies.extend(on_keys.by_ref().take(command.position - replies.len()));
+        if let Some(began) = command.began {
+            command.reply = Some(admin::time(time_within(began..=context.now, &replies)));
+        }
         replies.push(execute_part(command, connection, effects, context));
     }
     replies.extend(on_keys);
     replies
+}
+
+/// The time for a `TIME` amid the commands of a transaction, which took effect at one moment of
+/// `span`. It is after no stream id that a later command makes, and before none among the `earlier`
+/// replies.
+fn time_within(span: RangeInclusive<WallMillis>, earlier: &[Reply]) -> WallMillis {
+    let time_of_id = |reply: &Reply| {
+        let Reply::Bulk(text) = reply else { return None };
+        let (ms, _) =
+            str::from_utf8(text.get(..ID_BYTES_MAX).unwrap_or(text)).ok()?.split_once('-')?;
+        Some(WallMillis(ms.parse().ok()?))
+    };
+    let times = earlier.iter().filter_map(time_of_id).filter(|time| span.contains(time));
+    times.max().unwrap_or(*span.start())
 }
 
 fn execute_part(

@@ -47,6 +47,8 @@ pub(crate) struct Keyless {
     pub(crate) call: KeptCall,
     /// Its reply, if that is known before `EXEC`.
     pub(crate) reply: Option<Reply>,
+    /// For a `TIME` with a command on keys behind it: the time of `EXEC`.
+    pub(crate) began: Option<WallMillis>,
 }
 
 impl Keyless {
@@ -262,8 +264,8 @@ impl Transaction {
             RowId::Watch if is_open => Reply::error("ERR WATCH inside MULTI is not allowed"),
             RowId::Exec if !is_open => Reply::error("ERR EXEC without MULTI"),
             RowId::Discard if !is_open => Reply::error("ERR DISCARD without MULTI"),
-            RowId::Exec => return self.execute(None),
-            RowId::KvOnce => return self.execute(Some(call.args)),
+            RowId::Exec => return self.execute(None, now),
+            RowId::KvOnce => return self.execute(Some(call.args), now),
             RowId::Watch => return self.watch(caller.selection, call, now).map(Step::Submit),
             RowId::Multi => {
                 self.queue = Some(Queue::default());
@@ -345,7 +347,13 @@ impl Transaction {
         self.may_write |= call.treatment.paused_by == PausedBy::Write;
         let position = self.queued().unwrap_or(0);
         let steps = self.queue.as_ref().map_or(0, Queue::len);
-        self.keyless.push(Keyless { position, steps, call: KeptCall::new(call), reply: None });
+        self.keyless.push(Keyless {
+            position,
+            steps,
+            call: KeptCall::new(call),
+            reply: None,
+            began: None,
+        });
         Ok(QUEUED)
     }
 
@@ -415,10 +423,13 @@ impl Transaction {
     }
 
     /// Takes out what the engine executes. `once` has the arguments of `KV.ONCE`, if that ends it.
-    fn execute(&mut self, once: Option<&[&[u8]]>) -> Result<Step, Failure> {
+    fn execute(&mut self, once: Option<&[&[u8]]>, now: WallMillis) -> Result<Step, Failure> {
         self.check(once)?;
         let gaps = self.keyless.iter().map(|it| it.position).collect();
         let queue = self.queue.replace(Queue::default()).expect("it is open");
+        for it in &mut self.keyless {
+            it.began = (it.call.id() == RowId::Time && it.steps < queue.len()).then_some(now);
+        }
         let (watched, size) = (std::mem::take(&mut self.watched), std::mem::take(&mut self.size));
         let (once, arguments, bytes) = (once.map(Packed::of), size.arguments, size.memory_bytes());
         Ok(Step::Execute(Box::new(Exec { queue, watched, gaps, once, arguments, bytes })))
@@ -686,7 +697,7 @@ mod tests {
         }
         let mut shapes = vec![ReplyShape::Plain; 4];
         shapes.push(ReplyShape::NullList);
-        let (_, shape) = build(transaction.execute(None), 1).expect("it is valid");
+        let (_, shape) = build(transaction.execute(None, WallMillis(1)), 1).expect("it is valid");
         assert_eq!(shape, ReplyShape::Transaction(shapes.into()));
     }
 

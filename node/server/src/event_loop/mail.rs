@@ -1,19 +1,18 @@
 //! The steps of a turn that take and send the mail between the cores of a node.
 
-use coracle_engine::Input;
+use coracle_engine::{Input, WallMillis};
 use coracle_net::relay::Relayed;
 use coracle_setup::fatal::Fatal;
 
 use super::EventLoop;
 use super::mailbox::Mail;
 use crate::broadcast::{self, Scope};
-use crate::clock::boot_ms;
 
 /// Messages taken from other cores of the node in one turn.
 const MAILBOX_TURN_MAX: usize = 4096;
 
 impl EventLoop {
-    pub(super) fn take_mail(&mut self) -> Result<(), Fatal> {
+    pub(super) fn take_mail(&mut self, now: &mut WallMillis) -> Result<(), Fatal> {
         let (mut mail, mut count) = (Vec::new(), 0);
         while count < MAILBOX_TURN_MAX
             && let Some(next) = self.mailboxes.pop()
@@ -30,7 +29,7 @@ impl EventLoop {
         }
         // It came while events were handled: its commands get this time, and its relay may have
         // admitted a node that is new.
-        self.core.handle(Input::Boot(boot_ms()));
+        *now = self.read_clocks().wall();
         self.follow_layout()?;
         for (from, mail) in mail {
             match mail {

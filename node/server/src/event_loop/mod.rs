@@ -36,7 +36,7 @@ use crate::clients::tracking::table::Tracking;
 use crate::clients::{
     self, Changes, Clients, Feeds, KeyStats, LibraryChecks, Meter, Monitors, PubSub, slot_of,
 };
-use crate::clock::{boot_and_wall, boot_ms, wall};
+use crate::clock::Reading;
 use crate::peers::{self, Peers};
 use crate::ring_key::{Kind, split};
 use crate::scripts::on_core::CoreInterpreter;
@@ -158,8 +158,7 @@ impl EventLoop {
         let mut next_tick = Instant::now() + self.tick;
         loop {
             self.wait(next_tick, &mut events)?;
-            let now = wall();
-            self.core.handle(Input::Boot(boot_ms()));
+            let mut now = self.read_clocks().wall();
             self.follow_layout()?;
             self.feeds.set_classes(self.shared.notify_keyspace_events(), &mut self.core);
             self.with_clients(now, Clients::follow_users);
@@ -173,7 +172,7 @@ impl EventLoop {
                 count += usize::from(!matches!(event, Event::Sent { .. }));
                 self.event(event, now)?;
             }
-            self.take_mail()?;
+            self.take_mail(&mut now)?;
             self.take_arrivals(now)?;
             self.take_script_results(now);
             self.clients.take_finished();
@@ -199,6 +198,13 @@ impl EventLoop {
                 return Err(Fatal::new(Exit::DiskError, "the log failed", "see the log lines", ""));
             }
         }
+    }
+
+    /// Gives the engine the time, which `TIME` is to show as well.
+    fn read_clocks(&mut self) -> Reading {
+        let now = Reading::now();
+        self.core.read_clocks(now.boot_ms(), now.wall());
+        now
     }
 
     #[inline]
@@ -499,8 +505,7 @@ impl EventLoop {
         failover::tick(self.ticks, &mut self.core, &self.clients, &self.shared);
         cluster::tick(&mut self.core, &self.shared);
         // The core compares the two clocks, and the turn may have stalled since `now`.
-        let (boot, at) = boot_and_wall();
-        self.core.handle(Input::Boot(boot));
+        let at = self.read_clocks().wall_at_boot_ms();
         self.core.handle(Input::Tick { at });
         self.shared.failover().publish_tick(&mut self.core);
         self.with_peers(Peers::tick);
