@@ -1,6 +1,6 @@
 //! Whether a user may execute a command.
 
-use coracle_engine::command::{CommandId, Spec, decode_spec, lookup, owning_queue};
+use coracle_engine::command::{CommandId, Scope, Spec, decode_spec, lookup, owning_queue};
 use coracle_engine::{Reply, WallMillis};
 
 use crate::keys::{self, REACHES, Reach};
@@ -53,6 +53,51 @@ impl User {
     /// Whether the user's key rules allow reading a key.
     pub fn may_read(&self, key: &[u8]) -> bool {
         self.keys.allow(owning_queue(key), Rights::Read)
+    }
+
+    /// Whether the user may read all keys and has all channels, so that no argument of any command
+    /// tells it more.
+    pub fn may_read_all(&self) -> bool {
+        self.keys.has_all(Rights::Read) && self.channels.has_all(Rights::Any)
+    }
+
+    /// Whether the user may see the arguments of another's command: it may read all keys of the
+    /// command, and has its channels. `args` are the first of `count`, and begin with its name.
+    pub fn may_see(&self, spec: &Spec, args: &[&[u8]], count: usize) -> bool {
+        let reads = |at: usize| args.get(at).is_some_and(|key| self.may_read(key));
+        let has = |at: usize| args.get(at).is_some_and(|channel| self.has_channel(channel));
+        match REACHES[spec.index()] {
+            _ if self.may_read_all() => true,
+            Reach::Channels(names) => (1..count).take(names).all(has),
+            // A script can use any argument for any key or channel.
+            _ if spec.scope == Scope::Script || spec.acl.contains(&"@pubsub") => false,
+            _ if self.keys.has_all(Rights::Read) && spec.id != CommandId::KvOnce => true,
+            Reach::Keys(..) | Reach::Options => {
+                // With a wrong length, the positions of its keys mean nothing.
+                spec.accepts(count)
+                    && spec.key_positions(count).next().is_some()
+                    && spec.key_positions(count).all(reads)
+            }
+            Reach::MovableKeys(..) => {
+                let command = decode_spec(spec, args, WallMillis(0)).ok();
+                command.is_some_and(|it| {
+                    args.len() == count
+                        && it.key_pattern_option().is_none()
+                        && it.keys().all(|key| self.may_read(key))
+                })
+            }
+            Reach::Once => {
+                let inner = args.get(ONCE_ARGUMENTS..).unwrap_or_default();
+                let spec = inner.first().and_then(|name| lookup(name));
+                let sees = |spec: &Spec| {
+                    matches!(spec.id, CommandId::Exec | CommandId::Discard)
+                        || self.may_see(spec, inner, count - ONCE_ARGUMENTS)
+                };
+                reads(1) && spec.is_some_and(sees)
+            }
+            // Other commands have keys, patterns and values in all kinds of places.
+            _ => false,
+        }
     }
 
     /// Whether the user may publish or subscribe to a channel.

@@ -147,6 +147,46 @@ fn only_administrators_change_the_cluster() {
     }
 }
 
+/// `…` stands for a last argument that is cut off.
+#[test]
+fn arguments_are_seen_with_the_right_to_read_their_keys() {
+    let users = ["+@all", "%W~* &news", "%R~a* &news", "%R~*", "%R~* &*"].map(user);
+    for (line, want) in [
+        ("SET a v", "..xxx"),
+        ("SET a …", "..xxx"),
+        ("SET b v", "...xx"),
+        ("GET …", "...xx"),
+        ("MSET a 1 b 2", "...xx"),
+        ("MSET a 1 a2 2", "..xxx"),
+        ("GET a secret", "...xx"),
+        ("OBJECT ENCODING a", "..xxx"),
+        ("OBJECT secret", "...xx"),
+        ("ZUNIONSTORE a 1 a2", "..xxx"),
+        ("ZUNIONSTORE a 1 b", "...xx"),
+        ("ZUNIONSTORE a 1 a2 …", "...xx"),
+        ("SORT a BY b*", "...xx"),
+        ("KV.ONCE a 7 1 0 SET a v", "..xxx"),
+        ("KV.ONCE a 7 1 0 MSET a 1 b 2", "...xx"),
+        ("KV.ONCE a 7 1 0 EXEC", "..xxx"),
+        ("KV.ONCE a 7 1 0 PUBLISH other m", "....x"),
+        ("KEYS a*", "...xx"),
+        ("ECHO secret", "...xx"),
+        ("PUBLISH news m", ".xx.x"),
+        ("SUBSCRIBE news other", "....x"),
+        ("UNSUBSCRIBE other", "....x"),
+        ("PSUBSCRIBE news", "....x"),
+        ("PUBSUB NUMSUB other", "....x"),
+        ("EVAL body 1 a v", "....x"),
+        ("FCALL f 1 a v", "....x"),
+        ("SCRIPT LOAD body", "....x"),
+    ] {
+        let args: Vec<_> = line.split(' ').filter(|it| *it != "…").map(str::as_bytes).collect();
+        let (spec, count) = (lookup(args[0]).expect(line), line.split(' ').count());
+        let sees = |user: &User| if user.may_see(spec, &args, count) { 'x' } else { '.' };
+        assert_eq!(String::from_iter(users.iter().map(sees)), want, "{line}");
+    }
+}
+
 #[test]
 fn passwords_are_added_and_removed() {
     let hash = PasswordHash::of(b"b").to_hex();

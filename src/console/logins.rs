@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
-use coracle_acl::DEFAULT_USER;
+use coracle_acl::{DEFAULT_USER, User};
 use coracle_dial::{Client, ClientError, Dialer, Resend, Timeouts, endpoint};
 use coracle_engine::Reply;
 use coracle_server::{LocalNode, Visit};
@@ -157,6 +157,11 @@ impl Visitor {
     /// `None` without a login.
     pub(super) fn user(&self) -> Option<String> {
         self.login.credentials.as_ref().map(|(user, _)| one_line(user).into_owned())
+    }
+
+    /// Its user with the present rights; `None` if that is deleted.
+    pub(super) fn rights(&self) -> Option<Arc<User>> {
+        self.node.user(self.login.credentials.as_ref().map_or(DEFAULT_USER.as_bytes(), |it| &it.0))
     }
 
     /// The flags with which `coracle ctl` connects as this visitor, but for the password.

@@ -144,7 +144,7 @@ impl WebConsole {
         // These parts are encoded once for all visitors.
         let cluster = poll.as_ref().map_or("null", |it| &it.cluster);
         let slow = poll.as_ref().filter(|_| denials.slow.is_none());
-        let slow = slow.map_or("[]", |it| &it.slow_commands);
+        let slow = slow.map_or("[]", |it| it.slow_commands(&visitor));
         let events = if denials.cluster.is_none() { self.events.json() } else { "[]".to_owned() };
         Ok(format!(r#"{{"visit":{own},"cluster":{cluster},"slow":{slow},"events":{events}}}"#))
     }

@@ -7,9 +7,11 @@ use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use coracle_acl::User;
 use coracle_control::{CoreReport, Node};
 use coracle_dial::{Info, Pool, endpoint};
 use coracle_engine::Reply;
+use coracle_engine::command::lookup;
 use coracle_server::{LocalNode, Resolution};
 use coracle_text::one_line;
 use serde::Serialize;
@@ -47,14 +49,39 @@ struct State {
 #[derive(Clone)]
 struct Sponsor {
     visitor: Visitor,
-    sees_slow_commands: bool,
+    sight: Sight,
     seen: Instant,
+}
+
+/// What a visitor sees of slow commands.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Sight {
+    Nothing,
+    /// Their names, and the arguments of those whose keys its user may read.
+    Names,
+    Everything,
 }
 
 /// The result of a poll, as JSON.
 pub(super) struct Poll {
     pub(super) cluster: String,
-    pub(super) slow_commands: String,
+    /// As the user `reader` has got them.
+    slow_commands: String,
+    reader: Option<Arc<User>>,
+    /// The same without arguments.
+    slow_names: String,
+}
+
+impl Poll {
+    /// The slow commands for a visitor who may read the slow log.
+    pub(super) fn slow_commands(&self, visitor: &Visitor) -> &str {
+        let is_reader =
+            |user: &Arc<User>| self.reader.as_ref().is_some_and(|it| Arc::ptr_eq(it, user));
+        match visitor.rights() {
+            Some(user) if user.may_read_all() || is_reader(&user) => &self.slow_commands,
+            _ => &self.slow_names,
+        }
+    }
 }
 
 /// What the console shows of a node beside its status. Older versions do not tell all of it.
@@ -82,12 +109,14 @@ struct Core {
     busy_percent: Option<u64>,
 }
 
-#[derive(Serialize)]
+#[derive(Clone, Serialize)]
 struct SlowCommand {
     node: u32,
     unix_seconds: i64,
     usec: i64,
     command: String,
+    #[serde(skip)]
+    name: &'static str,
     client: String,
 }
 
@@ -104,15 +133,20 @@ impl Poller {
 
     /// The last result, for a visitor who may see the cluster.
     pub(super) fn latest(&self, visitor: &Visitor, denials: &Denials) -> Option<Arc<Poll>> {
-        let (mut state, sees_slow_commands) = (lock(&self.state), denials.slow.is_none());
+        let sight = match visitor.rights().filter(|_| denials.slow.is_none()) {
+            Some(user) if user.may_read_all() => Sight::Everything,
+            Some(_) => Sight::Names,
+            None => Sight::Nothing,
+        };
+        let mut state = lock(&self.state);
         let gives_way = |old: &Sponsor| {
-            (old.visitor.is_same_login(visitor) && sees_slow_commands == old.sees_slow_commands)
+            (old.visitor.is_same_login(visitor) && sight == old.sight)
                 || old.seen.elapsed() > VISIT_MAX / 2
-                || (sees_slow_commands && !old.sees_slow_commands)
+                || sight > old.sight
         };
         if state.sponsor.as_ref().is_none_or(gives_way) {
             let (visitor, seen) = (visitor.clone(), Instant::now());
-            state.sponsor = Some(Sponsor { visitor, sees_slow_commands, seen });
+            state.sponsor = Some(Sponsor { visitor, sight, seen });
             self.changed.notify_all();
         }
         let waited = self.changed.wait_timeout_while(state, FIRST_MAX, |it| it.latest.is_none());
@@ -166,7 +200,7 @@ impl Poller {
         if !report.is_up(self.node.config().id.get()) {
             sponsor.visitor.denials().ok()?;
         }
-        let (mut details, now_ms) = (BTreeMap::new(), now_ms());
+        let (mut details, now_ms, reader) = (BTreeMap::new(), now_ms(), sponsor.visitor.rights());
         for (&id, node) in &configuration.nodes {
             let (cores, at) = (report.cores(id), endpoint(&node.host, node.core_port));
             let call = |line: &str| {
@@ -187,16 +221,17 @@ impl Poller {
                 busy_percent: loads.get(usize::from(it.core)).copied(),
             };
             let cores = cores.iter().map(core).collect();
-            details.insert(id, Details::of(&call, id, node, cores, sponsor.sees_slow_commands));
+            details.insert(id, Details::of(&call, id, node, cores, sponsor.sight > Sight::Nothing));
         }
         let mut slow: Vec<_> = details.values().flat_map(|it| &it.slow_commands).collect();
         slow.sort_by_key(|command| Reverse((command.unix_seconds, command.usec)));
         slow.truncate(SLOW_COUNT);
+        let names: Vec<_> = slow.iter().map(|it| it.without_arguments()).collect();
         let (status, load) = (json(&Status::of(&report, rates)), load.json(0));
         let details = json(&details);
         let cluster =
             format!(r#"{{"time_ms":{now_ms},"status":{status},"nodes":{details},"load":{load}}}"#);
-        Some(Poll { cluster, slow_commands: json(&slow) })
+        Some(Poll { cluster, slow_commands: json(&slow), reader, slow_names: json(&names) })
     }
 }
 
@@ -243,10 +278,10 @@ impl SlowCommand {
         // Escaping is slow, so only what is shown passes it.
         let words =
             args.iter().filter_map(|it| if let Bulk(word) = it { Some(word) } else { None });
+        let name = words.clone().next().and_then(|name| lookup(name)).map_or("?", |it| it.name);
         let mut line: Vec<u8> = Vec::new();
         // The arguments of `EXEC` are the commands of its transaction.
-        let is_exec = words.clone().next().is_some_and(|name| name.eq_ignore_ascii_case(b"exec"));
-        let gaps = if is_exec { ["", ": ", "; "] } else { ["", " ", " "] };
+        let gaps = if name == "exec" { ["", ": ", "; "] } else { ["", " ", " "] };
         for (at, word) in words.enumerate() {
             if line.len() <= SLOW_BYTES_MAX {
                 line.extend(gaps[at.min(2)].bytes());
@@ -254,7 +289,18 @@ impl SlowCommand {
             }
         }
         let command = one_line(line.trim_ascii_end()).into_owned();
-        Some(Self { node, unix_seconds, usec, command, client: one_line(client).into_owned() })
+        Some(Self {
+            node,
+            unix_seconds,
+            usec,
+            command,
+            name,
+            client: one_line(client).into_owned(),
+        })
+    }
+
+    fn without_arguments(&self) -> Self {
+        Self { command: self.name.to_ascii_uppercase(), ..self.clone() }
     }
 }
 

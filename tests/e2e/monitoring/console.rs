@@ -1,6 +1,8 @@
 //! The requests of the web console that no browser of ours sends. `tests/clients/console.js` drives
 //! the page.
 
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
 use std::thread;
 
 use serde_json::Value;
@@ -9,6 +11,7 @@ use super::{prepare, start, wait_until_healthy};
 use crate::common::client::{text, words};
 use crate::common::http::{Response, exchange, get, health};
 use crate::common::{Options, wait_until};
+use crate::users::secured::PEER_SECRET;
 
 const OWN: &str = "Host: localhost";
 
@@ -56,6 +59,49 @@ fn other_sites_and_bad_requests_are_refused() {
     cluster.nodes[0].start();
     wait_until_healthy(&ports);
     assert_eq!(["GET /", "GET /api/overview"].map(|it| ask(ports[0], it, OWN).status), [404; 2]);
+}
+
+/// All visitors share one poll, which has the login of the one with the most rights.
+#[test]
+fn slow_commands_have_their_arguments_only_for_visitors_who_may_read_them() {
+    let (mut cluster, ports) = prepare(&Options::single());
+    let secret = cluster.dir().join("secret");
+    fs::write(&secret, PEER_SECRET).expect("write");
+    fs::set_permissions(&secret, Permissions::from_mode(0o600)).expect("make it private");
+    cluster.nodes[0].set("--peer-secret-file", secret.to_str().expect("UTF-8"));
+    cluster.nodes[0].start();
+    wait_until_healthy(&ports);
+    let mut client = cluster.nodes[0].client();
+    wait_until("users are stored", || {
+        text(&client.run("ACL SETUSER watcher on >pw +@role-monitoring")) == "OK"
+    });
+    // The user and the password, in Base64.
+    let login = ask(
+        ports[0],
+        "POST /api/login",
+        &format!("{OWN}\r\nAuthorization: Basic d2F0Y2hlcjpwdw=="),
+    );
+    let cookie =
+        login.head.lines().find_map(|line| line.strip_prefix("set-cookie: ")?.split(';').next());
+    let watcher = format!("{OWN}\r\nCookie: {}", cookie.expect("a login"));
+    let slow = |headers: &str| {
+        let overview = serde_json::from_str(&ask(ports[0], "GET /api/overview", headers).body);
+        overview.map_or_else(|_| String::new(), |it: Value| it["slow"].to_string())
+    };
+    for line in [
+        "CONFIG SET slowlog-log-slower-than 0",
+        "SET key secret",
+        "CONFIG SET slowlog-log-slower-than -1",
+    ] {
+        assert_eq!(text(&client.run(line)), "OK");
+    }
+    wait_until("the watcher has polled", || slow(&watcher).contains("SET (redacted)"));
+    wait_until("a user with all rights has polled", || slow(OWN).contains("SET key secret"));
+    let seen = slow(&watcher);
+    assert!(
+        seen.contains("\"SET\"") && !seen.contains("key") && !seen.contains("secret"),
+        "{seen}"
+    );
 }
 
 /// Each request for keys waits for seconds then.

@@ -4,6 +4,7 @@ mod changes;
 mod like_redis;
 mod refusals;
 mod roles;
+mod secrets;
 mod sessions;
 
 use coracle_engine::Reply;

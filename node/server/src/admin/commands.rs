@@ -109,7 +109,10 @@ fn handle(call: &Call<'_>, state: &mut ClientState, view: &NodeView<'_>) -> Resu
             state.selection = state.selection.select(rest[0])?;
             Reply::OK.into()
         }
-        (Id::SlowLog, _) => view.timings.slowlog.answer(call).into(),
+        (Id::SlowLog, _) => {
+            let reader = state.user.user().expect("it was authorized");
+            view.timings.slowlog.answer(call, reader).into()
+        }
         (Id::Time, _) => time(view.now).into(),
         (Id::Wait | Id::WaitAof, _) => {
             Outcome::Engine(Wait::of_call(call.args)?.command_for(call.spec, view.now))

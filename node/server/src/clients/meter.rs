@@ -68,7 +68,7 @@ impl Meter {
     #[cold]
     fn slow(
         &self,
-        spec: &Spec,
+        spec: &'static Spec,
         usec: u64,
         request: &[u8],
         queued: &QueuedNames,

@@ -4,6 +4,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use coracle_acl::User;
 use coracle_control::{Configuration, Topology};
 use coracle_setup::config::Config;
 use hyper::{Request, Response};
@@ -59,6 +60,11 @@ impl LocalNode {
     /// Whether a client needs a password.
     pub fn needs_login(&self) -> bool {
         matches!(Identity::first(&self.0.users().current()), Identity::Anonymous)
+    }
+
+    /// The user of this name, with the rights that it has now.
+    pub fn user(&self, name: &[u8]) -> Option<Arc<User>> {
+        self.0.users().current().find(name).cloned()
     }
 
     /// The configuration that it follows, with the numbers of cores.

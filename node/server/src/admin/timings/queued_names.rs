@@ -1,6 +1,9 @@
 //! The first commands of a connection's open transaction, for the slow log's entry of its `EXEC`.
 
+use coracle_acl::User;
 use coracle_engine::command::{Scope, Spec};
+
+use super::slow_command::Split;
 
 const COMMANDS_MAX: usize = 16;
 /// Bytes that are kept of each request: enough for its name and a usual key.
@@ -46,13 +49,15 @@ impl QueuedNames {
         }
     }
 
-    /// One text for each command: its name, and its key or script. `parse` splits a request.
-    pub(super) fn describe(&self, parse: fn(&[u8]) -> Vec<Vec<u8>>) -> Vec<Vec<u8>> {
+    /// One text for each command: its name, and its key or script if `reader` may see that.
+    pub(super) fn describe(&self, reader: &User) -> Vec<Vec<u8>> {
         let (mut rest, mut texts) = (&self.requests[..], Vec::new());
         for &(spec, kept) in &self.first {
             let request = rest.split_off(..kept).expect("they were appended in this order");
             let mut words = vec![spec.name.to_ascii_uppercase().into_bytes()];
-            words.extend(parse(request).into_iter().nth(1));
+            let split = Split::of(request);
+            let is_visible = split.is_visible(spec, reader);
+            words.extend(split.args.into_iter().nth(1).filter(|_| is_visible));
             texts.push(words.join(&b' '));
         }
         let more = self.count - self.first.len();

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use coracle_acl::User;
 use coracle_engine::Reply;
 use coracle_engine::command::RowId;
 use coracle_engine::command::parse_integer;
@@ -77,13 +78,13 @@ impl SlowLog {
         }
     }
 
-    /// Answers `SLOWLOG`.
-    pub(crate) fn answer(&self, call: &Call<'_>) -> Reply {
+    /// Answers the `SLOWLOG` of `reader`.
+    pub(crate) fn answer(&self, call: &Call<'_>, reader: &User) -> Reply {
         match (call.id, call.rest()) {
-            (RowId::SlowLogGet, []) => self.newest(10),
+            (RowId::SlowLogGet, []) => self.newest(10, reader),
             (RowId::SlowLogGet, [count]) => match parse_integer(count).filter(|&count| count >= -1)
             {
-                Some(count) => self.newest(usize::try_from(count).unwrap_or(usize::MAX)),
+                Some(count) => self.newest(usize::try_from(count).unwrap_or(usize::MAX), reader),
                 None => Reply::error("ERR count should be greater than or equal to -1"),
             },
             (RowId::SlowLogLen, []) => number(self.entries().list.len() as u64),
@@ -96,10 +97,10 @@ impl SlowLog {
         }
     }
 
-    fn newest(&self, count: usize) -> Reply {
+    fn newest(&self, count: usize, reader: &User) -> Reply {
         let entries = self.entries();
         let row = |(id, command): (u64, &SlowCommand)| {
-            let args = Reply::Array(command.args().into_iter().map(Reply::Bulk).collect());
+            let args = Reply::Array(command.args(reader).into_iter().map(Reply::Bulk).collect());
             let [id, time, usec] = [id, command.unix_seconds, command.usec].map(number);
             Reply::Array(vec![id, time, usec, args, bulk(&command.peer), bulk(&command.name)])
         };

@@ -171,7 +171,7 @@ fn run(call: &Call<'_>, slot: usize, state: &mut ClientState, pubsub: &mut PubSu
             RowId::Publish | RowId::SPublish => {
                 Ok(pubsub.message_request(spec.name, args[1], args[2].into()))
             }
-            _ => queries::request(call),
+            _ => queries::request(call, state.user.user()),
         };
         return request.map_or_else(Outcome::Reply, Outcome::Broadcast);
     };

@@ -2,7 +2,9 @@
 //! asking core merges the answers. An answer is a list of strings.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
+use coracle_acl::User;
 use coracle_engine::Reply;
 use coracle_engine::command::{self, RowId};
 
@@ -65,8 +67,8 @@ pub(super) enum Merge {
     Receivers,
     /// The subscribers of each of these channels.
     Counts(Vec<Vec<u8>>),
-    /// The distinct names.
-    Names,
+    /// The distinct names of channels: those that this user has, or else all.
+    Names(Option<Arc<User>>),
     /// The number of distinct names.
     NameCount,
     /// The lines of clients, in the order of their ids.
@@ -102,8 +104,9 @@ impl Merge {
                 let pair = |(name, sum)| [Reply::Bulk(name), Reply::Integer(sum)];
                 Reply::Array(names.into_iter().zip(sums).flat_map(pair).collect())
             }
-            Self::Names => {
-                let names = all.collect::<BTreeSet<_>>().into_iter();
+            Self::Names(reader) => {
+                let has = |name: &&[u8]| reader.as_ref().is_none_or(|it| it.has_channel(name));
+                let names = all.filter(has).collect::<BTreeSet<_>>().into_iter();
                 Reply::Array(names.map(|name| Reply::Bulk(name.to_vec())).collect())
             }
             Self::NameCount => Reply::Integer(all.collect::<BTreeSet<_>>().len() as i64),
@@ -119,10 +122,13 @@ impl Merge {
     }
 }
 
-/// The query for a call of `PUBSUB`. The error is the reply, also that of `HELP`.
-pub(super) fn request(call: &Call<'_>) -> Result<Request, Reply> {
+/// The query for a call of `PUBSUB`. The error is the reply, also that of `HELP`. `reader` is
+/// `None` for a script.
+pub(super) fn request(call: &Call<'_>, reader: Option<&Arc<User>>) -> Result<Request, Reply> {
     let merge = match (call.id, call.rest()) {
-        (RowId::PubSubChannels | RowId::PubSubShardChannels, [] | [_]) => Merge::Names,
+        (RowId::PubSubChannels | RowId::PubSubShardChannels, [] | [_]) => {
+            Merge::Names(reader.cloned())
+        }
         (RowId::PubSubNumSub | RowId::PubSubShardNumSub, names) => {
             Merge::Counts(names.iter().map(|name| name.to_vec()).collect())
         }

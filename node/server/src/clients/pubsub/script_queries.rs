@@ -43,7 +43,7 @@ fn ask(query: NodeQuery, context: &mut Context<'_>) {
     let args = query.args();
     let call = &Call::find(&args).expect("the engine has looked it up");
     let request = match call.treatment.reach {
-        Reach::AllCores => queries::request(call),
+        Reach::AllCores => queries::request(call, None),
         Reach::Subscribers => Ok(queries::receivers(call)),
         _ => {
             // The script runs even if its client has left.
