@@ -709,4 +709,11 @@ coracle_raft::planted_bugs! {
     HidingOutlivesRestart "hiding-outlives-restart"
         "A leader that has loaded a locked hash trusts that its due fields are still hidden \
          (docs/internals/field-expiry.md).";
+    // Sessions in pipelines.
+    WritePassesSessionRefusal "write-passes-session-refusal"
+        "A write is executed behind one that its session has refused \
+         (docs/internals/pipelines.md).";
+    WriteFollowsSession "write-follows-session"
+        "A write begins before it is known whether a session refuses the one before it \
+         (docs/internals/pipelines.md).";
 }

@@ -47,6 +47,9 @@ pub fn try_decode(
     args: &[&[u8]],
     at: WallMillis,
 ) -> Result<Command, DecodeError> {
+    if spec.id == CommandId::KvOnce {
+        return try_decode_once(selection, &Once::parse(args).map_err(DecodeError::limit)?, at);
+    }
     if !spec.accepts(args.len()) {
         return Err(super::arity_error(spec, args, CommandError::WrongArity(spec.name)).into());
     }
@@ -55,9 +58,6 @@ pub fn try_decode(
     }
     if spec.scope == Scope::Script {
         return Err(Reply::error(format!("ERR '{}' needs the scripts of a node", spec.name)).into());
-    }
-    if spec.id == CommandId::KvOnce {
-        return try_decode_once(selection, &Once::parse(args)?, at);
     }
     encode(selection, spec, args, at, None).map_err(DecodeError::from)
 }
@@ -92,32 +92,34 @@ fn try_decode_once(
     at: WallMillis,
 ) -> Result<Command, DecodeError> {
     let args = once.command;
-    let spec = args.first().and_then(|name| lookup(name)).ok_or_else(|| unknown_command(args))?;
+    let spec = args.first().and_then(|name| lookup(name)).ok_or_else(|| DecodeError {
+        reply: unknown_command(args),
+        is_limit: args.first().is_some_and(|name| super::is_missing_on_keys(name)),
+    })?;
     if matches!(spec.id, CommandId::Exec | CommandId::Discard) {
         return Err(
             Reply::Error(format!("ERR {} without MULTI", spec.name.to_ascii_uppercase())).into()
         );
     }
     if spec.scope != Scope::Data || !spec.has_flag("write") || spec.id == CommandId::KvOnce {
-        return Err(Reply::Error(format!(
+        return Err(DecodeError::limit(Reply::Error(format!(
             "SESSIONCOMMAND '{}' is not a write on keys; send it without KV.ONCE",
             spec.name
-        ))
-        .into());
+        ))));
     }
     if !spec.accepts(args.len()) {
         return Err(super::arity_error(spec, args, CommandError::WrongArity(spec.name)).into());
     }
     let command = encode(selection, spec, args, at, Some(once.tag))?;
     if command.blocks() {
-        return Err(Reply::Error(format!(
+        return Err(DecodeError::limit(Reply::Error(format!(
             "SESSIONCOMMAND a session cannot hold a '{}' that blocks; send it without KV.ONCE, or \
              use its non-blocking form",
             spec.name
-        ))
-        .into());
+        ))));
     }
-    once.check_key(command.view().first_key().map(|key| Database::split(key).1))?;
+    let first = command.view().first_key().map(|key| Database::split(key).1);
+    once.check_key(first).map_err(DecodeError::limit)?;
     Ok(command)
 }
 

@@ -13,6 +13,12 @@ pub struct DecodeError {
     pub is_limit: bool,
 }
 
+impl DecodeError {
+    pub(super) const fn limit(reply: Reply) -> Self {
+        Self { reply, is_limit: true }
+    }
+}
+
 impl From<CommandError> for DecodeError {
     fn from(error: CommandError) -> Self {
         Self { is_limit: error.is_limit(), reply: error.into() }

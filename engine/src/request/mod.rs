@@ -118,6 +118,29 @@ pub(crate) struct ClientCommand {
     pub(crate) epoch: u64,
     /// Its client has [`PipelineOrder::Connection`](crate::PipelineOrder::Connection).
     pub(crate) is_ordered: bool,
+    /// `Some` for a write of a session.
+    pub(crate) session: Option<InSession>,
+}
+
+/// What a pipeline knows about a write of a session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct InSession {
+    /// Redis too would refuse it at `maxmemory`. Another needs memory only for its saved reply.
+    adds_memory: bool,
+}
+
+impl InSession {
+    #[inline]
+    pub(crate) fn of(command: &Command) -> Option<Self> {
+        command.has_tag().then(|| Self { adds_memory: command.view().adds_memory() })
+    }
+
+    /// Whether the write was refused for being in a session.
+    #[inline(never)]
+    fn is_refused_by(self, outcome: &TaskOutcome) -> bool {
+        let lacks_memory = !self.adds_memory && outcome.kind() == Some(ErrorKind::Refused);
+        (lacks_memory || outcome.is_session_error()) && !planted(Bug::WritePassesSessionRefusal)
+    }
 }
 
 impl ClientCommand {
@@ -138,7 +161,9 @@ impl ClientCommand {
     #[inline]
     pub(crate) fn stops_next_write(&self, outcome: &TaskOutcome) -> bool {
         let is_refused = match outcome.kind() {
-            None | Some(ErrorKind::Refused) => false,
+            None | Some(ErrorKind::Refused) => {
+                self.session.is_some_and(|it| it.is_refused_by(outcome))
+            }
             Some(kind) => kind == ErrorKind::Limit || self.access == Access::Read,
         };
         is_refused && self.is_ordered && !planted(Bug::WritePassesRefusal)

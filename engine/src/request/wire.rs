@@ -2,7 +2,8 @@
 //!
 //! Between cores an error is only its text: the protocol and the public type have no field for a
 //! kind. This is the one place in the engine that reads such a text. It sees only the answers to
-//! forwarded commands. Scripts run where their client is, so no text of theirs gets here.
+//! forwarded commands and to writes of sessions. Scripts run where their client is and in no
+//! session, so no text of theirs gets here.
 
 use crate::reply::{ErrorKind, OUT_OF_ORDER};
 use crate::request::outcome::{DISK_FULL, NOT_CONFIGURED, OVERLOADED, TaskOutcome};
@@ -13,6 +14,9 @@ const NEEDS_ROOM: &str = "TRYAGAIN server is overloaded: no room for a reply of 
 
 const LARGE: &str = "TRYAGAIN server is overloaded: the command is too large for one step";
 const LOCKED: &str = "TRYAGAIN server is overloaded: a long transaction has locked the keys";
+
+/// The beginning of the codes of all errors of sessions.
+const SESSION: &str = "SESSION";
 
 /// The first prefix that matches gives the kind. Nodes of earlier versions send these texts.
 const PREFIXES: [(&str, Option<ErrorKind>); 15] = [
@@ -66,6 +70,16 @@ impl TaskOutcome {
             Outcome::NotExecuted { hint } => Self::NotExecuted { hint },
             Outcome::OutOfOrder => Self::OutOfOrder,
             Outcome::Unknown(why) => Self::Unknown(why),
+        }
+    }
+
+    /// For a write of a session: whether its session has refused it. That refusal takes the place
+    /// of a saved reply, so votes and receipts carry it as a text too. No session has a script.
+    pub(super) fn is_session_error(&self) -> bool {
+        match self {
+            Self::Done(Reply::Error(text)) => text.starts_with(SESSION),
+            Self::Failed(_, text) => text.starts_with(SESSION),
+            _ => false,
         }
     }
 }

@@ -225,6 +225,11 @@ fn hot_counters_find_planted_bugs() {
 #[test]
 fn refusals_find_planted_bugs() {
     check(&[(Bug::WritePassesRefusal, crate::refusals::no_write_passes_a_limit, "a write passes")]);
+    let of_sessions = crate::refusals::no_write_passes_the_refusal_of_a_session;
+    check(&[
+        (Bug::WritePassesSessionRefusal, of_sessions, "a write passes"),
+        (Bug::WriteFollowsSession, of_sessions, "a write passes"),
+    ]);
 }
 
 /// One for each step of the proofs in `docs/internals/reads.md`.

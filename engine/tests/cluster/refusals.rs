@@ -2,18 +2,24 @@
 
 use coracle_driver::testing::Cluster;
 use coracle_engine::testing::{addr, show};
-use coracle_engine::{DiskSpace, Reply};
+use coracle_engine::{DiskSpace, FeatureLevel, Reply, UpgradeConsent};
 
 use crate::connection_order::{Connection, spread};
-use crate::cross_shard::{call, cluster_of};
+use crate::cross_shard::{call, cluster_at, cluster_of};
 use crate::shared_batches::TICK;
 
 /// Keys that make the commands a lane, stretches, overlapped writes or a batch, by their number.
 const SHAPES: [(&str, usize); 4] = [("{k}#", 1), ("{k}#", 12), ("#", 1), ("#", 12)];
 
+/// Turns a fault of a node on or off.
+type Fault = fn(&mut Cluster, u32, bool);
+
 /// Sends a command between deletions, through each node. Those behind it must not be executed.
-fn check(nodes: u32, refused: &str, want: &str, fault: fn(&mut Cluster, u32, bool)) {
-    let cluster = &mut cluster_of(nodes, 1);
+fn check(nodes: u32, refused: &str, want: &str, fault: Fault) {
+    check_on(&mut cluster_of(nodes, 1), nodes, refused, want, fault);
+}
+
+fn check_on(cluster: &mut Cluster, nodes: u32, refused: &str, want: &str, fault: Fault) {
     call(cluster, 1, "SET k 1");
     let switch = |cluster: &mut Cluster, is_on| {
         (1..=nodes).for_each(|node| fault(cluster, node, is_on));
@@ -57,6 +63,47 @@ fn no_deletion_passes_a_write_that_a_full_disk_refuses() {
     for refused in ["SET k 2", "MSET k 2 a 2 b 2", "EVAL SET k 2"] {
         [1, 4].into_iter().for_each(|nodes| check(nodes, refused, "-OOM", fill));
     }
+}
+
+/// Only applying the write shows that its session refuses it. Those behind it share its lane, its
+/// forwarded batch or its queue.
+#[test]
+pub(crate) fn no_write_passes_the_refusal_of_a_session() {
+    for nodes in [1, 4] {
+        let cluster = &mut cluster_of(nodes, 1);
+        let id = call(cluster, 1, "KV.SESSION")[1..].to_owned();
+        assert_eq!(call(cluster, 1, &format!("KV.ONCE k {id} 5 3 SET k 1")), "+OK");
+        for (write, want) in [
+            ("5 3 DEL k", "-SESSIONREUSED"),
+            ("2 0 SET k 2", "-SESSIONACKED"),
+            ("2 0 RENAME k other", "-SESSIONACKED"),
+        ] {
+            check_on(cluster, nodes, &format!("KV.ONCE k {id} {write}"), want, |_, _, _| ());
+        }
+    }
+}
+
+/// Redis would execute a `GETDEL`, and refuse a `SET`.
+#[test]
+fn at_maxmemory_a_session_stops_its_pipeline_only_for_the_reply_that_it_cannot_save() {
+    let cluster = &mut cluster_of(1, 1);
+    let id = call(cluster, 1, "KV.SESSION")[1..].to_owned();
+    call(cluster, 1, "SET k 1");
+    cluster.core_mut(addr(1, 0)).set_memory_budget(1);
+    for (write, next) in [("GETDEL k", Reply::stopped()), ("SET k 2", Reply::Integer(1))] {
+        let lines = [format!("KV.ONCE k {id} 1 0 {write}"), "DEL k".to_owned()];
+        let got = Connection::open(cluster, 1).call(cluster, &lines);
+        assert!(got[0].starts_with("-OOM") && got[1] == show(&next), "{write}: {got:?}");
+    }
+}
+
+#[test]
+fn no_write_passes_a_command_that_a_held_upgrade_refuses() {
+    let cluster = &mut cluster_at(FeatureLevel::V6, 3, 1);
+    for node in 1..=3 {
+        cluster.core_mut(addr(node, 0)).set_upgrade_consent(UpgradeConsent::Withheld);
+    }
+    check_on(cluster, 3, "DELEX k IFEQ 1", "-ERR this command needs", |_, _, _| ());
 }
 
 #[test]

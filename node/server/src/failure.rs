@@ -12,7 +12,8 @@ pub(crate) enum Failure {
     Denied(Denial),
     /// An error that Redis also gives, or that concerns no key.
     Answered(Reply),
-    /// A limit of Coracle, or a missing feature. No write behind the command may be executed.
+    /// A limit of Coracle, a missing feature, or an error of `KV.ONCE` itself. No write behind the
+    /// command may be executed.
     Limit(Reply),
 }
 

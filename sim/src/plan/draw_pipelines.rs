@@ -76,6 +76,7 @@ impl Plan {
             is_steady,
             has_back_pressure: rng.chance(0.2),
             has_tiny_limits,
+            has_careless_sessions: profile == Profile::SessionPipelines,
             deadline_ticks: rng.pick(&[None, Some(8), Some(20)]).filter(|_| !is_calm),
             waiting_max: rng.pick(&[None, None, None, Some(fewest), Some(16)]).filter(|_| !is_calm),
             batch_bytes: *rng.pick(&[4 << 10, 4 << 10, 32 << 10]),

@@ -26,6 +26,8 @@ pub struct PipelinePlan {
     pub has_back_pressure: bool,
     /// Size limits are 512 times lower, so that batches meet them, but no single command does.
     pub has_tiny_limits: bool,
+    /// Clients use sessions often, and acknowledge numbers that they have yet to use.
+    pub has_careless_sessions: bool,
     /// A shorter deadline of commands, in ticks, which even an election exceeds.
     pub deadline_ticks: Option<u32>,
     /// A lower limit of the reads, and of the commands without a leader, that may wait in a core.
@@ -56,6 +58,7 @@ impl fmt::Display for PipelinePlan {
         let traits = [
             (self.has_back_pressure, "back-pressure"),
             (self.has_tiny_limits, "tiny limits"),
+            (self.has_careless_sessions, "careless sessions"),
             (self.is_steady, "no moves"),
         ];
         traits.iter().filter(|(is_on, _)| *is_on).try_for_each(|(_, name)| write!(f, ", {name}"))

@@ -81,6 +81,8 @@ pub enum Profile {
     /// One of the short profiles, chosen per seed, on hashes whose fields expire. Wall clocks are
     /// wrong.
     Fields,
+    /// As `pipelines`, with many writes of sessions, some of which their sessions refuse.
+    SessionPipelines,
 }
 
 impl Profile {
@@ -101,7 +103,10 @@ impl Profile {
     }
 
     pub(super) const fn has_pipelines(self) -> bool {
-        matches!(self, Self::Pipelines | Self::SoloPipelines | Self::CalmPipelines)
+        matches!(
+            self,
+            Self::Pipelines | Self::SoloPipelines | Self::CalmPipelines | Self::SessionPipelines
+        )
     }
 
     pub(super) const fn is_condensed(self) -> bool {

@@ -56,6 +56,47 @@ fn a_limit_stops_the_pipeline_at_its_next_write() {
 }
 
 #[test]
+fn a_refused_write_of_a_session_stops_the_pipeline_at_its_next_write() {
+    for options in [Options::single(), Options { nodes: 3, ..Options::default() }] {
+        let cluster = start(&options);
+        for client in &mut cluster.nodes.iter().map(|node| node.client()).collect::<Vec<_>>() {
+            let id = words(&client.run("KV.SESSION"));
+            let once = |commands: &str| commands.replace('#', &format!("KV.ONCE {{kept}}a {id}"));
+            check(client, &once("# 5 3 SET {kept}a 1e300"), "OK");
+            for (commands, want) in [
+                // The node refuses these.
+                ("KV.ONCE {kept}a 1 9 0 DEL {kept}a", "SESSIONUNKNOWN"),
+                ("MULTI; DEL {kept}a; KV.ONCE {kept}a 1 9 0 EXEC", "SESSIONUNKNOWN"),
+                ("# 9 9 DEL {kept}a", "SESSIONACKED"),
+                ("MULTI; DEL {kept}a; # 9 9 EXEC", "SESSIONACKED"),
+                ("# 9 0 GET {kept}a", "SESSIONCOMMAND"),
+                ("# 9 0 BLPOP {kept}a 0", "SESSIONCOMMAND"),
+                ("MULTI; DEL {kept}a; EVAL return 0; # 9 0 EXEC", "SESSIONCOMMAND"),
+                ("MULTI; DEL {kept}a; PUBLISH news early; # 9 0 EXEC", "SESSIONCOMMAND"),
+                ("MULTI; # 9 0 DEL {kept}a; EXEC", "EXECABORT"),
+                ("# 9 0 DEL other", "ERR the key of"),
+                ("MULTI; DEL other; # 9 0 EXEC", "ERR the key of"),
+                ("# x 0 DEL {kept}a", "ERR 'number'"),
+                ("# 9 0", "ERR wrong number"),
+                ("# 9 0 INCREX {kept}a", "ERR unknown command"),
+                // A shard does, for a command of its own or for a coordinator.
+                ("# 5 3 DEL {kept}a", "SESSIONREUSED"),
+                ("# 2 0 DEL {kept}a", "SESSIONACKED"),
+                ("# 2 0 RENAME {kept}a other", "SESSIONACKED"),
+                ("MULTI; DEL {kept}a; # 2 0 EXEC", "SESSIONACKED"),
+                ("MULTI; DEL {kept}a other; # 5 0 EXEC", "SESSIONREUSED"),
+                // A limit, which the session saves for the retries.
+                ("# 6 3 INCRBYFLOAT {kept}a 1", "ERR value is not"),
+            ] {
+                check_stops(client, &once(commands), want);
+            }
+            let errors = "# 7 3 LPUSH {kept}a x; # 8 3 SET {kept}a; # 8 3 NOSUCH; DEL {kept}a";
+            check(client, &once(errors), "WRONGTYPE*; ERR wrong number*; ERR unknown*; 1");
+        }
+    }
+}
+
+#[test]
 fn errors_of_redis_and_of_handshakes_stop_nothing() {
     let cluster = start(&Options::default());
     for client in &mut cluster.nodes.iter().map(|node| node.client()).collect::<Vec<_>>() {
@@ -65,6 +106,7 @@ fn errors_of_redis_and_of_handshakes_stop_nothing() {
             "GET; SET k v EX; LPUSH k x; INCR k; RENAME missing k; XACK k g 0",
             "EVAL error('OOM') 0; EVAL ( 0; EVALSHA 0 0",
             "MULTI; GET; NOSUCH; EXEC",
+            "EVAL \"return {err='SESSIONFULL of a script'}\" 0",
         ] {
             let commands = commands.replace("error('OOM')", "\"return {err='OOM not executed'}\"");
             let want = "*; ".repeat(commands.split(';').count());

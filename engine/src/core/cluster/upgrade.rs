@@ -7,7 +7,7 @@
 use crate::core::cluster::message::{Control, send_control};
 use crate::core::context::Context;
 use crate::planted::{Bug, planted};
-use crate::request::{TaskOutcome, refused};
+use crate::request::{TaskOutcome, limit};
 use crate::{CoreAddr, FeatureLevel, UpgradeConsent, feature_level};
 
 /// A consent lapses when so many repetitions are missing.
@@ -66,7 +66,7 @@ pub(in crate::core) fn refusal_if_held(ctx: &Context, needed: FeatureLevel) -> O
     let holds = |&to: &CoreAddr| consent_of(ctx, to) == Some(UpgradeConsent::Withheld);
     let is_held = ctx.consent == UpgradeConsent::Withheld || ctx.peer_cores().iter().any(holds);
     (is_held && ctx.config.map.number() > 0).then(|| {
-        refused(format!(
+        limit(format!(
             "ERR this command needs feature level {needed}, and the upgrade is held at level {}; \
              upgrade all nodes, and run 'coracle ctl upgrade finish'",
             ctx.config.map.level()

@@ -218,7 +218,7 @@ impl Attempt {
                 self.committed(work);
             }
             (Ok(Verdict::Aborted), _) => self.retry(None, work),
-            (Ok(Verdict::Answered(reply)), _) => self.fail(&reply.into(), work),
+            (Ok(Verdict::Answered(reply)), _) => self.fail(&self.saved(reply), work),
             (Ok(Verdict::Forgotten), _) => {
                 self.leave_open("the decision is not kept so long", work);
             }

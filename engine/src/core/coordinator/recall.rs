@@ -22,7 +22,7 @@ impl Attempt {
     pub(super) fn recalled(&mut self, outcome: TaskOutcome, work: &mut Work<'_>) {
         let outcome = match outcome {
             TaskOutcome::Done(Reply::Array(mut saved)) if saved.len() == 1 => {
-                saved.remove(0).into()
+                self.saved(saved.remove(0))
             }
             TaskOutcome::Done(Reply::Null) => {
                 self.batch[0].ending.take().expect("it is refused").into_limit()
@@ -30,5 +30,13 @@ impl Attempt {
             failure => failure,
         };
         self.fail(&outcome, work);
+    }
+
+    /// The outcome for a reply that a session has saved. It keeps no kinds, so an error counts as a
+    /// limit if this attempt is refused too.
+    pub(super) fn saved(&self, reply: Reply) -> TaskOutcome {
+        let outcome = TaskOutcome::from(reply);
+        let has_failed = self.evaluation.as_ref().is_some_and(|it| it.has_failed);
+        if has_failed || self.batch[0].ending.is_some() { outcome.into_limit() } else { outcome }
     }
 }

@@ -156,7 +156,9 @@ impl Exec {
         let command = match self.once.take() {
             Some(once) => {
                 let args = once.first(usize::MAX);
-                self.in_session(&Once::parse(&args)?, &commands, has_script, now)?
+                Once::parse(&args)
+                    .and_then(|once| self.in_session(&once, &commands, has_script, now))
+                    .map_err(Failure::Limit)?
             }
             None => transaction(&self.watched, &commands, now),
         };

@@ -168,7 +168,7 @@ fn submit_exec(
 ) {
     let checked = built.and_then(|built| {
         if call.id == RowId::KvOnce {
-            client_ids::check(connection, call.args, context)?;
+            client_ids::check(connection, call.args, context).map_err(Failure::Limit)?;
         }
         Ok(built)
     });

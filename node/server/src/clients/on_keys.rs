@@ -71,7 +71,7 @@ fn submit_decoded(
     if call.id == RowId::KvOnce
         && let Err(refusal) = client_ids::check(connection, call.args, context)
     {
-        return connection.answer(refusal);
+        return refusals::refuse_for_limit(connection, refusal);
     }
     if command.blocks() {
         connection.report_unread(context.core);

@@ -284,9 +284,8 @@ impl Transaction {
         let Call { spec, args, .. } = *call;
         match call.id {
             RowId::KvOnce => {
-                call.check_arity()?;
-                Err(Reply::error("SESSIONCOMMAND in a transaction, KV.ONCE goes before EXEC only")
-                    .into())
+                call.check_arity().map_err(Failure::Limit)?;
+                Err(limit("SESSIONCOMMAND in a transaction, KV.ONCE goes before EXEC only".into()))
             }
             _ if call.treatment.in_multi == InMulti::Committed => {
                 let command =
@@ -449,6 +448,7 @@ impl Transaction {
             _ if self.lacks_watch() => "EXECABORT Transaction discarded because WATCH has failed.",
             // A saved reply does not tell whether the first attempt has sent the messages.
             Some(_) if self.has_pubsub() => {
+                self.has_met_limit = true;
                 "SESSIONCOMMAND a transaction with pub/sub has no session; end it with EXEC"
             }
             // Room for its key, so that a retry with `DISCARD` fits if the first attempt did.

@@ -63,6 +63,7 @@ impl World {
         let text = if let Reply::Error(text) = reply { text.as_str() } else { "" };
         // A read that was lost may have been executed with the writes behind it.
         let is_definite = text.contains("disk is full")
+            || text.starts_with("SESSION")
             || text == scripts::KILLED
             || text.contains(scripts::TOO_EARLY)
             || (Stop::of(reply) == Some(Stop::Refused) && !text.contains("was lost"));
@@ -165,6 +166,7 @@ impl World {
             Some("OOM") => self.may_lack_space(),
             Some("CROSSSLOT") => sent.is_early,
             Some("SESSIONEXPIRED") => self.sessions.time_jumped.is_some(),
+            Some("SESSIONACKED") => self.pipeline_plan().has_careless_sessions,
             _ if error == scripts::KILLED => {
                 matches!(&sent.awaited, Awaited::Request(it) if it.shape == Shape::KilledScript)
             }

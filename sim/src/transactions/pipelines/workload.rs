@@ -24,6 +24,8 @@ const OWN_KEYS: (u64, u64) = (4, 32);
 const OWN_KEYS_TINY: (u64, u64) = (6, 10);
 /// Timeouts of blocking commands, in milliseconds. A whole connection waits for them.
 const TIMEOUTS: &[u32] = &[5, 20, 100];
+/// A careless client takes half of its numbers from so far ahead. Those acknowledge the others.
+const EARLY_NUMBERS: u64 = 1 << 32;
 
 /// What a pipeline consists of.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -63,6 +65,7 @@ impl World {
         let own = self.own_set(client);
         let usual = if style == Reads { self.busy_set(client).unwrap_or(own) } else { own };
         let (mut set, mut key) = (usual, 0);
+        let is_careless = self.pipeline_plan().has_careless_sessions;
         for _ in 0..room.min(self.rng.between(2, longest) as usize) {
             if style != Stretches || self.rng.chance(0.2) {
                 set = if self.rng.chance(contention) { self.shared_set() } else { usual };
@@ -75,7 +78,7 @@ impl World {
                 continue;
             }
             let mut request = self.workload(set).pipelined(style, key, set == own);
-            if style == Any && self.rng.chance(0.1) {
+            if (style == Any || is_careless) && self.rng.chance(0.1) {
                 self.use_session(client, &mut request);
             }
             self.send_pipelined(client, request);
@@ -126,10 +129,11 @@ impl World {
 
     /// Gives a write the next number of the client's session, or asks for a session.
     fn use_session(&mut self, client: usize, request: &mut Request) {
+        let is_early = self.pipeline_plan().has_careless_sessions && self.rng.chance(0.5);
         match &mut self.pipelines.clients[client].session {
             Some((id, last)) if request.fits_session() => {
                 *last += 1;
-                request.once = Some((*id, *last));
+                request.once = Some((*id, *last + u64::from(is_early) * EARLY_NUMBERS));
             }
             Some(_) => {}
             None => self.submit(client, &Attempt::plain(&[b"KV.SESSION"]), Awaited::SessionId),

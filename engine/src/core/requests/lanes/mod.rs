@@ -25,7 +25,7 @@ use crate::core::requests::keyspace::Written;
 use crate::core::requests::push_order::{self, Deferred, NO_EPOCH, PushOrder};
 use crate::ids::id_map::IdMap;
 use crate::request::room::Room;
-use crate::request::{ClientCommand, DURABLE, TaskOutcome};
+use crate::request::{ClientCommand, DURABLE, InSession, TaskOutcome};
 use crate::{BucketId, ClientId, Request, Token, Unblock};
 
 /// Bytes of refused commands that all clients may have waiting for the next tick. They count as
@@ -97,7 +97,8 @@ impl Pipeline {
         }
     }
 
-    const fn id(&self, request: &Request, bucket: Option<BucketId>, number: u64) -> ClientCommand {
+    #[inline]
+    fn id(&self, request: &Request, bucket: Option<BucketId>, number: u64) -> ClientCommand {
         let (client, token, access) = (request.client, request.token, request.command.access());
         let Self { generation, is_ordered, .. } = *self;
         ClientCommand {
@@ -109,6 +110,7 @@ impl Pipeline {
             number,
             epoch: NO_EPOCH,
             is_ordered,
+            session: InSession::of(&request.command),
         }
     }
 
@@ -128,7 +130,7 @@ impl Pipeline {
     pub(super) fn take_first(&mut self) -> Request {
         let request = self.behind.pop_front().expect("it was looked at");
         self.waiting_bytes -= request.command.payload().len();
-        self.runs.note_begun();
+        self.runs.note_begun(&request.command);
         request
     }
 
@@ -233,7 +235,7 @@ impl Pipeline {
     pub(super) fn claim(&mut self, request: &Request, claim: Claim) -> ClientCommand {
         self.claims.add(request.token, claim, push_order::is_awaited(request));
         self.waiting_bytes -= request.command.payload().len();
-        self.runs.note_begun();
+        self.runs.note_begun(&request.command);
         self.id(request, None, 0)
     }
 

@@ -1,7 +1,7 @@
 //! What a pipeline in connection order knows about its run in flight, and about earlier ones.
 
 use crate::BucketId;
-use crate::command::Access;
+use crate::command::{Access, Command};
 use crate::core::coordinator::queued::QueueId;
 
 /// Commands of one batched run or read run.
@@ -33,6 +33,9 @@ pub(in crate::core) struct Runs {
     pub(in crate::core) serial: usize,
     /// The next command has come back, and joins no read run either.
     pub(in crate::core) is_next_alone: bool,
+    /// The last command that has begun is a write of a session. Only applying it tells whether its
+    /// session refuses it, and then it would be too late to stop what is behind it in the log.
+    pub(in crate::core) ends_in_session: bool,
     /// How often the length of read runs is halved.
     halvings: u32,
     /// A write of the run in flight has stopped the pipeline.
@@ -40,7 +43,9 @@ pub(in crate::core) struct Runs {
 }
 
 impl Runs {
-    pub(super) const fn note_begun(&mut self) {
+    #[inline]
+    pub(super) fn note_begun(&mut self, command: &Command) {
+        self.ends_in_session = command.has_tag();
         (self.serial, self.is_next_alone) = (self.serial.saturating_sub(1), false);
     }
 

@@ -57,6 +57,9 @@ impl Core {
     /// Adds the next command to the run in flight. Returns `false` if it must wait for its end.
     fn follow_run(&mut self, client: ClientId) -> bool {
         let pipeline = self.pipelines.get(client);
+        if pipeline.runs.ends_in_session && !planted(Bug::WriteFollowsSession) {
+            return false;
+        }
         let (next, command) = (&pipeline.behind[0], &pipeline.behind[0].command);
         let bucket = self.bucket_of(next).filter(|_| !command.needs_coordinator());
         match (pipeline.runs.followers, bucket) {

@@ -20,9 +20,9 @@ impl Core {
     }
 
     /// Takes the commands whose refusals stop their pipelines at the next write: in connection
-    /// order, reads that fail, and commands that meet a limit. If the core has that write, it is
-    /// among the [stopped pipelines](Self::take_stopped_pipelines). Otherwise the driver must
-    /// refuse it.
+    /// order, reads that fail, commands that meet a limit, and writes that their sessions refuse.
+    /// If the core has that write, it is among the
+    /// [stopped pipelines](Self::take_stopped_pipelines). Otherwise the driver must refuse it.
     pub fn take_refused_commands(&mut self) -> Vec<Token> {
         std::mem::take(&mut self.pipelines.refused)
     }
