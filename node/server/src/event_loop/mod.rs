@@ -184,7 +184,7 @@ impl EventLoop {
                 next_tick = instant + self.tick;
                 self.tick_documents(now)?;
                 self.with_peers(Peers::tick_conflicts)?;
-                self.on_tick(now);
+                now = self.on_tick();
             }
             self.shared.failover().publish(&mut self.core);
             self.act(now, &mut effects);
@@ -500,12 +500,14 @@ impl EventLoop {
         self.again = true;
     }
 
-    fn on_tick(&mut self, now: WallMillis) {
+    /// Returns the time that the engine has afterwards.
+    fn on_tick(&mut self) -> WallMillis {
         self.ticks += 1;
         failover::tick(self.ticks, &mut self.core, &self.clients, &self.shared);
         cluster::tick(&mut self.core, &self.shared);
-        // The core compares the two clocks, and the turn may have stalled since `now`.
-        let at = self.read_clocks().wall_at_boot_ms();
+        // The core compares the two clocks, and the turn may have stalled since they were read.
+        let reading = self.read_clocks();
+        let (now, at) = (reading.wall(), reading.wall_at_boot_ms());
         self.core.handle(Input::Tick { at });
         self.shared.failover().publish_tick(&mut self.core);
         self.with_peers(Peers::tick);
@@ -553,6 +555,7 @@ impl EventLoop {
                 .saturating_sub(self.monitors.bytes() as usize)
                 .max(client_bytes_max / 2),
         );
+        now
     }
 
     /// Hands over leaderships, and ends pops.
