@@ -9,12 +9,14 @@
 //! | `groups` | per group: what is needed of the log, and where the entries are |
 //! | `segment` | one segment, and the blocking work on its file |
 //! | `space` | prepares segments ahead of use and releases old ones |
+//! | `cuts` | frees space in the middle of the log |
 //! | `trailer` | bytes of the caller in the padding of batches |
 //!
 //! To *restate* is to write the newest term, vote and base of every group again at the start of a
 //! segment, so that older segments are not needed for them.
 
 mod batch;
+mod cuts;
 mod groups;
 mod header_copies;
 mod part_list;
@@ -96,6 +98,8 @@ pub struct Wal<D: Disk> {
     /// Files to recycle or remove, oldest first.
     retired: VecDeque<Retired<D::File>>,
     released: Vec<SegmentId>,
+    /// Files to shorten, with their new lengths.
+    cuts: VecDeque<(SegmentId, u64)>,
     /// Number of segments to prepare ahead of use.
     spares_wanted: usize,
     /// See [`Wal::start_small`]; 0 without it.
@@ -191,6 +195,7 @@ impl<D: Disk> Wal<D> {
             releases: VecDeque::new(),
             retired: recovered.retired,
             released: Vec::new(),
+            cuts: VecDeque::new(),
             spares_wanted: options.spare_max,
             short_segment_bytes: 0,
             files_kept: 0,

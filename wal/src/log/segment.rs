@@ -20,12 +20,16 @@ pub(crate) struct Segment<F> {
     pub(crate) readable: bool,
     /// Number of groups that need something in it.
     pub(super) groups: usize,
+    /// Where its batches end, if this process has written it and has gone on to the next one.
+    pub(super) used_bytes: Option<u64>,
+    /// The length to which its file is being cut, or was.
+    pub(super) cut_at: Option<u64>,
 }
 
 impl<F> Segment<F> {
     /// A segment whose file does not exist yet.
     pub(super) const fn planned(header: SegmentHeader) -> Self {
-        Self { header, file: None, file_bytes: header.segment_bytes, readable: true, groups: 0 }
+        Self::new(header, None, header.segment_bytes, true)
     }
 
     /// A segment that recovery found on disk.
@@ -35,7 +39,16 @@ impl<F> Segment<F> {
         file_bytes: u64,
         readable: bool,
     ) -> Self {
-        Self { header, file: Some(file), file_bytes, readable, groups: 0 }
+        Self::new(header, Some(file), file_bytes, readable)
+    }
+
+    const fn new(header: SegmentHeader, file: Option<F>, file_bytes: u64, readable: bool) -> Self {
+        Self { header, file, file_bytes, readable, groups: 0, used_bytes: None, cut_at: None }
+    }
+
+    /// Whether nothing but its header is left, or will be.
+    pub(crate) fn is_released(&self) -> bool {
+        self.cut_at.unwrap_or(self.file_bytes) == BLOCK_BYTES as u64
     }
 }
 
@@ -63,7 +76,7 @@ fn spare_name(number: u64) -> String {
 /// waits for all writes that the device has queued.
 const ZERO_BYTES: usize = 256 << 10;
 
-/// Blocking file work (preparing or removing a segment), to be run on a thread that may block.
+/// Blocking file work (preparing, cutting or removing a segment), for a thread that may block.
 ///
 /// Pass the result to [`Wal::segment_ready`](crate::Wal::segment_ready).
 #[derive(Debug)]
@@ -78,6 +91,8 @@ pub(super) enum Job {
     Prepare { header: SegmentHeader, recycle: Option<String> },
     /// Remove a file that is not needed.
     Remove { name: String },
+    /// Shorten the file of a segment to `end` bytes.
+    Cut { id: SegmentId, end: u64 },
 }
 
 /// Result of a [`SegmentTask`].
@@ -122,6 +137,7 @@ impl SegmentTask {
                 file.map(Some)
             }
             Job::Remove { name } => remove(disk, name).map(|()| None),
+            Job::Cut { id, end } => disk.truncate(&id.file_name(), *end).map(|()| None),
         };
         SegmentDone { job: self.job, result }
     }

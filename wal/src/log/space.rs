@@ -84,6 +84,10 @@ impl<D: Disk> Wal<D> {
     }
 
     fn wanted_job(&mut self) -> Option<Job> {
+        // First, because a new file may need the space.
+        if let Some(cut) = self.wanted_cut() {
+            return Some(cut);
+        }
         let new_bytes = self.new_segment_bytes();
         let wanted = self.spares().filter(|spare| spare.file_bytes >= new_bytes).count()
             < self.spares_wanted;
@@ -166,6 +170,7 @@ impl<D: Disk> Wal<D> {
                 (SegmentId::new(header.number).file_name(), recycle.is_some())
             }
             Job::Remove { name } => (name.clone(), true),
+            Job::Cut { id, .. } => (id.file_name(), false),
         };
         let opened = match done.result {
             Ok(opened) => opened,
@@ -179,6 +184,8 @@ impl<D: Disk> Wal<D> {
             let segment = self.segment_mut(SegmentId::new(header.number));
             let segment = segment.expect("a segment that is being prepared is planned");
             segment.file = opened;
+        } else if let Job::Cut { id, end } = done.job {
+            self.cut_done(id, end);
         }
         Ok(())
     }
@@ -345,7 +352,7 @@ impl<D: Disk> Wal<D> {
     /// Whether the next recovery may need the sequence numbers in this segment as proof, see
     /// [`Wal::advance_log_start`]: it starts to read where the newest segment start on disk says,
     /// or at the oldest segment.
-    fn is_needed_as_proof(&self, id: SegmentId) -> bool {
+    pub(super) fn is_needed_as_proof(&self, id: SegmentId) -> bool {
         let passed = self.recorded_log_start..self.log_start;
         self.unattributed.iter().any(|loss| id <= *loss && passed.contains(loss))
     }
@@ -363,10 +370,11 @@ impl<D: Disk> Wal<D> {
             }
             let Some(segment) = self.segments.pop_front() else { return };
             self.is_supplied = false;
+            self.cuts.retain(|&(cut, _)| cut != id);
             self.retired.push_back(Retired {
                 name: id.file_name(),
                 segment: Some(id),
-                reusable: true,
+                reusable: segment.cut_at.is_none(),
                 file_bytes: segment.file_bytes,
                 _file: segment.file,
             });

@@ -155,11 +155,7 @@ impl<D: Disk> Wal<D> {
     /// Returns whether there is something to write.
     pub fn restate_log_start(&mut self) -> bool {
         let passed = self.log_start.number().saturating_sub(self.recorded_log_start.number());
-        if self.latched || !self.is_idle() || passed < 2 || self.spare_count() == 0 {
-            return false;
-        }
-        self.roll();
-        true
+        passed >= 2 && self.record_log_start()
     }
 
     /// The next write, if one may start now. Closes the open batch: call it when nothing is in
@@ -383,7 +379,7 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Rolls over to the next segment, and restates every group there.
-    fn roll(&mut self) {
+    pub(super) fn roll(&mut self) {
         assert!(
             !self.restating,
             "segments of {} bytes are too small for {} groups",
@@ -398,7 +394,10 @@ impl<D: Disk> Wal<D> {
         if next == self.next_number {
             self.plan_segment(self.new_segment_bytes());
         }
-        let id = SegmentId::new(next);
+        let (id, end) = (SegmentId::new(next), self.next_offset);
+        if let Some(left) = self.active.and_then(|active| self.segment_mut(active)) {
+            left.used_bytes = Some(end);
+        }
         (self.active, self.is_supplied) = (Some(id), false);
         self.next_offset = BLOCK_BYTES as u64;
         self.ensure_room(0);

@@ -112,7 +112,8 @@ impl<D: Disk> Wal<D> {
         buffer: &[u8],
         wants: &dyn Fn(&ScanCandidate<'_>) -> bool,
     ) -> Scanned {
-        let Some(segment) = self.segment(read.segment) else { return Scanned::default() };
+        let segment = self.segment(read.segment).filter(|segment| !segment.is_released());
+        let Some(segment) = segment else { return Scanned::default() };
         if !segment.readable {
             return Scanned { damaged: true, ..Scanned::default() };
         }

@@ -101,6 +101,9 @@ impl<D: Disk> Wal<D> {
     fn segment_of(&self, location: LogLocation) -> Result<&Segment<D::File>, LoadError> {
         let id = SegmentId::new(location.segment());
         match self.segment(id) {
+            Some(segment) if segment.is_released() => {
+                Err(LoadError::Recycled { file: self.file_name(id) })
+            }
             Some(segment) if segment.readable => Ok(segment),
             Some(_) => {
                 let offset = location.offset();

@@ -84,10 +84,34 @@ fn find_start<D: Disk>(
         let start = number.saturating_sub(segments[0].id.number());
         if start <= at as u64 {
             survey.log_start = start as usize;
+            skip_released(reader, survey, at, scanned)?;
             return Ok(Some(at));
         }
     }
     Ok(None)
+}
+
+/// If a later segment than `source` has lost its record of the start, that one may have allowed
+/// segments to be cut to their headers. The log proper then starts behind them.
+fn skip_released<D: Disk>(
+    reader: &mut Reader<'_, D>,
+    survey: &mut Survey,
+    source: usize,
+    scanned: &mut [Option<Scanned>],
+) -> Result<(), RecoverError> {
+    if scanned[source + 1..].iter().flatten().all(|later| later.spans.is_empty()) {
+        return Ok(());
+    }
+    let segments = &survey.segments;
+    for at in (survey.log_start..source).rev().filter(|&at| segments[at].file_bytes == BLOCK) {
+        // Recovery also cuts segments to their headers, but no batch ever names one in those.
+        let next = scan(reader, segments, at + 1, scanned)?.spans.first().and_then(Span::batch);
+        if next.is_some_and(|batch| batch.prev > segments[at].first_lsn) {
+            survey.log_start = at + 1;
+            break;
+        }
+    }
+    Ok(())
 }
 
 /// Scans a segment, or returns the result of an earlier scan.

@@ -2,6 +2,7 @@
 
 mod checkpoint;
 mod common;
+mod cuts;
 mod damage;
 mod examine;
 mod files;
