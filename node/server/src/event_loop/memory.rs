@@ -52,6 +52,7 @@ impl CoreMemory {
             checkpoint_bytes,
             finished_pass: self.finished_pass,
             is_loading: core.config().map.configuration().loading.is_some(),
+            is_full: core.is_memory_full(),
         };
         let allowance = shared.memory().exchange(core.config().addr.core, used, shared.config());
         self.keys_bytes = core.share_keys_memory(allowance.free_bytes) as u64;

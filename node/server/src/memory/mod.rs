@@ -8,6 +8,7 @@
 pub(crate) mod allocator;
 mod claims;
 mod fragmentation;
+mod fullness;
 mod huge_pages;
 mod overhead;
 mod process;
@@ -22,6 +23,7 @@ use coracle_setup::config::{Config, default_maxmemory_bytes};
 
 use self::claims::Claims;
 use self::fragmentation::Fragmentation;
+use self::fullness::Fullness;
 use self::overhead::Overhead;
 use self::shares::{CLIENTS_BYTES_MIN, Usage};
 use self::temporary::Temporary;
@@ -48,6 +50,8 @@ pub(crate) struct CoreUse {
     pub(crate) finished_pass: u64,
     /// Whether its configuration has a loader.
     pub(crate) is_loading: bool,
+    /// See [`coracle_engine::Core::is_memory_full`].
+    pub(crate) is_full: bool,
 }
 
 /// The memory that the clients of a core hold.
@@ -90,6 +94,7 @@ struct State {
     temporary: Temporary,
     fragmentation: Fragmentation,
     wanted_pass: u64,
+    fullness: Fullness,
     /// The most that data and overhead have taken together.
     peak_bytes: u64,
 }
@@ -170,6 +175,7 @@ impl NodeMemory {
         let mut state = self.state();
         state.cores[usize::from(core.0)] = Some(used);
         state.was_busy |= self.data.is_large_running();
+        self.tell_fullness(&mut state);
         let (usage, cores) = (state.usage, state.cores.len() as u64);
         let cache = usage.cache_bytes_max().min(config.value_cache_bytes_at(usage.limit_bytes));
         let (pool, clients) = (usage.client_bytes_max(), state.sum(|it| it.client_bytes));
@@ -181,6 +187,20 @@ impl NodeMemory {
             client_bytes_max: client_bytes_max.max(usage.limit_bytes / 8 / cores),
             free_bytes: self.claims.free_bytes(),
             wanted_pass: state.wanted_pass,
+        }
+    }
+
+    fn tell_fullness(&self, state: &mut State) {
+        let is_full = state.cores.iter().flatten().any(|it| it.is_full);
+        let Some(is_full) = state.fullness.update(is_full, Instant::now()) else { return };
+        let Usage { limit_bytes: maxmemory, overhead_bytes, .. } = state.usage;
+        let data_bytes = self.data.used_bytes();
+        if is_full {
+            let text = "memory is full: writes that add data or jobs are refused";
+            tracing::error!(target: "node", maxmemory, data_bytes, overhead_bytes, "{text}");
+        } else {
+            let text = "memory has room again";
+            tracing::info!(target: "node", maxmemory, data_bytes, overhead_bytes, "{text}");
         }
     }
 
