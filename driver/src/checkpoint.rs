@@ -85,6 +85,10 @@ pub(crate) struct CheckpointFiles<D: Disk> {
     is_measuring: bool,
     available: Option<u64>,
     newest: Option<Newest>,
+    /// Length of the file before it. After a start it counts as equally long.
+    older_bytes: u64,
+    /// The last file that has ended was abandoned.
+    is_failing: bool,
 }
 
 impl<D: Disk> CheckpointFiles<D> {
@@ -101,6 +105,8 @@ impl<D: Disk> CheckpointFiles<D> {
             is_measuring: false,
             available: None,
             newest,
+            is_failing: false,
+            older_bytes: newest.map_or(0, |newest| newest.bytes),
         }
     }
 
@@ -127,6 +133,16 @@ impl<D: Disk> CheckpointFiles<D> {
     /// Length of the newest file, 0 if there is none.
     pub(crate) fn newest_bytes(&self) -> u64 {
         self.newest.map_or(0, |newest| newest.bytes)
+    }
+
+    /// Length of the two files that are kept.
+    pub(crate) fn kept_bytes(&self) -> u64 {
+        self.newest_bytes() + self.older_bytes
+    }
+
+    /// Whether the last checkpoint could not be written.
+    pub(crate) const fn is_failing(&self) -> bool {
+        self.is_failing
     }
 
     /// Queues checkpoint work.
@@ -197,6 +213,7 @@ impl<D: Disk> CheckpointFiles<D> {
         seconds: f64,
         events: &mut Vec<Event>,
     ) -> Result<(), String> {
+        self.is_failing = outcome.is_err();
         let finished = match outcome {
             Ok(finished) => finished,
             Err(error) => {
@@ -210,6 +227,7 @@ impl<D: Disk> CheckpointFiles<D> {
         if let Some(error) = unremoved {
             events.push(Event::FileNotRemoved { number, error });
         }
+        self.older_bytes = self.newest_bytes();
         let expected = self.newest.replace(Newest { number, bytes }).map(|newest| newest.number);
         if older >= expected {
             return Ok(());

@@ -15,6 +15,7 @@ use crate::loads::Loaded;
 use crate::log_driver::LogDriver;
 use crate::plan::Levels;
 use crate::reads::BlockRead;
+use crate::reclaim::Reclaim;
 use crate::segments::SegmentJob;
 use crate::sharing::Sharing;
 use crate::space::{FreeSpace, Sizes};
@@ -29,6 +30,7 @@ pub struct Driver<D: Disk> {
     checkpoints: CheckpointFiles<D>,
     upkeep: Upkeep,
     space: FreeSpace,
+    reclaim: Reclaim,
     sharing: Sharing,
     /// What the core has appended in its turn.
     drain: Option<Drained>,
@@ -75,9 +77,9 @@ impl<D: Disk> Driver<D> {
         config: Config,
         now: Duration,
     ) -> Result<Self, WalError> {
-        let log = LogDriver::open(wal, &config, now)?;
-        let wal = log.wal();
-        let segment_bytes = wal.options().segment_bytes;
+        let mut log = LogDriver::open(wal, &config, now)?;
+        let wal = &mut log.wal;
+        let space = FreeSpace::open(wal, newest.map_or(0, |newest| newest.bytes), &config);
         let recovered_bytes = Some(wal.bytes_from(wal.log_start().number()));
         Ok(Self {
             log,
@@ -85,7 +87,8 @@ impl<D: Disk> Driver<D> {
             values: Values::default(),
             checkpoints: CheckpointFiles::new(newest, config.scale_down),
             upkeep: Upkeep::new(config.in_full_size(), now),
-            space: FreeSpace::new(segment_bytes, &config),
+            space,
+            reclaim: Reclaim::default(),
             sharing: Sharing::default(),
             drain: None,
             new_bytes: 0,
@@ -247,12 +250,24 @@ impl<D: Disk> Driver<D> {
                 self.sections_made(made);
             }
         }
-        if let Some(bytes) = self.upkeep.scan_bytes().filter(|_| self.space.may_move())
-            && core.gc_step(self.log.wal.log_start().number(), self.scaled(bytes))
+        if let Some(bytes) = self.upkeep.scan_bytes()
+            && self.gc_step(core, self.scaled(bytes))
         {
             self.upkeep.scanned(bytes);
         }
         made > 0 && self.upkeep.owes_sections()
+    }
+
+    /// The oldest segment may be full of live values, which can take more space once they are
+    /// moved. So it is emptied only with room that deletes do not need.
+    fn gc_step(&self, core: &mut Core, bytes: usize) -> bool {
+        let before = self.log.wal.log_start().number();
+        match self.reclaim.target() {
+            Some(segment) => {
+                self.space.has_room_to_move(0, true) && core.gc_step_in(segment, bytes)
+            }
+            None => self.space.has_room_to_move(0, false) && core.gc_step(before, bytes),
+        }
     }
 
     /// Scales an upkeep budget down to this log.
@@ -283,13 +298,14 @@ impl<D: Disk> Driver<D> {
         let op = self.log.next_write(now)?;
         self.sharing.write_started();
         let new_bytes = std::mem::take(&mut self.new_bytes);
+        let mut pause = self.upkeep.pause_after(self.config.full(new_bytes));
         // Small writes fill the log mostly with padding. That of a batch without records does not
         // count, or an idle log would keep making checkpoints.
         if new_bytes > 0 {
             let padding = (op.len + self.log.wal.pending_bytes()).saturating_sub(pending);
             self.upkeep.appended(self.config.full_padding(padding as u64), 0);
+            pause = pause.max(self.space.pause());
         }
-        let pause = self.upkeep.pause_after(self.config.full(new_bytes));
         self.log.batching.pause_until(now + pause);
         Some(op)
     }
@@ -344,7 +360,12 @@ impl<D: Disk> Driver<D> {
     /// The next job on segment files, if one is needed and none is running. Its result goes to
     /// [`Self::segment_done`].
     pub fn next_segment_job(&mut self) -> Option<SegmentJob<D>> {
-        self.log.next_segment_job()
+        let job = self.log.next_segment_job()?;
+        // Whether there is space for one more is known at the next tick.
+        if self.log.wal.is_taking_space() && self.space.is_pressed() {
+            self.log.wal.allow_growth(false);
+        }
+        Some(job)
     }
 
     /// Completes a job on segment files.
@@ -399,6 +420,9 @@ impl<D: Disk> Driver<D> {
         if self.space.is_measuring_due() {
             self.checkpoints.measure();
         }
+        self.reclaim.tick(&mut self.log.wal, core, &self.space);
+        // Deletes must not wait for a checkpoint that fits only after them.
+        self.space.set_regaining(self.reclaim.is_regaining && !self.checkpoints.is_failing());
         self.look_at_space(core);
         let data_bytes = core.live_bytes() + 2 * self.checkpoints.newest_bytes();
         core.set_disk_nearly_full(self.space.is_nearly_full(data_bytes));
@@ -414,7 +438,7 @@ impl<D: Disk> Driver<D> {
         let files = if is_saving { 0 } else { self.config.scaled(self.upkeep.files_bytes()) };
         let files = files / self.log.wal.options().segment_bytes;
         self.log.wal.save_space(is_saving);
-        self.log.wal.allow_growth(!self.space.is_at_quota());
+        self.log.wal.allow_growth(self.space.may_grow() || self.reclaim.needs_segment);
         self.log.wal.keep_files(usize::try_from(files).unwrap_or(usize::MAX));
         // An idle log persists its watermark, so that later damage to its last records is not
         // mistaken for a torn write. After that it records where the next recovery may start.
@@ -435,14 +459,14 @@ impl<D: Disk> Driver<D> {
     fn look_at_space(&mut self, core: &mut Core) {
         let newest = self.checkpoints.newest_bytes();
         let index = newest.saturating_sub(core.checkpointed_collection_bytes());
-        let (checkpoint_bytes, next_checkpoint_bytes) = match newest {
-            0 => (core.index_bytes(), core.index_bytes()),
-            _ => (newest, index + core.collection_bytes()),
+        let next_checkpoint_bytes = match newest {
+            0 => core.index_bytes(),
+            _ => index + core.checkpoint_growth_bytes() + core.collection_bytes(),
         };
         let sizes = Sizes {
             log_bytes: self.log.wal.disk_bytes(),
             reserved_bytes: self.log.wal.reserved_bytes(),
-            checkpoint_bytes,
+            kept_bytes: self.checkpoints.kept_bytes(),
             next_checkpoint_bytes,
             written_bytes: self.checkpoints.written_bytes(),
             is_taking_space: self.log.wal.is_taking_space(),
@@ -465,7 +489,9 @@ impl<D: Disk> Driver<D> {
     fn levels(&self, core: &Core) -> Levels {
         let start = self.log.wal.log_start().number();
         let oldest = core.oldest_value().unwrap_or(start);
-        let config = &self.config;
+        let (config, wal, first) = (&self.config, &self.log.wal, oldest.min(start));
+        let freed = wal.complete_segments().filter(|&(id, bytes)| id >= first && bytes == 0);
+        let log_bytes = wal.bytes_from(first) + freed.count() as u64 * wal.options().segment_bytes;
         Levels {
             is_checkpointing: core.is_checkpointing(),
             newest_bytes: config.full(self.checkpoints.newest_bytes()),
@@ -473,10 +499,12 @@ impl<D: Disk> Driver<D> {
             index_bytes: config.full(core.index_bytes()),
             collection_bytes: config.full(core.collection_bytes()),
             live_bytes: config.full(core.live_bytes()),
-            log_bytes: config.full(self.log.wal.bytes_from(oldest.min(start))),
+            log_bytes: config.full(log_bytes),
             has_old_values: oldest < start,
-            segment_bytes: config.full(self.log.wal.options().segment_bytes),
+            segment_bytes: config.full(wal.options().segment_bytes),
             is_pressed: self.space.is_pressed(),
+            is_reclaiming: self.reclaim.target().is_some(),
+            awaits_checkpoint: self.reclaim.awaits_checkpoint,
         }
     }
 

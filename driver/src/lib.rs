@@ -67,6 +67,7 @@ mod pace;
 mod plan;
 mod quiet;
 mod reads;
+mod reclaim;
 mod recovery;
 mod segments;
 mod sharing;

@@ -57,7 +57,8 @@ pub(crate) struct Levels {
     /// Bytes of live values in the log.
     pub(crate) live_bytes: u64,
     /// Bytes of the log from the oldest live value or the start of recovery, whichever is earlier.
-    /// Older segments only wait for the next checkpoints.
+    /// Older segments only wait for the next checkpoints. One that was freed in the middle still
+    /// counts, because its file stays until it is the oldest.
     pub(crate) log_bytes: u64,
     /// There are live values in segments that recovery does not read.
     pub(crate) has_old_values: bool,
@@ -65,6 +66,10 @@ pub(crate) struct Levels {
     pub(crate) segment_bytes: u64,
     /// Disk space is low.
     pub(crate) is_pressed: bool,
+    /// A segment is to be emptied to gain space, however small the log is.
+    pub(crate) is_reclaiming: bool,
+    /// A full disk gets space back with the next checkpoints.
+    pub(crate) awaits_checkpoint: bool,
 }
 
 impl Levels {

@@ -1,7 +1,10 @@
 //! Disk space accounting: how much a core's log can still grow, and the resulting space level.
 //! Background jobs measure the free space; in between it is estimated from the log's growth.
 
+use std::time::Duration;
+
 use coracle_engine::{DiskSpace, SpaceGauge};
+use coracle_wal::{Disk, Wal};
 
 use crate::config::Config;
 
@@ -20,6 +23,16 @@ const PRESSED_SEGMENTS: u64 = 8;
 
 /// With room for fewer segments than this, new data is refused.
 const REFUSING_SEGMENTS: u64 = 5;
+/// With room for fewer segments than this, only writes that add nothing are taken.
+const SCARCE_SEGMENTS: u64 = 3;
+/// While space is being regained, writes leave room for so many halves of a segment: the log needs
+/// an unused one to record that it has passed its garbage, also after a restart.
+const REGAINING_HALVES: u64 = 5;
+/// While space is scarce and being regained, a batch waits this long after the one before. Small
+/// writes then share their blocks, and seldom have to be refused.
+const REGAINING_PAUSE: Duration = Duration::from_millis(10);
+/// Moves leave one of so many parts of a segment for elections and checkpoints.
+const UNMOVED_PARTS: u64 = 8;
 /// A disk is nearly full if a part of so many of its data would not fit in addition.
 const NEARLY_FULL_PARTS: u64 = 4;
 
@@ -37,16 +50,16 @@ pub(crate) struct Sizes {
     pub(crate) reserved_bytes: u64,
     /// A segment is being created. Neither size includes it, and how much is allocated is unknown.
     pub(crate) is_taking_space: bool,
-    /// Length of the newest checkpoint, or an estimate for the first one.
-    pub(crate) checkpoint_bytes: u64,
-    /// An estimate of the next one. Collections can grow by half between two checkpoints.
+    /// Length of the two checkpoints that are kept.
+    pub(crate) kept_bytes: u64,
+    /// An estimate of the next one, which can be much longer than those.
     pub(crate) next_checkpoint_bytes: u64,
     /// The part of the next one that is on the disk already.
     pub(crate) written_bytes: u64,
 }
 
 /// Tracks the disk space available to one core's log.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct FreeSpace {
     gauge: SpaceGauge,
     segment_bytes: u64,
@@ -68,10 +81,33 @@ pub(crate) struct FreeSpace {
     room_bytes: u64,
     is_saving_space: bool,
     is_at_quota: bool,
+    /// The log has garbage that is about to be freed.
+    is_regaining: bool,
 }
 
 impl FreeSpace {
-    pub(crate) fn new(segment_bytes: u64, config: &Config) -> Self {
+    /// Measures the disk of a recovered log. If space is low, the log makes no file before the
+    /// first tick, because that could take the space of the next checkpoint.
+    pub(crate) fn open<D: Disk>(wal: &mut Wal<D>, checkpoint_bytes: u64, config: &Config) -> Self {
+        let mut space = Self::new(wal.options().segment_bytes, config);
+        // A failure is reported when it happens again.
+        if let Ok(Some(available)) = wal.disk().available_bytes() {
+            let sizes = Sizes {
+                log_bytes: wal.disk_bytes(),
+                kept_bytes: 2 * checkpoint_bytes,
+                next_checkpoint_bytes: checkpoint_bytes,
+                ..Sizes::default()
+            };
+            space.measured(available, &sizes);
+            // The level must still be news at that tick.
+            let mut trial = space.clone();
+            trial.look(&sizes);
+            wal.allow_growth(!trial.is_pressed());
+        }
+        space
+    }
+
+    fn new(segment_bytes: u64, config: &Config) -> Self {
         let cores = u64::from(config.cores.max(1));
         Self {
             gauge: SpaceGauge::new(segment_bytes),
@@ -88,6 +124,7 @@ impl FreeSpace {
             room_bytes: u64::MAX,
             is_saving_space: false,
             is_at_quota: false,
+            is_regaining: false,
         }
     }
 
@@ -167,16 +204,17 @@ impl FreeSpace {
 
     /// Recomputes the space level. Returns it if it has changed.
     pub(crate) fn look(&mut self, sizes: &Sizes) -> Option<DiskSpace> {
-        let &Sizes { log_bytes, reserved_bytes, is_taking_space, checkpoint_bytes, .. } = sizes;
+        let &Sizes { log_bytes, reserved_bytes, is_taking_space, kept_bytes, .. } = sizes;
         let coming = if is_taking_space { self.segment_bytes } else { 0 };
         let shared = self.estimate(sizes).map(|free| free.saturating_sub(coming) / self.cores);
-        // Both kept checkpoints count.
-        let used = log_bytes + coming + 2 * checkpoint_bytes + sizes.written_bytes;
+        let used = log_bytes + coming + kept_bytes + sizes.written_bytes;
         let own = self.bytes_max.map(|bytes_max| bytes_max.saturating_sub(used));
         let free = shared.into_iter().chain(own).min()?;
         self.free_bytes = free;
         let next = sizes.next_checkpoint_bytes;
-        let next = next + next / CHECKPOINT_GROWTH + self.checkpoint_more_bytes;
+        // The kept files will become as long as the next one, whatever is refused from now on.
+        let growth = next / CHECKPOINT_GROWTH + (2 * next).saturating_sub(kept_bytes);
+        let next = next + growth + self.checkpoint_more_bytes;
         let for_checkpoint = next.saturating_sub(sizes.written_bytes);
         let for_log = free.saturating_sub(for_checkpoint);
         self.is_at_quota = own.is_some_and(|own| own < for_checkpoint + self.segment_bytes);
@@ -184,7 +222,21 @@ impl FreeSpace {
         // Only whole segments can be used.
         self.room_bytes =
             reserved_bytes + coming + for_log / self.segment_bytes * self.segment_bytes;
-        self.gauge.update(self.room_bytes)
+        let waits =
+            self.is_regaining && self.room_bytes < REGAINING_HALVES * self.segment_bytes / 2;
+        self.gauge.update(if waits { 0 } else { self.room_bytes })
+    }
+
+    /// Says whether the log has garbage that is about to be freed. Without any, deletes may go on
+    /// until the last segment, because nothing else would help.
+    pub(crate) const fn set_regaining(&mut self, is_regaining: bool) {
+        self.is_regaining = is_regaining;
+    }
+
+    /// How long a batch waits after one with new records.
+    pub(crate) fn pause(&self) -> Duration {
+        let slows = self.is_regaining && self.level() >= DiskSpace::Scarce;
+        if slows { REGAINING_PAUSE } else { Duration::ZERO }
     }
 
     /// The current space level.
@@ -208,10 +260,11 @@ impl FreeSpace {
         self.is_saving_space
     }
 
-    /// Whether another segment and the next checkpoint would exceed the quota. Only a real disk
-    /// refuses that by itself.
-    pub(crate) const fn is_at_quota(&self) -> bool {
-        self.is_at_quota
+    /// Whether the log may create a file. Without a checkpoint nothing is freed, so only elections
+    /// may take its space, and not even they may exceed the quota.
+    pub(crate) const fn may_grow(&self) -> bool {
+        let is_for_elections = self.room_bytes < self.segment_bytes / UNMOVED_PARTS;
+        !self.is_saving_space || (is_for_elections && !self.is_at_quota)
     }
 
     /// Whether new data will soon be refused, or is already. `data_bytes` is what the core needs on
@@ -221,9 +274,11 @@ impl FreeSpace {
         self.is_pressed() || for_data < data_bytes / NEARLY_FULL_PARTS
     }
 
-    /// Whether there is enough space for garbage collection to relocate values.
-    pub(crate) fn may_move(&self) -> bool {
-        self.level() < DiskSpace::Out
+    /// Whether there is room to relocate so many bytes of values. Only `as_last_resort` may that
+    /// make space scarce.
+    pub(crate) const fn has_room_to_move(&self, bytes: u64, as_last_resort: bool) -> bool {
+        let kept = if as_last_resort { 0 } else { SCARCE_SEGMENTS * self.segment_bytes };
+        bytes + kept + self.segment_bytes / UNMOVED_PARTS <= self.room_bytes
     }
 }
 
@@ -237,7 +292,7 @@ mod tests {
         Sizes {
             log_bytes: log * MIB,
             reserved_bytes: reserved * MIB,
-            checkpoint_bytes: checkpoint * MIB,
+            kept_bytes: 2 * checkpoint * MIB,
             next_checkpoint_bytes: checkpoint * MIB,
             written_bytes: 0,
             is_taking_space: false,
@@ -259,6 +314,7 @@ mod tests {
             (10, 20, 0, DiskSpace::Scarce, true, true),
             (0, 10, 0, DiskSpace::Scarce, true, true),
             (0, 9, 0, DiskSpace::Out, true, true),
+            (40, 1, 36, DiskSpace::Out, true, true),
         ];
         for (free, reserved, checkpoint, level, thrifty, pressed) in cases {
             let mut room = FreeSpace::new(10 * MIB, &Config::default());
@@ -268,24 +324,43 @@ mod tests {
             let case = format!("{free} free, {reserved} reserved, {checkpoint}");
             assert_eq!(room.level(), level, "{case}");
             assert_eq!((room.is_saving_space(), room.is_pressed()), (thrifty, pressed), "{case}");
+            assert_eq!(room.may_grow(), !thrifty || reserved < 2, "{case}");
         }
     }
 
-    /// Collections that have grown need their space before the checkpoint begins, and it counts
-    /// once while the file takes it.
+    /// Data that has grown needs its space in all three files before the checkpoint begins, and it
+    /// counts once while the file takes it.
     #[test]
     fn the_next_checkpoint_is_reserved_once() {
-        for disk_bytes_max in [None, Some(601 * MIB)] {
+        for disk_bytes_max in [None, Some(801 * MIB)] {
             let config = Config { disk_bytes_max, ..Config::default() };
             let mut room = FreeSpace::new(10 * MIB, &config);
             for written in [0, 100, 200] {
                 let (next_checkpoint_bytes, written_bytes) = (200 * MIB, written * MIB);
                 let now = Sizes { next_checkpoint_bytes, written_bytes, ..sizes(100, 0, 100) };
-                let free = if disk_bytes_max.is_some() { 10_000 } else { 301 - written };
+                let free = if disk_bytes_max.is_some() { 10_000 } else { 501 - written };
                 room.measured(free * MIB, &now);
                 room.look(&now);
                 assert_eq!(room.room_bytes, 50 * MIB, "{written} written, {disk_bytes_max:?}");
             }
+        }
+    }
+
+    /// Deletes stop early enough for garbage to be freed, but only if there is some.
+    #[test]
+    fn writes_leave_room_while_space_is_regained() {
+        use DiskSpace::{Low, Out, Scarce};
+        // Room in MiB with segments of 10; the level with garbage, and without.
+        for (reserved, want) in [(30, [Low; 2]), (25, [Scarce; 2]), (24, [Out, Scarce])] {
+            let levels = [true, false].map(|is_regaining| {
+                let mut room = FreeSpace::new(10 * MIB, &Config::default());
+                room.set_regaining(is_regaining);
+                room.measured(0, &sizes(100, 0, 0));
+                room.look(&sizes(100, reserved, 0));
+                assert_eq!(room.pause() > Duration::ZERO, is_regaining && reserved < 30);
+                room.level()
+            });
+            assert_eq!(levels, want, "{reserved}");
         }
     }
 

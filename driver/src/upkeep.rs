@@ -50,10 +50,8 @@ const SCANNED_PER_APPENDED_MAX: f64 = 16.0;
 const SCANNED_BYTES_PER_SECOND: f64 = 4e6;
 /// Minimum rate of both checkpoint writes and scans while disk space is low.
 const PRESSED_BYTES_PER_SECOND: f64 = 32e6;
-/// While space is low, garbage collection runs until the log is this many times the live bytes...
-const PRESSED_LOG_PER_LIVE: f64 = 1.125;
-/// ... plus this many segments: collecting the rest would gain nothing.
-const PRESSED_LOG_SEGMENTS: f64 = 2.0;
+/// While a segment is emptied to gain space, the log counts as this far over its budget at least.
+const RECLAIMING_OVER: f64 = 0.125;
 /// Log space is released only once the two newest checkpoints no longer need it.
 const CHECKPOINTS_KEPT: u8 = 2;
 /// Maximum backlog of checkpoint sections while the log is quiet, in seconds.
@@ -107,8 +105,6 @@ pub(crate) struct Upkeep {
     scan_owed: f64,
     /// Current maximum size of one scan.
     scan_bytes: f64,
-    /// Segments old enough for garbage collection hold live values.
-    may_scan: bool,
     /// The space budget of the log.
     plan: Plan,
     /// Backpressure: seconds that a batch waits per new byte of the previous one.
@@ -143,7 +139,6 @@ impl Upkeep {
             scanned_per_appended: 0.0,
             scan_owed: 0.0,
             scan_bytes: SCAN_BYTES,
-            may_scan: false,
             plan: Plan { files: config.log_bytes_max, ..Plan::default() },
             brake: 0.0,
             has_scanned: false,
@@ -267,22 +262,20 @@ impl Upkeep {
     fn is_due_for_space(&self, levels: &Levels, now: Duration) -> bool {
         let pause = 1.0 + 4.0 * levels.newest_bytes as f64 / PRESSED_BYTES_PER_SECOND;
         let forgets = self.cycles_to_forget > 0 && now >= self.deleted_at + AFTER_DELETION;
-        let frees = forgets || (levels.is_pressed && self.cycles_left > 0);
+        let frees =
+            forgets || levels.awaits_checkpoint || (levels.is_pressed && self.cycles_left > 0);
         frees && now >= self.began + Duration::from_secs_f64(pause)
     }
 
     fn look_at_log(&mut self, levels: &Levels, seconds: f64) {
         let bound = MOVED_FROM * self.plan.in_use as f64;
         let mut over = levels.log_bytes as f64 / bound - 1.0;
-        let mut per_second = SCANNED_BYTES_PER_SECOND;
-        if levels.is_pressed {
-            let least = PRESSED_LOG_PER_LIVE * levels.live_bytes as f64
-                + PRESSED_LOG_SEGMENTS * levels.segment_bytes as f64;
-            over = over.max(levels.log_bytes as f64 / least.max(1.0) - 1.0);
-            per_second = PRESSED_BYTES_PER_SECOND;
+        let per_second =
+            if levels.is_pressed { PRESSED_BYTES_PER_SECOND } else { SCANNED_BYTES_PER_SECOND };
+        if levels.is_reclaiming {
+            over = over.max(RECLAIMING_OVER);
         }
-        self.may_scan = levels.has_old_values;
-        if over <= 0.0 || !self.may_scan {
+        if over <= 0.0 || !(levels.has_old_values || levels.is_reclaiming) {
             (self.scanned_per_appended, self.scan_owed) = (0.0, 0.0);
             return;
         }
@@ -612,19 +605,10 @@ mod tests {
             is_pressed,
             ..Levels::default()
         };
-        for (live, log, is_pressed, moves) in [
-            (10, 80, false, false),
-            (10, 80, true, true),
-            (10, 32, true, true),
-            (10, 31, true, false),
-            (80, 100, true, false),
-            (80, 111, true, true),
-        ] {
-            upkeep.scan_owed = 0.0;
-            upkeep.tick(&levels(live, log, is_pressed), at(0));
+        for is_reclaiming in [true, false] {
+            upkeep.tick(&Levels { is_reclaiming, ..levels(80, 100, true) }, at(0));
             upkeep.appended(MIB, 0);
-            let case = format!("{live} live of {log}, {is_pressed}");
-            assert_eq!(upkeep.scan_bytes().is_some(), moves, "{case}");
+            assert_eq!(upkeep.scan_bytes().is_some(), is_reclaiming);
         }
         let pressed = levels(10, 31, true);
         assert!(!upkeep.tick(&levels(10, 31, false), at(3)), "there is space");
@@ -636,5 +620,6 @@ mod tests {
         assert!(upkeep.tick(&pressed, at(61)));
         assert!(upkeep.tick(&pressed, at(63)));
         assert!(!upkeep.tick(&pressed, at(100)));
+        assert!(upkeep.tick(&Levels { awaits_checkpoint: true, ..pressed }, at(101)));
     }
 }

@@ -716,4 +716,11 @@ coracle_raft::planted_bugs! {
     WriteFollowsSession "write-follows-session"
         "A write begins before it is known whether a session refuses the one before it \
          (docs/internals/pipelines.md).";
+    // Full nodes.
+    ReserveNeverRegained "reserve-never-regained"
+        "Garbage behind live values is not freed, so small writes use up the reserve of a full \
+         disk for good (docs/internals/full-disks.md).";
+    BookkeepingUnbounded "bookkeeping-unbounded"
+        "A full node takes any number of times to live, and of other writes that add no new data \
+         (docs/operations/memory.md).";
 }

@@ -130,6 +130,63 @@ fn a_node_with_a_disk_budget_goes_on_after_deletes() {
     fills_up_and_goes_on(&mut cluster, DISK_BYTES);
 }
 
+/// Fills a node, and then sends writes that add no data, but take space in the log.
+/// Returns the number of keys.
+fn use_the_reserve(cluster: &Cluster, mut is_done: impl FnMut(&mut Client, u32) -> bool) -> u32 {
+    let mut client = cluster.nodes[0].client();
+    let count = fill(&mut client, 0);
+    let writes = ["EXPIRE k0 100000".to_owned(), format!("DEL {}", "m".repeat(60_000))];
+    for (number, write) in (0..).zip(writes.iter().cycle()) {
+        if is_done(&mut client, number) {
+            break;
+        }
+        is_full(&client.run(write));
+    }
+    count
+}
+
+/// Deletes the newest keys, behind which the log cannot be emptied from its front.
+fn recovers_by_deleting(cluster: &Cluster, count: u32) {
+    let (mut client, kept) = (cluster.nodes[0].client(), count / 4);
+    let delete = (kept..count).fold("DEL".to_owned(), |line, number| format!("{line} k{number}"));
+    wait_until("the delete is taken", || !is_full(&client.run(&delete)));
+    wait_until_written(&cluster.nodes[0], "after");
+    check(&mut client, 0..kept);
+}
+
+/// Release 0.5.0 then refused all writes for ever, also after a restart.
+#[test]
+fn a_directory_whose_reserve_is_used_up_recovers() {
+    let _alone = alone();
+    let mut cluster = Cluster::prepare(&options(1, "--maxdisk 160MiB"));
+    cluster.nodes[0].set("--wal-segment-size", "10MiB");
+    cluster.nodes[0].start_with(&[("PLANTED_BUG", "reserve-never-regained")]);
+    cluster.wait_until_ready();
+    let count = use_the_reserve(&cluster, |client, _| is_full(&client.run("EXPIRE k0 100000")));
+    cluster.nodes[0].kill();
+    cluster.nodes[0].start();
+    cluster.wait_until_ready();
+    let mut client = cluster.nodes[0].client();
+    wait_until("the reserve is regained", || !is_full(&client.run("EXPIRE k0 100000")));
+    recovers_by_deleting(&cluster, count);
+}
+
+#[test]
+fn small_writes_do_not_use_up_a_full_file_system() {
+    let _alone = alone();
+    let mut cluster = Cluster::prepare(&options(1, ""));
+    cluster.nodes[0].set("--wal-segment-size", "10MiB");
+    let test = "small_writes_do_not_use_up_a_full_file_system";
+    let Some(_disk) = Tmpfs::mount(test, &cluster.nodes[0].data_dir, 160 << 20) else { return };
+    cluster.nodes[0].start();
+    cluster.wait_until_ready();
+    // Four segments.
+    let count = use_the_reserve(&cluster, |_, sent| sent > 1400);
+    let mut client = cluster.nodes[0].client();
+    wait_until("the reserve is regained", || !is_full(&client.run("EXPIRE k0 100000")));
+    recovers_by_deleting(&cluster, count);
+}
+
 /// Somebody else takes all of the disk: writes are refused before the log is full, reads, deletes
 /// and restarts go on, and writes too as soon as there is space.
 #[test]
@@ -151,9 +208,7 @@ fn a_disk_filled_by_others_stops_writes_until_there_is_space() {
         client.info::<String>("coracle_disk_free_bytes") == "0"
     });
     check(&mut client, 0..refused);
-    wait_until("it is known that all is taken", || {
-        client.info::<String>("coracle_disk_space") != "low" || client.run("DEL k0") == Reply::OK
-    });
+    wait_until("a delete is taken", || client.run("DEL k0") == Reply::Integer(1));
     check(&mut client, 1..refused);
     for _ in 0..2 {
         cluster.nodes[0].kill();

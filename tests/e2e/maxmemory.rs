@@ -93,6 +93,25 @@ fn one_queue_fills_all_cores_and_restarts_within_the_limit() {
     }
 }
 
+/// Each time of a field copies its name. They once took a node to twice its limit.
+#[test]
+fn times_of_fields_leave_a_full_node_near_its_limit_and_the_log_tells_of_it() {
+    let _alone = alone();
+    let cluster = start(&Options::single());
+    let (node, field) = (&cluster.nodes[0], "f".repeat(20_000));
+    let (mut client, mut count) = (node.client(), 0);
+    while client.run(&format!("HSET {count} {field} 1")) == Reply::Integer(1) {
+        count += 1;
+    }
+    let expire = |n| client.run(&format!("HEXPIRE {n} 999 FIELDS 1 {field}"));
+    let replies: Vec<_> = (0..count).map(expire).collect();
+    assert!(matches!(replies.last(), Some(Reply::Error(error)) if error.starts_with("OOM ")));
+    assert_fits_container(node);
+    wait_until("the log says that it is full", || node.log().contains("memory is full"));
+    assert_eq!(client.run("FLUSHALL"), Reply::OK);
+    wait_until("the log says that this has ended", || node.log().contains("memory has room again"));
+}
+
 /// Every tenth key stays, so no page of the allocator becomes free by itself.
 #[test]
 fn larger_items_get_the_memory_of_deleted_ones() {

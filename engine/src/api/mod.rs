@@ -443,11 +443,10 @@ pub enum DiskSpace {
     Ample,
     /// The remaining space is reserved for deletes: writes that add data are refused.
     Low,
-    /// The remaining space is reserved for garbage collection and checkpoints: all writes are
-    /// refused.
+    /// Only writes that add nothing at all are taken, and so no time to live.
     Scarce,
-    /// The remaining space is reserved for elections: even a leader's appends of commands are
-    /// dropped.
+    /// The remaining space is reserved for elections and garbage collection: all writes are
+    /// refused, and even a leader's appends of commands are dropped.
     Out,
 }
 

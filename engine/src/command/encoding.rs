@@ -371,7 +371,7 @@ impl<'a> CommandView<'a> {
         self.signature().has_commands
     }
 
-    pub(super) const fn has_tag(&self) -> bool {
+    pub(crate) const fn has_tag(&self) -> bool {
         self.bytes[1] & TAGGED != 0
     }
 

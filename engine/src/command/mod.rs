@@ -3,6 +3,7 @@
 //!
 //! Not here: what a command does to keys, which is in `execute`.
 
+pub(crate) mod additions;
 mod arguments;
 pub(crate) mod backlog;
 pub(crate) mod backup;

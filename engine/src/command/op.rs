@@ -313,7 +313,8 @@ impl<'a> CommandView<'a> {
         if self.has_parts() { self.steps().any(|step| returns(&step)) } else { returns(self) }
     }
 
-    /// Whether applying it can make the store larger.
+    /// Whether applying it can add data. How entries apply depends on it, so it never changes for
+    /// an operation that was released; [`Self::adds`] tells what else one can add.
     #[inline(always)]
     pub(crate) fn adds_memory(&self) -> bool {
         let grows = |view: &Self| match view.op {
@@ -322,7 +323,7 @@ impl<'a> CommandView<'a> {
             Op::Splice => view.flags & splice::GROWS != 0,
             Op::XGroup => view.flags & (stream::CREATE | stream::CREATE_CONSUMER) != 0,
             _ if planted(Bug::FullNodeRefusesPops) && view.returns_elements() => view.may_write(),
-            op => op.properties().growth != Growth::Never,
+            op => op.properties().growth.is_data(),
         };
         grows(self) || self.parts().any(|part| grows(&part))
     }
@@ -342,7 +343,7 @@ impl<'a> CommandView<'a> {
         match self.op.properties().growth {
             Growth::AtOffset | Growth::AtFields => self.end_of_patches(),
             Growth::ToRegisters => HYPERLOGLOG_BYTES,
-            Growth::Never | Growth::Replaces | Growth::Appends => 0,
+            _ => 0,
         }
     }
 
@@ -408,7 +409,7 @@ mod tests {
             let writes = access == Access::Write;
             assert!(writes || growth == Growth::Never, "{op:?}: a read makes nothing grow");
             assert!(writes || old != Old::Ignored, "{op:?}: a read is not answered at commit");
-            let edits = !matches!(growth, Growth::Never | Growth::Replaces);
+            let edits = growth.is_data() && growth != Growth::Replaces;
             let has_old = matches!(old, Old::Bytes | Old::Rows | Old::Elements);
             assert!(!edits || has_old, "{op:?}: an edit needs the old value");
             assert!(!joins || old != Old::Elements, "{op:?}: its reply may be long");

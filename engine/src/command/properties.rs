@@ -52,10 +52,15 @@ pub(crate) enum Old {
     Elements,
 }
 
-/// How an operation makes values longer. All but `Never` are refused when memory or disk is full.
+/// How an operation makes the store larger. A full node refuses those that [add
+/// data](Self::is_data), and takes `Bookkeeping` and `Deliveries` only up to a bound.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Growth {
     Never,
+    /// Data that exists gets a time to live, or another key.
+    Bookkeeping,
+    /// A stream notes which consumer has which entries. Workers need that to remove any.
+    Deliveries,
     /// The new value is about as long as the command at most.
     Replaces,
     /// The value grows by the length of the command at most.
@@ -67,6 +72,13 @@ pub(crate) enum Growth {
     /// The value may become a dense HyperLogLog, however short the command is. Its old bytes decide
     /// whether it does.
     ToRegisters,
+}
+
+impl Growth {
+    /// Whether it makes values longer, or new ones.
+    pub(crate) const fn is_data(self) -> bool {
+        !matches!(self, Self::Never | Self::Bookkeeping | Self::Deliveries)
+    }
 }
 
 /// How the work of an operation depends on the lengths of its values.

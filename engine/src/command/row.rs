@@ -1,7 +1,7 @@
 //! A row of the table, and how the [`Spec`] of its command follows from it at compile time.
 
 use crate::FeatureLevel;
-use crate::command::properties::{Access, Growth, Properties, Role};
+use crate::command::properties::{Access, Properties, Role};
 use crate::command::signature::{ANY, Signature};
 use crate::command::spec::{Scope, Spec};
 use crate::command::table::{CommandId, Op, RowId};
@@ -214,8 +214,7 @@ impl Row {
     pub(super) const fn flag_names(&self) -> Names {
         let (marks, (writes, reads)) = (self.marks, self.writes_and_reads());
         let is_script = matches!(self.family, Family::Scripting);
-        let grows =
-            !matches!(self.properties(), None | Some(Properties { growth: Growth::Never, .. }));
+        let grows = matches!(self.properties(), Some(it) if it.growth.is_data());
         Names::of([
             ("write", writes),
             ("readonly", reads),

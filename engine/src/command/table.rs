@@ -643,7 +643,8 @@ commands {
         (key: Key) "key [EX s | PX ms | EXAT unix-s | PXAT unix-ms | PERSIST]"
         parse(string::get_ex)
         op(GetEx = 24, (key: Key, flags: Flags, expiry: Expiry)) => string::get_ex
-        { access: Write, on: Shard, old: Returned, growth: Never, cost: Constant, joins: false };
+        { access: Write, on: Shard, old: Returned, growth: Bookkeeping, cost: Constant,
+          joins: false };
     GetSet "getset" "1.0.0" V0 String Fast []
         "Sets the string value of a key and returns the previous one."
         (key: Key, value: Value) like(Set, set::GET);
@@ -893,7 +894,7 @@ commands {
     SMove "smove" "1.0.0" V3 Set Fast []
         "Moves a member from one set to another."
         (source: Key, destination: Key, member: Bytes) op(SMove = 102) => set::move_member
-        { access: Write, on: Shard, old: Rows, growth: Never, cost: Constant, joins: false };
+        { access: Write, on: Shard, old: Rows, growth: Bookkeeping, cost: Constant, joins: false };
     SPop "spop" "1.0.0" V3 Set Fast [Pop]
         "Removes and returns random members of a set."
         (key: Key) "key [count]" tips["nondeterministic_output"] parse(set::pop)
@@ -1243,7 +1244,8 @@ commands {
         parse(stream::read)
         op(XReadGroup = 167, (group: Bytes, consumer: Bytes, flags: Flags, count: Integer,
             id: Pairs)) => stream::read_group
-        { access: Write, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
+        { access: Write, on: Shard, old: Elements, growth: Deliveries, cost: Constant,
+          joins: false };
     XGroup "xgroup" "5.0.0" V3 Stream Slow []
         "Manages the consumer groups of a stream."
         (subcommand: Bytes, key: OptionalKey)
@@ -1282,7 +1284,8 @@ commands {
         "key group consumer min-idle-time id [id ...] [IDLE ms] [TIME unix-time-milliseconds] \
          [RETRYCOUNT count] [FORCE] [JUSTID] [LASTID id]"
         tips["nondeterministic_output"] parse(stream::claim) op(XClaim = 171) => stream::claim
-        { access: Write, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
+        { access: Write, on: Shard, old: Elements, growth: Deliveries, cost: Constant,
+          joins: false };
     XAutoClaim "xautoclaim" "6.2.0" V3 Stream Fast []
         "Finds idle pending entries, and hands them to another consumer."
         (key: Key, group: Bytes, consumer: Bytes, idle: Integer, start: Bytes)
@@ -1290,7 +1293,8 @@ commands {
         tips["nondeterministic_output"] parse(stream::auto_claim)
         op(XAutoClaim = 172, (key: Key, flags: Flags, group: Bytes, consumer: Bytes, idle: Integer,
             start: Bytes, count: Integer)) => stream::auto_claim
-        { access: Write, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
+        { access: Write, on: Shard, old: Elements, growth: Deliveries, cost: Constant,
+          joins: false };
     XInfo "xinfo" "5.0.0" V3 Stream Slow []
         "Describes a stream, its groups or their consumers."
         (subcommand: Bytes, key: OptionalKey)
@@ -1346,7 +1350,8 @@ commands {
         "Sets the time to live of a key in seconds."
         (key: Key, seconds: Integer) "key seconds [NX | XX | GT | LT]" parse(generic::expire)
         op(Expire = 13, (key: Key, flags: Flags, expiry: Expiry)) => generic::expire
-        { access: Write, on: Shard, old: Metadata, growth: Never, cost: Constant, joins: true };
+        { access: Write, on: Shard, old: Metadata, growth: Bookkeeping, cost: Constant,
+          joins: true };
     PExpire "pexpire" "2.6.0" V0 Generic Fast []
         "Sets the time to live of a key in milliseconds."
         (key: Key, milliseconds: Integer) "key milliseconds [NX | XX | GT | LT]"
@@ -1381,7 +1386,8 @@ commands {
         "Moves a value and its time to live to another key, which it overwrites."
         (key: Key, newkey: Key)
         op(Rename = 56, (key: Key, newkey: Key, flags: Flags)) => generic::rename
-        { access: Write, on: Coordinator, old: Rows, growth: Never, cost: Constant, joins: false };
+        { access: Write, on: Coordinator, old: Rows, growth: Bookkeeping, cost: Constant,
+          joins: false };
     RenameNx "renamenx" "1.0.0" V1 Generic Fast []
         "Renames a key only when the new one does not exist."
         (key: Key, newkey: Key) like(Rename, IF_ABSENT);
@@ -1396,7 +1402,8 @@ commands {
         "Moves a key to another database, unless it exists there."
         (key: Key, db: Integer) parse(generic::move_key)
         op(Move = 41, (key: Key, target: Key)) => generic::move_key
-        { access: Write, on: Coordinator, old: Rows, growth: Never, cost: Constant, joins: false };
+        { access: Write, on: Coordinator, old: Rows, growth: Bookkeeping, cost: Constant,
+          joins: false };
     Sort "sort" "1.0.0" V3 Generic Slow [MovableKeys AclDangerous AclCollections]
         "Returns or stores the elements of a list, set or sorted set in order."
         (key: Key)
@@ -1586,7 +1593,7 @@ commands {
         parse(restore::rename)
         op(RenameInSlot = 199, (key: Key, newkey: Key, flags: Flags, expiry: Expiry))
         => restore::rename
-        { access: Write, on: Shard, old: Rows, growth: Never, cost: Constant, joins: false };
+        { access: Write, on: Shard, old: Rows, growth: Bookkeeping, cost: Constant, joins: false };
 
     // Expiry of hash fields.
     HExpire as ExpireAt "hexpire" "7.4.0" V7 Hash Fast []
@@ -1596,7 +1603,7 @@ commands {
         parse(hash_expiry::expire)
         op(HExpire = 140, (key: Key, flags: Flags, time: Integer, field: List))
         => hash_expiry::expire
-        { access: Write, on: Shard, old: Rows, growth: Never, cost: Constant, joins: false }
+        { access: Write, on: Shard, old: Rows, growth: Bookkeeping, cost: Constant, joins: false }
         // A leader's own entry, see `group::field_expiry`.
         op(ExpireFields = 141, (flags: Flags, time: Integer, count: Integer, key: Keys))
         => hash_expiry::sweep
@@ -1658,7 +1665,8 @@ commands {
         parse(hash_expiry::get_ex)
         op(HGetEx = 145, (key: Key, flags: Flags, time: Integer, field: List))
         => hash_expiry::get_ex
-        { access: Write, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
+        { access: Write, on: Shard, old: Elements, growth: Bookkeeping, cost: Constant,
+          joins: false };
     HSetEx as HSetNx "hsetex" "8.0.0" V7 Hash Fast []
         "Sets fields of a hash, and their expiration time."
         (key: Key, keyword: Bytes, numfields: Integer, field: Bytes, value: Bytes)

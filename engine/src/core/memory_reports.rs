@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::CoreAddr;
 use crate::core::removed_jobs::RemovedJobs;
+use crate::store::Totals;
 use crate::store::backlog::Backlog;
 
 /// How much of a node's memory for data is left. The levels are ordered as they are listed, and
@@ -69,5 +70,5 @@ pub(super) struct MemoryReports {
     /// Batches split the strings that they edit. It is decided in each tick.
     pub(super) splits_strings: bool,
     /// This core's data when a write first overdrew a full node. `None` once all nodes have room.
-    pub(super) overdraft_base_bytes: Option<usize>,
+    pub(super) overdraft_base: Option<Totals>,
 }

@@ -335,7 +335,19 @@ impl Core {
     /// if it is before segment `before`, and moves the live ones. Returns whether it did anything:
     /// not while a part is being read, or much is being moved.
     pub fn gc_step(&mut self, before: u64, bytes: usize) -> bool {
-        self.gc.step(&mut self.ctx, &self.value_repairs, before, bytes)
+        let oldest = self.oldest_value().filter(|&oldest| oldest < before);
+        oldest.is_some_and(|oldest| self.gc_step_in(oldest, bytes))
+    }
+
+    /// Says that no more records go to the segments before this one. Otherwise the core learns
+    /// that only from its next record, which a full disk may not allow.
+    pub fn note_active_segment(&mut self, segment: u64) {
+        self.ctx.newest_segment = segment.max(self.ctx.newest_segment);
+    }
+
+    /// As [`Core::gc_step`], in any segment that is complete.
+    pub fn gc_step_in(&mut self, segment: u64, bytes: usize) -> bool {
+        self.gc.step(&mut self.ctx, &self.value_repairs, segment, bytes)
     }
 
     /// Goes on with the checkpoint, or begins one: takes about `bytes_budget` bytes of sections,

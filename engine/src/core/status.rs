@@ -8,7 +8,7 @@ use crate::api::stats::GroupDigest;
 use crate::command::Command;
 use crate::command::encoding::CommandView;
 use crate::core::Core;
-use crate::core::maintenance::log_release;
+use crate::core::maintenance::{empty_segments, log_release};
 use crate::core::peer_table::Link;
 use crate::core::repair::consistency_check;
 use crate::group::clocks::WallClocks;
@@ -152,6 +152,11 @@ impl Core {
         self.checkpoints.collection_bytes
     }
 
+    /// An estimate of how much keys and short values add to the length of the newest checkpoint.
+    pub fn checkpoint_growth_bytes(&self) -> u64 {
+        self.checkpoints.growth_bytes(&self.ctx)
+    }
+
     /// Bytes of values in the log that the index refers to, their records included.
     pub fn live_bytes(&self) -> u64 {
         log_release::live_bytes(&self.ctx)
@@ -160,6 +165,24 @@ impl Core {
     /// The oldest segment with a value that the index refers to.
     pub fn oldest_value(&self) -> Option<u64> {
         log_release::oldest_value(&self.ctx)
+    }
+
+    /// The part of [`Core::live_bytes`] that is in each of these segments. This looks at the counts
+    /// of all buckets for all segments.
+    pub fn live_bytes_by_segment(&self, segments: impl Iterator<Item = u64>) -> Vec<u64> {
+        let live = empty_segments::live_bytes(&self.ctx);
+        segments.map(|segment| live.bytes_in(segment)).collect()
+    }
+
+    /// Whether the index refers to a value in this segment.
+    pub fn has_values_in(&self, segment: u64) -> bool {
+        log_release::has_values_in(&self.ctx, segment)
+    }
+
+    /// The segments behind [`Effects::values_from`](crate::Effects) that hold no value that is
+    /// still needed. All values that were moved out of them are durable.
+    pub fn unneeded_segments(&self) -> Vec<u64> {
+        self.checkpoints.empty.unneeded(&self.ctx)
     }
 
     /// An estimate of the bytes of values in the reply to a command, from this replica's index: 0

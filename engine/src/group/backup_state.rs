@@ -3,7 +3,7 @@
 use coracle_raft::{LogIndex, Term};
 
 use crate::backup::bucket_view::{BucketView, Reading};
-use crate::store::LogClock;
+use crate::store::{LiveBytes, LogClock};
 
 /// The state that backups have in a group.
 #[derive(Debug, Default)]
@@ -26,7 +26,7 @@ pub(super) struct View {
     /// The buckets that have not been begun, by their index in the store.
     pub(super) buckets: Vec<(usize, BucketView)>,
     pub(super) reading: Option<Reading>,
-    pub(super) oldest_segment: Option<u64>,
+    pub(super) live: LiveBytes,
     /// By the boot clock.
     pub(super) used_at_ms: u64,
 }
@@ -47,8 +47,8 @@ impl Backups {
         self.pause.is_none() && self.views.is_empty()
     }
 
-    /// The oldest segment that a view refers to.
-    pub(crate) fn oldest_segment(&self) -> Option<u64> {
-        self.views.iter().filter_map(|view| view.oldest_segment).min()
+    /// The segments that each view refers to.
+    pub(crate) fn live(&self) -> impl Iterator<Item = &LiveBytes> {
+        self.views.iter().map(|view| &view.live)
     }
 }

@@ -22,7 +22,7 @@ use crate::group::blocked_buckets::BlockedStep;
 use crate::group::turn::{Turn, ValueWait};
 use crate::planted::{Bug, planted};
 use crate::request::Task;
-use crate::store::{Bucket, DropQueue};
+use crate::store::{Bucket, DropQueue, LiveBytes};
 use crate::values::located::Fetched;
 
 /// Views of one group. A further one ends the one that has been unused for longest.
@@ -173,11 +173,11 @@ impl Group {
             buckets: buckets.iter().map(BucketHead::of).collect(),
             decided: decided.collect(),
         };
-        let oldest_segment = buckets.iter().filter_map(|it| it.live().oldest()).min();
+        let live = LiveBytes::sum(buckets.iter().map(|it| it.live()));
         let begin = |at| (at, self.store.change(at, |bucket| BucketView::new(bucket, index)));
         let (buckets, used_at_ms) = (indexes.map(begin).collect(), turn.clocks.boot);
         let (at, reading) = ((index, clock), None);
-        self.backups.views.push(View { name, at, buckets, reading, oldest_segment, used_at_ms });
+        self.backups.views.push(View { name, at, buckets, reading, live, used_at_ms });
         head.to_reply()
     }
 

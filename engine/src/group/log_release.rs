@@ -8,6 +8,7 @@ use crate::group::Group;
 use crate::group::log_retention::Limits;
 use crate::planted::{Bug, planted};
 use crate::snapshot::state_queue::StateQueue;
+use crate::store::LiveBytes;
 
 impl Group {
     /// Forgets entries up to [`Self::compaction_point`]. Returns whether there were any.
@@ -54,8 +55,12 @@ impl Group {
 
     /// The oldest segment that a snapshot on its way out or a backup refers to.
     pub(crate) fn oldest_sent(&self) -> Option<u64> {
-        let sent = self.sender.oldest_segment().into_iter();
-        sent.chain(self.backups.oldest_segment()).min()
+        self.sent_values().filter_map(LiveBytes::oldest).min()
+    }
+
+    /// The values that each snapshot on its way out and each backup refers to.
+    pub(crate) fn sent_values(&self) -> impl Iterator<Item = &LiveBytes> {
+        self.sender.live().chain(self.backups.live())
     }
 
     /// The index up to which the log can be compacted. Without `config`, followers do not count.

@@ -14,7 +14,7 @@ use crate::group::turn::{Turn, ValueWait, Waiter};
 use crate::planted::{Bug, planted};
 use crate::snapshot::pieces::{PIECE_BYTES, SnapshotReader};
 use crate::sorted::{SortedMap, SortedSet};
-use crate::store::{DropQueue, Part, Store};
+use crate::store::{DropQueue, LiveBytes, Part, Store};
 use crate::values::located::Wanted;
 use crate::{BucketId, FeatureLevel};
 
@@ -224,9 +224,9 @@ impl SnapshotSender {
         self.outgoing.values().map(|outgoing| outgoing.base.index).min()
     }
 
-    /// The oldest segment with a value that a transfer has yet to send.
-    pub(super) fn oldest_segment(&self) -> Option<u64> {
-        self.outgoing.values().filter_map(|it| it.reader.as_ref()?.oldest_segment()).min()
+    /// The segments with values that each transfer has yet to send.
+    pub(super) fn live(&self) -> impl Iterator<Item = &LiveBytes> {
+        self.outgoing.values().filter_map(|it| Some(it.reader.as_ref()?.live()))
     }
 
     /// The indexes of the buckets that transfers are about to begin.

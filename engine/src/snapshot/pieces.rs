@@ -15,8 +15,8 @@ use crate::snapshot::consistency_state::{ConsistencyState, Standing};
 use crate::snapshot::items::{Cursor, write_rows};
 pub(crate) use crate::snapshot::items::{Items, Malformed, PieceItem, PieceValue};
 use crate::store::{
-    Bucket, DropQueue, Item, LogClock, Part, SMALL_VALUE_BYTES, Staged, Tables, Value, ValueRef,
-    ViewId, item_digest,
+    Bucket, DropQueue, Item, LiveBytes, LogClock, Part, SMALL_VALUE_BYTES, Staged, Tables, Value,
+    ValueRef, ViewId, item_digest,
 };
 use crate::values::cache::Cache;
 use crate::values::located::{Located, Wanted};
@@ -260,7 +260,7 @@ pub(crate) struct SnapshotReader {
     /// What is left of the tables, which follow the items.
     tables: VecDeque<u8>,
     digest: u64,
-    oldest_segment: Option<u64>,
+    live: LiveBytes,
     /// Values of the next piece that were read from the disk.
     fetched: HashMap<LogLocation, Payload, ahash::RandomState>,
 }
@@ -275,8 +275,8 @@ impl SnapshotReader {
         let view = Some(bucket.begin_view(at.index));
         let items = bucket.transactions().staged_items().collect();
         let (tables, digest) = (bucket.tables().encode().into(), bucket.tables().digest());
-        let oldest_segment = bucket.live().oldest();
-        Self { begin, view, items, rows_sent: 0, tables, digest, oldest_segment, fetched }
+        let live = bucket.live().clone();
+        Self { begin, view, items, rows_sent: 0, tables, digest, live, fetched }
     }
 
     /// Before the first piece; only planted bugs do that.
@@ -313,9 +313,9 @@ impl SnapshotReader {
         }
     }
 
-    /// The oldest segment that it refers to.
-    pub(crate) const fn oldest_segment(&self) -> Option<u64> {
-        self.oldest_segment
+    /// The segments that it refers to.
+    pub(crate) const fn live(&self) -> &LiveBytes {
+        &self.live
     }
 
     /// The values that must be read before a piece of about `bytes_max` can be made.

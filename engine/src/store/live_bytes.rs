@@ -24,7 +24,19 @@ impl LiveBytes {
         if located.location == LogLocation::NOWHERE {
             return;
         }
-        let segment = located.location.segment();
+        self.add_bytes(located.location.segment(), cost(key_len, located));
+    }
+
+    /// The counts of several buckets together.
+    pub(crate) fn sum<'a>(parts: impl Iterator<Item = &'a Self>) -> Self {
+        let mut sum = Self::default();
+        for (segment, bytes) in parts.flat_map(Self::by_segment) {
+            sum.add_bytes(segment, bytes);
+        }
+        sum
+    }
+
+    fn add_bytes(&mut self, segment: u64, bytes: u64) {
         if self.counts.is_empty() {
             self.first = segment;
         }
@@ -36,7 +48,6 @@ impl LiveBytes {
         if at >= self.counts.len() {
             self.counts.resize(at + 1, 0);
         }
-        let bytes = cost(key_len, located);
         self.counts[at] += bytes;
         self.total += bytes;
     }
@@ -54,7 +65,7 @@ impl LiveBytes {
 
     /// Subtracts values that were added both here and to `part`.
     pub(super) fn subtract_all(&mut self, part: &Self) {
-        for (segment, &bytes) in (part.first..).zip(&part.counts).filter(|(_, bytes)| **bytes > 0) {
+        for (segment, bytes) in part.by_segment() {
             self.counts[(segment - self.first) as usize] -= bytes;
         }
         self.total -= part.total;
@@ -73,9 +84,15 @@ impl LiveBytes {
         (self.total > 0).then_some(self.first)
     }
 
-    /// Live bytes of the oldest segment.
-    pub(crate) fn oldest_bytes(&self) -> u64 {
-        self.counts.front().copied().unwrap_or_default()
+    /// The segments with a live value, and their live bytes.
+    pub(crate) fn by_segment(&self) -> impl Iterator<Item = (u64, u64)> {
+        (self.first..).zip(self.counts.iter().copied()).filter(|&(_, bytes)| bytes > 0)
+    }
+
+    /// Live bytes of one segment.
+    pub(crate) fn bytes_in(&self, segment: u64) -> u64 {
+        let at = segment.checked_sub(self.first);
+        at.and_then(|at| self.counts.get(at as usize)).copied().unwrap_or_default()
     }
 
     /// The newest segment with a live value.
@@ -111,6 +128,8 @@ mod tests {
         live.add(3, &value(5, 1));
         assert_eq!((live.oldest(), live.total()), (Some(5), 3 * (RECORD_BYTES + 3) + 151));
         assert_eq!(live.newest(), Some(9));
+        let twice = LiveBytes::sum([&live, &LiveBytes::default(), &live].into_iter());
+        assert_eq!([4, 5, 6, 9, 10].map(|it| twice.bytes_in(it)), [0, 200, 0, 298, 0]);
         live.subtract(3, &value(5, 1));
         assert_eq!(live.oldest(), Some(7));
         live.subtract(3, &value(7, 100));

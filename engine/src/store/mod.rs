@@ -46,6 +46,7 @@ pub(crate) use self::finished::Finished;
 pub(crate) use self::hash::{mix, stable_hash};
 pub(crate) use self::item::{Item, SMALL_VALUE_BYTES};
 pub(crate) use self::key_changes::KeyChange;
+pub(crate) use self::live_bytes::LiveBytes;
 pub(crate) use self::pair::{Pair, Value, ValueRef};
 pub(crate) use self::prefetch::{
     PREFETCHED_KEYS, Prefetch, prefetch_keys, prefetch_line, prefetch_value,

@@ -58,6 +58,7 @@ mod mixed_runs;
 mod moves;
 mod nemesis;
 mod outcomes;
+mod overdraft;
 mod pace;
 mod passes;
 mod pipeline;

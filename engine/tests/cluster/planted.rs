@@ -14,9 +14,9 @@ use coracle_raft::{Body, Bug as RaftBug, GroupId, LogIndex, Message, NodeId, Ter
 use crate::checkpoint::{base, cluster, full_checkpoint, write_some};
 use crate::{
     Nowhere, backups, batches, checkpoint, collections, divergence, faults, follower_reads,
-    keyspace, large_collections, late_steps, leases, memory, moves, nemesis, outcomes, passes,
-    pipeline, read_rounds, refetch, repair, sessions, soak_seed, two_phase, unreadable, values,
-    views,
+    keyspace, large_collections, late_steps, leases, memory, moves, nemesis, outcomes, overdraft,
+    passes, pipeline, read_rounds, refetch, repair, sessions, soak_seed, two_phase, unreadable,
+    values, views,
 };
 
 /// What fails when this is run with the bug planted; `None` if nothing does.
@@ -368,6 +368,11 @@ fn collections_find_planted_bugs() {
     check(&[
         (Bug::EditsExpireWhileLocked, locked as fn(), "is lost"),
         (Bug::EditsOnExpiredRows, collections::edits_do_not_revive_an_expired_collection, "back"),
+        (
+            Bug::BookkeepingUnbounded,
+            overdraft::times_to_live_overdraw_a_full_node_only_so_far,
+            "no bound",
+        ),
         (Bug::FullNodeRefusesPops, collections::a_full_node_pops, "OOM"),
         (Bug::PopOutgrowsReply, collections::a_pop_takes_no_more_than_its_reply_holds, "gone"),
         (Bug::CloneCountedTwice, cloned, "counted twice"),

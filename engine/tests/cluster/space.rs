@@ -44,25 +44,29 @@ fn is_refused(cluster: &mut Cluster, command: &str) -> bool {
 
 const GROWING: [&str; 6] =
     ["SET b 1", "APPEND a x", "INCR n", "MSET b 1", "SETRANGE a 1 x", "SETNX b 1"];
-const SHRINKING: [&str; 4] = ["DEL b", "UNLINK b", "EXPIRE a 1000", "PERSIST a"];
+const TIMING: [&str; 2] = ["EXPIRE a 1000", "GETEX a EX 1000"];
+const SHRINKING: [&str; 4] = ["DEL b", "UNLINK b", "EXPIRE b 0", "PERSIST a"];
 const READING: [&str; 2] = ["GET a", "EXISTS a"];
 
 /// What is refused when all three disks are at a level, and that it is taken again afterwards.
 #[test]
 fn what_a_level_refuses_is_refused_and_nothing_else() {
     let mut cluster = cluster();
-    for (space, growing, shrinking) in [
-        (DiskSpace::Low, true, false),
-        (DiskSpace::Scarce, true, true),
-        (DiskSpace::Out, true, true),
-        (DiskSpace::Low, true, false),
-        (DiskSpace::Ample, false, false),
+    for (space, growing, timing, shrinking) in [
+        (DiskSpace::Low, true, false, false),
+        (DiskSpace::Scarce, true, true, false),
+        (DiskSpace::Out, true, true, true),
+        (DiskSpace::Low, true, false, false),
+        (DiskSpace::Ample, false, false, false),
     ] {
         for node in 1..=3 {
             set(&mut cluster, node, space);
         }
         for command in READING {
             assert!(!is_refused(&mut cluster, command), "{space:?}: {command}");
+        }
+        for command in TIMING {
+            assert_eq!(is_refused(&mut cluster, command), timing, "{space:?}: {command}");
         }
         for command in SHRINKING {
             assert_eq!(is_refused(&mut cluster, command), shrinking, "{space:?}: {command}");
@@ -185,5 +189,22 @@ fn writes_wait_while_a_leader_without_space_hands_over() {
         assert_eq!(seen, (1..=60).map(Reply::Integer).collect::<Vec<_>>(), "{space:?}");
         assert_ne!(leader(&cluster), 1);
         assert_eq!(cluster.core(addr(1, 0)).stats().refused_disk, 0);
+    }
+}
+
+/// Checks of idle shards once filled the segment that is for elections.
+#[test]
+fn an_idle_leader_appends_nothing_while_space_is_scarce() {
+    let options = ClusterOptions { groups: 1, buckets: 1, tick_ms: 0, ..ClusterOptions::default() };
+    let mut cluster = Cluster::with_config(options, |config| config.check_interval_ticks = 10);
+    until(&mut cluster, "the preferred leader leads", |cluster| leader(cluster) == 1);
+    for (space, appends) in [(DiskSpace::Scarce, false), (DiskSpace::Low, true)] {
+        (1..=3).for_each(|node| cluster.set_disk_space(node, space));
+        // Leaderships may move until the cores have heard of each other's disks.
+        cluster.run(1000);
+        let last = |it: &Cluster| it.core(addr(1, 0)).group_status(GROUP).expect("hosted").last;
+        let before = last(&cluster);
+        cluster.run(1000);
+        assert_eq!(last(&cluster) > before, appends, "{space:?}");
     }
 }

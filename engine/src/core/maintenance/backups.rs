@@ -4,7 +4,8 @@ use coracle_raft::GroupId;
 
 use crate::DiskSpace;
 use crate::core::context::Context;
-use crate::core::maintenance::log_release;
+use crate::core::maintenance::empty_segments;
+use crate::store::LiveBytes;
 
 /// A pause takes at most this part of the time that a command has.
 const PAUSE_PART: u64 = 4;
@@ -20,13 +21,16 @@ pub(in crate::core) fn tick_backups(ctx: &mut Context, due: &[GroupId]) {
     let saved: usize = busy.iter().map(|&id| ctx.groups[id].saved_for_backups()).sum();
     let lacks_memory =
         saved > 0 && ctx.memory_bytes() + saved as u64 >= ctx.config.memory_budget_bytes as u64;
-    let needed = (ctx.space > DiskSpace::Ample).then(|| log_release::oldest_needed(ctx));
+    let needed = (ctx.space > DiskSpace::Ample).then(|| empty_segments::live_bytes(ctx));
     let command_ticks = ctx.config.forward_timeout_ticks;
     let (now, drops) = ((ctx.ticks, ctx.clocks.boot_ms()), &mut ctx.drops);
     for id in busy {
         ctx.groups.change(id, |group| {
-            let kept = group.backups().oldest_segment();
-            if lacks_memory || kept.zip(needed).is_some_and(|(kept, needed)| kept < needed) {
+            let keeps_space = needed.as_ref().is_some_and(|needed| {
+                let mut kept = group.backups().live().flat_map(LiveBytes::by_segment);
+                kept.any(|(segment, _)| needed.bytes_in(segment) == 0)
+            });
+            if lacks_memory || keeps_space {
                 group.end_backups(drops);
             }
             group.tick_backups(now, u64::from(command_ticks) / PAUSE_PART, drops);

@@ -10,6 +10,7 @@ use std::collections::VecDeque;
 use coracle_raft::{BatchSeq, GroupId, LogIndex, LogPosition};
 
 use crate::core::context::Context;
+use crate::core::maintenance::empty_segments::{self, EmptySegments};
 use crate::core::maintenance::log_release;
 use crate::group::Group;
 use crate::planted::{Bug, planted};
@@ -29,6 +30,10 @@ pub(in crate::core) struct Cycle {
     /// The oldest segment with a live value, or one that may become live, when it began: values
     /// only ever move to newer ones.
     values_from: u64,
+    /// The later segments that had none.
+    empty: Vec<u64>,
+    /// See [`index_bytes`], when it began.
+    index_bytes: u64,
     taken: Vec<(GroupId, usize, LogIndex)>,
     /// Bytes of the rows of collections in the sections that were taken.
     collection_bytes: u64,
@@ -63,6 +68,9 @@ pub(in crate::core) struct Checkpoints {
     pub(in crate::core) kept: VecDeque<u64>,
     /// Bytes of the rows of collections in the newest file.
     pub(in crate::core) collection_bytes: u64,
+    /// See [`index_bytes`], when the newest file began; `None` for one of an earlier process.
+    index_bytes: Option<u64>,
+    pub(in crate::core) empty: EmptySegments,
     pub(super) cycle: Option<Cycle>,
     /// Work for the next drain.
     pub(in crate::core) work: Vec<CheckpointWork>,
@@ -122,6 +130,11 @@ impl Checkpoints {
         self.cycle.is_some()
     }
 
+    /// About how much longer than the newest file the next one is, without its collections.
+    pub(in crate::core) fn growth_bytes(&self, ctx: &Context) -> u64 {
+        self.index_bytes.map_or(0, |then| index_bytes(ctx).saturating_sub(then))
+    }
+
     fn begin_cycle(&mut self, ctx: &mut Context) -> Cycle {
         self.newest += 1;
         let number = self.newest;
@@ -129,7 +142,19 @@ impl Checkpoints {
         self.work.push(CheckpointWork::Begin { number });
         let (taken, stage) = (Vec::new(), Stage::Sections);
         let next = ctx.groups.ids().first().map(|&id| (id, 0));
-        Cycle { number, next, values_from, taken, collection_bytes: 0, open: None, stage }
+        let (empty, index_bytes) = (empty_segments::find(ctx), index_bytes(ctx));
+        let (collection_bytes, open) = (0, None);
+        Cycle {
+            number,
+            next,
+            values_from,
+            empty,
+            index_bytes,
+            taken,
+            collection_bytes,
+            open,
+            stage,
+        }
     }
 
     /// Takes a part of the next section, about `bytes_max`; its bytes. `None` while the bucket
@@ -226,7 +251,9 @@ impl Checkpoints {
             self.discard(ctx, &mut cycle);
             return;
         }
-        self.collection_bytes = cycle.collection_bytes;
+        (self.collection_bytes, self.index_bytes) =
+            (cycle.collection_bytes, Some(cycle.index_bytes));
+        self.empty.checkpointed(cycle.empty);
         ctx.counters.checkpoints += 1;
         ctx.counters.checkpointed_buckets += cycle.taken.len() as u64;
         for (id, bucket, index) in cycle.taken {
@@ -263,6 +290,11 @@ impl Checkpoints {
             self.values_from = Some(from);
         }
     }
+}
+
+/// An estimate of the bytes that keys and short values take in a checkpoint.
+const fn index_bytes(ctx: &Context) -> u64 {
+    ctx.groups.totals().checkpoint_copy_bytes() as u64
 }
 
 /// Begins the next section; `None` while its bucket lacks the bytes of a value.

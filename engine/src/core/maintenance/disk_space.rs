@@ -7,6 +7,7 @@
 use coracle_raft::{Body, EntryKind, GroupId, Message, SendState, TransferError};
 
 use crate::api::peer::PeerMessage;
+use crate::command::additions::Adds;
 use crate::core::cluster::voters;
 use crate::core::context::Context;
 use crate::core::maintenance::log_release;
@@ -20,13 +21,11 @@ const BEHIND_ENTRIES_MAX: u64 = 1024;
 /// What another core said about its disk holds for so many of its reports.
 const REPORTS_MISSED_MAX: u64 = 3;
 
-/// Turns free disk space into a level, with hysteresis: the level improves only at one segment more
-/// than the space at which it got worse.
+/// Turns free disk space into a level, with hysteresis: new data is taken again only at one segment
+/// more than the space at which it was refused, and other writes at half a segment more.
 ///
-/// Between two levels lies what is needed in between. While only deletes are taken, two segments
-/// may be filled with them. While nothing is taken, the values in use of a whole segment can still
-/// be moved, and with it the oldest segment is free. The last segment has room for many terms and
-/// votes.
+/// Two segments lie between two levels. The last segment has room for many terms and votes, and for
+/// the values that are moved to free another one.
 #[derive(Clone, Copy, Debug)]
 pub struct SpaceGauge {
     segment_bytes: u64,
@@ -48,15 +47,16 @@ impl SpaceGauge {
     /// Takes the number of bytes that can still be written; returns the new level if it has
     /// changed.
     pub fn update(&mut self, room_bytes: u64) -> Option<DiskSpace> {
-        let is_below = |level: DiskSpace, more: u64| {
-            level != DiskSpace::Ample
-                && room_bytes < (level.segments() + more).saturating_mul(self.segment_bytes)
+        let is_at = |level: &DiskSpace| {
+            // One segment that is regained must end a level that began just below its bound.
+            let more = match level {
+                _ if *level > self.level => 0,
+                DiskSpace::Low => self.segment_bytes,
+                _ => self.segment_bytes / 2,
+            };
+            room_bytes < level.segments().saturating_mul(self.segment_bytes).saturating_add(more)
         };
-        let worst = |more: u64| {
-            let mut levels = DiskSpace::ALL.into_iter().rev();
-            levels.find(|&level| is_below(level, more)).unwrap_or_default()
-        };
-        let level = self.level.clamp(worst(0), worst(1));
+        let level = DiskSpace::ALL[1..].iter().copied().rfind(is_at).unwrap_or_default();
         (level != self.level).then(|| {
             self.level = level;
             level
@@ -124,20 +124,20 @@ fn majority_has(ctx: &Context, id: GroupId, worst: DiskSpace) -> bool {
 }
 
 /// Whether the disks have room for a write.
-pub(in crate::core) fn has_disk_for(ctx: &Context, id: GroupId, adds_data: bool) -> bool {
+pub(in crate::core) fn has_disk_for(ctx: &Context, id: GroupId, adds: Adds) -> bool {
     let others_have = ctx.short_of_space_at.is_none_or(|tick| !is_recent(ctx, tick));
     if others_have && ctx.space == DiskSpace::Ample {
         return true;
     }
-    let (here, majority) = match adds_data {
-        true => (DiskSpace::Ample, DiskSpace::Ample),
-        false if id == ctx.config.map.controller() => (DiskSpace::Scarce, DiskSpace::Scarce),
-        false => (DiskSpace::Low, DiskSpace::Scarce),
+    let worst = match adds {
+        Adds::Data => DiskSpace::Ample,
+        Adds::Bookkeeping | Adds::Deliveries => DiskSpace::Low,
+        Adds::Nothing => DiskSpace::Scarce,
     };
     // Without a full disk among its voters, a group that lacks a majority has another problem.
     let mut voters = ctx.groups[id].raft.membership().voters.iter();
-    let all_have = voters.all(|&node| space_of(ctx, ctx.replica_at(id, node)) <= majority);
-    ctx.space <= here && (all_have || majority_has(ctx, id, majority))
+    let all_have = voters.all(|&node| space_of(ctx, ctx.replica_at(id, node)) <= worst);
+    ctx.space <= worst && (all_have || majority_has(ctx, id, worst))
 }
 
 /// Whether a message of a leader may go to the log: on a disk with space for elections only,
@@ -206,7 +206,7 @@ pub(in crate::core) fn is_short_of_space(ctx: &Context, addr: CoreAddr) -> bool 
 mod tests {
     use super::*;
 
-    /// Worse at once, better only with a segment more: room in tenths of a segment.
+    /// Worse at once, better only with some more: room in tenths of a segment.
     #[test]
     fn levels_have_hysteresis() {
         use DiskSpace::{Ample, Low, Out, Scarce};
@@ -217,12 +217,12 @@ mod tests {
             (30, Low),
             (60, Ample),
             (29, Scarce),
-            (39, Scarce),
-            (40, Low),
+            (34, Scarce),
+            (35, Low),
             (10, Scarce),
             (9, Out),
-            (19, Out),
-            (20, Scarce),
+            (14, Out),
+            (15, Scarce),
             (0, Out),
             (1000, Ample),
             (0, Out),

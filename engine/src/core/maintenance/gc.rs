@@ -1,6 +1,6 @@
 //! Garbage collection: empties old segments of the log, so that they can be reused.
 //!
-//! They go first in, first out: the oldest one is read from start to end, what the index
+//! The driver chooses the segment, usually the oldest. It is read from start to end, what the index
 //! still refers to is written once more, and the index is changed when the new location is known. A
 //! value that changed meanwhile is left alone. The old location stays good until two checkpoints
 //! know the new one, so nothing is lost whenever the process dies.
@@ -72,7 +72,7 @@ impl Search {
         (group, bucket): (GroupId, &Bucket),
         found: &mut Found,
     ) -> bool {
-        if bucket.live().oldest() != Some(self.segment) {
+        if bucket.live().bytes_in(self.segment) == 0 {
             return true;
         }
         loop {
@@ -113,33 +113,33 @@ struct Found {
 }
 
 impl Gc {
-    /// See [`crate::Core::gc_step`].
+    /// See [`crate::Core::gc_step_in`].
     pub(in crate::core) fn step(
         &mut self,
         ctx: &mut Context,
         repairs: &ValueRepairs,
-        before: u64,
+        segment: u64,
         bytes: usize,
     ) -> bool {
         let is_moving = ctx.state.bytes() > 0;
         if self.scan.is_some() || is_moving || ctx.ticks < self.rests_until {
             return false;
         }
-        let Some(oldest) = log_release::oldest_value(ctx).filter(|&oldest| oldest < before) else {
+        if !log_release::has_values_in(ctx, segment) {
             return false;
-        };
-        let search = self.one_by_one.filter(|search| search.segment == oldest);
+        }
+        let search = self.one_by_one.filter(|search| search.segment == segment);
         // What was asked for last is still in it.
         if search.is_some() && ctx.reads.waits_for(Waiter::Gc) {
             return false;
         }
-        let (segment, from) = match self.next.take() {
-            Some((segment, from)) if segment == oldest => (segment, from),
-            _ if search.is_some() || has_few_values(ctx, oldest) => {
-                let search = search.unwrap_or(Search::new(oldest));
+        let from = match self.next.take() {
+            Some((begun, from)) if begun == segment => from,
+            _ if search.is_some() || has_few_values(ctx, segment) => {
+                let search = search.unwrap_or(Search::new(segment));
                 return self.empty_by_index(ctx, repairs, search, bytes);
             }
-            _ => (oldest, 0),
+            _ => 0,
         };
         let scan = ScanSegment { segment, from, bytes };
         (self.scan, self.wanted) = (Some(scan), Some(scan));
@@ -210,13 +210,13 @@ impl Gc {
     }
 }
 
-/// Whether the values left in the oldest segment are found and read faster by way of the index.
-fn has_few_values(ctx: &Context, oldest: u64) -> bool {
+/// Whether the values left in a segment are found and read faster by way of the index.
+fn has_few_values(ctx: &Context, segment: u64) -> bool {
     let (mut keys, mut bytes) = (0, 0);
     for bucket in ctx.groups.iter().flat_map(|group| group.store.buckets()) {
-        if bucket.live().oldest() == Some(oldest) {
+        if let live @ 1.. = bucket.live().bytes_in(segment) {
             keys += bucket.totals().keys as u64;
-            bytes += bucket.live().oldest_bytes();
+            bytes += live;
         }
     }
     // As many as there would be of the mean length.

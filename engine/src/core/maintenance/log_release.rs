@@ -16,9 +16,19 @@ pub(in crate::core) fn oldest_value(ctx: &Context) -> Option<u64> {
 /// The oldest segment with a value that the index refers to, or will once it is applied. Never
 /// goes back.
 pub(super) fn oldest_needed(ctx: &Context) -> u64 {
+    oldest_pending(ctx).into_iter().chain(oldest_value(ctx)).min().unwrap_or(ctx.newest_segment)
+}
+
+/// The oldest segment with a value that the index may come to refer to.
+pub(super) fn oldest_pending(ctx: &Context) -> Option<u64> {
     let find = || ctx.groups.iter().filter_map(crate::group::Group::oldest_pending).min();
-    let pending = ctx.memos.oldest_pending.get(&ctx.groups, find).into_iter();
-    pending.chain(oldest_value(ctx)).min().unwrap_or(ctx.newest_segment)
+    ctx.memos.oldest_pending.get(&ctx.groups, find)
+}
+
+/// Whether the index refers to a value in this segment.
+pub(in crate::core) fn has_values_in(ctx: &Context, segment: u64) -> bool {
+    let mut buckets = ctx.groups.iter().flat_map(|group| group.store.buckets());
+    buckets.any(|bucket| bucket.live().bytes_in(segment) > 0)
 }
 
 /// Releases the state records of a group that are superseded.

@@ -233,15 +233,6 @@ fn short_node(ctx: &Context, id: GroupId, at_least: MemoryLevel) -> Option<NodeI
     hosts.map(|(at, ..)| at.node).find(|&node| ctx.groups[id].has_member(node))
 }
 
-/// Whether a write that Redis runs at `maxmemory` may still add data. Without a bound, such scripts
-/// would get the node killed. It does not count from the budget, which an operator can set far
-/// below the data.
-pub(in crate::core) fn may_overdraw(ctx: &mut Context) -> bool {
-    let bytes = ctx.groups.totals().memory;
-    let base = *ctx.memory_reports.overdraft_base_bytes.get_or_insert(bytes);
-    bytes.saturating_sub(base) < ctx.config.inflight_bytes_max
-}
-
 /// The memory that the blocked commands of this core may take.
 pub(in crate::core) fn blocked_bytes_max(ctx: &Context) -> usize {
     let free = (ctx.config.memory_budget_bytes as u64).saturating_sub(ctx.memory_bytes());
@@ -285,7 +276,7 @@ pub(in crate::core) fn tick_memory(ctx: &mut Context) {
     let (worst, now_ms, reports) =
         (worst_level(ctx), ctx.clocks.boot_ms(), &mut ctx.memory_reports);
     if worst < MemoryLevel::Full {
-        reports.overdraft_base_bytes = None;
+        reports.overdraft_base = None;
     }
     if worst > MemoryLevel::Ample {
         reports.short_at_ms = Some(now_ms);

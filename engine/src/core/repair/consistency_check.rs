@@ -2,12 +2,12 @@
 
 use coracle_raft::GroupId;
 
-use crate::CoreAddr;
 use crate::api::stats::GroupDigest;
 use crate::core::cluster::leadership;
 use crate::core::context::Context;
 use crate::group::Group;
 use crate::group::consistency::DigestReport;
+use crate::{CoreAddr, DiskSpace};
 
 /// The newest digests that the replicas here have reported, those of each group oldest first. They
 /// can be compared with those of other replicas at the same index.
@@ -39,7 +39,8 @@ pub(in crate::core) fn tick_checks(ctx: &mut Context, id: GroupId) {
     let group = &mut ctx.groups[id];
     let interval = ctx.config.check_interval_ticks;
     let asked = group.checks.due.is_some_and(|due| due <= ctx.ticks);
-    if interval > 0 || asked {
+    // Each check takes a block of the log, of which a full disk has few left.
+    if (interval > 0 || asked) && ctx.space < DiskSpace::Scarce {
         // Asked for by hand where it is switched off: once.
         let interval = if interval > 0 { interval } else { u64::MAX >> 1 };
         group.tick_checks(ctx.ticks, interval, &ctx.clocks);

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::command::encoding::{CommandView, Op};
-use crate::command::properties::Growth::{Appends, Never};
+use crate::command::properties::Growth::Appends;
 use crate::command::tiny_limits::effective;
 use crate::command::{Access, Command, VALUE_BYTES_MAX};
 use crate::core::context::Context;
@@ -142,7 +142,7 @@ fn grow(lengths: &mut BTreeMap<&[u8], usize>, step: &CommandView<'_>) {
         let Some(length) = lengths.get_mut(key) else { continue };
         *length = match step.op.properties().growth {
             _ if step.op == Op::Splice => *length + step.bytes().len(),
-            Never => *length,
+            growth if !growth.is_data() => *length,
             Appends => *length + step.bytes().len(),
             _ => step.written_end().min(VALUE_BYTES_MAX).max(step.bytes().len()).max(*length),
         };

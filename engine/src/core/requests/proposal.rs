@@ -2,10 +2,11 @@
 
 use coracle_raft::{GroupId, NodeId, ProposeError};
 
+use crate::command::additions::Adds;
 use crate::command::encoding::Op;
 use crate::core::cluster::time;
 use crate::core::context::Context;
-use crate::core::maintenance::{disk_space, memory};
+use crate::core::maintenance::{disk_space, memory, overdraft};
 use crate::core::memory_reports::MemoryLevel;
 use crate::group::field_expiry::Clearance;
 use crate::group::leaps::Survey;
@@ -59,17 +60,17 @@ pub(in crate::core) fn check(
         return Err(Obstacle::Large);
     }
     // A cluster that is full must still be able to grow.
-    let adds_memory = view.adds_memory() && view.slot != SlotId::CONTROLLER;
-    let saves_values = task.command.has_tag() && view.returns_values();
-    let is_short = (adds_memory || saves_values) && memory::worst_level(ctx) > MemoryLevel::Ample;
+    let adds = if view.slot == SlotId::CONTROLLER { Adds::Nothing } else { view.adds() };
+    let may_grow = adds != Adds::Nothing || task.command.has_tag();
+    let is_short = may_grow && memory::worst_level(ctx) > MemoryLevel::Ample;
     if is_short
         && let Some(node) = memory::full_node(ctx, id)
-        && !(view.allows_oom() && memory::may_overdraw(ctx))
+        && !overdraft::admits(ctx, id, &view, adds)
     {
         return Err(Obstacle::Memory(node));
     }
     if is_short
-        && adds_memory
+        && adds == Adds::Data
         && let Some(node) = memory::reserving_node(ctx, id, &view)
     {
         return Err(Obstacle::Reserve(node));
@@ -79,9 +80,9 @@ pub(in crate::core) fn check(
     if ctx.inflight_bytes() + task.size_bytes() > ctx.config.inflight_bytes_max && !releases {
         return Err(Obstacle::Overload);
     }
-    match disk_space::has_disk_for(ctx, id, adds_memory) {
+    match disk_space::has_disk_for(ctx, id, adds) {
         true => Ok(survey),
-        false => Err(Obstacle::Disk { adds_memory }),
+        false => Err(Obstacle::Disk { adds_memory: adds != Adds::Nothing }),
     }
 }
 

@@ -25,4 +25,6 @@ pub(super) mod stream;
 pub(super) mod worst_case;
 
 #[cfg(test)]
+mod growth_tests;
+#[cfg(test)]
 pub(super) mod tests;

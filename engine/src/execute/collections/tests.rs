@@ -63,6 +63,10 @@ impl Shard {
         replies
     }
 
+    pub(in crate::execute) fn memory_bytes(&self) -> usize {
+        self.store.totals().memory
+    }
+
     /// The collection of a key, if it has one.
     pub(in crate::execute) fn collection(&self, key: &[u8]) -> Option<&Collection> {
         self.store.bucket(SlotId::of_key(key))?.peek(key)?.value().collection()

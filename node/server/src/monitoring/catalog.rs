@@ -540,7 +540,7 @@ fn of_cores(sample: &Sample) -> Vec<Family> {
         }),
         each(
             "coracle_disk_pressure",
-            "0: enough space. 1: new data is refused. 2: all writes are. 3: replication stops too.",
+            "0: enough space. 1: new data is refused. 2: all but deletes. 3: replication stops.",
             &|core| DiskSpace::ALL.iter().position(|&it| it == core.disk.space).map(|at| at as f64),
         ),
         each(

@@ -58,8 +58,8 @@ fn tell_space(level: DiskSpace, before: DiskSpace, free_bytes: u64, reserved_byt
     let text = match level {
         DiskSpace::Ample => "the disk has space again",
         DiskSpace::Low => "the disk is nearly full: writes that add data are refused",
-        DiskSpace::Scarce => "the disk is full: all writes are refused",
-        DiskSpace::Out => "the disk is full: what is left is for elections",
+        DiskSpace::Scarce => "the disk is full: only deletes are taken",
+        DiskSpace::Out => "the disk is full: all writes are refused",
     };
     if level > before {
         tracing::error!(target: "wal", space, was, free_bytes, reserved_bytes, "{text}");

@@ -6,7 +6,7 @@ use coracle_raft::Term;
 
 use crate::Request;
 use crate::command::properties::Growth::{
-    Appends, AtFields, AtOffset, Never, Replaces, ToRegisters,
+    Appends, AtFields, AtOffset, Bookkeeping, Deliveries, Never, Replaces, ToRegisters,
 };
 use crate::command::{Access, Command, HYPERLOGLOG_BYTES, VALUE_BYTES_MAX};
 use crate::store::SHORT_BYTES;
@@ -85,7 +85,9 @@ impl Growth {
             Appends => self.added_bytes += bytes,
             AtOffset | AtFields => self.replaced_bytes = VALUE_BYTES_MAX,
             ToRegisters => self.replaced_bytes = self.replaced_bytes.max(HYPERLOGLOG_BYTES),
-            Never | Replaces => self.replaced_bytes = self.replaced_bytes.max(bytes),
+            Never | Bookkeeping | Deliveries | Replaces => {
+                self.replaced_bytes = self.replaced_bytes.max(bytes);
+            }
         }
     }
 
