@@ -19,6 +19,7 @@ mod disk;
 mod event;
 mod failover;
 mod faults;
+mod full_disks;
 mod growing_keys;
 mod handshake;
 pub mod history;

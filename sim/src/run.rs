@@ -77,14 +77,14 @@ pub struct Outcome {
 /// Runs a seed. All events go to `file` as well.
 pub fn run(seed: u64, options: &Options, file: Option<Box<dyn Write>>) -> Outcome {
     let started = Instant::now();
-    let timeless = options.profile.without_field_times(seed);
+    let timeless = options.profile.without_full_disks(seed).without_field_times(seed);
     let replicated = timeless.without_sole_replicas(seed);
     let base = replicated.without_walks(seed);
     let uniform = base.without_limits().without_restores().without_core_counts(seed);
     let sharded = uniform.without_events(seed).without_failover(seed).without_colocation(seed);
     let whole = sharded.without_small_steps(seed);
     let profile = whole.without_backups(seed).without_pipelines(seed).with_hashes(options.profile);
-    let plan = Plan::draw(seed, profile, options.seconds);
+    let plan = Plan::draw(seed, profile, options.seconds).with_full_disks(options.profile);
     let plan = if options.fixed { plan } else { plan.with_changes(profile) };
     let plan = plan.with_sessions(profile).with_leases(profile).with_transactions(profile);
     let plan = plan.with_collections(profile).with_backups(whole);
@@ -183,6 +183,7 @@ fn phases(world: &mut World) -> Step {
     world.expect_backups()?;
     world.abandon_backup()?;
     world.expect_no_leftovers()?;
+    world.fill_disks()?;
     read_everything(world)?;
     read_phantom_key(world)?;
     world.deep_check()?;

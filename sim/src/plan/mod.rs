@@ -14,6 +14,7 @@ mod draw_cores;
 mod draw_events;
 mod draw_failover;
 mod draw_fields;
+mod draw_full_disks;
 mod draw_limits;
 mod draw_pipelines;
 mod draw_restores;
@@ -213,6 +214,8 @@ pub struct Plan {
     pub has_growing_keys: bool,
     /// In the end, volumes are restored from copies of any moment.
     pub has_restores: bool,
+    /// In the end, clients fill small disks and empty them again.
+    pub has_full_disks: bool,
 }
 
 impl Fault {
@@ -421,6 +424,7 @@ impl Plan {
             has_events: false,
             has_growing_keys: false,
             has_restores: false,
+            has_full_disks: false,
             spare_cores: Vec::new(),
             backups: None,
             pipelines: None,
@@ -507,6 +511,7 @@ impl fmt::Display for Plan {
         self.collections.iter().try_for_each(|it| write!(f, "; {it}"))?;
         f.write_str(if self.has_growing_keys { "; growing keys" } else { "" })?;
         f.write_str(if self.has_restores { "; restores" } else { "" })?;
+        f.write_str(if self.has_full_disks { "; full disks" } else { "" })?;
         f.write_str(if self.has_small_steps { "; small steps" } else { "" })?;
         f.write_str(if self.has_walks { "; walking scripts" } else { "" })?;
         f.write_str(if self.has_colocation { "; colocated databases" } else { "" })?;

@@ -83,6 +83,9 @@ pub enum Profile {
     Fields,
     /// As `pipelines`, with many writes of sessions, some of which their sessions refuse.
     SessionPipelines,
+    /// As `solo-pipelines` or `calm-pipelines`. Then clients fill small disks, go on with writes
+    /// that add no data, and delete.
+    Full,
 }
 
 impl Profile {
