@@ -26,6 +26,7 @@ mod reads;
 mod removed_jobs;
 mod repair;
 mod requests;
+mod stalls;
 mod stats;
 mod status;
 mod tick;
@@ -35,6 +36,7 @@ pub use self::events::{Barrier, EventBatch};
 pub use self::maintenance::disk_space::SpaceGauge;
 
 pub use self::requests::reply_size::ReplySize;
+pub use self::stalls::Stall;
 
 use std::collections::VecDeque;
 use std::mem;
@@ -83,6 +85,7 @@ use crate::core::requests::forwarded_batch::ForwardedBatches;
 use crate::core::requests::keyspace::Keyspace;
 use crate::core::requests::lanes::Pipelines;
 use crate::core::requests::tagged_writes::TaggedWrites;
+use crate::core::stalls::Stalls;
 use crate::core::values::pending_reads::PendingReads;
 use crate::events::EventList;
 use crate::group::Group;
@@ -118,6 +121,7 @@ pub struct Core {
     controller: Controller,
     gossip: [Gossip; Document::ALL.len()],
     failover: Failover,
+    stalls: Stalls,
     moves: Moves,
     commit_marks: cluster::voters::CommitMarks,
     replica_admission: ReplicaAdmission,
@@ -224,6 +228,7 @@ impl Core {
             controller: Controller::default(),
             gossip: Document::ALL.map(Gossip::new),
             failover: Failover::default(),
+            stalls: Stalls::default(),
             moves: Moves::default(),
             commit_marks: Default::default(),
             replica_admission: ReplicaAdmission::default(),

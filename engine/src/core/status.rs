@@ -11,6 +11,7 @@ use crate::core::Core;
 use crate::core::maintenance::{empty_segments, log_release};
 use crate::core::peer_table::Link;
 use crate::core::repair::consistency_check;
+use crate::core::stalls::Stall;
 use crate::group::clocks::WallClocks;
 use crate::values::record::ValueRecord;
 use crate::{ClientId, CoreAddr, CoreConfig, Database, DiskSpace, SlotId};
@@ -47,6 +48,13 @@ impl Core {
     /// Whether none of those shards has keys of a database.
     pub fn reaches_database(&self, database: Database, accepts: impl Fn(CoreAddr) -> bool) -> bool {
         self.ctx.config.map.groups_of_database(database).all(|id| self.reaches_leader(id, &accepts))
+    }
+
+    /// The groups that this core finds stuck, by ascending number. One may come several times.
+    ///
+    /// Neither load, nor a blocking command, nor a large command that advances makes one stuck.
+    pub fn stuck_shards(&self) -> impl Iterator<Item = (GroupId, Stall)> {
+        self.stalls.stuck(&self.ctx)
     }
 
     fn reaches_leader(&self, id: GroupId, accepts: impl Fn(CoreAddr) -> bool) -> bool {

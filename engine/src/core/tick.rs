@@ -93,6 +93,9 @@ impl Core {
         self.tick_controller();
         self.tick_documents();
         self.tick_failover();
+        if self.ctx.ticks.is_multiple_of(QUIESCENT_TICKS) {
+            self.stalls.look(&self.ctx, &due, self.coordinator.waiting_holders());
+        }
     }
 
     fn tick_group(&mut self, id: GroupId, groups_behind_expiry: usize) {

@@ -88,6 +88,7 @@ mod sibling_reads;
 mod space;
 mod split_strings;
 mod staged;
+mod stalls;
 mod storm;
 mod strangers;
 mod succession;

@@ -11,7 +11,7 @@ use crate::passes::begin;
 const SECOND: u64 = 400;
 
 /// Gives each hash a field that stays, and one that expires every 10 ms for the next 3 s.
-fn let_fields_expire(cluster: &mut Cluster, keys: &[&str]) {
+pub(super) fn let_fields_expire(cluster: &mut Cluster, keys: &[&str]) {
     let start = cluster.wall().0 + 600_000;
     for key in keys {
         let timed =

@@ -53,11 +53,22 @@ impl Attempt {
     /// Begins the attempt, under a hold if its listings have been stale before.
     #[inline]
     pub(super) fn begin_guarded(&mut self, work: &mut Work<'_>) {
-        let unheld = if self.window.is_some() { 1 } else { UNHELD_CHECKS };
-        match self.guarded().is_some_and(|it| it.failed_checks >= unheld) {
+        match self.needs_hold() {
             true => self.pursue(Goal::Hold(Some(self.txn_id)), Sequel::Begin, work),
             false => self.begin(work),
         }
+    }
+
+    /// Whether it keeps others at barriers while it waits itself. No other transaction is open
+    /// there, so nothing that it may rightly wait for takes long.
+    pub(super) fn waits_under_hold(&self) -> bool {
+        self.needs_hold() && !matches!(self.stage, Stage::Listing | Stage::Inquiring | Stage::Over)
+    }
+
+    #[inline]
+    fn needs_hold(&self) -> bool {
+        let unheld = if self.window.is_some() { 1 } else { UNHELD_CHECKS };
+        self.guarded().is_some_and(|it| it.failed_checks >= unheld)
     }
 
     /// Checks the listings, when the keys are prepared or verified.

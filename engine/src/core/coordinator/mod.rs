@@ -158,6 +158,13 @@ impl Coordinator {
         })
     }
 
+    /// The shards that attempts under a hold wait for, each with the attempt and the tick of its
+    /// last request.
+    pub(super) fn waiting_holders(&self) -> impl Iterator<Item = (GroupId, u64, u64)> {
+        let holders = self.attempts.values().filter(|it| it.waits_under_hold());
+        holders.flat_map(|it| it.awaited_shards().map(|group| (group, it.id, it.asked_at)))
+    }
+
     pub(super) const fn large_turn(&mut self) -> &mut LargeTurn {
         &mut self.queues.turn
     }
