@@ -58,7 +58,7 @@ pub(super) struct Condition {
     /// The settings that must be equal on all nodes. Older versions do not tell them.
     #[serde(skip)]
     pub(super) uniform_settings: BTreeMap<String, String>,
-    /// The shards that it leads, and that commit nothing. Older versions do not tell them.
+    /// The shards that it finds stuck. Older versions do not tell them.
     #[serde(skip)]
     pub(super) stuck_shards: BTreeSet<u32>,
     /// By core. Older versions do not tell it.
@@ -336,9 +336,8 @@ impl ClusterReport {
             return [vec![why.to_owned()], down(target)].concat();
         };
         let mut problems = down(&report.voters);
-        if self.is_stuck(led) {
-            problems.push(format!("node {leader} leads but commits nothing"));
-        }
+        let finders = self.stuck_at(shard).into_iter();
+        problems.extend(finders.map(|id| format!("no progress, as node {id} reports")));
         for &id in &report.voters {
             problems.extend(self.ailments(id, led).iter().map(|it| format!("node {id} {it}")));
         }

@@ -13,7 +13,7 @@ const ABSENT: [&str; 4] = ["starting", "old_copy", "stalled", "stopping"];
 impl ClusterReport {
     /// What a shard or the controller survives now, and until its move has ended.
     pub(super) fn safety(&self, shard: u32) -> Safety {
-        let Some(leader) = self.leader(shard).filter(|it| !self.is_stuck(it)) else {
+        let Some(leader) = self.leader(shard).filter(|_| self.stuck_at(shard).is_empty()) else {
             return Safety::default();
         };
         let (healthy, voters) = (self.healthy_voters(leader), &leader.report.voters);
@@ -62,8 +62,10 @@ impl ClusterReport {
         self.conditions.get(&id).is_some_and(|it| it.memory_full)
     }
 
-    pub(super) fn is_stuck(&self, Leader { node, report, .. }: &Leader) -> bool {
-        self.conditions.get(node).is_some_and(|it| it.stuck_shards.contains(&report.shard))
+    /// The nodes that find a shard stuck.
+    pub(super) fn stuck_at(&self, shard: u32) -> Vec<u32> {
+        let finders = self.conditions.iter().filter(|(_, it)| it.stuck_shards.contains(&shard));
+        finders.map(|(&id, _)| id).collect()
     }
 
     pub(super) fn health(&self, id: u32) -> Option<&str> {

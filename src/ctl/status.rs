@@ -27,7 +27,7 @@ pub(crate) struct Status {
     pub(super) settled: bool,
     /// The controller counts too: whoever waits for 0 is about to stop the old nodes.
     moving: usize,
-    unhealthy: usize,
+    pub(super) unhealthy: usize,
     #[serde(flatten)]
     replicas: Replicas,
     /// How many more nodes may fail, whichever they are, before a shard stops. The controller has
@@ -303,8 +303,9 @@ impl Status {
             let state = if node.out_of_reach { "out of reach from here" } else { "down" };
             text.extend(node.error.iter().map(|why| line(&format!("node {id} is {state}: {why}"))));
             // Other lines tell of these.
-            let is_told =
-                |it: &&String| ["ok", "loading", "disk_full", "memory_full"].contains(&it.as_str());
+            let is_told = |it: &&String| {
+                ["ok", "loading", "disk_full", "memory_full", "stuck"].contains(&it.as_str())
+            };
             let health = node.condition.health.iter().filter(|it| !is_told(it));
             text.extend(health.map(|health| match health.as_str() {
                 "slow" => {

@@ -6,7 +6,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use coracle_setup::fatal::Fatal;
+use coracle_setup::fatal::{Exit, Fatal};
 use serde_json::json;
 
 use super::change_args::Waiting;
@@ -27,6 +27,9 @@ pub(super) struct StatusArgs {
     /// Keep showing it until Ctrl-C
     #[arg(long, conflicts_with = "wait")]
     pub(super) watch: bool,
+    /// Exit with status 1 if a shard or the controller is unhealthy
+    #[arg(long, conflicts_with = "watch")]
+    check: bool,
     #[command(flatten)]
     pub(super) waiting: Waiting,
 }
@@ -38,7 +41,7 @@ pub(super) fn run(remote: &mut Remote, args: &StatusArgs, json: bool) -> Result<
     let status =
         if args.waiting.wait { wait(remote, args.waiting.timeout, json)? } else { once(remote)? };
     print(&if json { format!("{:#}\n", json!(status)) } else { status.text() });
-    Ok(ExitCode::SUCCESS)
+    Ok(super::status((args.check && status.unhealthy > 0).then_some(Exit::Failed)))
 }
 
 fn once(remote: &mut Remote) -> Result<Status, Fatal> {

@@ -215,7 +215,7 @@ fn a_stuck_shard() {
     }
     let (mut cluster, ports) = super::with_stuck_shard();
     let prometheus = Prometheus::watch(&ports);
-    prometheus.expect(&["CoracleShardStuck"]);
+    prometheus.expect(&["CoracleNodeUnhealthy", "CoracleShardStuck"]);
     cluster.nodes.iter_mut().for_each(Node::kill);
     cluster.nodes.iter_mut().for_each(Node::start);
     prometheus.expect(&[]);

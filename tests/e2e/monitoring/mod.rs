@@ -225,10 +225,49 @@ fn status_and_metrics_name_a_stuck_shard_but_no_busy_or_idle_one() {
         (0..20).for_each(|_| drop(client.run("INCR b")));
         let status = Command::new(CORACLE).args(["ctl", "status", "-u", &endpoint]).output();
         String::from_utf8_lossy(&status.expect("it runs").stdout)
-            .contains("unhealthy shard 3: node 1 leads but commits nothing")
+            .contains("unhealthy shard 3: no progress, as node 1 reports")
     });
     assert_eq!(sum(ports[0], "coracle_shard_stuck{shard=\"3\"}"), 1.0);
     assert_eq!(sum(ports[0], "coracle_shard_stuck"), 1.0);
+}
+
+/// A script holds the keys that it lists, and the planted bug lets it wait for a due field.
+#[cfg(feature = "failpoints")]
+#[test]
+fn a_shard_whose_commands_wait_in_a_circle_makes_its_node_unhealthy() {
+    let (mut cluster, ports) = prepare(&Options::single());
+    let node = &mut cluster.nodes[0];
+    node.start_with(&[("PLANTED_BUG", "hold-stops-sweep")]);
+    wait_until_healthy(&ports);
+    let endpoint = node.endpoint();
+    let check = || {
+        let args = ["ctl", "status", "--check", "-u", &endpoint];
+        let output = Command::new(CORACLE).args(args).output().expect("it runs");
+        (output.status.code(), String::from_utf8_lossy(&output.stdout).into_owned())
+    };
+    wait_until("the status is green", || check().0 == Some(0));
+    let repeat = |commands: &'static [&[&str]]| {
+        let mut client = node.client();
+        std::thread::spawn(move || commands.iter().cycle().any(|it| client.call(it).is_err()))
+    };
+    let clients = [
+        repeat(&[
+            &["SET", "guest", "1"],
+            &["HSETEX", "a", "PX", "1", "FIELDS", "1", "f", "v"],
+            &["DEL", "guest"],
+        ]),
+        repeat(&[&["EVAL", "redis.call('KEYS', '*') return redis.call('HLEN', 'a')", "0"]]),
+    ];
+    wait_until("the node is unhealthy", || health(ports[0]) == "stuck");
+    assert_eq!(readiness(ports[0]), "ok");
+    let shard: u32 = node.client().info("coracle_stuck_shards");
+    assert_eq!(sum(ports[0], &format!("coracle_shard_stuck{{shard=\"{shard}\"}}")), 1.0);
+    let (code, report) = check();
+    let line = format!("unhealthy shard {shard}: no progress, as node 1 reports");
+    assert!(code == Some(1) && report.contains(&line), "{code:?}: {report}");
+    node.log_with("the shard is stuck: a script or transaction of this node");
+    node.kill();
+    clients.into_iter().for_each(|client| _ = client.join().expect("it does not panic"));
 }
 
 #[test]

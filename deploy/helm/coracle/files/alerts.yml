@@ -36,7 +36,7 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "Shard {{ $labels.shard }} has a leader, {{ $labels.instance }}, but commits nothing. Check the disks and logs of its nodes."
+          summary: "Shard {{ $labels.shard }} makes no progress. The log of {{ $labels.instance }} says why."
 
       - alert: CoracleTooFewReplicas
         expr: max by (job) (sum by (job, instance) (coracle_shards_underreplicated)) > 0

@@ -20,8 +20,8 @@ pub(super) struct Node<'a> {
     pub(super) sample: &'a Sample,
     pub(super) config: &'a Config,
     pub(super) map: &'a ClusterMap,
-    /// See [`Shared::led_groups`].
-    pub(super) led: &'a [(GroupId, bool)],
+    /// See [`Shared::watched_groups`].
+    pub(super) watched: &'a [(GroupId, bool)],
     /// See [`Shared::safety`].
     pub(super) safety: Option<Safety>,
     pub(super) process: ProcessUse,
@@ -395,7 +395,7 @@ fn of_node(&Node { sample, config, process, started, .. }: &Node<'_>) -> Vec<Fam
     ]
 }
 
-fn of_cluster(&Node { sample, map, config, led, .. }: &Node<'_>) -> Vec<Family> {
+fn of_cluster(&Node { sample, map, config, watched, .. }: &Node<'_>) -> Vec<Family> {
     let peers = sample.peers.iter().map(|&(peer, is_reached)| Series {
         labels: vec![("peer", peer.get().to_string())],
         value: f64::from(is_reached),
@@ -403,7 +403,7 @@ fn of_cluster(&Node { sample, map, config, led, .. }: &Node<'_>) -> Vec<Family> 
     let name = |id: GroupId| {
         if id == map.controller() { "controller".to_owned() } else { id.get().to_string() }
     };
-    let stuck = led.iter().map(|&(id, is_stuck)| Series {
+    let stuck = watched.iter().map(|&(id, is_stuck)| Series {
         labels: vec![("shard", name(id))],
         value: f64::from(is_stuck),
     });
@@ -411,7 +411,7 @@ fn of_cluster(&Node { sample, map, config, led, .. }: &Node<'_>) -> Vec<Family> 
         single("coracle_shards", "Shards of the cluster.", Some(map.group_count().into())),
         Family {
             name: "coracle_shard_stuck",
-            help: "1 if a shard that is led here has waiting entries and commits none.",
+            help: "1 if this node finds that a shard makes no progress.",
             series: stuck.collect(),
         },
         single(

@@ -22,7 +22,7 @@ pub(super) fn render(shared: &Shared) -> String {
         sample: &shared.sample(),
         config: shared.config(),
         map: &shared.layouts().current(),
-        led: &Vec::from_iter(shared.led_groups()),
+        watched: &Vec::from_iter(shared.watched_groups()),
         safety: shared.safety(),
         process: ProcessUse::now(),
         started: shared.started(),
@@ -102,7 +102,7 @@ mod tests {
     fn text(config: &Config, sample: &Sample) -> String {
         let (process, started) = (ProcessUse::default(), WallMillis(1500));
         let node =
-            Node { sample, config, map: &config.map, led: &[], safety: None, process, started };
+            Node { sample, config, map: &config.map, watched: &[], safety: None, process, started };
         encode(Scrape { numbers: catalog::families(&node), histograms: Vec::new() })
     }
 

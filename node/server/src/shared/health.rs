@@ -32,6 +32,8 @@ pub(crate) enum Health {
     Loading,
     /// For longer than a failover takes, some shards have had no leader that it reaches.
     NoLeader,
+    /// Commands wait in a shard for something that does not advance.
+    Stuck,
     /// It holds no shard, and reaches no node to which it could forward.
     Isolated,
     /// It misses leaders, and other nodes serve more. Only `/ready` says so.
@@ -78,6 +80,8 @@ impl Health {
             Self::Starting
         } else if cores().any(|core| core.disk.space != DiskSpace::Ample) {
             Self::DiskFull
+        } else if cores().any(|core| core.service.has_stuck_shard) {
+            Self::Stuck
         } else if cores().any(|core| !core.service.has_caught_up || core.service.has_fallen_behind)
         {
             Self::CatchingUp
@@ -166,6 +170,10 @@ impl Health {
             Self::NoLeader => {
                 "no_leader: shards have no leader that this node reaches; `coracle ctl status` \
                  shows nodes that are down and broken links\n"
+            }
+            Self::Stuck => {
+                "stuck: a shard makes no progress; `coracle ctl status` names it, and the log of \
+                 this node says why\n"
             }
             Self::Isolated => {
                 "isolated: the node holds no shard and reaches no other node; its log says why\n"
@@ -290,6 +298,16 @@ mod tests {
             let states = [Health::of, Health::for_readiness, Health::for_container];
             assert_eq!(states.map(|of| of(&sample)), [want, Health::Ok, Health::Ok]);
         }
+    }
+
+    /// Its other shards still serve, and no other node would serve this one.
+    #[test]
+    fn a_node_with_a_stuck_shard_is_ready_and_not_healthy() {
+        let mut core = core(4, Leaders::Known, 0).expect("it runs");
+        (core.service.has_caught_up_with_leaders, core.service.has_stuck_shard) = (true, true);
+        let sample = Sample::of(vec![Some(core)]);
+        let states = [Health::of, Health::for_readiness, Health::for_container];
+        assert_eq!(states.map(|of| of(&sample)), [Health::Stuck, Health::Ok, Health::Stuck]);
     }
 
     /// A spare that has lost all other nodes need not wait for a failover.

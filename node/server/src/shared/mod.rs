@@ -2,9 +2,9 @@
 //! statistics for `INFO` and the admin port. Nothing here is on the data path.
 
 mod client_limit;
-mod commits;
 mod document_sync;
 mod failover;
+mod groups;
 mod health;
 mod layouts;
 mod library_sync;
@@ -80,7 +80,7 @@ struct Published {
     leaderless_ticks: AtomicU32,
     /// `None` until the first tick of the core.
     pulse: Mutex<Option<Pulse>>,
-    commits: Mutex<commits::Commits>,
+    groups: Mutex<groups::Groups>,
 }
 
 /// Commands per second, measured over about one second.
@@ -411,7 +411,7 @@ impl Shared {
             is_disk_nearly_full: self.services().flatten().any(|it| it.is_disk_nearly_full),
             is_memory_full: self.services().flatten().any(|it| it.is_memory_full),
             stuck_groups: self
-                .led_groups()
+                .watched_groups()
                 .filter(|it| it.1)
                 .map(|it| it.0.get().to_string())
                 .collect(),

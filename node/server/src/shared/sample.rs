@@ -142,9 +142,9 @@ impl Shared {
         forks: (bool, u64),
         accepts: impl Fn(CoreAddr) -> bool,
     ) -> Service {
-        let Published { pulse: published, commits, .. } =
+        let Published { pulse: published, groups, .. } =
             &self.cores[usize::from(core.config().addr.core.0)];
-        lock(commits).tick(core);
+        lock(groups).tick(core);
         let failover_ticks = LEADERLESS_TIMEOUTS_MAX * self.config.raft.election_ticks;
         let before = *lock(published);
         let mut pulse = Pulse::after(before, core, accepts, failover_ticks, &self.config);
@@ -161,14 +161,14 @@ impl Shared {
 
     /// The safety of the groups that this node leads; `None` if it leads none.
     pub(crate) fn safety(&self) -> Option<Safety> {
-        self.cores.iter().filter_map(|core| lock(&core.commits).safety.clone()).reduce(Safety::and)
+        self.cores.iter().filter_map(|core| lock(&core.groups).safety.clone()).reduce(Safety::and)
     }
 
-    /// The groups that this node leads, and whether each has been stuck for as long as a failover
-    /// may take.
-    pub(crate) fn led_groups(&self) -> impl Iterator<Item = (GroupId, bool)> {
-        let failover_ticks = LEADERLESS_TIMEOUTS_MAX * self.config.raft.election_ticks;
-        self.cores.iter().flat_map(move |core| lock(&core.commits).led(failover_ticks))
+    /// The groups that this node leads or finds stuck, and whether it finds each stuck.
+    pub(crate) fn watched_groups(&self) -> impl Iterator<Item = (GroupId, bool)> {
+        let mut all = BTreeMap::new();
+        self.cores.iter().for_each(|core| lock(&core.groups).add_to(&mut all));
+        all.into_iter()
     }
 
     /// Records what another node has said about its Sentinel port.

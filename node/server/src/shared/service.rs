@@ -55,6 +55,8 @@ pub(crate) struct Service {
     pub(crate) is_disk_nearly_full: bool,
     /// See [`Core::is_memory_full`].
     pub(crate) is_memory_full: bool,
+    /// See [`Core::stuck_shards`].
+    pub(crate) has_stuck_shard: bool,
     /// It knows of a fork.
     pub(crate) is_forked: bool,
     /// The conflicts that it has found since its start.
@@ -99,6 +101,7 @@ impl Pulse {
         pulse.service.is_slow = core.is_slow(core.config().addr.node);
         pulse.service.is_disk_nearly_full = core.is_disk_nearly_full();
         pulse.service.is_memory_full = core.is_memory_full();
+        pulse.service.has_stuck_shard = core.stuck_shards().next().is_some();
         // This looks at every shard, which an idle core must not do in every tick.
         if pulse.ticks.is_multiple_of(core.config().heartbeat_ticks.into()) {
             let service = &mut pulse.service;
