@@ -66,6 +66,8 @@ pub(crate) struct Asker {
     pub(crate) serial: u64,
     pub(crate) step: usize,
     pub(crate) protocol: Protocol,
+    /// The tick of its core at which it came.
+    pub(crate) arrived: u64,
     /// The tick of its core by which it must have been answered.
     pub(crate) due: u64,
     pub(crate) blocks: bool,
@@ -236,9 +238,9 @@ impl Host {
             // each with a deadline of its own.
             parts += if command.is_keyspace_wide() { ANSWER_PARTS } else { parts_each };
             let due = self.ticks + parts * ANSWER_TICKS_MAX;
-            let blocks = command.blocks();
-            self.askers
-                .insert(token, Asker { connection, client, serial, step, protocol, due, blocks });
+            let (arrived, blocks) = (self.ticks, command.blocks());
+            let asker = Asker { connection, client, serial, step, protocol, arrived, due, blocks };
+            self.askers.insert(token, asker);
             self.connections[connection.0 as usize].unanswered += 1;
             let request = Request { client: connection, token, via, read_mode, at, command };
             submit(core, &mut self.effects, request);

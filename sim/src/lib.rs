@@ -63,6 +63,7 @@ mod upgrade;
 mod values;
 mod versions;
 mod victim;
+mod waits;
 mod world;
 
 pub use queue::Micros;

@@ -147,6 +147,12 @@ counters! {
     colocated_whole,
     /// Those in one with two shards.
     colocated_split,
+    /// Times that a script has waited on its thread, and gone on.
+    script_waits,
+    /// Listings that had to show exactly the tokens.
+    listings_checked,
+    /// Reads that found a hash without its expired fields.
+    expiries_seen,
     /// Scripts that were killed after their calls.
     scripts_killed,
     /// Attempts refused with `SESSIONEXPIRED`.

@@ -50,6 +50,12 @@ impl Rng {
         &from[self.below(from.len() as u64) as usize]
     }
 
+    /// One of some values, each as likely as its weight says.
+    pub(crate) fn pick_weighted<T: Copy>(&mut self, from: &[(u64, T)]) -> T {
+        let repeated = from.iter().flat_map(|&(weight, value)| (0..weight).map(move |_| value));
+        *self.pick(&repeated.collect::<Vec<_>>())
+    }
+
     /// A waiting time with this mean, exponentially distributed, at least 1 and at most ten times
     /// the mean.
     pub(crate) fn wait(&mut self, mean: u64) -> u64 {

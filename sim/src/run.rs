@@ -77,7 +77,8 @@ pub struct Outcome {
 /// Runs a seed. All events go to `file` as well.
 pub fn run(seed: u64, options: &Options, file: Option<Box<dyn Write>>) -> Outcome {
     let started = Instant::now();
-    let timeless = options.profile.without_full_disks(seed).without_field_times(seed);
+    let timeless =
+        options.profile.without_full_disks(seed).without_waits(seed).without_field_times(seed);
     let replicated = timeless.without_sole_replicas(seed);
     let base = replicated.without_walks(seed);
     let uniform = base.without_limits().without_restores().without_core_counts(seed);
@@ -93,6 +94,7 @@ pub fn run(seed: u64, options: &Options, file: Option<Box<dyn Write>>) -> Outcom
     let plan = plan.with_limits(options.profile).with_restores(options.profile);
     let plan =
         plan.with_walks(replicated).with_field_times(options.profile).with_sole_replicas(timeless);
+    let plan = plan.with_waits(options.profile);
     let mut world = None;
     plant_named(options.bug);
     coracle_engine::testing::tap_events(plan.has_events);
@@ -171,6 +173,7 @@ fn phases(world: &mut World) -> Step {
     prove_progress(world, &quorum)?;
     end_phase(world, &first)?;
     heal_everything(world);
+    world.await_last_commands()?;
     world.expect_refusals()?;
     world.settle()?;
     world.wake_sleepers()?;

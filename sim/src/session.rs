@@ -154,10 +154,10 @@ impl Attempt {
         let commands: Vec<Vec<&[u8]>> =
             self.commands.iter().map(|args| args.iter().map(Vec::as_slice).collect()).collect();
         let command = &commands[0];
-        let decode = |args: &Vec<_>| decode(self.selection, args, at);
-        let parts = || commands.iter().map(decode).collect::<Result<Vec<_>, _>>();
+        let queued = |args: &Vec<_>| decode(self.selection, true, args, at);
+        let parts = || commands.iter().map(queued).collect::<Result<Vec<_>, _>>();
         match (self.tag, self.form) {
-            (None, Form::Write) | (_, Form::Plain) => decode(command),
+            (None, Form::Write) | (_, Form::Plain) => decode(self.selection, false, command, at),
             (Some(tag), Form::Write) => {
                 decode_once_in(self.selection, &Once { key: &self.key, tag, command }, at)
             }

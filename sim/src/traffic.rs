@@ -34,6 +34,7 @@ impl World {
         !self.clients[client].open.is_empty()
             || self.sessions.is_waiting(client)
             || self.transactions.is_waiting(client)
+            || self.listers.is_waiting(client)
     }
 
     /// Whether a time to live that a client sets now counts: before there is log time, it depends
@@ -49,7 +50,9 @@ impl World {
     pub(crate) fn client_later(&mut self, client: usize) {
         let serial = self.clients[client].serial;
         let plan = self.plan.transactions.filter(|_| self.transactions.has(client));
-        let think = self.rng.wait(plan.map_or(self.plan.load.think, |plan| plan.think));
+        let listing = self.plan.waits.filter(|_| self.listers.has(client)).map(|plan| plan.think);
+        let mean = plan.map(|plan| plan.think).or(listing).unwrap_or(self.plan.load.think);
+        let think = self.rng.wait(mean);
         self.queue.push(self.now + think, Event::ClientNext { client, serial });
     }
 
@@ -78,6 +81,9 @@ impl World {
         }
         if self.transactions.has(client) {
             return self.transaction_next(client);
+        }
+        if self.listers.has(client) {
+            return self.lister_next(client);
         }
         // Some write without a session beside the others.
         if self.plan.sessions.is_some() && client % 4 != 3 {
@@ -157,6 +163,9 @@ impl World {
         }
         if self.transactions.has(client) {
             return self.transaction_reply(client, step, &reply);
+        }
+        if self.listers.has(client) {
+            return self.lister_reply(client, &reply);
         }
         let Open { call, call_ns, .. } = &state.open[step];
         let group = self.group_of(&call.key);
@@ -323,6 +332,7 @@ impl World {
         self.session_lost(client);
         self.transactions_lost(client);
         self.backup_lost(client);
+        self.listers.give_up(client);
         if by_client {
             let serial = self.clients[client].serial;
             let at = self.now + MS;

@@ -21,6 +21,7 @@ pub(crate) fn first_versions(plan: &Plan) -> impl Iterator<Item = u16> {
     (0..plan.all_nodes()).map(move |node| match &plan.changes {
         None if is_mixed && rng.chance(0.5) => 1,
         None => PROTOCOL_FIXED,
+        Some(_) if plan.waits.is_some() => PROTOCOL,
         Some(changes) if changes.has_upgrade && node < plan.nodes => PROTOCOL_FIXED,
         // An old node that is left alone would find no lower level than that of its code.
         Some(changes) if is_mixed && changes.replicas_min > 1 && node < plan.nodes => {

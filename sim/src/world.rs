@@ -28,10 +28,12 @@ use crate::report::{Activity, Counters, Failure};
 use crate::rng::Rng;
 use crate::session::Sessions;
 use crate::trace::Trace;
+use crate::transactions::Transactions;
 use crate::transactions::pipelines::client::Pipelines;
 use crate::transactions::short_scripts::CoreInterpreter;
-use crate::transactions::{Transactions, scripts};
 use crate::versions::first_versions;
+use crate::waits::listers::Listers;
+use crate::waits::script_threads::ScriptThreads;
 
 /// Arrivals of one turn, as in the node.
 const TURN_ARRIVALS_MAX: usize = 16;
@@ -58,6 +60,8 @@ pub(crate) struct World {
     pub(crate) sessions: Sessions,
     pub(crate) transactions: Transactions,
     pub(crate) pipelines: Pipelines,
+    pub(crate) listers: Listers,
+    pub(crate) script_threads: ScriptThreads,
     pub(crate) jobs: Jobs,
     /// By host.
     pub(crate) listeners: BTreeMap<usize, Listener>,
@@ -148,6 +152,8 @@ impl World {
             sessions: Sessions::default(),
             transactions: Transactions::default(),
             pipelines: Pipelines::default(),
+            listers: Listers::default(),
+            script_threads: ScriptThreads::default(),
             jobs: Jobs::default(),
             listeners: BTreeMap::new(),
             key_events: Record::default(),
@@ -181,6 +187,7 @@ impl World {
         world.add_tellers();
         world.add_copiers();
         world.add_pipelines();
+        world.add_listers();
         for client in 0..world.clients.len() {
             world.client_later(client);
         }
@@ -400,6 +407,7 @@ impl World {
                 self.tick_workers(host)?;
                 self.tick_listener(host);
                 self.grow_keys(host);
+                self.check_waits(host)?;
                 if let Some(late) = self.hosts[host].tick() {
                     let text = format!("{} never answers {late:?}", self.hosts[host].addr);
                     return Err(self.failure("answers", text));
@@ -410,15 +418,14 @@ impl World {
                 if client.serial == commands.serial {
                     client.arrived = self.now;
                 }
-                let taken = state.take(&commands, self.transactions.has(commands.client), wall);
+                let may_coordinate =
+                    self.transactions.has(commands.client) || self.listers.has(commands.client);
+                let taken = state.take(&commands, may_coordinate, wall);
                 taken.map_err(|text| self.failure("codec", text))?;
             }
             Arrival::ClientGone { client, serial } => self.client_gone(host, client, serial),
             Arrival::Pipeline { number, only_reads } => self.take_pipeline(number, only_reads),
-            Arrival::Job(job) => {
-                let is_late = &mut || self.plan.pipelines.is_some() && self.rng.chance(0.02);
-                core.handle(Input::JobDone(job.run_until(&mut scripts::run_in_job, is_late)));
-            }
+            Arrival::Job(job) => self.run_job(host, *job),
             Arrival::Frame(frame) => return self.take_frame(host, frame).map(Ok),
             Arrival::Order(order) => self.take_order(host, order)?,
             Arrival::ConfigurationSaved(saved) => self.configuration_saved(host, saved),
@@ -516,6 +523,7 @@ impl World {
             }
             self.check_confirmed(host, &asker, &reply)?;
             self.check_certain(host, &asker, &reply)?;
+            self.check_late_refusal(host, &asker, &reply)?;
             let way = self.client_way();
             let (client, serial, step) = (asker.client, asker.serial, asker.step);
             self.queue.push(self.now + way, Event::Reply { client, serial, step, bytes });

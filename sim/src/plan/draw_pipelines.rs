@@ -118,7 +118,7 @@ impl Plan {
         self.start_upgraded();
     }
 
-    fn make_calm(&mut self) {
+    pub(super) fn make_calm(&mut self) {
         self.faults.clear();
         self.disk.hiccups = 0.0;
         let (spikes, loss, duplicates, reorder) = (0.0, 0.0, 0.0, 0.0);

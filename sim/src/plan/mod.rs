@@ -22,12 +22,14 @@ mod draw_scripts;
 mod draw_sessions;
 mod draw_sole;
 mod draw_steps;
+mod draw_waits;
 mod fault;
 mod leases;
 mod pipelines;
 mod profile;
 mod sessions;
 mod transactions;
+mod waits;
 
 use std::fmt;
 use std::time::Duration;
@@ -44,6 +46,7 @@ pub use self::pipelines::PipelinePlan;
 pub use self::profile::Profile;
 pub use self::sessions::SessionPlan;
 pub use self::transactions::TransactionPlan;
+pub use self::waits::WaitPlan;
 use crate::queue::Micros;
 use crate::rng::Rng;
 
@@ -200,6 +203,8 @@ pub struct Plan {
     pub backups: Option<BackupPlan>,
     /// Pipelines in connection order; none if all clients have bucket order.
     pub pipelines: Option<PipelinePlan>,
+    /// Listers; none if no check limits how long commands wait for each other.
+    pub waits: Option<WaitPlan>,
     /// Steps and pieces have a few rows.
     pub has_small_steps: bool,
     /// Many scripts find their keys as they go.
@@ -428,6 +433,7 @@ impl Plan {
             spare_cores: Vec::new(),
             backups: None,
             pipelines: None,
+            waits: None,
         }
     }
 }
@@ -522,6 +528,7 @@ impl fmt::Display for Plan {
         }
         self.backups.iter().try_for_each(|it| write!(f, "; {it}"))?;
         self.pipelines.iter().try_for_each(|it| write!(f, "; {it}"))?;
+        self.waits.iter().try_for_each(|it| write!(f, "; {it}"))?;
         self.sessions.iter().try_for_each(|sessions| write!(f, "; {sessions}"))
     }
 }

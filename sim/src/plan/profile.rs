@@ -86,6 +86,9 @@ pub enum Profile {
     /// As `solo-pipelines` or `calm-pipelines`. Then clients fill small disks, go on with writes
     /// that add no data, and delete.
     Full,
+    /// As `transaction-moves` or `collection-moves`, half of the runs without faults. Clients mix
+    /// listings, flushes, expiring fields, waiting scripts and large commands, and none may hang.
+    Waits,
 }
 
 impl Profile {

@@ -216,8 +216,7 @@ impl Workload<'_> {
     }
 
     fn one_of(&mut self, set: Collections, key: Key, of: Type, templates: Templates) -> Command {
-        let weighted = templates.iter().flat_map(|&(weight, text)| (0..weight).map(move |_| text));
-        let template = *self.rng.pick(&weighted.collect::<Vec<_>>());
+        let template = self.rng.pick_weighted(templates);
         self.fill(set, key, of, template)
     }
 

@@ -1,11 +1,11 @@
 //! The traffic of clients with transactions: new requests, watches, retries and repeats.
 
 use coracle_engine::command::{SessionLimits, SessionTag};
-use coracle_engine::{Database, Job, Via};
+use coracle_engine::{Database, Input, Job, Via};
 
 use super::key_set::{KeySet, Kind, Type, draw_database};
 use super::workload::Workload;
-use super::{Awaited, Request, Watch};
+use super::{Awaited, Request, Watch, scripts};
 use crate::arrival::Arrival;
 use crate::client::Client;
 use crate::event::Event;
@@ -68,17 +68,36 @@ impl World {
     /// Schedules a script as if it ran on another thread, for a random time.
     pub(crate) fn start_job(&mut self, host: usize, job: Job) {
         let mean = self.transaction_plan().script_time;
-        let mean = if self.faulty && self.rng.chance(0.01) { 300 * MS } else { mean };
+        let may_be_slow = self.faulty && self.plan.waits.is_none();
+        let mean = if may_be_slow && self.rng.chance(0.01) { 300 * MS } else { mean };
         let (generation, arrival) = (self.hosts[host].generation, Arrival::Job(Box::new(job)));
         self.queue
             .push(self.now + self.rng.wait(mean), Event::Arrive { host, generation, arrival });
         self.counters.scripts_run += 1;
     }
 
+    /// Runs a job whose time has come, and gives its core the result.
+    pub(crate) fn run_job(&mut self, host: usize, job: Job) {
+        let done = if self.plan.waits.is_some_and(|plan| plan.has_threads) {
+            self.run_on_thread(host, job)
+        } else {
+            let is_late = &mut || self.plan.pipelines.is_some() && self.rng.chance(0.02);
+            job.run_until(&mut scripts::run_in_job, is_late)
+        };
+        self.hosts[host].core.as_mut().expect("it has a turn").handle(Input::JobDone(done));
+    }
+
     fn begin_something(&mut self, client: usize) {
         let set = self.set_in_use();
         if self.use_queues(client, set) {
             return;
+        }
+        if self.plan.waits.is_some()
+            && self.has_guards(self.clients[client].host)
+            && self.rng.chance(0.2)
+        {
+            let request = self.workload(set).listing();
+            return self.send_requests(client, vec![request]);
         }
         match self.rng.below(20) {
             // The values of earlier sets have left the caches, or have been moved.

@@ -1,7 +1,7 @@
 //! Encoding of transactions as requests, and decoding of replies for the checker.
 
 use coracle_engine::Reply;
-use coracle_engine::command::{SessionTag, Watched};
+use coracle_engine::command::{Selection, SessionTag, Watched};
 
 use super::key_set::KeySet;
 use super::scripts::{self, decimal, number};
@@ -65,7 +65,11 @@ impl Request {
             }];
         }
         let form = if self.shape == Shape::Multi { Form::Transaction } else { Form::Write };
-        Attempt { selection: set.selection(), form, tag, key: names[0].clone(), commands, watched }
+        // The transactions of a cluster client may not list keys.
+        let lists = form == Form::Transaction
+            && self.transaction.commands.iter().any(|it| matches!(it, Command::List(_)));
+        let selection = if lists { Selection::of(set.database) } else { set.selection() };
+        Attempt { selection, form, tag, key: names[0].clone(), commands, watched }
     }
 
     /// Decodes a reply into an answer per command; `None` if it has the wrong type.

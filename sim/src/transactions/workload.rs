@@ -57,6 +57,16 @@ impl Workload<'_> {
         self.shaped(commands)
     }
 
+    /// `KEYS` for the set, before or behind the commands of another request.
+    pub(super) fn listing(&mut self) -> Request {
+        // A transaction may list a key that expires while it runs.
+        let is_exact = matches!(self.set.kind, Kind::Bank | Kind::Registers);
+        let mut commands = if is_exact { self.request().transaction.commands } else { Vec::new() };
+        let at = *self.rng.pick(&[0, commands.len()]);
+        commands.insert(at, Command::List(self.set.all()));
+        self.shaped(commands)
+    }
+
     /// The read that follows a `WATCH` of these keys.
     pub(super) fn read_watched(&self, keys: &[Key]) -> Request {
         let Kind::Collections(set) = self.set.kind else {

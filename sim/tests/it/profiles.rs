@@ -143,6 +143,18 @@ fn leaders_execute_scripts_in_whole_and_split_databases() {
 }
 
 #[test]
+fn listers_check_moments_and_expiries_while_scripts_wait() {
+    let options = Options { profile: Profile::Waits, seconds: 2, ..MOVES };
+    let mut all = Counters::default();
+    for outcome in (0..6).map(|seed| run(seed, &options, None)) {
+        assert!(outcome.failure.is_none(), "seed {}: {:?}", outcome.seed, outcome.failure);
+        all.merge(&outcome.counters);
+    }
+    assert!(all.listings_checked.min(all.script_waits) >= 50, "{all:?}");
+    assert!(all.expiries_seen >= 10 && all.backups > 0, "{all:?}");
+}
+
+#[test]
 fn a_fixed_cluster_gets_no_configuration() {
     let outcome = run(0, &Options { fixed: true, ..MOVES }, None);
     assert!(outcome.failure.is_none(), "{:?}", outcome.failure);
