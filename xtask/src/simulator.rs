@@ -56,6 +56,7 @@ pub(crate) fn fresh_seeds(context: &Context) -> Result<Outcome> {
         let seeds = format!("{first}..{}", first + 4);
         runs.push(format!("--seeds {seeds} --seconds 3 --doublecheck --profile {profile}"));
     }
+    runs.push("planted".to_owned());
     run_all(context, &runs)
 }
 

@@ -72,6 +72,8 @@ enum Sub {
         /// NDJSON, one operation per line
         file: PathBuf,
     },
+    /// Check that the seeds of `sim/seeds/planted.txt` find their planted bugs
+    Planted,
     /// Plant every known bug in turn and tell which seed finds it first
     Mutants {
         /// Seeds to try for each
@@ -132,6 +134,7 @@ pub(crate) fn main() -> ExitCode {
             let options = Options { profile, seconds, fixed, bug: None };
             mutants::run_all(seeds, &bug, &options, usize::from(jobs))
         }
+        Some(Sub::Planted) => mutants::run_stored(),
         Some(Sub::Regressions { file, last, jobs }) => {
             sweep::regressions(&file, last.map(NonZeroUsize::get), usize::from(jobs))
         }

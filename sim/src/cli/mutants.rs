@@ -10,6 +10,11 @@ use comfy_table::{Table, presets};
 use coracle_sim::run::{Options, catch_panics, run};
 use indicatif::{ProgressBar, ProgressStyle};
 
+use crate::cli::sweep::parse_line;
+
+/// Seeds that are tried for a bug whose stored seed does not find it.
+const OTHER_SEEDS: u64 = 400;
+
 /// A bug of any crate, by its name.
 type Bug = &'static str;
 
@@ -103,6 +108,23 @@ pub(crate) fn run_all(
     Ok(missed.is_empty())
 }
 
+/// Plants each bug of `sim/seeds/planted.txt`; whether its stored seed finds it. A change to the
+/// engine or the simulator may change what a seed does, so another one to store is then named.
+pub(crate) fn run_stored() -> Result<bool> {
+    let mut are_found = true;
+    for line in include_str!("../../seeds/planted.txt").lines().filter(|it| !it.starts_with('#')) {
+        let malformed = || format!("{line:?} is not `bug profile seconds seed`");
+        let (bug, run) = line.split_once(' ').with_context(malformed)?;
+        let (bug, job) = (named(bug)?, &parse_line(run).with_context(malformed)?[0]);
+        let found = first_finding(bug, [job.seed].into_iter().chain(0..OTHER_SEEDS), &job.options);
+        let is_stored = found.is_some_and(|(seed, _)| seed == job.seed);
+        let advice = if is_stored || found.is_none() { "" } else { "; STORE this seed" };
+        println!("{}{advice}", Hunt { bug, found, took: Duration::ZERO }.line());
+        are_found &= is_stored;
+    }
+    Ok(are_found)
+}
+
 fn hunt(bug: Bug, seeds: u64, options: &Options) -> Hunt {
     let started = Instant::now();
     let found = first_finding(bug, 0..seeds, options);
@@ -138,24 +160,6 @@ fn table(hunts: &[Hunt]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::sweep::parse_line;
-
-    /// A change to the engine or the simulator may change what a seed does. Other seeds are then
-    /// tried, and a soak run fails with the one to store.
-    #[test]
-    fn stored_seeds_find_planted_bugs() {
-        let (is_soak, mut stale) = (std::env::var_os("SOAK_SEED").is_some(), Vec::new());
-        for line in
-            include_str!("../../seeds/planted.txt").lines().filter(|it| !it.starts_with('#'))
-        {
-            let (bug, run) = line.split_once(' ').expect(line);
-            let (bug, job) = (named(bug).expect(line), &parse_line(run).expect(line)[0]);
-            let found = first_finding(bug, [job.seed].into_iter().chain(0..400), &job.options);
-            let (seed, _) = found.unwrap_or_else(|| panic!("{bug} is not found"));
-            stale.extend((seed != job.seed).then(|| format!("store the seed {seed} for {bug}")));
-        }
-        assert!(stale.is_empty() || !is_soak, "{stale:#?}");
-    }
 
     /// Two bugs with one name would be planted together, and one could hide that the other is
     /// never found.
