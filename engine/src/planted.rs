@@ -690,6 +690,9 @@ coracle_raft::planted_bugs! {
     FetchWaitsForLockedSweep "fetch-waits-for-locked-sweep"
         "A fetch that holds locks waits for the due fields of a hash whose lock waits for those \
          (docs/internals/waits.md).";
+    OldQueueKeepsLargeTurn "old-queue-keeps-large-turn"
+        "A large command waits for ever behind those that keep coming to an older queue \
+         (docs/internals/waits.md).";
     SizeUnguarded "size-unguarded"
         "DBSIZE adds the counts that shards had at different moments (docs/internals/guards.md).";
     RandomKeyUnguarded "random-key-unguarded"
@@ -705,7 +708,8 @@ coracle_raft::planted_bugs! {
         "A write on a coordinator's copy finds a field that is hidden \
          (docs/internals/field-expiry.md).";
     EntrySeesHiddenField "entry-sees-hidden-field"
-        "A write is appended behind a sweep that only hides fields (docs/internals/field-expiry.md).";
+        "A write is appended behind a sweep that only hides fields \
+         (docs/internals/field-expiry.md).";
     HidingOutlivesRestart "hiding-outlives-restart"
         "A leader that has loaded a locked hash trusts that its due fields are still hidden \
          (docs/internals/field-expiry.md).";

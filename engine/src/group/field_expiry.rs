@@ -246,8 +246,8 @@ impl Group {
         hashes
     }
 
-    /// Appends a sweep of one key if it needs one. Returns whether all its due fields are removed or
-    /// hidden at the end of the log.
+    /// Appends a sweep of one key if it needs one. Returns whether all its due fields are removed
+    /// or hidden at the end of the log.
     fn sweep_key(&mut self, key: &[u8], now_ms: u64, cause: Cause) -> bool {
         let time_ms = self.due_time(key, now_ms);
         let due = self.count_due(key, time_ms);

@@ -150,6 +150,7 @@ fn guards_find_planted_bugs() {
 fn circles_of_waits_are_found() {
     use crate::wait_order::*;
     check(&[
+        (Bug::OldQueueKeepsLargeTurn, queues_take_turns_at_large_commands, "hangs"),
         (Bug::HoldStopsSweep, a_hold_lets_the_sweeps_pass_that_its_command_waits_for, "hangs"),
         (
             Bug::FetchWaitsForLockedSweep,

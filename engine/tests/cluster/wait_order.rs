@@ -3,8 +3,8 @@
 use coracle_driver::testing::Cluster;
 use coracle_engine::testing::{StepLimits, set_step_limits, show};
 
-use crate::cross_shard::{A, B, C, cluster_of, multi, submit, total};
-use crate::guards::{Writer, run_beside};
+use crate::cross_shard::{A, B, C, call, cluster_of, multi, submit, total};
+use crate::guards::{Writer, run_beside, send};
 use crate::passes::begin;
 
 /// Steps of a second.
@@ -65,4 +65,24 @@ pub(super) fn scripts_that_lock_expiring_hashes_crosswise_do_not_wait_for_each_o
     }
     set_step_limits(None);
     assert!(total(&cluster, |it| it.transaction_conflicts) > 0);
+}
+
+/// Clients keep two queues busy with commands that turn out to be large.
+#[test]
+pub(super) fn queues_take_turns_at_large_commands() {
+    let mut cluster = cluster_of(3, 1);
+    for key in [A, B, C] {
+        call(&mut cluster, 1, &format!("SADD {key} a b c d e f g h i"));
+    }
+    let (changed, searched, keys) = (2, 4, 1000);
+    let limits = StepLimits { changed, searched, keys, piece_items: 64, piece_bytes: 999 };
+    set_step_limits(Some(limits));
+    let lines: [fn(usize) -> String; 2] =
+        [|_| format!("SUNIONSTORE x {A}"), |_| format!("SUNIONSTORE y {C}")];
+    let mut writers = [0, 0, 1, 1].map(|at| Writer::new(1, lines[at]));
+    run_beside(&mut cluster, &mut writers, 100);
+    let token = send(&mut cluster, 1, &format!("SUNIONSTORE z {B}"));
+    run_beside(&mut cluster, &mut writers, SECOND);
+    set_step_limits(None);
+    assert_eq!(cluster.answer(token).map(show).as_deref(), Some(":9"), "it hangs");
 }

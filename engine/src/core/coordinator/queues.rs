@@ -124,6 +124,8 @@ pub(super) struct Queues {
     /// The arguments for [`Core::fall_back`](crate::Core::fall_back), in the order of its calls.
     pub(super) evicted: Vec<(Task, usize)>,
     pub(super) turn: LargeTurn,
+    /// The queues that wait for that, the longest first.
+    turn_line: Vec<QueueId>,
     /// What large commands have left, for jobs to free.
     #[expect(clippy::vec_box, reason = "they come and go in their boxes")]
     pub(super) leftovers: Vec<Box<Planner>>,
@@ -235,10 +237,15 @@ impl Queues {
         !self.due.is_empty()
     }
 
-    /// The oldest first.
+    /// The oldest first, but behind those that wait for the large turn: an old queue that always has
+    /// a large command would keep it.
     pub(super) fn take_due(&mut self) -> Vec<QueueId> {
         self.due.sort_unstable();
         self.due.dedup();
+        if !self.turn_line.is_empty() && !planted(Bug::OldQueueKeepsLargeTurn) {
+            let place = |id: &QueueId| self.turn_line.iter().position(|it| it == id);
+            self.due.sort_by_cached_key(|id| place(id).unwrap_or(usize::MAX));
+        }
         mem::take(&mut self.due)
     }
 
@@ -282,6 +289,7 @@ impl Queues {
         }
         if is_over {
             self.queues.remove(&id);
+            self.turn_line.retain(|it| *it != id);
         }
         batch
     }
@@ -374,8 +382,14 @@ impl Queues {
 
     fn take_large_turn(&mut self, command: &Queued, ctx: &Context) -> bool {
         let room_bytes = self.turn.room_bytes(ctx).0;
-        command.large.as_ref().is_some_and(|it| it.may_begin(room_bytes, ctx.ticks))
-            && self.turn.take(ctx.ticks)
+        let has_turn = command.large.as_ref().is_some_and(|it| it.may_begin(room_bytes, ctx.ticks))
+            && self.turn.take(ctx.ticks);
+        if has_turn {
+            self.turn_line.retain(|it| *it != command.queue);
+        } else if !self.turn_line.contains(&command.queue) {
+            self.turn_line.push(command.queue);
+        }
+        has_turn
     }
 
     /// Returns commands to the front of their queue, or to their pipelines if they are dismissed.
