@@ -129,7 +129,7 @@ fn scripts_that_a_core_declines_take_effect_once() {
         for work in [
             "pcall(function() for i = 1, 3e6 do end end)",
             "pcall(string.rep, 'x', 4e6)",
-            "local t = {} for i = 1, 200 do t[i] = -i end table.sort(t)",
+            "local t = {} for i = 1, 5e4 do t[i] = -i end table.sort(t)",
             "redis.call('LCS', 'a', 'b')",
             "redis.log(redis.LOG_WARNING, 'from the script')",
         ] {

@@ -1,12 +1,14 @@
 //! Large transactions whose coordinators, leaders and replicas fail between their pieces.
 
 use coracle_driver::testing::Cluster;
-use coracle_engine::Token;
 use coracle_engine::testing::{addr, show};
+use coracle_engine::{ReadMode, Token, Via};
 
 use crate::all_or_nothing::SPARE;
 use crate::backups::{cut_around, read};
-use crate::cross_shard::{A, B, assert_nothing_is_left, call, command, run, submit, total};
+use crate::cross_shard::{
+    A, B, assert_nothing_is_left, call, command, run, shard_of, submit, total,
+};
 use crate::large_commands::{cluster, list_of, push, words};
 use crate::moves::{checkpoint, move_to, restart};
 
@@ -130,12 +132,14 @@ pub(super) fn an_old_read_passes_no_half_applied_transaction() {
     assert!(cluster.run_until(100, |it| total(it, |it| it.transactions_prepared) > 0));
     cluster.pause(SPARE, true);
     cluster.run(8);
-    let count = command(&cluster, "DBSIZE");
-    let token = submit(&mut cluster, 1, count);
+    // On a core's port it has no guard, and so is one read of each shard that the core leads.
+    let [of_a, at] = [A, B].map(|key| cluster.leader(shard_of(&cluster, key)).expect("a leader"));
+    let count = vec![command(&cluster, "DBSIZE")];
+    let token = cluster.submit_all(at, Via::Core, ReadMode::Leader, None, count)[0];
     cluster.run(8);
     let all = format!("MSET {}", words(150, |it| format!("{{{B}}}{it} 1")));
     assert_eq!(call(&mut cluster, 2, &all), "+OK");
     assert!(cluster.answer(token).is_none(), "it has not waited");
     cluster.pause(SPARE, false);
-    assert_eq!(show(&cluster.wait(token)), ":152", "half of it");
+    assert_eq!(show(&cluster.wait(token)), if of_a == at { ":152" } else { ":151" }, "half of it");
 }

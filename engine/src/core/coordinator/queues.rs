@@ -237,8 +237,8 @@ impl Queues {
         !self.due.is_empty()
     }
 
-    /// The oldest first, but behind those that wait for the large turn: an old queue that always has
-    /// a large command would keep it.
+    /// The oldest first, but behind those that wait for the large turn: old queues that always
+    /// have large commands would keep it.
     pub(super) fn take_due(&mut self) -> Vec<QueueId> {
         self.due.sort_unstable();
         self.due.dedup();
