@@ -721,6 +721,9 @@ coracle_raft::planted_bugs! {
         "A write begins before it is known whether a session refuses the one before it \
          (docs/internals/pipelines.md).";
     // Full nodes.
+    FullDisksBecomeMajority "full-disks-become-majority"
+        "Groups that each have one full disk fill both, which are the majority of a third \
+         (docs/internals/full-disks.md).";
     ReserveNeverRegained "reserve-never-regained"
         "Garbage behind live values is not freed, so small writes use up the reserve of a full \
          disk for good (docs/internals/full-disks.md).";

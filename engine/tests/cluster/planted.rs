@@ -121,6 +121,11 @@ fn safety_finds_planted_bugs() {
             "untrue",
         ),
         (Bug::DownNodeHasSpace, full, "not refused"),
+        (
+            Bug::FullDisksBecomeMajority,
+            crate::space::a_second_full_node_of_five_is_not_filled_further,
+            "it is filled",
+        ),
         (Bug::StepIgnoresZones, every_step_of_a_move_survives_any_zone, "a zone is fatal"),
         (
             Bug::RepairFillsSurvivors,

@@ -2,7 +2,7 @@
 
 use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::testing::{addr, show};
-use coracle_engine::{DiskSpace, Reply};
+use coracle_engine::{DiskSpace, Reply, SlotId};
 use coracle_raft::GroupId;
 
 use crate::checkpoint::{base, full_checkpoint};
@@ -206,5 +206,29 @@ fn an_idle_leader_appends_nothing_while_space_is_scarce() {
         let before = last(&cluster);
         cluster.run(1000);
         assert_eq!(last(&cluster) > before, appends, "{space:?}");
+    }
+}
+
+/// Each of the two is the minority of some groups, whose writes would leave it no room for the
+/// deletes of the groups that have both.
+#[test]
+pub(super) fn a_second_full_node_of_five_is_not_filled_further() {
+    let mut cluster = Cluster::new(ClusterOptions { nodes: 5, groups: 8, ..Default::default() });
+    cluster.wait_for_leaders();
+    let keys = Vec::from_iter((0..60).map(|number| format!("key{number}")));
+    let has = |cluster: &Cluster, key: &str, node| {
+        let group = cluster.map().group_of_slot(SlotId::of_key(key.as_bytes()));
+        cluster.map().replicas(group).any(|it| it.get() == node)
+    };
+    set(&mut cluster, 1, DiskSpace::Low);
+    cluster.run(400);
+    assert!(keys.iter().all(|key| !is_refused(&mut cluster, &format!("SET {key} 1"))));
+    set(&mut cluster, 2, DiskSpace::Low);
+    cluster.run(400);
+    assert!(keys.iter().any(|key| has(&cluster, key, 2) && !has(&cluster, key, 1)));
+    for key in &keys {
+        let is_full = has(&cluster, key, 1) || has(&cluster, key, 2);
+        assert_eq!(is_refused(&mut cluster, &format!("SET {key} 2")), is_full, "it is filled");
+        assert!(!is_refused(&mut cluster, &format!("DEL {key}")));
     }
 }

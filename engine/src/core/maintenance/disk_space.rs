@@ -4,6 +4,8 @@
 //! it, and [`crate::Input::Space`] tells the core. Cores that share groups tell each other, so
 //! that a leader refuses what no majority could write down, before it is in anybody's log.
 
+use std::collections::BTreeSet;
+
 use coracle_raft::{Body, EntryKind, GroupId, Message, SendState, TransferError};
 
 use crate::api::peer::PeerMessage;
@@ -137,7 +139,18 @@ pub(in crate::core) fn has_disk_for(ctx: &Context, id: GroupId, adds: Adds) -> b
     // Without a full disk among its voters, a group that lacks a majority has another problem.
     let mut voters = ctx.groups[id].raft.membership().voters.iter();
     let all_have = voters.all(|&node| space_of(ctx, ctx.replica_at(id, node)) <= worst);
-    ctx.space <= worst && (all_have || majority_has(ctx, id, worst))
+    ctx.space <= worst
+        && (all_have || (majority_has(ctx, id, worst) && may_leave_behind(ctx, id, adds, worst)))
+}
+
+/// Whether a write may go on to fill the disks of a group's minority. Once they store nothing, not
+/// even deletes, they must not be the majority of another group.
+fn may_leave_behind(ctx: &Context, id: GroupId, adds: Adds, worst: DiskSpace) -> bool {
+    let full = ctx.peers.links().map(|(&at, _)| at).filter(|&at| space_of(ctx, at) > worst);
+    let minority = (ctx.groups[id].raft.membership().voters.len() - 1) / 2;
+    adds == Adds::Nothing
+        || BTreeSet::from_iter(full.map(|at| at.node)).len() <= minority
+        || planted(Bug::FullDisksBecomeMajority)
 }
 
 /// Whether a message of a leader may go to the log: on a disk with space for elections only,
