@@ -215,7 +215,10 @@ impl Attempt {
 
     pub(super) fn tick_large(&mut self, work: &mut Work<'_>) {
         if self.large_command().until.is_some_and(|until| until <= work.ctx.ticks) {
-            if self.batch[0].conflicts > 0 || self.window().is_resting {
+            // Its time has gone into attempts that failed, not into work.
+            if let Some(refusal) = self.batch[0].refusal.take() {
+                return self.give_up(refusal, work);
+            } else if self.batch[0].conflicts > 0 || self.window().is_resting {
                 return self.give_up(contended(), work);
             }
             let text = "ERR not executed: the command has not finished within 60 s, which is the \
