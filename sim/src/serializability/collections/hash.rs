@@ -73,6 +73,12 @@ pub(super) fn execute(state: &mut State, words: &[&str]) -> Reply {
         }
         ["HLEN", _] => one(hash.len()),
         ["HGETALL", _] => Ok(hash.clone().into_iter().flat_map(|it| [it.0, it.1.0]).collect()),
+        // As `HGETALL`, without those of the named fields that may have expired.
+        ["HLIVING", _, ref past @ ..] => {
+            let is_past = |field: &str, time| time == Time::Soon && past.contains(&field);
+            let living = hash.clone().into_iter().filter(|(field, it)| !is_past(field, it.1));
+            Ok(living.flat_map(|it| [it.0, it.1.0]).collect())
+        }
         [name, _, ref rest @ ..] if rest.contains(&"FIELDS") => {
             let mut parts = rest.split(|&word| word == "FIELDS");
             let (options, fields) = parts.next().zip(parts.next()).expect("it has the word");

@@ -29,7 +29,7 @@ const READS: &[&str] = &[
     "SMEMBERS", "SRANDMEMBER", "SINTER", "SUNION", "SDIFF", "ZSCORE", "ZRANK", "ZCARD", "ZCOUNT",
     "ZRANGE", "XLEN", "XRANGE", "XREVRANGE", "XPENDING", "XREAD", "HPTTL",
     // No client sends these. They stand for what a backup shows.
-    "GONE", "XSTATE",
+    "GONE", "HLIVING", "XSTATE",
 ];
 
 const PUSHES: &[&str] =

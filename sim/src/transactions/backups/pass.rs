@@ -25,6 +25,8 @@ pub(super) struct Copied {
     pub(super) name: Vec<u8>,
     pub(super) expiry: u64,
     pub(super) pieces: Vec<Value>,
+    /// For a hash, the time of each field; 0 for none.
+    pub(super) field_times: Vec<u64>,
 }
 
 /// Why a pass has ended early.
@@ -87,7 +89,12 @@ impl Pass {
         let slot = self.views[view].buckets[bucket].slot.get();
         let page = pages.take(reply).map_err(Stop::Lost)?;
         for entry in page.entries {
-            let whole = |pieces| Copied { name: entry.key.to_vec(), expiry: entry.expiry, pieces };
+            let whole = |piece, field_times| Copied {
+                name: entry.key.to_vec(),
+                expiry: entry.expiry,
+                pieces: vec![piece],
+                field_times,
+            };
             let (copied, is_first, is_last) = match entry.content {
                 Content::Unchanged => {
                     let Some(old) = parts[&slot].keys.get(&entry.id) else {
@@ -96,11 +103,17 @@ impl Pass {
                     };
                     (old.clone(), true, true)
                 }
-                Content::String(bytes) => (whole(vec![Value::String(bytes.to_vec())]), true, true),
+                Content::String(bytes) => {
+                    (whole(Value::String(bytes.to_vec()), Vec::new()), true, true)
+                }
                 Content::Piece { body, is_first, is_last } => {
                     let piece = decode_timed_body(body, usize::MAX)
                         .map_err(|error| Stop::Wrong(format!("{entry:?}: {error}")))?;
-                    (whole(vec![piece.inner]), is_first, is_last)
+                    let mut times = piece.field_times;
+                    if let Value::Hash(fields) = &piece.inner {
+                        times.resize(fields.len(), 0);
+                    }
+                    (whole(piece.inner, times), is_first, is_last)
                 }
             };
             let before = std::mem::replace(&mut self.unfinished, (!is_last).then_some(entry.id));
@@ -108,6 +121,7 @@ impl Pass {
                 None if is_first && before.is_none() => drop(new.keys.insert(entry.id, copied)),
                 Some(key) if !is_first && before == Some(entry.id) => {
                     key.pieces.extend(copied.pieces);
+                    key.field_times.extend(copied.field_times);
                 }
                 _ => return Err(Stop::Wrong(format!("{entry:?} is out of order"))),
             }

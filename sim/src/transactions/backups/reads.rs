@@ -68,6 +68,23 @@ impl World {
     }
 }
 
+/// The read of a hash with fields that are past the clock of its seal. As with such keys, a restore
+/// leaves them out, and reads may have missed them before any entry has removed them.
+fn living_fields(key: Key, copied: &Copied, clock: ShardClock) -> Read {
+    let pieces = copied
+        .pieces
+        .iter()
+        .filter_map(|it| if let Value::Hash(it) = it { Some(it) } else { None });
+    let (mut line, mut living) = (format!("HLIVING @{key}"), BTreeMap::new());
+    for ((field, value), &at_ms) in pieces.flatten().zip(&copied.field_times) {
+        match clock.is_past(at_ms) {
+            true => line.extend([" ", &text(field)]),
+            false => _ = living.insert(text(field), text(value)),
+        }
+    }
+    (call(&line), Answer::Words(living.into_iter().flat_map(<[_; 2]>::from).collect()))
+}
+
 /// A split string comes in several pieces.
 fn whole_string(pieces: &[Value]) -> Option<Vec<u8>> {
     let parts = pieces.iter().map(|piece| match piece {
@@ -100,8 +117,14 @@ impl KeySet {
             };
             let is_long = |at_ms| at_ms > clock.unix_ms() + LONG_MS.cast_unsigned() / 2;
             let time = clock.expires_at_ms(copied.expiry).map_or(-1, |it| is_long(it).into());
-            times.push((Command::Ttl(key), Answer::Integer(time)));
-            values.extend(self.value_reads(key, &copied.pieces)?);
+            let is_past = |&at_ms: &u64| clock.is_past(at_ms);
+            if copied.field_times.is_empty() || !copied.field_times.iter().all(is_past) {
+                times.push((Command::Ttl(key), Answer::Integer(time)));
+            }
+            match copied.field_times.iter().any(is_past) {
+                true => values.push(living_fields(key, copied, *clock)),
+                false => values.extend(self.value_reads(key, &copied.pieces)?),
+            }
         }
         // An audit takes the balances from the end.
         Some([times, values].concat())
