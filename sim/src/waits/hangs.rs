@@ -22,7 +22,9 @@ impl World {
     pub(crate) fn check_waits(&self, host: usize) -> Step {
         let state = &self.hosts[host];
         let stuck = state.core.as_ref().and_then(|core| core.stuck_shards().next());
-        if let Some((group, stall)) = stuck.filter(|_| self.plan.faults.is_empty()) {
+        // Filling the disks brings faults of its own: replicas out of space, and power losses.
+        let is_calm = self.plan.faults.is_empty() && !self.plan.has_full_disks;
+        if let Some((group, stall)) = stuck.filter(|_| is_calm) {
             let text = format!("{} finds {group} stuck by {stall:?}, without a fault", state.addr);
             return Err(self.failure("no shard is stuck", text));
         }
