@@ -15,7 +15,7 @@ use crate::loads::Loaded;
 use crate::log_driver::LogDriver;
 use crate::plan::Levels;
 use crate::reads::BlockRead;
-use crate::reclaim::Reclaim;
+use crate::reclaim::{self, Reclaim};
 use crate::segments::SegmentJob;
 use crate::sharing::Sharing;
 use crate::space::{FreeSpace, Sizes};
@@ -72,14 +72,17 @@ impl<D: Disk> Driver<D> {
     /// Any fatal error of the log. A full disk is not one: the core then serves reads, and resumes
     /// writing when there is space.
     pub fn open(
-        wal: Wal<D>,
+        mut wal: Wal<D>,
         newest: Option<Newest>,
         config: Config,
         now: Duration,
     ) -> Result<Self, WalError> {
-        let mut log = LogDriver::open(wal, &config, now)?;
+        let (space, is_pressed) =
+            FreeSpace::open(&mut wal, newest.map_or(0, |it| it.bytes), &config);
+        let log_bytes_min = if is_pressed { 0 } else { config.log_bytes_min };
+        let mut log = LogDriver::open(wal, &Config { log_bytes_min, ..config }, now)?;
         let wal = &mut log.wal;
-        let space = FreeSpace::open(wal, newest.map_or(0, |newest| newest.bytes), &config);
+        wal.allow_growth(if is_pressed { 0 } else { u64::MAX });
         let recovered_bytes = Some(wal.bytes_from(wal.log_start().number()));
         Ok(Self {
             log,
@@ -190,6 +193,7 @@ impl<D: Disk> Driver<D> {
         effects.released.clear();
         if let Some(segment) = effects.values_from.take() {
             self.log.wal.release_values_before(segment);
+            self.reclaim.values_from = segment;
         }
         if !effects.checkpoint.is_empty() {
             self.checkpoints.push(effects.checkpoint.drain(..));
@@ -241,6 +245,9 @@ impl<D: Disk> Driver<D> {
     /// Advances the core's checkpoint and garbage collection by the amount that is due. Returns
     /// whether more is due already.
     pub fn upkeep(&mut self, core: &mut Core) -> bool {
+        if self.space.is_look_due(self.log.wal.position()) && !self.log.wal.is_latched() {
+            self.look_at_space(core);
+        }
         let mut made = 0;
         // A step that comes after the end of a checkpoint would begin the next one.
         if core.is_checkpointing() && self.checkpoints.has_room() {
@@ -251,7 +258,7 @@ impl<D: Disk> Driver<D> {
             }
         }
         if let Some(bytes) = self.upkeep.scan_bytes()
-            && self.gc_step(core, self.scaled(bytes))
+            && self.gc_step(core, bytes)
         {
             self.upkeep.scanned(bytes);
         }
@@ -262,11 +269,14 @@ impl<D: Disk> Driver<D> {
     /// moved. So it is emptied only with room that deletes do not need.
     fn gc_step(&self, core: &mut Core, bytes: usize) -> bool {
         let before = self.log.wal.log_start().number();
-        match self.reclaim.target() {
-            Some(segment) => {
-                self.space.has_room_to_move(0, true) && core.gc_step_in(segment, bytes)
-            }
-            None => self.space.has_room_to_move(0, false) && core.gc_step(before, bytes),
+        let target = self.reclaim.target();
+        // Each step ends in padding, and with tiny ones that would be as much as was freed.
+        let bytes = if target.is_some() { bytes } else { self.scaled(bytes) };
+        let bytes = self.space.room_to_move(target.is_some()).min(bytes as u64) as usize;
+        match target {
+            _ if bytes == 0 => false,
+            Some(segment) => core.gc_step_in(segment, bytes),
+            None => core.gc_step(before, bytes),
         }
     }
 
@@ -361,9 +371,9 @@ impl<D: Disk> Driver<D> {
     /// [`Self::segment_done`].
     pub fn next_segment_job(&mut self) -> Option<SegmentJob<D>> {
         let job = self.log.next_segment_job()?;
-        // Whether there is space for one more is known at the next tick.
+        // Whether there is space for one more is known at the next look.
         if self.log.wal.is_taking_space() && self.space.is_pressed() {
-            self.log.wal.allow_growth(false);
+            self.log.wal.allow_growth(0);
         }
         Some(job)
     }
@@ -421,11 +431,19 @@ impl<D: Disk> Driver<D> {
             self.checkpoints.measure();
         }
         self.reclaim.tick(&mut self.log.wal, core, &self.space);
-        // Deletes must not wait for a checkpoint that fits only after them.
+        // Without a checkpoint no space comes back, so it is worth more than a second spare.
+        if self.checkpoints.is_failing() && self.space.lacks_one_segment() {
+            self.log.wal.remove_spare();
+        }
         self.space.set_regaining(self.reclaim.is_regaining && !self.checkpoints.is_failing());
         self.look_at_space(core);
         let data_bytes = core.live_bytes() + 2 * self.checkpoints.newest_bytes();
         core.set_disk_nearly_full(self.space.is_nearly_full(data_bytes));
+        let log_bytes = reclaim::with_garbage(core.live_bytes());
+        core.set_disk_capacity(self.space.capacity(log_bytes, self.checkpoints.is_failing()));
+        if let replicas @ 1.. = core.take_rebuilt() {
+            self.log.events.push(Event::Rebuilding { replicas });
+        }
         let levels = self.levels(core);
         if let Some(bytes) = self.recovered_bytes.take() {
             self.upkeep.started(self.config.full(bytes), &levels);
@@ -437,8 +455,6 @@ impl<D: Disk> Driver<D> {
         let is_saving = self.space.is_saving_space();
         let files = if is_saving { 0 } else { self.config.scaled(self.upkeep.files_bytes()) };
         let files = files / self.log.wal.options().segment_bytes;
-        self.log.wal.save_space(is_saving);
-        self.log.wal.allow_growth(self.space.may_grow() || self.reclaim.needs_segment);
         self.log.wal.keep_files(usize::try_from(files).unwrap_or(usize::MAX));
         // An idle log persists its watermark, so that later damage to its last records is not
         // mistaken for a torn write. After that it records where the next recovery may start.
@@ -455,7 +471,7 @@ impl<D: Disk> Driver<D> {
         !self.space.is_pressed() && self.log.wal.restate_log_start()
     }
 
-    /// Tells the core how full the disk is, when that changes.
+    /// Tells the core how much room it has, and its level if that has changed.
     fn look_at_space(&mut self, core: &mut Core) {
         let newest = self.checkpoints.newest_bytes();
         let index = newest.saturating_sub(core.checkpointed_collection_bytes());
@@ -466,10 +482,11 @@ impl<D: Disk> Driver<D> {
         let sizes = Sizes {
             log_bytes: self.log.wal.disk_bytes(),
             reserved_bytes: self.log.wal.reserved_bytes(),
+            owed_bytes: self.log.wal.owed_bytes(),
             kept_bytes: self.checkpoints.kept_bytes(),
             next_checkpoint_bytes,
             written_bytes: self.checkpoints.written_bytes(),
-            is_taking_space: self.log.wal.is_taking_space(),
+            coming_bytes: self.log.wal.taking_bytes(),
         };
         if let Some(available) = self.checkpoints.take_available() {
             self.space.measured(available, &sizes);
@@ -480,7 +497,11 @@ impl<D: Disk> Driver<D> {
             None => {}
         }
         let before = self.space.level();
-        let Some(level) = self.space.look(&sizes) else { return };
+        let level = self.space.look(&sizes);
+        core.set_disk_room(self.space.room());
+        self.log.wal.save_space(self.space.is_saving_space());
+        self.log.wal.allow_growth(self.space.growth_bytes(self.reclaim.needs_segment));
+        let Some(level) = level else { return };
         let (free_bytes, reserved_bytes) = (self.space.free_bytes(), sizes.reserved_bytes);
         self.log.events.push(Event::SpaceChanged { level, before, free_bytes, reserved_bytes });
         core.handle(Input::Space(level));

@@ -37,6 +37,11 @@ pub enum Event {
         /// Bytes that can be appended without allocating disk space.
         reserved_bytes: u64,
     },
+    /// The core has deleted replicas that its full disk had left behind, and gets them again.
+    Rebuilding {
+        /// How many.
+        replicas: usize,
+    },
     /// Measuring the free disk space failed.
     SpaceUnknown(io::Error),
     /// A checkpoint is complete.

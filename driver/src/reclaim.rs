@@ -17,6 +17,11 @@ const GARBAGE_PARTS: u64 = 8;
 /// The start of the log proper is recorded early if that gains one of so many parts of a segment.
 const RECORDING_PARTS: u64 = 2;
 
+/// The most that values of so many bytes take in the log, with garbage that is not regained.
+pub(crate) const fn with_garbage(live_bytes: u64) -> u64 {
+    live_bytes + live_bytes / (GARBAGE_PARTS - 1)
+}
+
 /// The state of that work for one log.
 #[derive(Debug, Default)]
 pub(crate) struct Reclaim {
@@ -24,11 +29,13 @@ pub(crate) struct Reclaim {
     found: Findings,
     /// The segment that is being emptied.
     target: Option<u64>,
+    /// No value is needed before this segment.
+    pub(crate) values_from: u64,
     /// Space will come back without any delete, if checkpoints succeed.
     pub(crate) is_regaining: bool,
     /// The next step towards that is a checkpoint, even if nothing is appended.
     pub(crate) awaits_checkpoint: bool,
-    /// The log has no segment to record its start in, and would gain more than one by that.
+    /// The log has no segment to record its start in, and would gain more than the shortest by that.
     pub(crate) needs_segment: bool,
 }
 
@@ -49,7 +56,7 @@ impl Reclaim {
     /// Frees what can be freed, and chooses the segment to empty; called once per tick.
     pub(crate) fn tick<D: Disk>(&mut self, wal: &mut Wal<D>, core: &mut Core, space: &FreeSpace) {
         if !space.is_pressed() {
-            *self = Self::default();
+            *self = Self { values_from: self.values_from, ..Self::default() };
             return;
         }
         let is_emptied = self.target.take_if(|it| !core.has_values_in(*it)).is_some();
@@ -64,9 +71,8 @@ impl Reclaim {
         if is_full && passed_bytes >= least && wal.record_log_start() {
             self.found.passed_bytes = 0;
         }
-        let pays = |bytes| bytes >= wal.options().segment_bytes + least;
-        self.needs_segment = is_full && !wal.has_spare() && pays(passed_bytes);
-        let has_recent = if wal.has_spare() { recent_bytes >= least } else { pays(recent_bytes) };
+        self.needs_segment = is_full && !wal.has_spare() && passed_bytes >= least;
+        let has_recent = recent_bytes >= least;
         self.is_regaining = has_empty || has_recent || self.target.is_some() || wal.is_cutting();
         self.awaits_checkpoint =
             is_full && (has_empty || (has_recent && passed_bytes < recent_bytes));
@@ -79,6 +85,11 @@ impl Reclaim {
         for segment in core.unneeded_segments() {
             wal.release_segment(segment);
         }
+        // These go by themselves only after the next write, which may need their space.
+        if !wal.has_spare() {
+            let front = wal.complete_segments().take_while(|&(id, _)| id < self.values_from);
+            front.collect::<Vec<_>>().into_iter().for_each(|(id, _)| wal.release_segment(id));
+        }
         wal.cut_unused_ends();
         let segments: Vec<_> = wal.complete_segments().filter(|&(_, bytes)| bytes > 0).collect();
         let live = core.live_bytes_by_segment(segments.iter().map(|&(id, _)| id));
@@ -87,10 +98,12 @@ impl Reclaim {
             Findings::of(segments, wal.recorded_log_start().number(), wal.log_start().number());
         // While space is about to come back anyway, moves do not take the room of clients.
         let Findings { has_empty, emptiest, .. } = self.found;
-        let fits = |&(live, _): &(u64, u64)| space.has_room_to_move(live, !has_empty);
+        let fits = |&(live, _): &(u64, u64)| live <= space.room_to_move(!has_empty);
         let emptiest = emptiest.filter(fits).map(|(_, segment)| segment);
-        // One that has begun is finished, also if the room has shrunk meanwhile.
-        self.target = emptiest.or(self.target);
+        // One that has begun is finished if it can be, also if the room has shrunk meanwhile.
+        let left = |&id: &u64| core.live_bytes_by_segment([id].into_iter())[0];
+        self.target =
+            emptiest.or_else(|| self.target.filter(|id| left(id) <= space.room_to_move(true)));
     }
 
     /// The segment that garbage collection should empty before all others.

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use coracle_engine::{DiskSpace, SpaceGauge};
-use coracle_wal::{Disk, Wal};
+use coracle_engine::{DiskCapacity, DiskRoom, DiskSpace, SpaceGauge};
+use coracle_wal::{Disk, Lsn, Wal};
 
 use crate::config::Config;
 
@@ -13,6 +13,8 @@ const MEASURE_TICKS: u32 = 10;
 /// Measurements for each segment that the log fills. By ticks alone, fast writers would use up the
 /// spare segments before it is known that somebody else has filled the disk.
 const MEASUREMENTS_PER_SEGMENT: u64 = 8;
+/// Looks at the room for each segment that the log fills.
+const LOOKS_PER_SEGMENT: u64 = 16;
 /// The next checkpoint is expected to grow by its estimated length divided by this.
 const CHECKPOINT_GROWTH: u64 = 4;
 /// Further bytes by which the next checkpoint is expected to grow.
@@ -21,13 +23,13 @@ const CHECKPOINT_MORE_BYTES: u64 = 1 << 20;
 /// large.
 const PRESSED_SEGMENTS: u64 = 8;
 
+/// A rebuild must leave room for so many segments: those at which new data is taken again, and the
+/// one that it has begun.
+const REBUILT_SEGMENTS: u64 = 7;
 /// With room for fewer segments than this, new data is refused.
 const REFUSING_SEGMENTS: u64 = 5;
 /// With room for fewer segments than this, only writes that add nothing are taken.
 const SCARCE_SEGMENTS: u64 = 3;
-/// While space is being regained, writes leave room for so many halves of a segment: the log needs
-/// an unused one to record that it has passed its garbage, also after a restart.
-const REGAINING_HALVES: u64 = 5;
 /// While space is scarce and being regained, a batch waits this long after the one before. Small
 /// writes then share their blocks, and seldom have to be refused.
 const REGAINING_PAUSE: Duration = Duration::from_millis(10);
@@ -48,8 +50,11 @@ pub(crate) struct Sizes {
     pub(crate) log_bytes: u64,
     /// Bytes that can be appended without a new file.
     pub(crate) reserved_bytes: u64,
-    /// A segment is being created. Neither size includes it, and how much is allocated is unknown.
-    pub(crate) is_taking_space: bool,
+    /// Bytes of the files that records are waiting for.
+    pub(crate) owed_bytes: u64,
+    /// A segment that is being created. Neither size includes it, and how much of it is allocated
+    /// is unknown.
+    pub(crate) coming_bytes: u64,
     /// Length of the two checkpoints that are kept.
     pub(crate) kept_bytes: u64,
     /// An estimate of the next one, which can be much longer than those.
@@ -63,6 +68,8 @@ pub(crate) struct Sizes {
 pub(crate) struct FreeSpace {
     gauge: SpaceGauge,
     segment_bytes: u64,
+    /// The shortest segment, whose space is set aside.
+    least_segment_bytes: u64,
     /// Cores of the node, which share its disk.
     cores: u64,
     /// This core's disk quota in bytes; `None` for the whole disk.
@@ -77,23 +84,37 @@ pub(crate) struct FreeSpace {
     /// Ticks until measurements are trusted again, and the length of the last such pause.
     ignore_free_space_ticks: u32,
     ignored_ticks_last: u32,
+    /// The log's position at the last look.
+    looked_at: Lsn,
     free_bytes: u64,
+    /// The space that the three checkpoint files will take.
+    checkpoints_bytes: u64,
+    /// All space that the core has, used or free.
+    total_bytes: u64,
     room_bytes: u64,
-    is_saving_space: bool,
+    /// The free space that the log may take.
+    for_log_bytes: u64,
     is_at_quota: bool,
     /// The log has garbage that is about to be freed.
     is_regaining: bool,
 }
 
 impl FreeSpace {
-    /// Measures the disk of a recovered log. If space is low, the log makes no file before the
-    /// first tick, because that could take the space of the next checkpoint.
-    pub(crate) fn open<D: Disk>(wal: &mut Wal<D>, checkpoint_bytes: u64, config: &Config) -> Self {
+    /// Measures the disk of a recovered log. Also returns whether space is low: the log must then
+    /// make one file at most before the first tick, or it could take that of the next checkpoint.
+    pub(crate) fn open<D: Disk>(
+        wal: &mut Wal<D>,
+        checkpoint_bytes: u64,
+        config: &Config,
+    ) -> (Self, bool) {
         let mut space = Self::new(wal.options().segment_bytes, config);
+        space.least_segment_bytes = wal.options().least_segment_bytes();
+        let mut is_pressed = false;
         // A failure is reported when it happens again.
         if let Ok(Some(available)) = wal.disk().available_bytes() {
             let sizes = Sizes {
                 log_bytes: wal.disk_bytes(),
+                reserved_bytes: wal.reserved_bytes(),
                 kept_bytes: 2 * checkpoint_bytes,
                 next_checkpoint_bytes: checkpoint_bytes,
                 ..Sizes::default()
@@ -102,9 +123,11 @@ impl FreeSpace {
             // The level must still be news at that tick.
             let mut trial = space.clone();
             trial.look(&sizes);
-            wal.allow_growth(!trial.is_pressed());
+            wal.save_space(trial.is_saving_space());
+            wal.allow_growth(trial.growth_bytes(false));
+            is_pressed = trial.is_pressed();
         }
-        space
+        (space, is_pressed)
     }
 
     fn new(segment_bytes: u64, config: &Config) -> Self {
@@ -112,6 +135,7 @@ impl FreeSpace {
         Self {
             gauge: SpaceGauge::new(segment_bytes),
             segment_bytes,
+            least_segment_bytes: 0,
             cores,
             bytes_max: config.disk_bytes_max.map(|bytes| bytes / cores),
             checkpoint_more_bytes: config.scaled(CHECKPOINT_MORE_BYTES),
@@ -120,9 +144,12 @@ impl FreeSpace {
             unmeasured_bytes: 0,
             ignore_free_space_ticks: 0,
             ignored_ticks_last: 0,
+            looked_at: Lsn::default(),
             free_bytes: 0,
+            checkpoints_bytes: 0,
+            total_bytes: 0,
             room_bytes: u64::MAX,
-            is_saving_space: false,
+            for_log_bytes: u64::MAX,
             is_at_quota: false,
             is_regaining: false,
         }
@@ -154,22 +181,31 @@ impl FreeSpace {
         is_due
     }
 
+    /// Whether the log has grown so much since the last look that another one is due.
+    pub(crate) fn is_look_due(&mut self, position: Lsn) -> bool {
+        let is_due = position >= self.looked_at.plus(self.segment_bytes / LOOKS_PER_SEGMENT);
+        if is_due {
+            self.looked_at = position;
+        }
+        is_due
+    }
+
     /// Records a measurement of the file system's free space.
     pub(crate) fn measured(&mut self, available_bytes: u64, sizes: &Sizes) {
         if self.ignore_free_space_ticks > 0 {
             return;
         }
         let mut available = available_bytes;
-        if sizes.is_taking_space
+        if sizes.coming_bytes > 0
             && let Some(before) = self.estimate(sizes)
         {
             // An unknown part of the new segment is already allocated: accept only a change that
             // this cannot explain.
-            let least = before.saturating_sub(self.segment_bytes);
+            let least = before.saturating_sub(sizes.coming_bytes);
             if (least..=before).contains(&available) {
                 return;
             }
-            available += if available < least { self.segment_bytes } else { 0 };
+            available += if available < least { sizes.coming_bytes } else { 0 };
         }
         self.measured = Some((available, sizes.log_bytes));
     }
@@ -204,8 +240,7 @@ impl FreeSpace {
 
     /// Recomputes the space level. Returns it if it has changed.
     pub(crate) fn look(&mut self, sizes: &Sizes) -> Option<DiskSpace> {
-        let &Sizes { log_bytes, reserved_bytes, is_taking_space, kept_bytes, .. } = sizes;
-        let coming = if is_taking_space { self.segment_bytes } else { 0 };
+        let &Sizes { log_bytes, reserved_bytes, coming_bytes: coming, kept_bytes, .. } = sizes;
         let shared = self.estimate(sizes).map(|free| free.saturating_sub(coming) / self.cores);
         let used = log_bytes + coming + kept_bytes + sizes.written_bytes;
         let own = self.bytes_max.map(|bytes_max| bytes_max.saturating_sub(used));
@@ -216,19 +251,39 @@ impl FreeSpace {
         let growth = next / CHECKPOINT_GROWTH + (2 * next).saturating_sub(kept_bytes);
         let next = next + growth + self.checkpoint_more_bytes;
         let for_checkpoint = next.saturating_sub(sizes.written_bytes);
-        let for_log = free.saturating_sub(for_checkpoint);
-        self.is_at_quota = own.is_some_and(|own| own < for_checkpoint + self.segment_bytes);
-        self.is_saving_space = for_log < self.segment_bytes;
-        // Only whole segments can be used.
-        self.room_bytes =
-            reserved_bytes + coming + for_log / self.segment_bytes * self.segment_bytes;
-        let waits =
-            self.is_regaining && self.room_bytes < REGAINING_HALVES * self.segment_bytes / 2;
-        self.gauge.update(if waits { 0 } else { self.room_bytes })
+        (self.checkpoints_bytes, self.total_bytes) = (kept_bytes + next, used + free);
+        let set_aside = for_checkpoint + self.least_segment_bytes;
+        let for_log = free.saturating_sub(set_aside);
+        self.is_at_quota = own.is_some_and(|own| own < set_aside);
+        self.for_log_bytes = for_log;
+        // A long record needs a whole segment.
+        let room = reserved_bytes + coming + for_log / self.segment_bytes * self.segment_bytes;
+        self.room_bytes = room.saturating_sub(sizes.owed_bytes);
+        self.gauge.update(self.room_bytes)
     }
 
-    /// Says whether the log has garbage that is about to be freed. Without any, deletes may go on
-    /// until the last segment, because nothing else would help.
+    /// What the core may take until the next look.
+    pub(crate) const fn room(&self) -> DiskRoom {
+        DiskRoom {
+            for_data: self.room_bytes.saturating_sub(REFUSING_SEGMENTS * self.segment_bytes),
+            for_writes: self.room_bytes.saturating_sub(self.segment_bytes),
+        }
+    }
+
+    /// What the disk could hold, if it is full. `log_bytes` is what the live values need in the
+    /// log. `None` also if not even the checkpoint of an empty core would succeed.
+    pub(crate) fn capacity(&self, log_bytes: u64, checkpoints_fail: bool) -> Option<DiskCapacity> {
+        let is_hopeless = checkpoints_fail && self.free_bytes < self.checkpoint_more_bytes;
+        (self.level() > DiskSpace::Ample && !is_hopeless).then_some(DiskCapacity {
+            needed_bytes: log_bytes + self.checkpoints_bytes,
+            needed_bytes_max: self
+                .total_bytes
+                .checked_sub(REBUILT_SEGMENTS * self.segment_bytes)?,
+            is_regaining: self.is_regaining,
+        })
+    }
+
+    /// Says whether the log has garbage that is about to be freed.
     pub(crate) const fn set_regaining(&mut self, is_regaining: bool) {
         self.is_regaining = is_regaining;
     }
@@ -257,14 +312,20 @@ impl FreeSpace {
     /// Whether the remaining space is reserved for the next checkpoint, without which none is
     /// freed.
     pub(crate) const fn is_saving_space(&self) -> bool {
-        self.is_saving_space
+        self.for_log_bytes < self.segment_bytes
     }
 
-    /// Whether the log may create a file. Without a checkpoint nothing is freed, so only elections
-    /// may take its space, and not even they may exceed the quota.
-    pub(crate) const fn may_grow(&self) -> bool {
-        let is_for_elections = self.room_bytes < self.segment_bytes / UNMOVED_PARTS;
-        !self.is_saving_space || (is_for_elections && !self.is_at_quota)
+    /// The most that a new file of the log may take. The space that is set aside is only for a
+    /// segment that `frees` more than itself, or for elections, which may not exceed the quota.
+    pub(crate) fn growth_bytes(&self, frees: bool) -> u64 {
+        let is_for_elections = self.room_bytes < self.segment_bytes / UNMOVED_PARTS / 2;
+        let is_needed = frees || (is_for_elections && !self.is_at_quota);
+        self.for_log_bytes.max(if is_needed { self.least_segment_bytes } else { 0 })
+    }
+
+    /// Whether the next checkpoint would fit in the space of one more segment.
+    pub(crate) const fn lacks_one_segment(&self) -> bool {
+        self.is_saving_space() && self.checkpoints_bytes / 3 <= self.free_bytes + self.segment_bytes
     }
 
     /// Whether new data will soon be refused, or is already. `data_bytes` is what the core needs on
@@ -274,11 +335,10 @@ impl FreeSpace {
         self.is_pressed() || for_data < data_bytes / NEARLY_FULL_PARTS
     }
 
-    /// Whether there is room to relocate so many bytes of values. Only `as_last_resort` may that
-    /// make space scarce.
-    pub(crate) const fn has_room_to_move(&self, bytes: u64, as_last_resort: bool) -> bool {
+    /// The bytes of values that may be relocated. Only `as_last_resort` may that make space scarce.
+    pub(crate) const fn room_to_move(&self, as_last_resort: bool) -> u64 {
         let kept = if as_last_resort { 0 } else { SCARCE_SEGMENTS * self.segment_bytes };
-        bytes + kept + self.segment_bytes / UNMOVED_PARTS <= self.room_bytes
+        self.room_bytes.saturating_sub(kept + self.segment_bytes / UNMOVED_PARTS)
     }
 }
 
@@ -294,8 +354,7 @@ mod tests {
             reserved_bytes: reserved * MIB,
             kept_bytes: 2 * checkpoint * MIB,
             next_checkpoint_bytes: checkpoint * MIB,
-            written_bytes: 0,
-            is_taking_space: false,
+            ..Sizes::default()
         }
     }
 
@@ -324,7 +383,6 @@ mod tests {
             let case = format!("{free} free, {reserved} reserved, {checkpoint}");
             assert_eq!(room.level(), level, "{case}");
             assert_eq!((room.is_saving_space(), room.is_pressed()), (thrifty, pressed), "{case}");
-            assert_eq!(room.may_grow(), !thrifty || reserved < 2, "{case}");
         }
     }
 
@@ -346,21 +404,47 @@ mod tests {
         }
     }
 
-    /// Deletes stop early enough for garbage to be freed, but only if there is some.
+    /// Records that wait for their file have taken their room already.
     #[test]
-    fn writes_leave_room_while_space_is_regained() {
-        use DiskSpace::{Low, Out, Scarce};
-        // Room in MiB with segments of 10; the level with garbage, and without.
-        for (reserved, want) in [(30, [Low; 2]), (25, [Scarce; 2]), (24, [Out, Scarce])] {
-            let levels = [true, false].map(|is_regaining| {
-                let mut room = FreeSpace::new(10 * MIB, &Config::default());
-                room.set_regaining(is_regaining);
-                room.measured(0, &sizes(100, 0, 0));
-                room.look(&sizes(100, reserved, 0));
-                assert_eq!(room.pause() > Duration::ZERO, is_regaining && reserved < 30);
-                room.level()
-            });
-            assert_eq!(levels, want, "{reserved}");
+    fn a_segment_with_records_and_no_file_is_no_room() {
+        let mut room = FreeSpace::new(10 * MIB, &Config::default());
+        room.measured(61 * MIB, &sizes(100, 0, 0));
+        room.look(&Sizes { owed_bytes: 30 * MIB, ..sizes(100, 4, 0) });
+        assert_eq!((room.room_bytes, room.level()), (34 * MIB, DiskSpace::Low));
+        assert_eq!(room.room(), DiskRoom { for_data: 0, for_writes: 24 * MIB });
+    }
+
+    /// No replica is deleted for space that another program has taken, or that would be too little.
+    #[test]
+    fn a_rebuild_needs_a_checkpoint_and_seven_segments() {
+        // Log and free MiB, and whether checkpoints fail; the MiB that data may need.
+        let cases = [
+            (100, 5, true, Some(35)),
+            (100, 0, false, Some(30)),
+            (100, 0, true, None),
+            (60, 5, false, None),
+            (100, 99, false, None),
+        ];
+        for (log, free, checkpoints_fail, want) in cases {
+            let mut room = FreeSpace::new(10 * MIB, &Config::default());
+            room.measured(free * MIB, &sizes(log, 0, 0));
+            room.look(&sizes(log, 5, 0));
+            let found = room.capacity(0, checkpoints_fail).map(|it| it.needed_bytes_max / MIB);
+            assert_eq!(found, want, "{log} {free} {checkpoints_fail}");
+        }
+    }
+
+    /// The last segments are as long as the free space allows, and leave that of the checkpoint.
+    #[test]
+    fn the_shortest_segment_is_set_aside() {
+        // Free and reserved MiB, and whether a segment frees space; the MiB that it may take.
+        let cases = [(9, 5, false, 6), (3, 5, false, 0), (3, 5, true, 2), (3, 0, false, 2)];
+        for (free, reserved, frees, want) in cases {
+            let new = FreeSpace::new(10 * MIB, &Config::default());
+            let mut room = FreeSpace { least_segment_bytes: 2 * MIB, ..new };
+            room.measured(free * MIB, &sizes(100, 0, 0));
+            room.look(&sizes(100, reserved, 0));
+            assert_eq!(room.growth_bytes(frees), want * MIB, "{free} {reserved} {frees}");
         }
     }
 
@@ -390,7 +474,7 @@ mod tests {
     fn a_segment_on_its_way_changes_nothing() {
         let mut room = FreeSpace::new(10 * MIB, &Config::default());
         let (before, after) = (sizes(100, 15, 0), sizes(110, 25, 0));
-        let during = Sizes { is_taking_space: true, ..before };
+        let during = Sizes { coming_bytes: 10 * MIB, ..before };
         room.measured(41 * MIB, &before);
         room.look(&before);
         assert_eq!(room.room_bytes, 55 * MIB);

@@ -93,7 +93,7 @@ pub use coracle_control::FeatureLevel;
 pub use coracle_raft::Drain;
 pub use core::maintenance::defragmentation::Defragmentation;
 pub use core::maintenance::memory::MemoryBudget;
-pub use core::{Barrier, Core, EventBatch, ReplySize, SpaceGauge, Stall};
+pub use core::{Barrier, Core, DiskCapacity, DiskRoom, EventBatch, ReplySize, SpaceGauge, Stall};
 #[expect(deprecated, reason = "exported for old programs")]
 pub use deprecated::{ShardId, offline};
 pub use events::{EventClasses, EventFilter, EventName, EventReader, KeyEvent};

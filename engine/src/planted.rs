@@ -730,4 +730,13 @@ coracle_raft::planted_bugs! {
     BookkeepingUnbounded "bookkeeping-unbounded"
         "A full node takes any number of times to live, and of other writes that add no new data \
          (docs/operations/memory.md).";
+    BurstTakesReserve "burst-takes-reserve"
+        "A follower stores all that arrives until its driver looks at the disk again \
+         (docs/internals/full-disks.md).";
+    RebuildIgnoresVotes "rebuild-ignores-votes"
+        "A full follower deletes its replica while another one cannot vote, so that no leader can \
+         be elected (docs/internals/full-disks.md).";
+    FullFollowerStays "full-follower-stays"
+        "A follower that a full disk has left behind keeps its data after that was deleted \
+         (docs/internals/full-disks.md).";
 }

@@ -212,7 +212,9 @@ impl Raft {
         self.heard_at = self.now;
         (self.suspicion, self.is_electing) = (None, false);
         self.heard_round = self.heard_round.max(round);
-        self.queries.asked = None;
+        if !self.queries.is_giving_up {
+            self.queries.asked = None;
+        }
         true
     }
 

@@ -9,6 +9,10 @@
 //!
 //! From then on the asker must ignore lower terms, whose leaders may count it under an older
 //! membership. A removed replica therefore keeps the term of the answer when it deletes its data.
+//!
+//! A follower that wants to delete its data, and be filled again, asks as if it had lost them
+//! already, and acknowledges nothing meanwhile. The answer then proves that a quorum without it has
+//! every entry that was committed with its help, and that the leader counts on none of its log.
 
 use crate::planted::{Bug, planted};
 use crate::raft::Raft;
@@ -27,10 +31,28 @@ impl Raft {
         }
         let mut half = || u64::from(self.rng.below(u32::MAX));
         let context = *self.queries.asked.get_or_insert_with(|| half() << 32 | half());
-        self.send(leader, Body::MembershipQuery { context, is_lost: self.durable_state.is_lost() });
+        let is_lost = self.durable_state.is_lost() || self.queries.is_giving_up;
+        self.send(leader, Body::MembershipQuery { context, is_lost });
     }
 
-    /// `Some` once the replica is known to be removed: the term to keep, see [`Raft::joining`].
+    /// Asks the leader whether this follower may delete its data, although it stays a member; false
+    /// withdraws that. Repeat it until [`Raft::removed_in`] has the answer. Meanwhile the replica
+    /// takes neither entries nor snapshots.
+    pub fn give_up_replica(&mut self, gives_up: bool) {
+        let gives_up = gives_up && self.role == Role::Follower && !self.durable_state.is_lost();
+        if std::mem::replace(&mut self.queries.is_giving_up, gives_up) != gives_up {
+            // An answer to an earlier query would prove nothing.
+            self.queries.asked = None;
+        }
+        if let Some(leader) = self.leader.filter(|_| gives_up) {
+            self.ask_membership(leader);
+            if planted(Bug::GivenUpUnasked) {
+                self.queries.removed_in = Some(self.term);
+            }
+        }
+    }
+
+    /// `Some` once the replica is removed or given up: the term to keep, see [`Raft::joining`].
     /// Everything else may be deleted, and this instance ignores further messages.
     pub const fn removed_in(&self) -> Option<Term> {
         self.queries.removed_in
@@ -73,7 +95,8 @@ impl Raft {
         if self.queries.asked.take_if(|asked| *asked == context).is_none() {
             return;
         }
-        if !is_member {
+        // The leader of another term has not forgotten what this replica acknowledged.
+        if !is_member || (self.queries.is_giving_up && message.term == self.term) {
             self.queries.removed_in = Some(message.term.max(self.term));
         } else if self.durable_state.is_lost() && !planted(Bug::LostWaitsForAll) {
             self.recover_in(message.term);

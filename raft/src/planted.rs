@@ -82,4 +82,9 @@ crate::planted_bugs! {
     LearnerGetsUnsynced "learner-gets-unsynced"
         "A sole replica adds a learner while a crash would undo its commits \
          (docs/internals/eager-commits.md).";
+
+    // Full disks.
+    GivenUpUnasked "given-up-unasked"
+        "A follower deletes its data before a quorum without it has all of that \
+         (docs/internals/full-disks.md).";
 }

@@ -44,9 +44,11 @@ enum Held {
 #[derive(Debug, Default)]
 pub(crate) struct MembershipQueries {
     /// Id of this replica's pending query. Any message from a leader cancels it: the replica may be
-    /// a member again.
+    /// a member again. That does not matter to one that is giving up.
     pub(crate) asked: Option<u64>,
-    /// The term in which a leader confirmed that this replica is not a member.
+    /// This replica stores no entries, and its query asks whether it may be deleted.
+    pub(crate) is_giving_up: bool,
+    /// The term in which a leader confirmed that the group does not need this replica.
     pub(crate) removed_in: Option<Term>,
     /// Leader only: each sender's query id, and the entry that must commit before the answer.
     pub(crate) open: BTreeMap<NodeId, (u64, LogIndex)>,
@@ -289,7 +291,7 @@ impl Raft {
             Body::Vote { last, transfer } => self.handle_vote(from, last, transfer),
             Body::VoteResponse { granted } => self.handle_vote_response(from, granted),
             Body::Append { prev, entries, commit, round } => {
-                if self.follow(from, round) {
+                if self.follow(from, round) && !self.queries.is_giving_up {
                     self.handle_append(from, prev, entries, commit, round);
                 }
             }
@@ -308,7 +310,7 @@ impl Raft {
             }
             Body::TimeoutNow => self.handle_timeout_now(from),
             Body::Snapshot { base, membership, piece, done, payload, round } => {
-                if self.follow(from, round) {
+                if self.follow(from, round) && !self.queries.is_giving_up {
                     self.handle_snapshot(from, base, &membership, piece, done, payload, round);
                 }
             }

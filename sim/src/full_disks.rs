@@ -1,5 +1,6 @@
 //! A phase in which clients fill small disks, go on with writes that add no data, and then delete.
-//! Deleting must work, and must make the cluster take new data again.
+//! Deleting must work, and must make the cluster take new data again, also on a node with a smaller
+//! disk that the others have left behind.
 //!
 //! The clients read no replies: the checks look at the replicas. The keys of the earlier phases are
 //! read afterwards, so a value that is freed too early shows in their history.
@@ -11,7 +12,7 @@ use coracle_wal::Disk;
 use crate::event::Step;
 use crate::host::{GROWER, Host};
 use crate::lifecycle::Crash;
-use crate::plan::{MS, SECOND};
+use crate::plan::{Fault, MS, SECOND};
 use crate::queue::Micros;
 use crate::report::Failure;
 use crate::world::World;
@@ -29,6 +30,8 @@ const SMALL_WRITES: &[&str] = &[
 const PAUSE: Micros = 2 * MS;
 /// The disks count as full once they have been so for this long, which is a few checkpoints.
 const FULL_FOR: Micros = 4 * SECOND;
+/// Time in which they must get there.
+const FILLING_MAX: Micros = 300 * SECOND;
 /// Time for deletes, and again for new data after them.
 const RECOVERY: Micros = 60 * SECOND;
 /// Connections, which are used in turn. A command is given up when its own comes again.
@@ -48,22 +51,32 @@ impl World {
         if !self.plan.has_full_disks {
             return Ok(());
         }
+        // The end of such a spell would make its disk endless again.
+        while self.spells.keys().any(|&(fault, _)| fault == Fault::FullDisk) {
+            self.run_until(self.now + SECOND / 10)?;
+        }
         let nodes: Vec<_> = (0..self.nodes.len()).filter(|&it| self.is_whole(it)).collect();
-        let free = self.rng.between(8, 20) * self.plan.disk.segment_bytes;
+        let (usual, are_equal) = (self.rng.between(8, 20), self.rng.chance(0.5));
+        let own = |_| if are_equal { usual } else { *self.rng.pick(&[8, 10, 16, 24, 24, 24]) };
+        let segments: Vec<_> = (0..self.nodes.len()).map(own).collect();
         let in_logs = self.hosts.iter().flat_map(|it| &it.storage).map(|it| it.wal().disk_bytes());
-        let size = free + in_logs.max().unwrap_or(0);
-        for host in &self.hosts {
+        let most = in_logs.max().unwrap_or(0);
+        for (number, host) in self.hosts.iter().enumerate() {
+            let size = most + segments[self.node_of(number)] * self.plan.disk.segment_bytes;
             let used = host.storage.as_ref().map_or(0, |it| it.wal().disk_bytes());
             host.disk.set_free(Some(size - used));
         }
         let mut filler = Filler { world: self, nodes, open: [None; _], sent: 0 };
         let keys = filler.fill()?;
         filler.write_without_data(&keys)?;
-        filler.delete(&keys)?;
+        let kept = filler.delete_most(&keys)?;
         filler.expect_room()?;
+        filler.delete(kept)?;
+        filler.expect_all_in_service()?;
         (0..CONNECTIONS).for_each(|serial| filler.close(serial));
+        self.settle()?;
         self.hosts.iter().for_each(|host| host.disk.set_free(None));
-        self.settle()
+        Ok(())
     }
 }
 
@@ -73,7 +86,11 @@ impl Filler<'_> {
         let segment_bytes = self.world.plan.disk.segment_bytes;
         let longest = if self.world.plan.has_tiny_limits() { 12_000 } else { segment_bytes / 16 };
         let (mut keys, mut grown_at) = (Vec::new(), self.world.now);
+        let end = self.world.now + FILLING_MAX;
         while self.world.now < grown_at + FULL_FOR {
+            if self.world.now > end {
+                self.fail(&format!("the disks are not full after {} writes", keys.len()))?;
+            }
             let value = "v".repeat(self.world.rng.between(longest / 2, longest) as usize);
             // Lists of all keys may show any that begins with `x`.
             let key = format!("xfill{}", keys.len());
@@ -102,30 +119,52 @@ impl Filler<'_> {
         self.restart_sometimes()
     }
 
-    /// Deletes the newest keys, the oldest, or some of all ages. The others must stay readable.
-    fn delete(&mut self, keys: &[String]) -> Step {
+    /// Deletes the newest keys, the oldest, or some of all ages. Returns the others, which
+    /// must stay readable.
+    fn delete_most<'k>(&mut self, keys: &'k [String]) -> Result<Vec<&'k String>, Failure> {
         let way = self.world.rng.below(3);
         let is_kept = |at: usize| match way {
             0 => at < keys.len() / 4,
             1 => at >= keys.len() / 4 * 3,
             _ => at.is_multiple_of(4),
         };
-        let mut left = Vec::from_iter((0..keys.len()).filter(|&at| !is_kept(at)));
+        let those =
+            |kept| (0..keys.len()).filter(move |&at| is_kept(at) == kept).map(|at| &keys[at]);
+        self.delete(those(false).collect())?;
+        self.wait(FULL_FOR)?;
+        self.restart_sometimes()?;
+        those(true).try_for_each(|key| self.send(&format!("GET {key}")))?;
+        Ok(those(true).collect())
+    }
+
+    fn delete(&mut self, mut left: Vec<&String>) -> Step {
         let end = self.world.now + RECOVERY;
         while !left.is_empty() {
             if self.world.now > end {
                 return self.fail(&format!("{} keys cannot be deleted", left.len()));
             }
-            for &at in &left {
-                self.send(&format!("DEL {}", keys[at]))?;
+            for key in &left {
+                self.send(&format!("DEL {key}"))?;
             }
             self.wait(SECOND / 2)?;
-            left.retain(|&at| self.exists(&keys[at]));
+            left.retain(|key| self.exists(key));
         }
-        self.wait(FULL_FOR)?;
-        self.restart_sometimes()?;
-        for key in (0..keys.len()).filter(|&at| is_kept(at)).map(|at| &keys[at]) {
-            self.send(&format!("GET {key}"))?;
+        Ok(())
+    }
+
+    fn expect_all_in_service(&mut self) -> Step {
+        // Replicas may be half rebuilt then.
+        for _ in 0..2 {
+            let time = self.world.rng.below(4 * SECOND);
+            self.wait(time)?;
+            self.restart_sometimes()?;
+        }
+        let end = self.world.now + RECOVERY;
+        while self.is_full() {
+            if self.world.now > end {
+                return self.fail("a disk stays full after all was deleted");
+            }
+            self.wait(SECOND / 10)?;
         }
         Ok(())
     }
@@ -148,6 +187,7 @@ impl Filler<'_> {
         if self.world.rng.chance(0.5) {
             self.world.crash(node, Crash::Power);
             self.world.start_node(node)?;
+            self.world.end_silence(&[node]);
             self.wait(FULL_FOR)?;
         }
         Ok(())

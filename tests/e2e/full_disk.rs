@@ -341,6 +341,32 @@ fn a_follower_keeps_its_limit_until_that_is_raised() {
     assert_eq!(set(&mut client, "after"), Reply::OK);
 }
 
+/// The follower has filled its disk with data that comes before the deletes. Its leader's log still
+/// has all of that.
+#[test]
+fn a_follower_that_was_left_behind_recovers_by_deletes() {
+    let _alone = alone();
+    let mut cluster = Cluster::prepare(&options(3, "--raft-leaders 1"));
+    cluster.nodes[2].set("--wal-segment-size", "10MiB");
+    cluster.nodes[2].set("--maxdisk", "120MiB");
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.wait_until_ready();
+    let (mut client, mut full) = (cluster.nodes[0].client(), cluster.nodes[2].client());
+    (0..600).for_each(|number| assert_eq!(set(&mut client, &format!("k{number}")), Reply::OK));
+    wait_until("it drops entries", || full.info::<u64>("coracle_dropped_disk") > 0);
+    assert!(!cluster.nodes[2].log().contains("deleted and rebuilt"), "the data does not fit");
+    for number in (0..600).filter(|number| number % 10 != 0) {
+        assert_eq!(client.run(&format!("DEL k{number}")), Reply::Integer(1), "k{number}");
+    }
+    let ctl = Ctl(cluster.nodes[0].ports.plain);
+    wait_until("it counts again", || ctl.json("status")["may_fail"] == 1);
+    assert!(cluster.nodes[2].log().contains("deleted and rebuilt"));
+    cluster.nodes[0].kill();
+    wait_until("the other two serve", || set(&mut full, "after") == Reply::OK);
+    check(&mut full, (0..600).step_by(10));
+    assert_eq!(full.run("DBSIZE"), Reply::Integer(61));
+}
+
 /// All three nodes fill up together: refusals everywhere, deletes go on, and then writes.
 #[test]
 fn a_full_cluster_refuses_and_resumes() {

@@ -108,6 +108,13 @@ impl Options {
             .saturating_sub(BATCH_HEADER_BYTES + RECORD_HEADER_BYTES + 8 + copies)
     }
 
+    /// The length of the shortest segment, with which a log on a full disk goes on.
+    pub fn least_segment_bytes(&self) -> u64 {
+        let restated = self.segment_bytes - self.payload_bytes_max() as u64;
+        let bytes = (self.segment_bytes / 8).max(8 * BLOCK_BYTES as u64).max(2 * restated);
+        aligned(bytes).min(self.segment_bytes)
+    }
+
     /// Maximum number of parts in the header copies of a batch, so that they take only a small part
     /// of a segment.
     pub(crate) fn copied_parts_max(&self) -> usize {

@@ -110,6 +110,13 @@ impl Cluster {
         }
     }
 
+    /// Sets whether a node gets no ticks. It still handles messages.
+    pub fn stop_ticks(&mut self, node: u32, stops: bool) {
+        for core in self.cores_of(node) {
+            self.machine(addr(node, core)).gets_no_ticks = stops;
+        }
+    }
+
     /// Stalls the reads of a running core's log, or lets them complete again.
     pub fn delay_reads(&mut self, at: CoreAddr, delays: bool) {
         let delayed = &mut self.machine(at).delayed_reads;

@@ -68,6 +68,7 @@ pub(super) struct Machine {
     pub(super) stalled: VecDeque<u64>,
     /// The process is paused; arrivals wait in `inbox`.
     pub(super) is_paused: bool,
+    pub(super) gets_no_ticks: bool,
     pub(super) inbox: Vec<Arrival>,
 }
 
@@ -145,6 +146,7 @@ impl Machine {
             is_frozen: false,
             stalled: VecDeque::new(),
             is_paused: false,
+            gets_no_ticks: false,
             inbox: Vec::new(),
         }
     }

@@ -301,7 +301,7 @@ impl Cluster {
             for addr in self.machines.keys().copied().collect::<Vec<_>>() {
                 let at = self.wall_of(addr.node.get());
                 // Ticks that were slept through are not made up for.
-                if !self.machines[&addr].is_paused {
+                if !self.machines[&addr].is_paused && !self.machines[&addr].gets_no_ticks {
                     self.arrive(addr, Arrival::Tick(Input::Tick { at }));
                     self.save_users(addr);
                 }

@@ -61,6 +61,7 @@ pub(super) struct Context {
     pub(super) delays: Delays,
     /// The disk space level.
     pub(super) space: DiskSpace,
+    pub(super) room: crate::DiskRoom,
     /// The tick in which another core last said that its disk is filling up.
     pub(super) short_of_space_at: Option<u64>,
     /// See [`crate::Core::set_disk_nearly_full`].

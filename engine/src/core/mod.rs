@@ -33,7 +33,8 @@ mod tick;
 mod values;
 
 pub use self::events::{Barrier, EventBatch};
-pub use self::maintenance::disk_space::SpaceGauge;
+pub use self::maintenance::disk_space::{DiskRoom, SpaceGauge};
+pub use self::maintenance::rebuild::DiskCapacity;
 
 pub use self::requests::reply_size::ReplySize;
 pub use self::stalls::Stall;
@@ -128,6 +129,7 @@ pub struct Core {
     absent: Absent,
     checkpoints: Checkpoints,
     gc: Gc,
+    rebuild: maintenance::rebuild::Rebuild,
     replay: Replay,
     scrub: Scrub,
     value_repairs: ValueRepairs,
@@ -182,6 +184,7 @@ impl Core {
             peers: PeerTable::new(&config, hasher.clone()),
             delays,
             space: DiskSpace::Ample,
+            room: DiskRoom::AMPLE,
             short_of_space_at: None,
             is_disk_nearly_full: false,
             fallen_behind: Default::default(),
@@ -235,6 +238,7 @@ impl Core {
             absent,
             checkpoints: Checkpoints::new(&recovery),
             gc: Gc::default(),
+            rebuild: Default::default(),
             replay,
             scrub: Scrub::new(seed, &ctx.groups),
             value_repairs: ValueRepairs::new(seed.rotate_left(17)),

@@ -92,6 +92,7 @@ impl Core {
         self.tick_coordinator();
         self.tick_controller();
         self.tick_documents();
+        self.tick_rebuild();
         self.tick_failover();
         if self.ctx.ticks.is_multiple_of(QUIESCENT_TICKS) {
             self.stalls.look(&self.ctx, &due, self.coordinator.waiting_holders());
@@ -131,7 +132,7 @@ impl Core {
         }
         self.leaderships.tick(id, ctx);
         disk_space::tick_shedding(ctx, id);
-        bucket_repair::tick_bucket_repair(ctx, id);
+        bucket_repair::tick_bucket_repair(ctx, id, self.rebuild.awaits_snapshot(ctx, id));
         consistency_check::tick_checks(ctx, id);
         self.tick_guards(id);
         self.tick_locks(id);

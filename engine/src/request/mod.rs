@@ -55,6 +55,8 @@ pub(crate) enum Origin {
     Holds(u64),
     /// This core itself, which reads or stores a configuration.
     Controller,
+    /// This core itself, whose disk is full, and which asks for the size of a shard.
+    Rebuild(GroupId),
     /// This core itself, which reads a document.
     Gossip(Document),
     /// An attempt that this core coordinates, of which this is the request of this number.

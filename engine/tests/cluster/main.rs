@@ -46,6 +46,7 @@ mod late_steps;
 mod layout;
 mod leader_execution;
 mod leases;
+mod left_behind;
 mod levels;
 mod limits;
 mod lock_waits;

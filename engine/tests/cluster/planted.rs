@@ -126,6 +126,11 @@ fn safety_finds_planted_bugs() {
             crate::space::a_second_full_node_of_five_is_not_filled_further,
             "it is filled",
         ),
+        (
+            Bug::RebuildIgnoresVotes,
+            crate::left_behind::it_stays_while_another_replica_cannot_vote,
+            "two cannot vote",
+        ),
         (Bug::StepIgnoresZones, every_step_of_a_move_survives_any_zone, "a zone is fatal"),
         (
             Bug::RepairFillsSurvivors,

@@ -152,3 +152,30 @@ fn a_planted_leader_for_ever_is_found() {
     run();
     assert_eq!(failure(Bug::CheckQuorumOff, run).as_deref(), Some("it leads nobody"));
 }
+
+/// The only copy of an entry beside the leader's stays until the third replica has it.
+#[test]
+fn a_replica_is_given_up_only_when_a_quorum_has_its_entries() {
+    let run = || {
+        let mut cluster = Cluster::new(3);
+        cluster.elect(1);
+        cluster.partition(&[1, 2], &[3]);
+        let at = cluster.propose(1, "on two disks");
+        let give_up = |cluster: &mut Cluster, ticks| {
+            for _ in 0..ticks {
+                let asks = cluster.deleted == 0;
+                cluster.with_raft(2, |raft| raft.give_up_replica(asks));
+                cluster.run(1);
+            }
+        };
+        cluster.settle();
+        give_up(&mut cluster, TIMEOUT);
+        assert!(cluster.deleted == 0, "it is deleted too early");
+        cluster.heal();
+        give_up(&mut cluster, 10 * TIMEOUT);
+        assert!(cluster.deleted == 1 && cluster.raft(2).remembers(), "{}", cluster.describe());
+        assert!(cluster.raft(2).applied_index() >= at.index);
+    };
+    run();
+    assert_eq!(failure(Bug::GivenUpUnasked, run).as_deref(), Some("it is deleted too early"));
+}

@@ -96,3 +96,21 @@ fn lost_disks_break_no_promise_while_members_change() {
     }
     assert!(wipes > 0 && deleted > 0, "runs without lost and deleted logs show nothing");
 }
+
+/// A follower that gives up its replica takes nothing with it: every later leader has all that was
+/// committed, and no leader finds that a follower has forgotten what it acknowledged.
+#[test]
+fn replicas_that_are_given_up_break_no_promise() {
+    let mut deleted = 0;
+    for seed in seeds(0..150) {
+        let _blame = Blame(seed);
+        let mut run = Run::with_rebuilds(seed);
+        (0..4000).for_each(|_| run.step());
+        run.recover();
+        for id in run.cluster.ids() {
+            assert_eq!(run.cluster.raft(id).conflicts(), [], "{id}");
+        }
+        deleted += run.cluster.deleted;
+    }
+    assert!(deleted > 0, "runs without deleted logs show nothing");
+}

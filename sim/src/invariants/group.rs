@@ -89,11 +89,15 @@ impl Group {
     }
 
     /// Notes that a running core has no replica, and checks the deletion if it is new.
-    pub(crate) fn absent(&mut self, replica_index: usize) -> Result<(), Violation> {
+    pub(crate) fn absent(
+        &mut self,
+        replica_index: usize,
+        was_full: impl FnOnce() -> bool,
+    ) -> Result<(), Violation> {
         let Replica { seen, disk, tenure, .. } = &mut self.replicas[replica_index];
         let Some(last) = seen.take() else { return Ok(()) };
         disk.deleting();
-        tenure.deleted(&last, &self.members)
+        tenure.deleted(&last, &self.members, was_full())
     }
 
     /// Checks that a core may reset the group's log to this term.

@@ -139,7 +139,7 @@ impl Invariants {
         for id in core.config().map.groups_for(at) {
             let Some((group, replica_index)) = replica(&mut self.groups, id, at) else { continue };
             let Some(raft) = core.raft(id) else {
-                group.absent(replica_index)?;
+                group.absent(replica_index, || core.stats().dropped_disk > 0)?;
                 continue;
             };
             let now = Seen::of(at, id, raft);

@@ -10,7 +10,7 @@ const REVISITED: &str = "Viewstamped Replication Revisited, §4.3 and §7";
 pub(crate) const FILLED: Rule =
     Rule { name: "no vote before the log is filled", source: "Raft paper §5.4.1" };
 pub(crate) const DELETED: Rule =
-    Rule { name: "only non-members delete their data", source: REVISITED };
+    Rule { name: "only replicas that nobody counts on are deleted", source: REVISITED };
 pub(crate) const TERM: Rule =
     Rule { name: "a term outlives its replica", source: "Raft paper fig. 2, persistent state" };
 pub(crate) const INFORMED: Rule =
@@ -77,10 +77,18 @@ impl Tenure {
     }
 
     /// Checks a deletion. The replica may be a learner again by now, without having heard of that.
-    pub(crate) fn deleted(&mut self, last: &Seen, members: &Members) -> Result<(), Violation> {
+    /// One whose disk `was_full` may be rebuilt, once a quorum without it has committed more.
+    pub(crate) fn deleted(
+        &mut self,
+        last: &Seen,
+        members: &Members,
+        was_full: bool,
+    ) -> Result<(), Violation> {
         (self.deleted, self.was_deleted, self.unheard) = (Some(*last), true, None);
         let (node, newest) = (last.at.node, members.newest());
-        if newest.is_voter(node) || members.has_since(node, last.commit) {
+        let is_overtaken = last.last.index < members.commit() || last.last.term < last.term;
+        let is_member = newest.is_voter(node) || members.has_since(node, last.commit);
+        if is_member && !(was_full && is_overtaken) {
             return Err(last.broken(&DELETED, format!("committed is {newest:?}")));
         }
         Ok(())
@@ -124,11 +132,20 @@ mod tests {
     }
 
     #[test]
+    fn a_full_member_goes_only_when_the_others_are_ahead() {
+        let (mut tenure, members) = (Tenure::default(), changed());
+        let with = |index| Seen { last: at(1, index), ..follower(4, 1) };
+        assert_breaks(&DELETED, tenure.deleted(&with(9), &members, true));
+        assert_breaks(&DELETED, tenure.deleted(&with(8), &members, false));
+        assert_eq!(tenure.deleted(&with(8), &members, true), Ok(()));
+    }
+
+    #[test]
     fn only_a_removed_replica_goes_and_its_term_stays() {
         let (mut tenure, members) = (Tenure::default(), changed());
-        assert_breaks(&DELETED, tenure.deleted(&follower(4, 3), &members));
+        assert_breaks(&DELETED, tenure.deleted(&follower(4, 3), &members, false));
         assert_eq!(tenure.reset(Term::new(3)), Ok(()));
-        assert_eq!(tenure.deleted(&follower(3, 3), &members), Ok(()));
+        assert_eq!(tenure.deleted(&follower(3, 3), &members, false), Ok(()));
         assert_breaks(&TERM, tenure.reset(Term::new(2)));
     }
 

@@ -19,9 +19,6 @@ impl Plan {
         if self.has_full_disks {
             // The allowance for the growth of a checkpoint must cover its whole blocks.
             self.disk.scale_down = 32;
-            // With more, full minorities of different shards can be the majority of another.
-            self.nodes = self.nodes.min(3);
-            self.victim = self.victim.min(self.nodes - 1);
         }
         self
     }

@@ -33,7 +33,7 @@ impl<D: Disk> Wal<D> {
     pub fn record_log_start(&mut self) -> bool {
         let rolls = !self.latched && self.is_idle() && self.has_spare();
         if rolls {
-            self.roll();
+            self.roll(0);
         }
         rolls
     }

@@ -108,12 +108,13 @@ pub struct Wal<D: Disk> {
     files_kept: usize,
     /// Whether a new file is created only if no segment is ready.
     is_saving_space: bool,
-    may_grow: bool,
+    /// The most that a new file may take.
+    growth_bytes_max: u64,
     /// No segment task is wanted, and nothing that this depends on has changed since that was
     /// found: the files, the end of the closed batches, and the settings above.
     is_supplied: bool,
     task_running: bool,
-    is_taking_space: bool,
+    taking_bytes: u64,
     latched: bool,
     salts: Salts,
     /// Batch number of the newest records, until a batch promises it: more records may follow.
@@ -200,10 +201,10 @@ impl<D: Disk> Wal<D> {
             short_segment_bytes: 0,
             files_kept: 0,
             is_saving_space: false,
-            may_grow: true,
+            growth_bytes_max: u64::MAX,
             is_supplied: false,
             task_running: false,
-            is_taking_space: false,
+            taking_bytes: 0,
             latched: false,
             salts: Salts::new(options.salt_seed),
             unpromised: None,

@@ -34,7 +34,9 @@ impl<D: Disk> Wal<D> {
         let job = self.wanted_job();
         self.is_supplied = job.is_none();
         self.task_running = job.is_some();
-        self.is_taking_space = matches!(job, Some(Job::Prepare { recycle: None, .. }));
+        if let Some(Job::Prepare { header, recycle: None }) = &job {
+            self.taking_bytes = header.segment_bytes;
+        }
         job.map(|job| SegmentTask { job, is_for_bulk: false }).into_iter().collect()
     }
 
@@ -83,6 +85,13 @@ impl<D: Disk> Wal<D> {
         if is_small { short } else { full }
     }
 
+    /// The length of a segment that is planned because a batch of `needed_bytes` has no other.
+    pub(super) fn unprepared_segment_bytes(&self, needed_bytes: u64) -> u64 {
+        let allowed = self.growth_bytes_max.max(self.options.least_segment_bytes());
+        let is_enough = self.is_saving_space && needed_bytes <= allowed / 2;
+        self.new_segment_bytes().min(if is_enough { allowed } else { u64::MAX })
+    }
+
     fn wanted_job(&mut self) -> Option<Job> {
         // First, because a new file may need the space.
         if let Some(cut) = self.wanted_cut() {
@@ -106,13 +115,15 @@ impl<D: Disk> Wal<D> {
             return Some(Job::Remove { name: old.name.clone() });
         }
         let is_saving = self.is_saving_space && self.spare_count() > 0;
-        // A planned segment may have records already.
-        let is_at_limit = !self.may_grow && planned.is_none();
+        // A planned segment may have records already. Without a spare, a shorter one must do.
+        let least = if self.has_spare() { next_bytes } else { self.options.least_segment_bytes() };
+        let is_at_limit = self.growth_bytes_max < least.min(next_bytes) && planned.is_none();
         if !wanted || (old.is_none() && (is_saving || is_at_limit)) {
             return None;
         }
         let recycle = old.map(|old| old.name.clone());
-        let header = planned.unwrap_or_else(|| self.plan_segment(next_bytes));
+        let bytes = if old.is_some() { next_bytes } else { next_bytes.min(self.growth_bytes_max) };
+        let header = planned.unwrap_or_else(|| self.plan_segment(bytes));
         Some(Job::Prepare { header, recycle })
     }
 
@@ -140,9 +151,45 @@ impl<D: Disk> Wal<D> {
         (self.is_saving_space, self.is_supplied) = (is_saving, false);
     }
 
-    /// Sets whether the log may create files. If not, it fills up as it does on a full disk.
-    pub const fn allow_growth(&mut self, may_grow: bool) {
-        (self.may_grow, self.is_supplied) = (may_grow, false);
+    /// Sets the most that a new file may take. If that is less than a segment, the log fills up as
+    /// it does on a full disk, but its last segments are shorter, down to
+    /// [`Options::least_segment_bytes`].
+    pub const fn allow_growth(&mut self, bytes_max: u64) {
+        self.growth_bytes_max = bytes_max - bytes_max % BLOCK_BYTES as u64;
+        self.is_supplied = false;
+    }
+
+    /// Removes a file that has no records, unless it is the last one. Returns false if there is
+    /// none, or while a task runs.
+    pub fn remove_spare(&mut self) -> bool {
+        let recyclable = self.retired.iter().filter(|old| old.reusable).count();
+        if self.task_running || self.spare_count() + recyclable < 2 {
+            return false;
+        }
+        self.is_supplied = false;
+        if let Some(old) = self.retired.front_mut() {
+            old.reusable = false;
+        } else if let Some(Segment { header, file, file_bytes, .. }) = self.unplan_segment() {
+            let id = SegmentId::new(header.number);
+            let (name, segment) = (id.file_name(), Some(id));
+            self.retired.push_front(Retired {
+                name,
+                segment,
+                _file: file,
+                file_bytes,
+                reusable: false,
+            });
+        }
+        true
+    }
+
+    /// Takes back the newest segment, if it has no records.
+    fn unplan_segment(&mut self) -> Option<Segment<D::File>> {
+        let active = self.active;
+        let last =
+            self.segments.pop_back_if(|it| Some(SegmentId::new(it.header.number)) > active)?;
+        (self.next_number, self.next_first_lsn) = (last.header.number, last.header.first_lsn);
+        Some(last)
     }
 
     /// Bytes that can be written without allocating disk space: into prepared segments, and into
@@ -153,9 +200,21 @@ impl<D: Disk> Wal<D> {
         self.free_bytes() + reusable.count() as u64 * (bytes - BLOCK_BYTES as u64)
     }
 
+    /// Bytes of the segments that have records already, and no file yet.
+    pub fn owed_bytes(&self) -> u64 {
+        let planned = self.segments.iter().rev().take_while(|segment| segment.file.is_none());
+        let begun = planned.filter(|it| Some(SegmentId::new(it.header.number)) <= self.active);
+        begun.map(|segment| segment.header.segment_bytes).sum()
+    }
+
     /// Whether a new file is being created, which gradually consumes disk space.
     pub const fn is_taking_space(&self) -> bool {
-        self.is_taking_space
+        self.taking_bytes > 0
+    }
+
+    /// The length of that file, or 0.
+    pub const fn taking_bytes(&self) -> u64 {
+        self.taking_bytes
     }
 
     /// Completes a [`SegmentTask`] with its result.
@@ -164,7 +223,7 @@ impl<D: Disk> Wal<D> {
     /// After a [transient](WalError::is_passing) error the task is handed out again, and the driver
     /// chooses when to run it. Every other error is fatal.
     pub fn segment_ready(&mut self, done: SegmentDone<D::File>) -> Result<(), WalError> {
-        (self.task_running, self.is_taking_space) = (false, false);
+        (self.task_running, self.taking_bytes) = (false, 0);
         let (file, recycled) = match &done.job {
             Job::Prepare { header, recycle } => {
                 (SegmentId::new(header.number).file_name(), recycle.is_some())
@@ -200,6 +259,10 @@ impl<D: Disk> Wal<D> {
             self.latched = true;
             return WalError::Segment { file, source };
         };
+        // The next attempt may be for a shorter one.
+        if !recycled && self.segments.back().is_some_and(|last| last.file.is_none()) {
+            self.unplan_segment();
+        }
         if recycled {
             // The task may have renamed the old file before it failed. It is removed, not recycled.
             if let Some(old) = self.retired.front_mut() {

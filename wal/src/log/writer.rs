@@ -342,7 +342,7 @@ impl<D: Disk> Wal<D> {
         let log_start = if self.restating { RECORD_HEADER_BYTES } else { 0 };
         let needed = aligned((BATCH_HEADER_BYTES + log_start + size + copies) as u64);
         if self.active.is_none() || self.remaining() < needed {
-            self.roll();
+            self.roll(needed);
             // Restating may have left a batch open, with room or without.
             return self.ensure_room(size);
         }
@@ -379,7 +379,7 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Rolls over to the next segment, and restates every group there.
-    pub(super) fn roll(&mut self) {
+    pub(super) fn roll(&mut self, needed_bytes: u64) {
         assert!(
             !self.restating,
             "segments of {} bytes are too small for {} groups",
@@ -392,7 +392,7 @@ impl<D: Disk> Wal<D> {
             |active| active.number() + 1,
         );
         if next == self.next_number {
-            self.plan_segment(self.new_segment_bytes());
+            self.plan_segment(self.unprepared_segment_bytes(needed_bytes));
         }
         let (id, end) = (SegmentId::new(next), self.next_offset);
         if let Some(left) = self.active.and_then(|active| self.segment_mut(active)) {

@@ -115,6 +115,54 @@ fn a_thrifty_log_takes_no_space_it_can_do_without() {
     assert_eq!(rig.wal.spare_count(), 3);
 }
 
+/// With less space than a segment takes, the log goes on in shorter ones, which a start reads.
+#[test]
+fn the_last_segments_are_as_long_as_the_space_allows() {
+    let mut rig = Rig::open(MemDisk::new(), options()).expect("opens");
+    let least = rig.wal.options().least_segment_bytes();
+    let mut at = 0;
+    let mut use_spares = |rig: &mut Rig| {
+        while rig.wal.has_spare() {
+            at += 1;
+            rig.append(&[entry(1, 1, at, 3000)]);
+            while let Some(op) = rig.wal.next_write() {
+                rig.write(&op);
+                rig.done(op);
+            }
+        }
+        at
+    };
+    for (allowed, want) in [(least + 5000, least + 4096), (least - 1, 0), (least, least)] {
+        use_spares(&mut rig);
+        let before = rig.wal.disk_bytes();
+        rig.wal.allow_growth(allowed);
+        rig.wal.prepare_segments().expect("prepared");
+        assert_eq!(rig.wal.disk_bytes() - before, want, "{allowed}");
+    }
+    let (last, mut found) = (use_spares(&mut rig), 0);
+    recover(rig.wal.disk().clone(), options(), &mut |_, record: Record| {
+        found += u64::from(matches!(record, Record::Entry { .. }));
+    })
+    .expect("it opens");
+    assert_eq!(found, last);
+}
+
+/// A checkpoint may need the space of a spare. The last one stays, and the others come again.
+#[test]
+fn spares_are_given_back_but_for_one() {
+    let mut rig = Rig::open(MemDisk::new(), Options { spare_max: 3, ..options() }).expect("opens");
+    rig.wal.allow_growth(0);
+    while rig.wal.remove_spare() {
+        rig.wal.prepare_segments().expect("removed");
+    }
+    assert_eq!((rig.wal.spare_count(), rig.wal.disk().list().expect("list").len()), (1, 1));
+    rig.wal.allow_growth(u64::MAX);
+    rig.wal.prepare_segments().expect("prepared");
+    let mut names = rig.wal.disk().list().expect("list");
+    names.sort();
+    assert_eq!(names, ["0000000001.seg", "0000000002.seg", "0000000003.seg"]);
+}
+
 /// While there are segments that were made long before their use, no more are made.
 #[test]
 fn segments_can_be_made_before_a_load() {

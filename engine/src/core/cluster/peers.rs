@@ -2,8 +2,6 @@
 
 use std::sync::Arc;
 
-use coracle_raft::Body;
-
 use crate::api::peer::PeerMessage;
 use crate::command::share_request::ShareRequest;
 use crate::core::Core;
@@ -35,13 +33,10 @@ impl Core {
                     && ctx.is_replica(group, from);
                 if !is_meant || !level_gate::may_store(ctx, &message) {
                     ctx.counters.ignored_messages += 1;
-                } else if disk_space::has_space_for(ctx, group, &message)
+                } else if let Some(bytes) = self.rebuild.admit(ctx, group, &message.body)
                     && !self.replay.defers(group, &message)
                 {
-                    if let Body::Append { entries, .. } = &message.body {
-                        let bytes = entries.iter().map(|entry| entry.payload.len());
-                        ctx.tally.unbatched_bytes += bytes.sum::<usize>();
-                    }
+                    ctx.tally.unbatched_bytes += bytes;
                     self.step(group, message);
                 }
             }
@@ -61,7 +56,9 @@ impl Core {
                 self.entry_repairs.entries_wanted(ctx, from, wanted);
             }
             PeerMessage::EntriesAnswer(answer) => {
-                self.entry_repairs.entries_answer(ctx, from, answer);
+                if !self.rebuild.voter_answered(from.node, &answer) {
+                    self.entry_repairs.entries_answer(ctx, from, answer);
+                }
             }
             PeerMessage::Space(space) => disk_space::space_reported(ctx, from, space),
             PeerMessage::Times(times) => time::on_peer_times(ctx, from, times.bytes()),

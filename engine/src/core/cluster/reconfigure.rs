@@ -270,6 +270,7 @@ impl Core {
         let ctx = &mut self.ctx;
         self.checkpoints.forget(ctx, id);
         self.entry_repairs.forget(id);
+        self.rebuild.forget(id);
         let mut waiters = self.value_repairs.forget(id);
         waiters.extend(ctx.reads.forget(id));
         self.value_lending.forget(&waiters);

@@ -87,6 +87,7 @@ impl Core {
             | Origin::Poll(_)
             | Origin::Load { .. }
             | Origin::Delegated(_)
+            | Origin::Rebuild(_)
             | Origin::Piece { .. } => true,
             // The controller commits nothing eagerly.
             Origin::Controller | Origin::Gossip(_) => true,

@@ -6,11 +6,11 @@
 
 use std::collections::BTreeSet;
 
-use coracle_raft::{Body, EntryKind, GroupId, Message, SendState, TransferError};
+use coracle_raft::{GroupId, SendState, TransferError};
 
 use crate::api::peer::PeerMessage;
 use crate::command::additions::Adds;
-use crate::core::cluster::voters;
+use crate::core::Core;
 use crate::core::context::Context;
 use crate::core::maintenance::log_release;
 use crate::planted::{Bug, planted};
@@ -22,6 +22,29 @@ const SHED_TICKS: u64 = 16;
 const BEHIND_ENTRIES_MAX: u64 = 1024;
 /// What another core said about its disk holds for so many of its reports.
 const REPORTS_MISSED_MAX: u64 = 3;
+
+/// The bytes that a core may take until the driver looks at its disk again. The level alone comes
+/// too late for a burst, such as that with which a follower catches up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DiskRoom {
+    /// For writes that add data.
+    pub for_data: u64,
+    /// For all other writes, and for what leaders send.
+    pub for_writes: u64,
+}
+
+impl DiskRoom {
+    /// No limit, as in a new core.
+    pub const AMPLE: Self = Self { for_data: u64::MAX, for_writes: u64::MAX };
+}
+
+impl Core {
+    /// Says what the log has room for, after all that was drained. Call it whenever the log has
+    /// grown by a small part of a segment.
+    pub const fn set_disk_room(&mut self, room: DiskRoom) {
+        self.ctx.room = room;
+    }
+}
 
 /// Turns free disk space into a level, with hysteresis: new data is taken again only at one segment
 /// more than the space at which it was refused, and other writes at half a segment more.
@@ -127,6 +150,10 @@ fn majority_has(ctx: &Context, id: GroupId, worst: DiskSpace) -> bool {
 
 /// Whether the disks have room for a write.
 pub(in crate::core) fn has_disk_for(ctx: &Context, id: GroupId, adds: Adds) -> bool {
+    let room = if adds == Adds::Data { ctx.room.for_data } else { ctx.room.for_writes };
+    if needed_room(ctx, 0) > room {
+        return false;
+    }
     let others_have = ctx.short_of_space_at.is_none_or(|tick| !is_recent(ctx, tick));
     if others_have && ctx.space == DiskSpace::Ample {
         return true;
@@ -153,25 +180,18 @@ fn may_leave_behind(ctx: &Context, id: GroupId, adds: Adds, worst: DiskSpace) ->
         || planted(Bug::FullDisksBecomeMajority)
 }
 
-/// Whether a message of a leader may go to the log: on a disk with space for elections only,
-/// nothing is taken but what needs no space.
-pub(in crate::core) fn has_space_for(ctx: &mut Context, id: GroupId, message: &Message) -> bool {
-    let grows = match &message.body {
-        Body::Append { entries, .. } => {
-            entries.iter().any(|entry| entry.kind == EntryKind::Command)
-        }
-        Body::Snapshot { .. } => {
-            voters::note_fallen_behind(ctx, id);
-            true
-        }
-        _ => false,
-    };
-    let fits = !grows || ctx.space < DiskSpace::Out;
-    if !fits {
-        ctx.counters.dropped_disk += 1;
-        voters::note_fallen_behind(ctx, id);
-    }
-    fits
+/// The room for `more_bytes`, and for what the core has taken since its last drain. Headers,
+/// padding and the unused ends of segments can take as much again.
+const fn needed_room(ctx: &Context, more_bytes: usize) -> u64 {
+    2 * (ctx.tally.unbatched_bytes + ctx.state.bytes() + more_bytes) as u64
+}
+
+/// Whether a follower can store `bytes` of commands or of a snapshot.
+pub(super) fn can_store(ctx: &Context, bytes: usize) -> bool {
+    // A little more, so that small entries are stored until the level tells their leader to stop.
+    let room = ctx.room.for_writes.saturating_add(ctx.config.segment_bytes / 8);
+    let fits = needed_room(ctx, bytes) <= room || planted(Bug::BurstTakesReserve);
+    fits && ctx.space < DiskSpace::Out
 }
 
 /// Periodically retries leadership transfers for lack of space.
@@ -184,10 +204,9 @@ pub(in crate::core) fn tick_shedding(ctx: &mut Context, id: GroupId) {
 /// Hands a leadership that cannot take writes for want of space to a follower that can.
 /// Returns whether one takes over: then writes can wait for it.
 pub(in crate::core) fn shed_for_space(ctx: &mut Context, id: GroupId) -> bool {
-    if ctx.space == DiskSpace::Ample
-        || !ctx.groups[id].leads()
-        || !majority_has(ctx, id, DiskSpace::Ample)
-    {
+    // A leader that takes no deletes also gives way to others that take only those.
+    let worst = if ctx.space == DiskSpace::Out { DiskSpace::Scarce } else { DiskSpace::Ample };
+    if ctx.space == DiskSpace::Ample || !ctx.groups[id].leads() || !majority_has(ctx, id, worst) {
         return false;
     }
     let raft = &ctx.groups[id].raft;
@@ -195,7 +214,7 @@ pub(in crate::core) fn shed_for_space(ctx: &mut Context, id: GroupId) -> bool {
         progress.state == SendState::Replicate
             && raft.commit().since(progress.matched) <= BEHIND_ENTRIES_MAX
             && ctx.peers.is_linked(ctx.replica_at(id, node))
-            && space_of(ctx, ctx.replica_at(id, node)) == DiskSpace::Ample
+            && space_of(ctx, ctx.replica_at(id, node)) <= worst
     });
     let Some((to, _)) = followers.max_by_key(|(_, progress)| progress.matched) else {
         return false;

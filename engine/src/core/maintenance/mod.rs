@@ -11,5 +11,6 @@ pub(super) mod large_turns;
 pub(super) mod log_release;
 pub(crate) mod memory;
 pub(super) mod overdraft;
+pub(super) mod rebuild;
 pub(super) mod replay;
 pub(super) mod reserve;

@@ -23,6 +23,10 @@ pub(super) fn tell(event: Event) {
         Event::SpaceChanged { level, before, free_bytes, reserved_bytes } => {
             tell_space(level, before, free_bytes, reserved_bytes);
         }
+        Event::Rebuilding { replicas } => tracing::warn!(
+            target: "wal", replicas,
+            "the shards fit on this disk again; their outdated replicas are deleted and rebuilt"
+        ),
         Event::SpaceUnknown(error) => {
             tracing::warn!(target: "wal", %error, "cannot ask for free space");
         }

@@ -70,6 +70,8 @@ pub struct Run {
     proposed: u64,
     /// The first voters, and those of each move with its entry.
     memberships: Vec<(LogPosition, Vec<NodeId>)>,
+    /// The replica that may be giving up.
+    giving_up: Option<u32>,
     /// How many disks were lost.
     pub wipes: u32,
 }
@@ -105,7 +107,7 @@ impl Run {
             };
         }
         let memberships = vec![(LogPosition::default(), voters(1..=count).voters)];
-        Self { cluster, dice, memberships, weights, proposed: 0, wipes: 0 }
+        Self { cluster, dice, memberships, weights, proposed: 0, giving_up: None, wipes: 0 }
     }
 
     /// A run in which restarts are frequent, and what they find on disk can mostly not be read.
@@ -150,6 +152,14 @@ impl Run {
                 _ => {}
             }
         }
+        run
+    }
+
+    /// A run in which followers give up their replicas, and are filled again.
+    pub fn with_rebuilds(seed: u64) -> Self {
+        let mut run = Self::with_wipes(seed);
+        run.weights.retain(|(step, _)| *step != "wipe");
+        run.weights.extend([("give up", 30), ("keep", 4), ("rush", 20)]);
         run
     }
 
@@ -234,6 +244,8 @@ impl Run {
     }
 
     fn replica(&mut self, step: &str, id: u32, ids: &[u32]) {
+        let may_give_up =
+            step == "give up" && self.giving_up.is_none_or(|it| it == id) && self.may_wipe(id);
         let cluster = &mut self.cluster;
         match step {
             "tick" => cluster.tick(id, 1),
@@ -258,6 +270,15 @@ impl Run {
             "crash" => cluster.crash(id),
             "compact" => cluster.compact(id),
             "campaign" => cluster.campaign(id),
+            // The engine, too, lets only one replica at a time lose its vote.
+            "give up" if may_give_up => {
+                self.giving_up = Some(id);
+                cluster.with_raft(id, |raft| raft.give_up_replica(true));
+            }
+            "keep" => {
+                cluster.with_raft(id, |raft| raft.give_up_replica(false));
+                self.giving_up.take_if(|it| *it == id);
+            }
             "ask" => cluster.ask_membership(id),
             "move" => self.move_members(id, ids),
             "transfer" => {
@@ -317,6 +338,7 @@ impl Run {
             if !cluster.up(id) {
                 cluster.start(id);
             }
+            cluster.with_raft(id, |raft| raft.give_up_replica(false));
         }
         cluster.settle();
         // Longest: a lost snapshot is sent again after ten election timeouts. Who waits for one
