@@ -26,8 +26,8 @@ pub(crate) fn stable_hash(bytes: &[u8], seed: u64) -> u64 {
 fn word(bytes: &[u8]) -> u64 {
     let len = bytes.len();
     if let Some((low, high)) = bytes.first_chunk().zip(bytes.last_chunk()) {
-        let [low, high] = [low, high].map(|it| u64::from(u32::from_le_bytes(*it)));
-        return low | high << (8 * (len - 4));
+        let (low, high) = (u32::from_le_bytes(*low), u32::from_le_bytes(*high));
+        return u64::from(low) | u64::from(high) << (8 * (len - 4));
     }
     bytes.iter().rev().fold(0, |word, &byte| word << 8 | u64::from(byte))
 }

@@ -5,6 +5,7 @@
 //! names are removed first.
 
 use std::borrow::Cow;
+use std::ops::Range;
 
 use crate::command::encoding::CommandView;
 use crate::command::error::CommandError;
@@ -24,6 +25,8 @@ const ROWS: FieldRows = FieldRows::UNTAGGED;
 const DRAWS_MAX: usize = 8192;
 /// How many times the expected number of draws is made.
 const DRAWS_FACTOR: usize = 8;
+/// A range with more hidden fields than this is halved before its rows are compared.
+const COMPARED_AT_ONCE: usize = 256;
 
 /// A hash as a read sees it.
 #[derive(Clone, Copy)]
@@ -62,7 +65,7 @@ impl<'a> Visible<'a> {
         self.rows.field_count() - hidden.unwrap_or(0)
     }
 
-    /// The hash without hidden fields. If it has any, this goes through all rows.
+    /// The hash without hidden fields. If it has any, this goes through their times.
     #[inline]
     pub(in crate::execute) fn whole(
         self,
@@ -92,25 +95,66 @@ impl<'a> Visible<'a> {
         let (rows, count) = (self.rows, self.rows.field_count());
         budget.search_many(rows.len(), 0)?;
         budget.hold(count * size_of::<u32>() + rows.memory_bytes() / count * self.count())?;
-        let hidden = rows.range(rows.due_fields(self.hidden_until)).filter_map(split_by_time);
-        let mut cursors = Vec::from_iter(hidden.map(|(_, field)| FieldRows::cursor_of(field)));
-        cursors.sort_unstable();
+        let hidden = rows.range(rows.due_fields(self.hidden_until));
+        let mut cursors = Vec::with_capacity(hidden.len());
+        cursors.extend(hidden.filter_map(split_by_time).map(|it| FieldRows::cursor_of(it.1)));
+        let mut visible = Vec::new();
+        match hash_rows::is_sorted(rows) {
+            true => self.find_visible(0..count, &mut cursors, u32::BITS, &mut visible),
+            false => {
+                visible.extend(rows.range(0..count).filter(|it| !self.hides(ROWS.split(it).0)))
+            }
+        }
+        Ok(Collection::from_rows(Kind::Hash, visible.into_iter().chain(rows.visible_time_rows())))
+    }
+
+    /// Collects the visible fields at `ranks`, whose cursors differ only in the lowest `bits`.
+    /// `hidden` has the cursors of the others. Halving passes over ranges that are hidden whole.
+    fn find_visible(
+        self,
+        ranks: Range<usize>,
+        hidden: &mut [u32],
+        bits: u32,
+        visible: &mut Vec<&'a [u8]>,
+    ) {
+        if hidden.len() == ranks.len() {
+            return;
+        }
+        if let Some(bit) = bits.checked_sub(1).filter(|_| hidden.len() > COMPARED_AT_ONCE) {
+            let middle = (hidden[0] >> bit | 1) << bit;
+            let rank = self.rows.rank_of(&middle.to_be_bytes());
+            let (lower, upper) = split_at_cursor(hidden, middle);
+            self.find_visible(ranks.start..rank, lower, bit, visible);
+            return self.find_visible(rank..ranks.end, upper, bit, visible);
+        }
+        hidden.sort_unstable();
         let (mut cursors, mut fields) =
-            (cursors.into_iter().peekable(), rows.range(0..count).peekable());
-        let (is_sorted, mut last, mut visible) = (hash_rows::is_sorted(rows), None, Vec::new());
+            (hidden.iter().copied().peekable(), self.rows.range(ranks).peekable());
+        let mut last = None;
         while let Some(row) = fields.next() {
             let cursor = ROWS.cursor(row);
             let is_unique = last.replace(cursor) != Some(cursor)
                 && fields.peek().is_none_or(|next| ROWS.cursor(next) != cursor);
             while cursors.next_if(|&other| other < cursor).is_some() {}
-            let is_hidden = match is_sorted && is_unique {
+            let is_hidden = match is_unique {
                 true => cursors.peek() == Some(&cursor),
                 false => self.hides(ROWS.split(row).0),
             };
             visible.extend((!is_hidden).then_some(row));
         }
-        Ok(Collection::from_rows(Kind::Hash, visible.into_iter().chain(rows.visible_time_rows())))
     }
+}
+
+/// Reorders cursors into those below `middle` and the others. A branch would be mispredicted for
+/// every second one.
+fn split_at_cursor(cursors: &mut [u32], middle: u32) -> (&mut [u32], &mut [u32]) {
+    let mut below = 0;
+    for at in 0..cursors.len() {
+        let is_below = cursors[at] < middle;
+        cursors.swap(below, at);
+        below += usize::from(is_below);
+    }
+    cursors.split_at_mut(below)
 }
 
 /// Executes a write on copies, of which its key may have hidden fields.
@@ -173,4 +217,41 @@ fn remove_hidden<'a>(
     });
     let made = [(is_changed, EventName::HExpired), (is_emptied, EventName::Del)];
     made.into_iter().filter(|it| it.0).for_each(|(_, name)| events.push(name, key));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::collection::field_times::{by_field, by_time};
+
+    /// Fields that `stays` have no time or a later one, in turn. The others are hidden.
+    fn hash(count: usize, stays: impl Fn(usize) -> bool) -> Collection {
+        let mut rows = Vec::new();
+        for number in 0..count {
+            let field = format!("f{number}").into_bytes();
+            rows.push(ROWS.row(&field, b"v").to_vec());
+            if !stays(number) || number % 2 == 1 {
+                let at_ms: u64 = if stays(number) { 9 } else { 5 };
+                rows.push([&by_field(&field)[..], &at_ms.to_be_bytes()].concat());
+                rows.push(by_time(at_ms, &field).to_vec());
+            }
+        }
+        rows.sort();
+        let mut hash = Collection::from_rows(Kind::Hash, rows.iter().map(Vec::as_slice));
+        hash.hide_until(5);
+        hash
+    }
+
+    #[test]
+    fn a_copy_has_exactly_the_visible_fields() {
+        for (count, every) in [(300, 2), (20_000, 2), (20_000, 7), (20_000, 999), (20_000, 20_000)]
+        {
+            let (rows, budget) = (hash(count, |it| it % every == 0), WorkBudget::new(1));
+            let hash = Visible { rows: &rows, hidden_until: rows.hidden_until() };
+            let want = rows.range(0..count).filter(|row| !hash.hides(ROWS.split(row).0));
+            let copy = hash.copy(&budget).expect("the budget suffices");
+            assert_eq!(copy.field_count(), count.div_ceil(every), "{count} {every}");
+            assert!(copy.range(0..copy.field_count()).eq(want), "{count} {every}");
+        }
+    }
 }
