@@ -35,7 +35,7 @@ pub(crate) struct Reclaim {
     pub(crate) is_regaining: bool,
     /// The next step towards that is a checkpoint, even if nothing is appended.
     pub(crate) awaits_checkpoint: bool,
-    /// The log has no segment to record its start in, and would gain more than the shortest by that.
+    /// The log has no segment to record its start in, which would free more than it takes.
     pub(crate) needs_segment: bool,
 }
 

@@ -124,7 +124,8 @@ impl FreeSpace {
             let mut trial = space.clone();
             trial.look(&sizes);
             wal.save_space(trial.is_saving_space());
-            wal.allow_growth(trial.growth_bytes(false));
+            // Recovery has cut the active segment. Without another, no election could be stored.
+            wal.allow_growth(trial.growth_bytes(true));
             is_pressed = trial.is_pressed();
         }
         (space, is_pressed)

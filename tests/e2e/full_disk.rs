@@ -367,6 +367,22 @@ fn a_follower_that_was_left_behind_recovers_by_deletes() {
     assert_eq!(full.run("DBSIZE"), Reply::Integer(61));
 }
 
+/// Each start gives up the rest of a segment, and needs another for its election.
+#[test]
+fn a_node_above_its_limit_serves_reads_after_any_number_of_starts() {
+    let _alone = alone();
+    let mut cluster = Cluster::start(&options(1, ""));
+    let mut client = cluster.nodes[0].client();
+    (0..900).for_each(|number| assert_eq!(set(&mut client, &format!("k{number}")), Reply::OK));
+    cluster.nodes[0].set("--maxdisk", "192MiB");
+    for _ in 0..5 {
+        cluster.nodes[0].kill();
+        cluster.nodes[0].start();
+        cluster.wait_until_ready();
+        check(&mut cluster.nodes[0].client(), [0, 899].into_iter());
+    }
+}
+
 /// All three nodes fill up together: refusals everywhere, deletes go on, and then writes.
 #[test]
 fn a_full_cluster_refuses_and_resumes() {
