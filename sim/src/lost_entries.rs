@@ -47,6 +47,8 @@ struct Stood {
 struct Parts {
     by_batch: Vec<u64>,
     run: Option<(GroupId, EntryKind, Term)>,
+    /// The next batch starts a segment, whose mark is a part too.
+    has_mark: bool,
 }
 
 impl Parts {
@@ -57,8 +59,10 @@ impl Parts {
             }
             _ => None,
         };
+        let has_mark =
+            std::mem::replace(&mut self.has_mark, matches!(found, Found::Segment { .. }));
         match self.by_batch.last_mut() {
-            _ if matches!(found, Found::Batch) => self.by_batch.push(0),
+            _ if matches!(found, Found::Batch) => self.by_batch.push(u64::from(has_mark)),
             Some(parts) => *parts += u64::from(run.is_none() || run != self.run),
             None => {}
         }
