@@ -102,7 +102,7 @@ impl<'a> Visible<'a> {
         match hash_rows::is_sorted(rows) {
             true => self.find_visible(0..count, &mut cursors, u32::BITS, &mut visible),
             false => {
-                visible.extend(rows.range(0..count).filter(|it| !self.hides(ROWS.split(it).0)))
+                visible.extend(rows.range(0..count).filter(|it| !self.hides(ROWS.split(it).0)));
             }
         }
         Ok(Collection::from_rows(Kind::Hash, visible.into_iter().chain(rows.visible_time_rows())))
