@@ -80,9 +80,9 @@ pub use api::stats::{
     CoreStats, DatabaseStats, ExecutionCounts, GroupDigest, GroupStatus, RedeliveryCounts,
 };
 pub use api::{
-    CheckpointWork, ClientId, DiskSpace, Divergence, Effects, Input, Load, LogWriter, NewLeader,
-    PipelineOrder, ReadMode, ReadValue, RepairNews, Request, ScanSegment, Token, Unblock,
-    UpgradeConsent, Via,
+    CheckpointWork, ClientId, DiskCapacity, DiskRoom, DiskSpace, Divergence, Effects, Input, Load,
+    LogWriter, NewLeader, PipelineOrder, ReadMode, ReadValue, RepairNews, Request, ScanSegment,
+    Token, Unblock, UpgradeConsent, Via,
 };
 pub use command::documents::{Document, StoredDocument, StoredUsers};
 pub use command::glob::matches_name;
@@ -93,7 +93,7 @@ pub use coracle_control::FeatureLevel;
 pub use coracle_raft::Drain;
 pub use core::maintenance::defragmentation::Defragmentation;
 pub use core::maintenance::memory::MemoryBudget;
-pub use core::{Barrier, Core, DiskCapacity, DiskRoom, EventBatch, ReplySize, SpaceGauge, Stall};
+pub use core::{Barrier, Core, EventBatch, ReplySize, SpaceGauge, Stall};
 #[expect(deprecated, reason = "exported for old programs")]
 pub use deprecated::{ShardId, offline};
 pub use events::{EventClasses, EventFilter, EventName, EventReader, KeyEvent};

@@ -435,6 +435,32 @@ pub enum UpgradeConsent {
     Withheld,
 }
 
+/// The bytes that a core may take until the driver looks at its disk again. The level alone comes
+/// too late for a burst, such as that with which a follower catches up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DiskRoom {
+    /// For writes that add data.
+    pub for_data: u64,
+    /// For all other writes, and for what leaders send.
+    pub for_writes: u64,
+}
+
+impl DiskRoom {
+    /// No limit, as in a new core.
+    pub const AMPLE: Self = Self { for_data: u64::MAX, for_writes: u64::MAX };
+}
+
+/// What the full disk of a core could hold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DiskCapacity {
+    /// What the data here needs on the disk, with its checkpoints.
+    pub needed_bytes: u64,
+    /// The most that it may need for the level [`DiskSpace::Ample`].
+    pub needed_bytes_max: u64,
+    /// It has garbage that is about to be freed.
+    pub is_regaining: bool,
+}
+
 /// The level of free space on a core's disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum DiskSpace {

@@ -28,7 +28,9 @@ use crate::snapshot::state_queue::StateQueue;
 use crate::sorted::SortedSet;
 use crate::store::{DropQueue, stable_hash};
 use crate::values::cache::Cache;
-use crate::{CoreAddr, CoreConfig, DiskSpace, Effects, FeatureLevel, SlotId, UpgradeConsent};
+use crate::{
+    CoreAddr, CoreConfig, DiskRoom, DiskSpace, Effects, FeatureLevel, SlotId, UpgradeConsent,
+};
 
 /// Flushed keys dropped by one turn: about a hundred microseconds of it.
 const DROPPED_PER_TURN: usize = 512;
@@ -61,7 +63,7 @@ pub(super) struct Context {
     pub(super) delays: Delays,
     /// The disk space level.
     pub(super) space: DiskSpace,
-    pub(super) room: crate::DiskRoom,
+    pub(super) room: DiskRoom,
     /// The tick in which another core last said that its disk is filling up.
     pub(super) short_of_space_at: Option<u64>,
     /// See [`crate::Core::set_disk_nearly_full`].

@@ -33,8 +33,7 @@ mod tick;
 mod values;
 
 pub use self::events::{Barrier, EventBatch};
-pub use self::maintenance::disk_space::{DiskRoom, SpaceGauge};
-pub use self::maintenance::rebuild::DiskCapacity;
+pub use self::maintenance::disk_space::SpaceGauge;
 
 pub use self::requests::reply_size::ReplySize;
 pub use self::stalls::Stall;
@@ -99,7 +98,7 @@ use crate::snapshot::pace::SnapshotPace;
 use crate::snapshot::state_queue::StateQueue;
 use crate::store::DropQueue;
 use crate::values::cache::Cache;
-use crate::{ClientId, CoreAddr, CoreConfig, DiskSpace, Input};
+use crate::{ClientId, CoreAddr, CoreConfig, DiskRoom, DiskSpace, Input};
 
 /// The state machine of one core. See the crate documentation for the contract.
 pub struct Core {

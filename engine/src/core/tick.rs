@@ -92,7 +92,9 @@ impl Core {
         self.tick_coordinator();
         self.tick_controller();
         self.tick_documents();
-        self.tick_rebuild();
+        for task in self.rebuild.tick(&mut self.ctx) {
+            self.route(task);
+        }
         self.tick_failover();
         if self.ctx.ticks.is_multiple_of(QUIESCENT_TICKS) {
             self.stalls.look(&self.ctx, &due, self.coordinator.waiting_holders());

@@ -9,6 +9,7 @@ use crate::core::Core;
 use crate::core::context::Context;
 use crate::core::maintenance::disk_space;
 use crate::group::Group;
+use crate::{DiskCapacity, DiskRoom};
 
 impl Core {
     /// By group led here, what [`Core::report`] does not tell about its voters, if there is any.
@@ -48,6 +49,22 @@ impl Core {
             is_behind
         });
         !fallen_behind.is_empty()
+    }
+
+    /// Says what the log has room for, after all that was drained. Call it whenever the log has
+    /// grown by a small part of a segment.
+    pub const fn set_disk_room(&mut self, room: DiskRoom) {
+        self.ctx.room = room;
+    }
+
+    /// Says what the disk could hold, while it is full.
+    pub const fn set_disk_capacity(&mut self, capacity: Option<DiskCapacity>) {
+        self.rebuild.capacity = capacity;
+    }
+
+    /// The number of replicas that were deleted to be rebuilt, since the last call.
+    pub const fn take_rebuilt(&mut self) -> usize {
+        std::mem::replace(&mut self.rebuild.untold, 0)
     }
 
     /// Says whether little more data would make the disk refuse writes. Such a core takes no

@@ -10,7 +10,6 @@ use coracle_raft::{GroupId, SendState, TransferError};
 
 use crate::api::peer::PeerMessage;
 use crate::command::additions::Adds;
-use crate::core::Core;
 use crate::core::context::Context;
 use crate::core::maintenance::log_release;
 use crate::planted::{Bug, planted};
@@ -22,29 +21,6 @@ const SHED_TICKS: u64 = 16;
 const BEHIND_ENTRIES_MAX: u64 = 1024;
 /// What another core said about its disk holds for so many of its reports.
 const REPORTS_MISSED_MAX: u64 = 3;
-
-/// The bytes that a core may take until the driver looks at its disk again. The level alone comes
-/// too late for a burst, such as that with which a follower catches up.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct DiskRoom {
-    /// For writes that add data.
-    pub for_data: u64,
-    /// For all other writes, and for what leaders send.
-    pub for_writes: u64,
-}
-
-impl DiskRoom {
-    /// No limit, as in a new core.
-    pub const AMPLE: Self = Self { for_data: u64::MAX, for_writes: u64::MAX };
-}
-
-impl Core {
-    /// Says what the log has room for, after all that was drained. Call it whenever the log has
-    /// grown by a small part of a segment.
-    pub const fn set_disk_room(&mut self, room: DiskRoom) {
-        self.ctx.room = room;
-    }
-}
 
 /// Turns free disk space into a level, with hysteresis: new data is taken again only at one segment
 /// more than the space at which it was refused, and other writes at half a segment more.

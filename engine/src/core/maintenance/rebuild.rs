@@ -12,14 +12,13 @@ use coracle_raft::{
 
 use crate::api::peer::{EntriesAnswer, EntriesWanted, PeerMessage};
 use crate::command::{Command, decode};
-use crate::core::Core;
 use crate::core::cluster::voters;
 use crate::core::context::Context;
 use crate::core::maintenance::disk_space;
 use crate::planted::{Bug, planted};
 use crate::request::{Origin, Task, TaskOutcome};
 use crate::sorted::{SortedMap, SortedSet};
-use crate::{DiskSpace, Reply, WallMillis};
+use crate::{DiskCapacity, DiskSpace, Reply, WallMillis};
 
 /// Election timeouts for which the size of a shard holds, and for which a replica waits for its
 /// leader's consent.
@@ -34,21 +33,10 @@ const REGAINING_CHECKPOINTS: u64 = 3;
 /// An index that no log reaches.
 const NO_INDEX: u64 = 1 << 60;
 
-/// What the full disk of a core could hold.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct DiskCapacity {
-    /// What the data here needs on the disk, with its checkpoints.
-    pub needed_bytes: u64,
-    /// The most that it may need for the level [`DiskSpace::Ample`].
-    pub needed_bytes_max: u64,
-    /// It has garbage that is about to be freed.
-    pub is_regaining: bool,
-}
-
 /// The replicas of a core that lack space, and those that are being rebuilt.
 #[derive(Debug, Default)]
 pub(in crate::core) struct Rebuild {
-    capacity: Option<DiskCapacity>,
+    pub(in crate::core) capacity: Option<DiskCapacity>,
     refusing: SortedMap<GroupId, Refusing>,
     /// The replicas that have asked whether they may be deleted.
     giving_up: SortedSet<GroupId>,
@@ -57,7 +45,7 @@ pub(in crate::core) struct Rebuild {
     /// The tick at which the last rebuild began, and the election timeouts until the next may.
     last: Option<(u64, u64)>,
     /// Deleted replicas that the driver has not been told of.
-    untold: usize,
+    pub(in crate::core) untold: usize,
 }
 
 /// A replica that had no room for what its leader sent, and has applied nothing since.
@@ -152,6 +140,29 @@ impl Rebuild {
         }
     }
 
+    /// Returns the questions for the leaders, which the caller routes.
+    pub(in crate::core) fn tick(&mut self, ctx: &mut Context) -> Vec<Task> {
+        // Without a configuration, no replica is created again.
+        let looks = ctx.ticks.is_multiple_of(u64::from(ctx.config.election_timeout_ticks))
+            && ctx.config.map.number() > 0;
+        let unknown = if looks { self.look(ctx) } else { Vec::new() };
+        if ctx.ticks.is_multiple_of(u64::from(ctx.config.heartbeat_ticks)) || looks {
+            let waits = self.last.is_some_and(|it| timeouts_since(ctx, it.0) < ANSWER_TIMEOUTS);
+            self.giving_up.retain(|&id| {
+                ctx.groups[id].raft.give_up_replica(waits);
+                ctx.groups.mark(id);
+                waits
+            });
+        }
+        let ask = |id| {
+            ask_voters(ctx, id);
+            let at = WallMillis(ctx.clocks.own());
+            let command = size_of_shard(ctx.config.map.slots_of(id).start, at);
+            Task::new(Origin::Rebuild(id), command, at, ctx.deadline())
+        };
+        unknown.into_iter().map(ask).collect()
+    }
+
     /// Decides, once per election timeout. Returns the shards to ask about.
     fn look(&mut self, ctx: &Context) -> Vec<GroupId> {
         self.refusing.retain(|&id, it| ctx.groups[id].applied() == it.applied);
@@ -233,40 +244,6 @@ fn lacks_snapshot(ctx: &Context, id: GroupId) -> bool {
 
 fn timeouts_since(ctx: &Context, tick: u64) -> u64 {
     (ctx.ticks - tick) / u64::from(ctx.config.election_timeout_ticks)
-}
-
-impl Core {
-    /// Says what the disk could hold, while it is full.
-    pub const fn set_disk_capacity(&mut self, capacity: Option<DiskCapacity>) {
-        self.rebuild.capacity = capacity;
-    }
-
-    /// The number of replicas that were deleted to be rebuilt, since the last call.
-    pub const fn take_rebuilt(&mut self) -> usize {
-        std::mem::replace(&mut self.rebuild.untold, 0)
-    }
-
-    pub(in crate::core) fn tick_rebuild(&mut self) {
-        let (ctx, rebuild) = (&mut self.ctx, &mut self.rebuild);
-        // Without a configuration, no replica is created again.
-        let looks = ctx.ticks.is_multiple_of(u64::from(ctx.config.election_timeout_ticks))
-            && ctx.config.map.number() > 0;
-        let unknown = if looks { rebuild.look(ctx) } else { Vec::new() };
-        if ctx.ticks.is_multiple_of(u64::from(ctx.config.heartbeat_ticks)) || looks {
-            let waits = rebuild.last.is_some_and(|it| timeouts_since(ctx, it.0) < ANSWER_TIMEOUTS);
-            rebuild.giving_up.retain(|&id| {
-                ctx.groups[id].raft.give_up_replica(waits);
-                ctx.groups.mark(id);
-                waits
-            });
-        }
-        for id in unknown {
-            ask_voters(&mut self.ctx, id);
-            let at = WallMillis(self.ctx.clocks.own());
-            let command = size_of_shard(self.ctx.config.map.slots_of(id).start, at);
-            self.route(Task::new(Origin::Rebuild(id), command, at, self.ctx.deadline()));
-        }
-    }
 }
 
 /// The step of a backup that answers with the bytes of the slot's shard. Every release knows it.

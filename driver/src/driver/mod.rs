@@ -1,5 +1,7 @@
 //! The storage driver of one core: log writes, reads, checkpoints, garbage collection, disk space.
 
+mod disk_use;
+
 use std::io;
 use std::time::Duration;
 
@@ -7,6 +9,7 @@ use coracle_engine::{Core, DiskSpace, Drain, Effects, Input, Load, LogWriter};
 use coracle_raft::{BatchSeq, GroupId, HardState, Incarnation, LoadRange, LogLocation, Record};
 use coracle_wal::{AlignedBuf, Disk, SegmentDone, SegmentId, Wal, WalError, WriteOp};
 
+pub use self::disk_use::DiskUse;
 use crate::checkpoint::{CheckpointDone, CheckpointFiles, CheckpointJob, Newest};
 use crate::config::Config;
 use crate::event::Event;
@@ -15,10 +18,10 @@ use crate::loads::Loaded;
 use crate::log_driver::LogDriver;
 use crate::plan::Levels;
 use crate::reads::BlockRead;
-use crate::reclaim::{self, Reclaim};
+use crate::reclaim::Reclaim;
 use crate::segments::SegmentJob;
 use crate::sharing::Sharing;
-use crate::space::{FreeSpace, Sizes};
+use crate::space::FreeSpace;
 use crate::upkeep::Upkeep;
 use crate::values::Values;
 
@@ -49,19 +52,6 @@ struct Drained {
     pending_before: usize,
     /// Bytes of relocated values.
     moved_bytes: u64,
-}
-
-/// The disk usage of one core.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct DiskUse {
-    /// Bytes of all segments: in use, preallocated, and waiting to be recycled.
-    pub log_bytes: u64,
-    /// Length of the newest checkpoint file.
-    pub checkpoint_bytes: u64,
-    /// Disk space still available to this core.
-    pub free_bytes: u64,
-    /// How full the disk is.
-    pub space: DiskSpace,
 }
 
 impl<D: Disk> Driver<D> {
@@ -427,23 +417,7 @@ impl<D: Disk> Driver<D> {
         if self.log.wal.is_latched() {
             return;
         }
-        if self.space.is_measuring_due() {
-            self.checkpoints.measure();
-        }
-        self.reclaim.tick(&mut self.log.wal, core, &self.space);
-        // Without a checkpoint no space comes back, so it is worth more than a second spare.
-        if self.checkpoints.is_failing() && self.space.lacks_one_segment() {
-            self.log.wal.remove_spare();
-        }
-        self.space.set_regaining(self.reclaim.is_regaining && !self.checkpoints.is_failing());
-        self.look_at_space(core);
-        let data_bytes = core.live_bytes() + 2 * self.checkpoints.newest_bytes();
-        core.set_disk_nearly_full(self.space.is_nearly_full(data_bytes));
-        let log_bytes = reclaim::with_garbage(core.live_bytes());
-        core.set_disk_capacity(self.space.capacity(log_bytes, self.checkpoints.is_failing()));
-        if let replicas @ 1.. = core.take_rebuilt() {
-            self.log.events.push(Event::Rebuilding { replicas });
-        }
+        self.tick_space(core);
         let levels = self.levels(core);
         if let Some(bytes) = self.recovered_bytes.take() {
             self.upkeep.started(self.config.full(bytes), &levels);
@@ -469,42 +443,6 @@ impl<D: Disk> Driver<D> {
     /// skipped when space is low. Returns whether there is something to write.
     fn restate_log_start(&mut self) -> bool {
         !self.space.is_pressed() && self.log.wal.restate_log_start()
-    }
-
-    /// Tells the core how much room it has, and its level if that has changed.
-    fn look_at_space(&mut self, core: &mut Core) {
-        let newest = self.checkpoints.newest_bytes();
-        let index = newest.saturating_sub(core.checkpointed_collection_bytes());
-        let next_checkpoint_bytes = match newest {
-            0 => core.index_bytes(),
-            _ => index + core.checkpoint_growth_bytes() + core.collection_bytes(),
-        };
-        let sizes = Sizes {
-            log_bytes: self.log.wal.disk_bytes(),
-            reserved_bytes: self.log.wal.reserved_bytes(),
-            owed_bytes: self.log.wal.owed_bytes(),
-            kept_bytes: self.checkpoints.kept_bytes(),
-            next_checkpoint_bytes,
-            written_bytes: self.checkpoints.written_bytes(),
-            coming_bytes: self.log.wal.taking_bytes(),
-        };
-        if let Some(available) = self.checkpoints.take_available() {
-            self.space.measured(available, &sizes);
-        }
-        match self.log.segments.take_granted() {
-            Some(true) => self.space.granted(),
-            Some(false) => self.space.refused(&sizes),
-            None => {}
-        }
-        let before = self.space.level();
-        let level = self.space.look(&sizes);
-        core.set_disk_room(self.space.room());
-        self.log.wal.save_space(self.space.is_saving_space());
-        self.log.wal.allow_growth(self.space.growth_bytes(self.reclaim.needs_segment));
-        let Some(level) = level else { return };
-        let (free_bytes, reserved_bytes) = (self.space.free_bytes(), sizes.reserved_bytes);
-        self.log.events.push(Event::SpaceChanged { level, before, free_bytes, reserved_bytes });
-        core.handle(Input::Space(level));
     }
 
     fn levels(&self, core: &Core) -> Levels {
@@ -536,13 +474,6 @@ impl<D: Disk> Driver<D> {
         self.config = Config { disk_bytes_max, log_bytes_max, checkpoint_bytes, ..self.config };
         self.upkeep.set_config(self.config.in_full_size());
         self.space.set_quota(disk_bytes_max);
-    }
-
-    /// The core's current disk usage.
-    pub fn disk_use(&self) -> DiskUse {
-        let checkpoint_bytes = self.checkpoints.newest_bytes();
-        let (free_bytes, space) = (self.space.free_bytes(), self.space.level());
-        DiskUse { log_bytes: self.log.wal.disk_bytes(), checkpoint_bytes, free_bytes, space }
     }
 
     /// Whether [`Self::next_read`] or [`Self::take_events`] would return anything.
