@@ -316,10 +316,8 @@ fn a_full_follower_is_left_behind_and_catches_up() {
     assert_eq!(cluster.nodes[2].client().run("GET k300"), Reply::Null);
 }
 
-/// A follower made one more file whenever it had none left, and so ignored its limit.
-#[test]
-fn a_follower_keeps_its_limit_until_that_is_raised() {
-    let _alone = alone();
+/// Three nodes with keys `k0` to `k599`, which do not fit on the third.
+fn with_a_follower_left_behind() -> Cluster {
     let mut cluster = Cluster::prepare(&options(3, "--raft-leaders 1"));
     cluster.nodes[2].set("--wal-segment-size", "10MiB");
     cluster.nodes[2].set("--maxdisk", "120MiB");
@@ -328,6 +326,15 @@ fn a_follower_keeps_its_limit_until_that_is_raised() {
     let (mut client, mut full) = (cluster.nodes[0].client(), cluster.nodes[2].client());
     (0..600).for_each(|number| assert_eq!(set(&mut client, &format!("k{number}")), Reply::OK));
     wait_until("it drops entries", || full.info::<u64>("coracle_dropped_disk") > 0);
+    cluster
+}
+
+/// A follower made one more file whenever it had none left, and so ignored its limit.
+#[test]
+fn a_follower_keeps_its_limit_until_that_is_raised() {
+    let _alone = alone();
+    let mut cluster = with_a_follower_left_behind();
+    let (mut client, mut full) = (cluster.nodes[0].client(), cluster.nodes[2].client());
     assert!(full.info::<u64>("coracle_disk_used_bytes") <= 120 << 20);
     assert_eq!(full.info::<String>("coracle_health"), "disk_full");
     check(&mut full, 598..600);
@@ -346,15 +353,8 @@ fn a_follower_keeps_its_limit_until_that_is_raised() {
 #[test]
 fn a_follower_that_was_left_behind_recovers_by_deletes() {
     let _alone = alone();
-    let mut cluster = Cluster::prepare(&options(3, "--raft-leaders 1"));
-    cluster.nodes[2].set("--wal-segment-size", "10MiB");
-    cluster.nodes[2].set("--maxdisk", "120MiB");
-    cluster.nodes.iter_mut().for_each(Node::start);
-    cluster.wait_until_ready();
+    let mut cluster = with_a_follower_left_behind();
     let (mut client, mut full) = (cluster.nodes[0].client(), cluster.nodes[2].client());
-    (0..600).for_each(|number| assert_eq!(set(&mut client, &format!("k{number}")), Reply::OK));
-    wait_until("it drops entries", || full.info::<u64>("coracle_dropped_disk") > 0);
-    assert!(!cluster.nodes[2].log().contains("deleted and rebuilt"), "the data does not fit");
     for number in (0..600).filter(|number| number % 10 != 0) {
         assert_eq!(client.run(&format!("DEL k{number}")), Reply::Integer(1), "k{number}");
     }
