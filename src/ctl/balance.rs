@@ -6,14 +6,13 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use coracle_control::{Balance, Burden, Change, NodeState, Relief, ShardCost, ShardLoad};
+use coracle_control::{Balance, Burden, Change, NodeState, Relief, ShardCost, ShardLoad, Topology};
 use coracle_setup::fatal::Fatal;
 
 use super::change_args::ChangeFlags;
 use super::cluster_report::ClusterReport;
-use super::remote::not_ready;
 use super::view::View;
-use super::{Remote, change, query, top};
+use super::{Remote, change, top};
 use crate::cli::style::say;
 use crate::text::{line, named, size};
 
@@ -56,7 +55,7 @@ enum By {
 pub(super) fn run(remote: &mut Remote, args: BalanceArgs, json: bool) -> Result<ExitCode, Fatal> {
     let BalanceArgs { by, interval, mut flags } = args;
     let (cluster, costs, by) = match by {
-        By::Shards => return by_shards(remote, flags, json),
+        By::Shards => return by_shards(remote, &flags, json),
         By::Load => {
             let (cluster, costs) = measure(remote, interval, json)?;
             (cluster, costs, Balance::Load)
@@ -80,12 +79,9 @@ pub(super) fn run(remote: &mut Remote, args: BalanceArgs, json: bool) -> Result<
     change::store(remote, None, &|_| Ok(relief.next.clone()), &flags, json)
 }
 
-fn by_shards(remote: &mut Remote, mut flags: ChangeFlags, json: bool) -> Result<ExitCode, Fatal> {
-    let configuration = query::newest(remote)?;
+fn by_shards(remote: &mut Remote, flags: &ChangeFlags, json: bool) -> Result<ExitCode, Fatal> {
+    let configuration = remote.newest()?;
     let factor = configuration.replication_factor;
-    if configuration.number == 0 {
-        return Err(not_ready());
-    }
     if configuration.has_manual_sets {
         let fix = format!("use `move`, or replace the sets with `replicas {factor} --computed`");
         return Err(Fatal::failed(
@@ -94,9 +90,9 @@ fn by_shards(remote: &mut Remote, mut flags: ChangeFlags, json: bool) -> Result<
             fix,
         ));
     }
-    // A change in between might be to the factor, or make the sets manual.
-    flags.expect.get_or_insert(configuration.number);
-    change::apply(remote, &Change::Replicas { factor, recompute: true }, &flags, json)
+    let change = Change::Replicas { factor, recompute: true };
+    let compute = |before: &Topology| before.changed(&change);
+    change::store_after(remote, configuration, Some(&change), &compute, flags, json)
 }
 
 /// The cluster, if all its replicas are in place and its active nodes are up.

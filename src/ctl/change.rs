@@ -4,22 +4,20 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use coracle_control::{Change, ChangeError, Configuration, Policy, Topology};
-use coracle_dial::configuration::without_starts;
 use coracle_setup::fatal::Fatal;
 use serde_json::json;
 
 use super::change_args::{ChangeCommand, ChangeFlags};
 use super::cluster_report::ClusterReport;
+use super::conflict::{Attempt, Attempts, check_expected};
 use super::plan::Plan;
 use super::redundancy::{self, Replicas};
-use super::remote::{PAUSE, outdated};
+use super::remote::PAUSE;
 use super::{Remote, print, watch, zones};
 use crate::text::{named, ranges};
 
 /// A new node is in the configuration a moment before it opens its ports and measures its room.
 const STARTING_MAX: Duration = Duration::from_secs(2);
-/// How often a change is computed anew because the cluster has stored a configuration by itself.
-const ATTEMPTS_MAX: usize = 5;
 
 pub(super) fn run(
     remote: &mut Remote,
@@ -52,32 +50,32 @@ pub(super) fn store(
     flags: &ChangeFlags,
     json: bool,
 ) -> Result<ExitCode, Fatal> {
-    let mut before = remote.known()?;
-    remote.update(&mut before)?;
-    let start = Instant::now();
-    let mut attempts_left = ATTEMPTS_MAX;
+    let before = remote.newest()?;
+    store_after(remote, before, change, compute, flags, json)
+}
+
+/// The same if the caller has chosen its change by the configuration `before`.
+pub(super) fn store_after(
+    remote: &mut Remote,
+    mut before: Topology,
+    change: Option<&Change>,
+    compute: &dyn Fn(&Topology) -> Result<Topology, ChangeError>,
+    flags: &ChangeFlags,
+    json: bool,
+) -> Result<ExitCode, Fatal> {
+    let (start, mut attempts) = (Instant::now(), Attempts::default());
     let (next, cluster, is_stored) = loop {
         let base = before.number;
-        if let Some(expected) = flags.expect.filter(|&expected| expected != base) {
-            return Err(outdated(format!("the newest configuration is {base}, not {expected}")));
-        }
+        check_expected(flags, base)?;
         let next = compute(&before).map_err(|error| refusal(&error, &before))?;
         let cluster = check(remote, change, &before, &next)?;
         let is_due = !flags.plan
             && before != next.with(Configuration { number: base, ..Configuration::clone(&next) });
-        if !is_due || remote.store(&next)? {
+        if is_due && let Attempt::Overtaken(other) = attempts.store(remote, &before, &next)? {
+            before = *other;
+        } else {
             break (next, cluster, is_due);
         }
-        attempts_left -= 1;
-        before = match remote.read(next.number)? {
-            Some(other) if attempts_left > 0 && is_follow_up(&before, &other) => other,
-            _ => {
-                return Err(outdated(format!(
-                    "somebody else has stored configuration {}",
-                    base + 1
-                )));
-            }
-        };
     };
     let (plan, base) = (Plan { change, cluster, next: &next }, before.number);
     let outcome = if is_stored {
@@ -140,17 +138,6 @@ fn check(
     plan.check_nodes()?;
     plan.check_room()?;
     Ok(plan.cluster)
-}
-
-/// Whether `after` is the cluster's own bookkeeping, such as the end of a removal: it differs from
-/// `before` in nothing that an operator or the policy decides.
-pub(super) fn is_follow_up(before: &Configuration, after: &Configuration) -> bool {
-    let decided = |it: &Configuration| {
-        let it = without_starts(&it.without_leaving());
-        let placement = (it.sets, it.shards, it.pins, it.controllers);
-        (it.nodes, it.removed, placement, it.has_manual_sets, it.replication_factor, it.policy)
-    };
-    decided(before) == decided(after)
 }
 
 pub(super) fn refusal(error: &ChangeError, before: &Configuration) -> Fatal {

@@ -123,8 +123,7 @@ impl ChangeCommand {
     pub(super) fn into_parts(self, remote: &mut Remote) -> Result<(Change, ChangeFlags), Fatal> {
         Ok(match self {
             Self::Join { sets, flags } => {
-                let (sets, mut newest) = (Sets::parse(&sets)?, remote.known()?);
-                remote.update(&mut newest)?;
+                let (sets, newest) = (Sets::parse(&sets)?, remote.newest()?);
                 (Change::Join(sets.ids(&newest.nodes)?), flags)
             }
             Self::Leave(sets) => (Change::Leave(sets.numbers), sets.flags),

@@ -14,6 +14,7 @@ mod change_args;
 mod check;
 mod cluster_report;
 mod config;
+mod conflict;
 mod digest;
 mod dump;
 mod findings;

@@ -100,6 +100,13 @@ impl Remote {
         self.client()?.configuration(number).map_err(unanswered)
     }
 
+    /// The newest configuration of the controller.
+    pub(super) fn newest(&mut self) -> Result<Topology, Fatal> {
+        let mut configuration = self.known()?;
+        self.update(&mut configuration)?;
+        Ok(configuration)
+    }
+
     /// Replaces a configuration by the newest one of the controller.
     pub(super) fn update(&mut self, known: &mut Topology) -> Result<(), Fatal> {
         self.catch_up(known).or_else(|error| {
@@ -207,14 +214,6 @@ pub(super) fn not_ready() -> Fatal {
         "the cluster has no configuration yet",
         "the controller starts when all nodes of the first start have this version",
         "start or upgrade the remaining nodes; `INFO cluster` shows who is missing",
-    )
-}
-
-pub(super) fn outdated(cause: String) -> Fatal {
-    Fatal::failed(
-        "the configuration has changed in the meantime",
-        cause,
-        "look at `query`, and repeat the command if it is still right",
     )
 }
 

@@ -9,8 +9,8 @@ use coracle_control::{
 use coracle_dial::Info;
 use serde_json::json;
 
-use super::change::is_follow_up;
 use super::cluster_report::{ClusterReport, Condition};
+use super::conflict::is_follow_up;
 use super::plan::Plan;
 use super::rates::Rates;
 use super::status::Status;
@@ -251,6 +251,11 @@ fn only_bookkeeping_is_a_follow_up() {
     let mut restarted = before();
     restarted.nodes.get_mut(&1).expect("known").start = Some(Start { disk: 1, count: 2, nonce: 3 });
     assert!(is_follow_up(&before(), &restarted));
+    let announces = |node| before().changed(&Change::Readdress { id: 1, node }).expect("valid");
+    let node = || before().nodes[&1].clone();
+    let moved = Node { host: "new".into(), plain_port: 7, core_port: 8, peer_port: 9, ..node() };
+    assert!(is_follow_up(&before(), &announces(moved)));
+    assert!(!is_follow_up(&before(), &announces(Node { zone: Some("a".into()), ..node() })));
     assert!(is_follow_up(&next(), &next().without_leaving()));
     let five = Configuration { replication_factor: 5.try_into().expect("a factor"), ..before() };
     assert!(!is_follow_up(&before(), &five));

@@ -12,7 +12,8 @@ use serde_json::json;
 
 use super::change_args::ChangeFlags;
 use super::cluster_report::ClusterReport;
-use super::remote::{PAUSE, outdated};
+use super::conflict::{Attempt, Attempts, check_expected};
+use super::remote::PAUSE;
 use super::{Remote, print};
 use crate::interrupt::Wait;
 use crate::text::{line, named};
@@ -105,26 +106,30 @@ pub(super) fn run(
 }
 
 fn finish(remote: &mut Remote, flags: &ChangeFlags, json: bool) -> Result<ExitCode, Fatal> {
-    let (cluster, upgrade) = ready_upgrade(remote, flags)?;
-    let (before, base) = (&cluster.configuration, cluster.configuration.number);
-    if let Some(expected) = flags.expect.filter(|&expected| expected != base) {
-        return Err(outdated(format!("the newest configuration is {base}, not {expected}")));
-    }
-    let level = upgrade.as_ref().map_or(before.level, |it| FeatureLevel::new(it.available));
-    if level > FeatureLevel::NEWEST {
-        let cause = format!("they have feature level {level}, and it has {}", FeatureLevel::NEWEST);
-        return Err(Fatal::failed("this program is older than the nodes", cause, "use theirs"));
-    }
-    let is_stored = upgrade.is_some() && !flags.plan;
-    if is_stored {
-        let next = Configuration { number: base + 1, level, ..Configuration::clone(before) };
-        if !remote.store(&before.with(next))? {
-            return Err(outdated(format!("somebody else has stored configuration {}", base + 1)));
+    let mut attempts = Attempts::default();
+    let (before, upgrade, level, is_stored) = loop {
+        // Each attempt asks the nodes: one that has announced itself may have gone back.
+        let (ClusterReport { configuration: before, .. }, upgrade) = ready_upgrade(remote, flags)?;
+        check_expected(flags, before.number)?;
+        let level = upgrade.as_ref().map_or(before.level, |it| FeatureLevel::new(it.available));
+        if level > FeatureLevel::NEWEST {
+            let cause =
+                format!("they have feature level {level}, and it has {}", FeatureLevel::NEWEST);
+            return Err(Fatal::failed("this program is older than the nodes", cause, "use theirs"));
         }
+        let is_due = upgrade.is_some() && !flags.plan;
+        let number = before.number + 1;
+        let next = before.with(Configuration { number, level, ..Configuration::clone(&before) });
+        if !is_due || matches!(attempts.store(remote, &before, &next)?, Attempt::Stored) {
+            break (before, upgrade, level, is_due);
+        }
+    };
+    let base = before.number;
+    if is_stored {
         let start = Instant::now();
         let follow =
             |now: ClusterReport| before.nodes.keys().all(|&id| now.followed_by(id) > Some(base));
-        while !remote.poll_nodes(before).is_ok_and(follow) && start.elapsed() < SPREAD_MAX {
+        while !remote.poll_nodes(&before).is_ok_and(follow) && start.elapsed() < SPREAD_MAX {
             thread::sleep(PAUSE);
         }
     }

@@ -4,7 +4,7 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
 use std::process::{Child, Command, Stdio};
 
-use coracle_control::{Change, Policy};
+use coracle_control::{Change, Node, Policy};
 use coracle_engine::Reply;
 use serde_json::{Value, json};
 
@@ -310,9 +310,12 @@ fn status_waits_for_a_cluster_that_does_not_run_yet() {
 fn a_change_is_repeated_only_after_the_clusters_own_follow_up() {
     let (mut cluster, ctl) = with_spares(&Options::single(), 1);
     cluster.nodes[1].kill();
-    let same = Change::Readdress { id: 2, node: cluster.configuration().nodes[&2].clone() };
+    let node = cluster.configuration().nodes[&2].clone();
+    let same = Change::Readdress { id: 2, node: node.clone() };
+    let moved = Change::Readdress { id: 2, node: Node { host: "localhost".into(), ..node } };
     for (line, between, code, want) in [
         ("policy auto 900", &same, 0, "is stored"),
+        ("policy auto 700", &moved, 0, "is stored"),
         ("policy auto 800", &Change::Policy(Policy::Manual), 1, "somebody else"),
         ("move 0 1 --expect N", &same, 1, "changed in the meantime"),
     ] {

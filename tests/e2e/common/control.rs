@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use coracle_control::{Change, Configuration, CoreReport};
+use coracle_dial::configuration::without_starts;
 use coracle_engine::Reply;
 
 use super::client::{Client, text};
@@ -52,10 +53,6 @@ impl Cluster {
 
     /// Stores the configuration that follows a change, and waits until a node follows it.
     pub fn change(&self, change: &Change) {
-        let without_starts = |mut configuration: Configuration| {
-            configuration.nodes.values_mut().for_each(|node| node.start = None);
-            configuration
-        };
         let mut nodes = self.nodes.iter().cycle();
         wait_until("the change is stored", || {
             let next = self.configuration().changed(change).expect("a possible change");
@@ -73,7 +70,7 @@ impl Cluster {
             });
             wait_until("a node follows it", || self.configuration().number >= next.number);
             let stored = Configuration::decode(&stored.expect("just seen")).expect("valid");
-            without_starts(stored) == without_starts(next)
+            without_starts(&stored) == without_starts(&next)
         });
     }
 

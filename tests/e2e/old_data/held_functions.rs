@@ -1,23 +1,32 @@
 //! The commands of Redis 7.4 wait for the end of an upgrade, and so does the version that nodes
 //! report. Until then functions leave nothing in a data directory.
 
-use coracle_control::FeatureLevel;
+use std::net::SocketAddr;
+use std::thread;
+
+use coracle_control::{Change, FeatureLevel, Node};
 use coracle_engine::testing::show;
 
 use super::recordings::{recordings, unpack};
-use crate::common::wait_until;
+use crate::common::relay::Relay;
+use crate::common::{Cluster, wait_until};
 use crate::ctl_cluster::Ctl;
 
 const SOURCE: &str = "#!lua name=app\nredis.register_function('f',function()return(1)end)";
 
-#[test]
-fn functions_are_refused_while_an_upgrade_is_held() {
+fn held_upgrade() -> Cluster {
     let folder =
         recordings("jobs").into_iter().find(|it| it.to_string_lossy().contains("a7a95321"));
     let mut cluster = unpack(&folder.expect("release 0.4.0 has this recording"), 1);
     cluster.nodes[0].set("--upgrade", "manual");
     cluster.nodes[0].start();
     cluster.wait_until_ready();
+    cluster
+}
+
+#[test]
+fn functions_are_refused_while_an_upgrade_is_held() {
+    let cluster = held_upgrade();
     let node = &cluster.nodes[0];
     let mut client = node.client();
     let mut call = |line: &str| {
@@ -53,4 +62,21 @@ fn functions_are_refused_while_an_upgrade_is_held() {
     assert_eq!([call("FUNCTION LOAD SOURCE"), call("FCALL f 0")], ["$app", ":1"]);
     assert!(call("HELLO").contains("$7.4.0") && call("INFO server").contains("version:7.4.0"));
     assert_eq!(call("EVAL return(redis.REDIS_VERSION) 0"), "$7.4.0");
+}
+
+/// A node, restarted for the upgrade, announces its new address while `ctl` stores the level.
+#[test]
+fn an_upgrade_is_finished_although_a_node_announces_its_address() {
+    let cluster = held_upgrade();
+    let port = cluster.nodes[0].ports.plain;
+    wait_until("it has announced itself", || cluster.configuration().nodes[&1].plain_port == port);
+    let node = cluster.configuration().nodes[&1].clone();
+    let relay = Relay::start(port, "\r\nSET\r\n");
+    let plain_port = relay.endpoint.parse::<SocketAddr>().expect("an address").port();
+    cluster.change(&Change::Readdress { id: 1, node: Node { plain_port, ..node.clone() } });
+    let base = cluster.configuration().number;
+    let finish = thread::spawn(move || Ctl(port).settle("upgrade finish"));
+    relay.release_after(|| cluster.change(&Change::Readdress { id: 1, node }));
+    assert_eq!(finish.join().expect("it succeeds")["config"], base + 2);
+    assert_eq!(cluster.configuration().level, FeatureLevel::NEWEST);
 }
