@@ -672,6 +672,9 @@ coracle_raft::planted_bugs! {
     ReadTakesNewTime "read-takes-new-time"
         "A read waits for the fields that have come due since it arrived \
          (docs/internals/field-expiry.md).";
+    UnappliedExpiryIgnored "unapplied-expiry-ignored"
+        "A write sees what has expired by a time that an unapplied entry sets \
+         (docs/internals/field-expiry.md).";
     HsetKeepsTime "hset-keeps-time" "HSET leaves the time of a field (Redis, \"HEXPIRE\").";
     IncrementDropsTime "increment-drops-time"
         "An increment removes the time of its field (Redis #14218).";

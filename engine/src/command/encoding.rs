@@ -457,6 +457,11 @@ impl<'a> CommandView<'a> {
         self.operand
     }
 
+    /// Whether [`CommandView::expires_at`] has that meaning.
+    pub(crate) fn takes_expiry(&self) -> bool {
+        self.op == Op::Splice || self.signature().args.contains(&Arg::Expiry)
+    }
+
     /// For [`Op::Note`]: its number among those of its batch, or 0.
     pub(crate) const fn place(&self) -> u16 {
         self.operand as u16

@@ -15,6 +15,7 @@ pub(crate) mod corrections;
 mod dispatch;
 mod event_names;
 mod executor;
+pub(crate) mod expiry_times;
 pub(crate) mod fetch;
 mod generic;
 pub(crate) mod growth;

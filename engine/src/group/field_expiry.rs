@@ -12,9 +12,10 @@ use std::mem;
 use coracle_raft::LogPosition;
 
 use crate::command::encoding::{CommandView, Op};
-use crate::command::flags::{HIDES, splice};
+use crate::command::flags::HIDES;
 use crate::command::step::StepLimits;
 use crate::command::sweep::sweep_of;
+use crate::execute::expiry_times::added_field_times;
 use crate::execute::fetch::contested;
 use crate::group::Group;
 use crate::group::clocks::Clocks;
@@ -22,8 +23,7 @@ use crate::group::sweep_state::{Rest, Sweep};
 use crate::group::turn::Turn;
 use crate::planted::{Bug, planted};
 use crate::request::Task;
-use crate::store::collection::{added_rows, field_times};
-use crate::store::{Bucket, Collection, Item, Kind, LogClock};
+use crate::store::{Bucket, Collection, Item, LogClock};
 use crate::{ReadMode, Reply, SlotId};
 
 /// Bytes of keys after which a sweep takes no more.
@@ -39,7 +39,7 @@ const USUAL_GROUPS: usize = 64;
 pub(crate) enum Clearance {
     /// It may be appended now.
     Clear,
-    /// A sweep cannot be appended yet.
+    /// A sweep cannot be appended yet, or the store does not know of a time that has passed.
     Waits,
     /// It would see hidden fields.
     NeedsCoordinator,
@@ -82,7 +82,10 @@ impl Group {
     /// As leader: appends the sweeps that have to come before a write.
     #[inline(always)]
     pub(crate) fn sweep_before(&mut self, write: &CommandView<'_>, clocks: &Clocks) -> Clearance {
-        if self.store.totals().timed_hashes == 0 && !self.locks.has_releases() {
+        if self.store.totals().timed_hashes == 0
+            && !self.locks.has_releases()
+            && self.sweeps.unapplied.is_empty()
+        {
             return Clearance::Clear;
         }
         self.sweep_keys_of(write, self.now(clocks).wall())
@@ -98,6 +101,9 @@ impl Group {
             Op::Exec if planted(Bug::ExecSeesDueFields) => return Clearance::Clear,
             _ => Cause::Other,
         };
+        if write.keys().any(|key| self.has_unapplied_expiry(key, now_ms)) {
+            return Clearance::Waits;
+        }
         // Release 0.5.0 would read the hidden fields under its lock.
         let sees_hidden = || match cause {
             Cause::Lock => write.parts().any(|part| part.flags & HIDES == 0),
@@ -301,15 +307,9 @@ impl Group {
             transactions.prepared().get(&transactions.lock(key)?.txn_id)
         };
         let Some(prepared) = self.has_locks().then(prepared).flatten() else { return stored };
-        let is_of_hash = |part: &CommandView<'_>| {
-            part.op == Op::Splice
-                && part.flags & splice::KIND == Kind::Hash as u8
-                && part.key() == key
-        };
-        let splices = prepared.command.view().parts().filter(is_of_hash);
-        let times =
-            splices.flat_map(|it| added_rows(it.arg(1))).filter_map(field_times::split_by_time);
-        stored + times.filter(|&(at_ms, _)| at_ms <= now_ms).count()
+        let parts = prepared.command.view().parts();
+        let splices = parts.filter(|part| part.op == Op::Splice && part.key() == key);
+        stored + splices.flat_map(|it| added_field_times(&it)).filter(|&it| it <= now_ms).count()
     }
 
     fn propose_sweep_of(
@@ -350,7 +350,7 @@ impl Group {
         bucket.get_in(slot, key, self.store.clock())
     }
 
-    fn stored_rows(&self, key: &[u8]) -> Option<&Collection> {
+    pub(super) fn stored_rows(&self, key: &[u8]) -> Option<&Collection> {
         self.stored(key)?.value().collection().filter(|it| it.has_field_times())
     }
 }

@@ -7,12 +7,15 @@ use coracle_raft::{LogIndex, Raft, Term};
 use crate::command::encoding::{CommandView, Op};
 use crate::execute::bounds;
 use crate::execute::collections::decimal_range;
+use crate::execute::expiry_times;
 use crate::execute::growth::Leap;
 
 /// What the arguments of a write tell its leader.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Survey {
     pub(crate) replies_at_commit: bool,
+    /// It may give keys a Unix time as their expiry, or fields any time.
+    pub(crate) may_set_expiry: bool,
     /// It may be too large for its keys.
     pub(super) depends_on_data: bool,
     pub(super) adds_decimal: bool,
@@ -57,6 +60,7 @@ impl Survey {
         self.is_excessive |= bounds::has_excessive_dump(step);
         self.depends_on_data |= bounds::depends_on_data(step);
         self.adds_decimal |= decimal_range::adds_decimal(step);
+        self.may_set_expiry |= expiry_times::may_set_any(step);
         if let Some(leap) = Leap::of(step) {
             self.leaps[leap as usize] = true;
             self.padded_len = self.padded_len.max(step.written_end());

@@ -51,6 +51,7 @@ mod sweep_state;
 pub(crate) mod term_ends;
 pub(crate) mod turn;
 mod unapplied;
+mod unapplied_expiry;
 mod unapplied_keys;
 pub(crate) mod unconfirmed;
 mod unsynced;
@@ -462,6 +463,7 @@ impl Group {
         self.store.hand_over_garbage(turn.drops);
         self.take_over_time(turn.clocks);
         self.update_locks();
+        self.update_unapplied_expiries();
         if self.reads.may_be_ready() {
             self.serve_reads(turn);
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use coracle_raft::LogPosition;
 
-/// The sweeps that this leader has appended.
+/// The sweeps that this leader has appended, and the times that it cannot sweep yet.
 #[derive(Debug, Default)]
 pub(super) struct Sweeps {
     /// The last one of each key, unless it is applied.
@@ -15,6 +15,8 @@ pub(super) struct Sweeps {
     pub(super) background: LogPosition,
     /// That has left fields that are due.
     pub(super) is_behind: bool,
+    /// By key, the last unapplied entry that sets an expiry, and the earliest Unix time of those.
+    pub(super) unapplied: BTreeMap<Box<[u8]>, (LogPosition, u64)>,
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -96,6 +96,7 @@ mod succession;
 mod syncs;
 mod transaction;
 mod two_phase;
+mod unapplied_expiry;
 mod unix_time;
 mod unreadable;
 mod users;

@@ -67,6 +67,7 @@ fn held_expiry_finds_planted_bugs() {
 #[test]
 fn expiring_fields_find_planted_bugs() {
     use crate::field_expiry::*;
+    use crate::unapplied_expiry::*;
     let (script, time) = (
         a_script_conflicts_with_a_sweep_that_is_still_in_the_log,
         a_new_value_ends_a_time_and_an_increment_keeps_it,
@@ -91,6 +92,16 @@ fn expiring_fields_find_planted_bugs() {
             Bug::ConditionIgnoresEndedHash,
             a_hash_that_a_listing_has_missed_does_not_come_back,
             "comes back",
+        ),
+        (
+            Bug::UnappliedExpiryIgnored,
+            a_write_sees_no_field_that_expired_before_its_time_was_applied,
+            "way 0",
+        ),
+        (
+            Bug::UnappliedExpiryIgnored,
+            a_write_sees_no_key_that_expired_before_its_unix_time_was_applied,
+            "way 0",
         ),
         (Bug::HsetKeepsTime, time, "after HSET"),
         (Bug::IncrementDropsTime, time, "after HINCRBYFLOAT"),

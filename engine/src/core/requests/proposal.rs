@@ -106,10 +106,14 @@ pub(in crate::core) fn append(
     }
     let (op, bytes) = (task.command.op(), task.command.payload().len());
     let polled = (!are_eager && ctx.polls.are_in(id)).then(|| task.command.clone());
+    let expiring = survey.may_set_expiry.then(|| task.command.clone());
     group
         .propose(task, survey.replies_at_commit, deadline, &mut ctx.tally)
         .map_err(|(task, error)| (task, Some(error)))?;
     group.note_leaps(survey);
+    if let Some(write) = expiring {
+        group.note_expiries(&write.view(), &ctx.clocks);
+    }
     if let Some(write) = polled {
         ctx.polls.note_proposal(&group.store, &write.view());
     }

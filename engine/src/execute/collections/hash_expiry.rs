@@ -25,6 +25,12 @@ const REFUSED: i64 = 0;
 const CHANGED: i64 = 1;
 const DELETED: i64 = 2;
 
+/// The Unix time that the argument `time_ms` of a command with these flags stands for.
+pub(in crate::execute) fn field_deadline(flags: u8, time_ms: i64, now_ms: u64) -> u64 {
+    let from_ms = if flags & RELATIVE == 0 { 0 } else { now_ms };
+    from_ms.saturating_add_signed(time_ms).min(FIELD_TIME_MS_MAX)
+}
+
 /// The time that a command gives to fields.
 #[derive(Clone, Copy)]
 struct Deadline {
@@ -35,8 +41,7 @@ struct Deadline {
 impl Deadline {
     fn of(keys: &Keys<'_>, flags: u8, time_ms: i64) -> Self {
         let now_ms = keys.now().wall();
-        let from_ms = if flags & RELATIVE == 0 { 0 } else { now_ms };
-        let at_ms = from_ms.saturating_add_signed(time_ms).min(FIELD_TIME_MS_MAX);
+        let at_ms = field_deadline(flags, time_ms, now_ms);
         Self { at_ms, is_past: at_ms <= now_ms }
     }
 
