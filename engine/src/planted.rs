@@ -696,6 +696,9 @@ coracle_raft::planted_bugs! {
     OldQueueKeepsLargeTurn "old-queue-keeps-large-turn"
         "A large command waits for ever behind those that keep coming to an older queue \
          (docs/internals/waits.md).";
+    GuardsQueueApart "guards-queue-apart"
+        "Two guards take turns in different shards, and each gets a barrier that the other needs \
+         (docs/internals/waits.md).";
     SizeUnguarded "size-unguarded"
         "DBSIZE adds the counts that shards had at different moments (docs/internals/guards.md).";
     RandomKeyUnguarded "random-key-unguarded"

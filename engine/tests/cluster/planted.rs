@@ -172,6 +172,7 @@ fn circles_of_waits_are_found() {
     use crate::wait_order::*;
     check(&[
         (Bug::OldQueueKeepsLargeTurn, queues_take_turns_at_large_commands, "hangs"),
+        (Bug::GuardsQueueApart, guards_of_overlapping_shards_take_turns, "hangs"),
         (Bug::HoldStopsSweep, a_hold_lets_the_sweeps_pass_that_its_command_waits_for, "hangs"),
         (
             Bug::FetchWaitsForLockedSweep,

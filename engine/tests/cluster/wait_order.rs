@@ -6,6 +6,7 @@ use coracle_engine::testing::{StepLimits, set_step_limits, show};
 use crate::cross_shard::{A, B, C, call, cluster_of, multi, submit, total};
 use crate::guards::{Writer, run_beside, send};
 use crate::passes::begin;
+use crate::{colocated, databases};
 
 /// Steps of a second.
 const SECOND: u64 = 400;
@@ -85,4 +86,21 @@ pub(super) fn queues_take_turns_at_large_commands() {
     run_beside(&mut cluster, &mut writers, SECOND);
     set_step_limits(None);
     assert_eq!(cluster.answer(token).map(show).as_deref(), Some(":9"), "it hangs");
+}
+
+/// Database 0 is in the shards 0 to 2, and database 142 in the last two.
+#[test]
+pub(super) fn guards_of_overlapping_shards_take_turns() {
+    let mut cluster = colocated::cluster();
+    for (node, other) in (1..=3).flat_map(|node| (1..=3).map(move |other| (node, other))) {
+        for head_start in 0..8 {
+            let of_all = databases::send(&mut cluster, node, 0, "FLUSHDB");
+            cluster.run(head_start);
+            let tokens = [of_all, databases::send(&mut cluster, other, 142, "FLUSHDB")];
+            cluster.run_until(SECOND, |it| tokens.iter().all(|&token| it.answer(token).is_some()));
+            for reply in tokens.map(|token| cluster.answer(token).map(show).unwrap_or_default()) {
+                assert_eq!(reply, "+OK", "a flush hangs");
+            }
+        }
+    }
 }

@@ -17,6 +17,7 @@ use crate::command::guard::{GuardName, KEEP_TICKS, Note, QUIET_TICKS, Request, S
 use crate::command::transaction_id::TransactionId;
 use crate::core::context::Context;
 use crate::execute::corrections::Corrections;
+use crate::planted::{Bug, planted};
 use crate::request::{Origin, Task, TaskOutcome};
 use crate::sorted::SortedMap;
 use crate::{Reply, SlotId, WallMillis};
@@ -153,6 +154,10 @@ impl Guards {
                 guard.filters.push((filter, Arc::default()));
                 for group in groups {
                     guard.shards.get_or_default(group);
+                }
+                // Two guards that took turns in different shards could wait for each other.
+                if guard.shards.len() > 1 && !planted(Bug::GuardsQueueApart) {
+                    guard.shards.get_or_default(GroupId::new(0));
                 }
                 (Step::Open, None)
             }
