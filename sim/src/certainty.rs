@@ -2,7 +2,7 @@
 //! time (`docs/internals/forwarding.md`): never before the command's deadline, and not after it if
 //! its node has long been able to ask a leader of every shard and no disk has stalled.
 
-use coracle_engine::{CoreAddr, FeatureLevel, Reply};
+use coracle_engine::{FeatureLevel, Reply};
 use coracle_raft::{GroupId, Raft, Role, Term};
 
 use crate::event::Step;
@@ -67,15 +67,6 @@ impl World {
         if 2 * latency >= DEADLINE_TICKS_MIN * self.plan.tick {
             let until = &mut self.certainty.disk_stalled_until;
             *until = (self.now + latency).max(*until);
-        }
-    }
-
-    /// Records that the end of an old connection of this core has been taken for that of its
-    /// successor, which loses replies unnoticed. A real node closes the old one first; here it
-    /// stays as one more fault.
-    pub(crate) fn note_late_link_end(&mut self, sender: CoreAddr) {
-        for host in self.hosts_of(self.node_of_addr(sender)) {
-            self.certainty.served.remove(&host);
         }
     }
 

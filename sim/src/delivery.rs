@@ -8,6 +8,7 @@ use crate::arrival::Arrival;
 use crate::event::{Event, Step};
 use crate::network::{Arrived, Frame};
 use crate::plan::MS;
+use crate::queue::Micros;
 use crate::world::World;
 
 impl World {
@@ -79,17 +80,27 @@ impl World {
         if !self.net.break_link(link) {
             return;
         }
-        let (epoch, from, to) = {
-            let link = &self.net.links[link];
-            (link.epoch, link.from, link.to)
-        };
+        let (epoch, sender) = (self.net.links[link].epoch, self.host_at(self.net.links[link].from));
         let soon = self.now + self.rng.between(50, 5 * MS);
         let arrival = Arrival::LinkEnded { link, epoch };
-        let (sender, receiver) = (self.host_at(from), self.host_at(to));
         self.queue.push(soon, Event::ArriveAny { host: sender, arrival });
         let later = self.now + self.rng.between(50, 5 * MS);
-        let arrival = Arrival::PeerEnded { link, epoch };
-        self.queue.push(later, Event::ArriveAny { host: receiver, arrival });
+        self.plan_inbound_end(link, epoch, later);
+    }
+
+    /// Lets the receiver notice the end of a connection at this time, or with its successor.
+    pub(crate) fn plan_inbound_end(&mut self, link: usize, epoch: u64, at: Micros) {
+        self.net.links[link].unnoticed_ends.insert(epoch);
+        let host = self.host_at(self.net.links[link].to);
+        self.queue.push(at, Event::ArriveAny { host, arrival: Arrival::PeerEnded { link, epoch } });
+    }
+
+    /// A node ends the old connection of a core before it admits a new one.
+    fn end_predecessors(&mut self, host: usize, link: usize) {
+        let state = &self.net.links[link];
+        for epoch in Vec::from_iter(state.unnoticed_ends.range(..state.epoch).copied()) {
+            self.inbound_ended(host, link, epoch);
+        }
     }
 
     /// Handles a frame that has reached its host.
@@ -112,7 +123,10 @@ impl World {
                 self.take_messages(host, from, sibling, messages);
                 Ok(())
             }
-            Arrived::Hello => self.meet(link),
+            Arrived::Hello => {
+                self.end_predecessors(host, link);
+                self.meet(link)
+            }
             Arrived::Nothing => Ok(()),
             Arrived::Refused => {
                 self.break_link(link);

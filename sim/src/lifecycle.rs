@@ -116,10 +116,9 @@ impl World {
                 && (self.first_hop(from, to) == to || !self.net.is_down(link))
             {
                 let (epoch, due) = self.net.forget(link);
-                let arrival = Arrival::PeerEnded { link, epoch };
                 // The end of a stream comes after its bytes.
                 let end = due.max(self.now + self.silence(power));
-                self.queue.push(end, Event::ArriveAny { host: to, arrival });
+                self.plan_inbound_end(link, epoch, end);
             }
         }
         for client in 0..self.clients.len() {

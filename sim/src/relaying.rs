@@ -64,9 +64,8 @@ impl World {
     /// A connection that another core has dialled has ended.
     pub(crate) fn inbound_ended(&mut self, host: usize, link: usize, epoch: u64) {
         let (from, me) = (self.net.links[link].from, self.hosts[host].addr);
-        self.net.receiver_knows(link, epoch);
-        if self.net.links[link].epoch != epoch && self.net.can_answer(link) {
-            self.note_late_link_end(from);
+        if !self.net.receiver_knows(link, epoch) {
+            return;
         }
         self.tell_loss(host, from);
         self.update_trailer(host, true);

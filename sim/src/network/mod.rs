@@ -31,6 +31,8 @@ pub(crate) struct Link {
     /// A connection whose sender died, until its receiver learns that: what the sender had
     /// handed to its kernel still arrives.
     orphan: Option<u64>,
+    /// The epochs of connections whose end is on its way to the receiver.
+    pub(crate) unnoticed_ends: BTreeSet<u64>,
     state: State,
     decoder: Decoder,
     greeted: bool,
@@ -118,6 +120,7 @@ impl Network {
                     to,
                     epoch: 0,
                     orphan: None,
+                    unnoticed_ends: BTreeSet::new(),
                     state: State::Down { until: 0 },
                     decoder: Decoder::new(),
                     greeted: false,
@@ -535,12 +538,13 @@ impl Network {
         (over, state.due)
     }
 
-    /// The receiver has learned that the connection of a dead sender is over.
-    pub(crate) fn receiver_knows(&mut self, link: usize, epoch: u64) {
+    /// The receiver learns that a connection is over. Returns whether that is news.
+    pub(crate) fn receiver_knows(&mut self, link: usize, epoch: u64) -> bool {
         let state = &mut self.links[link];
         if state.orphan == Some(epoch) {
             state.orphan = None;
         }
+        state.unnoticed_ends.remove(&epoch)
     }
 
     /// Resets the reconnect backoff after a message has come through.

@@ -56,7 +56,7 @@ impl Plan {
             token_database,
             hash_database,
             // With small steps most commands are large, and a core runs one of those at a time.
-            wait_max: if self.has_small_steps { 8 } else { 3 } * SECOND,
+            wait_max: if self.has_small_steps { 8 } else { 2 } * SECOND,
             is_calm,
             has_threads: rng.chance(0.7),
         });
@@ -69,6 +69,9 @@ impl Plan {
         (self.disk.hiccups, self.load.timeout) = (0.0, 12 * SECOND);
         (self.net.delay.1, self.disk.latency.1) =
             (self.net.delay.1.min(MS / 2), self.disk.latency.1.min(MS));
+        // With a tiny budget for the log, backpressure delays every batch by 50 ms.
+        (self.disk.log_segments, self.disk.scale_down) = (40, 32);
+        self.disk.checkpoint_bytes = self.disk.checkpoint_bytes.max(256 << 10);
         if let Some(plan) = &mut self.transactions {
             (plan.clients, plan.sessions) = (plan.clients.min(3), plan.sessions.min(1));
             (plan.script_time, plan.think) =
