@@ -100,6 +100,11 @@ fn expiring_fields_find_planted_bugs() {
         ),
         (
             Bug::UnappliedExpiryIgnored,
+            a_write_sees_no_field_that_expired_before_its_payload_was_applied,
+            "way 0",
+        ),
+        (
+            Bug::UnappliedExpiryIgnored,
             a_write_sees_no_key_that_expired_before_its_unix_time_was_applied,
             "way 0",
         ),

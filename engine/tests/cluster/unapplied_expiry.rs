@@ -1,8 +1,9 @@
 //! A time passes while the write that has set it is not applied yet. Later writes must know it.
 
 use coracle_driver::testing::Cluster;
-use coracle_engine::command::Command;
+use coracle_engine::command::{Command, decode, transaction};
 use coracle_engine::testing::show;
+use coracle_rdb::{Value, payload};
 
 use crate::cross_shard::{
     A, B, assert_nothing_is_left, call, cluster_of, command, eval, multi, shard_of, submit,
@@ -48,6 +49,36 @@ pub(super) fn a_write_sees_no_field_that_expired_before_its_time_was_applied() {
         let reply = overtake(&mut cluster, first, &format!("HINCRBY {A} old 1"));
         assert_eq!(reply, ":1", "way {way}");
         assert_eq!(call(&mut cluster, 1, &format!("HGET {A} old")), "$1", "way {way}");
+    }
+    assert_nothing_is_left(&mut cluster);
+}
+
+#[test]
+pub(super) fn a_write_sees_no_field_that_expired_before_its_payload_was_applied() {
+    let mut cluster = cluster_of(3, 1);
+    let source = format!("{{{A}}}source");
+    let hash = Value::Hash(vec![("added".into(), "1".into()), ("old".into(), "5".into())]);
+    for way in 0..4 {
+        call(&mut cluster, 1, &format!("DEL {A}"));
+        call(&mut cluster, 1, &format!("HSET {A} kept 1"));
+        let payload = payload::encode_timed(&hash, &[0, cluster.wall().0 + LIFE_MS]);
+        let write = |op: &str, key: &str, end: &[&[u8]]| {
+            let start: [&[u8]; 4] = [op.as_bytes(), key.as_bytes(), b"0", &payload];
+            decode(&[&start, end].concat(), cluster.wall()).unwrap()
+        };
+        let before = |first, line: String| {
+            transaction(&[], &[first, command(&cluster, &line)], cluster.wall())
+        };
+        let first = match way {
+            0 => write("RESTORE", A, &[b"REPLACE"]),
+            1 => write("KV.APPEND", A, &[]),
+            2 => before(write("RESTORE", A, &[b"REPLACE"]), format!("INCR {B}")),
+            _ => before(write("RESTORE", &source, &[]), format!("KV.RENAME {source} {A}")),
+        };
+        let reply = overtake(&mut cluster, first, &format!("HINCRBY {A} old 1"));
+        assert_eq!(reply, ":1", "way {way}");
+        let fields = call(&mut cluster, 1, &format!("HMGET {A} added old"));
+        assert_eq!(fields, "[$1 $1]", "way {way}");
     }
     assert_nothing_is_left(&mut cluster);
 }
