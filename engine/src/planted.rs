@@ -524,6 +524,8 @@ coracle_raft::planted_bugs! {
     GuardIgnoresPrepares "guard-ignores-prepares"
         "A listing counts although a prepared transaction may have changed its keys \
          (docs/internals/guards.md).";
+    VanishedKeyListed "vanished-key-listed"
+        "A script lists a key that has expired before it reads it (docs/internals/guards.md).";
     GuardMissesRemoval "guard-misses-removal"
         "A key that is removed behind the walk stays listed (docs/internals/guards.md).";
     ReadIndexPassesFlush "read-index-passes-flush"

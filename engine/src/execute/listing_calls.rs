@@ -3,6 +3,9 @@
 //! The coordinator reads the keyspace between two attempts, and keeps the result as a *listing*.
 //! A pass answers from the listings, but goes by its copies for every key that it has touched. So
 //! it sees its own writes. The command's guard makes the listings conditions of its commit.
+//!
+//! No guard keeps a key from expiring after it was listed. A listed key that was fetched as missing
+//! has *vanished*, and a pass leaves it out as if it had deleted it.
 
 use std::sync::Arc;
 
@@ -10,10 +13,12 @@ use crate::command::Command;
 use crate::command::encoding::{CommandView, Op};
 use crate::command::error::CommandError;
 use crate::execute::corrections::cursor_of;
+use crate::execute::fetch::Need;
 use crate::execute::listings::{END, Filter, Listing, bytes_of, start_of};
-use crate::execute::questions::Question;
+use crate::execute::questions::{Question, Wait};
 use crate::execute::value::Entry;
 use crate::execute::workspace::Workspace;
+use crate::planted::{Bug, planted};
 use crate::{Database, FeatureLevel, Reply};
 
 /// Steps for matching a pattern with the keys that a batch has touched, in one call.
@@ -46,6 +51,58 @@ impl Workspace {
                 Ok(bulks(names))
             }
         }
+    }
+
+    /// Touches the keys that have vanished, which makes their absence a condition. Returns their
+    /// number.
+    pub(super) fn touch_vanished(&mut self) -> usize {
+        let keys = Vec::from_iter(self.vanished().map(|(key, _)| key.to_vec()));
+        keys.iter().for_each(|key| self.touch(key, Need::Metadata));
+        keys.len()
+    }
+
+    /// Keeps the pass from counting if a command may have been given a key that it then missed.
+    /// `count` keys had vanished when it began.
+    pub(super) fn check_vanished(&mut self, count: usize) {
+        let needs = Vec::from_iter(self.vanished().map(|(_, need)| need));
+        let is_listed = |(_, question): &(usize, Question)| match question {
+            Question::Key(key, _) => self.is_listed(key),
+            _ => false,
+        };
+        let has_more = needs.len() > count;
+        if self.has_questions() {
+            self.pass.is_void |= has_more || self.pass.questions.iter().any(is_listed);
+        } else if has_more {
+            let questions = self.further_listed(needs.into_iter().max().unwrap_or_default());
+            let wait = Wait { position: self.pass.position, questions, ahead: Vec::new() };
+            self.pass.wait = Some(Box::new(wait));
+        }
+    }
+
+    /// Asks for as many listed keys as were fetched so far. A script that stops at each key that it
+    /// misses would otherwise run once for each, while further ones expire.
+    fn further_listed(&self, need: Need) -> Vec<Question> {
+        let lacks = |key: &[u8]| {
+            self.known.get(key).is_none_or(|found| found.version > 0 && found.need < need)
+        };
+        let mut questions = Vec::new();
+        for listing in self.script.listings.iter().filter(|it| it.has_names()) {
+            let (database, corrections) = (listing.filter().database, listing.corrections());
+            let keys = listing.names_from(0, &corrections).map(|(_, name)| database.key(name));
+            let keys = keys.filter(|key| lacks(key)).take(self.known.len() - questions.len());
+            questions.extend(keys.map(|key| Question::Key(Box::from(&*key), need)));
+        }
+        questions
+    }
+
+    /// Each with what was asked of it.
+    fn vanished(&self) -> impl Iterator<Item = (&[u8], Need)> {
+        let missing = self.known.iter().filter(|(_, found)| found.version <= 0);
+        missing.map(|(key, found)| (&**key, found.need)).filter(|(key, _)| self.is_listed(key))
+    }
+
+    fn is_listed(&self, key: &[u8]) -> bool {
+        self.script.listings.iter().any(|it| it.has(key)) && !planted(Bug::VanishedKeyListed)
     }
 
     /// The listing that this command makes. Asks for it if there is none.
@@ -102,9 +159,7 @@ impl Workspace {
         count: usize,
     ) -> Result<(u64, Vec<Vec<u8>>), CommandError> {
         let pages =
-            self.script.listings.iter().filter(|it| {
-                matches!(it.command.op(), Op::Scan | Op::Keys) && it.filter() == filter
-            });
+            self.script.listings.iter().filter(|it| it.has_names() && it.filter() == filter);
         let page_count = pages.clone().count();
         let covers = |it: &&Arc<Listing>| (start_of(&it.command.view())..it.end()).contains(&from);
         if let Some(listing) = pages.clone().find(covers).cloned() {

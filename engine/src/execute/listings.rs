@@ -71,6 +71,20 @@ impl Listing {
         next.filter(|&next| next != 0).unwrap_or(END)
     }
 
+    /// Whether it is a list of keys, and no count or draw.
+    pub(super) fn has_names(&self) -> bool {
+        matches!(self.command.op(), Op::Scan | Op::Keys)
+    }
+
+    /// Whether it names this key.
+    pub(super) fn has(&self, key: &[u8]) -> bool {
+        let ((database, name), cursor) = (Database::split(key), cursor_of(key));
+        self.has_names()
+            && database == self.filter().database
+            && (self.names_from(cursor, &self.corrections()).take_while(|it| it.0 == cursor))
+                .any(|it| it.1 == name)
+    }
+
     /// Its names from a cursor on, each with its own.
     pub(super) fn names_from<'a>(
         &'a self,

@@ -79,8 +79,9 @@ pub(super) struct Pass {
     pub(super) lacks_level: bool,
     /// See [`Evaluation::needs_round`].
     pub(super) needs_round: bool,
-    /// A write on a key that was not fetched was left out, so the pass cannot count.
-    pub(super) has_skipped: bool,
+    /// It does not count even if the keys in its questions are missing: it has left out a write on
+    /// one of them, or has listed a key that it takes for missing.
+    pub(super) is_void: bool,
     /// A watched key has changed.
     is_watch_broken: bool,
     /// `None` unless somebody needs them.
@@ -233,7 +234,7 @@ impl Workspace {
         }
         has_failed &= !(planted(Bug::AbortedPassCounts) && self.budget.is_exceeded());
         let is_guess = !has_failed
-            && !self.pass.has_skipped
+            && !self.pass.is_void
             && !self.pass.has_unanswered_calls()
             && self.pass.questions.iter().all(|(_, question)| match question {
                 // A carried expiry is translated by the clocks of its shard.
@@ -365,7 +366,11 @@ impl Workspace {
             let answers = self.script.answers.take().or_else(|| member.answers.clone());
             self.script = Running::new(seed, member.listings.clone(), answers);
             let needed_memory = self.pass.needs_memory;
+            let vanished = (!member.listings.is_empty()).then(|| self.touch_vanished());
             let result = self.execute_command(&member.command.view(), run);
+            if let Some(count) = vanished {
+                self.check_vanished(count);
+            }
             self.pass.needs_memory &= needed_memory || !member.command.is_move();
             let publications = mem::take(&mut self.pass.publications);
             match result {

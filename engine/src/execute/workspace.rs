@@ -150,7 +150,7 @@ impl Workspace {
                     && is_worth_splitting(view.written_end())
                     && !self.known.contains_key(key)
                 {
-                    (is_short, self.pass.has_skipped) = (true, true);
+                    (is_short, self.pass.is_void) = (true, true);
                 }
                 continue;
             };

@@ -101,6 +101,7 @@ mod unix_time;
 mod unreadable;
 mod users;
 mod values;
+mod vanished_keys;
 mod views;
 mod wait;
 mod wait_order;

@@ -162,7 +162,11 @@ fn safety_finds_planted_bugs() {
 #[test]
 fn guards_find_planted_bugs() {
     use crate::guards::*;
+    use crate::vanished_keys::*;
+    let vanished = Bug::VanishedKeyListed;
     check(&[
+        (vanished, a_script_that_begins_again_finds_each_key_that_it_lists, "listed and missing"),
+        (vanished, a_script_on_a_core_finds_each_key_that_it_lists, "listed and missing"),
         (Bug::GuardIgnoresPrepares, scripts_that_count_keys_are_serial, "not serial"),
         (Bug::GuardMissesRemoval, keys_shows_one_moment, "torn"),
         (Bug::ReadIndexPassesFlush, no_follower_shows_half_a_flush, "torn"),

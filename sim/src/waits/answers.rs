@@ -95,11 +95,8 @@ impl World {
 
     /// Checks the number of fields of a key, which the same request may have listed.
     fn check_fields(&mut self, sent: &Sent, key: &str, count: u64, is_listed: bool) -> Checked {
-        let hash = Hash::parse(key);
-        // One without a lasting field may expire while its script runs.
-        let must_exist = is_listed && hash.is_none_or(|hash| hash.lasting > 0);
-        require(count > 0 || !must_exist, ATOMIC, || format!("{key} is listed and missing"))?;
-        match hash.filter(|_| count > 0) {
+        require(count > 0 || !is_listed, ATOMIC, || format!("{key} is listed and missing"))?;
+        match Hash::parse(key).filter(|_| count > 0) {
             None => Ok(()),
             Some(hash) if count == hash.lasting + hash.timed => self.check_shown(sent, hash),
             Some(hash) if count == hash.lasting => {
