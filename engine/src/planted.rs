@@ -234,6 +234,12 @@ coracle_raft::planted_bugs! {
     DecisionForgottenEarly "decision-forgotten-early"
         "A decision is dropped although a participant may lack it (Mohan et al. 1986, presumed \
          abort).";
+    ExpiryFailsLockHolder "expiry-fails-lock-holder"
+        "A key that expires fails the transaction that has locked and then read it \
+         (docs/internals/transactions.md).";
+    ReadChasesClock "read-chases-clock"
+        "A read waits for the keys that have expired while it waited for a clock entry \
+         (docs/internals/waits.md).";
     LockedKeyExpires "locked-key-expires"
         "A key is removed at its expiry while a transaction has locked it \
          (docs/internals/transactions.md).";

@@ -312,10 +312,12 @@ impl Group {
         let (key, wanted) = (condition.key(), condition.number(1));
         let Some(index) = self.store.index_of_slot(condition.slot) else { return false };
         let (bucket, lock) = (&self.store.buckets()[index], self.newest_lock(key));
-        // A listing may have missed such a hash, although no sweep has changed its version.
         let is_own = lock.is_some_and(|lock| Some(lock.txn_id) == own);
+        // It was locked before it was read. Whoever would see it expire waits for the outcome.
+        let is_kept = is_own && lock.is_some_and(|lock| lock.piece == 0);
+        // A listing may have missed such a hash, although no sweep has changed its version.
         if self.store.totals().timed_hashes > 0
-            && !is_own
+            && !is_kept
             && bucket.get_in(condition.slot, key, now).is_some_and(|it| it.has_ended(now))
             && !planted(Bug::ConditionIgnoresEndedHash)
         {
@@ -325,7 +327,10 @@ impl Group {
             let preview = self.preview(key, bucket, now, &BTreeSet::new());
             return !self.blocked.holds(index) && preview.is_some_and(|it| it.version() == wanted);
         }
-        let item = bucket.get_in(condition.slot, key, now);
+        let item = match is_kept && wanted > 0 && !planted(Bug::ExpiryFailsLockHolder) {
+            true => bucket.peek_in(condition.slot, key),
+            false => bucket.get_in(condition.slot, key, now),
+        };
         let is_absent = |since| item.is_none() && bucket.removal(key).get() <= since;
         if version(item) != wanted
             && !absent_since(wanted).is_some_and(is_absent)

@@ -1,5 +1,7 @@
 //! Executes the reads of a group that are confirmed and whose entries are applied.
 
+use std::mem;
+
 use crate::command::Command;
 use crate::command::encoding::Op;
 use crate::execute::preview::Previews;
@@ -36,6 +38,7 @@ impl Group {
             && turn.tally.work < work_end
             && let Some(mut task) = self.reads.pop_ready()
         {
+            let awaited_time = mem::take(&mut task.awaited_time);
             if turn.out.room.is_recalled(&task.origin) {
                 turn.out.answer(&task, TaskOutcome::NeedsRoom(0));
                 continue;
@@ -92,7 +95,16 @@ impl Group {
                 self.reads.wait_for_clock(task, index);
                 continue;
             }
-            let now = self.now(turn.clocks);
+            // By the time that its clock entry is applied, another of its keys may be due.
+            let now = match self.store.clock() {
+                clock
+                    if (1..=clock.log).contains(&awaited_time)
+                        && !planted(Bug::ReadChasesClock) =>
+                {
+                    clock
+                }
+                _ => self.now(turn.clocks),
+            };
             let mut previews = Previews::new();
             if self.store.totals().prepared > 0 && self.meets_lock(&mut task, now) {
                 match self.previews(&task.command.view(), now, turn.commits) {
@@ -164,7 +176,10 @@ impl Group {
                     turn.out.retries.push(Task { read_mode: ReadMode::Leader, ..task });
                 }
                 Err(ReadBlocked::ClockBehind) => match self.propose_clock(now) {
-                    Some(index) => self.reads.wait_for_clock(task, index),
+                    Some(index) => {
+                        task.awaited_time = if awaited_time == 0 { now.log } else { awaited_time };
+                        self.reads.wait_for_clock(task, index);
+                    }
                     None => {
                         turn.out.retries.push(Task { read_mode: ReadMode::Leader, ..task });
                     }

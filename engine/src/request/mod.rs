@@ -196,6 +196,8 @@ pub(crate) struct Task {
     pub(crate) locks_up_to: LogIndex,
     /// A read that has met due fields waits for those up to this Unix time, not for later ones.
     pub(crate) fields_due_at: u64,
+    /// The log time for whose clock entry a read waits; 0 if it does not.
+    pub(crate) awaited_time: u64,
     /// The newest batch whose eager commits it may depend on, or its answer may show.
     pub(crate) follows: BatchSeq,
     /// Tick from which it is given up where that is certain to be harmless.
@@ -225,6 +227,7 @@ impl Task {
             settled,
             locks_up_to,
             fields_due_at: 0,
+            awaited_time: 0,
             follows: APPLIED,
             deadline,
         }

@@ -90,6 +90,7 @@ mod space;
 mod split_strings;
 mod staged;
 mod stalls;
+mod steady_expiry;
 mod storm;
 mod strangers;
 mod succession;

@@ -65,6 +65,15 @@ fn held_expiry_finds_planted_bugs() {
 }
 
 #[test]
+fn steady_expiry_finds_planted_bugs() {
+    use crate::steady_expiry::*;
+    check(&[
+        (Bug::ReadChasesClock, a_read_gets_through_while_its_keys_expire, "starves"),
+        (Bug::ExpiryFailsLockHolder, a_script_gets_through_while_its_keys_expire, "starves"),
+    ]);
+}
+
+#[test]
 fn expiring_fields_find_planted_bugs() {
     use crate::field_expiry::*;
     use crate::unapplied_expiry::*;
