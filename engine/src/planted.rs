@@ -680,6 +680,9 @@ coracle_raft::planted_bugs! {
     ReadTakesNewTime "read-takes-new-time"
         "A read waits for the fields that have come due since it arrived \
          (docs/internals/field-expiry.md).";
+    SweepLeavesRestVisible "sweep-leaves-rest-visible"
+        "A sweep in the background does not hide the due fields that it leaves \
+         (docs/internals/field-expiry.md).";
     UnappliedExpiryIgnored "unapplied-expiry-ignored"
         "A write sees what has expired by a time that an unapplied entry sets \
          (docs/internals/field-expiry.md).";

@@ -221,7 +221,8 @@ impl Group {
         self.raft.last_index() > last
     }
 
-    /// Due hashes that nothing else uses. Only the last may keep due fields.
+    /// Due hashes that nothing else uses. Only the last may keep due fields. They are hidden, or
+    /// a read at an earlier time, as after clocks were set back, would show only some of them.
     fn choose_hashes(&self, bucket: &Bucket, now: LogClock, room: &mut Room) -> Vec<Chosen> {
         let (mut hashes, mut bytes) = (Vec::new(), 0);
         let is_free = |key: &[u8]| {
@@ -242,9 +243,10 @@ impl Group {
                 room.fields -= taken;
             }
             (room.all, bytes) = (room.all - taken, bytes + key.len());
-            let rest = if removals <= taken { Rest::Nothing } else { Rest::Visible };
-            hashes.extend((taken > 0).then(|| (key.into(), rest)));
-            if rest == Rest::Visible || bytes >= KEY_BYTES_MAX {
+            let rest = if removals <= taken { Rest::Nothing } else { Rest::Hidden };
+            let noted = if planted(Bug::SweepLeavesRestVisible) { Rest::Nothing } else { rest };
+            hashes.extend((taken > 0).then(|| (key.into(), noted)));
+            if rest == Rest::Hidden || bytes >= KEY_BYTES_MAX {
                 room.is_exhausted = true;
                 break;
             }
@@ -319,7 +321,7 @@ impl Group {
         count: usize,
         passes_latches: bool,
     ) -> Option<LogPosition> {
-        let flags = if matches!(hashes, [(_, Rest::Hidden)]) { HIDES } else { 0 };
+        let flags = if matches!(hashes, [.., (_, Rest::Hidden)]) { HIDES } else { 0 };
         let command = sweep_of(time_ms, (count, flags), hashes.iter().map(|it| &*it.0))?;
         if self.backups.is_paused()
             || (planted(Bug::HoldStopsSweep) && self.guards.hold_up_write(&command))

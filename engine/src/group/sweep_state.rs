@@ -31,5 +31,4 @@ pub(super) struct Sweep {
 pub(super) enum Rest {
     Nothing,
     Hidden,
-    Visible,
 }

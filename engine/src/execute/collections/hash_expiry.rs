@@ -202,7 +202,7 @@ pub(in crate::execute) fn sweep(
                 let removed = hash_rows::remove_due(rows, time_ms, room);
                 // One version of a hash must always show the same fields.
                 if flags & HIDES != 0 && rows.is_changed() {
-                    rows.hide_until(time_ms);
+                    rows.hide_until(time_ms.max(rows.hidden_until()));
                 }
                 Ok(removed)
             })?;
