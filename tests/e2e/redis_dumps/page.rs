@@ -1,4 +1,4 @@
-//! The commands of `docs/coming-from-redis.md` and `docs/dumps.md` work as printed.
+//! The commands of the pages on moving in and out work as printed.
 
 use std::path::Path;
 use std::process::Command;
@@ -11,7 +11,8 @@ use crate::common::{CORACLE, Cluster, wait_until};
 
 const PAGES: &str = concat!(
     include_str!("../../../docs/coming-from-redis.md"),
-    include_str!("../../../docs/dumps.md")
+    include_str!("../../../docs/dumps.md"),
+    include_str!("../../../docs/switching-back.md")
 );
 
 /// Runs the commands below a heading. What the page shows as their output must be in it, apart
