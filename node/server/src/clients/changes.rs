@@ -16,6 +16,7 @@ use coracle_engine::{
 use coracle_setup::data_dir::{StoredLibraries, StoredSettings};
 use coracle_setup::error_kind::ErrorKind;
 
+use super::abandon::Abandon;
 use super::context::Context;
 use crate::admin::{Changed, SettingsChange, UserChange};
 use crate::audit::Entry;
@@ -68,6 +69,8 @@ pub(crate) struct Changes {
     spreading: Vec<Spreading>,
     /// Replies for the next tick.
     refused: Vec<(Waiter, Reply)>,
+    /// The end of a load, which is a change of the configuration.
+    pub(super) abandon: Option<Abandon>,
 }
 
 /// Who has asked for a change of libraries.

@@ -15,7 +15,7 @@ use super::pubsub::{commands as pubsub, key_counts};
 use super::state::ClientState;
 use super::tracking::commands as tracking;
 use super::transaction::Keyless;
-use super::{functions, refusals, stopping};
+use super::{abandon, functions, refusals, stopping};
 use crate::access::authorize;
 use crate::admin::{self, NodeView, Outcome};
 use crate::audit::Entry;
@@ -60,6 +60,9 @@ pub(super) fn run(connection: &mut Connection, call: &Call<'_>, context: &mut Co
             }
             connection.answer(reply);
             connection.life.close(Closing::Quit);
+        }
+        Outcome::Engine(command) if call.id == RowId::KvLoadAbandon => {
+            abandon::begin(connection, command, context);
         }
         Outcome::Engine(command) => {
             let (client, token) = (connection.client(), connection.expect(ReplyShape::Plain, 0));

@@ -1,5 +1,6 @@
 //! The client connections of one core: accepting, receiving, sending, backpressure and closing.
 
+mod abandon;
 mod admission;
 mod blocked;
 mod changed_rights;
@@ -354,6 +355,7 @@ impl Clients {
     pub(crate) fn reply(&mut self, token: Token, reply: Reply, context: &mut Context<'_>) {
         match token {
             changes::TOKEN => return changes::answered(reply, context),
+            abandon::TOKEN => return abandon::answered(reply, context),
             library_checks::TOKEN => return self.library_version_read(&reply, context),
             _ => {}
         }
@@ -446,7 +448,8 @@ impl Clients {
         self.memory.is_large_running = context.shared.memory().data().is_large_running();
         self.tick_pause(context);
         std::mem::take(&mut self.due_at_tick).into_iter().for_each(|index| self.touch(index));
-        for (token, reply) in changes::take_finished(context) {
+        let abandoned = abandon::take_finished(context);
+        for (token, reply) in changes::take_finished(context).into_iter().chain(abandoned) {
             if let Some(connection) = self.connection_of(token) {
                 stopping::stop_if_failed(connection, Some(token), &reply);
             }

@@ -298,6 +298,11 @@ impl Shared {
         }
     }
 
+    /// See [`Core::configuration_of_all`].
+    pub(crate) fn configuration_of_all(&self) -> u64 {
+        self.configuration_of_all.load(Ordering::Relaxed)
+    }
+
     /// Publishes the latency samples that a core has taken since its last tick.
     pub(crate) fn publish_times(&self, id: CoreId, times: &mut Samples) {
         lock(&self.cores[usize::from(id.0)].times).renew(times);
@@ -415,7 +420,7 @@ impl Shared {
                 .filter(|it| it.1)
                 .map(|it| it.0.get().to_string())
                 .collect(),
-            configuration_of_all: self.configuration_of_all.load(Ordering::Relaxed),
+            configuration_of_all: self.configuration_of_all(),
             last_backup_ms: self.last_backup_ms.load(Ordering::Relaxed),
         }
     }
