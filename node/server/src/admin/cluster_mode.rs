@@ -4,7 +4,7 @@
 //! on several slots. Cluster clients ask the same questions of their seed, and need the answers.
 
 use coracle_engine::{Database, Via};
-use coracle_setup::config::{Config, PlainPortMode};
+use coracle_setup::config::PlainPortMode;
 
 use super::node_view::NodeView;
 use crate::clients::state::ClientState;
@@ -27,7 +27,7 @@ pub(super) enum Visibility {
 impl Visibility {
     pub(super) fn of(state: &ClientState, view: &NodeView<'_>) -> Self {
         let has_selected = state.selection.database() != Database::FIRST;
-        match (state.via, view.config.plain_port_mode()) {
+        match (state.via, plain_port_mode(view)) {
             (Via::Core, _) | (_, PlainPortMode::Cluster) => Self::Mode,
             (_, PlainPortMode::Standalone) => Self::Nothing,
             _ if has_selected && has_standalone_databases(view) => Self::Nothing,
@@ -43,8 +43,16 @@ impl Visibility {
 }
 
 /// The setting `cluster-enabled` of `CONFIG GET`.
-pub(super) fn cluster_enabled(config: &Config) -> &'static str {
-    if config.plain_port_mode() == PlainPortMode::Standalone { "no" } else { "yes" }
+pub(super) fn cluster_enabled(view: &NodeView<'_>) -> &'static str {
+    if plain_port_mode(view) == PlainPortMode::Standalone { "no" } else { "yes" }
+}
+
+/// Programs name their keys by the answers, so data from a single server keeps those of one.
+fn plain_port_mode(view: &NodeView<'_>) -> PlainPortMode {
+    match view.config.plain_port_mode() {
+        PlainPortMode::Auto if view.settings.is_single_server() => PlainPortMode::Standalone,
+        mode => mode,
+    }
 }
 
 /// A node answers before it has a configuration, and its answer must not change with that.

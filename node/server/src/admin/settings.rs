@@ -27,16 +27,19 @@ enum Kind {
     /// It may have a unit, as in `4kb`.
     Bytes,
     Events,
+    /// `yes` is 1, and `no` is 0.
+    Switch,
 }
 
 const COUNT: Kind = Kind::Integer(0, i64::MAX);
+const SWITCH: [&str; 2] = ["no", "yes"];
 const INT_MAX: i64 = i32::MAX as i64;
 
 const fn setting(names: &'static [&'static str], default: fn(&Config) -> i64, kind: Kind) -> Row {
     Row { names, default, kind }
 }
 
-static ROWS: [Row; 17] = [
+static ROWS: [Row; 18] = [
     setting(
         &["notify-keyspace-events"],
         |it| it.notify_keyspace_events().bits().into(),
@@ -54,6 +57,8 @@ static ROWS: [Row; 17] = [
         |it| it.slowlog_max_len.into(),
         Kind::Integer(0, SLOWLOG_LEN_MAX as i64),
     ),
+    // Whether the data came from a single server, see `cluster_mode`.
+    setting(&["single-server"], |_| 0, Kind::Switch),
     // The sizes at which Redis changes the encoding of a collection. They have no effect, but
     // provisioning tools and test suites set them and read them back.
     setting(&["hash-max-listpack-entries", "hash-max-ziplist-entries"], |_| 512, COUNT),
@@ -84,6 +89,7 @@ impl Setting {
     const TIMEOUT: Self = Self(2);
     const SLOWER_THAN: Self = Self(3);
     const SLOWLOG_LEN: Self = Self(4);
+    const SINGLE_SERVER: Self = Self(5);
 
     pub(super) fn all() -> impl Iterator<Item = Self> {
         (0..ROWS.len()).map(Self)
@@ -101,13 +107,17 @@ impl Setting {
 
     /// Whether releases without stored settings can change it, on one node.
     pub(super) const fn can_be_local(self) -> bool {
-        !matches!(self, Self::EVENTS | Self::TRACKING_KEYS | Self::TIMEOUT)
+        !matches!(self, Self::EVENTS | Self::TRACKING_KEYS | Self::TIMEOUT | Self::SINGLE_SERVER)
     }
 
     /// The error says which texts are valid.
     pub(super) fn parse(self, text: &[u8]) -> Result<i64, String> {
         let (value, min, max) = match ROWS[self.0].kind {
             Kind::Events => return Ok(EventClasses::parse(text)?.bits().into()),
+            Kind::Switch => {
+                let found = SWITCH.iter().position(|it| it.as_bytes().eq_ignore_ascii_case(text));
+                return found.map(|it| it as i64).ok_or_else(|| "it must be yes or no".to_owned());
+            }
             Kind::Bytes => (parse_bytes(text), 0, i64::MAX),
             Kind::Integer(min, max) => (parse_integer(text), min, max),
         };
@@ -117,12 +127,16 @@ impl Setting {
 
     /// The inverse of [`Self::parse`].
     pub(super) fn text(self, value: i64) -> String {
-        if self == Self::EVENTS { format!("{:#}", classes(value)) } else { value.to_string() }
+        if self == Self::EVENTS { format!("{:#}", classes(value)) } else { self.show(value) }
     }
 
     /// A value as `CONFIG GET` shows it.
     pub(super) fn show(self, value: i64) -> String {
-        if self == Self::EVENTS { classes(value).to_string() } else { value.to_string() }
+        match ROWS[self.0].kind {
+            Kind::Events => classes(value).to_string(),
+            Kind::Switch => SWITCH[usize::from(value != 0)].to_owned(),
+            Kind::Integer(..) | Kind::Bytes => value.to_string(),
+        }
     }
 
     pub(super) fn default_in(self, config: &Config) -> i64 {
@@ -192,6 +206,11 @@ impl Settings {
     /// The idle timeout of clients; 0 for none.
     pub(crate) fn timeout_seconds(&self) -> u32 {
         self.get(Setting::TIMEOUT) as u32
+    }
+
+    /// Whether `plain_port_mode = "auto"` tells no client of the cluster.
+    pub(super) fn is_single_server(&self) -> bool {
+        self.get(Setting::SINGLE_SERVER) != 0
     }
 
     /// The stored settings that are in use.
