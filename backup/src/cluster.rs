@@ -1,6 +1,6 @@
 //! The cluster that a tool works on, and the client by which it is reached.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use coracle_control::{Configuration, Topology};
@@ -9,6 +9,8 @@ use coracle_dial::error_kind::ErrorKind;
 use coracle_dial::{Client, ClientError, Connection, Dialer, Resend, Timeouts, advice};
 use coracle_engine::Reply;
 use coracle_setup::fatal::{Exit, Fatal};
+
+use crate::stalls::{Wait, Waits};
 
 const TIMEOUTS: Timeouts = Timeouts {
     // A node delays logins from a machine that has guessed.
@@ -27,12 +29,34 @@ pub struct Cluster {
     dialer: Dialer,
     /// `None` until the endpoints are checked.
     client: Mutex<Option<Client>>,
+    waits: Option<Arc<Waits>>,
 }
 
 impl Cluster {
     /// `endpoints` are plain ports, as `HOST:PORT`. Nothing is connected yet.
     pub const fn new(endpoints: Vec<String>, dialer: Dialer) -> Self {
-        Self { endpoints, dialer, client: Mutex::new(None) }
+        Self { endpoints, dialer, client: Mutex::new(None), waits: None }
+    }
+
+    /// The same, and whenever an operation has waited for it for some seconds, another thread
+    /// passes a sentence with the cause to `report`.
+    #[must_use]
+    pub fn reporting_stalls(self, report: impl Fn(&str) + Send + 'static) -> Self {
+        let waits = Waits::watched(self.endpoints.clone(), self.dialer.clone(), report);
+        Self { waits: Some(waits), ..self }
+    }
+
+    /// Begins a wait that is reported if it lasts. Keep it through all attempts at one step.
+    pub(crate) fn wait(&self) -> Wait<'_> {
+        Wait::begin(self.waits.as_deref())
+    }
+
+    pub(crate) fn endpoints(&self) -> &[String] {
+        &self.endpoints
+    }
+
+    pub(crate) const fn dialer(&self) -> &Dialer {
+        &self.dialer
     }
 
     /// Checks that the endpoints that answer are of one cluster. Every other method begins so.
@@ -121,6 +145,7 @@ impl Cluster {
         &self,
         call: impl FnOnce(&mut Client) -> Result<T, Fatal>,
     ) -> Result<T, Fatal> {
+        let _wait = self.wait();
         match &mut *self.client.lock().unwrap_or_else(PoisonError::into_inner) {
             Some(client) => call(client),
             unchecked => call(unchecked.insert(self.first_client().map_err(not_connected)?)),

@@ -5,6 +5,7 @@ use coracle_backup::{Cluster, DatabaseMap};
 use coracle_dial::{Access, Dialer};
 use coracle_setup::fatal::Fatal;
 
+use super::screen;
 use crate::ctl::Format;
 
 /// Where the cluster is, and the form of the output.
@@ -23,7 +24,8 @@ impl Common {
             let (cause, fix) = ("this command works on all databases", "end the URL with the port");
             return Err(Fatal::usage("the URL names a database", cause, fix));
         }
-        Ok(Cluster::new(self.access.endpoints_or_default(), Dialer::new(&self.access)?))
+        let cluster = Cluster::new(self.access.endpoints_or_default(), Dialer::new(&self.access)?);
+        Ok(cluster.reporting_stalls(screen::warn))
     }
 
     /// Prints a part of the result that is known early, unless the form is JSON.

@@ -1,17 +1,25 @@
 //! Progress on stderr: a bar at a terminal, and a line now and then in a log.
 
 use std::io::{self, IsTerminal as _};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{LazyLock, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use coracle_backup::{Lag, LeftOut, Progress};
 use coracle_text::one_line;
-use indicatif::{ProgressBar, ProgressStyle};
+use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 
 use crate::cli::style::say;
 use crate::text::{counted, duration, size};
 
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The bar of the current screen is among them, so that any thread can print without breaking it.
+static BARS: LazyLock<MultiProgress> = LazyLock::new(MultiProgress::new);
+
+/// Prints a warning, whether or not there is a [`Screen`].
+pub(super) fn warn(text: &str) {
+    BARS.suspend(|| say(&format!("warning: {text}")));
+}
 
 /// Shows progress until it is dropped.
 pub(crate) struct Screen {
@@ -34,7 +42,7 @@ impl Screen {
         let template = "{msg:10} {bar:30} {bytes}/{total_bytes}, {eta} left";
         let style = ProgressStyle::with_template(template).expect("the template is valid");
         let line_due = (!io::stderr().is_terminal()).then(|| Instant::now() + LINE_INTERVAL);
-        let bar = ProgressBar::new(0).with_style(style);
+        let bar = BARS.add(ProgressBar::new(0).with_style(style));
         Self { bar, line_due: line_due.map(Mutex::new), shown_lag: Mutex::new(None) }
     }
 
@@ -64,7 +72,7 @@ impl Progress for Screen {
     }
 
     fn warn(&self, text: &str) {
-        self.bar.suspend(|| say(&format!("warning: {text}")));
+        warn(text);
     }
 
     fn leave_out(&self, database: u32, key: &[u8], why: LeftOut) {
@@ -108,5 +116,6 @@ impl Progress for Screen {
 impl Drop for Screen {
     fn drop(&mut self) {
         self.bar.finish_and_clear();
+        BARS.remove(&self.bar);
     }
 }

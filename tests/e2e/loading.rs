@@ -6,7 +6,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::process::Command;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 
 use coracle_backup::{LeftOut, LoadOptions, Loaded, Progress, Source, load, note_backup};
 use coracle_control::Loading;
@@ -337,7 +337,7 @@ fn only_an_empty_cluster_is_filled_and_a_load_can_be_abandoned() {
 
     let abandon = || {
         assert_eq!(client.run("KV.LOAD ABANDON"), Reply::OK);
-        wait_until("it serves", || client.run("DBSIZE") == Reply::Integer(0));
+        assert_eq!(client.run("DBSIZE"), Reply::Integer(0));
         Ok(())
     };
     assert_fails(fill(&target, &Records::with(&records, 5, abandon)), &["it was abandoned"]);
@@ -397,6 +397,67 @@ fn a_load_resumes_once_a_full_cluster_has_room() {
     cluster.nodes[0].start();
     cluster.wait_until_ready();
     assert_eq!(fill(&target, &Records::of(&records)).map(|it| it.compared), Ok(800));
+}
+
+/// A load may take more memory than clients, so it opened clusters that refused every write.
+#[test]
+fn a_cluster_stays_closed_until_all_its_nodes_have_room_for_writes() {
+    let cluster = Cluster::start(&Options::default());
+    let (first, last) = (&cluster.nodes[0], &cluster.nodes[2]);
+    let target = coracle_backup::Cluster::new(vec![first.endpoint()], Default::default());
+    let padding = "k".repeat(60_000);
+    let long = |number: usize| whole(&format!("{{{number}}}{padding}"), Value::String("v".into()));
+    let records: Vec<_> = (0..280).map(long).collect();
+    assert_eq!(last.client().run("CONFIG SET maxmemory 64mb"), Reply::OK);
+    let Fatal { what, cause, fix, .. } = fill(&target, &Records::of(&records)).expect_err("full");
+    assert_eq!(what, "the cluster has no room for writes", "{cause}");
+    assert!(cause.starts_with("the memory of node 3 is full"), "{cause}");
+    assert_refused(&mut first.client(), "GET key");
+
+    let advised = fix.split(' ').find(|word| word.ends_with("mb")).expect("it names a size");
+    assert_eq!(last.client().run(&format!("CONFIG SET maxmemory {advised}")), Reply::OK);
+    let loaded = fill(&target, &Records::of(&records));
+    assert_eq!(loaded.map(|it| (it.resumed, it.compared)), Ok((true, 280)));
+    assert_eq!(first.client().run("SET key value"), Reply::OK);
+}
+
+/// The reply came before the nodes had the new configuration, so the next command got `LOADING`.
+#[test]
+fn all_nodes_serve_once_a_load_is_abandoned() {
+    let cluster = Cluster::start(&Options { cores: 2, ..Options::default() });
+    let (target, records) = (client_of(&cluster), strings(10));
+    let mut clients: Vec<_> = cluster.nodes.iter().map(Node::client).collect();
+    for asked in 0..clients.len() {
+        assert_fails(fill(&target, &Records::failing(&records, 5)), &["it is a test"]);
+        assert_eq!(clients[asked].run("KV.LOAD ABANDON"), Reply::OK);
+        clients.iter_mut().for_each(|client| assert_eq!(client.run("FLUSHALL"), Reply::OK));
+    }
+}
+
+/// It was silent for a minute.
+#[test]
+fn a_load_that_is_stuck_says_why_and_goes_on() {
+    let cluster = Cluster::start(&Options::default());
+    let (reports, reported) = std::sync::mpsc::channel();
+    let endpoints = cluster.nodes[..2].iter().map(Node::endpoint).collect();
+    let target = coracle_backup::Cluster::new(endpoints, Default::default())
+        .reporting_stalls(move |text| drop(reports.send(text.to_owned())));
+    let (records, hanging) = (strings(2000), &cluster.nodes[1..]);
+    std::thread::scope(|scope| {
+        let hang = || {
+            hanging.iter().for_each(Node::pause);
+            Ok(())
+        };
+        let (target, records) = (&target, &records);
+        let load = scope.spawn(move || fill(target, &Records::with(records, 1000, hang)));
+        let report = reported.recv_timeout(Duration::from_secs(40));
+        hanging.iter().for_each(Node::resume);
+        let report = report.expect("a report");
+        for cause in [&format!("no answer from {}", hanging[0].endpoint()), "node 3 is down"] {
+            assert!(report.contains(cause), "{cause} in {report}");
+        }
+        assert_eq!(load.join().expect("no panic").map(|it| it.compared), Ok(2000));
+    });
 }
 
 #[test]

@@ -124,12 +124,14 @@ impl<'a> Hold<'a> {
             Ok((newest.holds_expiry() != is_held).then(|| newest.clone().with_expiry_held(is_held)))
         })?;
         wait_until_followed(self.cluster)?;
-        let retry = Retry::within(TIMEOUT);
+        let (retry, wait) = (Retry::within(TIMEOUT), self.cluster.wait());
         while let Some(count) = self.shards_that_differ(is_held)? {
+            let verb = if is_held { "hold" } else { "release" };
+            let what = format!("{count} shards do not {verb} expiry");
+            wait.note(&what);
             if !retry.pause() {
-                let verb = if is_held { "hold" } else { "release" };
                 let fix = "see what `coracle ctl status` says about clocks and disks";
-                return Err(Fatal::failed(format!("{count} shards do not {verb} expiry"), "", fix));
+                return Err(Fatal::failed(what, "", fix));
             }
         }
         Ok(())
@@ -329,7 +331,7 @@ fn store(
     edit: impl Fn(&Topology) -> Result<Option<Topology>, Fatal>,
 ) -> Result<(), Fatal> {
     const WHAT: &str = "cannot change the configuration of the cluster";
-    let retry = Retry::within(TIMEOUT);
+    let (retry, _wait) = (Retry::within(TIMEOUT), cluster.wait());
     loop {
         let Some(next) = edit(&cluster.newest_topology()?)? else { return Ok(()) };
         let next =
@@ -353,6 +355,8 @@ fn store(
 fn wait_until_followed(cluster: &Cluster) -> Result<(), Fatal> {
     const WHAT: &str = "not all nodes follow the configuration";
     let (number, retry) = (cluster.newest_configuration()?.number, Retry::within(TIMEOUT));
+    let wait = cluster.wait();
+    wait.note(WHAT);
     loop {
         match cluster.call(&[b"KV.LOAD", b"FOLLOWED"])? {
             Reply::Integer(followed) if followed.cast_unsigned() >= number => return Ok(()),

@@ -55,6 +55,7 @@ impl<'a> Link<'a> {
 
     /// Hands over a connection, for a transaction.
     pub(crate) fn into_connection(mut self) -> Result<Connection, Fatal> {
+        let _wait = self.cluster.wait();
         self.client.take_connection().map_err(unanswered)
     }
 
@@ -77,6 +78,7 @@ impl<'a> Link<'a> {
     pub(crate) fn execute(&mut self, batch: &Batch) -> Result<Vec<Reply>, Fatal> {
         let (cluster, loader) = (self.cluster, self.loader);
         let (mut held, mut full_since) = (Ok(()), None);
+        let _wait = cluster.wait();
         let replies = self.client.pipeline_with(batch, self.resend, &mut |kind| match kind {
             ErrorKind::Loading => {
                 // A node that is behind says the same.

@@ -5,6 +5,7 @@ mod digest;
 pub(crate) mod hold;
 pub(crate) mod link;
 mod pieces;
+pub(crate) mod room;
 mod send;
 
 use std::sync::{Mutex, PoisonError};
@@ -22,6 +23,8 @@ use self::hold::{HEARTBEAT, Hold, State};
 use self::link::{DISPLACED, PLAIN_PORTS, require_loader, unexpected};
 pub(crate) use self::pieces::named;
 use self::pieces::{Mode, size};
+pub use self::room::NodeRoom;
+use self::room::require_room;
 use self::send::{Feed, Ledger, send};
 use crate::shards::scan;
 use crate::{Cluster, LeftOut, Progress, libraries};
@@ -152,7 +155,7 @@ pub fn load(
     }
     run.warn_of_other_answers().map_err(stays_loading)?;
     match run.store_libraries(&hold) {
-        Ok(()) => (run.fill(&hold, confirmed, true))
+        Ok(()) => (run.fill(&hold, confirmed, true, &|| require_room(cluster)))
             .and_then(|loaded| hold.end().map(|()| loaded))
             .map_err(stays_loading),
         Err(error) if hold.is_resumed => Err(stays_loading(error)),
@@ -174,7 +177,7 @@ pub(crate) fn load_held(
     let clock = Clock { unix_ms: 0, read_at: Instant::now() };
     let run = Run { cluster, source, options, progress, clock };
     run.store_libraries(hold)?;
-    run.fill(hold, confirmed, false)
+    run.fill(hold, confirmed, false, &|| Ok(()))
 }
 
 /// Unix time by the clock of the cluster. It also checks that the endpoints are plain ports.
@@ -263,7 +266,14 @@ impl Run<'_> {
         ))
     }
 
-    fn fill(&self, hold: &Hold<'_>, confirmed: u64, replaces: bool) -> Result<Loaded, Fatal> {
+    /// Sends the keys, and compares them. If the last `check` fails, the next attempt sends none.
+    fn fill(
+        &self,
+        hold: &Hold<'_>,
+        confirmed: u64,
+        replaces: bool,
+        check: &dyn Fn() -> Result<(), Fatal>,
+    ) -> Result<Loaded, Fatal> {
         let ledger = &Ledger::after(confirmed);
         let mut link = hold.link()?;
         let outcome = std::thread::scope(|scope| {
@@ -281,7 +291,11 @@ impl Run<'_> {
             let mode = Mode::Fill { loader: *loader, replaces };
             let loaded = self.transfer(mode, *started_ms, ledger, &mut |it| digest.add(it))?;
             let found = self.digest_of_cluster(origin_ms)?;
-            Ok((loaded, digest.compare(&found, self.clock.now_ms() + CLOCK_ERROR_MS)))
+            let compared = digest.compare(&found, self.clock.now_ms() + CLOCK_ERROR_MS);
+            if compared.is_ok() {
+                check()?;
+            }
+            Ok((loaded, compared))
         });
         match outcome {
             Ok((loaded, Ok(compared))) => {

@@ -15,6 +15,7 @@ use coracle_setup::fatal::Fatal;
 pub(crate) use self::reader::{Opened, Reader, Wanted};
 pub(crate) use self::scan::scan;
 use crate::cluster::{is_transient, unanswered};
+use crate::stalls::Wait;
 use crate::{Cluster, Progress};
 
 /// How long attempts are repeated. Elections and restarts take less.
@@ -48,7 +49,10 @@ impl From<Fatal> for Stop {
 
 /// A client of all shards.
 pub(crate) struct Shards<'a> {
+    cluster: &'a Cluster,
     client: Client,
+    /// Since the first round that has failed, until one succeeds.
+    wait: Option<Wait<'a>>,
     pub(crate) map: ClusterMap,
     pub(crate) progress: &'a dyn Progress,
     /// `None`: the load of the leaders decides.
@@ -63,7 +67,7 @@ pub(crate) struct Shards<'a> {
 
 impl<'a> Shards<'a> {
     pub(crate) fn new(
-        cluster: &Cluster,
+        cluster: &'a Cluster,
         bytes_per_second: Option<u64>,
         progress: &'a dyn Progress,
     ) -> Result<Self, Fatal> {
@@ -72,7 +76,9 @@ impl<'a> Shards<'a> {
         client.set_retry(RESEND_TIMEOUT);
         let (pause, round_trip) = (FIRST_PAUSE, Duration::MAX);
         Ok(Self {
+            cluster,
             client,
+            wait: None,
             map,
             progress,
             bytes_per_second,
@@ -84,7 +90,7 @@ impl<'a> Shards<'a> {
 
     /// The same with a connection of its own, for another thread.
     fn sibling(&self) -> Self {
-        Self { client: self.client.sibling(), map: self.map.clone(), ..*self }
+        Self { client: self.client.sibling(), wait: None, map: self.map.clone(), ..*self }
     }
 
     /// Repeats `attempt` while it is lost, for a minute at most, or for three attempts if they take
@@ -160,6 +166,7 @@ impl<'a> Shards<'a> {
         for command in commands {
             batch.push(0, &command.iter().map(Vec::as_slice).collect::<Vec<_>>());
         }
+        let wait = self.wait.get_or_insert_with(|| self.cluster.wait());
         let replies = self.client.pipeline(&batch, resend).map_err(|error| match error {
             ClientError::Lost(cause) => Lost(format!("no reply from {cause}")).into(),
             ClientError::Unreachable(cause) => Lost(cause).into(),
@@ -170,6 +177,7 @@ impl<'a> Shards<'a> {
         }
         for reply in &replies {
             let Reply::Error(text) = reply else { continue };
+            wait.note(text);
             if !is_transient(text) && ErrorDetail::of(text) != Some(ErrorDetail::ViewLost) {
                 let fix = match ErrorKind::of(text) {
                     ErrorKind::Moved { .. } => "name the plain port of a node, not that of a core",
@@ -178,6 +186,9 @@ impl<'a> Shards<'a> {
                 };
                 return Err(Fatal::failed("the cluster refuses to be read", text, fix).into());
             }
+        }
+        if !replies.iter().any(|reply| matches!(reply, Reply::Error(text) if is_transient(text))) {
+            self.wait = None;
         }
         Ok(replies)
     }

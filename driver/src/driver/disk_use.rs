@@ -17,6 +17,8 @@ pub struct DiskUse {
     pub checkpoint_bytes: u64,
     /// Disk space still available to this core.
     pub free_bytes: u64,
+    /// Bytes of new data that it takes before it is full.
+    pub room_bytes: u64,
     /// How full the disk is.
     pub space: DiskSpace,
 }
@@ -26,7 +28,8 @@ impl<D: Disk> Driver<D> {
     pub fn disk_use(&self) -> DiskUse {
         let checkpoint_bytes = self.checkpoints.newest_bytes();
         let (free_bytes, space) = (self.space.free_bytes(), self.space.level());
-        DiskUse { log_bytes: self.log.wal.disk_bytes(), checkpoint_bytes, free_bytes, space }
+        let (log_bytes, room_bytes) = (self.log.wal.disk_bytes(), self.space.room().for_data);
+        DiskUse { log_bytes, checkpoint_bytes, free_bytes, room_bytes, space }
     }
 
     /// Measures the space and wins some back, as far as that is due.

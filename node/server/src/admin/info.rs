@@ -196,6 +196,7 @@ fn memory(w: &mut Writer<'_>) {
     w.line("number_of_functions", w.stats.functions);
     w.line("number_of_libraries", w.stats.libraries);
     w.line("coracle_data_memory_bytes", data);
+    w.line("coracle_memory_room_bytes", w.view.memory.room_bytes());
     w.sum_pubsub("coracle_pubsub_bytes", |core| core.bytes);
     w.sum_clients("coracle_tracking_bytes", |core| core.tracking.bytes);
     w.sum_clients("coracle_journal_bytes", |core| core.journal_bytes);
@@ -225,9 +226,13 @@ fn persistence(w: &mut Writer<'_>) {
         "coracle_disk_free_bytes",
         w.stats.disks.iter().map(|disk| disk.free_bytes).sum::<u64>(),
     );
+    // Of the fullest core, whose shards are refused first.
+    let room_bytes = w.stats.disks.iter().map(|disk| disk.room_bytes).min().unwrap_or(0);
+    w.line("coracle_disk_room_bytes", room_bytes);
     let space = w.stats.disks.iter().map(|disk| disk.space).max().unwrap_or_default();
     w.line("coracle_disk_space", space.name());
     w.line("coracle_log_bytes", w.stats.log_bytes());
+    w.line("coracle_log_segment_bytes", w.view.config.wal.segment_bytes);
     w.sum("coracle_log_live_bytes", |core| core.live_bytes);
     w.sum("coracle_log_moved_bytes", |core| core.moved_bytes);
 }
@@ -498,6 +503,7 @@ mod tests {
             "coracle_checkpoint_bytes:60",
             "coracle_disk_used_bytes:1260",
             "coracle_disk_free_bytes:90",
+            "coracle_disk_room_bytes:10",
             "coracle_disk_space:low",
             "coracle_clock_error_ms:2",
             "coracle_node2:host=127.0.0.1,port=7011,reachable=1",

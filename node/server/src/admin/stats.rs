@@ -177,6 +177,7 @@ impl NodeStats {
             log_bytes: 400 * n,
             checkpoint_bytes: 20 * n,
             free_bytes: 30 * n,
+            room_bytes: 10 * n,
             space: DiskSpace::ALL[usize::from(n > 1)],
         };
         Self {

@@ -150,6 +150,13 @@ impl NodeMemory {
         self.state().usage.overhead_bytes
     }
 
+    /// How much more data the node takes from clients; negative for an excess. A load is allowed
+    /// more, which does not count here.
+    pub(crate) fn room_bytes(&self) -> i64 {
+        let usage = Usage { is_loading: false, ..self.state().usage };
+        usage.data_bytes_max().cast_signed() - self.data.used_bytes().cast_signed()
+    }
+
     /// Records a value of `used_memory`, and returns the highest since the start.
     pub(crate) fn note_used(&self, bytes: u64) -> u64 {
         let state = &mut *self.state();
