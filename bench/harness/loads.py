@@ -59,11 +59,13 @@ class Load:
         """It runs in the folder of the cluster."""
         endpoints = [cluster.servers[n].endpoint for n in self.plain] or cluster.core_endpoints
         rate = size(self.rate, min(self.rate, 200))
+        # The keys of `redis-benchmark` and `compare` begin so too, and some suites name them.
+        prefix = "" if "--key-prefix" in self.flags else "--key-prefix key:"
         line = (
             f"--endpoints {','.join(endpoints)} {'' if self.plain else '--cluster'} --quiet"
             f" --connections {self.connections} --pipeline {self.pipeline} --keys {self.keys}"
             f" --value-size {self.value_size} --seconds {self.seconds} --warmup {self.warmup}"
-            f" {f'--rate {rate}' if rate else ''} {self.flags} --json load.json"
+            f" {f'--rate {rate}' if rate else ''} {prefix} {self.flags} --json load.json"
         )
         return [*loadgen(), *line.split()]
 

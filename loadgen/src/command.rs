@@ -15,8 +15,8 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
 
 use crate::client::Unreachable;
-use crate::options::{Options, UsageError};
-use crate::output::Output;
+use crate::options::{Options, UsageError, is_dash};
+use crate::output::{Output, check_file, check_own};
 use crate::per_key::remove_keys;
 use crate::run::run;
 use crate::show::{self, Comparison};
@@ -84,12 +84,17 @@ pub fn main(program: &str, args: impl IntoIterator<Item = OsString>) -> ExitCode
             return ExitCode::from(if error.use_stderr() { 2 } else { 0 });
         }
     };
+    let is_stdout_taken = match &line.other {
+        Some(Other::Compare { html, .. }) => html.as_deref().is_some_and(is_dash),
+        None => line.options.writes_stdout(),
+    };
+    let out: &mut dyn Write = if is_stdout_taken { &mut io::stderr() } else { &mut io::stdout() };
     let result = match line.other.take() {
         Some(Other::Compare { a, b, html }) => compare([a, b], html).map(|text| (text, 0)),
-        None => load(line),
+        None => load(line, out),
     };
     match result {
-        Ok((text, code)) => match print(io::stdout(), &text) {
+        Ok((text, code)) => match print(out, &text) {
             Ok(()) => ExitCode::from(code),
             Err(_) => ExitCode::from(1),
         },
@@ -116,8 +121,8 @@ fn parse(program: &str, args: impl IntoIterator<Item = OsString>) -> Result<Line
     Line::from_arg_matches(&command.try_get_matches_from(args)?)
 }
 
-/// Runs the load. Returns the text for stdout, and the exit code.
-fn load(line: Line) -> anyhow::Result<(String, u8)> {
+/// Runs the load. Returns the rest of the text for `out`, and the exit code.
+fn load(line: Line, out: &mut dyn Write) -> anyhow::Result<(String, u8)> {
     let mut options = line.options;
     options.access.database = line.database.or(options.access.database);
     if options.password.is_none() {
@@ -133,18 +138,20 @@ fn load(line: Line) -> anyhow::Result<(String, u8)> {
         return Ok((report.to_string(), report.exit_code()));
     }
     // The result must not depend on the removal.
-    print(io::stdout(), &report.to_string())?;
+    print(out, &report.to_string())?;
     let count = remove_keys(&report.options)?;
     Ok((format!("\nRemoved {}.\n", counted(count, "key")), report.exit_code()))
 }
 
 fn compare(paths: [PathBuf; 2], html: Option<PathBuf>) -> anyhow::Result<String> {
+    paths.iter().try_for_each(|path| check_file("compare", path, false))?;
     let comparison = Comparison {
         names: paths.each_ref().map(|path| path.display().to_string()),
         runs: [show::read(&paths[0])?, show::read(&paths[1])?],
     };
     if let Some(path) = html {
-        Output::open_page(&path, &paths)?.replace(show::comparison_page(&comparison).as_bytes())?;
+        check_own("html", &path, &paths)?;
+        Output::open(&path)?.replace(show::comparison_page(&comparison).as_bytes())?;
     }
     Ok(comparison.to_string())
 }

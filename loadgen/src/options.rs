@@ -1,6 +1,6 @@
 //! Options of a load: the command line, its defaults and its limits.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::{fmt, mem};
 
 use clap::error::ErrorKind;
@@ -10,6 +10,9 @@ use serde::Serialize;
 
 use crate::keys::Distribution;
 use crate::stamp::STAMP_BYTES;
+
+/// No application has such keys.
+const KEY_PREFIX: &str = "coracle-load:";
 
 /// Declares [`Options`], and `Flags` with those of its fields that have one flag each. clap cannot
 /// derive the others: one URL may give the endpoints, the password and TLS.
@@ -88,8 +91,8 @@ options! {
     #[arg(long, default_value_t = 10)]
     pub elements: u64,
 
-    /// What every key starts with; its number follows.
-    #[arg(long, default_value = "key:")]
+    /// What every key starts with; its number follows. The load overwrites keys of these names.
+    #[arg(long, default_value = KEY_PREFIX)]
     pub key_prefix: String,
 
     /// Bytes of a written value.
@@ -131,7 +134,8 @@ options! {
     #[arg(long, value_name = "REQUESTS", default_value_t = 1_000_000)]
     pub backlog: usize,
 
-    /// Write the whole result as JSON, for programs and for `compare`.
+    /// Write the whole result as JSON, for programs and for `compare`. - is stdout, here and in
+    /// --hgrm and --html; the text then goes to stderr.
     #[arg(long, value_name = "FILE")]
     pub json: Option<PathBuf>,
 
@@ -213,6 +217,11 @@ fn serialize_database<S: serde::Serializer>(access: &Access, to: S) -> Result<S:
     to.serialize_u32(access.database.unwrap_or(0))
 }
 
+/// Whether it stands for standard input or output.
+pub(crate) fn is_dash(path: &Path) -> bool {
+    path.as_os_str() == "-"
+}
+
 /// How an open loop spaces its requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
@@ -272,7 +281,7 @@ impl Default for Options {
             pipeline: 16,
             keys: 100_000,
             elements: 10,
-            key_prefix: "key:".to_owned(),
+            key_prefix: KEY_PREFIX.to_owned(),
             value_size: 1024,
             dist: Distribution::Uniform,
             read_ratio: 0.0,
@@ -362,6 +371,11 @@ impl Options {
         }
         self.validate_history()?;
         self.validate_verify()
+    }
+
+    /// Whether a result takes the place of the text on stdout.
+    pub(crate) fn writes_stdout(&self) -> bool {
+        [&self.json, &self.hgrm, &self.html].into_iter().flatten().any(|it| is_dash(it))
     }
 
     pub(crate) fn database(&self) -> u32 {

@@ -428,8 +428,8 @@ mod tests {
         encoder.set_key(3);
         let (mut out, mut pool) = (Outgoing::default(), Pool::default());
         encoder.write(3, 1, &mut out, &mut pool);
-        assert_eq!(flat(&mut out, &mut pool), encoded(&[b"INCR", b"key:3:n"]));
-        assert_eq!(encoder.slot(), SlotId::of_key(b"key:3:n"));
+        assert_eq!(flat(&mut out, &mut pool), encoded(&[b"INCR", b"coracle-load:3:n"]));
+        assert_eq!(encoder.slot(), SlotId::of_key(b"coracle-load:3:n"));
     }
 
     #[test]

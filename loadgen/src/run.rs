@@ -17,7 +17,7 @@ use crate::host::Host;
 use crate::ledger::Ledger;
 use crate::meter::{Meter, millis};
 use crate::options::Options;
-use crate::output::Output;
+use crate::output::{Output, check_file, check_own};
 use crate::progress::Progress;
 use crate::report::{Generator, Latency, LoadReport, Percentile, Report};
 use crate::show::{self, Run};
@@ -76,12 +76,26 @@ struct Files {
 
 impl Files {
     fn open(options: &Options) -> anyhow::Result<Self> {
-        let results = [&options.json, &options.hgrm, &options.verify_acked, &options.history];
-        let page = |path| Output::open_page(path, results.into_iter().flatten());
+        let mut earlier = Vec::new();
+        for (flag, path) in [
+            ("check-acked", &options.check_acked),
+            ("verify-acked", &options.verify_acked),
+            ("history", &options.history),
+            ("json", &options.json),
+            ("hgrm", &options.hgrm),
+            ("html", &options.html),
+        ] {
+            let Some(path) = path else { continue };
+            if !matches!(flag, "json" | "hgrm" | "html") {
+                check_file(&format!("--{flag}"), path, flag != "check-acked")?;
+            }
+            check_own(flag, path, earlier.iter().copied())?;
+            earlier.push(path);
+        }
         Ok(Self {
             json: options.json.as_deref().map(Output::open).transpose()?,
             hgrm: options.hgrm.as_deref().map(Output::open).transpose()?,
-            html: options.html.as_deref().map(page).transpose()?,
+            html: options.html.as_deref().map(Output::open).transpose()?,
         })
     }
 

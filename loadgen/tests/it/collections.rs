@@ -51,9 +51,9 @@ fn the_preload_writes_every_element_of_every_key_once() {
 #[test]
 fn each_type_has_its_write_and_its_read_and_changes_go_in_sessions() {
     let cases = [
-        (Command::Hset, ["HGET key:0:h e#", "once HSET key:0:h e# ##"]),
-        (Command::Lpush, ["once LPUSH key:0:l ##", "once RPOP key:0:l"]),
-        (Command::Zadd, ["ZSCORE key:0:z e#", "once ZADD key:0:z score e#"]),
+        (Command::Hset, ["HGET coracle-load:0:h e#", "once HSET coracle-load:0:h e# ##"]),
+        (Command::Lpush, ["once LPUSH coracle-load:0:l ##", "once RPOP coracle-load:0:l"]),
+        (Command::Zadd, ["ZSCORE coracle-load:0:z e#", "once ZADD coracle-load:0:z score e#"]),
     ];
     let shape = |request: &Vec<String>| {
         let is_once = request[0] == "KV.ONCE";

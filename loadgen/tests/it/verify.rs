@@ -62,16 +62,16 @@ fn a_planted_loss_is_found() {
     assert_eq!((clean.keys, clean.exact, code), (100, 100, 0), "{clean:?}");
 
     let mut map = store.0.lock().expect("no panic");
-    let older = older[&b"key:07"[..]].clone();
-    map.insert(b"key:07".to_vec(), older);
-    map.remove(&b"key:42"[..]);
-    let neighbour = map[&b"key:12"[..]].clone();
-    map.insert(b"key:11".to_vec(), neighbour);
+    let older = older[&b"coracle-load:07"[..]].clone();
+    map.insert(b"coracle-load:07".to_vec(), older);
+    map.remove(&b"coracle-load:42"[..]);
+    let neighbour = map[&b"coracle-load:12"[..]].clone();
+    map.insert(b"coracle-load:11".to_vec(), neighbour);
     drop(map);
     let (found, code) = check(&server, &file);
     assert_eq!((found.exact, found.lost, found.damaged, code), (97, 2, 1, 1), "{found:?}");
     let text = found.examples.join("\n");
-    for key in ["key:07", "key:42", "key:11"] {
+    for key in ["coracle-load:07", "coracle-load:42", "coracle-load:11"] {
         assert!(text.contains(key), "{key} is named in {text}");
     }
 }
@@ -191,6 +191,57 @@ fn exit_codes_are_the_documented_ones() {
     let unreachable = with(&[]);
     assert_eq!(unreachable.status.code(), Some(3), "{unreachable:?}");
     assert!(String::from_utf8_lossy(&unreachable.stderr).contains("unreachable"));
+}
+
+/// The default prefix was `key:`, which applications use too.
+#[test]
+fn a_load_names_only_keys_of_its_own() {
+    let server = Server::start(|_, args| {
+        let key = args[if args[0] == b"EVAL" { 3 } else { 1 }];
+        if key.starts_with(b"coracle-load:") {
+            Reply::Integer(1)
+        } else {
+            Reply::error("ERR theirs")
+        }
+        .into()
+    });
+    for command in ["set", "get", "incr", "append", "hset", "lpush", "zadd", "eval"] {
+        let line = format!(
+            "--endpoints {} --command {command} --keys 9 --read-ratio 0.5 --seconds 0.05 \
+             --warmup 0 --preload --remove-keys --fail-on-error",
+            server.addr
+        );
+        let output = binary(&Vec::from_iter(line.split(' ')));
+        assert!(output.status.success(), "{command}: {output:?}");
+    }
+}
+
+#[test]
+fn a_dash_is_stdout_or_refused_and_no_file_replaces_another() {
+    let (store, dir) = (Store::default(), tempfile::tempdir().expect("temporary directory"));
+    let server = Server::start(move |_, args| store.answer(args));
+    let run = |line: &str| {
+        let mut command = Process::new(env!("CARGO_BIN_EXE_loadgen"));
+        command.env("CORACLE_ENDPOINTS", server.addr.to_string()).current_dir(dir.path());
+        command.args(line.split(' ')).output().expect("started")
+    };
+    let piped = run("--seconds 0.05 --warmup 0 --json - --verify-acked acked");
+    serde_json::from_slice::<serde_json::Value>(&piped.stdout).expect("nothing but JSON");
+    assert!(String::from_utf8_lossy(&piped.stderr).contains("answers/s"), "{piped:?}");
+    for line in [
+        "--verify-acked -",
+        "--check-acked -",
+        "--history -",
+        "--history .",
+        "--json - --hgrm -",
+        "--check-acked acked --json ./acked",
+        "--verify-acked new --json ./new",
+        "compare - acked",
+    ] {
+        assert_eq!(run(line).status.code(), Some(2), "{line}");
+    }
+    assert!(run("--check-acked acked").status.success());
+    assert_eq!(dir.path().read_dir().expect("listed").count(), 1);
 }
 
 /// A history has a line for everything that may have happened: unknown outcomes have no return,
