@@ -70,7 +70,8 @@ pub(super) fn parse(text: &str, name: &str) -> Result<Given, Fatal> {
         } else if let Some(advice) = redis::line_advice(written) {
             advice
         } else {
-            "`coracle node --help` tells the form of every setting".to_owned()
+            "write TOML, like port = 6379; `coracle node --help` tells the form of every setting"
+                .to_owned()
         };
         Fatal::usage(format!("{name}, line {line} is not a valid configuration"), cause, fix)
     })

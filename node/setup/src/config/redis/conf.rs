@@ -33,6 +33,12 @@ impl Directive {
         entry.and_then(|entry| Group::of(&entry)).or_else(|| Group::of(&self.name))
     }
 
+    /// Whether it is a name with arguments.
+    pub(super) fn has_form(&self) -> bool {
+        self.name.chars().all(|it| it.is_ascii_alphanumeric() || "-.".contains(it))
+            && self.arguments.as_ref().is_some_and(|it| !it.is_empty())
+    }
+
     fn parse(line: usize, text: &str) -> Self {
         let (name, rest) = text.split_once(char::is_whitespace).unwrap_or((text, ""));
         let words = split_quoted(rest.as_bytes()).ok();
@@ -43,16 +49,24 @@ impl Directive {
 }
 
 impl Conf {
-    /// `None` unless at least half of the lines are directives, and none was meant as TOML.
+    /// `None` if no line is a known directive, or one was meant as TOML, or most have another form.
     pub(super) fn recognize(text: &str) -> Option<Self> {
         let lines = (1..).zip(text.lines().map(str::trim));
-        let lines = lines.filter(|(_, text)| !text.is_empty() && !text.starts_with('#'));
+        let mut lines = lines.filter(|(_, text)| !text.is_empty() && !text.starts_with('#'));
         if lines.clone().any(|(_, text)| is_toml(text)) {
             return None;
         }
-        let all: Vec<_> = lines.map(|(line, text)| Directive::parse(line, text)).collect();
-        let known = all.iter().filter(|it| it.group().is_some()).count();
-        (known > 0 && 2 * known >= all.len()).then_some(Self(all))
+        let all: Vec<_> = lines.clone().map(|(line, text)| Directive::parse(line, text)).collect();
+        let conf = Self(all);
+        let formed = conf.0.iter().filter(|it| it.group().is_some() || it.has_form()).count();
+        let is_other = |(_, text): (_, &str)| text.ends_with([';', '{']);
+        let has_form = !conf.is_foreign() || 2 * formed >= conf.0.len() && !lines.any(is_other);
+        (has_form && conf.0.iter().any(|it| it.group().is_some())).then_some(conf)
+    }
+
+    /// Whether most lines are unknown, as in the file of another server, such as Kvrocks.
+    pub(super) fn is_foreign(&self) -> bool {
+        2 * self.0.iter().filter(|it| it.group().is_some()).count() < self.0.len()
     }
 
     pub(super) fn has(&self, name: &str) -> bool {

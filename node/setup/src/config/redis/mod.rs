@@ -23,6 +23,9 @@ pub(super) fn refuse_conf(text: &str, name: &str) -> Option<Fatal> {
     let mut conf = Conf::recognize(text)?;
     let (kind, whose, settings) = match conf.has("sentinel") {
         true => ("Sentinel", "each node's", translate::sentinel(&mut conf)),
+        false if conf.is_foreign() => {
+            ("a server like Redis", "a new", translate::server(&mut conf))
+        }
         false => ("Redis or Valkey", "a new", translate::server(&mut conf)),
     };
     Some(Fatal::usage(

@@ -35,7 +35,7 @@ pub(super) fn page(settings: &Settings, rest: &Conf) -> String {
     }
     let unknown: Vec<_> = rest.0.iter().filter(|it| it.group().is_none()).map(place).collect();
     if !unknown.is_empty() {
-        let reason = "unknown, perhaps misspelt or for a module";
+        let reason = "unknown, perhaps misspelt, or for a module or another server";
         differences.push(format!("{}: {reason}", unknown.join(", ")));
     }
     for (heading, items) in
@@ -50,9 +50,8 @@ pub(super) fn page(settings: &Settings, rest: &Conf) -> String {
 /// Names an unknown line. One that has not the form of a directive may be a password that has
 /// slipped out of the line above.
 fn place(directive: &Directive) -> String {
-    let Directive { line, name, arguments } = directive;
-    let is_name = name.chars().all(|it| it.is_ascii_alphanumeric() || "-.".contains(it));
-    match is_name && arguments.as_ref().is_some_and(|it| !it.is_empty()) {
+    let Directive { line, name, .. } = directive;
+    match directive.has_form() {
         true => format!("{name} (line {line})"),
         false => format!("line {line}"),
     }

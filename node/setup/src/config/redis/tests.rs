@@ -129,6 +129,15 @@ fn control_characters_are_escaped_and_keep_their_meaning() {
 }
 
 #[test]
+fn a_file_with_mostly_foreign_directives_is_translated_as_far_as_they_are_known() {
+    let conf = "port 6666\nworkers 4\ndb-name jobs\nrocksdb.block_size 16384\nnamespace.a canary";
+    assert_eq!(page(conf).lines().find(|it| it.starts_with("port")), Some("port = 6666"));
+    assert!(unwrapped(conf).contains("workers (line 2)") && !page(conf).contains("canary"));
+    pasted(conf);
+    assert!(file::parse("workers 4", "c.conf").expect_err("foreign").fix.contains("TOML"));
+}
+
+#[test]
 fn other_files_keep_their_errors() {
     for text in [
         "data_dir = \"d\"\nport 7000\ntimeout 5\nmaxclients 5",
