@@ -3,7 +3,7 @@
 mod source;
 
 use std::collections::BTreeMap;
-use std::fs::OpenOptions;
+use std::fs::{self, File, OpenOptions};
 use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
@@ -17,6 +17,7 @@ use coracle_setup::fatal::Fatal;
 use coracle_text::{lookalike, read_file};
 use serde_json::json;
 
+use self::source::Guards;
 use super::print;
 use super::remote::{Remote, failure};
 use crate::cli::style::say;
@@ -28,19 +29,20 @@ pub(super) enum AclCommand {
     Import(ImportArgs),
     /// Write all users as an ACL file, with the hashes of their passwords
     Export {
-        /// A new file, which only its owner may read [default: stdout]
+        /// A new file, which only its owner may read [default: -, for stdout]
         file: Option<PathBuf>,
     },
 }
 
 #[derive(Args, Debug)]
 pub(super) struct ImportArgs {
-    /// Its users replace those of the same names; other users stay
+    /// Its users replace those of the same names; other users stay. - is stdin
     file: PathBuf,
     /// Print what would change, and change nothing
     #[arg(long)]
     plan: bool,
-    /// Import although no administrator would be left, or `default` would lose its password
+    /// Import although no administrator would be left, `default` would be without its password,
+    /// or commands that the file renames could be run
     #[arg(long)]
     force: bool,
 }
@@ -48,20 +50,22 @@ pub(super) struct ImportArgs {
 pub(super) fn run(remote: &Remote, command: &AclCommand, json: bool) -> Result<ExitCode, Fatal> {
     match command {
         AclCommand::Import(args) => import(remote, args, json),
-        AclCommand::Export { file } => export(remote, file.as_deref(), json),
+        AclCommand::Export { file } => {
+            export(remote, file.as_deref().filter(|it| it.as_os_str() != "-"), json)
+        }
     }
     .map(|()| ExitCode::SUCCESS)
 }
 
 fn import(remote: &Remote, args: &ImportArgs, json: bool) -> Result<(), Fatal> {
-    let AclFile { users, mut warnings } = read(&args.file)?;
+    let (AclFile { users, mut warnings }, guards) = read(&args.file)?;
     let mut client = remote.client()?;
     let before = parse_file(&list(&mut client)?).map_err(|error| {
         let fix = "use the same version of coracle for ctl and all nodes";
         Fatal::failed("cannot read the users of the cluster", error.to_string(), fix)
     })?;
     let (old, new) = (by_name(&before.users), by_name(&users));
-    match danger(&old, &new) {
+    match danger(&old, &new, &guards) {
         Some(danger) if args.force || args.plan => warnings.push(danger.to_owned()),
         Some(danger) => {
             let fix = "correct the file, or add --force if that is intended";
@@ -117,28 +121,36 @@ fn export(remote: &Remote, path: Option<&Path>, json: bool) -> Result<(), Fatal>
     let count = file.lines().count();
     if let Some(path) = path {
         let created = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
-        created
-            .and_then(|mut it| it.write_all(file.as_bytes()).and_then(|()| it.sync_all()))
-            .map_err(|error| {
-                let what = format!("cannot write {}", path.display());
-                Fatal::failed(what, error.to_string(), "name a new file in a folder that exists")
-            })?;
+        let write = |mut new: File| {
+            let written = new.write_all(file.as_bytes()).and_then(|()| new.sync_all());
+            // A part of the file would pass for all users.
+            written.inspect_err(|_| drop(fs::remove_file(path)))
+        };
+        created.and_then(write).map_err(|error| {
+            let what = format!("cannot write {}", path.display());
+            Fatal::failed(what, error.to_string(), "name a new file in a folder that exists")
+        })?;
     }
-    print(&match (path, json) {
+    let is_printed = print(&match (path, json) {
         (None, false) => file,
         (None, true) => format!("{}\n", json!({ "users": file.lines().collect::<Vec<_>>() })),
         (Some(path), false) => format!("wrote {} to {}\n", counted(count, "user"), path.display()),
         (Some(_), true) => format!("{}\n", json!({ "count": count })),
     });
+    if path.is_none() && !is_printed {
+        let cause = "the program that reads standard output has ended";
+        return Err(Fatal::failed("not all users were exported", cause, "see why, and try again"));
+    }
     Ok(())
 }
 
-fn read(path: &Path) -> Result<AclFile, Fatal> {
+fn read(path: &Path) -> Result<(AclFile, Guards), Fatal> {
+    let path = if path.as_os_str() == "-" { Path::new("/dev/stdin") } else { path };
     let what = || format!("cannot import {}", path.display());
     let text = read_file(path).map_err(|it| Fatal::usage(what(), it.cause, it.fix))?;
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let is_conf = path.extension().is_some_and(|it| it.eq_ignore_ascii_case("conf"));
-    let file = source::read(&text, is_conf).map_err(|error| {
+    let (file, guards) = source::read(&text, is_conf).map_err(|error| {
         let odd = text.lines().nth(error.line - 1).and_then(lookalike);
         let cause = odd.map_or(error.to_string(), |odd| format!("{error}; the line has {odd}"));
         Fatal::usage(what(), cause, "correct or remove that line; no user was imported")
@@ -148,7 +160,7 @@ fn read(path: &Path) -> Result<AclFile, Fatal> {
         let fix = "name the `aclfile` of Redis, or save the output of `redis-cli ACL LIST`";
         return Err(Fatal::usage(what(), [&cause[..], &file.warnings].concat().join("; "), fix));
     }
-    Ok(file)
+    Ok((file, guards))
 }
 
 /// The users of the node that answers, as an ACL file.
@@ -170,11 +182,28 @@ fn by_name(users: &[User]) -> BTreeMap<&str, &User> {
 }
 
 /// Why the import would lock everybody out, or let everybody in.
-fn danger(old: &BTreeMap<&str, &User>, new: &BTreeMap<&str, &User>) -> Option<&'static str> {
+fn danger(
+    old: &BTreeMap<&str, &User>,
+    new: &BTreeMap<&str, &User>,
+    guards: &Guards,
+) -> Option<&'static str> {
     let is_open = |user: &&User| user.is_on() && user.takes_any_password();
     if new.get(DEFAULT_USER).is_some_and(is_open) && !old.get(DEFAULT_USER).is_some_and(is_open) {
         return Some(
             "`default` has `nopass` in the file, so anybody could connect without a login",
+        );
+    }
+    let stays_open = !new.contains_key(DEFAULT_USER) && old.get(DEFAULT_USER).is_some_and(is_open);
+    if guards.has_password && stays_open {
+        return Some(
+            "`requirepass` is not imported, and the cluster has no password, so anybody could \
+             connect without a login; a line `user default on >PASSWORD ~* &* +@all` sets one",
+        );
+    }
+    if guards.renames_commands {
+        return Some(
+            "`rename-command` is not imported, so the users could run what it hides; rules such \
+             as -flushall in their lines take its place",
         );
     }
     let acl = command::lookup(b"acl").expect("the table has it");

@@ -9,27 +9,40 @@ use crate::cli::words::split;
 const DIRECTIVES: &str = "aclfile appendonly bind daemonize databases dbfilename dir include \
     logfile loglevel maxmemory port protected-mode requirepass save timeout";
 
+/// What protects a server beside the rules of its users, and is not imported.
+#[derive(Debug, Default)]
+pub(super) struct Guards {
+    pub(super) has_password: bool,
+    pub(super) renames_commands: bool,
+}
+
 /// Reads the users of a file. Its warnings also name what else decides on users in Redis.
-pub(super) fn read(text: &str, is_conf: bool) -> Result<AclFile, FileError> {
+pub(super) fn read(text: &str, is_conf: bool) -> Result<(AclFile, Guards), FileError> {
     let keyword = |line: &str| line.split_whitespace().next().unwrap_or_default().to_lowercase();
     let is_directive = |word: String| DIRECTIVES.split(' ').any(|known| known == word);
     let is_conf = is_conf || text.lines().map(keyword).any(is_directive);
-    let (mut plain, mut notes) = (String::new(), Vec::new());
+    let (mut plain, mut notes, mut guards) = (String::new(), Vec::new(), Guards::default());
     for (number, line) in (1..).zip(text.lines().map(str::trim_ascii)) {
         let error = |problem| FileError { line: number, problem };
         if !is_conf {
             plain += &unlisted(line).map_err(error)?;
         } else if keyword(line) == "user" {
             plain += &unquoted(line).map_err(error)?;
+        } else if keyword(line) == "rename-command" {
+            guards.renames_commands = true;
         } else if let Some(note) = left_out(&keyword(line)) {
             notes.push(format!("line {number}: {note}"));
+            if keyword(line) == "requirepass" {
+                let is_empty = |words: Vec<Vec<u8>>| words[1..].concat().is_empty();
+                guards.has_password = !split(line.as_bytes()).is_ok_and(is_empty);
+            }
         }
         // Errors name the lines of the original.
         plain.push('\n');
     }
     let mut file = parse_file(&plain)?;
     file.warnings.extend(notes);
-    Ok(file)
+    Ok((file, guards))
 }
 
 /// Takes the number and the quotes off `1) "user …"`.
@@ -69,7 +82,6 @@ fn left_out(directive: &str) -> Option<&'static str> {
         "requirepass" => "`requirepass` is not imported; set it with ACL SETUSER default",
         "aclfile" | "include" => "the file that it names is not read; import that too",
         "acl-pubsub-default" => "it is ignored; a user without a rule for channels has none",
-        "rename-command" => "commands keep their names; forbid one with a rule such as -flushall",
         _ => return None,
     })
 }
@@ -79,7 +91,7 @@ mod tests {
     use super::*;
 
     fn lines(text: &str) -> Vec<String> {
-        read(text, false).expect(text).users.iter().map(|user| user.to_line()).collect()
+        read(text, false).expect(text).0.users.iter().map(|user| user.to_line()).collect()
     }
 
     #[test]
@@ -101,7 +113,7 @@ mod tests {
 
     #[test]
     fn what_is_left_out_or_wrong_is_named_by_its_line_and_without_secrets() {
-        let file = read("port 1\nrequirepass canary\nuser ann on", false).expect("it is valid");
+        let file = read("port 1\nrequirepass canary\nuser ann on", false).expect("valid").0;
         assert_eq!(file.warnings.len(), 1);
         assert!(file.warnings[0].starts_with("line 2: `requirepass` is not imported"));
         let cases = [

@@ -47,6 +47,7 @@ fn a_file_is_imported_whole_or_not_at_all_and_exported_again() {
         ("user new on\nuser other on >canary (+get ~a)", "line 2"),
         ("user new on\nuser node on >canary", "built in"),
         ("user default on nopass ~* &* +@all", "anybody could connect"),
+        ("port 1\nrename-command FLUSHALL canary\nuser new on +@all", "run what it hides"),
         ("# nothing", "no line that begins with `user`"),
         ("user default off", "no user could run ACL SETUSER"),
     ];
@@ -66,6 +67,22 @@ fn a_file_is_imported_whole_or_not_at_all_and_exported_again() {
     let rescue = secured.run("cli --user node ACL SETUSER default on >canary-found", PEER_SECRET);
     assert!(rescue.status.success(), "{rescue:?}");
     assert!(login(node, "default", "canary-found").is_some());
+}
+
+/// It was only a warning, after which the cluster was open where Redis had not been.
+#[test]
+fn the_users_of_a_server_with_requirepass_are_not_imported_into_an_open_cluster() {
+    let (cluster, dir) = (Cluster::start(&Options::single()), tempfile::tempdir().expect("made"));
+    let import = |password: &str| {
+        let file = dir.path().join("redis.conf");
+        fs::write(&file, format!("requirepass {password}\nuser shop on >a")).expect("write");
+        let mut command = Command::new(CORACLE);
+        command.env_clear().env("CORACLE_ENDPOINTS", cluster.nodes[0].endpoint());
+        command.args(["ctl", "acl", "import", "-"]).stdin(fs::File::open(file).expect("open"));
+        printed(&command.output().expect("start coracle"))
+    };
+    assert!(import("canary").contains("the cluster has no password"), "{}", import("canary"));
+    assert!(!import("''").contains("the cluster has no password"));
 }
 
 #[test]
