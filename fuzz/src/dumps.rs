@@ -1,8 +1,10 @@
 //! Dump files, and the payloads of `RESTORE`. Each input is read as both, with a right checksum.
 
-use std::io::{self, BufReader, Cursor};
+use std::io::{self, BufReader};
 
-use coracle_rdb::{Error, Event, Reader, Record, Value, Version, Writer, payload};
+use coracle_rdb::{
+    DisputedForm, Error, Event, Outline, Reader, Record, Value, Version, Writer, payload,
+};
 
 use crate::seeds::samples;
 use crate::with_bounded_memory;
@@ -59,8 +61,9 @@ fn check_value(value: &Value) {
 
 /// What can be imported can be exported, and stays the same.
 fn check_export(imported: &[Record]) {
-    let mut file = Vec::new();
-    let mut writer = Writer::new(Cursor::new(&mut file), Version::V11);
+    let (mut file, mut outline) = (Vec::new(), Outline::default());
+    imported.iter().for_each(|record| outline.add(record, &[]));
+    let mut writer = Writer::outlined(&mut file, Version::V11, DisputedForm::New, outline);
     imported.iter().for_each(|record| writer.write(record).expect("the pieces are in order"));
     writer.finish().expect("the last key is complete");
     assert_eq!(records(&file[..], file.len()).expect("the export is valid"), imported);

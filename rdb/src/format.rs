@@ -127,6 +127,16 @@ pub(crate) const fn is_disputed(len: usize) -> bool {
     matches!(len, 0x3FFF | 0x1F_FFFF | 0xFFF_FFFF)
 }
 
+/// How a stream entry with a string of 16,378 or 2,097,146 bytes is written. Each server misreads
+/// the other form, and the version of a file does not tell them apart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DisputedForm {
+    /// For servers before Redis 8.8 and Valkey 9.1.
+    Old,
+    /// For the others.
+    New,
+}
+
 /// What the first encoding of streams has in place of counters.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Extent {

@@ -17,9 +17,9 @@ mod value;
 mod writer;
 
 pub use error::{Error, Unsupported};
-pub use format::Dialect;
+pub use format::{Dialect, DisputedForm};
 pub use reader::{Entry, Event, Reader};
 pub use value::{
     Consumer, Group, Pending, Record, Stream, StreamEntry, StreamHead, StreamId, Timed, Value,
 };
-pub use writer::{Dropped, Version, Writer};
+pub use writer::{Needs, Outline, Version, Writer};

@@ -1,104 +1,167 @@
 //! Writes a dump file that Redis and Valkey load.
+//!
+//! The file is written from its first byte to its last, so it may be a pipe. But it begins with its
+//! version, and a collection with its number of elements. An [`Outline`] finds both beforehand.
 
-use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::io::{self, Write};
 
 use crate::encode::timed_hash;
-use crate::format::{CHECKSUM, Dialect, Extent, FUNCTIONS_VERSION, LENGTH_64, kind, opcode};
-use crate::{Group, Record, Stream, StreamHead, Value, encode};
+use crate::format::{CHECKSUM, Dialect, Extent, kind, opcode};
+use crate::{DisputedForm, Group, Record, Stream, Value, encode};
 
 const BUFFER_BYTES: usize = 256 << 10;
+const MISSING_PIECE: &str = "a piece of a collection is missing";
+const NOT_OUTLINED: &str = "a collection is not the one that was outlined";
 
-/// The RDB version of a file, unless functions or expiring fields [raise it](Writer::version).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+/// The RDB version of a file. Each holds what the earlier ones do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Version {
-    /// For Redis 5 and later, and Valkey. It lacks what [`Dropped`] counts.
-    #[default]
+    /// That of Redis 5 and 6.
     V9 = 9,
-    /// For Redis 7.2 and later, and Valkey. It holds every [`Value`].
+    /// That of Redis 7.0. It adds libraries of functions, and the counters of streams and groups.
+    V10 = 10,
+    /// That of Redis 7.2 and the first Valkey. It adds the active times of consumers.
     V11 = 11,
+    /// That of Redis 7.4. It adds the times of fields. Valkey does not read it.
+    V12 = 12,
+    /// That of Valkey 9.0. It has those times in another form. Redis does not read it.
+    V80 = 80,
 }
 
-/// What a file does not hold, where a server will assume something else.
+impl Version {
+    /// The form in which it has the times of fields, if it has them.
+    const fn dialect(self) -> Option<Dialect> {
+        match self {
+            Self::V9 | Self::V10 | Self::V11 => None,
+            Self::V12 => Some(Dialect::Redis),
+            Self::V80 => Some(Dialect::Valkey),
+        }
+    }
+
+    const fn stream_kind(self) -> u8 {
+        match self {
+            Self::V9 => kind::STREAM_1,
+            Self::V10 => kind::STREAM_2,
+            Self::V11 | Self::V12 | Self::V80 => kind::STREAM_3,
+        }
+    }
+
+    /// Both forms have nine bytes.
+    fn header(self) -> String {
+        match self {
+            Self::V80 => format!("VALKEY{:03}", self as u16),
+            _ => format!("REDIS{:04}", self as u16),
+        }
+    }
+}
+
+/// Counts what not every file holds for every server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Dropped {
-    /// Streams that lose their number of added entries, or their greatest deleted id.
+pub struct Needs {
+    /// Streams whose number of added entries or greatest deleted id needs version 10.
     pub stream_counters: u64,
-    /// Groups that lose their number of read entries, from which the lag follows.
+    /// Groups whose number of read entries, from which the lag follows, needs version 10.
     pub group_counters: u64,
-    /// Consumers that lose the time of their last successful read.
+    /// Consumers whose time of the last successful read needs version 11.
     pub active_times: u64,
-    /// Stream entries with a string of 16,378 or 2,097,146 bytes, which no file holds for all
-    /// servers. Version 9 suits those before Redis 8.8 and Valkey 9.1, and version 11 the others.
+    /// Hashes whose fields expire, which needs version 12 or 80.
+    pub timed_hashes: u64,
+    /// Stream entries that depend on the [`DisputedForm`].
     pub disputed_entries: u64,
 }
 
-/// Turns [`Record`]s into a dump. Databases may come in any order.
-///
-/// A collection begins with its number of elements, which is known only after its last piece. So
-/// the writer fills that in later, and reads the file once more for the checksum. It holds one
-/// piece, and the groups of one stream.
-#[derive(Debug)]
-pub struct Writer<F> {
-    file: F,
-    version: Version,
-    dialect: Dialect,
-    /// See [`Writer::version`].
-    raised_version: u16,
-    /// What follows the `written_bytes` that the file has.
-    buffer: Vec<u8>,
-    written_bytes: u64,
-    database: Option<u32>,
-    open: Option<Open>,
-    dropped: Dropped,
+/// What must be known of all records before the first is written.
+#[derive(Debug, Default)]
+pub struct Outline {
+    needs: Needs,
+    /// Of each collection that has several pieces.
+    shapes: Vec<Shape>,
+    open: Seen,
 }
 
-/// A collection whose last piece is still to come.
-#[derive(Debug, Default)]
-struct Open {
-    /// Where the file has room for `rows`, unless the key has only one piece.
-    count_offset: Option<u64>,
+/// What comes before the elements of a collection.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Shape {
     rows: u64,
     has_field_times: bool,
+}
+
+/// The pieces of one key so far.
+#[derive(Debug, Default)]
+struct Seen {
+    shape: Shape,
     extent: Extent,
     groups: Vec<Group>,
 }
 
-impl<F: Read + Write + Seek> Writer<F> {
-    /// Begins a dump in an empty file, which needs no buffer.
-    pub fn new(file: F, version: Version) -> Self {
-        Self::in_dialect(file, version, Dialect::default())
-    }
-
-    /// As [`Self::new`]. The dialect matters only if fields expire.
-    pub fn in_dialect(file: F, version: Version, dialect: Dialect) -> Self {
-        let raised_version = version as u16;
-        Self {
-            file,
-            version,
-            dialect,
-            raised_version,
-            buffer: header(raised_version).into_bytes(),
-            written_bytes: 0,
-            database: None,
-            open: None,
-            dropped: Dropped::default(),
+impl Outline {
+    /// Takes what [`Writer::write_timed`] will get.
+    pub fn add(&mut self, record: &Record, field_times: &[u64]) {
+        self.open.add(&record.value, field_times);
+        if let Value::Stream(piece) = &record.value {
+            let disputed =
+                piece.entries.iter().filter(|it| encode::stream::has_disputed_length(it));
+            self.needs.disputed_entries += disputed.count() as u64;
+        }
+        if !record.is_last {
+            return;
+        }
+        let Seen { shape, extent, groups } = std::mem::take(&mut self.open);
+        self.shapes.extend((!record.is_first).then_some(shape));
+        self.needs.timed_hashes += u64::from(shape.has_field_times);
+        let Value::Stream(Stream { head, .. }) = &record.value else { return };
+        self.needs.stream_counters += u64::from(*head != extent.assumed_head(head.last_id));
+        for group in groups {
+            let assumed = extent.assumed_read(head.last_id, group.last_id);
+            let differs = group.entries_read.is_some_and(|read| Some(read) != assumed);
+            self.needs.group_counters += u64::from(differs);
+            let differing = group.consumers.iter().filter(|it| it.active_at_ms != it.seen_at_ms);
+            self.needs.active_times += differing.count() as u64;
         }
     }
 
-    /// The version that the file needs for what it holds so far.
-    pub const fn version(&self) -> u16 {
-        self.raised_version
+    /// What the records so far need.
+    pub const fn needs(&self) -> Needs {
+        self.needs
+    }
+}
+
+/// Turns [`Record`]s into a dump. Databases may come in any order. It leaves out those [`Needs`]
+/// that its version does not meet. It holds one piece, and the groups of one stream.
+pub struct Writer<W> {
+    out: W,
+    version: Version,
+    form: DisputedForm,
+    shapes: std::vec::IntoIter<Shape>,
+    buffer: Vec<u8>,
+    /// Of all before the buffer.
+    checksum: crc::Digest<'static, u64, crc::Table<16>>,
+    database: Option<u32>,
+    /// A collection whose last piece is still to come, with the shape that the file has announced.
+    open: Option<(Shape, Seen)>,
+}
+
+impl<W: Write> Writer<W> {
+    /// Begins a dump whose keys have one piece each. `out` needs no buffer.
+    pub fn new(out: W, version: Version) -> Self {
+        Self::outlined(out, version, DisputedForm::New, Outline::default())
+    }
+
+    /// Begins a dump of the records that `outline` has seen.
+    pub fn outlined(out: W, version: Version, form: DisputedForm, outline: Outline) -> Self {
+        let (shapes, buffer) = (outline.shapes.into_iter(), version.header().into_bytes());
+        let checksum = CHECKSUM.digest();
+        Self { out, version, form, shapes, buffer, checksum, database: None, open: None }
     }
 
     /// Adds the source of a library of functions.
     ///
     /// # Errors
-    /// As [`Self::write`].
+    /// As [`Self::write`], and `InvalidInput` in version 9.
     pub fn write_library(&mut self, source: &[u8]) -> io::Result<()> {
-        if self.open.is_some() {
-            return Err(missing_piece());
+        if self.open.is_some() || self.version == Version::V9 {
+            return Err(invalid("the file has no place for a library"));
         }
-        self.raised_version = self.raised_version.max(FUNCTIONS_VERSION);
         self.buffer.push(opcode::FUNCTIONS);
         encode::string(source, &mut self.buffer);
         self.flush()
@@ -107,7 +170,8 @@ impl<F: Read + Write + Seek> Writer<F> {
     /// Adds a key, or a piece of one. No key may come twice.
     ///
     /// # Errors
-    /// Those of the file, and `InvalidInput` if the pieces of a key do not follow each other.
+    /// Those of the output, and `InvalidInput` if the pieces of a key do not follow each other, or
+    /// are not those of the outline.
     pub fn write(&mut self, record: &Record) -> io::Result<()> {
         self.write_timed(record, &[])
     }
@@ -115,42 +179,35 @@ impl<F: Read + Write + Seek> Writer<F> {
     /// As [`Self::write`], with the [times](crate::Timed::field_times) of a hash.
     ///
     /// # Errors
-    /// The same, and `InvalidInput` if a piece has times and the first one had none.
+    /// The same.
     pub fn write_timed(&mut self, record: &Record, field_times: &[u64]) -> io::Result<()> {
-        let mut open = match (self.open.take(), record.is_first) {
-            (None, true) => self.begin(record, !field_times.is_empty()),
-            (Some(open), false) => open,
-            _ => return Err(missing_piece()),
+        let (announced, mut seen) = match (self.open.take(), record.is_first) {
+            (None, true) => (None, Seen::default()),
+            (Some((shape, seen)), false) => (Some(shape), seen),
+            _ => return Err(invalid(MISSING_PIECE)),
         };
-        match &record.value {
-            Value::Hash(fields) if open.has_field_times => {
-                timed_hash::rows(fields, field_times, self.dialect, &mut self.buffer);
-            }
-            value if field_times.is_empty() => {
-                encode::rows(value, self.stream_kind(), &mut self.buffer);
-            }
-            _ => {
-                let text = "only a hash that begins with times can have any";
-                return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
-            }
+        seen.add(&record.value, field_times);
+        let shape = match announced {
+            Some(shape) => shape,
+            None if record.is_last => seen.shape,
+            None => self.shapes.next().ok_or_else(|| invalid(NOT_OUTLINED))?,
+        };
+        let dialect = self.version.dialect().filter(|_| shape.has_field_times);
+        if record.is_first {
+            self.begin(record, shape.rows, dialect);
         }
-        open.rows += encode::row_count(&record.value);
-        if let Value::Stream(piece) = &record.value {
-            open.add(piece);
-            let disputed =
-                piece.entries.iter().filter(|it| encode::stream::has_disputed_length(it));
-            self.dropped.disputed_entries += disputed.count() as u64;
-            if record.is_last {
-                self.end_stream(&open, piece.head);
-            }
+        let out = &mut self.buffer;
+        match (&record.value, dialect) {
+            (Value::Hash(fields), Some(it)) => timed_hash::rows(fields, field_times, it, out),
+            (value, _) => encode::rows(value, self.form, out),
         }
         if !record.is_last {
-            self.open = Some(open);
-        } else if let Some(offset) = open.count_offset {
-            self.flush()?;
-            self.file.seek(SeekFrom::Start(offset))?;
-            self.file.write_all(&open.rows.to_be_bytes())?;
-            self.file.seek(SeekFrom::End(0))?;
+            self.open = Some((shape, seen));
+        } else if seen.shape != shape {
+            return Err(invalid(NOT_OUTLINED));
+        } else if let Value::Stream(piece) = &record.value {
+            let kind = self.version.stream_kind();
+            encode::stream::tail(seen.extent, piece.head, &seen.groups, kind, out);
         }
         if self.buffer.len() >= BUFFER_BYTES { self.flush() } else { Ok(()) }
     }
@@ -159,32 +216,19 @@ impl<F: Read + Write + Seek> Writer<F> {
     ///
     /// # Errors
     /// As [`Self::write`].
-    pub fn finish(mut self) -> io::Result<Dropped> {
+    pub fn finish(mut self) -> io::Result<()> {
         if self.open.is_some() {
-            return Err(missing_piece());
+            return Err(invalid(MISSING_PIECE));
         }
         self.buffer.push(opcode::END);
-        self.flush()?;
-        self.file.rewind()?;
-        self.file.write_all(header(self.raised_version).as_bytes())?;
-        self.file.rewind()?;
-        let (mut digest, mut left) = (CHECKSUM.digest(), self.written_bytes);
-        while left > 0 {
-            self.buffer.resize(left.min(BUFFER_BYTES as u64) as usize, 0);
-            self.file.read_exact(&mut self.buffer)?;
-            digest.update(&self.buffer);
-            left -= self.buffer.len() as u64;
-        }
-        self.file.write_all(&digest.finalize().to_le_bytes())?;
-        self.file.flush().map(|()| self.dropped)
+        self.checksum.update(&self.buffer);
+        self.buffer.extend(self.checksum.finalize().to_le_bytes());
+        self.out.write_all(&self.buffer)?;
+        self.out.flush()
     }
 
-    /// Writes all that comes before the rows of a key.
-    fn begin(&mut self, record: &Record, has_field_times: bool) -> Open {
-        let kind = match has_field_times {
-            true => timed_hash::kind_of(self.dialect),
-            false => encode::kind_of(&record.value, self.stream_kind()),
-        };
+    /// Writes all that comes before the rows of a key. Only a hash with times has a `dialect`.
+    fn begin(&mut self, record: &Record, rows: u64, dialect: Option<Dialect>) {
         let out = &mut self.buffer;
         if self.database.replace(record.database) != Some(record.database) {
             out.push(opcode::SELECT);
@@ -194,57 +238,37 @@ impl<F: Read + Write + Seek> Writer<F> {
             out.push(opcode::EXPIRY_MS);
             out.extend(i64::try_from(unix_ms).unwrap_or(i64::MAX).to_le_bytes());
         }
-        out.push(kind);
+        let plain = encode::kind_of(&record.value, self.version.stream_kind());
+        out.push(dialect.map_or(plain, timed_hash::kind_of));
         encode::string(&record.key, out);
-        if has_field_times {
-            self.raised_version = self.dialect.field_times_version();
-            timed_hash::head(self.dialect, out);
+        if let Some(dialect) = dialect {
+            timed_hash::head(dialect, out);
         }
-        let mut open = Open { has_field_times, ..Open::default() };
         match &record.value {
             Value::String(string) => encode::string(string, out),
-            whole if record.is_last => encode::number(encode::row_count(whole), out),
-            _ => {
-                out.push(LENGTH_64);
-                open.count_offset = Some(self.written_bytes + out.len() as u64);
-                out.extend([0; 8]);
-            }
-        }
-        open
-    }
-
-    fn end_stream(&mut self, Open { extent, groups, .. }: &Open, head: StreamHead) {
-        encode::stream::tail(*extent, head, groups, self.stream_kind(), &mut self.buffer);
-        if self.version == Version::V11 {
-            return;
-        }
-        self.dropped.stream_counters += u64::from(head != extent.assumed_head(head.last_id));
-        for group in groups {
-            let assumed = extent.assumed_read(head.last_id, group.last_id);
-            let is_lost = group.entries_read.is_some_and(|read| Some(read) != assumed);
-            self.dropped.group_counters += u64::from(is_lost);
-            let differing = group.consumers.iter().filter(|it| it.active_at_ms != it.seen_at_ms);
-            self.dropped.active_times += differing.count() as u64;
-        }
-    }
-
-    const fn stream_kind(&self) -> u8 {
-        match self.version {
-            Version::V9 => kind::STREAM_1,
-            Version::V11 => kind::STREAM_3,
+            _ => encode::number(rows, out),
         }
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.file.write_all(&self.buffer)?;
-        self.written_bytes += self.buffer.len() as u64;
+        self.checksum.update(&self.buffer);
+        self.out.write_all(&self.buffer)?;
         self.buffer.clear();
         Ok(())
     }
 }
 
-impl Open {
-    fn add(&mut self, piece: &Stream) {
+impl Seen {
+    fn add(&mut self, value: &Value, field_times: &[u64]) {
+        self.shape.rows += encode::row_count(value);
+        match value {
+            Value::Hash(_) => self.shape.has_field_times |= field_times.iter().any(|&at| at != 0),
+            Value::Stream(piece) => self.add_stream(piece),
+            _ => {}
+        }
+    }
+
+    fn add_stream(&mut self, piece: &Stream) {
         piece.entries.iter().for_each(|entry| self.extent.add(entry.id));
         for group in &piece.groups {
             let Some(known) = self.groups.last_mut().filter(|it| it.name == group.name) else {
@@ -261,14 +285,6 @@ impl Open {
     }
 }
 
-/// Both forms have nine bytes.
-fn header(version: u16) -> String {
-    match Dialect::of(version) {
-        Some(Dialect::Valkey) => format!("VALKEY{version:03}"),
-        _ => format!("REDIS{version:04}"),
-    }
-}
-
-fn missing_piece() -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidInput, "a piece of a collection is missing")
+fn invalid(text: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidInput, text)
 }

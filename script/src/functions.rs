@@ -1,6 +1,8 @@
 //! Libraries of functions, as far as they need no interpreter (Redis, "Redis functions").
 
 use coracle_engine::Reply;
+use mlua::chunk::ChunkMode;
+use mlua::{Lua, LuaOptions, StdLib};
 
 use crate::source::{SCRIPT_BYTES_MAX, Sha, code};
 
@@ -98,6 +100,23 @@ pub fn library_name(source: &[u8]) -> Result<String, Reply> {
         engine if engine.eq_ignore_ascii_case(b"lua") => Ok(String::from_utf8_lossy(name).into()),
         engine => refuse(&format!("Engine '{}' not found", shown(engine))),
     }
+}
+
+/// Whether a library uses the global `server`, Valkey's name for `redis`, which Redis lacks. A
+/// variable or a field of that name does not count. None of the library is run.
+pub fn uses_valkey_name(source: &[u8]) -> bool {
+    let code = code(source);
+    // Lua's compiler resolves the names: what was that global is the only upvalue of this function.
+    let has_upvalue = || -> mlua::Result<bool> {
+        let lua = Lua::new_with(StdLib::NONE, LuaOptions::new())?;
+        lua.gc_stop();
+        let chunk = |text| lua.load(text).set_name("library").set_mode(ChunkMode::Text);
+        // Valid code cannot close the function around it.
+        chunk(code.to_vec()).into_function()?;
+        let wrapped = [b"local server return function(...) ", code, b"\nend"].concat();
+        Ok(chunk(wrapped).call::<mlua::Function>(())?.info().num_upvalues > 0)
+    };
+    memchr::memmem::find(code, b"server").is_some() && has_upvalue().unwrap_or(true)
 }
 
 /// Splits a line at spaces. A word may end with a part in quotes; `None` if that is not closed.

@@ -39,7 +39,9 @@ mod strings;
 mod values;
 
 pub use budget::{CpuClock, Limits, REPLY_BYTES_MAX, REPLY_DEPTH_MAX, Stopped};
-pub use functions::{Function, FunctionFlags, LIBRARY_BYTES_MAX, Registered, library_name};
+pub use functions::{
+    Function, FunctionFlags, LIBRARY_BYTES_MAX, Registered, library_name, uses_valkey_name,
+};
 pub use instances::Library;
 pub use interpreter::{Bytecode, Call, Host, Interpreter, LOG_LINES_MAX, LogLevel};
 pub use loaded::LIBRARIES_MEMORY_BYTES_MAX;

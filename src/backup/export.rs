@@ -1,23 +1,34 @@
 //! `coracle export`: writes a dump for Redis or Valkey.
 
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::fs::{self, Permissions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Args, ValueEnum};
-use coracle_backup::redis::{Export, Exported, NewFile, check_databases, export_in_dialect};
+use coracle_backup::redis::{Choices, Export, Output, Taker, check_before_export, export};
 use coracle_backup::{Backup, CreateOptions, DatabaseMap, Mapped, Target, create};
-use coracle_rdb::{Dialect, Version};
+use coracle_rdb::Version;
 use coracle_setup::fatal::Fatal;
-use serde_json::json;
+use coracle_text::printable_json;
+use serde_json::{Map, json};
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+use tempfile::TempDir;
 
 use super::flags::{Common, Databases, parse_time};
 use super::screen::Screen;
+use crate::ctl::Format;
+use crate::interrupt;
 use crate::text::{counted, line, size};
+
+/// A folder whose files are in memory, on every Linux.
+const MEMORY_FOLDER: &str = "/dev/shm";
 
 #[derive(Args, Debug)]
 pub(crate) struct ExportArgs {
-    /// The dump to write
+    /// The dump to write: a new file, a named pipe, or - for standard output
     #[arg(value_name = "FILE.rdb")]
     file: PathBuf,
     /// Convert a backup in this folder or s3://bucket/prefix; needs no cluster
@@ -26,15 +37,23 @@ pub(crate) struct ExportArgs {
     /// With --backup, take the last one up to this time [default: the newest]
     #[arg(long, value_name = "TIME", requires = "backup", value_parser = parse_time)]
     at: Option<u64>,
-    /// The version of the format; functions and expiring fields raise it
-    #[arg(long, value_name = "VERSION", default_value = "9")]
-    rdb_version: RdbVersion,
-    /// The server that is to load it; matters only if fields of hashes expire
-    #[arg(long, value_name = "SERVER", default_value = "redis")]
-    dialect: Server,
+    /// Fail unless this server loads all of it: redis or valkey, best with its release, like
+    /// redis-7.2
+    #[arg(long = "for", visible_alias = "dialect", value_name = "SERVER")]
+    taker: Option<Taker>,
+    /// The version of the format [default: the lowest that holds the data]
+    #[arg(long, value_name = "VERSION")]
+    rdb_version: Option<RdbVersion>,
+    /// Leave out what the server of --for, or version 9, cannot hold
+    #[arg(long)]
+    skip_unsupported: bool,
     /// Replace the file if it exists
     #[arg(long)]
     force: bool,
+    /// Where the temporary copy of the data goes [default: beside the file; for a pipe /dev/shm,
+    /// which is memory]
+    #[arg(long, value_name = "FOLDER", conflicts_with = "backup")]
+    temp_dir: Option<PathBuf>,
     #[command(flatten)]
     databases: Databases,
     #[command(flatten)]
@@ -43,123 +62,161 @@ pub(crate) struct ExportArgs {
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum RdbVersion {
-    /// For Redis 5 and later, and Valkey; lacks some counters of streams
+    /// Exactly that, for Redis 5 and 6
     #[value(name = "9")]
     V9,
-    /// For Redis 7.2 and later, and Valkey; holds all counters
+    /// That of Redis 7.2, or a higher one if fields of hashes expire
     #[value(name = "11")]
     V11,
 }
 
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum Server {
-    /// Redis 7.4 and later
-    Redis,
-    /// Valkey 9 and later
-    Valkey,
-}
-
-pub(crate) fn run(args: &ExportArgs) -> Result<ExitCode, Fatal> {
-    let version = match args.rdb_version {
+/// `format` is that of `--output`.
+pub(crate) fn run(args: &ExportArgs, format: Option<Format>) -> Result<ExitCode, Fatal> {
+    let version = args.rdb_version.map(|version| match version {
         RdbVersion::V9 => Version::V9,
         RdbVersion::V11 => Version::V11,
-    };
-    let format = match args.dialect {
-        Server::Redis => (version, Dialect::Redis),
-        Server::Valkey => (version, Dialect::Valkey),
-    };
-    let map = &args.databases.for_dump()?;
-    let file = NewFile::create(&args.file, args.force, "replace it with --force")?;
-    let (export, time_ms) = match &args.backup {
-        Some(source) => convert(&Target::parse(source)?, args.at, map, file, format)?,
-        None => from_cluster(args, map, file, format)?,
-    };
-    let Export { exported, held_jobs, libraries, rdb_version: number, .. } = export;
-    let Exported { keys, bytes, dropped } = exported;
-    let (name, count) = (args.file.display().to_string(), counted(keys as usize, "key"));
-    let mut text = line(&format!("{name}: {count}, {}, RDB version {number}", size(bytes)));
-    if libraries > 0 {
-        text +=
-            &line(&format!("libraries of functions: {libraries}, which need Redis 7 or Valkey"));
-    }
-    if number > Version::V11 as u16 {
-        text += &line(match args.dialect {
-            Server::Redis => {
-                "fields expire, so it needs Redis 7.4; for Valkey use --dialect valkey"
-            }
-            Server::Valkey => "fields expire, so it needs Valkey 9; for Redis use --dialect redis",
-        });
-    }
-    if held_jobs > 0 {
-        let jobs = counted(held_jobs as usize, "held job");
-        text += &line(&format!("back in their queues: {jobs}, which may have run already"));
-    }
-    let losses = [
-        (dropped.stream_counters, "entries-added and max-deleted-entry-id", "stream"),
-        (dropped.group_counters, "entries-read", "group"),
-        (dropped.active_times, "active-time", "consumer"),
-    ];
-    for (count, what, owner) in losses.into_iter().filter(|loss| loss.0 > 0) {
-        let owners = counted(count as usize, owner);
-        text += &line(&format!("dropped: {what} of {owners}; --rdb-version 11 keeps it"));
-    }
-    if dropped.disputed_entries > 0 {
-        text += &line(&format!(
-            "warning: stream entries with a string of 16378 or 2097146 bytes: {}; Redis from 8.8 \
-             and Valkey from 9.1 read them only with --rdb-version 11, and older ones only with 9",
-            dropped.disputed_entries
-        ));
-    }
-    let json = json!({
-        "file": name,
-        "keys": keys,
-        "held_jobs": held_jobs,
-        "libraries": libraries,
-        "bytes": bytes,
-        "rdb_version": number,
-        "time_ms": time_ms,
-        "disputed_entries": dropped.disputed_entries,
-        "dropped": {
-            "stream_counters": dropped.stream_counters,
-            "group_counters": dropped.group_counters,
-            "active_times": dropped.active_times,
-        },
     });
-    args.common.print(&text, &json);
+    let choices = Choices { taker: args.taker, version, skips_unsupported: args.skip_unsupported };
+    let (map, screen) = (&args.databases.for_dump()?, Screen::new());
+    let output = Output::open(&args.file, args.force, &screen)?;
+    let (name, is_stdout) = (output.name().display().to_string(), output.is_stdout());
+    let (target, _copy) = match &args.backup {
+        Some(source) => {
+            remove_on_signals(&output, None)?;
+            (Target::parse(source)?, None)
+        }
+        None => {
+            let copy = copy_cluster(args, map, choices, &output, &screen)?;
+            (Target::folder(copy.path()), Some(copy))
+        }
+    };
+    let backup = Backup::open(&target, args.at)?;
+    let export = export(&Mapped { source: &backup, map }, output, choices, &screen)?;
+    drop(screen);
+    let (text, json) = (report(&export, &name), json(&export, &args.file, backup.time_ms()));
+    if is_stdout {
+        let shown = if format == Some(Format::Json) { format!("{json}\n") } else { text };
+        // The dump is whole, also if stderr is closed.
+        let _ = io::stderr().write_all(printable_json(&shown).as_bytes());
+    } else {
+        args.common.print(&text, &json);
+    }
     Ok(ExitCode::SUCCESS)
 }
 
 /// A backup finds the state at one moment only by copying keys again that change meanwhile, and a
 /// dump can have each key only once. So the keys go through a temporary backup.
-fn from_cluster(
+fn copy_cluster(
     args: &ExportArgs,
     map: &DatabaseMap,
-    file: NewFile,
-    format: (Version, Dialect),
-) -> Result<(Export, u64), Fatal> {
+    choices: Choices,
+    output: &Output,
+    screen: &Screen,
+) -> Result<TempDir, Fatal> {
     let cluster = args.common.cluster()?;
-    check_databases(&cluster, map)?;
+    let bytes = check_before_export(&cluster, map, choices, screen)?;
+    // Whoever pipes a dump may want no plain text on a disk.
+    let parent = match args.temp_dir.as_deref().or(output.partial_file().and_then(Path::parent)) {
+        Some(folder) => folder,
+        None => check_memory(bytes).map(|()| Path::new(MEMORY_FOLDER))?,
+    };
     let mut names = tempfile::Builder::new();
-    let folder = names.prefix("coracle-").suffix(".partial").tempdir_in(file.folder());
-    let folder = folder.map_err(|error| {
-        let what = format!("cannot make a folder in {}", file.folder().display());
-        Fatal::failed(what, error.to_string(), "")
+    names.prefix("coracle-").suffix(".partial").permissions(Permissions::from_mode(0o700));
+    let copy = names.tempdir_in(parent).map_err(|error| {
+        let what = format!("cannot make a folder in {}", parent.display());
+        Fatal::failed(what, error.to_string(), "name another with --temp-dir")
     })?;
-    let target = Target::folder(folder.path());
+    remove_on_signals(output, Some(copy.path()))?;
     let options = CreateOptions { is_noted: false, ..CreateOptions::default() };
-    create(&cluster, &target, &options, &Screen::new())?;
-    convert(&target, None, map, file, format)
+    create(&cluster, &Target::folder(copy.path()), &options, screen)?;
+    Ok(copy)
 }
 
-/// Returns also the moment whose state the file has.
-fn convert(
-    target: &Target,
-    at_ms: Option<u64>,
-    map: &DatabaseMap,
-    file: NewFile,
-    format: (Version, Dialect),
-) -> Result<(Export, u64), Fatal> {
-    let backup = Backup::open(target, at_ms)?;
-    let keys = Mapped { source: &backup, map };
-    Ok((export_in_dialect(&keys, file, format, &Screen::new())?, backup.time_ms()))
+/// Leaves half of the free memory to others, such as a node on this machine.
+fn check_memory(bytes: u64) -> Result<(), Fatal> {
+    let room = rustix::fs::statvfs(MEMORY_FOLDER).map_or(0, |it| it.f_bavail * it.f_frsize);
+    let free_kib = kernel_number("/proc/meminfo", "MemAvailable:", 10);
+    let room = free_kib.map_or(room, |free_kib| room.min(free_kib * 1024 / 2));
+    if bytes <= room {
+        return Ok(());
+    }
+    Err(Fatal::failed(
+        "the temporary copy of the data does not fit into memory",
+        format!("it has about {}, and {MEMORY_FOLDER} can spare {}", size(bytes), size(room)),
+        "name a folder with --temp-dir; the copy is not encrypted, so choose a volume that is",
+    ))
+}
+
+/// The number behind `name` in a file of `/proc`.
+fn kernel_number(file: &str, name: &str, radix: u32) -> Option<u64> {
+    let text = fs::read_to_string(file).ok()?;
+    let rest = text.lines().find_map(|line| line.strip_prefix(name))?;
+    u64::from_str_radix(rest.split_whitespace().next()?, radix).ok()
+}
+
+/// Lets an interrupted export leave no copy of the data behind.
+fn remove_on_signals(output: &Output, copy: Option<&Path>) -> Result<(), Fatal> {
+    /// The export goes on meanwhile, and may add a file.
+    const ATTEMPTS: usize = 10;
+    // An export under `nohup` must outlive its terminal.
+    let ignored = kernel_number("/proc/self/status", "SigIgn:", 16).unwrap_or(0);
+    let ending = [SIGHUP, SIGINT, SIGTERM].into_iter().filter(|it| ignored >> (it - 1) & 1 == 0);
+    let mut signals = interrupt::take_over(&Vec::from_iter(ending))?;
+    let (partial, copy) = (output.partial_file().map(Path::to_owned), copy.map(Path::to_owned));
+    std::thread::spawn(move || {
+        let Some(signal) = signals.forever().next() else { return };
+        let _ = partial.map(fs::remove_file);
+        let _ = copy.map(|copy| (0..ATTEMPTS).any(|_| fs::remove_dir_all(&copy).is_ok()));
+        interrupt::die_of(signal)
+    });
+    Ok(())
+}
+
+/// Its last line names the servers that load the dump.
+fn report(export: &Export, name: &str) -> String {
+    let Export { keys, bytes, held_jobs, databases, plan } = export;
+    let (keys, version) = (counted(*keys as usize, "key"), plan.version as u16);
+    let mut lines = vec![format!("{name}: {keys}, {}, RDB version {version}", size(*bytes))];
+    if !plan.libraries.is_empty() {
+        lines.push(format!("libraries of functions: {}", plan.libraries.len()));
+    }
+    if !plan.valkey_libraries.is_empty() {
+        let names = plan.valkey_libraries.join(", ");
+        lines.push(format!("libraries that use `server`, which only Valkey knows: {names}"));
+    }
+    if plan.version == Version::V12 {
+        lines.push("fields expire; their other format is written with --for valkey".to_owned());
+    }
+    if *held_jobs > 0 {
+        let jobs = counted(*held_jobs as usize, "held job");
+        lines.push(format!("back in their queues: {jobs}, which may have run already"));
+    }
+    lines.extend(plan.losses().map(|loss| format!("dropped: {loss}")));
+    let takers = Vec::from_iter(plan.takers().map(|it| it.to_string())).join(", and in ");
+    let setting = databases.map_or(String::new(), |it| format!(", with `databases {it}` or more"));
+    lines.push(format!("loads in {takers}{setting}"));
+    lines.iter().map(|text| line(text)).collect()
+}
+
+fn json(export: &Export, file: &Path, time_ms: u64) -> serde_json::Value {
+    let Export { keys, bytes, held_jobs, databases, plan } = export;
+    let takers = plan.takers().map(|it| {
+        let (from, before) = (it.from.to_string(), it.before.map(|it| it.to_string()));
+        (it.family.to_string().to_lowercase(), json!({ "from": from, "before": before }))
+    });
+    let dropped = plan.dropped.iter().map(|(name, count, _)| ((*name).to_owned(), json!(count)));
+    json!({
+        "file": file.display().to_string(),
+        "keys": keys,
+        "held_jobs": held_jobs,
+        "libraries": plan.libraries.len(),
+        "valkey_libraries": plan.valkey_libraries,
+        "bytes": bytes,
+        "rdb_version": plan.version as u16,
+        "time_ms": time_ms,
+        "disputed_entries": plan.disputed_entries,
+        "dropped": Map::from_iter(dropped),
+        "loads_in": Map::from_iter(takers),
+        "databases_needed": databases,
+    })
 }

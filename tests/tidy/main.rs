@@ -45,7 +45,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         "backup",
         &[
             "raft", "control", "rdb", "engine", "wal", "driver", "net", "text", "tls", "acl",
-            "dial", "setup", "crc",
+            "dial", "setup", "crc", "script",
         ],
     ),
     ("loadgen", &["ring", "engine", "net", "text", "tls", "dial"]),

@@ -7,7 +7,7 @@ use coracle_engine::command::{HoldField, queue_of_holds};
 use coracle_rdb::{Record, Timed, Value};
 
 /// The holds of one queue.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Held {
     /// The key of their hash.
     key: Vec<u8>,
@@ -37,7 +37,7 @@ impl Held {
 }
 
 /// Holds by the database and the name of their queue.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct HeldJobs {
     queues: BTreeMap<u32, BTreeMap<Vec<u8>, Held>>,
     /// The jobs that were put into queues.

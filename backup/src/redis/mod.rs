@@ -17,8 +17,7 @@ mod survey;
 
 pub use dump::Dump;
 pub use export::{
-    Export, Exported, check_databases, export, export_counting_jobs, export_in_dialect,
-    export_mapped,
+    Choices, Export, Family, Output, Plan, Release, Releases, Taker, check_before_export, export,
 };
 pub use fetch::{Fetched, check_before_fetch, fetch};
 pub use follow::{CutOver, FollowOptions, Following, fetch_as_follower};

@@ -63,6 +63,11 @@ impl NewFile {
         folder_of(&self.path)
     }
 
+    /// The name that it has until it is whole.
+    pub(super) fn temporary_path(&self) -> &Path {
+        self.temporary.path()
+    }
+
     pub(super) fn path(&self) -> &Path {
         &self.path
     }

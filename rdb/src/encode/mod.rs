@@ -3,10 +3,10 @@
 pub(crate) mod stream;
 pub(crate) mod timed_hash;
 
-use crate::Value;
 use crate::format::{
     Extent, INTEGER_8, INTEGER_16, INTEGER_32, LENGTH_14, LENGTH_32, LENGTH_64, kind,
 };
+use crate::{DisputedForm, Value};
 
 /// The type that a value is written as.
 pub(crate) const fn kind_of(value: &Value, stream_kind: u8) -> u8 {
@@ -26,7 +26,7 @@ pub(crate) fn value(value: &Value, stream_kind: u8, out: &mut Vec<u8>) {
         return string(bytes, out);
     }
     number(row_count(value), out);
-    rows(value, stream_kind, out);
+    rows(value, DisputedForm::New, out);
     if let Value::Stream(whole) = value {
         let mut extent = Extent::default();
         whole.entries.iter().for_each(|entry| extent.add(entry.id));
@@ -46,7 +46,7 @@ pub(crate) fn row_count(value: &Value) -> u64 {
 }
 
 /// Appends the elements of a collection, or the nodes of a stream.
-pub(crate) fn rows(value: &Value, stream_kind: u8, out: &mut Vec<u8>) {
+pub(crate) fn rows(value: &Value, form: DisputedForm, out: &mut Vec<u8>) {
     match value {
         Value::String(_) => {}
         Value::List(elements) | Value::Set(elements) => {
@@ -65,7 +65,7 @@ pub(crate) fn rows(value: &Value, stream_kind: u8, out: &mut Vec<u8>) {
             }
         }
         Value::Stream(piece) => {
-            stream::nodes(&piece.entries).for_each(|it| stream::node(it, stream_kind, out));
+            stream::nodes(&piece.entries).for_each(|it| stream::node(it, form, out));
         }
     }
 }

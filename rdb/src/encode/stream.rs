@@ -5,7 +5,7 @@ use crate::format::{
     ENTRIES_READ_UNKNOWN, ENTRY_SAME_FIELDS, Extent, PACKED_END, back_length_bytes, is_disputed,
     kind,
 };
-use crate::{Group, StreamEntry, StreamHead, StreamId};
+use crate::{DisputedForm, Group, StreamEntry, StreamHead, StreamId};
 
 // A server keeps the nodes as they are, so they get the sizes that it would choose.
 const NODE_ENTRIES_MAX: usize = 100;
@@ -30,10 +30,9 @@ pub(crate) fn has_disputed_length(entry: &StreamEntry) -> bool {
     entry.fields.iter().any(|it| is_disputed(5 + it.0.len()) || is_disputed(5 + it.1.len()))
 }
 
-/// Appends a node, in the first encoding as old servers want it. It has the id and the fields of
-/// its first entry.
-pub(super) fn node(entries: &[StreamEntry], kind: u8, out: &mut Vec<u8>) {
-    let (first, mut pack) = (&entries[0], Listpack::new(kind == kind::STREAM_1));
+/// Appends a node. It has the id and the fields of its first entry.
+pub(super) fn node(entries: &[StreamEntry], form: DisputedForm, out: &mut Vec<u8>) {
+    let (first, mut pack) = (&entries[0], Listpack::new(form == DisputedForm::Old));
     pack.count(entries.len());
     // Deleted entries.
     pack.count(0);
@@ -61,12 +60,12 @@ pub(super) fn node(entries: &[StreamEntry], kind: u8, out: &mut Vec<u8>) {
     string(&pack.finish(), out);
 }
 
-/// Appends what follows the nodes, in the first or third encoding.
+/// Appends what follows the nodes, in one of the first three encodings.
 pub(crate) fn tail(extent: Extent, head: StreamHead, all: &[Group], kind: u8, out: &mut Vec<u8>) {
-    let is_complete = kind == kind::STREAM_3;
+    let (has_counters, has_active_times) = (kind >= kind::STREAM_2, kind >= kind::STREAM_3);
     number(extent.entries, out);
     id(head.last_id, out);
-    if is_complete {
+    if has_counters {
         id(extent.first_id, out);
         id(head.max_deleted_id, out);
         number(head.entries_added, out);
@@ -75,7 +74,7 @@ pub(crate) fn tail(extent: Extent, head: StreamHead, all: &[Group], kind: u8, ou
     for group in all {
         string(&group.name, out);
         id(group.last_id, out);
-        if is_complete {
+        if has_counters {
             number(group.entries_read.unwrap_or(ENTRIES_READ_UNKNOWN), out);
         }
         let mut pending: Vec<_> = group.consumers.iter().flat_map(|it| &it.pending).collect();
@@ -90,7 +89,7 @@ pub(crate) fn tail(extent: Extent, head: StreamHead, all: &[Group], kind: u8, ou
         for consumer in &group.consumers {
             string(&consumer.name, out);
             out.extend(consumer.seen_at_ms.to_le_bytes());
-            if is_complete {
+            if has_active_times {
                 out.extend(consumer.active_at_ms.to_le_bytes());
             }
             number(consumer.pending.len() as u64, out);

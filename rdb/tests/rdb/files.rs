@@ -1,10 +1,10 @@
 //! Reading and writing dump files.
 
-use std::io::{Cursor, ErrorKind};
+use std::io::ErrorKind;
 
 use coracle_rdb::{
-    Consumer, Dropped, Event, Group, Pending, Reader, Record, Stream, StreamEntry, StreamHead,
-    Unsupported, Value, Version, Writer, payload,
+    Consumer, DisputedForm, Event, Group, Needs, Outline, Pending, Reader, Record, Stream,
+    StreamEntry, StreamHead, Unsupported, Value, Version, Writer, payload,
 };
 use proptest::prelude::*;
 
@@ -25,12 +25,18 @@ fn record(value: Value) -> Record {
     Record { database: 0, key, expires_at_ms: None, value, is_first: true, is_last: true }
 }
 
-fn write(records: &[Record], version: Version) -> (Vec<u8>, Dropped) {
-    let mut bytes = Cursor::new(Vec::new());
-    let mut writer = Writer::new(&mut bytes, version);
+fn write(records: &[Record], version: Version) -> (Vec<u8>, Needs) {
+    write_in(records, version, DisputedForm::New)
+}
+
+fn write_in(records: &[Record], version: Version, form: DisputedForm) -> (Vec<u8>, Needs) {
+    let (mut bytes, mut outline) = (Vec::new(), Outline::default());
+    records.iter().for_each(|record| outline.add(record, &[]));
+    let needs = outline.needs();
+    let mut writer = Writer::outlined(&mut bytes, version, form, outline);
     records.iter().for_each(|record| writer.write(record).unwrap());
-    let dropped = writer.finish().unwrap();
-    (bytes.into_inner(), dropped)
+    writer.finish().unwrap();
+    (bytes, needs)
 }
 
 fn records(file: &[u8]) -> Vec<Record> {
@@ -168,39 +174,55 @@ fn large_collections_come_in_pieces_that_make_the_same_value() {
 }
 
 #[test]
-fn version_9_counts_what_it_drops() {
-    let (old, new) = (record(Value::Stream(samples::stream(15))), samples::stream(21));
-    let (bytes, dropped) = write(&[record(Value::Stream(new))], Version::V9);
-    let want =
-        Dropped { stream_counters: 1, group_counters: 1, active_times: 1, disputed_entries: 0 };
-    assert_eq!(dropped, want);
-    assert_eq!(write(&[old], Version::V9), (bytes.clone(), Dropped::default()));
-    assert!(bytes.starts_with(b"REDIS0009\xFE\x00\x0F"));
+fn a_version_drops_only_what_the_outline_has_counted() {
+    let new = [record(Value::Stream(samples::stream(21)))];
+    let all = Needs { stream_counters: 1, group_counters: 1, active_times: 1, ..Needs::default() };
+    let cases = [
+        (Version::V9, b"REDIS0009\xFE\x00\x0F", Needs::default()),
+        (Version::V10, b"REDIS0010\xFE\x00\x13", Needs { active_times: 0, ..all }),
+        (Version::V11, b"REDIS0011\xFE\x00\x15", all),
+        (Version::V12, b"REDIS0012\xFE\x00\x15", all),
+        (Version::V80, b"VALKEY080\xFE\x00\x15", all),
+    ];
+    for (version, start, kept) in cases {
+        let (bytes, needs) = write(&new, version);
+        assert!(bytes.starts_with(start) && needs == all, "{version:?}: {needs:?}");
+        assert_eq!(records(&bytes), [record(Value::Stream(samples::stream(start[11])))]);
+        assert_eq!(write(&records(&bytes), version), (bytes, kept));
+    }
 }
 
 #[test]
 fn both_forms_of_a_disputed_length_are_written_and_read() {
     let cases: [(_, _, &[u8]); _] = [
-        (16_378, Version::V9, b"x\x00\xFF\xFF\x04"),
-        (16_378, Version::V11, b"x\x7F\xFF\x04"),
-        (2_097_146, Version::V9, b"x\x00\xFF\xFF\xFF\x04"),
-        (2_097_146, Version::V11, b"x\x7F\xFF\xFF\x04"),
+        (16_378, DisputedForm::Old, b"x\x00\xFF\xFF\x04"),
+        (16_378, DisputedForm::New, b"x\x7F\xFF\x04"),
+        (2_097_146, DisputedForm::Old, b"x\x00\xFF\xFF\xFF\x04"),
+        (2_097_146, DisputedForm::New, b"x\x7F\xFF\xFF\x04"),
     ];
-    for (len, version, end) in cases {
+    for (len, form, end) in cases {
         let entry = StreamEntry { id: id(1, 1), fields: vec![(b"f".into(), vec![b'x'; len])] };
         let head = StreamHead { last_id: entry.id, entries_added: 1, ..StreamHead::default() };
         let want = [record(Value::Stream(Stream { entries: vec![entry], head, groups: vec![] }))];
-        let (bytes, dropped) = write(&want, version);
-        assert_eq!(dropped, Dropped { disputed_entries: 1, ..Dropped::default() });
-        assert!(bytes[len..].windows(end.len()).any(|it| it == end), "{len} {version:?}");
-        assert!(records(&bytes) == want, "{len} {version:?}");
+        let (bytes, needs) = write_in(&want, Version::V11, form);
+        assert_eq!(needs, Needs { disputed_entries: 1, ..Needs::default() });
+        assert!(bytes[len..].windows(end.len()).any(|it| it == end), "{len} {form:?}");
+        assert!(records(&bytes) == want, "{len} {form:?}");
     }
 }
 
 #[test]
 fn a_missing_piece_is_an_error() {
     let piece = |is_first| Record { is_first, is_last: false, ..record(Value::Set(vec![vec![]])) };
-    let new = || Writer::new(Cursor::new(Vec::new()), Version::V9);
+    let last = Record { is_last: true, ..piece(false) };
+    let new = || {
+        let mut outline = Outline::default();
+        [piece(true), piece(false), last.clone()].iter().for_each(|it| outline.add(it, &[]));
+        Writer::outlined(Vec::new(), Version::V9, DisputedForm::New, outline)
+    };
+    let mut writer = new();
+    writer.write(&piece(true)).unwrap();
+    assert_eq!(writer.write(&last).unwrap_err().kind(), ErrorKind::InvalidInput);
     assert_eq!(new().write(&piece(false)).unwrap_err().kind(), ErrorKind::InvalidInput);
     let mut writer = new();
     writer.write(&piece(true)).unwrap();
@@ -222,8 +244,6 @@ fn any_record() -> impl Strategy<Value = Record> {
 proptest! {
     #[test]
     fn version_11_holds_everything(want in prop::collection::vec(any_record(), 0..4)) {
-        let (bytes, dropped) = write(&want, Version::V11);
-        prop_assert_eq!(Dropped { disputed_entries: 0, ..dropped }, Dropped::default());
-        prop_assert_eq!(records(&bytes), want);
+        prop_assert_eq!(records(&write(&want, Version::V11).0), want);
     }
 }

@@ -1,10 +1,8 @@
 //! Expiring fields and libraries of functions, in payloads and in files.
 
-use std::io::Cursor;
-
 use coracle_rdb::{
-    Dialect, Entry, Error, Event, Reader, Record, Timed, Unsupported, Value, Version, Writer,
-    payload,
+    DisputedForm, Entry, Error, Event, Outline, Reader, Record, Timed, Unsupported, Value, Version,
+    Writer, payload,
 };
 
 const AT: u64 = 4_000_000_000_000;
@@ -23,13 +21,14 @@ fn piece(value: Timed<Value>, is_first: bool, is_last: bool) -> Timed<Record> {
     Timed { inner: Record { database, key, expires_at_ms, value, is_first, is_last }, field_times }
 }
 
-fn file(dialect: Dialect, libraries: &[&str], pieces: &[Timed<Record>]) -> Vec<u8> {
-    let mut bytes = Cursor::new(Vec::new());
-    let mut writer = Writer::in_dialect(&mut bytes, Version::V9, dialect);
+fn file(version: Version, libraries: &[&str], pieces: &[Timed<Record>]) -> Vec<u8> {
+    let (mut bytes, mut outline) = (Vec::new(), Outline::default());
+    pieces.iter().for_each(|it| outline.add(it, &it.field_times));
+    let mut writer = Writer::outlined(&mut bytes, version, DisputedForm::New, outline);
     libraries.iter().for_each(|it| writer.write_library(it.as_bytes()).unwrap());
     pieces.iter().for_each(|it| writer.write_timed(it, &it.field_times).unwrap());
     writer.finish().unwrap();
-    bytes.into_inner()
+    bytes
 }
 
 #[test]
@@ -43,18 +42,11 @@ fn a_payload_keeps_the_times_or_is_refused() {
 }
 
 #[test]
-fn a_file_has_the_lowest_version_that_holds_its_content() {
+fn a_hash_is_plain_if_it_has_no_time_or_the_version_has_none() {
     let plain = [piece(hash(&[("a", 0)]).inner.into(), true, true)];
-    let timed = [piece(hash(&[("a", AT)]), true, true)];
-    let cases: [(_, &[&str], _, &[u8]); 5] = [
-        (Dialect::Valkey, &[], &plain, b"REDIS0009"),
-        (Dialect::Valkey, &["code"], &plain, b"REDIS0010"),
-        (Dialect::Redis, &["code"], &timed, b"REDIS0012"),
-        (Dialect::Redis, &[], &timed, b"REDIS0012"),
-        (Dialect::Valkey, &["code"], &timed, b"VALKEY080"),
-    ];
-    for (dialect, libraries, pieces, want) in cases {
-        assert_eq!(&file(dialect, libraries, pieces)[..9], want);
+    for (version, at) in [(Version::V11, AT), (Version::V12, 0), (Version::V80, 0)] {
+        let timed = [piece(hash(&[("a", at)]), true, true)];
+        assert_eq!(file(version, &[], &timed), file(version, &[], &plain));
     }
 }
 
@@ -62,8 +54,8 @@ fn a_file_has_the_lowest_version_that_holds_its_content() {
 fn times_that_begin_in_a_later_piece_are_read_back_in_both_dialects() {
     let pieces = [piece(hash(&[("a", 0)]), true, false), piece(hash(&[("b", AT)]), false, true)];
     let whole = piece(hash(&[("a", 0), ("b", AT)]), true, true);
-    for dialect in [Dialect::Redis, Dialect::Valkey] {
-        let bytes = file(dialect, &["code"], &pieces);
+    for version in [Version::V12, Version::V80] {
+        let bytes = file(version, &["code"], &pieces);
         let reader = || Reader::new(&bytes[..], bytes.len() as u64).unwrap();
         let (mut new, mut old) = (reader(), reader());
         let entries = Vec::from_iter(std::iter::from_fn(|| new.next_entry().unwrap()));
@@ -78,10 +70,8 @@ fn times_that_begin_in_a_later_piece_are_read_back_in_both_dialects() {
 }
 
 #[test]
-fn a_hash_that_began_without_times_takes_none() {
-    let mut writer = Writer::new(Cursor::new(Vec::new()), Version::V9);
-    writer.write(&piece(hash(&[("a", 0)]), true, false)).unwrap();
-    assert!(writer.write_timed(&piece(hash(&[("b", AT)]), false, true), &[AT]).is_err());
+fn version_9_takes_no_library() {
+    assert!(Writer::new(Vec::new(), Version::V9).write_library(b"code").is_err());
 }
 
 #[test]

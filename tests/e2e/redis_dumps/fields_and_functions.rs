@@ -91,7 +91,7 @@ fn dumps_of_redis_and_valkey_go_in_and_out_for_both() {
         for (taker, dialect) in SERVERS {
             let line = format!("export out.rdb --force --dialect {dialect}");
             let said = printed(&coracle(dir, Some(&cluster), &line));
-            assert!(said.contains("fields expire, so it needs"), "{said}");
+            assert!(said.to_lowercase().contains(&format!("loads in {dialect} ")), "{said}");
             let out = dir.join("out.rdb");
             if let Some(server) = Server::start_with("dumps_with_fields", taker, Some(&out), "") {
                 assert_same(&contents(server.client()), &want);

@@ -4,6 +4,7 @@
 
 mod bad_input;
 mod data;
+mod export;
 mod fields_and_functions;
 mod follow;
 mod from;

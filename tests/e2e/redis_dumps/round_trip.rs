@@ -22,19 +22,14 @@ fn round_trip(test: &str, kind: Kind, rdb_version: usize, takers: &[Kind]) {
     assert_eq!(report["databases"]["0"]["expiring"], 7, "{report}");
     assert_same(&contents(cluster.nodes[0].client(), rdb_version), &want);
 
-    let version = if rdb_version == 11 { 11 } else { 9 };
-    let line = format!("export out.rdb --rdb-version {version} -o json");
-    let exported = json(&coracle(dir, Some(&cluster), &line));
+    let exported = json(&coracle(dir, Some(&cluster), "export out.rdb -o json"));
     assert_eq!(exported["keys"], want.len(), "{exported}");
-    // Only the dump of Redis 7.0 has counters that version 9 lacks: those of three streams.
-    assert_eq!(exported["dropped"]["stream_counters"], 3 * u8::from(rdb_version == 10));
     assert_eq!(files_in(dir), ["dump.rdb", "log", "out.rdb"]);
-    let want = if version == rdb_version { want } else { contents(source.client(), version) };
     for &taker in takers {
         let Some(server) = Server::start_with(test, taker, Some(&dir.join("out.rdb")), "") else {
             continue;
         };
-        assert_same(&contents(server.client(), version), &want);
+        assert_same(&contents(server.client(), rdb_version), &want);
         if taker == kind {
             assert_eq!(server.client().run("DEBUG DIGEST"), source.client().run("DEBUG DIGEST"));
         }
@@ -59,21 +54,6 @@ fn redis_8() {
 #[test]
 fn valkey_9() {
     round_trip("valkey_9", Kind::Valkey9, 11, &[Kind::Valkey9, Kind::Redis8]);
-}
-
-#[test]
-fn old_and_new_servers_get_their_form_of_a_disputed_length() {
-    for (kind, version) in [(Kind::Redis6, 9), (Kind::Redis8, 11), (Kind::Valkey9, 11)] {
-        let Some(source) = Server::start("a_disputed_length", kind) else { continue };
-        source.run(&format!("XADD stream 1-1 a {} b 2", "x".repeat(16_378)));
-        let (dir, cluster) = (source.save(), one_node());
-        json(&coracle(dir, Some(&cluster), "import dump.rdb -o json"));
-        let output =
-            coracle(dir, Some(&cluster), &format!("export out.rdb --rdb-version {version}"));
-        assert!(printed(&output).contains("warning: stream entries"), "{}", printed(&output));
-        let back = Server::start_with("a_disputed_length", kind, Some(&dir.join("out.rdb")), "");
-        assert_same(&contents(back.unwrap().client(), 9), &contents(source.client(), 9));
-    }
 }
 
 /// After `script`, each of `losses` is reported with its count. Returns the keys that are imported
