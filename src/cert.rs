@@ -148,6 +148,9 @@ fn date(time: SystemTime) -> String {
 }
 
 fn file_name(text: &str) -> Result<String, &'static str> {
+    if text == "-" {
+        return Err("a key is never written to standard output; write a name for the files");
+    }
     let is_usable = !text.is_empty() && !text.contains(|it: char| it == '/' || it.is_control());
     is_usable.then(|| text.to_owned()).ok_or("write a name without slashes; --dir names the folder")
 }

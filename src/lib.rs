@@ -28,10 +28,11 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::parser::ValueSource;
-use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use clap::{ArgMatches, Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 use coracle_setup::config::{self, Config, Flags};
-use coracle_setup::{fatal, output};
+use coracle_setup::fatal::{self, Fatal};
+use coracle_setup::output;
 
 use self::run_node::run_node;
 
@@ -109,7 +110,7 @@ pub fn run() -> ExitCode {
     // The failpoints in the variable FAILPOINTS stay active until the process ends.
     #[cfg(feature = "failpoints")]
     std::mem::forget(fail::FailScenario::setup());
-    let mut words: Vec<_> = std::env::args_os().collect();
+    let mut words = coracle_dial::take_arguments();
     match words.get(1..).unwrap_or_default() {
         [load, rest @ ..] if load == "load" => return run_load(rest.to_vec()),
         [help, load, rest @ ..] if help == "help" && load == "load" => {
@@ -140,9 +141,12 @@ pub fn run() -> ExitCode {
         Err(_) => return fatal::Exit::Usage.into(),
     };
     // The flags belong to the deepest subcommand.
-    let mut deepest = &matches;
-    while let Some((_, below)) = deepest.subcommand() {
-        deepest = below;
+    let (mut name, mut deepest) = ("", &matches);
+    while let Some(below) = deepest.subcommand() {
+        (name, deepest) = below;
+    }
+    if let Err(fatal) = refuse_dash(name, deepest) {
+        return fatal.report();
     }
     let from_environment = |name: &str| {
         let known = deepest.try_contains_id(name).unwrap_or(false);
@@ -198,6 +202,22 @@ pub fn run() -> ExitCode {
         Command::Man(args) => reference::man(&args, definition()).map(|()| ExitCode::SUCCESS),
     };
     result.unwrap_or_else(|fatal| fatal.report())
+}
+
+/// Whoever writes `-` means standard input or output, and must not get a file of that name. Only
+/// `export`, `ctl acl export` and `ctl acl import` can do with a stream.
+fn refuse_dash(command: &str, matches: &ArgMatches) -> Result<(), Fatal> {
+    let ids = matches.ids().map(clap::Id::as_str);
+    let ids = ids.filter(|&id| !matches!((command, id), ("export" | "import", "file")));
+    let mut paths = ids.filter_map(|id| matches.try_get_many::<PathBuf>(id).ok()?).flatten();
+    if paths.all(|path| path.as_os_str() != "-") {
+        return Ok(());
+    }
+    Err(Fatal::usage(
+        "- names no file or folder",
+        format!("it means standard input or output, which `{command}` cannot use in that place"),
+        "name a file or folder; one that is really called so is ./-",
+    ))
 }
 
 /// The whole command line, with the part that the load generator reads itself.

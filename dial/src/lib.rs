@@ -9,6 +9,7 @@
 
 mod access;
 mod advice;
+mod arguments;
 mod client;
 pub mod configuration;
 mod connection;
@@ -24,6 +25,7 @@ mod url;
 
 pub use access::{Access, DEFAULT_ENDPOINT, PASSWORD_VARIABLE};
 pub use advice::advice;
+pub use arguments::{names_password, take_arguments};
 pub use client::{Batch, Client};
 pub use connection::Connection;
 pub use dialer::Dialer;

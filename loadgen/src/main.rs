@@ -5,5 +5,5 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    coracle_loadgen::command::main("loadgen", std::env::args_os().skip(1))
+    coracle_loadgen::command::main("loadgen", coracle_dial::take_arguments().into_iter().skip(1))
 }

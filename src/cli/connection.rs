@@ -19,7 +19,7 @@ const TIMEOUT_MAX: Duration = Duration::from_hours(24);
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Connection")]
 pub(super) struct ConnectionFlags {
-    /// The password, which other users of the machine can then see (or set REDISCLI_AUTH)
+    /// The password, which `ps` shows for a moment (or set REDISCLI_AUTH)
     #[arg(short = 'a', long, value_name = "PASSWORD", allow_hyphen_values = true)]
     #[arg(value_parser = clap::builder::OsStringValueParser::new().map(Password::new))]
     pass: Option<Password>,
@@ -44,7 +44,7 @@ pub(super) struct ConnectionFlags {
 impl ConnectionFlags {
     pub(super) fn client(&self, endpoints: Vec<String>, access: &Access) -> Result<Client, Fatal> {
         if self.pass.is_some() && !self.no_auth_warning && io::stderr().is_terminal() {
-            say("warning: other users of this machine can see a password on the command line");
+            say("warning: other users of this machine can briefly see a password in a flag");
         }
         let typed = if self.askpass { Some(ask()?) } else { self.pass.clone() };
         let of_redis = std::env::var_os("REDISCLI_AUTH").filter(|it| !it.is_empty());

@@ -194,11 +194,7 @@ fn interactive(shell: &mut dyn Shell) -> Result<bool, Fatal> {
 
 /// Whether a line may hold a password, which belongs into no file.
 fn has_password(line: &str) -> bool {
-    let mut words = line.split(|c: char| !c.is_ascii_alphanumeric());
-    let commands = ["auth", "setuser", "requirepass", "masterauth"];
-    let is_secret = |word: &str| commands.iter().any(|it| word.eq_ignore_ascii_case(it));
-    words.any(is_secret)
-        || line.to_ascii_lowercase().contains("kv.users")
+    coracle_dial::names_password(line)
         || line.split_once("://").is_some_and(|(_, rest)| rest.contains('@'))
 }
 

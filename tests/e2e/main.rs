@@ -3,6 +3,7 @@
 mod admin;
 mod admission;
 mod amnesia;
+mod arguments;
 mod back_pressure;
 mod backup;
 mod backup_s3;

@@ -72,7 +72,7 @@ pub struct Flags {
     pub config: Option<PathBuf>,
     #[command(flatten)]
     given: Given,
-    /// The client password, which other users of the machine can then see
+    /// The client password, which `ps` shows for a moment
     #[arg(long, value_name = "PASSWORD")]
     requirepass: Option<Login>,
     /// The command line had only flags, and not the command `node`.
