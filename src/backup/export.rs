@@ -180,10 +180,7 @@ fn report(export: &Export, name: &str) -> String {
     if !plan.libraries.is_empty() {
         lines.push(format!("libraries of functions: {}", plan.libraries.len()));
     }
-    if !plan.valkey_libraries.is_empty() {
-        let names = plan.valkey_libraries.join(", ");
-        lines.push(format!("libraries that use `server`, which only Valkey knows: {names}"));
-    }
+    lines.extend(plan.quirks());
     if plan.version == Version::V12 {
         lines.push("fields expire; their other format is written with --for valkey".to_owned());
     }
@@ -210,7 +207,7 @@ fn json(export: &Export, file: &Path, time_ms: u64) -> serde_json::Value {
         "keys": keys,
         "held_jobs": held_jobs,
         "libraries": plan.libraries.len(),
-        "valkey_libraries": plan.valkey_libraries,
+        "notes": plan.quirks(),
         "bytes": bytes,
         "rdb_version": plan.version as u16,
         "time_ms": time_ms,

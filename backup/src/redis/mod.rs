@@ -17,7 +17,8 @@ mod survey;
 
 pub use dump::Dump;
 pub use export::{
-    Choices, Export, Family, Output, Plan, Release, Releases, Taker, check_before_export, export,
+    Choices, Export, Family, Library, Output, Plan, Quirk, Release, Releases, Taker,
+    check_before_export, export,
 };
 pub use fetch::{Fetched, check_before_fetch, fetch};
 pub use follow::{CutOver, FollowOptions, Following, fetch_as_follower};

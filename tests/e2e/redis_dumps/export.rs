@@ -89,11 +89,20 @@ fn a_library_that_says_server_is_only_for_valkey() {
     let (cluster, dir) = (node_with("SET k v"), scratch());
     cluster.nodes[0].client().call(&["FUNCTION", "LOAD", LIBRARY]).unwrap();
     let said = printed(&coracle(dir.path(), Some(&cluster), "export o"));
-    assert!(said.ends_with("own loads in Valkey 7.2 and later"), "{said}");
+    assert!(said.ends_with("only Valkey knows loads in Valkey 7.2 and later"), "{said}");
     export_and_ask(&cluster, "", "FCALL own 0");
-    assert_not_exported(&cluster, "--dialect redis", "libraries that use `server` (own)");
+    assert_not_exported(&cluster, "--dialect redis", "the library own says `server`");
     let report = export_and_ask(&cluster, "--for redis --skip-unsupported", "GET k");
     assert_eq!(report["loads_in"]["redis"]["from"], "5.0");
+}
+
+#[test]
+fn a_library_that_logs_while_it_is_loaded_is_not_for_valkey_9_1() {
+    let cluster = node_with("SET k v");
+    let code = format!("{}\nredis.log(redis.LOG_DEBUG, 'up')", LIBRARY.replace("server", "redis"));
+    cluster.nodes[0].client().call(&["FUNCTION", "LOAD", &code]).unwrap();
+    assert_eq!(export_and_ask(&cluster, "", "FCALL own 0")["loads_in"]["valkey"]["before"], "9.1");
+    assert_not_exported(&cluster, "--for valkey-9.1", "the library own logs");
 }
 
 #[test]

@@ -3,6 +3,7 @@
 //! The backup is read twice. The first reading finds what the data needs and all that would stop
 //! the export, so nothing is written unless the dump can be whole.
 
+mod library;
 mod output;
 mod plan;
 
@@ -11,6 +12,7 @@ use coracle_engine::Database;
 use coracle_rdb::{Needs, Outline, Record, Timed, Value, Writer};
 use coracle_setup::fatal::Fatal;
 
+pub use self::library::{Library, Quirk};
 pub use self::output::Output;
 pub use self::plan::{Choices, Family, Plan, Release, Releases, Taker};
 use super::held_jobs::HeldJobs;
@@ -69,7 +71,7 @@ pub fn export(
     progress.begin("exporting", source.total_bytes());
     let failed = output.explainer();
     let mut writer = Writer::outlined(&mut output, plan.version, plan.form, outline);
-    plan.libraries.iter().try_for_each(|it| writer.write_library(it)).map_err(&failed)?;
+    plan.libraries.iter().try_for_each(|it| writer.write_library(&it.source)).map_err(&failed)?;
     let stranded = read_merged(source, &mut held, progress, |record| {
         writer.write_timed(record, &record.field_times).map_err(&failed)
     })?;

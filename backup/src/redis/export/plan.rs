@@ -4,8 +4,9 @@ use std::fmt;
 use std::str::FromStr;
 
 use coracle_rdb::{DisputedForm, Needs, Version};
-use coracle_script::{library_name, uses_valkey_name};
 use coracle_setup::fatal::Fatal;
+
+use super::library::{Library, Quirk};
 
 /// What the operator has said about the format.
 #[derive(Clone, Copy, Debug, Default)]
@@ -56,10 +57,8 @@ pub struct Plan {
     /// The lowest that holds the data, within the choices.
     pub version: Version,
     pub(super) form: DisputedForm,
-    /// The sources of the libraries that it has.
-    pub libraries: Vec<Vec<u8>>,
-    /// The names of those among them that only Valkey runs.
-    pub valkey_libraries: Vec<String>,
+    /// The libraries that it has.
+    pub libraries: Vec<Library>,
     /// The stream entries that not all releases read.
     pub disputed_entries: u64,
     /// All that may be left out, each with its name in JSON, how many are, and a text for people.
@@ -69,12 +68,24 @@ pub struct Plan {
 impl Plan {
     /// Fails if something would be lost without consent, or misread by a server.
     pub(super) fn new(choices: Choices, needs: Needs, all: Vec<Vec<u8>>) -> Result<Self, Fatal> {
-        let (chosen, highest) = (choices.taker.map(|it| it.family), choices.highest()?);
-        let (left_out, libraries): (Vec<_>, Vec<_>) = all.into_iter().partition(|it| {
-            highest == Version::V9 || chosen == Some(Family::Redis) && uses_valkey_name(it)
-        });
-        let valkey_libraries = names(libraries.iter().filter(|it| uses_valkey_name(it)));
-        let is_for_valkey = chosen == Some(Family::Valkey) || !valkey_libraries.is_empty();
+        let highest = choices.highest()?;
+        let objection = |library: &Library| {
+            let quirk = library
+                .quirks
+                .iter()
+                .find(|&&it| choices.taker.is_some_and(|taker| taker.refuses(it)));
+            let too_old = (highest == Version::V9).then(|| format!("the library {}", library.name));
+            too_old.or(quirk.map(|&it| library.explain(it)))
+        };
+        let (mut libraries, mut left_out) = (Vec::new(), Vec::new());
+        for library in all.into_iter().map(Library::examine) {
+            match objection(&library) {
+                Some(text) => left_out.push(text),
+                None => libraries.push(library),
+            }
+        }
+        let is_for_valkey = choices.taker.is_some_and(|it| it.family == Family::Valkey)
+            || libraries.iter().any(|it| it.quirks.contains(&Quirk::ValkeyName));
         let for_times = if is_for_valkey { Version::V80 } else { Version::V12 };
 
         let least = if libraries.is_empty() { Version::V9 } else { Version::V10 };
@@ -86,25 +97,31 @@ impl Plan {
             }
             (name, if needed <= highest { 0 } else { count }, format!("{what} ({count})"))
         };
-        let why = if highest == Version::V9 { "of functions" } else { "that use `server`" };
-        let lost_libraries = format!("libraries {why} ({})", names(&left_out).join(", "));
         let counters = "entries-added and max-deleted-entry-id of streams";
         let dropped = [
             keep("stream_counters", needs.stream_counters, Version::V10, counters),
             keep("group_counters", needs.group_counters, Version::V10, "entries-read of groups"),
             keep("active_times", needs.active_times, Version::V11, "active-time of consumers"),
             keep("field_times", needs.timed_hashes, for_times, "the times of fields in hashes"),
-            ("libraries", left_out.len() as u64, lost_libraries),
+            ("libraries", left_out.len() as u64, left_out.join("; ")),
         ];
         let disputed_entries = needs.disputed_entries;
         let form = choices.form(disputed_entries)?;
-        let plan = Self { version, form, libraries, valkey_libraries, disputed_entries, dropped };
+        let plan = Self { version, form, libraries, disputed_entries, dropped };
+        if plan.takers().next().is_none() {
+            let fix = "name the server with its release, like --for valkey-9.0";
+            return Err(Fatal::failed(
+                "no server would load the dump",
+                plan.quirks().join("; "),
+                fix,
+            ));
+        }
         if choices.skips_unsupported || plan.losses().next().is_none() {
             return Ok(plan);
         }
         Err(Fatal::failed(
             "the dump would lose data",
-            format!("what was chosen cannot hold {}", Vec::from_iter(plan.losses()).join("; ")),
+            format!("what was chosen does not take: {}", Vec::from_iter(plan.losses()).join("; ")),
             "export without --for and --rdb-version, and use a server that the last line names; \
              or accept the loss with --skip-unsupported",
         ))
@@ -115,19 +132,24 @@ impl Plan {
         self.dropped.iter().filter(|it| it.1 > 0).map(|it| it.2.as_str())
     }
 
+    /// A sentence for each reason in its libraries why a server does not load the dump.
+    pub fn quirks(&self) -> Vec<String> {
+        let quirks = self.libraries.iter().flat_map(|it| it.quirks.iter().map(move |&q| (it, q)));
+        quirks.map(|(library, quirk)| library.explain(quirk)).collect()
+    }
+
     /// The servers that load the dump, and understand all of it.
     pub fn takers(&self) -> impl Iterator<Item = Releases> {
         [Family::Redis, Family::Valkey].into_iter().filter_map(|family| {
-            if family == Family::Redis && !self.valkey_libraries.is_empty() {
-                return None;
-            }
             let &(_, from) = family.versions().iter().find(|it| it.0 == self.version)?;
             let (from, before) = match self.form {
                 _ if self.disputed_entries == 0 => (from, None),
                 DisputedForm::Old => (from, Some(family.first_with_new_form())),
                 DisputedForm::New => (from.max(family.first_with_new_form()), None),
             };
-            Some(Releases { family, from, before })
+            let quirks = self.libraries.iter().flat_map(|it| &it.quirks);
+            let before = quirks.filter_map(|&it| family.first_to_refuse(it)).chain(before).min();
+            before.is_none_or(|it| it > from).then_some(Releases { family, from, before })
         })
     }
 }
@@ -147,8 +169,7 @@ impl Choices {
         }
     }
 
-    /// A server starts with the wrong form, and fails only when the entry is read. So it is never
-    /// guessed.
+    /// The wrong form crashes a server, or is misread. So it is never guessed.
     fn form(self, disputed_entries: u64) -> Result<DisputedForm, Fatal> {
         let is_new = match (self.taker, self.version) {
             (Some(Taker { family, release: Some(it) }), _) => it >= family.first_with_new_form(),
@@ -170,6 +191,12 @@ impl Choices {
 }
 
 impl Taker {
+    /// Without a release, one that takes the quirk will do.
+    fn refuses(self, quirk: Quirk) -> bool {
+        let release = self.release.unwrap_or(self.family.first());
+        self.family.first_to_refuse(quirk).is_some_and(|first| release >= first)
+    }
+
     /// The highest version that its release reads.
     fn highest(self) -> Option<Version> {
         let release = self.release?;
@@ -187,6 +214,19 @@ impl Family {
                 &[(V9, Release(5, 0)), (V10, Release(7, 0)), (V11, FORK), (V12, Release(7, 4))]
             }
             Self::Valkey => &[(V9, FORK), (V10, FORK), (V11, FORK), (V80, Release(9, 0))],
+        }
+    }
+
+    /// The first release that loads an export.
+    const fn first(self) -> Release {
+        self.versions()[0].1
+    }
+
+    const fn first_to_refuse(self, quirk: Quirk) -> Option<Release> {
+        match (self, quirk) {
+            (Self::Redis, Quirk::ValkeyName) => Some(self.first()),
+            (Self::Valkey, Quirk::LogsAtLoad) => Some(Release(9, 1)),
+            _ => None,
         }
     }
 
@@ -215,7 +255,7 @@ impl FromStr for Taker {
             [Ok(major), Ok(minor)] | [Ok(major), Ok(minor), Ok(_)] => Some(Release(major, minor)),
             _ => return Err(wrong()),
         };
-        let first = family.versions()[0].1;
+        let first = family.first();
         match release.is_some_and(|it| it < first) {
             true => Err(format!("the first release of {family} that loads an export is {first}")),
             false => Ok(Self { family, release }),
@@ -245,10 +285,6 @@ impl fmt::Display for Releases {
     }
 }
 
-fn names<'a>(sources: impl IntoIterator<Item = &'a Vec<u8>>) -> Vec<String> {
-    sources.into_iter().map(|it| library_name(it).unwrap_or_else(|_| "?".to_owned())).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -267,8 +303,9 @@ mod tests {
                 "active" => needs.active_times = 1,
                 "fields" => needs.timed_hashes = 1,
                 "disputed" => needs.disputed_entries = 1,
-                "library" => all.push(b"#!lua name=shared\nredis.log()".to_vec()),
-                "server" => all.push(b"#!lua name=own\nserver.log()".to_vec()),
+                "library" => all.push(b"#!lua name=shared\n".to_vec()),
+                "logs" => all.push(b"#!lua name=loud\nredis.log(0, 'x')".to_vec()),
+                "server" => all.push(b"#!lua name=own\nreturn server".to_vec()),
                 _ => choices.taker = Some(word.parse().expect(word)),
             }
         }
@@ -300,6 +337,9 @@ mod tests {
             ("server", "10, Valkey 7.2+"),
             ("server fields", "80, Valkey 9.0+"),
             ("redis server", LOSS),
+            ("valkey logs", "10, Redis 7.0+, Valkey from 7.2 and before 9.1"),
+            ("valkey-9.1 logs", LOSS),
+            ("11 disputed server logs", "no server would load the dump"),
             ("redis server library skip", "10, Redis 7.0+, Valkey 7.2+ -libraries"),
             ("9 lag", LOSS),
             ("9 library", LOSS),
@@ -318,23 +358,6 @@ mod tests {
         }
         for text in ["", "redis-8", "redis-4.0", "valkey-7.0", "keydb-6.3", "redis-7.x"] {
             assert!(text.parse::<Taker>().is_err(), "{text}");
-        }
-    }
-
-    #[test]
-    fn only_the_global_named_server_needs_valkey() {
-        let cases = [
-            ("server.register_function('f', g)", true),
-            ("redis.register_function('f', function() return server.call('PING') end)", true),
-            ("do local server = 1 end return server -- the end", true),
-            ("local server = 'server.call' return server -- server.call", false),
-            ("return function(server) return { server = server.server } end", false),
-            // It would never end if it were run.
-            ("end, (function() while server == nil do end end)(), function()", true),
-        ];
-        for (code, want) in cases {
-            let source = format!("#!lua name=server\n{code}");
-            assert_eq!(uses_valkey_name(source.as_bytes()), want, "{code}");
         }
     }
 }
