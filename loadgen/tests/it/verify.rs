@@ -196,24 +196,26 @@ fn exit_codes_are_the_documented_ones() {
 /// The default prefix was `key:`, which applications use too.
 #[test]
 fn a_load_names_only_keys_of_its_own() {
-    let server = Server::start(|_, args| {
-        let key = args[if args[0] == b"EVAL" { 3 } else { 1 }];
-        if key.starts_with(b"coracle-load:") {
-            Reply::Integer(1)
-        } else {
-            Reply::error("ERR theirs")
-        }
-        .into()
+    let keys = Arc::new(std::sync::Mutex::new(std::collections::BTreeSet::new()));
+    let named = Arc::clone(&keys);
+    let server = Server::start(move |_, args| {
+        named
+            .lock()
+            .expect("no panic")
+            .insert(args[if args[0] == b"EVAL" { 3 } else { 1 }].to_vec());
+        Reply::Integer(1).into()
     });
     for command in ["set", "get", "incr", "append", "hset", "lpush", "zadd", "eval"] {
         let line = format!(
             "--endpoints {} --command {command} --keys 9 --read-ratio 0.5 --seconds 0.05 \
-             --warmup 0 --preload --remove-keys --fail-on-error",
+             --warmup 0 --preload --remove-keys",
             server.addr
         );
         let output = binary(&Vec::from_iter(line.split(' ')));
         assert!(output.status.success(), "{command}: {output:?}");
     }
+    let keys = keys.lock().expect("no panic");
+    assert!(keys.len() == 5 * 9 && keys.iter().all(|it| it.starts_with(b"coracle-load:")));
 }
 
 #[test]
