@@ -54,14 +54,14 @@ fn a_load_uses_any_database_and_can_remove_its_keys() {
         text
     };
     let (mut client, acked) = (connect(node), acked.path().display());
-    assert_eq!(client.run("SET key:own 1"), Reply::OK);
+    assert_eq!(client.run("SET coracle-load:own 1"), Reply::OK);
     load(0, &format!("-u redis://{}/100 --sessions --verify-acked {acked}", node.endpoint()));
     assert_eq!(client.run("DBSIZE"), Reply::Integer(1501));
     assert!(load(0, &format!("--check-acked {acked}")).contains("No acknowledged write is lost"));
 
     assert!(load(0, "-n 100 --remove-keys").ends_with("Removed 1,500 keys.\n"));
     assert!(load(0, "-n 100 --remove-keys --command hset").ends_with("Removed 1,500 keys.\n"));
-    assert_eq!(client.run("KEYS *"), Reply::Array(vec![Reply::Bulk(b"key:own".into())]));
+    assert_eq!(client.run("KEYS *"), Reply::Array(vec![Reply::Bulk(b"coracle-load:own".into())]));
     assert!(load(2, "-n 16").contains("refuses database 16"));
     assert_eq!(node.client().run("DBSIZE"), Reply::Integer(0));
 }

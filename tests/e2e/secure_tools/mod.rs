@@ -198,7 +198,7 @@ fn an_application_is_refused_by_them(place: &Place, cluster: &Cluster) {
         "backup create refused",
         "export refused.rdb",
         "import dump.rdb",
-        "restore backups --match key:*",
+        "restore backups --match coracle-load:*",
     ] {
         place.check(&format!("{line} {url}"), 1, &["NOPERM", "fix:"]);
     }
