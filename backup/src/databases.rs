@@ -71,6 +71,16 @@ impl DatabaseMap {
         }
     }
 
+    /// The databases that `--db` has named.
+    pub(crate) fn chosen(&self) -> impl Iterator<Item = u32> {
+        self.only.iter().copied()
+    }
+
+    /// The same without `--map-db`.
+    pub(crate) fn without_numbers(&self) -> Self {
+        Self { only: self.only.clone(), numbers: BTreeMap::new() }
+    }
+
     /// Whether `--map-db` has given a database this number.
     pub(crate) fn is_chosen(&self, to: u32) -> bool {
         self.numbers.values().any(|&number| number == to)

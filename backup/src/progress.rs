@@ -30,9 +30,11 @@ pub struct Lag {
     pub bytes: u64,
     /// How long the oldest of those has waited in the spool.
     pub age: Duration,
+    /// The keys that were written, and not yet compared.
+    pub keys_to_compare: u64,
     /// Whether writes arrive. Otherwise the server may be further ahead.
     pub is_receiving: bool,
-    /// Whether the last transaction took all writes that had arrived, and they were the newest.
+    /// Whether it has replayed the newest writes, and compared all but the last few.
     pub has_caught_up: bool,
 }
 

@@ -3,14 +3,14 @@
 use std::path::PathBuf;
 use std::time::Instant;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use coracle_backup::DatabaseMap;
 use coracle_backup::redis::{FollowOptions, Following, Server};
 use coracle_setup::config::ByteSize;
 use coracle_setup::fatal::Fatal;
 use serde_json::json;
 
-use crate::text::{counted, line};
+use crate::text::{counted, line, named};
 
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Following a running server")]
@@ -27,9 +27,12 @@ pub(super) struct FollowArgs {
     /// With --follow, remove what was imported and begin with a new dump
     #[arg(long, requires = "follow")]
     restart: bool,
-    /// With --cutover, compare all keys and not a sample, however long that takes
+    /// With --cutover, also compare all keys that were not written, however long that takes
     #[arg(long, requires = "cutover")]
     compare_all: bool,
+    /// Go on although this was found
+    #[arg(long, value_name = "RISK", requires = "step", value_delimiter = ',')]
+    accept: Vec<Risk>,
     /// The folder for the dump and for writes that wait [default: coracle-spool-HOST-PORT]
     #[arg(long, value_name = "FOLDER", requires = "step")]
     spool: Option<PathBuf>,
@@ -39,6 +42,14 @@ pub(super) struct FollowArgs {
     /// The name that the server has for PSYNC
     #[arg(long, value_name = "NAME", requires = "step")]
     psync_command: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Risk {
+    /// The clocks of the server and the cluster are apart
+    Clocks,
+    /// Replicas have left the server since its last write, and none of them takes writes
+    GoneReplicas,
 }
 
 impl FollowArgs {
@@ -61,6 +72,8 @@ impl FollowArgs {
         options.psync_command = self.psync_command.clone().unwrap_or(options.psync_command);
         options.databases = databases.clone();
         (options.restart, options.compare_all) = (self.restart, self.compare_all);
+        options.accepts_clocks = self.accept.contains(&Risk::Clocks);
+        options.accepts_gone_replicas = self.accept.contains(&Risk::GoneReplicas);
         Ok(Some((server, options)))
     }
 }
@@ -72,17 +85,34 @@ pub(super) fn cut_over(following: Following<'_>) -> Result<(String, serde_json::
     let seconds = began.elapsed().as_secs_f64();
     let checked = match done.resumed {
         true => "an earlier attempt has compared the data".to_owned(),
-        false => format!("{}, {} compared", counted(done.keys as usize, "key"), done.compared),
+        false => format!(
+            "{}; compared those of {}, and a sample of {}",
+            counted(done.keys as usize, "key"),
+            counted(done.writes as usize, "write"),
+            done.compared
+        ),
     };
-    let text = line(&format!("cut over in {seconds:.1} s: {checked}"))
-        + &line(&format!(
-            "The cluster is open. Point the clients to it, and stop {} before its pause ends.",
-            following.server
-        ));
+    let mut text = line(&format!("cut over in {seconds:.1} s: {checked}"));
+    if done.copied > 0 {
+        text += &line(&format!("copied, because the replay had another result: {}", done.copied));
+    }
+    let server = following.server;
+    text += &line(&match &done.databases[..] {
+        [] => format!(
+            "The cluster is open. Point the clients to it, and stop {server} before its pause ends."
+        ),
+        moved => format!(
+            "The cluster is open. Point the clients of {} to it. Before the pause ends, send \
+             {server} CLIENT KILL TYPE normal, which drops the writes that wait there, and then \
+             CLIENT UNPAUSE: it keeps serving its other databases.",
+            named("database", moved)
+        ),
+    });
     let json = json!({
         "keys": (!done.resumed).then_some(done.keys),
         "compared": (!done.resumed).then_some(done.compared),
         "writes": done.writes,
+        "copied": done.copied,
         "resumed": done.resumed,
         "seconds": seconds,
     });

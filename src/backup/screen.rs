@@ -93,11 +93,12 @@ impl Progress for Screen {
             format!(", {:.0}/s", count as f64 / it.at.elapsed().as_secs_f64())
         });
         let text = format!(
-            "following: {} replayed{rate}; lag {}, {:.1} s{}",
+            "following: {} replayed{rate}; lag {}, {:.1} s{}; {} to compare",
             counted(lag.writes as usize, "write"),
             size(lag.bytes),
             lag.age.as_secs_f64(),
             if lag.is_receiving { "" } else { " or more: no writes arrive" },
+            counted(lag.keys_to_compare as usize, "key"),
         );
         if self.line_due.is_some() {
             say(&text);

@@ -384,6 +384,10 @@ def cut_over(move):
         trap.link.cut()
     result = require_success(run_cutover(move, flags))
     move.say(result)
+    # The tool mends what differs, which would hide a fault of the replay.
+    if result["copied"]:
+        logs = "".join(it.read_text() for it in sorted(move.folder.glob("tool-*.log")))
+        raise WrongCopy(f"keys were copied: {[it for it in logs.splitlines() if 'copying' in it]}")
     true(result["resumed"] or result["compared"] > 0, f"the cut-over reports {result}")
     if follower:
         move.until("the follower ends", lambda: follower.child.poll() is not None)

@@ -26,11 +26,12 @@ const STAMP: &str = "installed.txt";
 /// Programs that Debian lacks or has in another version: a prefix, and the package with the
 /// versions that tests accept. Each has a prefix of its own, because Valkey's and Redis's files
 /// collide. `tests/e2e/common/conda.rs` finds them.
-const CONDA_PROGRAMS: [(&str, &str); 4] = [
+const CONDA_PROGRAMS: [(&str, &str); 5] = [
     ("rclone", "rclone>=1.70,<2"),
     ("valkey-server", "valkey-server>=9.1,<9.2"),
     ("redis-server", "redis-server>=8.8,<8.9"),
     ("redis-6", "redis-server>=6.2,<7"),
+    ("redis-7.4.0", "redis-server=7.4.0"),
 ];
 
 /// The same for the test of the Helm chart, which runs in the soak.

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use coracle_dial::Info;
 use coracle_engine::command::{is_missing_on_keys, lookup};
 use coracle_setup::fatal::Fatal;
-use coracle_text::one_line;
 use serde::Serialize;
 
-use super::query::{Query, bytes, field, item, version};
+use super::query::{Query, RIGHTS_FIX, bytes, item, key_counts, version};
+use super::rights::refused_commands;
 use super::server::Server;
 
 /// A smaller backlog is overrun while a follower restarts, by a few thousand writes a second.
@@ -19,6 +19,9 @@ const NAMES_MAX: usize = 40;
 const OF_REPLICAS: [&str; 5] = ["psync", "sync", "replconf", "replicaof", "slaveof"];
 /// Modules that are part of every server that has them.
 const BUILT_IN: [&str; 2] = ["lua", "vectorset"];
+
+pub(super) const SENTINEL_FIX: &str = "just before the pause, send every Sentinel SENTINEL REMOVE \
+    with the name of this server, or stop them. Stop any other automatic failover too";
 
 /// Something about a server that its owner should know before the move.
 #[derive(Clone, Debug, Serialize)]
@@ -42,16 +45,48 @@ pub struct Finding {
 pub fn inspect(server: &Server, will_follow: bool) -> Result<Vec<Finding>, Fatal> {
     let mut query = Query::open(server)?;
     let info = query.info("everything")?;
-    // Services often forbid `CONFIG`.
-    let mut setting = |name| {
-        let reply = query.try_call(&[b"CONFIG", b"GET", str::as_bytes(name)])?;
-        Ok::<_, Fatal>(field(&reply, name).and_then(bytes).map(one_line).map(String::from))
-    };
-    let mut findings = of_applications(&info, setting("notify-keyspace-events")?.as_deref());
+    let mut findings = of_applications(&info, query.setting("notify-keyspace-events")?.as_deref());
     if will_follow {
-        findings.extend(of_following(&info, setting("lua-replicate-commands")?.as_deref()));
+        findings.extend(of_following(&info, query.setting("lua-replicate-commands")?.as_deref()));
+        findings.extend(of_cut_over(&mut query, &info)?);
     }
     Ok(findings)
+}
+
+/// What would stop a cut-over, and what protects the server's writes until then.
+pub(super) fn of_cut_over(query: &mut Query<'_>, info: &Info) -> Result<Vec<Finding>, Fatal> {
+    let (mut findings, refused) = (Vec::new(), refused_commands(query, info)?);
+    if !refused.is_empty() {
+        let what = format!("it refuses commands that the cut-over needs: {}", refused.join(", "));
+        findings.push(Finding { stops_following: true, ..finding("rights", what, RIGHTS_FIX) });
+    } else if has_sentinel(query)? {
+        let what = "Sentinel watches it, and would end the pause by promoting a replica, so the \
+                    cut-over will refuse";
+        findings.push(finding("sentinel", what.to_owned(), SENTINEL_FIX));
+    }
+    if info.text("min_slaves_good_slaves").is_some() {
+        let (what, fix) = match query.setting("min-replicas-to-write")? {
+            Some(count) => (
+                format!("min-replicas-to-write is {count}, and it counts the import as a replica"),
+                "leave it so: the import falls silent while there are fewer real ones",
+            ),
+            None => (
+                "min-replicas-to-write is set, and it counts the import as a replica".to_owned(),
+                "allow CONFIG GET if it is above 1: the import falls silent only while there is no \
+                 real one",
+            ),
+        };
+        findings.push(finding("min-replicas", what, fix));
+    }
+    Ok(findings)
+}
+
+/// Whether a Sentinel is connected. It names both of its connections.
+pub(super) fn has_sentinel(query: &mut Query<'_>) -> Result<bool, Fatal> {
+    let clients = query.call(&[b"CLIENT", b"LIST"])?;
+    let mut fields = bytes(&clients).unwrap_or_default().split(|&it| it == b' ');
+    let is_link = |name: &[u8]| name.ends_with(b"-cmd") || name.ends_with(b"-pubsub");
+    Ok(fields.any(|it| it.strip_prefix(b"name=sentinel-").is_some_and(is_link)))
 }
 
 const fn finding(topic: &'static str, what: String, fix: &'static str) -> Finding {
@@ -86,10 +121,16 @@ fn of_applications(info: &Info, events: Option<&str>) -> Vec<Finding> {
     }
     if let Some(policy) = info.text("maxmemory_policy").filter(|&it| it != "noeviction") {
         let evicted: u64 = info.get("evicted_keys").unwrap_or(0);
-        let what = format!(
+        let expiring = key_counts(info).filter(|&(_, keys, expiring)| expiring >= keys - keys / 10);
+        let expiring = Vec::from_iter(expiring.map(|it| it.0.to_string())).join(", ");
+        let mut what = format!(
             "maxmemory-policy is {policy} ({evicted} keys evicted), and Coracle evicts none"
         );
-        let fix = "give cached keys a time to live and the nodes room for them, or writes get OOM";
+        if !expiring.is_empty() {
+            what += &format!(". Databases in which nearly all keys expire: {expiring}");
+        }
+        let fix = "keep a cache in Redis, and move only the other databases with --db; or give the \
+                   nodes room for all of it, or writes get OOM";
         findings.push(finding("eviction", what, fix));
     }
     if let Some(events) = events.filter(|it| !it.is_empty()) {
@@ -123,7 +164,11 @@ fn of_following(info: &Info, replicates_effects: Option<&str>) -> Vec<Finding> {
     let stops: BTreeMap<_, _> = commands(info).filter(|it| is_stop(it.0)).collect();
     if !stops.is_empty() {
         let what = format!("commands were used that cannot be replayed: {}", counted(&stops));
-        findings.push(finding("replay", what, "see that nobody sends them until the cut-over"));
+        findings.push(finding(
+            "replay",
+            what,
+            "see that nobody sends them until the cut-over, or leave their database out with --db",
+        ));
     }
     if let Some(bytes) = info.get("repl_backlog_size").filter(|&it: &u64| it < BACKLOG_BYTES_MIN) {
         let what = format!(

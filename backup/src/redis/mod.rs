@@ -12,6 +12,7 @@ mod import;
 mod inspect;
 mod new_file;
 mod query;
+mod rights;
 mod server;
 mod survey;
 

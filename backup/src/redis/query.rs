@@ -7,13 +7,15 @@ use coracle_dial::{Connection, DialError, Info};
 use coracle_engine::Reply;
 use coracle_engine::command::parse_integer;
 use coracle_setup::fatal::Fatal;
+use coracle_text::one_line;
 
 use super::server::Server;
 use crate::load::time_ms;
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 const REPLY_BYTES_MAX: usize = 600 << 20;
-const RIGHTS_FIX: &str = "give the user of --from the rights that docs/coming-from-redis.md lists";
+pub(super) const RIGHTS_FIX: &str =
+    "give the user of --from the rights that docs/coming-from-redis.md lists";
 
 /// A command with its database.
 pub(super) type Question = (u32, Vec<Vec<u8>>);
@@ -27,6 +29,15 @@ pub(super) struct Query<'a> {
     pub(super) server: &'a Server,
     pub(super) connection: Connection,
     database: u32,
+}
+
+/// Replies that the source has given at one point of its history.
+pub(super) struct Moment {
+    pub(super) replies: Vec<Reply>,
+    /// Its replication id and offset.
+    pub(super) id: String,
+    pub(super) offset: u64,
+    pub(super) now_ms: u64,
 }
 
 /// When a key of the source expires.
@@ -61,6 +72,42 @@ impl<'a> Query<'a> {
 
     pub(super) fn info(&mut self, section: &str) -> Result<Info, Fatal> {
         self.call(&[b"INFO", section.as_bytes()]).map(|reply| Info::of(&reply))
+    }
+
+    /// `None` also if `CONFIG` is forbidden, as it is by many services.
+    pub(super) fn setting(&mut self, name: &str) -> Result<Option<String>, Fatal> {
+        let reply = self.try_call(&[b"CONFIG", b"GET", name.as_bytes()])?;
+        Ok(field(&reply, name).and_then(bytes).map(one_line).map(String::from))
+    }
+
+    /// As [`Self::ask`], in one transaction.
+    pub(super) fn ask_at_once(&mut self, questions: Vec<Question>) -> Result<Moment, Fatal> {
+        let (first, last) = (self.database, questions.last().map_or(self.database, |it| it.0));
+        let mut all =
+            vec![question(first, &[b"MULTI"]), question(first, &[b"INFO", b"replication"])];
+        all.extend(questions);
+        all.extend([question(last, &[b"TIME"]), question(last, &[b"EXEC"])]);
+        let Some(Reply::Array(found)) = self.ask(&all)?.pop() else {
+            return Err(self.malformed("EXEC"));
+        };
+        let (mut found, mut replies) = (found.into_iter(), Vec::with_capacity(all.len()));
+        for pair in all[..all.len() - 1].windows(2) {
+            // A `SELECT` has preceded it.
+            match found.nth(usize::from(pair[0].0 != pair[1].0)) {
+                Some(Reply::Error(text)) if is_refusal(&text) => {
+                    return Err(self.refused(&pair[1].1[0], text));
+                }
+                reply => replies.push(reply.ok_or_else(|| self.malformed("EXEC"))?),
+            }
+        }
+        let (info, now_ms) =
+            (Info::of(&replies.remove(0)), replies.pop().as_ref().and_then(time_ms));
+        match (info.text("master_replid"), info.get("master_repl_offset"), now_ms) {
+            (Some(id), Some(offset), Some(now_ms)) => {
+                Ok(Moment { replies, id: id.to_owned(), offset, now_ms })
+            }
+            _ => Err(self.malformed("INFO")),
+        }
     }
 
     /// The replies to a pipeline. Errors about a key, such as `WRONGTYPE`, are among them.
@@ -164,7 +211,7 @@ impl Expiry {
 }
 
 /// Whether an error is about the command or the server, and not about its key.
-fn is_refusal(text: &str) -> bool {
+pub(super) fn is_refusal(text: &str) -> bool {
     !["WRONGTYPE", "NOGROUP", "ERR no such key"].iter().any(|it| text.starts_with(it))
 }
 
@@ -172,6 +219,12 @@ fn is_refusal(text: &str) -> bool {
 pub(super) fn version(info: &Info) -> Option<(u32, u32)> {
     let mut numbers = info.text("redis_version")?.split('.').map(str::parse);
     Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
+}
+
+/// Whether fields of hashes can expire there: from Redis 7.4 and Valkey 9 on.
+pub(super) fn has_field_times(info: &Info) -> bool {
+    let valkey = info.text("valkey_version").and_then(|it| it.split('.').next()?.parse().ok());
+    version(info) >= Some((7, 4)) || valkey >= Some(9)
 }
 
 /// The keys and the expiring keys of each database in `INFO keyspace`.
@@ -189,6 +242,15 @@ pub(super) fn item<'a>(items: &'a str, name: &str) -> Option<&'a str> {
 
 pub(super) fn list(reply: &Reply) -> Option<&[Reply]> {
     if let Reply::Array(items) = reply { Some(items) } else { None }
+}
+
+/// The text of a status; empty for any other reply.
+pub(super) fn status(reply: &Reply) -> &str {
+    match reply {
+        Reply::Status(text) => text,
+        Reply::OwnedStatus(text) => text,
+        _ => "",
+    }
 }
 
 pub(super) fn bytes(reply: &Reply) -> Option<&[u8]> {

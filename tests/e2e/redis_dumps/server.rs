@@ -17,6 +17,8 @@ pub(crate) enum Kind {
     Redis6,
     /// That of the system, which may be any from 7.0 on.
     Redis7,
+    /// It sends its replicas `HSET` for `HINCRBYFLOAT`, which drops the time of the field.
+    Redis740,
     Redis8,
     Valkey9,
 }
@@ -26,6 +28,7 @@ impl Kind {
     pub(super) fn program(self, test: &str) -> Option<PathBuf> {
         match self {
             Self::Redis6 => conda::program_in(test, "redis-6", "redis-server"),
+            Self::Redis740 => conda::program_in(test, "redis-7.4.0", "redis-server"),
             Self::Redis8 => conda::program(test, "redis-server"),
             Self::Valkey9 => conda::program(test, "valkey-server"),
             Self::Redis7 => {

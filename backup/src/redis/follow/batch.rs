@@ -4,15 +4,19 @@
 //! key that expires. So most commands pass unchanged.
 
 use std::collections::BTreeSet;
+use std::sync::LazyLock;
 
 use coracle_engine::Database;
-use coracle_engine::command::{lookup, parse_integer};
+use coracle_engine::command::{FIELD_TIME_MS_MAX, lookup, parse_integer};
 use coracle_rdb::payload;
 
+use super::extent::{Extent, changed_keys, is, stream_options};
 use super::marker::{Commands, Key, Marker, shown};
 use crate::load::the_databases;
 
-/// A change to the set of keys that the cut-over copies.
+static LATEST_FIELD_TIME: LazyLock<String> = LazyLock::new(|| FIELD_TIME_MS_MAX.to_string());
+
+/// A change to the set of streams whose groups the cut-over copies.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Note {
     Add(Key),
@@ -26,6 +30,10 @@ pub(super) struct Batch {
     /// The marker behind them.
     pub(super) next: Marker,
     pub(super) commands: Commands,
+    /// The commands are no writes of the source, but mend keys that differ.
+    pub(super) has_mends: bool,
+    /// What they change, and so has to be compared.
+    pub(super) changed: Vec<(Key, Extent)>,
     pub(super) notes: Vec<Note>,
     /// The keys whose expiry the source has to tell. Redis 6.2 sends times to live, which would
     /// begin again whenever they are replayed.
@@ -39,8 +47,10 @@ type Refusal = String;
 impl Batch {
     pub(super) fn behind(marker: &Marker) -> Self {
         Self {
-            next: Marker { last_keys: Vec::new(), ..marker.clone() },
+            next: marker.clone(),
             commands: Commands::default(),
+            has_mends: false,
+            changed: Vec::new(),
             notes: Vec::new(),
             untimed: BTreeSet::new(),
             changes_libraries: false,
@@ -100,21 +110,19 @@ impl Batch {
         args: &[&[u8]],
         encoded: &[u8],
     ) -> Result<(), Refusal> {
-        match lookup(name) {
+        let spec = match lookup(name) {
             _ if name == b"flushdb" => return Err("a flush is no part of a transaction".into()),
             _ if name.starts_with(b"eval") => {
                 return Err("the server sends a script, and not its writes; set \
                             lua-replicate-commands yes"
                     .into());
             }
-            None => return Err("Coracle lacks this command".into()),
-            Some(_) if matches!(name, b"set" | b"mset" | b"del" | b"unlink" | b"pexpireat") => {}
-            Some(spec) => {
-                let keys = spec.key_positions(args.len()).map(|at| args[at]);
-                let keys = keys.chain(args.get(2).copied().filter(|_| name == b"xgroup"));
-                self.next.last_keys.extend(keys.map(|it| Key::new(self.next.database, it)));
-            }
-        }
+            spec => spec.ok_or("Coracle lacks this command")?,
+        };
+        let (database, changed) = (self.next.database, &mut self.changed);
+        changed_keys(spec, args, &mut |key, extent| {
+            changed.push((Key::new(database, key), extent))
+        })?;
         self.take_notes(name, args);
         match self.rewritten(name, args)? {
             None => self.commands.push_encoded(target, encoded),
@@ -124,9 +132,7 @@ impl Batch {
         Ok(())
     }
 
-    /// Notes the keys that replay may not make equal. A replica lacks some of the state of consumer
-    /// groups, the distances of a search may have another last digit, Redis saturates a number
-    /// near -2^63 to the highest value, and servers disagree about a negative offset in `LIMIT`.
+    /// Notes the streams that may have consumer groups. A replica lacks some of their state.
     fn take_notes(&mut self, name: &[u8], args: &[&[u8]]) {
         let key = |name: &[u8]| Key::new(self.next.database, name);
         let note = match (name, &args[1..]) {
@@ -136,18 +142,6 @@ impl Batch {
             (b"rename" | b"renamenx", [from, to]) => return self.carry(key(from), key(to)),
             (b"xgroup", [verb, stream, ..]) if is(verb, "create") => key(stream),
             (b"restore", [stream, _, value, ..]) if payload::is_stream(value) => key(stream),
-            (b"geosearchstore", [result, ..]) => key(result),
-            (b"bitfield", [bits, rest @ ..]) if rest.iter().any(is_near_lowest) => key(bits),
-            (b"zrangestore", [result, rest @ ..])
-                if rest.windows(2).any(|it| is(it[0], "limit") && it[1].starts_with(b"-")) =>
-            {
-                key(result)
-            }
-            (b"georadius" | b"georadiusbymember", rest) => {
-                let is_store = |pair: &&[&[u8]]| is(pair[0], "store") || is(pair[0], "storedist");
-                let Some(pair) = rest.windows(2).rfind(is_store) else { return };
-                key(pair[1])
-            }
             _ => return,
         };
         self.next.has_keys_to_copy = true;
@@ -179,13 +173,22 @@ impl Batch {
             {
                 [&[args[0], key, b"0", value], options].concat()
             }
-            (b"xadd" | b"xtrim", _) => return Ok(limit_of_trimming(args).map(without_option)),
+            // A primary makes approximate trimming exact, and leaves `LIMIT` in, which its replicas
+            // ignore and which is an error from a client.
+            (b"xadd" | b"xtrim", [_, rest @ ..]) => {
+                let is_limit = |&at: &usize| at + 1 < rest.len() && is(rest[at], "limit");
+                return Ok(stream_options(rest).find(is_limit).map(|at| without_option(2 + at)));
+            }
+            (b"hpexpireat", [_, _, ..]) => return Ok(with_field_time_cut(args, 2)),
             // No known server sends these.
             (b"getex" | b"hexpire" | b"hpexpire" | b"hgetex", _) => return Err(relative()),
-            (b"hsetex", [_, options @ ..])
-                if options.iter().take_while(|it| !is(it, "fields")).any(is_relative) =>
-            {
-                return Err(relative());
+            (b"hsetex", [_, rest @ ..]) => {
+                let mut options = rest.iter().take_while(|it| !is(it, "fields"));
+                if options.clone().any(is_relative) {
+                    return Err(relative());
+                }
+                let time = options.position(|it| is(it, "pxat"));
+                return Ok(time.and_then(|at| with_field_time_cut(args, 3 + at)));
             }
             (b"msetex", [count, rest @ ..]) => {
                 let count = parse_integer(count).and_then(|it| usize::try_from(it).ok());
@@ -215,36 +218,24 @@ impl Batch {
                 let (number, mut args) = (other.to_string(), args.to_vec());
                 at.inspect(|&at| args[at] = number.as_bytes());
                 self.commands.push(target, &args);
-                self.next.last_keys.push(Key::new(there, to));
+                self.changed.push((Key::new(there, to), Extent::Whole));
                 self.carry(Key::new(here, from), Key::new(there, to));
             }
             (Some(target), None) if name == b"move" => self.commands.push(target, &[b"DEL", from]),
             (None, Some(_)) => return Err("it is from a database that --db leaves out".into()),
             (_, None) => return Ok(()),
         }
+        self.changed.extend((name == b"move").then(|| (Key::new(here, from), Extent::Whole)));
         self.next.writes += 1;
         Ok(())
     }
 }
 
-/// The position of `LIMIT`. A primary makes approximate trimming exact, and leaves that option in,
-/// which its replicas ignore and which is an error from a client.
-fn limit_of_trimming(args: &[&[u8]]) -> Option<usize> {
-    let mut at = 2;
-    loop {
-        at += match *args.get(at)? {
-            word if is(word, "limit") => return args.get(at + 1).map(|_| at),
-            word if is(word, "maxlen") || is(word, "minid") => {
-                2 + usize::from(matches!(*args.get(at + 1)?, b"=" | b"~"))
-            }
-            word if ["nomkstream", "keepref", "delref", "acked"].iter().any(|it| is(word, it)) => 1,
-            _ => return None,
-        };
-    }
-}
-
-fn is_near_lowest(word: &&[u8]) -> bool {
-    parse_integer(word).is_some_and(|number| number < i64::MIN / 2)
+/// The command with the latest time that Coracle stores, if that at `position` is later. Valkey
+/// takes such times.
+fn with_field_time_cut<'a>(args: &[&'a [u8]], position: usize) -> Option<Vec<&'a [u8]>> {
+    parse_integer(args.get(position)?).filter(|&it| it > FIELD_TIME_MS_MAX.cast_signed())?;
+    Some([&args[..position], &[LATEST_FIELD_TIME.as_bytes()], &args[position + 1..]].concat())
 }
 
 fn database(text: &[u8]) -> Result<u32, Refusal> {
@@ -253,10 +244,6 @@ fn database(text: &[u8]) -> Result<u32, Refusal> {
 
 fn relative() -> Refusal {
     "it has a time to live, which would begin again".into()
-}
-
-const fn is(word: &[u8], name: &str) -> bool {
-    word.eq_ignore_ascii_case(name.as_bytes())
 }
 
 #[cfg(test)]
@@ -299,6 +286,14 @@ mod tests {
             ("RESTORE a 5 x ABSTTL", &[(0, "RESTORE a 5 x ABSTTL")], 0),
             ("XADD s MAXLEN = 9 LIMIT 5 1-1 f v", &[(0, "XADD s MAXLEN = 9 1-1 f v")], 0),
             ("XADD s MINID 9 1-1 limit 5", &[(0, "XADD s MINID 9 1-1 limit 5")], 0),
+            (
+                "HPEXPIREAT h 70368744177664 FIELDS 1 f; HSETEX h PXAT 99999999999999 FIELDS 1 f v",
+                &[
+                    (0, "HPEXPIREAT h 70368744177663 FIELDS 1 f"),
+                    (0, "HSETEX h PXAT 70368744177663 FIELDS 1 f v"),
+                ],
+                0,
+            ),
             ("MOVE a 1; COPY a db DB 1", &[(0, "MOVE a 100"), (0, "COPY a db DB 100")], 0),
             ("MOVE a 2; COPY a b DB 2; SWAPDB 2 3", &[(0, "DEL a")], 0),
         ];
@@ -340,20 +335,5 @@ mod tests {
             Note::Remove(key(0, "u")),
         ];
         assert_eq!(batch.notes, want);
-    }
-
-    #[test]
-    fn results_that_may_differ_are_noted() {
-        let cases = [
-            ("GEORADIUS places 1 2 3 km STOREDIST k", true),
-            ("BITFIELD k OVERFLOW SAT SET i8 0 -9223372036854775808", true),
-            ("BITFIELD k OVERFLOW SAT SET i8 0 -5", false),
-            ("ZRANGESTORE k z 9 0 BYSCORE LIMIT -1 -1 REV", true),
-            ("ZRANGESTORE k z 0 9 BYSCORE LIMIT 0 -1", false),
-        ];
-        for (line, is_noted) in cases {
-            let want = Vec::from_iter(is_noted.then(|| Note::Add(Key::new(0, b"k"))));
-            assert_eq!(batch_of(line).unwrap().notes, want, "{line}");
-        }
     }
 }

@@ -4,45 +4,57 @@
 use std::time::{Duration, Instant};
 
 use coracle_control::Loading;
-use coracle_dial::{Info, Retry};
+use coracle_dial::Retry;
 use coracle_engine::Reply;
 use coracle_net::resp::RequestParser;
 use coracle_setup::fatal::Fatal;
 
+use super::agenda::Agenda;
 use super::batch::Batch;
-use super::compare::{Pair, about, differs, key_differs};
+use super::failover::FailoverWatch;
 use super::follower::{Ending, Following, SOURCE};
 use super::groups;
-use super::marker::{Attempt, Commands, Key, Marker, NO_LIMITS, Names, Stage, Transactions};
+use super::lookout::Sighting;
+use super::marker::{Attempt, Commands, Marker, NO_LIMITS, Names, Stage, Transactions};
+use super::pair::{Pair, Scan, differs, key_differs};
 use super::pause::Pause;
 use super::receive::{RESTART_FIX, writes_behind};
-use super::replay::{add_next, copy_libraries, require_sound};
+use super::replay::{add_next, copy_libraries};
+use super::round::{Outcome, Round};
 use super::spool::IN_USE;
 use crate::DatabaseMap;
 use crate::load::hold::{ANOTHER_RUNS, Hold};
 use crate::load::link::{DISPLACED, TIMEOUT, unexpected};
-use crate::redis::query::{Expiry, Query, bytes, version};
+use crate::load::room::require_room;
+use crate::redis::query::Query;
+use crate::stalls::Wait;
 
 const POLL: Duration = Duration::from_millis(5);
 /// If the marker stands still for so long, the cut-over tries to replay by itself.
 const STALL: Duration = Duration::from_millis(300);
-/// How long further keys are compared, after a page of each database.
-const SAMPLE_TIME: Duration = Duration::from_millis(400);
-/// Larger values are compared by their length and ends: in a sample, and when all keys are.
-const WHOLE_BYTES_MAX: [u64; 2] = [64 << 10, 256 << 20];
+/// How long large keys are compared whole that the follower has compared where they were written.
+const LARGE_TIME: Duration = Duration::from_millis(500);
+/// How long a sample of all keys is compared, after its first round.
+const SAMPLE_TIME: Duration = Duration::from_millis(300);
+/// The progress of a load has room for so many bytes of addresses.
+const REPLICAS_BYTES_MAX: usize = 500;
 /// More than the pings of a day.
 const PING_BYTES_MAX: u64 = 1 << 20;
 
 /// What a cut-over has found.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct CutOver {
     /// The keys that both sides have.
     pub keys: u64,
-    /// Those whose values it has compared.
+    /// Those that it has compared in the pause, beside the keys that were written.
     pub compared: u64,
     /// The writes that were replayed.
     pub writes: u64,
+    /// How often a key has differed after them, and was copied from the server.
+    pub copied: u64,
+    /// The databases that were moved, if `--db` has chosen some.
+    pub databases: Vec<u32>,
     /// Whether an earlier attempt had compared the data. Then the first two are 0.
     pub resumed: bool,
 }
@@ -56,6 +68,19 @@ struct End {
 impl End {
     fn is_reached(&self, marker: &Marker) -> bool {
         marker.id == self.id && marker.offset >= self.offset
+    }
+
+    fn is_compared(&self, marker: &Marker) -> bool {
+        self.is_reached(marker) && marker.is_compared()
+    }
+
+    /// What the follower has yet to do.
+    fn rest(&self, marker: &Marker) -> String {
+        match self.offset.saturating_sub(marker.offset) {
+            _ if marker.id != self.id => "the import follows another server".to_owned(),
+            0 => "the import has yet to compare keys that were written".to_owned(),
+            bytes => format!("the import has yet to replay {bytes} bytes of writes"),
+        }
     }
 }
 
@@ -75,33 +100,52 @@ impl<'a> Following<'a> {
             fix: format!("{}. A CLIENT PAUSE must end in WRITE, or it holds up logins", fatal.fix),
             ..fatal
         })?;
+        let mut failover = FailoverWatch::new(self.options.accepts_gone_replicas);
+        failover.look(&mut query)?;
         let pause = Pause::require(&mut query)?;
-        let info = query.info("default")?;
-        let end = self.end_of(&info)?;
+        let Sighting { id, offset, .. } = failover.look(&mut query)?;
+        let end = End { id, offset };
         let marker = match ending {
             Some(ending) => ending.sealed,
-            None => self.wait_for(&end, &pause, &mut query)?,
+            None => {
+                self.require_same_time(&mut query)?;
+                require_room(self.cluster)?;
+                self.wait_for(&end, &pause, &mut query)?
+            }
         };
-        let mut done = CutOver { writes: marker.writes, resumed: true, ..CutOver::default() };
+        failover.expect(&marker.replicas);
+        failover.look(&mut query)?;
+        let mut done = CutOver {
+            writes: marker.writes,
+            copied: marker.differences,
+            databases: marker.databases.chosen().collect(),
+            resumed: true,
+            ..CutOver::default()
+        };
         let Some(loading) = self.loading()? else {
             return self.require_no_writes_since(&marker, &end).map(|()| done);
         };
         let mut hold = Hold::share(self.cluster, loading);
-        let (databases, link) = (marker.databases.clone(), hold.link()?);
-        let mut pair = Pair { query, link, databases, tells_times: version(&info) >= Some((7, 0)) };
-        let sealed = Marker { stage: Stage::Sealed, last_keys: Vec::new(), ..marker.clone() };
+        let mut pair = Pair::new(query, hold.link()?, marker.databases.clone())?;
+        let sealed = Marker { stage: Stage::Sealed, large_keys: Vec::new(), ..marker.clone() };
         if marker.stage == Stage::Sealed {
             self.require_no_writes_since(&marker, &end)?;
         } else {
             let transactions = Transactions::new(&hold);
             let mut check = Check { transactions, pause: &pause, marker: &marker };
-            done = check.compare(&mut pair, self.options.compare_all)?;
+            (done.keys, done.compared) = check.compare(&mut pair, self.options.compare_all)?;
+            done.resumed = false;
+            require_room(self.cluster)?;
+            failover.look(&mut pair.query)?;
             let mut seal = Commands::default();
             seal.push(0, &[b"SET", &check.transactions.names.marker, &sealed.encode()]);
             check.write(&mut pair, seal)?;
         }
         let started_ms = hold.loading.started_ms;
-        self.open(&mut hold, sealed, &mut || pause.confirm(&mut pair.query))?;
+        self.open(&mut hold, sealed, &mut || {
+            pause.confirm(&mut pair.query)?;
+            failover.look(&mut pair.query).map(drop)
+        })?;
         // A follower that runs removes it by itself.
         if let Some(spool) = self.options.spool.exists().then(|| self.open_spool().ok()).flatten()
             && spool.label().load.is_none_or(|it| it == started_ms)
@@ -118,17 +162,7 @@ impl<'a> Following<'a> {
         }
     }
 
-    fn end_of(&self, info: &Info) -> Result<End, Fatal> {
-        if info.text("role") != Some("master") {
-            let what = format!("{} is a replica, so its pause stops no writes", self.server);
-            return Err(Fatal::failed(what, "", "pause its primary, and name that with --from"));
-        }
-        let (id, offset) = (info.text("master_replid"), info.get("master_repl_offset"));
-        let end = id.zip(offset).map(|(id, offset)| End { id: id.to_owned(), offset });
-        end.ok_or_else(|| Fatal::failed(format!("{} has no offset", self.server), "", ""))
-    }
-
-    /// Returns the marker once it has reached the end, or is sealed.
+    /// Returns the marker once it has reached the end and all its keys are compared, or is sealed.
     fn wait_for(
         &self,
         end: &End,
@@ -136,27 +170,25 @@ impl<'a> Following<'a> {
         query: &mut Query<'_>,
     ) -> Result<Marker, Fatal> {
         let (mut retry, mut last) = (Retry::within(TIMEOUT), None);
+        let wait = self.cluster.wait();
         loop {
             let hold = Hold::share(self.cluster, self.loading()?.ok_or_else(not_following)?);
-            let marker = match self.watch(&hold, end, last.is_none()) {
+            let marker = match self.watch(&hold, end, last.is_none(), &wait) {
                 // A follower that begins again takes a new id.
                 Err(fatal) if fatal.what == DISPLACED && retry.pause() => continue,
                 marker => marker?,
             };
-            if marker.stage == Stage::Sealed || end.is_reached(&marker) {
+            if marker.stage == Stage::Sealed || end.is_compared(&marker) {
                 return Ok(marker);
             }
             pause.confirm(query)?;
-            if last.replace(marker.offset) != Some(marker.offset) {
+            if last.replace(advance(&marker)) != Some(advance(&marker)) {
                 retry.renew();
             }
             match self.replay_to(end, hold.loading) {
                 Err(fatal) if ![IN_USE, ANOTHER_RUNS].contains(&&*fatal.what) => return Err(fatal),
                 Err(_) if !retry.pause() => {
-                    let cause = match marker.id == end.id {
-                        true => format!("it stays {} bytes behind", end.offset - marker.offset),
-                        false => "it follows another server".to_owned(),
-                    };
+                    let cause = end.rest(&marker);
                     let fix = "see what the import with --follow says, and check --from";
                     return Err(Fatal::failed("the import does not catch up", cause, fix));
                 }
@@ -165,10 +197,16 @@ impl<'a> Following<'a> {
         }
     }
 
-    /// Reads the marker until it has reached the end or stands still.
-    fn watch(&self, hold: &Hold<'_>, end: &End, is_first: bool) -> Result<Marker, Fatal> {
+    /// Reads the marker until all is compared or it stands still.
+    fn watch(
+        &self,
+        hold: &Hold<'_>,
+        end: &End,
+        is_first: bool,
+        wait: &Wait<'_>,
+    ) -> Result<Marker, Fatal> {
         let (mut link, names) = (hold.link()?, Names::of(hold));
-        let mut last: Option<(u64, Instant)> = None;
+        let mut last: Option<((u64, u64), Instant)> = None;
         loop {
             let Some(marker) = Marker::of(link.call(0, &[b"GET", &names.marker])?)? else {
                 let fix = "send the server CLIENT UNPAUSE, and wait until --follow has caught up";
@@ -177,22 +215,24 @@ impl<'a> Following<'a> {
             if self.options.databases != DatabaseMap::default() {
                 self.require_databases(&marker.databases)?;
             }
+            wait.note(&end.rest(&marker));
             match last {
-                _ if require_sound(&marker)? == &Stage::Sealed => return Ok(marker),
-                _ if end.is_reached(&marker) => return Ok(marker),
-                Some((offset, at)) if offset == marker.offset && at.elapsed() >= STALL => {
+                _ if marker.stage == Stage::Sealed || end.is_compared(&marker) => {
                     return Ok(marker);
                 }
-                Some((offset, _)) if offset == marker.offset => {}
-                Some((offset, _)) => {
+                Some((seen, at)) if seen == advance(&marker) && at.elapsed() >= STALL => {
+                    return Ok(marker);
+                }
+                Some((seen, _)) if seen == advance(&marker) => {}
+                Some(((offset, _), _)) => {
                     self.progress.advance(marker.offset.saturating_sub(offset));
-                    last = Some((marker.offset, Instant::now()));
+                    last = Some((advance(&marker), Instant::now()));
                 }
                 None => {
                     if is_first {
                         self.progress.begin("waiting", end.offset.saturating_sub(marker.offset));
                     }
-                    last = Some((marker.offset, Instant::now()));
+                    last = Some((advance(&marker), Instant::now()));
                 }
             }
             std::thread::sleep(POLL);
@@ -204,7 +244,7 @@ impl<'a> Following<'a> {
         let spool = self.open_spool()?;
         let outcome = self.take_over(&spool, loading).and_then(|hold| {
             let marker = Marker::read(&hold)?.ok_or_else(not_following)?;
-            self.resume(&spool, &hold, marker, &|marker| end.is_reached(marker))
+            self.resume(&spool, &hold, marker, Some(&|marker| end.is_compared(marker)))
         });
         if spool.label().load.is_none() {
             spool.remove();
@@ -244,8 +284,11 @@ impl<'a> Following<'a> {
         hold.set_expiry_held(false)?;
         // Or a heartbeat of the follower could overwrite the ending.
         hold.displace_others()?;
-        // The progress has little room, and a later attempt may take any write for a difference.
-        let sealed = Marker { databases: DatabaseMap::default(), ..sealed };
+        // The progress has little room.
+        let (databases, mut room) = (sealed.databases.without_numbers(), REPLICAS_BYTES_MAX);
+        let fits = |it: &String| room.checked_sub(it.len() + 3).map(|rest| room = rest).is_some();
+        let replicas = sealed.replicas.into_iter().filter(fits).collect();
+        let sealed = Marker { databases, replicas, ..sealed };
         let ending = Ending { started_ms: hold.loading.started_ms, sealed };
         let json = serde_json::to_vec(&ending).expect("plain fields become JSON");
         let (mut link, names) = (hold.link()?, Names::of(hold));
@@ -257,7 +300,7 @@ impl<'a> Following<'a> {
         confirm_pause()?;
         hold.end()?;
         confirm_pause().map_err(|fatal| Fatal {
-            cause: "the cluster is open, and may lack the server's last writes".to_owned(),
+            cause: "the cluster is open, and may lack the last writes".to_owned(),
             ..fatal
         })
     }
@@ -271,7 +314,8 @@ struct Check<'a> {
 }
 
 impl Check<'_> {
-    fn compare(&mut self, pair: &mut Pair<'_>, compares_all: bool) -> Result<CutOver, Fatal> {
+    /// Returns the number of keys, and of those that the sample has compared.
+    fn compare(&mut self, pair: &mut Pair<'_>, compares_all: bool) -> Result<(u64, u64), Fatal> {
         let outcome = self.compare_paused(pair, compares_all);
         // Once the pause has ended, a difference means nothing.
         self.pause.confirm(&mut pair.query).and(outcome)
@@ -281,59 +325,44 @@ impl Check<'_> {
         &mut self,
         pair: &mut Pair<'_>,
         compares_all: bool,
-    ) -> Result<CutOver, Fatal> {
+    ) -> Result<(u64, u64), Fatal> {
         let (hold, names) = (self.transactions.hold, Names::of(self.transactions.hold));
         if let Some(count) = hold.shards_that_differ(true)? {
             return Err(differs(format!("{count} shards have let keys expire")));
         }
-        if pair.tells_times {
+        if pair.terms.tells_times {
             copy_libraries(&mut pair.query, &mut pair.link)?;
         }
-        each_page(pair, &names.to_copy, |pair, keys| self.copy(pair, keys))?;
-        let counts = pair.compare_counts(&names)?;
-        let whole_bytes_max = WHOLE_BYTES_MAX[usize::from(compares_all)];
-        let require_equal = |pair: &mut Pair<'_>, keys: &[Key]| {
-            let differences = pair.differences(keys, whole_bytes_max)?;
-            differences.first().map_or(Ok(()), |(key, what)| Err(key_differs(key, what)))
-        };
-        require_equal(pair, &self.marker.last_keys)?;
-        each_page(pair, &names.to_compare, require_equal)?;
-        let (began, mut compared) = (Instant::now(), 0);
-        let mut cursors: Vec<_> = counts.keys().map(|&it| (it, b"0".to_vec())).collect();
-        while !cursors.is_empty()
-            && (compares_all || compared == 0 || began.elapsed() < SAMPLE_TIME)
-        {
-            for (database, cursor) in std::mem::take(&mut cursors) {
-                let (cursor, keys) = pair.scan(database, &cursor)?;
-                require_equal(pair, &keys)?;
-                compared += keys.len() as u64;
-                cursors.extend((cursor != b"0").then_some((database, cursor)));
-            }
+        let mut cursor = Some(b"0".to_vec());
+        while let Some(from) = cursor {
+            let (next, keys) = pair.members(&names.to_copy, &from)?;
+            groups::copy(pair, &keys, &mut |pair, commands| self.write(pair, commands))?;
+            cursor = Some(next).filter(|it| it != b"0");
         }
-        let keys = counts.values().sum();
-        Ok(CutOver { keys, compared, writes: self.marker.writes, resumed: false })
-    }
-
-    /// Makes the keys equal that replication may have left otherwise.
-    fn copy(&mut self, pair: &mut Pair<'_>, keys: &[Key]) -> Result<(), Fatal> {
-        let others = groups::copy(pair, keys, &mut |pair, commands| self.write(pair, commands))?;
-        for (key, _) in pair.differences(&others, u64::MAX)? {
-            let key = [key];
-            let value = pair.query.ask(&about(&key, &[b"DUMP"]))?;
-            let (name, target) = (&key[0].name[..], pair.target(key[0].database));
-            let mut commands = Commands::default();
-            match (bytes(&value[0]), pair.expiries(&key)?[0]) {
-                (None, _) | (_, Expiry::Gone) => commands.push(target, &[b"DEL", name]),
-                (Some(value), expiry) => {
-                    let at = if let Expiry::At(at) = expiry { at } else { 0 }.to_string();
-                    let args: [&[u8]; 6] =
-                        [b"RESTORE", name, at.as_bytes(), value, b"ABSTTL", b"REPLACE"];
-                    commands.push(target, &args);
+        pair.terms.compares_groups = true;
+        let keys = pair.compare_counts(&names)?;
+        let (mut agenda, began) = (Agenda::new(), Instant::now());
+        agenda.put_first(self.marker.large_keys.clone());
+        while agenda.len() > 0 && !compares_all && began.elapsed() < LARGE_TIME {
+            require_equal(pair, &mut agenda)?;
+        }
+        let (mut agenda, began) = (Agenda::new(), Instant::now());
+        let (mut scan, mut compared) = (Scan::begin(pair)?, 0);
+        while agenda.len() > 0 || !scan.is_over() {
+            if agenda.len() == 0 {
+                agenda.put_first(scan.next(&mut pair.query)?);
+            }
+            let outcome = require_equal(pair, &mut agenda)?;
+            compared += outcome.equal.len();
+            if !compares_all {
+                // One page of a large key is enough for a sample.
+                compared += outcome.unfinished.iter().filter_map(|it| agenda.remove(it)).count();
+                if compared > 0 && began.elapsed() >= SAMPLE_TIME {
+                    break;
                 }
             }
-            self.write(pair, commands)?;
         }
-        Ok(())
+        Ok((keys, compared as u64))
     }
 
     /// Commits idempotent commands that were made from what the server has at the marker.
@@ -344,9 +373,11 @@ impl Check<'_> {
         }
         self.pause.confirm(&mut pair.query)?;
         let (writes, retry) = (self.marker.writes, Retry::within(TIMEOUT));
+        let wait = self.transactions.hold.cluster.wait();
         loop {
             // A ping of the server moves the offset, and changes nothing.
-            match self.transactions.attempt(|it| it.writes == writes, &commands)? {
+            let is_expected = |it: &Marker| it.writes == writes && it.is_compared();
+            match self.transactions.attempt(is_expected, &commands)? {
                 Attempt::Committed(replies) => {
                     let Some((command, text)) = commands.first_error(&replies) else {
                         return Ok(());
@@ -357,33 +388,31 @@ impl Check<'_> {
                     self.pause.confirm(&mut pair.query)?;
                     return Err(Fatal::failed(
                         WHAT,
-                        "the paused server has sent writes",
+                        "the paused server has sent writes, or a key has differed",
                         "try again",
                     ));
                 }
                 Attempt::Refused(cause) => return Err(Fatal::failed(WHAT, cause, "")),
-                Attempt::Unknown(_) if retry.pause() => {}
+                Attempt::Unknown(fatal) if retry.pause() => wait.note(&fatal.cause),
                 Attempt::Unknown(fatal) => return Err(fatal),
             }
         }
     }
 }
 
-/// Passes the members of one of the import's sets to `take`.
-fn each_page(
-    pair: &mut Pair<'_>,
-    set: &[u8],
-    mut take: impl FnMut(&mut Pair<'_>, &[Key]) -> Result<(), Fatal>,
-) -> Result<(), Fatal> {
-    let mut cursor = b"0".to_vec();
-    loop {
-        let (next, keys) = pair.members(set, &cursor)?;
-        take(pair, &keys)?;
-        if next == b"0" {
-            return Ok(());
-        }
-        cursor = next;
+/// Compares the first keys of the agenda. No write explains a difference, so other keys may have
+/// one too.
+fn require_equal(pair: &mut Pair<'_>, agenda: &mut Agenda) -> Result<Outcome, Fatal> {
+    let outcome = Round::begin(pair, agenda)?.end(pair, agenda)?;
+    match outcome.differences.first() {
+        Some((key, what)) => Err(key_differs(key, what)),
+        None => Ok(outcome),
     }
+}
+
+/// It changes as long as the follower gets on.
+const fn advance(marker: &Marker) -> (u64, u64) {
+    (marker.offset, marker.rounds)
 }
 
 fn not_following() -> Fatal {

@@ -9,9 +9,10 @@ use coracle_rdb::{Entry, Value};
 use coracle_setup::fatal::Fatal;
 use serde::{Deserialize, Serialize};
 
-use super::marker::{Key, Marker, Names, Stage};
-use super::receive::{Primary, RESTART_FIX, Receiver, Reception};
-use super::replay::{Replay, require_sound};
+use super::lookout::Lookout;
+use super::marker::{Key, Marker, Names, Position, Stage};
+use super::receive::{Primary, RESTART_FIX, Receiver, Reception, why_not_continued};
+use super::replay::Replay;
 use super::spool::{Label, Spool};
 use crate::load::hold::{self, Hold, State};
 use crate::load::link::{DISPLACED, Link, unexpected};
@@ -19,7 +20,7 @@ use crate::load::{cluster_time_ms, load_held};
 use crate::redis::dump::Dump;
 use crate::redis::fetch;
 use crate::redis::import::Import;
-use crate::redis::inspect::inspect;
+use crate::redis::inspect::{Finding, inspect, of_cut_over};
 use crate::redis::new_file::{NewFile, unwritable};
 use crate::redis::query::Query;
 use crate::redis::server::Server;
@@ -48,6 +49,10 @@ pub struct FollowOptions {
     pub restart: bool,
     /// The cut-over compares all keys, however long that takes.
     pub compare_all: bool,
+    /// It goes on although the clocks of the server and the cluster are apart.
+    pub accepts_clocks: bool,
+    /// The cut-over goes on although replicas have left the server.
+    pub accepts_gone_replicas: bool,
 }
 
 impl FollowOptions {
@@ -61,6 +66,8 @@ impl FollowOptions {
             databases: DatabaseMap::default(),
             restart: false,
             compare_all: false,
+            accepts_clocks: false,
+            accepts_gone_replicas: false,
         }
     }
 }
@@ -131,11 +138,12 @@ impl<'a> Following<'a> {
         match marker {
             Some(marker) => {
                 self.require_databases(&marker.databases)?;
-                self.resume(spool, &hold, marker, &|_| false)
+                self.inspect_again()?;
+                self.resume(spool, &hold, marker, None)
             }
             None if has_dump && spool.reaches(label.dump_offset) => {
                 self.require_databases(&label.databases)?;
-                self.receiving(spool, None, |receiver| {
+                self.receiving(spool, None, false, |receiver| {
                     let import = self.survey(spool, accept)?;
                     self.load_and_replay(receiver, &hold, &import)
                 })
@@ -202,14 +210,8 @@ impl<'a> Following<'a> {
         earlier: Option<Hold<'a>>,
         accept: Accept<'_>,
     ) -> Result<(), Fatal> {
-        for finding in inspect(self.server, true)? {
-            if finding.stops_following {
-                let what = format!("cannot follow {}", self.server);
-                return Err(Fatal::failed(what, finding.what, finding.fix));
-            }
-            self.progress.warn(&format!("{}; {}", finding.what, finding.fix));
-        }
-        self.warn_of_clocks()?;
+        self.heed(inspect(self.server, true)?)?;
+        self.require_same_time(&mut Query::open(self.server)?)?;
         spool.clear()?;
         let new = NewFile::create(&spool.dump_path(), true, "")?;
         let failed = |error| unwritable(new.path(), &error);
@@ -217,7 +219,7 @@ impl<'a> Following<'a> {
         new.publish()?;
         let databases = self.options.databases.clone();
         spool.begin(dump_offset, Label { load: None, id, dump_offset, databases })?;
-        self.receiving(spool, Some(link), |receiver| {
+        self.receiving(spool, Some(link), false, |receiver| {
             let (import, now_ms) = (self.survey(spool, accept)?, cluster_time_ms(self.cluster)?);
             let hold = match earlier {
                 Some(mut hold) => hold.start_over(now_ms).map(|()| hold)?,
@@ -228,50 +230,84 @@ impl<'a> Following<'a> {
         })
     }
 
-    /// Expiry times are Unix times, so after the cut-over keys last longer or shorter by as much.
-    fn warn_of_clocks(&self) -> Result<(), Fatal> {
-        let theirs = Query::open(self.server)?.time_ms()?;
-        let error_ms = cluster_time_ms(self.cluster)?.abs_diff(theirs);
-        if error_ms > CLOCK_ERROR_MS_MAX {
-            self.progress.warn(&format!(
-                "the clocks of {} and the cluster are {} s apart, and times to live would change \
-                 by that much; set them before the cut-over",
-                self.server,
-                (error_ms + 500) / 1000
-            ));
+    fn heed(&self, findings: Vec<Finding>) -> Result<(), Fatal> {
+        for finding in findings {
+            if finding.stops_following {
+                let what = format!("cannot follow {}", self.server);
+                return Err(Fatal::failed(what, finding.what, finding.fix));
+            }
+            self.progress.warn(&format!("{}; {}", finding.what, finding.fix));
         }
         Ok(())
     }
 
-    /// Goes on from a marker, until it `is_enough`.
+    /// It may be another server or user than before. One that is out of reach is waited for later.
+    fn inspect_again(&self) -> Result<(), Fatal> {
+        let findings = Query::open(self.server).and_then(|mut query| {
+            let info = query.info("default")?;
+            // It would refuse all reads.
+            let is_loading = info.get("loading") == Some(1);
+            if is_loading { Ok(Vec::new()) } else { of_cut_over(&mut query, &info) }
+        });
+        self.heed(findings.unwrap_or_default())
+    }
+
+    /// Expiry times are Unix times, so after the cut-over keys would last longer or shorter.
+    pub(super) fn require_same_time(&self, query: &mut Query<'_>) -> Result<(), Fatal> {
+        let (before, ours) = (query.time_ms()?, cluster_time_ms(self.cluster)?);
+        let error_ms = before.saturating_sub(ours).max(ours.saturating_sub(query.time_ms()?));
+        if error_ms <= CLOCK_ERROR_MS_MAX || self.options.accepts_clocks {
+            return Ok(());
+        }
+        let seconds = (error_ms + 500) / 1000;
+        Err(Fatal::failed(
+            format!("the clocks of {} and the cluster are {seconds} s apart", self.server),
+            "locks and other keys that expire would last that much longer or shorter",
+            "set the clocks, or add --accept clocks",
+        ))
+    }
+
+    /// Goes on from a marker. A cut-over ends that when the marker `is_enough`.
     pub(super) fn resume(
         &self,
         spool: &Spool,
         hold: &Hold<'_>,
         marker: Marker,
-        is_enough: &dyn Fn(&Marker) -> bool,
+        is_enough: Option<&dyn Fn(&Marker) -> bool>,
     ) -> Result<(), Fatal> {
-        require_sound(&marker)?;
         let load = Some(hold.loading.started_ms);
         if spool.label().load != load || !spool.reaches(marker.offset) {
             let (id, databases) = (marker.id.clone(), marker.databases.clone());
+            // The writes that were not compared tell their keys, if the server still has them.
+            let is_kept = |it: &Position| {
+                let info = Query::open(self.server).and_then(|mut it| it.info("replication"));
+                info.is_ok_and(|info| why_not_continued(&info, &id, it.offset).is_none())
+            };
+            let offset = marker.compared.filter(is_kept).map_or(marker.offset, |it| it.offset);
             spool.clear()?;
-            spool.begin(marker.offset, Label { load, id, dump_offset: 0, databases })?;
+            spool.begin(offset, Label { load, id, dump_offset: 0, databases })?;
         }
-        self.receiving(spool, None, |receiver| self.replay(receiver, hold, marker, is_enough))
+        self.receiving(spool, None, is_enough.is_some(), |receiver| {
+            self.replay(receiver, hold, marker, is_enough.unwrap_or(&|_| false))
+        })
     }
 
-    /// Runs `work` while another thread fills the spool.
+    /// Runs `work` while other threads fill the spool and look at the server.
     fn receiving(
         &self,
         spool: &Spool,
         link: Option<fetch::Link<'a>>,
+        is_paused: bool,
         work: impl FnOnce(&Receiver<'_>) -> Result<(), Fatal>,
     ) -> Result<(), Fatal> {
-        let (primary, reception) = (self.primary(), &Reception::default());
+        let (primary, reception) =
+            (self.primary(), &Reception { is_paused, ..Reception::default() });
         let receiver = &Receiver { primary, spool, reception, progress: self.progress };
+        let mut lookout = Lookout::new(receiver);
+        lookout.look();
         std::thread::scope(|scope| {
             scope.spawn(move || receiver.run(link));
+            scope.spawn(move || lookout.run());
             let outcome = work(receiver);
             reception.is_over.store(true, Relaxed);
             outcome
@@ -307,7 +343,9 @@ impl<'a> Following<'a> {
             None => false,
         };
         let Label { id, dump_offset: offset, databases, .. } = receiver.spool.label();
-        let marker = Marker { id, offset, databases, has_keys_to_copy, ..Marker::default() };
+        let compared = Some(Position { offset, database: 0 });
+        let marker =
+            Marker { id, offset, databases, has_keys_to_copy, compared, ..Marker::default() };
         // With `NX`, a second copy that arrives late does not turn the marker back.
         match link.call(0, &[b"SET", &names.marker, &marker.encode(), b"NX"])? {
             Reply::Error(text) => Err(unexpected("cannot store the marker", Reply::Error(text))),

@@ -10,8 +10,8 @@ use coracle_engine::Reply;
 use coracle_rdb::{Consumer, Group, Pending, Stream, StreamHead, StreamId, Value, payload};
 use coracle_setup::fatal::Fatal;
 
-use super::compare::{Pair, key_differs};
 use super::marker::{Commands, Key};
+use super::pair::{Pair, key_differs};
 use crate::redis::query::{Question, bytes, field, integer, list, question};
 
 /// Pending entries or consumers in one reply or command.
@@ -39,20 +39,19 @@ struct Rest<'a> {
 /// A pending entry with its owner.
 type Owned = (Vec<u8>, Pending);
 
-/// Passes the commands that make the groups equal to `write`, a part at a time. Returns the keys
-/// that are no streams.
+/// Passes the commands that make the groups equal to `write`, a part at a time.
 pub(super) fn copy(
     pair: &mut Pair<'_>,
     keys: &[Key],
     write: &mut dyn FnMut(&mut Pair<'_>, Commands) -> Result<(), Fatal>,
-) -> Result<Vec<Key>, Fatal> {
+) -> Result<(), Fatal> {
     let ask = |key: &Key| {
         question(key.database, &[b"XINFO", b"STREAM", &key.name, b"FULL", b"COUNT", b"1"])
     };
-    let (mut streams, mut others) = (Vec::new(), Vec::new());
+    let mut streams = Vec::new();
     for (key, (theirs, ours)) in keys.iter().zip(pair.ask(&Vec::from_iter(keys.iter().map(ask)))?) {
+        // It has expired, or a key of another type has its name.
         if matches!(theirs, Reply::Error(_)) {
-            others.push(key.clone());
             continue;
         }
         let ours = outline(&ours, None).ok_or_else(|| key_differs(key, "it is no stream here"))?;
@@ -107,7 +106,7 @@ pub(super) fn copy(
             write_if_full(pair, &mut commands, write)?;
         }
     }
-    write(pair, commands).map(|()| others)
+    write(pair, commands)
 }
 
 fn write_if_full(

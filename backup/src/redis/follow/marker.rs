@@ -4,6 +4,7 @@
 //! Every write is in a transaction that watches the marker, so it takes effect once and in order,
 //! whatever is sent again or arrives late.
 
+use std::collections::BTreeSet;
 use std::io;
 
 use coracle_dial::Connection;
@@ -20,7 +21,7 @@ use crate::load::hold::Hold;
 use crate::load::link::{require_loader, unexpected};
 
 /// A key of the source.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Key {
     pub(super) database: u32,
     pub(super) name: Vec<u8>,
@@ -45,22 +46,28 @@ impl Key {
 /// The keys of one import in database 0. The cut-over deletes them.
 pub(super) struct Names {
     pub(super) marker: Vec<u8>,
-    /// The set of keys that replication does not make equal, so that the cut-over has to.
+    /// The set of streams with consumer groups, whose state the cut-over copies.
     pub(super) to_copy: Vec<u8>,
-    /// The set of keys whose commands may have failed unseen.
-    pub(super) to_compare: Vec<u8>,
 }
 
 impl Names {
     pub(super) fn of(hold: &Hold<'_>) -> Self {
         let name = |end| format!("coracle-follow:{{{}}}:{end}", hold.loading.started_ms).into();
-        Self { marker: name("marker"), to_copy: name("copy"), to_compare: name("compare") }
+        Self { marker: name("marker"), to_copy: name("copy") }
     }
 
-    /// The command `name` on all of them.
-    pub(super) fn command<'a>(&'a self, name: &'a [u8]) -> [&'a [u8]; 4] {
-        [name, &self.marker, &self.to_copy, &self.to_compare]
+    /// The command `name` on both.
+    pub(super) fn command<'a>(&'a self, name: &'a [u8]) -> [&'a [u8]; 3] {
+        [name, &self.marker, &self.to_copy]
     }
+}
+
+/// A place between two writes of the source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct Position {
+    pub(super) offset: u64,
+    /// The database that is selected there.
+    pub(super) database: u32,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -78,10 +85,17 @@ pub(super) struct Marker {
     /// Whether [`Names::to_copy`] has ever had a member.
     pub(super) has_keys_to_copy: bool,
     pub(super) stage: Stage,
-    /// The keys of the last transaction whose commands can fail. Who finds the marker without
-    /// having seen their replies adds them to [`Names::to_compare`].
+    /// The keys of all writes before this were compared. `None` while all keys have to be.
+    pub(super) compared: Option<Position>,
+    /// The rounds of comparisons without a difference, which show that there is progress.
+    pub(super) rounds: u64,
+    /// How often a key has differed, and was copied.
+    pub(super) differences: u64,
+    /// The replicas that the source has had since its last write.
+    pub(super) replicas: BTreeSet<String>,
+    /// Some large keys that were compared only where they were written.
     #[serde(skip)]
-    pub(super) last_keys: Vec<Key>,
+    pub(super) large_keys: Vec<Key>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,18 +103,24 @@ pub(super) struct Marker {
 pub(super) enum Stage {
     #[default]
     Following,
-    /// A write has failed inside a transaction, for this cause, so the data differs for good.
-    Failed(String),
     /// A cut-over has found the data equal, and nothing more is replayed.
     Sealed,
 }
 
 impl Marker {
+    pub(super) const fn position(&self) -> Position {
+        Position { offset: self.offset, database: self.database }
+    }
+
+    pub(super) fn is_compared(&self) -> bool {
+        self.compared.is_some_and(|it| it.offset >= self.offset)
+    }
+
     /// A line of JSON, and then each key behind its length.
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut out = serde_json::to_vec(self).expect("plain fields become JSON");
         out.push(b'\n');
-        for member in self.last_keys.iter().map(Key::encode) {
+        for member in self.large_keys.iter().map(Key::encode) {
             out.extend((member.len() as u32).to_be_bytes());
             out.extend(member);
         }
@@ -112,7 +132,7 @@ impl Marker {
         let (mut marker, mut rest) = (serde_json::from_slice::<Self>(json).ok()?, &rest[1..]);
         while let Some((len, tail)) = rest.split_first_chunk() {
             let (member, tail) = tail.split_at_checked(u32::from_be_bytes(*len) as usize)?;
-            marker.last_keys.push(Key::decode(member)?);
+            marker.large_keys.push(Key::decode(member)?);
             rest = tail;
         }
         Some(marker)
@@ -325,10 +345,10 @@ mod tests {
 
     #[test]
     fn a_marker_keeps_keys_of_any_bytes() {
-        let last_keys = vec![Key::new(0, b""), Key::new(15, b"\n\xff\0")];
-        let stage = Stage::Failed("two\nlines".into());
+        let large_keys = vec![Key::new(0, b""), Key::new(15, b"\n\xff\0")];
+        let id = "two\nlines".into();
         let databases = DatabaseMap::new(&[0, 3], &[(0, 100)]).unwrap();
-        let marker = Marker { offset: u64::MAX, stage, last_keys, databases, ..Marker::default() };
+        let marker = Marker { offset: u64::MAX, id, large_keys, databases, ..Marker::default() };
         let bytes = marker.encode();
         assert_eq!(Marker::decode(&bytes), Some(marker));
         assert_eq!(Marker::decode(&bytes[..bytes.len() - 1]), None);

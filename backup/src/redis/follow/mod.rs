@@ -2,7 +2,9 @@
 //! `docs/internals/following.md` has the protocol and its reasons.
 //!
 //! `receive` writes the server's dump and writes into the `spool`. `replay` makes a `batch` of
-//! them, and commits it with the `marker`. `cutover` uses `compare` and `groups`.
+//! them, and commits it with the `marker`. The `verifier` puts the `extent` of each write on an
+//! `agenda`, and compares those keys in a `round`, each by a `task`. `cutover` uses `pause`,
+//! `failover` and `groups`.
 
 /// Whether a test has planted the bug of this name: never without the feature `failpoints`.
 macro_rules! is_planted {
@@ -12,16 +14,24 @@ macro_rules! is_planted {
     };
 }
 
+mod agenda;
 mod batch;
-mod compare;
 mod cutover;
+mod equality;
+mod extent;
+mod failover;
 mod follower;
 mod groups;
+mod lookout;
 mod marker;
+mod pair;
 mod pause;
 mod receive;
 mod replay;
+mod round;
 mod spool;
+mod task;
+mod verifier;
 
 pub use cutover::CutOver;
 pub use follower::{FollowOptions, Following, fetch_as_follower};

@@ -2,14 +2,15 @@
 
 use std::fs::File;
 use std::io::{self, BufRead as _, ErrorKind, Read as _};
-use std::sync::OnceLock;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use coracle_dial::{DialError, Info};
 use coracle_setup::fatal::Fatal;
 
+use super::lookout::Sighting;
 use super::spool::{CHUNK_BYTES_MAX, Spool, Writer};
 use crate::Progress;
 use crate::redis::fetch::{Link, SILENCE_MAX};
@@ -21,8 +22,8 @@ pub(super) const RESTART_FIX: &str = "begin again with --follow --restart";
 /// How long the server may be out of reach.
 const OUTAGE_MAX: Duration = Duration::from_secs(600);
 const RECONNECT_PAUSE: Duration = Duration::from_millis(200);
-/// The time between two syncs of the spool. The server's `WAIT` may take that long.
-const SYNC_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a read waits before the thread looks around.
+const READ_TIMEOUT: Duration = Duration::from_millis(100);
 /// A server drops a replica that is silent for its `repl-timeout`.
 const ACK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -131,16 +132,28 @@ pub(super) fn why_not_continued(info: &Info, id: &str, offset: u64) -> Option<&'
     }
 }
 
-/// What the receiving thread and the replay tell each other.
+/// What the receiving thread, the lookout and the replay tell each other.
 #[derive(Default)]
 pub(super) struct Reception {
     /// The replay has ended.
     pub(super) is_over: AtomicBool,
     pub(super) is_receiving: AtomicBool,
-    /// The offset of the server when the connection was made.
+    /// An offset that the server has reached, at most a second ago.
     pub(super) known_offset: AtomicU64,
+    /// `None` if the server has not answered.
+    pub(super) sighting: Mutex<Option<Sighting>>,
+    /// The server has too few replicas for `min-replicas-to-write`, and would count the import.
+    pub(super) holds_back: AtomicBool,
+    /// A cut-over has found the server paused, so it takes no writes in any case.
+    pub(super) is_paused: bool,
     /// Why nothing more will arrive.
     pub(super) failure: OnceLock<Fatal>,
+}
+
+impl Reception {
+    pub(super) fn sighting(&self) -> Option<Sighting> {
+        self.sighting.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
 }
 
 pub(super) struct Receiver<'a> {
@@ -175,8 +188,13 @@ impl<'a> Receiver<'a> {
 
     /// `None` if the replay ends first.
     fn reconnect(&self) -> Result<Option<Link<'a>>, Fatal> {
-        let (began, mut has_warned, old_id) = (Instant::now(), false, self.spool.label().id);
+        let (mut began, mut has_warned, old_id) = (Instant::now(), false, self.spool.label().id);
         while !self.reception.is_over.load(Relaxed) {
+            if self.reception.holds_back.load(Relaxed) {
+                std::thread::sleep(RECONNECT_PAUSE);
+                began = Instant::now();
+                continue;
+            }
             match self.primary.resume(&old_id, self.spool.end()) {
                 Ok((link, id, offset)) => {
                     if id != old_id {
@@ -204,24 +222,21 @@ impl<'a> Receiver<'a> {
         mut follows_dump: bool,
         writer: &mut Writer<'_>,
     ) -> Result<Option<io::Error>, Fatal> {
-        if let Err(error) = link.stream.get_ref().socket().set_read_timeout(Some(SYNC_INTERVAL)) {
+        if let Err(error) = link.stream.get_ref().socket().set_read_timeout(Some(READ_TIMEOUT)) {
             return Ok(Some(error));
         }
         let (mut heard_at, mut has_warned) = (Instant::now(), false);
         // A server that has sent a dump without a length waits for the first acknowledgement.
-        let mut acknowledged: Option<(u64, Instant)> = None;
+        let mut acknowledged_at: Option<Instant> = None;
         while !self.reception.is_over.load(Relaxed) {
-            let is_due = |&(offset, at): &(u64, Instant)| {
-                at.elapsed() >= if offset < self.spool.end() { SYNC_INTERVAL } else { ACK_INTERVAL }
-            };
-            if acknowledged.as_ref().is_none_or(is_due) {
-                // The server's `WAIT` counts this replica, so it says only what is durable.
-                let offset = writer.sync()?;
-                if let Err(error) = link.send(&[b"REPLCONF", b"ACK", offset.to_string().as_bytes()])
-                {
+            let holds_back = self.reception.holds_back.load(Relaxed);
+            if acknowledged_at.is_none_or(|at| at.elapsed() >= ACK_INTERVAL && !holds_back) {
+                // With any other offset `WAIT` would count it, and `FAILOVER` could choose it.
+                if let Err(error) = link.send(&[b"REPLCONF", b"ACK", b"0"]) {
                     return Ok(Some(error));
                 }
-                acknowledged = Some((offset, Instant::now()));
+                acknowledged_at = Some(Instant::now());
+                writer.sync()?;
             }
             let is_full = self.spool.is_full();
             self.reception.is_receiving.store(!is_full, Relaxed);
@@ -232,7 +247,7 @@ impl<'a> Receiver<'a> {
                          client-output-buffer-limit; --spool-size makes more room",
                     );
                 }
-                std::thread::sleep(SYNC_INTERVAL / 10);
+                std::thread::sleep(READ_TIMEOUT / 10);
                 heard_at = Instant::now();
                 continue;
             }

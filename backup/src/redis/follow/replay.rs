@@ -1,4 +1,4 @@
-//! Replays the spool into the cluster, one transaction at a time.
+//! Replays the spool into the cluster, one transaction at a time, and has the result compared.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -11,12 +11,15 @@ use coracle_net::resp::{Parsed, RequestParser};
 use coracle_setup::fatal::Fatal;
 
 use super::batch::{Batch, Note};
-use super::marker::{Attempt, Commands, Key, Marker, NO_LIMITS, Stage, Transactions};
+use super::lookout::REPLICAS_MAX;
+use super::marker::{Attempt, Commands, Key, Marker, NO_LIMITS, Position, Stage, Transactions};
 use super::receive::{RESTART_FIX, Receiver};
 use super::spool::{Reader, Spool};
+use super::verifier::Verifier;
 use crate::load::hold::{HEARTBEAT, Hold, State};
 use crate::load::link::{DISPLACED, Link, TIMEOUT, unexpected};
 use crate::redis::query::{Expiry, Query, bytes, list};
+use crate::stalls::REPORT_INTERVAL;
 use crate::{Lag, libraries};
 
 /// A transaction ends at any of these limits. Beyond them a node would treat it as large, or refuse
@@ -33,17 +36,30 @@ pub(super) struct Replay<'a> {
     link: Link<'a>,
     query: Option<Query<'a>>,
     marker: Marker,
-    /// Whether the replies of the transaction that has written the marker were seen.
-    is_confirmed: bool,
+    verifier: Verifier<'a>,
+    /// The verifier knows the keys of the writes up to here. It is behind the marker if another
+    /// follower has replayed them, or a reply was lost.
+    noted: Position,
+    /// Those behind `noted`.
     writes: Writes<'a>,
+    /// When it has last said that it cannot compare.
+    warned_at: Option<Instant>,
 }
 
 impl<'a> Replay<'a> {
+    /// The spool must have the writes behind `marker`.
     pub(super) fn new(
         receiver: &'a Receiver<'a>,
         hold: &'a Hold<'a>,
         mut marker: Marker,
     ) -> Result<Self, Fatal> {
+        let mut verifier = Verifier::new(receiver.primary.server, hold, receiver.progress, &marker);
+        let noted = marker.compared.filter(|it| receiver.spool.reaches(it.offset));
+        if noted.is_none() {
+            verifier.compare_all("it is not known which keys were still to be compared");
+        }
+        let noted = noted.unwrap_or(marker.position());
+        marker.large_keys.clear();
         if is_planted!("resume-forgets-select") {
             marker.database = 0;
         }
@@ -52,57 +68,148 @@ impl<'a> Replay<'a> {
             transactions: Transactions::new(hold),
             link: hold.link()?,
             query: None,
-            writes: Writes::behind(receiver.spool, marker.offset),
             marker,
-            is_confirmed: false,
+            verifier,
+            noted,
+            writes: Writes::behind(receiver.spool, noted.offset),
+            warned_at: None,
         })
     }
 
     /// Returns when the marker `is_enough`, or a cut-over has sealed it.
     pub(super) fn run(&mut self, is_enough: &dyn Fn(&Marker) -> bool) -> Result<(), Fatal> {
         let (mut limit, mut retry, mut saved_at) = (WRITES_MAX, Retry::within(TIMEOUT), None);
-        while require_sound(&self.marker)? == &Stage::Following && !is_enough(&self.marker) {
+        let cluster = self.transactions.hold.cluster;
+        let mut wait = None;
+        while self.marker.stage == Stage::Following && !is_enough(&self.marker) {
             if saved_at.is_none_or(|at: Instant| at.elapsed() >= HEARTBEAT) {
                 self.show_life()?;
                 saved_at = Some(Instant::now());
             }
-            // Looked at first, so that all that has arrived before a failure is replayed.
-            let failure = self.receiver.reception.failure.get();
-            let mut batch = Batch::behind(&self.marker);
-            let is_all = self.writes.fill(&mut batch, limit)?;
-            batch.next.id = self.receiver.spool.label().id;
-            if (&batch.next.id, batch.next.offset) == (&self.marker.id, self.marker.offset) {
-                failure.cloned().map_or(Ok(()), Err)?;
+            let Some((mut batch, is_all)) = self.next_batch(limit)? else {
+                wait = None;
                 retry.renew();
-                self.report(true);
                 continue;
-            }
-            let count = batch.next.writes - self.marker.writes;
+            };
+            let (count, has_mends) = (batch.next.writes - self.marker.writes, batch.has_mends);
+            let waiting = wait.get_or_insert_with(|| cluster.wait());
             match self.commit(&mut batch)? {
+                // A write that has failed leaves a key that differs, which the verifier finds.
                 Attempt::Committed(replies) => {
-                    (self.marker, self.is_confirmed) = (batch.next, true);
-                    if let Some((command, text)) = batch.commands.first_error(&replies) {
-                        return Err(self.fail_for_good(format!("{command}: {text}")));
+                    let error = has_mends.then(|| batch.commands.first_error(&replies)).flatten();
+                    if let Some((command, text)) = error {
+                        return Err(cannot_copy(format!("{command}: {text}")));
                     }
-                    self.receiver.spool.release(self.marker.offset)?;
-                    limit = (2 * limit).min(WRITES_MAX);
+                    self.verifier.note(batch.changed, self.marker.position());
+                    (self.noted, self.marker) = (batch.next.position(), batch.next);
+                    let compared = self.marker.compared.unwrap_or(self.noted);
+                    self.receiver.spool.release(compared.offset, self.marker.offset)?;
+                    (limit, wait) = ((2 * limit).min(WRITES_MAX), None);
                     retry.renew();
                     self.report(is_all);
                     continue;
                 }
                 Attempt::Moved(found) => {
-                    (self.marker, self.is_confirmed) = (found, false);
+                    if found.offset <= self.noted.offset {
+                        self.noted = found.position();
+                    }
+                    (self.marker, wait) = (Marker { large_keys: Vec::new(), ..found }, None);
                     retry.renew();
                 }
+                Attempt::Refused(cause) if has_mends => return Err(cannot_copy(cause)),
                 Attempt::Refused(cause) if count <= 1 => return Err(cannot_replay(cause)),
                 Attempt::Refused(_) => limit = count / 2,
                 // A node may have given up because the transaction takes too long.
-                Attempt::Unknown(_) if retry.pause() => limit = (count / 2).max(1),
+                Attempt::Unknown(fatal) if retry.pause() => {
+                    waiting.note(&format!("{}: {}", fatal.what, fatal.cause));
+                    limit = (count / 2).max(1);
+                    self.report(false);
+                }
                 Attempt::Unknown(fatal) => return Err(fatal),
             }
-            self.writes = Writes::behind(self.receiver.spool, self.marker.offset);
+            self.writes = Writes::behind(self.receiver.spool, self.noted.offset);
         }
         Ok(())
+    }
+
+    /// The next transaction, and whether it has all writes that have arrived. `None` if there is
+    /// nothing to commit for now.
+    fn next_batch(&mut self, limit: u64) -> Result<Option<(Batch, bool)>, Fatal> {
+        // Looked at first, so that all that has arrived before a failure is replayed.
+        let failure = self.receiver.reception.failure.get();
+        let fail = || failure.cloned().map_or(Ok(()), Err);
+        let mut batch = Batch::behind(&self.marker);
+        if self.noted.offset < self.marker.offset {
+            (batch.next.offset, batch.next.database) = (self.noted.offset, self.noted.database);
+            self.writes.fill(&mut batch, WRITES_MAX, Some(self.marker.offset), IDLE)?;
+            let since = std::mem::replace(&mut self.noted, batch.next.position());
+            self.verifier.note(batch.changed, since);
+            return if since == self.noted { fail().map(|()| None) } else { Ok(None) };
+        }
+        let (mut is_all, may_compare) = (false, self.may_compare());
+        if let Some(mends) = self.compare(may_compare)? {
+            (batch.commands, batch.has_mends) = (mends, true);
+        } else {
+            self.record(&mut batch);
+            let idle_time = self.verifier.idle_time().filter(|_| may_compare);
+            let timeout = match self.is_news(&batch) {
+                true => Duration::ZERO,
+                false => idle_time.map_or(IDLE, |it| it.min(IDLE)),
+            };
+            let stop = self.verifier.stop();
+            is_all = self.writes.fill(&mut batch, limit, stop, timeout)?;
+        }
+        self.record(&mut batch);
+        if batch.has_mends || self.is_news(&batch) {
+            return Ok(Some((batch, is_all)));
+        }
+        self.report(is_all);
+        fail().map(|()| None)
+    }
+
+    /// A round has to wait for the replay, so it is of no use while that is far behind.
+    fn may_compare(&self) -> bool {
+        self.lag_bytes() <= BYTES_MAX as u64 && self.receiver.reception.sighting().is_some()
+    }
+
+    /// Returns the commands that mend the keys that differ.
+    fn compare(&mut self, may_begin: bool) -> Result<Option<Commands>, Fatal> {
+        let mends = self.verifier.end_round(&self.marker)?;
+        if mends.is_some() || !may_begin {
+            return Ok(mends);
+        }
+        if let Err(Fatal { what, cause, fix, .. }) = self.verifier.begin_round(&self.marker)
+            && self.warned_at.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL)
+        {
+            let fix = if fix.is_empty() { "trying again" } else { &fix };
+            self.receiver.progress.warn(&format!("cannot compare keys: {what}: {cause}; {fix}"));
+            self.warned_at = Some(Instant::now());
+        }
+        self.verifier.end_round(&self.marker)
+    }
+
+    /// Completes the marker of a batch.
+    fn record(&mut self, batch: &mut Batch) {
+        let (next, old) = (&mut batch.next, &self.marker);
+        next.id = self.receiver.spool.label().id;
+        let fresh = if batch.changed.is_empty() { next.position() } else { old.position() };
+        self.verifier.record(next, fresh);
+        // The replica that was promoted is the server now.
+        if next.id != old.id {
+            next.replicas.clear();
+        }
+        if let Some(sighting) = self.receiver.reception.sighting().filter(|it| it.id == next.id) {
+            // A write behind the sighting shows that the server was not paused then.
+            if next.writes > old.writes && old.offset >= sighting.offset {
+                next.replicas.clear();
+            }
+            let room = REPLICAS_MAX.saturating_sub(next.replicas.len());
+            next.replicas.extend(sighting.replicas.into_iter().take(room));
+        }
+    }
+
+    fn is_news(&self, batch: &Batch) -> bool {
+        batch.next != self.marker
     }
 
     /// Adds what the cut-over needs and the new marker, and makes one attempt.
@@ -117,30 +224,21 @@ impl<'a> Replay<'a> {
             let keys = notes.iter().filter(|it| *it.1 == is_member).map(|it| it.0);
             commands.push_members([verb, &names.to_copy], keys);
         }
-        if batch.next.writes == self.marker.writes {
-            // The cut-over compares the keys that were written last.
-            batch.next.last_keys.clone_from(&self.marker.last_keys);
-        }
-        if !self.is_confirmed {
-            commands.push_members([b"SADD", &names.to_compare], &self.marker.last_keys);
-        }
-        batch.next.last_keys.sort_unstable();
-        batch.next.last_keys.dedup();
-        let (name, next) = (names.marker.clone(), batch.next.encode());
+        // A cut-over takes no other marker.
+        let large_keys = batch.next.is_compared().then(|| self.verifier.large_keys());
+        let next = Marker { large_keys: large_keys.unwrap_or_default(), ..batch.next.clone() };
+        let (name, next) = (names.marker.clone(), next.encode());
         let is_separate = is_planted!("marker-written-separately");
         if !is_separate {
             commands.push(0, &[b"SET", &name, &next]);
         }
-        let attempt = self.attempt(commands)?;
+        let Marker { offset, stage, .. } = &self.marker;
+        let is_expected = |it: &Marker| (&it.offset, &it.stage) == (offset, stage);
+        let attempt = self.transactions.attempt(is_expected, commands)?;
         if is_separate && matches!(attempt, Attempt::Committed(_)) {
             self.link.call(0, &[b"SET", &name, &next])?;
         }
         Ok(attempt)
-    }
-
-    fn attempt(&mut self, commands: &Commands) -> Result<Attempt, Fatal> {
-        let Marker { offset, stage, .. } = &self.marker;
-        self.transactions.attempt(|it| (&it.offset, &it.stage) == (offset, stage), commands)
     }
 
     /// Gets what the writes do not say. The answers may be ahead of them, which does no harm: no
@@ -199,16 +297,6 @@ impl<'a> Replay<'a> {
         Ok(resolved)
     }
 
-    /// The other writes of the transaction are in effect, so no later attempt may go on.
-    fn fail_for_good(&mut self, cause: String) -> Fatal {
-        let failed = Marker { stage: Stage::Failed(cause.clone()), ..self.marker.clone() };
-        let mut commands = Commands::default();
-        commands.push(0, &[b"SET", &self.transactions.names.marker, &failed.encode()]);
-        // If this fails too, the cut-over compares the keys of that transaction.
-        let _ = self.attempt(&commands);
-        cannot_replay(cause)
-    }
-
     /// Keeps a second import away, and finds out if this one was displaced.
     fn show_life(&mut self) -> Result<(), Fatal> {
         let hold = self.transactions.hold;
@@ -218,17 +306,22 @@ impl<'a> Replay<'a> {
         }
     }
 
+    fn lag_bytes(&self) -> u64 {
+        let known = self.receiver.reception.known_offset.load(Relaxed);
+        self.receiver.spool.end().max(known).saturating_sub(self.marker.offset)
+    }
+
     fn report(&self, has_taken_all: bool) {
-        let Receiver { spool, reception, progress, .. } = self.receiver;
-        let known = reception.known_offset.load(Relaxed);
-        let bytes = spool.end().max(known).saturating_sub(self.marker.offset);
-        let is_receiving = reception.is_receiving.load(Relaxed);
+        let Receiver { reception, progress, .. } = self.receiver;
+        let (bytes, is_receiving) = (self.lag_bytes(), reception.is_receiving.load(Relaxed));
+        let is_newest = self.marker.offset >= reception.known_offset.load(Relaxed);
         progress.follow(&Lag {
             writes: self.marker.writes,
             bytes,
             age: if bytes == 0 { Duration::ZERO } else { self.writes.arrived_at.elapsed() },
+            keys_to_compare: self.verifier.count(),
             is_receiving,
-            has_caught_up: has_taken_all && is_receiving && self.marker.offset >= known,
+            has_caught_up: has_taken_all && is_receiving && is_newest && self.verifier.is_abreast(),
         });
     }
 }
@@ -250,19 +343,29 @@ impl<'a> Writes<'a> {
         Self { reader, buffer: Vec::new(), taken: 0, parser, arrived_at: Instant::now() }
     }
 
-    /// Adds up to `limit` writes. Returns whether those are all that have arrived.
-    fn fill(&mut self, batch: &mut Batch, limit: u64) -> Result<bool, Fatal> {
+    /// Adds up to `limit` writes, and none behind the offset `stop`. It waits `timeout` for the
+    /// first. Returns whether those are all that have arrived, or all before the stop.
+    fn fill(
+        &mut self,
+        batch: &mut Batch,
+        limit: u64,
+        stop: Option<u64>,
+        timeout: Duration,
+    ) -> Result<bool, Fatal> {
         let (start, end) = (batch.next.offset, batch.next.writes + limit);
         let mut ranges = Vec::new();
         while batch.next.writes < end
             && batch.next.offset - start < BYTES_MAX as u64
             && batch.commands.selects < SELECTS_MAX
         {
+            if stop.is_some_and(|it| batch.next.offset >= it) {
+                return Ok(true);
+            }
             match add_next(&mut self.parser, &self.buffer[self.taken..], &mut ranges, batch)? {
                 Some(consumed) => self.taken += consumed,
                 None => {
                     self.buffer.drain(..std::mem::take(&mut self.taken));
-                    let timeout = if batch.next.offset == start { IDLE } else { Duration::ZERO };
+                    let timeout = if batch.next.offset == start { timeout } else { Duration::ZERO };
                     let Some(age) = self.reader.read(&mut self.buffer, timeout)? else {
                         return Ok(true);
                     };
@@ -312,12 +415,9 @@ pub(super) fn copy_libraries(query: &mut Query<'_>, link: &mut Link<'_>) -> Resu
     if reply == Reply::OK { Ok(()) } else { Err(unexpected(WHAT, reply)) }
 }
 
-/// The stage of a marker, unless it has failed.
-pub(super) fn require_sound(marker: &Marker) -> Result<&Stage, Fatal> {
-    match &marker.stage {
-        Stage::Failed(cause) => Err(cannot_replay(cause.clone())),
-        stage => Ok(stage),
-    }
+fn cannot_copy(cause: String) -> Fatal {
+    let fix = "remove that key from the server, or make it fit the limits of Coracle";
+    Fatal::failed("a key differs, and cannot be copied", cause, fix)
 }
 
 fn cannot_replay(cause: String) -> Fatal {

@@ -143,8 +143,10 @@ impl Spool {
         let _ = fs::remove_file(self.dump_path());
     }
 
-    /// Removes the segments that have nothing behind `offset`.
-    pub(super) fn release(&self, offset: u64) -> Result<(), Fatal> {
+    /// Removes the segments that have nothing behind `wanted`. Of what is before `needed`, it keeps
+    /// at most a quarter of its size.
+    pub(super) fn release(&self, wanted: u64, needed: u64) -> Result<(), Fatal> {
+        let offset = wanted.max(needed.saturating_sub(self.bytes_max / 4));
         let mut state = self.state();
         while state.segments.get(1).is_some_and(|second| second.0 <= offset) {
             fs::remove_file(self.path_of(state.segments[0].0)).map_err(|it| self.failure(&it))?;
@@ -248,10 +250,8 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// Returns the offset up to which the writes are durable.
-    pub(super) fn sync(&self) -> Result<u64, Fatal> {
-        self.file.sync_data().map_err(|error| self.spool.failure(&error))?;
-        Ok(self.spool.end())
+    pub(super) fn sync(&self) -> Result<(), Fatal> {
+        self.file.sync_data().map_err(|error| self.spool.failure(&error))
     }
 }
 
@@ -385,7 +385,7 @@ mod tests {
         let (spool, bytes) = filled(folder.path());
         assert!(spool.is_full());
         for skipped in [0, 1, 39, 40, 199, 200, 201, 1999, 2000] {
-            spool.release(START + skipped as u64).unwrap();
+            spool.release(START + skipped as u64, 0).unwrap();
             assert_eq!(read_from(&spool, START + skipped as u64).unwrap(), bytes[skipped..]);
         }
         assert!(!spool.is_full() && !spool.reaches(START) && spool.reaches(START + 2000));

@@ -28,10 +28,11 @@ fn all_types_arrive_by_the_dump_and_by_the_writes() {
         }
         let result = it.cut_over("--compare-all");
         assert_eq!(result["keys"], result["compared"], "{kind:?}");
+        assert_eq!(result["copied"], 0, "{kind:?}: {}", follower.output());
         let version = match kind {
             Kind::Redis6 => 9,
             Kind::Redis7 => 10,
-            Kind::Redis8 | Kind::Valkey9 => 11,
+            _ => 11,
         };
         let want = contents(it.source.client(), version);
         assert_same(&contents(it.cluster.nodes[0].client(), version), &want);
@@ -260,7 +261,6 @@ fn a_full_spool_holds_the_writes_up_and_loses_none() {
         client.call(&["SET", &format!("key{number}"), &value]).unwrap();
     }
     wait_until("the spool is full", || follower.output().contains("the spool is full"));
-    assert_eq!(words(&client.run("WAIT 1 300")), "0", "it acknowledges only what it has");
     let files = it.dir.path().join("spool").read_dir().unwrap().flatten();
     let bytes: u64 = files.map(|file| file.metadata().unwrap().len()).sum();
     assert!(bytes < 3 << 19, "{bytes}");

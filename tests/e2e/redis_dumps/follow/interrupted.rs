@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::super::assert_refused;
-use super::super::server::Server;
 use super::{Kind, Move, assert_stops};
 use crate::common::relay::{Relay, has_word, tap};
 use crate::common::wait_until;
@@ -34,7 +33,7 @@ fn lost_replies_repeat_no_write() {
         count(&it, 100);
         wait_until("a transaction is sent", || seen.load(Ordering::SeqCst) > round);
     }
-    it.cut_over("");
+    assert_eq!(it.cut_over("")["copied"], 0);
     assert_counted(&it, 500);
 }
 
@@ -52,7 +51,7 @@ fn a_late_transaction_has_no_effect() {
         next = Some(it.follow(""));
     });
     count(&it, 1);
-    it.cut_over("");
+    assert_eq!(it.cut_over("")["copied"], 0);
     assert_counted(&it, 2);
 }
 
@@ -75,7 +74,7 @@ fn a_follower_resumes_the_load_the_replay_and_without_its_spool() {
         count(&it, 10);
     }
     assert_refused(&it.run("--follow --spool spool --map-db 2:3"), "began without --db");
-    it.cut_over("--spool spool");
+    assert_eq!(it.cut_over("--spool spool")["copied"], 0);
     assert_counted(&it, 70);
     assert_eq!(it.source.client().info::<u32>("sync_full"), 1, "one dump was enough");
 }
@@ -84,9 +83,7 @@ fn a_follower_resumes_the_load_the_replay_and_without_its_spool() {
 fn the_successor_of_a_server_continues_it() {
     let test = "the_successor_of_a_server_continues_it";
     let Some(mut it) = Move::new(test, Kind::Redis8) else { return };
-    let settings = format!("--replicaof 127.0.0.1 {}", it.source.ports.plain);
-    let replica = Server::start_with(test, Kind::Redis8, None, &settings).unwrap();
-    wait_until("it replicates", || replica.client().info::<String>("master_link_status") == "up");
+    let replica = it.add_replica(test, Kind::Redis8);
     let primary = std::mem::replace(&mut it.from, replica.url(""));
     assert_refused(&it.run("--follow"), "it is a replica");
     it.from = primary;

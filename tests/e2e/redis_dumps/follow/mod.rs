@@ -1,12 +1,16 @@
 //! `coracle import --follow` and `--cutover`, with real servers. `tests/clients/moving_in.py` adds
 //! random faults and real libraries.
 
+mod compared;
 mod equal;
 mod interrupted;
 mod refused;
+mod replicas;
+mod stuck;
 
 use std::process::{Command, Output};
 
+use coracle_engine::Reply;
 use serde_json::Value as Json;
 use tempfile::TempDir;
 
@@ -54,7 +58,11 @@ impl Move {
     }
 
     fn start(&self, flags: &str) -> Process {
-        Process::start(&mut self.command(flags), &self.dir.path().join("log"))
+        self.start_into(flags, "log")
+    }
+
+    fn start_into(&self, flags: &str, log: &str) -> Process {
+        Process::start(&mut self.command(flags), &self.dir.path().join(log))
     }
 
     /// Starts a follower, and returns when it has caught up.
@@ -83,12 +91,40 @@ impl Move {
         lines.split("; ").map(|line| words(&client.run(line))).last().unwrap()
     }
 
+    /// Starts a replica of the source, and returns when it has the data.
+    fn add_replica(&self, test: &str, kind: Kind) -> Server {
+        let settings = format!("--replicaof 127.0.0.1 {}", self.source.ports.plain);
+        let replica = Server::start_with(test, kind, None, &settings).unwrap();
+        let is_up = || replica.client().info::<String>("master_link_status") == "up";
+        wait_until("it replicates", is_up);
+        replica
+    }
+
+    /// Runs a script in the source. Its replicas learn nothing of the calls through `secretly`.
+    fn script(&self, body: &str) {
+        let script = format!(
+            "local call = redis.call
+             local function secretly(...)
+                 redis.set_repl(redis.REPL_NONE) call(...) redis.set_repl(redis.REPL_ALL)
+             end {body}"
+        );
+        let reply = self.source.client().call(&["EVAL", &script, "0"]).unwrap();
+        assert!(!matches!(reply, Reply::Error(_)), "{reply:?}");
+    }
+
     /// Changes the source behind the back of its replicas.
     fn write_secretly(&self, call: &str) {
-        let script = format!("redis.set_repl(redis.REPL_NONE) return redis.call({call})");
-        let reply = self.source.client().call(&["EVAL", &script, "0"]).unwrap();
-        assert!(!words(&reply).contains("ERR"), "{reply:?}");
+        self.script(&format!("secretly({call})"));
     }
+}
+
+fn wait_for_text(process: &mut Process, want: &str) {
+    wait_until(&format!("it says {want:?}"), || {
+        process.output().contains(want) || {
+            process.assert_running();
+            false
+        }
+    });
 }
 
 #[track_caller]

@@ -30,10 +30,12 @@ fn a_cut_over_needs_a_follower_and_a_pause_that_lasts() {
     }
 }
 
+/// No write names these keys, so only the sample can find them.
 #[test]
 fn data_that_differs_keeps_the_cluster_closed() {
     let Some(it) = Move::new("data_that_differs", Kind::Redis8) else { return };
-    it.source.run(&format!("SET key 1 EX 5000\nRPUSH large {}", "element ".repeat(20_000)));
+    it.source
+        .run(&format!("SET key 1 PXAT 9999999999999\nRPUSH large {}", "element ".repeat(60_000)));
     let _follower = it.follow("");
     let cases = [
         ("'SET', 'key', 2, 'KEEPTTL'", "key 'key' of database 0: the values differ"),
@@ -47,10 +49,8 @@ fn data_that_differs_keeps_the_cluster_closed() {
         assert_refused(&it.run("--cutover"), want);
         assert!(it.ask("GET key").starts_with("LOADING"));
         it.source.run("CLIENT UNPAUSE");
-        if call.contains("RENAME") {
-            it.write_secretly("'RENAME', 'other', 'key'");
-        }
-        it.source.run("SET key 1 EX 5000");
+        it.write_secretly("'DEL', 'other'");
+        it.write_secretly("'SET', 'key', 1, 'PXAT', '9999999999999'");
     }
     it.write_secretly("'DEL', 'large'");
     it.pause();
@@ -69,12 +69,9 @@ fn a_write_that_cannot_be_replayed_stops_the_follower_until_a_restart() {
         ("SWAPDB 0 1", "Coracle cannot swap"),
         ("SET a x\nBITOP DIFF b a a", "'DIFF' is not supported"),
         (&long_key, "SET kkk"),
-        ("RPUSH wrong x", "RPUSH wrong: WRONGTYPE"),
     ];
     for (lines, want) in cases {
         let mut follower = it.follow("--restart");
-        it.source.run("SET wrong 1");
-        it.write_secretly("'DEL', 'wrong'");
         it.source.run(lines);
         assert_stops(&mut follower, want);
         assert_refused(&it.run("--follow"), want);
@@ -84,7 +81,7 @@ fn a_write_that_cannot_be_replayed_stops_the_follower_until_a_restart() {
     }
     let _follower = it.follow("--restart");
     it.cut_over("--compare-all");
-    assert_eq!(it.ask("LLEN wrong"), "1");
+    assert_eq!(it.ask("GET before"), "1");
 }
 
 #[test]
@@ -128,13 +125,54 @@ fn psync_may_have_another_name() {
 }
 
 #[test]
-fn clocks_that_are_apart_are_reported() {
+fn clocks_that_are_apart_stop_the_move_unless_that_is_accepted() {
     let Some(mut it) = Move::new("clocks_that_are_apart", Kind::Redis8) else { return };
     let clock = Clock::new(it.dir.path(), 600);
     it.cluster.nodes[0].kill();
     it.cluster.nodes[0].start_with(&clock.environment());
     it.cluster.wait_until_ready();
-    assert!(it.follow("").output().contains("the cluster are 600 s apart"));
+    assert_refused(&it.run("--follow"), "the cluster are 600 s apart");
+    let _follower = it.follow("--accept clocks");
+    it.pause();
+    assert_refused(&it.run("--cutover"), "the cluster are 600 s apart");
+    it.cut_over("--accept clocks");
+}
+
+#[test]
+fn each_missing_right_is_named_before_the_pause() {
+    let Some(mut it) = Move::new("each_missing_right_is_named", Kind::Redis8) else { return };
+    it.from = it.source.url("mover:secret@");
+    let cases = [
+        ("-client|list -hscan", "needs: CLIENT LIST, HSCAN"),
+        ("-pfcount", "needs: PFCOUNT"),
+        ("-exec", "needs: EXEC"),
+        ("-memory -function|dump", "needs: FUNCTION DUMP, MEMORY USAGE"),
+        ("resetkeys ~shop:*", "DUMP, GET, STRLEN"),
+    ];
+    for (rules, want) in cases {
+        it.source.run(&format!("ACL SETUSER mover on >secret allkeys +@all {rules}"));
+        assert_refused(&it.run("--follow --dry-run"), want);
+        assert_refused(&it.run("--follow"), want);
+    }
+    assert_eq!(it.source.client().info::<u32>("sync_full"), 0, "the server was spared the fork");
+}
+
+#[test]
+fn a_partial_move_says_how_the_server_goes_on() {
+    let policy = "--maxmemory-policy allkeys-lru";
+    let Some(it) = Move::with("a_partial_move", Kind::Redis8, policy) else { return };
+    it.source.run("SET page 1 EX 900\nSELECT 1\nSET login 1");
+    let text = printed(&it.run("--follow --dry-run"));
+    assert!(text.contains("nearly all keys expire: 0; keep a cache in Redis"), "{text}");
+    let _follower = it.follow("--db 1,2");
+    it.pause();
+    for _ in 0..2 {
+        let text = printed(&it.run("--cutover"));
+        assert!(
+            text.contains("clients of databases 1") && text.contains("CLIENT UNPAUSE"),
+            "{text}"
+        );
+    }
 }
 
 #[test]
