@@ -8,7 +8,10 @@ pub(crate) const fn mix(a: u64, b: u64) -> u64 {
     (wide as u64) ^ ((wide >> 64) as u64)
 }
 
-/// A hash of bytes that is the same in every version.
+/// A hash of bytes that is the same in every version, so its values must not change.
+///
+/// It does not withstand chosen input: eight bytes that equal one of its constants make a factor
+/// zero, and the result then depends neither on the seed nor on the bytes before them.
 #[inline(always)]
 pub(crate) fn stable_hash(bytes: &[u8], seed: u64) -> u64 {
     let mut hash = seed ^ mix(bytes.len() as u64 ^ 0xA076_1D64_78BD_642F, KEY_SEED);
