@@ -82,8 +82,12 @@ fn buckets(
         && name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-');
     let is_amazon = custom.is_none();
     let (variable, endpoint) = custom.unwrap_or_else(|| {
-        let country = if region.starts_with("cn-") { ".cn" } else { "" };
-        ("AWS_REGION", format!("https://s3.{region}.amazonaws.com{country}"))
+        let domain = match region.split('-').next() {
+            Some("cn") => "amazonaws.com.cn",
+            Some("eusc") => "amazonaws.eu",
+            _ => "amazonaws.com",
+        };
+        ("AWS_REGION", format!("https://s3.{region}.{domain}"))
     });
     let bucket = |style| {
         let url = endpoint.parse().ok().filter(|_| !endpoint.contains(['@', '?', '#']))?;
@@ -147,6 +151,7 @@ mod tests {
             ("abc/x", "AWS_DEFAULT_REGION=a-1", "https://abc.s3.a-1.amazonaws.com/"),
             ("abc", "AWS_DEFAULT_REGION=a AWS_REGION=b\r", "https://abc.s3.b.amazonaws.com/"),
             ("abc", "AWS_REGION=cn-north-1", "https://abc.s3.cn-north-1.amazonaws.com.cn/"),
+            ("abc", "AWS_REGION=eusc-de-east-1", "https://abc.s3.eusc-de-east-1.amazonaws.eu/"),
             ("abc", "AWS_ENDPOINT_URL=https://a.aliyuncs.com", "https://abc.a.aliyuncs.com/"),
             ("a.b", "AWS_ENDPOINT_URL=", "https://s3.us-east-1.amazonaws.com/a.b/"),
             ("abc", "AWS_ENDPOINT_URL=http://[::1]:9/s3", "http://[::1]:9/s3/abc/"),

@@ -117,11 +117,13 @@ impl Role {
     }
 
     fn fetch(&self) -> Result<(Credentials, SystemTime), String> {
+        // STS sends passing failures, such as `IDPCommunicationError`, with the status 400.
+        let may_pass = |error: &Error| error.is_retryable() || self.kind == Kind::WebIdentity;
         let mut attempt = 0;
         let found = loop {
             attempt += 1;
             match block_on(self.provider.provide_credential_dyn(&self.context)) {
-                Err(error) if error.is_retryable() && attempt < ATTEMPTS => {
+                Err(error) if may_pass(&error) && attempt < ATTEMPTS => {
                     thread::sleep(FIRST_BACKOFF * attempt);
                 }
                 result => break result.map_err(|error| cause(&error))?,

@@ -42,17 +42,20 @@ fn of_container(mock: &Mock) -> Role {
     role(mock, &format!("AWS_CONTAINER_CREDENTIALS_FULL_URI={}/v1/credentials", mock.url()))
 }
 
-/// AWS STS API Reference, "AssumeRoleWithWebIdentity".
-#[test]
-fn the_token_of_a_service_account_is_exchanged_and_read_again() {
+fn keys_as_xml() -> String {
     let answer = format!(
         "<AssumeRoleWithWebIdentityResponse><AssumeRoleWithWebIdentityResult><Credentials>\
          <SessionToken>t</SessionToken><SecretAccessKey>s</SecretAccessKey><Expiration>{END}\
          </Expiration><AccessKeyId>k</AccessKeyId></Credentials></AssumeRoleWithWebIdentityResult>\
          </AssumeRoleWithWebIdentityResponse>"
     );
-    let (mock, dir) =
-        (Mock::answering(&[response(200, "", &answer)]), tempfile::tempdir().unwrap());
+    response(200, "", &answer)
+}
+
+/// AWS STS API Reference, "AssumeRoleWithWebIdentity".
+#[test]
+fn the_token_of_a_service_account_is_exchanged_and_read_again() {
+    let (mock, dir) = (Mock::answering(&[keys_as_xml()]), tempfile::tempdir().unwrap());
     let file = dir.path().join("token");
     let variables = format!("AWS_WEB_IDENTITY_TOKEN_FILE={}", file.display());
     let without_role = shown(&role(&mock, &variables), end() - HOUR);
@@ -69,6 +72,25 @@ fn the_token_of_a_service_account_is_exchanged_and_read_again() {
         assert!(first.body.contains(part), "{}", first.body);
     }
     assert!(second.body.contains("Token=second&"), "{}", second.body);
+}
+
+#[test]
+fn a_failure_of_sts_gets_three_attempts() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, "token").unwrap();
+    let variables = format!(
+        "AWS_WEB_IDENTITY_TOKEN_FILE={} AWS_ROLE_ARN=arn:aws:iam::1:role/backups",
+        file.path().display()
+    );
+    for code in ["IDPCommunicationError", "InvalidIdentityToken"] {
+        let body = format!("<ErrorResponse><Error><Code>{code}</Code></Error></ErrorResponse>");
+        for (failures, want) in [(2, "k s t"), (3, "cannot get keys")] {
+            let answers = [vec![response(400, "", &body); failures], vec![keys_as_xml()]].concat();
+            let mock = Mock::answering(&answers);
+            let shown = shown(&role(&mock, &variables), end() - HOUR);
+            assert!(shown.contains(want) && mock.seen().len() == 3, "{code}: {shown}");
+        }
+    }
 }
 
 /// AWS SDKs and Tools Reference Guide, "Container credential provider".
