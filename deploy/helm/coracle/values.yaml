@@ -119,6 +119,8 @@ backup:
   schedule: "0 * * * *"
   # A number of backups, or a time.
   keep: 7d
+  # More flags of `coracle backup create`, such as --db=1,2 or --allow-loss=0.
+  extraArgs: []
   # After this time a Job is ended, because one that hangs would block all later ones.
   deadlineSeconds: 21600
   # The target is either an existing PersistentVolumeClaim, or S3.

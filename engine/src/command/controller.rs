@@ -13,7 +13,8 @@ use crate::{Document, Reply, SlotId, StoredDocument, StoredUsers, WallMillis};
 const CLIENTS_KEY: &[u8] = b"{config}/clients";
 /// What a loader has stored about its progress.
 const PROGRESS_KEY: &[u8] = b"{config}/load";
-/// The Unix time of the last backup in milliseconds, as a little-endian u64.
+/// The Unix time of the last backup in milliseconds, as a little-endian u64. If its target holds
+/// backups, a byte with their number follows; release 0.5.0 ignores such a value.
 pub(crate) const BACKUP_KEY: &[u8] = b"{config}/backup";
 /// All keys of the controller that are no configurations.
 pub(crate) const OTHER_KEYS: [&[u8]; 9] = {
@@ -66,6 +67,12 @@ pub fn store_load_progress(progress: &[u8], at: WallMillis) -> Command {
 /// The command that stores the time of the last backup. The cluster must have feature level 5.
 pub fn store_last_backup(unix_ms: u64, at: WallMillis) -> Command {
     Header::new(Op::Set, SlotId::CONTROLLER, at).encode(&[BACKUP_KEY, &unix_ms.to_le_bytes()])
+}
+
+/// As [`store_last_backup`], for a target that holds so many backups because keys were lost.
+pub fn store_held_backups(unix_ms: u64, count: u8, at: WallMillis) -> Command {
+    let value = [&unix_ms.to_le_bytes()[..], &[count]].concat();
+    Header::new(Op::Set, SlotId::CONTROLLER, at).encode(&[BACKUP_KEY, &value])
 }
 
 /// The command that reads a document. [`parse_document`] takes its answer.

@@ -71,7 +71,7 @@ pub(crate) use controller::{BACKUP_KEY, OTHER_KEYS, document_keys, store_configu
 pub use controller::{
     parse_document, parse_document_version, parse_users, read_client_count, read_configuration,
     read_document, read_document_version, read_load_progress, read_users, store_document,
-    store_last_backup, store_load_progress, store_users,
+    store_held_backups, store_last_backup, store_load_progress, store_users,
 };
 pub(crate) use decode::{ROW_BYTES_MAX, decode_call};
 pub use decode::{

@@ -522,7 +522,8 @@ commands {
         };
     KvNoteBackup "kv.notebackup" "0.1.0" V5 Cluster Slow [Admin NoScript Loading]
         "Stores the Unix time of the last backup, for monitoring."
-        (milliseconds: Integer) scope(Node) { reach: Node, in_multi: Refused, paused_by: All };
+        (milliseconds: Integer) "milliseconds [held]" scope(Node)
+        { reach: Node, in_multi: Refused, paused_by: All };
     KvUsers "kv.users" "0.1.0" V5 Cluster Slow [Admin NoScript Loading]
         "Stores the users of an ACL file."
         (subcommand: Bytes) "subcommand [file]" scope(Node)

@@ -60,7 +60,8 @@ pub(super) fn check_monitoring(server: &ApiServer, everything: &Objects) {
     let head = "apiVersion: monitoring.coreos.com/v1\nkind: PrometheusRule\nmetadata: {name: a}";
     let alerts = read("deploy/alerts.yml").replace('\n', "\n  ");
     let want = server.validate(&format!("{head}\nspec:\n  {alerts}"));
-    let (extra, groups) = items(&rule["spec"]["groups"]).split_last().expect("groups");
+    let [groups @ .., job, extra] = items(&rule["spec"]["groups"]) else { panic!("{rule}") };
+    assert_eq!(job["rules"][0]["expr"], r#"absent(up{job="coracle/shop/app-coracle"})"#);
     assert_eq!(groups, items(&want.only("PrometheusRule")["spec"]["groups"]));
     assert_eq!(extra["rules"][0]["alert"], "NoNodes");
 }

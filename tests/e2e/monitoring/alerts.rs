@@ -238,11 +238,13 @@ fn a_fork() {
 }
 
 #[test]
-fn an_old_backup() {
-    let Some((cluster, prometheus)) = watched("an_old_backup", 1, "") else { return };
-    for (hours, alerts) in [(27, &["CoracleBackupTooOld"][..]), (25, &[])] {
+fn an_old_or_held_backup() {
+    let Some((cluster, prometheus)) = watched("an_old_or_held_backup", 1, "") else { return };
+    let cases: [(_, _, &[_]); 3] =
+        [(27, "", &["CoracleBackupTooOld"]), (1, " 2", &["CoracleBackupHeld"]), (25, "", &[])];
+    for (hours, held, alerts) in cases {
         let at = UNIX_EPOCH.elapsed().expect("after 1970") - Duration::from_hours(hours);
-        let note = format!("KV.NOTEBACKUP {}", at.as_millis());
+        let note = format!("KV.NOTEBACKUP {}{held}", at.as_millis());
         wait_until("it is stored", || cluster.nodes[0].client().run(&note) == Reply::OK);
         prometheus.expect(alerts);
     }

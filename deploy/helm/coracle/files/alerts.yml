@@ -145,6 +145,13 @@ groups:
         annotations:
           summary: "The last backup is {{ $value | humanizeDuration }} old. Check what runs coracle backup create."
 
+      # It ends with the first backup after the release.
+      - alert: CoracleBackupHeld
+        expr: max by (job) (coracle_backups_held) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A database has lost most of its keys. coracle backup list shows the backup that has them; restore or release it."
+
       - alert: CoracleDeadJobs
         expr: increase(coracle_elements_dead_total[1h]) > 0
         labels: {severity: warning}

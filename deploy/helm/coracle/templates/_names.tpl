@@ -86,3 +86,8 @@ annotations: {{- nindent 2 . }}
 {{- define "coracle.authSecret" -}}
 {{ .Values.auth.secret | default (printf "%s-auth" (include "coracle.name" .)) }}
 {{- end }}
+
+{{/* The label `job` that the ServiceMonitor gives the metrics of this cluster. */}}
+{{- define "coracle.job" -}}
+coracle/{{ .Release.Namespace }}/{{ include "coracle.name" . }}
+{{- end }}

@@ -37,6 +37,7 @@ spec:
                 - create
                 - {{ $backup.s3.url | default (printf "/backups/%s" $name) | quote }}
                 - --keep={{ include "coracle.text" $backup.keep }}
+                {{- with $backup.extraArgs }}{{ toYaml . | nindent 16 }}{{ end }}
               env:
                 {{- include "coracle.jobEnv" . | nindent 16 }}
                 {{- $taken := list "CORACLE_ENDPOINTS" "CORACLE_REQUIREPASS_FILE" "CORACLE_USER" }}

@@ -1,6 +1,13 @@
 {{- if and (include "coracle.enabled" .) ((.Values.metrics).prometheusRule).enabled }}
 {{- $rule := .Values.metrics.prometheusRule }}
 {{- $groups := (.Files.Get "files/alerts.yml" | fromYaml).groups }}
+{{- if (.Values.metrics.serviceMonitor).enabled }}
+{{- /* Without a target there is no `up`, so all other alerts are silent. */}}
+{{- $job := include "coracle.job" . }}
+{{- $summary := printf "Prometheus scrapes no node of %s. Check its pods and its ServiceMonitor." $job }}
+{{- $absent := dict "alert" "CoracleNotScraped" "expr" (printf "absent(up{job=%q})" $job) "for" "5m" "labels" (dict "severity" "critical") "annotations" (dict "summary" $summary) }}
+{{- $groups = append $groups (dict "name" "coracle-job" "rules" (list $absent)) }}
+{{- end }}
 {{- with $rule.rules }}
 {{- $groups = append $groups (dict "name" "coracle-extra" "rules" .) }}
 {{- end -}}

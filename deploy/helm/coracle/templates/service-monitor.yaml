@@ -43,7 +43,7 @@ spec:
         # The alerts need one job for each cluster, with a name that starts with `coracle`.
         - action: replace
           targetLabel: job
-          replacement: coracle/{{ .Release.Namespace }}/{{ $name }}
+          replacement: {{ include "coracle.job" . }}
         # A pod keeps its name, but not its address.
         - action: replace
           targetLabel: instance

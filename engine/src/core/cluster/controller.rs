@@ -277,7 +277,7 @@ impl Controller {
 
     fn tell_last_backup(&mut self, ctx: &mut Context) {
         let group = ctx.groups.get(ctx.config.map.controller()).filter(|it| it.raft.can_read());
-        let Some(unix_ms) = group.and_then(|group| last_backup_ms(&group.store)) else { return };
+        let Some((unix_ms, _)) = group.and_then(|it| last_backup(&it.store)) else { return };
         self.last_backup_ms = Some(unix_ms);
         let message = Control::LastBackup { unix_ms };
         ctx.controller_cores().into_iter().for_each(|to| message::send_control(ctx, to, &message));
@@ -375,8 +375,10 @@ fn newest_stored(store: &Store) -> u64 {
     store.keys() - others.count() as u64
 }
 
-/// A value this short is kept in the index.
-fn last_backup_ms(store: &Store) -> Option<u64> {
+/// The Unix time of the last backup, and the number of backups that its target holds.
+pub(super) fn last_backup(store: &Store) -> Option<(u64, u8)> {
+    // A value this short is kept in the index.
     let ValueRef::Memory(bytes) = store.buckets()[0].peek(BACKUP_KEY)?.value() else { return None };
-    bytes.try_into().ok().map(u64::from_le_bytes)
+    let (time, held) = bytes.split_first_chunk()?;
+    Some((u64::from_le_bytes(*time), held.first().copied().unwrap_or(0)))
 }

@@ -113,6 +113,13 @@ impl Core {
         self.controller.last_backup_ms
     }
 
+    /// The number of backups that are held because keys were lost, as of the last backup. Only the
+    /// replicas of the controller know it; other cores return 0.
+    pub fn held_backups(&self) -> u8 {
+        let group = self.ctx.groups.get(self.ctx.config.map.controller());
+        group.and_then(|group| controller::last_backup(&group.store)).map_or(0, |it| it.1)
+    }
+
     /// A decision of the auto policy with its cause, for the log. A change comes once it is stored,
     /// and a reason to wait whenever it is new.
     pub const fn take_policy_decision(&mut self) -> Option<String> {

@@ -82,7 +82,7 @@ fn handle(call: &Call<'_>, state: &mut ClientState, view: &NodeView<'_>) -> Resu
         (Id::Info, _) => info::answer(rest, state, view).into(),
         (Id::KvConfig, _) => Outcome::Engine(control::config(call, view)?),
         (Id::KvLoad, _) => Outcome::Engine(load::load(call, state, view)?),
-        (Id::KvNoteBackup, _) => Outcome::Engine(load::note_backup(rest[0], view)?),
+        (Id::KvNoteBackup, _) => Outcome::Engine(load::note_backup(call, view)?),
         (Id::KvOrder, _) => order(rest, state).into(),
         (Id::KvStatus, _) if rest.is_empty() => control::status(view).into(),
         (Id::KvStatus, _) => control::history(call.spec, rest, view).into(),

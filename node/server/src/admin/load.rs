@@ -72,13 +72,20 @@ pub(super) fn load(
 
 /// Translates `KV.NOTEBACKUP` into a command for the controller. `Err` is the reply if it is
 /// refused.
-pub(super) fn note_backup(unix_ms: &[u8], view: &NodeView<'_>) -> Result<Command, Reply> {
-    let unix_ms = positive(unix_ms)?;
+pub(super) fn note_backup(call: &Call<'_>, view: &NodeView<'_>) -> Result<Command, Reply> {
+    let (unix_ms, held) = match call.args {
+        [_, unix_ms] => (positive(unix_ms)?, None),
+        [_, unix_ms, held] => (positive(unix_ms)?, Some(positive(held)?)),
+        _ => return Err(misuse(call)),
+    };
     // An earlier version would count the key as a configuration.
     if view.map.level() < FeatureLevel::V5 {
         return Err(Reply::error("TRYAGAIN this command works once all nodes run this version"));
     }
-    Ok(command::store_last_backup(unix_ms, view.now))
+    Ok(match held.map(|count| u8::try_from(count).unwrap_or(u8::MAX)) {
+        Some(count) => command::store_held_backups(unix_ms, count, view.now),
+        None => command::store_last_backup(unix_ms, view.now),
+    })
 }
 
 fn positive(text: &[u8]) -> Result<u64, Reply> {

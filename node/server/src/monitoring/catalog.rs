@@ -425,6 +425,11 @@ fn of_cluster(&Node { sample, map, config, watched, .. }: &Node<'_>) -> Vec<Fami
             Some(sample.last_backup_ms as f64 / 1000.0),
         ),
         single(
+            "coracle_backups_held",
+            "Backups that are held because keys were lost. 0 without a replica of the controller.",
+            Some(sample.held_backups as f64),
+        ),
+        single(
             "coracle_tls_certificate_expiry_time_seconds",
             "When the node's certificate or one above it expires, as Unix time. 0 without TLS.",
             Some(config.security.current().expiry.unwrap_or(0) as f64),

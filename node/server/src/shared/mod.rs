@@ -117,6 +117,7 @@ pub(crate) struct Shared {
     /// As the core that would hold the controller knows it, like `last_backup_ms`.
     configuration_of_all: AtomicU64,
     last_backup_ms: AtomicU64,
+    held_backups: AtomicU64,
     core_queries: CoreQueries,
     timings: Arc<Timings>,
     settings: Settings,
@@ -172,6 +173,7 @@ impl Shared {
             neighbours: Mutex::default(),
             configuration_of_all: AtomicU64::new(0),
             last_backup_ms: AtomicU64::new(0),
+            held_backups: AtomicU64::new(0),
         }
     }
 
@@ -295,6 +297,7 @@ impl Shared {
         if core.config().is_controller_core() {
             self.configuration_of_all.store(core.configuration_of_all(), Ordering::Relaxed);
             self.last_backup_ms.store(core.last_backup_ms().unwrap_or(0), Ordering::Relaxed);
+            self.held_backups.store(core.held_backups().into(), Ordering::Relaxed);
         }
     }
 

@@ -42,6 +42,8 @@ pub(crate) struct Sample {
     pub(crate) is_loading: bool,
     /// The Unix time of the cluster's last backup; 0 if none is known.
     pub(crate) last_backup_ms: u64,
+    /// Backups that are held because keys were lost; 0 without a replica of the controller.
+    pub(crate) held_backups: u64,
     /// Handshakes and outdated links.
     pub(crate) tls: TlsCounts,
     /// The shutdown phase.
@@ -113,6 +115,7 @@ impl Shared {
             is_refused: self.standings.of_node() == Standing::Refused,
             is_loading: self.layouts.current().configuration().loading.is_some(),
             last_backup_ms: self.last_backup_ms.load(Ordering::Relaxed),
+            held_backups: self.held_backups.load(Ordering::Relaxed),
             tls: self.tls_counts(),
             phase: self.stop.phase(),
             // Ids are counted from 1.
@@ -255,6 +258,7 @@ impl Sample {
             is_refused: false,
             is_loading: false,
             last_backup_ms: 0,
+            held_backups: 0,
             tls: TlsCounts::default(),
             phase: Phase::Serving,
             clients_received: 0,
