@@ -9,11 +9,12 @@ use std::fmt;
 use std::time::{Duration, UNIX_EPOCH};
 
 use coracle_setup::fatal::{Exit, Fatal};
+use serde::{Deserialize, Serialize};
 
 use crate::format::damaged;
 use crate::format::frames::DATA;
 use crate::format::manifest::{Manifest, Summary};
-use crate::{Lock, Target};
+use crate::{Backup, Lock, Target, holds};
 
 const MANIFESTS: &str = "backups";
 /// The folder with an empty object for each revoked run.
@@ -30,7 +31,7 @@ pub(crate) struct Run {
 }
 
 /// The name of a backup, which is enough to choose one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Name {
     /// As in its [`Summary`].
     pub number: u64,
@@ -38,7 +39,7 @@ pub struct Name {
     pub time_ms: u64,
 }
 
-/// The backups that pruning leaves. The newest is always among them.
+/// The backups that pruning leaves. The newest and the [held](crate::Hold) ones always stay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Keep {
     /// So many of the newest.
@@ -49,9 +50,14 @@ pub enum Keep {
 
 impl Name {
     fn parse(name: &str) -> Option<Self> {
-        let (number, time_ms) = name.rsplit('/').next()?.strip_suffix(".json")?.split_once('-')?;
-        let parsed = Self { number: number.parse().ok()?, time_ms: time_ms.parse().ok()? };
+        let parsed = Self::of_stem(name.rsplit('/').next()?.strip_suffix(".json")?)?;
         (parsed.manifest() == name).then_some(parsed)
+    }
+
+    /// Reads `NUMBER-TIME`.
+    pub(crate) fn of_stem(stem: &str) -> Option<Self> {
+        let (number, time_ms) = stem.split_once('-')?;
+        Some(Self { number: number.parse().ok()?, time_ms: time_ms.parse().ok()? })
     }
 
     /// The name of its manifest in the target.
@@ -193,11 +199,17 @@ pub(crate) fn remove_leftovers(target: &Target, lock: &Lock<'_>) -> Result<(), F
     older.skip(REVOKED_MAX).try_for_each(|run| target.delete(&format!("{REVOKED}/{run}")))
 }
 
-/// Removes the older backups, and then the objects that only they needed. Returns how many.
+/// Removes the older backups but those numbered `held`, and then the objects that only they needed.
+/// Returns how many.
 ///
 /// A backup needs only objects of its own and those that its predecessor needs. So the oldest
-/// manifest that stays names all older objects that do, now and for all later backups.
-pub(crate) fn prune(target: &Target, lock: &Lock<'_>, keep: Keep) -> Result<usize, Fatal> {
+/// manifest that `keep` leaves names all older objects that it and all later backups need.
+pub(crate) fn prune(
+    target: &Target,
+    lock: &Lock<'_>,
+    keep: Keep,
+    held: &BTreeSet<u64>,
+) -> Result<usize, Fatal> {
     let all = list(target)?;
     let newest = all[all.len() - 1];
     let count = match keep {
@@ -213,15 +225,21 @@ pub(crate) fn prune(target: &Target, lock: &Lock<'_>, keep: Keep) -> Result<usiz
     let oldest = all[count].number;
     let (old, kept) = all.split_at(all.partition_point(|name| name.number < oldest));
     let second = kept.iter().find(|name| name.number > oldest).map_or(oldest, |name| name.number);
+    let (held, old): (Vec<Name>, Vec<_>) = old.iter().partition(|it| held.contains(&it.number));
+    if !old.is_empty() {
+        // One that lacks an object replaces no other.
+        Backup::named(target, newest)?;
+    }
     let mut needed = BTreeSet::new();
-    for name in kept.iter().filter(|name| name.number <= second || **name == newest) {
+    for name in kept.iter().filter(|name| name.number <= second || **name == newest).chain(&held) {
         needed.extend(name.read(target)?.objects.into_keys());
     }
     let runs = objects(target)?;
     lock.check()?;
     old.iter().try_for_each(|name| target.delete(&name.manifest()))?;
     let older = runs.iter().filter(|(run, _)| run.number <= oldest).flat_map(|(_, its)| its);
-    remove(target, older.filter(|object| !needed.contains(*object))).map(|()| old.len())
+    remove(target, older.filter(|object| !needed.contains(*object)))?;
+    holds::remove_releases(target, &[&held, kept].concat()).map(|()| old.len())
 }
 
 impl Run {

@@ -8,8 +8,9 @@ use coracle_setup::fatal::Fatal;
 use crate::catalog::{self, Name};
 use crate::format::damaged;
 use crate::format::frames::{DATA, FrameReader};
+use crate::format::layer::Databases;
 use crate::format::manifest::{Manifest, Summary};
-use crate::format::part::Part;
+use crate::format::part::{Part, sum_by_database};
 use crate::load::without_times;
 use crate::{Progress, SavedSettings, SavedUsers, Source, Target, libraries};
 
@@ -77,12 +78,37 @@ impl<'a> Backup<'a> {
     /// The first damage.
     pub fn verify(&self, progress: &dyn Progress) -> Result<(), Fatal> {
         progress.begin("verifying", self.total_bytes());
+        self.verify_parts(self.parts.iter(), progress)?;
+        self.libraries().map(drop)
+    }
+
+    pub(crate) fn verify_parts<'p>(
+        &self,
+        parts: impl Iterator<Item = &'p Part>,
+        progress: &dyn Progress,
+    ) -> Result<(), Fatal> {
         let mut frames = self.frames();
-        for part in &self.parts {
-            part.layers.iter().try_for_each(|layer| layer.read_ids(&mut frames, &mut |_, _| {}))?;
+        for part in parts {
+            for layer in &part.layers {
+                layer.read_ids(&mut frames, &mut |_, _| {})?;
+                if let Some(Databases::Each(_)) = layer.databases {
+                    layer.read_databases(&mut frames)?;
+                }
+            }
             part.read(&mut frames, progress, &mut |_| Ok(()))?;
         }
-        self.libraries().map(drop)
+        Ok(())
+    }
+
+    /// The keys by database, for a backup whose summary does not have them.
+    pub(crate) fn count_keys(&self, progress: &dyn Progress) -> Result<BTreeMap<u8, u64>, Fatal> {
+        progress.begin("counting", self.total_bytes());
+        let (mut frames, mut counts) = (self.frames(), Vec::new());
+        for part in &self.parts {
+            counts.extend(part.count_keys(&mut frames)?);
+            progress.advance(part.record_bytes());
+        }
+        Ok(sum_by_database(counts))
     }
 
     fn frames(&self) -> FrameReader<'a> {

@@ -106,7 +106,7 @@ fn files(dir: &Path) -> Vec<PathBuf> {
 }
 
 fn prune(target: &Target, keep: Keep) -> Result<usize, Fatal> {
-    catalog::prune(target, &target.lock().unwrap(), keep)
+    catalog::prune(target, &target.lock().unwrap(), keep, &[].into())
 }
 
 fn with_two() -> (tempfile::TempDir, Target) {

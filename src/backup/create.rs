@@ -7,14 +7,16 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use coracle_backup::{CreateOptions, Created, Keep, Target, time_text};
+use coracle_backup::{CreateOptions, Created, Keep, Progress as _, Reason, Target, time_text};
+use coracle_engine::Database;
 use coracle_setup::config::ByteSize;
 use coracle_setup::fatal::Fatal;
 use serde_json::json;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
 use super::flags::Common;
-use super::list::{and_users, summary_json};
+use super::holds::advise;
+use super::list::{and_users, partial_line, summary_json};
 use super::screen::Screen;
 use crate::cli::style::{report, say};
 use crate::interrupt::{die_of, take_over};
@@ -33,9 +35,16 @@ pub(super) struct CreateArgs {
     /// Repeat it at this interval, such as 60s or 1h, until the process is stopped
     #[arg(long, value_name = "TIME", value_parser = duration)]
     every: Option<Duration>,
-    /// Remove all but so many backups (24), or those older than this (7d)
+    /// Remove all but so many backups (24), or those older than this (7d); held ones stay
     #[arg(long, value_name = "COUNT|TIME", value_parser = keep)]
     keep: Option<Keep>,
+    /// Only the keys of this database; repeat or separate by commas
+    #[arg(long = "db", value_name = "NUMBER", value_delimiter = ',', value_parser = database)]
+    only: Vec<u8>,
+    /// Hold no backup when this database loses its keys, as a cache does; repeat or separate by
+    /// commas
+    #[arg(long, value_name = "NUMBER", value_delimiter = ',', value_parser = database)]
+    allow_loss: Vec<u8>,
     /// Copy everything, although the target has earlier backups
     #[arg(long)]
     full: bool,
@@ -47,9 +56,9 @@ pub(super) struct CreateArgs {
     max_pause: Duration,
     /// Read the data directories of stopped nodes instead of a cluster, and change nothing in them
     #[arg(long, value_name = "DIR", num_args = 1..)]
-    #[arg(conflicts_with_all = ["every", "keep", "full", "rate", "max_pause"])]
+    #[arg(conflicts_with_all = ["every", "keep", "full", "rate", "max_pause", "allow_loss"])]
     from_data: Vec<PathBuf>,
-    /// Write the backup although shards or keys are in none of these directories
+    /// Write the backup although shards, keys, users or functions are in none of these directories
     #[arg(long, requires = "from_data")]
     allow_missing: bool,
 }
@@ -57,15 +66,22 @@ pub(super) struct CreateArgs {
 pub(super) fn run(common: &Common, args: &CreateArgs) -> Result<(), Fatal> {
     let target = Arc::new(Target::parse(&args.target)?);
     release_on_signal(Arc::clone(&target))?;
+    let [only_databases, may_lose] =
+        [&args.only, &args.allow_loss].map(|numbers| numbers.iter().copied().collect());
     if !args.from_data.is_empty() {
-        return super::from_data::run(common, &target, &args.from_data, args.allow_missing);
+        let choices = (only_databases, args.allow_missing);
+        return super::from_data::run(common, &target, &args.from_data, choices);
     }
     let CreateArgs { full: is_full, rate, max_pause: pause_max, keep, .. } = *args;
-    let options = CreateOptions { is_full, rate, pause_max, keep, is_noted: true };
+    let options =
+        CreateOptions { only_databases, may_lose, is_full, rate, pause_max, keep, is_noted: true };
     let once = || {
         let (began, cluster) = (Instant::now(), common.cluster()?);
         let created = coracle_backup::create(&cluster, &target, &options, &Screen::new())?;
         print(common, &target, &created, began.elapsed());
+        for hold in created.holds.iter().filter(|it| keep.is_some() || it.reason == Reason::Lost) {
+            Screen::new().warn(&advise(hold, &target));
+        }
         Ok::<_, Fatal>(())
     };
     let Some(every) = args.every else { return once() };
@@ -111,7 +127,7 @@ fn release_on_signal(target: Arc<Target>) -> Result<(), Fatal> {
 }
 
 fn print(common: &Common, target: &Target, created: &Created, took: Duration) {
-    let Created { summary, pruned } = created;
+    let Created { summary, pruned, holds } = created;
     let mut text = line(&format!(
         "backup {} in {target} shows the cluster at {}",
         summary.number,
@@ -125,12 +141,19 @@ fn print(common: &Common, target: &Target, created: &Created, took: Duration) {
         size(summary.written_bytes),
         took.as_secs_f64(),
     ));
+    text.extend(partial_line(summary));
     if *pruned > 0 {
         text += &line(&format!("removed {}", counted(*pruned, "older backup")));
     }
     let mut json = summary_json(summary);
     (json["pruned"], json["seconds"]) = (json!(pruned), json!(took.as_secs_f64()));
+    json["holds"] = json!(holds);
     common.print(&text, &json);
+}
+
+fn database(text: &str) -> Result<u8, String> {
+    let number = text.trim().parse::<u8>().ok().and_then(Database::numbered);
+    number.map(Database::get).ok_or_else(coracle_backup::the_databases)
 }
 
 fn duration(text: &str) -> Result<Duration, String> {

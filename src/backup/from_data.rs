@@ -1,6 +1,6 @@
 //! `coracle backup create --from-data`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use coracle_backup::salvage::{self, Report, Shard, Transaction};
@@ -9,7 +9,7 @@ use coracle_setup::fatal::{Exit, Fatal};
 use serde_json::json;
 
 use super::flags::Common;
-use super::list::{and_users, summary_json};
+use super::list::{and_users, partial_line, summary_json};
 use super::screen::Screen;
 use crate::text::{counted, line, named, size};
 
@@ -20,9 +20,9 @@ pub(super) fn run(
     common: &Common,
     target: &Target,
     dirs: &[PathBuf],
-    allow_missing: bool,
+    choices: (BTreeSet<u8>, bool),
 ) -> Result<(), Fatal> {
-    let (report, summary) = salvage::create(dirs, target, allow_missing, &Screen::new())?;
+    let (report, summary) = salvage::create(dirs, target, choices, &Screen::new())?;
     let text = shards(&report.shards) + &transactions(&report);
     let Some(summary) = summary else {
         common.print(&text, &json!({ "report": report }));
@@ -40,7 +40,8 @@ pub(super) fn run(
     let (keys, bytes) =
         (counted(summary.keys as usize, "key"), size(summary.bytes) + &and_users(&summary));
     let made = line(&format!("backup {} in {target} has {keys} with {bytes}", summary.number));
-    common.print(&(text + &made + &line(verdict)), &summary_json(&summary));
+    let partial = partial_line(&summary).unwrap_or_default();
+    common.print(&(text + &made + &partial + &line(verdict)), &summary_json(&summary));
     Ok(())
 }
 

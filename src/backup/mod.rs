@@ -9,6 +9,7 @@ pub(crate) mod export;
 mod flags;
 mod follow;
 mod from_data;
+mod holds;
 pub(crate) mod import;
 mod list;
 pub(crate) mod restore;
@@ -20,6 +21,7 @@ use clap::{Args, Subcommand};
 use coracle_setup::fatal::Fatal;
 
 use self::flags::Common;
+pub(crate) use self::list::partial_line;
 pub(crate) use self::screen::Screen;
 
 #[derive(Args, Debug)]
@@ -38,6 +40,8 @@ enum Command {
     List(list::ListArgs),
     /// Read a backup, and check all of it
     Verify(list::VerifyArgs),
+    /// Let --keep remove backups that are held because later ones lack their keys
+    Release(holds::ReleaseArgs),
 }
 
 /// Runs `coracle backup`.
@@ -46,5 +50,6 @@ pub(crate) fn run(BackupArgs { command, common }: BackupArgs) -> Result<ExitCode
         Command::Create(args) => create::run(&common, &args).map(|()| ExitCode::SUCCESS),
         Command::List(args) => list::list(&common, &args),
         Command::Verify(args) => list::verify(&common, &args),
+        Command::Release(args) => holds::release(&common, &args).map(|()| ExitCode::SUCCESS),
     }
 }

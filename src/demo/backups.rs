@@ -7,7 +7,7 @@ use coracle_backup::{Backup, CreateOptions, LoadOptions, Target, time_text};
 use coracle_setup::fatal::Fatal;
 
 use super::cluster::Cluster;
-use crate::backup::Screen;
+use crate::backup::{Screen, partial_line};
 use crate::text::{counted, line, size};
 
 /// Backs the demo up to `place`, or into its own directory. Returns what to tell the user.
@@ -37,7 +37,8 @@ pub(super) fn restore(cluster: &Cluster, place: Option<&OsStr>) -> Result<String
     let nodes = cluster.for_backups();
     let loaded = coracle_backup::load(&nodes, &backup, &LoadOptions::default(), &screen)?;
     let (keys, time) = (counted(loaded.keys as usize, "key"), time_text(backup.time_ms()));
-    Ok(line(&format!("restored {keys} of {time} into a new cluster")))
+    let partial = partial_line(backup.summary()).unwrap_or_default();
+    Ok(line(&format!("restored {keys} of {time} into a new cluster")) + &partial)
 }
 
 fn folder(cluster: &Cluster) -> PathBuf {

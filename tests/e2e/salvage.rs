@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::{fs, thread};
 
 use coracle_backup::{Backup, Source as _, Target};
+use coracle_control::Loading;
 use coracle_engine::Reply;
 use coracle_setup::data_dir::Offline;
 use coracle_wal::{CheckpointWriter, RealDisk};
@@ -289,6 +290,38 @@ fn a_survivor_that_was_behind_says_so() {
     assert_eq!(verdicts(&report), ["complete"; 4]);
     assert_eq!(report["shards"][0]["directories"][0], "node-3");
     assert!(desk.strings("both").values().all(|value| value.contains("/2 ")));
+    let stale = desk.run("backup create both --from-data node-1", None);
+    assert!(stale.0 == 1 && stale.2.contains("is later than these directories"), "{stale:?}");
+    desk.salvage("other", "node-1 --db 1");
+    assert!(desk.strings("other").is_empty());
+}
+
+#[test]
+fn lost_settings_and_half_a_load_need_consent() {
+    let mut cluster = Cluster::start(&Options::single());
+    cluster.settle();
+    let (desk, mut client) = (Desk::new(&cluster), cluster.nodes[0].client());
+    assert_eq!(client.run("CONFIG SET timeout 900"), Reply::OK);
+    let mut next = cluster.configuration();
+    let loading = Loading { source: "a dump".into(), started_ms: 1, paused_at_ms: None, loader: 1 };
+    (next.number, next.loading) = (next.number + 1, Some(loading));
+    assert_eq!(client.call(&[b"KV.CONFIG", &b"SET"[..], &next.encode()]).unwrap(), Reply::OK);
+    wait_until("it follows", || cluster.configuration().loading.is_some());
+    let needs_consent = |target: &str, words: &str| {
+        let told = desk.run(&format!("backup create {target} --from-data node-1"), None);
+        assert!(told.0 == 3 && told.2.contains(words), "{told:?}");
+        assert_eq!(desk.salvage(target, "node-1 --allow-missing")["is_complete"], false);
+    };
+    cluster.nodes[0].kill();
+    needs_consent("half", "is loading");
+    cluster.nodes[0].start();
+    wait_until("the load has ended", || {
+        desk.run("cli KV.LOAD ABANDON", Some(&cluster)).0 == 0
+            && cluster.configuration().loading.is_none()
+    });
+    cluster.nodes[0].kill();
+    fs::write(cluster.nodes[0].data_dir.join("settings.json"), "damaged").expect("write");
+    needs_consent("bare", "settings.json");
 }
 
 /// Writes a newer checkpoint in which some bytes differ, as if memory had flipped them.

@@ -1,5 +1,6 @@
 //! A backup that is being written: it holds the lock, and exists only once it is published.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, RandomState};
 
 use coracle_control::Topology;
@@ -10,9 +11,10 @@ use coracle_setup::fatal::{Exit, Fatal};
 use crate::catalog::{self, Name, Run};
 use crate::format::frames::{FrameWriter, Objects, objects_of};
 use crate::format::layer::{LayerWriter, Stored, Writers};
-use crate::format::manifest::{Manifest, Summary};
-use crate::format::part::Part;
-use crate::{Backup, Lock, SavedSettings, SavedUsers, Target, libraries};
+use crate::format::manifest::{Manifest, Summary, is_chosen};
+use crate::format::part::{Part, sum_by_database};
+use crate::holds::Watch;
+use crate::{Backup, Lock, Progress, SavedSettings, SavedUsers, Target, libraries};
 
 /// The next backup of a target. If it is dropped unpublished, its objects are removed.
 pub(crate) struct Draft<'a> {
@@ -27,6 +29,9 @@ pub(crate) struct Draft<'a> {
     /// The sources of the libraries of functions.
     pub(crate) libraries: Vec<Vec<u8>>,
     pub(super) standalone_databases: bool,
+    /// As of the newest backup, which is its own once that is published.
+    pub(super) watch: Option<Watch>,
+    may_lose: BTreeSet<u8>,
     run: Run,
     /// A manifest may refer to its objects.
     is_published: bool,
@@ -52,6 +57,8 @@ impl<'a> Draft<'a> {
             settings: None,
             libraries: Vec::new(),
             standalone_databases: false,
+            watch: None,
+            may_lose: BTreeSet::new(),
             run,
             is_published: false,
         })
@@ -83,6 +90,17 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
+    /// Finds the held backups. The databases in `may_lose` cause no new hold.
+    pub(crate) fn watch(
+        &mut self,
+        may_lose: &BTreeSet<u8>,
+        progress: &dyn Progress,
+    ) -> Result<(), Fatal> {
+        self.watch = Some(Watch::of(self.target, &self.earlier, may_lose, progress)?);
+        self.may_lose.clone_from(may_lose);
+        Ok(())
+    }
+
     /// Removes what interrupted backups have left.
     pub(crate) fn remove_leftovers(&self) -> Result<(), Fatal> {
         catalog::remove_leftovers(self.target, &self.lock)
@@ -96,22 +114,27 @@ impl<'a> Draft<'a> {
         Ok(records.stored.clone().into_iter().chain(lists.stored.clone()).collect())
     }
 
-    /// Writes index and manifest. `summary` has cluster, time and report; `older` has the objects
-    /// of the previous backup.
+    /// Writes index and manifest. `summary` has cluster, time, report and the chosen databases;
+    /// `older` has the objects of the previous backup.
     pub(crate) fn publish(
         &mut self,
         summary: Summary,
         (buckets, parts): (u16, &[Part]),
         older: &Objects,
     ) -> Result<Summary, Fatal> {
-        let json = serde_json::to_vec(parts).expect("it has no maps");
+        let json = serde_json::to_vec(parts).expect("its maps have numbers as keys");
         let index = self.writers.lists.append_all(&json)?;
         let payload = libraries::encode(&self.libraries);
         let libraries = payload.map_or(Ok(Vec::new()), |it| self.writers.lists.append_all(&it))?;
         let own = self.flush()?;
+        let counts: Option<Vec<_>> = parts.iter().map(|part| part.databases.clone()).collect();
+        let chosen = counts.map(|it| it.into_iter().flatten().filter(|it| summary.covers(it.0)));
+        let databases = chosen.map(sum_by_database);
+        let all = || parts.iter().map(|part| part.keys).sum();
         let summary = Summary {
             number: self.run.number,
-            keys: parts.iter().map(|part| part.keys).sum(),
+            keys: databases.as_ref().map_or_else(all, |counts| counts.values().sum()),
+            databases,
             bytes: parts.iter().map(|part| part.bytes).sum(),
             users: self.users.as_ref().map_or(0, SavedUsers::count),
             written_bytes: own.values().sum(),
@@ -123,6 +146,8 @@ impl<'a> Draft<'a> {
         let name = Name { number: self.run.number, time_ms: summary.time_ms };
         let (users, settings) = (self.users.clone(), self.settings.clone());
         let standalone_databases = self.standalone_databases;
+        let mut watch = self.watch.clone();
+        watch.iter_mut().for_each(|watch| watch.observe(&summary, &self.may_lose));
         let manifest = Manifest {
             summary,
             buckets,
@@ -132,6 +157,7 @@ impl<'a> Draft<'a> {
             settings,
             libraries,
             standalone_databases,
+            watch,
         };
         self.lock.check()?;
         // Also if storing it seems to fail.
@@ -140,7 +166,9 @@ impl<'a> Draft<'a> {
         // The lock may have lapsed while the manifest was on its way. If it has not, every later
         // writer sees this backup.
         let held = self.lock.check();
-        held.and(self.confirm(name)).map(|()| manifest.summary)
+        held.and(self.confirm(name))?;
+        self.watch = manifest.watch;
+        Ok(manifest.summary)
     }
 
     /// Checks that a new manifest counts and has its objects, and otherwise removes it. So a
@@ -176,22 +204,41 @@ impl Drop for Draft<'_> {
 pub(crate) struct RecordWriter<'a> {
     draft: Draft<'a>,
     cluster_id: u32,
+    only: BTreeSet<u8>,
+    counts: BTreeMap<u8, u64>,
     layer: LayerWriter,
     body: Vec<u8>,
 }
 
 impl<'a> RecordWriter<'a> {
-    /// Takes the lock of the target, which must have no backups of another cluster.
-    pub(crate) fn new(target: &'a Target, cluster: &Topology) -> Result<Self, Fatal> {
+    /// Takes the lock of the target, which must have no backups of another cluster. The backup has
+    /// `only` these databases, unless there are none.
+    pub(crate) fn new(
+        target: &'a Target,
+        cluster: &Topology,
+        only: BTreeSet<u8>,
+        progress: &dyn Progress,
+    ) -> Result<Self, Fatal> {
         let (mut draft, cluster_id) = (Draft::new(target)?, cluster.cluster_id);
         draft.standalone_databases = cluster.has_standalone_databases();
         draft.check_owner(cluster_id)?;
         draft.remove_leftovers()?;
-        Ok(Self { draft, cluster_id, layer: LayerWriter::default(), body: Vec::new() })
+        draft.watch(&BTreeSet::new(), progress)?;
+        let (counts, layer, body) = Default::default();
+        Ok(Self { draft, cluster_id, only, counts, layer, body })
+    }
+
+    /// The newest backup of its target.
+    pub(crate) fn previous(&self) -> Option<Name> {
+        self.draft.previous()
     }
 
     pub(crate) fn add(&mut self, record: &Timed<Record>) -> Result<(), Fatal> {
         let stored = Stored::of_record(record, &mut self.body);
+        if !is_chosen(&self.only, stored.database) {
+            return Ok(());
+        }
+        *self.counts.entry(stored.database).or_default() += u64::from(stored.is_last());
         self.layer.add(EntryId::default(), &stored, &mut self.draft.writers)
     }
 
@@ -207,9 +254,10 @@ impl<'a> RecordWriter<'a> {
             (users, settings, libraries);
         let cluster_id = self.cluster_id;
         let layer = self.layer.finish(0, &mut self.draft.writers)?;
-        let (keys, bytes) = (layer.keys, layer.bytes);
-        let part = Part { keys, bytes, layers: vec![layer], ..Part::default() };
-        let summary = Summary { cluster_id, time_ms, report: Some(report), ..Summary::default() };
+        let (keys, bytes, databases) = (layer.keys, layer.bytes, Some(self.counts));
+        let part = Part { keys, databases, bytes, layers: vec![layer], ..Part::default() };
+        let (report, only_databases) = (Some(report), self.only);
+        let summary = Summary { cluster_id, time_ms, report, only_databases, ..Summary::default() };
         self.draft.publish(summary, (0, &[part]), &Objects::new())
     }
 }

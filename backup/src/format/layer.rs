@@ -17,6 +17,9 @@ const STRING: u8 = 0;
 const PIECE: u8 = 4;
 const FIRST: u8 = 1;
 const LAST: u8 = 2;
+/// A key of a database that the backup leaves out. Only its id is kept: the next backup gets no
+/// more of an unchanged key, and must tell it from one that is missing.
+const LEFT_OUT: u8 = 8 | FIRST | LAST;
 
 /// More than any piece has when it is decoded.
 const PIECE_BYTES_MAX: usize = 64 << 20;
@@ -43,6 +46,18 @@ pub(crate) struct Layer {
     /// Some are of a hash whose fields expire.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_field_times: bool,
+    /// Without it, only the records say which database a key is of.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) databases: Option<Databases>,
+}
+
+/// The databases of the keys of a layer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged)]
+pub(crate) enum Databases {
+    Same(u8),
+    /// A byte for each key.
+    Each(Vec<Extent>),
 }
 
 /// A string or a piece, as a layer has it.
@@ -85,6 +100,15 @@ impl<'a> Stored<'a> {
         Self { database, key: &record.key, expiry, kind, value }
     }
 
+    /// What stands for the whole key in a backup that leaves its database out.
+    pub(crate) const fn left_out(self) -> Self {
+        Self { database: self.database, key: &[], expiry: 0, kind: LEFT_OUT, value: &[] }
+    }
+
+    pub(crate) const fn is_left_out(&self) -> bool {
+        self.kind == LEFT_OUT
+    }
+
     pub(crate) const fn is_first(&self) -> bool {
         self.kind == STRING || self.kind & FIRST != 0
     }
@@ -97,8 +121,8 @@ impl<'a> Stored<'a> {
         (self.key.len() + self.value.len()) as u64
     }
 
-    fn is_string_piece(&self) -> bool {
-        self.kind != STRING && payload::is_string(self.value)
+    const fn is_piece(&self) -> bool {
+        self.kind & !(FIRST | LAST) == PIECE
     }
 
     /// `None` if its piece is malformed.
@@ -121,10 +145,10 @@ impl<'a> Stored<'a> {
     /// Takes one off the front of a frame.
     pub(crate) fn take(rest: &mut &'a [u8]) -> Option<Self> {
         let (kind, database) = (*rest.split_off_first()?, *rest.split_off_first()?);
-        let is_known = kind == STRING || kind & !(FIRST | LAST) == PIECE;
-        Database::numbered(database).filter(|_| is_known)?;
+        Database::numbered(database)?;
         let (expiry, key, value) = (take_number(rest)?, take_bytes(rest)?, take_bytes(rest)?);
-        Some(Self { database, key, expiry, kind, value })
+        let stored = Self { database, key, expiry, kind, value };
+        (kind == STRING || stored.is_left_out() || stored.is_piece()).then_some(stored)
     }
 
     fn put(&self, out: &mut Vec<u8>) {
@@ -205,9 +229,8 @@ impl LayerWriter {
     ) -> Result<(), Fatal> {
         record.put(&mut self.records);
         self.key_bytes += record.bytes();
-        self.layer.has_long_strings |= record.is_string_piece();
-        self.layer.has_field_times |=
-            record.kind != STRING && payload::has_field_times(record.value);
+        self.layer.has_long_strings |= record.is_piece() && payload::is_string(record.value);
+        self.layer.has_field_times |= record.is_piece() && payload::has_field_times(record.value);
         self.layer.has_colocated_keys |= Database::COLOCATED.contains(&record.database);
         if record.is_last() {
             put_number(id.version, &mut self.ids);
@@ -233,6 +256,46 @@ impl LayerWriter {
 }
 
 impl Layer {
+    pub(crate) fn extents(&self) -> impl Iterator<Item = &Extent> {
+        let databases = match &self.databases {
+            Some(Databases::Each(extents)) => &extents[..],
+            _ => &[],
+        };
+        self.ids.iter().chain(&self.records).chain(databases)
+    }
+
+    /// The database of each key.
+    pub(crate) fn read_databases(&self, frames: &mut FrameReader<'_>) -> Result<Vec<u8>, Fatal> {
+        let mut all = Vec::new();
+        match &self.databases {
+            // By the ids, whose number is checked.
+            Some(Databases::Same(only)) => self.read_ids(frames, &mut |_, _| all.push(*only))?,
+            Some(Databases::Each(extents)) => all = frames.read_all(extents)?,
+            None => frames.read(&self.records, |mut rest, _| {
+                while !rest.is_empty() {
+                    let Some(stored) = Stored::take(&mut rest) else { return Ok(None) };
+                    all.extend(stored.is_last().then_some(stored.database));
+                }
+                Ok(Some(()))
+            })?,
+        }
+        match all.len() as u64 == self.keys {
+            true => Ok(all),
+            false => Err(frames.misfit(&self.records, "begins a layer that is not whole")),
+        }
+    }
+
+    /// Stores the database of each key, unless that was done before.
+    pub(crate) fn note_databases(&mut self, all: &[u8], to: &mut Writers<'_>) -> Result<(), Fatal> {
+        if let (None, Some(&first)) = (&self.databases, all.first()) {
+            self.databases = Some(match all.iter().all(|&it| it == first) {
+                true => Databases::Same(first),
+                false => Databases::Each(to.lists.append_all(all)?),
+            });
+        }
+        Ok(())
+    }
+
     /// Gives `take` the id and the bytes of each key, in their order.
     pub(crate) fn read_ids(
         &self,

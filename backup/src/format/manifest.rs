@@ -1,5 +1,6 @@
 //! Manifests: the small JSON files that are written last, and make backups exist.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
 use coracle_setup::fatal::{Exit, Fatal};
@@ -10,11 +11,14 @@ use sha2::{Digest as _, Sha256};
 use crate::format::damaged;
 use crate::format::frames::{Extent, FrameReader, Objects};
 use crate::format::part::Part;
+use crate::holds::Watch;
 use crate::{SavedSettings, SavedUsers, Target};
 
-/// The newest version of the format. It adds the times of fields, and libraries. A backup gets the
+/// The newest version of the format. It adds backups of only some databases. A backup gets the
 /// lowest version that holds it, so that earlier releases can read it.
-const FORMAT: u32 = 3;
+const FORMAT: u32 = 4;
+/// It adds the times of fields, and libraries.
+const THIRD_FORMAT: u32 = 3;
 /// It adds pieces of strings, and colocated databases.
 const SECOND_FORMAT: u32 = 2;
 const FIRST_FORMAT: u32 = 1;
@@ -33,6 +37,12 @@ pub struct Summary {
     pub cluster_id: u32,
     /// Keys, with those that had expired and were not removed yet.
     pub keys: u64,
+    /// The same for each database that has any; `None` in backups up to release 0.5.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub databases: Option<BTreeMap<u8, u64>>,
+    /// If there are any, it is a partial backup of only these databases.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub only_databases: BTreeSet<u8>,
     /// Bytes of their names and values.
     pub bytes: u64,
     /// The number of users; 0 if the cluster had stored none.
@@ -45,6 +55,11 @@ pub struct Summary {
 }
 
 impl Summary {
+    /// Whether it has all keys that this database had.
+    pub fn covers(&self, database: u8) -> bool {
+        is_chosen(&self.only_databases, database)
+    }
+
     /// Whether it was made from data directories that may lack acknowledged writes.
     pub fn may_lack_writes(&self) -> bool {
         self.report.as_ref().is_some_and(|report| report["is_complete"] != true)
@@ -69,6 +84,9 @@ pub(crate) struct Manifest {
     /// As in the configuration of its cluster.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) standalone_databases: bool,
+    /// The holds of its target; `None` in backups up to release 0.5.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) watch: Option<Watch>,
 }
 
 /// Every version has `format`.
@@ -91,7 +109,10 @@ impl Manifest {
     pub(crate) fn encode(&self, parts: &[Part]) -> Vec<u8> {
         let layers = || parts.iter().flat_map(|part| &part.layers);
         let format = match () {
-            () if !self.libraries.is_empty() || layers().any(|it| it.has_field_times) => FORMAT,
+            () if !self.summary.only_databases.is_empty() => FORMAT,
+            () if !self.libraries.is_empty() || layers().any(|it| it.has_field_times) => {
+                THIRD_FORMAT
+            }
             () if layers().any(|it| it.has_long_strings || it.has_colocated_keys) => SECOND_FORMAT,
             () => FIRST_FORMAT,
         };
@@ -126,6 +147,11 @@ impl Manifest {
         let index = frames.read_all(&self.index)?;
         serde_json::from_slice(&index).map_err(|_| frames.misfit(&self.index, "is no index"))
     }
+}
+
+/// Whether a backup of `only` these databases, or without any of all, has this one.
+pub(crate) fn is_chosen(only: &BTreeSet<u8>, database: u8) -> bool {
+    only.is_empty() || only.contains(&database)
 }
 
 const fn is_zero(count: &usize) -> bool {

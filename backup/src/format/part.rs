@@ -1,5 +1,7 @@
 //! Parts: what a backup has of one bucket. The index of a backup is the list of its parts, as JSON.
 
+use std::collections::BTreeMap;
+
 use coracle_engine::backup::ShardClock;
 use coracle_rdb::{Record, Timed};
 use coracle_setup::fatal::Fatal;
@@ -18,7 +20,11 @@ pub(crate) struct Part {
     pub(crate) digest: Option<u64>,
     /// The fields of a [`ShardClock`].
     pub(crate) clock: (u64, Option<i64>),
+    /// With those that the backup leaves out.
     pub(crate) keys: u64,
+    /// The same by database; `None` in backups up to release 0.5.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) databases: Option<BTreeMap<u8, u64>>,
     /// Bytes of their names and values.
     pub(crate) bytes: u64,
     /// The oldest first.
@@ -30,7 +36,34 @@ pub(crate) struct Part {
 
 impl Part {
     pub(crate) fn extents(&self) -> impl Iterator<Item = &Extent> {
-        self.layers.iter().flat_map(|it| it.ids.iter().chain(&it.records)).chain(&self.live)
+        self.layers.iter().flat_map(Layer::extents).chain(&self.live)
+    }
+
+    /// Its keys by database. If it does not say, its records are read.
+    pub(crate) fn count_keys(
+        &self,
+        frames: &mut FrameReader<'_>,
+    ) -> Result<BTreeMap<u8, u64>, Fatal> {
+        if let Some(known) = &self.databases {
+            return Ok(known.clone());
+        }
+        let (counts, mut all) = (self.read_live(frames)?, Vec::new());
+        for layer in &self.layers {
+            all.extend(layer.read_databases(frames)?);
+        }
+        Ok(sum_by_database((0..).zip(all).filter(|it| counts(it.0)).map(|it| (it.1, 1))))
+    }
+
+    /// Whether the key at a position of the layers counts.
+    fn read_live(
+        &self,
+        frames: &mut FrameReader<'_>,
+    ) -> Result<impl Fn(u64) -> bool + use<>, Fatal> {
+        let (live, are_all) = (frames.read_all(&self.live)?, self.live.is_empty());
+        Ok(move |n: u64| {
+            let byte = usize::try_from(n / 8).ok().and_then(|at| live.get(at));
+            are_all || byte.is_some_and(|byte| byte >> (n % 8) & 1 == 1)
+        })
     }
 
     /// What [`Self::read`] adds to the progress.
@@ -46,11 +79,7 @@ impl Part {
         progress: &dyn Progress,
         take: &mut dyn FnMut(Timed<Record>) -> Result<(), Fatal>,
     ) -> Result<(), Fatal> {
-        let live = frames.read_all(&self.live)?;
-        let counts = |n: u64| {
-            let byte = usize::try_from(n / 8).ok().and_then(|at| live.get(at));
-            self.live.is_empty() || byte.is_some_and(|byte| byte >> (n % 8) & 1 == 1)
-        };
+        let counts = self.read_live(frames)?;
         let clock = ShardClock { log_ms: self.clock.0, ahead_ms: self.clock.1 };
         let (mut number, mut live_keys, mut decoder) = (0, 0, Decoder::default());
         for layer in &self.layers {
@@ -60,7 +89,7 @@ impl Part {
                     let next = Stored::take(&mut rest).filter(|it| it.is_first() != is_in_key);
                     let Some(stored) = next else { return Ok(None) };
                     is_in_key = !stored.is_last();
-                    if counts(number) && !clock.is_past(stored.expiry) {
+                    if counts(number) && !stored.is_left_out() && !clock.is_past(stored.expiry) {
                         let Ok(record) = decoder.record(stored, clock) else { return Ok(None) };
                         record.map(&mut *take).transpose()?;
                     }
@@ -79,4 +108,14 @@ impl Part {
             false => Err(frames.misfit(&self.live, "marks another number of keys than it should")),
         }
     }
+}
+
+/// Adds up numbers of keys.
+pub(crate) fn sum_by_database(counts: impl IntoIterator<Item = (u8, u64)>) -> BTreeMap<u8, u64> {
+    let mut sums = BTreeMap::<_, u64>::new();
+    for (database, keys) in counts {
+        let sum = sums.entry(database).or_default();
+        *sum = sum.saturating_add(keys);
+    }
+    sums
 }

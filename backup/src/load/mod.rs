@@ -223,7 +223,7 @@ struct Run<'a> {
 }
 
 /// The numbers that a cluster has, as a sentence.
-pub(crate) fn the_databases() -> String {
+pub fn the_databases() -> String {
     let (last, colocated) = (Database::COUNT - 1, Database::COLOCATED);
     format!("the databases are 0 to {last} and {} to {}", colocated.start, colocated.end - 1)
 }

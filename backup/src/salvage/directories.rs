@@ -45,29 +45,41 @@ impl Directories {
     }
 
     /// The newest users that any of them has.
-    pub(super) fn users(&self, progress: &dyn Progress) -> Option<SavedUsers> {
-        let (read, damaged): (Vec<_>, Vec<_>) =
-            self.all.iter().map(Offline::users).partition(Result::is_ok);
-        let newest = read.into_iter().flatten().flatten().max_by_key(Users::version);
-        if newest.is_none() && !damaged.is_empty() {
-            progress.warn("the backup lacks the users: no directory has an intact users.json");
-        }
-        newest.map(|users| SavedUsers(users.to_file()))
+    pub(super) fn users(&self, progress: &dyn Progress) -> Result<Option<SavedUsers>, Fatal> {
+        let newest = self.intact(Offline::users, progress)?.into_iter().max_by_key(Users::version);
+        Ok(newest.map(|users| SavedUsers(users.to_file())))
     }
 
     /// The newest stored settings that any of them has.
-    pub(super) fn settings(&self, progress: &dyn Progress) -> Option<SavedSettings> {
-        let warn = |error: Fatal| progress.warn(&format!("{}: {}", error.what, error.cause));
-        let read = self.all.iter().filter_map(|dir| dir.settings().map_err(warn).ok()?);
-        SavedSettings::new(read.max_by_key(|settings| settings.version)?.values)
+    pub(super) fn settings(&self, progress: &dyn Progress) -> Result<Option<SavedSettings>, Fatal> {
+        let all = self.intact(Offline::settings, progress)?.into_iter();
+        Ok(all.max_by_key(|it| it.version).and_then(|it| SavedSettings::new(it.values)))
     }
 
     /// The sources of the newest libraries of functions that any of them has.
-    pub(super) fn libraries(&self, progress: &dyn Progress) -> Vec<Vec<u8>> {
-        let warn = |error: Fatal| progress.warn(&format!("{}: {}", error.what, error.cause));
-        let read = self.all.iter().filter_map(|dir| dir.libraries().map_err(warn).ok()?);
-        let newest = read.max_by_key(|libraries| libraries.version).unwrap_or_default();
-        newest.sources().map(Vec::from).collect()
+    pub(super) fn libraries(&self, progress: &dyn Progress) -> Result<Vec<Vec<u8>>, Fatal> {
+        let all = self.intact(Offline::libraries, progress)?.into_iter();
+        let newest = all.max_by_key(|libraries| libraries.version).unwrap_or_default();
+        Ok(newest.sources().map(Vec::from).collect())
+    }
+
+    /// The intact copies of a file. It is an error if there are only damaged ones.
+    fn intact<T>(
+        &self,
+        read: fn(&Offline) -> Result<Option<T>, Fatal>,
+        progress: &dyn Progress,
+    ) -> Result<Vec<T>, Fatal> {
+        let (mut intact, mut damage) = (Vec::new(), None);
+        for dir in &self.all {
+            match read(dir) {
+                Ok(copy) => intact.extend(copy),
+                Err(error) => {
+                    progress.warn(&format!("{}: {}", error.what, error.cause));
+                    damage = Some(error);
+                }
+            }
+        }
+        damage.filter(|_| intact.is_empty()).map_or(Ok(intact), Err)
     }
 
     /// The fewest parts for which each directory has all shards of a part on one core. Usually that

@@ -8,6 +8,7 @@ mod copies;
 mod directories;
 mod report;
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use coracle_engine::CoreId;
@@ -16,23 +17,29 @@ use coracle_setup::fatal::{Exit, Fatal};
 
 use self::directories::{Directories, old_copies};
 pub use self::report::{Report, Shard, Transaction};
-use crate::create::RecordWriter;
-use crate::{Progress, Summary, Target};
+use crate::create::{RecordWriter, refuse_loading};
+use crate::{Progress, Summary, Target, time_text};
 
 /// Reads the directories into a new backup. If data is known to be lost, there is only the report,
-/// unless `allow_missing` is set.
+/// unless `allow_missing` is set. The backup has `only` these databases, unless there are none.
 ///
 /// # Errors
 /// If a node runs on a directory, they are not of distinct nodes of one cluster and one side of a
-/// fork, a newer version has written them, or the target fails.
+/// fork, a newer version has written them, or the target fails. Without `allow_missing`, also if
+/// the cluster was loading, or its users, settings or libraries are lost.
 pub fn create(
     paths: &[PathBuf],
     target: &Target,
-    allow_missing: bool,
+    (only, allow_missing): (BTreeSet<u8>, bool),
     progress: &dyn Progress,
 ) -> Result<(Report, Option<Summary>), Fatal> {
     let directories = Directories::open(paths, progress)?;
-    let mut writer = RecordWriter::new(target, directories.map.topology())?;
+    let loaded = refuse_loading(directories.map.configuration());
+    let loaded = unless_allowed(loaded, allow_missing, progress)?;
+    let users = unless_allowed(directories.users(progress), allow_missing, progress)?;
+    let settings = unless_allowed(directories.settings(progress), allow_missing, progress)?;
+    let libraries = unless_allowed(directories.libraries(progress), allow_missing, progress)?;
+    let mut writer = RecordWriter::new(target, directories.map.topology(), only, progress)?;
     let found = read(&directories, progress, &mut |record| writer.add(&record))?;
     let mut doubts = found.shards.iter().flat_map(|shard| &shard.doubts);
     if doubts.any(|doubt| matches!(doubt, Doubt::UnknownEntry(_))) {
@@ -43,15 +50,48 @@ pub fn create(
             "use the version that the nodes ran",
         ));
     }
-    let report = Report::new(&found, paths);
+    let mut report = Report::new(&found, paths);
+    report.is_complete &=
+        loaded.is_some() && users.is_some() && settings.is_some() && libraries.is_some();
     if report.has_losses && !allow_missing {
         return Ok((report, None));
     }
     let time_ms = found.shards.iter().map(|shard| shard.time_ms).max().unwrap_or(0);
-    let (users, settings) = (directories.users(progress), directories.settings(progress));
-    let libraries = directories.libraries(progress);
+    if let Some(later) = writer.previous().filter(|it| it.time_ms > time_ms && !report.is_complete)
+    {
+        // As the newest one, a restore would take it in place of that.
+        return Err(Fatal::failed(
+            format!("backup {} in {target} is later than these directories", later.number),
+            format!(
+                "it is from {}, and they end at {}",
+                time_text(later.time_ms),
+                time_text(time_ms)
+            ),
+            "restore that backup, or name a new target",
+        ));
+    }
+    let (users, settings) = (users.flatten(), settings.flatten());
+    let libraries = libraries.unwrap_or_default();
     let summary = writer.finish(time_ms, serde_json::json!(report), users, settings, libraries)?;
     Ok((report, Some(summary)))
+}
+
+/// `None` for a loss that the user accepts.
+fn unless_allowed<T>(
+    read: Result<T, Fatal>,
+    allow_missing: bool,
+    progress: &dyn Progress,
+) -> Result<Option<T>, Fatal> {
+    let Fatal { what, cause, .. } = match read {
+        Ok(found) => return Ok(Some(found)),
+        Err(error) => error,
+    };
+    if allow_missing {
+        progress.warn(&format!("the backup is not whole: {what}: {cause}"));
+        return Ok(None);
+    }
+    let fix = "give the directories of more nodes, or accept the loss with --allow-missing";
+    Err(Fatal::new(Exit::DataDamaged, "no backup was written", format!("{what}: {cause}"), fix))
 }
 
 fn read(

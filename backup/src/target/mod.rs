@@ -59,6 +59,13 @@ impl Target {
         if shown.trim().is_empty() {
             return refuse("an empty text", "perhaps a variable of the shell is not set");
         }
+        if shown == "-" {
+            return Err(Fatal::usage(
+                "`-` is no place for backups",
+                "a backup is several files, so it cannot go through a pipe",
+                "name a folder or s3://BUCKET/PREFIX; `coracle export -` writes a dump to a pipe",
+            ));
+        }
         // Only the scheme is repeated, because the rest of a URL may hold a password.
         match scheme(&shown) {
             Some(scheme) if scheme.eq_ignore_ascii_case("s3") => {

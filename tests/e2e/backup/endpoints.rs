@@ -48,10 +48,11 @@ fn a_dead_first_endpoint_is_tried_once() {
         }
     });
     write_values(&cluster, 0..1000);
-    for line in ["backup create TARGET", "restore TARGET"] {
+    // At its end, a restore asks each endpoint how much room it has.
+    for (line, want) in [("backup create TARGET", 1), ("restore TARGET", 2)] {
         let output = command(&endpoints, dir.path(), line).output().expect("start coracle");
         assert!(output.status.success(), "{line}: {}", stderr(&output));
-        assert_eq!(attempts.swap(0, Ordering::SeqCst), 1, "{line}");
+        assert_eq!(attempts.swap(0, Ordering::SeqCst), want, "{line}");
         cluster.nodes[0].client().run("FLUSHALL");
     }
 }

@@ -83,6 +83,20 @@ fn each_provider_takes_backups_and_gives_them_back() {
 }
 
 #[test]
+fn a_bucket_keeps_a_held_backup_until_it_is_released() {
+    let (cluster, store) = (single(1), Store::start(Provider::Amazon));
+    write_values(&cluster, 0..20);
+    succeeds(&cluster, &store, CREATE);
+    cluster.nodes[0].client().run("FLUSHALL");
+    (0..3).for_each(|_| succeeds(&cluster, &store, CREATE));
+    assert_eq!(store.names("backups/").len(), 3);
+    for line in ["backup verify TARGET --all", "backup release TARGET 1", CREATE] {
+        succeeds(&cluster, &store, line);
+    }
+    assert_eq!([store.names("backups/").len(), store.names("released/").len()], [2, 0]);
+}
+
+#[test]
 fn a_late_manifest_is_no_backup_and_harms_none() {
     let cluster = single(1);
     write_values(&cluster, 0..50);

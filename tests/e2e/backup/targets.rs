@@ -45,6 +45,17 @@ fn a_damaged_backup_changes_nothing_and_is_replaced() {
 }
 
 #[test]
+fn a_new_backup_does_not_build_on_damaged_values() {
+    let (dir, cluster) = (scratch(), single(2));
+    let target = dir.path();
+    write_values(&cluster, 0..100);
+    json(&cluster, target, "backup create TARGET");
+    flip(&objects(target).pop().expect("the records"), 200_000);
+    assert_fails(&run(&cluster, target, "backup create TARGET --keep 1"), 0, "a full backup");
+    assert_eq!(json(&cluster, target, "backup verify TARGET --all")["backups"][0]["keys"], 100);
+}
+
+#[test]
 fn a_second_writer_is_refused_and_a_killed_one_leaves_nothing() {
     let (dir, cluster) = (scratch(), single(2));
     let target = dir.path();
@@ -124,6 +135,14 @@ fn mistakes_are_explained() {
         ("backup list TARGET", 1, "backup"),
         ("restore TARGET --at noon", 2, "write a time"),
         ("restore TARGET --replace", 2, "--match"),
+        ("backup create TARGET --db 16", 2, "0 to 15"),
+        ("backup create -", 2, "through a pipe"),
+        ("backup create - --from-data TARGET", 2, "through a pipe"),
+        ("backup create TARGET --from-data -", 2, "names no file"),
+        ("backup list -", 2, "through a pipe"),
+        ("backup verify -", 2, "through a pipe"),
+        ("restore -", 2, "through a pipe"),
+        ("export TARGET --backup -", 2, "through a pipe"),
     ] {
         assert_fails(&run(&cluster, &target, line), status, part);
         assert!(!target.exists(), "{line}");

@@ -240,12 +240,21 @@ fn a_fork() {
 #[test]
 fn an_old_or_held_backup() {
     let Some((cluster, prometheus)) = watched("an_old_or_held_backup", 1, "") else { return };
-    let cases: [(_, _, &[_]); 3] =
-        [(27, "", &["CoracleBackupTooOld"]), (1, " 2", &["CoracleBackupHeld"]), (25, "", &[])];
-    for (hours, held, alerts) in cases {
+    for (hours, alerts) in [(27, &["CoracleBackupTooOld"][..]), (25, &[])] {
         let at = UNIX_EPOCH.elapsed().expect("after 1970") - Duration::from_hours(hours);
-        let note = format!("KV.NOTEBACKUP {}{held}", at.as_millis());
+        let note = format!("KV.NOTEBACKUP {}", at.as_millis());
         wait_until("it is stored", || cluster.nodes[0].client().run(&note) == Reply::OK);
+        prometheus.expect(alerts);
+    }
+    let desk = crate::salvage::Desk::new(&cluster);
+    let create = "backup create target";
+    let steps: [(_, &[_]); 3] = [
+        ("cli SET key value", &[]),
+        ("cli FLUSHALL", &["CoracleBackupHeld"]),
+        ("backup release target 1", &[]),
+    ];
+    for (line, alerts) in steps {
+        assert_eq!([line, create].map(|line| desk.run(line, Some(&cluster)).0), [0; 2], "{line}");
         prometheus.expect(alerts);
     }
 }
