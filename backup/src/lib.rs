@@ -34,12 +34,12 @@ pub use create::{CreateOptions, Created, create};
 pub use databases::{DatabaseMap, Mapped};
 pub use format::manifest::Summary;
 pub use holds::{Hold, Reason, holds, release};
-pub use load::{LoadOptions, Loaded, NodeRoom, Source, load, note_backup, the_databases};
+pub use load::{Existing, LoadOptions, Loaded, NodeRoom, Source, load, note_backup, the_databases};
 pub use progress::{Lag, LeftOut, Progress};
 pub use read::Backup;
 pub use settings::SavedSettings;
 pub use target::{Lock, Target};
-pub use users::SavedUsers;
+pub use users::{RestoredUsers, SavedUsers};
 
 #[cfg(test)]
 mod tests;

@@ -46,6 +46,8 @@ pub enum LeftOut {
     Expired,
     /// The cluster has a key of this name.
     Exists,
+    /// It was merged, and the cluster has other values for some of its fields or members.
+    Conflict,
     /// A client has created it while it was being copied. This and the next two fail the load.
     Appeared,
     /// The cluster has a part of it, from an interrupted copy by an earlier version.
@@ -59,6 +61,7 @@ impl std::fmt::Display for LeftOut {
         f.write_str(match self {
             Self::Expired => "its time to live has passed",
             Self::Exists => "it exists in the cluster",
+            Self::Conflict => "it was merged, but some of its values differ in the cluster",
             Self::Appeared => "a client has created it meanwhile",
             Self::HalfCopy => "an earlier version has left a part of it in the cluster",
             Self::LowLevel => "a collection of this size needs feature level 6",

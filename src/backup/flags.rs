@@ -49,7 +49,7 @@ impl Common {
 pub(super) struct Databases {
     /// Only the keys of this database of the source; repeat or separate by commas
     #[arg(long = "db", value_name = "NUMBER", value_delimiter = ',')]
-    only: Vec<u32>,
+    pub(super) only: Vec<u32>,
     /// Give a database of the source another number, like 0:100; repeat or separate by commas
     #[arg(long, value_name = "FROM:TO", value_delimiter = ',', value_parser = parse_pair)]
     map_db: Vec<(u32, u32)>,

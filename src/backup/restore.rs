@@ -5,13 +5,15 @@ use std::time::Instant;
 
 use clap::Args;
 use coracle_backup::{
-    Backup, Cluster, LoadOptions, Loaded, Mapped, Progress as _, SavedUsers, Target, time_text,
+    Backup, Cluster, Existing, LoadOptions, Loaded, Mapped, Progress as _, Reason, RestoredUsers,
+    Summary, Target, time_text,
 };
 use coracle_setup::fatal::Fatal;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::flags::{Common, Databases, parse_time};
-use super::list::summary_json;
+use super::holds::advise;
+use super::list::{only, partial_line, summary_json};
 use super::screen::Screen;
 use crate::text::{counted, line, size};
 
@@ -29,6 +31,12 @@ pub(crate) struct RestoreArgs {
     /// With --match, overwrite the keys that exist
     #[arg(long, requires = "pattern")]
     replace: bool,
+    /// With --match, add to existing lists, sets, sorted sets and hashes the elements that they lack
+    #[arg(long, requires = "pattern", conflicts_with = "replace")]
+    merge: bool,
+    /// With --match, succeed although existing keys stay without the values of the backup
+    #[arg(long, requires = "pattern", conflicts_with = "replace")]
+    keep_existing: bool,
     /// Give keys the time to live that they had in the backup
     #[arg(long)]
     pause_ttl: bool,
@@ -55,9 +63,15 @@ pub(crate) fn run(args: RestoreArgs) -> Result<(), Fatal> {
     let options = LoadOptions {
         pattern: args.pattern.map(OsString::into_encoded_bytes),
         replace: args.replace,
+        existing: match (args.merge, args.keep_existing) {
+            (true, _) => Existing::Merge,
+            (false, true) => Existing::Keep,
+            (false, false) => Existing::Compare,
+        },
         paused_at_ms: args.pause_ttl.then(|| backup.time_ms()),
     };
     let (summary, screen) = (backup.summary(), Screen::new());
+    require_databases(summary, &args.databases.only)?;
     // A wrong endpoint is found at once, and damage before anything has changed.
     cluster.check()?;
     users.map_or(Ok(()), |users| users.check(&cluster))?;
@@ -70,47 +84,105 @@ pub(crate) fn run(args: RestoreArgs) -> Result<(), Fatal> {
              -o json` has the report",
         );
     }
-    let Loaded { keys, bytes, expired, skipped, resumed, compared } =
-        coracle_backup::load(&cluster, &keys, &options, &screen)?;
+    if args.at.is_none() {
+        for hold in coracle_backup::holds(&source)?.iter().filter(|it| it.reason == Reason::Lost) {
+            screen.warn(&format!("this is the newest backup, but {}", advise(hold, &source)));
+        }
+    }
+    let loaded = coracle_backup::load(&cluster, &keys, &options, &screen)?;
     drop(screen);
     // After the keys, so that a cluster that refuses those stays as it is.
     let settings = backup.settings().filter(|_| options.pattern.is_none());
     let configured = settings.map_or(Ok(()), |settings| settings.store(&cluster));
     let settings = settings.filter(|_| configured.is_ok());
     // Last, because they may end the login of this command.
-    let stored = users.map_or(Ok(()), |users| users.store(&cluster));
-    let users = users.filter(|_| stored.is_ok());
+    let stored = users.map(|users| users.store(&cluster)).transpose();
+    let users = stored.as_ref().ok().and_then(Option::as_ref);
     let seconds = began.elapsed().as_secs_f64();
-    let mut text = line(&format!(
-        "restored {} with {} from backup {} of {} in {seconds:.1} s{}",
-        counted(keys as usize, "key"),
-        size(bytes),
-        summary.number,
-        time_text(summary.time_ms),
-        if resumed { ", after an interrupted attempt" } else { "" },
-    ));
-    let notes = [
-        (compared, "compared with the backup, and equal"),
-        (expired, "left out, because their time to live has passed since; see --pause-ttl"),
-        (skipped, "left as they are in the cluster; see --replace"),
-    ];
-    for (count, note) in notes.into_iter().filter(|&(count, _)| count > 0) {
-        text += &line(&format!("{} {note}", counted(count as usize, "key")));
-    }
+    let mut text = keys_text(&loaded, summary, seconds, args.keep_existing);
     text.extend(settings.map(|settings| line(&format!("restored the settings {settings}"))));
-    text.extend(users.map(users_line));
+    text.extend(users.map(users_text));
     if options.pattern.is_none() {
         text += &line(
             "Counters are back at that time, also fencing tokens: raise them before clients start.",
         );
     }
+    text.extend(partial_line(summary));
+    let Loaded { keys, bytes, expired, skipped, merged, differing, resumed, compared } = loaded;
     let json = json!({
-        "backup": summary_json(summary), "keys": keys, "bytes": bytes, "expired": expired,
-        "skipped": skipped, "resumed": resumed, "compared": compared, "seconds": seconds,
-        "users": users.map_or(0, SavedUsers::count), "settings": settings,
+        "keys": keys, "bytes": bytes, "expired": expired, "skipped": skipped, "merged": merged,
+        "differing": differing, "resumed": resumed, "compared": compared, "seconds": seconds,
+        "settings": settings, "partial": !summary.only_databases.is_empty(),
     });
-    args.common.print(&text, &json);
-    stored.and(configured)
+    args.common.print(&text, &with_users(json, summary, users));
+    stored.and(configured)?;
+    match options.pattern {
+        Some(_) => require_all(&loaded, summary, (args.merge, args.keep_existing)),
+        None => Ok(()),
+    }
+}
+
+/// Refuses a database that a partial backup has left out: it would look empty.
+fn require_databases(summary: &Summary, wanted: &[u32]) -> Result<(), Fatal> {
+    let lacking = wanted.iter().find(|&&it| !u8::try_from(it).is_ok_and(|it| summary.covers(it)));
+    let Some((database, only)) = lacking.zip(only(summary)) else { return Ok(()) };
+    Err(Fatal::failed(
+        format!("backup {} does not have database {database}", summary.number),
+        format!("it is partial, and has {only}"),
+        "choose another one with --at; `coracle backup list` shows the databases of each",
+    ))
+}
+
+/// Fails unless the cluster has all that a pattern has asked for.
+fn require_all(
+    loaded: &Loaded,
+    summary: &Summary,
+    (has_merged, keeps_existing): (bool, bool),
+) -> Result<(), Fatal> {
+    if loaded.keys + loaded.skipped + loaded.expired == 0 {
+        return Err(Fatal::failed(
+            "nothing was restored",
+            format!("no key of backup {} matches", summary.number),
+            "correct --match or --db, or choose an earlier backup with --at",
+        ));
+    }
+    if loaded.differing == 0 || keeps_existing {
+        return Ok(());
+    }
+    let merge = if has_merged { "" } else { "--merge to add what collections lack, " };
+    Err(Fatal::failed(
+        format!(
+            "the cluster lacks what the backup has in {}",
+            counted(loaded.differing as usize, "key")
+        ),
+        "each key that is named above exists with other contents; all others are restored",
+        format!(
+            "run it again with {merge}--replace to overwrite them, --map-db to put them into \
+             another database, or --keep-existing to accept this"
+        ),
+    ))
+}
+
+fn keys_text(loaded: &Loaded, summary: &Summary, seconds: f64, keeps_existing: bool) -> String {
+    let mut text = line(&format!(
+        "restored {} with {} from backup {} of {} in {seconds:.1} s{}",
+        counted(loaded.keys as usize, "key"),
+        size(loaded.bytes),
+        summary.number,
+        time_text(summary.time_ms),
+        if loaded.resumed { ", after an interrupted attempt" } else { "" },
+    ));
+    let notes = [
+        (loaded.compared, "compared with the backup, and equal"),
+        (loaded.merged, "merged with what the cluster had"),
+        (loaded.expired, "left out, because their time to live has passed since; see --pause-ttl"),
+        (loaded.skipped, "left as they are in the cluster"),
+        (if keeps_existing { 0 } else { loaded.differing }, "NOT restored whole"),
+    ];
+    for (count, note) in notes.into_iter().filter(|&(count, _)| count > 0) {
+        text += &line(&format!("{} {note}", counted(count as usize, "key")));
+    }
+    text
 }
 
 fn restore_users(backup: &Backup<'_>, cluster: &Cluster, common: &Common) -> Result<(), Fatal> {
@@ -120,17 +192,27 @@ fn restore_users(backup: &Backup<'_>, cluster: &Cluster, common: &Common) -> Res
     })?;
     cluster.check()?;
     users.check(cluster).map_err(|fatal| Fatal { fix: String::new(), ..fatal })?;
-    users.store(cluster)?;
-    let json = json!({ "backup": summary_json(backup.summary()), "users": users.count() });
-    common.print(&users_line(users), &json);
+    let restored = users.store(cluster)?;
+    common.print(&users_text(&restored), &with_users(json!({}), backup.summary(), Some(&restored)));
     Ok(())
 }
 
-fn users_line(users: &SavedUsers) -> String {
-    let warning =
-        if users.are_open() { ", which now admits anybody without a password" } else { "" };
-    line(&format!(
-        "restored {}; passwords and rights are those of the backup, also for `default`{warning}",
-        counted(users.count(), "user")
-    ))
+fn with_users(mut json: Value, summary: &Summary, users: Option<&RestoredUsers>) -> Value {
+    let RestoredUsers { count, kept, turned_off } = users.cloned().unwrap_or_default();
+    (json["backup"], json["users"]) = (summary_json(summary), json!(count));
+    (json["users_kept"], json["users_turned_off"]) = (json!(kept), json!(turned_off));
+    json
+}
+
+fn users_text(RestoredUsers { count, kept, turned_off }: &RestoredUsers) -> String {
+    let users = counted(*count, "user");
+    let mut text = line(&format!("restored {users}, with the passwords and rights of the backup"));
+    let notes = [
+        (kept, "NOT restored, because they are off in the cluster or would need no password"),
+        (turned_off, "restored as `off`, because they need no password"),
+    ];
+    for (names, note) in notes.into_iter().filter(|(names, _)| !names.is_empty()) {
+        text += &line(&format!("users {note}: {}. ACL SETUSER changes them", names.join(", ")));
+    }
+    text
 }

@@ -4,6 +4,7 @@
 mod digest;
 pub(crate) mod hold;
 pub(crate) mod link;
+mod merge;
 mod pieces;
 pub(crate) mod room;
 mod send;
@@ -21,6 +22,7 @@ use crossbeam::channel::{self, RecvTimeoutError};
 use self::digest::Digest;
 use self::hold::{HEARTBEAT, Hold, State};
 use self::link::{DISPLACED, PLAIN_PORTS, require_loader, unexpected};
+pub use self::merge::Existing;
 pub(crate) use self::pieces::named;
 use self::pieces::{Mode, size};
 pub use self::room::NodeRoom;
@@ -106,6 +108,8 @@ pub struct LoadOptions {
     pub pattern: Option<Vec<u8>>,
     /// With a pattern, overwrites the keys that exist.
     pub replace: bool,
+    /// With a pattern and without `replace`, what becomes of them.
+    pub existing: Existing,
     /// Time between this Unix time and the start of the load does not count against expiries.
     pub paused_at_ms: Option<u64>,
 }
@@ -121,6 +125,10 @@ pub struct Loaded {
     pub expired: u64,
     /// With a pattern, keys that were left out because they exist.
     pub skipped: u64,
+    /// Those of `keys` that existed, and have got the elements that they lacked.
+    pub merged: u64,
+    /// Keys that were compared or merged, and still lack some of what the source has.
+    pub differing: u64,
     /// Whether it continued an interrupted load.
     pub resumed: bool,
     /// Keys that were compared at the end: all but those that expire about then.
@@ -247,10 +255,12 @@ impl Run<'_> {
         let newest = self.cluster.newest_configuration()?;
         require_loader(&newest, None)?;
         let (replaces, can_rename) = (self.options.replace, newest.level >= FeatureLevel::V6);
-        let (mode, ledger) = (Mode::Copy { replaces, can_rename }, Ledger::default());
+        let existing = self.options.existing;
+        let (mode, ledger) = (Mode::Copy { replaces, existing, can_rename }, Ledger::default());
         let mut loaded = self.transfer(mode, self.clock.now_ms(), &ledger, &mut |_| {})?;
         let skipped = ledger.skipped();
-        loaded.skipped = skipped.keys;
+        (loaded.skipped, loaded.merged, loaded.differing) =
+            (skipped.keys, skipped.merged, skipped.differing);
         loaded.keys -= skipped.keys;
         loaded.bytes -= skipped.bytes;
         let Some((key, why)) = skipped.first_missed else { return Ok(loaded) };

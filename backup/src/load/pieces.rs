@@ -15,6 +15,7 @@ use crossbeam::channel::{Receiver, RecvTimeoutError};
 
 use super::hold::random_id;
 use super::link::{Link, unexpected};
+use super::merge::Existing;
 use crate::LeftOut;
 
 /// Pieces of one collection that are sent together.
@@ -33,7 +34,7 @@ pub(super) enum Mode {
     /// late and a second time cannot undo a later write.
     Fill { loader: u64, replaces: bool },
     /// The cluster serves. It `can_rename` if it knows `KV.RENAME`.
-    Copy { replaces: bool, can_rename: bool },
+    Copy { replaces: bool, existing: Existing, can_rename: bool },
 }
 
 /// Writes whole keys. Returns the positions of those that exist and stay.
@@ -71,21 +72,15 @@ pub(super) fn write_keys(
     Ok(existing)
 }
 
-/// Writes the collection that begins with `first`. If it is left out, some of `rest` may be unread.
+/// Writes the collection that begins with `first`. If it is left out, some of `rest` may be unread;
+/// if that is because it exists, all is, and `first` is unchanged.
 pub(super) fn write_collection(
     link: &mut Link<'_>,
     mode: Mode,
     first: &mut Timed<Record>,
     rest: &mut Rest<'_>,
 ) -> Result<Option<LeftOut>, Fatal> {
-    let (anchor, first) = (add_anchor(first), &*first);
-    let end = |link: &mut Link<'_>, key| remove_anchor(link, first, key, anchor.as_deref());
-    let Mode::Copy { replaces, can_rename } = mode else {
-        write_keys(link, mode, std::slice::from_ref(first))?;
-        append(link, first, None, rest)?;
-        return end(link, &first.key).map(|()| None);
-    };
-    if !replaces {
+    if let Mode::Copy { replaces: false, .. } = mode {
         match link.call(first.database, &[b"PEXPIRETIME", &first.key])? {
             Reply::Integer(-2) => {}
             Reply::Integer(HALF_COPY_MS) => return Ok(Some(LeftOut::HalfCopy)),
@@ -93,6 +88,13 @@ pub(super) fn write_collection(
             other => return Err(cannot_write(first, other)),
         }
     }
+    let (anchor, first) = (add_anchor(first), &*first);
+    let end = |link: &mut Link<'_>, key| remove_anchor(link, first, key, anchor.as_deref());
+    let Mode::Copy { replaces, can_rename, .. } = mode else {
+        write_keys(link, mode, std::slice::from_ref(first))?;
+        append(link, first, None, rest)?;
+        return end(link, &first.key).map(|()| None);
+    };
     if !can_rename {
         return Ok(Some(LeftOut::LowLevel));
     }
@@ -307,7 +309,7 @@ fn says_it_exists(reply: &Reply) -> bool {
     }
 }
 
-fn cannot_write(record: &Record, reply: Reply) -> Fatal {
+pub(super) fn cannot_write(record: &Record, reply: Reply) -> Fatal {
     unexpected(format!("cannot write {}", named(record.database, &record.key)), reply)
 }
 

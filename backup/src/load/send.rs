@@ -13,6 +13,7 @@ use coracle_setup::fatal::Fatal;
 use crossbeam::channel::{self, Receiver, Sender};
 
 use super::link::Link;
+use super::merge::{Existing, Merger, Outcome, merge_keys};
 use super::pieces::{
     Mode, PIECES_PER_ROUND, Rest, cut_short, element_count, named, size, write_collection,
     write_keys,
@@ -50,6 +51,9 @@ pub(super) struct Skipped {
     /// Those of them that did not simply exist, and the first with its reason.
     pub(super) missed: u64,
     pub(super) first_missed: Option<(String, LeftOut)>,
+    /// As in [`Loaded`](super::Loaded).
+    pub(super) merged: u64,
+    pub(super) differing: u64,
 }
 
 impl Ledger {
@@ -202,8 +206,12 @@ impl Worker<'_> {
     }
 
     fn send_keys(&mut self, records: &[Timed<Record>]) -> Result<(), Fatal> {
-        for position in write_keys(&mut self.link, self.mode, records)? {
-            self.leave_out(&records[position], size(&records[position]), LeftOut::Exists);
+        let positions = write_keys(&mut self.link, self.mode, records)?;
+        let found: Vec<_> = positions.into_iter().map(|position| &records[position]).collect();
+        match self.merges().filter(|_| !found.is_empty()) {
+            Some(existing) => (found.iter().zip(merge_keys(&mut self.link, existing, &found)?))
+                .for_each(|(record, outcome)| self.settle(record, size(record), outcome)),
+            None => found.iter().for_each(|it| self.leave_out(it, size(it), LeftOut::Exists)),
         }
         Ok(())
     }
@@ -211,13 +219,41 @@ impl Worker<'_> {
     fn send_pieces(&mut self, pieces: &Receiver<Timed<Record>>) -> Result<(), Fatal> {
         let mut first = pieces.recv().map_err(|_| cut_short())?;
         let mut rest = Rest { pieces, bytes: size(&first), is_over: false };
-        if let Some(why) = write_collection(&mut self.link, self.mode, &mut first, &mut rest)? {
-            while !rest.is_over {
-                rest.next(Duration::MAX)?;
+        let Some(why) = write_collection(&mut self.link, self.mode, &mut first, &mut rest)? else {
+            return Ok(());
+        };
+        let existing = self.merges().filter(|_| why == LeftOut::Exists);
+        let mut merger = existing.map(|existing| Merger::new(&mut self.link, existing));
+        merger.iter_mut().try_for_each(|merger| merger.take(&first))?;
+        while !rest.is_over {
+            if let Some((piece, merger)) = rest.next(Duration::MAX)?.zip(merger.as_mut()) {
+                merger.take(&piece)?;
             }
-            self.leave_out(&first, rest.bytes, why);
+        }
+        match merger.map(|merger| merger.outcome) {
+            Some(outcome) => self.settle(&first, rest.bytes, outcome),
+            None => self.leave_out(&first, rest.bytes, why),
         }
         Ok(())
+    }
+
+    /// What it does about keys that exist, unless they stay unread.
+    fn merges(&self) -> Option<Existing> {
+        let Mode::Copy { existing, .. } = self.mode else { return None };
+        Some(existing).filter(|&existing| existing != Existing::Keep)
+    }
+
+    /// Counts a key that was compared or merged, and names it if it differs.
+    fn settle(&self, record: &Record, bytes: u64, Outcome { is_merged, differs }: Outcome) {
+        if differs {
+            let why = if is_merged { LeftOut::Conflict } else { LeftOut::Exists };
+            self.progress.leave_out(record.database, &record.key, why);
+        }
+        let skipped = &mut self.ledger.tally().skipped;
+        skipped.differing += u64::from(differs);
+        skipped.merged += u64::from(is_merged);
+        skipped.keys += u64::from(!is_merged);
+        skipped.bytes += if is_merged { 0 } else { bytes };
     }
 
     fn leave_out(&self, Record { database, key, .. }: &Record, bytes: u64, why: LeftOut) {

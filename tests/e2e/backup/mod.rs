@@ -4,7 +4,9 @@ mod bank;
 mod databases;
 mod endpoints;
 mod faults;
+mod holds;
 mod manual;
+mod merges;
 mod stores;
 mod targets;
 
@@ -151,8 +153,7 @@ fn each_backup_restores_its_moment_and_stores_only_changes() {
     cluster.nodes[0].client().run("FLUSHALL");
     let empty = run(&cluster, target, "backup create TARGET --keep 2 -o json");
     assert_eq!(serde_json::from_slice::<Value>(&empty.stdout).expect("JSON")["pruned"], 2);
-    let warning = format!("keys has fallen from {} to 0", third["keys"]);
-    assert!(stderr(&empty).contains(&warning), "{}", stderr(&empty));
+    assert_fails(&empty, 0, "backup 3 is held");
 
     let other = Cluster::start(&Options { cores: 2, groups: 3, ..Options::default() });
     let time = third["time"].as_str().expect("a time");
@@ -187,8 +188,9 @@ fn a_long_string_is_backed_up_in_pieces_and_restored_whole() {
 
     let other = single(1);
     assert_eq!(json(&other, target, "restore TARGET")["compared"], 2);
-    client.run("APPEND long x");
     assert_eq!(json(&cluster, target, "restore TARGET --match long")["skipped"], 1);
+    client.run("APPEND long x");
+    assert_fails(&run(&cluster, target, "restore TARGET --match long"), 1, "left out: key 'long'");
     assert_eq!(json(&cluster, target, "restore TARGET --match long --replace")["keys"], 1);
     for mut client in [client, other.nodes[0].client()] {
         assert!(client.run("GET long") == Reply::Bulk(value.clone()), "the value differs");

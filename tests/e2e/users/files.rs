@@ -131,3 +131,24 @@ fn a_restore_brings_users_back_last_and_checks_first_that_it_can() {
     old.assert_logs_have_no_secret(&wanted);
     new.assert_logs_have_no_secret(&wanted);
 }
+
+#[test]
+fn a_restore_opens_no_protected_cluster() {
+    let old = Secured::start(Options::single());
+    let mut client = login(&old.cluster.nodes[0], "default", PASSWORD).expect("it logs in");
+    for rules in ["guest on nopass ~* +@all", "shop on >canary-shop", "default nopass"] {
+        assert_eq!(client.run(&format!("ACL SETUSER {rules}")), Reply::OK);
+    }
+    old.succeed("backup create open");
+    for flags in ["", " --only-users"] {
+        let new = Secured::start(Options::single());
+        let said =
+            new.succeed(&format!("restore {}{flags}", old.dir.path().join("open").display()));
+        assert!(said.contains("NOT restored") && said.contains("as `off`"), "{said}");
+        let node = &new.cluster.nodes[0];
+        let logins =
+            [("default", "any"), ("guest", "any"), ("default", PASSWORD), ("shop", "canary-shop")];
+        let work = logins.map(|(name, password)| login(node, name, password).is_some());
+        assert_eq!(work, [false, false, true, true], "{flags}");
+    }
+}
