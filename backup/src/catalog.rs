@@ -9,11 +9,10 @@ use std::fmt;
 use std::time::{Duration, UNIX_EPOCH};
 
 use coracle_setup::fatal::{Exit, Fatal};
-use serde::{Deserialize, Serialize};
 
 use crate::format::damaged;
 use crate::format::frames::DATA;
-use crate::format::manifest::{Manifest, Summary};
+use crate::format::manifest::{Manifest, Name, Summary};
 use crate::{Backup, Lock, Target, holds};
 
 const MANIFESTS: &str = "backups";
@@ -28,15 +27,6 @@ pub(crate) struct Run {
     pub(crate) number: u64,
     /// Tells apart the attempts at one number.
     pub(crate) id: u32,
-}
-
-/// The name of a backup, which is enough to choose one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Name {
-    /// As in its [`Summary`].
-    pub number: u64,
-    /// As in its [`Summary`].
-    pub time_ms: u64,
 }
 
 /// The backups that pruning leaves. The newest and the [held](crate::Hold) ones always stay.

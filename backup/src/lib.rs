@@ -27,13 +27,14 @@ mod stalls;
 mod target;
 mod users;
 
-pub use catalog::{Keep, Name, choose, list, time_text};
+pub use catalog::{Keep, choose, list, time_text};
 pub use cluster::Cluster;
 pub use coracle_dial::Connection;
 pub use create::{CreateOptions, Created, create};
 pub use databases::{DatabaseMap, Mapped};
-pub use format::manifest::Summary;
-pub use holds::{Hold, Reason, holds, release};
+pub use format::manifest::{Name, Summary};
+pub use format::watch::{Hold, Reason};
+pub use holds::{holds, release};
 pub use load::{Existing, LoadOptions, Loaded, NodeRoom, Source, load, note_backup, the_databases};
 pub use progress::{Lag, LeftOut, Progress};
 pub use read::Backup;

@@ -5,14 +5,13 @@ use std::collections::BTreeMap;
 use coracle_rdb::{Record, Timed};
 use coracle_setup::fatal::Fatal;
 
-use crate::catalog::{self, Name};
 use crate::format::damaged;
 use crate::format::frames::{DATA, FrameReader};
 use crate::format::layer::Databases;
-use crate::format::manifest::{Manifest, Summary};
+use crate::format::manifest::{Manifest, Name, Summary};
 use crate::format::part::{Part, sum_by_database};
 use crate::load::without_times;
-use crate::{Progress, SavedSettings, SavedUsers, Source, Target, libraries};
+use crate::{Progress, SavedSettings, SavedUsers, Source, Target, catalog, libraries};
 
 /// A backup whose objects are all there. Their content is checked as it is read.
 pub struct Backup<'a> {

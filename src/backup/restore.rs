@@ -31,7 +31,7 @@ pub(crate) struct RestoreArgs {
     /// With --match, overwrite the keys that exist
     #[arg(long, requires = "pattern")]
     replace: bool,
-    /// With --match, add to existing lists, sets, sorted sets and hashes the elements that they lack
+    /// With --match, add to existing lists, sets, sorted sets and hashes what they lack
     #[arg(long, requires = "pattern", conflicts_with = "replace")]
     merge: bool,
     /// With --match, succeed although existing keys stay without the values of the backup

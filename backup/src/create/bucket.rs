@@ -33,8 +33,8 @@ pub(super) const fn wanted(slot: SlotId, old: &Part) -> Wanted {
     Wanted { slot, since: old.index, digest: old.digest }
 }
 
-/// The part for the reader's next bucket, with as much of `old` as is still true. It has the keys of
-/// `only` these databases, unless there are none.
+/// The part for the reader's next bucket, with as much of `old` as is still true. It has the keys
+/// of `only` these databases, unless there are none.
 ///
 /// `None` if `old` is of no use: its ids are damaged, or it is of another history of the shard, as
 /// after the data directories were replaced by older copies.

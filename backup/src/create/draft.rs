@@ -8,13 +8,13 @@ use coracle_engine::backup::EntryId;
 use coracle_rdb::{Record, Timed};
 use coracle_setup::fatal::{Exit, Fatal};
 
-use crate::catalog::{self, Name, Run};
+use crate::catalog::{self, Run};
 use crate::format::frames::{FrameWriter, Objects, objects_of};
 use crate::format::layer::{LayerWriter, Stored, Writers};
-use crate::format::manifest::{Manifest, Summary, is_chosen};
+use crate::format::manifest::{Manifest, Name, Summary, is_chosen};
 use crate::format::part::{Part, sum_by_database};
-use crate::holds::Watch;
-use crate::{Backup, Lock, Progress, SavedSettings, SavedUsers, Target, libraries};
+use crate::format::watch::Watch;
+use crate::{Backup, Lock, Progress, SavedSettings, SavedUsers, Target, holds, libraries};
 
 /// The next backup of a target. If it is dropped unpublished, its objects are removed.
 pub(crate) struct Draft<'a> {
@@ -96,7 +96,7 @@ impl<'a> Draft<'a> {
         may_lose: &BTreeSet<u8>,
         progress: &dyn Progress,
     ) -> Result<(), Fatal> {
-        self.watch = Some(Watch::of(self.target, &self.earlier, may_lose, progress)?);
+        self.watch = Some(holds::watch(self.target, &self.earlier, may_lose, progress)?);
         self.may_lose.clone_from(may_lose);
         Ok(())
     }

@@ -22,7 +22,7 @@ use crate::catalog::{self, Keep};
 use crate::format::frames::{FrameReader, Objects};
 use crate::format::manifest::Summary;
 use crate::format::part::Part;
-use crate::holds::Watch;
+use crate::format::watch::Watch;
 use crate::load::link::unexpected;
 use crate::shards::{Reader, Shards, Stop, bucket_order};
 use crate::{

@@ -11,7 +11,7 @@ use sha2::{Digest as _, Sha256};
 use crate::format::damaged;
 use crate::format::frames::{Extent, FrameReader, Objects};
 use crate::format::part::Part;
-use crate::holds::Watch;
+use crate::format::watch::Watch;
 use crate::{SavedSettings, SavedUsers, Target};
 
 /// The newest version of the format. It adds backups of only some databases. A backup gets the
@@ -25,6 +25,15 @@ const FIRST_FORMAT: u32 = 1;
 
 /// Room for the objects of a backup of 10 TiB.
 const MANIFEST_BYTES_MAX: u64 = 64 << 20;
+
+/// The name of a backup, which is enough to choose one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Name {
+    /// As in its [`Summary`].
+    pub number: u64,
+    /// As in its [`Summary`].
+    pub time_ms: u64,
+}
 
 /// What `coracle backup list` shows of a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

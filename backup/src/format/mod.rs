@@ -9,6 +9,7 @@ pub(crate) mod frames;
 pub(crate) mod layer;
 pub(crate) mod manifest;
 pub(crate) mod part;
+pub(crate) mod watch;
 
 use std::fmt::Display;
 
