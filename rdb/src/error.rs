@@ -65,6 +65,11 @@ pub enum Unsupported {
     IdempotentIds,
     /// The node was receiving slots, so the dump has only some of their keys.
     SlotImport,
+    /// The times that `EXPIREMEMBER` of KeyDB has given to members of a set, a sorted set or a hash
+    /// in several pieces.
+    MemberExpiry,
+    /// The file is only one of those of a snapshot of Dragonfly.
+    SnapshotPart,
     /// A type or opcode of a newer server, or of a fork.
     Type(u8),
 }
@@ -81,6 +86,10 @@ impl fmt::Display for Unsupported {
             Self::ReleasedEntries => f.write_str("pending entries that XNACK has released"),
             Self::IdempotentIds => f.write_str("the ids of XADD IDMP"),
             Self::SlotImport => f.write_str("dumps from the middle of a slot migration"),
+            Self::MemberExpiry => {
+                f.write_str("KeyDB's times of members of sets, sorted sets and large hashes")
+            }
+            Self::SnapshotPart => f.write_str("snapshots of Dragonfly in several files"),
             Self::Type(number) => write!(f, "the RDB type {number}"),
         }
     }

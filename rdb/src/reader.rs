@@ -1,6 +1,6 @@
 //! Reads a dump file from its first byte to its last.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, Read};
 
 use crc::{Digest, Table};
@@ -62,8 +62,11 @@ pub struct Reader<R> {
     version: u16,
     dialect: Dialect,
     server: Option<String>,
+    has_slot_info: bool,
     dumped_at_ms: u64,
     database: u32,
+    /// The type or opcode behind the last key, if it has been read.
+    next_opcode: Option<u8>,
     /// The collection whose next piece is due.
     open: Option<Open>,
     /// What the last key has lost.
@@ -102,8 +105,10 @@ impl<R: Read> Reader<R> {
             version,
             dialect: dialect.ok_or(Error::Version(version))?,
             server: None,
+            has_slot_info: false,
             dumped_at_ms: 0,
             database: 0,
+            next_opcode: None,
             open: None,
             queued: VecDeque::new(),
             has_dropped_times: false,
@@ -120,6 +125,12 @@ impl<R: Read> Reader<R> {
     /// any text.
     pub fn server(&self) -> Option<&str> {
         self.server.as_deref()
+    }
+
+    /// Whether the dump has named slots so far, as a node of a cluster does from Redis 7.4 and
+    /// Valkey 8 on.
+    pub const fn has_slot_info(&self) -> bool {
+        self.has_slot_info
     }
 
     /// Bytes that were read so far.
@@ -157,7 +168,10 @@ impl<R: Read> Reader<R> {
     pub fn next_entry(&mut self) -> Result<Option<Entry>, Error> {
         loop {
             if let Some(open) = self.open.take() {
-                if let Some(record) = self.piece(open)? {
+                if let Some(mut record) = self.piece(open)? {
+                    if record.is_last {
+                        self.member_times(&mut record)?;
+                    }
                     return Ok(Some(Entry::Record(record)));
                 }
             } else if let Some(event) = self.queued.pop_front() {
@@ -175,7 +189,7 @@ impl<R: Read> Reader<R> {
         let (mut expires_at_ms, mut has_metadata) = (None, false);
         let what = loop {
             let input = &mut self.input;
-            match input.byte()? {
+            match self.next_opcode.take().map_or_else(|| input.byte(), Ok)? {
                 opcode::END => return self.end().map(|()| None),
                 opcode::SELECT => {
                     let number = input.number()?.try_into();
@@ -185,11 +199,14 @@ impl<R: Read> Reader<R> {
                 opcode::EXPIRY_SECONDS => {
                     expires_at_ms = expiry(i64::from(i32::from_le_bytes(input.array()?)) * 1000);
                 }
-                opcode::AUX => self.aux()?,
+                opcode::AUX => {
+                    let name = input.string()?;
+                    self.aux(&name)?;
+                }
                 opcode::FREQUENCY => input.byte().map(drop)?,
                 opcode::IDLE => input.pass_numbers(1)?,
                 opcode::RESIZE => input.pass_numbers(2)?,
-                opcode::SLOT_INFO => input.pass_numbers(3)?,
+                opcode::SLOT_INFO => self.has_slot_info = input.pass_numbers(3).map(|()| true)?,
                 opcode::FUNCTIONS => return input.string().map(|it| Some(Entry::Library(it))),
                 opcode::MODULE_DATA => {
                     let name = module_name(input.number()?);
@@ -207,9 +224,57 @@ impl<R: Read> Reader<R> {
         Ok(Some(Entry::Unsupported { what, key: None }))
     }
 
-    fn aux(&mut self) -> Result<(), Error> {
-        let name = self.input.string()?;
-        let server = match &name[..] {
+    /// KeyDB writes the times of members as auxiliary fields behind their key. A hash in one piece
+    /// gets them as times of its fields.
+    fn member_times(&mut self, record: &mut Timed<Record>) -> Result<(), Error> {
+        let Timed { inner: Record { key, value, is_first, .. }, field_times } = record;
+        let fields = match value {
+            Value::Hash(fields) if *is_first => Some(&*fields),
+            _ => None,
+        };
+        let (mut member, mut positions, mut has_lost) = (None, None, false);
+        loop {
+            let next = self.input.byte()?;
+            if next != opcode::AUX {
+                self.next_opcode = Some(next);
+                break;
+            }
+            match &self.input.string()?[..] {
+                b"keydb-subexpire-key" => member = Some(self.input.string()?),
+                b"keydb-subexpire-when" => {
+                    let at_ms = String::from_utf8_lossy(&self.input.string()?).parse::<i64>();
+                    let at_ms = at_ms.map_err(|_| Error::Malformed("a time is not a number"))?;
+                    let position = fields.zip(member.take()).and_then(|(fields, member)| {
+                        let all = || fields.iter().map(|it| &it.0).zip(0..).collect();
+                        let positions: &BTreeMap<_, usize> = positions.get_or_insert_with(all);
+                        field_times.resize(fields.len(), 0);
+                        positions.get(&member).copied()
+                    });
+                    match position {
+                        Some(position) => field_times[position] = expiry(at_ms).unwrap_or(0),
+                        // Also for a field that the hash lacks: KeyDB cuts names at a zero byte.
+                        None => has_lost = true,
+                    }
+                }
+                name => self.aux(name)?,
+            }
+        }
+        if has_lost {
+            self.queue(Unsupported::MemberExpiry, key);
+        }
+        Ok(())
+    }
+
+    /// Reads the value of an auxiliary field.
+    fn aux(&mut self, name: &[u8]) -> Result<(), Error> {
+        let server = match name {
+            b"shard-count" | b"shard-id" | b"search-index" => {
+                return Err(Error::Unsupported(Unsupported::SnapshotPart));
+            }
+            b"slot-info" => {
+                self.has_slot_info = true;
+                return self.input.pass_string();
+            }
             b"valkey-ver" => "Valkey",
             b"redis-ver" if self.server.is_none() => "Redis",
             b"aof-base" => {
