@@ -307,7 +307,7 @@ commands {
                 => "Returns the endpoints with their slots.";
             ClusterNodes "nodes" [] () { reach: Node, in_multi: Report, paused_by: All }
                 => "Returns all endpoints and the slots they lead.";
-            ClusterInfo "info" [] () { reach: Node, in_multi: Report, paused_by: All }
+            ClusterInfo "info" [NeedsSettings] () { reach: Node, in_multi: Report, paused_by: All }
                 => "Returns the state of the cluster.";
             ClusterMyId "myid" [] () { reach: Node, in_multi: Report, paused_by: All }
                 => "Returns the id of the endpoint that answers.";

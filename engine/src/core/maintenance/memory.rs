@@ -80,6 +80,15 @@ impl MemoryBudget {
         self.used_bytes.load(Relaxed)
     }
 
+    /// How much more data of any kind the cores would take with this capacity, on one of so many
+    /// nodes; negative for an excess.
+    pub fn room_bytes(&self, capacity_bytes: u64, node_count: usize) -> i64 {
+        let backlog = Backlog(self.backlog.each_ref().map(|it| it.load(Relaxed)));
+        let reserves = backlog.bytes(node_count) as u64 >= capacity_bytes / BACKLOG_PARTS;
+        let reserve = if reserves { reserve_bytes(capacity_bytes) } else { 0 };
+        (capacity_bytes - reserve).cast_signed() - self.used_bytes().cast_signed()
+    }
+
     /// Says how much memory a large command may take if it begins now, and how much it could if no
     /// client held any. One runs at a time. Default: unlimited.
     pub fn set_workspace_bytes(&self, free: u64, max: u64) {

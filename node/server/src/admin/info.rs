@@ -196,7 +196,7 @@ fn memory(w: &mut Writer<'_>) {
     w.line("number_of_functions", w.stats.functions);
     w.line("number_of_libraries", w.stats.libraries);
     w.line("coracle_data_memory_bytes", data);
-    w.line("coracle_memory_room_bytes", w.view.memory.room_bytes());
+    w.line("coracle_memory_room_bytes", w.view.memory.room_bytes(w.view.map.nodes().len()));
     w.sum_pubsub("coracle_pubsub_bytes", |core| core.bytes);
     w.sum_clients("coracle_tracking_bytes", |core| core.tracking.bytes);
     w.sum_clients("coracle_journal_bytes", |core| core.journal_bytes);

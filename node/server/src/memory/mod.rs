@@ -152,9 +152,9 @@ impl NodeMemory {
 
     /// How much more data the node takes from clients; negative for an excess. A load is allowed
     /// more, which does not count here.
-    pub(crate) fn room_bytes(&self) -> i64 {
+    pub(crate) fn room_bytes(&self, node_count: usize) -> i64 {
         let usage = Usage { is_loading: false, ..self.state().usage };
-        usage.data_bytes_max().cast_signed() - self.data.used_bytes().cast_signed()
+        self.data.room_bytes(usage.data_bytes_max(), node_count)
     }
 
     /// Records a value of `used_memory`, and returns the highest since the start.

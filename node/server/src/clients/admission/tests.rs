@@ -148,6 +148,7 @@ fn each_command_waits_for_what_its_row_names() {
         ("busy publishing", "PUBLISH c m", "Run(PubSub)"),
         ("busy stopped", "CLIENT REPLY OFF", "Run(Node)"),
         ("starting", "CONFIG GET x", "Settings"),
+        ("starting", "CLUSTER INFO", "Settings"),
         ("congested", "CLIENT LIST", "Broadcast"),
         ("congested core-port", "CLIENT LIST", "Run(Node)"),
         ("congested", "CLIENT KILL x", "Run(Node)"),
