@@ -42,7 +42,7 @@ impl Cluster {
     /// passes a sentence with the cause to `report`.
     #[must_use]
     pub fn reporting_stalls(self, report: impl Fn(&str) + Send + 'static) -> Self {
-        let waits = Waits::watched(self.endpoints.clone(), self.dialer.clone(), report);
+        let waits = Waits::of_cluster(self.endpoints.clone(), self.dialer.clone(), report);
         Self { waits: Some(waits), ..self }
     }
 

@@ -133,6 +133,10 @@ impl Source for Mapped<'_> {
         self.source.has_standalone_databases()
     }
 
+    fn is_single_server(&self) -> Option<bool> {
+        self.source.is_single_server()
+    }
+
     fn total_bytes(&self) -> u64 {
         self.source.total_bytes()
     }

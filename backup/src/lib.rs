@@ -35,7 +35,10 @@ pub use databases::{DatabaseMap, Mapped};
 pub use format::manifest::{Name, Summary};
 pub use format::watch::{Hold, Reason};
 pub use holds::{holds, release};
-pub use load::{Existing, LoadOptions, Loaded, NodeRoom, Source, load, note_backup, the_databases};
+pub use load::{
+    Existing, LoadOptions, Loaded, NodeRoom, Rooms, Source, check_load, load, note_backup,
+    the_databases,
+};
 pub use progress::{Lag, LeftOut, Progress};
 pub use read::Backup;
 pub use settings::SavedSettings;

@@ -125,6 +125,10 @@ impl Source for Backup<'_> {
         Some(self.manifest.standalone_databases)
     }
 
+    fn is_single_server(&self) -> Option<bool> {
+        Some(self.settings().is_some_and(SavedSettings::is_single_server))
+    }
+
     fn total_bytes(&self) -> u64 {
         self.parts.iter().fold(0, |sum, part| part.record_bytes().saturating_add(sum))
     }

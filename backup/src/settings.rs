@@ -10,6 +10,10 @@ use coracle_setup::fatal::Fatal;
 use serde::{Deserialize, Serialize};
 
 use crate::Cluster;
+use crate::load::link::unexpected;
+
+/// Whether the plain ports tell no client of the cluster.
+const SINGLE_SERVER: &str = "single-server";
 
 /// What `CONFIG SET` has stored in a cluster. `Display` gives names and values for a shell.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,6 +28,10 @@ impl SavedSettings {
     /// The newest settings that some endpoints have.
     pub(crate) fn of(cluster: &Cluster) -> Result<Option<Self>, Fatal> {
         cluster.newest_copy(read)
+    }
+
+    pub(crate) fn is_single_server(&self) -> bool {
+        self.0.get(SINGLE_SERVER).is_some_and(|value| value == "yes")
     }
 
     /// Stores them in one change. Other stored settings stay.
@@ -47,6 +55,28 @@ impl fmt::Display for SavedSettings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let pairs = self.0.iter().map(|(name, value)| format!("{name} '{value}'"));
         f.write_str(&pairs.collect::<Vec<_>>().join(" "))
+    }
+}
+
+/// Has the cluster answer as the source of its keys did. Only an operator stores `no`, so that
+/// stays. A node of an earlier version lacks the setting, and stores nothing.
+pub(crate) fn store_single_server(cluster: &Cluster, is_single: bool) -> Result<(), Fatal> {
+    let (stored, name) = (SavedSettings::of(cluster)?, SINGLE_SERVER.as_bytes());
+    let value = stored.as_ref().and_then(|it| it.0.get(SINGLE_SERVER)).map(String::as_str);
+    let change: &[&[u8]] = match (is_single, value) {
+        (true, None) => &[b"CONFIG", b"SET", name, b"yes"],
+        (false, Some("yes")) => &[b"CONFIG", b"UNSET", name],
+        _ => return Ok(()),
+    };
+    let is_unknown = || match cluster.call(&[b"CONFIG", b"GET", name]) {
+        Ok(Reply::Array(found)) => found.is_empty(),
+        _ => false,
+    };
+    match cluster.call(change)? {
+        refusal @ Reply::Error(_) if !is_unknown() => {
+            Err(unexpected(format!("cannot store the setting {SINGLE_SERVER}"), refusal))
+        }
+        _ => Ok(()),
     }
 }
 

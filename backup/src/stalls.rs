@@ -1,6 +1,6 @@
 //! Says that a tool is stuck, and why.
 //!
-//! A thread that waits for the cluster is blocked in a call or repeats one, for up to a minute. So
+//! A thread that waits for a server is blocked in a call or repeats one, for up to a minute. So
 //! it only registers its [`Wait`], and another thread reports those that last.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,12 +13,12 @@ use coracle_dial::{Dialer, Info};
 use crate::nodes;
 
 /// Longer than an election. With the time to find the cause, a report comes within 15 s.
-pub(crate) const REPORT_AFTER: Duration = Duration::from_secs(8);
+const REPORT_AFTER: Duration = Duration::from_secs(8);
 /// The least time between two reports.
-pub(crate) const REPORT_INTERVAL: Duration = Duration::from_secs(10);
+const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The waits for one cluster that have not ended.
+/// The waits for one cluster or server that have not ended.
 #[derive(Debug, Default)]
 pub(crate) struct Waits(Mutex<Open>);
 
@@ -29,7 +29,7 @@ struct Open {
     waits: BTreeMap<u64, (Instant, Option<String>)>,
 }
 
-/// A wait for the cluster. It ends when this is dropped.
+/// A wait, which ends when this is dropped.
 pub(crate) struct Wait<'a> {
     /// `None` if nobody reports.
     waits: Option<&'a Waits>,
@@ -37,50 +37,62 @@ pub(crate) struct Wait<'a> {
 }
 
 impl Waits {
-    /// Starts the thread that reports. It ends soon after the result is dropped.
-    pub(crate) fn watched(
+    /// Waits for a cluster, whose nodes are asked for the cause.
+    pub(crate) fn of_cluster(
         endpoints: Vec<String>,
         dialer: Dialer,
         report: impl Fn(&str) + Send + 'static,
+    ) -> Arc<Self> {
+        Self::watched(report, move |waits| {
+            let mut found = BTreeSet::new();
+            for answer in nodes::ask(&endpoints, &dialer, None) {
+                match answer {
+                    Ok(info) => found.extend(troubles(&info)),
+                    Err(cause) => found.extend([format!("no answer from {cause}")]),
+                }
+            }
+            // The wait may have ended meanwhile.
+            let (seconds, failure) = waits.longest()?;
+            let causes = failure.into_iter().chain(found).reduce(|all, it| all + "; " + &it);
+            let causes = causes.as_deref().unwrap_or("its nodes answer, but are slow");
+            Some(format!(
+                "waiting for the cluster for {seconds} s: {causes}; see what `coracle ctl status` \
+                 says"
+            ))
+        })
+    }
+
+    /// Waits for the server that an import fetches from.
+    pub(crate) fn of_source(name: String, report: impl Fn(&str) + Send + 'static) -> Arc<Self> {
+        Self::watched(report, move |waits| {
+            let (seconds, failure) = waits.longest()?;
+            let cause = failure.as_deref().unwrap_or("it sends nothing");
+            Some(format!("waiting for {name} for {seconds} s: {cause}; see the log of that server"))
+        })
+    }
+
+    /// Starts the thread that reports. It ends soon after the result is dropped.
+    fn watched(
+        report: impl Fn(&str) + Send + 'static,
+        explain: impl Fn(&Self) -> Option<String> + Send + 'static,
     ) -> Arc<Self> {
         let waits = Arc::new(Self::default());
         let watched = Arc::downgrade(&waits);
         thread::spawn(move || {
             while let Some(waits) = watched.upgrade() {
-                let text = waits.longest().and_then(|_| waits.explain(&endpoints, &dialer));
-                text.as_deref().inspect(|text| report(text));
+                let text = waits.longest().and_then(|_| explain(&waits)).inspect(|it| report(it));
                 thread::sleep(text.map_or(LOOK_INTERVAL, |_| REPORT_INTERVAL));
             }
         });
         waits
     }
 
-    /// `None` if the wait has ended while the nodes were asked.
-    fn explain(&self, endpoints: &[String], dialer: &Dialer) -> Option<String> {
-        let mut causes = BTreeSet::new();
-        for answer in nodes::ask(endpoints, dialer, None) {
-            match answer {
-                Ok(info) => causes.extend(troubles(&info)),
-                Err(cause) => drop(causes.insert(format!("no answer from {cause}"))),
-            }
-        }
-        let (waited, failure) = self.longest()?;
-        let mut causes: Vec<_> = failure.into_iter().chain(causes).collect();
-        if causes.is_empty() {
-            causes.push("its nodes answer, but are slow".to_owned());
-        }
-        Some(format!(
-            "waiting for the cluster for {} s: {}; see what `coracle ctl status` says",
-            waited.as_secs(),
-            causes.join("; ")
-        ))
-    }
-
-    /// The longest wait if it is to be reported, and a failure of any wait.
-    fn longest(&self) -> Option<(Duration, Option<String>)> {
+    /// The seconds of the longest wait if it is to be reported, and a failure of any wait.
+    fn longest(&self) -> Option<(u64, Option<String>)> {
         let open = self.open();
         let waited = open.waits.values().next()?.0.elapsed();
-        (waited >= REPORT_AFTER).then(|| (waited, open.waits.values().find_map(|it| it.1.clone())))
+        (waited >= REPORT_AFTER)
+            .then(|| (waited.as_secs(), open.waits.values().find_map(|it| it.1.clone())))
     }
 
     fn open(&self) -> MutexGuard<'_, Open> {

@@ -28,6 +28,11 @@ impl Common {
         Ok(cluster.reporting_stalls(screen::warn))
     }
 
+    /// The cluster, if a flag or a variable names one.
+    pub(super) fn named_cluster(&self) -> Result<Option<Cluster>, Fatal> {
+        (!self.access.endpoints.is_empty()).then(|| self.cluster()).transpose()
+    }
+
     /// Prints a part of the result that is known early, unless the form is JSON.
     pub(super) fn print_text(&self, text: &str) {
         if !matches!(self.output, Some(Format::Json)) {

@@ -7,18 +7,19 @@ use std::process::ExitCode;
 
 use clap::{ArgGroup, Args};
 use coracle_backup::redis::{
-    Dump, Finding, FollowOptions, Following, Import, NewFile, NodeMemory, Obstacle, Server, Survey,
+    Dump, Finding, FollowOptions, Following, Identity, Import, NewFile, Obstacle, Server, Survey,
     check_before_fetch, fetch, fetch_as_follower, inspect,
 };
-use coracle_backup::{Cluster, LoadOptions, Loaded, Progress as _, load};
-use coracle_dial::{Access, Info, Password, Secret};
-use coracle_setup::fatal::Fatal;
+use coracle_backup::{Cluster, LoadOptions, check_load, load};
+use coracle_dial::{Access, Password, Secret};
+use coracle_setup::fatal::{Exit, Fatal};
 use serde_json::json;
 
 use super::flags::{Common, Databases};
 use super::follow::{FollowArgs, cut_over};
-use super::screen::Screen;
-use crate::text::{counted, line, named, size, table};
+use super::import_report::{aftermath, needed, report, result, to_json};
+use super::screen::{Screen, warn};
+use crate::text::line;
 
 #[derive(Args, Debug)]
 #[command(group = ArgGroup::new("step").multiple(true))]
@@ -46,12 +47,17 @@ pub(crate) struct ImportArgs {
     #[arg(long, value_name = "FILE", requires = "from")]
     #[arg(conflicts_with = "from_cacert")]
     from_pin: Option<PathBuf>,
-    /// Only report what the dump holds, and what --from uses that Coracle lacks; needs no cluster
+    /// Only report what the dump holds and needs, and what --from uses that Coracle lacks; checks a
+    /// cluster only if one is named
     #[arg(long)]
     dry_run: bool,
     /// Go on without what the report lists as unsupported
     #[arg(long)]
     skip_unsupported: bool,
+    /// Go on although the source may lack keys: a replica, some shards of a Redis Cluster, or a
+    /// dump that is older than the append-only file beside it
+    #[arg(long)]
+    accept_incomplete: bool,
     /// Copy only the keys that match this glob, into a cluster that goes on serving
     #[arg(long = "match", value_name = "PATTERN")]
     pattern: Option<OsString>,
@@ -68,9 +74,9 @@ pub(crate) struct ImportArgs {
 
 pub(crate) fn run(args: &ImportArgs) -> Result<ExitCode, Fatal> {
     let (servers, databases) = (servers(args)?, args.databases.for_cluster()?);
-    let cluster = (!args.dry_run).then(|| args.common.cluster()).transpose()?;
+    let cluster = cluster(args)?;
     let followed = args.following.options(&servers, &databases)?;
-    if let (Some(cluster), Some((server, options))) = (&cluster, &followed) {
+    if let (Some(cluster), Some((server, options)), false) = (&cluster, &followed, args.dry_run) {
         return follow(args, cluster, server, options).map(|()| ExitCode::SUCCESS);
     }
     let pattern = args.pattern.as_deref().map(|pattern| pattern.as_bytes().to_vec());
@@ -80,32 +86,64 @@ pub(crate) fn run(args: &ImportArgs) -> Result<ExitCode, Fatal> {
     }
     // A server that cannot be followed is spared the fork.
     let early = followed.as_ref().map(|_| findings(args, &servers)).transpose()?;
-    let (import, survey) = {
+    // What the servers say, if they do. No node of a Redis Cluster is followed.
+    let mut is_cluster = followed.as_ref().map(|_| false);
+    let (mut import, survey) = {
         let screen = Screen::new();
         let dumps = match &followed {
             Some((server, options)) => vec![fetch_as_follower(server, options, &screen)?],
-            None => dumps(args, &servers, &screen)?,
+            None => dumps(args, &servers, &mut is_cluster, &screen)?,
         };
         Import::survey_mapped(dumps, options.pattern.as_deref(), databases, &screen)?
     };
+    if let Some(is_cluster) = is_cluster {
+        import.set_single_server(!is_cluster);
+    }
     let findings = early.map_or_else(|| findings(args, &servers), Ok)?;
     // JSON is one object, printed at the end; people get the report before the wait.
-    let libraries = import.library_count();
-    args.common.print_text(&report(&survey, libraries));
-    let loaded = refuse_obstacles(args, &survey).and_then(|()| {
-        let Some(cluster) = &cluster else { return Ok(None) };
-        let screen = Screen::new();
-        survey.node_memory(cluster)?.map_or(Ok(()), |memory| check_memory(memory, &screen))?;
-        load(cluster, &import, &options, &screen).map(Some)
-    });
-    let done = loaded.as_ref().ok().and_then(Option::as_ref);
-    let exposed = done.and(cluster.as_ref()).and_then(|it| databases_in_cluster_mode(it, &survey));
-    let exposed = exposed.unwrap_or_default();
-    let text = done.map(result).unwrap_or_default() + &advice(&exposed);
-    let mut json = to_json(&survey, libraries, done, &exposed);
+    args.common.print_text(&report(&survey, import.library_count()));
+    let mut json = to_json(&survey, import.library_count());
     json["findings"] = json!(findings);
-    args.common.print(&text, &json);
-    loaded.map(|_| ExitCode::SUCCESS)
+    let outcome = refuse_obstacles(args, &survey).and_then(|()| {
+        if is_cluster.is_none() {
+            check_slots(args, &survey)?;
+        }
+        let Some(cluster) = &cluster else { return Ok(String::new()) };
+        if args.dry_run && servers.is_empty() {
+            check_load(cluster, &import, &options)?;
+        }
+        let needs = survey.require_fit(cluster, options.pattern.is_some())?;
+        if options.pattern.is_none() && needs != survey.needs() {
+            json["needs"] = json!(needs);
+            args.common
+                .print_text(&line(&format!("in this cluster, a node needs {}", needed(needs))));
+        }
+        if args.dry_run {
+            return Ok(line("the cluster has room for it; nothing was imported"));
+        }
+        let loaded = load(cluster, &import, &options, &Screen::new())?;
+        Ok(result(&loaded, &mut json) + &aftermath(cluster, &import, &survey, &mut json))
+    });
+    args.common.print(outcome.as_deref().unwrap_or_default(), &json);
+    outcome.map(|_| ExitCode::SUCCESS)
+}
+
+/// A dry run needs none. It checks one that is named, unless that does not run yet.
+fn cluster(args: &ImportArgs) -> Result<Option<Cluster>, Fatal> {
+    if !args.dry_run {
+        return args.common.cluster().map(Some);
+    }
+    let Some(cluster) = args.common.named_cluster()? else { return Ok(None) };
+    match cluster.check() {
+        // The variable is for all commands, and does not ask for this check.
+        Err(Fatal { exit: Exit::Unreachable, cause, .. })
+            if std::env::var_os("CORACLE_ENDPOINTS").is_some() =>
+        {
+            warn(&format!("the cluster cannot be reached, so it is not checked: {cause}"));
+            Ok(None)
+        }
+        checked => checked.map(|()| Some(cluster)),
+    }
 }
 
 fn follow(
@@ -122,7 +160,7 @@ fn follow(
         following.follow(&|import, survey| {
             screen.suspend(|| args.common.print_text(&report(survey, import.library_count())));
             refuse_obstacles(args, survey)?;
-            survey.node_memory(cluster)?.map_or(Ok(()), |memory| check_memory(memory, &screen))
+            survey.require_fit(cluster, false).map(drop)
         })?;
         (line("a cut-over has taken over"), json!({ "cut_over": true }))
     };
@@ -175,35 +213,74 @@ fn servers(args: &ImportArgs) -> Result<Vec<Server>, Fatal> {
         ..Access::default()
     };
     let server = |url: &String| {
-        let server = Server::parse(url, rest.clone())?;
+        let server = Server::parse(url, rest.clone())?.reporting_stalls(warn);
         args.from_pin.iter().try_fold(server, |server, file| server.pinned(file))
     };
     args.from.iter().map(server).collect()
 }
 
-fn dumps(args: &ImportArgs, servers: &[Server], screen: &Screen) -> Result<Vec<Dump>, Fatal> {
+/// Checks that a server, with the others, has all keys.
+fn check_server(args: &ImportArgs, server: &Server, identity: Identity) -> Result<(), Fatal> {
+    if identity.is_replica {
+        let cause = format!("{server} is a replica, and may lack its primary's last writes");
+        refuse_incomplete(args, &cause, "name the primary")?;
+    }
+    match identity.shards {
+        Some(shards) if shards > args.from.len() as u64 && args.pattern.is_none() => {
+            let cause = format!("{server} has only one of the {shards} shards of a Redis Cluster");
+            refuse_incomplete(args, &cause, "give one --from for each primary")
+        }
+        _ => Ok(()),
+    }
+}
+
+fn check_slots(args: &ImportArgs, survey: &Survey) -> Result<(), Fatal> {
+    let Some(slots) = survey.missing_slots.as_ref().filter(|_| args.pattern.is_none()) else {
+        return Ok(());
+    };
+    let (first, last) = (slots.start(), slots.end());
+    let cause = format!("this is a part of a Redis Cluster: slots {first} to {last} have no keys");
+    refuse_incomplete(args, &cause, "name the dump of each primary")
+}
+
+/// A dry run goes on, since a part is enough to learn what can be moved.
+fn refuse_incomplete(args: &ImportArgs, cause: &str, fix: &str) -> Result<(), Fatal> {
+    let fix = format!("{fix}, or go on with --accept-incomplete");
+    match (args.accept_incomplete, args.dry_run) {
+        (true, _) => warn(cause),
+        (false, true) => warn(&format!("an import would stop: {cause}; {fix}")),
+        (false, false) => {
+            return Err(Fatal::failed(
+                "keys would be missing, so nothing was imported",
+                cause,
+                fix,
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn dumps(
+    args: &ImportArgs,
+    servers: &[Server],
+    is_cluster: &mut Option<bool>,
+    screen: &Screen,
+) -> Result<Vec<Dump>, Fatal> {
     if servers.is_empty() {
-        args.files.iter().filter_map(|path| Dump::warning(path)).for_each(|it| screen.warn(&it));
-        return args.files.iter().map(|path| Dump::open(path)).collect();
+        let dumps = args.files.iter().map(|path| Dump::open(path)).collect::<Result<_, _>>()?;
+        for cause in args.files.iter().filter_map(|path| Dump::warning(path)) {
+            refuse_incomplete(args, &cause, "have the server write a new dump with SAVE")?;
+        }
+        return Ok(dumps);
     }
     let files = args.files.iter().zip(servers).map(|(path, from)| NewFile::for_dump_of(path, from));
     let mut files = files.collect::<Result<Vec<_>, _>>()?.into_iter();
     let from = |server| {
-        let fetched = fetch(server, files.next(), screen)?;
-        if let Some(shards) = fetched.shards.filter(|&shards| shards > servers.len() as u64) {
-            let cause = format!("{server} has only one of the {shards} shards of a Redis Cluster");
-            let fix = "give one --from for each primary";
-            if !args.dry_run && args.pattern.is_none() {
-                let fix = format!("{fix}, or import a part with --match '*'");
-                return Err(Fatal::failed(
-                    "keys would be missing, so nothing was imported",
-                    cause,
-                    fix,
-                ));
-            }
-            screen.warn(&format!("{cause}; {fix}"));
-        }
-        Ok(fetched.dump)
+        let mut accept = |identity: Identity| {
+            *is_cluster = identity.is_cluster.max(*is_cluster);
+            check_server(args, server, identity)
+        };
+        fetch(server, files.next(), &mut accept, screen)
     };
     servers.iter().map(from).collect()
 }
@@ -224,126 +301,4 @@ fn refuse_obstacles(args: &ImportArgs, survey: &Survey) -> Result<(), Fatal> {
             false => "remove that from the source, or accept the loss with --skip-unsupported",
         },
     ))
-}
-
-fn check_memory(memory: NodeMemory, screen: &Screen) -> Result<(), Fatal> {
-    let NodeMemory { node, needed_bytes, limit_bytes } = memory;
-    let (needed, limit) = (size(needed_bytes), size(limit_bytes));
-    let text = format!("node {node} would need about {needed}, and its maxmemory is {limit}");
-    if needed_bytes > limit_bytes {
-        let what = "the data does not fit into memory, so nothing was imported";
-        return Err(Fatal::failed(what, text, "raise maxmemory, or add nodes"));
-    }
-    // An eighth is kept for clients, and buffers take more.
-    if needed_bytes > limit_bytes / 3 * 2 {
-        screen.warn(&format!("{text}; with its cache and buffers that may be too little"));
-    }
-    Ok(())
-}
-
-fn report(survey: &Survey, libraries: usize) -> String {
-    let mut text = String::new();
-    for origin in &survey.origins {
-        let (name, bytes, version) = (&origin.name, size(origin.bytes), origin.rdb_version);
-        let server = origin.server.as_ref().map(|it| format!(", from {it}")).unwrap_or_default();
-        text += &line(&format!("{name}: {bytes}, RDB version {version}{server}"));
-    }
-    let rows = survey.databases.iter().map(|(&database, it)| {
-        let number = database.into();
-        [number, it.strings, it.lists, it.sets, it.sorted_sets, it.hashes, it.streams, it.expiring]
-            .map(|count: u64| count.to_string())
-    });
-    let header = ["db", "strings", "lists", "sets", "sorted sets", "hashes", "streams", "expiring"];
-    text += &match survey.databases.is_empty() {
-        true => line("no keys to import"),
-        false => table(header, rows.collect()),
-    };
-    if libraries > 0 {
-        text += &line(&format!("libraries of functions: {libraries}"));
-    }
-    if survey.expired > 0 {
-        text += &line(&format!("already expired: {}", counted(survey.expired as usize, "key")));
-    }
-    let (data, memory) = (size(survey.data_bytes), size(survey.memory_bytes));
-    text +=
-        &line(&format!("{data} of keys and values; each replica needs about {memory} of memory"));
-    for (obstacle, found) in &survey.obstacles {
-        let examples = match &found.examples[..] {
-            [] => String::new(),
-            all if all.len() as u64 == found.count => format!(": {}", all.join(", ")),
-            some => format!(": {}, ...", some.join(", ")),
-        };
-        let (count, consequence) = (found.count, obstacle.consequence());
-        text += &line(&format!("unsupported: {obstacle} ({count}{examples}); {consequence}"));
-    }
-    text
-}
-
-fn result(loaded: &Loaded) -> String {
-    let verb = if loaded.resumed { "resumed, and imported" } else { "imported" };
-    let keys = counted(loaded.keys as usize, "key");
-    let mut text = format!("{verb} {keys}, {}", size(loaded.bytes));
-    let others = [(loaded.compared, "compared"), (loaded.expired, "had expired")];
-    for (count, what) in others.into_iter().chain([(loaded.skipped, "exist and were kept")]) {
-        if count > 0 {
-            text += &format!("; {count} {what}");
-        }
-    }
-    line(&text)
-}
-
-/// The imported databases whose clients are told of a cluster; `None` if no node says.
-fn databases_in_cluster_mode(cluster: &Cluster, survey: &Survey) -> Option<Vec<u32>> {
-    let (mut connection, mut found) = (cluster.connect().ok()?, Vec::new());
-    for &database in survey.databases.keys() {
-        connection.call(&[b"SELECT", database.to_string().as_bytes()]).ok()?;
-        let info = Info::of(&connection.call(&[b"INFO", b"cluster"]).ok()?);
-        found.extend((info.text("cluster_enabled") != Some("0")).then_some(database));
-    }
-    Some(found)
-}
-
-fn advice(exposed: &[u32]) -> String {
-    if exposed.is_empty() {
-        return String::new();
-    }
-    line(&format!(
-        "Clients of {} can see a cluster. Some, such as JuiceFS, then look for other keys than on \
-         a single server: for those, set plain_port_mode = \"standalone\" on all nodes.",
-        named("database", exposed)
-    ))
-}
-
-fn to_json(
-    survey: &Survey,
-    libraries: usize,
-    loaded: Option<&Loaded>,
-    exposed: &[u32],
-) -> serde_json::Value {
-    let unsupported = survey.obstacles.iter().map(|(obstacle, found)| {
-        json!({
-            "what": obstacle.to_string(),
-            "count": found.count,
-            "examples": found.examples,
-            "consequence": obstacle.consequence(),
-        })
-    });
-    json!({
-        "dumps": survey.origins,
-        "databases": survey.databases,
-        "libraries": libraries,
-        "expired": survey.expired,
-        "data_bytes": survey.data_bytes,
-        "memory_bytes": survey.memory_bytes,
-        "unsupported": unsupported.collect::<Vec<_>>(),
-        "databases_in_cluster_mode": exposed,
-        "imported": loaded.map(|it| json!({
-            "keys": it.keys,
-            "bytes": it.bytes,
-            "expired": it.expired,
-            "skipped": it.skipped,
-            "resumed": it.resumed,
-            "compared": it.compared,
-        })),
-    })
 }

@@ -11,6 +11,7 @@ mod follow;
 mod from_data;
 mod holds;
 pub(crate) mod import;
+mod import_report;
 mod list;
 pub(crate) mod restore;
 mod screen;

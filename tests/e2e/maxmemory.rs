@@ -184,7 +184,8 @@ fn config_set_changes_the_limit_or_nothing() {
     assert!(client.info::<usize>("maxmemory") >= MAX_BYTES);
 }
 
-/// A load needs more buffers than the writes that have filled the node.
+/// A load needs more buffers than the writes that have filled the node. The cluster opens only when
+/// it has room for writes.
 #[test]
 fn the_backup_of_a_full_node_fits_another() {
     let _alone = alone();
@@ -193,13 +194,22 @@ fn the_backup_of_a_full_node_fits_another() {
     let run = |cluster: &Cluster, words: &[&str]| {
         let mut command = std::process::Command::new(crate::common::CORACLE);
         command.env_clear().env("CORACLE_ENDPOINTS", cluster.nodes[0].endpoint());
-        let output = command.args(words).arg(dir.path()).output().expect("start coracle");
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        cluster.nodes[0].client().run("DBSIZE")
+        command.args(words).arg(dir.path()).output().expect("start coracle")
     };
     let (full, value) = (Cluster::start(&options), "v".repeat(2000));
     let (mut client, mut numbers) = (full.nodes[0].client().in_bucket_order(), 0..);
     let mut hashes = numbers.by_ref().map(|number| format!("HSET h{number} field {value}"));
     while pipeline(&mut client, hashes.by_ref().take(50)) > 0 {}
-    assert_eq!(run(&full, &["backup", "create"]), run(&Cluster::start(&options), &["restore"]));
+    assert!(run(&full, &["backup", "create"]).status.success());
+    let other = Cluster::start(&options);
+    let first = run(&other, &["restore"]);
+    if !first.status.success() {
+        let said = String::from_utf8_lossy(&first.stderr);
+        assert!(said.contains("the cluster has no room for writes"), "{said}");
+        assert_eq!(other.nodes[0].client().run("CONFIG SET maxmemory 192mb"), Reply::OK);
+        assert!(run(&other, &["restore"]).status.success());
+    }
+    let mut restored = other.nodes[0].client();
+    assert_eq!(restored.run("DBSIZE"), client.run("DBSIZE"));
+    assert_eq!(restored.run("SET key value"), Reply::OK);
 }

@@ -8,12 +8,13 @@ use coracle_dial::{Batch, Client, Connection, DialError, Resend, advice};
 use coracle_engine::Reply;
 use coracle_setup::fatal::Fatal;
 
-use crate::Cluster;
 use crate::cluster::{does_not_serve, is_transient, unanswered};
+use crate::{Cluster, nodes};
 
 /// How long the cluster may answer nothing. Finding out that a node hangs takes a quarter of it.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a node may be full during a load. It soon frees the buffers of the last batches.
+/// How long a node's memory may be full during a load. It soon frees the buffers of the last
+/// batches. A disk gets [`TIMEOUT`], because only a checkpoint frees the log.
 const FULL_TIMEOUT: Duration = Duration::from_secs(5);
 /// No session of this age has been evicted for its age (`docs/sessions.md`).
 const SESSION_AGE_MAX: Duration = Duration::from_secs(240);
@@ -78,16 +79,17 @@ impl<'a> Link<'a> {
     pub(crate) fn execute(&mut self, batch: &Batch) -> Result<Vec<Reply>, Fatal> {
         let (cluster, loader) = (self.cluster, self.loader);
         let (mut held, mut full_since) = (Ok(()), None);
-        let _wait = cluster.wait();
+        let (wait, mut only_lacks_disk) = (cluster.wait(), None);
         let replies = self.client.pipeline_with(batch, self.resend, &mut |kind| match kind {
             ErrorKind::Loading => {
                 // A node that is behind says the same.
                 held = cluster.newest_configuration().and_then(|it| require_loader(&it, loader));
                 held.is_ok()
             }
-            ErrorKind::OutOfMemory => {
-                loader.is_some()
-                    && full_since.get_or_insert_with(Instant::now).elapsed() < FULL_TIMEOUT
+            ErrorKind::OutOfMemory if loader.is_some() => {
+                wait.note("a node answers OOM, so its memory or disk is full");
+                full_since.get_or_insert_with(Instant::now).elapsed() < FULL_TIMEOUT
+                    || *only_lacks_disk.get_or_insert_with(|| has_memory(cluster))
             }
             _ => false,
         });
@@ -131,6 +133,12 @@ impl Writes {
         let once: [&[u8]; 5] = [b"KV.ONCE", args[1], &id, &number, &acknowledged];
         self.batch.push(database, &[&once, args].concat());
     }
+}
+
+/// Whether no node says that its memory is full.
+fn has_memory(cluster: &Cluster) -> bool {
+    let answers = cluster.configuration().and_then(|known| nodes::ask_all(cluster, &known));
+    answers.is_ok_and(|all| !all.values().any(nodes::is_memory_full))
 }
 
 fn greet(connection: &mut Connection, loader: Option<u64>) -> Result<(), DialError> {

@@ -25,9 +25,10 @@ use self::link::{DISPLACED, PLAIN_PORTS, require_loader, unexpected};
 pub use self::merge::Existing;
 pub(crate) use self::pieces::named;
 use self::pieces::{Mode, size};
-pub use self::room::NodeRoom;
 use self::room::require_room;
+pub use self::room::{NodeRoom, Rooms};
 use self::send::{Feed, Ledger, send};
+use crate::settings::store_single_server;
 use crate::shards::scan;
 use crate::{Cluster, LeftOut, Progress, libraries};
 
@@ -50,6 +51,12 @@ pub trait Source {
     /// Whether its clients were told of no cluster outside of database 0, if that is known.
     /// Programs have named their keys by that answer, so the cluster that it fills gives the same.
     fn has_standalone_databases(&self) -> Option<bool> {
+        None
+    }
+
+    /// Whether its clients were told of no cluster in any database, if that is known. The cluster
+    /// that it fills stores that as the setting `single-server`.
+    fn is_single_server(&self) -> Option<bool> {
         None
     }
 
@@ -140,8 +147,9 @@ pub struct Loaded {
 ///
 /// # Errors
 /// If the cluster is not empty, has another load or refuses a library, nothing has changed. After a
-/// later error the cluster stays loading, and the same call resumes. With a pattern, also if a key
-/// is [left out](LeftOut) for another reason than that it exists or has expired.
+/// later error, such as a node without room for writes, the cluster stays loading, and the same
+/// call resumes. With a pattern, also if a key is [left out](LeftOut) for another reason than that
+/// it exists or has expired.
 pub fn load(
     cluster: &Cluster,
     source: &dyn Source,
@@ -152,7 +160,10 @@ pub fn load(
     let run = Run { cluster, source, options, progress, clock: Clock::of(cluster)? };
     if options.pattern.is_some() {
         run.warn_of_other_answers()?;
-        return run.copy();
+        let loaded = run.copy()?;
+        let copied =
+            |it: Fatal| Fatal { what: format!("the keys were copied, but {}", it.what), ..it };
+        return require_room(cluster).map(|()| loaded).map_err(copied);
     }
     let (id, origin, now_ms) = (source.id(), source.origin(), run.clock.now_ms());
     let hold =
@@ -160,6 +171,9 @@ pub fn load(
     let confirmed = hold.prepare().map_err(stays_loading)??;
     if let Some(wanted) = source.has_standalone_databases() {
         hold.set_standalone_databases(wanted).map_err(stays_loading)?;
+    }
+    if let Some(is_single) = source.is_single_server() {
+        store_single_server(cluster, is_single).map_err(stays_loading)?;
     }
     run.warn_of_other_answers().map_err(stays_loading)?;
     match run.store_libraries(&hold) {
@@ -181,6 +195,8 @@ pub(crate) fn load_held(
 ) -> Result<Loaded, Fatal> {
     let confirmed = hold.prepare()??;
     hold.set_expiry_held(true)?;
+    // No node of a Redis Cluster is followed.
+    store_single_server(hold.cluster, true)?;
     let (cluster, options) = (hold.cluster, &LoadOptions::default());
     let clock = Clock { unix_ms: 0, read_at: Instant::now() };
     let run = Run { cluster, source, options, progress, clock };
@@ -194,14 +210,30 @@ pub(crate) fn cluster_time_ms(cluster: &Cluster) -> Result<u64, Fatal> {
     Clock::of(cluster).map(|clock| clock.now_ms())
 }
 
-/// Checks that [`load`] would begin with a source from `origin`, and changes nothing.
-pub(crate) fn check(cluster: &Cluster, origin: &str, options: &LoadOptions) -> Result<(), Fatal> {
+/// Checks that [`load`] would begin with this source, and changes nothing.
+///
+/// # Errors
+/// Those of [`load`] with which it changes nothing.
+pub fn check_load(
+    cluster: &Cluster,
+    source: &dyn Source,
+    options: &LoadOptions,
+) -> Result<(), Fatal> {
+    check(cluster, (&source.id(), source.origin().as_deref()), options)
+}
+
+/// [`check_load`] for the id and the origin of a source.
+pub(crate) fn check(
+    cluster: &Cluster,
+    source: (&str, Option<&str>),
+    options: &LoadOptions,
+) -> Result<(), Fatal> {
     require_plain_port(cluster)?;
     Clock::of(cluster)?;
     if options.pattern.is_some() {
         return require_loader(&cluster.newest_configuration()?, None);
     }
-    match hold::check(cluster, ("a new dump", Some(origin)), options.paused_at_ms)? {
+    match hold::check(cluster, source, options.paused_at_ms)? {
         Some(earlier) => hold::require_stopped(cluster, &earlier),
         None => match cluster.call(&[b"KV.LOAD", b"FOLLOWED"])? {
             Reply::Integer(_) => Ok(()),

@@ -36,13 +36,37 @@ pub struct NodeRoom {
     pub lacks_disk: bool,
 }
 
+/// The memory and the disks of a cluster.
+#[derive(Clone, Debug, serde::Serialize)]
+#[non_exhaustive]
+pub struct Rooms {
+    /// The nodes that answer. There is at least one.
+    pub nodes: Vec<NodeRoom>,
+    /// The others, which are down or cannot be reached from here.
+    pub silent: Vec<u32>,
+}
+
+impl Rooms {
+    /// Asks all nodes.
+    ///
+    /// # Errors
+    /// If none answers.
+    pub fn of(cluster: &Cluster) -> Result<Self, Fatal> {
+        let configuration = cluster.configuration()?;
+        let answers = nodes::ask_all(cluster, &configuration)?;
+        let silent = configuration.nodes.keys().filter(|id| !answers.contains_key(id));
+        Ok(Self {
+            nodes: answers.iter().map(|(&node, info)| NodeRoom::of(node, info)).collect(),
+            silent: silent.copied().collect(),
+        })
+    }
+}
+
 /// Checks that all nodes that run would take the writes of clients, also if the cluster is loading.
 pub(crate) fn require_room(cluster: &Cluster) -> Result<(), Fatal> {
-    let (configuration, retry) = (cluster.configuration()?, Retry::within(SETTLING_TIME));
+    let retry = Retry::within(SETTLING_TIME);
     loop {
-        let nodes = nodes::ask_all(cluster, &configuration)?;
-        let rooms: Vec<_> = nodes.iter().map(|(&node, info)| NodeRoom::of(node, info)).collect();
-        match check(&rooms) {
+        match check(&Rooms::of(cluster)?.nodes) {
             Err(_) if retry.pause() => {}
             outcome => return outcome,
         }
@@ -59,8 +83,8 @@ fn check(rooms: &[NodeRoom]) -> Result<(), Fatal> {
             room.node
         ));
     }
-    let enough = rooms.iter().filter(|it| it.lacks_memory()).map(NodeRoom::enough_memory_bytes);
-    fixes.extend(enough.max().map(|bytes| raise_maxmemory(bytes.div_ceil(MIB))));
+    let enough = rooms.iter().filter(|it| it.lacks_memory()).map(|it| it.maxmemory_for(0));
+    fixes.extend(enough.max().map(raise_maxmemory));
     for room in rooms.iter().filter(|it| it.lacks_disk) {
         let (used, free) = (room.used_disk_bytes / MIB, room.free_disk_bytes / MIB);
         causes.push(format!(
@@ -74,21 +98,24 @@ fn check(rooms: &[NodeRoom]) -> Result<(), Fatal> {
     }
     match causes.is_empty() {
         true => Ok(()),
-        false => Err(Fatal::failed(NO_ROOM, causes.join("; "), fixes.join("; "))),
+        false => Err(Fatal::failed(
+            "the cluster has no room for writes",
+            causes.join("; "),
+            fixes.join("; "),
+        )),
     }
 }
 
-const NO_ROOM: &str = "the cluster has no room for writes";
-
-fn raise_maxmemory(mebibytes: u64) -> String {
+pub(crate) fn raise_maxmemory(bytes: u64) -> String {
+    let size = format!("{}mb", bytes.div_ceil(MIB));
     format!(
-        "raise maxmemory there to at least {mebibytes}mb, with CONFIG SET maxmemory {mebibytes}mb \
-         and in the settings of the node"
+        "raise maxmemory there to at least {size}, with CONFIG SET maxmemory {size} and in the \
+         settings of the node"
     )
 }
 
 impl NodeRoom {
-    fn of(node: u32, info: &Info) -> Self {
+    pub(crate) fn of(node: u32, info: &Info) -> Self {
         let bytes = |name| info.get::<u64>(name).unwrap_or(0);
         let (maxmemory_bytes, used_memory_bytes) = (bytes("maxmemory"), bytes("used_memory"));
         // A node that is not upgraded yet does not tell its room.
@@ -111,15 +138,25 @@ impl NodeRoom {
         self.memory_room_bytes < spare_memory_bytes(self.maxmemory_bytes).cast_signed()
     }
 
-    /// A `maxmemory` that ends the lack. Of what is added, clients, the cache and the reserve for
-    /// workers get up to a third.
-    fn enough_memory_bytes(&self) -> u64 {
-        let wanted = 2 * spare_memory_bytes(self.maxmemory_bytes);
-        let lacking = wanted.saturating_add_signed(-self.memory_room_bytes);
-        (self.maxmemory_bytes + lacking / 2 * 3).max((self.used_memory_bytes + wanted) / 7 * 8)
+    /// A `maxmemory` with room for writes after so much more data; its own if that has room.
+    pub(crate) fn maxmemory_for(&self, more_bytes: u64) -> u64 {
+        let spare = spare_memory_bytes(self.maxmemory_bytes);
+        match (more_bytes + spare).saturating_add_signed(-self.memory_room_bytes) {
+            0 => self.maxmemory_bytes,
+            // Of what is added, clients, the cache and the reserve for workers get up to a third.
+            // A node with much overhead has had more room than its limit accounts for.
+            lacking => (self.maxmemory_bytes + (lacking + spare) / 2 * 3)
+                .max((self.used_memory_bytes + more_bytes + 2 * spare) / 3 * 4),
+        }
+    }
+
+    /// What its files could take in all.
+    pub(crate) const fn disk_bytes(&self) -> u64 {
+        self.used_disk_bytes.saturating_add(self.free_disk_bytes)
     }
 }
 
-fn spare_memory_bytes(maxmemory_bytes: u64) -> u64 {
+/// The room for data that a node must have left.
+pub(crate) fn spare_memory_bytes(maxmemory_bytes: u64) -> u64 {
     SPARE_MEMORY_BYTES_MIN.max(maxmemory_bytes / SPARE_PARTS)
 }

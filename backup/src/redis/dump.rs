@@ -31,6 +31,9 @@ pub(super) struct Summary {
     pub(super) server: Option<String>,
     pub(super) version: u16,
     pub(super) checksum: u64,
+    pub(super) has_slot_info: bool,
+    /// Whether it has keys outside of database 0, chosen or not.
+    pub(super) has_other_databases: bool,
 }
 
 impl Dump {
@@ -91,9 +94,11 @@ impl Dump {
         let mut file = &self.file;
         let reader = file.rewind().map_err(Error::from).and_then(|()| Reader::new(file, self.len));
         let (mut reader, mut reported) = (reader.map_err(|error| self.explain(&error, 0))?, 0);
+        let mut has_other_databases = false;
         while let Some(entry) =
             reader.next_entry().map_err(|it| self.explain(&it, reader.offset()))?
         {
+            has_other_databases |= matches!(&entry, Entry::Record(it) if it.database != 0);
             renumbered(entry, databases)?.map_or(Ok(()), &mut take)?;
             if reader.offset() - reported >= STEP_BYTES {
                 progress.advance(reader.offset() - reported);
@@ -103,7 +108,8 @@ impl Dump {
         progress.advance(self.len - reported);
         let checksum = reader.checksum().expect("the dump has ended");
         let server = reader.server().map(str::to_owned);
-        Ok(Summary { server, version: reader.version(), checksum })
+        let (version, has_slot_info) = (reader.version(), reader.has_slot_info());
+        Ok(Summary { server, version, checksum, has_slot_info, has_other_databases })
     }
 
     fn explain(&self, error: &Error, offset: u64) -> Fatal {
@@ -118,6 +124,9 @@ impl Dump {
             Error::Version(_) => (error.to_string(), "use a newer version of Coracle"),
             Error::Unsupported(Unsupported::SlotImport) => {
                 (error.to_string(), "make a new dump when the migration has ended")
+            }
+            Error::Unsupported(Unsupported::SnapshotPart) => {
+                (error.to_string(), "have Dragonfly write one file with SAVE RDB")
             }
             Error::Unsupported(_) => (
                 format!("{located}, and cannot tell where it ends"),

@@ -24,13 +24,16 @@ const MARK_BYTES: usize = 40;
 /// The mark is looked for in so many of the last bytes.
 const TAIL_BYTES: usize = 1024;
 
-/// The dump of a server.
-#[derive(Debug)]
-pub struct Fetched {
-    /// Nothing has checked its content yet.
-    pub dump: Dump,
-    /// If the server is a node of a Redis Cluster, the number of that cluster's shards.
+/// What a server says of itself. It says nothing to a user that may only fetch dumps.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Identity {
+    /// Whether it is a node of a Redis Cluster.
+    pub is_cluster: Option<bool>,
+    /// The number of that cluster's shards.
     pub shards: Option<u64>,
+    /// Whether it follows another server.
+    pub is_replica: bool,
 }
 
 /// Checks that `cluster` would take the dumps of `servers`. A dump costs its server a fork, and
@@ -43,25 +46,27 @@ pub fn check_before_fetch(
     servers: &[Server],
     options: &LoadOptions,
 ) -> Result<(), Fatal> {
-    crate::load::check(cluster, &origin(servers.iter().map(|it| &*it.endpoint)), options)
+    let origin = origin(servers.iter().map(|it| &*it.endpoint));
+    crate::load::check(cluster, ("a new dump", Some(&origin)), options)
 }
 
 /// Has `server` make a dump, and saves it as `file`, or in a temporary file without a name. The
-/// dump has all writes that the server had executed before this call.
+/// dump has all writes that the server had executed before this call. It is asked for only if
+/// `accept` takes what the server says of itself.
 ///
 /// # Errors
 /// If the server refuses, the connection breaks or the disk is full. No file is left then.
 pub fn fetch(
     server: &Server,
     file: Option<NewFile>,
+    accept: &mut dyn FnMut(Identity) -> Result<(), Fatal>,
     progress: &dyn Progress,
-) -> Result<Fetched, Fatal> {
+) -> Result<Dump, Fatal> {
     let mut link = Link::open(server)?;
     let shards = link.info(&[b"CLUSTER", b"INFO"])?.get("cluster_size");
     let info = link.info(&[b"INFO"])?;
-    if info.text("role") == Some("slave") {
-        progress.warn(&format!("{server} is a replica, and may lack its primary's last writes"));
-    }
+    let is_cluster = shards.map(|_| true).or(info.text("cluster_enabled").map(|it| it != "0"));
+    accept(Identity { is_cluster, shards, is_replica: info.text("role") == Some("slave") })?;
     progress.begin("fetching", 0);
     let mut end = link.ask_for_dump()?;
     // A server that is writing a dump to its disk for another replica sends that one. The next dump
@@ -86,7 +91,7 @@ pub fn fetch(
             (format!("the dump of {server}"), link.receive(&end, &file, &failed, progress)?, file)
         }
     };
-    Ok(Fetched { dump: Dump { name, file, len, endpoint: Some(server.endpoint.clone()) }, shards })
+    Ok(Dump { name, file, len, endpoint: Some(server.endpoint.clone()) })
 }
 
 /// How the end of a dump is found.
@@ -113,6 +118,7 @@ impl<'a> Link<'a> {
         let Some(len) = reply.strip_prefix('$') else { return Ok(Info::default()) };
         let len = len.parse::<u64>().ok().filter(|&len| len <= INFO_BYTES_MAX);
         let mut info = vec![0; len.ok_or_else(|| self.foreign())? as usize + 2];
+        let _wait = self.server.wait();
         self.stream.read_exact(&mut info).map_err(|error| self.broken(&error))?;
         Ok(Info::new(&info))
     }
@@ -169,12 +175,14 @@ impl<'a> Link<'a> {
                 }
                 _ => {}
             }
+            let wait = self.server.wait();
             let bytes = match self.stream.fill_buf() {
                 Ok([]) => return Err(self.broken(&io::ErrorKind::UnexpectedEof.into())),
                 Ok(bytes) => bytes,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 Err(error) => return Err(self.broken(&error)),
             };
+            drop(wait);
             let count = len.map_or(u64::MAX, |len| len - received).min(bytes.len() as u64);
             let bytes = &bytes[..count as usize];
             file.write_all(bytes).map_err(unwritable)?;
@@ -200,13 +208,14 @@ impl<'a> Link<'a> {
 
     /// The next line that is not empty.
     pub(super) fn line(&mut self) -> Result<String, Fatal> {
+        let wait = self.server.wait();
         loop {
             let mut line = Vec::new();
             let read = self.stream.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line);
             read.map_err(|error| self.broken(&error))?;
             match &line[..] {
                 [] => return Err(self.broken(&io::ErrorKind::UnexpectedEof.into())),
-                [b'\n'] => {}
+                [b'\n'] => wait.note("it is still preparing its dump"),
                 [b'+' | b'-' | b'$', .., b'\r', b'\n'] => {
                     return Ok(String::from_utf8_lossy(line.trim_ascii_end()).into_owned());
                 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
+use coracle_engine::command::FIELD_TIME_MS_MAX;
 use coracle_engine::{SLOT_COUNT, SlotId};
 use coracle_rdb::{Entry, Record, Timed, Unsupported};
 use coracle_setup::data_dir::StoredLibraries;
@@ -10,6 +11,7 @@ use coracle_setup::fatal::Fatal;
 use sha2::{Digest as _, Sha256};
 
 use super::dump::Dump;
+use super::lineage::Lineage;
 use super::server::origin;
 use super::survey::{Obstacle, Origin, Size, Survey};
 use crate::load::{matches_key, without_times};
@@ -21,6 +23,7 @@ pub struct Import {
     parts: Vec<Part>,
     databases: DatabaseMap,
     libraries: BTreeSet<Vec<u8>>,
+    is_single_server: Option<bool>,
 }
 
 #[derive(Debug)]
@@ -39,6 +42,7 @@ struct Surveyor<'a> {
     now_ms: u64,
     /// For each slot of each database, the first dump that has a key in it.
     owners: BTreeMap<u32, Vec<Option<usize>>>,
+    lineage: Lineage,
     /// Each primary of a Redis Cluster has them all.
     libraries: BTreeSet<Vec<u8>>,
 }
@@ -47,6 +51,11 @@ impl Import {
     /// The number of libraries of functions that it will store.
     pub fn library_count(&self) -> usize {
         self.libraries.len()
+    }
+
+    /// Replaces what the dumps suggest by what their server has said.
+    pub const fn set_single_server(&mut self, is_single: bool) {
+        self.is_single_server = Some(is_single);
     }
 
     /// Reads all dumps. With a `pattern`, the survey has only the keys that match it.
@@ -73,18 +82,20 @@ impl Import {
     ) -> Result<(Self, Survey), Fatal> {
         progress.begin("checking", dumps.iter().map(|dump| dump.len).sum());
         let now_ms = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |it| it.as_millis() as u64);
-        let (survey, owners, libraries) = Default::default();
+        let (survey, owners, lineage, libraries) = Default::default();
         let mut surveyor =
-            Surveyor { survey, pattern, databases: &databases, now_ms, owners, libraries };
+            Surveyor { survey, pattern, databases: &databases, now_ms, owners, lineage, libraries };
         let parts = dumps.into_iter().map(|dump| surveyor.read(dump, progress));
         let parts = parts.collect::<Result<_, _>>()?;
-        let Surveyor { mut survey, mut libraries, .. } = surveyor;
+        let Surveyor { mut survey, mut libraries, lineage, .. } = surveyor;
+        survey.missing_slots = lineage.missing_slots();
         if libraries.iter().map(Vec::len).sum::<usize>() > StoredLibraries::BYTES_MAX {
             for _ in std::mem::take(&mut libraries) {
                 survey.note(Obstacle::Feature(Unsupported::Functions), None);
             }
         }
-        Ok((Self { parts, databases, libraries }, survey))
+        let is_single_server = lineage.is_single_server();
+        Ok((Self { parts, databases, libraries, is_single_server }, survey))
     }
 }
 
@@ -103,6 +114,10 @@ impl Source for Import {
     fn origin(&self) -> Option<String> {
         let endpoints = self.parts.iter().map(|part| part.dump.endpoint.as_deref());
         Some(origin(endpoints.collect::<Option<Vec<_>>>()?.into_iter()))
+    }
+
+    fn is_single_server(&self) -> Option<bool> {
+        self.is_single_server
     }
 
     fn total_bytes(&self) -> u64 {
@@ -149,7 +164,7 @@ impl Surveyor<'_> {
     fn read(&mut self, dump: Dump, progress: &dyn Progress) -> Result<Part, Fatal> {
         // The size of the current key is `None` once it is known that it will not be imported.
         let (mut position, mut key_size, mut left_out) = (0, None, BTreeSet::new());
-        let mut overlap = None;
+        let (mut overlap, mut has_far_time) = (None, false);
         let summary = dump.read(self.databases, progress, |entry| {
             let record = match entry {
                 Entry::Record(record) => record,
@@ -168,6 +183,8 @@ impl Surveyor<'_> {
             };
             if record.is_first {
                 position += 1;
+                has_far_time = false;
+                self.lineage.add_key(SlotId::of_key(&record.key).get());
                 key_size = self.matches(&record.key).then(Size::default);
             }
             let Some(size) = &mut key_size else { return Ok(()) };
@@ -180,7 +197,11 @@ impl Surveyor<'_> {
                     return Ok(());
                 }
             }
+            has_far_time |= record.field_times.iter().any(|&at| at > FIELD_TIME_MS_MAX);
             if record.is_last {
+                if has_far_time {
+                    self.survey.far_field_times.add(Some((record.database, &record.key)));
+                }
                 overlap = overlap.or(self.claim_slot(&record));
                 match record.expires_at_ms {
                     Some(unix_ms) if unix_ms <= self.now_ms => self.survey.expired += 1,
@@ -197,6 +218,7 @@ impl Surveyor<'_> {
                 "name each primary once; merge other dumps one at a time, with --match '*'",
             ));
         }
+        self.lineage.add_dump(&summary);
         let (name, server, rdb_version) = (dump.name.clone(), summary.server, summary.version);
         self.survey.origins.push(Origin { name, server, rdb_version, bytes: dump.len });
         Ok(Part { dump, checksum: summary.checksum, left_out })

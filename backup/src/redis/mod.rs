@@ -10,6 +10,8 @@ mod follow;
 mod held_jobs;
 mod import;
 mod inspect;
+mod lineage;
+mod needs;
 mod new_file;
 mod query;
 mod rights;
@@ -21,10 +23,11 @@ pub use export::{
     Choices, Export, Family, Library, Output, Plan, Quirk, Release, Releases, Taker,
     check_before_export, export,
 };
-pub use fetch::{Fetched, check_before_fetch, fetch};
+pub use fetch::{Identity, check_before_fetch, fetch};
 pub use follow::{CutOver, FollowOptions, Following, fetch_as_follower};
 pub use import::Import;
 pub use inspect::{Finding, inspect};
+pub use needs::Needs;
 pub use new_file::NewFile;
 pub use server::Server;
-pub use survey::{Counts, Found, NodeMemory, Obstacle, Origin, Survey};
+pub use survey::{Counts, Found, Obstacle, Origin, Survey};

@@ -2,11 +2,14 @@
 
 use std::fmt;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use coracle_dial::{Access, DialError, Dialer, FileError, Url, advice};
 use coracle_setup::fatal::Fatal;
 use coracle_tls::Stream;
+
+use crate::stalls::{Wait, Waits};
 
 const CONNECT_MAX: Duration = Duration::from_secs(5);
 const LOGIN_FIX: &str =
@@ -19,6 +22,7 @@ pub struct Server {
     pub(super) endpoint: String,
     dialer: Dialer,
     access: Access,
+    waits: Option<Arc<Waits>>,
 }
 
 impl Server {
@@ -40,7 +44,7 @@ impl Server {
         };
         let endpoint = endpoint.clone();
         let access = Access::from(url).or(rest);
-        Ok(Self { endpoint, dialer: Dialer::new(&access).map_err(unusable)?, access })
+        Ok(Self { endpoint, dialer: Dialer::new(&access).map_err(unusable)?, access, waits: None })
     }
 
     /// The same with TLS, and it must show exactly the certificate in this file.
@@ -54,8 +58,21 @@ impl Server {
         })
     }
 
+    /// The same, and whenever an operation has waited for it for some seconds, another thread
+    /// passes a sentence about that to `report`.
+    #[must_use]
+    pub fn reporting_stalls(self, report: impl Fn(&str) + Send + 'static) -> Self {
+        Self { waits: Some(Waits::of_source(self.endpoint.clone(), report)), ..self }
+    }
+
+    /// Begins a wait that is reported if it lasts.
+    pub(super) fn wait(&self) -> Wait<'_> {
+        Wait::begin(self.waits.as_deref())
+    }
+
     /// Connects and logs in. Later reads and writes may take `timeout`.
     pub(super) fn connect(&self, timeout: Duration) -> Result<Stream, DialError> {
+        let _wait = self.wait();
         let stream = self.dialer.open(&self.endpoint, CONNECT_MAX)?;
         stream.socket().set_read_timeout(Some(timeout))?;
         stream.socket().set_write_timeout(Some(timeout))?;

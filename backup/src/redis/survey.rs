@@ -1,18 +1,19 @@
 //! What dumps hold, what they will cost, and what of it Coracle cannot store.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 
-use coracle_dial::Info;
-use coracle_engine::Database;
 use coracle_engine::command::{
     COMMAND_BYTES_MAX, KEY_BYTES_MAX, STRING_BYTES_MAX, VALUE_BYTES_MAX,
 };
+use coracle_engine::{Database, SlotId};
 use coracle_rdb::{Record, Timed, Unsupported, Value};
 use coracle_setup::fatal::Fatal;
 use serde::Serialize;
 
+use super::needs::{Cost, Costs, Needs};
 use crate::Cluster;
 
 const EXAMPLES_MAX: usize = 3;
@@ -38,6 +39,14 @@ const ENTRY_BYTES: usize = 18;
 const TIMED_BYTES: usize = 39;
 const GROUP_BYTES: usize = 48;
 const PENDING_BYTES: usize = 80;
+/// Above either size a list counts as a queue.
+const SHORT_LIST_LEN_MAX: usize = 256;
+const SHORT_LIST_BYTES_MAX: usize = 64 << 10;
+/// The free space of a key in its table.
+const KEY_SLACK_BYTES: usize = 20;
+/// What a key adds to its name and value in the log, and in a checkpoint.
+const RECORD_BYTES: usize = 96;
+const CHECKPOINT_KEY_BYTES: usize = 40;
 
 /// What a string adds at most to a payload or a command, beside its bytes.
 const FRAMING_BYTES: usize = 10;
@@ -55,10 +64,15 @@ pub struct Survey {
     pub expired: u64,
     /// The size of keys and values.
     pub data_bytes: u64,
-    /// An estimate of the memory for one replica of all data, without the value cache.
+    /// An estimate of the memory that one replica counts for all data, without the value cache.
     pub memory_bytes: u64,
     /// What cannot be moved.
     pub obstacles: BTreeMap<Obstacle, Found>,
+    /// Hashes with times of fields that are too far away. They get the latest time instead.
+    pub far_field_times: Found,
+    /// Slots of a Redis Cluster whose shard is in none of the dumps.
+    pub missing_slots: Option<RangeInclusive<u16>>,
+    costs: Costs,
 }
 
 /// Where a dump is from.
@@ -104,7 +118,7 @@ pub enum Obstacle {
 }
 
 /// How often an [`Obstacle`] occurs.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize)]
 pub struct Found {
     /// Keys, or for what belongs to no key, occurrences.
     pub count: u64,
@@ -112,40 +126,26 @@ pub struct Found {
     pub examples: Vec<String>,
 }
 
-/// The memory of one node, against its part of an import.
-#[derive(Clone, Copy, Debug)]
-pub struct NodeMemory {
-    /// The node that was asked.
-    pub node: u32,
-    /// Its part of [`Survey::memory_bytes`], by the shards that it has.
-    pub needed_bytes: u64,
-    /// Its `maxmemory`.
-    pub limit_bytes: u64,
-}
-
 /// The size of a key, or of a piece.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Size {
     data_bytes: usize,
-    memory_bytes: usize,
+    cost: Cost,
 }
 
 impl Survey {
-    /// Asks one node for its limit. `None` if it has none.
+    /// What a node with one core needs if it holds all keys.
+    pub fn needs(&self) -> Needs {
+        self.costs.needs()
+    }
+
+    /// Checks that each node of `cluster` could take its share, and writes afterwards. With
+    /// `is_copy` the keys are added to those that it has. Returns the most that a node needs.
     ///
     /// # Errors
-    /// If the cluster does not answer.
-    pub fn node_memory(&self, cluster: &Cluster) -> Result<Option<NodeMemory>, Fatal> {
-        let configuration = cluster.configuration()?;
-        let info = Info::of(&cluster.call(&[b"INFO"])?);
-        let node = info.get::<u32>("coracle_node");
-        let limit = info.get::<u64>("maxmemory").filter(|&limit| limit > 0);
-        Ok(node.zip(limit).map(|(node, limit_bytes)| {
-            let shards = configuration.shards.len() as u32;
-            let held = (0..shards).filter(|&it| configuration.replicas(it).contains(&node)).count();
-            let needed_bytes = self.memory_bytes / u64::from(shards.max(1)) * held as u64;
-            NodeMemory { node, needed_bytes, limit_bytes }
-        }))
+    /// With what to set, if a node has too little memory or disk space.
+    pub fn require_fit(&self, cluster: &Cluster, is_copy: bool) -> Result<Needs, Fatal> {
+        self.costs.require_fit(cluster, is_copy)
     }
 
     /// Counts a key, given its last piece and the size of all.
@@ -161,7 +161,9 @@ impl Survey {
         } += 1;
         counts.expiring += u64::from(record.expires_at_ms.is_some());
         self.data_bytes += size.data_bytes as u64;
-        self.memory_bytes += size.memory_bytes as u64;
+        self.memory_bytes += size.cost.memory_bytes;
+        let slot = SlotId::of_key(&stored_key(record));
+        self.costs.add((record.database, &record.key), slot, size.cost);
     }
 
     pub(super) fn note(&mut self, obstacle: Obstacle, key: Option<(u32, &[u8])>) {
@@ -177,13 +179,18 @@ impl Survey {
             }
             nameless => nameless,
         };
-        let found = self.obstacles.entry(obstacle).or_default();
-        found.count += 1;
-        if let Some((database, key)) = key.filter(|_| found.examples.len() < EXAMPLES_MAX) {
+        self.obstacles.entry(obstacle).or_default().add(key);
+    }
+}
+
+impl Found {
+    pub(super) fn add(&mut self, key: Option<(u32, &[u8])>) {
+        self.count += 1;
+        if let Some((database, key)) = key.filter(|_| self.examples.len() < EXAMPLES_MAX) {
             let label = if database == 0 { String::new() } else { format!("[db{database}]") };
             let start = coracle_text::one_line(&key[..key.len().min(EXAMPLE_BYTES_MAX)]);
             let dots = if key.len() > EXAMPLE_BYTES_MAX { "..." } else { "" };
-            found.examples.push(format!("{label}{start}{dots}"));
+            self.examples.push(format!("{label}{start}{dots}"));
         }
     }
 }
@@ -191,11 +198,18 @@ impl Survey {
 impl Obstacle {
     /// Whether whole keys are left out for it.
     pub const fn loses_keys(&self) -> bool {
-        use Unsupported::{Functions, IdempotentIds, KeyMetadata, ModuleData, ReleasedEntries};
+        use Unsupported::{
+            Functions, IdempotentIds, KeyMetadata, MemberExpiry, ModuleData, ReleasedEntries,
+        };
         !matches!(
             self,
             Self::Feature(
-                ModuleData(_) | KeyMetadata | IdempotentIds | Functions | ReleasedEntries
+                ModuleData(_)
+                    | KeyMetadata
+                    | IdempotentIds
+                    | Functions
+                    | ReleasedEntries
+                    | MemberExpiry
             )
         )
     }
@@ -204,6 +218,9 @@ impl Obstacle {
     pub const fn consequence(&self) -> &'static str {
         match self {
             Self::Feature(Unsupported::Functions | Unsupported::ModuleData(_)) => "left out",
+            Self::Feature(Unsupported::MemberExpiry) => {
+                "the members are imported, and never expire"
+            }
             Self::Feature(Unsupported::ReleasedEntries) => "they will not be pending",
             Self::Feature(Unsupported::KeyMetadata | Unsupported::IdempotentIds) => {
                 "the keys are imported without that"
@@ -269,24 +286,69 @@ impl Size {
         if is_too_long {
             return Err(Obstacle::LongValue);
         }
-        let mut size = Self { data_bytes: bytes, memory_bytes: rows_bytes + rows_bytes / 4 };
+        let mut size = Self::of_rows(record, bytes, rows_bytes);
         if record.is_first {
-            let (short, root) = match &record.value {
-                Value::String(_) if bytes <= STRING_IN_MEMORY_BYTES_MAX => (bytes, 0),
-                Value::String(_) => (0, 0),
-                _ => (0, COLLECTION_BYTES),
-            };
-            let outside = if key + short > INLINE_BYTES { key + short } else { 0 };
-            let expiry = record.expires_at_ms.map_or(0, |_| EXPIRY_BYTES + key);
-            size.add(Self { data_bytes: key, memory_bytes: KEY_BYTES + root + outside + expiry });
+            size.add(Self::of_key(record, bytes));
         }
         Ok(size)
     }
 
-    pub(super) const fn add(&mut self, other: Self) {
-        self.data_bytes += other.data_bytes;
-        self.memory_bytes += other.memory_bytes;
+    fn of_rows(record: &Record, data_bytes: usize, rows_bytes: usize) -> Self {
+        let (rows, is_whole) = (rows_bytes as u64, record.is_first && record.is_last);
+        let memory_bytes = rows + rows / 4;
+        let mut cost = Cost {
+            memory_bytes,
+            resident_bytes: memory_bytes,
+            checkpoint_bytes: rows,
+            ..Cost::default()
+        };
+        match &record.value {
+            Value::List(all) if !is_whole || all.len() > SHORT_LIST_LEN_MAX => {
+                cost.queue_bytes = memory_bytes;
+            }
+            Value::List(_) if rows_bytes > SHORT_LIST_BYTES_MAX => cost.queue_bytes = memory_bytes,
+            // Later pieces split the leaves that earlier ones have filled.
+            Value::Hash(_) | Value::Set(_) | Value::SortedSet(_) if !is_whole => {
+                cost.resident_bytes += memory_bytes / 8;
+            }
+            _ => {}
+        }
+        Self { data_bytes, cost }
     }
+
+    /// What a key adds to its rows. Its first piece has `bytes`.
+    fn of_key(record: &Record, bytes: usize) -> Self {
+        let key = stored_key(record).len();
+        let (short, root, logged) = match &record.value {
+            Value::String(_) if bytes <= STRING_IN_MEMORY_BYTES_MAX => (bytes, 0, 0),
+            Value::String(_) if bytes <= VALUE_BYTES_MAX => (0, 0, RECORD_BYTES + key + bytes),
+            Value::String(_) => (0, 0, 0),
+            _ => (0, COLLECTION_BYTES, 0),
+        };
+        let outside = if key + short > INLINE_BYTES { key + short } else { 0 };
+        let expiry = record.expires_at_ms.map_or(0, |_| EXPIRY_BYTES + key);
+        let memory_bytes = KEY_BYTES + root + outside + expiry;
+        // A small collection takes less than is counted for its root.
+        let cost = Cost {
+            memory_bytes: memory_bytes as u64,
+            resident_bytes: (memory_bytes + KEY_SLACK_BYTES + outside / 4 - root / 4 * 3) as u64,
+            queue_bytes: 0,
+            copied_bytes: (memory_bytes - KEY_BYTES / 3) as u64,
+            log_bytes: logged as u64,
+            checkpoint_bytes: (CHECKPOINT_KEY_BYTES + key + short) as u64,
+        };
+        Self { data_bytes: record.key.len(), cost }
+    }
+
+    pub(super) fn add(&mut self, other: Self) {
+        self.data_bytes += other.data_bytes;
+        self.cost += other.cost;
+    }
+}
+
+/// The key with the prefix of its database, which decides its slot.
+fn stored_key(record: &Record) -> Cow<'_, [u8]> {
+    Database::numbered(record.database).unwrap_or(Database::FIRST).key(&record.key)
 }
 
 /// Bytes of the rows that the engine makes of a value. `len` sees each of its strings once.

@@ -8,7 +8,6 @@ use coracle_rdb::{Record, Value, Version, Writer};
 use super::{assert_refused, coracle, files_in, json, one_node, scratch};
 use crate::common::client::words;
 use crate::common::mount::Tmpfs;
-use crate::common::{Cluster, Options};
 
 /// Writes a dump with the keys `0`, `1` and so on.
 fn write_dump(path: &Path, values: impl Iterator<Item = Value>) {
@@ -65,19 +64,6 @@ fn bad_files_are_refused_before_anything_is_imported() {
 }
 
 #[test]
-fn data_that_exceeds_the_memory_of_a_node_is_refused() {
-    let flags = ["--maxmemory", "64MiB"].map(str::to_owned).into();
-    let cluster = Cluster::start(&Options { groups: 2, flags, ..Options::single() });
-    let (dir, member) = (scratch(), vec![b'x'; 1 << 20]);
-    // A member of a sorted set is in memory twice.
-    let sets = std::iter::repeat_n(Value::SortedSet(vec![(member, 0.0)]), 28);
-    write_dump(&dir.path().join("dump.rdb"), sets);
-    let output = coracle(dir.path(), Some(&cluster), "import dump.rdb");
-    assert_refused(&output, "node 1 would need about 70 MiB, and its maxmemory is 64 MiB");
-    assert_eq!(words(&cluster.nodes[0].client().run("DBSIZE")), "0");
-}
-
-#[test]
 fn an_export_replaces_a_file_only_with_the_flag_and_only_when_it_is_whole() {
     let (dir, cluster) = (scratch(), one_node());
     let run = |line| coracle(dir.path(), Some(&cluster), line);
@@ -95,7 +81,8 @@ fn an_export_replaces_a_file_only_with_the_flag_and_only_when_it_is_whole() {
     assert_eq!(fs::read(&path).unwrap(), b"precious");
     let line = "export dump.rdb --force --backup backups -o json";
     assert_eq!(json(&coracle(dir.path(), None, line))["keys"], 2000);
-    assert_eq!(json(&run("import dump.rdb --dry-run -o json"))["databases"]["0"]["strings"], 2000);
+    let report = json(&coracle(dir.path(), None, "import dump.rdb --dry-run -o json"));
+    assert_eq!(report["databases"]["0"]["strings"], 2000);
 
     let small = dir.path().join("small");
     let Some(_mounted) = Tmpfs::mount("an_export_to_a_full_disk", &small, 64 << 10) else { return };

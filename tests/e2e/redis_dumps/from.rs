@@ -83,6 +83,7 @@ fn the_primaries_of_a_redis_cluster_are_one_import() {
     let both = printed(&import(format!("--from {first} --from {second}")));
     assert!(both.contains("imported 2 keys") && !both.contains("warning"), "{both}");
     assert_eq!(words(&cluster.nodes[0].client().run("MGET b a")), "1 2");
+    assert!(crate::cluster_mode::shows_cluster(&cluster.nodes[0], 0));
 }
 
 #[test]

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod bad_input;
+mod complete;
 mod data;
 mod export;
 mod fields_and_functions;
@@ -10,6 +11,7 @@ mod follow;
 mod from;
 mod page;
 mod producers;
+mod room;
 mod round_trip;
 pub(crate) mod server;
 mod tls;
