@@ -32,6 +32,8 @@ const SPREAD_MAX: Duration = Duration::from_secs(5);
 const CLIENT: ClientId = ClientId(0);
 /// Marks the engine's replies to this queue.
 pub(super) const TOKEN: Token = Token(u64::MAX);
+/// Marks its reply to the end of a load.
+pub(super) const ABANDON_TOKEN: Token = Token(TOKEN.0 - 2);
 
 /// What a client wants to have stored.
 pub(super) enum Change {
@@ -203,7 +205,13 @@ pub(super) fn take_finished(context: &mut Context<'_>) -> Vec<(Token, Reply)> {
         false
     });
     let complete = |((token, position), reply)| context.pubsub.complete(token, position, reply);
-    finished.into_iter().filter_map(complete).collect()
+    let mut finished: Vec<_> = finished.into_iter().filter_map(complete).collect();
+    let followed = context.shared.configuration_of_all().min(context.core.config().map.number());
+    if let Some(reply) = context.changes.abandon.as_ref().and_then(|it| it.reply(followed)) {
+        context.changes.abandon = None;
+        finished.push(reply);
+    }
+    finished
 }
 
 /// Begins an attempt for the first change that still has time.

@@ -2,10 +2,11 @@
 
 use std::ops::RangeInclusive;
 
-use coracle_engine::command::{ReplyShape, RowId, Scope};
+use coracle_engine::command::{Command, ReplyShape, RowId, Scope};
 use coracle_engine::{Input, ReadMode, Reply, Request, Token, Via, WallMillis};
 use coracle_script::Sha;
 
+use super::abandon::Abandon;
 use super::changes::{self, Change};
 use super::connection::Connection;
 use super::context::Context;
@@ -15,7 +16,7 @@ use super::pubsub::{commands as pubsub, key_counts};
 use super::state::ClientState;
 use super::tracking::commands as tracking;
 use super::transaction::Keyless;
-use super::{abandon, functions, refusals, stopping};
+use super::{functions, refusals, stopping};
 use crate::access::authorize;
 use crate::admin::{self, NodeView, Outcome};
 use crate::audit::Entry;
@@ -62,7 +63,7 @@ pub(super) fn run(connection: &mut Connection, call: &Call<'_>, context: &mut Co
             connection.life.close(Closing::Quit);
         }
         Outcome::Engine(command) if call.id == RowId::KvLoadAbandon => {
-            abandon::begin(connection, command, context);
+            abandon(connection, command, context);
         }
         Outcome::Engine(command) => {
             let (client, token) = (connection.client(), connection.expect(ReplyShape::Plain, 0));
@@ -100,6 +101,16 @@ pub(super) fn run(connection: &mut Connection, call: &Call<'_>, context: &mut Co
             }
         }
     }
+}
+
+/// Submits the `command` that stores the configuration without the load.
+fn abandon(connection: &mut Connection, command: Command, context: &mut Context<'_>) {
+    if context.changes.abandon.is_some() {
+        return connection.answer(Reply::error("TRYAGAIN another client is abandoning the load"));
+    }
+    let number = context.core.config().map.number() + 1;
+    context.changes.abandon = Some(Abandon::new(connection.expect_exclusive(), number));
+    changes::submit(changes::ABANDON_TOKEN, command, context);
 }
 
 /// Whether a command looks at keys past the engine's reads, and may see unsynced writes.

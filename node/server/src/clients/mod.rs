@@ -355,7 +355,10 @@ impl Clients {
     pub(crate) fn reply(&mut self, token: Token, reply: Reply, context: &mut Context<'_>) {
         match token {
             changes::TOKEN => return changes::answered(reply, context),
-            abandon::TOKEN => return abandon::answered(reply, context),
+            changes::ABANDON_TOKEN => {
+                let abandon = context.changes.abandon.as_mut().expect("it has sent the command");
+                return abandon.answered(reply);
+            }
             library_checks::TOKEN => return self.library_version_read(&reply, context),
             _ => {}
         }
@@ -448,8 +451,7 @@ impl Clients {
         self.memory.is_large_running = context.shared.memory().data().is_large_running();
         self.tick_pause(context);
         std::mem::take(&mut self.due_at_tick).into_iter().for_each(|index| self.touch(index));
-        let abandoned = abandon::take_finished(context);
-        for (token, reply) in changes::take_finished(context).into_iter().chain(abandoned) {
+        for (token, reply) in changes::take_finished(context) {
             if let Some(connection) = self.connection_of(token) {
                 stopping::stop_if_failed(connection, Some(token), &reply);
             }
