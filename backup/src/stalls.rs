@@ -13,9 +13,9 @@ use coracle_dial::{Dialer, Info};
 use crate::nodes;
 
 /// Longer than an election. With the time to find the cause, a report comes within 15 s.
-const REPORT_AFTER: Duration = Duration::from_secs(8);
+pub(crate) const REPORT_AFTER: Duration = Duration::from_secs(8);
 /// The least time between two reports.
-const REPORT_INTERVAL: Duration = Duration::from_secs(10);
+pub(crate) const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The waits for one cluster or server that have not ended.

@@ -199,8 +199,10 @@ impl Share {
             + resident_bytes
             + reserve;
         let limit_for = |used: u64| {
+            // A node goes by what it counts, if that is more than what is resident.
+            let used = used.max(memory_bytes + reserve);
             // The value cache keeps its part, and estimates err by a few percent.
-            let used = used + log_bytes.min(used / 27) + used / 16;
+            let used = used + log_bytes.min(used / 27) + (used / 16).min(8 * MIB + used / 32);
             let used = used + spare_memory_bytes(used);
             (used / 7 * 8).max((used + self.copied_bytes_max) / 9 * 8)
         };

@@ -42,6 +42,8 @@ const PENDING_BYTES: usize = 80;
 /// Above either size a list counts as a queue.
 const SHORT_LIST_LEN_MAX: usize = 256;
 const SHORT_LIST_BYTES_MAX: usize = 64 << 10;
+/// A collection up to this size is one block without free space.
+const LEAF_BYTES: usize = 1024;
 /// The free space of a key in its table.
 const KEY_SLACK_BYTES: usize = 20;
 /// What a key adds to its name and value in the log, and in a checkpoint.
@@ -303,14 +305,17 @@ impl Size {
             ..Cost::default()
         };
         match &record.value {
-            Value::List(all) if !is_whole || all.len() > SHORT_LIST_LEN_MAX => {
-                cost.queue_bytes = memory_bytes;
+            Value::List(all) => {
+                let is_long = all.len() > SHORT_LIST_LEN_MAX || rows_bytes > SHORT_LIST_BYTES_MAX;
+                cost.queue_bytes = if is_long || !is_whole { memory_bytes } else { 0 };
+                // Its leaves are full.
+                cost.resident_bytes = rows + rows / 8;
             }
-            Value::List(_) if rows_bytes > SHORT_LIST_BYTES_MAX => cost.queue_bytes = memory_bytes,
             // Later pieces split the leaves that earlier ones have filled.
             Value::Hash(_) | Value::Set(_) | Value::SortedSet(_) if !is_whole => {
                 cost.resident_bytes += memory_bytes / 8;
             }
+            _ if rows_bytes <= LEAF_BYTES => cost.resident_bytes = rows + rows / 8,
             _ => {}
         }
         Self { data_bytes, cost }

@@ -183,7 +183,8 @@ fn a_dry_run_names_what_will_not_work() {
         it.source.run("SET key 1\nSWAPDB 1 2\nLOLWUT\nCONFIG SET notify-keyspace-events Ex");
         let changes: u64 = it.source.client().info("rdb_changes_since_last_save");
         let text = printed(&it.run("--dry-run"));
-        for want in ["on keys that were used: SWAPDB (1)", "LOLWUT (1)", "allkeys-lru", "of memory"]
+        for want in
+            ["on keys that were used: SWAPDB (1)", "LOLWUT (1)", "allkeys-lru", "maxmemory of"]
         {
             assert!(text.contains(want), "{want}: {text}");
         }
