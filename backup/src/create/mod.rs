@@ -172,7 +172,7 @@ pub(crate) fn refuse_loading(configuration: &Configuration) -> Result<(), Fatal>
 fn scrub(backup: &Backup<'_>, now_ms: u64, progress: &dyn Progress) -> Result<(), Fatal> {
     let due = match backup.total_bytes() {
         ..=SCRUB_ALL_BYTES_MAX => 0..backup.parts.len(),
-        _ => turns(backup.parts.len(), backup.time_ms()..now_ms),
+        _ => turns(backup.parts.len(), backup.time_ms(), now_ms),
     };
     let parts = || backup.parts.iter().cycle().take(due.end).skip(due.start);
     progress.begin("verifying", parts().map(Part::record_bytes).fold(0, u64::saturating_add));
@@ -180,9 +180,9 @@ fn scrub(backup: &Backup<'_>, now_ms: u64, progress: &dyn Progress) -> Result<()
 }
 
 /// Which of `count` parts have their turn between these Unix times. The positions wrap around.
-fn turns(count: usize, between_ms: Range<u64>) -> Range<usize> {
+fn turns(count: usize, since_ms: u64, until_ms: u64) -> Range<usize> {
     let turn = |ms| (u128::from(ms) * count as u128 / u128::from(SCRUB_MS)) as usize;
-    let (first, end) = (turn(between_ms.start), turn(between_ms.end));
+    let (first, end) = (turn(since_ms), turn(until_ms));
     first % count..first % count + end.saturating_sub(first).min(count)
 }
 
@@ -319,11 +319,11 @@ mod tests {
         for backups in [1, 7, 10_080] {
             let (step_ms, mut seen) = (SCRUB_MS / backups, [0; 1024]);
             for at_ms in (0..backups).map(|n| START_MS + n * step_ms) {
-                turns(1024, at_ms..at_ms + step_ms).for_each(|at| seen[at % 1024] += 1);
+                turns(1024, at_ms, at_ms + step_ms).for_each(|at| seen[at % 1024] += 1);
             }
             assert_eq!(seen, [1; 1024], "{backups} backups");
         }
-        assert_eq!(turns(8, START_MS..2 * START_MS).len(), 8);
-        assert_eq!(turns(8, START_MS..START_MS / 2).len(), 0);
+        assert_eq!(turns(8, START_MS, 2 * START_MS).len(), 8);
+        assert_eq!(turns(8, START_MS, START_MS / 2).len(), 0);
     }
 }
