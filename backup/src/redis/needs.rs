@@ -18,8 +18,9 @@ const MIB: u64 = 1 << 20;
 /// An empty node without its cores, and each of those.
 const PROCESS_BYTES: u64 = 34 * MIB;
 const CORE_BYTES: u64 = 8 * MIB;
-/// What a core keeps of the buffers that a load fills: for its log, and for reading values.
-const WRITE_BUFFERS_BYTES: u64 = 12 * MIB;
+/// What a core keeps of the buffers that a load fills: for its log and its followers, and for
+/// reading values.
+const WRITE_BUFFERS_BYTES: u64 = 15 * MIB;
 const READ_BUFFERS_BYTES: u64 = 16 * MIB;
 /// From this `maxmemory` for each core on, a node takes huge pages, which waste about so much.
 const HUGE_PAGES_FROM_BYTES: u64 = 512 * MIB;
@@ -211,7 +212,8 @@ impl Share {
             _ => limit_for(used + cores * HUGE_PAGES_WASTE_BYTES),
         };
         // Whatever its overhead, a node takes data up to 3/16 of its limit.
-        let small = (memory_bytes + reserve + spare_memory_bytes(limit)) / 3 * 16;
+        let small =
+            (memory_bytes + memory_bytes / 16 + reserve + spare_memory_bytes(limit)) / 3 * 16;
         limit.min(small).max(cores * CORE_MEMORY_BYTES_MIN)
     }
 

@@ -25,6 +25,8 @@ const OBSTACLES_MAX: usize = 64;
 const KEY_BYTES: usize = 96;
 /// A key and a string that together are no longer cost nothing more.
 const INLINE_BYTES: usize = 53;
+/// Nor does a key of this length beside any other value.
+const INLINE_KEY_BYTES: usize = 22;
 /// Longer strings are on disk, up to [`VALUE_BYTES_MAX`].
 const STRING_IN_MEMORY_BYTES_MAX: usize = 64;
 const EXPIRY_BYTES: usize = 48;
@@ -44,6 +46,8 @@ const SHORT_LIST_LEN_MAX: usize = 256;
 const SHORT_LIST_BYTES_MAX: usize = 64 << 10;
 /// A collection up to this size is one block without free space.
 const LEAF_BYTES: usize = 1024;
+/// Rows up to this length fill their blocks well.
+const SHORT_ROW_BYTES: usize = 64;
 /// The free space of a key in its table.
 const KEY_SLACK_BYTES: usize = 20;
 /// What a key adds to its name and value in the log, and in a checkpoint.
@@ -313,7 +317,10 @@ impl Size {
             }
             // Later pieces split the leaves that earlier ones have filled.
             Value::Hash(_) | Value::Set(_) | Value::SortedSet(_) if !is_whole => {
-                cost.resident_bytes += memory_bytes / 8;
+                cost.resident_bytes += memory_bytes / 12;
+            }
+            Value::Set(all) if rows_bytes <= SHORT_ROW_BYTES * all.len() => {
+                cost.resident_bytes = rows + rows / 8;
             }
             _ if rows_bytes <= LEAF_BYTES => cost.resident_bytes = rows + rows / 8,
             _ => {}
@@ -330,7 +337,11 @@ impl Size {
             Value::String(_) => (0, 0, 0),
             _ => (0, COLLECTION_BYTES, 0),
         };
-        let outside = if key + short > INLINE_BYTES { key + short } else { 0 };
+        let is_string = matches!(record.value, Value::String(_));
+        let outside = match is_string && key + bytes <= INLINE_BYTES {
+            true => 0,
+            false => short + if key > INLINE_KEY_BYTES { key } else { 0 },
+        };
         let expiry = record.expires_at_ms.map_or(0, |_| EXPIRY_BYTES + key);
         let memory_bytes = KEY_BYTES + root + outside + expiry;
         // A small collection takes less than is counted for its root.

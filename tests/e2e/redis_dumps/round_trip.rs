@@ -177,7 +177,8 @@ fn data_memory(client: &mut Client, keys: u64) -> f64 {
         keys == 0 || info.text("db0").is_some_and(|it| it.starts_with(&format!("keys={keys},")))
     });
     let bytes = |name| info.get::<f64>(name).unwrap();
-    bytes("coracle_data_memory_bytes") - bytes("coracle_session_bytes")
+    let others = bytes("coracle_session_bytes") + bytes("coracle_value_cache_bytes");
+    bytes("coracle_data_memory_bytes") - others
 }
 
 #[test]
@@ -189,6 +190,7 @@ fn the_estimate_of_memory_is_near_what_a_node_counts() {
     let cases = [
         ("string", "redis.call('SET', 'string:' .. i, 'value', 'EX', 9999)"),
         ("short", "redis.call('SET', 'short:' .. i, string.rep('x', 60))"),
+        ("long", "redis.call('SET', 'long:' .. string.rep('k', 40) .. i, string.rep('x', 99))"),
         ("hash", "redis.call('HSET', 'hash:' .. i, 'name', 'value', 'other', i)"),
         ("list", "redis.call('RPUSH', 'list', 'element:' .. i)"),
         ("zset", "redis.call('ZADD', 'zset', i, 'member:' .. i)"),
