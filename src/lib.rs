@@ -191,7 +191,7 @@ pub fn run() -> ExitCode {
         Command::Backup(args) => backup::run(args),
         Command::Restore(args) => backup::restore::run(args).map(|()| ExitCode::SUCCESS),
         Command::Import(args) => backup::import::run(&args),
-        Command::Export(args) => backup::export::run(&args, deepest.get_one("output").copied()),
+        Command::Export(args) => backup::export::run(&args),
         Command::Cert(args) => cert::run(&args).map(|()| ExitCode::SUCCESS),
         Command::Demo(args) => demo::run(args),
         Command::Load => Ok(run_load(Vec::new())),

@@ -86,6 +86,12 @@ def key_count(cluster: Cluster) -> int:
     return int(counts.split(",")[0].removeprefix("keys="))
 
 
+def keys_read(source: Cluster) -> int:
+    """Only the follower sends `GET`, to compare the strings that were written."""
+    counts = source.first.info("INFO commandstats").get("cmdstat_get", "calls=0")
+    return int(counts.split(",")[0].removeprefix("calls="))
+
+
 def replayed() -> Sample:
     """The time includes fetching the backlog into the spool."""
     with (
@@ -98,10 +104,12 @@ def replayed() -> Sample:
         began, cpu_before = time.monotonic(), cluster.cpu_seconds()
         follower.process.send_signal(signal.SIGCONT)
         follower.until("the replay", lambda: key_count(cluster) >= WRITES.value)
-        return {
+        sample = {
             "rate": WRITES.value / (time.monotonic() - began),
             "cpu_us": (cluster.cpu_seconds() - cpu_before) * 1e6 / WRITES.value,
         }
+        follower.until("the comparison", lambda: keys_read(source) >= WRITES.value)
+        return sample | {"rate_compared": WRITES.value / (time.monotonic() - began)}
 
 
 def pipelined(*settings: str) -> Sample:
@@ -118,14 +126,21 @@ def replay() -> None:
     compare(f"{WRITES.value:,} keys of {VALUE_BYTES} bytes", sides, ROUNDS.value)
 
 
-def cut_over(keys: int) -> Sample:
+def cut_over(keys: int, has_large_key: bool = False) -> Sample:
+    """All keys are written again while it follows. A large key is written until the pause."""
     with launcher.redis(flags=SOURCE_FLAGS.split()) as source, new_cluster() as cluster:
         fill(source, keys)
-        light_writes = f"redis-cli -h {HOST} -p {source.first.port} -r -1 -i 0.002 INCR counter"
+        write = "HINCRBY large counter 1" if has_large_key else "INCR counter"
+        if has_large_key:
+            script = "for i = 1, ARGV[1] do redis.call('HSET', 'large', i, i) end"
+            output(["redis-cli", "-h", HOST, "-p", source.first.port, "EVAL", script, 0, keys])
+        light_writes = f"redis-cli -h {HOST} -p {source.first.port} -r -1 -i 0.002 {write}"
         with (
             running(light_writes.split(), stdout=subprocess.DEVNULL),
             following(source, cluster) as follower,
         ):
+            fill(source, keys)
+            follower.until("the comparison", lambda: keys_read(source) >= keys)
             pause(3)
             memory = {"peak_rss_mib": memory_mib(follower.process.pid, "VmHWM")}
             source.first.call("CLIENT PAUSE 3600000 WRITE")
@@ -140,6 +155,7 @@ def cut_over(keys: int) -> Sample:
 
 def cutover() -> None:
     sides = {f"{it:,} keys": partial(cut_over, it) for it in (KEYS.value // 10, KEYS.value)}
+    sides["and a hash of as many fields"] = partial(cut_over, KEYS.value, has_large_key=True)
     figures = "seconds compared peak_rss_mib peak_anon_mib"
     compare("the cut-over, and the follower's memory", sides, ROUNDS.value, figures)
 

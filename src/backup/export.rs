@@ -18,8 +18,8 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use tempfile::TempDir;
 
 use super::flags::{Common, Databases, parse_time};
+use super::list::partial_line;
 use super::screen::Screen;
-use crate::ctl::Format;
 use crate::interrupt;
 use crate::text::{counted, line, size};
 
@@ -70,8 +70,7 @@ enum RdbVersion {
     V11,
 }
 
-/// `format` is that of `--output`.
-pub(crate) fn run(args: &ExportArgs, format: Option<Format>) -> Result<ExitCode, Fatal> {
+pub(crate) fn run(args: &ExportArgs) -> Result<ExitCode, Fatal> {
     let version = args.rdb_version.map(|version| match version {
         RdbVersion::V9 => Version::V9,
         RdbVersion::V11 => Version::V11,
@@ -93,9 +92,12 @@ pub(crate) fn run(args: &ExportArgs, format: Option<Format>) -> Result<ExitCode,
     let backup = Backup::open(&target, args.at)?;
     let export = export(&Mapped { source: &backup, map }, output, choices, &screen)?;
     drop(screen);
-    let (text, json) = (report(&export, &name), json(&export, &args.file, backup.time_ms()));
+    let partial = partial_line(backup.summary());
+    let mut json = json(&export, &args.file, backup.time_ms());
+    json["partial"] = json!(partial.is_some());
+    let text = partial.unwrap_or_default() + &report(&export, &name);
     if is_stdout {
-        let shown = if format == Some(Format::Json) { format!("{json}\n") } else { text };
+        let shown = if args.common.wants_json() { format!("{json}\n") } else { text };
         // The dump is whole, also if stderr is closed.
         let _ = io::stderr().write_all(printable_json(&shown).as_bytes());
     } else {

@@ -33,9 +33,13 @@ impl Common {
         (!self.access.endpoints.is_empty()).then(|| self.cluster()).transpose()
     }
 
+    pub(super) const fn wants_json(&self) -> bool {
+        matches!(self.output, Some(Format::Json))
+    }
+
     /// Prints a part of the result that is known early, unless the form is JSON.
     pub(super) fn print_text(&self, text: &str) {
-        if !matches!(self.output, Some(Format::Json)) {
+        if !self.wants_json() {
             crate::ctl::print(text);
         }
     }

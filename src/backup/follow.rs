@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Instant;
 
-use clap::{Args, ValueEnum};
+use clap::Args;
 use coracle_backup::DatabaseMap;
 use coracle_backup::redis::{FollowOptions, Following, Server};
 use coracle_setup::config::ByteSize;
@@ -30,9 +30,12 @@ pub(super) struct FollowArgs {
     /// With --cutover, also compare all keys that were not written, however long that takes
     #[arg(long, requires = "cutover")]
     compare_all: bool,
-    /// Go on although this was found
-    #[arg(long, value_name = "RISK", requires = "step", value_delimiter = ',')]
-    accept: Vec<Risk>,
+    /// Go on although the clocks of the server and the cluster are apart
+    #[arg(long, requires = "step")]
+    accept_clocks: bool,
+    /// With --cutover, go on although replicas have left the server since its last write
+    #[arg(long, requires = "cutover")]
+    accept_gone_replicas: bool,
     /// The folder for the dump and for writes that wait [default: coracle-spool-HOST-PORT]
     #[arg(long, value_name = "FOLDER", requires = "step")]
     spool: Option<PathBuf>,
@@ -42,14 +45,6 @@ pub(super) struct FollowArgs {
     /// The name that the server has for PSYNC
     #[arg(long, value_name = "NAME", requires = "step")]
     psync_command: Option<String>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Risk {
-    /// The clocks of the server and the cluster are apart
-    Clocks,
-    /// Replicas have left the server since its last write, and none of them takes writes
-    GoneReplicas,
 }
 
 impl FollowArgs {
@@ -72,8 +67,8 @@ impl FollowArgs {
         options.psync_command = self.psync_command.clone().unwrap_or(options.psync_command);
         options.databases = databases.clone();
         (options.restart, options.compare_all) = (self.restart, self.compare_all);
-        options.accepts_clocks = self.accept.contains(&Risk::Clocks);
-        options.accepts_gone_replicas = self.accept.contains(&Risk::GoneReplicas);
+        options.accepts_clocks = self.accept_clocks;
+        options.accepts_gone_replicas = self.accept_gone_replicas;
         Ok(Some((server, options)))
     }
 }

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use clap::{ArgGroup, Args};
 use coracle_backup::redis::{
     Dump, Finding, FollowOptions, Following, Identity, Import, NewFile, Obstacle, Server, Survey,
-    check_before_fetch, fetch, fetch_as_follower, inspect,
+    Writes, check_before_fetch, fetch, fetch_as_follower, inspect,
 };
 use coracle_backup::{Cluster, LoadOptions, check_load, load};
 use coracle_dial::{Access, Password, Secret};
@@ -54,8 +54,8 @@ pub(crate) struct ImportArgs {
     /// Go on without what the report lists as unsupported
     #[arg(long)]
     skip_unsupported: bool,
-    /// Go on although the source may lack keys: a replica, some shards of a Redis Cluster, or a
-    /// dump that is older than the append-only file beside it
+    /// Go on although the source may lack keys: a replica, some shards of a Redis Cluster, a
+    /// paused server with Sentinel, or a dump that is older than the append-only file beside it
     #[arg(long)]
     accept_incomplete: bool,
     /// Copy only the keys that match this glob, into a cluster that goes on serving
@@ -81,9 +81,16 @@ pub(crate) fn run(args: &ImportArgs) -> Result<ExitCode, Fatal> {
     }
     let pattern = args.pattern.as_deref().map(|pattern| pattern.as_bytes().to_vec());
     let options = LoadOptions { pattern, replace: args.replace, ..LoadOptions::default() };
-    if let Some(cluster) = cluster.as_ref().filter(|_| !servers.is_empty()) {
-        check_before_fetch(cluster, &servers, &options)?;
+    match (&cluster, &followed) {
+        (Some(cluster), Some((server, options))) => {
+            Following { cluster, server, options, progress: &() }.check()?;
+        }
+        (Some(cluster), None) if !servers.is_empty() => {
+            check_before_fetch(cluster, &servers, &options)?;
+        }
+        _ => {}
     }
+    let later_writes = check_writes(args, &servers)?;
     // A server that cannot be followed is spared the fork.
     let early = followed.as_ref().map(|_| findings(args, &servers)).transpose()?;
     // What the servers say, if they do. No node of a Redis Cluster is followed.
@@ -122,7 +129,9 @@ pub(crate) fn run(args: &ImportArgs) -> Result<ExitCode, Fatal> {
             return Ok(line("the cluster has room for it; nothing was imported"));
         }
         let loaded = load(cluster, &import, &options, &Screen::new())?;
-        Ok(result(&loaded, &mut json) + &aftermath(cluster, &import, &survey, &mut json))
+        Ok(result(&loaded, &mut json)
+            + &aftermath(cluster, &import, &survey, &mut json)
+            + &later_writes)
     });
     args.common.print(outcome.as_deref().unwrap_or_default(), &json);
     outcome.map(|_| ExitCode::SUCCESS)
@@ -232,6 +241,29 @@ fn check_server(args: &ImportArgs, server: &Server, identity: Identity) -> Resul
         }
         _ => Ok(()),
     }
+}
+
+/// Returns what to say at the end about servers that go on taking writes, as in a rehearsal.
+fn check_writes(args: &ImportArgs, servers: &[Server]) -> Result<String, Fatal> {
+    let mut text = String::new();
+    for server in servers.iter().filter(|_| !args.dry_run && args.pattern.is_none()) {
+        match Writes::of(server) {
+            Some(Writes::PausedUnderSentinel) => {
+                let cause = format!("Sentinel takes {server} for dead, and a replica takes writes");
+                refuse_incomplete(
+                    args,
+                    &cause,
+                    "send every Sentinel SENTINEL REMOVE before the pause",
+                )?;
+            }
+            Some(Writes::Running) => {
+                text +=
+                    &line(&format!("{server} was not paused: writes since its dump are missing"));
+            }
+            Some(Writes::Paused) | None => {}
+        }
+    }
+    Ok(text)
 }
 
 fn check_slots(args: &ImportArgs, survey: &Survey) -> Result<(), Fatal> {

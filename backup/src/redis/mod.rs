@@ -24,7 +24,7 @@ pub use export::{
     check_before_export, export,
 };
 pub use fetch::{Identity, check_before_fetch, fetch};
-pub use follow::{CutOver, FollowOptions, Following, fetch_as_follower};
+pub use follow::{CutOver, FollowOptions, Following, Writes, fetch_as_follower};
 pub use import::Import;
 pub use inspect::{Finding, inspect};
 pub use needs::Needs;

@@ -165,7 +165,12 @@ impl<'a> Query<'a> {
     }
 
     pub(super) fn refused(&self, command: &[u8], text: String) -> Fatal {
-        let fix = if ErrorKind::of(&text) == ErrorKind::NoPermission { RIGHTS_FIX } else { "" };
+        let fix = match ErrorKind::of(&text) {
+            ErrorKind::NoPermission => RIGHTS_FIX,
+            // A full server takes no transaction, even of reads, unless it is paused.
+            ErrorKind::OutOfMemory => "raise its maxmemory a little, or the pause will be longer",
+            _ => "",
+        };
         Fatal::failed(format!("{} refuses {}", self.server, command.escape_ascii()), text, fix)
     }
 

@@ -121,7 +121,7 @@ impl Batch {
         };
         let (database, changed) = (self.next.database, &mut self.changed);
         changed_keys(spec, args, &mut |key, extent| {
-            changed.push((Key::new(database, key), extent))
+            changed.push((Key::new(database, key), extent));
         })?;
         self.take_notes(name, args);
         match self.rewritten(name, args)? {

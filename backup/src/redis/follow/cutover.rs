@@ -405,7 +405,7 @@ impl Check<'_> {
 fn require_equal(pair: &mut Pair<'_>, agenda: &mut Agenda) -> Result<Outcome, Fatal> {
     let outcome = Round::begin(pair, agenda)?.end(pair, agenda)?;
     match outcome.differences.first() {
-        Some((key, what)) => Err(key_differs(key, what)),
+        Some((key, what)) => Err(key_differs(key, what.text())),
         None => Ok(outcome),
     }
 }

@@ -32,8 +32,8 @@ impl FailoverWatch {
         if has_sentinel(query)? {
             let cause = "it takes a paused server for dead, and a replica then takes the writes";
             let fix = format!(
-                "send the server CLIENT UNPAUSE. If Sentinel has promoted a replica, follow that \
-                 with the same --spool. Then {SENTINEL_FIX}"
+                "if it has promoted a replica, follow that with the same --spool; if not, send the \
+                 server CLIENT UNPAUSE. Next time, {SENTINEL_FIX}"
             );
             return Err(Fatal::failed(format!("Sentinel watches {server}"), cause, fix));
         }
@@ -56,7 +56,7 @@ impl FailoverWatch {
                 "if Sentinel or another failover has promoted one, that has writes which would be \
                  lost",
                 "ask them for their ROLE. Follow a promoted one with the same --spool; if they \
-                 were only stopped, add --accept gone-replicas",
+                 were only stopped, add --accept-gone-replicas",
             ));
         }
         self.expect(&sighting.replicas);

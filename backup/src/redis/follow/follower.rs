@@ -119,6 +119,15 @@ impl<'a> Following<'a> {
         outcome
     }
 
+    /// Checks that the cluster could follow the server, and changes nothing.
+    ///
+    /// # Errors
+    /// If it has keys or another load, or the clocks are apart.
+    pub fn check(&self) -> Result<(), Fatal> {
+        self.check_cluster()?;
+        self.require_same_time(&mut Query::open(self.server)?)
+    }
+
     fn follow_with(&self, spool: &Spool, accept: Accept<'_>) -> Result<(), Fatal> {
         let Some(earlier) = self.check_cluster()? else {
             return self.begin(spool, None, accept);
@@ -263,7 +272,7 @@ impl<'a> Following<'a> {
         Err(Fatal::failed(
             format!("the clocks of {} and the cluster are {seconds} s apart", self.server),
             "locks and other keys that expire would last that much longer or shorter",
-            "set the clocks, or add --accept clocks",
+            "set the clocks, or add --accept-clocks",
         ))
     }
 

@@ -35,3 +35,4 @@ mod verifier;
 
 pub use cutover::CutOver;
 pub use follower::{FollowOptions, Following, fetch_as_follower};
+pub use pause::Writes;

@@ -9,11 +9,36 @@ use coracle_engine::Reply;
 use coracle_setup::fatal::Fatal;
 
 use crate::load::hold::random_id;
+use crate::redis::inspect::has_sentinel;
 use crate::redis::query::{Query, bytes, integer};
+use crate::redis::server::Server;
 
 const POLL: Duration = Duration::from_millis(2);
 const ARRIVAL_MAX: Duration = Duration::from_secs(15);
 const PAUSE_FIX: &str = "send it CLIENT PAUSE 600000 WRITE, and run this command again";
+
+/// What keeps the clients of a server from writing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Writes {
+    /// Nothing does.
+    Running,
+    /// `CLIENT PAUSE` does.
+    Paused,
+    /// That does until Sentinel promotes a replica.
+    PausedUnderSentinel,
+}
+
+impl Writes {
+    /// `None` if the server does not tell this user.
+    pub fn of(server: &Server) -> Option<Self> {
+        let mut query = Query::open(server).ok()?;
+        Some(match (Pause::find(&mut query).ok()?, has_sentinel(&mut query).ok()?) {
+            (None, _) => Self::Running,
+            (Some(_), false) => Self::Paused,
+            (Some(_), true) => Self::PausedUnderSentinel,
+        })
+    }
+}
 
 pub(super) struct Pause<'a> {
     _probe: Query<'a>,
@@ -22,6 +47,12 @@ pub(super) struct Pause<'a> {
 
 impl<'a> Pause<'a> {
     pub(super) fn require(query: &mut Query<'a>) -> Result<Self, Fatal> {
+        let server = query.server;
+        Self::find(query)?
+            .ok_or_else(|| Fatal::failed(format!("{server} takes writes"), "", PAUSE_FIX))
+    }
+
+    fn find(query: &mut Query<'a>) -> Result<Option<Self>, Fatal> {
         let (server, mut probe) = (query.server, Query::open(query.server)?);
         let id = integer(&probe.call(&[b"CLIENT", b"ID"])?);
         let client_id = id.ok_or_else(|| probe.malformed("CLIENT ID"))?.to_string();
@@ -34,10 +65,10 @@ impl<'a> Pause<'a> {
             match probe.connection.poll() {
                 Ok(Reply::Error(text)) => return Err(probe.refused(b"PFCOUNT", text)),
                 Err(_) if began.elapsed() < ARRIVAL_MAX => {}
-                _ => return Err(Fatal::failed(format!("{server} takes writes"), "", PAUSE_FIX)),
+                _ => return Ok(None),
             }
         }
-        Ok(Self { _probe: probe, client_id })
+        Ok(Some(Self { _probe: probe, client_id }))
     }
 
     /// Checks that the server has been paused all the time.

@@ -10,7 +10,7 @@ use super::agenda::{Agenda, Item};
 use super::extent::{Extent, Parts};
 use super::marker::{Commands, Key, Position};
 use super::pair::Pair;
-use super::task::{Kind, Page, Replies, Task, Verdict, Words, words};
+use super::task::{Difference, Kind, Page, Replies, Task, Verdict, Words, words};
 use crate::load::link::unexpected;
 use crate::load::{named, time_ms};
 use crate::redis::query::{Expiry, Question, integer, status};
@@ -44,7 +44,7 @@ pub(super) struct Outcome {
     /// Keys that are now known to be equal whole, and those of which the written parts are.
     pub(super) equal: Vec<Key>,
     pub(super) partly_equal: Vec<Key>,
-    pub(super) differences: Vec<(Key, &'static str)>,
+    pub(super) differences: Vec<(Key, Difference)>,
     /// They are right only at the offset of the round.
     pub(super) mends: Commands,
     /// Keys that are equal so far.
@@ -203,7 +203,7 @@ impl Round {
             match pair.terms.tells_times {
                 true => questions.push(about(key, words("PEXPIRETIME"))),
                 false => {
-                    questions.extend([about(key, words("PTTL")), (key.database, words("TIME"))])
+                    questions.extend([about(key, words("PTTL")), (key.database, words("TIME"))]);
                 }
             }
         }

@@ -15,7 +15,6 @@ use crate::redis::query::{Expiry, bytes, field, list, status};
 const PAGE_BYTES: u64 = 512 << 10;
 const PAGE_ELEMENTS: u64 = 5000;
 const VALUE_BYTES_MAX: usize = 1 << 30;
-const VALUES_DIFFER: &str = "the values differ";
 
 /// A command without its key.
 pub(super) type Words = Vec<Vec<u8>>;
@@ -107,9 +106,28 @@ pub(super) enum Verdict {
     Unfinished,
     /// With the commands that mend it, as far as the replies allow. Its extent has what to look
     /// at afterwards.
-    Differs(&'static str, Vec<Words>),
+    Differs(Difference, Vec<Words>),
     /// It differs, and its value is none that Coracle can store.
     Unsupported,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Difference {
+    Value,
+    Expiry,
+    Missing,
+    Surplus,
+}
+
+impl Difference {
+    pub(super) const fn text(self) -> &'static str {
+        match self {
+            Self::Value => "the values differ",
+            Self::Expiry => "the expiry times differ",
+            Self::Missing => "the cluster lacks it",
+            Self::Surplus => "only the cluster has it",
+        }
+    }
 }
 
 impl Task {
@@ -136,7 +154,7 @@ impl Task {
             (Expiry::Gone, Expiry::At(at)) if has_passed(at) => return Verdict::Equal,
             (Expiry::Gone, _) => {
                 *extent = Extent::Whole;
-                return Verdict::Differs("only the cluster has it", vec![words("DEL")]);
+                return Verdict::Differs(Difference::Surplus, vec![words("DEL")]);
             }
             _ => {}
         }
@@ -146,7 +164,7 @@ impl Task {
         };
         let mend = match (verdict, theirs.expiry, ours.expiry) {
             (Verdict::Differs(_, mends), _, Expiry::Gone) => {
-                return Verdict::Differs("the cluster lacks it", mends);
+                return Verdict::Differs(Difference::Missing, mends);
             }
             (verdict @ (Verdict::Differs(..) | Verdict::Unsupported), ..)
             | (verdict, Expiry::Never, Expiry::Never) => return verdict,
@@ -158,7 +176,7 @@ impl Task {
             (_, Expiry::At(at), _) => words(&format!("PEXPIREAT {at}")),
             _ => words("PERSIST"),
         };
-        Verdict::Differs("the expiry times differ", vec![mend])
+        Verdict::Differs(Difference::Expiry, vec![mend])
     }
 
     fn judge_value(
@@ -193,7 +211,7 @@ impl Task {
         let mut restore = words(&format!("RESTORE {at} ABSTTL REPLACE"));
         restore.insert(2, payload::encode_timed(&value, &value.field_times));
         *extent = Extent::Whole;
-        Verdict::Differs(VALUES_DIFFER, vec![restore])
+        Verdict::Differs(Difference::Value, vec![restore])
     }
 }
 
@@ -313,7 +331,7 @@ impl Page {
             };
         if !is_equal {
             *extent = Extent::Copy;
-            return Verdict::Differs(VALUES_DIFFER, Vec::new());
+            return Verdict::Differs(Difference::Value, Vec::new());
         }
         self.advance(parts, theirs, pushed);
         mended.into_iter().for_each(|name| parts.insert(name));
@@ -323,7 +341,7 @@ impl Page {
             _ => parts.cursor.is_some() || !parts.members.is_empty(),
         };
         match (mends.is_empty(), has_rest) {
-            (false, _) => Verdict::Differs(VALUES_DIFFER, mends),
+            (false, _) => Verdict::Differs(Difference::Value, mends),
             (true, true) => Verdict::Unfinished,
             (true, false) => Verdict::RestIsEqual,
         }

@@ -12,6 +12,7 @@ use super::extent::Extent;
 use super::marker::{Commands, Key, Marker, Position};
 use super::pair::{Pair, Scan};
 use super::round::Round;
+use super::task::Difference;
 use crate::Progress;
 use crate::load::hold::Hold;
 use crate::load::named;
@@ -183,7 +184,11 @@ impl<'a> Verifier<'a> {
             }
         }
         for (key, what) in outcome.differences {
-            self.warn(&key, what);
+            // The replay asks such a server for its times, and may get later ones.
+            let is_of_time = matches!(what, Difference::Expiry | Difference::Surplus);
+            if !(is_of_time && marker.has_relative_times) {
+                self.warn(&key, what.text());
+            }
             // No write explains it, so the marker cannot say from where to read again.
             if let Some(extent) = large_since.and_then(|_| self.large.remove(&key)) {
                 self.written.push_front(Item { key, extent, since: None });

@@ -131,11 +131,12 @@ fn clocks_that_are_apart_stop_the_move_unless_that_is_accepted() {
     it.cluster.nodes[0].kill();
     it.cluster.nodes[0].start_with(&clock.environment());
     it.cluster.wait_until_ready();
+    assert_refused(&it.run("--follow --dry-run"), "the cluster are 600 s apart");
     assert_refused(&it.run("--follow"), "the cluster are 600 s apart");
-    let _follower = it.follow("--accept clocks");
+    let _follower = it.follow("--accept-clocks");
     it.pause();
     assert_refused(&it.run("--cutover"), "the cluster are 600 s apart");
-    it.cut_over("--accept clocks");
+    it.cut_over("--accept-clocks");
 }
 
 #[test]

@@ -98,7 +98,7 @@ fn the_import_stands_in_for_no_replica_that_writes_need() {
         wait_until("it refuses writes", || write().starts_with("NOREPLICAS"));
         it.source.run("CONFIG SET min-replicas-to-write 0");
         let last = write();
-        it.cut_over("--accept gone-replicas");
+        it.cut_over("--accept-gone-replicas");
         assert_eq!(it.ask("GET key"), last, "{kind:?}");
     }
 }
@@ -165,6 +165,17 @@ fn sentinel_fails_over_beside_an_import_and_is_removed_for_the_cut_over() {
 }
 
 #[test]
+fn an_import_of_a_dump_says_if_writes_can_pass_it() {
+    let test = "an_import_of_a_dump_says";
+    let Some(it) = Move::new(test, Kind::Redis8) else { return };
+    let replica = it.add_replica(test, Kind::Redis8);
+    let _sentinel = Sentinel::start(test, Kind::Redis8, &it, &replica);
+    assert!(printed(&it.run("")).contains("was not paused"));
+    it.pause();
+    assert_refused(&it.run(""), "SENTINEL REMOVE");
+}
+
+#[test]
 fn a_replica_that_has_left_before_the_last_write_is_no_obstacle() {
     let test = "a_replica_that_has_left_before";
     let Some(it) = Move::new(test, Kind::Redis8) else { return };
@@ -172,7 +183,7 @@ fn a_replica_that_has_left_before_the_last_write_is_no_obstacle() {
     let _follower = it.follow("");
     drop(replica);
     it.pause();
-    assert_refused(&it.run("--cutover"), "--accept gone-replicas");
+    assert_refused(&it.run("--cutover"), "--accept-gone-replicas");
     wait_until("a write has followed", || {
         it.source.run("CLIENT UNPAUSE\nINCR key");
         it.pause();
