@@ -12,6 +12,8 @@ use crate::cli::style::say;
 use crate::text::{counted, duration, size};
 
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
+/// An import that has not been caught up for so long says that it is behind again.
+const BEHIND_AFTER: Duration = Duration::from_secs(5);
 
 /// The bar of the current screen is among them, so that any thread can print without breaking it.
 static BARS: LazyLock<MultiProgress> = LazyLock::new(MultiProgress::new);
@@ -34,7 +36,8 @@ pub(crate) struct Screen {
 struct ShownLag {
     at: Instant,
     writes: u64,
-    has_ever_caught_up: bool,
+    /// When it was last caught up, unless it has said since that it is behind.
+    caught_up_at: Option<Instant>,
 }
 
 impl Screen {
@@ -82,8 +85,13 @@ impl Progress for Screen {
 
     fn follow(&self, lag: &Lag) {
         let mut shown = self.shown_lag.lock().unwrap_or_else(PoisonError::into_inner);
-        let had_caught_up = shown.is_some_and(|it| it.has_ever_caught_up);
-        let is_news = lag.has_caught_up && !had_caught_up;
+        let last = shown.and_then(|it| it.caught_up_at);
+        let caught_up_at = match lag.has_caught_up {
+            true => Some(Instant::now()),
+            false => last.filter(|at| at.elapsed() < BEHIND_AFTER),
+        };
+        shown.iter_mut().for_each(|it| it.caught_up_at = caught_up_at);
+        let is_news = caught_up_at.is_some() != last.is_some();
         let interval = self.line_due.as_ref().map_or(Duration::from_secs(1), |_| LINE_INTERVAL);
         if !is_news && shown.is_some_and(|it| it.at.elapsed() < interval) {
             return;
@@ -107,10 +115,13 @@ impl Progress for Screen {
             self.bar.set_message(text);
         }
         if is_news {
-            self.bar.suspend(|| say("caught up: pause the server's writes and run --cutover"));
+            let text = match caught_up_at {
+                Some(_) => "caught up: pause the server's writes and run --cutover",
+                None => "behind again: do not pause the server now",
+            };
+            self.bar.suspend(|| say(text));
         }
-        let has_ever_caught_up = had_caught_up || is_news;
-        *shown = Some(ShownLag { at: Instant::now(), writes: lag.writes, has_ever_caught_up });
+        *shown = Some(ShownLag { at: Instant::now(), writes: lag.writes, caught_up_at });
     }
 }
 

@@ -15,6 +15,7 @@ fn a_cluster_that_becomes_full_is_named_and_not_opened() {
          for i = 1, 400 do call('RPUSH', 'queue:' .. i % 40, job) end",
     );
     wait_for_text(&mut follower, "is full");
+    wait_for_text(&mut follower, "behind again");
     it.pause();
     let mut cut_over = it.start_into("--cutover", "cut-over.log");
     wait_for_text(&mut cut_over, "is full");
