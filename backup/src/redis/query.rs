@@ -61,6 +61,7 @@ impl<'a> Query<'a> {
 
     /// The reply to one command, which may be an error.
     pub(super) fn try_call(&mut self, args: &[&[u8]]) -> Result<Reply, Fatal> {
+        let _wait = self.server.wait();
         self.connection.send(args);
         self.receive()
     }
@@ -112,7 +113,7 @@ impl<'a> Query<'a> {
 
     /// The replies to a pipeline. Errors about a key, such as `WRONGTYPE`, are among them.
     pub(super) fn ask(&mut self, questions: &[Question]) -> Result<Vec<Reply>, Fatal> {
-        let selects = self.send(questions);
+        let (_wait, selects) = (self.server.wait(), self.send(questions));
         let mut replies = Vec::with_capacity(questions.len());
         for ((_, args), selects) in questions.iter().zip(selects) {
             if selects {

@@ -105,6 +105,8 @@ fn a_partial_backup_says_so_and_replaces_no_whole_one() {
     let said = String::from_utf8_lossy(&restored.stdout);
     assert!(said.contains("backup 3 is partial: it has only databases 1,100"), "{restored:?}");
     assert!(contents_of(&other, 0).is_empty());
+    let exported = run(&other, target, "export - --backup TARGET --map-db 100:2");
+    assert_fails(&exported, 0, "backup 3 is partial");
     assert!(contents_of(&other, 1) == contents_of(&cluster, 1), "the contents differ");
     // Release 0.5.0 would take it for a whole one.
     let manifests = fs::read_dir(target.join("backups")).expect("manifests").flatten();
