@@ -369,5 +369,6 @@ fn a_replica_that_differs() {
     }
     // A digest covers a value as it was written.
     client.run("APPEND key !");
-    prometheus.expect(&["CoracleReplicasDiffer"]);
+    // A moment later the cluster knows that this replica serves nothing.
+    prometheus.expect(&["CoracleNoNodeMayFail", "CoracleReplicasDiffer"]);
 }
