@@ -189,7 +189,7 @@ pub fn run() -> ExitCode {
         Command::Cli(args) => cli::run(args),
         Command::Ctl(args) => ctl::run(args),
         Command::Backup(args) => backup::run(args),
-        Command::Restore(args) => backup::restore::run(args).map(|()| ExitCode::SUCCESS),
+        Command::Restore(args) => backup::restore::run(&args).map(|()| ExitCode::SUCCESS),
         Command::Import(args) => backup::import::run(&args),
         Command::Export(args) => backup::export::run(&args),
         Command::Cert(args) => cert::run(&args).map(|()| ExitCode::SUCCESS),

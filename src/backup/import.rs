@@ -1,6 +1,5 @@
 //! `coracle import`: loads dumps of Redis or Valkey.
 
-use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -10,7 +9,7 @@ use coracle_backup::redis::{
     Dump, Finding, FollowOptions, Following, Identity, Import, NewFile, Obstacle, Server, Survey,
     Writes, check_before_fetch, fetch, fetch_as_follower, inspect,
 };
-use coracle_backup::{Cluster, LoadOptions, check_load, load};
+use coracle_backup::{Cluster, Loaded, check_load, load};
 use coracle_dial::{Access, Password, Secret};
 use coracle_setup::fatal::{Exit, Fatal};
 use serde_json::json;
@@ -18,6 +17,7 @@ use serde_json::json;
 use super::flags::{Common, Databases};
 use super::follow::{FollowArgs, cut_over};
 use super::import_report::{aftermath, needed, report, result, to_json};
+use super::matching::Matching;
 use super::screen::{Screen, warn};
 use crate::text::line;
 
@@ -58,12 +58,8 @@ pub(crate) struct ImportArgs {
     /// paused server with Sentinel, or a dump that is older than the append-only file beside it
     #[arg(long)]
     accept_incomplete: bool,
-    /// Copy only the keys that match this glob, into a cluster that goes on serving
-    #[arg(long = "match", value_name = "PATTERN")]
-    pattern: Option<OsString>,
-    /// With --match, overwrite keys that exist
-    #[arg(long, requires = "pattern")]
-    replace: bool,
+    #[command(flatten)]
+    matching: Matching,
     #[command(flatten)]
     databases: Databases,
     #[command(flatten)]
@@ -79,8 +75,7 @@ pub(crate) fn run(args: &ImportArgs) -> Result<ExitCode, Fatal> {
     if let (Some(cluster), Some((server, options)), false) = (&cluster, &followed, args.dry_run) {
         return follow(args, cluster, server, options).map(|()| ExitCode::SUCCESS);
     }
-    let pattern = args.pattern.as_deref().map(|pattern| pattern.as_bytes().to_vec());
-    let options = LoadOptions { pattern, replace: args.replace, ..LoadOptions::default() };
+    let options = args.matching.options();
     match (&cluster, &followed) {
         (Some(cluster), Some((server, options))) => {
             Following { cluster, server, options, progress: &() }.check()?;
@@ -111,6 +106,7 @@ pub(crate) fn run(args: &ImportArgs) -> Result<ExitCode, Fatal> {
     args.common.print_text(&report(&survey, import.library_count()));
     let mut json = to_json(&survey, import.library_count());
     json["findings"] = json!(findings);
+    let mut loaded = Loaded::default();
     let outcome = refuse_obstacles(args, &survey).and_then(|()| {
         if is_cluster.is_none() {
             check_slots(args, &survey)?;
@@ -128,13 +124,13 @@ pub(crate) fn run(args: &ImportArgs) -> Result<ExitCode, Fatal> {
         if args.dry_run {
             return Ok(line("the cluster has room for it; nothing was imported"));
         }
-        let loaded = load(cluster, &import, &options, &Screen::new())?;
+        loaded = load(cluster, &import, &options, &Screen::new())?;
         Ok(result(&loaded, &mut json)
             + &aftermath(cluster, &import, &survey, &mut json)
             + &later_writes)
     });
     args.common.print(outcome.as_deref().unwrap_or_default(), &json);
-    outcome.map(|_| ExitCode::SUCCESS)
+    outcome.and(args.matching.require_all(&loaded, "dump")).map(|()| ExitCode::SUCCESS)
 }
 
 /// A dry run needs none. It checks one that is named, unless that does not run yet.
@@ -235,7 +231,7 @@ fn check_server(args: &ImportArgs, server: &Server, identity: Identity) -> Resul
         refuse_incomplete(args, &cause, "name the primary")?;
     }
     match identity.shards {
-        Some(shards) if shards > args.from.len() as u64 && args.pattern.is_none() => {
+        Some(shards) if shards > args.from.len() as u64 && args.matching.pattern.is_none() => {
             let cause = format!("{server} has only one of the {shards} shards of a Redis Cluster");
             refuse_incomplete(args, &cause, "give one --from for each primary")
         }
@@ -246,7 +242,7 @@ fn check_server(args: &ImportArgs, server: &Server, identity: Identity) -> Resul
 /// Returns what to say at the end about servers that go on taking writes, as in a rehearsal.
 fn check_writes(args: &ImportArgs, servers: &[Server]) -> Result<String, Fatal> {
     let mut text = String::new();
-    for server in servers.iter().filter(|_| !args.dry_run && args.pattern.is_none()) {
+    for server in servers.iter().filter(|_| !args.dry_run && args.matching.pattern.is_none()) {
         match Writes::of(server) {
             Some(Writes::PausedUnderSentinel) => {
                 let cause = format!("Sentinel takes {server} for dead, and a replica takes writes");
@@ -267,7 +263,8 @@ fn check_writes(args: &ImportArgs, servers: &[Server]) -> Result<String, Fatal> 
 }
 
 fn check_slots(args: &ImportArgs, survey: &Survey) -> Result<(), Fatal> {
-    let Some(slots) = survey.missing_slots.as_ref().filter(|_| args.pattern.is_none()) else {
+    let Some(slots) = survey.missing_slots.as_ref().filter(|_| args.matching.pattern.is_none())
+    else {
         return Ok(());
     };
     let (first, last) = (slots.start(), slots.end());

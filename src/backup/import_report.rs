@@ -66,14 +66,21 @@ pub(super) fn result(loaded: &Loaded, json: &mut Json) -> String {
         "bytes": loaded.bytes,
         "expired": loaded.expired,
         "skipped": loaded.skipped,
+        "merged": loaded.merged,
+        "differing": loaded.differing,
         "resumed": loaded.resumed,
         "compared": loaded.compared,
     });
     let verb = if loaded.resumed { "resumed, and imported" } else { "imported" };
     let keys = counted(loaded.keys as usize, "key");
     let mut text = format!("{verb} {keys}, {}", size(loaded.bytes));
-    let others = [(loaded.compared, "compared"), (loaded.expired, "had expired")];
-    for (count, what) in others.into_iter().chain([(loaded.skipped, "exist and were kept")]) {
+    let others = [
+        (loaded.compared, "compared"),
+        (loaded.merged, "merged"),
+        (loaded.expired, "had expired"),
+        (loaded.skipped, "exist and were kept"),
+    ];
+    for (count, what) in others {
         if count > 0 {
             text += &format!("; {count} {what}");
         }

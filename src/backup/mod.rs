@@ -13,6 +13,7 @@ mod holds;
 pub(crate) mod import;
 mod import_report;
 mod list;
+mod matching;
 pub(crate) mod restore;
 mod screen;
 

@@ -5,8 +5,8 @@ use std::time::Instant;
 
 use clap::Args;
 use coracle_backup::{
-    Backup, Cluster, Existing, LoadOptions, Loaded, Mapped, Progress as _, Reason, RestoredUsers,
-    Summary, Target, time_text,
+    Backup, Cluster, LoadOptions, Loaded, Mapped, Progress as _, Reason, RestoredUsers, Summary,
+    Target, time_text,
 };
 use coracle_setup::fatal::Fatal;
 use serde_json::{Value, json};
@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use super::flags::{Common, Databases, parse_time};
 use super::holds::advise;
 use super::list::{only, partial_line, summary_json};
+use super::matching::Matching;
 use super::screen::Screen;
 use crate::text::{counted, line, size};
 
@@ -25,18 +26,8 @@ pub(crate) struct RestoreArgs {
     /// The newest backup that is not after this time [default: the newest]
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     at: Option<u64>,
-    /// Copy only the keys that match this glob, into a cluster that goes on serving
-    #[arg(long = "match", value_name = "PATTERN")]
-    pattern: Option<OsString>,
-    /// With --match, overwrite the keys that exist
-    #[arg(long, requires = "pattern")]
-    replace: bool,
-    /// With --match, add to existing lists, sets, sorted sets and hashes what they lack
-    #[arg(long, requires = "pattern", conflicts_with = "replace")]
-    merge: bool,
-    /// With --match, succeed although existing keys stay without the values of the backup
-    #[arg(long, requires = "pattern", conflicts_with = "replace")]
-    keep_existing: bool,
+    #[command(flatten)]
+    matching: Matching,
     /// Give keys the time to live that they had in the backup
     #[arg(long)]
     pause_ttl: bool,
@@ -52,24 +43,16 @@ pub(crate) struct RestoreArgs {
     common: Common,
 }
 
-pub(crate) fn run(args: RestoreArgs) -> Result<(), Fatal> {
+pub(crate) fn run(args: &RestoreArgs) -> Result<(), Fatal> {
     let (began, source) = (Instant::now(), Target::parse(&args.source)?);
     let map = args.databases.for_cluster()?;
     let (backup, cluster) = (Backup::open(&source, args.at)?, args.common.cluster()?);
-    let users = backup.users().filter(|_| !args.no_users && args.pattern.is_none());
+    let users = backup.users().filter(|_| !args.no_users && args.matching.pattern.is_none());
     if args.only_users {
         return restore_users(&backup, &cluster, &args.common);
     }
-    let options = LoadOptions {
-        pattern: args.pattern.map(OsString::into_encoded_bytes),
-        replace: args.replace,
-        existing: match (args.merge, args.keep_existing) {
-            (true, _) => Existing::Merge,
-            (false, true) => Existing::Keep,
-            (false, false) => Existing::Compare,
-        },
-        paused_at_ms: args.pause_ttl.then(|| backup.time_ms()),
-    };
+    let paused_at_ms = args.pause_ttl.then(|| backup.time_ms());
+    let options = LoadOptions { paused_at_ms, ..args.matching.options() };
     let (summary, screen) = (backup.summary(), Screen::new());
     require_databases(summary, &args.databases.only)?;
     // A wrong endpoint is found at once, and damage before anything has changed.
@@ -99,7 +82,7 @@ pub(crate) fn run(args: RestoreArgs) -> Result<(), Fatal> {
     let stored = users.map(|users| users.store(&cluster)).transpose();
     let users = stored.as_ref().ok().and_then(Option::as_ref);
     let seconds = began.elapsed().as_secs_f64();
-    let mut text = keys_text(&loaded, summary, seconds, args.keep_existing);
+    let mut text = keys_text(&loaded, summary, seconds, args.matching.keep_existing);
     text.extend(settings.map(|settings| line(&format!("restored the settings {settings}"))));
     text.extend(users.map(users_text));
     if options.pattern.is_none() {
@@ -116,10 +99,14 @@ pub(crate) fn run(args: RestoreArgs) -> Result<(), Fatal> {
     });
     args.common.print(&text, &with_users(json, summary, users));
     stored.and(configured)?;
-    match options.pattern {
-        Some(_) => require_all(&loaded, summary, (args.merge, args.keep_existing)),
-        None => Ok(()),
+    if options.pattern.is_some() && loaded.keys + loaded.skipped + loaded.expired == 0 {
+        return Err(Fatal::failed(
+            "nothing was restored",
+            format!("no key of backup {} matches", summary.number),
+            "correct --match or --db, or choose an earlier backup with --at",
+        ));
     }
+    args.matching.require_all(&loaded, "backup")
 }
 
 /// Refuses a database that a partial backup has left out: it would look empty.
@@ -130,36 +117,6 @@ fn require_databases(summary: &Summary, wanted: &[u32]) -> Result<(), Fatal> {
         format!("backup {} does not have database {database}", summary.number),
         format!("it is partial, and has {only}"),
         "choose another one with --at; `coracle backup list` shows the databases of each",
-    ))
-}
-
-/// Fails unless the cluster has all that a pattern has asked for.
-fn require_all(
-    loaded: &Loaded,
-    summary: &Summary,
-    (has_merged, keeps_existing): (bool, bool),
-) -> Result<(), Fatal> {
-    if loaded.keys + loaded.skipped + loaded.expired == 0 {
-        return Err(Fatal::failed(
-            "nothing was restored",
-            format!("no key of backup {} matches", summary.number),
-            "correct --match or --db, or choose an earlier backup with --at",
-        ));
-    }
-    if loaded.differing == 0 || keeps_existing {
-        return Ok(());
-    }
-    let merge = if has_merged { "" } else { "--merge to add what collections lack, " };
-    Err(Fatal::failed(
-        format!(
-            "the cluster lacks what the backup has in {}",
-            counted(loaded.differing as usize, "key")
-        ),
-        "each key that is named above exists with other contents; all others are restored",
-        format!(
-            "run it again with {merge}--replace to overwrite them, --map-db to put them into \
-             another database, or --keep-existing to accept this"
-        ),
     ))
 }
 

@@ -163,7 +163,8 @@ fn a_pattern_copies_keys_into_a_cluster_that_serves() {
     client.run("SET user:1 old");
     let import = |flags| coracle(dir, Some(&cluster), &format!("import dump.rdb -o json {flags}"));
     assert_refused(&import("--skip-unsupported"), "not empty");
-    assert_eq!(json(&import("--match user:*"))["imported"]["skipped"], 1);
+    assert_refused(&import("--match user:*"), "lacks what the dump has in 1 key");
+    assert_eq!(json(&import("--match user:* --keep-existing"))["imported"]["keys"], 0);
     assert_eq!(words(&client.run("MGET user:1 user:2 other")), "old new _");
     json(&import("--match user:* --replace"));
     assert_eq!(words(&client.run("MGET user:1 user:2 other")), "new new _");
