@@ -288,7 +288,7 @@ impl<'a> Search<'a> {
             let Some(state) = act.apply(&config.state, &Told::Nothing) else { continue };
             if state == config.state
                 || self.is_awaited(&config.state, &config.done)
-                || !self.is_useful(&state, &config.done)
+                || !self.is_useful(&config.state, &state, &config.done)
             {
                 continue;
             }
@@ -408,10 +408,18 @@ impl<'a> Search<'a> {
 
     /// Whether some open answer may show that an unknown operation led to this state, at once or
     /// after more unknown operations that build on it.
-    fn is_useful(&self, state: &State, done: &Bits) -> bool {
+    fn is_useful(&self, before: &State, state: &State, done: &Bits) -> bool {
         let open = self.open.iter().enumerate().filter(|(slot, _)| !done.contains(*slot));
         let mut steps = open.filter_map(|(_, op)| Some(&self.plan.steps[(*op)? as usize]));
-        steps.any(|step| step.observes() && self.may_lead_to(state, step))
+        steps.any(|step| match step.act {
+            // They tell only whether there is a value, and nothing that builds on one removes it.
+            Act::SetNx(_) | Act::Del if state.is_present() => {
+                step.observes()
+                    && !before.is_present()
+                    && step.act.apply(state, &step.told).is_some()
+            }
+            _ => step.observes() && self.may_lead_to(state, step),
+        })
     }
 
     fn may_lead_to(&self, state: &State, step: &Step) -> bool {

@@ -271,6 +271,18 @@ fn a_limit_is_no_verdict() {
     assert!(matches!(found, Failure::NotLinearizable(_)), "{found:?}");
 }
 
+/// All orders of the appends are alike to these answers, so none is tried.
+#[test]
+fn an_answer_about_presence_is_no_reason_to_try_unknown_appends() {
+    let appends: String = (0..12).map(|n| format!("2..? append x{n} -> ? \n")).collect();
+    for last in ["setnx b -> 1", "del -> 0", "del -> 1"] {
+        let text = format!("0..1 set a -> OK \n {appends} 3..? del -> ? \n 4..5 {last}");
+        let limits = Limits { states_per_step: 50, ..Limits::default() };
+        let found = check_within(&parse(&text), limits);
+        assert!(found.is_ok(), "{last}: {found:?}");
+    }
+}
+
 /// Contradictions in one operation are bugs of whoever made it.
 #[test]
 #[should_panic(expected = "returned at 1 ns, called at 2 ns")]
