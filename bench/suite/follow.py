@@ -92,7 +92,7 @@ def keys_read(source: Cluster) -> int:
     return int(counts.split(",")[0].removeprefix("calls="))
 
 
-def replayed() -> Sample:
+def replayed(compares: bool = False) -> Sample:
     """The time includes fetching the backlog into the spool."""
     with (
         launcher.redis(flags=SOURCE_FLAGS.split()) as source,
@@ -104,12 +104,12 @@ def replayed() -> Sample:
         began, cpu_before = time.monotonic(), cluster.cpu_seconds()
         follower.process.send_signal(signal.SIGCONT)
         follower.until("the replay", lambda: key_count(cluster) >= WRITES.value)
-        sample = {
+        if compares:
+            follower.until("the comparison", lambda: keys_read(source) >= WRITES.value)
+        return {
             "rate": WRITES.value / (time.monotonic() - began),
             "cpu_us": (cluster.cpu_seconds() - cpu_before) * 1e6 / WRITES.value,
         }
-        follower.until("the comparison", lambda: keys_read(source) >= WRITES.value)
-        return sample | {"rate_compared": WRITES.value / (time.monotonic() - began)}
 
 
 def pipelined(*settings: str) -> Sample:
@@ -122,6 +122,7 @@ def replay() -> None:
         "SET, 50 connections x 16": pipelined,
         "the same, ordered by bucket": partial(pipelined, 'pipeline_order = "bucket"'),
         "replay": replayed,
+        "replay and comparison": partial(replayed, compares=True),
     }
     compare(f"{WRITES.value:,} keys of {VALUE_BYTES} bytes", sides, ROUNDS.value)
 
