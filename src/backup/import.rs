@@ -7,13 +7,14 @@ use std::process::ExitCode;
 use clap::{ArgGroup, Args};
 use coracle_backup::redis::{
     Dump, Finding, FollowOptions, Following, Identity, Import, NewFile, Obstacle, Server, Survey,
-    Writes, check_before_fetch, fetch, fetch_as_follower, inspect,
+    check_before_fetch, fetch, fetch_as_follower, inspect,
 };
 use coracle_backup::{Cluster, Loaded, check_load, load};
 use coracle_dial::{Access, Password, Secret};
 use coracle_setup::fatal::{Exit, Fatal};
 use serde_json::json;
 
+use super::completeness::Completeness;
 use super::flags::{Common, Databases};
 use super::follow::{FollowArgs, cut_over};
 use super::import_report::{aftermath, needed, report, result, to_json};
@@ -54,8 +55,8 @@ pub(crate) struct ImportArgs {
     /// Go on without what the report lists as unsupported
     #[arg(long)]
     skip_unsupported: bool,
-    /// Go on although the source may lack keys: a replica, some shards of a Redis Cluster, a
-    /// paused server with Sentinel, or a dump that is older than the append-only file beside it
+    /// Go on although keys or writes may be missing: the server takes writes after its dump, is a
+    /// replica or one of several shards, or the dump is older than the append-only file beside it
     #[arg(long)]
     accept_incomplete: bool,
     #[command(flatten)]
@@ -85,7 +86,13 @@ pub(crate) fn run(args: &ImportArgs) -> Result<ExitCode, Fatal> {
         }
         _ => {}
     }
-    let later_writes = check_writes(args, &servers)?;
+    let mut completeness = Completeness {
+        is_accepted: args.accept_incomplete,
+        is_dry_run: args.dry_run,
+        has_pattern: options.pattern.is_some(),
+        servers: &servers,
+        activities: Vec::new(),
+    };
     // A server that cannot be followed is spared the fork.
     let early = followed.as_ref().map(|_| findings(args, &servers)).transpose()?;
     // What the servers say, if they do. No node of a Redis Cluster is followed.
@@ -94,7 +101,7 @@ pub(crate) fn run(args: &ImportArgs) -> Result<ExitCode, Fatal> {
         let screen = Screen::new();
         let dumps = match &followed {
             Some((server, options)) => vec![fetch_as_follower(server, options, &screen)?],
-            None => dumps(args, &servers, &mut is_cluster, &screen)?,
+            None => dumps(args, &mut completeness, &mut is_cluster, &screen)?,
         };
         Import::survey_mapped(dumps, options.pattern.as_deref(), databases, &screen)?
     };
@@ -109,8 +116,9 @@ pub(crate) fn run(args: &ImportArgs) -> Result<ExitCode, Fatal> {
     let mut loaded = Loaded::default();
     let outcome = refuse_obstacles(args, &survey).and_then(|()| {
         if is_cluster.is_none() {
-            check_slots(args, &survey)?;
+            completeness.check_slots(&survey)?;
         }
+        completeness.check_writes_so_far()?;
         let Some(cluster) = &cluster else { return Ok(String::new()) };
         if args.dry_run && servers.is_empty() {
             check_load(cluster, &import, &options)?;
@@ -124,10 +132,9 @@ pub(crate) fn run(args: &ImportArgs) -> Result<ExitCode, Fatal> {
         if args.dry_run {
             return Ok(line("the cluster has room for it; nothing was imported"));
         }
-        loaded = load(cluster, &import, &options, &Screen::new())?;
-        Ok(result(&loaded, &mut json)
-            + &aftermath(cluster, &import, &survey, &mut json)
-            + &later_writes)
+        let confirm = || completeness.check_writes_at_end();
+        loaded = load(cluster, &import, &options, &Screen::new(), &confirm)?;
+        Ok(result(&loaded, &mut json) + &aftermath(cluster, &import, &survey, &mut json))
     });
     args.common.print(outcome.as_deref().unwrap_or_default(), &json);
     outcome.and(args.matching.require_all(&loaded, "dump")).map(|()| ExitCode::SUCCESS)
@@ -224,90 +231,23 @@ fn servers(args: &ImportArgs) -> Result<Vec<Server>, Fatal> {
     args.from.iter().map(server).collect()
 }
 
-/// Checks that a server, with the others, has all keys.
-fn check_server(args: &ImportArgs, server: &Server, identity: Identity) -> Result<(), Fatal> {
-    if identity.is_replica {
-        let cause = format!("{server} is a replica, and may lack its primary's last writes");
-        refuse_incomplete(args, &cause, "name the primary")?;
-    }
-    match identity.shards {
-        Some(shards) if shards > args.from.len() as u64 && args.matching.pattern.is_none() => {
-            let cause = format!("{server} has only one of the {shards} shards of a Redis Cluster");
-            refuse_incomplete(args, &cause, "give one --from for each primary")
-        }
-        _ => Ok(()),
-    }
-}
-
-/// Returns what to say at the end about servers that go on taking writes, as in a rehearsal.
-fn check_writes(args: &ImportArgs, servers: &[Server]) -> Result<String, Fatal> {
-    let mut text = String::new();
-    for server in servers.iter().filter(|_| !args.dry_run && args.matching.pattern.is_none()) {
-        match Writes::of(server) {
-            Some(Writes::PausedUnderSentinel) => {
-                let cause = format!("Sentinel takes {server} for dead, and a replica takes writes");
-                refuse_incomplete(
-                    args,
-                    &cause,
-                    "send every Sentinel SENTINEL REMOVE before the pause",
-                )?;
-            }
-            Some(Writes::Running) => {
-                text +=
-                    &line(&format!("{server} was not paused: writes since its dump are missing"));
-            }
-            Some(Writes::Paused) | None => {}
-        }
-    }
-    Ok(text)
-}
-
-fn check_slots(args: &ImportArgs, survey: &Survey) -> Result<(), Fatal> {
-    let Some(slots) = survey.missing_slots.as_ref().filter(|_| args.matching.pattern.is_none())
-    else {
-        return Ok(());
-    };
-    let (first, last) = (slots.start(), slots.end());
-    let cause = format!("this is a part of a Redis Cluster: slots {first} to {last} have no keys");
-    refuse_incomplete(args, &cause, "name the dump of each primary")
-}
-
-/// A dry run goes on, since a part is enough to learn what can be moved.
-fn refuse_incomplete(args: &ImportArgs, cause: &str, fix: &str) -> Result<(), Fatal> {
-    let fix = format!("{fix}, or go on with --accept-incomplete");
-    match (args.accept_incomplete, args.dry_run) {
-        (true, _) => warn(cause),
-        (false, true) => warn(&format!("an import would stop: {cause}; {fix}")),
-        (false, false) => {
-            return Err(Fatal::failed(
-                "keys would be missing, so nothing was imported",
-                cause,
-                fix,
-            ));
-        }
-    }
-    Ok(())
-}
-
 fn dumps(
     args: &ImportArgs,
-    servers: &[Server],
+    completeness: &mut Completeness<'_>,
     is_cluster: &mut Option<bool>,
     screen: &Screen,
 ) -> Result<Vec<Dump>, Fatal> {
+    let servers = completeness.servers;
     if servers.is_empty() {
         let dumps = args.files.iter().map(|path| Dump::open(path)).collect::<Result<_, _>>()?;
-        for cause in args.files.iter().filter_map(|path| Dump::warning(path)) {
-            refuse_incomplete(args, &cause, "have the server write a new dump with SAVE")?;
-        }
-        return Ok(dumps);
+        return args.files.iter().try_for_each(|it| completeness.check_file(it)).map(|()| dumps);
     }
     let files = args.files.iter().zip(servers).map(|(path, from)| NewFile::for_dump_of(path, from));
     let mut files = files.collect::<Result<Vec<_>, _>>()?.into_iter();
     let from = |server| {
         let mut accept = |identity: Identity| {
             *is_cluster = identity.is_cluster.max(*is_cluster);
-            check_server(args, server, identity)
+            completeness.check_server(server, identity)
         };
         fetch(server, files.next(), &mut accept, screen)
     };

@@ -4,6 +4,7 @@
 //!
 //! Not here: the work itself, which is in the crate `backup`.
 
+mod completeness;
 mod create;
 pub(crate) mod export;
 mod flags;

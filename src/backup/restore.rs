@@ -72,7 +72,7 @@ pub(crate) fn run(args: &RestoreArgs) -> Result<(), Fatal> {
             screen.warn(&format!("this is the newest backup, but {}", advise(hold, &source)));
         }
     }
-    let loaded = coracle_backup::load(&cluster, &keys, &options, &screen)?;
+    let loaded = coracle_backup::load(&cluster, &keys, &options, &screen, &|| Ok(()))?;
     drop(screen);
     // After the keys, so that a cluster that refuses those stays as it is.
     let settings = backup.settings().filter(|_| options.pattern.is_none());

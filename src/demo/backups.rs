@@ -35,7 +35,8 @@ pub(super) fn restore(cluster: &Cluster, place: Option<&OsStr>) -> Result<String
     backup.verify(&screen)?;
     cluster.start_anew()?;
     let nodes = cluster.for_backups();
-    let loaded = coracle_backup::load(&nodes, &backup, &LoadOptions::default(), &screen)?;
+    let loaded =
+        coracle_backup::load(&nodes, &backup, &LoadOptions::default(), &screen, &|| Ok(()))?;
     let (keys, time) = (counted(loaded.keys as usize, "key"), time_text(backup.time_ms()));
     let partial = partial_line(backup.summary()).unwrap_or_default();
     Ok(line(&format!("restored {keys} of {time} into a new cluster")) + &partial)

@@ -130,7 +130,7 @@ fn client_of(cluster: &Cluster) -> coracle_backup::Cluster {
 }
 
 fn fill(target: &coracle_backup::Cluster, source: &Records<'_>) -> Result<Loaded, Fatal> {
-    load(target, source, &LoadOptions::default(), &())
+    load(target, source, &LoadOptions::default(), &(), &|| Ok(()))
 }
 
 fn matching(pattern: &str, replace: bool) -> LoadOptions {
@@ -210,7 +210,10 @@ fn all_types_arrive_while_others_are_refused() {
         assert_fails(fill(&target, &Records::of(&records)), &["another loader is running"]);
         let other = Records { id: "other data", ..Records::of(&records) };
         assert_fails(fill(&target, &other), &["loading test data, not other data"]);
-        assert_fails(load(&target, &other, &matching("*", true), &()), &["cluster is loading"]);
+        assert_fails(
+            load(&target, &other, &matching("*", true), &(), &|| Ok(())),
+            &["cluster is loading"],
+        );
         Ok(())
     };
     let loaded = fill(&target, &Records::with(&records, 2, meanwhile)).expect("it loads");
@@ -267,7 +270,7 @@ fn an_interrupted_load_resumes_with_the_same_expiries() {
     ];
     let options = LoadOptions { paused_at_ms: Some(paused_at_ms), ..LoadOptions::default() };
     let records = records.concat();
-    let outcome = load(&target, &Records::failing(&records, 705), &options, &());
+    let outcome = load(&target, &Records::failing(&records, 705), &options, &(), &|| Ok(()));
     assert_fails(outcome, &["it is a test", "run this command again"]);
 
     let started_ms = cluster.configuration().loading.expect("it stays").started_ms;
@@ -277,7 +280,8 @@ fn an_interrupted_load_resumes_with_the_same_expiries() {
     assert_refused(&mut cluster.nodes[0].client(), "GET first");
     assert_fails(fill(&target, &Records::of(&records)), &["but pauses times to live"]);
 
-    let loaded = load(&target, &Records::of(&records), &options, &()).expect("it resumes");
+    let loaded =
+        load(&target, &Records::of(&records), &options, &(), &|| Ok(())).expect("it resumes");
     assert_eq!((loaded.resumed, loaded.keys, loaded.expired, loaded.compared), (true, 703, 1, 703));
     let (mut client, ends) = (cluster.nodes[0].client(), (started_ms + HOUR_MS).to_string());
     let cases = [("PEXPIRETIME first", &*ends), ("PEXPIRETIME last", &ends), ("LLEN list", "10")];
@@ -345,7 +349,8 @@ fn only_an_empty_cluster_is_filled_and_a_load_can_be_abandoned() {
 
     assert!(matches!(client.run("KV.SESSION"), Reply::Integer(_)));
     let warnings = Warnings(Mutex::default());
-    let loaded = load(&target, &Records::of(&records), &LoadOptions::default(), &warnings);
+    let loaded =
+        load(&target, &Records::of(&records), &LoadOptions::default(), &warnings, &|| Ok(()));
     assert_eq!(loaded.map(|it| (it.resumed, it.compared)), Ok((false, 10)));
     assert!(warnings.0.into_inner().expect("no panic").contains("it has had sessions"));
 }
@@ -469,8 +474,9 @@ fn a_pattern_copies_keys_into_a_serving_cluster() {
     timed.iter_mut().for_each(|piece| piece.expires_at_ms = Some(at));
     let small = vec![string("a:1"), string("a:2"), string("b:1")];
     let records = [timed, list("a:large", 3), list("a:small", 1), small].concat();
-    let copy =
-        |source: &Records<'_>, replace| load(&target, source, &matching("a:*", replace), &());
+    let copy = |source: &Records<'_>, replace| {
+        load(&target, source, &matching("a:*", replace), &(), &|| Ok(()))
+    };
     assert_eq!(client.run("MSET a:1 mine a:small mine a:large mine"), Reply::OK);
 
     assert_fails(copy(&Records::failing(&records, 2), false), &["it is a test"]);
@@ -536,7 +542,10 @@ fn a_copy_yields_to_clients_and_names_what_it_leaves_out() {
         assert_replies(&mut client, &[("EXISTS queue", "0"), ("RPUSH queue job", "1")]);
         Ok(())
     });
-    assert_fails(load(&target, &source, &matching("*", false), &omissions), &["2 of 3 keys"]);
+    assert_fails(
+        load(&target, &source, &matching("*", false), &omissions, &|| Ok(())),
+        &["2 of 3 keys"],
+    );
     drop(source);
     let mut omissions = omissions.0.into_inner().expect("no panic");
     omissions.sort_by_key(|it| it.0.clone());
@@ -550,7 +559,10 @@ fn a_copy_yields_to_clients_and_names_what_it_leaves_out() {
         assert_eq!(client.run(&format!("DEL {key}")), Reply::Integer(1));
         Ok(())
     });
-    assert_fails(load(&target, &source, &matching("queue", true), &()), &["temporary copy"]);
+    assert_fails(
+        load(&target, &source, &matching("queue", true), &(), &|| Ok(())),
+        &["temporary copy"],
+    );
     drop(source);
     assert_replies(&mut client, &[("LRANGE queue 0 -1", "job"), ("DBSIZE", "4")]);
 }
@@ -570,7 +582,8 @@ fn a_user_with_a_key_pattern_copies_a_large_collection() {
     let dialer = coracle_dial::Dialer::of(Some(("app".into(), "secret".into())), None);
     let target = coracle_backup::Cluster::new(vec![cluster.nodes[0].endpoint()], dialer);
     let records = list("app:queue", 3);
-    load(&target, &Records::of(&records), &matching("*", false), &()).expect("it copies");
+    load(&target, &Records::of(&records), &matching("*", false), &(), &|| Ok(()))
+        .expect("it copies");
     assert_replies(&mut client, &[("LLEN app:queue", "6"), ("DBSIZE", "1")]);
 }
 
@@ -589,7 +602,7 @@ fn a_copy_that_is_sent_again_brings_no_job_back() {
             send != Some(0)
         });
         let target = coracle_backup::Cluster::new(vec![endpoint], Default::default());
-        let loaded = load(&target, &Records::of(&records), &matching("*", false), &());
+        let loaded = load(&target, &Records::of(&records), &matching("*", false), &(), &|| Ok(()));
         assert_eq!(loaded.map(|it| (it.keys, it.skipped)), Ok((1, 0)), "{word}");
         assert_replies(&mut cluster.nodes[0].client(), &[("DBSIZE", "0")]);
     }

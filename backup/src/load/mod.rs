@@ -144,6 +144,7 @@ pub struct Loaded {
 
 /// Fills an empty cluster, which refuses other clients until its contents are compared with the
 /// source; or resumes that. With a pattern, copies keys into a cluster that goes on serving.
+/// `confirm` is the caller's last check, when all keys are in and before the cluster opens.
 ///
 /// # Errors
 /// If the cluster is not empty, has another load or refuses a library, nothing has changed. After a
@@ -155,15 +156,17 @@ pub fn load(
     source: &dyn Source,
     options: &LoadOptions,
     progress: &dyn Progress,
+    confirm: &dyn Fn() -> Result<(), Fatal>,
 ) -> Result<Loaded, Fatal> {
     require_plain_port(cluster)?;
+    let check = || require_room(cluster).and_then(|()| confirm());
     let run = Run { cluster, source, options, progress, clock: Clock::of(cluster)? };
     if options.pattern.is_some() {
         run.warn_of_other_answers()?;
         let loaded = run.copy()?;
         let copied =
             |it: Fatal| Fatal { what: format!("the keys were copied, but {}", it.what), ..it };
-        return require_room(cluster).map(|()| loaded).map_err(copied);
+        return check().map(|()| loaded).map_err(copied);
     }
     let (id, origin, now_ms) = (source.id(), source.origin(), run.clock.now_ms());
     let hold =
@@ -177,7 +180,7 @@ pub fn load(
     }
     run.warn_of_other_answers().map_err(stays_loading)?;
     match run.store_libraries(&hold) {
-        Ok(()) => (run.fill(&hold, confirmed, true, &|| require_room(cluster)))
+        Ok(()) => (run.fill(&hold, confirmed, true, &check))
             .and_then(|loaded| hold.end().map(|()| loaded))
             .map_err(stays_loading),
         Err(error) if hold.is_resumed => Err(stays_loading(error)),

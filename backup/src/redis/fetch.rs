@@ -9,6 +9,7 @@ use coracle_net::resp::encode_request;
 use coracle_setup::fatal::Fatal;
 use coracle_tls::Stream;
 
+use super::activity::Activity;
 use super::dump::Dump;
 use super::new_file::{NewFile, unwritable};
 use super::server::{Server, origin};
@@ -25,7 +26,7 @@ const MARK_BYTES: usize = 40;
 const TAIL_BYTES: usize = 1024;
 
 /// What a server says of itself. It says nothing to a user that may only fetch dumps.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Identity {
     /// Whether it is a node of a Redis Cluster.
@@ -34,6 +35,8 @@ pub struct Identity {
     pub shards: Option<u64>,
     /// Whether it follows another server.
     pub is_replica: bool,
+    /// Its counters of writes.
+    pub activity: Option<Activity>,
 }
 
 /// Checks that `cluster` would take the dumps of `servers`. A dump costs its server a fork, and
@@ -64,9 +67,10 @@ pub fn fetch(
 ) -> Result<Dump, Fatal> {
     let mut link = Link::open(server)?;
     let shards = link.info(&[b"CLUSTER", b"INFO"])?.get("cluster_size");
-    let info = link.info(&[b"INFO"])?;
+    let info = link.info(&[b"INFO", b"all"])?;
     let is_cluster = shards.map(|_| true).or(info.text("cluster_enabled").map(|it| it != "0"));
-    accept(Identity { is_cluster, shards, is_replica: info.text("role") == Some("slave") })?;
+    let is_replica = info.text("role") == Some("slave");
+    accept(Identity { is_cluster, shards, is_replica, activity: Activity::of(&info) })?;
     progress.begin("fetching", 0);
     let mut end = link.ask_for_dump()?;
     // A server that is writing a dump to its disk for another replica sends that one. The next dump

@@ -97,9 +97,7 @@ fn of_applications(info: &Info, events: Option<&str>) -> Vec<Finding> {
     let mut findings = Vec::new();
     let (mut on_keys, mut others) = (BTreeMap::new(), BTreeMap::new());
     for (name, calls) in commands(info).filter(|(name, _)| is_missing(name)) {
-        // Only the commands of modules have a dot.
-        let is_on_keys = is_missing_on_keys(name.as_bytes()) || name.contains('.');
-        if is_on_keys { &mut on_keys } else { &mut others }.insert(name, calls);
+        if is_foreign_on_keys(name) { &mut on_keys } else { &mut others }.insert(name, calls);
     }
     if !on_keys.is_empty() {
         let what = format!("Coracle lacks commands on keys that were used: {}", counted(&on_keys));
@@ -182,11 +180,16 @@ fn of_following(info: &Info, replicates_effects: Option<&str>) -> Vec<Finding> {
 }
 
 /// The commands that were executed since the statistics began, and how often.
-fn commands(info: &Info) -> impl Iterator<Item = (&str, u64)> {
+pub(super) fn commands(info: &Info) -> impl Iterator<Item = (&str, u64)> {
     let commands = info.fields().filter_map(|(name, counts)| {
         Some((name.strip_prefix("cmdstat_")?, item(counts, "calls")?.parse().ok()?))
     });
     commands.filter(|&(name, calls)| calls > 0 && !OF_REPLICAS.contains(&name))
+}
+
+/// Whether a command that Coracle lacks works on keys. Only the commands of modules have a dot.
+pub(super) fn is_foreign_on_keys(name: &str) -> bool {
+    is_missing_on_keys(name.as_bytes()) || name.contains('.')
 }
 
 fn is_missing(name: &str) -> bool {

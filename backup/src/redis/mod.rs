@@ -3,6 +3,7 @@
 //! An import reads its dumps twice: [`Import::survey`] checks them and finds what cannot be moved,
 //! before the loader changes anything. [`Following`] then keeps up with a running server.
 
+mod activity;
 mod dump;
 mod export;
 mod fetch;
@@ -18,13 +19,14 @@ mod rights;
 mod server;
 mod survey;
 
+pub use activity::{Activity, Doubt};
 pub use dump::Dump;
 pub use export::{
     Choices, Export, Family, Library, Output, Plan, Quirk, Release, Releases, Taker,
     check_before_export, export,
 };
 pub use fetch::{Identity, check_before_fetch, fetch};
-pub use follow::{CutOver, FollowOptions, Following, Writes, fetch_as_follower};
+pub use follow::{CutOver, FollowOptions, Following, fetch_as_follower, is_paused_under_sentinel};
 pub use import::Import;
 pub use inspect::{Finding, inspect};
 pub use needs::Needs;

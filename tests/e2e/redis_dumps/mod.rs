@@ -9,6 +9,7 @@ mod export;
 mod fields_and_functions;
 mod follow;
 mod from;
+mod later_writes;
 mod page;
 mod producers;
 mod room;

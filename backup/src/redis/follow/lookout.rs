@@ -26,18 +26,18 @@ pub(super) const REPLICAS_MAX: usize = 64;
 
 /// What the server has said about its replication.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Sighting {
+pub(crate) struct Sighting {
     pub(super) id: String,
     pub(super) offset: u64,
     /// The addresses of the replicas that could take its place. An import has no port.
-    pub(super) replicas: BTreeSet<String>,
+    pub(crate) replicas: BTreeSet<String>,
     /// How many of them acknowledge its writes.
     acknowledging: usize,
 }
 
 impl Sighting {
     /// Reads `INFO replication`.
-    pub(super) fn of(info: &Info) -> Self {
+    pub(crate) fn of(info: &Info) -> Self {
         let mut sighting = Self {
             id: info.text("master_replid").unwrap_or_default().to_owned(),
             offset: info.get("master_repl_offset").unwrap_or(0),

@@ -35,4 +35,5 @@ mod verifier;
 
 pub use cutover::CutOver;
 pub use follower::{FollowOptions, Following, fetch_as_follower};
-pub use pause::Writes;
+pub(super) use lookout::Sighting;
+pub use pause::is_paused_under_sentinel;

@@ -17,27 +17,10 @@ const POLL: Duration = Duration::from_millis(2);
 const ARRIVAL_MAX: Duration = Duration::from_secs(15);
 const PAUSE_FIX: &str = "send it CLIENT PAUSE 600000 WRITE, and run this command again";
 
-/// What keeps the clients of a server from writing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Writes {
-    /// Nothing does.
-    Running,
-    /// `CLIENT PAUSE` does.
-    Paused,
-    /// That does until Sentinel promotes a replica.
-    PausedUnderSentinel,
-}
-
-impl Writes {
-    /// `None` if the server does not tell this user.
-    pub fn of(server: &Server) -> Option<Self> {
-        let mut query = Query::open(server).ok()?;
-        Some(match (Pause::find(&mut query).ok()?, has_sentinel(&mut query).ok()?) {
-            (None, _) => Self::Running,
-            (Some(_), false) => Self::Paused,
-            (Some(_), true) => Self::PausedUnderSentinel,
-        })
-    }
+/// Whether a server is paused while a Sentinel watches it, as far as it tells this user.
+pub fn is_paused_under_sentinel(server: &Server) -> bool {
+    let ask = |mut query| Ok(has_sentinel(&mut query)? && Pause::find(&mut query)?.is_some());
+    Query::open(server).and_then(ask).unwrap_or(false)
 }
 
 pub(super) struct Pause<'a> {

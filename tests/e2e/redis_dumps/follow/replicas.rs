@@ -165,12 +165,13 @@ fn sentinel_fails_over_beside_an_import_and_is_removed_for_the_cut_over() {
 }
 
 #[test]
-fn an_import_of_a_dump_says_if_writes_can_pass_it() {
-    let test = "an_import_of_a_dump_says";
+fn an_import_of_a_dump_refuses_a_pause_that_sentinel_would_end() {
+    let test = "an_import_of_a_dump_refuses";
     let Some(it) = Move::new(test, Kind::Redis8) else { return };
     let replica = it.add_replica(test, Kind::Redis8);
     let _sentinel = Sentinel::start(test, Kind::Redis8, &it, &replica);
-    assert!(printed(&it.run("")).contains("was not paused"));
+    let idle = it.run("");
+    assert!(idle.status.success(), "{}", printed(&idle));
     it.pause();
     assert_refused(&it.run(""), "SENTINEL REMOVE");
 }
