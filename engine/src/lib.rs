@@ -108,3 +108,4 @@ pub use reply::{Outcome, Publication, Reply, Slice};
 pub use request::RoomRequest;
 pub use snapshot::consistency_state::Standing;
 pub use snapshot::section::SectionDraft;
+pub use store::backlog::Backlog;

@@ -9,7 +9,7 @@ use std::process::ExitCode;
 
 use clap::{Args, ValueEnum};
 use coracle_backup::redis::{Choices, Export, Output, Taker, check_before_export, export};
-use coracle_backup::{Backup, CreateOptions, DatabaseMap, Mapped, Target, create};
+use coracle_backup::{Backup, CreateOptions, DatabaseMap, Mapped, Target, create, kernel_number};
 use coracle_rdb::Version;
 use coracle_setup::fatal::Fatal;
 use coracle_text::printable_json;
@@ -147,13 +147,6 @@ fn check_memory(bytes: u64) -> Result<(), Fatal> {
         format!("it has about {}, and {MEMORY_FOLDER} can spare {}", size(bytes), size(room)),
         "name a folder with --temp-dir; the copy is not encrypted, so choose a volume that is",
     ))
-}
-
-/// The number behind `name` in a file of `/proc`.
-fn kernel_number(file: &str, name: &str, radix: u32) -> Option<u64> {
-    let text = fs::read_to_string(file).ok()?;
-    let rest = text.lines().find_map(|line| line.strip_prefix(name))?;
-    u64::from_str_radix(rest.split_whitespace().next()?, radix).ok()
 }
 
 /// Lets an interrupted export leave no copy of the data behind.

@@ -6,22 +6,24 @@ use std::collections::BTreeMap;
 use std::ops::AddAssign;
 
 use coracle_dial::{Batch, Info};
-use coracle_engine::{ClusterMap, Reply, SlotId};
+use coracle_engine::{Backlog, ClusterMap, Reply, SlotId};
 use coracle_setup::fatal::Fatal;
 use serde::Serialize;
 
 use crate::load::link::Link;
 use crate::load::room::{NodeRoom, raise_maxmemory, spare_memory_bytes};
-use crate::{Cluster, nodes};
+use crate::{Cluster, kernel_number, nodes};
 
 const MIB: u64 = 1 << 20;
-/// An empty node without its cores, and each of those.
-const PROCESS_BYTES: u64 = 34 * MIB;
+/// An empty node without its cores, in the smallest build, and each of those.
+const PROCESS_BYTES_MIN: u64 = 32 * MIB;
 const CORE_BYTES: u64 = 8 * MIB;
 /// What a core keeps of the buffers that a load fills: for its log and its followers, and for
-/// reading values.
-const WRITE_BUFFERS_BYTES: u64 = 15 * MIB;
-const READ_BUFFERS_BYTES: u64 = 16 * MIB;
+/// reading values. The node keeps the latter once more.
+const WRITE_BUFFERS_BYTES: u64 = 12 * MIB;
+const READ_BUFFERS_BYTES: u64 = 4 * MIB;
+/// What long strings add to the buffers of a node.
+const LONG_BUFFERS_BYTES: u64 = 8 * MIB;
 /// From this `maxmemory` for each core on, a node takes huge pages, which waste about so much.
 const HUGE_PAGES_FROM_BYTES: u64 = 512 * MIB;
 const HUGE_PAGES_WASTE_BYTES: u64 = 24 * MIB;
@@ -59,8 +61,9 @@ pub(super) struct Cost {
     pub(super) memory_bytes: u64,
     /// What the process grows by, with the free space in tables and blocks.
     pub(super) resident_bytes: u64,
-    /// The part of the memory that is in long lists.
-    pub(super) queue_bytes: u64,
+    /// Strings and elements that are long.
+    pub(super) long_bytes: u64,
+    pub(super) backlog: Backlog,
     /// What a checkpoint copies in memory while it writes them.
     pub(super) copied_bytes: u64,
     /// Values that stay in the log.
@@ -79,9 +82,11 @@ pub(super) struct Costs {
 }
 
 /// The keys of one node.
-#[derive(Clone, Copy, Default)]
+#[derive(Default)]
 struct Share {
     sum: Cost,
+    /// The memory and the values of each core that has any.
+    core_bytes: BTreeMap<u32, u64>,
     /// Of the slot with the most.
     copied_bytes_max: u64,
 }
@@ -90,7 +95,8 @@ impl AddAssign for Cost {
     fn add_assign(&mut self, other: Self) {
         self.memory_bytes += other.memory_bytes;
         self.resident_bytes += other.resident_bytes;
-        self.queue_bytes += other.queue_bytes;
+        self.long_bytes += other.long_bytes;
+        self.backlog.exchange(Backlog::default(), other.backlog);
         self.copied_bytes += other.copied_bytes;
         self.log_bytes += other.log_bytes;
         self.checkpoint_bytes += other.checkpoint_bytes;
@@ -113,7 +119,7 @@ impl Costs {
 
     /// For a node with one core, default settings and all keys.
     pub(super) fn needs(&self) -> Needs {
-        self.share(|_| true).needs(1, SEGMENT_BYTES)
+        self.share(|_| Some(0)).needs(1, SEGMENT_BYTES)
     }
 
     /// The most that a node of `cluster` needs. With `is_copy` the cluster keeps its own keys.
@@ -123,12 +129,15 @@ impl Costs {
         let new_part = if is_copy { Some(self.new_part(cluster)?) } else { None };
         let (mut most, mut lacks) = (Needs::default(), Lacks::default());
         for (node, info) in nodes::ask_all(cluster, &topology)? {
-            let share =
-                self.share(|it| topology.replicas(map.group_of_slot(it).get()).contains(&node));
-            let (room, cores) = (NodeRoom::of(node, &info), topology.cores_of(node).into());
+            let cores = u32::from(topology.cores_of(node));
+            let share = self.share(|slot| {
+                let shard = map.group_of_slot(slot).get();
+                topology.replicas(shard).contains(&node).then_some(shard % cores)
+            });
+            let room = NodeRoom::of(node, &info);
             let needs = match new_part {
                 Some(part) => share.needs_beside(&room, &info, part),
-                None => share.needs_on(cores, &info, &room),
+                None => share.needs_on(cores.into(), &info, &room),
             };
             lacks.note(&room, needs);
             most.maxmemory_bytes = most.maxmemory_bytes.max(needs.maxmemory_bytes);
@@ -137,9 +146,11 @@ impl Costs {
         lacks.into_result(most).map(|()| most)
     }
 
-    fn share(&self, has: impl Fn(SlotId) -> bool) -> Share {
+    /// `core_of` tells which core of the node has a slot, if any.
+    fn share(&self, core_of: impl Fn(SlotId) -> Option<u32>) -> Share {
         let mut share = Share::default();
-        for (_, &cost) in self.by_slot.iter().filter(|it| has(*it.0)) {
+        for (core, &cost) in self.by_slot.iter().filter_map(|it| Some((core_of(*it.0)?, it.1))) {
+            *share.core_bytes.entry(core).or_default() += cost.memory_bytes + cost.log_bytes;
             share.sum += cost;
             share.copied_bytes_max = share.copied_bytes_max.max(cost.copied_bytes);
         }
@@ -189,14 +200,15 @@ impl Share {
 
     /// The inverse of how a node divides its `maxmemory` (`docs/operations/memory.md`).
     fn maxmemory_bytes(&self, cores: u64) -> u64 {
-        let Cost { memory_bytes, resident_bytes, queue_bytes, log_bytes, .. } = self.sum;
-        // Long lists stop growing an eighth earlier.
-        let is_queue = queue_bytes > memory_bytes / 8;
+        let Cost { memory_bytes, resident_bytes, long_bytes, backlog, log_bytes, .. } = self.sum;
+        // Long lists stop growing an eighth earlier, also if they have only the ids of jobs.
+        let is_queue = backlog.bytes(1) as u64 > memory_bytes / 8;
         let reserve = if is_queue { memory_bytes / 7 } else { 0 };
-        let used = PROCESS_BYTES
+        let used = process_bytes()
             + cores * CORE_BYTES
-            + (cores * WRITE_BUFFERS_BYTES).min((memory_bytes + log_bytes) / 2)
-            + (cores * READ_BUFFERS_BYTES).min(log_bytes / 2)
+            + self.core_bytes.values().map(|it| WRITE_BUFFERS_BYTES.min(it / 2)).sum::<u64>()
+            + ((cores + 1) * READ_BUFFERS_BYTES).min(log_bytes / 8)
+            + LONG_BUFFERS_BYTES.min(long_bytes / 16)
             + resident_bytes
             + reserve;
         let limit_for = |used: u64| {
@@ -224,6 +236,13 @@ impl Share {
         let expected = checkpoint_bytes.max(memory_bytes.min(cores * FIRST_CHECKPOINT_BYTES));
         log_bytes / 8 * 9 + checkpoint_bytes + expected / 4 * 13
     }
+}
+
+/// An empty node without its cores, if it runs this program. That goes with the size of the code,
+/// which differs by half between the profiles.
+fn process_bytes() -> u64 {
+    let code_kib = kernel_number("/proc/self/status", "VmExe:", 10).unwrap_or(0);
+    PROCESS_BYTES_MIN.max((code_kib << 10) / 2 * 3)
 }
 
 impl Needs {

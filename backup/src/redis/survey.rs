@@ -8,7 +8,7 @@ use std::ops::{Range, RangeInclusive};
 use coracle_engine::command::{
     COMMAND_BYTES_MAX, KEY_BYTES_MAX, STRING_BYTES_MAX, VALUE_BYTES_MAX,
 };
-use coracle_engine::{Database, SlotId};
+use coracle_engine::{Backlog, Database, SlotId};
 use coracle_rdb::{Record, Timed, Unsupported, Value};
 use coracle_setup::fatal::Fatal;
 use serde::Serialize;
@@ -41,15 +41,14 @@ const ENTRY_BYTES: usize = 18;
 const TIMED_BYTES: usize = 39;
 const GROUP_BYTES: usize = 48;
 const PENDING_BYTES: usize = 80;
-/// Above either size a list counts as a queue.
-const SHORT_LIST_LEN_MAX: usize = 256;
-const SHORT_LIST_BYTES_MAX: usize = 64 << 10;
 /// A collection up to this size is one block without free space.
 const LEAF_BYTES: usize = 1024;
 /// Rows up to this length fill their blocks well.
 const SHORT_ROW_BYTES: usize = 64;
 /// The free space of a key in its table.
-const KEY_SLACK_BYTES: usize = 20;
+const KEY_SLACK_BYTES: usize = 12;
+/// Commands with strings from this length on fill their batches, and leave larger buffers.
+const LONG_STRING_BYTES_MIN: usize = 256;
 /// What a key adds to its name and value in the log, and in a checkpoint.
 const RECORD_BYTES: usize = 96;
 const CHECKPOINT_KEY_BYTES: usize = 40;
@@ -136,6 +135,8 @@ pub struct Found {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Size {
     data_bytes: usize,
+    /// The elements of a list, and their bytes.
+    list: (usize, usize),
     cost: Cost,
 }
 
@@ -168,8 +169,13 @@ impl Survey {
         counts.expiring += u64::from(record.expires_at_ms.is_some());
         self.data_bytes += size.data_bytes as u64;
         self.memory_bytes += size.cost.memory_bytes;
+        let (memory, (len, bytes)) = (size.cost.memory_bytes as usize, size.list);
+        let backlog = match record.value {
+            Value::Hash(_) => Backlog::of_hash(memory),
+            _ => Backlog::of_list(len, bytes, memory),
+        };
         let slot = SlotId::of_key(&stored_key(record));
-        self.costs.add((record.database, &record.key), slot, size.cost);
+        self.costs.add((record.database, &record.key), slot, Cost { backlog, ..size.cost });
     }
 
     pub(super) fn note(&mut self, obstacle: Obstacle, key: Option<(u32, &[u8])>) {
@@ -273,10 +279,11 @@ impl Size {
             }
             _ => {}
         }
-        let (mut strings, mut bytes, mut longest) = (0, 0, 0);
+        let (mut strings, mut bytes, mut longest, mut long_bytes) = (0, 0, 0, 0);
         let mut rows_bytes = rows_bytes(&record.value, |string| {
             (strings, bytes, longest) =
                 (strings + 1, bytes + string.len(), longest.max(string.len()));
+            long_bytes += if string.len() >= LONG_STRING_BYTES_MIN { string.len() } else { 0 };
             string.len()
         });
         if let Value::Hash(fields) = &record.value {
@@ -293,6 +300,7 @@ impl Size {
             return Err(Obstacle::LongValue);
         }
         let mut size = Self::of_rows(record, bytes, rows_bytes);
+        size.cost.long_bytes = long_bytes as u64;
         if record.is_first {
             size.add(Self::of_key(record, bytes));
         }
@@ -308,24 +316,27 @@ impl Size {
             checkpoint_bytes: rows,
             ..Cost::default()
         };
+        let list =
+            if let Value::List(all) = &record.value { (all.len(), data_bytes) } else { (0, 0) };
+        let row_count = match &record.value {
+            Value::Hash(all) => all.len(),
+            Value::List(all) | Value::Set(all) => all.len(),
+            Value::SortedSet(all) => 2 * all.len(),
+            _ => 0,
+        };
         match &record.value {
-            Value::List(all) => {
-                let is_long = all.len() > SHORT_LIST_LEN_MAX || rows_bytes > SHORT_LIST_BYTES_MAX;
-                cost.queue_bytes = if is_long || !is_whole { memory_bytes } else { 0 };
-                // Its leaves are full.
-                cost.resident_bytes = rows + rows / 8;
-            }
+            // The allocator rounds its one block up.
+            _ if is_whole && rows_bytes <= LEAF_BYTES => cost.resident_bytes = rows + rows / 5,
             // Later pieces split the leaves that earlier ones have filled.
             Value::Hash(_) | Value::Set(_) | Value::SortedSet(_) if !is_whole => {
-                cost.resident_bytes += memory_bytes / 12;
+                cost.resident_bytes += memory_bytes / 24;
             }
-            Value::Set(all) if rows_bytes <= SHORT_ROW_BYTES * all.len() => {
-                cost.resident_bytes = rows + rows / 8;
-            }
-            _ if rows_bytes <= LEAF_BYTES => cost.resident_bytes = rows + rows / 8,
+            _ if rows_bytes <= SHORT_ROW_BYTES * row_count => cost.resident_bytes = rows + rows / 8,
+            // Appending fills each leaf.
+            Value::List(_) if !is_whole => cost.resident_bytes = rows + rows / 6,
             _ => {}
         }
-        Self { data_bytes, cost }
+        Self { data_bytes, list, cost }
     }
 
     /// What a key adds to its rows. Its first piece has `bytes`.
@@ -344,20 +355,21 @@ impl Size {
         };
         let expiry = record.expires_at_ms.map_or(0, |_| EXPIRY_BYTES + key);
         let memory_bytes = KEY_BYTES + root + outside + expiry;
-        // A small collection takes less than is counted for its root.
+        // What is counted for the root of a collection is in the block of its key.
         let cost = Cost {
             memory_bytes: memory_bytes as u64,
-            resident_bytes: (memory_bytes + KEY_SLACK_BYTES + outside / 4 - root / 4 * 3) as u64,
-            queue_bytes: 0,
+            resident_bytes: (memory_bytes + KEY_SLACK_BYTES + outside / 4 - root) as u64,
             copied_bytes: (memory_bytes - KEY_BYTES / 3) as u64,
             log_bytes: logged as u64,
             checkpoint_bytes: (CHECKPOINT_KEY_BYTES + key + short) as u64,
+            ..Cost::default()
         };
-        Self { data_bytes: record.key.len(), cost }
+        Self { data_bytes: record.key.len(), list: (0, 0), cost }
     }
 
     pub(super) fn add(&mut self, other: Self) {
         self.data_bytes += other.data_bytes;
+        self.list = (self.list.0 + other.list.0, self.list.1 + other.list.1);
         self.cost += other.cost;
     }
 }
@@ -387,5 +399,30 @@ fn rows_bytes(value: &Value, mut len: impl FnMut(&[u8]) -> usize) -> usize {
             }
             bytes + (ROW_BYTES + ENTRY_BYTES) * stream.entries.len()
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// BullMQ and RQ keep only ids in their lists. The advice left out the reserve for workers, and
+    /// the import failed at its end.
+    #[test]
+    fn jobs_whose_ids_wait_in_a_list_need_the_reserve_for_workers() {
+        let advice = |queue: fn(Vec<Vec<u8>>) -> Value| {
+            let ids = Vec::from_iter((0..2000).map(|id: u32| id.to_string().into_bytes()));
+            let job = |id: &Vec<u8>| (id.clone(), Value::Hash(vec![(vec![], vec![0; 100_000])]));
+            let mut survey = Survey::default();
+            for (key, value) in ids.iter().map(job).chain([(b"wait".into(), queue(ids.clone()))]) {
+                let (database, expires_at_ms, is_first, is_last) = (0, None, true, true);
+                let record = Record { database, key, expires_at_ms, value, is_first, is_last };
+                let record = Timed::from(record);
+                survey.add(&record, Size::of(&record).unwrap());
+            }
+            (survey.needs().maxmemory_bytes, survey.memory_bytes)
+        };
+        let ((waiting, memory_bytes), (done, _)) = (advice(Value::List), advice(Value::Set));
+        assert!(waiting >= done + memory_bytes / 7, "{waiting} and {done} for {memory_bytes}");
     }
 }

@@ -9,26 +9,44 @@ const SHORT_LIST_LEN_MAX: usize = 256;
 /// Elements up to this mean length may be such ids.
 const ID_BYTES_MAX: usize = 128;
 
+/// The jobs that wait in queues. If they take much of a node's memory, it keeps a reserve for their
+/// workers.
+///
 /// Sums over collections: the memory of long lists, the possible ids in them, the number of hashes,
 /// and the memory of those.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Backlog(pub(crate) [usize; 4]);
+pub struct Backlog(pub(crate) [usize; 4]);
 
 impl Backlog {
     /// That of a collection whose key takes `memory` bytes in all.
     #[inline]
     pub(super) fn of(rows: &Collection, memory: usize) -> Self {
-        Self(match rows.kind() {
-            Kind::Hash => [0, 0, 1, memory],
-            _ if !is_long_list(rows) => [0; 4],
-            _ if rows.bytes() <= ID_BYTES_MAX * rows.len() => [memory, rows.len(), 0, 0],
-            _ => [memory, 0, 0, 0],
+        match rows.kind() {
+            Kind::Hash => Self::of_hash(memory),
+            Kind::List => Self::of_list(rows.len(), rows.bytes(), memory),
+            _ => Self::default(),
+        }
+    }
+
+    /// That of a hash whose key takes `memory` bytes in all.
+    #[inline]
+    pub const fn of_hash(memory: usize) -> Self {
+        Self([0, 0, 1, memory])
+    }
+
+    /// That of a list of `len` elements with `bytes`, whose key takes `memory` bytes in all.
+    #[inline]
+    pub const fn of_list(len: usize, bytes: usize, memory: usize) -> Self {
+        Self(match is_long(len, bytes) {
+            false => [0; 4],
+            true if bytes <= ID_BYTES_MAX * len => [memory, len, 0, 0],
+            true => [memory, 0, 0, 0],
         })
     }
 
     /// Updates a sum, one of whose terms has changed.
     #[inline]
-    pub(crate) fn exchange(&mut self, before: Self, after: Self) {
+    pub fn exchange(&mut self, before: Self, after: Self) {
         self.0 = std::array::from_fn(|at| {
             self.0[at].wrapping_sub(before.0[at]).wrapping_add(after.0[at])
         });
@@ -36,7 +54,7 @@ impl Backlog {
 
     /// The estimate for one of so many nodes. As in RQ, each id stands for a hash, unless the
     /// cluster has far fewer hashes than that.
-    pub(crate) fn bytes(self, nodes: usize) -> usize {
+    pub fn bytes(self, nodes: usize) -> usize {
         let [list_bytes, ids, hashes, hash_bytes] = self.0;
         let jobs = if ids <= 2 * nodes * hashes { ids.min(hashes) } else { 0 };
         list_bytes + jobs * (hash_bytes / hashes.max(1))
@@ -45,6 +63,10 @@ impl Backlog {
 
 #[inline]
 pub(crate) fn is_long_list(rows: &Collection) -> bool {
-    rows.kind() == Kind::List
-        && (rows.len() > SHORT_LIST_LEN_MAX || rows.bytes() > SHORT_LIST_BYTES_MAX)
+    rows.kind() == Kind::List && is_long(rows.len(), rows.bytes())
+}
+
+#[inline]
+const fn is_long(len: usize, bytes: usize) -> bool {
+    len > SHORT_LIST_LEN_MAX || bytes > SHORT_LIST_BYTES_MAX
 }

@@ -50,8 +50,7 @@ fn an_import_and_its_dry_run_name_the_node_that_lacks_memory() {
     assert_refused(&import(""), &format!("CONFIG SET maxmemory {needed}mb"));
     assert_eq!(words(&cluster.nodes[0].client().run("DBSIZE")), "0");
 
-    // A build for tests is a larger program.
-    configure(&cluster.nodes[2], &format!("maxmemory {}mb", 2 * needed));
+    configure(&cluster.nodes[2], &format!("maxmemory {needed}mb"));
     assert!(printed(&import("--dry-run")).ends_with("has room for it; nothing was imported"));
     let done = printed(&import(""));
     assert!(done.contains("node 3, the fullest, uses"), "{done}");
