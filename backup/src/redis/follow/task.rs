@@ -13,7 +13,7 @@ use crate::redis::query::{Expiry, bytes, field, list, status};
 
 /// The most that is read of one key in one round, about.
 const PAGE_BYTES: u64 = 512 << 10;
-const PAGE_ELEMENTS: u64 = 2500;
+const PAGE_ELEMENTS: u64 = 10_000;
 const VALUE_BYTES_MAX: usize = 1 << 30;
 
 /// A command without its key.
