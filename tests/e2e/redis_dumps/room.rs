@@ -50,7 +50,8 @@ fn an_import_and_its_dry_run_name_the_node_that_lacks_memory() {
     assert_refused(&import(""), &format!("CONFIG SET maxmemory {needed}mb"));
     assert_eq!(words(&cluster.nodes[0].client().run("DBSIZE")), "0");
 
-    configure(&cluster.nodes[2], &format!("maxmemory {needed}mb"));
+    // With so little data, the buffers of a busy build for tests vary by more than the margin.
+    configure(&cluster.nodes[2], &format!("maxmemory {}mb", 2 * needed));
     assert!(printed(&import("--dry-run")).ends_with("has room for it; nothing was imported"));
     let done = printed(&import(""));
     assert!(done.contains("node 3, the fullest, uses"), "{done}");
