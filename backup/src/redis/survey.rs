@@ -45,6 +45,8 @@ const PENDING_BYTES: usize = 80;
 const LEAF_BYTES: usize = 1024;
 /// Rows up to this length fill their blocks well.
 const SHORT_ROW_BYTES: usize = 64;
+/// The allocator rounds the blocks of rows from this length on only to whole pages.
+const HUGE_ROW_BYTES: usize = 512 << 10;
 /// The free space of a key in its table.
 const KEY_SLACK_BYTES: usize = 12;
 /// Commands with strings from this length on fill their batches, and leave larger buffers.
@@ -327,6 +329,9 @@ impl Size {
         match &record.value {
             // The allocator rounds its one block up.
             _ if is_whole && rows_bytes <= LEAF_BYTES => cost.resident_bytes = rows + rows / 5,
+            _ if row_count > 0 && rows_bytes >= HUGE_ROW_BYTES * row_count => {
+                cost.resident_bytes = rows + rows / 16;
+            }
             // Later pieces split the leaves that earlier ones have filled.
             Value::Hash(_) | Value::Set(_) | Value::SortedSet(_) if !is_whole => {
                 cost.resident_bytes += memory_bytes / 24;
