@@ -97,7 +97,7 @@ fn a_copy_counts_the_keys_of_the_cluster_and_none_twice() {
     let copy =
         |file| coracle(dir.path(), Some(&cluster), &format!("import {file} --match * -o json"));
     let room = json(&copy("old.rdb"))["room"]["nodes"][0]["memory_room_bytes"].as_u64().unwrap();
-    let limit = (400 << 20) - (room - (32 << 20)) / 7 * 8;
+    let limit = (400 << 20) - (room - (24 << 20)) / 7 * 8;
     configure(&cluster.nodes[0], &format!("maxmemory {limit}"));
     assert_refused(&copy("new.rdb"), "would leave no room for writes");
     assert_eq!(json(&copy("old.rdb"))["imported"]["skipped"], 40);
