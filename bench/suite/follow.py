@@ -127,12 +127,11 @@ def replay() -> None:
     compare(f"{WRITES.value:,} keys of {VALUE_BYTES} bytes", sides, ROUNDS.value)
 
 
-def cut_over(keys: int, has_large_key: bool = False) -> Sample:
-    """All keys are written again while it follows. A large key is written until the pause."""
+def cut_over(keys: int, write: str = "INCR counter", last_write: str = "INCR counter") -> Sample:
+    """All keys are written again while it follows, and `write` goes on until the pause."""
     with launcher.redis(flags=SOURCE_FLAGS.split()) as source, new_cluster() as cluster:
         fill(source, keys)
-        write = "HINCRBY large counter 1" if has_large_key else "INCR counter"
-        if has_large_key:
+        if "large" in write + last_write:
             script = "for i = 1, ARGV[1] do redis.call('HSET', 'large', i, i) end"
             output(["redis-cli", "-h", HOST, "-p", source.first.port, "EVAL", script, 0, keys])
         light_writes = f"redis-cli -h {HOST} -p {source.first.port} -r -1 -i 0.002 {write}"
@@ -144,6 +143,7 @@ def cut_over(keys: int, has_large_key: bool = False) -> Sample:
             follower.until("the comparison", lambda: keys_read(source) >= keys)
             pause(3)
             memory = {"peak_rss_mib": memory_mib(follower.process.pid, "VmHWM")}
+            source.first.call(last_write)
             source.first.call("CLIENT PAUSE 3600000 WRITE")
             began = time.monotonic()
             result = json.loads(output(import_command(source, cluster, "--cutover -o json")))
@@ -156,7 +156,10 @@ def cut_over(keys: int, has_large_key: bool = False) -> Sample:
 
 def cutover() -> None:
     sides = {f"{it:,} keys": partial(cut_over, it) for it in (KEYS.value // 10, KEYS.value)}
-    sides["and a hash of as many fields"] = partial(cut_over, KEYS.value, has_large_key=True)
+    larger, write = partial(cut_over, KEYS.value), "HINCRBY large counter 1"
+    sides["and a busy hash of as many fields"] = partial(larger, write=write)
+    sides["which is written once, at the end"] = partial(larger, last_write=write)
+    sides["which is renamed, at the end"] = partial(larger, last_write="RENAME large renamed")
     figures = "seconds compared peak_rss_mib peak_anon_mib"
     compare("the cut-over, and the follower's memory", sides, ROUNDS.value, figures)
 

@@ -32,7 +32,7 @@ use crate::stalls::Wait;
 const POLL: Duration = Duration::from_millis(5);
 /// If the marker stands still for so long, the cut-over tries to replay by itself.
 const STALL: Duration = Duration::from_millis(300);
-/// How long it goes on with the large keys that the follower was to compare whole once more.
+/// How long large keys are compared whole that the follower has compared where they were written.
 const LARGE_TIME: Duration = Duration::from_millis(500);
 /// How long a sample of all keys is compared, after its first round.
 const SAMPLE_TIME: Duration = Duration::from_millis(300);
@@ -403,7 +403,7 @@ impl Check<'_> {
 /// Compares the first keys of the agenda. No write explains a difference, so other keys may have
 /// one too.
 fn require_equal(pair: &mut Pair<'_>, agenda: &mut Agenda) -> Result<Outcome, Fatal> {
-    let outcome = Round::begin(pair, agenda)?.end(pair, agenda, &mut |_| false)?;
+    let outcome = Round::begin(pair, agenda)?.end(pair, agenda)?;
     match outcome.differences.first() {
         Some((key, what)) => Err(key_differs(key, what.text())),
         None => Ok(outcome),

@@ -158,9 +158,10 @@ fn extent_of(name: &str, rest: &[&[u8]]) -> Option<Extent> {
             let id = rest.get(stream_options(rest).last()?).filter(|it| it.contains(&b'-'))?;
             parts(Parts { from_id: Some(id.to_vec()), ..Parts::default() })
         }
-        // They only remove what their arguments determine, or change the expiry or the groups.
+        // They only remove what their arguments determine, or change expiry, counters or groups.
         ("lpop" | "rpop" | "ltrim" | "lrem" | "zpopmin" | "zpopmax" | "zremrangebyrank", _)
-        | ("zremrangebyscore" | "xtrim" | "xdel" | "xack" | "xclaim" | "persist", _)
+        | ("zremrangebyscore" | "xtrim" | "xdel" | "xdelex" | "xackdel", _)
+        | ("xack" | "xclaim" | "xsetid" | "persist", _)
         | ("expire" | "pexpire" | "expireat" | "pexpireat", _) => parts(Parts::default()),
         _ => return None,
     })
@@ -248,6 +249,7 @@ mod tests {
             ("SETBIT b 8192 1; SETRANGE b 4095 ab", "b(1 3 4)"),
             ("XADD s NOMKSTREAM MINID = 3-0 LIMIT 5 7-1 f v; XADD s 8-1 f v", "s(7-1)"),
             ("XADD s IDMP a b 7-1 f v; XGROUP CREATE t g $", "s t()"),
+            ("XACKDEL s g IDS 1 7-1; XDELEX s ACKED IDS 1 8-1; XSETID s 9-1", "s()"),
         ];
         for (lines, want) in cases {
             assert_eq!(changed(lines), want, "{lines}");

@@ -86,30 +86,25 @@ impl Round {
     }
 
     /// Reads the cluster, which must be at the round's offset. Keys that are not finished, or
-    /// differ, are first in the agenda afterwards. So is a large key that `is_new`, of which the
-    /// written parts are not enough.
+    /// differ, are first in the agenda afterwards.
     pub(super) fn end(
         mut self,
         pair: &mut Pair<'_>,
         agenda: &mut Agenda,
-        is_new: &mut dyn FnMut(&Key) -> bool,
     ) -> Result<Outcome, Fatal> {
         let mut outcome = Outcome { is_abreast: self.took_all, ..Outcome::default() };
         let mut stays = vec![false; self.items.len()];
         let verdicts = self.judge(pair, agenda)?;
         for (&(at, ref task), verdict) in self.tasks.iter().zip(verdicts) {
-            let Item { key, extent, .. } = &mut self.items[at];
+            let Item { key, extent, .. } = &self.items[at];
             match verdict {
                 Verdict::Equal => {
                     agenda.remove(key);
                     outcome.equal.push(key.clone());
                 }
-                Verdict::RestIsEqual => match (is_new(key), &*extent) {
-                    (_, Extent::Parts(parts)) if parts.is_all => outcome.equal.push(key.clone()),
-                    (true, _) => {
-                        (*extent, stays[at], outcome.is_abreast) = (Extent::Whole, true, false);
-                    }
-                    (false, _) => outcome.partly_equal.push(key.clone()),
+                Verdict::RestIsEqual => match extent {
+                    Extent::Parts(parts) if parts.is_all => outcome.equal.push(key.clone()),
+                    _ => outcome.partly_equal.push(key.clone()),
                 },
                 Verdict::Unfinished => {
                     // One that is rewritten faster than it is compared would never let it be.
