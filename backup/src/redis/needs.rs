@@ -16,14 +16,18 @@ use crate::{Cluster, kernel_number, nodes};
 
 const MIB: u64 = 1 << 20;
 /// An empty node without its cores, in the smallest build, and each of those.
-const PROCESS_BYTES_MIN: u64 = 32 * MIB;
+const PROCESS_BYTES_MIN: u64 = 26 * MIB;
 const CORE_BYTES: u64 = 8 * MIB;
 /// What a core keeps of the buffers that a load fills: for its log and its followers, and for
 /// reading values. The node keeps the latter once more.
 const WRITE_BUFFERS_BYTES: u64 = 12 * MIB;
-const READ_BUFFERS_BYTES: u64 = 4 * MIB;
+const READ_BUFFERS_BYTES: u64 = 5 * MIB;
 /// What long strings add to the buffers of a node.
 const LONG_BUFFERS_BYTES: u64 = 8 * MIB;
+/// What many commands add to them: one for each key, and more for large ones.
+const COMMAND_BUFFERS_BYTES: u64 = 8 * MIB;
+/// The reserve for workers, if an eighth of the memory for data is less.
+const RESERVE_BYTES_MIN: u64 = 8 * MIB;
 /// From this `maxmemory` for each core on, a node takes huge pages, which waste about so much.
 const HUGE_PAGES_FROM_BYTES: u64 = 512 * MIB;
 const HUGE_PAGES_WASTE_BYTES: u64 = 24 * MIB;
@@ -57,6 +61,7 @@ pub struct Needs {
 /// What some keys take on a node.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Cost {
+    pub(super) keys: u64,
     /// The memory that the engine counts.
     pub(super) memory_bytes: u64,
     /// What the process grows by, with the free space in tables and blocks.
@@ -93,6 +98,7 @@ struct Share {
 
 impl AddAssign for Cost {
     fn add_assign(&mut self, other: Self) {
+        self.keys += other.keys;
         self.memory_bytes += other.memory_bytes;
         self.resident_bytes += other.resident_bytes;
         self.long_bytes += other.long_bytes;
@@ -203,12 +209,13 @@ impl Share {
         let Cost { memory_bytes, resident_bytes, long_bytes, backlog, log_bytes, .. } = self.sum;
         // Long lists stop growing an eighth earlier, also if they have only the ids of jobs.
         let is_queue = backlog.bytes(1) as u64 > memory_bytes / 8;
-        let reserve = if is_queue { memory_bytes / 7 } else { 0 };
+        let reserve = if is_queue { RESERVE_BYTES_MIN.max(memory_bytes / 7) } else { 0 };
         let used = process_bytes()
             + cores * CORE_BYTES
             + self.core_bytes.values().map(|it| WRITE_BUFFERS_BYTES.min(it / 2)).sum::<u64>()
-            + ((cores + 1) * READ_BUFFERS_BYTES).min(log_bytes / 8)
-            + LONG_BUFFERS_BYTES.min(long_bytes / 16)
+            + ((cores + 1) * READ_BUFFERS_BYTES).min(log_bytes / 24)
+            + LONG_BUFFERS_BYTES.min(long_bytes / 20)
+            + COMMAND_BUFFERS_BYTES.min(self.sum.keys * 64 + memory_bytes / 20)
             + resident_bytes
             + reserve;
         let limit_for = |used: u64| {
@@ -225,7 +232,7 @@ impl Share {
         };
         // Whatever its overhead, a node takes data up to 3/16 of its limit.
         let small =
-            (memory_bytes + memory_bytes / 16 + reserve + spare_memory_bytes(limit)) / 3 * 16;
+            (memory_bytes + memory_bytes / 32 + reserve + spare_memory_bytes(limit)) / 3 * 16;
         limit.min(small).max(cores * CORE_MEMORY_BYTES_MIN)
     }
 
@@ -242,7 +249,7 @@ impl Share {
 /// which differs by half between the profiles.
 fn process_bytes() -> u64 {
     let code_kib = kernel_number("/proc/self/status", "VmExe:", 10).unwrap_or(0);
-    PROCESS_BYTES_MIN.max((code_kib << 10) / 2 * 3)
+    PROCESS_BYTES_MIN.max(((code_kib << 10) / 2 * 3).saturating_sub(6 * MIB))
 }
 
 impl Needs {

@@ -43,6 +43,8 @@ const GROUP_BYTES: usize = 48;
 const PENDING_BYTES: usize = 80;
 /// A collection up to this size is one block without free space.
 const LEAF_BYTES: usize = 1024;
+/// What a longer one adds for its branch, and for the leaves that stay nearly empty.
+const BRANCH_BYTES: u64 = 160;
 /// Rows up to this length fill their blocks well.
 const SHORT_ROW_BYTES: usize = 64;
 /// The allocator rounds the blocks of rows from this length on only to whole pages.
@@ -336,11 +338,15 @@ impl Size {
             Value::Hash(_) | Value::Set(_) | Value::SortedSet(_) if !is_whole => {
                 cost.resident_bytes += memory_bytes / 24;
             }
-            _ if rows_bytes <= SHORT_ROW_BYTES * row_count => cost.resident_bytes = rows + rows / 8,
+            _ if rows_bytes <= SHORT_ROW_BYTES * row_count => cost.resident_bytes = rows + rows / 6,
             // Appending fills each leaf.
             Value::List(_) if !is_whole => cost.resident_bytes = rows + rows / 6,
+            Value::Stream(it) if rows_bytes > 2 * SHORT_ROW_BYTES * it.entries.len() => {
+                cost.resident_bytes = rows + rows / 5;
+            }
             _ => {}
         }
+        cost.resident_bytes += if rows_bytes > LEAF_BYTES { BRANCH_BYTES } else { 0 };
         Self { data_bytes, list, cost }
     }
 
@@ -362,6 +368,7 @@ impl Size {
         let memory_bytes = KEY_BYTES + root + outside + expiry;
         // What is counted for the root of a collection is in the block of its key.
         let cost = Cost {
+            keys: 1,
             memory_bytes: memory_bytes as u64,
             resident_bytes: (memory_bytes + KEY_SLACK_BYTES + outside / 4 - root) as u64,
             copied_bytes: (memory_bytes - KEY_BYTES / 3) as u64,
@@ -411,23 +418,40 @@ fn rows_bytes(value: &Value, mut len: impl FnMut(&[u8]) -> usize) -> usize {
 mod tests {
     use super::*;
 
+    fn advice_bytes(keys: impl Iterator<Item = (Vec<u8>, Value)>) -> u64 {
+        let mut survey = Survey::default();
+        for (key, value) in keys {
+            let (database, expires_at_ms, is_first, is_last) = (0, None, true, true);
+            let record = Record { database, key, expires_at_ms, value, is_first, is_last };
+            let record = Timed::from(record);
+            survey.add(&record, Size::of(&record).unwrap());
+        }
+        survey.needs().maxmemory_bytes
+    }
+
+    fn jobs(count: u32, bytes: usize) -> impl Iterator<Item = (Vec<u8>, Value)> {
+        let job = Value::Hash(vec![(vec![], vec![0; bytes])]);
+        (0..count).map(move |id| (id.to_string().into_bytes(), job.clone()))
+    }
+
     /// BullMQ and RQ keep only ids in their lists. The advice left out the reserve for workers, and
-    /// the import failed at its end.
+    /// the import failed at its end. A small node reserves more than an eighth.
     #[test]
     fn jobs_whose_ids_wait_in_a_list_need_the_reserve_for_workers() {
-        let advice = |queue: fn(Vec<Vec<u8>>) -> Value| {
-            let ids = Vec::from_iter((0..2000).map(|id: u32| id.to_string().into_bytes()));
-            let job = |id: &Vec<u8>| (id.clone(), Value::Hash(vec![(vec![], vec![0; 100_000])]));
-            let mut survey = Survey::default();
-            for (key, value) in ids.iter().map(job).chain([(b"wait".into(), queue(ids.clone()))]) {
-                let (database, expires_at_ms, is_first, is_last) = (0, None, true, true);
-                let record = Record { database, key, expires_at_ms, value, is_first, is_last };
-                let record = Timed::from(record);
-                survey.add(&record, Size::of(&record).unwrap());
-            }
-            (survey.needs().maxmemory_bytes, survey.memory_bytes)
-        };
-        let ((waiting, memory_bytes), (done, _)) = (advice(Value::List), advice(Value::Set));
-        assert!(waiting >= done + memory_bytes / 7, "{waiting} and {done} for {memory_bytes}");
+        for (bytes, reserve_mib) in [(100_000, 34), (10_000, 8)] {
+            let advice = |queue: fn(Vec<Vec<u8>>) -> Value| {
+                let ids = jobs(2000, 0).map(|it| it.0).collect();
+                advice_bytes(jobs(2000, bytes).chain([(b"wait".into(), queue(ids))]))
+            };
+            let (waiting, done) = (advice(Value::List), advice(Value::Set));
+            assert!(waiting >= done + (reserve_mib << 20), "{waiting} and {done} for {bytes}");
+        }
+    }
+
+    /// A node takes about 200 bytes more for each. An import of such jobs failed at its end.
+    #[test]
+    fn hashes_just_above_one_leaf_need_their_branches() {
+        let [below, above] = [1000, 1030].map(|bytes| advice_bytes(jobs(50_000, bytes)));
+        assert!(above >= below + 50_000 * (30 + 200), "{above} and {below}");
     }
 }
