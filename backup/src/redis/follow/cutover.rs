@@ -403,7 +403,7 @@ impl Check<'_> {
 /// Compares the first keys of the agenda. No write explains a difference, so other keys may have
 /// one too.
 fn require_equal(pair: &mut Pair<'_>, agenda: &mut Agenda) -> Result<Outcome, Fatal> {
-    let outcome = Round::begin(pair, agenda)?.end(pair, agenda)?;
+    let outcome = Round::begin(pair, agenda)?.end(pair, agenda, &mut |_| false)?;
     match outcome.differences.first() {
         Some((key, what)) => Err(key_differs(key, what.text())),
         None => Ok(outcome),

@@ -21,6 +21,9 @@ const BYTES_MAX: u64 = 1 << 20;
 /// Sizes in the server's memory up to which a key is read whole: if parts of it were written, and
 /// if all was.
 const WHOLE_BYTES_MAX: [u64; 2] = [4 << 10, 256 << 10];
+/// A key up to this size is also compared whole after the first write to its parts. A larger one
+/// would add more than a quarter of a second to a pause that begins then.
+const FIRST_WHOLE_BYTES_MAX: u64 = 2 << 20;
 /// `DUMP` compresses, and so holds the server up about so much longer than `GET`.
 const GET_DISCOUNT: u64 = 4;
 
@@ -86,25 +89,32 @@ impl Round {
     }
 
     /// Reads the cluster, which must be at the round's offset. Keys that are not finished, or
-    /// differ, are first in the agenda afterwards.
+    /// differ, are first in the agenda afterwards. So is a key that `is_new` and was compared only
+    /// in parts, up to [`FIRST_WHOLE_BYTES_MAX`].
     pub(super) fn end(
         mut self,
         pair: &mut Pair<'_>,
         agenda: &mut Agenda,
+        is_new: &mut dyn FnMut(&Key) -> bool,
     ) -> Result<Outcome, Fatal> {
         let mut outcome = Outcome { is_abreast: self.took_all, ..Outcome::default() };
         let mut stays = vec![false; self.items.len()];
         let verdicts = self.judge(pair, agenda)?;
         for (&(at, ref task), verdict) in self.tasks.iter().zip(verdicts) {
-            let Item { key, extent, .. } = &self.items[at];
+            let Item { key, extent, .. } = &mut self.items[at];
+            let fits_pause =
+                matches!(task, Task::Page(it) if it.key_bytes <= FIRST_WHOLE_BYTES_MAX);
             match verdict {
                 Verdict::Equal => {
                     agenda.remove(key);
                     outcome.equal.push(key.clone());
                 }
-                Verdict::RestIsEqual => match extent {
-                    Extent::Parts(parts) if parts.is_all => outcome.equal.push(key.clone()),
-                    _ => outcome.partly_equal.push(key.clone()),
+                Verdict::RestIsEqual => match (fits_pause && is_new(key), &*extent) {
+                    (_, Extent::Parts(parts)) if parts.is_all => outcome.equal.push(key.clone()),
+                    (true, _) => {
+                        (*extent, stays[at], outcome.is_abreast) = (Extent::Whole, true, false);
+                    }
+                    (false, _) => outcome.partly_equal.push(key.clone()),
                 },
                 Verdict::Unfinished => {
                     // One that is rewritten faster than it is compared would never let it be.

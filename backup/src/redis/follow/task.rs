@@ -88,6 +88,8 @@ pub(super) struct Page {
     /// Where the scan goes on.
     cursor: Option<Vec<u8>>,
     pub(super) size_bytes: u64,
+    /// The size of the whole key.
+    pub(super) key_bytes: u64,
 }
 
 /// The replies of one side.
@@ -241,6 +243,7 @@ impl Page {
             from_id: parts.from_id.clone().filter(|_| kind == Kind::Stream),
             cursor: parts.cursor.clone().filter(|_| has_members),
             size_bytes: 0,
+            key_bytes: size_bytes,
         };
         let is_open = page.cursor.is_some() || page.from_id.is_some();
         let elements = page.members.len() as u64

@@ -1,10 +1,12 @@
 //! Compares every key that the replay has written, while it goes on, and mends those that differ.
 //!
 //! Invariant: a key differs only if it waits here, or if the server has changed it without telling
-//! its replicas.
+//! its replicas. A written key of up to 2 MiB waits until it was compared whole at least once.
 
+use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
+use ahash::RandomState;
 use coracle_setup::fatal::Fatal;
 
 use super::agenda::{Agenda, Item};
@@ -14,7 +16,7 @@ use super::pair::{Pair, Scan};
 use super::round::Round;
 use super::task::Difference;
 use crate::Progress;
-use crate::load::hold::Hold;
+use crate::load::hold::{Hold, random_id};
 use crate::load::named;
 use crate::redis::query::Query;
 use crate::redis::server::Server;
@@ -22,6 +24,8 @@ use crate::redis::server::Server;
 /// With more waiting, it forgets them and compares all keys.
 const WRITTEN_BYTES_MAX: usize = 512 << 20;
 const LARGE_BYTES_MAX: usize = 64 << 20;
+/// With more large keys it forgets them, which costs each another whole comparison.
+const KNOWN_MAX: usize = 3_000_000;
 /// The time between two rounds that leave nothing over. A key is read once for all writes in it.
 const INTERVAL: Duration = Duration::from_millis(50);
 const ERROR_PAUSE: Duration = Duration::from_secs(1);
@@ -39,6 +43,9 @@ pub(super) struct Verifier<'a> {
     progress: &'a dyn Progress,
     pair: Option<Pair<'a>>,
     written: Agenda,
+    /// Hashes of such keys that were compared whole, or wait for that in `written`.
+    known: HashSet<u64>,
+    hasher: RandomState,
     /// Large keys of which only the written parts were compared. They are compared whole as time
     /// allows, which finds what the server has changed in silence.
     large: Agenda,
@@ -68,6 +75,8 @@ impl<'a> Verifier<'a> {
             progress,
             pair: None,
             written: Agenda::new(),
+            known: HashSet::new(),
+            hasher: RandomState::with_seed(random_id() as usize),
             large,
             all: None,
             round: None,
@@ -167,7 +176,12 @@ impl<'a> Verifier<'a> {
             self.due = [Instant::now() + INTERVAL; 2];
             return Ok(None);
         }
-        let outcome = round.end(self.pair.as_mut().expect("it has read the server"), agenda)?;
+        if self.known.len() > KNOWN_MAX {
+            self.known.clear();
+        }
+        let pair = self.pair.as_mut().expect("it has read the server");
+        let outcome =
+            round.end(pair, agenda, &mut |it| self.known.insert(self.hasher.hash_one(it)))?;
         match large_since {
             Some(began) => self.due[1] = Instant::now() + began.elapsed() * REST_FACTOR,
             None => {

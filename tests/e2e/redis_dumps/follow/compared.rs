@@ -90,6 +90,27 @@ fn large_keys_are_compared_where_they_were_written_and_then_whole() {
     }
 }
 
+/// The cut-over gave such keys half a second, and a new follower forgot them. So many long names do
+/// not fit into the marker, and the sample reads one page of each key.
+#[test]
+fn no_cut_over_passes_a_written_key_that_was_never_compared_whole() {
+    for is_killed in [false, true] {
+        let Some(mut it) = Move::new("no_cut_over_passes_a_written", Kind::Redis8) else { return };
+        let each = "for i = 1, 8 do local key = i .. string.rep('.', 40000)";
+        it.script(&format!("{each} call('SETRANGE', key, 600000, 'a') end"));
+        let relay = Relay::start(it.cluster.nodes[0].ports.plain, "GETRANGE");
+        let direct = std::mem::replace(&mut it.endpoints, relay.endpoint.clone());
+        let mut follower = Some(it.follow(""));
+        it.endpoints = direct;
+        it.script(&format!(
+            "{each} call('SETBIT', key, 0, 1) secretly('SETBIT', key, 9999, 1) end"
+        ));
+        relay.release_after(|| drop(follower.take_if(|_| is_killed)));
+        assert_eq!(it.cut_over("")["copied"], 8, "killed: {is_killed}");
+        assert_equal(&it);
+    }
+}
+
 /// The server is always ahead of the cluster, which must not look like a difference.
 #[test]
 fn keys_that_are_written_all_the_time_never_differ() {
