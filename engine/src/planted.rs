@@ -1,4 +1,4 @@
-//! The bugs that tests can plant in this crate (`sim/FAULTS.md`).
+//! The bugs that tests can plant in this crate (`crates/sim/FAULTS.md`).
 
 // Add new ones at the end: the numbers of released variants are public.
 coracle_raft::planted_bugs! {

@@ -1,4 +1,4 @@
-//! The bugs that tests can plant in this crate (`sim/FAULTS.md`).
+//! The bugs that tests can plant in this crate (`crates/sim/FAULTS.md`).
 
 coracle_raft::planted_bugs! {
     AmnesiacAdmitted "amnesiac-admitted"

@@ -4,7 +4,7 @@
 //! cluster with the login of its visitor, so the nodes check its rights as for any client. It sends
 //! only commands that read.
 //!
-//! Not here: connections and their limits (`node/server`), and the state of shards (`ctl`).
+//! Not here: connections and their limits (`crates/server`), and the state of shards (`ctl`).
 
 mod clients;
 mod events;

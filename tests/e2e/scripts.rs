@@ -1,4 +1,4 @@
-//! Lua scripts on real nodes. What Lua itself does is tested in `script/tests`.
+//! Lua scripts on real nodes. What Lua itself does is tested in `crates/script/tests`.
 
 use std::thread;
 use std::time::Duration;

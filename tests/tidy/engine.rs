@@ -53,7 +53,7 @@ fn errors_are_not_recognized_by_their_text() {
         let has_text = |search| has("text.", search, "") && !has("text.", search, "b");
         SEARCHES.iter().any(|search| has("", search, "\"") || has_text(search))
     };
-    let folders = ["engine/src", "driver/src", "net/src"];
+    let folders = ["engine/src", "crates/driver/src", "net/src"];
     let findings = find(&folders, |file, line| !PARSERS.contains(&file) && is_search(line));
     check("give the error a kind, see engine/src/request/outcome.rs", &findings);
 }

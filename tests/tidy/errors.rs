@@ -7,7 +7,7 @@ use coracle_engine::command::SPECS;
 use super::{check, files, product_lines, read, root, short};
 
 /// The crates whose texts reach clients.
-const SOURCES: [&str; 5] = ["acl", "engine", "net", "node/server", "script"];
+const SOURCES: [&str; 5] = ["crates/acl", "engine", "net", "crates/server", "crates/script"];
 
 /// Words in capitals that begin a string, and are neither codes nor in the command table. Only
 /// nodes get `REROUTE`.

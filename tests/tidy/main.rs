@@ -15,41 +15,41 @@ use std::path::{Path, PathBuf};
 /// benches at the top may use everything below them.
 const LAYERS: &[(&str, &[&str])] = &[
     ("raft", &[]),
-    ("ring", &[]),
-    ("crc", &[]),
-    ("control", &[]),
-    ("rdb", &[]),
+    ("crates/ring", &[]),
+    ("crates/crc", &[]),
+    ("crates/control", &[]),
+    ("crates/rdb", &[]),
     ("engine", &["raft", "crc", "control", "rdb"]),
     ("wal", &["raft", "ring", "crc"]),
-    ("driver", &["raft", "control", "engine", "wal"]),
+    ("crates/driver", &["raft", "control", "engine", "wal"]),
     ("net", &["raft", "crc", "control", "engine"]),
-    ("text", &[]),
-    ("tls", &["text"]),
-    ("dial", &["control", "engine", "net", "text", "tls"]),
-    ("acl", &["engine"]),
-    ("script", &["raft", "engine"]),
+    ("crates/text", &[]),
+    ("crates/tls", &["text"]),
+    ("crates/dial", &["control", "engine", "net", "text", "tls"]),
+    ("crates/acl", &["engine"]),
+    ("crates/script", &["raft", "engine"]),
     ("client", &[]),
     ("replica", &["raft", "ring", "crc", "engine", "wal", "driver", "net"]),
     (
-        "node/setup",
+        "crates/setup",
         &["raft", "crc", "control", "ring", "engine", "wal", "net", "text", "tls", "acl", "dial"],
     ),
     (
-        "node/server",
+        "crates/server",
         &[
             "raft", "control", "ring", "engine", "wal", "driver", "net", "text", "tls", "acl",
             "script", "setup", "crc", "rdb",
         ],
     ),
     (
-        "backup",
+        "crates/backup",
         &[
             "raft", "control", "rdb", "engine", "wal", "driver", "net", "text", "tls", "acl",
             "dial", "setup", "crc", "script",
         ],
     ),
     ("loadgen", &["ring", "engine", "net", "text", "tls", "dial"]),
-    ("sim", &["raft", "crc", "control", "rdb", "engine", "wal", "driver", "net", "text"]),
+    ("crates/sim", &["raft", "crc", "control", "rdb", "engine", "wal", "driver", "net", "text"]),
     ("bench", &["raft", "ring", "engine", "wal", "net", "tls"]),
     ("xtask", &[]),
     (
@@ -62,7 +62,8 @@ const LAYERS: &[(&str, &[&str])] = &[
 ];
 
 /// Crates that know no clock, thread, file, socket or global randomness.
-const PURE: &[&str] = &["raft", "control", "rdb", "engine", "driver", "acl"];
+const PURE: &[&str] =
+    &["raft", "crates/control", "crates/rdb", "engine", "crates/driver", "crates/acl"];
 
 /// What pure crates must not name. Their `clippy.toml` forbids some of it by type; this also
 /// finds it in macros and behind aliases of a module.
@@ -86,8 +87,21 @@ const IMPURE: &[&str] = &[
 
 /// Crates that forbid unsafe code as a whole.
 const SAFE: &[&str] = &[
-    "raft", "control", "engine", "driver", "net", "text", "replica", "client", "loadgen", "bench",
-    "xtask", "rdb", "backup", "acl", "dial",
+    "raft",
+    "crates/control",
+    "engine",
+    "crates/driver",
+    "net",
+    "crates/text",
+    "replica",
+    "client",
+    "loadgen",
+    "bench",
+    "xtask",
+    "crates/rdb",
+    "crates/backup",
+    "crates/acl",
+    "crates/dial",
 ];
 
 /// A file holds one idea. Tests may be longer.
@@ -237,7 +251,7 @@ fn crates_import_only_lower_layers() {
 #[test]
 fn only_the_simulator_turns_testing_on() {
     let mut findings = Vec::new();
-    for &(folder, _) in LAYERS.iter().filter(|(folder, _)| *folder != "sim") {
+    for &(folder, _) in LAYERS.iter().filter(|(folder, _)| *folder != "crates/sim") {
         let manifest = read(&root().join(folder).join("Cargo.toml"));
         let mut table = "";
         for line in manifest.lines().map(str::trim) {
@@ -446,12 +460,12 @@ fn every_planted_bug_has_a_test_or_a_seed() {
     let text: String = texts.collect();
     let variant = |rest| str::split(rest, |c: char| !c.is_alphanumeric()).next();
     let tested: BTreeSet<&str> = text.split("Bug::").skip(1).filter_map(variant).collect();
-    let seeds = read(&root().join("sim/seeds/planted.txt"));
+    let seeds = read(&root().join("crates/sim/seeds/planted.txt"));
     let has_seed = |name: &str| seeds.lines().any(|line| line.split(' ').next() == Some(name));
     let mut bugs = planted_bugs();
     bugs.retain(|(bug, name)| !tested.contains(bug.as_str()) && !has_seed(name));
     let findings: Vec<_> = bugs.into_iter().map(|(_, name)| name).collect();
-    check("plant these bugs in a test, or add them to sim/seeds/planted.txt", &findings);
+    check("plant these bugs in a test, or add them to crates/sim/seeds/planted.txt", &findings);
 }
 
 /// A bug to be planted is one condition at one place of the product, and only with its feature.

@@ -24,7 +24,7 @@ const FROZEN: &[(&str, &str)] = &[
         "replica/tests/released/876ff7b/replicated_counter.rs",
         "71347364d7633af964340532deca8938a139be4c",
     ),
-    ("ring/tests/released/876ff7b/echo.rs", "c8950ff02e9e0a7521ea14b365e570b76036f8b5"),
+    ("crates/ring/tests/released/876ff7b/echo.rs", "c8950ff02e9e0a7521ea14b365e570b76036f8b5"),
 ];
 
 pub(super) fn is_frozen(path: &Path) -> bool {

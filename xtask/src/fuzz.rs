@@ -1,4 +1,4 @@
-//! Builds the fuzzer in `fuzz/` and runs each of its targets.
+//! Builds the fuzzer in `crates/fuzz/` and runs each of its targets.
 //!
 //! Stable Rust has no sanitizers, but it can run LLVM's pass for coverage, which is all that
 //! libFuzzer needs for safe code.
@@ -54,11 +54,12 @@ pub(crate) fn run(context: &Context) -> Result<Outcome> {
 
 fn build(context: &Context, directory: &Path) -> Result<PathBuf> {
     let root = context.root();
-    fs::copy(root.join("Cargo.lock"), root.join("fuzz/Cargo.lock"))
-        .context("cannot copy Cargo.lock to fuzz/")?;
+    fs::copy(root.join("Cargo.lock"), root.join("crates/fuzz/Cargo.lock"))
+        .context("cannot copy Cargo.lock to crates/fuzz/")?;
     // With a named target, build scripts do not get the flags. They could not be linked with them.
     let host = process::output(context.command("rustc").args(["--print", "host-tuple"]))?;
-    let mut cargo = context.cargo(&["build", "--manifest-path=fuzz/Cargo.toml", "--target", &host]);
+    let mut cargo =
+        context.cargo(&["build", "--manifest-path=crates/fuzz/Cargo.toml", "--target", &host]);
     process::run(cargo.env("RUSTFLAGS", COVERAGE).env("CARGO_TARGET_DIR", directory), CARGO_LIMIT)?;
     Ok(directory.join(host).join("debug/fuzz"))
 }

@@ -12,7 +12,7 @@ use crate::report::{Outcome, Tally};
 const SIM_LIMIT: Duration = Duration::from_secs(15 * 60);
 
 /// Seeds for every profile.
-const PROFILES: &str = "sim/seeds/profiles.txt";
+const PROFILES: &str = "crates/sim/seeds/profiles.txt";
 
 /// Regressions that the test command runs. Older seeds no longer lead to the runs that failed, so
 /// their tests stand for them until a soak run.

@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     proptest! {
-        /// `script/tests/cases.txt` has the texts of Redis for chosen numbers.
+        /// `crates/script/tests/cases.txt` has the texts of Redis for chosen numbers.
         #[test]
         fn text_reads_back_as_the_same_number(number in prop::num::f64::ANY) {
             let read: f64 = format_double(number).parse().unwrap();

@@ -122,7 +122,7 @@ fn a_partial_backup_says_so_and_replaces_no_whole_one() {
 fn a_loss_since_the_backups_of_an_earlier_release_is_found() {
     let (dir, cluster) = (scratch(), single(1));
     let target = dir.path().join("target");
-    let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("backup/testdata/format-1");
+    let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("crates/backup/testdata/format-1");
     crate::common::stored::copy(&stored, &target);
     let id = format!(r#""cluster_id":{}"#, cluster.configuration().cluster_id);
     for manifest in fs::read_dir(target.join("backups")).expect("manifests").flatten() {
