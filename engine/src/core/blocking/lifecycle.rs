@@ -141,9 +141,10 @@ impl Core {
         }
         self.blocking.set_state(id, State::Trying(kind));
         let is_large = task.command.size() == Size::Large;
-        match is_large || self.ctx.spans_buckets(&task.command) || task.command.is_tracked() {
-            true => self.coordinate(&task),
-            false => self.route(task),
+        if is_large || self.ctx.spans_buckets(&task.command) || task.command.is_tracked() {
+            self.coordinate(&task);
+        } else {
+            self.route(task);
         }
     }
 

@@ -114,9 +114,6 @@ impl Core {
     }
 
     pub(in crate::core) fn withhold_write(&mut self, mut write: Task) {
-        if write.is_pipelined {
-            return self.ctx.answer(&write, TaskOutcome::OutOfOrder);
-        }
         write.follows = write.follows.min(self.ctx.eager.newest());
         self.withhold(write.follows, Output::Write(Box::new(write)));
     }

@@ -5,6 +5,7 @@ use coracle_raft::GroupId;
 
 use crate::command::two_phase::Vote;
 use crate::core::maintenance::backups;
+use crate::core::requests::route::Routed;
 use crate::core::{Core, outages};
 use crate::group::Group;
 use crate::request::{Origin, Task, TaskOutcome, contended, overloaded};
@@ -12,20 +13,27 @@ use crate::request::{Origin, Task, TaskOutcome, contended, overloaded};
 impl Core {
     /// Refuses a write for want of memory or disk space. A retry in a session needs neither: it
     /// gets the saved reply, also if that is still to come.
-    pub(super) fn refuse_for_room(&mut self, id: GroupId, task: Task, refusal: TaskOutcome) {
+    pub(super) fn refuse_for_room(
+        &mut self,
+        id: GroupId,
+        task: Task,
+        refusal: TaskOutcome,
+    ) -> Routed {
         let group = &self.ctx.groups[id];
         match group.saved_reply(&task.command) {
             Some(saved) => self.ctx.out.reply(task.origin, saved),
-            None if group.may_save_reply(&task.command) => self.hold(id, task),
+            None if group.may_save_reply(&task.command) => return self.hold(id, task),
             None => self.ctx.answer(&task, refusal),
         }
+        Routed::Answered
     }
 
     /// Keeps a command until the locks of its group change, or until the next tick.
-    pub(super) fn hold(&mut self, id: GroupId, mut task: Task) {
+    pub(super) fn hold(&mut self, id: GroupId, mut task: Task) -> Routed {
         let ctx = &mut self.ctx;
         if let Some(saved) = ctx.groups[id].saved_reply(&task.command) {
-            return ctx.out.reply(task.origin, saved);
+            ctx.out.reply(task.origin, saved);
+            return Routed::Answered;
         }
         if matches!(task.origin, Origin::Forwarded { .. }) {
             // Its sender is to hear that it was not executed, before it gives up itself.
@@ -35,8 +43,8 @@ impl Core {
         if task.deadline <= ctx.ticks {
             // A new leader holds all writes, whatever their keys are.
             return match ctx.groups[id].knows_locks() {
-                true => ctx.answer(&task, contended()),
-                false => ctx.answer(&task, TaskOutcome::given_up()),
+                true => self.answer_now(&task, contended()),
+                false => self.answer_now(&task, TaskOutcome::given_up()),
             };
         }
         let (count, _) = ctx.groups[id].held();
@@ -53,11 +61,12 @@ impl Core {
             () => {
                 ctx.tally.held_bytes += task.size_bytes();
                 ctx.groups[id].hold(task);
-                return ctx.groups.wake(id);
+                ctx.groups.wake(id);
+                return Routed::Held;
             }
         };
         ctx.counters.refused_overload += 1;
-        ctx.answer(&task, refusal);
+        self.answer_now(&task, refusal)
     }
 
     /// Routes the held commands of a group again.

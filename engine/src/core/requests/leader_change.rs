@@ -117,7 +117,7 @@ impl Core {
         match (task.is_for_follower || term.is_none_or(leads_in)) && !is_early {
             true => self.route(task),
             false => self.route_to_leader(group, None, task),
-        }
+        };
     }
 
     /// Handles the list of groups that `from` leads.

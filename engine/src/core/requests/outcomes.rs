@@ -101,7 +101,9 @@ impl Core {
     #[inline]
     pub(in crate::core) fn send_guard_requests(&mut self) {
         if !self.keyspace.guards.tasks.is_empty() {
-            mem::take(&mut self.keyspace.guards.tasks).into_iter().for_each(|it| self.route(it));
+            for task in mem::take(&mut self.keyspace.guards.tasks) {
+                self.route(task);
+            }
         }
     }
 

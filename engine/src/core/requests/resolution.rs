@@ -96,7 +96,9 @@ impl Core {
         for number in due.map(|(&number, _)| number).collect::<Vec<_>>() {
             self.ask_about(number);
         }
-        self.tagged.take_releases(&self.ctx).into_iter().for_each(|task| self.route(task));
+        for task in self.tagged.take_releases(&self.ctx) {
+            self.route(task);
+        }
     }
 }
 

@@ -23,29 +23,48 @@ use crate::{CoreAddr, Database, DiskSpace, FeatureLevel, Outcome, ReadMode, Repl
 /// Times a command is sent on at once before it waits for a tick.
 const HOPS_AT_ONCE_MAX: u8 = 3;
 
+/// Where [`Core::route`] has left a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::core) enum Routed {
+    /// The write is in the log of this core.
+    Appended,
+    /// It waits at the replica here, in the order of its arrival: for locks, or as a read.
+    Held,
+    /// It is on its way to a leader: forwarded, or kept until it can be.
+    Sent,
+    /// It has its outcome, which may be a refusal or a redirection.
+    Answered,
+    /// Its outcome is [`TaskOutcome::Large`], so it is still to be executed, by a coordinator.
+    TooLarge,
+}
+
 impl Core {
     /// Routes a command that has just arrived.
-    pub(in crate::core) fn route(&mut self, task: Task) {
+    pub(in crate::core) fn route(&mut self, task: Task) -> Routed {
         let command = &task.command;
         if command.slot() != SlotId::CONTROLLER && !matches!(command.op(), Op::Backup | Op::Events)
         {
             self.pace.command(command.payload().len());
         }
         if let Some(reply) = self.check(&task) {
-            return self.ctx.answer(&task, reply);
+            return self.answer_now(&task, reply);
         }
         if let Some(refusal) = back_pressure::forward_refusal(&mut self.ctx, &task) {
-            return self.ctx.answer(&task, refusal);
+            return self.answer_now(&task, refusal);
         }
         let (is_batch, access) = (command.op().is_batch(), command.access());
         let group = self.ctx.config.map.group_of_slot(command.slot());
         if let Some(term) = task.origin.term()
             && self.ctx.groups.get(group).and_then(Group::leads_in) != Some(term)
         {
-            return self.ctx.answer(&task, TaskOutcome::OutOfOrder);
+            return self.answer_now(&task, TaskOutcome::OutOfOrder);
         }
         if access == Access::Write && self.would_pass_unsynced(group, &task) {
-            return self.withhold_write(task);
+            if task.is_pipelined {
+                return self.answer_now(&task, TaskOutcome::OutOfOrder);
+            }
+            self.withhold_write(task);
+            return Routed::Sent;
         }
         let is_passed_on = matches!(task.origin, Origin::Forwarded { .. } | Origin::Step { .. });
         if !is_passed_on && self.parked.holds(group) {
@@ -65,6 +84,7 @@ impl Core {
                 true => {
                     let steps = self.forwarded_batches.begin(&self.ctx, task);
                     self.route_in_order(steps);
+                    Routed::Held
                 }
                 false => self.route_to_leader(group, None, task),
             };
@@ -73,8 +93,11 @@ impl Core {
             Access::Write if leads => self.propose(group, task),
             Access::Read if reads_as_follower => {
                 match admission::admit_read(&mut self.ctx, &task) {
-                    Some(refusal) => self.ctx.answer(&task, refusal),
-                    None => follower_reads::read(&mut self.ctx, group, task),
+                    Some(refusal) => self.answer_now(&task, refusal),
+                    None => {
+                        follower_reads::read(&mut self.ctx, group, task);
+                        Routed::Held
+                    }
                 }
             }
             Access::Read if leads || self.reads_here(group, &task) => self.read(group, task),
@@ -82,9 +105,20 @@ impl Core {
         }
     }
 
+    /// Ends the way of a command at this core.
+    pub(super) fn answer_now(&mut self, task: &Task, outcome: impl Into<TaskOutcome>) -> Routed {
+        self.ctx.answer(task, outcome);
+        Routed::Answered
+    }
+
     /// Sends a command to the sibling for its group if that can take it, or else to the leader.
     #[inline(never)]
-    fn route_without_replica(&mut self, group: GroupId, is_passed_on: bool, mut task: Task) {
+    fn route_without_replica(
+        &mut self,
+        group: GroupId,
+        is_passed_on: bool,
+        mut task: Task,
+    ) -> Routed {
         let me = self.ctx.config.addr;
         let sibling = self.ctx.replica_at(group, me.node);
         if sibling != me && !is_passed_on {
@@ -99,7 +133,7 @@ impl Core {
                 return self.forward(group, sibling, task);
             }
         }
-        self.route_to_leader(group, None, task);
+        self.route_to_leader(group, None, task)
     }
 
     /// Retries a command that was certainly not executed, at `hint` if given.
@@ -203,12 +237,13 @@ impl Core {
     }
 
     #[inline(always)]
-    fn propose(&mut self, id: GroupId, task: Task) {
+    fn propose(&mut self, id: GroupId, task: Task) -> Routed {
         if self.ctx.groups[id].is_fenced(&task.command) {
             return self.route_to_leader(id, None, task);
         }
         if task.command.op() == Op::Delegate {
-            return self.take_delegation(id, &task);
+            self.take_delegation(id, &task);
+            return Routed::Held;
         }
         let ctx = &mut self.ctx;
         if planted(Bug::RefusedPushWakesForEver) {
@@ -223,23 +258,26 @@ impl Core {
             && ctx.groups[id].raft.propose(task.command.payload().clone()).is_ok()
         {
             ctx.groups.mark(id);
-            return ctx.answer(&task, Reply::OK);
+            return self.answer_now(&task, Reply::OK);
         }
         if planted(Bug::ReplySavedBeforeCommit) && has_appended(ctx, id, &task.command) {
-            return ctx.answer(&task, Reply::OK);
+            return self.answer_now(&task, Reply::OK);
         }
         match proposal::append(ctx, id, task, survey) {
             Ok(()) => {
                 if ctx.groups[id].has_commands_to_release() {
                     self.release_held(id);
                 }
+                Routed::Appended
             }
-            Err((task, None)) if task.is_pipelined => ctx.answer(&task, TaskOutcome::OutOfOrder),
+            Err((task, None)) if task.is_pipelined => {
+                self.answer_now(&task, TaskOutcome::OutOfOrder)
+            }
             Err((task, None)) => self.park(id, task),
             Err((task, Some(ProposeError::TooManyUncommitted { .. }))) => {
                 ctx.counters.refused_overload += 1;
                 let limit = ctx.config.inflight_bytes_max;
-                ctx.answer(&task, overloaded("uncommitted bytes of the group", limit));
+                self.answer_now(&task, overloaded("uncommitted bytes of the group", limit))
             }
             Err((task, _)) => self.route_to_leader(id, None, task),
         }
@@ -247,16 +285,19 @@ impl Core {
 
     /// Holds or refuses a write.
     #[inline(never)]
-    fn turn_away(&mut self, id: GroupId, task: Task, obstacle: Obstacle) {
+    fn turn_away(&mut self, id: GroupId, task: Task, obstacle: Obstacle) -> Routed {
         let ctx = &mut self.ctx;
         let (counter, refusal) = match obstacle {
             Obstacle::Waits => return self.hold(id, task),
-            Obstacle::Conflict(vote) => return ctx.answer(&task, vote),
-            Obstacle::Large => return ctx.answer(&task, TaskOutcome::Large),
+            Obstacle::Conflict(vote) => return self.answer_now(&task, vote),
+            Obstacle::Large => {
+                ctx.answer(&task, TaskOutcome::Large);
+                return Routed::TooLarge;
+            }
             Obstacle::Overload => {
                 ctx.counters.refused_overload += 1;
                 let limit = ctx.config.inflight_bytes_max;
-                return ctx.answer(&task, overloaded("bytes of writes in flight", limit));
+                return self.answer_now(&task, overloaded("bytes of writes in flight", limit));
             }
             Obstacle::Memory(node) => (&mut ctx.counters.refused_memory, out_of_memory(node)),
             Obstacle::Reserve(node) => (&mut ctx.counters.refused_memory, queue_too_long(node)),
@@ -269,30 +310,33 @@ impl Core {
             }
         };
         *counter += 1;
-        self.refuse_for_room(id, task, refusal);
+        self.refuse_for_room(id, task, refusal)
     }
 
-    fn read(&mut self, id: GroupId, task: Task) {
+    fn read(&mut self, id: GroupId, task: Task) -> Routed {
         if task.command.op() == Op::Poll {
-            return leader::take_poll(&mut self.ctx, id, task);
+            leader::take_poll(&mut self.ctx, id, task);
+            return Routed::Held;
         }
         if task.command.op() == Op::Events {
-            return self.event_source.take_poll(&mut self.ctx, id, &task);
+            self.event_source.take_poll(&mut self.ctx, id, &task);
+            return Routed::Held;
         }
         if let Some(txn_id) = task.command.renewed() {
             self.ctx.groups[id].renew(txn_id, self.ctx.ticks);
-            return self.ctx.answer(&task, Reply::OK);
+            return self.answer_now(&task, Reply::OK);
         }
         if task.is_pipelined && self.ctx.groups[id].holds_command_before(&task) {
             return self.hold(id, task);
         }
         let ctx = &mut self.ctx;
         if let Some(reply) = admission::admit_read(ctx, &task) {
-            return ctx.answer(&task, reply);
+            return self.answer_now(&task, reply);
         }
         if task.is_pipelined && task.origin.term().is_some() {
             ctx.groups.change_reads(id, |group| group.read_behind_log(task));
-            return ctx.groups.mark(id);
+            ctx.groups.mark(id);
+            return Routed::Held;
         }
         let shares =
             ctx.config.map.level() >= FeatureLevel::V1 && ctx.config.read == ReadPolicy::Quorum;
@@ -306,21 +350,30 @@ impl Core {
         } else {
             ctx.groups.wake(id);
         }
+        Routed::Held
     }
 
     /// Forwards, redirects, parks or refuses a command whose group this core does not lead.
-    pub(super) fn route_to_leader(&mut self, group: GroupId, hint: Option<NodeId>, task: Task) {
+    pub(super) fn route_to_leader(
+        &mut self,
+        group: GroupId,
+        hint: Option<NodeId>,
+        task: Task,
+    ) -> Routed {
         if task.is_pipelined || task.origin.term().is_some() {
-            return self.ctx.answer(&task, TaskOutcome::OutOfOrder);
+            return self.answer_now(&task, TaskOutcome::OutOfOrder);
         }
         let leader = hint.or_else(|| self.ctx.current_leader(group));
         if matches!(task.origin, Origin::Forwarded { .. }) {
             self.ctx.counters.forwards_refused += 1;
-            return self.ctx.answer(&task, TaskOutcome::NotExecuted { hint: leader });
+            return self.answer_now(&task, TaskOutcome::NotExecuted { hint: leader });
         }
         let to = leader.map(|node| self.ctx.replica_at(group, node));
         match to.filter(|&to| to != self.ctx.config.addr) {
-            Some(to) if task.via == Via::Core => self.redirect(to, &task),
+            Some(to) if task.via == Via::Core => {
+                self.redirect(to, &task);
+                Routed::Answered
+            }
             Some(to) if self.ctx.peers.is_linked(to) => self.forward(group, to, task),
             _ => self.park(group, task),
         }
@@ -338,7 +391,7 @@ impl Core {
         self.ctx.answer(task, refused(text));
     }
 
-    fn forward(&mut self, group: GroupId, to: CoreAddr, task: Task) {
+    fn forward(&mut self, group: GroupId, to: CoreAddr, task: Task) -> Routed {
         // Without back-pressure, only this bounds the replies that the other core has in memory.
         let is_reserved = self.ctx.out.room.long_bytes.is_some();
         let reply_bytes = if is_reserved { 0 } else { self.ctx.reply_bytes(&task.command) };
@@ -349,13 +402,14 @@ impl Core {
         if open_bytes > 0 && open_bytes + bytes > limit && task.command.op() != Op::Resolve {
             self.ctx.counters.refused_overload += 1;
             let what = "bytes of forwarded commands and their replies";
-            return self.ctx.answer(&task, overloaded(what, limit));
+            return self.answer_now(&task, overloaded(what, limit));
         }
         self.send_on(group, to, task, bytes);
+        Routed::Sent
     }
 
     #[inline(never)]
-    fn park(&mut self, group: GroupId, task: Task) {
+    fn park(&mut self, group: GroupId, task: Task) -> Routed {
         let ctx = &mut self.ctx;
         let (count_max, bytes_max) = (ctx.config.parked_max, ctx.config.inflight_bytes_max);
         let refusal = match () {
@@ -366,10 +420,13 @@ impl Core {
             () if self.parked.bytes() + task.size_bytes() > bytes_max => {
                 overloaded("bytes of commands that wait for a leader", bytes_max)
             }
-            () => return self.parked.push(group, task),
+            () => {
+                self.parked.push(group, task);
+                return Routed::Sent;
+            }
         };
         let refusal = if is_served(ctx, group) { refusal } else { not_served() };
-        ctx.answer(&task, refusal);
+        self.answer_now(&task, refusal)
     }
 
     /// Handles the answer to a forwarded command.
@@ -411,9 +468,10 @@ impl Core {
         let is_other = |&node: &NodeId| node != from.node && node != here.node;
         let may_lead = |&node: &NodeId| ctx.is_replica(group, ctx.replica_at(group, node));
         let hint = hint.filter(is_other).filter(may_lead);
-        match hint.is_some() || task.is_for_follower {
-            true => self.retry(task, hint),
-            false => self.park(group, task),
+        if hint.is_some() || task.is_for_follower {
+            self.retry(task, hint);
+        } else {
+            self.park(group, task);
         }
     }
 }

@@ -25,6 +25,7 @@ use crate::core::coordinator::queues::Place;
 use crate::core::requests::claims::{Claim, Turn};
 use crate::core::requests::forwarded_batch::Sent;
 use crate::core::requests::lanes::{Lane, Order, Retry, Runs, Waiting};
+use crate::core::requests::route::Routed;
 use crate::core::requests::{admission, mixed_run};
 use crate::execute::bounds;
 use crate::planted::{Bug, planted};
@@ -92,7 +93,7 @@ impl Core {
 
     /// Begins a command, or keeps it in its lane.
     #[inline]
-    fn enter_lane(&mut self, bucket: BucketId, request: Request) {
+    fn enter_lane(&mut self, bucket: BucketId, request: Request) -> Option<Routed> {
         let (led, bytes) = (self.led_term(&request.command), request.command.payload().len());
         let pipeline = self.pipelines.of(request.client);
         let is_deferred = pipeline.must_defer(bucket, &request);
@@ -104,12 +105,13 @@ impl Core {
         let waits = is_deferred || !lane.queue.is_empty() || order == Order::Waits;
         if is_forwarded || may_begin_run || waits {
             pipeline.waiting_bytes += bytes;
-            return self.pipelines.push(bucket, request);
+            self.pipelines.push(bucket, request);
+            return None;
         }
         let number = lane.next_number();
         lane.begin(&request.command, led);
         let id = pipeline.begin_at_once(bucket, number, &request);
-        self.begin(request, id, order);
+        self.begin(request, id, order)
     }
 
     /// Remembers for `WAIT` which shards a client writes to.
@@ -244,7 +246,9 @@ impl Core {
                 Next::Batch(count) => {
                     let steps: Vec<_> = (0..count).map(|_| take(None)).collect();
                     if planted(Bug::RunScattered) {
-                        steps.into_iter().for_each(|(id, it)| self.begin(it, id, Order::Free));
+                        for (id, request) in steps {
+                            self.begin(request, id, Order::Free);
+                        }
                         continue;
                     }
                     let task = self.batch_of(steps, false);
@@ -325,7 +329,8 @@ impl Core {
         Task { follows, ..self.forwarded_batches.send(steps, is_run, self.ctx.deadline()) }
     }
 
-    fn begin(&mut self, request: Request, id: ClientCommand, order: Order) {
+    /// Returns where the command is, if it was routed to its bucket.
+    fn begin(&mut self, request: Request, id: ClientCommand, order: Order) -> Option<Routed> {
         if request.command.is_keyspace_wide() {
             let (Request { via, at, command, .. }, origin) = (request, Origin::Client(id));
             let written = &self.pipelines.of(id.client).written;
@@ -333,7 +338,8 @@ impl Core {
                 Op::Wait => self.keyspace.wait(&self.ctx, origin, &command, written),
                 _ => self.keyspace.take(&mut self.ctx, origin, via, at, &command),
             };
-            return self.advance_keyspace(step);
+            self.advance_keyspace(step);
+            return None;
         }
         let mut task = self.task_of(request, id);
         task.is_pipelined = order == Order::Pipelined;
@@ -342,21 +348,21 @@ impl Core {
             // The batch of the write before it is not known yet.
             task.follows = APPLIED;
         }
+        let mut routed = None;
         if task.command.blocks() {
             self.block(id, &task);
         } else if id.bucket.is_none() && task.command.lists_strings() && !task.command.is_long() {
             self.read_spanning(task);
         } else if id.bucket.is_none() || task.command.needs_coordinator() {
             self.coordinate(&task);
-        } else if id.is_ordered {
-            self.route_in_lane(task);
         } else {
-            self.route(task);
+            routed = Some(self.route_in_lane(task));
         }
         // If it was refused, the next one must not pass it.
         if !self.ctx.out.returned.is_empty() {
             self.take_back_returned();
         }
+        routed
     }
 
     /// Puts the commands that were refused for now back into their lanes.

@@ -11,6 +11,7 @@ use crate::core::requests::lanes::{Followers, Lane, Order};
 use crate::core::requests::pipeline::stretches::{
     Run, SERIAL_STEPS_MAX, is_colocated, is_plain_read,
 };
+use crate::core::requests::route::Routed;
 use crate::planted::{Bug, planted};
 use crate::{BucketId, ClientId};
 
@@ -91,9 +92,8 @@ impl Core {
     #[inline]
     fn add_to_lane(&mut self, client: ClientId, bucket: BucketId) -> bool {
         let request = self.pipelines.of(client).take_first();
-        let (token, before) = (request.token, self.ctx.counters.proposals);
-        self.enter_lane(bucket, request);
-        let is_appended = self.ctx.counters.proposals > before;
+        let token = request.token;
+        let is_appended = self.enter_lane(bucket, request) == Some(Routed::Appended);
         self.pipelines.proposed.extend(is_appended.then_some(token));
         is_appended
     }
@@ -121,9 +121,7 @@ impl Core {
     #[inline]
     fn append_without_lane(&mut self, client: ClientId) -> bool {
         let (id, request) = self.pipelines.of(client).begin_without_lane();
-        let before = self.ctx.counters.proposals;
-        self.route(self.task_of(request, id));
-        let is_appended = self.ctx.counters.proposals > before;
+        let is_appended = self.route(self.task_of(request, id)) == Routed::Appended;
         if is_appended {
             self.pipelines.proposed.push(id.token);
         } else {

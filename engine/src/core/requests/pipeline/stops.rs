@@ -5,6 +5,7 @@
 use crate::command::encoding::Op;
 use crate::command::{Access, Command};
 use crate::core::context::Context;
+use crate::core::requests::route::Routed;
 use crate::core::{Core, outages};
 use crate::reply::ErrorKind;
 use crate::request::{ClientCommand, Origin, Task, TaskOutcome, not_served, read_lost};
@@ -94,16 +95,16 @@ impl Core {
             };
             if is_stopped || diverted.iter().any(|earlier| earlier.shares_pipeline(&origin)) {
                 self.ctx.answer(&task, TaskOutcome::OutOfOrder);
-            } else if !is_ordered {
-                let before = self.ctx.out.returned.len();
-                self.route(task);
-                // In any order of pipelines, a large write is executed before those behind it.
-                let is_large =
-                    self.ctx.out.returned.iter().skip(before).any(|it| it.2 == TaskOutcome::Large);
-                diverted.extend(is_large.then_some(origin));
-            } else if !self.route_in_lane(task) {
-                diverted.push(origin);
+                continue;
             }
+            let is_write = task.command.access() == Access::Write;
+            let is_diverted = match self.route_in_lane(task) {
+                Routed::Appended | Routed::Held => false,
+                Routed::Sent | Routed::Answered => is_ordered && is_write,
+                // In any order of pipelines, a large write is executed before those behind it.
+                Routed::TooLarge => true,
+            };
+            diverted.extend(is_diverted.then_some(origin));
         }
     }
 
@@ -111,21 +112,20 @@ impl Core {
         self.pipelines.get(client).runs.is_stopped
     }
 
-    /// Routes a command. Returns whether others may follow it: a write must be appended or held.
+    /// Routes a command. In connection order, nothing follows a write that gets no place here.
     #[inline]
-    pub(super) fn route_in_lane(&mut self, task: Task) -> bool {
-        let taken = |ctx: &Context| (ctx.counters.proposals, ctx.tally.held_bytes);
-        let (origin, access, before) = (task.origin, task.command.access(), taken(&self.ctx));
-        self.route(task);
-        if access == Access::Read || taken(&self.ctx) != before {
-            return true;
-        }
-        if let Origin::Client(ClientCommand { client, bucket: Some(bucket), .. }) = origin
-            && let Some(lane) = self.pipelines.of(client).lanes.get_mut(&bucket)
+    pub(super) fn route_in_lane(&mut self, task: Task) -> Routed {
+        let origin = task.origin;
+        let routed = self.route(task);
+        if !matches!(routed, Routed::Appended | Routed::Held)
+            && let Origin::Client(id @ ClientCommand { bucket: Some(bucket), .. }) = origin
+            && id.is_ordered
+            && id.access == Access::Write
+            && let Some(lane) = self.pipelines.of(id.client).lanes.get_mut(&bucket)
         {
             lane.led = None;
         }
-        false
+        routed
     }
 
     /// Keeps the next command from beginning while one of its shards has no leader, and refuses it
