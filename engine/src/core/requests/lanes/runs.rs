@@ -20,8 +20,6 @@ pub(in crate::core) enum Followers {
     Queue(QueueId),
     /// Writes to shards whose only replica is on this core.
     Overlapped,
-    /// Steps of a backup, which need no order. One by one they would prolong its pause.
-    Backup,
 }
 
 #[derive(Debug, Default)]

@@ -1,7 +1,6 @@
 //! Connection order: a pipeline has one *run* of commands in flight, which take effect in their
 //! order. The next run begins when that one is answered (`docs/internals/pipelines.md`).
 
-use crate::command::encoding::Op;
 use crate::core::Core;
 use crate::core::coordinator::batching::is_slow;
 use crate::core::coordinator::queued::QueueId;
@@ -37,9 +36,7 @@ impl Core {
         let (first, is_serial) = (&pipeline.behind[0].command, pipeline.runs.serial > 0);
         match self.choose_run(pipeline) {
             Run::Lane(bucket) => {
-                let is_backup = first.op() == Op::Backup;
-                self.pipelines.of(client).runs.followers =
-                    if is_backup { Followers::Backup } else { Followers::Lane(bucket) };
+                self.pipelines.of(client).runs.followers = Followers::Lane(bucket);
                 self.add_to_lane(client, bucket);
             }
             Run::Overlapped => self.overlap(client, self.ctx.config.map.bucket_of(first.slot())),
@@ -65,9 +62,6 @@ impl Core {
         let bucket = self.bucket_of(next).filter(|_| !command.needs_coordinator());
         match (pipeline.runs.followers, bucket) {
             (Followers::Lane(lane), Some(bucket)) if lane == bucket => {
-                self.add_to_lane(client, bucket);
-            }
-            (Followers::Backup, Some(bucket)) if command.op() == Op::Backup => {
                 self.add_to_lane(client, bucket);
             }
             (Followers::Queue(_), Some(bucket)) if planted(Bug::RunPassesScript) => {
