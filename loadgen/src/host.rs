@@ -1,7 +1,7 @@
 //! Description of the generator's machine, and the CPU time of its thread.
 
-use std::fs;
-
+use procfs::process::Schedstat;
+use procfs::{CpuInfo, Current as _, FromRead as _};
 use serde::{Deserialize, Serialize};
 
 /// The machine on which the generator ran.
@@ -18,16 +18,12 @@ pub struct Host {
 impl Host {
     /// Describes this machine. Unknown fields are empty.
     pub fn here() -> Self {
-        let cpu_info = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
-        let model = cpu_info
-            .lines()
-            .find_map(|line| line.strip_prefix("model name")?.split_once(':'))
-            .map_or("", |(_, model)| model.trim());
-        let kernel = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
+        let cpu_info = CpuInfo::current().ok();
+        let model = cpu_info.as_ref().and_then(|it| it.model_name(0));
         Self {
             cpus: std::thread::available_parallelism().map_or(0, usize::from),
-            cpu_model: model.to_owned(),
-            kernel: kernel.trim().to_owned(),
+            cpu_model: model.unwrap_or_default().to_owned(),
+            kernel: rustix::system::uname().release().to_string_lossy().into_owned(),
         }
     }
 }
@@ -44,7 +40,8 @@ pub(crate) struct ThreadTime {
 impl ThreadTime {
     /// `None` where the kernel keeps no such statistics.
     pub(crate) fn now() -> Option<Self> {
-        parse_schedstat(&fs::read_to_string("/proc/thread-self/schedstat").ok()?)
+        let stat = Schedstat::from_file("/proc/thread-self/schedstat").ok()?;
+        Some(Self { running_ns: stat.sum_exec_runtime, waiting_ns: stat.run_delay })
     }
 
     pub(crate) const fn since(self, earlier: Self) -> Self {
@@ -55,22 +52,9 @@ impl ThreadTime {
     }
 }
 
-fn parse_schedstat(text: &str) -> Option<ThreadTime> {
-    let mut numbers = text.split_whitespace().map(str::parse);
-    Some(ThreadTime { running_ns: numbers.next()?.ok()?, waiting_ns: numbers.next()?.ok()? })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn schedstat_has_running_then_waiting() {
-        let want = ThreadTime { running_ns: 1450, waiting_ns: 77 };
-        assert_eq!(parse_schedstat("1450 77 3\n"), Some(want));
-        assert_eq!(parse_schedstat("x 77 3"), None);
-        assert_eq!(parse_schedstat(""), None);
-    }
 
     #[test]
     fn this_machine_has_processors() {

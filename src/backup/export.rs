@@ -9,10 +9,12 @@ use std::process::ExitCode;
 
 use clap::{Args, ValueEnum};
 use coracle_backup::redis::{Choices, Export, Output, Taker, check_before_export, export};
-use coracle_backup::{Backup, CreateOptions, DatabaseMap, Mapped, Target, create, kernel_number};
+use coracle_backup::{Backup, CreateOptions, DatabaseMap, Mapped, Target, create};
 use coracle_rdb::Version;
 use coracle_setup::fatal::Fatal;
 use coracle_text::printable_json;
+use procfs::process::Process;
+use procfs::{Current as _, Meminfo};
 use serde_json::{Map, json};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use tempfile::TempDir;
@@ -137,8 +139,8 @@ fn copy_cluster(
 /// Leaves half of the free memory to others, such as a node on this machine.
 fn check_memory(bytes: u64) -> Result<(), Fatal> {
     let room = rustix::fs::statvfs(MEMORY_FOLDER).map_or(0, |it| it.f_bavail * it.f_frsize);
-    let free_kib = kernel_number("/proc/meminfo", "MemAvailable:", 10);
-    let room = free_kib.map_or(room, |free_kib| room.min(free_kib * 1024 / 2));
+    let free_bytes = Meminfo::current().ok().and_then(|it| it.mem_available);
+    let room = free_bytes.map_or(room, |free_bytes| room.min(free_bytes / 2));
     if bytes <= room {
         return Ok(());
     }
@@ -154,7 +156,7 @@ fn remove_on_signals(output: &Output, copy: Option<&Path>) -> Result<(), Fatal> 
     /// The export goes on meanwhile, and may add a file.
     const ATTEMPTS: usize = 10;
     // An export under `nohup` must outlive its terminal.
-    let ignored = kernel_number("/proc/self/status", "SigIgn:", 16).unwrap_or(0);
+    let ignored = Process::myself().and_then(|it| it.status()).map_or(0, |it| it.sigign);
     let ending = [SIGHUP, SIGINT, SIGTERM].into_iter().filter(|it| ignored >> (it - 1) & 1 == 0);
     let mut signals = interrupt::take_over(&Vec::from_iter(ending))?;
     let (partial, copy) = (output.partial_file().map(Path::to_owned), copy.map(Path::to_owned));

@@ -14,7 +14,6 @@ mod create;
 mod databases;
 mod format;
 mod holds;
-mod kernel;
 mod libraries;
 mod load;
 mod nodes;
@@ -36,7 +35,6 @@ pub use databases::{DatabaseMap, Mapped};
 pub use format::manifest::{Name, Summary};
 pub use format::watch::{Hold, Reason};
 pub use holds::{holds, release};
-pub use kernel::kernel_number;
 pub use load::{
     Existing, LoadOptions, Loaded, NodeRoom, Rooms, Source, check_load, load, note_backup,
     the_databases,

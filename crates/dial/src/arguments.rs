@@ -1,9 +1,11 @@
 //! Keeps the secrets of a command line out of `ps`, which shows it to all users of the machine.
 
 use std::ffi::OsString;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Write as _};
 use std::os::unix::fs::FileExt as _;
+
+use procfs::process::Process;
 
 /// The flags whose values are secrets. A service renames `PSYNC` to keep it from strangers.
 const FLAGS: [&str; 3] = ["--requirepass", "--pass", "--psync-command"];
@@ -81,10 +83,8 @@ fn login(word: &[u8]) -> Option<std::ops::Range<usize>> {
 /// may write its own memory as a file, which takes no unsafe code.
 fn overwrite(old: &[u8], new: &[u8]) -> io::Result<()> {
     let elsewhere = || io::Error::other("the kernel does not tell where it is");
-    // proc_pid_stat(5): `arg_end` is field 49. The name, which may have any bytes, is field 2.
-    let stat = String::from_utf8_lossy(&fs::read("/proc/self/stat")?).into_owned();
-    let end = stat.rsplit_once(')').and_then(|(_, rest)| rest.split_whitespace().nth(49 - 3));
-    let start = end.and_then(|end| end.parse::<u64>().ok()?.checked_sub(old.len() as u64 + 1));
+    let stat = Process::myself().and_then(|it| it.stat()).map_err(io::Error::other)?;
+    let start = stat.arg_end.and_then(|end| (end as u64).checked_sub(old.len() as u64 + 1));
     let start = start.ok_or_else(elsewhere)?;
     let memory = File::options().read(true).write(true).open("/proc/self/mem")?;
     let mut found = vec![0; old.len()];

@@ -2,6 +2,7 @@
 
 use std::io;
 
+use rustix::process::{Resource, getrlimit};
 use thiserror::Error;
 
 /// Why a ring could not be set up. None of these goes away by trying again at once, except
@@ -119,26 +120,17 @@ pub(crate) fn in_step(step: &'static str) -> impl Fn(io::Error) -> SetupError {
 }
 
 fn kernel_release() -> String {
-    read_line("/proc/sys/kernel/osrelease").unwrap_or_else(|| "(unknown)".to_owned())
+    rustix::system::uname().release().to_string_lossy().into_owned()
 }
 
 fn disabled_sysctl() -> String {
-    read_line("/proc/sys/kernel/io_uring_disabled").unwrap_or_else(|| "unreadable".to_owned())
+    let value = std::fs::read_to_string("/proc/sys/kernel/io_uring_disabled");
+    value.as_deref().map_or("unreadable", str::trim).to_owned()
 }
 
-/// The soft limit from the kernel's table for this process.
 fn memlock_limit() -> String {
-    let limits = std::fs::read_to_string("/proc/self/limits").unwrap_or_default();
-    let line = limits.lines().find_map(|line| line.strip_prefix("Max locked memory"));
-    match line.and_then(|line| line.split_whitespace().next()) {
-        Some("unlimited") => "unlimited".to_owned(),
-        Some(bytes) => format!("{bytes} bytes"),
-        None => "unknown".to_owned(),
-    }
-}
-
-fn read_line(path: &str) -> Option<String> {
-    Some(std::fs::read_to_string(path).ok()?.trim().to_owned())
+    let limit = getrlimit(Resource::Memlock).current;
+    limit.map_or("unlimited".to_owned(), |bytes| format!("{bytes} bytes"))
 }
 
 #[cfg(test)]
@@ -160,11 +152,5 @@ mod tests {
             let text = explain("queues", source, &crate::RingConfig::default()).to_string();
             assert!(text.contains(want), "errno {code}: {text}");
         }
-    }
-
-    #[test]
-    fn facts_of_this_machine_are_readable() {
-        assert_ne!(kernel_release(), "(unknown)");
-        assert_ne!(memlock_limit(), "unknown");
     }
 }

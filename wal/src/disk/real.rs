@@ -8,6 +8,8 @@ use std::sync::Arc;
 
 use coracle_ring::{AlignedBuf, FileMap};
 
+use procfs::process::{MountInfos, Process};
+
 use super::error::is_full;
 use super::{Disk, removal, write_all};
 use crate::format::BLOCK_BYTES;
@@ -272,32 +274,22 @@ impl Disk for RealDisk {
 /// Type of the file system that holds a directory, or "unknown".
 fn filesystem_of(dir: &Path) -> String {
     let find = || {
-        let dir = dir.canonicalize().ok()?;
-        let mounts = std::fs::read_to_string("/proc/self/mountinfo").ok()?;
-        mount_type(&mounts, &dir)
+        let mounts = Process::myself().and_then(|it| it.mountinfo()).ok()?;
+        mount_type(&mounts, &dir.canonicalize().ok()?)
     };
     find().unwrap_or_else(|| "unknown".to_owned())
 }
 
 /// Type of the longest mount point that contains `dir`; of equal ones the last, which hides others.
-fn mount_type(mounts: &str, dir: &Path) -> Option<String> {
-    let mut best: Option<(usize, &str)> = None;
-    for line in mounts.lines() {
-        let Some((left, right)) = line.split_once(" - ") else { continue };
-        let (Some(point), Some(kind)) =
-            (left.split_whitespace().nth(4), right.split_whitespace().next())
-        else {
-            continue;
-        };
-        if dir.starts_with(point) && best.is_none_or(|(len, _)| point.len() >= len) {
-            best = Some((point.len(), kind));
-        }
-    }
-    best.map(|(_, kind)| kind.to_owned())
+fn mount_type(mounts: &MountInfos, dir: &Path) -> Option<String> {
+    let around = mounts.iter().filter(|mount| dir.starts_with(&mount.mount_point));
+    around.max_by_key(|mount| mount.mount_point.as_os_str().len()).map(|it| it.fs_type.clone())
 }
 
 #[cfg(test)]
 mod tests {
+    use procfs::FromBufRead as _;
+
     use super::*;
 
     #[test]
@@ -305,8 +297,9 @@ mod tests {
         let mounts = "1 0 8:1 / / rw - ext4 /dev/a rw\n\
                       2 1 0:5 / /data rw shared:1 - xfs /dev/b rw\n\
                       3 1 0:6 / /database rw - tmpfs none rw\n";
+        let mounts = MountInfos::from_buf_read(mounts.as_bytes()).expect("valid");
         for (dir, want) in [("/var", "ext4"), ("/data/wal", "xfs"), ("/database", "tmpfs")] {
-            assert_eq!(mount_type(mounts, Path::new(dir)).as_deref(), Some(want), "{dir}");
+            assert_eq!(mount_type(&mounts, Path::new(dir)).as_deref(), Some(want), "{dir}");
         }
     }
 }

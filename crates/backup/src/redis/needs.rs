@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use crate::load::link::Link;
 use crate::load::room::{NodeRoom, raise_maxmemory, spare_memory_bytes};
-use crate::{Cluster, kernel_number, nodes};
+use crate::{Cluster, nodes};
 
 const MIB: u64 = 1 << 20;
 /// An empty node without its cores, in the smallest build, and each of those.
@@ -248,7 +248,8 @@ impl Share {
 /// An empty node without its cores, if it runs this program. That goes with the size of the code,
 /// which differs by half between the profiles.
 fn process_bytes() -> u64 {
-    let code_kib = kernel_number("/proc/self/status", "VmExe:", 10).unwrap_or(0);
+    let status = procfs::process::Process::myself().and_then(|it| it.status());
+    let code_kib = status.ok().and_then(|it| it.vmexe).unwrap_or(0);
     PROCESS_BYTES_MIN.max(((code_kib << 10) / 2 * 3).saturating_sub(6 * MIB))
 }
 

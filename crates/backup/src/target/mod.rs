@@ -11,7 +11,7 @@ mod s3;
 use std::ffi::{OsStr, OsString};
 use std::path::Path;
 use std::time::SystemTime;
-use std::{env, fmt, fs, io, process};
+use std::{env, fmt, io, process};
 
 use coracle_setup::fatal::{Exit, Fatal};
 
@@ -218,8 +218,7 @@ fn is_being_written(place: &dyn fmt::Display) -> String {
 
 /// Describes this process to writers that find the target locked.
 fn holder() -> String {
-    let host = fs::read_to_string("/proc/sys/kernel/hostname");
-    let host = host.as_deref().map_or("an unknown host", str::trim);
+    let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
     let since = humantime::format_rfc3339_seconds(SystemTime::now());
     format!("process {} on {host}, since {since}", process::id())
 }

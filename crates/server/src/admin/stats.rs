@@ -7,8 +7,10 @@ use coracle_engine::{
     CoreId, CoreStats, Database, DatabaseStats, DiskSpace, ExecutionCounts, KeyLookups, Via,
 };
 use coracle_raft::GroupId;
+use procfs::process::Process;
 
 use crate::clients::tracking::table::TrackingUse;
+use crate::memory::resident_bytes;
 use crate::storage::DiskUse;
 use crate::tls::TlsCounts;
 use crate::write_trace::Samples;
@@ -81,29 +83,14 @@ pub(crate) struct ProcessUse {
 }
 
 impl ProcessUse {
-    /// Reads the current values from `/proc`. Values that the kernel does not provide stay 0.
+    /// The current values, or zeros without `/proc`.
     pub(crate) fn now() -> Self {
-        let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-        let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-        Self::parse(&stat, &status)
-    }
-
-    /// Reads `/proc/self/stat` and `/proc/self/status` (proc(5)).
-    fn parse(stat: &str, status: &str) -> Self {
-        /// The unit of these times on every Linux that user space sees.
-        const TICKS_PER_SECOND: f64 = 100.0;
-        // The second field is the program's name in parentheses and may hold anything.
-        let after_name = stat.rsplit_once(") ").map_or("", |(_, rest)| rest);
-        let field = |number: usize| {
-            let text = after_name.split(' ').nth(number - 3);
-            text.and_then(|text| text.parse::<f64>().ok()).unwrap_or(0.0)
-        };
-        let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-        let kibibytes = resident.and_then(|rest| rest.split_whitespace().next()?.parse().ok());
+        let Ok(stat) = Process::myself().and_then(|it| it.stat()) else { return Self::default() };
+        let seconds = |ticks: u64| ticks as f64 / procfs::ticks_per_second() as f64;
         Self {
-            resident_bytes: kibibytes.map_or(0, |kibibytes: u64| kibibytes * 1024),
-            user_seconds: field(14) / TICKS_PER_SECOND,
-            system_seconds: field(15) / TICKS_PER_SECOND,
+            resident_bytes: resident_bytes(),
+            user_seconds: seconds(stat.utime),
+            system_seconds: seconds(stat.stime),
         }
     }
 }
@@ -257,15 +244,8 @@ mod tests {
         assert_eq!(stats.resources(CoreId(0)).disk_free_bytes, Some(0));
     }
 
-    /// A program name with spaces and parentheses does not shift the fields (proc(5)).
     #[test]
     fn process_use_is_read_from_proc() {
-        let stat = "1 (a) b (c) S 2 3 4 5 6 7 8 9 10 11 250 50 0 0";
-        let used = ProcessUse::parse(stat, "VmSize:\t 9 kB\nVmRSS:\t 20 kB\n");
-        assert_eq!((used.user_seconds, used.system_seconds), (2.5, 0.5));
-        assert_eq!(used.resident_bytes, 20 * 1024);
-        let none = ProcessUse::parse("", "");
-        assert_eq!((none.user_seconds, none.resident_bytes), (0.0, 0));
         assert!(ProcessUse::now().resident_bytes > 0, "this process uses memory");
     }
 }

@@ -25,6 +25,7 @@ use self::claims::Claims;
 use self::fragmentation::Fragmentation;
 use self::fullness::Fullness;
 use self::overhead::Overhead;
+pub(crate) use self::process::resident_bytes;
 use self::shares::{CLIENTS_BYTES_MIN, Usage};
 use self::temporary::Temporary;
 
@@ -215,7 +216,7 @@ impl NodeMemory {
     /// needed during recovery too, so no core does this.
     pub(crate) fn watch(&self) -> ! {
         loop {
-            let usage = self.measure(process::resident_bytes());
+            let usage = self.measure(resident_bytes());
             let free_bytes = usage.limit_bytes.saturating_sub(usage.resident_bytes);
             let pause_ms = (free_bytes / GROWTH_BYTES_PER_MS).clamp(PAUSE_MS_MIN, PAUSE_MS_MAX);
             std::thread::sleep(Duration::from_millis(pause_ms));

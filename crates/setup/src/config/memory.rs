@@ -6,6 +6,9 @@ use std::fs;
 use std::ops::RangeInclusive;
 use std::path::Path;
 
+use procfs::process::{MountInfo, MountInfos, Process};
+use procfs::{Current as _, Meminfo, ProcessCGroups};
+
 use super::Config;
 
 /// The smallest budget of a core. With less, its buffers and those of a restart do not fit.
@@ -42,8 +45,7 @@ impl Config {
 /// The default of `maxmemory` for each of `nodes` that share this machine or container.
 /// `needed_bytes` is what other settings require.
 pub fn default_maxmemory_bytes(nodes: u64, cores: u64, needed_bytes: u64) -> u64 {
-    let machine = machine_bytes(&fs::read_to_string("/proc/meminfo").unwrap_or_default());
-    let limit = cgroup_limit_bytes();
+    let (machine, limit) = (machine_bytes(), cgroup_limit_bytes());
     let share = (usable_bytes(machine, limit) / nodes.max(1)) >> 20 << 20;
     let room = memory_bytes(machine, limit).map(|bytes| bytes / nodes.max(1));
     share.max(least_default_bytes(cores, room, needed_bytes))
@@ -51,8 +53,7 @@ pub fn default_maxmemory_bytes(nodes: u64, cores: u64, needed_bytes: u64) -> u64
 
 /// The memory of this machine, or the limit of this process's cgroup if that is lower.
 pub(crate) fn available_bytes() -> Option<u64> {
-    let machine = machine_bytes(&fs::read_to_string("/proc/meminfo").unwrap_or_default());
-    memory_bytes(machine, cgroup_limit_bytes())
+    memory_bytes(machine_bytes(), cgroup_limit_bytes())
 }
 
 fn memory_bytes(machine_bytes: u64, limit_bytes: Option<u64>) -> Option<u64> {
@@ -74,25 +75,29 @@ fn least_default_bytes(cores: u64, limit_bytes: Option<u64>, needed_bytes: u64) 
     fitting.max(cores * CORE_BYTES_MIN).max(needed_bytes).min(cores * CORE_BYTES_DEFAULT)
 }
 
-/// The memory of the machine by proc_meminfo(5); 0 if it is unknown.
-fn machine_bytes(meminfo: &str) -> u64 {
-    let line = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"));
-    line.and_then(|it| it.split_whitespace().next()?.parse::<u64>().ok()).unwrap_or(0) << 10
+/// The memory of the machine; 0 if it is unknown.
+fn machine_bytes() -> u64 {
+    Meminfo::current().map_or(0, |it| it.mem_total)
 }
 
 /// The lowest memory limit of this process's cgroup and its parents. Version 1 gives a huge number
 /// for none.
 fn cgroup_limit_bytes() -> Option<u64> {
-    limit_bytes(&|path| fs::read_to_string(path).unwrap_or_default())
+    let process = Process::myself().ok()?;
+    let read = |path: &Path| fs::read_to_string(path).unwrap_or_default();
+    limit_bytes(&process.mountinfo().ok()?, &process.cgroups().ok()?, &read)
 }
 
-/// `read` gives the text of a file, or none.
-fn limit_bytes(read: &dyn Fn(&Path) -> String) -> Option<u64> {
-    let groups = read(Path::new("/proc/self/cgroup"));
-    let mounts = read(Path::new("/proc/self/mountinfo"));
+/// `read` gives the text of a cgroup's file, or none.
+fn limit_bytes(
+    mounts: &MountInfos,
+    groups: &ProcessCGroups,
+    read: &dyn Fn(&Path) -> String,
+) -> Option<u64> {
     let mut limits = Vec::new();
-    for (mount_point, group) in mounts.lines().filter_map(|mount| own_group(mount, &groups)) {
-        for dir in group.ancestors().map(|group| mount_point.join(group)) {
+    for mount in mounts {
+        let Some(group) = own_group(mount, groups) else { continue };
+        for dir in group.ancestors().map(|group| mount.mount_point.join(group)) {
             // Above `memory.high` the kernel throttles the process until it is of no use.
             let files = ["memory.max", "memory.high", "memory.limit_in_bytes"];
             limits.extend(files.map(|file| read(&dir.join(file)).trim().parse().ok()));
@@ -105,28 +110,23 @@ fn limit_bytes(read: &dyn Fn(&Path) -> String) -> Option<u64> {
     limits.into_iter().flatten().min()
 }
 
-/// If a line of `mountinfo` is a hierarchy that may limit memory: its mount point, and the path of
-/// this process's cgroup below that.
-fn own_group<'a>(mount: &'a str, groups: &'a str) -> Option<(&'a Path, &'a Path)> {
-    let (place, file_system) = mount.split_once(" - ")?;
-    let (mut place, mut file_system) = (place.split(' '), file_system.split(' '));
-    let (root, mount_point) = (place.nth(3)?, place.next()?);
-    let controller = match (file_system.next()?, file_system.nth(1)?) {
-        ("cgroup2", _) => "",
-        ("cgroup", options) if options.split(',').any(|it| it == "memory") => "memory",
-        _ => return None,
-    };
-    let group = groups.lines().find_map(|line| {
-        let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
-        controllers.split(',').any(|it| it == controller).then_some(path)
-    })?;
+/// The path of this process's cgroup below `mount`, if that is a hierarchy that may limit memory.
+fn own_group<'a>(mount: &MountInfo, groups: &'a ProcessCGroups) -> Option<&'a Path> {
+    let group = match mount.fs_type.as_str() {
+        "cgroup2" => groups.0.iter().find(|group| group.controllers.is_empty()),
+        "cgroup" if mount.super_options.contains_key("memory") => {
+            groups.0.iter().find(|group| group.controllers.iter().any(|it| it == "memory"))
+        }
+        _ => None,
+    }?;
     // `mountinfo` writes a backslash, as in the names of systemd's units, in octal.
-    let group = Path::new(group).strip_prefix(root.replace("\\134", "\\")).ok()?;
-    Some((Path::new(mount_point), group))
+    Path::new(&group.pathname).strip_prefix(mount.root.replace("\\134", "\\")).ok()
 }
 
 #[cfg(test)]
 mod tests {
+    use procfs::FromBufRead as _;
+
     use super::*;
 
     const V1: &str = "40 36 0:36 / /cg rw,relatime shared:9 - cgroup cgroup rw,cpu,memory";
@@ -154,23 +154,21 @@ mod tests {
         for (mounts, groups, files, want) in cases {
             let read = |path: &Path| {
                 let file = files.iter().find(|(name, _)| Path::new("/cg").join(name) == path);
-                match path.to_str() {
-                    Some("/proc/self/mountinfo") => mounts.to_owned(),
-                    Some("/proc/self/cgroup") => groups.to_owned(),
-                    _ => file.map_or("", |(_, text)| text).to_owned(),
-                }
+                file.map_or("", |(_, text)| text).to_owned()
             };
-            assert_eq!(limit_bytes(&read), want, "{groups} {files:?}");
+            let mounts = MountInfos::from_buf_read(mounts.as_bytes()).expect("valid");
+            let groups = ProcessCGroups::from_buf_read(groups.as_bytes()).expect("valid");
+            assert_eq!(limit_bytes(&mounts, &groups, &read), want, "{groups:?} {files:?}");
         }
     }
 
     #[test]
     fn half_of_a_machine_or_three_quarters_of_a_container_are_usable() {
-        let machine = machine_bytes("MemTotal:       25165824 kB\nMemFree: 1 kB\n");
+        let machine = 24 << 30;
         for (limit, want_gib) in [(None, 12), (Some(8 << 30), 6), (Some(u64::MAX >> 1), 12)] {
             assert_eq!(usable_bytes(machine, limit), want_gib << 30, "{limit:?}");
         }
-        assert_eq!(usable_bytes(machine_bytes(""), Some(u64::MAX >> 1)), 0);
+        assert_eq!(usable_bytes(0, Some(u64::MAX >> 1)), 0);
     }
 
     /// Sixteen cores on a machine of 8 GiB got a budget of 16 GiB.

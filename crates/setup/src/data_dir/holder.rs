@@ -13,8 +13,8 @@ pub(super) const HOST: &str = "LOCK.host";
 
 /// Records this process as the holder. If the disk is full, only an error text gets less exact.
 pub(super) fn record(dir: &Path) {
-    let text =
-        format!("{}\n{}\n{}\n", std::process::id(), namespace(), read("/proc/sys/kernel/hostname"));
+    let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    let text = format!("{}\n{}\n{host}\n", std::process::id(), namespace());
     let file =
         File::options().write(true).create(true).truncate(true).mode(0o600).open(dir.join(HOST));
     let _ = file.and_then(|mut file| file.write_all(text.as_bytes()));
@@ -36,7 +36,8 @@ pub(super) fn describe(dir: &Path) -> String {
 
 fn namespace() -> String {
     let link = fs::read_link("/proc/self/ns/pid").unwrap_or_default();
-    format!("{} {}", read("/proc/sys/kernel/random/boot_id"), link.display())
+    let boot = procfs::sys::kernel::random::boot_id().unwrap_or_default();
+    format!("{} {}", boot.trim(), link.display())
 }
 
 /// The start of a file; nothing if it cannot be read.
