@@ -140,8 +140,8 @@ fn escape(bytes: &[u8]) -> String {
     for &byte in bytes {
         match byte {
             b'%' | ..b' ' | 0x7f.. => {
-                let digit = |nibble: u8| char::from(b"0123456789abcdef"[usize::from(nibble)]);
-                text.extend(['%', digit(byte >> 4), digit(byte & 15)]);
+                text.push('%');
+                text.push_str(&hex::encode([byte]));
             }
             _ => text.push(char::from(byte)),
         }

@@ -7,21 +7,13 @@ pub(crate) const STAMP_BYTES: usize = 32;
 /// The stamp of one write.
 pub(crate) fn stamp(number: u64, sequence: u64) -> [u8; STAMP_BYTES] {
     let mut stamp = [0; STAMP_BYTES];
-    let (first, second) = stamp.split_at_mut(16);
-    hex(number, first);
-    hex(sequence, second);
+    let both = u128::from(number) << 64 | u128::from(sequence);
+    hex::encode_to_slice(both.to_be_bytes(), &mut stamp).expect("two digits for each byte");
     stamp
 }
 
 /// Key and sequence number of a stamped value.
 pub(crate) fn read_stamp(value: &[u8]) -> Option<(u64, u64)> {
-    let text = std::str::from_utf8(value.get(..STAMP_BYTES)?).ok()?;
-    let (number, sequence) = text.split_at_checked(16)?;
-    Some((u64::from_str_radix(number, 16).ok()?, u64::from_str_radix(sequence, 16).ok()?))
-}
-
-fn hex(number: u64, out: &mut [u8]) {
-    for (i, digit) in out.iter_mut().enumerate() {
-        *digit = b"0123456789abcdef"[(number >> (60 - 4 * i)) as usize & 15];
-    }
+    let both = u128::from_be_bytes(hex::FromHex::from_hex(value.get(..STAMP_BYTES)?).ok()?);
+    Some(((both >> 64) as u64, both as u64))
 }

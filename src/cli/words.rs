@@ -32,11 +32,8 @@ fn quoted(mut rest: &[u8]) -> Word<'_> {
         match rest {
             [] => return Err("unbalanced quotes".to_owned()),
             [b'"', after @ ..] => return Ok((word, after)),
-            [b'\\', b'x', high, low, after @ ..]
-                if high.is_ascii_hexdigit() && low.is_ascii_hexdigit() =>
-            {
-                let digit = |byte: u8| char::from(byte).to_digit(16).unwrap_or(0) as u8;
-                word.push(digit(*high) << 4 | digit(*low));
+            [b'\\', b'x', high, low, after @ ..] if let Ok(byte) = hex::decode([*high, *low]) => {
+                word.extend(byte);
                 rest = after;
             }
             [b'\\', escaped, after @ ..] => {

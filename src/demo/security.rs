@@ -77,7 +77,7 @@ fn make_files(folder: &Path) -> io::Result<()> {
     for path in [PASSWORD, PEER_SECRET].map(|name| folder.join(name)) {
         let mut random = [0; 24];
         File::open("/dev/urandom")?.read_exact(&mut random)?;
-        fs::write(&path, random.map(|byte| format!("{byte:02x}")).concat() + "\n")?;
+        fs::write(&path, hex::encode(random) + "\n")?;
         fs::set_permissions(&path, fs::Permissions::from_mode(0o600))?;
     }
     Ok(())

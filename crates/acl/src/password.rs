@@ -20,7 +20,7 @@ impl PasswordHash {
 
     /// The 64 hexadecimal digits that follow `#` in a rule.
     pub fn to_hex(self) -> String {
-        to_hex(&self.0)
+        hex::encode(self.0)
     }
 
     pub(crate) fn from_hex(text: &[u8]) -> Option<Self> {
@@ -46,14 +46,10 @@ impl fmt::Debug for PasswordHash {
     }
 }
 
-pub(crate) fn to_hex(bytes: &[u8; 32]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 /// Takes lower-case digits only, as Redis does.
 pub(crate) fn from_hex(text: &[u8]) -> Option<[u8; 32]> {
-    let digit = |digit: u8| (0..).zip(b"0123456789abcdef").find(|it| *it.1 == digit).map(|it| it.0);
-    let (pairs, []) = text.as_chunks() else { return None };
-    let bytes = pairs.iter().map(|&[high, low]| Some(digit(high)? << 4 | digit(low)?));
-    bytes.collect::<Option<Vec<u8>>>()?.try_into().ok()
+    if text.iter().any(u8::is_ascii_uppercase) {
+        return None;
+    }
+    hex::FromHex::from_hex(text).ok()
 }

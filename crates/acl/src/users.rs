@@ -13,7 +13,7 @@ use std::sync::{Arc, LazyLock};
 
 use crate::error::{ChangeError, FileError};
 use crate::file::parse_line;
-use crate::password::{PasswordHash, from_hex, to_hex};
+use crate::password::{PasswordHash, from_hex};
 use crate::user::{DEFAULT_USER, NODE_USER, Unknown, User, UserId};
 
 /// Users of a cluster.
@@ -138,7 +138,11 @@ impl Users {
     pub fn encode(&self) -> String {
         let Self { version, next_id, secret, .. } = self;
         let lines = self.iter().map(|user| format!("{} {}\n", user.id.0, user.to_line()));
-        format!("{FORMAT}{version} {next_id} {}\n{}", to_hex(secret), lines.collect::<String>())
+        format!(
+            "{FORMAT}{version} {next_id} {}\n{}",
+            hex::encode(secret),
+            lines.collect::<String>()
+        )
     }
 
     /// The inverse of [`Users::encode`].

@@ -32,7 +32,8 @@ impl Sha {
         Reply::Bulk(self.to_string().into_bytes())
     }
 
-    /// Reads 40 hexadecimal digits of either case.
+    /// Reads 40 hexadecimal digits of either case. Every `EVALSHA` passes here, so this uses a
+    /// table, where `hex` would branch on each digit.
     pub fn parse(hex: &[u8]) -> Option<Self> {
         /// By byte. Above 15 if that is no digit.
         const DIGITS: [u8; 256] = {
@@ -57,7 +58,7 @@ impl Sha {
 
 impl fmt::Display for Sha {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        f.write_str(&hex::encode(self.0))
     }
 }
 

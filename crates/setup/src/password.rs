@@ -214,7 +214,7 @@ mod tests {
     #[test]
     fn proofs_stay_as_they_are() {
         let proof = Password::new(b"secret").peer_key().prove(&[1; 16]);
-        let hex: String = proof.iter().map(|byte| format!("{byte:02x}")).collect();
+        let hex = hex::encode(proof);
         assert_eq!(hex, "7624c22f48a56f4a8874268adcb111eefced8871a874a0d4a44208e7096719e4");
     }
 }

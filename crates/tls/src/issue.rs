@@ -86,8 +86,7 @@ impl Authority {
         let key = new_key();
         // Verifiers find an issuer by its subject, and hold two CAs while one replaces the other.
         let id = CertificateParams::default().key_identifier(&key);
-        let id: String = id.iter().take(6).map(|byte| format!("{byte:02x}")).collect();
-        let mut params = params(&format!("Coracle CA {id}"), validity);
+        let mut params = params(&format!("Coracle CA {}", hex::encode(&id[..6])), validity);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let certificate = params.self_signed(&key).expect("a new key signs").pem();

@@ -124,13 +124,8 @@ fn unescape(escaped: u8, bytes: &mut (impl Iterator<Item = u8> + Clone), word: &
     });
 }
 
-const fn hex_digit(byte: u8) -> Option<u8> {
-    match byte {
-        b'0'..=b'9' => Some(byte - b'0'),
-        b'a'..=b'f' => Some(byte - b'a' + 10),
-        b'A'..=b'F' => Some(byte - b'A' + 10),
-        _ => None,
-    }
+fn hex_digit(byte: u8) -> Option<u8> {
+    char::from(byte).to_digit(16).map(|digit| digit as u8)
 }
 
 /// C's `isspace`: what may stand before a word and after a closing quote.

@@ -129,11 +129,8 @@ fn a_loss_since_the_backups_of_an_earlier_release_is_found() {
         let text = fs::read_to_string(manifest.path()).expect("text");
         let backup = text.split_once(r#""backup":"#).expect("a manifest").1.trim_end();
         let backup = backup[..backup.len() - 1].replace(r#""cluster_id":7"#, &id);
-        let sum: Vec<_> = hmac_sha256::Hash::hash(backup.as_bytes())
-            .iter()
-            .map(|it| format!("{it:02x}"))
-            .collect();
-        let sealed = format!(r#"{{"format":1,"sha256":"{}","backup":{backup}}}"#, sum.concat());
+        let sum = hex::encode(hmac_sha256::Hash::hash(backup.as_bytes()));
+        let sealed = format!(r#"{{"format":1,"sha256":"{sum}","backup":{backup}}}"#);
         fs::write(manifest.path(), sealed).expect("write");
     }
     change(&cluster, 0, "MSET", 0..10);

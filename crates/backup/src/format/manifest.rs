@@ -1,7 +1,6 @@
 //! Manifests: the small JSON files that are written last, and make backups exist.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write as _;
 
 use coracle_setup::fatal::{Exit, Fatal};
 use serde::{Deserialize, Serialize};
@@ -168,8 +167,5 @@ const fn is_zero(count: &usize) -> bool {
 }
 
 fn sha256(json: &RawValue) -> String {
-    Sha256::digest(json.get()).iter().fold(String::new(), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
+    hex::encode(Sha256::digest(json.get()))
 }

@@ -106,9 +106,7 @@ impl Source for Import {
             digest.update(part.checksum.to_le_bytes());
             digest.update(part.dump.len.to_le_bytes());
         }
-        let sum = digest.finalize();
-        let id = sum[..8].iter().fold("rdb-".to_owned(), |id, byte| format!("{id}{byte:02x}"));
-        id + &self.databases.suffix()
+        format!("rdb-{}{}", hex::encode(&digest.finalize()[..8]), self.databases.suffix())
     }
 
     fn origin(&self) -> Option<String> {

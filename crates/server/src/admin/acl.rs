@@ -103,9 +103,9 @@ fn generate_password(bits: &[u8]) -> Reply {
              positive number up to {PASSWORD_BITS_MAX}"
         ));
     };
-    let mut digits = vec![0; bits.div_ceil(4)];
-    fill_randomly(&mut digits);
-    Reply::Bulk(digits.iter().map(|byte| b"0123456789abcdef"[usize::from(byte % 16)]).collect())
+    let mut bytes = vec![0; bits.div_ceil(8)];
+    fill_randomly(&mut bytes);
+    bulk(&hex::encode(bytes)[..bits.div_ceil(4)])
 }
 
 fn dry_run(user: &Identity, args: &[&[u8]]) -> Reply {
