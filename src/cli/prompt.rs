@@ -10,6 +10,7 @@ use std::time::Duration;
 use console::Style;
 use coracle_setup::fatal::{Exit, Fatal};
 use coracle_text::{decoded, lookalike, one_line};
+use etcetera::base_strategy::{BaseStrategy as _, Xdg};
 use rustyline::completion::Completer;
 use rustyline::error::ReadlineError;
 use rustyline::highlight::Highlighter;
@@ -200,9 +201,7 @@ fn has_password(line: &str) -> bool {
 
 /// `$XDG_STATE_HOME/coracle/history`; its directory is made, readable by its owner only.
 fn history_path() -> Option<PathBuf> {
-    let set = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-    let state = set("XDG_STATE_HOME").or_else(|| Some(set("HOME")?.join(".local/state")))?;
-    let dir = state.join("coracle");
+    let dir = Xdg::new().ok()?.state_dir()?.join("coracle");
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir).ok()?;
     Some(dir.join("history"))
 }

@@ -12,6 +12,7 @@ use coracle_text::decode;
 use serde::{Deserialize, Serialize};
 
 use coracle_setup::fatal::Fatal;
+use etcetera::base_strategy::{BaseStrategy as _, Xdg};
 
 const PREFIX: &str = "coracle-demo-";
 const LOCK: &str = "lock";
@@ -187,13 +188,10 @@ fn sweep(tmp: &Path) {
 
 /// `$XDG_DATA_HOME/coracle/demo`.
 fn kept_root() -> Result<PathBuf, Fatal> {
-    let set = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-    set("XDG_DATA_HOME")
-        .or_else(|| Some(set("HOME")?.join(".local/share")))
-        .map(|data| data.join("coracle/demo"))
-        .ok_or_else(|| {
-            Fatal::usage("there is no place to keep data", "HOME is not set", "set XDG_DATA_HOME")
-        })
+    let folders = Xdg::new().map_err(|error| {
+        Fatal::usage("there is no place to keep data", error.to_string(), "set HOME")
+    })?;
+    Ok(folders.data_dir().join("coracle/demo"))
 }
 
 /// A name that is one plain directory.
