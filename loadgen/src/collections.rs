@@ -3,9 +3,10 @@
 
 use std::sync::Arc;
 
+use fastrand::Rng;
+
 use crate::options::{Command, Options};
 use crate::request::{Op, Outgoing, Pool, Request, decimal_digits, fill_digits, filler};
-use crate::rng::Rng;
 use crate::session::Once;
 
 /// Most elements in one request of the preload, and most bytes of their values.
@@ -98,7 +99,7 @@ impl CollectionEncoder {
             name: vec![b'e'; 1 + decimal_digits(options.elements - 1)],
             value: [&filler(options.value_size)[..], b"\r\n"].concat().into(),
             // Not the sequence that chooses the keys, or each key would get the same few elements.
-            rng: Rng::new(Rng::new(options.seed).next_u64()),
+            rng: Rng::with_seed(options.seed).fork(),
         })
     }
 
@@ -116,7 +117,7 @@ impl CollectionEncoder {
                 let first = u64::from(part) * self.fill_size;
                 (first, self.fill_size.min(self.element_count - first))
             }
-            None => (self.rng.below(self.element_count), 1),
+            None => (self.rng.u64(..self.element_count), 1),
         };
         let parts = self.kind.parts(request.op);
         // A pop counts as a read in the report, but it changes its list.
@@ -144,7 +145,7 @@ impl CollectionEncoder {
                 out.append_line(b'$', self.value.len() as u64 - 2);
                 out.append_filler(&self.value, pool);
             }
-            Part::Score => out.append_number(self.rng.below(SCORE_END)),
+            Part::Score => out.append_number(self.rng.u64(..SCORE_END)),
         }
     }
 }

@@ -3,9 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
+use fastrand::Rng;
 use serde::Serialize;
-
-use crate::rng::Rng;
 
 /// Distribution of the requests over the keys.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -110,13 +109,13 @@ impl KeyChooser {
 
     pub(crate) fn choose(&self, rng: &mut Rng) -> u64 {
         match &self.shape {
-            Shape::Uniform => rng.below(self.key_count),
+            Shape::Uniform => rng.u64(..self.key_count),
             Shape::Zipf(zipf) => zipf.sample(rng) - 1,
             Shape::HotSet { hot_count, requests } => {
-                if rng.unit() < *requests {
-                    rng.below(*hot_count)
+                if rng.f64() < *requests {
+                    rng.u64(..*hot_count)
                 } else {
-                    hot_count + rng.below(self.key_count - hot_count)
+                    hot_count + rng.u64(..self.key_count - hot_count)
                 }
             }
         }
@@ -149,7 +148,7 @@ impl Zipf {
 
     fn sample(&self, rng: &mut Rng) -> u64 {
         loop {
-            let area = self.high + rng.unit() * (self.low - self.high);
+            let area = self.high + rng.f64() * (self.low - self.high);
             let x = self.inverse(area);
             let k = (x + 0.5).floor().clamp(1.0, self.n);
             if k - x <= self.squeeze || area >= self.integral(k + 0.5) - self.density(k) {
@@ -182,7 +181,7 @@ mod tests {
 
     fn counts(distribution: Distribution, key_count: u64, draws: u32) -> Vec<f64> {
         let chooser = KeyChooser::new(distribution, key_count);
-        let mut rng = Rng::new(11);
+        let mut rng = Rng::with_seed(11);
         let mut counts = vec![0.0; key_count as usize];
         for _ in 0..draws {
             counts[chooser.choose(&mut rng) as usize] += 1.0;
@@ -213,7 +212,7 @@ mod tests {
     fn zipf_works_at_the_edges() {
         assert_eq!(counts(Distribution::Zipf { exponent: 0.99 }, 1, 100), [100.0]);
         let chooser = KeyChooser::new(Distribution::Zipf { exponent: 0.99 }, 1 << 40);
-        let mut rng = Rng::new(3);
+        let mut rng = Rng::with_seed(3);
         let largest = (0..10_000).map(|_| chooser.choose(&mut rng)).max();
         assert!(largest > Some(1 << 35), "the far tail is reached: {largest:?}");
         assert!(largest < Some(1 << 40));

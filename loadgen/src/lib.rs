@@ -47,7 +47,6 @@ mod records;
 mod replies;
 mod report;
 mod request;
-mod rng;
 mod run;
 mod schedule;
 mod session;

@@ -11,7 +11,6 @@ use coracle_ring::Chunk;
 
 use crate::collections::CollectionEncoder;
 use crate::options::{Command, Options};
-use crate::rng::Rng;
 use crate::session::Once;
 use crate::stamp::{STAMP_BYTES, stamp};
 
@@ -313,10 +312,19 @@ impl Pool {
 
 /// The content of every value of this size; a stamp replaces its start. Printable, and not
 /// compressible to nothing.
+///
+/// `--check-acked` compares it with what an earlier release has stored. So it comes from SplitMix64
+/// and not from `fastrand`, whose numbers may change with its version.
 pub(crate) fn filler(size: usize) -> Vec<u8> {
     const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-    let mut rng = Rng::new(0x636f_7261_636c_6521);
-    (0..size).map(|_| LETTERS[(rng.next_u64() >> 58) as usize]).collect()
+    let mut state: u64 = 0x636f_7261_636c_6521;
+    let letters = (0..size).map(|_| {
+        state = state.wrapping_add(0x9E37_79B9_7F4A_7C15);
+        let mixed = (state ^ state >> 30).wrapping_mul(0xBF58_476D_1CE4_E5B9);
+        let mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94D0_49BB_1331_11EB);
+        LETTERS[(mixed >> 58) as usize]
+    });
+    letters.collect()
 }
 
 pub(crate) fn fill_digits(digits: &mut [u8], mut number: u64) {
@@ -438,5 +446,11 @@ mod tests {
         assert_eq!(read_stamp(&filler(31)), None);
         assert_eq!(read_stamp(&filler(64)), None);
         assert_eq!(read_stamp(&[0xff; 40]), None);
+    }
+
+    /// A ledger of an earlier release is checked against the values that it wrote.
+    #[test]
+    fn the_filler_stays_as_it_is() {
+        assert_eq!(filler(24), b"gG21pAQ3tCHfCEPOz_g_6sHG");
     }
 }

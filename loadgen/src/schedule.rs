@@ -1,7 +1,8 @@
 //! The open-loop schedule: send times that do not depend on how fast requests are answered.
 
+use fastrand::Rng;
+
 use crate::options::Arrival;
-use crate::rng::Rng;
 
 /// The intended send times of an open loop, in nanoseconds after its start.
 ///
@@ -22,7 +23,13 @@ impl Schedule {
     /// `rate` requests per second; it must be positive.
     pub(crate) fn new(rate: f64, arrival: Arrival, seed: u64) -> Self {
         assert!(rate > 0.0, "a schedule needs a positive rate, not {rate}");
-        Self { interval_ns: 1e9 / rate, arrival, number: 0, next_ns: 0.0, rng: Rng::new(seed) }
+        Self {
+            interval_ns: 1e9 / rate,
+            arrival,
+            number: 0,
+            next_ns: 0.0,
+            rng: Rng::with_seed(seed),
+        }
     }
 
     /// When the next request is due.
@@ -40,7 +47,7 @@ impl Schedule {
         self.next_ns = match self.arrival {
             // From the number, not by adding up: rounding errors do not become a drift.
             Arrival::Constant => self.number as f64 * self.interval_ns,
-            Arrival::Poisson => self.next_ns - (1.0 - self.rng.unit()).ln() * self.interval_ns,
+            Arrival::Poisson => self.next_ns - (1.0 - self.rng.f64()).ln() * self.interval_ns,
         };
         Some(due)
     }

@@ -1,12 +1,13 @@
 //! Request generation: open loop, closed loop, and the preload.
 
+use fastrand::Rng;
+
 use crate::collections::fills_per_key;
 use crate::keys::KeyChooser;
 use crate::ledger::Ledger;
 use crate::meter::Meter;
 use crate::options::{Command, Options};
 use crate::request::{Op, Request};
-use crate::rng::Rng;
 use crate::schedule::Schedule;
 
 /// Maximum number of requests generated in one turn, so that replies are handled in between.
@@ -71,7 +72,7 @@ impl Source {
             chooser: KeyChooser::new(options.dist, options.keys),
             key_count: options.keys,
             read_ratio: if options.command == Command::Get { 1.0 } else { options.read_ratio },
-            rng: Rng::new(options.seed),
+            rng: Rng::with_seed(options.seed),
             sequence: first_sequence,
             keyless: std::collections::VecDeque::new(),
             put_off: None,
@@ -191,11 +192,7 @@ impl Source {
     }
 
     fn draw(&mut self) -> Op {
-        if self.read_ratio > 0.0 && self.rng.unit() < self.read_ratio {
-            Op::Read
-        } else {
-            Op::Write
-        }
+        if self.read_ratio > 0.0 && self.rng.f64() < self.read_ratio { Op::Read } else { Op::Write }
     }
 
     /// Chooses a key; `None` if none is free for a recorded write.

@@ -266,10 +266,9 @@ mod tests {
         let mut cache = cache(fits as usize * (100 + RECORD_OVERHEAD_BYTES));
         let weight: Vec<f64> = (1..=keys).map(|rank| 1.0 / rank as f64).collect();
         let total: f64 = weight.iter().sum();
-        let (mut hits, mut random) = (0, 1u64);
+        let (mut hits, mut random) = (0, fastrand::Rng::with_seed(1));
         for _ in 0..50_000 {
-            random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-            let mut point = (random >> 11) as f64 / (1u64 << 53) as f64 * total;
+            let mut point = random.f64() * total;
             let rank = weight.iter().position(|w| {
                 point -= w;
                 point <= 0.0

@@ -26,12 +26,10 @@ fn name(number: u64) -> String {
 
 /// Bytes that depend on everything that could be mixed up.
 fn content(number: u64, of: u32, bucket: u16, len: usize) -> Vec<u8> {
-    let mut state = number.wrapping_mul(31).wrapping_add(u64::from(of) << 20 | u64::from(bucket));
-    let mut next = || {
-        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963);
-        (state >> 56) as u8
-    };
-    (0..len).map(|_| next()).collect()
+    let seed = number.wrapping_mul(31).wrapping_add(u64::from(of) << 20 | u64::from(bucket));
+    let mut bytes = vec![0; len];
+    fastrand::Rng::with_seed(seed).fill(&mut bytes);
+    bytes
 }
 
 /// Sections of these lengths.

@@ -233,13 +233,8 @@ impl Run {
 
     fn crash(&mut self, seed: u64) {
         self.inflight.clear();
-        let mut random = seed | 1;
-        self.rig.disk.crash(&mut |_: Unsynced<'_>| {
-            random ^= random << 13;
-            random ^= random >> 7;
-            random ^= random << 17;
-            random.is_multiple_of(2)
-        });
+        let mut random = fastrand::Rng::with_seed(seed);
+        self.rig.disk.crash(&mut |_: Unsynced<'_>| random.bool());
         let disk = self.rig.disk.clone();
         let log_start = self.rig.log_start();
         self.rig = Rig::open(disk, small()).expect("a crash never stops recovery");

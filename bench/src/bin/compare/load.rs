@@ -8,6 +8,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
+use fastrand::Rng;
 use hdrhistogram::Histogram;
 use serde_json::{Value, json};
 
@@ -65,7 +66,7 @@ struct Lane {
     /// Intended times of requests that the window or the limit in flight holds back.
     waiting: VecDeque<Instant>,
     stream: TcpStream,
-    random: u64,
+    random: Rng,
     tally: Tally,
 }
 
@@ -76,7 +77,7 @@ impl Lane {
             && self.connection.may_send()
             && let Some(intended) = self.waiting.pop_front()
         {
-            let key = next_random(&mut self.random) % u64::from(load.keys);
+            let key = self.random.u64(..u64::from(load.keys));
             self.connection.send(&codec::key(key), intended);
         }
         let output = self.connection.take_output();
@@ -90,15 +91,6 @@ impl Lane {
             self.tally.dropped += 1;
         }
     }
-}
-
-/// SplitMix64.
-fn next_random(state: &mut u64) -> u64 {
-    *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    let mut z = *state;
-    z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    z ^ (z >> 31)
 }
 
 fn lock(lane: &Mutex<Lane>) -> MutexGuard<'_, Lane> {
@@ -157,9 +149,9 @@ impl Load {
     }
 
     fn connect(&self, number: usize) -> Result<Mutex<Lane>> {
-        let mut random = number as u64;
-        let value = std::iter::repeat_with(|| next_random(&mut random) as u8);
-        let value: Vec<u8> = value.take(self.value_bytes).collect();
+        let mut random = Rng::with_seed(number as u64);
+        let mut value = vec![0; self.value_bytes];
+        random.fill(&mut value);
         let mut connection = (self.new_codec)(self.endpoint, number, &value);
         let stream = codec::connect(self.endpoint, connection.as_mut())?;
         Ok(Mutex::new(Lane {

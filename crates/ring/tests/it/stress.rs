@@ -4,20 +4,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use coracle_ring::{Chunk, Event, Ring, RingConfig, SocketId};
+use fastrand::Rng;
 
 use super::common::{PATIENCE, connection, pattern};
-
-/// xorshift64*, so that a seed is the whole scenario on our side of the kernel.
-struct Dice(u64);
-
-impl Dice {
-    fn roll(&mut self, sides: usize) -> usize {
-        self.0 ^= self.0 >> 12;
-        self.0 ^= self.0 << 25;
-        self.0 ^= self.0 >> 27;
-        (self.0.wrapping_mul(0x2545_f491_4f6c_dd1d) >> 33) as usize % sides
-    }
-}
 
 /// Both ends of each connection live in one ring; each end sends the same endless pattern.
 #[derive(Default)]
@@ -30,7 +19,7 @@ struct End {
 
 struct World {
     ring: Ring,
-    dice: Dice,
+    dice: Rng,
     ends: BTreeMap<SocketId, End>,
     keys: BTreeMap<u64, SocketId>,
     stale: Vec<SocketId>,
@@ -57,9 +46,9 @@ impl World {
         if self.ends.len() < 20 {
             self.pair();
         }
-        let at = self.dice.roll(self.ends.len());
+        let at = self.dice.usize(..self.ends.len());
         let Some((&socket, end)) = self.ends.iter_mut().nth(at) else { return };
-        match self.dice.roll(12) {
+        match self.dice.usize(..12) {
             0 => {
                 self.ring.close(socket);
                 end.closed_at.get_or_insert(self.waits);
@@ -75,9 +64,9 @@ impl World {
             }
             _ if end.closed_at.is_none() && !self.ring.is_sending(socket) => {
                 let mut chunks = Vec::new();
-                for _ in 0..self.dice.roll(4) {
+                for _ in 0..self.dice.usize(..4) {
                     let start = end.sent_bytes % PERIOD;
-                    let len = self.dice.roll(200_000);
+                    let len = self.dice.usize(..200_000);
                     chunks.push(Chunk::Owned(self.pattern[start..start + len].to_vec()));
                     end.sent_bytes += len;
                 }
@@ -142,7 +131,7 @@ fn random_closes_pauses_and_sends_never_cross_sockets() {
         pattern.extend_from_within(..);
         let mut world = World {
             ring: Ring::with_backend(config, super::BACKEND).expect("it works here"),
-            dice: Dice(seed),
+            dice: Rng::with_seed(seed),
             ends: BTreeMap::new(),
             keys: BTreeMap::new(),
             stale: Vec::new(),
@@ -152,13 +141,13 @@ fn random_closes_pauses_and_sends_never_cross_sockets() {
         };
         let mut held = VecDeque::new();
         for _ in 0..2_000 {
-            for _ in 0..world.dice.roll(4) {
+            for _ in 0..world.dice.usize(..4) {
                 world.act();
             }
             // No events is normal when all is paused.
             world.wait(&mut held, Duration::from_micros(100));
             // Some are handled later, so that buffers run out and events are about the past.
-            let handled = held.len().saturating_sub(world.dice.roll(3));
+            let handled = held.len().saturating_sub(world.dice.usize(..3));
             for (wait, event) in held.drain(..handled) {
                 world.check(wait, event);
             }
