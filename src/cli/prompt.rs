@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use console::Style;
 use coracle_setup::fatal::{Exit, Fatal};
-use coracle_text::{decoded, lookalike, one_line};
+use coracle_text::{decoded, one_line};
 use etcetera::base_strategy::{BaseStrategy as _, Xdg};
 use rustyline::completion::Completer;
 use rustyline::error::ReadlineError;
@@ -104,10 +104,6 @@ fn line(shell: &mut dyn Shell, line: &[u8]) -> Step {
         }
     };
     let Some(name) = words.first() else { return Step::Done };
-    if let Some(found) = lookalike(&String::from_utf8_lossy(name)) {
-        complain(&format!("the command has {found}; type it anew"));
-        return Step::Refused;
-    }
     match name.to_ascii_lowercase().as_slice() {
         b"exit" | b"quit" => Step::Exit,
         _ if shell.execute(&words) => Step::Done,

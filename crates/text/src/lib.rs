@@ -73,19 +73,20 @@ pub fn decode(bytes: &[u8]) -> Vec<u8> {
 /// # Errors
 /// It cannot be read, is longer than 16 MiB, or is neither UTF-8 nor marked as UTF-16.
 pub fn read_file(path: &Path) -> Result<String, Unusable> {
-    let bytes = read(&open(path)?, path)?;
-    let utf8 = "save it as UTF-8";
-    if bytes.contains(&0) {
-        let cause = "it holds zero bytes, as UTF-16 without a byte-order mark does";
-        return Err(Unusable::new(cause, utf8));
-    }
-    String::from_utf8(bytes).map_err(|error| {
-        let start = error.utf8_error().valid_up_to();
-        let bytes = error.as_bytes();
-        let line = 1 + bytes[..start].iter().filter(|&&byte| byte == b'\n').count();
-        let cause = format!("byte {:#04x} in line {line} is not UTF-8", bytes[start]);
-        Unusable::new(cause, utf8)
-    })
+    to_text(&read(&open(path)?, path)?)
+}
+
+/// Takes decoded bytes as text.
+///
+/// # Errors
+/// A byte is zero, or is not UTF-8.
+pub fn to_text(bytes: &[u8]) -> Result<String, Unusable> {
+    let valid = bytes.utf8_chunks().next().map_or("", |chunk| chunk.valid());
+    let end = valid.find('\0').unwrap_or(valid.len());
+    let Some(byte) = bytes.get(end) else { return Ok(valid.to_owned()) };
+    let line = 1 + valid[..end].matches('\n').count();
+    let cause = format!("byte {byte:#04x} in line {line} is not UTF-8 text");
+    Err(Unusable::new(cause, "save it as UTF-8"))
 }
 
 fn open(path: &Path) -> Result<File, Unusable> {
@@ -117,26 +118,6 @@ fn unreadable(error: &io::Error, path: &Path) -> Unusable {
         _ => "name another file".to_owned(),
     };
     Unusable::new(error.to_string(), fix)
-}
-
-/// Names the first character that only looks like ASCII or is invisible, as in text copied from a
-/// web page or a word processor.
-pub fn lookalike(text: &str) -> Option<String> {
-    text.chars().find_map(|c| {
-        let name = match c {
-            '\u{a0}' | '\u{2007}' | '\u{202f}' => "a no-break space",
-            '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' => {
-                "an invisible character"
-            }
-            '\u{2060}'..='\u{2064}' | '\u{feff}' => "an invisible character",
-            '\u{2018}'..='\u{201f}' | '\u{ab}' | '\u{bb}' => "a typographic quotation mark",
-            '\u{2010}'..='\u{2015}' | '\u{2212}' => "a typographic dash",
-            '\u{ff01}'..='\u{ff5e}' => "a full-width character",
-            _ if c.is_whitespace() && !c.is_ascii() => "an unusual space",
-            _ => return None,
-        };
-        Some(format!("{name} (U+{:04X})", u32::from(c)))
-    })
 }
 
 #[cfg(test)]
@@ -178,7 +159,7 @@ mod tests {
         let path = dir.path().join("text");
         let cases: [(&[u8], &str, &str); 2] = [
             (b"a = 1\nb = \"sch\xf6n\"\n", "byte 0xf6 in line 2", "save it as UTF-8"),
-            (b"a\0 \0=\0 \x001\0", "UTF-16 without a byte-order mark", "save it as UTF-8"),
+            (b"a\0 \0=\0 \x001\0", "byte 0x00 in line 1", "save it as UTF-8"),
         ];
         for (bytes, cause, fix) in cases {
             std::fs::write(&path, bytes).expect("write");
@@ -191,15 +172,5 @@ mod tests {
         assert_eq!(error.fix, "name the file in it");
         let error = read_file(&dir.path().join("x")).expect_err("missing");
         assert_eq!(error.fix, "name an existing file");
-    }
-
-    /// Only what can be taken for something else has a name.
-    #[test]
-    fn lookalikes_are_named() {
-        let found = lookalike("id =\u{a0}1").expect("one");
-        assert_eq!(found, "a no-break space (U+00A0)");
-        assert!(lookalike("“a”").expect("one").contains("quotation mark"));
-        assert!(lookalike("a\u{200b}").expect("one").contains("invisible"));
-        assert_eq!(lookalike("grün\t= 'ß' # 日本"), None);
     }
 }

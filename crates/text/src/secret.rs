@@ -6,7 +6,7 @@ use std::path::Path;
 
 use rustix::fs::{StatVfsMountFlags, fstatvfs};
 
-use crate::{Unusable, open, read, unreadable};
+use crate::{Unusable, open, read, to_text, unreadable};
 
 /// Reads a password: the first line of a file, whose permissions are checked.
 ///
@@ -39,9 +39,9 @@ fn read_private(path: &Path) -> Result<Vec<u8>, Unusable> {
     let file = open(path)?;
     check_mode(&file, path)?;
     let text = read(&file, path)?;
-    if is_unmarked_utf16(&text) {
-        let cause = "it is UTF-16 without a byte-order mark";
-        return Err(Unusable::new(cause, "save it as UTF-8"));
+    // A secret may be random bytes. Text with zero bytes would be a password that nobody can type.
+    if str::from_utf8(&text).is_ok() {
+        to_text(&text)?;
     }
     Ok(text)
 }
@@ -70,12 +70,6 @@ fn check_mode(file: &File, path: &Path) -> Result<(), Unusable> {
 /// decided who reads it, and the service could not change it.
 const fn is_private(mode: u32, is_ours: bool, is_read_only: bool) -> bool {
     mode & 0o077 == 0 || is_read_only || (!is_ours && mode & 0o037 == 0)
-}
-
-/// Whether every second byte is zero, as in Latin text that was saved without a mark.
-fn is_unmarked_utf16(text: &[u8]) -> bool {
-    let zeros_at = |start: usize| text.iter().skip(start).step_by(2).all(|&byte| byte == 0);
-    text.len() >= 4 && text.len().is_multiple_of(2) && zeros_at(0) != zeros_at(1)
 }
 
 #[cfg(test)]
@@ -129,7 +123,7 @@ mod tests {
             (b"canary", 0o640, "its mode is 640", "chmod 600"),
             (b"", 0o600, "first line is empty", "put the password there"),
             (b"\r\ncanary\r\n", 0o600, "first line is empty", "put the password there"),
-            (b"c\0a\0n\0a\0r\0y\0\n\0", 0o600, "without a byte-order mark", "save it as UTF-8"),
+            (b"c\0a\0n\0a\0r\0y\0\n\0", 0o600, "byte 0x00 in line 1", "save it as UTF-8"),
         ];
         for (bytes, mode, cause, fix) in cases {
             let (_dir, path) = file(bytes, mode);

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use coracle_text::{Unusable, lookalike, read_file};
+use coracle_text::{Unusable, read_file};
 use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
@@ -207,7 +207,7 @@ fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, FileEr
     match read {
         Ok(all) if all.is_empty() => Err(lacks(path, &text, "certificate")),
         Ok(all) if all.iter().all(|der| parse(der).is_some()) => Ok(all),
-        _ => Err(damaged(path, &text)),
+        _ => Err(damaged(path)),
     }
 }
 
@@ -220,7 +220,7 @@ fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, FileError> {
     // The library's error is not shown, because it quotes lines of the file.
     PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|error| match error {
         rustls::pki_types::pem::Error::NoItemsFound => lacks(path, &text, "private key"),
-        _ => damaged(path, &text),
+        _ => damaged(path),
     })
 }
 
@@ -245,9 +245,6 @@ fn read_pem(path: &Path, converter: &str) -> Result<String, FileError> {
 }
 
 fn lacks(path: &Path, text: &str, what: &str) -> FileError {
-    if lookalike(text).is_some() {
-        return damaged(path, text);
-    }
     let label = text.lines().find_map(|it| it.strip_prefix("-----BEGIN ")?.strip_suffix("-----"));
     let label = label.filter(|it| it.len() < 40 && it.bytes().all(|byte| byte >= b' '));
     let found = label.map(|label| format!(", but a section {label:?}")).unwrap_or_default();
@@ -258,7 +255,6 @@ fn lacks(path: &Path, text: &str, what: &str) -> FileError {
     )
 }
 
-fn damaged(path: &Path, text: &str) -> FileError {
-    let found = lookalike(text).map(|what| format!(": it has {what}")).unwrap_or_default();
-    FileError::new(path, format!("it is cut off or damaged{found}"), "copy the original file again")
+fn damaged(path: &Path) -> FileError {
+    FileError::new(path, "it is cut off or damaged", "copy the original file again")
 }

@@ -37,19 +37,12 @@ fn text(path: &Path) -> io::Result<String> {
     if bytes.len() as u64 > RESULT_BYTES_MAX {
         return Err(io::Error::other("it is longer than 64 MiB"));
     }
-    // Only names and messages can be in another encoding, and no figure depends on them.
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
+    coracle_text::to_text(&bytes).map_err(io::Error::other)
 }
 
 fn parse(text: &str) -> Result<Run, String> {
     if text.trim().is_empty() {
         return Err("it is empty, as after a load that did not finish; run the load again".into());
-    }
-    if text.contains('\0') {
-        return Err(format!(
-            "it holds zero bytes, as UTF-16 without a byte-order mark does; save it as UTF-8, or \
-             {FIX}"
-        ));
     }
     if !text.trim_start().starts_with('{') {
         return Err(format!("it does not start with `{{`, as JSON results do; {FIX}"));
@@ -58,10 +51,7 @@ fn parse(text: &str) -> Result<Run, String> {
         if error.is_eof() {
             return format!("it is cut off in line {}; copy it again, or {FIX}", error.line());
         }
-        let line = text.lines().nth(error.line().saturating_sub(1));
-        let odd = line.and_then(coracle_text::lookalike);
-        let odd = odd.map(|odd| format!(", which has {odd}")).unwrap_or_default();
-        format!("it is not valid JSON ({error}{odd}); {FIX}")
+        format!("it is not valid JSON ({error}); {FIX}")
     })?;
     match (kind.load, kind.check) {
         (Some(_), _) => {}

@@ -14,7 +14,7 @@ use coracle_acl::{AclFile, DEFAULT_USER, User, parse_file};
 use coracle_dial::{Client, ClientError, Resend};
 use coracle_engine::{Reply, command};
 use coracle_setup::fatal::Fatal;
-use coracle_text::{lookalike, read_file};
+use coracle_text::read_file;
 use serde_json::json;
 
 use self::source::Guards;
@@ -151,9 +151,7 @@ fn read(path: &Path) -> Result<(AclFile, Guards), Fatal> {
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let is_conf = path.extension().is_some_and(|it| it.eq_ignore_ascii_case("conf"));
     let (file, guards) = source::read(&text, is_conf).map_err(|error| {
-        let odd = text.lines().nth(error.line - 1).and_then(lookalike);
-        let cause = odd.map_or(error.to_string(), |odd| format!("{error}; the line has {odd}"));
-        Fatal::usage(what(), cause, "correct or remove that line; no user was imported")
+        Fatal::usage(what(), error.to_string(), "correct or remove that line; no user was imported")
     })?;
     if file.users.is_empty() {
         let cause = ["it has no line that begins with `user`".to_owned()];

@@ -671,13 +671,13 @@ fn configurations_are_read_as_people_save_them() {
         assert_eq!(check(&bytes), (Some(0), want.clone()), "{}", String::from_utf8_lossy(&bytes));
     }
     let cases: [(Vec<u8>, &[&str]); 7] = [
-        (good.replace("id = 1\nc", "id =\u{a0}1\nc").into(), &["line 1", "no-break space"]),
-        (good.replace("\"t\"", "“t”").into(), &["line 2", "quotation mark (U+201C)"]),
+        (good.replace("id = 1\nc", "id =\u{a0}1\nc").into(), &["line 1", "write TOML"]),
+        (good.replace("\"t\"", "“t”").into(), &["line 2", "write TOML"]),
         (good.replace("\"t\"", "\"\"").into(), &["cluster has no name"]),
         (good.replace(".1\"", ".1:7001\"").into(), &["the host of node 1", "it has a port"]),
         (good.replace("127", "tcp://127").into(), &["the host of node 1", "it is a URL"]),
         (b"id = 1\ncluster = \"sch\xf6n\"\n".to_vec(), &["line 2", "save it as UTF-8"]),
-        (utf16(u16::to_le_bytes)[2..].to_vec(), &["UTF-16 without a", "save it as UTF-8"]),
+        (utf16(u16::to_le_bytes)[2..].to_vec(), &["byte 0x00 in line 1", "save it as UTF-8"]),
     ];
     for (bytes, needles) in cases {
         let (status, shown) = check(&bytes);

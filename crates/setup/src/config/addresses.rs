@@ -6,8 +6,6 @@
 use std::net::{IpAddr, Ipv6Addr};
 use std::num::NonZeroU16;
 
-use coracle_text::lookalike;
-
 use super::types::{NodeEntry, bare};
 use super::{Config, defaults};
 use crate::fatal::Fatal;
@@ -27,11 +25,7 @@ pub(super) fn host(node: &NodeEntry) -> Result<String, Fatal> {
         "it is a URL".to_owned()
     } else if bare.contains(':') {
         "it has a port, which has settings of its own".to_owned()
-    } else if let Some(found) = lookalike(bare) {
-        format!("it has {found}")
-    } else if let Some(found) =
-        bare.chars().find(|c| "/,;@[]\"'\\".contains(*c) || *c == ' ' || c.is_control())
-    {
+    } else if let Some(found) = bare.chars().find(|&c| !may_be_in_host(c)) {
         format!("it has the character {found:?}")
     } else {
         return Ok(bare.to_owned());
@@ -40,6 +34,10 @@ pub(super) fn host(node: &NodeEntry) -> Result<String, Fatal> {
     let fix = "set `host` to the address or the name alone, such as 10.0.0.1 or db1.example; the \
                ports stand in `port`, `core_port` and `peer_port`";
     Err(Fatal::usage(what, cause, fix))
+}
+
+fn may_be_in_host(c: char) -> bool {
+    c.is_alphanumeric() || (c.is_ascii_punctuation() && !"/,;@[]\"'\\".contains(c))
 }
 
 /// Validates an entry of `join`, and returns it as `HOST:PORT`. Nodes with a table have no default
@@ -145,7 +143,7 @@ mod tests {
             ("tcp://10.0.0.1", "it is a URL"),
             ("db1/", "'/'"),
             ("db1 db2", "' '"),
-            ("10.0.0\u{200b}.1", "an invisible character"),
+            ("10.0.0\u{200b}.1", r"the character '\u{200b}'"),
         ];
         for (text, cause) in cases {
             let error = host(&node(text)).expect_err(text);

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::path::Path;
 
-use coracle_text::{Unusable, lookalike, read_file};
+use coracle_text::{Unusable, read_file};
 use serde::Deserialize;
 use toml::Spanned;
 use toml::de::{DeString, DeTable, DeValue, Deserializer};
@@ -50,7 +50,7 @@ pub fn refuse_file_argument(path: &Path) -> Fatal {
 
 /// Parses the text of a file; `name` is for messages.
 pub(super) fn parse(text: &str, name: &str) -> Result<Given, Fatal> {
-    deserialize(text).map_err(|Mistake { span, mut cause, fix }| {
+    deserialize(text).map_err(|Mistake { span, cause, fix }| {
         if let Some(error) = redis::refuse_conf(text, name) {
             return error;
         }
@@ -64,9 +64,6 @@ pub(super) fn parse(text: &str, name: &str) -> Result<Given, Fatal> {
             "delete the lines with ```, which are Markdown".to_owned()
         } else if written.contains('\r') {
             "save the file with Unix or Windows line ends".to_owned()
-        } else if let Some(found) = lookalike(written) {
-            cause += &format!("; the line has {found}");
-            "type that character anew".to_owned()
         } else if let Some(advice) = redis::line_advice(written) {
             advice
         } else {

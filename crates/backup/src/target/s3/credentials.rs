@@ -96,11 +96,6 @@ fn without_comment(line: &str) -> &str {
 }
 
 fn checked(values: [Option<String>; 3], names: [String; 3]) -> Result<Credentials, String> {
-    for (value, name) in values.iter().zip(&names) {
-        if let Some(character) = value.as_deref().and_then(coracle_text::lookalike) {
-            return Err(format!("{name} has {character}"));
-        }
-    }
     match values {
         [Some(key), Some(secret), Some(token)] => {
             Ok(Credentials::new_with_token(key, secret, token))
@@ -183,7 +178,6 @@ mod tests {
             ("[default\n", "line 1 lacks a `]`"),
             ("aws_secret_access_key = hunter2", "no profile [default]"),
             ("[default]\nrole_arn = x", "[default], aws_access_key_id is not set"),
-            ("[default]\naws_secret_access_key = “hunter2”", "a typographic quotation mark"),
         ];
         for (text, expected) in cases {
             save(home.path(), text);
