@@ -134,10 +134,11 @@ impl Node {
         self.spawn(command, log.into());
     }
 
-    /// Starts its process with a pipe for its log that nobody reads.
+    /// Starts its process with a pipe for its log that nobody reads. As under systemd, stdout goes
+    /// to the same place.
     pub fn start_unheard(&mut self) {
-        let mut command = Command::new(CORACLE);
-        command.env_clear();
+        let mut command = Command::new("/bin/sh");
+        command.env_clear().args(["-c", r#"exec "$0" "$@" >&2"#, CORACLE]);
         self.spawn(command, Stdio::piped());
     }
 

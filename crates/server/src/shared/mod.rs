@@ -408,7 +408,7 @@ impl Shared {
             clients_received: self.client_ids.load(Ordering::Relaxed) - 1,
             clients_rejected: self.rejected_clients.load(Ordering::Relaxed),
             commands_per_second: lock(&self.rate).per_second,
-            dropped_log_lines: self.log_drops.count(),
+            dropped_log_lines: self.log_drops.dropped_lines() as u64,
             overhead_bytes: self.memory.overhead_bytes(),
             cached_scripts: self.scripts.cached_count() as u64,
             libraries: self.scripts.libraries().current().stored().libraries.len() as u64,

@@ -121,7 +121,7 @@ impl Shared {
             // Ids are counted from 1.
             clients_received: self.client_ids.load(Ordering::Relaxed) - 1,
             clients_rejected: self.rejected_clients.load(Ordering::Relaxed),
-            dropped_log_lines: self.log_drops.count(),
+            dropped_log_lines: self.log_drops.dropped_lines() as u64,
             overhead_bytes: self.memory.overhead_bytes(),
             maxmemory_bytes: self.memory.limit_bytes(),
             maxclients: self.client_limit.get(),

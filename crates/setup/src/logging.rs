@@ -3,12 +3,10 @@
 //! A log sink that blocks never blocks the data path: lines that find the queue full are dropped
 //! and counted.
 
-mod sink;
-
-use std::fmt;
-use std::io::IsTerminal;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+use std::{fmt, io, thread};
 
 use clap::ValueEnum;
 use coracle_raft::NodeId;
@@ -16,6 +14,8 @@ use coracle_text::{one_line, printable_json};
 use serde::Deserialize;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Subscriber};
+pub use tracing_appender::non_blocking::ErrorCounter as DroppedLines;
+use tracing_appender::non_blocking::{NonBlockingBuilder, WorkerGuard};
 use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt::format::{DefaultFields, Writer};
@@ -25,8 +25,7 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 
-pub use self::sink::DroppedLines;
-use crate::fatal::Fatal;
+use crate::fatal::{Fatal, contain_panic};
 use crate::spelling::closest;
 
 /// The components whose levels can be set, used as `target` of every log line but those of
@@ -40,6 +39,8 @@ const LEVELS: [&str; 5] = ["off", "error", "warn", "info", "debug"];
 
 /// Lines that wait for the writer before more of them are dropped.
 const QUEUED_LINES_MAX: usize = 16_384;
+/// How long the end of the process waits for a sink that is stuck.
+const END_PATIENCE: Duration = Duration::from_secs(1);
 
 /// Form of log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, ValueEnum)]
@@ -55,7 +56,7 @@ pub enum LogFormat {
 pub struct Logging {
     dropped: DroppedLines,
     node: Arc<AtomicU32>,
-    _flush: sink::Flush,
+    flush: Option<WorkerGuard>,
 }
 
 impl Logging {
@@ -70,18 +71,31 @@ impl Logging {
     }
 }
 
+impl Drop for Logging {
+    /// A guard that finds the queue full says so on stdout, which is often the same blocked pipe as
+    /// stderr. So another thread drops it.
+    fn drop(&mut self) {
+        let (flush, (running, ended)) = (self.flush.take(), mpsc::channel::<()>());
+        let _ = thread::Builder::new().spawn(move || drop((flush, running)));
+        let _ = ended.recv_timeout(END_PATIENCE);
+    }
+}
+
 /// Starts logging to stderr, for `node`, at these levels. At most once per process.
 pub fn start(levels: &str, format: LogFormat, node: NodeId) -> Result<Logging, Fatal> {
     let filter = filter(levels)?;
     let failed = |cause: String| Fatal::failed("cannot start logging", cause, "");
-    let (writer, flush) = sink::start(std::io::stderr(), QUEUED_LINES_MAX)
-        .map_err(|error| Fatal::thread("logging", &error))?;
-    let (dropped, node) = (writer.dropped(), Arc::new(AtomicU32::new(node.get())));
+    let queue = NonBlockingBuilder::default().buffered_lines_limit(QUEUED_LINES_MAX);
+    // The library panics if it gets no thread. This is a node's first one, so a container's limits
+    // show here.
+    let (writer, flush) = contain_panic(|| queue.thread_name("log").finish(io::stderr()))
+        .ok_or_else(|| Fatal::thread("logging", &io::Error::other("the system has refused it")))?;
+    let (dropped, node) = (writer.error_counter(), Arc::new(AtomicU32::new(node.get())));
     let lines = tracing_subscriber::fmt::layer().with_writer(writer);
     let registry = tracing_subscriber::registry();
     let started = match format {
         LogFormat::Text => {
-            let color = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
+            let color = console::colors_enabled_stderr();
             registry.with(lines.with_ansi(color).fmt_fields(EscapedFields)).with(filter).try_init()
         }
         LogFormat::Json => {
@@ -90,7 +104,7 @@ pub fn start(levels: &str, format: LogFormat, node: NodeId) -> Result<Logging, F
         }
     };
     started.map_err(|error| failed(error.to_string()))?;
-    Ok(Logging { dropped, node, _flush: flush })
+    Ok(Logging { dropped, node, flush: Some(flush) })
 }
 
 /// Parses levels such as `info,raft=debug`. Unknown components and levels are errors.
