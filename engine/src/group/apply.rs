@@ -6,21 +6,22 @@ use std::mem;
 
 use coracle_raft::{LogIndex, LogPosition};
 
-use crate::command::client_id;
 use crate::command::encoding::{CommandView, Op};
 use crate::command::two_phase::RECEIPTS;
+use crate::command::{Command, client_id};
 use crate::execute::log_command::LogCommand;
 use crate::execute::values::{FOREIGN_SLOT, Values};
-use crate::group::blocked_buckets::BlockedStep;
+use crate::group::Group;
+use crate::group::backlog::Committed;
+use crate::group::blocked_buckets::{Arrived, BlockedStep};
 use crate::group::log_time::{clock_with, is_stamped};
 use crate::group::missing_values::MissingValue;
 use crate::group::shares::shares;
-use crate::group::turn::{Tally, Turn, ValueWait, WORK_PER_TURN, Waiter, rewind};
-use crate::group::{Committed, Group};
+use crate::group::turn::{Tally, Turn, ValueWait, WORK_PER_TURN, Waiter};
 use crate::planted::{Bug, planted};
 use crate::reply::ErrorKinds;
 use crate::request::{Origin, Outbox, TaskOutcome};
-use crate::store::{LogClock, PREFETCHED_KEYS, Prefetch};
+use crate::store::{DropQueue, LogClock, PREFETCHED_KEYS, Prefetch};
 use crate::values::located::{Fetched, NOT_FETCHED, Wanted};
 use crate::{Database, EventName, Reply, execute};
 
@@ -29,12 +30,16 @@ const APPLY_ENTRIES_PER_TURN: usize = 2048;
 /// Bytes applied by one group in one turn.
 const APPLY_BYTES_PER_TURN: usize = 8 << 20;
 
+/// Why the outcome of a committed write is unknown.
+pub(super) const HELD_BY_SNAPSHOT: &str = "a snapshot holds the result of the write";
+
 impl Group {
     /// Applies a bounded number of committed entries.
     pub(crate) fn apply(&mut self, turn: &mut Turn<'_, '_>) {
-        let (mut bytes, mut count, work_end) = (0, 0, turn.tally.work + WORK_PER_TURN);
+        let (mut count, work_end) = (0, turn.tally.work + WORK_PER_TURN);
+        let queued_bytes = self.backlog.queue_bytes();
         while count < APPLY_ENTRIES_PER_TURN
-            && bytes < APPLY_BYTES_PER_TURN
+            && queued_bytes - self.backlog.queue_bytes() < APPLY_BYTES_PER_TURN
             && turn.tally.work < work_end
             && !turn.out.is_full()
             && self.can_apply()
@@ -46,44 +51,55 @@ impl Group {
                 self.prefetch_coming(&mut prefetch);
                 prefetch.finish();
             }
-            let Some(next) = self.queue.pop_front() else { break };
-            let index = next.position.index;
-            assert_eq!(index, self.applied.next(), "entries are applied one by one");
-            bytes += next.size_bytes;
+            let Some(next) = self.backlog.pop() else { break };
             count += 1;
-            self.applied = index;
             self.journal.begin_entry(next.position);
             self.apply_entry(next, turn);
         }
-        self.queue_bytes -= bytes;
-        rewind(&mut self.queue);
-        rewind(&mut self.pending);
+        self.proposals.rewind();
         turn.tally.applied += count as u64;
         self.load.get_mut().elements += turn.tally.work + WORK_PER_TURN - work_end;
         if count > 0 {
-            self.entry_locations.forget(self.applied);
-            self.unapplied_keys.get_mut().clear();
-            self.raft.applied(self.applied);
-            if let Some(purged) = self.compaction.purge_due(self.raft.base().index, self.applied) {
+            self.backlog.forget_applied();
+            self.raft.applied(self.applied());
+            if let Some(purged) = self.compaction.purge_due(self.raft.base().index, self.applied())
+            {
                 self.raft.compact(purged);
             }
-            self.reads.applied(self.applied);
+            self.reads.applied(self.applied());
         }
     }
 
     /// Whether the next committed entry may be applied.
     pub(crate) fn can_apply(&self) -> bool {
-        let is_written = |next: &Committed| self.entry_locations.get(next.position).is_some();
+        let is_written = |next: &Committed| self.backlog.locations().get(next.position).is_some();
         !self.blocked.is_full()
-            && self.queue.front().is_some_and(|next| {
+            && self.backlog.queue().front().is_some_and(|next| {
                 next.command.is_ok() && is_written(next) && !self.must_wait(next)
             })
+    }
+
+    /// Whether an entry concerns all buckets, and clients wait for what comes before it in some.
+    fn must_wait(&self, next: &Committed) -> bool {
+        let flushes_all =
+            |it: &Command| it.op() == Op::Flush && it.view().flushed_database().is_none();
+        !self.blocked.is_empty()
+            && self.blocked.owe_replies()
+            && matches!(&next.command, Ok(Some(command)) if flushes_all(command))
+            && !planted(Bug::FlushOvertakes)
+    }
+
+    /// The index of a flush that waits for a blocked bucket, and will remove this key of it.
+    pub(crate) fn waiting_flush(&self, bucket: usize, key: &[u8]) -> Option<LogIndex> {
+        let of_all = self.backlog.queue().front().filter(|next| self.must_wait(next));
+        let in_line = self.blocked.flush_of(bucket, Database::of_key(key));
+        in_line.or(of_all.map(|next| next.position.index))
     }
 
     /// Adds the next commands for the store.
     #[inline]
     pub(crate) fn prefetch_coming<'a>(&'a self, prefetch: &mut Prefetch<'a>) {
-        for next in first_of(&self.queue) {
+        for next in first_of(self.backlog.queue()) {
             if let Ok(Some(command)) = &next.command {
                 prefetch.add(&self.store, command);
             }
@@ -97,7 +113,7 @@ impl Group {
         let Some(command) = command.expect("a replica stops before an unknown entry") else {
             return;
         };
-        let location = self.entry_locations.get(position).filter(|_| !is_fetched);
+        let location = self.backlog.locations().get(position).filter(|_| !is_fetched);
         let view = command.view();
         let before = self.store.clock();
         let mut clock = clock_with(before, &view);
@@ -109,14 +125,14 @@ impl Group {
             self.time.note_stamp(term);
         }
         if !matches!(view.op, Op::Clock | Op::Time | Op::Check) {
-            self.backups.last_write = index;
+            self.backups.note_write(index);
             self.load.get_mut().entries += 1;
             self.load.get_mut().bytes += command.payload().len() as u64;
         }
         match view.op {
             Op::Clock => return self.sweep(index, clock, view.sweep_limit(), turn),
             Op::Time => {
-                self.last_time_change = index;
+                self.time.note_change(index);
                 // Where the wall clock goes back, what is dead must not live again.
                 if clock.wall() < before.wall() {
                     self.sweep(index, before, usize::MAX, turn);
@@ -261,11 +277,11 @@ impl Group {
             self.execute_other(bucket, step, turn);
             return Ok(());
         };
-        if self.skipped.contains(&index) {
+        if self.blocked.was_skipped(index) {
             self.leave_no_receipt(bucket, command);
             self.bucket_changed(bucket, turn.tally);
             return Ok(());
-        } else if self.missing.hold_up(bucket, command) {
+        } else if self.missing().hold_up(bucket, command) {
             return Err(Vec::new());
         }
         let (view, payload, needs_reply) = (command.view(), command.payload(), requester.is_some());
@@ -341,9 +357,9 @@ impl Group {
     /// Something was applied in a bucket, which may lack the bytes of values.
     #[inline(always)]
     fn bucket_changed(&mut self, bucket: usize, tally: &mut Tally) {
-        self.store.date_removals(bucket, self.applied);
-        if !self.missing.is_empty() {
-            tally.values_repaired += self.missing.fill(bucket, &mut self.store);
+        self.store.date_removals(bucket, self.applied());
+        if !self.missing().is_empty() {
+            tally.values_repaired += self.blocked.fill_missing(bucket, &mut self.store);
         }
     }
 
@@ -363,13 +379,12 @@ impl Group {
             }
             (_, reply) => reply,
         };
-        let outcome = if self.may_serve() {
-            TaskOutcome::applied(reply, kinds)
+        if self.may_serve() {
+            turn.out.reply(origin, TaskOutcome::applied(reply, kinds));
         } else {
-            turn.tally.uncertain += 1;
-            TaskOutcome::unknown("this replica's data differ from those of the others")
-        };
-        turn.out.reply(origin, outcome);
+            let why = "this replica's data differ from those of the others";
+            turn.tally.reply_unknown(turn.out, origin, why);
+        }
     }
 
     #[cold]
@@ -390,13 +405,12 @@ impl Group {
 
     /// Resumes the buckets whose values have been read.
     pub(crate) fn resume_buckets(&mut self, turn: &mut Turn<'_, '_>) {
-        for (bucket, arrived) in mem::take(&mut self.unblocked_buckets) {
-            if arrived.is_some_and(|(at, payload)| !self.blocked.arrived(bucket, at, payload)) {
+        for (bucket, arrived) in self.blocked.take_resumable() {
+            if arrived.is_some_and(|value| !self.blocked.arrived(bucket, value)) {
                 continue;
             }
-            self.unapplied_keys.get_mut().clear();
-            let (mut line, mut fetched) = self.blocked.resume(bucket);
-            let mut gives_up = self.abandoned_buckets.remove(&bucket);
+            self.backlog.forget_keys();
+            let (mut line, mut fetched, mut gives_up) = self.blocked.resume(bucket);
             if let Some(first) = line.front_mut().filter(|_| gives_up) {
                 first.abandon(turn);
             }
@@ -414,11 +428,20 @@ impl Group {
         }
     }
 
+    /// Lets a bucket go on in the next turn, with the value that has come for it.
+    pub(crate) fn unblock(&mut self, bucket: usize, value: Option<Arrived>) {
+        self.blocked.unblock(bucket, value);
+    }
+
+    /// Missing values that are to be asked for once more.
+    pub(crate) fn take_overdue_values(&mut self, drops: &mut DropQueue) -> Vec<Wanted> {
+        self.blocked.take_overdue_values(self.applied(), &mut self.store, drops)
+    }
+
     /// Goes on without the bytes of a value that a bucket waits for, see
     /// [`super::missing_values`].
     pub(crate) fn apply_without_value(&mut self, missing: MissingValue) {
-        self.unblocked_buckets.push((missing.bucket, None));
-        self.missing.add(missing, &mut self.store);
+        self.blocked.go_on_without(missing, &mut self.store);
     }
 
     /// See [`super::blocked_buckets::BlockedBuckets::await_snapshot`].
@@ -431,11 +454,7 @@ impl Group {
         for step in self.blocked.end(bucket) {
             match step {
                 BlockedStep::Write { requester: Some(requester), .. } => {
-                    tally.uncertain += 1;
-                    out.reply(
-                        requester.origin,
-                        TaskOutcome::unknown("a snapshot holds the result of the write"),
-                    );
+                    tally.reply_unknown(out, requester.origin, HELD_BY_SNAPSHOT);
                 }
                 BlockedStep::Read(task) => self.reads.push_for_next_turn(task),
                 BlockedStep::Check { index } => {
@@ -467,9 +486,8 @@ impl BlockedStep {
         if let Self::Write { requester, .. } = self
             && let Some(requester) = requester.take()
         {
-            turn.tally.uncertain += 1;
             let why = "its old value cannot be read, and there is no other replica";
-            turn.out.reply(requester.origin, TaskOutcome::unknown(why));
+            turn.tally.reply_unknown(turn.out, requester.origin, why);
         }
     }
 }

@@ -1,12 +1,13 @@
 //! What a leader keeps for backups: its pause and its views.
 
+use ahash::RandomState;
 use coracle_raft::{LogIndex, Term};
 
 use crate::backup::bucket_view::{BucketView, Reading};
 use crate::store::{LiveBytes, LogClock};
 
 /// The state that backups have in a group.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Backups {
     /// The newest applied entry that a client may have heard of. Clock entries and checks are none.
     /// It is complete from this replica's first term as leader on, and only compared within a term.
@@ -16,6 +17,7 @@ pub(crate) struct Backups {
     pub(super) views: Vec<View>,
     /// Views that this replica has opened.
     pub(super) opened: u64,
+    pub(super) hasher: RandomState,
 }
 
 /// Some or all buckets of the group, as of one entry.
@@ -39,6 +41,14 @@ impl View {
 }
 
 impl Backups {
+    pub(super) const fn new(hasher: RandomState) -> Self {
+        Self { last_write: LogIndex::ZERO, pause: None, views: Vec::new(), opened: 0, hasher }
+    }
+
+    pub(super) const fn note_write(&mut self, index: LogIndex) {
+        self.last_write = index;
+    }
+
     pub(crate) const fn is_paused(&self) -> bool {
         self.pause.is_some()
     }

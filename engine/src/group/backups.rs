@@ -148,13 +148,13 @@ impl Group {
             lost("a write waits for a value")
         } else {
             // A leader whose data differ stops serving the view once it learns of that.
-            self.checks.due = Some(turn.tick);
+            self.checks.schedule(turn.tick);
             self.open_view(0..self.store.buckets().len(), turn)
         }
     }
 
     fn open_view(&mut self, indexes: Range<usize>, turn: &mut Turn<'_, '_>) -> Reply {
-        if indexes.clone().any(|bucket_index| self.missing.are_in(bucket_index)) {
+        if indexes.clone().any(|bucket_index| self.missing().are_in(bucket_index)) {
             return lost("a value is being repaired");
         }
         if self.backups.views.len() >= VIEWS_MAX {
@@ -163,7 +163,7 @@ impl Group {
         }
         self.backups.opened += 1;
         let name = (self.raft.term(), self.backups.opened);
-        let (index, clock) = (self.applied, self.now(turn.clocks));
+        let (index, clock) = (self.applied(), self.now(turn.clocks));
         let buckets = &self.store.buckets()[indexes.clone()];
         let decided = buckets.iter().flat_map(|it| it.transactions().committed());
         let head = ViewHead {
@@ -204,7 +204,7 @@ impl Group {
                 self.store.change(old.bucket_index, |bucket| old.view().end(bucket, turn.drops));
             }
             let id = self.store.buckets()[bucket_index].id;
-            let blank = (bucket_index, Bucket::new(id, turn.map, self.hasher.clone()));
+            let blank = (bucket_index, Bucket::new(id, turn.map, self.backups.hasher.clone()));
             let (_, unread) = view.buckets.swap_remove(unread);
             view.reading = Some(unread.read(blank, LogIndex::new(since), &committed));
         }

@@ -7,10 +7,10 @@ use coracle_raft::{LogIndex, LogLocation, Payload};
 
 use crate::command::Command;
 use crate::command::forward_tag::ForwardTag;
-use crate::planted::{Bug, planted};
+use crate::group::missing_values::{MissingValue, MissingValues, needs_bytes};
 use crate::request::{Requester, Task};
-use crate::sorted::SortedMap;
-use crate::store::LogClock;
+use crate::sorted::{SortedMap, SortedSet};
+use crate::store::{DropQueue, LogClock, Store};
 use crate::values::located::{Fetched, Wanted};
 use crate::{Database, Reply};
 
@@ -67,11 +67,6 @@ fn changes_tables(command: &Command) -> bool {
     command.has_tag() || command.op().is_two_phase()
 }
 
-/// Whether a command must not be applied without the bytes of this key.
-pub(super) fn needs_bytes(command: &Command, key: &[u8]) -> bool {
-    command.view().depends_on_bytes(key) && !planted(Bug::EffectGuessed)
-}
-
 /// The line of one bucket; its first command waits for a value.
 #[derive(Debug)]
 struct Line {
@@ -79,6 +74,8 @@ struct Line {
     wanted: Option<Wanted>,
     /// Another replica has applied the command, and no longer has the bytes that it needs.
     needs_snapshot: bool,
+    /// The value is lost for good.
+    is_abandoned: bool,
     /// What is being read for it beside that.
     others: BTreeSet<LogLocation>,
     /// What has been read for it.
@@ -86,14 +83,32 @@ struct Line {
     queue: VecDeque<BlockedStep>,
 }
 
-/// The blocked buckets of one group, by their index in its store.
+/// A value that was read for a bucket, with its location.
+pub(crate) type Arrived = (LogLocation, Payload);
+
+/// The buckets of one group that lack a value, by their index in its store. Such a bucket waits, or
+/// goes on without the bytes, or skips the write.
+///
+/// Invariant: a line begins with a write. A bucket without a line and without a missing value is as
+/// the applied entries have left it.
 #[derive(Debug, Default)]
 pub(crate) struct BlockedBuckets {
     lines: SortedMap<usize, Line>,
+    /// Those of all lines.
     bytes: usize,
+    /// Buckets that go on in the next turn.
+    resumable: Vec<(usize, Option<Arrived>)>,
+    missing: MissingValues,
+    /// The writes that were [skipped](super::skipped_writes) before the last start.
+    skipped: SortedSet<LogIndex>,
 }
 
 impl BlockedBuckets {
+    pub(super) fn new(skipped: SortedSet<LogIndex>) -> Self {
+        Self { skipped, ..Self::default() }
+    }
+
+    /// Whether no bucket waits.
     pub(crate) fn is_empty(&self) -> bool {
         self.lines.is_empty()
     }
@@ -242,7 +257,8 @@ impl BlockedBuckets {
         }
         rest.push_front(first);
         self.bytes += rest.iter().map(BlockedStep::bytes).sum::<usize>();
-        let line = Line { wanted, needs_snapshot, others, fetched, queue: rest };
+        let line =
+            Line { wanted, needs_snapshot, is_abandoned: false, others, fetched, queue: rest };
         let old = self.lines.insert(bucket, line);
         assert!(old.is_none(), "a bucket waits for one value at a time");
     }
@@ -268,13 +284,33 @@ impl BlockedBuckets {
         (reads, writes)
     }
 
+    /// Lets a bucket go on in the next turn.
+    pub(super) fn unblock(&mut self, bucket: usize, value: Option<Arrived>) {
+        self.resumable.push((bucket, value));
+    }
+
+    /// Lets a bucket go on in the next turn, although its value will never come.
+    pub(super) fn abandon(&mut self, bucket: usize) {
+        self.lines.get_mut(&bucket).expect("only of buckets that wait").is_abandoned = true;
+        self.unblock(bucket, None);
+    }
+
+    /// Lets a bucket go on in the next turn without the bytes of a value.
+    pub(super) fn go_on_without(&mut self, missing: MissingValue, store: &mut Store) {
+        self.unblock(missing.bucket, None);
+        self.missing.add(missing, store);
+    }
+
+    pub(super) const fn can_resume(&self) -> bool {
+        !self.resumable.is_empty()
+    }
+
+    pub(super) fn take_resumable(&mut self) -> Vec<(usize, Option<Arrived>)> {
+        std::mem::take(&mut self.resumable)
+    }
+
     /// Takes a value that was read for a bucket. Returns whether the bucket can resume.
-    pub(crate) fn arrived(
-        &mut self,
-        bucket: usize,
-        location: LogLocation,
-        payload: Payload,
-    ) -> bool {
+    pub(super) fn arrived(&mut self, bucket: usize, (location, payload): Arrived) -> bool {
         let Some(line) = self.lines.get_mut(&bucket) else { return false };
         let is_new = line.fetched.insert(location, payload).is_none();
         let is_wanted = line.wanted.as_ref().is_some_and(|it| it.located.location == location);
@@ -282,16 +318,45 @@ impl BlockedBuckets {
         !line.others.remove(&location) && (is_new || is_wanted)
     }
 
-    /// Takes out the line of a bucket, with what was read for its first command.
-    pub(crate) fn resume(&mut self, bucket: usize) -> (VecDeque<BlockedStep>, Fetched) {
-        let fetched = self.lines.get_mut(&bucket).map(|line| std::mem::take(&mut line.fetched));
-        (self.end(bucket), fetched.unwrap_or_default())
+    /// Takes out the line of a bucket, with what was read for its first command, and whether the
+    /// value that this waits for was [abandoned](Self::abandon).
+    pub(super) fn resume(&mut self, bucket: usize) -> (VecDeque<BlockedStep>, Fetched, bool) {
+        let Some(line) = self.lines.remove(&bucket) else { return Default::default() };
+        self.bytes -= line.queue.iter().map(BlockedStep::bytes).sum::<usize>();
+        (line.queue, line.fetched, line.is_abandoned)
     }
 
     /// Takes out the line of a bucket.
     pub(crate) fn end(&mut self, bucket: usize) -> VecDeque<BlockedStep> {
-        let queue = self.lines.remove(&bucket).map(|line| line.queue).unwrap_or_default();
-        self.bytes -= queue.iter().map(BlockedStep::bytes).sum::<usize>();
-        queue
+        self.resume(bucket).0
+    }
+
+    #[inline]
+    pub(super) fn was_skipped(&self, index: LogIndex) -> bool {
+        self.skipped.contains(&index)
+    }
+
+    pub(super) const fn missing(&self) -> &MissingValues {
+        &self.missing
+    }
+
+    /// See [`MissingValues::fill`].
+    pub(super) fn fill_missing(&mut self, bucket: usize, store: &mut Store) -> u64 {
+        self.missing.fill(bucket, store)
+    }
+
+    /// See [`MissingValues::forget`].
+    pub(super) fn forget_missing(&mut self, bucket: usize) {
+        self.missing.forget(bucket);
+    }
+
+    /// See [`MissingValues::take_overdue`].
+    pub(super) fn take_overdue_values(
+        &mut self,
+        applied: LogIndex,
+        store: &mut Store,
+        drops: &mut DropQueue,
+    ) -> Vec<Wanted> {
+        self.missing.take_overdue(applied, |it| self.lines.contains_key(&it), store, drops)
     }
 }

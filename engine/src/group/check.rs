@@ -55,7 +55,7 @@ impl Group {
         let check = Header::new(Op::Check, slot, WallMillis(at)).with_flags(flags).encode(&[]);
         // Refused while too much is uncommitted: then at the next tick.
         if self.raft.propose(check.payload().clone()).is_ok() {
-            self.checks.due = Some(tick + interval);
+            self.checks.schedule(tick + interval);
         }
     }
 

@@ -14,6 +14,7 @@ use crate::snapshot::state_queue::{BucketSnapshot, BucketSnapshots};
 pub(crate) struct Compaction {
     /// The durable snapshots of each bucket.
     snapshots: Vec<BucketSnapshots>,
+    files: Files,
     /// The batch with the newest durable record that the replicas differ; `None` if they do not.
     divergence_batch: Option<BatchSeq>,
     /// State records before this batch were released.
@@ -23,16 +24,46 @@ pub(crate) struct Compaction {
     retention: LogRetention,
 }
 
+/// Whether the files of its group are those of this replica.
+#[derive(Clone, Copy)]
+pub(super) enum Files {
+    /// They are, but no checkpoint with a lower number may hold it.
+    Own { first_checkpoint: u64 },
+    /// It is new or rebuilt, and has not appended its reset: that waits until it knows its term.
+    Void { has_remains: bool },
+}
+
 impl Compaction {
     /// `differs` if the recovered log has a record that the replicas differ.
-    pub(super) fn new(snapshots: Vec<BucketSnapshots>, differs: bool) -> Self {
+    pub(super) fn new(snapshots: Vec<BucketSnapshots>, files: Files, differs: bool) -> Self {
         Self {
             snapshots,
+            files,
             divergence_batch: differs.then(BatchSeq::default),
             released: BatchSeq::default(),
             purged: LogIndex::ZERO,
             retention: LogRetention::default(),
         }
+    }
+
+    /// Makes the files this replica's own from a checkpoint on. Returns whether they were void, so
+    /// that its reset is to be appended.
+    pub(super) const fn take_over_files(&mut self, first_checkpoint: u64) -> bool {
+        let is_void = matches!(self.files, Files::Void { .. });
+        if is_void {
+            self.files = Files::Own { first_checkpoint };
+        }
+        is_void
+    }
+
+    /// Whether the files at hand may be all that is left of a group that is not sure to come back.
+    pub(crate) const fn needs_old_files(&self) -> bool {
+        matches!(self.files, Files::Void { has_remains: true })
+    }
+
+    /// Whether recovery would take its sections in this checkpoint for its own.
+    pub(crate) const fn belongs_in_checkpoint(&self, number: u64) -> bool {
+        matches!(self.files, Files::Own { first_checkpoint } if first_checkpoint <= number)
     }
 
     /// Records a durable checkpoint of a bucket as of `index`.
@@ -155,7 +186,8 @@ mod tests {
 
     /// Two buckets, after a checkpoint at each of these indexes.
     fn checkpointed(indexes: &[u64]) -> Compaction {
-        let mut compaction = Compaction::new(vec![BucketSnapshots::default(); 2], false);
+        let files = Files::Own { first_checkpoint: 0 };
+        let mut compaction = Compaction::new(vec![BucketSnapshots::default(); 2], files, false);
         for &index in indexes {
             (0..2).for_each(|bucket| compaction.bucket_checkpointed(bucket, at(index)));
         }

@@ -150,7 +150,7 @@ pub(crate) struct Checks {
     /// What was reported last: entry, standing, who diverged.
     reported: Option<(LogIndex, Standing, SortedSet<NodeId>)>,
     /// The tick at which the next check is due, while this replica leads.
-    pub(crate) due: Option<u64>,
+    pub(super) due: Option<u64>,
 }
 
 impl Checks {
@@ -164,6 +164,15 @@ impl Checks {
 
     pub(crate) const fn standing(&self) -> Standing {
         self.standing
+    }
+
+    /// As leader: makes the next check due at this tick.
+    pub(crate) const fn schedule(&mut self, tick: u64) {
+        self.due = Some(tick);
+    }
+
+    pub(crate) fn is_due(&self, now: u64) -> bool {
+        self.due.is_some_and(|due| due <= now)
     }
 
     /// The state to record in the log.

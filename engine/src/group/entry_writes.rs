@@ -15,17 +15,9 @@ impl Group {
         {
             batch.log.expect_records();
         }
-        self.join_batch(batch);
+        self.visits.join_batch(self.id, batch);
         let position = entry.position();
         let location = batch.append(&Record::Entry { group: self.id, entry });
-        self.entry_locations.put(position, location);
-    }
-
-    /// Has this group told when the batch is durable.
-    #[inline]
-    pub(super) fn join_batch(&mut self, batch: &mut OpenBatch<'_>) {
-        if std::mem::replace(&mut self.last_batch, batch.number) != batch.number {
-            batch.groups.push(self.id);
-        }
+        self.backlog.written(position, location);
     }
 }

@@ -7,8 +7,6 @@
 //! If a command finds too many, the sweep removes a few and *hides* the rest. No entry may read the
 //! rows of such a hash, so coordinators execute the writes on it.
 
-use std::mem;
-
 use coracle_raft::LogPosition;
 
 use crate::command::encoding::{CommandView, Op};
@@ -84,7 +82,7 @@ impl Group {
     pub(crate) fn sweep_before(&mut self, write: &CommandView<'_>, clocks: &Clocks) -> Clearance {
         if self.store.totals().timed_hashes == 0
             && !self.locks.has_releases()
-            && self.sweeps.unapplied.is_empty()
+            && !self.sweeps.has_unapplied_times()
         {
             return Clearance::Clear;
         }
@@ -199,26 +197,23 @@ impl Group {
         all: usize,
         groups_behind: usize,
     ) -> bool {
-        if self.is_pending(self.sweeps.background) {
-            return false;
-        }
-        let was_behind = mem::take(&mut self.sweeps.is_behind);
+        let settled = self.settled_position();
+        let Some(was_behind) = self.sweeps.begin_background(settled) else { return false };
         if self.store.totals().timed_hashes == 0 || !self.leads() || !self.knows_locks() {
             return false;
         }
-        self.prune_sweeps();
+        self.sweeps.prune(settled);
         // Fields may come due in all groups at once. One hash is not to wait for half a tick.
         let sharers = if was_behind { groups_behind.max(2) } else { USUAL_GROUPS };
         let fields = core_fields_max().div_ceil(sharers);
-        let (last, mut room) = (self.raft.last_index(), Room { all, fields, is_exhausted: false });
+        let (mut last, mut room) = (None, Room { all, fields, is_exhausted: false });
         for index in 0..self.store.buckets().len() {
             let before = room.all;
             let hashes = self.choose_hashes(&self.store.buckets()[index], now, &mut room);
-            let position = self.propose_sweep_of(&hashes, now.wall(), before - room.all, false);
-            self.sweeps.background = position.unwrap_or(self.sweeps.background);
+            last = self.propose_sweep_of(&hashes, now.wall(), before - room.all, false).or(last);
         }
-        self.sweeps.is_behind = room.is_exhausted;
-        self.raft.last_index() > last
+        self.sweeps.end_background(last, room.is_exhausted);
+        last.is_some()
     }
 
     /// Due hashes that nothing else uses. Only the last may keep due fields. They are hidden, or
@@ -227,9 +222,9 @@ impl Group {
         let (mut hashes, mut bytes) = (Vec::new(), 0);
         let is_free = |key: &[u8]| {
             (self.holder(key).is_none() || planted(Bug::SweepIgnoresLock))
-                && !self.latches.has(key)
+                && !self.locks.latches().has(key)
                 && !self.guards.hold_up_key(key)
-                && !self.sweeps.pending.contains_key(key)
+                && self.sweeps.pending(key).is_none()
         };
         for key in bucket.hashes_due(now) {
             if !is_free(key) {
@@ -264,7 +259,7 @@ impl Group {
         } else if self.holder(key).is_some() {
             return false;
         }
-        self.prune_sweeps();
+        self.sweeps.prune(self.settled_position());
         let (rest, count) = match self.is_one_sweep(key, time_ms) {
             true => (Rest::Nothing, awaited_removals_max()),
             false => (Rest::Hidden, awaited_removals_max().div_ceil(4)),
@@ -274,7 +269,7 @@ impl Group {
                 && self.count_due(key, sweep.time_ms) == due
         };
         let passes_latches = cause == Cause::Fetch;
-        self.sweeps.pending.get(key).is_some_and(suffices)
+        self.sweeps.pending(key).is_some_and(suffices)
             || self
                 .propose_sweep_of(&[(key.into(), rest)], time_ms, count, passes_latches)
                 .is_some()
@@ -325,25 +320,20 @@ impl Group {
         let command = sweep_of(time_ms, (count, flags), hashes.iter().map(|it| &*it.0))?;
         if self.backups.is_paused()
             || (planted(Bug::HoldStopsSweep) && self.guards.hold_up_write(&command))
-            || (!passes_latches && self.latches.hold_up(&command.view()))
+            || (!passes_latches && self.locks.latches().hold_up(&command.view()))
         {
             return None;
         }
         let position = self.raft.propose(command.payload().clone()).ok()?;
-        let sweep = |(key, rest): &Chosen| (key.clone(), Sweep { position, time_ms, rest: *rest });
-        self.sweeps.pending.extend(hashes.iter().map(sweep));
+        for (key, rest) in hashes {
+            self.sweeps.appended(key.clone(), Sweep { position, time_ms, rest: *rest });
+        }
         Some(position)
     }
 
-    fn prune_sweeps(&mut self) {
-        let now = LogPosition { term: self.raft.term(), index: self.settled() };
-        if mem::replace(&mut self.sweeps.pruned_at, now) != now {
-            self.sweeps.pending.retain(|_, it| is_after(it.position, now));
-        }
-    }
-
-    fn is_pending(&self, position: LogPosition) -> bool {
-        is_after(position, LogPosition { term: self.raft.term(), index: self.settled() })
+    /// See [`Sweeps`](super::sweep_state::Sweeps).
+    pub(super) fn settled_position(&self) -> LogPosition {
+        LogPosition { term: self.raft.term(), index: self.settled() }
     }
 
     fn stored(&self, key: &[u8]) -> Option<&Item> {
@@ -355,8 +345,4 @@ impl Group {
     pub(super) fn stored_rows(&self, key: &[u8]) -> Option<&Collection> {
         self.stored(key)?.value().collection().filter(|it| it.has_field_times())
     }
-}
-
-fn is_after(position: LogPosition, other: LogPosition) -> bool {
-    position.term == other.term && position.index > other.index
 }

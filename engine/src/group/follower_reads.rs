@@ -21,14 +21,14 @@ impl Group {
     pub(crate) fn leader_for_read(&self, tick: u64) -> Option<NodeId> {
         // A leader's reads may still wait for the same rounds until the next turn.
         let is_ready =
-            self.led.is_none() && self.reads.allow_follower_read(tick) && self.may_serve();
+            self.visits.led().is_none() && self.reads.allow_follower_read(tick) && self.may_serve();
         self.leader_to_ask().filter(|_| is_ready)
     }
 
     /// Whether this follower will soon have the entries up to a read index. An empty replica does
     /// not even know whether it votes.
     pub(crate) fn keeps_up(&self, tick: u64) -> bool {
-        self.raft.remembers() && self.votes() && !self.reads.is_far_behind(self.applied, tick)
+        self.raft.remembers() && self.votes() && !self.reads.is_far_behind(self.applied(), tick)
     }
 
     /// Lets a read wait for the leader's answer to `round` of the core, for `ticks` at most.
@@ -66,13 +66,13 @@ impl Group {
         clocks: &Clocks,
     ) -> bool {
         self.raft.take_commit_index(leader, term, index);
-        if index == LogIndex::ZERO || self.raft.commit() < index || self.led.is_some() {
+        if index == LogIndex::ZERO || self.raft.commit() < index || self.visits.led().is_some() {
             return false;
         }
         if (1..LOG_TIME).contains(&time) && !planted(Bug::FollowerKeepsOwnTime) {
             self.on_peer_time(term, time, clocks);
         }
-        self.reads.round_confirmed(round, index, self.applied);
+        self.reads.round_confirmed(round, index, self.applied());
         true
     }
 

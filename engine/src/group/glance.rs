@@ -65,7 +65,7 @@ impl Group {
     pub(crate) fn is_readable_at_once(&self, read: &Command) -> bool {
         let is_locked = |key| self.store.lock(key).is_some();
         // A plain `SET` is answered when it is committed.
-        (self.applied == self.raft.commit() || planted(Bug::PeekPassesAnsweredSet))
+        (self.applied() == self.raft.commit() || planted(Bug::PeekPassesAnsweredSet))
             && self.knows_locks()
             && self.may_serve()
             && self.blocked.is_empty()

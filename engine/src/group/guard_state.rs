@@ -93,6 +93,11 @@ impl Guards {
         !self.is_recording
     }
 
+    /// Records that the commands which the last barrier has held were looked at.
+    pub(super) const fn note_released(&mut self) {
+        self.is_releasing = false;
+    }
+
     fn note_bytes_max(&self) -> usize {
         let bytes: usize = self.all.values().map(|guard| guard.notes.len()).sum();
         match bytes > ALL_NOTE_BYTES_MAX {

@@ -53,8 +53,8 @@ impl Group {
         };
         // A flush needs no keys, and frees the buckets that wait for a value.
         let (waited, reads_keys) = (turn.tick - guard.asked_at, !is_flush(&guard.filters));
-        if step == Step::Check && reads_keys && !task.settled && self.settled() < self.applied {
-            return self.reads.settle(task, self.applied);
+        if step == Step::Check && reads_keys && !task.settled && self.settled() < self.applied() {
+            return self.reads.settle(task, self.applied());
         }
         let status = match step {
             Step::Queue | Step::Drain | Step::Hold => self.close_barrier(&request, turn.tick),
@@ -67,8 +67,8 @@ impl Group {
         match (step, status.is_done, end) {
             (Step::Hold, true, Some(end)) => self.reads.settle(task, end),
             (Step::Queue | Step::Drain, false, _) if self.is_releasing() => self.retry_read(task),
-            (Step::Queue, false, _) if waited < KEEP_TICKS => self.locks.reads.push(task),
-            (Step::Drain, false, _) if waited == 0 && !has_news => self.locks.reads.push(task),
+            (Step::Queue, false, _) if waited < KEEP_TICKS => self.locks.hold_read(task),
+            (Step::Drain, false, _) if waited == 0 && !has_news => self.locks.hold_read(task),
             _ => {
                 let Guard { instance, changes, ref filters, ref notes, .. } =
                     self.guards.all[&name];
@@ -182,7 +182,7 @@ impl Group {
         barrier.passing.clone_from(&request.passing);
         barrier.own = request.own;
         if ends_hold || lets_pass {
-            self.release_waiting();
+            self.locks.release_all(&mut self.reads);
         }
         Status { is_done: open.is_empty(), open, ..Status::default() }
     }
@@ -226,12 +226,7 @@ impl Group {
         guards.line.retain(|name| !leaves(*name, guards.all.get(name)));
         if guards.line.front().copied() != first {
             (guards.barrier, guards.is_releasing) = (None, true);
-            self.release_waiting();
+            self.locks.release_all(&mut self.reads);
         }
-    }
-
-    fn release_waiting(&mut self) {
-        self.locks.release_commands();
-        self.reads.prepend_ready(self.locks.reads.drain(..));
     }
 }

@@ -10,7 +10,7 @@ use crate::command::encoding::CommandView;
 use crate::command::tiny_limits::effective;
 use crate::execute::bounds;
 use crate::execute::collections::decimal_range;
-use crate::execute::growth::{Growth, Leap};
+use crate::execute::growth::Growth;
 use crate::group::Group;
 use crate::group::clocks::Clocks;
 use crate::group::leaps::Survey;
@@ -45,7 +45,7 @@ impl Group {
 
     fn sums_fit(&mut self, write: &CommandView<'_>) -> bool {
         let is_moderate =
-            !self.leaps.has_extreme_after(&self.raft, self.applied) && self.awaits_only_log(write);
+            !self.backlog.may_store_extreme(&self.raft) && self.awaits_only_log(write);
         let Some(bucket) = self.store.bucket(write.slot) else { return true };
         let earlier = if is_moderate { Some(Vec::new()) } else { self.earlier_commands(bucket) };
         earlier.is_some_and(|earlier| decimal_range::fits(bucket, write, &earlier))
@@ -62,7 +62,7 @@ impl Group {
     /// Records the leaps of the write that was appended last.
     #[inline]
     pub(crate) fn note_leaps(&mut self, survey: Survey) {
-        self.leaps.note(survey, self.raft.last_index(), self.applied);
+        self.backlog.appended(self.raft.last_index(), survey);
     }
 
     /// One bound for all keys of a write, if there is one without a look at the entries.
@@ -70,21 +70,13 @@ impl Group {
         if planted(Bug::JudgedByStoreAlone) {
             return Some(Growth::default());
         }
-        let bytes = self.raft.uncommitted_bytes() + self.queue_bytes;
+        let bytes = self.raft.uncommitted_bytes() + self.backlog.queue_bytes();
         let is_bounded = bytes <= effective(BACKLOG_BYTES)
             && !self.has_untaken_entries()
             && self.awaits_only_log(write);
         // A moved element is in the bucket, in a prepared transaction, or in those entries.
         let movable = || bucket.totals().collections + bucket.transactions().bytes();
-        let awaits = |leap| self.leaps.has_after(leap, self.applied);
-        is_bounded.then(|| Growth {
-            bytes,
-            arguments: 0,
-            moved_bytes: if awaits(Leap::Moves) { movable() } else { 0 },
-            padded_len: self.leaps.padded_len_after(self.applied),
-            is_replaced: awaits(Leap::Replaces),
-            is_rewound: awaits(Leap::Rewinds),
-        })
+        is_bounded.then(|| self.backlog.leaps().growth_after(self.applied(), bytes, movable))
     }
 
     fn fits_after_each_entry(&self, bucket: &Bucket, write: &CommandView<'_>) -> bool {
@@ -95,7 +87,8 @@ impl Group {
 
     /// What the entries on their way add to a key, and the transaction that has locked it.
     fn growth_of(&self, bucket: &Bucket, key: &[u8]) -> Option<Growth> {
-        let (mut growth, table) = (self.unapplied_growth(key)?, bucket.transactions());
+        let mut growth = self.backlog.changes_of(key, &self.raft, &self.blocked)?.growth;
+        let table = bucket.transactions();
         if let Some(prepared) = table.lock(key).and_then(|it| table.prepared().get(&it.txn_id)) {
             let parts = prepared.command.view().parts();
             parts.filter(|part| part.key() == key).for_each(|part| growth.add(&part, 0));
@@ -105,7 +98,7 @@ impl Group {
 
     /// All that may change a bucket before the next entry, if that is little and in memory.
     fn earlier_commands<'a>(&'a self, bucket: &'a Bucket) -> Option<Vec<CommandView<'a>>> {
-        if self.raft.last_index().since(self.applied) > SEARCHED_MAX {
+        if self.raft.last_index().since(self.applied()) > SEARCHED_MAX {
             return None;
         }
         let mut earlier =
@@ -121,6 +114,6 @@ impl Group {
     }
 
     fn has_untaken_entries(&self) -> bool {
-        self.applied.get() + (self.queue.len() as u64) < self.raft.commit().get()
+        self.applied().get() + (self.backlog.queue().len() as u64) < self.raft.commit().get()
     }
 }

@@ -8,7 +8,7 @@ use crate::command::encoding::{CommandView, Op};
 use crate::execute::bounds;
 use crate::execute::collections::decimal_range;
 use crate::execute::expiry_times;
-use crate::execute::growth::Leap;
+use crate::execute::growth::{Growth, Leap};
 
 /// What the arguments of a write tell its leader.
 #[derive(Clone, Copy, Default)]
@@ -98,11 +98,30 @@ impl Leaps {
         self.last_extreme > applied
     }
 
-    pub(super) fn has_after(&self, leap: Leap, applied: LogIndex) -> bool {
+    /// One bound for all keys on what `bytes` of entries after `applied` add. `movable` gives the
+    /// bytes that a move could bring.
+    #[inline]
+    pub(super) fn growth_after(
+        &self,
+        applied: LogIndex,
+        bytes: usize,
+        movable: impl FnOnce() -> usize,
+    ) -> Growth {
+        Growth {
+            bytes,
+            arguments: 0,
+            moved_bytes: if self.has_after(Leap::Moves, applied) { movable() } else { 0 },
+            padded_len: self.padded_len_after(applied),
+            is_replaced: self.has_after(Leap::Replaces, applied),
+            is_rewound: self.has_after(Leap::Rewinds, applied),
+        }
+    }
+
+    fn has_after(&self, leap: Leap, applied: LogIndex) -> bool {
         self.last[leap as usize] > applied
     }
 
-    pub(super) fn padded_len_after(&self, applied: LogIndex) -> usize {
+    fn padded_len_after(&self, applied: LogIndex) -> usize {
         if self.has_after(Leap::Pads, applied) { self.padded_len } else { 0 }
     }
 }

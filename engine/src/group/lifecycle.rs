@@ -4,10 +4,11 @@ use ahash::RandomState;
 use coracle_raft::{GroupId, LogPosition, NodeId, Progress};
 
 use crate::ClusterMap;
+use crate::group::apply::HELD_BY_SNAPSHOT;
 use crate::group::entry_locations::EntryLocations;
 use crate::group::turn::Tally;
-use crate::group::{Group, GroupState, Pending};
-use crate::request::{Outbox, TaskOutcome};
+use crate::group::{Group, GroupState};
+use crate::request::Outbox;
 use crate::snapshot::consistency_state::ConsistencyState;
 use crate::snapshot::state_queue::BucketSnapshots;
 use crate::sorted::SortedSet;
@@ -62,54 +63,22 @@ impl Group {
     ) {
         self.store.set_clock(clock);
         self.time.note_stamp(base.term);
-        self.term_ends.skip_to(Some(base));
-        self.queue_bytes = 0;
-        let committed: Vec<_> =
-            self.queue.drain(..).filter_map(|queued| queued.requester).collect();
-        for requester in committed {
-            tally.uncertain += 1;
-            out.reply(
-                requester.origin,
-                TaskOutcome::unknown("a snapshot holds the result of the write"),
-            );
+        for requester in self.backlog.skip_to(base.index) {
+            tally.reply_unknown(out, requester.origin, HELD_BY_SNAPSHOT);
         }
-        while let Some(front) =
-            self.pending.front().filter(|front| front.position.term <= base.term)
-        {
-            if front.position.term == base.term && front.position.index > base.index {
-                break;
-            }
-            let Some(Pending { position, task, .. }) = self.pending.pop_front() else { break };
-            tally.inflight_bytes -= task.size_bytes();
-            if position.index > base.index {
-                tally.lost_proposals += 1;
-                out.retries.push(task);
-            } else {
-                tally.uncertain += 1;
-                out.reply(
-                    task.origin,
-                    TaskOutcome::unknown("a snapshot covers the place of the write"),
-                );
-            }
-        }
-        self.applied = base.index;
+        self.proposals.skip_to(base, out, tally);
         self.journal.skip_to(base.index);
-        self.entry_locations.forget(base.index);
         self.receiver.abandon(tally, drops);
     }
 
     /// Ends a replica that is no member any more. Its reads are retried.
     pub(crate) fn close(mut self, out: &mut Outbox, tally: &mut Tally, drops: &mut DropQueue) {
-        let (reads, mut writes) = self.blocked.overdue(u64::MAX);
-        for pending in self.pending.drain(..) {
-            tally.inflight_bytes -= pending.task.size_bytes();
-            writes.push(pending.task.requester());
-        }
-        writes.extend(self.queue.drain(..).filter_map(|committed| committed.requester));
-        for requester in writes {
-            tally.uncertain += 1;
-            out.reply(requester.origin, TaskOutcome::unknown("the shard has moved to other nodes"));
-        }
+        let why = "the shard has moved to other nodes";
+        let (reads, writes) = self.blocked.overdue(u64::MAX);
+        writes.iter().for_each(|it| tally.reply_unknown(out, it.origin, why));
+        self.proposals.give_up(why, out, tally);
+        let queued = self.backlog.queue().iter().filter_map(|it| it.requester);
+        queued.for_each(|it| tally.reply_unknown(out, it.origin, why));
         out.retries.extend(reads);
         tally.held_bytes -= self.held().1;
         out.retries.extend(self.locks.take_all());

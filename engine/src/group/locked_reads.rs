@@ -8,15 +8,14 @@ use coracle_raft::LogIndex;
 
 use crate::command::encoding::Op;
 use crate::execute::pushes::follows_stream;
+use crate::group::Group;
+use crate::group::backlog::Committed;
 use crate::group::turn::Turn;
-use crate::group::{Committed, Group};
 use crate::planted::{Bug, planted};
 use crate::request::{Task, contended};
 use crate::store::{Bucket, Lock, LogClock};
 use crate::{FeatureLevel, ReadMode, SlotId};
 
-/// Times in a tick that a follower asks for the commit index on behalf of held reads.
-const COMMIT_REQUESTS_MAX: u8 = 8;
 /// With more keys than this and no more locks, it is cheaper to go through the locks.
 const MANY_KEYS: usize = 64;
 
@@ -31,7 +30,7 @@ impl Group {
             return false;
         }
         if task.locks_up_to == LogIndex::ZERO {
-            task.locks_up_to = self.applied;
+            task.locks_up_to = self.applied();
         }
         let (view, mut up_to) = (task.command.view(), task.locks_up_to);
         if view.op.is_keyspace_wide() {
@@ -45,9 +44,9 @@ impl Group {
         }
         // Another key may have been written after the commit, or have expired. A coordinator looks
         // again by itself.
-        if view.op.is_multi_key() && view.op != Op::Fetch && up_to < self.applied {
+        if view.op.is_multi_key() && view.op != Op::Fetch && up_to < self.applied() {
             let item = |key| self.store.bucket(SlotId::of_key(key))?.get(key, now);
-            let changed = |key| item(key).map_or(self.applied, |item| item.version);
+            let changed = |key| item(key).map_or(self.applied(), |item| item.version);
             up_to = view.keys().map(changed).fold(up_to, LogIndex::max);
         }
         let holder = view.txn_id();
@@ -82,7 +81,7 @@ impl Group {
             })
         };
         self.locks.has_reads_to_recheck()
-            && self.queue.front().is_some_and(is_prepare)
+            && self.backlog.queue().front().is_some_and(is_prepare)
             && !planted(Bug::LocksStarveReads)
     }
 
@@ -90,8 +89,7 @@ impl Group {
     /// have the outcome that its reads wait for, and would hear of that with the next heartbeat.
     #[inline]
     pub(super) fn wants_commit_index(&self) -> bool {
-        self.locks.held_reads() > 0
-            && self.locks.commit_requests < COMMIT_REQUESTS_MAX
+        self.locks.may_request_commit()
             && self.raft.durable_index() > self.raft.commit()
             && self.raft.leader().is_some()
             && !self.leads()
@@ -100,7 +98,7 @@ impl Group {
 
     /// Whether a read waits for locks, so that outcomes are not to be deferred.
     pub(crate) fn holds_urgent_read(&self) -> bool {
-        self.locks.reads.iter().any(is_urgent)
+        self.locks.held_reads().iter().any(is_urgent)
     }
 
     /// Keeps a confirmed read until the locks change, if it has time left.
@@ -122,7 +120,7 @@ impl Group {
         if task.deadline <= turn.tick {
             return turn.out.reply(task.origin, contended());
         }
-        self.locks.reads.push(task);
+        self.locks.hold_read(task);
     }
 }
 

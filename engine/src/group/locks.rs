@@ -19,8 +19,11 @@ use crate::command::{Command, absent_since};
 use crate::execute::version;
 use crate::group::Group;
 use crate::group::clocks::Clocks;
+use crate::group::latches::Latches;
+use crate::group::waiting_reads::WaitingReads;
 use crate::planted::{Bug, planted};
 use crate::request::Task;
+use crate::sorted::SortedMap;
 use crate::store::{Bucket, Lock, LogClock};
 use crate::{Reply, SlotId, Via};
 
@@ -30,6 +33,8 @@ const TABLE_BYTES_MAX: usize = 64 << 20;
 const CLAIMS_KEPT_BYTES: usize = 16 << 10;
 /// Commits after which the versions of their previews still count.
 const FINISHED_MAX: usize = 16;
+/// Times in a tick that a follower asks for the commit index on behalf of held reads.
+const COMMIT_REQUESTS_MAX: u8 = 8;
 
 /// The leader's decision on a write.
 pub(crate) enum Admission {
@@ -57,17 +62,20 @@ pub(crate) struct Locks {
     /// Bytes of them.
     bytes: usize,
     /// Confirmed reads, in the order in which they were to be served.
-    pub(super) reads: Vec<Task>,
+    reads: Vec<Task>,
     /// Times that the leader was asked for its commit index in this tick, for their sake.
-    pub(super) commit_requests: u8,
+    commit_requests: u8,
     /// The store's locks have changed since the last turn.
     has_changed: bool,
     /// `commands` are to be looked at again.
     is_release_due: bool,
+    latches: Latches,
+    /// The transactions whose coordinators have said that they still work, and the tick of that.
+    pub(super) renewals: SortedMap<TransactionId, u64>,
 }
 
 impl Locks {
-    pub(super) const fn new(hasher: RandomState) -> Self {
+    pub(super) fn new(hasher: RandomState) -> Self {
         Self {
             known_in: None,
             claims: HashMap::with_hasher(hasher),
@@ -79,6 +87,8 @@ impl Locks {
             commit_requests: 0,
             has_changed: false,
             is_release_due: false,
+            latches: Latches::default(),
+            renewals: SortedMap::new(),
         }
     }
 
@@ -134,6 +144,20 @@ impl Locks {
         self.is_release_due = !self.commands.is_empty();
     }
 
+    /// Has all commands and reads that wait looked at again.
+    pub(super) fn release_all(&mut self, reads: &mut WaitingReads) {
+        self.release_commands();
+        reads.prepend_ready(self.reads.drain(..));
+    }
+
+    pub(super) const fn latches(&self) -> &Latches {
+        &self.latches
+    }
+
+    pub(super) fn expire_latches(&mut self, now: u64) {
+        self.latches.expire(now);
+    }
+
     pub(super) const fn note_change(&mut self) {
         self.has_changed = true;
     }
@@ -157,8 +181,21 @@ impl Locks {
         !self.releases.is_empty()
     }
 
-    pub(super) const fn held_reads(&self) -> usize {
-        self.reads.len()
+    pub(super) fn hold_read(&mut self, task: Task) {
+        self.reads.push(task);
+    }
+
+    pub(super) fn held_reads(&self) -> &[Task] {
+        &self.reads
+    }
+
+    /// Whether reads wait, for which a follower may still ask for the commit index in this tick.
+    pub(super) const fn may_request_commit(&self) -> bool {
+        !self.reads.is_empty() && self.commit_requests < COMMIT_REQUESTS_MAX
+    }
+
+    pub(super) const fn note_commit_request(&mut self) {
+        self.commit_requests += 1;
     }
 
     pub(super) const fn has_reads_to_recheck(&self) -> bool {
@@ -205,7 +242,9 @@ impl Group {
         if !is_known || self.backups.is_paused() || self.holds_command_before(task) {
             return Admission::Waits;
         }
-        if self.latches.hold_up(&task.command.view()) || self.guards.hold_up_write(&task.command) {
+        if self.locks.latches.hold_up(&task.command.view())
+            || self.guards.hold_up_write(&task.command)
+        {
             return Admission::Waits;
         }
         let is_locked = match task.command.op() {
@@ -227,12 +266,12 @@ impl Group {
         keys: impl Iterator<Item = &'a [u8]>,
         now: u64,
     ) {
-        self.latches.add(attempt, keys, now);
+        self.locks.latches.add(attempt, keys, now);
     }
 
     /// Ends them. The writes that wait go on behind the next proposal, or with the next turn.
     pub(crate) fn unlatch(&mut self, attempt: u64) {
-        self.latches.remove(attempt);
+        self.locks.latches.remove(attempt);
         self.locks.release_commands();
     }
 
@@ -365,7 +404,7 @@ impl Group {
             tag.is_some_and(|(tag, _)| (tag.client, tag.number) == (own.client, own.number))
         };
         self.store.index_of_slot(command.slot()).is_some_and(|bucket| self.blocked.holds(bucket))
-            || (self.applied.next().get()..=self.raft.last_index().get()).any(is_attempt)
+            || (self.applied().next().get()..=self.raft.last_index().get()).any(is_attempt)
     }
 
     /// After entries were applied: drops the claims that the store knows now, and releases waiters.
@@ -383,21 +422,22 @@ impl Group {
     }
 
     fn settle_locks(&mut self) {
-        let Self { locks, applied, blocked, store, reads, .. } = self;
+        let applied = self.applied();
+        let Self { locks, blocked, store, reads, .. } = self;
         let waits = |key: &[u8], index: LogIndex| {
             let bucket = store.index_of_slot(SlotId::of_key(key));
             bucket.and_then(|bucket| blocked.waits_at(bucket)).is_some_and(|(at, _)| at <= index)
         };
         locks.claims.retain(|key, lock| {
-            lock.index > *applied || (!blocked.is_empty() && waits(key, lock.index))
+            lock.index > applied || (!blocked.is_empty() && waits(key, lock.index))
         });
         if locks.claims.is_empty() && locks.claims.allocation_size() > CLAIMS_KEPT_BYTES {
             locks.claims.shrink_to_fit();
         }
         // In a bucket that waits, the lock then counts for longer than it must.
-        locks.releases.retain(|_, (_, last)| *last > *applied);
-        (locks.has_changed, locks.is_release_due) = (false, !locks.commands.is_empty());
-        reads.prepend_ready(locks.reads.drain(..));
+        locks.releases.retain(|_, (_, last)| *last > applied);
+        locks.has_changed = false;
+        locks.release_all(reads);
     }
 
     /// Has the next turn look at all that waits, if anything does. Returns whether it does.
@@ -443,7 +483,7 @@ impl Group {
     /// Takes out all held commands. Those that must still wait come back, in the same order.
     pub(crate) fn take_held(&mut self) -> Vec<Task> {
         (self.locks.bytes, self.locks.is_release_due) = (0, false);
-        self.guards.is_releasing = false;
+        self.guards.note_released();
         mem::take(&mut self.locks.commands)
     }
 }

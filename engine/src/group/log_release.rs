@@ -47,7 +47,7 @@ impl Group {
     /// The oldest segment with an entry that is not applied, or waits in its bucket, or with a
     /// value of a bucket that is arriving.
     pub(crate) fn oldest_pending(&self) -> Option<u64> {
-        let entries = self.entry_locations.oldest().into_iter().chain(self.blocked.oldest());
+        let entries = self.backlog.locations().oldest().into_iter().chain(self.blocked.oldest());
         let arriving =
             self.receiver.oldest_segment().filter(|_| !planted(Bug::ArrivingValuesReleased));
         entries.map(LogLocation::segment).chain(arriving).min()
@@ -68,12 +68,12 @@ impl Group {
         let limits = config.map(|config| self.retention_limits(config));
         let replicating = self.raft.progress().filter(|(_, it)| it.state == SendState::Replicate);
         let followers = replicating.map(|(id, progress)| (id, progress.matched));
-        self.compaction.point(self.applied, self.sender.oldest_base(), followers, limits.as_ref())
+        self.compaction.point(self.applied(), self.sender.oldest_base(), followers, limits.as_ref())
     }
 
     fn retention_limits<'a>(&self, config: &'a CoreConfig) -> Limits<'a> {
         let snapshot_bytes = self.store.live_bytes() + self.store.totals().collections as u64;
-        Limits { applied: self.applied, snapshot_bytes, keys: self.store.keys(), config }
+        Limits { applied: self.applied(), snapshot_bytes, keys: self.store.keys(), config }
     }
 
     /// Forgets followers that have caught up after a snapshot, or do not gain on the log.

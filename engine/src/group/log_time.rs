@@ -60,6 +60,8 @@ pub(super) struct LogTime {
     waited_ticks: u32,
     /// The term of the newest applied entry that may say what log time it is.
     stamped_in: Term,
+    /// The newest applied [`Op::Time`], which may have changed the expiry of any key.
+    changed_at: LogIndex,
     /// The newest [`Op::Clock`] proposed here, and its stamp.
     clock_proposed: (LogPosition, u64),
     /// The newest [`Op::Time`] proposed here.
@@ -121,6 +123,14 @@ impl LogTime {
     /// Records that an applied entry or snapshot of `term` may carry log time.
     pub(super) const fn note_stamp(&mut self, term: Term) {
         self.stamped_in = term;
+    }
+
+    pub(super) const fn note_change(&mut self, index: LogIndex) {
+        self.changed_at = index;
+    }
+
+    pub(super) const fn changed_at(&self) -> LogIndex {
+        self.changed_at
     }
 
     /// The clock `shown` by the applied entries, extrapolated to now.

@@ -12,18 +12,14 @@ pub(crate) const RENEWAL_TICKS: u64 = 8;
 /// Ticks for which a renewal counts.
 const RENEWED_TICKS: u64 = 3 * RENEWAL_TICKS;
 
-/// The transactions whose coordinators have said that they still work, and the tick of that.
-#[derive(Debug, Default)]
-pub(super) struct Renewals(SortedMap<TransactionId, u64>);
-
 impl Group {
     pub(crate) fn renew(&mut self, txn_id: TransactionId, now: u64) {
-        self.renewals.0.retain(|_, at| counts(*at, now));
-        self.renewals.0.insert(txn_id, now);
+        self.locks.renewals.retain(|_, at| counts(*at, now));
+        self.locks.renewals.insert(txn_id, now);
     }
 
     pub(crate) fn is_renewed(&self, txn_id: TransactionId, now: u64) -> bool {
-        self.renewals.0.get(&txn_id).is_some_and(|&at| counts(at, now))
+        self.locks.renewals.get(&txn_id).is_some_and(|&at| counts(at, now))
     }
 
     /// While a long transaction makes progress, the commands that wait lose no time.
@@ -35,7 +31,7 @@ impl Group {
         timeout_ticks: u64,
         extended: &mut Vec<Origin>,
     ) -> Vec<Task> {
-        let is_renewed = self.renewals.0.values().any(|at| now - at <= RENEWED_TICKS);
+        let is_renewed = self.locks.renewals.values().any(|at| now - at <= RENEWED_TICKS);
         let is_finishing = self.store.totals().finishing > 0 && self.blocked.is_empty();
         let is_barred = self.barrier_ticks(now) >= RENEWAL_TICKS;
         if !(is_renewed || is_finishing || is_barred) || !self.leads() {

@@ -16,7 +16,7 @@
 use coracle_raft::{LogIndex, LogLocation};
 
 use crate::command::Command;
-use crate::group::blocked_buckets::{BlockedBuckets, needs_bytes};
+use crate::planted::{Bug, planted};
 use crate::store::{DropQueue, Store, Value};
 use crate::values::located::{Located, Wanted};
 
@@ -60,13 +60,13 @@ impl MissingValues {
 
     /// Whether a bucket lacks bytes without which it must not apply a command.
     #[inline]
-    pub(crate) fn hold_up(&self, bucket: usize, command: &Command) -> bool {
+    pub(super) fn hold_up(&self, bucket: usize, command: &Command) -> bool {
         let mut lacking = self.list.iter().filter(|it| it.bucket == bucket && !it.is_given_up);
         lacking.any(|missing| needs_bytes(command, &missing.key))
     }
 
     /// The commands up to [`MissingValue::known_at`] are applied without the bytes of this value.
-    pub(crate) fn add(&mut self, missing: MissingValue, store: &mut Store) {
+    pub(super) fn add(&mut self, missing: MissingValue, store: &mut Store) {
         store.change(missing.bucket, |bucket| {
             bucket.update(&missing.key, |item| {
                 let len = u32::try_from(item.value().len()).expect("values are bounded");
@@ -77,13 +77,13 @@ impl MissingValues {
     }
 
     /// Forgets the missing values of a bucket that was replaced as a whole.
-    pub(crate) fn forget(&mut self, bucket: usize) {
+    pub(super) fn forget(&mut self, bucket: usize) {
         self.list.retain(|missing| missing.bucket != bucket);
     }
 
     /// Fills in the bytes of values that have reached their versions, after a bucket has applied
     /// something. Returns how many values are complete again.
-    pub(crate) fn fill(&mut self, bucket: usize, store: &mut Store) -> u64 {
+    pub(super) fn fill(&mut self, bucket: usize, store: &mut Store) -> u64 {
         let before = self.list.len();
         self.list.retain_mut(|missing| {
             if missing.bucket != bucket {
@@ -110,16 +110,15 @@ impl MissingValues {
     /// Values that are unknown still, though their buckets have done all up to the entry that
     /// should have brought the bytes: the replica that told of it differs from the others. They are
     /// to be asked for again.
-    pub(crate) fn take_overdue(
+    pub(super) fn take_overdue(
         &mut self,
         applied: LogIndex,
-        blocked: &BlockedBuckets,
+        is_blocked: impl Fn(usize) -> bool,
         store: &mut Store,
         drops: &mut DropQueue,
     ) -> Vec<Wanted> {
-        let is_late = |missing: &mut MissingValue| {
-            applied >= missing.known_at && !blocked.holds(missing.bucket)
-        };
+        let is_late =
+            |missing: &mut MissingValue| applied >= missing.known_at && !is_blocked(missing.bucket);
         let late: Vec<MissingValue> = self.list.extract_if(.., is_late).collect();
         let ask_again = |missing: MissingValue| {
             let mut nowhere = None;
@@ -140,4 +139,9 @@ impl MissingValues {
         };
         late.into_iter().filter_map(ask_again).collect()
     }
+}
+
+/// Whether a command must not be applied without the bytes of this key.
+pub(super) fn needs_bytes(command: &Command, key: &[u8]) -> bool {
+    command.view().depends_on_bytes(key) && !planted(Bug::EffectGuessed)
 }

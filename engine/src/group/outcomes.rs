@@ -8,14 +8,11 @@ use coracle_raft::Term;
 
 use crate::command::Command;
 use crate::command::encoding::{CommandView, Op};
-use crate::command::forward_tag::{ForwardTag, Resolve};
-use crate::group::fences::Fences;
+use crate::group::Group;
 use crate::group::term_ends::{TermEnd, TermEnds};
 use crate::group::turn::Tally;
-use crate::group::{Committed, Group};
 use crate::planted::{Bug, planted};
 use crate::request::Outbox;
-use crate::sorted::SortedMap;
 
 impl Group {
     /// As leader: whether a write must not be appended, because its sender may have concluded that
@@ -28,64 +25,32 @@ impl Group {
 
     #[inline(never)]
     fn has_fenced_tag(&self, view: &CommandView<'_>) -> bool {
-        let has_fenced_receipt = || view.receipts().any(|(_, tag, _)| self.fences_off(tag));
-        view.forward_tag().is_some_and(|tag| self.fences_off(tag))
+        let is_fenced = |tag| self.proposals.fence_off(tag, self.raft.term());
+        let has_fenced_receipt = || view.receipts().any(|(_, tag, _)| is_fenced(tag));
+        view.forward_tag().is_some_and(is_fenced)
             || (view.op == Op::Apply
                 && !planted(Bug::FenceCheckedOnArrival)
                 && has_fenced_receipt())
     }
 
-    fn fences_off(&self, tag: ForwardTag) -> bool {
-        if tag.term != self.raft.term() {
-            return !planted(Bug::ForwardOutlivesTerm);
-        }
-        let below = self.fences.below.get(&tag.sender).filter(|_| self.fences.term == tag.term);
-        below.is_some_and(|&below| tag.number < below) && !planted(Bug::ResolvedWriteAppended)
-    }
-
-    /// As leader: fences off the writes that a command asks about, if it is an [`Op::Resolve`].
-    #[inline]
-    pub(super) fn fence(&mut self, command: &Command) {
-        if command.op() != Op::Resolve {
-            return;
-        }
-        let (Resolve { sender, numbers, .. }, term) =
-            (Resolve::of(&command.view()), self.raft.term());
-        if self.fences.term != term {
-            self.fences = Fences { term, below: SortedMap::new() };
-        }
-        if !numbers.is_empty() {
-            let below = self.fences.below.get_or_default(sender);
-            *below = numbers.end.max(*below);
-        }
-    }
-
     pub(crate) const fn term_ends(&self) -> &TermEnds {
-        &self.term_ends
+        self.proposals.term_ends()
     }
 
     /// The term of the oldest proposal that has outlived this replica's leadership.
     pub(crate) fn term_in_doubt(&self) -> Option<Term> {
-        self.pending.front().filter(|_| !self.leads()).map(|pending| pending.position.term)
+        self.proposals.oldest_term().filter(|_| !self.leads())
     }
 
     /// Whether writes that are not overdue wait for this replica to apply its own log.
     pub(crate) fn owes_replies(&self, now: u64) -> bool {
-        let waits = |it: &Committed| it.requester.is_some_and(|it| it.deadline > now);
-        !self.pending.is_empty() || self.queue.iter().any(waits) || self.blocked.have_writers()
+        self.proposals.len() > 0 || self.backlog.has_writers(now) || self.blocked.have_writers()
     }
 
     /// Commits this replica's log up to the end of a term, and sends the proposals behind it on
     /// another way.
     pub(crate) fn term_ended(&mut self, end: TermEnd, out: &mut Outbox, tally: &mut Tally) {
         self.raft.learn_commit(end.last, end.known_in);
-        let first = self.pending.partition_point(|it| it.position <= end.last);
-        let first = if planted(Bug::TermEndLosesAll) { 0 } else { first };
-        let beyond = self.pending.partition_point(|it| it.position.term < end.next);
-        for lost in self.pending.drain(first..beyond.max(first)) {
-            tally.inflight_bytes -= lost.task.size_bytes();
-            tally.lost_proposals += 1;
-            out.retries.push(lost.task);
-        }
+        self.proposals.term_ended(end, out, tally);
     }
 }

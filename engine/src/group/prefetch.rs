@@ -4,18 +4,15 @@
 //! last visit. That state points to queues, and those to payloads. So it is fetched in stages, each
 //! of which reads only what the one before has fetched.
 
-use coracle_raft::queue_ends;
-
-use crate::group::{Committed, Group};
+use crate::group::Group;
 use crate::store::{prefetch_line, prefetch_value};
 
 impl Group {
     /// The first stage before consensus takes a message, or the end of a write.
     pub(crate) fn prefetch_for_step(&self) {
         prefetch_value(&self.raft);
-        prefetch_value(&self.seen);
-        prefetch_value(&self.applied);
-        prefetch_value(&self.dirty);
+        prefetch_value(&self.visits);
+        self.backlog.prefetch_applied();
     }
 
     /// The second stage before a step.
@@ -37,10 +34,10 @@ impl Group {
         self.prefetch_raft_queues();
         if self.has_unapplied() {
             self.journal.prefetch();
-            self.pending.front().into_iter().for_each(|oldest| prefetch_value(oldest));
-            prefetch_value(queue_ends(&self.queue)[1].cast::<Committed>());
+            self.proposals.prefetch_oldest();
+            self.backlog.prefetch_queue_end();
         }
-        self.entry_locations.ends().into_iter().for_each(prefetch_line);
+        self.backlog.locations().ends().into_iter().for_each(prefetch_line);
     }
 
     /// The third stage before a turn.

@@ -35,7 +35,7 @@ impl Group {
 
     /// Whether this replica leads, has committed in its term, and can use the rounds of its core.
     pub(crate) fn shares_rounds(&self) -> bool {
-        self.is_leader_since_last_turn() && self.seen.is_settled
+        self.is_leader_since_last_turn() && self.visits.seen().is_settled
     }
 
     /// Whether this replica alone is a quorum.
@@ -63,7 +63,7 @@ impl Group {
 
     /// Releases the reads for which a quorum has confirmed `round` of the core.
     pub(crate) fn round_confirmed(&mut self, round: u64) {
-        self.reads.round_confirmed(round, LogIndex::ZERO, self.applied);
+        self.reads.round_confirmed(round, LogIndex::ZERO, self.applied());
     }
 
     /// The answer to a confirmed [`Op::Holders`](crate::command::encoding::Op::Holders).
@@ -78,7 +78,7 @@ impl Group {
 
     /// Otherwise the next turn takes all reads out of the shared rounds.
     fn is_leader_since_last_turn(&self) -> bool {
-        self.leads() && self.led == Some(self.raft.term())
+        self.leads() && self.visits.led() == Some(self.raft.term())
     }
 
     /// The entry that a read must see, whatever its read index is.

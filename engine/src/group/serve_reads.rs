@@ -77,8 +77,8 @@ impl Group {
                 continue;
             }
             let reads_all = matches!(task.command.op(), Op::Size | Op::RandomKey | Op::JournalEnd);
-            if reads_all && !task.settled && settled < self.applied {
-                self.reads.settle(task, self.applied);
+            if reads_all && !task.settled && settled < self.applied() {
+                self.reads.settle(task, self.applied());
                 continue;
             }
             if let Some(bucket) = self.blocked_bucket(&task.command).filter(|_| !reads_all) {
@@ -90,7 +90,7 @@ impl Group {
             }
             // An earlier read of its pipeline may wait for a clock entry, and would see later data.
             if task.is_pipelined
-                && let Some(index) = self.reads.awaited_clock(self.applied)
+                && let Some(index) = self.reads.awaited_clock(self.applied())
             {
                 self.reads.wait_for_clock(task, index);
                 continue;

@@ -23,8 +23,7 @@ impl Group {
         if let Some(bucket) = bucket.filter(waits) {
             // A new replica would apply the write that is skipped here.
             self.raft.fill_learners_by_snapshot();
-            self.abandoned_buckets.insert(bucket);
-            self.unblocked_buckets.push((bucket, None));
+            self.blocked.abandon(bucket);
         }
     }
 

@@ -8,7 +8,6 @@ use coracle_raft::{LogIndex, LogLocation, LogPosition, NodeId, Payload, Raft, Ro
 
 use crate::group::blocked_buckets::BlockedBuckets;
 use crate::group::consistency::Checks;
-use crate::group::missing_values::MissingValues;
 use crate::group::snapshot_receiver::TRANSFER_TICKS_MAX;
 use crate::group::turn::{Turn, ValueWait, Waiter};
 use crate::planted::{Bug, planted};
@@ -44,7 +43,6 @@ pub(super) struct Source<'a> {
     pub(super) store: &'a mut Store,
     pub(super) applied: LogIndex,
     pub(super) blocked: &'a BlockedBuckets,
-    pub(super) missing: &'a MissingValues,
     pub(super) checks: &'a Checks,
 }
 
@@ -300,8 +298,8 @@ impl Outgoing {
         match &mut self.reader {
             None => {
                 // While commands wait in it, a bucket is older than what is applied.
-                if source.blocked.holds(self.next_bucket) || source.missing.are_in(self.next_bucket)
-                {
+                let (blocked, bucket_index) = (source.blocked, self.next_bucket);
+                if blocked.holds(bucket_index) || blocked.missing().are_in(bucket_index) {
                     return None;
                 }
                 let index = source.applied;
@@ -312,7 +310,6 @@ impl Outgoing {
                     self.base = LogPosition { term, index };
                 }
                 let (at, clock) = (LogPosition { term, index }, source.store.clock());
-                let bucket_index = self.next_bucket;
                 let mut reader = source
                     .store
                     .change(bucket_index, |bucket| SnapshotReader::new(bucket, at, clock));

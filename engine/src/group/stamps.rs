@@ -78,7 +78,7 @@ impl Group {
 
     /// Whether all entries of earlier terms are applied.
     pub(super) fn knows_the_past(&self) -> bool {
-        self.raft.term_of(self.applied) == Some(self.raft.term())
+        self.raft.term_of(self.applied()) == Some(self.raft.term())
     }
 
     /// Whether this replica leads, and knows the time to stamp entries with.
@@ -241,7 +241,7 @@ impl Group {
     /// does not wait.
     pub(crate) fn mend_wall_time(&mut self, clocks: &Clocks, is_writing: bool) {
         let mut now = self.store.clock().at(self.time.at(clocks.boot));
-        let is_pending = self.time.has_pending_time(self.raft.term(), self.applied);
+        let is_pending = self.time.has_pending_time(self.raft.term(), self.applied());
         self.time.mending.is_due = false;
         if !self.gives_time() || now.ahead.is_none() || is_pending {
             return;
@@ -336,7 +336,7 @@ impl Group {
     }
 
     fn pending_clock(&self) -> Option<(LogIndex, u64)> {
-        self.time.pending_clock(self.raft.term(), self.applied)
+        self.time.pending_clock(self.raft.term(), self.applied())
     }
 
     /// Returns whether consensus has taken it.

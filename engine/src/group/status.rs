@@ -2,6 +2,8 @@
 
 use coracle_raft::{Drain, LogIndex, NodeId};
 
+use crate::SlotId;
+use crate::command::encoding::{CommandView, Op};
 use crate::group::Group;
 use crate::group::blocked_buckets::BlockedBuckets;
 use crate::group::journal::Journal;
@@ -11,21 +13,21 @@ use crate::group::missing_values::MissingValues;
 impl Group {
     /// Reads that wait for their read index, or for it to be applied.
     pub(crate) fn reads_open(&self) -> usize {
-        self.reads.len() + self.locks.held_reads()
+        self.reads.len() + self.locks.held_reads().len()
     }
 
     /// Whether the group has no work in progress that needs ticks.
     pub(crate) fn is_idle(&self) -> bool {
         self.raft.is_idle()
-            && !self.dirty
+            && !self.visits.is_dirty()
             && !self.needs_turn(Drain::All)
-            && self.pending.is_empty()
+            && self.proposals.len() == 0
             && self.reads.len() == 0
             && !self.locks.holds_any()
             && self.backups.is_idle()
             && self.guards.is_idle()
             && self.blocked.is_empty()
-            && self.missing.iter().next().is_none()
+            && self.missing().is_empty()
             && self.sender.is_idle()
             && self.receiver.base().is_none()
             && !self.time.is_behind_expiry()
@@ -33,7 +35,11 @@ impl Group {
 
     /// The entry before which the replica has stopped, because this version does not know it.
     pub(crate) fn unknown_entry(&self) -> Option<LogIndex> {
-        self.queue.front().filter(|next| next.command.is_err()).map(|next| next.position.index)
+        self.backlog
+            .queue()
+            .front()
+            .filter(|next| next.command.is_err())
+            .map(|next| next.position.index)
     }
 
     /// The nodes with a replica.
@@ -46,7 +52,7 @@ impl Group {
     }
 
     pub(crate) fn has_unapplied(&self) -> bool {
-        self.raft.commit() > self.applied
+        self.raft.commit() > self.applied()
     }
 
     pub(crate) const fn blocked(&self) -> &BlockedBuckets {
@@ -54,7 +60,7 @@ impl Group {
     }
 
     pub(crate) const fn missing(&self) -> &MissingValues {
-        &self.missing
+        self.blocked.missing()
     }
 
     /// See [`WaitingReads::pipelined_count`](super::waiting_reads::WaitingReads::pipelined_count).
@@ -62,27 +68,17 @@ impl Group {
         self.reads.pipelined_count()
     }
 
-    /// Whether the files at hand may be all that is left of a group that is not sure to come back.
-    pub(crate) const fn needs_old_files(&self) -> bool {
-        self.first_checkpoint.is_none() && self.has_remains
-    }
-
-    /// Whether recovery would take its sections in this checkpoint for its own.
-    pub(crate) fn belongs_in_checkpoint(&self, number: u64) -> bool {
-        self.first_checkpoint.is_some_and(|first| first <= number)
-    }
-
     /// The leadership at the beginning of its last turn.
     pub(crate) const fn seen_leadership(&self) -> Leadership {
-        self.seen
+        self.visits.seen()
     }
 
     pub(crate) const fn led_at(&self) -> Option<u64> {
-        self.led_at
+        self.visits.led_at()
     }
 
     pub(crate) const fn is_behind_expiry(&self) -> bool {
-        self.time.is_behind_expiry() || self.sweeps.is_behind
+        self.time.is_behind_expiry() || self.sweeps.is_behind()
     }
 
     pub(crate) const fn journal(&self) -> &Journal {
@@ -92,5 +88,29 @@ impl Group {
     /// See [`Journal::trim`].
     pub(crate) fn trim_journal(&mut self, bytes_max: usize, tick: u64) {
         self.journal.trim(bytes_max, tick);
+    }
+
+    /// Whether an entry that is not applied may change a key that is not locked.
+    #[inline]
+    pub(super) fn unapplied_may_change(&self, key: &[u8]) -> bool {
+        let changes = || self.backlog.changes_of(key, &self.raft, &self.blocked);
+        self.applied() < self.raft.last_index() && changes().is_none_or(|it| it.may_change)
+    }
+
+    /// The commands that `is_meant` selects among those that the store does not reflect yet; `None`
+    /// if an entry is not in memory.
+    pub(crate) fn unapplied_commands(
+        &self,
+        is_meant: impl Fn(Op, SlotId) -> bool,
+    ) -> Option<Vec<CommandView<'_>>> {
+        let blocked = self.blocked.commands().map(|(_, command)| command.view());
+        let mut commands: Vec<_> = blocked.filter(|it| is_meant(it.op, it.slot)).collect();
+        for index in self.applied().next().get()..=self.raft.last_index().get() {
+            let bytes = self.raft.recent_entry(LogIndex::new(index))?.payload.bytes();
+            if CommandView::peek(bytes).is_some_and(|(op, slot)| is_meant(op, slot)) {
+                commands.extend(CommandView::parse(bytes));
+            }
+        }
+        Some(commands)
     }
 }

@@ -13,7 +13,7 @@ use crate::execute::read::PartialReply;
 use crate::group::clocks::Clocks;
 use crate::group::polls::HeldPolls;
 use crate::group::signal_queue::SignalQueue;
-use crate::request::{Outbox, Task};
+use crate::request::{Origin, Outbox, Task, TaskOutcome};
 use crate::snapshot::pace::SnapshotPace;
 use crate::snapshot::state_queue::StateQueue;
 use crate::store::DropQueue;
@@ -56,6 +56,14 @@ pub(crate) struct Tally {
     pub(crate) unbatched_bytes: usize,
     /// Those of them that nobody waits for.
     pub(crate) deferrable_bytes: usize,
+}
+
+impl Tally {
+    /// Tells the sender of a write that its outcome is unknown, and counts that.
+    pub(super) fn reply_unknown(&mut self, out: &mut Outbox, origin: Origin, why: &str) {
+        self.uncertain += 1;
+        out.reply(origin, TaskOutcome::unknown(why));
+    }
 }
 
 /// Values that must be read from the disk.

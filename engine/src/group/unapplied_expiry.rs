@@ -24,27 +24,23 @@ impl Group {
                 continue;
             };
             for key in step.keys().filter(|_| !planted(Bug::UnappliedExpiryIgnored)) {
-                let noted = self.sweeps.unapplied.entry(key.into()).or_insert((last, first_ms));
-                *noted = (last, noted.1.min(first_ms));
+                self.sweeps.note_time(key, last, first_ms);
             }
         }
     }
 
     /// Whether an entry that is not applied has given a key, or its fields, a time that has passed.
     pub(super) fn has_unapplied_expiry(&self, key: &[u8], now_ms: u64) -> bool {
-        self.sweeps.unapplied.get(key).is_some_and(|&(_, first_ms)| first_ms <= now_ms)
+        self.sweeps.unapplied_time(key).is_some_and(|first_ms| first_ms <= now_ms)
     }
 
     /// After entries were applied: drops the times that the store has now, and releases waiters.
     #[inline]
     pub(super) fn update_unapplied_expiries(&mut self) {
-        let count = self.sweeps.unapplied.len();
-        if count > 0 {
-            let (term, settled) = (self.raft.term(), self.settled());
-            self.sweeps.unapplied.retain(|_, (last, _)| last.term == term && last.index > settled);
-            if self.sweeps.unapplied.len() < count {
-                self.locks.release_commands();
-            }
+        if self.sweeps.has_unapplied_times()
+            && self.sweeps.drop_applied_times(self.settled_position())
+        {
+            self.locks.release_commands();
         }
     }
 
@@ -55,6 +51,6 @@ impl Group {
             return Some(ANY_TIME_MS);
         }
         let stored = self.stored_rows(key).map(Collection::first_field_time);
-        stored.into_iter().chain(self.sweeps.unapplied.get(key).map(|it| it.1)).min()
+        stored.into_iter().chain(self.sweeps.unapplied_time(key)).min()
     }
 }

@@ -88,20 +88,20 @@ impl Group {
         while last > self.raft.commit() && matches!(op_at(last), Some(Op::Finish | Op::Forget)) {
             last = last.prev();
         }
-        self.reads.push_unconfirmed(task, last, self.applied);
+        self.reads.push_unconfirmed(task, last, self.applied());
     }
 }
 
 impl Unconfirmed<'_> {
     /// The last entry that its keys reflect.
     pub(crate) const fn applied(&self) -> LogIndex {
-        self.group.applied
+        self.group.applied()
     }
 
     /// Whether a write or a transaction is on its way to a key.
     #[inline]
     pub(crate) fn is_changing(&self, key: &[u8]) -> bool {
-        self.group.raft.last_index().since(self.group.applied) > UNAPPLIED_MAX
+        self.group.raft.last_index().since(self.group.applied()) > UNAPPLIED_MAX
             || self.group.unapplied_may_change(key)
             || self.group.newest_lock(key).is_some()
     }

@@ -28,8 +28,8 @@ impl Group {
             Some(_) if planted(Bug::ReadShowsUnsynced) => return false,
             Some(item) if item.expires_at == 0 => item.version,
             // Any entry may have moved the log clock past its end.
-            Some(item) if item.is_expired(self.store.clock()) => self.applied,
-            Some(item) => item.version.max(self.last_time_change),
+            Some(item) if item.is_expired(self.store.clock()) => self.applied(),
+            Some(item) => item.version.max(self.time.changed_at()),
         };
         changed > self.raft.durable_index()
     }

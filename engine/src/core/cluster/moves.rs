@@ -178,7 +178,7 @@ impl Moves {
             must_confirm(ctx, group).then_some(Step::Change(MembershipChange { voters, learners }))
         });
         if wants_check {
-            ctx.groups[id].checks.due = Some(now);
+            ctx.groups[id].checks.schedule(now);
         }
         let raft = &mut ctx.groups[id].raft;
         if !wrong.is_empty() {

@@ -89,7 +89,7 @@ impl Checkpoints {
 
     /// See [`crate::Core::checkpoint_step`].
     pub(in crate::core) fn step(&mut self, ctx: &mut Context, bytes_budget: usize) -> usize {
-        if !self.work.is_empty() || ctx.groups.iter().any(Group::needs_old_files) {
+        if !self.work.is_empty() || ctx.groups.iter().any(|it| it.compaction.needs_old_files()) {
             return 0;
         }
         let mut cycle = match self.cycle.take() {
@@ -107,8 +107,8 @@ impl Checkpoints {
                 break;
             };
             let group = &ctx.groups[id];
-            let belongs =
-                group.belongs_in_checkpoint(cycle.number) || planted(Bug::OpenCheckpointCounts);
+            let belongs = group.compaction.belongs_in_checkpoint(cycle.number)
+                || planted(Bug::OpenCheckpointCounts);
             if !belongs || bucket == group.store.buckets().len() {
                 cycle.next = ctx.groups.next_after(id).map(|id| (id, 0));
                 continue;

@@ -30,7 +30,7 @@ pub(in crate::core) fn digests(ctx: &Context) -> Vec<GroupDigest> {
 pub(in crate::core) fn check_soon(ctx: &mut Context) {
     let now = ctx.ticks;
     for group in ctx.groups.iter_mut().filter(|group| group.leads()) {
-        group.checks.due = Some(now);
+        group.checks.schedule(now);
     }
 }
 
@@ -38,7 +38,7 @@ pub(in crate::core) fn check_soon(ctx: &mut Context) {
 pub(in crate::core) fn tick_checks(ctx: &mut Context, id: GroupId) {
     let group = &mut ctx.groups[id];
     let interval = ctx.config.check_interval_ticks;
-    let asked = group.checks.due.is_some_and(|due| due <= ctx.ticks);
+    let asked = group.checks.is_due(ctx.ticks);
     // Each check takes a block of the log, of which a full disk has few left.
     if (interval > 0 || asked) && ctx.space < DiskSpace::Scarce {
         // Asked for by hand where it is switched off: once.

@@ -41,7 +41,8 @@ impl Group {
         self.receiver.tick(now, &self.raft, tally, drops);
         self.forget_caught_up(config);
         for (to, base) in self.sender.tick(now, &mut self.raft, &mut self.store, drops) {
-            self.compaction.retention().snapshot_ended(to, self.applied.since(base));
+            let behind = self.applied().since(base);
+            self.compaction.retention().snapshot_ended(to, behind);
         }
     }
 
@@ -64,12 +65,12 @@ impl Group {
     }
 
     fn sender_and_source(&mut self) -> (&mut SnapshotSender, Source<'_>) {
-        let Self { sender, raft, store, applied, blocked, missing, checks, .. } = self;
-        (sender, Source { raft, store, applied: *applied, blocked, missing, checks })
+        let Self { sender, raft, store, backlog, blocked, checks, .. } = self;
+        (sender, Source { raft, store, applied: backlog.applied(), blocked, checks })
     }
 
     fn snapshot_piece(&mut self, piece: SnapshotPiece, turn: &mut Turn<'_, '_>) {
-        match self.receiver.receive(&piece, &self.store, self.applied, turn) {
+        match self.receiver.receive(&piece, &self.store, self.applied(), turn) {
             Received::Ignored => return,
             Received::Declined(held) => {
                 let leader = turn.map.replica_at(self.id, piece.from);
@@ -86,15 +87,15 @@ impl Group {
         let Some(bucket_index) = self.store.index_of(arrived.id) else { return };
         let index = arrived.base.index;
         let is_repair = self.blocked.snapshot_needed(bucket_index).is_some_and(|it| it <= index);
-        let is_useful = index > self.applied || is_repair;
+        let is_useful = index > self.applied() || is_repair;
         if !is_useful || self.store.buckets()[bucket_index].base.index > index {
             return arrived.flush(turn.drops);
         }
         self.store.replace_bucket(arrived, turn.drops);
         self.journal.skip_to(index);
-        self.missing.forget(bucket_index);
+        self.blocked.forget_missing(bucket_index);
         turn.tally.values_repaired += u64::from(is_repair);
-        if index > self.applied {
+        if index > self.applied() {
             self.drop_line(bucket_index, turn.out, turn.tally);
         } else {
             // Its line may hold later entries than the snapshot.

@@ -9,7 +9,6 @@ use coracle_raft::{
 use crate::group::blocked_buckets::BlockedBuckets;
 use crate::group::clocks::Clocks;
 use crate::group::consistency::Checks;
-use crate::group::missing_values::MissingValues;
 use crate::group::signal_queue::SignalQueue;
 use crate::group::snapshot_receiver::{Received, SnapshotReceiver};
 use crate::group::snapshot_sender::{SnapshotSender, Source, WINDOW_PIECES};
@@ -63,7 +62,6 @@ fn with_transfer(test: impl FnOnce(&mut SnapshotSender, &mut Source<'_>, &mut Tu
         store: &mut full_store(),
         applied: LogIndex::ZERO,
         blocked: &BlockedBuckets::default(),
-        missing: &MissingValues::default(),
         checks: &Checks::resumed(LEADER, ConsistencyState::default()),
     };
     let mut turn = Turn {
