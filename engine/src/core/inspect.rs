@@ -254,7 +254,10 @@ impl Core {
     /// every key, and panics if the digest that is kept up to date is not that of the keys.
     pub fn content(&self, group: GroupId) -> Option<(LogIndex, Content)> {
         let group = self.ctx.groups.get(group)?;
-        if group.is_ahead() || !group.blocked().is_empty() || group.raft.has_unsynced_commits() {
+        if group.store.is_ahead_of(group.applied())
+            || !group.blocked().is_empty()
+            || group.raft.has_unsynced_commits()
+        {
             return None;
         }
         let digest = group.store.digest();
@@ -274,7 +277,8 @@ impl Core {
 impl Core {
     /// Whether some buckets of a group here hold more than is applied.
     pub fn is_ahead(&self, group: GroupId) -> bool {
-        self.ctx.groups[group].is_ahead()
+        let group = &self.ctx.groups[group];
+        group.store.is_ahead_of(group.applied())
     }
 
     /// Whether a bucket of a group is arriving from another replica.

@@ -37,6 +37,13 @@ impl<'a> Values<'a> {
         Self { cache, raft, fetched, lookups, work: 0, events, has_met_limit: false }
     }
 
+    /// As [`Values::new`] on a replica, whose recent entries count as a part of the cache.
+    #[inline]
+    pub(crate) fn of_replica(cache: &'a mut Cache, raft: &'a Raft, fetched: &'a Fetched) -> Self {
+        let raft = cache.is_on().then_some(raft);
+        Self::new(cache, raft, fetched)
+    }
+
     /// The value of an item. A record in memory that holds another value counts as absent, so the
     /// disk is read, and the value is then repaired.
     pub(crate) fn slice(&mut self, item: &Item, located: &Located) -> Result<Slice, Wanted> {

@@ -152,10 +152,8 @@ impl Group {
                 }
                 return self.leave_receipts(&view, index, clock, turn);
             }
+            Op::Check => return self.check_applied(index, turn),
             _ => {}
-        }
-        if view.op == Op::Check {
-            return self.check_applied(index, turn);
         }
         if view.op.is_two_phase() && view.op != Op::Decide {
             for (bucket, command) in shares(&self.store, &command, |it| self.blocked.holds(it)) {
@@ -216,12 +214,10 @@ impl Group {
     #[cold]
     fn sweep(&mut self, index: LogIndex, clock: LogClock, max: usize, turn: &mut Turn<'_, '_>) {
         for bucket in 0..self.store.buckets().len() {
-            if self.blocked.holds(bucket) {
-                self.blocked.push(bucket, BlockedStep::Sweep { index, clock, max });
-            } else {
-                self.store.sweep(bucket, index, clock, max, turn.events);
-                self.record_events(index, turn);
-                self.bucket_changed(bucket, turn.tally);
+            let step = BlockedStep::Sweep { index, clock, max };
+            match self.blocked.holds(bucket) {
+                true => self.blocked.push(bucket, step),
+                false => self.execute_other(bucket, &step, turn),
             }
         }
         self.time.set_behind_expiry(self.store.buckets_due(clock) > 0);
@@ -235,8 +231,7 @@ impl Group {
             self.journal.skip_to(index);
             for step in self.blocked.end(bucket) {
                 if let BlockedStep::Check { index } = step {
-                    // This bucket has no digest at the check, so it counts as equal to the others.
-                    let _ = self.checks.put(index, bucket, None);
+                    self.checks.leave_out(index, bucket);
                 }
             }
         }
@@ -286,8 +281,7 @@ impl Group {
         }
         let (view, payload, needs_reply) = (command.view(), command.payload(), requester.is_some());
         let applied = LogCommand { view, payload, location, index, clock, needs_reply };
-        let raft = turn.cache.is_on().then_some(&self.raft);
-        let mut values = Values::new(turn.cache, raft, fetched);
+        let mut values = Values::of_replica(turn.cache, &self.raft, fetched);
         let mut kinds = ErrorKinds::default();
         if view.op == Op::Finish {
             self.locks.note_finish(&self.store.buckets()[bucket], &view, index);
@@ -457,10 +451,7 @@ impl Group {
                     tally.reply_unknown(out, requester.origin, HELD_BY_SNAPSHOT);
                 }
                 BlockedStep::Read(task) => self.reads.push_for_next_turn(task),
-                BlockedStep::Check { index } => {
-                    // This bucket has no digest at the check, so it counts as equal to the others.
-                    let _ = self.checks.put(index, bucket, None);
-                }
+                BlockedStep::Check { index } => self.checks.leave_out(index, bucket),
                 BlockedStep::Write { requester: None, .. }
                 | BlockedStep::Sweep { .. }
                 | BlockedStep::Receipt { .. }

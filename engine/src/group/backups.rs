@@ -76,11 +76,8 @@ impl Group {
                 match self.read_page(found, bucket_index, &view, turn) {
                     Ok(reply) => reply,
                     Err(partial) => {
-                        return turn.values_wanted.push(ValueWait::Task(
-                            task,
-                            partial,
-                            self.reads.pipelined_count(),
-                        ));
+                        let count = self.reads.pipelined_count();
+                        return turn.values_wanted.push(ValueWait::Task(task, partial, count));
                     }
                 }
             }
@@ -215,8 +212,7 @@ impl Group {
             return Ok(lost("that page is not the next one"));
         };
         let fetched = Fetched::new();
-        let raft = turn.cache.is_on().then_some(&self.raft);
-        let mut values = Values::new(turn.cache, raft, &fetched);
+        let mut values = Values::of_replica(turn.cache, &self.raft, &fetched);
         let advance = |bucket: &mut Bucket| {
             reading.count > page || reading.advance(bucket, view.at, &mut values)
         };

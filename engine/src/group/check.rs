@@ -54,7 +54,7 @@ impl Group {
         let (at, flags) = self.shared_time(clocks).map_or((0, 0), |at| (at, TIMED));
         let check = Header::new(Op::Check, slot, WallMillis(at)).with_flags(flags).encode(&[]);
         // Refused while too much is uncommitted: then at the next tick.
-        if self.raft.propose(check.payload().clone()).is_ok() {
+        if self.propose_own(&check).is_some() {
             self.checks.schedule(tick + interval);
         }
     }
@@ -74,8 +74,7 @@ impl Group {
                 buckets.push(there.then(|| bucket.digest()));
             }
         }
-        let ahead = self.store.buckets().iter().any(|bucket| bucket.base.index > index);
-        let clock = (!ahead).then(|| self.store.clock().digest());
+        let clock = (!self.store.is_ahead_of(index)).then(|| self.store.clock().digest());
         let report = DigestReport { index, clock, buckets };
         if let Some(report) = self.checks.begin(report, waiting) {
             self.broadcast_digests(report, turn);

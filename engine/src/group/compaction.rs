@@ -1,6 +1,6 @@
 //! Decides how much of a group's log, and which of its state records, are no longer needed.
 
-use coracle_raft::{BatchSeq, Entry, LogIndex, NodeId};
+use coracle_raft::{BatchSeq, LogIndex, NodeId};
 
 use crate::group::log_retention::{Limits, LogRetention};
 use crate::planted::{Bug, planted};
@@ -103,16 +103,6 @@ impl Compaction {
     /// Where the log on disk starts, if that is after Raft's `base` and is applied.
     pub(super) fn purge_due(&self, base: LogIndex, applied: LogIndex) -> Option<LogIndex> {
         Some(self.purged).filter(|&purged| purged > base && purged <= applied)
-    }
-
-    /// Counts a committed entry.
-    pub(super) fn committed(&mut self, entry: &Entry) {
-        self.retention.committed(entry);
-    }
-
-    /// Records that the log was compacted up to `base`.
-    pub(super) fn compacted(&mut self, base: LogIndex) {
-        self.retention.compacted(base);
     }
 
     /// The followers for which the log is kept longer.

@@ -220,11 +220,17 @@ impl Checks {
         self.open.remove(at).map(|open| open.said)
     }
 
+    /// Records that a bucket has no digest at a check, so that it counts as equal to the others.
+    pub(super) fn leave_out(&mut self, index: LogIndex, bucket: usize) {
+        self.put(index, bucket, None);
+    }
+
     /// Takes the report of `node`. Returns whether it is new and its entry still counts.
     pub(crate) fn take(&mut self, node: NodeId, said: DigestReport) -> bool {
         let kept = self.said.get_or_default(node);
         let at = kept.partition_point(|older| older.index < said.index);
-        if kept.get(at).is_some_and(|same| same.index == said.index) || (at == 0 && is_full(kept)) {
+        let is_too_old = at == 0 && kept.len() >= KEPT;
+        if is_too_old || kept.get(at).is_some_and(|same| same.index == said.index) {
             return false;
         }
         kept.insert(at, said);
@@ -341,10 +347,6 @@ impl Checks {
             clock_differs: verdict.parts.contains(&clock),
         })
     }
-}
-
-fn is_full(kept: &VecDeque<DigestReport>) -> bool {
-    kept.len() >= KEPT
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use crate::command::encoding::{CommandView, Op};
 use crate::command::flags::HIDES;
 use crate::command::step::StepLimits;
 use crate::command::sweep::sweep_of;
-use crate::execute::expiry_times::added_field_times;
+use crate::execute::expiry_times::{ANY_TIME_MS, added_field_times, first_time};
 use crate::execute::fetch::contested;
 use crate::group::Group;
 use crate::group::clocks::Clocks;
@@ -22,7 +22,7 @@ use crate::group::turn::Turn;
 use crate::planted::{Bug, planted};
 use crate::request::Task;
 use crate::store::{Bucket, Collection, Item, LogClock};
-use crate::{ReadMode, Reply, SlotId};
+use crate::{Reply, SlotId};
 
 /// Bytes of keys after which a sweep takes no more.
 const KEY_BYTES_MAX: usize = 256 << 10;
@@ -99,7 +99,7 @@ impl Group {
             Op::Exec if planted(Bug::ExecSeesDueFields) => return Clearance::Clear,
             _ => Cause::Other,
         };
-        if write.keys().any(|key| self.has_unapplied_expiry(key, now_ms)) {
+        if write.keys().any(|key| self.sweeps.unapplied_time(key).is_some_and(|it| it <= now_ms)) {
             return Clearance::Waits;
         }
         // Release 0.5.0 would read the hidden fields under its lock.
@@ -120,6 +120,44 @@ impl Group {
             are_swept &= self.holder(key).is_some() || self.sweep_key(key, now_ms, cause);
         }
         if are_swept { Clearance::Clear } else { Clearance::Waits }
+    }
+
+    /// As leader: notes the times of the write that it has just appended. Sweeps and clock entries
+    /// go by the store, which has none of those times yet. So once one has passed, the writes on
+    /// its key wait until the store has it.
+    #[inline(never)]
+    pub(crate) fn note_expiries(&mut self, write: &CommandView<'_>, clocks: &Clocks) {
+        let last = LogPosition { term: self.raft.term(), index: self.raft.last_index() };
+        let now_ms = self.now(clocks).wall();
+        for step in write.steps() {
+            let moved = step.renames().then(|| self.first_field_time(step.key())).flatten();
+            let Some(first_ms) = first_time(&step, now_ms).into_iter().chain(moved).min() else {
+                continue;
+            };
+            for key in step.keys().filter(|_| !planted(Bug::UnappliedExpiryIgnored)) {
+                self.sweeps.note_time(key, last, first_ms);
+            }
+        }
+    }
+
+    /// After entries were applied: drops the times that the store has now, and releases waiters.
+    #[inline]
+    pub(super) fn update_unapplied_expiries(&mut self) {
+        if self.sweeps.has_unapplied_times()
+            && self.sweeps.drop_applied_times(self.settled_position())
+        {
+            self.locks.release_commands();
+        }
+    }
+
+    /// The earliest time that the fields of a key have at the end of the log, or an earlier one.
+    fn first_field_time(&self, key: &[u8]) -> Option<u64> {
+        // The outcome of a transaction may still bring some.
+        if self.newest_lock(key).is_some() {
+            return Some(ANY_TIME_MS);
+        }
+        let stored = self.stored_rows(key).map(Collection::first_field_time);
+        stored.into_iter().chain(self.sweeps.unapplied_time(key)).min()
     }
 
     /// Returns a confirmed read, unless it has to wait for the fields that were due when it was
@@ -153,7 +191,7 @@ impl Group {
         if due.is_empty() && !is_in_doubt {
             return Some(task);
         } else if !self.leads() {
-            turn.out.retries.push(Task { read_mode: ReadMode::Leader, ..task });
+            turn.leave_to_leader(task);
         } else if is_in_doubt {
             // Either is a conflict, and the next attempt gets a sweep.
             turn.out.reply(task.origin, if names_version { Reply::Null } else { contested(&view) });
@@ -324,7 +362,7 @@ impl Group {
         {
             return None;
         }
-        let position = self.raft.propose(command.payload().clone()).ok()?;
+        let position = self.propose_own(&command)?;
         for (key, rest) in hashes {
             self.sweeps.appended(key.clone(), Sweep { position, time_ms, rest: *rest });
         }
@@ -332,7 +370,7 @@ impl Group {
     }
 
     /// See [`Sweeps`](super::sweep_state::Sweeps).
-    pub(super) fn settled_position(&self) -> LogPosition {
+    fn settled_position(&self) -> LogPosition {
         LogPosition { term: self.raft.term(), index: self.settled() }
     }
 
@@ -342,7 +380,7 @@ impl Group {
         bucket.get_in(slot, key, self.store.clock())
     }
 
-    pub(super) fn stored_rows(&self, key: &[u8]) -> Option<&Collection> {
+    fn stored_rows(&self, key: &[u8]) -> Option<&Collection> {
         self.stored(key)?.value().collection().filter(|it| it.has_field_times())
     }
 }

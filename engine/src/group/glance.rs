@@ -3,7 +3,7 @@
 use crate::Reply;
 use crate::SlotId;
 use crate::command::Command;
-use crate::command::encoding::CommandView;
+use crate::command::encoding::{CommandView, Op};
 use crate::execute::lookups::KeyLookups;
 use crate::execute::read::{Occasion, PartialReply, ReadBlocked, read, readable};
 use crate::execute::values::Values;
@@ -42,13 +42,12 @@ impl Group {
         cache: &mut Cache,
         clocks: &Clocks,
     ) -> Option<Peek> {
-        let (raft, fetched, now) =
-            (cache.is_on().then_some(&self.raft), Fetched::new(), self.now(clocks));
+        let (fetched, now) = (Fetched::new(), self.now(clocks));
         let is_due = |key| self.has_due_fields(key, now.wall());
         if self.store.totals().timed_hashes > 0 && view.keys().any(is_due) {
             return None;
         }
-        let mut values = Values::new(cache, raft, &fetched);
+        let mut values = Values::of_replica(cache, &self.raft, &fetched);
         let seed = !seed ^ now.log.rotate_left(32);
         let occasion = Occasion { now, seed, is_local: true, allowance, previews: &[] };
         let reply = match read(&self.store, &mut values, view, occasion) {
@@ -114,13 +113,42 @@ impl Group {
         if item.value().collection().is_some_and(|it| it.kind() == Kind::String) {
             return None;
         }
-        let (raft, fetched) = (cache.is_on().then_some(&self.raft), Fetched::new());
-        match Values::new(cache, raft, &fetched).reply(item) {
+        let fetched = Fetched::new();
+        match Values::of_replica(cache, &self.raft, &fetched).reply(item) {
             Ok(Reply::Error(_)) => None,
             Ok(reply) => Some(Ok(reply)),
             Err(wanted) => {
                 Some(PartialReply::of_list(vec![Reply::Null], vec![(0, wanted)]).map_err(Box::new))
             }
         }
+    }
+
+    /// Whether a read shows entries that a crash would undo (`docs/internals/eager-commits.md`).
+    #[inline]
+    pub(super) fn shows_unsynced(&self, read: &CommandView<'_>) -> bool {
+        self.raft.has_unsynced_commits()
+            && (read.op.is_keyspace_wide()
+                || read.op == Op::Recall
+                || read.keys().any(|key| self.is_unsynced(read.slot_of(key), key)))
+    }
+
+    /// Whether a key might be different after a crash.
+    #[inline]
+    pub(crate) fn is_unsynced(&self, slot: SlotId, key: &[u8]) -> bool {
+        self.raft.has_unsynced_commits() && self.has_changed_since_sync(slot, key)
+    }
+
+    fn has_changed_since_sync(&self, slot: SlotId, key: &[u8]) -> bool {
+        let Some(bucket) = self.store.bucket(slot) else { return true };
+        let changed = match bucket.peek_in(slot, key) {
+            None if planted(Bug::MissShowsUnsyncedDelete) => return false,
+            None => bucket.removed_by(),
+            Some(_) if planted(Bug::ReadShowsUnsynced) => return false,
+            Some(item) if item.expires_at == 0 => item.version,
+            // Any entry may have moved the log clock past its end.
+            Some(item) if item.is_expired(self.store.clock()) => self.applied(),
+            Some(item) => item.version.max(self.time.changed_at()),
+        };
+        changed > self.raft.durable_index()
     }
 }

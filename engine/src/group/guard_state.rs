@@ -93,6 +93,11 @@ impl Guards {
         !self.is_recording
     }
 
+    /// For how long the barrier has been closed.
+    pub(super) fn barrier_ticks(&self, now: u64) -> u64 {
+        self.barrier.as_ref().map_or(0, |barrier| now - barrier.closed_at)
+    }
+
     /// Records that the commands which the last barrier has held were looked at.
     pub(super) const fn note_released(&mut self) {
         self.is_releasing = false;

@@ -85,7 +85,7 @@ impl Group {
         self.guards.all.retain(|_, guard| now - guard.asked_at <= LIFE_TICKS);
         self.update_guards();
         self.leave_line(|_, guard| guard.is_none_or(|it| now - it.asked_at > LINE_TICKS));
-        let (age, first) = (self.barrier_ticks(now), self.guards.line.front().copied());
+        let (age, first) = (self.guards.barrier_ticks(now), self.guards.line.front().copied());
         self.leave_line(|name, _| Some(name) == first && age > BARRIER_TICKS_MAX);
         match &self.guards.barrier {
             Some(barrier) if age.is_multiple_of(REFUSAL_TICKS) => self.locks.extract(|task| {
@@ -103,11 +103,6 @@ impl Group {
     /// Whether a flush holds this shard. No follower may read then, and none should take the lead.
     pub(crate) fn is_flushing(&self) -> bool {
         self.guards.is_flushing()
-    }
-
-    /// For how long the barrier has been closed.
-    pub(super) fn barrier_ticks(&self, now: u64) -> u64 {
-        self.guards.barrier.as_ref().map_or(0, |barrier| now - barrier.closed_at)
     }
 
     fn update_guards(&mut self) {

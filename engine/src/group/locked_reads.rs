@@ -14,7 +14,7 @@ use crate::group::turn::Turn;
 use crate::planted::{Bug, planted};
 use crate::request::{Task, contended};
 use crate::store::{Bucket, Lock, LogClock};
-use crate::{FeatureLevel, ReadMode, SlotId};
+use crate::{FeatureLevel, SlotId};
 
 /// With more keys than this and no more locks, it is cheaper to go through the locks.
 const MANY_KEYS: usize = 64;
@@ -115,7 +115,7 @@ impl Group {
         let is_nearly_late = (turn.tick + 1..=turn.tick + 2).contains(&task.deadline);
         // Only the leader knows whether the lock is of a long transaction, and worth more time.
         if is_nearly_late && !self.leads() && turn.map.level() >= FeatureLevel::V6 {
-            return turn.out.retries.push(Task { read_mode: ReadMode::Leader, ..task });
+            return turn.leave_to_leader(task);
         }
         if task.deadline <= turn.tick {
             return turn.out.reply(task.origin, contended());

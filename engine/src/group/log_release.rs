@@ -19,7 +19,7 @@ impl Group {
         }
         self.raft.compact(index);
         let base = self.raft.base();
-        self.compaction.compacted(base.index);
+        self.compaction.retention().compacted(base.index);
         state.push_base(self.id, base, self.raft.membership_at(base.index));
         true
     }

@@ -33,7 +33,7 @@ impl Group {
     ) -> Vec<Task> {
         let is_renewed = self.locks.renewals.values().any(|at| now - at <= RENEWED_TICKS);
         let is_finishing = self.store.totals().finishing > 0 && self.blocked.is_empty();
-        let is_barred = self.barrier_ticks(now) >= RENEWAL_TICKS;
+        let is_barred = self.guards.barrier_ticks(now) >= RENEWAL_TICKS;
         if !(is_renewed || is_finishing || is_barred) || !self.leads() {
             return Vec::new();
         }

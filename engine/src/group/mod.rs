@@ -10,9 +10,7 @@ mod check;
 pub(crate) mod clocks;
 mod compaction;
 pub(crate) mod consistency;
-mod deleted_queues;
 pub(crate) mod entry_locations;
-mod entry_writes;
 pub(crate) mod field_expiry;
 mod follower_reads;
 pub(crate) mod glance;
@@ -25,7 +23,6 @@ mod latches;
 pub(crate) mod leadership;
 pub(crate) mod leaps;
 mod lifecycle;
-mod load;
 mod locked_reads;
 pub(crate) mod locks;
 mod log_release;
@@ -51,10 +48,8 @@ mod status;
 mod sweep_state;
 pub(crate) mod term_ends;
 pub(crate) mod turn;
-mod unapplied_expiry;
 mod unapplied_keys;
 pub(crate) mod unconfirmed;
-mod unsynced;
 mod waiting_reads;
 
 use std::cell::Cell;
@@ -62,10 +57,12 @@ use std::cell::Cell;
 use ahash::RandomState;
 use coracle_control::ShardLoad;
 use coracle_raft::{
-    Drain, Entry, GroupId, HardState, LogIndex, LogPosition, ProposeError, Raft, Record, Role, Term,
+    Drain, Entry, EntryKind, GroupId, HardState, LogIndex, LogPosition, ProposeError, Raft, Record,
+    Role, Term,
 };
 
 use crate::command::Command;
+use crate::command::two_phase::is_one_of_several;
 use crate::group::backlog::{Backlog, UnknownEntry};
 use crate::group::backup_state::Backups;
 use crate::group::blocked_buckets::BlockedBuckets;
@@ -81,7 +78,7 @@ use crate::group::proposals::Proposals;
 use crate::group::snapshot_receiver::SnapshotReceiver;
 use crate::group::snapshot_sender::SnapshotSender;
 use crate::group::sweep_state::Sweeps;
-use crate::group::turn::{Tally, Turn};
+use crate::group::turn::{OpenBatch, Tally, Turn};
 use crate::group::waiting_reads::WaitingReads;
 use crate::planted::{Bug, planted};
 use crate::request::{Outbox, Requester, Task, TaskOutcome};
@@ -236,12 +233,6 @@ impl Group {
         self.blocked.first().map_or(self.applied(), LogIndex::prev)
     }
 
-    /// Whether a bucket that came from a snapshot holds more than has been applied.
-    #[cfg(any(test, feature = "testing"))]
-    pub(crate) fn is_ahead(&self) -> bool {
-        self.store.buckets().iter().any(|bucket| bucket.base.index > self.applied())
-    }
-
     pub(crate) fn pending_proposals(&self) -> usize {
         self.proposals.len()
     }
@@ -275,6 +266,11 @@ impl Group {
         }
         self.proposals.push(position, task, early, deadline, tally);
         Ok(())
+    }
+
+    /// Proposes an entry of the group itself, for which nobody waits. `None` if that is refused.
+    fn propose_own(&mut self, command: &Command) -> Option<LogPosition> {
+        self.raft.propose(command.payload().clone()).ok()
     }
 
     /// Times out proposals and reads.
@@ -363,6 +359,21 @@ impl Group {
         }
     }
 
+    /// Adds a new entry to the batch of the core.
+    #[inline(always)]
+    pub(crate) fn write_entry(&mut self, entry: Entry, batch: &mut OpenBatch<'_>) {
+        if entry.kind == EntryKind::Command
+            && is_one_of_several(entry.payload.bytes())
+            && !self.is_sole_voter()
+        {
+            batch.log.expect_records();
+        }
+        self.visits.join_batch(self.id, batch);
+        let position = entry.position();
+        let location = batch.append(&Record::Entry { group: self.id, entry });
+        self.backlog.written(position, location);
+    }
+
     /// Loads, reads and snapshots, which turns for writes do not have.
     #[inline(never)]
     fn hand_out_rest(&mut self, turn: &mut Turn<'_, '_>) {
@@ -407,7 +418,7 @@ impl Group {
     #[inline(always)]
     fn committed(&mut self, entry: Entry, is_fetched: bool, out: &mut Outbox, tally: &mut Tally) {
         tally.committed += 1;
-        self.compaction.committed(&entry);
+        self.compaction.retention().committed(&entry);
         let mut next = self.proposals.committed(entry, is_fetched, self.raft.term(), out, tally);
         let is_reserved =
             |it: &Command| it.view().reserved_key(self.store.bucket_count()).is_some();

@@ -2,6 +2,7 @@
 
 use std::mem;
 
+use crate::SlotId;
 use crate::command::Command;
 use crate::command::encoding::Op;
 use crate::execute::preview::Previews;
@@ -13,9 +14,8 @@ use crate::group::Group;
 use crate::group::blocked_buckets::BlockedStep;
 use crate::group::turn::{Turn, ValueWait, WORK_PER_TURN};
 use crate::planted::{Bug, planted};
-use crate::request::{APPLIED, Origin, Task, TaskOutcome};
+use crate::request::{APPLIED, Origin, TaskOutcome};
 use crate::values::located::Fetched;
-use crate::{ReadMode, SlotId};
 
 impl Group {
     /// A bucket of a read in which commands wait.
@@ -53,7 +53,7 @@ impl Group {
             // A follower has heard the time with its read index.
             let knows_time = || task.follower_ticks > 0 || self.can_stamp();
             if !may_serve || (task.command.asks_for_log_time() && !knows_time()) {
-                turn.out.retries.push(Task { read_mode: ReadMode::Leader, ..task });
+                turn.leave_to_leader(task);
                 continue;
             }
             if self.awaits_time() && !task.command.is_local_fetch() {
@@ -127,9 +127,8 @@ impl Group {
             if self.shows_unsynced(&view) {
                 task.follows = APPLIED;
             }
-            let raft = turn.cache.is_on().then_some(&self.raft);
             let fetched = Fetched::new();
-            let mut values = Values::new(turn.cache, raft, &fetched);
+            let mut values = Values::of_replica(turn.cache, &self.raft, &fetched);
             let read = if view.op.is_keyspace_wide() {
                 scan::read(&self.store, |bucket| self.blocked.holds(bucket), &view, now)
             } else {
@@ -139,12 +138,8 @@ impl Group {
                     _ => true,
                 };
                 let allowance = Allowance::at(turn.map.level());
-                read::read(
-                    &self.store,
-                    &mut values,
-                    &view,
-                    Occasion { now, seed, is_local, allowance, previews: &previews },
-                )
+                let occasion = Occasion { now, seed, is_local, allowance, previews: &previews };
+                read::read(&self.store, &mut values, &view, occasion)
             };
             // Otherwise the read is executed again. The controller's keys are no client's.
             if matches!(read, Ok(_) | Err(ReadBlocked::Cold(_))) && view.slot != SlotId::CONTROLLER
@@ -161,28 +156,21 @@ impl Group {
                 }
                 Err(ReadBlocked::Cold(partial)) => {
                     self.reads.note_executed(&task);
-                    turn.values_wanted.push(ValueWait::Task(
-                        task,
-                        partial,
-                        self.reads.pipelined_count(),
-                    ));
+                    let count = self.reads.pipelined_count();
+                    turn.values_wanted.push(ValueWait::Task(task, partial, count));
                 }
                 Err(ReadBlocked::Large) => {
                     turn.out.room.recall_lane(&task.origin);
                     turn.out.answer(&task, TaskOutcome::Large);
                 }
                 // The leader, or this replica once it has applied what is to come.
-                Err(ReadBlocked::ValueMissing) => {
-                    turn.out.retries.push(Task { read_mode: ReadMode::Leader, ..task });
-                }
+                Err(ReadBlocked::ValueMissing) => turn.leave_to_leader(task),
                 Err(ReadBlocked::ClockBehind) => match self.propose_clock(now) {
                     Some(index) => {
                         task.awaited_time = if awaited_time == 0 { now.log } else { awaited_time };
                         self.reads.wait_for_clock(task, index);
                     }
-                    None => {
-                        turn.out.retries.push(Task { read_mode: ReadMode::Leader, ..task });
-                    }
+                    None => turn.leave_to_leader(task),
                 },
             }
         }

@@ -73,13 +73,16 @@ impl SnapshotReceiver {
         turn: &mut Turn<'_, '_>,
     ) -> Received {
         let (now, &SnapshotPiece { from, base, .. }) = (turn.tick, piece);
-        let is_new = self.incoming.as_ref().is_none_or(|i| i.from != from || i.base != base);
-        if is_new && let Some(held) = self.held_to_tell(piece.piece == 0, store, applied) {
+        let is_same = |it: &Incoming| it.from == from && it.base == base;
+        let expected = self.incoming.as_deref().filter(|it| is_same(it)).map(|it| it.next_piece);
+        if expected.is_none()
+            && let Some(held) = self.held_to_tell(piece.piece == 0, store, applied)
+        {
             // What comes now may have the same base as what was under way, and other pieces.
             self.abandon(turn.tally, turn.drops);
             return Received::Declined(held);
         }
-        if piece.piece == 0 && !self.is_receiving(from, base) {
+        if piece.piece == 0 && expected.is_none_or(|next| next == 0) {
             self.abandon(turn.tally, turn.drops);
             self.incoming = Some(Box::new(Incoming {
                 from,
@@ -92,8 +95,7 @@ impl SnapshotReceiver {
                 moved_at: now,
             }));
         }
-        let Some(incoming) = self.incoming.as_mut().filter(|i| i.from == from && i.base == base)
-        else {
+        let Some(incoming) = self.incoming.as_mut().filter(|it| is_same(it)) else {
             return Received::Ignored;
         };
         incoming.moved_at = now;
@@ -121,14 +123,8 @@ impl SnapshotReceiver {
             || store.buckets().iter().all(|bucket| bucket.base.index >= base.index);
         if piece.done && is_whole {
             let (clock, membership) = (incoming.clock, piece.membership);
-            turn.state.mark(Mark::Received(Install {
-                group,
-                from,
-                base,
-                membership,
-                round,
-                clock,
-            }));
+            let install = Install { group, from, base, membership, round, clock };
+            turn.state.mark(Mark::Received(install));
         }
     }
 
@@ -161,10 +157,6 @@ impl SnapshotReceiver {
     /// Bytes of memory of the bucket that is arriving.
     pub(crate) fn arriving_bytes(&self) -> usize {
         self.incoming.as_ref().map_or(0, |incoming| incoming.memory_bytes)
-    }
-
-    fn is_receiving(&self, from: NodeId, base: LogPosition) -> bool {
-        self.incoming.as_ref().is_some_and(|i| i.from == from && i.base == base && i.next_piece > 0)
     }
 
     /// The number of the bucket that is arriving.

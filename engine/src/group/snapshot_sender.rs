@@ -47,6 +47,7 @@ pub(super) struct Source<'a> {
 }
 
 /// A snapshot that is being sent to one follower.
+#[derive(Default)]
 struct Outgoing {
     /// What the follower's log will start after. Buckets may be read later than this: the
     /// entries up to where a bucket was read are then skipped for it.
@@ -82,21 +83,9 @@ impl SnapshotSender {
         let (base, held) =
             source.reusable(holds.unwrap_or_default()).unwrap_or((applied, SortedSet::new()));
         turn.tally.buckets_spared += held.len() as u64;
-        let outgoing = Outgoing {
-            base,
-            next_bucket: first_unheld(&held, 0),
-            held,
-            reader: None,
-            next_piece: 0,
-            sent_bytes: 0,
-            window: VecDeque::new(),
-            complete: false,
-            reading: 0,
-            failed: false,
-            holds: Vec::new(),
-            acked_at: turn.tick,
-            moved_at: turn.tick,
-        };
+        let (next_bucket, acked_at, moved_at) = (first_unheld(&held, 0), turn.tick, turn.tick);
+        let outgoing =
+            Outgoing { base, held, next_bucket, acked_at, moved_at, ..Outgoing::default() };
         self.outgoing.insert(to, outgoing);
         self.fill_window(to, source, turn);
     }
@@ -347,7 +336,7 @@ impl Source<'_> {
     /// The applied entry, unless a bucket is ahead of it or the data differ from the majority's.
     fn whole_at(&self) -> Option<LogPosition> {
         let index = self.applied;
-        let is_ahead = self.store.buckets().iter().any(|bucket| bucket.base.index > index);
+        let is_ahead = self.store.is_ahead_of(index);
         let term = self.raft.term_of(index).filter(|_| !is_ahead && !self.checks.is_diverged())?;
         Some(LogPosition { term, index })
     }

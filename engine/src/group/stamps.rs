@@ -60,6 +60,11 @@ impl Group {
         LogClock { ahead: now.ahead.map(|ahead| ahead.max(least)), ..now }
     }
 
+    /// Whether an applied entry has started log time.
+    fn has_log_time(&self) -> bool {
+        self.store.clock().ahead.is_some()
+    }
+
     /// Whether this replica leads, and has settled what time it is in its term.
     fn gives_time(&self) -> bool {
         self.time.is_settled(self.leads_in())
@@ -83,13 +88,12 @@ impl Group {
 
     /// Whether this replica leads, and knows the time to stamp entries with.
     pub(crate) fn can_stamp(&self) -> bool {
-        let has_log_time = self.store.clock().ahead.is_some();
-        self.gives_time() || (!has_log_time && self.leads() && self.knows_the_past())
+        self.gives_time() || (!self.has_log_time() && self.leads() && self.knows_the_past())
     }
 
     /// Whether keys may have expired by a log time that this replica does not know yet.
     pub(crate) fn awaits_time(&self) -> bool {
-        let has_expiries = self.store.totals().has_expiries() && self.store.clock().ahead.is_some();
+        let has_expiries = self.store.totals().has_expiries() && self.has_log_time();
         has_expiries && self.time.is_awaited(self.leads_in())
     }
 
@@ -137,8 +141,7 @@ impl Group {
     /// Whether this replica leads a group with log time, and has not settled what time it is though
     /// it has applied what its log says.
     fn is_to_settle(&self) -> bool {
-        let has_log_time = self.store.clock().ahead.is_some();
-        has_log_time && self.leads() && !self.gives_time() && self.knows_the_past()
+        self.has_log_time() && self.leads() && !self.gives_time() && self.knows_the_past()
     }
 
     fn settle(&mut self, log: u64, clocks: &Clocks) {
@@ -175,8 +178,7 @@ impl Group {
 
     /// Whether this replica leads a group in which log time has not started, and may start it.
     pub(crate) fn may_start_time(&self) -> bool {
-        let has_log_time = self.store.clock().ahead.is_some() || self.gives_time();
-        !has_log_time && self.leads() && self.knows_the_past()
+        !self.has_log_time() && !self.gives_time() && self.leads() && self.knows_the_past()
     }
 
     /// Starts log time. Any origin would do; this one is easy to read.
@@ -320,7 +322,7 @@ impl Group {
 
     fn propose_sweep(&mut self, now: LogClock, keys: usize) -> Option<LogIndex> {
         // The first log time is on its way: what the log clock shows now is not log time.
-        if self.store.clock().ahead.is_none() && self.gives_time() {
+        if !self.has_log_time() && self.gives_time() {
             return None;
         }
         if let Some((index, _)) = self.pending_clock().filter(|&(_, stamp)| stamp >= now.log) {
@@ -330,7 +332,7 @@ impl Group {
         let due = self.store.buckets_due(now).max(1);
         let header = Header::new(Op::Clock, slot, WallMillis(now.log));
         let clock = header.with_sweep_limit(keys.div_ceil(due)).encode(&[]);
-        let position = self.raft.propose(clock.payload().clone()).ok()?;
+        let position = self.propose_own(&clock)?;
         self.time.note_clock_proposed(position, now.log);
         Some(position.index)
     }
@@ -344,10 +346,8 @@ impl Group {
         let slot = SlotId::new(0).expect("slot 0 exists");
         let header = Header::new(Op::Time, slot, WallMillis(log));
         let time = header.with_wall_ahead_ms(ahead).encode(&[]);
-        let proposed = self.raft.propose(time.payload().clone());
-        if let Ok(position) = proposed {
-            self.time.note_time_proposed(position);
-        }
-        proposed.is_ok()
+        let Some(position) = self.propose_own(&time) else { return false };
+        self.time.note_time_proposed(position);
+        true
     }
 }

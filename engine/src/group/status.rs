@@ -1,5 +1,6 @@
-//! Read-only queries on a group, for its core.
+//! Queries on a group, and the counts of its load.
 
+use coracle_control::ShardLoad;
 use coracle_raft::{Drain, LogIndex, NodeId};
 
 use crate::SlotId;
@@ -112,5 +113,23 @@ impl Group {
             }
         }
         Some(commands)
+    }
+
+    /// The work that this replica has done, for `ctl top` and `ctl balance`.
+    pub(crate) const fn load(&self) -> ShardLoad {
+        self.load.get()
+    }
+
+    pub(crate) fn count_script_time(&self, usec: u64) {
+        let mut load = self.load.get();
+        load.script_us += usec;
+        self.load.set(load);
+    }
+
+    #[inline]
+    pub(crate) fn count_reads(&self, reads: u64, elements: u64) {
+        let mut load = self.load.get();
+        (load.reads, load.elements) = (load.reads + reads, load.elements + elements);
+        self.load.set(load);
     }
 }

@@ -19,7 +19,7 @@ use crate::snapshot::state_queue::StateQueue;
 use crate::store::DropQueue;
 use crate::values::cache::Cache;
 use crate::values::located::Wanted;
-use crate::{ClusterMap, CoreAddr, Effects, FeatureLevel, LogWriter};
+use crate::{ClusterMap, CoreAddr, Effects, FeatureLevel, LogWriter, ReadMode};
 
 /// Work on collections after which a group stops applying, and stops reading, in one turn: some
 /// milliseconds. A short command can cause much of it.
@@ -98,6 +98,13 @@ pub(crate) struct Turn<'a, 'b> {
     pub(crate) tick: u64,
     /// Transactions that this core has committed, and whose outcomes are on their way.
     pub(crate) commits: &'a BTreeSet<TransactionId>,
+}
+
+impl Turn<'_, '_> {
+    /// Has a read routed again, to the leader alone.
+    pub(super) fn leave_to_leader(&mut self, task: Task) {
+        self.out.retries.push(Task { read_mode: ReadMode::Leader, ..task });
+    }
 }
 
 /// A waiter for a value that is read from the disk.

@@ -135,8 +135,9 @@ impl Unconfirmed<'_> {
             value if value.len() > STRING_BYTES_MAX => return None,
             ValueRef::Memory(bytes) => Found { value: bytes.to_vec(), ..found },
             ValueRef::Log(located) => {
-                let (raft, fetched) = (cache.is_on().then_some(&group.raft), Fetched::new());
-                let slice = Values::new(cache, raft, &fetched).slice(item, located).ok()?;
+                let fetched = Fetched::new();
+                let slice =
+                    Values::of_replica(cache, &group.raft, &fetched).slice(item, located).ok()?;
                 Found { value: slice.bytes().to_vec(), ..found }
             }
             ValueRef::Missing(_) => return None,

@@ -324,12 +324,8 @@ impl WaitingReads {
 
     fn take(&mut self, context: u64) -> Vec<Read> {
         // Answers come in the order of contexts, or nearly so.
-        match self.waiting.iter().position(|(waiting, _)| *waiting == context) {
-            Some(position) => {
-                self.waiting.remove(position).map_or_else(Vec::new, |(_, reads)| reads)
-            }
-            None => Vec::new(),
-        }
+        let position = self.waiting.iter().position(|(waiting, _)| *waiting == context);
+        position.and_then(|it| self.waiting.remove(it)).map_or_else(Vec::new, |(_, reads)| reads)
     }
 }
 

@@ -174,6 +174,11 @@ impl Store {
         &self.buckets
     }
 
+    /// Whether a bucket that came from a snapshot holds more than the entries up to `index`.
+    pub(crate) fn is_ahead_of(&self, index: LogIndex) -> bool {
+        self.buckets.iter().any(|bucket| bucket.base.index > index)
+    }
+
     /// Buckets with values that are to be written out.
     pub(crate) fn dirty_buckets(&mut self) -> impl Iterator<Item = &mut Bucket> {
         self.buckets.iter_mut().filter(|bucket| bucket.totals().dirty > 0)
