@@ -118,7 +118,7 @@ impl User {
             }
             Some((row, is_allowed)) if is_allowed || row.has_flag("no_auth") => Ok(()),
             // Tools send it, also as users whose rules list their commands. It grants no access.
-            Some(_) if spec.is_kv_order() => Ok(()),
+            Some(_) if spec.id == CommandId::KvOrder => Ok(()),
             Some((row, _)) => Err(Denial::Command(row.name)),
             None => Err(Denial::UnknownSubcommand(spec.name, args[1].to_vec())),
         }

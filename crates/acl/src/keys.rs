@@ -31,7 +31,7 @@ pub(crate) enum Reach {
     Users,
 }
 
-/// By [`CommandId`].
+/// By [`Spec::index`].
 pub(crate) static REACHES: LazyLock<Box<[Reach]>> =
     LazyLock::new(|| SPECS.iter().map(reach).collect());
 
@@ -43,8 +43,7 @@ fn reach(spec: &Spec) -> Reach {
         Sort | SortRo => Reach::MovableKeys(first, others),
         KvOnce => Reach::Once,
         KvUsers => Reach::Users,
-        KvBackup => Reach::AllKeys(Rights::Read),
-        KvStatus if matches!(spec.name, "kv.hotkeys" | "kv.queues") => Reach::AllKeys(Rights::Read),
+        KvBackup | KvHotKeys | KvQueues => Reach::AllKeys(Rights::Read),
         Publish | SPublish => Reach::Channels(1),
         Subscribe | SSubscribe => Reach::Channels(usize::MAX),
         PSubscribe => Reach::ChannelPatterns,
@@ -67,11 +66,16 @@ fn needs(spec: &Spec) -> (Rights, Rights) {
         | PExpire | ExpireAt | PExpireAt | Persist | Restore | KvAppend | HSet | HMSet | HSetNx
         | HDel | LPush | RPush | LPushX | RPushX | LInsert | LRem | LSet | LTrim | SAdd | SRem
         | ZAdd | ZRem | ZRemRangeByLex | ZRemRangeByRank | ZRemRangeByScore | GeoAdd | PfAdd
-        | XAdd | XDel | XTrim | XSetId | XGroup | XAck => (Write, Write),
+        | XAdd | XDel | XTrim | XSetId | XGroup | XAck | HExpire | HPExpire | HExpireAt
+        | HPExpireAt | HPersist | HSetEx | DelEx | DelIfEq | MSetEx | XDelEx | XAckDel => {
+            (Write, Write)
+        }
         BitOp | SDiffStore | SInterStore | SUnionStore | ZDiffStore | ZInterStore | ZUnionStore
         | ZRangeStore | GeoSearchStore => (Write, Read),
         Copy | Sort | GeoRadius | GeoRadiusByMember => (Read, Write),
-        Rename | RenameNx | LMove | BLMove | RPopLPush | BRPopLPush | SMove => (Both, Write),
+        Rename | RenameNx | KvRename | LMove | BLMove | RPopLPush | BRPopLPush | SMove => {
+            (Both, Write)
+        }
         PfMerge => (Both, Read),
         _ if spec.has_flag("readonly") => (Read, Read),
         _ => (Both, Both),

@@ -158,7 +158,7 @@ impl Refusal<'_> {
 
 /// Whether a command is closed to all but the loader while the cluster is loading.
 pub(crate) fn is_closed_by_load(spec: &Spec) -> bool {
-    let shows_keys = spec.row_id().treatment().reach == Reach::Keys || spec.has_flag("readonly");
+    let shows_keys = spec.id.treatment().reach == Reach::Keys || spec.has_flag("readonly");
     shows_keys && !spec.has_flag("admin")
 }
 

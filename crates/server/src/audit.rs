@@ -4,7 +4,7 @@
 //! author. A change of users or settings is logged once it is stored: only then are its arguments
 //! known to be rules and values, and no mistyped password.
 
-use coracle_engine::command::RowId;
+use coracle_engine::command::CommandId;
 
 use crate::call::Call;
 use crate::clients::state::ClientState;
@@ -27,14 +27,16 @@ impl Entry {
     pub(crate) fn of(call: &Call<'_>, state: &ClientState) -> Self {
         let mut command = call.row.name.replace('|', " ").to_ascii_uppercase();
         // These are a whole configuration, hashes of passwords, and a binary payload.
-        let is_document =
-            matches!(call.id, RowId::KvConfigSet | RowId::KvUsersImport | RowId::FunctionRestore);
+        let is_document = matches!(
+            call.id,
+            CommandId::KvConfigSet | CommandId::KvUsersImport | CommandId::FunctionRestore
+        );
         for (at, &arg) in call.rest().iter().enumerate().filter(|_| !is_document) {
             if command.len() >= TEXT_BYTES_MAX {
                 command += " ...";
                 break;
             }
-            let is_secret = call.id == RowId::AclSetUser && at > 0 && has_password(arg);
+            let is_secret = call.id == CommandId::AclSetUser && at > 0 && has_password(arg);
             let shown = if is_secret { REDACTED } else { &arg[..arg.len().min(TEXT_BYTES_MAX)] };
             command += &format!(" {}", shown.escape_ascii());
         }

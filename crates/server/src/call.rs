@@ -1,7 +1,7 @@
 //! A command of a client with its row in the table, which is looked up once.
 
 use coracle_engine::Reply;
-use coracle_engine::command::{self, RowId, Spec, Treatment};
+use coracle_engine::command::{self, CommandId, Spec, Treatment};
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Call<'a> {
@@ -9,7 +9,7 @@ pub(crate) struct Call<'a> {
     pub(crate) spec: &'static Spec,
     /// That of its subcommand, if it names a known one, and otherwise the same.
     pub(crate) row: &'static Spec,
-    pub(crate) id: RowId,
+    pub(crate) id: CommandId,
     pub(crate) treatment: &'static Treatment,
     /// Its name and arguments. Of an abridged call, these are only the starts of the first.
     pub(crate) args: &'a [&'a [u8]],
@@ -24,7 +24,7 @@ impl<'a> Call<'a> {
     pub(crate) fn find(args: &'a [&'a [u8]]) -> Option<Self> {
         let spec = command::lookup(args.first()?)?;
         let row = args.get(1).and_then(|name| spec.subcommand(name)).unwrap_or(spec);
-        let id = row.row_id();
+        let id = row.id;
         Some(Self {
             spec,
             row,
@@ -63,7 +63,7 @@ impl KeptCall {
         Self { head: Call { args: &[], ..*call }, args }
     }
 
-    pub(crate) const fn id(&self) -> RowId {
+    pub(crate) const fn id(&self) -> CommandId {
         self.head.id
     }
 

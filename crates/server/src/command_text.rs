@@ -1,7 +1,7 @@
 //! Commands as `MONITOR` and `SLOWLOG` show them: shortened, and without passwords.
 
 use coracle_engine::Workspace;
-use coracle_engine::command::{RowId, Spec, lookup};
+use coracle_engine::command::{CommandId, Spec, lookup};
 
 /// Stands for an argument that may hold a password.
 pub(crate) const REDACTED: &[u8] = b"(redacted)";
@@ -17,14 +17,14 @@ pub(crate) fn public_count(spec: &Spec, args: &[impl AsRef<[u8]>]) -> usize {
     let is = |at: usize, word: &[u8]| {
         args.get(at).is_some_and(|it| it.as_ref().eq_ignore_ascii_case(word))
     };
-    match spec.row_id() {
-        RowId::Hello if is_planted!("hello-shows-password") => usize::MAX,
-        RowId::Hello if is(1, b"2") || is(1, b"3") => 2 + usize::from(is(2, b"auth")),
-        RowId::Auth | RowId::Hello => 1,
-        RowId::Acl | RowId::KvUsers => 2,
-        RowId::Config => 3,
+    match spec.id {
+        CommandId::Hello if is_planted!("hello-shows-password") => usize::MAX,
+        CommandId::Hello if is(1, b"2") || is(1, b"3") => 2 + usize::from(is(2, b"auth")),
+        CommandId::Auth | CommandId::Hello => 1,
+        CommandId::Acl | CommandId::KvUsers => 2,
+        CommandId::Config => 3,
         // It refuses commands without keys, but only later.
-        RowId::KvOnce => match args.get(5).and_then(|name| lookup(name.as_ref())) {
+        CommandId::KvOnce => match args.get(5).and_then(|name| lookup(name.as_ref())) {
             Some(inner) if inner.has_flag("write") && !inner.has_flag("noscript") => usize::MAX,
             _ => 6,
         },

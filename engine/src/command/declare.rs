@@ -12,7 +12,7 @@ macro_rules! declare {
             [$entry_access:ident $entry_role:ident $entry_old:ident] $entry_args:tt;
         )* }
         commands { $(
-            $id:ident $(as $kin:ident)? $name:literal $since:literal $level:ident
+            $id:ident $name:literal $since:literal $level:ident
             $family:ident $speed:ident [$($mark:ident)*]
             $summary:literal
             $args:tt $($syntax:literal)?
@@ -32,17 +32,9 @@ macro_rules! declare {
             ;
         )* }
     ) => {
-        /// Names of commands. Programs may match it exhaustively, so a new command shares the id of
-        /// a similar one, and differs in [`Spec::row_id`].
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        pub enum CommandId {
-            $( $(#[cfg(false)] #[doc = stringify!($kin)])? #[doc = $summary] $id, )*
-        }
-
         /// Names each command and each subcommand.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-        #[non_exhaustive]
-        pub enum RowId {
+        pub enum CommandId {
             $( #[doc = $summary] $id, )*
             $($($( #[doc = $sub_summary] $sub_id, )*)?)*
         }
@@ -91,8 +83,8 @@ macro_rules! declare {
 
         /// By [`Spec::index`].
         pub(super) const ROWS: &[Row] = &[ $( Row {
-            row_id: RowId::$id,
-            id: first!($(CommandId::$kin,)? CommandId::$id),
+            id: CommandId::$id,
+            command: CommandId::$id,
             stated: stated!($($($($stated)*)?)?),
             name: $name,
             name_words: 1,
@@ -112,43 +104,29 @@ macro_rules! declare {
         }, )* ];
 
         /// All commands.
-        pub static SPECS: &[Spec] = &[ $( spec!(ROWS[RowId::$id as usize]), )* ];
+        pub static SPECS: &[Spec] = &[ $( spec!(ROWS[CommandId::$id as usize]), )* ];
 
         /// By the [`Spec::index`] of the command that they belong to.
         pub(super) static SUBCOMMANDS: &[&[Spec]] =
-            &[ $( &[ $($( spec!(SUB_ROWS[RowId::$sub_id as usize - ROWS.len()]), )*)? ], )* ];
+            &[ $( &[ $($( spec!(SUB_ROWS[CommandId::$sub_id as usize - ROWS.len()]), )*)? ], )* ];
 
-        /// The ids of those.
-        pub(super) static SUBCOMMAND_IDS: &[&[RowId]] = &[ $( &[ $($( RowId::$sub_id, )*)? ], )* ];
-
-        /// By [`RowId`].
+        /// By [`CommandId`].
         pub(super) static TREATMENTS: &[Treatment] = &[
-            $( ROWS[RowId::$id as usize].treatment(), )*
-            $($($( SUB_ROWS[RowId::$sub_id as usize - ROWS.len()].treatment(), )*)?)*
+            $( ROWS[CommandId::$id as usize].treatment(), )*
+            $($($( SUB_ROWS[CommandId::$sub_id as usize - ROWS.len()].treatment(), )*)?)*
         ];
 
-        /// The position in [`ROWS`] of a command, or of the command of a subcommand.
-        #[inline(always)]
-        pub(super) const fn row_index(id: CommandId, name: &str) -> usize {
-            match id {
-                $($( CommandId::$kin if ROWS[RowId::$id as usize].covers(name) => {
-                    RowId::$id as usize
-                } )?)*
-                _ => id as usize,
-            }
-        }
-
         const SUB_ROWS: &[Row] = &[ $($($( Row {
-            row_id: RowId::$sub_id,
+            id: CommandId::$sub_id,
             stated: stated!($($($sub_stated)*)?),
             name: concat!($name, "|", $sub),
             name_words: 2,
-            marks: ROWS[RowId::$id as usize].marks$(.with(Mark::$sub_mark))*,
+            marks: ROWS[CommandId::$id as usize].marks$(.with(Mark::$sub_mark))*,
             summary: $sub_summary,
             signature: signature!($sub_args),
             has_options: Option::<&str>::is_some(&first!($(Some($sub_syntax),)? None)),
             syntax: first!($($sub_syntax,)? syntax!($sub_args)),
-            ..ROWS[RowId::$id as usize]
+            ..ROWS[CommandId::$id as usize]
         }, )*)?)* ];
 
         /// Calls a macro with `Id => module::parser,` for each row that names a parser.

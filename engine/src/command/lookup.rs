@@ -3,9 +3,7 @@
 use crate::FeatureLevel;
 use crate::command::row::{Family, Mark, Row};
 use crate::command::spec::Spec;
-use crate::command::table::{
-    ROWS, RowId, SPECS, SUBCOMMAND_IDS, SUBCOMMANDS, TREATMENTS, row_index,
-};
+use crate::command::table::{CommandId, ROWS, SPECS, SUBCOMMANDS, TREATMENTS};
 use crate::command::treatment::Treatment;
 
 /// Slots of the hash table. At most half are used, which keeps probe sequences short.
@@ -28,7 +26,7 @@ static WORDS: [Word; ROWS.len()] = {
 /// Open addressing over [`SPECS`], made at compile time.
 static LOOKUP: [u16; LOOKUP_SLOTS] = lookup_table();
 
-impl RowId {
+impl CommandId {
     /// How a node treats the command or subcommand.
     #[inline]
     pub fn treatment(self) -> &'static Treatment {
@@ -37,28 +35,10 @@ impl RowId {
 }
 
 impl Spec {
-    /// The id that no other command or subcommand has.
-    #[inline(always)]
-    pub fn row_id(&self) -> RowId {
-        let row = self.row();
-        if self.name.len() == row.name.len() { row.row_id } else { self.subcommand_id() }
-    }
-
-    fn subcommand_id(&self) -> RowId {
-        let (index, row) = (self.index(), self.row());
-        let position = SUBCOMMANDS[index].iter().position(|sub| sub.name == self.name);
-        position.map_or(row.row_id, |it| SUBCOMMAND_IDS[index][it])
-    }
-
     /// Its position in [`SPECS`]; for a subcommand, that of its command.
     #[inline(always)]
     pub const fn index(&self) -> usize {
-        row_index(self.id, self.name)
-    }
-
-    /// Whether it is `KV.ORDER`.
-    pub fn is_kv_order(&self) -> bool {
-        self.name == "kv.order"
+        self.command as usize
     }
 
     /// Whether it has the flag `noscript`.
@@ -80,8 +60,7 @@ impl Spec {
     /// The subcommands, with names such as `client|list`; empty if there are none.
     #[inline(always)]
     pub fn subcommands(&self) -> &'static [Self] {
-        let all = SUBCOMMANDS[self.index()];
-        if all.is_empty() || self.name.contains('|') { &[] } else { all }
+        if self.id == self.command { SUBCOMMANDS[self.index()] } else { &[] }
     }
 
     /// Finds a subcommand by its own name, such as `list`, in any case.
@@ -200,13 +179,12 @@ mod tests {
         }
     }
 
-    /// This also holds only if the rows that borrow a `CommandId` come last.
     #[test]
     fn each_row_has_an_id_of_its_own() {
         for (position, spec) in
             SPECS.iter().chain(SPECS.iter().flat_map(Spec::subcommands)).enumerate()
         {
-            assert_eq!(spec.row_id() as usize, position, "{}", spec.name);
+            assert_eq!(spec.id as usize, position, "{}", spec.name);
         }
     }
 

@@ -96,7 +96,7 @@ pub use script::{Script, script};
 pub use selection::Selection;
 pub use shape::ReplyShape;
 pub use spec::{Scope, Spec};
-pub use table::{CommandId, RowId, SPECS};
+pub use table::{CommandId, SPECS};
 pub(crate) use tag::client_id;
 pub use tag::{CLIENT_CHECK_BITS, SessionLimits, SessionTag, is_client_id};
 pub use transaction::{Watched, transaction, transaction_once};

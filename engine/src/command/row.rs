@@ -4,7 +4,7 @@ use crate::FeatureLevel;
 use crate::command::properties::{Access, Properties, Role};
 use crate::command::signature::{ANY, Signature};
 use crate::command::spec::{Scope, Spec};
-use crate::command::table::{CommandId, Op, RowId};
+use crate::command::table::{CommandId, Op};
 use crate::command::treatment::{InMulti, PausedBy, Reach, Treatment};
 
 /// The data type that a command works on, or its topic. It gives the group in the documentation and
@@ -122,8 +122,9 @@ impl Marks {
 /// One command or subcommand, as the table declares it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Row {
-    pub(super) row_id: RowId,
     pub(super) id: CommandId,
+    /// The same, or for a subcommand the command that it belongs to.
+    pub(super) command: CommandId,
     /// `None` for a command on keys.
     pub(super) stated: Option<(Reach, InMulti, PausedBy)>,
     pub(super) name: &'static str,
@@ -164,6 +165,7 @@ impl Row {
         Spec {
             name: self.name,
             id: self.id,
+            command: self.command,
             arity: if self.has_options || count_min != count_max { -words } else { words },
             scope: match (self.scope, self.properties()) {
                 (Some(scope), _) => scope,
@@ -200,14 +202,6 @@ impl Row {
         };
         let (is_pop, needs_settings) = (marks.has(Mark::Pop), marks.has(Mark::NeedsSettings));
         Treatment { reach, in_multi, paused_by, is_pop, needs_settings }
-    }
-
-    /// Whether a name is that of this command, or of one of its subcommands.
-    pub(super) const fn covers(&self, name: &str) -> bool {
-        match name.as_bytes().split_at_checked(self.name.len()) {
-            Some((start, [] | [b'|', ..])) => start.eq_ignore_ascii_case(self.name.as_bytes()),
-            _ => false,
-        }
     }
 
     /// The flags of `COMMAND`, in the order of Redis.

@@ -22,8 +22,10 @@ pub enum Scope {
 pub struct Spec {
     /// Lower-case name; `client|list` for a subcommand.
     pub name: &'static str,
-    /// The command, or the command that a subcommand belongs to.
+    /// The id that no other command or subcommand has.
     pub id: CommandId,
+    /// The same, or for a subcommand the command that it belongs to.
+    pub(super) command: CommandId,
     /// Number of arguments including the name; negative: at least that many.
     pub arity: i32,
     /// The part of a node that answers it.

@@ -5,8 +5,7 @@
 //!
 //! | part | meaning |
 //! |---|---|
-//! | `Id "name" "since"` | the [`RowId`], the name, and the version of Redis that added it |
-//! | `Id as Older "name" "since"` | the same for a new row, which borrows a [`CommandId`] |
+//! | `Id "name" "since"` | the [`CommandId`], the name, and the version of Redis that added it |
 //! | `V0` | the [`FeatureLevel`] that the cluster needs for it |
 //! | `String Fast [marks]` | its [`Family`], [`Speed`] and [`Mark`]s |
 //! | `"summary"` | one sentence for `COMMAND DOCS` |
@@ -1557,38 +1556,37 @@ commands {
         (key: Key, client: Integer, number: Integer, acknowledged: Integer, command: Bytes)
         "key client number acknowledged command [argument ...]" scope(Data);
 
-    // `CommandId` takes no new variant, so these and all later rows borrow one.
-    KvOrder as Asking "kv.order" "0.1.0" V0 Connection Fast [NoScript Loading Stale]
+    KvOrder "kv.order" "0.1.0" V0 Connection Fast [NoScript Loading Stale]
         "Sets or returns which commands of the connection take effect in the order sent."
         () "[CONNECTION | BUCKET]" scope(Node)
         { reach: Pipeline, in_multi: Refused, paused_by: All };
-    Monitor as KvStatus "monitor" "1.0.0" V6 Server Slow
+    Monitor "monitor" "1.0.0" V6 Server Slow
         [Admin NoScript Loading Stale NeedsSettings]
         "Streams the commands that clients send to any node."
         () scope(Node) { reach: Node, in_multi: Refused, paused_by: All };
-    KvHotKeys as KvStatus "kv.hotkeys" "0.1.0" V6 Cluster Slow [ReadOnly NoScript SkipSlowLog]
+    KvHotKeys "kv.hotkeys" "0.1.0" V6 Cluster Slow [ReadOnly NoScript SkipSlowLog]
         "Returns the keys that the clients of all nodes have used most lately."
         () "[COUNT count]" scope(Node)
         { reach: AllCores, in_multi: WaitsForCores, paused_by: All };
-    KvQueues as KvStatus "kv.queues" "0.1.0" V6 Cluster Slow [ReadOnly NoScript SkipSlowLog]
+    KvQueues "kv.queues" "0.1.0" V6 Cluster Slow [ReadOnly NoScript SkipSlowLog]
         "Returns the keys on which the clients of all nodes have sent blocking commands lately."
         () "[COUNT count]" scope(Node)
         { reach: AllCores, in_multi: WaitsForCores, paused_by: All };
-    Save as KvStatus "save" "1.0.0" V0 Server Slow [Admin NoScript]
+    Save "save" "1.0.0" V0 Server Slow [Admin NoScript]
         "Returns OK: every acknowledged write is on disk. It writes no dump file."
         () scope(Node) { reach: Node, in_multi: AfterCommit, paused_by: All };
-    BgSave as KvStatus "bgsave" "1.0.0" V0 Server Slow [Admin NoScript]
+    BgSave "bgsave" "1.0.0" V0 Server Slow [Admin NoScript]
         "Like SAVE, it is complete at once and writes no dump file."
         () "[SCHEDULE]" scope(Node) { reach: Node, in_multi: AfterCommit, paused_by: All };
-    LastSave as Role "lastsave" "1.0.0" V0 Server Fast [Loading Stale AclAdmin]
+    LastSave "lastsave" "1.0.0" V0 Server Fast [Loading Stale AclAdmin]
         "Returns the current Unix time: every acknowledged write is on disk."
         () scope(Node) { reach: Node, in_multi: AfterCommit, paused_by: All };
-    WaitAof as Wait "waitaof" "7.2.0" V0 Delivery Slow [NoScript Blocking AclConnection]
+    WaitAof "waitaof" "7.2.0" V0 Delivery Slow [NoScript Blocking AclConnection]
         "Like WAIT, whose replicas have the writes on disk. Returns 1 and their number."
         (numlocal: Integer, numreplicas: Integer, timeout: Integer)
         tips["request_policy:all_shards" "response_policy:agg_min"] scope(Node)
         { reach: Node, in_multi: AfterCommit, paused_by: All };
-    KvRename as Rename "kv.rename" "0.1.0" V6 Generic Slow [NoScript]
+    KvRename "kv.rename" "0.1.0" V6 Generic Slow [NoScript]
         "Renames a collection of any size within its slot, and sets its expiry."
         (key: Key, newkey: Key) "key newkey [NX] [PXAT unix-time-milliseconds]"
         parse(restore::rename)
@@ -1597,7 +1595,7 @@ commands {
         { access: Write, on: Shard, old: Rows, growth: Bookkeeping, cost: Constant, joins: false };
 
     // Expiry of hash fields.
-    HExpire as ExpireAt "hexpire" "7.4.0" V7 Hash Fast []
+    HExpire "hexpire" "7.4.0" V7 Hash Fast []
         "Sets the time to live in seconds of fields."
         (key: Key, time: Integer, keyword: Bytes, numfields: Integer, field: Bytes)
         "key seconds [NX | XX | GT | LT] FIELDS numfields field [field ...]"
@@ -1609,56 +1607,56 @@ commands {
         op(ExpireFields = 141, (flags: Flags, time: Integer, count: Integer, key: Keys))
         => hash_expiry::sweep
         { access: Write, on: Shard, old: Rows, growth: Never, cost: Constant, joins: false };
-    HPExpire as PExpireAt "hpexpire" "7.4.0" V7 Hash Fast []
+    HPExpire "hpexpire" "7.4.0" V7 Hash Fast []
         "Sets the time to live in milliseconds of fields."
         (key: Key, time: Integer, keyword: Bytes, numfields: Integer, field: Bytes)
         "key milliseconds [NX | XX | GT | LT] FIELDS numfields field [field ...]"
         parse(hash_expiry::pexpire) like(HExpire);
-    HExpireAt as ExpireAt "hexpireat" "7.4.0" V7 Hash Fast []
+    HExpireAt "hexpireat" "7.4.0" V7 Hash Fast []
         "Sets the expiration time in Unix seconds of fields."
         (key: Key, time: Integer, keyword: Bytes, numfields: Integer, field: Bytes)
         "key unix-time-seconds [NX | XX | GT | LT] FIELDS numfields field [field ...]"
         parse(hash_expiry::expire_at) like(HExpire);
-    HPExpireAt as PExpireAt "hpexpireat" "7.4.0" V7 Hash Fast []
+    HPExpireAt "hpexpireat" "7.4.0" V7 Hash Fast []
         "Sets the expiration time in Unix milliseconds of fields."
         (key: Key, time: Integer, keyword: Bytes, numfields: Integer, field: Bytes)
         "key unix-time-milliseconds [NX | XX | GT | LT] FIELDS numfields field [field ...]"
         parse(hash_expiry::pexpire_at) like(HExpire);
-    HPersist as Persist "hpersist" "7.4.0" V7 Hash Fast []
+    HPersist "hpersist" "7.4.0" V7 Hash Fast []
         "Removes the expiration time of fields."
         (key: Key, keyword: Bytes, numfields: Integer, field: Bytes)
         "key FIELDS numfields field [field ...]" parse(hash_expiry::fields)
         op(HPersist = 142, (key: Key, field: List)) => hash_expiry::persist
         { access: Write, on: Shard, old: Rows, growth: Never, cost: Constant, joins: false };
-    HTtl as ExpireTime "httl" "7.4.0" V7 Hash Fast []
+    HTtl "httl" "7.4.0" V7 Hash Fast []
         "Returns the time to live in seconds of fields."
         (key: Key, keyword: Bytes, numfields: Integer, field: Bytes)
         "key FIELDS numfields field [field ...]" tips["nondeterministic_output"]
         parse(hash_expiry::fields)
         op(HTtl = 143, (key: Key, flags: Flags, field: List)) => hash_expiry::ttl
         { access: Read, on: Shard, old: Rows, growth: Never, cost: Constant, joins: false };
-    HPTtl as PExpireTime "hpttl" "7.4.0" V7 Hash Fast []
+    HPTtl "hpttl" "7.4.0" V7 Hash Fast []
         "Returns the time to live in milliseconds of fields."
         (key: Key, keyword: Bytes, numfields: Integer, field: Bytes)
         "key FIELDS numfields field [field ...]" tips["nondeterministic_output"]
         parse(hash_expiry::fields) like(HTtl, ttl::MILLIS);
-    HExpireTime as ExpireTime "hexpiretime" "7.4.0" V7 Hash Fast []
+    HExpireTime "hexpiretime" "7.4.0" V7 Hash Fast []
         "Returns the expiration time in Unix seconds of fields."
         (key: Key, keyword: Bytes, numfields: Integer, field: Bytes)
         "key FIELDS numfields field [field ...]" parse(hash_expiry::fields)
         like(HTtl, ttl::ABSOLUTE);
-    HPExpireTime as PExpireTime "hpexpiretime" "7.4.0" V7 Hash Fast []
+    HPExpireTime "hpexpiretime" "7.4.0" V7 Hash Fast []
         "Returns the expiration time in Unix milliseconds of fields."
         (key: Key, keyword: Bytes, numfields: Integer, field: Bytes)
         "key FIELDS numfields field [field ...]" parse(hash_expiry::fields)
         like(HTtl, ttl::MILLIS | ttl::ABSOLUTE);
-    HGetDel as GetDel "hgetdel" "8.0.0" V7 Hash Fast []
+    HGetDel "hgetdel" "8.0.0" V7 Hash Fast []
         "Returns the values of fields, and deletes the fields."
         (key: Key, keyword: Bytes, numfields: Integer, field: Bytes)
         "key FIELDS numfields field [field ...]" parse(hash_expiry::fields)
         op(HGetDel = 144, (key: Key, field: List)) => hash_expiry::get_del
         { access: Write, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
-    HGetEx as GetEx "hgetex" "8.0.0" V7 Hash Fast []
+    HGetEx "hgetex" "8.0.0" V7 Hash Fast []
         "Returns the values of fields, and sets their expiration time."
         (key: Key, keyword: Bytes, numfields: Integer, field: Bytes)
         "key [EX s | PX ms | EXAT unix-s | PXAT unix-ms | PERSIST] FIELDS numfields field \
@@ -1668,7 +1666,7 @@ commands {
         => hash_expiry::get_ex
         { access: Write, on: Shard, old: Elements, growth: Bookkeeping, cost: Constant,
           joins: false };
-    HSetEx as HSetNx "hsetex" "8.0.0" V7 Hash Fast []
+    HSetEx "hsetex" "8.0.0" V7 Hash Fast []
         "Sets fields of a hash, and their expiration time."
         (key: Key, keyword: Bytes, numfields: Integer, field: Bytes, value: Bytes)
         "key [FNX | FXX] [EX s | PX ms | EXAT unix-s | PXAT unix-ms | KEEPTTL] FIELDS numfields \
@@ -1679,7 +1677,7 @@ commands {
         { access: Write, on: Shard, old: Rows, growth: Appends, cost: Constant, joins: true };
 
     // Conditional writes. The operations that end in `Long` need bytes that may be on the disk.
-    DelEx as Unlink "delex" "8.4.0" V7 String Fast []
+    DelEx "delex" "8.4.0" V7 String Fast []
         "Deletes a key, if its value or the digest of that meets a condition."
         (key: Key) "key [IFEQ value | IFNE value | IFDEQ digest | IFDNE digest]"
         parse(conditional::del_ex)
@@ -1695,15 +1693,15 @@ commands {
         => conditional::set_if
         { access: Write, on: Coordinator, old: Returned, growth: Replaces,
           cost: Linear, joins: false };
-    DelIfEq as Unlink "delifeq" "9.0.0" V7 String Fast []
+    DelIfEq "delifeq" "9.0.0" V7 String Fast []
         "Deletes a key if it has the given value."
         (key: Key, value: Bytes) parse(conditional::del_if_eq)
         like(DelIf, flags::compare::WRONG_TYPE);
-    Digest as SubStr "digest" "8.4.0" V7 String Fast []
+    Digest "digest" "8.4.0" V7 String Fast []
         "Returns the XXH3 hash of a string value."
         (key: Key) op(Digest = 46) => conditional::digest
         { access: Read, on: Shard, old: Bytes, growth: Never, cost: Linear, joins: false };
-    MSetEx as MSetNx "msetex" "8.4.0" V7 String Slow [MovableKeys]
+    MSetEx "msetex" "8.4.0" V7 String Slow [MovableKeys]
         "Atomically sets the string values of one or more keys, and their expiration time."
         (numkeys: Integer, key: Bytes, value: Bytes)
         "numkeys key value [key value ...] [NX | XX] [EX s | PX ms | EXAT unix-s | PXAT unix-ms | \
@@ -1713,13 +1711,13 @@ commands {
         { access: Write, on: Shard, old: Metadata, growth: Replaces, cost: Constant, joins: true };
 
     // Entries of streams, and the groups that refer to them.
-    XDelEx as XDel "xdelex" "8.2.0" V7 Stream Fast []
+    XDelEx "xdelex" "8.2.0" V7 Stream Fast []
         "Deletes entries of a stream, with a choice of what happens to those that groups need."
         (key: Key, keyword: Bytes, numids: Integer, id: Bytes)
         "key [KEEPREF | DELREF | ACKED] IDS numids id [id ...]" parse(stream::del_ex)
         op(XDelEx = 174, (key: Key, flags: Flags, id: List)) => stream::del_ex
         { access: Write, on: Shard, old: Rows, growth: Never, cost: Constant, joins: false };
-    XAckDel as XDel "xackdel" "8.2.0" V7 Stream Fast []
+    XAckDel "xackdel" "8.2.0" V7 Stream Fast []
         "Acknowledges pending entries of a group, and deletes them from the stream."
         (key: Key, group: Bytes, keyword: Bytes, numids: Integer, id: Bytes)
         "key group [KEEPREF | DELREF | ACKED] IDS numids id [id ...]" parse(stream::ack_del)
@@ -1727,12 +1725,12 @@ commands {
         { access: Write, on: Shard, old: Rows, growth: Never, cost: Constant, joins: false };
 
     // Functions.
-    FCall as Function "fcall" "7.0.0" V7 Scripting Slow
+    FCall "fcall" "7.0.0" V7 Scripting Slow
         [NoScript Stale SkipMonitor MovableKeys NeedsSettings]
         "Executes a function of a library as one transaction on the given keys."
         (function: Bytes, numkeys: Integer) "function numkeys [key ...] [arg ...]" scope(Script)
         { reach: Keys, in_multi: Committed, paused_by: Write };
-    FCallRo as Function "fcall_ro" "7.0.0" V7 Scripting Slow
+    FCallRo "fcall_ro" "7.0.0" V7 Scripting Slow
         [ReadOnly NoScript Stale SkipMonitor MovableKeys NeedsSettings]
         "Executes a function that only reads."
         (function: Bytes, numkeys: Integer) "function numkeys [key ...] [arg ...]" scope(Script)

@@ -40,8 +40,7 @@ fn newer_options(spec: &Spec) -> &'static str {
     match spec.id {
         BitOp => "andor diff diff1 one",
         Move => "replace",
-        // It shares its id with `HSETNX`.
-        HSetNx if spec.name == "hsetex" => "nx xx",
+        HSetEx => "nx xx",
         SIsMember | ZRange | ZRangeByLex | ZRangeByScore => "xx",
         ZRevRange | ZRevRangeByLex | ZRevRangeByScore => "xx",
         // After `AGGREGATE`.

@@ -2,7 +2,7 @@
 
 use crate::command::arguments::integer;
 use crate::command::encoding::{Header, Op};
-use crate::command::{Command, RowId, Spec, parse_integer};
+use crate::command::{Command, CommandId, Spec, parse_integer};
 use crate::{Reply, SlotId, WallMillis};
 
 /// A call of `WAIT`.
@@ -50,7 +50,7 @@ impl Wait {
 
     /// As [`Self::command`], with the answer that the command of `spec` has.
     pub fn command_for(self, spec: &Spec, at: WallMillis) -> Command {
-        self.encode(if spec.row_id() == RowId::WaitAof { Self::AOF } else { 0 }, at)
+        self.encode(if spec.id == CommandId::WaitAof { Self::AOF } else { 0 }, at)
     }
 
     fn encode(self, flags: u8, at: WallMillis) -> Command {

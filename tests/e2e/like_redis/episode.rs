@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use coracle_engine::command::{self, Command, RowId, Scope};
+use coracle_engine::command::{self, Command, CommandId, Scope};
 use coracle_engine::{Reply, SlotId, WallMillis};
 
 use super::differences::{
@@ -88,7 +88,7 @@ pub(crate) struct Episode<'a> {
     /// The id for `KV.ONCE`, and its last number.
     session: (i64, u64),
     /// The commands that both servers have executed without an error.
-    compared: &'a mut HashSet<RowId>,
+    compared: &'a mut HashSet<CommandId>,
 }
 
 impl<'a> Episode<'a> {
@@ -96,7 +96,7 @@ impl<'a> Episode<'a> {
         generator: Generator,
         (port, redis): (u16, &Redis),
         protocol: u64,
-        compared: &'a mut HashSet<RowId>,
+        compared: &'a mut HashSet<CommandId>,
     ) -> Self {
         let mut ours = Wire::connect(port, protocol);
         let theirs = Wire::connect(redis.port, protocol);
@@ -240,13 +240,13 @@ impl<'a> Episode<'a> {
     }
 
     fn compare(&mut self, call: &Call, ours: &Answer, echo: &Echo) -> Result<(), End> {
-        let id = command::lookup(&call[0]).expect("a command of the table").row_id();
+        let id = command::lookup(&call[0]).expect("a command of the table").id;
         let theirs = &echo.answer;
         if !matches!(ours.reply, Reply::Error(_)) {
             self.compared.insert(id);
         }
         let is_other_name = || text(&ours.reply).replace("'put'", "'set'") == text(&theirs.reply);
-        if ours.bytes == theirs.bytes || (id == RowId::Put && is_other_name()) {
+        if ours.bytes == theirs.bytes || (id == CommandId::Put && is_other_name()) {
             return Ok(());
         }
         let has_order =
@@ -286,7 +286,7 @@ impl<'a> Episode<'a> {
         }
         let echo = self.ask_redis(&Mirror::of(self.version, &write, &first));
         self.compare(&write, &first, &echo)?;
-        self.compared.insert(RowId::KvOnce);
+        self.compared.insert(CommandId::KvOnce);
         Ok(())
     }
 
@@ -330,7 +330,7 @@ impl<'a> Episode<'a> {
         mirror.call = [head.clone(), mirror.call].concat();
         let echo = self.ask_redis(&mirror);
         if !matches!(ours.reply, Reply::Error(_)) {
-            self.compared.insert(command::lookup(&head[0]).expect("it exists").row_id());
+            self.compared.insert(command::lookup(&head[0]).expect("it exists").id);
         }
         if is_beyond_lua(&ours.reply) { Ok(()) } else { self.compare(inner, ours, &echo) }
     }
@@ -392,7 +392,7 @@ impl<'a> Episode<'a> {
         if !matches!(answer.reply, Reply::Array(_)) {
             return self.compare(&call("EXEC"), outcome, &Echo { answer, choices: None });
         }
-        self.compared.extend([RowId::Multi, RowId::Exec]);
+        self.compared.extend([CommandId::Multi, CommandId::Exec]);
         self.compare_all(calls, &ours, &mirrors, answer.items())
     }
 

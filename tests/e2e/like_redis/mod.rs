@@ -22,7 +22,7 @@ use std::collections::HashSet;
 use std::ops::Range;
 
 use coracle_engine::Reply;
-use coracle_engine::command::{RowId, SPECS, Scope, Spec, VALUE_BYTES_MAX, lookup};
+use coracle_engine::command::{CommandId, SPECS, Scope, Spec, VALUE_BYTES_MAX, lookup};
 use episode::{Databases, End, Episode};
 pub(crate) use generate::Generator;
 pub(crate) use newer_forms::THEMES as NEWER_THEMES;
@@ -57,11 +57,11 @@ const OF_8: Suite = Suite {
 const SPARE_SEEDS: u64 = 100;
 
 /// Commands on keys that Redis lacks, and that no form stands for.
-const NOT_IN_REDIS: &[RowId] = &[RowId::KvAppend, RowId::KvRename];
+const NOT_IN_REDIS: &[CommandId] = &[CommandId::KvAppend, CommandId::KvRename];
 
 /// Each call on an empty key would wait for a timeout. `blocking.rs` has their replies.
-const BLOCKING: &[RowId] = {
-    use RowId::*;
+const BLOCKING: &[CommandId] = {
+    use CommandId::*;
     &[BLPop, BRPop, BLMPop, BLMove, BRPopLPush, BZPopMin, BZPopMax, BZMPop]
 };
 
@@ -156,11 +156,11 @@ fn compare_random_commands(test: &str, kind: Databases, suite: &Suite) {
     assert!(left.is_empty() || !is_usual, "never executed without an error: {left:?}");
 }
 
-fn left_out(compared: &HashSet<RowId>, suite: &Suite) -> Vec<&'static str> {
+fn left_out(compared: &HashSet<CommandId>, suite: &Suite) -> Vec<&'static str> {
     let on_keys = SPECS
         .iter()
         .filter(|it| matches!(it.scope, Scope::Data | Scope::Transaction | Scope::Script));
-    let left = on_keys.filter(|it| (suite.covers)(it) && !compared.contains(&it.row_id()));
+    let left = on_keys.filter(|it| (suite.covers)(it) && !compared.contains(&it.id));
     // `functions/` compares these two.
     left.map(|it| it.name).filter(|name| !name.starts_with("fcall")).collect()
 }
@@ -177,12 +177,12 @@ fn every_data_command_is_generated() {
         for seed in 0..themes.len() as u64 {
             let mut generator = Generator::among(themes, seed, &[Vec::new()]);
             let names = (0..2000).map(|_| generator.call().remove(0));
-            generated.extend(names.map(|name| lookup(&name).expect("known").row_id()));
+            generated.extend(names.map(|name| lookup(&name).expect("known").id));
         }
     }
-    generated.extend(NOT_IN_REDIS.iter().chain(BLOCKING).chain([&RowId::KvOnce]));
+    generated.extend(NOT_IN_REDIS.iter().chain(BLOCKING).chain([&CommandId::KvOnce]));
     for spec in SPECS.iter().filter(|spec| spec.scope == Scope::Data) {
-        assert!(generated.contains(&spec.row_id()), "add {} to forms.rs", spec.name);
+        assert!(generated.contains(&spec.id), "add {} to forms.rs", spec.name);
     }
 }
 

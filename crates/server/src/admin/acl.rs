@@ -1,7 +1,7 @@
 //! The subcommands of `ACL` that change no user.
 
 use coracle_acl::{User, categories, commands_of};
-use coracle_engine::command::{RowId, parse_integer};
+use coracle_engine::command::{CommandId, parse_integer};
 use coracle_engine::{Reply, WallMillis};
 
 use super::node_view::NodeView;
@@ -45,31 +45,35 @@ const PASSWORD_BITS_MAX: usize = 4096;
 pub(super) fn answer(call: &Call<'_>, state: &ClientState, view: &NodeView<'_>) -> Reply {
     let users = view.users.current();
     match (call.id, call.rest()) {
-        (RowId::AclWhoAmI, []) => bulk(state.user.name()),
-        (RowId::AclUsers, []) => Reply::Array(users.iter().map(|user| bulk(user.name())).collect()),
-        (RowId::AclList, []) => {
+        (CommandId::AclWhoAmI, []) => bulk(state.user.name()),
+        (CommandId::AclUsers, []) => {
+            Reply::Array(users.iter().map(|user| bulk(user.name())).collect())
+        }
+        (CommandId::AclList, []) => {
             Reply::Array(users.iter().map(|user| bulk(&user.to_line())).collect())
         }
-        (RowId::AclGetUser, [name]) => users.find(name).map_or(Reply::Null, |user| describe(user)),
-        (RowId::AclCat, []) => Reply::Array(categories().map(bulk).collect()),
-        (RowId::AclCat, [name]) => category(name),
-        (RowId::AclGenPass, []) => generate_password(b"256"),
-        (RowId::AclGenPass, [bits]) => generate_password(bits),
-        (RowId::AclDryRun, [name, args @ ..]) => match users.find(name) {
+        (CommandId::AclGetUser, [name]) => {
+            users.find(name).map_or(Reply::Null, |user| describe(user))
+        }
+        (CommandId::AclCat, []) => Reply::Array(categories().map(bulk).collect()),
+        (CommandId::AclCat, [name]) => category(name),
+        (CommandId::AclGenPass, []) => generate_password(b"256"),
+        (CommandId::AclGenPass, [bits]) => generate_password(bits),
+        (CommandId::AclDryRun, [name, args @ ..]) => match users.find(name) {
             Some(user) => dry_run(&Identity::of(user), args),
             None => Reply::Error(format!("ERR User '{}' not found", printable(name))),
         },
-        (RowId::AclLog, []) => log(b"10", view),
-        (RowId::AclLog, [count]) => log(count, view),
-        (RowId::AclLoad, []) => Reply::error(
+        (CommandId::AclLog, []) => log(b"10", view),
+        (CommandId::AclLog, [count]) => log(count, view),
+        (CommandId::AclLoad, []) => Reply::error(
             "ERR Coracle stores users in the cluster, and has no ACL file; read one with 'coracle \
              ctl acl import'",
         ),
-        (RowId::AclSave, []) => Reply::error(
+        (CommandId::AclSave, []) => Reply::error(
             "ERR Coracle stores each change of users at once, and has no ACL file; write one with \
              'coracle ctl acl export'",
         ),
-        (RowId::AclHelp, []) => help(HELP),
+        (CommandId::AclHelp, []) => help(HELP),
         _ => misuse(call),
     }
 }

@@ -1,6 +1,6 @@
 //! `CLIENT`: properties of the current connection, and queries about all connections.
 
-use coracle_engine::command::RowId;
+use coracle_engine::command::CommandId;
 use coracle_engine::{Reply, Unblock, WallMillis, command};
 
 use super::core_queries::{ClientType, CoreQuery, Filter};
@@ -63,32 +63,34 @@ pub(crate) enum PauseChange {
 /// Answers `CLIENT`.
 pub(super) fn answer(call: &Call<'_>, state: &mut ClientState, view: &NodeView<'_>) -> Reply {
     match (call.id, call.rest()) {
-        (RowId::ClientId, []) => number(state.id),
-        (RowId::ClientGetName, []) if state.name.is_empty() => Reply::Null,
-        (RowId::ClientGetName, []) => bulk(&state.name),
-        (RowId::ClientSetName, [name]) => match valid_name("Client names", name) {
+        (CommandId::ClientId, []) => number(state.id),
+        (CommandId::ClientGetName, []) if state.name.is_empty() => Reply::Null,
+        (CommandId::ClientGetName, []) => bulk(&state.name),
+        (CommandId::ClientSetName, [name]) => match valid_name("Client names", name) {
             Ok(name) => {
                 state.name = name;
                 Reply::OK
             }
             Err(refusal) => refusal,
         },
-        (RowId::ClientSetInfo, [what, value]) => set_info(what, value, state),
-        (RowId::ClientInfo, []) => Reply::Verbatim(format!("{}\n", state.line(view.now, 0, 0))),
-        (RowId::ClientReply, [mode]) => set_replies(mode, state),
-        (RowId::ClientNoEvict, [mode]) => switch(&mut state.no_evict, mode),
-        (RowId::ClientNoTouch, [mode]) => switch(&mut state.no_touch, mode),
+        (CommandId::ClientSetInfo, [what, value]) => set_info(what, value, state),
+        (CommandId::ClientInfo, []) => Reply::Verbatim(format!("{}\n", state.line(view.now, 0, 0))),
+        (CommandId::ClientReply, [mode]) => set_replies(mode, state),
+        (CommandId::ClientNoEvict, [mode]) => switch(&mut state.no_evict, mode),
+        (CommandId::ClientNoTouch, [mode]) => switch(&mut state.no_touch, mode),
         // It gets here only in a transaction of a connection without tracking.
-        (RowId::ClientTracking, [mode, ..]) if mode.eq_ignore_ascii_case(b"off") => Reply::OK,
-        (RowId::ClientTracking, [_, ..]) => syntax(),
-        (RowId::ClientCaching, [word]) => {
+        (CommandId::ClientTracking, [mode, ..]) if mode.eq_ignore_ascii_case(b"off") => Reply::OK,
+        (CommandId::ClientTracking, [_, ..]) => syntax(),
+        (CommandId::ClientCaching, [word]) => {
             tracker::caching(state.tracker.as_deref_mut(), word, state.commands)
         }
-        (RowId::ClientGetRedir, []) => {
+        (CommandId::ClientGetRedir, []) => {
             Reply::Integer(tracker::redirection(state.tracker.as_deref()))
         }
-        (RowId::ClientTrackingInfo, []) => tracker::info(state.tracker.as_deref(), state.commands),
-        (RowId::ClientHelp, []) => help(HELP),
+        (CommandId::ClientTrackingInfo, []) => {
+            tracker::info(state.tracker.as_deref(), state.commands)
+        }
+        (CommandId::ClientHelp, []) => help(HELP),
         _ => misuse(call),
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Not here: the topology that the replies describe (`cluster_view`).
 
-use coracle_engine::command::RowId;
+use coracle_engine::command::CommandId;
 use coracle_engine::{Reply, SLOT_COUNT, SlotId, command};
 
 use super::cluster_mode::Visibility;
@@ -51,34 +51,38 @@ const HELP: &[&str] = &[
 /// Answers `CLUSTER`.
 pub(super) fn answer(call: &Call<'_>, visibility: Visibility, view: &NodeView<'_>) -> Reply {
     match (call.id, call.rest()) {
-        (RowId::ClusterSlots | RowId::ClusterShards, []) if visibility < Visibility::Slots => {
+        (CommandId::ClusterSlots | CommandId::ClusterShards, [])
+            if visibility < Visibility::Slots =>
+        {
             Reply::error(DISABLED)
         }
-        (RowId::ClusterNodes | RowId::ClusterInfo, []) if visibility < Visibility::Nodes => {
+        (CommandId::ClusterNodes | CommandId::ClusterInfo, [])
+            if visibility < Visibility::Nodes =>
+        {
             Reply::error(DISABLED)
         }
-        (RowId::ClusterSlots, []) => cluster_view::slots(view),
-        (RowId::ClusterShards, []) => cluster_view::shards(view),
-        (RowId::ClusterNodes, []) => cluster_view::nodes(view),
-        (RowId::ClusterInfo, []) => cluster_view::info(view),
-        (RowId::ClusterMyId, []) => bulk(&cluster_view::endpoint_id(view, view.me)),
-        (RowId::ClusterMyShardId, []) => bulk(&cluster_view::shard_id(view, view.me)),
-        (RowId::ClusterKeySlot, [key]) => number(u64::from(SlotId::of_key(key).get())),
-        (RowId::ClusterCountKeysInSlot, [slot]) => match parse_slot(slot) {
+        (CommandId::ClusterSlots, []) => cluster_view::slots(view),
+        (CommandId::ClusterShards, []) => cluster_view::shards(view),
+        (CommandId::ClusterNodes, []) => cluster_view::nodes(view),
+        (CommandId::ClusterInfo, []) => cluster_view::info(view),
+        (CommandId::ClusterMyId, []) => bulk(&cluster_view::endpoint_id(view, view.me)),
+        (CommandId::ClusterMyShardId, []) => bulk(&cluster_view::shard_id(view, view.me)),
+        (CommandId::ClusterKeySlot, [key]) => number(u64::from(SlotId::of_key(key).get())),
+        (CommandId::ClusterCountKeysInSlot, [slot]) => match parse_slot(slot) {
             Ok(slot) => number((view.keys_in_slot)(slot)),
             Err(refusal) => refusal,
         },
-        (RowId::ClusterGetKeysInSlot, [slot, count]) => match parse_slot(slot) {
+        (CommandId::ClusterGetKeysInSlot, [slot, count]) => match parse_slot(slot) {
             Ok(slot) => keys_of_slot(slot, count, view),
             Err(refusal) => refusal,
         },
-        (RowId::ClusterReplicas | RowId::ClusterSlaves, [id]) => {
+        (CommandId::ClusterReplicas | CommandId::ClusterSlaves, [id]) => {
             known_endpoint(id, view).unwrap_or_else(|| Reply::Array(Vec::new()))
         }
-        (RowId::ClusterCountFailureReports, [id]) => {
+        (CommandId::ClusterCountFailureReports, [id]) => {
             known_endpoint(id, view).unwrap_or(Reply::Integer(0))
         }
-        (RowId::ClusterHelp, []) => help(HELP),
+        (CommandId::ClusterHelp, []) => help(HELP),
         _ => misuse(call),
     }
 }

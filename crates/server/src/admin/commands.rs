@@ -4,7 +4,7 @@
 //! In: a command with its arguments, the connection's [`ClientState`], a [`NodeView`] of the node.
 //! Out: an [`Outcome`]. Nothing here touches a socket, a file or the store.
 
-use coracle_engine::command::{self, Command, RowId, Wait};
+use coracle_engine::command::{self, Command, CommandId, Wait};
 use coracle_engine::{FeatureLevel, PipelineOrder, ReadMode, Reply, Via, WallMillis};
 use coracle_net::resp::Protocol;
 
@@ -53,9 +53,9 @@ pub(crate) fn execute(call: &Call<'_>, state: &mut ClientState, view: &NodeView<
 
 /// The error is a reply that needs nothing else.
 fn handle(call: &Call<'_>, state: &mut ClientState, view: &NodeView<'_>) -> Result<Outcome, Reply> {
-    use RowId as Id;
+    use CommandId as Id;
     let rest = call.rest();
-    Ok(match (call.spec.row_id(), call.id) {
+    Ok(match (call.spec.id, call.id) {
         (_, Id::AclSetUser | Id::AclDelUser) | (Id::KvUsers, _) => {
             Outcome::UserChange(UserChange::parse(call)?)
         }

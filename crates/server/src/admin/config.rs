@@ -4,7 +4,7 @@
 
 use std::ops::RangeInclusive;
 
-use coracle_engine::command::RowId;
+use coracle_engine::command::CommandId;
 use coracle_engine::{Database, Document, Reply, matches_name};
 use coracle_setup::config::{ByteSize, Config};
 use coracle_setup::data_dir::StoredSettings;
@@ -85,8 +85,8 @@ impl SettingsChange {
 /// Executes `CONFIG`. `Err` is the reply if nothing is to be stored.
 pub(super) fn execute(call: &Call<'_>, view: &NodeView<'_>) -> Result<SettingsChange, Reply> {
     Err(match (call.id, call.rest()) {
-        (RowId::ConfigGet, patterns @ [_, ..]) => get(patterns, view),
-        (RowId::ConfigSet, pairs @ [_, _, ..]) if pairs.len().is_multiple_of(2) => {
+        (CommandId::ConfigGet, patterns @ [_, ..]) => get(patterns, view),
+        (CommandId::ConfigSet, pairs @ [_, _, ..]) if pairs.len().is_multiple_of(2) => {
             let change = parse_set(pairs, view)?;
             if can_store(view) && !change.values.is_empty() {
                 return Ok(change);
@@ -97,14 +97,14 @@ pub(super) fn execute(call: &Call<'_>, view: &NodeView<'_>) -> Result<SettingsCh
             change.finish(view.memory, view.settings);
             Reply::OK
         }
-        (RowId::ConfigUnset, names @ [_, ..]) => return parse_unset(names),
-        (RowId::ConfigResetStat, []) => {
+        (CommandId::ConfigUnset, names @ [_, ..]) => return parse_unset(names),
+        (CommandId::ConfigResetStat, []) => {
             view.timings.counters.reset();
             view.timings.errors.reset();
             view.denials.reset_counts();
             Reply::OK
         }
-        (RowId::ConfigHelp, []) => help(HELP),
+        (CommandId::ConfigHelp, []) => help(HELP),
         _ => misuse(call),
     })
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use coracle_control::{CoreLoad, CoreReport, Topology, VoterReport};
 use coracle_engine::Reply;
-use coracle_engine::command::{self, Command, RowId, Spec};
+use coracle_engine::command::{self, Command, CommandId, Spec};
 use serde::Serialize;
 
 use super::node_view::NodeView;
@@ -30,18 +30,20 @@ const HELP: &[&str] = &[
 /// Translates `KV.CONFIG` into a command for the controller. `Err` is the reply if it needs none.
 pub(super) fn config(call: &Call<'_>, view: &NodeView<'_>) -> Result<Command, Reply> {
     match (call.id, call.rest()) {
-        (RowId::KvConfigGet, []) => Err(Reply::Bulk(view.map.topology().encode())),
-        (RowId::KvConfigGet, [number]) => match command::parse_integer(number).map(u64::try_from) {
-            Some(Ok(0)) => Err(Reply::Bulk(Topology::default().encode())),
-            Some(Ok(number)) => Ok(command::read_configuration(number, view.now)),
-            _ => Err(Reply::error("ERR value is not an integer or out of range")),
-        },
-        (RowId::KvConfigSet, [json]) => match Topology::decode(json) {
+        (CommandId::KvConfigGet, []) => Err(Reply::Bulk(view.map.topology().encode())),
+        (CommandId::KvConfigGet, [number]) => {
+            match command::parse_integer(number).map(u64::try_from) {
+                Some(Ok(0)) => Err(Reply::Bulk(Topology::default().encode())),
+                Some(Ok(number)) => Ok(command::read_configuration(number, view.now)),
+                _ => Err(Reply::error("ERR value is not an integer or out of range")),
+            }
+        }
+        (CommandId::KvConfigSet, [json]) => match Topology::decode(json) {
             Ok(next) => (view.store_configuration)(next),
             Err(error) => Err(Reply::error(format!("ERR {error}").replace(char::is_control, " "))),
         },
-        (RowId::KvConfigAdmits, [frames]) => Err((view.dry_run)(frames)),
-        (RowId::KvConfigHelp, []) => Err(help(HELP)),
+        (CommandId::KvConfigAdmits, [frames]) => Err((view.dry_run)(frames)),
+        (CommandId::KvConfigHelp, []) => Err(help(HELP)),
         _ => Err(misuse(call)),
     }
 }

@@ -2,7 +2,7 @@
 //! (`docs/internals/loading.md`).
 
 use coracle_control::Configuration;
-use coracle_engine::command::{self, Command, RowId};
+use coracle_engine::command::{self, Command, CommandId};
 use coracle_engine::{FeatureLevel, Reply};
 
 use super::node_view::NodeView;
@@ -37,10 +37,10 @@ pub(super) fn load(
 ) -> Result<Command, Reply> {
     let current = view.map.configuration();
     match (call.id, call.rest()) {
-        (RowId::KvLoadAbandon, []) if current.loading.is_none() => {
+        (CommandId::KvLoadAbandon, []) if current.loading.is_none() => {
             Err(Reply::error("ERR no restore or import is under way"))
         }
-        (RowId::KvLoadAbandon, []) => (view.store_configuration)(
+        (CommandId::KvLoadAbandon, []) => (view.store_configuration)(
             Configuration {
                 number: current.number + 1,
                 loading: None,
@@ -48,24 +48,24 @@ pub(super) fn load(
             }
             .into(),
         ),
-        (RowId::KvLoadAttach, [loader]) => {
+        (CommandId::KvLoadAttach, [loader]) => {
             state.loader = Some(positive(loader)?);
             Err(Reply::OK)
         }
-        (RowId::KvLoadFollowed, []) => Err(number((view.stats)().configuration_of_all)),
-        (RowId::KvLoadProgress, []) => Ok(command::read_load_progress(view.now)),
-        (RowId::KvLoadProgress, [_]) if state.loader.is_none() => {
+        (CommandId::KvLoadFollowed, []) => Err(number((view.stats)().configuration_of_all)),
+        (CommandId::KvLoadProgress, []) => Ok(command::read_load_progress(view.now)),
+        (CommandId::KvLoadProgress, [_]) if state.loader.is_none() => {
             Err(Reply::error("ERR only a loader stores progress"))
         }
-        (RowId::KvLoadProgress, [_]) if state.loader != current.loader() => {
+        (CommandId::KvLoadProgress, [_]) if state.loader != current.loader() => {
             Err(refusal_by_load(state.loader))
         }
-        (RowId::KvLoadProgress, [text]) if text.len() > PROGRESS_BYTES_MAX => {
+        (CommandId::KvLoadProgress, [text]) if text.len() > PROGRESS_BYTES_MAX => {
             Err(Reply::Error(format!("ERR the progress has more than {PROGRESS_BYTES_MAX} bytes")))
         }
-        (RowId::KvLoadProgress, [text]) => Ok(command::store_load_progress(text, view.now)),
-        (RowId::KvLoadSessions, []) => Ok(command::read_client_count(view.now)),
-        (RowId::KvLoadHelp, []) => Err(help(HELP)),
+        (CommandId::KvLoadProgress, [text]) => Ok(command::store_load_progress(text, view.now)),
+        (CommandId::KvLoadSessions, []) => Ok(command::read_client_count(view.now)),
+        (CommandId::KvLoadHelp, []) => Err(help(HELP)),
         _ => Err(misuse(call)),
     }
 }

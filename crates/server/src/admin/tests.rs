@@ -427,7 +427,7 @@ fn every_node_command_has_an_answer() {
     for spec in command::SPECS.iter().filter(|it| it.scope == command::Scope::Node) {
         if spec.is_pubsub()
             || spec.name == "function"
-            || spec.row_id().treatment().reach == command::Reach::AllCores
+            || spec.id.treatment().reach == command::Reach::AllCores
         {
             continue;
         }

@@ -4,7 +4,7 @@
 
 use coracle_acl::{Change, User, Users, parse_file};
 use coracle_engine::Reply;
-use coracle_engine::command::{RowId, lookup};
+use coracle_engine::command::{CommandId, lookup};
 use coracle_setup::password::PeerSecrets;
 
 use super::replies::{help, misuse, number};
@@ -41,15 +41,15 @@ impl UserChange {
     pub(super) fn parse(call: &Call<'_>) -> Result<Self, Reply> {
         let owned = |words: &[&[u8]]| words.iter().map(|word| word.to_vec()).collect();
         let change = match (call.id, call.rest()) {
-            (RowId::AclSetUser, [user, rules @ ..]) => {
+            (CommandId::AclSetUser, [user, rules @ ..]) => {
                 Change::SetUser { name: user.to_vec(), rules: owned(rules) }
             }
-            (RowId::AclDelUser, names) => Change::DelUser(owned(names)),
-            (RowId::KvUsersCheck | RowId::KvUsersImport, [file]) => import(file)?,
-            (RowId::KvUsersHelp, _) => return Err(help(HELP)),
+            (CommandId::AclDelUser, names) => Change::DelUser(owned(names)),
+            (CommandId::KvUsersCheck | CommandId::KvUsersImport, [file]) => import(file)?,
+            (CommandId::KvUsersHelp, _) => return Err(help(HELP)),
             _ => return Err(misuse(call)),
         };
-        Ok(Self { change, is_check: call.id == RowId::KvUsersCheck })
+        Ok(Self { change, is_check: call.id == CommandId::KvUsersCheck })
     }
 
     /// Checks that the newest users would have let `sender` log in and make the change. A node that

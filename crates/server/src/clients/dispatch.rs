@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 use std::time::Instant;
 
-use coracle_engine::command::{Reach, RowId};
+use coracle_engine::command::{CommandId, Reach};
 
 use super::admission::{Handler, NodeState, Sender, Verdict, admit};
 use super::connection::Connection;
@@ -145,7 +145,7 @@ fn enter(
         Verdict::Queue => multi::queue(connection, call, progress, memory, context)?,
         Verdict::Wait(reason) => return Err(reason),
         Verdict::Refuse(failure) => {
-            if call.id == RowId::Watch {
+            if call.id == CommandId::Watch {
                 connection.state.transaction.miss_watch(connection.state.selection, call);
             }
             refusals::refuse(connection, call, failure, context);

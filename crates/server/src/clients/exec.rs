@@ -3,7 +3,7 @@
 //! Not here: what may be queued, and the commands without keys (`transaction`).
 
 use coracle_engine::command::{
-    self, Command, Once, ReplyShape, RowId, Scope, Selection, Spec, Watched, transaction,
+    self, Command, CommandId, Once, ReplyShape, Scope, Selection, Spec, Watched, transaction,
     transaction_once,
 };
 use coracle_engine::{Database, Reply, WallMillis};
@@ -40,8 +40,8 @@ pub(super) fn decode_queued(
     })
 }
 
-pub(super) fn is_named(name: &[u8], id: RowId) -> bool {
-    command::lookup(name).is_some_and(|spec| spec.row_id() == id)
+pub(super) fn is_named(name: &[u8], id: CommandId) -> bool {
+    command::lookup(name).is_some_and(|spec| spec.id == id)
 }
 
 /// Decoded commands that a transaction keeps beside their arguments, and bytes of each.
@@ -177,7 +177,7 @@ impl Exec {
                 "EXECABORT Transaction discarded because of: wrong number of arguments",
             ));
         };
-        if is_named(name, RowId::Discard) {
+        if is_named(name, CommandId::Discard) {
             // No key has this version: unless the reply is saved already, it becomes that of a
             // failed `WATCH`.
             self.watched = vec![Watched { key: once.key.to_vec(), version: -1 }];

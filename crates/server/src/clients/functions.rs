@@ -1,6 +1,6 @@
 //! `FUNCTION` and `FCALL` on a connection: when they wait, and who executes them.
 
-use coracle_engine::command::{Command, RowId};
+use coracle_engine::command::{Command, CommandId};
 use coracle_engine::{Document, Reply, Via};
 
 use super::changes::{self, Author};
@@ -73,17 +73,19 @@ pub(super) fn prepare(
 ) -> Prepared {
     let (state, loader) = (&connection.state, context.core.config().map.configuration().loader());
     if let Some(refusal) = context.core.document_refusal(Document::Libraries) {
-        use RowId::{Function, FunctionFlush, FunctionHelp, FunctionList};
+        use CommandId::{Function, FunctionFlush, FunctionHelp, FunctionList};
         let is_older = matches!(call.id, Function | FunctionFlush | FunctionHelp | FunctionList);
         return Ok(if is_older { Ok(()) } else { Err(Failure::Limit(refusal)) });
     }
     match call.id {
-        RowId::FCall | RowId::FCallRo => {
+        CommandId::FCall | CommandId::FCallRo => {
             let is_known =
                 context.shared.scripts().libraries().current().find(call.args[1]).is_some();
             prepare_call(connection, is_known, progress, context)
         }
-        RowId::FunctionList | RowId::FunctionDump => await_newest(connection, progress, context),
+        CommandId::FunctionList | CommandId::FunctionDump => {
+            await_newest(connection, progress, context)
+        }
         _ if !is_change(call) => Ok(Ok(())),
         _ if state.transaction.is_open() => Ok(Err(Failure::Limit(waits_for_cores()))),
         _ if state.loader != loader => Ok(Err(refusal_by_load(state.loader).into())),
@@ -145,7 +147,7 @@ fn begin_change(
 }
 
 const fn is_change(call: &Call<'_>) -> bool {
-    use RowId::{FunctionDelete, FunctionFlush, FunctionLoad, FunctionRestore};
+    use CommandId::{FunctionDelete, FunctionFlush, FunctionLoad, FunctionRestore};
     matches!(call.id, FunctionLoad | FunctionRestore | FunctionDelete | FunctionFlush)
 }
 

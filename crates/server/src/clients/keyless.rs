@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use coracle_engine::command::{Command, ReplyShape, RowId, Scope};
+use coracle_engine::command::{Command, CommandId, ReplyShape, Scope};
 use coracle_engine::{Input, ReadMode, Reply, Request, Token, Via, WallMillis};
 use coracle_script::Sha;
 
@@ -28,10 +28,10 @@ const ID_BYTES_MAX: usize = 41;
 
 /// Executes a command that concerns the node itself.
 pub(super) fn run(connection: &mut Connection, call: &Call<'_>, context: &mut Context<'_>) {
-    if matches!(call.id, RowId::Reset | RowId::Quit) {
+    if matches!(call.id, CommandId::Reset | CommandId::Quit) {
         pubsub::unsubscribe_all(connection, context.pubsub);
     }
-    if call.id == RowId::Reset {
+    if call.id == CommandId::Reset {
         tracking::end(connection, context);
     }
     let order = connection.state.order;
@@ -44,7 +44,7 @@ pub(super) fn run(connection: &mut Connection, call: &Call<'_>, context: &mut Co
     }
     connection.update_limits();
     match outcome {
-        Outcome::Reply(Reply::Verbatim(text)) if call.id == RowId::Info => {
+        Outcome::Reply(Reply::Verbatim(text)) if call.id == CommandId::Info => {
             key_counts::answer_info(connection, text, context);
         }
         Outcome::Reply(reply) if shows_unsynced(call.id, context) => {
@@ -55,14 +55,14 @@ pub(super) fn run(connection: &mut Connection, call: &Call<'_>, context: &mut Co
             connection.answer(reply);
         }
         Outcome::ReplyThenClose(reply) => {
-            if call.id == RowId::Quit {
+            if call.id == CommandId::Quit {
                 connection.report_unread(context.core);
                 context.core.acknowledge(connection.client());
             }
             connection.answer(reply);
             connection.life.close(Closing::Quit);
         }
-        Outcome::Engine(command) if call.id == RowId::KvLoadAbandon => {
+        Outcome::Engine(command) if call.id == CommandId::KvLoadAbandon => {
             abandon(connection, command, context);
         }
         Outcome::Engine(command) => {
@@ -114,8 +114,8 @@ fn abandon(connection: &mut Connection, command: Command, context: &mut Context<
 }
 
 /// Whether a command looks at keys past the engine's reads, and may see unsynced writes.
-fn shows_unsynced(id: RowId, context: &Context<'_>) -> bool {
-    matches!(id, RowId::ClusterGetKeysInSlot | RowId::ClusterCountKeysInSlot)
+fn shows_unsynced(id: CommandId, context: &Context<'_>) -> bool {
+    matches!(id, CommandId::ClusterGetKeysInSlot | CommandId::ClusterCountKeysInSlot)
         && context.core.has_unsynced_entries()
 }
 
@@ -123,15 +123,15 @@ fn shows_unsynced(id: RowId, context: &Context<'_>) -> bool {
 pub(super) fn execute(call: &Call<'_>, state: &mut ClientState, context: &Context<'_>) -> Outcome {
     let outcome = with_view(context, |view| admin::execute(call, state, view));
     match (call.id, &outcome) {
-        (RowId::ConfigSet, Outcome::Reply(Reply::Status(_))) => {
+        (CommandId::ConfigSet, Outcome::Reply(Reply::Status(_))) => {
             Entry::of(call, state).log("settings of this node are set");
         }
-        (RowId::KvConfigSet | RowId::KvLoadAbandon, Outcome::Engine(_)) => {
+        (CommandId::KvConfigSet | CommandId::KvLoadAbandon, Outcome::Engine(_)) => {
             Entry::of(call, state).log("a new configuration is requested");
         }
         _ => {}
     }
-    if call.id == RowId::Select {
+    if call.id == CommandId::Select {
         context.shared.failover().note_database(state.selection.database());
     }
     outcome
@@ -284,7 +284,7 @@ fn execute_part(
     }
     let Keyless { call, position, reply, .. } = command;
     // A script that has compiled is cached again, because a `SCRIPT FLUSH` may have come between.
-    let is_final = |it: &Reply| call.id() != RowId::ScriptLoad || matches!(it, Reply::Error(_));
+    let is_final = |it: &Reply| call.id() != CommandId::ScriptLoad || matches!(it, Reply::Error(_));
     reply.filter(is_final).unwrap_or_else(|| {
         call.lend(|call| answer_part(call, position, &mut connection.state, effects, context))
     })
@@ -298,12 +298,12 @@ fn answer_part(
     context: &mut Context<'_>,
 ) -> Reply {
     let delay = || context.shared.login_delays().delay(state.ip, context.now);
-    if call.id == RowId::Auth && delay().is_some() {
+    if call.id == CommandId::Auth && delay().is_some() {
         return Reply::error(
             "ERR logins from this address have to wait; send AUTH outside of MULTI",
         );
     }
-    if call.spec.row_id() == RowId::Function {
+    if call.spec.id == CommandId::Function {
         return functions::answer(call, context);
     }
     if call.spec.scope == Scope::Script {
@@ -321,7 +321,7 @@ fn answer_part(
         };
     }
     match execute(call, state, context) {
-        Outcome::Reply(mut reply) if call.id == RowId::ConfigGet => {
+        Outcome::Reply(mut reply) if call.id == CommandId::ConfigGet => {
             let config = context.shared.config();
             effects.changes.iter().for_each(|(_, change, _)| change.show_in(&mut reply, config));
             reply

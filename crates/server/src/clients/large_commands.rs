@@ -5,7 +5,7 @@
 
 use std::mem;
 
-use coracle_engine::command::{InMulti, MESSAGE_BYTES_MAX, RowId, Scope, Spec, lookup};
+use coracle_engine::command::{CommandId, InMulti, MESSAGE_BYTES_MAX, Scope, Spec, lookup};
 use coracle_engine::{Reply, WallMillis};
 use coracle_net::resp::Limits;
 
@@ -36,7 +36,7 @@ pub(super) fn abridge(args: &Packed) -> Packed {
 pub(super) fn is_for_threads(call: &Call<'_>, transaction: &Transaction) -> bool {
     call.treatment.in_multi == InMulti::Committed
         && call.spec.scope != Scope::Keyspace
-        && !(call.id == RowId::KvOnce && transaction.is_open())
+        && !(call.id == CommandId::KvOnce && transaction.is_open())
 }
 
 /// The arguments of a command that only a core can execute, unless they would take it too long.

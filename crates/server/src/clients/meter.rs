@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use coracle_engine::command::{RowId, Scope, Spec};
+use coracle_engine::command::{CommandId, Scope, Spec};
 use coracle_engine::{CoreId, Reply};
 
 use super::input::InputBuffer;
@@ -84,7 +84,7 @@ impl Meter {
         }
         let Some(left) = self.allowance.get().checked_sub(1) else { return };
         self.allowance.set(left);
-        let has_queued = matches!(spec.row_id(), RowId::Exec | RowId::KvOnce);
+        let has_queued = matches!(spec.id, CommandId::Exec | CommandId::KvOnce);
         self.timings.slowlog.push(|entry| {
             (entry.unix_seconds, entry.usec) = (wall().0 / 1000, usec);
             entry.set_request(spec, request, has_queued.then_some(queued));
@@ -203,7 +203,7 @@ impl Calls {
             call.verdict = Verdict::of(reply);
             self.meter.timings.errors.count(self.meter.core, text);
         }
-        let is_exec = |it: &Spec| it.scope == Scope::Transaction && it.row_id() == RowId::Exec;
+        let is_exec = |it: &Spec| it.scope == Scope::Transaction && it.id == CommandId::Exec;
         call.spec.is_some_and(is_exec).then_some(self.meter.core)
     }
 

@@ -3,7 +3,7 @@
 //! Not here: what a transaction keeps (`transaction`), and its commands without keys (`keyless`).
 
 use coracle_engine::Reply;
-use coracle_engine::command::{Command, CommandId, InMulti, ReplyShape, RowId, Scope};
+use coracle_engine::command::{Command, CommandId, InMulti, ReplyShape, Scope};
 
 use super::connection::Connection;
 use super::context::Context;
@@ -41,13 +41,13 @@ pub(super) fn queue(
             unreachable!("no transaction ends while a command waits")
         };
         validated.and_then(|it| connection.state.transaction.push_validated(caller, call, it))
-    } else if call.spec.id == CommandId::Function {
+    } else if matches!(call.spec.id, CommandId::Function | CommandId::FCall | CommandId::FCallRo) {
         functions::prepare(connection, call, progress, context)?
             .and_then(|()| take(connection, call))
     } else if call.treatment.in_multi != InMulti::Committed {
         scripts::look_up(connection, call, progress, context)?;
         // A queued `EVALSHA` looks for its script at once, so a queued load caches it at once.
-        if call.id == RowId::ScriptLoad
+        if call.id == CommandId::ScriptLoad
             && let Action::Load(body) = context.shared.scripts().manage(call)
         {
             connection.state.transaction.push_ahead(call).map(|()| Step::Load(body))
@@ -95,7 +95,7 @@ fn check_keyless(
     }
     // Redis has many more settings.
     let refusal = || keyless::with_view(context, |view| admin::config_refusal(call.rest(), view));
-    (call.id == RowId::ConfigSet)
+    (call.id == CommandId::ConfigSet)
         .then(refusal)
         .flatten()
         .map_or(Ok(()), |it| Err(Failure::Limit(it)))
@@ -167,7 +167,7 @@ fn submit_exec(
     context: &mut Context<'_>,
 ) {
     let checked = built.and_then(|built| {
-        if call.id == RowId::KvOnce {
+        if call.id == CommandId::KvOnce {
             client_ids::check(connection, call.args, context).map_err(Failure::Limit)?;
         }
         Ok(built)

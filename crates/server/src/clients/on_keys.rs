@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use coracle_engine::command::{Access, Command, ReplyShape, RowId, Scope, Spec};
+use coracle_engine::command::{Access, Command, CommandId, ReplyShape, Scope, Spec};
 use coracle_engine::{Input, Reply, ReplySize, Request};
 use coracle_net::resp::Protocol;
 
@@ -62,13 +62,13 @@ fn submit_decoded(
     if connection.life.is_gone() && skip_for_gone(connection, call.spec, &command) {
         return;
     }
-    if call.id == RowId::KvSession {
+    if call.id == CommandId::KvSession {
         return client_ids::ask(connection, command, context);
     }
-    if matches!(call.id, RowId::FlushAll | RowId::FlushDb) {
+    if matches!(call.id, CommandId::FlushAll | CommandId::FlushDb) {
         note_flush(connection, call, context);
     }
-    if call.id == RowId::KvOnce
+    if call.id == CommandId::KvOnce
         && let Err(refusal) = client_ids::check(connection, call.args, context)
     {
         return refusals::refuse_for_limit(connection, refusal);

@@ -1,7 +1,7 @@
 //! Holds a subscription to notifications, or `CLIENT TRACKING ON`, until the feeds of all shards
 //! are up to date. The client then gets every later event, and no earlier one.
 
-use coracle_engine::command::RowId;
+use coracle_engine::command::CommandId;
 use coracle_engine::{EventClasses, FeatureLevel, Reply};
 
 use super::connection::Connection;
@@ -46,8 +46,8 @@ pub(super) fn for_subscriptions(
 
 fn subscribes(call: &Call<'_>) -> bool {
     let space = match call.id {
-        RowId::Subscribe => Space::Channels,
-        RowId::PSubscribe => Space::Patterns,
+        CommandId::Subscribe => Space::Channels,
+        CommandId::PSubscribe => Space::Patterns,
         _ => return false,
     };
     call.rest().iter().any(|name| may_get_events(space, name))

@@ -1,7 +1,7 @@
 //! What follows when the node refuses a command: for its reply, its transaction and its pipeline.
 
 use coracle_engine::Reply;
-use coracle_engine::command::{self, PausedBy, Reach, RowId};
+use coracle_engine::command::{self, CommandId, PausedBy, Reach};
 
 use super::connection::Connection;
 use super::context::Context;
@@ -29,7 +29,7 @@ pub(super) fn refuse(
     if transaction.is_ended_by(call) {
         *transaction = Default::default();
     }
-    if is_limit && call.id == RowId::Watch {
+    if is_limit && call.id == CommandId::Watch {
         transaction.meet_limit();
     }
     if may_write {

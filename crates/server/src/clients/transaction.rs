@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 
 use coracle_engine::command::{
-    self, COMMAND_BYTES_MAX, Command, InMulti, MESSAGE_BYTES_MAX, PausedBy, REQUEST_BYTES_MAX,
-    Reach, RowId, Selection, Treatment, Wait, Watched,
+    self, COMMAND_BYTES_MAX, Command, CommandId, InMulti, MESSAGE_BYTES_MAX, PausedBy,
+    REQUEST_BYTES_MAX, Reach, Selection, Treatment, Wait, Watched,
 };
 use coracle_engine::{Publication, Reply, Token, WallMillis};
 
@@ -59,7 +59,7 @@ impl Keyless {
 
     /// The message of a `PUBLISH` or `SPUBLISH`.
     pub(crate) fn into_publication(self) -> Publication {
-        let is_sharded = self.call.id() == RowId::SPublish;
+        let is_sharded = self.call.id() == CommandId::SPublish;
         let [_, channel, message] =
             self.call.into_args().try_into().expect("its arity was checked");
         Publication { channel, message, is_sharded }
@@ -182,10 +182,11 @@ impl Transaction {
     /// Whether a command executes it: `EXEC`, or `KV.ONCE` with `EXEC` or `DISCARD`.
     #[inline]
     pub(super) fn is_ended_by(&self, call: &Call<'_>) -> bool {
-        let ends = |name: &&[u8]| is_named(name, RowId::Exec) || is_named(name, RowId::Discard);
+        let ends =
+            |name: &&[u8]| is_named(name, CommandId::Exec) || is_named(name, CommandId::Discard);
         self.is_open()
-            && (call.id == RowId::Exec
-                || (call.id == RowId::KvOnce && call.args.get(5).is_some_and(ends)))
+            && (call.id == CommandId::Exec
+                || (call.id == CommandId::KvOnce && call.args.get(5).is_some_and(ends)))
     }
 
     /// Number of queued commands; `None` outside of `MULTI`.
@@ -260,18 +261,18 @@ impl Transaction {
         let (is_open, caller) = (self.is_open(), self.caller(caller));
         Ok(Step::Answer(match call.id {
             _ if self.queues(call) => return self.push(caller, call, now),
-            RowId::Multi if is_open => Reply::error("ERR MULTI calls can not be nested"),
-            RowId::Watch if is_open => Reply::error("ERR WATCH inside MULTI is not allowed"),
-            RowId::Exec if !is_open => Reply::error("ERR EXEC without MULTI"),
-            RowId::Discard if !is_open => Reply::error("ERR DISCARD without MULTI"),
-            RowId::Exec => return self.execute(None, now),
-            RowId::KvOnce => return self.execute(Some(call.args), now),
-            RowId::Watch => return self.watch(caller.selection, call, now).map(Step::Submit),
-            RowId::Multi => {
+            CommandId::Multi if is_open => Reply::error("ERR MULTI calls can not be nested"),
+            CommandId::Watch if is_open => Reply::error("ERR WATCH inside MULTI is not allowed"),
+            CommandId::Exec if !is_open => Reply::error("ERR EXEC without MULTI"),
+            CommandId::Discard if !is_open => Reply::error("ERR DISCARD without MULTI"),
+            CommandId::Exec => return self.execute(None, now),
+            CommandId::KvOnce => return self.execute(Some(call.args), now),
+            CommandId::Watch => return self.watch(caller.selection, call, now).map(Step::Submit),
+            CommandId::Multi => {
                 self.queue = Some(Queue::default());
                 Reply::OK
             }
-            RowId::Discard | RowId::Unwatch => {
+            CommandId::Discard | CommandId::Unwatch => {
                 *self = Self::default();
                 Reply::OK
             }
@@ -283,7 +284,7 @@ impl Transaction {
     fn push(&mut self, caller: Caller, call: &Call<'_>, now: WallMillis) -> Result<Step, Failure> {
         let Call { spec, args, .. } = *call;
         match call.id {
-            RowId::KvOnce => {
+            CommandId::KvOnce => {
                 call.check_arity().map_err(Failure::Limit)?;
                 Err(limit("SESSIONCOMMAND in a transaction, KV.ONCE goes before EXEC only".into()))
             }
@@ -300,10 +301,10 @@ impl Transaction {
                 }
                 Ok(step)
             }
-            RowId::Wait | RowId::WaitAof if Wait::of_call(args).is_ok() => {
+            CommandId::Wait | CommandId::WaitAof if Wait::of_call(args).is_ok() => {
                 self.push_ahead(call).map(|()| Step::Submit(QUEUED_WAIT.command_for(spec, now)))
             }
-            RowId::Select => {
+            CommandId::Select => {
                 // `EXEC` reports a wrong index, and the commands behind it keep their database.
                 self.selection = Some(caller.selection.select(args[1]).unwrap_or(caller.selection));
                 self.push_keyless(call)
@@ -427,7 +428,7 @@ impl Transaction {
         let gaps = self.keyless.iter().map(|it| it.position).collect();
         let queue = self.queue.replace(Queue::default()).expect("it is open");
         for it in &mut self.keyless {
-            it.began = (it.call.id() == RowId::Time && it.steps < queue.len()).then_some(now);
+            it.began = (it.call.id() == CommandId::Time && it.steps < queue.len()).then_some(now);
         }
         let (watched, size) = (std::mem::take(&mut self.watched), std::mem::take(&mut self.size));
         let (once, arguments, bytes) = (once.map(Packed::of), size.arguments, size.memory_bytes());

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use coracle_engine::Reply;
-use coracle_engine::command::{self, Command, RowId, Script, Selection, Spec};
+use coracle_engine::command::{self, Command, CommandId, Script, Selection, Spec};
 use coracle_script::{Flags, SCRIPT_BYTES_MAX, Sha};
 
 use super::arguments::{NO_CLUSTER, WRITE_FLAG, key_count};
@@ -77,7 +77,7 @@ pub(crate) fn unresolved<'a>(spec: &Spec, args: &[&'a [u8]]) -> Vec<&'a [u8]> {
 }
 
 fn is_by_digest(spec: &Spec) -> bool {
-    matches!(spec.row_id(), RowId::EvalSha | RowId::EvalShaRo)
+    matches!(spec.id, CommandId::EvalSha | CommandId::EvalShaRo)
 }
 
 fn parse<'a>(caller: Caller, spec: &Spec, args: &[&'a [u8]]) -> Result<Script<'a>, Reply> {
@@ -87,7 +87,7 @@ fn parse<'a>(caller: Caller, spec: &Spec, args: &[&'a [u8]]) -> Result<Script<'a
         return Err(no_script());
     }
     let flags = Flags::of(args[1])?;
-    let is_read_only = matches!(spec.row_id(), RowId::EvalRo | RowId::EvalShaRo);
+    let is_read_only = matches!(spec.id, CommandId::EvalRo | CommandId::EvalShaRo);
     if flags.no_cluster && caller.selection == Selection::CLUSTER {
         return Err(Reply::error(NO_CLUSTER));
     }
@@ -136,22 +136,24 @@ impl Scripts {
         let is_mode =
             |mode: &[u8]| mode.eq_ignore_ascii_case(b"sync") || mode.eq_ignore_ascii_case(b"async");
         Action::Answer(match (call.id, rest) {
-            (RowId::ScriptLoad, [body]) => return self.load(body),
-            (RowId::ScriptExists, [_, ..]) => {
+            (CommandId::ScriptLoad, [body]) => return self.load(body),
+            (CommandId::ScriptExists, [_, ..]) => {
                 Reply::Array(rest.iter().map(|sha| self.exists(sha)).collect())
             }
-            (RowId::ScriptFlush, [] | [_]) if rest.iter().copied().all(is_mode) => {
+            (CommandId::ScriptFlush, [] | [_]) if rest.iter().copied().all(is_mode) => {
                 self.flush();
                 return Action::FlushOthers;
             }
-            (RowId::ScriptFlush, _) => {
+            (CommandId::ScriptFlush, _) => {
                 Reply::error("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
             }
-            (RowId::ScriptKill, []) => self.kill(Kind::Script),
-            (RowId::ScriptHelp, []) => {
+            (CommandId::ScriptKill, []) => self.kill(Kind::Script),
+            (CommandId::ScriptHelp, []) => {
                 Reply::Array(HELP.iter().map(|line| Reply::Status(line)).collect())
             }
-            (RowId::ScriptDebug, _) => Reply::error("ERR SCRIPT DEBUG is not supported by Coracle"),
+            (CommandId::ScriptDebug, _) => {
+                Reply::error("ERR SCRIPT DEBUG is not supported by Coracle")
+            }
             _ => misuse(call),
         })
     }

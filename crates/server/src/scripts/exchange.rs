@@ -1,6 +1,6 @@
 //! Cached scripts on their way between nodes. Each is a byte for its origin, and its text.
 
-use coracle_engine::command::RowId;
+use coracle_engine::command::CommandId;
 use coracle_script::Sha;
 
 use super::cache::Origin;
@@ -16,8 +16,8 @@ impl Scripts {
     /// The scripts that an `EVALSHA` or `SCRIPT EXISTS` names, and that this node lacks.
     pub(crate) fn missing(&self, call: &Call<'_>) -> Vec<Sha> {
         let named = match call.id {
-            RowId::EvalSha | RowId::EvalShaRo => &call.args[1..2],
-            RowId::ScriptExists => call.rest(),
+            CommandId::EvalSha | CommandId::EvalShaRo => &call.args[1..2],
+            CommandId::ScriptExists => call.rest(),
             _ => return Vec::new(),
         };
         let (digests, cache) = (named.iter().filter_map(|it| Sha::parse(it)), lock(&self.cache));

@@ -4,7 +4,7 @@
 //! the libraries of the node that runs it, so a call that has waited runs no replaced library.
 
 use coracle_engine::Reply;
-use coracle_engine::command::{self, Command, CommandId, RowId, Scope, Script, Selection, Spec};
+use coracle_engine::command::{self, Command, CommandId, Script, Selection, Spec};
 
 use super::arguments::{NO_CLUSTER, WRITE_FLAG, key_count};
 use super::libraries::{Found, Libraries};
@@ -34,7 +34,7 @@ pub(crate) struct FunctionCall<'a> {
 /// Whether a command is `FCALL` or `FCALL_RO`.
 #[inline]
 pub(crate) fn is_function_call(spec: &Spec) -> bool {
-    spec.id == CommandId::Function && spec.scope == Scope::Script
+    matches!(spec.id, CommandId::FCall | CommandId::FCallRo)
 }
 
 impl<'a> FunctionCall<'a> {
@@ -70,7 +70,7 @@ impl<'a> FunctionCall<'a> {
         if flags.no_cluster() && caller.selection == Selection::CLUSTER {
             return Err(Reply::error(NO_CLUSTER));
         }
-        if !flags.no_writes() && self.spec.row_id() == RowId::FCallRo {
+        if !flags.no_writes() && self.spec.id == CommandId::FCallRo {
             return Err(Reply::error(WRITE_FLAG));
         }
         Ok((key_count, flags.no_writes()))

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use coracle_engine::Reply;
-use coracle_engine::command::RowId;
+use coracle_engine::command::CommandId;
 use coracle_rdb::payload::decode_libraries;
 use coracle_rdb::{Error, Unsupported};
 use coracle_script::{Registered, Sha, library_name};
@@ -61,8 +61,8 @@ impl Request {
         };
         let flush = Ok(Self::Change(LibraryChange::Restore(Vec::new(), Policy::Flush)));
         match (call.id, call.rest()) {
-            (RowId::FunctionLoad, [source]) => sources(source, false, Policy::Append),
-            (RowId::FunctionLoad, [options @ .., source]) => {
+            (CommandId::FunctionLoad, [source]) => sources(source, false, Policy::Append),
+            (CommandId::FunctionLoad, [options @ .., source]) => {
                 match options.iter().find(|it| !is(it, "replace")) {
                     Some(other) => {
                         Err(refusal(format!("Unknown option given: {}", printable(other))))
@@ -70,8 +70,8 @@ impl Request {
                     None => sources(source, false, Policy::Replace),
                 }
             }
-            (RowId::FunctionRestore, [payload]) => sources(payload, true, Policy::Append),
-            (RowId::FunctionRestore, [payload, policy]) => match () {
+            (CommandId::FunctionRestore, [payload]) => sources(payload, true, Policy::Append),
+            (CommandId::FunctionRestore, [payload, policy]) => match () {
                 () if is(policy, "append") => sources(payload, true, Policy::Append),
                 () if is(policy, "replace") => sources(payload, true, Policy::Replace),
                 () if is(policy, "flush") => sources(payload, true, Policy::Flush),
@@ -79,15 +79,15 @@ impl Request {
                     "Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.",
                 )),
             },
-            (RowId::FunctionDelete, [name]) => {
+            (CommandId::FunctionDelete, [name]) => {
                 Ok(Self::Change(LibraryChange::Delete((*name).into())))
             }
-            (RowId::FunctionFlush, []) => flush,
-            (RowId::FunctionFlush, [mode]) if is(mode, "sync") || is(mode, "async") => flush,
-            (RowId::FunctionFlush, [_]) => {
+            (CommandId::FunctionFlush, []) => flush,
+            (CommandId::FunctionFlush, [mode]) if is(mode, "sync") || is(mode, "async") => flush,
+            (CommandId::FunctionFlush, [_]) => {
                 Err(refusal("FUNCTION FLUSH only supports SYNC|ASYNC option"))
             }
-            (RowId::FunctionFlush | RowId::FunctionRestore, _) => Err(refusal(format!(
+            (CommandId::FunctionFlush | CommandId::FunctionRestore, _) => Err(refusal(format!(
                 "unknown subcommand or wrong number of arguments for '{}'. Try FUNCTION HELP.",
                 printable(call.args[1])
             ))),

@@ -1,6 +1,6 @@
 //! The subcommands of `FUNCTION` that change no library.
 
-use coracle_engine::command::RowId;
+use coracle_engine::command::CommandId;
 use coracle_engine::{Reply, matches_name};
 use coracle_rdb::payload::encode_libraries;
 use coracle_script::FunctionFlags;
@@ -41,10 +41,10 @@ impl Scripts {
         let libraries = self.libraries.current();
         let stored = libraries.stored();
         match call.id {
-            RowId::FunctionList => list(stored, call.rest()),
-            RowId::FunctionDump => Reply::Bulk(encode_libraries(stored.sources())),
-            RowId::FunctionKill => self.kill(Kind::Function),
-            RowId::FunctionStats => {
+            CommandId::FunctionList => list(stored, call.rest()),
+            CommandId::FunctionDump => Reply::Bulk(encode_libraries(stored.sources())),
+            CommandId::FunctionKill => self.kill(Kind::Function),
+            CommandId::FunctionStats => {
                 let counts = map([
                     ("libraries_count", number(stored.libraries.len() as u64)),
                     ("functions_count", number(libraries.function_count() as u64)),
@@ -59,7 +59,7 @@ impl Scripts {
                 });
                 map([("running_script", running), ("engines", map([(ENGINE, counts)]))])
             }
-            RowId::FunctionHelp => help(HELP),
+            CommandId::FunctionHelp => help(HELP),
             _ => misuse(call),
         }
     }

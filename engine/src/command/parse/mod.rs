@@ -29,7 +29,7 @@ use crate::command::arguments::{Arguments, integer};
 use crate::command::encoding::Header;
 use crate::command::error::CommandError;
 use crate::command::signature::Arg;
-use crate::command::table::{RowId, with_parsers};
+use crate::command::table::{CommandId, with_parsers};
 
 pub(super) type Parsed = Result<Command, CommandError>;
 
@@ -38,8 +38,8 @@ macro_rules! dispatch {
         /// Calls the parser of the command.
         #[inline]
         pub(super) fn parse(args: Arguments<'_>, header: Header) -> Parsed {
-            match args.spec.row().row_id {
-                $( RowId::$id => $module::$parser(args, header), )*
+            match args.spec.id {
+                $( CommandId::$id => $module::$parser(args, header), )*
                 _ => declared(args, header),
             }
         }

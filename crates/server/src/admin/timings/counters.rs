@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use coracle_engine::command::{RowId, SPECS, Spec};
+use coracle_engine::command::{CommandId, SPECS, Spec};
 use coracle_engine::{CoreId, Reply};
 use coracle_setup::error_kind::ErrorKind;
 
@@ -158,7 +158,7 @@ impl CommandCounters {
                 continue;
             }
             // It waits for as long as its client asks, and its own counters include that time.
-            if matches!(spec.row_id(), RowId::Wait | RowId::WaitAof) {
+            if matches!(spec.id, CommandId::Wait | CommandId::WaitAof) {
                 all[Kind::Other as usize].add_counts(0, totals.calls());
                 continue;
             }

@@ -1,6 +1,6 @@
 //! The kinds of commands that have a latency histogram each.
 
-use coracle_engine::command::{RowId, Scope, Spec};
+use coracle_engine::command::{CommandId, Scope, Spec};
 
 /// A kind of command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,10 +26,12 @@ impl Kind {
     ];
 
     pub(super) fn of(spec: &Spec) -> Self {
-        match spec.row_id() {
-            RowId::Exec => Self::Transaction,
+        match spec.id {
+            CommandId::Exec => Self::Transaction,
             // Exporters send `DBSIZE`.
-            RowId::DbSize | RowId::KvHotKeys | RowId::KvQueues | RowId::Script => Self::Other,
+            CommandId::DbSize | CommandId::KvHotKeys | CommandId::KvQueues | CommandId::Script => {
+                Self::Other
+            }
             _ if spec.scope == Scope::Script => Self::Script,
             // Unlike the flags, these categories leave out the commands of administrators.
             _ if spec.acl.contains(&"@write") => Self::Write,

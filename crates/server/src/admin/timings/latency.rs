@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use coracle_engine::Reply;
-use coracle_engine::command::RowId;
+use coracle_engine::command::CommandId;
 
 use super::counters::CommandCounters;
 use crate::admin::replies::{bulk, help, misuse, number};
@@ -86,22 +86,22 @@ impl Spikes {
     /// Answers `LATENCY`.
     pub(crate) fn answer(&self, call: &Call<'_>, counters: &CommandCounters) -> Reply {
         match (call.id, call.rest()) {
-            (RowId::LatencyLatest, []) => self.latest(),
-            (RowId::LatencyHistory, [name]) => {
+            (CommandId::LatencyLatest, []) => self.latest(),
+            (CommandId::LatencyHistory, [name]) => {
                 let events = self.events();
                 let meant = events.iter().filter(|(event, _)| event.is_named(name));
                 let samples = meant.flat_map(|(_, series)| &series.samples);
                 Reply::Array(samples.map(|it| Reply::Array(it.map(number).into())).collect())
             }
-            (RowId::LatencyReset, names) => {
+            (CommandId::LatencyReset, names) => {
                 let is_meant = |event: &Event, _: &mut Series| {
                     names.is_empty() || names.iter().any(|name| event.is_named(name))
                 };
                 number(self.events().extract_if(.., is_meant).count() as u64)
             }
-            (RowId::LatencyHistogram, names) => histograms(names, counters),
-            (RowId::LatencyDoctor, []) => self.doctor(),
-            (RowId::LatencyHelp, []) => help(HELP),
+            (CommandId::LatencyHistogram, names) => histograms(names, counters),
+            (CommandId::LatencyDoctor, []) => self.doctor(),
+            (CommandId::LatencyHelp, []) => help(HELP),
             _ => misuse(call),
         }
     }

@@ -6,7 +6,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use coracle_acl::User;
 use coracle_engine::Reply;
-use coracle_engine::command::RowId;
+use coracle_engine::command::CommandId;
 use coracle_engine::command::parse_integer;
 use crossbeam::utils::CachePadded;
 
@@ -81,18 +81,19 @@ impl SlowLog {
     /// Answers the `SLOWLOG` of `reader`.
     pub(crate) fn answer(&self, call: &Call<'_>, reader: &User) -> Reply {
         match (call.id, call.rest()) {
-            (RowId::SlowLogGet, []) => self.newest(10, reader),
-            (RowId::SlowLogGet, [count]) => match parse_integer(count).filter(|&count| count >= -1)
+            (CommandId::SlowLogGet, []) => self.newest(10, reader),
+            (CommandId::SlowLogGet, [count]) => match parse_integer(count)
+                .filter(|&count| count >= -1)
             {
                 Some(count) => self.newest(usize::try_from(count).unwrap_or(usize::MAX), reader),
                 None => Reply::error("ERR count should be greater than or equal to -1"),
             },
-            (RowId::SlowLogLen, []) => number(self.entries().list.len() as u64),
-            (RowId::SlowLogReset, []) => {
+            (CommandId::SlowLogLen, []) => number(self.entries().list.len() as u64),
+            (CommandId::SlowLogReset, []) => {
                 self.entries().list.clear();
                 Reply::OK
             }
-            (RowId::SlowLogHelp, []) => help(HELP),
+            (CommandId::SlowLogHelp, []) => help(HELP),
             _ => misuse(call),
         }
     }

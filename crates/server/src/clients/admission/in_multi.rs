@@ -2,7 +2,7 @@
 //! whatever Redis would do and Coracle would not must be refused when it is queued.
 
 use coracle_engine::Reply;
-use coracle_engine::command::{InMulti, RowId};
+use coracle_engine::command::{CommandId, InMulti};
 use coracle_script::SCRIPT_BYTES_MAX;
 
 use crate::admin::{misuse, waits_for_cores};
@@ -28,7 +28,7 @@ fn refusal(call: &Call<'_>, state: &ClientState) -> Option<Reply> {
     let unsupported = || Reply::error("ERR this subcommand is not supported by Coracle");
     Some(match (call.treatment.in_multi, call.id) {
         _ if !call.spec.accepts(call.count) => return None,
-        (_, RowId::Monitor) => Reply::error("ERR MONITOR is not allowed in MULTI"),
+        (_, CommandId::Monitor) => Reply::error("ERR MONITOR is not allowed in MULTI"),
         (InMulti::Refused, _) => Reply::Error(format!(
             "ERR '{}' is not allowed in a transaction; send it outside of MULTI",
             call.spec.name
@@ -36,21 +36,25 @@ fn refusal(call: &Call<'_>, state: &ClientState) -> Option<Reply> {
         _ if !call.row.accepts(call.count) => return None,
         (InMulti::WaitsForCores, _) => waits_for_cores(),
         (InMulti::Unsupported, _) => unsupported(),
-        (_, RowId::ClientTracking | RowId::ClientCaching) if state.tracker.is_some() => {
+        (_, CommandId::ClientTracking | CommandId::ClientCaching) if state.tracker.is_some() => {
             Reply::error(
                 "ERR a transaction is tracked as a whole; send this subcommand before MULTI",
             )
         }
-        (_, RowId::ClientTracking) if is(b"on") => waits_for_cores(),
-        (_, RowId::ClientReply) if is(b"off") || is(b"skip") => unsupported(),
-        (_, RowId::ClientList) if has_newer_filter(call.rest()) => {
+        (_, CommandId::ClientTracking) if is(b"on") => waits_for_cores(),
+        (_, CommandId::ClientReply) if is(b"off") || is(b"skip") => unsupported(),
+        (_, CommandId::ClientList) if has_newer_filter(call.rest()) => {
             Reply::error("ERR syntax error; Coracle lists clients by one TYPE, or by ID")
         }
-        (_, RowId::BgSave) if call.count == 2 && call.args[1].eq_ignore_ascii_case(b"cancel") => {
+        (_, CommandId::BgSave)
+            if call.count == 2 && call.args[1].eq_ignore_ascii_case(b"cancel") =>
+        {
             unsupported()
         }
-        (_, RowId::ClientSetName | RowId::ClientSetInfo) => at_most("a name", NAME_BYTES_MAX)?,
-        (_, RowId::ScriptLoad) => at_most("a script", SCRIPT_BYTES_MAX)?,
+        (_, CommandId::ClientSetName | CommandId::ClientSetInfo) => {
+            at_most("a name", NAME_BYTES_MAX)?
+        }
+        (_, CommandId::ScriptLoad) => at_most("a script", SCRIPT_BYTES_MAX)?,
         _ => return None,
     })
 }

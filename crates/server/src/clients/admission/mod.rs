@@ -12,7 +12,7 @@ mod tests;
 use std::net::IpAddr;
 use std::time::Instant;
 
-use coracle_engine::command::{CommandId, PausedBy, Reach, RowId, Scope};
+use coracle_engine::command::{CommandId, PausedBy, Reach, Scope};
 use coracle_engine::{PipelineOrder, Reply, Via};
 use coracle_net::resp::Protocol;
 
@@ -104,7 +104,7 @@ pub(super) fn admit(
     let (is_queued, is_end) = (transaction.queues(call), transaction.is_ended_by(call));
     let reach = match () {
         () if is_end && transaction.has_keyless() => Reach::Node,
-        () if is_queued || (call.id == RowId::Exec && !is_end) => Reach::Connection,
+        () if is_queued || (call.id == CommandId::Exec && !is_end) => Reach::Connection,
         () => call.treatment.reach,
     };
     let admission = Admission { call, sender, node, is_queued, is_end, reach };
@@ -219,7 +219,7 @@ impl<N: NodeState> Admission<'_, N> {
         let Call { spec, row, id, count, .. } = *self.call;
         if !self.is_in_subscribed_mode()
             || self.reach == Reach::Subscriptions
-            || matches!(id, RowId::Ping | RowId::Quit | RowId::Reset)
+            || matches!(id, CommandId::Ping | CommandId::Quit | CommandId::Reset)
             || !spec.accepts(count)
         {
             return Ok(());
@@ -240,7 +240,7 @@ impl<N: NodeState> Admission<'_, N> {
 
     fn uses_broadcast(&self) -> bool {
         let is_global = || self.sender.state.via == Via::Plain && self.node.has_broadcast();
-        is_broadcast(self.call.treatment) && (self.call.id != RowId::ClientList || is_global())
+        is_broadcast(self.call.treatment) && (self.call.id != CommandId::ClientList || is_global())
     }
 
     fn await_broadcast(&self) -> Check {
@@ -255,8 +255,8 @@ impl<N: NodeState> Admission<'_, N> {
     /// The whole command waits, and not only its reply: other connections could see its effect.
     fn delay_login(&self, progress: &Progress) -> Check {
         let has_password = match self.call.id {
-            RowId::Auth => true,
-            RowId::Hello => self.call.args.iter().any(|arg| arg.eq_ignore_ascii_case(b"auth")),
+            CommandId::Auth => true,
+            CommandId::Hello => self.call.args.iter().any(|arg| arg.eq_ignore_ascii_case(b"auth")),
             _ => false,
         };
         let is_new = has_password && !self.is_queued && progress.preparation == Preparation::None;
@@ -270,8 +270,8 @@ impl<N: NodeState> Admission<'_, N> {
             _ if self.reach == Reach::Keys => Handler::Engine,
             (Scope::Script, _) => Handler::ScriptCache,
             _ if self.call.spec.id == CommandId::Function => Handler::Libraries,
-            (_, RowId::ClientTracking) => Handler::Tracking,
-            (_, RowId::Ping) if self.is_in_subscribed_mode() => Handler::PubSub,
+            (_, CommandId::ClientTracking) => Handler::Tracking,
+            (_, CommandId::Ping) if self.is_in_subscribed_mode() => Handler::PubSub,
             _ if self.uses_broadcast() => Handler::PubSub,
             _ => Handler::Node,
         }

@@ -11,7 +11,7 @@ mod row;
 mod sampler;
 mod space_saving;
 
-use coracle_engine::command::{Command, RowId, Spec, parse_integer};
+use coracle_engine::command::{Command, CommandId, Spec, parse_integer};
 use coracle_engine::{Core, Database, Reply, WallMillis};
 
 use self::hot_keys::HotKeys;
@@ -78,7 +78,7 @@ impl KeyStats {
 impl Query {
     #[inline]
     pub(super) fn is_one(spec: &Spec) -> bool {
-        matches!(spec.row_id(), RowId::KvHotKeys | RowId::KvQueues)
+        matches!(spec.id, CommandId::KvHotKeys | CommandId::KvQueues)
     }
 
     /// `options` are the arguments behind the name. The error is the reply.
@@ -90,7 +90,7 @@ impl Query {
             }
             _ => None,
         };
-        let kind = if spec.row_id() == RowId::KvHotKeys { Self::HotKeys } else { Self::Queues };
+        let kind = if spec.id == CommandId::KvHotKeys { Self::HotKeys } else { Self::Queues };
         count.map(kind).ok_or_else(|| {
             let name = spec.name.to_ascii_uppercase();
             Reply::Error(format!("ERR syntax error; {name} takes COUNT and a number from 0 on"))

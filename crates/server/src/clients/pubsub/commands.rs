@@ -1,7 +1,7 @@
 //! The pub/sub commands of a connection, alone and in transactions (Redis, "Pub/Sub").
 
 use coracle_engine::command::{
-    self, KEY_BYTES_MAX, MESSAGE_BYTES_MAX, Reach, ReplyShape, RowId, VALUE_BYTES_MAX,
+    self, CommandId, KEY_BYTES_MAX, MESSAGE_BYTES_MAX, Reach, ReplyShape, VALUE_BYTES_MAX,
 };
 use coracle_engine::{Reply, Token, Via};
 
@@ -37,7 +37,7 @@ pub(in crate::clients) fn execute(
     progress: &Progress,
     context: &mut Context<'_>,
 ) -> Begun {
-    if call.id == RowId::Ping {
+    if call.id == CommandId::Ping {
         connection.answer(pong(call));
         return Ok(());
     }
@@ -122,7 +122,7 @@ pub(in crate::clients) fn check_transaction(
     let (mut queries, mut bytes) = (0, 0);
     for call in state.transaction.keyless_calls() {
         let is_global = state.via == Via::Plain && pubsub.is_enabled;
-        if call.id() == RowId::ClientList && !is_global {
+        if call.id() == CommandId::ClientList && !is_global {
             return Err(admin::waits_for_cores());
         }
         queries += usize::from(call.treatment().reach == Reach::AllCores);
@@ -148,14 +148,14 @@ fn check_room(
 }
 
 /// The space that a command changes, and whether it subscribes.
-const fn change_of(id: RowId) -> Option<(Space, bool)> {
+const fn change_of(id: CommandId) -> Option<(Space, bool)> {
     Some(match id {
-        RowId::Subscribe => (Space::Channels, true),
-        RowId::Unsubscribe => (Space::Channels, false),
-        RowId::PSubscribe => (Space::Patterns, true),
-        RowId::PUnsubscribe => (Space::Patterns, false),
-        RowId::SSubscribe => (Space::ShardChannels, true),
-        RowId::SUnsubscribe => (Space::ShardChannels, false),
+        CommandId::Subscribe => (Space::Channels, true),
+        CommandId::Unsubscribe => (Space::Channels, false),
+        CommandId::PSubscribe => (Space::Patterns, true),
+        CommandId::PUnsubscribe => (Space::Patterns, false),
+        CommandId::SSubscribe => (Space::ShardChannels, true),
+        CommandId::SUnsubscribe => (Space::ShardChannels, false),
         _ => return None,
     })
 }
@@ -164,11 +164,11 @@ fn run(call: &Call<'_>, slot: usize, state: &mut ClientState, pubsub: &mut PubSu
     let Call { spec, args, .. } = *call;
     let Some((space, subscribes)) = change_of(call.id) else {
         let request = match call.id {
-            RowId::ClientList => admin::list_filter(&args[2..])
+            CommandId::ClientList => admin::list_filter(&args[2..])
                 .map(|_| Request::new("client|list", &args[2..], Merge::Clients)),
-            RowId::KvHotKeys | RowId::KvQueues => key_stats::Query::parse(spec, &args[1..])
+            CommandId::KvHotKeys | CommandId::KvQueues => key_stats::Query::parse(spec, &args[1..])
                 .map(|query| Request::new(spec.name, &[], Merge::Keys(query))),
-            RowId::Publish | RowId::SPublish => {
+            CommandId::Publish | CommandId::SPublish => {
                 Ok(pubsub.message_request(spec.name, args[1], args[2].into()))
             }
             _ => queries::request(call, state.user.user()),

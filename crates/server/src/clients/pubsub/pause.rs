@@ -27,7 +27,7 @@ impl Connection {
         let count = self.replies.len().saturating_sub(self.state.is_blocked.into());
         self.replies.iter().take(count).filter_map(|(token, pending)| {
             let spec = pending.call.spec().filter(|_| matches!(pending.answer, Answer::Missing))?;
-            let paused_by = spec.row_id().treatment().paused_by;
+            let paused_by = spec.id.treatment().paused_by;
             matches!(paused_by, PausedBy::Write | PausedBy::Queued).then_some(token)
         })
     }

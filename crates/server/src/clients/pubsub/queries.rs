@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use coracle_acl::User;
 use coracle_engine::Reply;
-use coracle_engine::command::{self, RowId};
+use coracle_engine::command::{self, CommandId};
 
 use crate::admin;
 use crate::broadcast::{Kind, push_string, strings};
@@ -126,14 +126,14 @@ impl Merge {
 /// `None` for a script.
 pub(super) fn request(call: &Call<'_>, reader: Option<&Arc<User>>) -> Result<Request, Reply> {
     let merge = match (call.id, call.rest()) {
-        (RowId::PubSubChannels | RowId::PubSubShardChannels, [] | [_]) => {
+        (CommandId::PubSubChannels | CommandId::PubSubShardChannels, [] | [_]) => {
             Merge::Names(reader.cloned())
         }
-        (RowId::PubSubNumSub | RowId::PubSubShardNumSub, names) => {
+        (CommandId::PubSubNumSub | CommandId::PubSubShardNumSub, names) => {
             Merge::Counts(names.iter().map(|name| name.to_vec()).collect())
         }
-        (RowId::PubSubNumPat, []) => Merge::NameCount,
-        (RowId::PubSubHelp, []) => return Err(admin::help(HELP)),
+        (CommandId::PubSubNumPat, []) => Merge::NameCount,
+        (CommandId::PubSubHelp, []) => return Err(admin::help(HELP)),
         _ => return Err(admin::misuse(call)),
     };
     Ok(Request::new(call.row.name, call.rest(), merge))
@@ -141,7 +141,7 @@ pub(super) fn request(call: &Call<'_>, reader: Option<&Arc<User>>) -> Result<Req
 
 /// The query for the number that a `PUBLISH` or `SPUBLISH` to a channel would return.
 pub(super) fn receivers(call: &Call<'_>) -> Request {
-    let name = if call.id == RowId::Publish { RECEIVERS } else { "pubsub|shardnumsub" };
+    let name = if call.id == CommandId::Publish { RECEIVERS } else { "pubsub|shardnumsub" };
     Request::new(name, &call.rest()[..1], Merge::Receivers)
 }
 

@@ -5,7 +5,7 @@
 
 use std::collections::HashSet;
 
-use coracle_engine::command::{Access, Command, RowId};
+use coracle_engine::command::{Access, Command, CommandId};
 use coracle_engine::{Core, Database, Input, Reply, Request, SlotId, Token};
 use coracle_raft::GroupId;
 
@@ -27,11 +27,10 @@ pub(super) const PATIENCE_MS: u64 = 1000;
 /// Sees every admitted command, because `CLIENT CACHING` applies to a whole transaction.
 #[inline]
 pub(in crate::clients) fn note(state: &mut ClientState, call: &Call<'_>) {
-    use RowId::{Client, Discard, Exec, KvOnce, Multi};
+    use CommandId::{Client, Discard, Exec, KvOnce, Multi};
     if let Some(tracker) = state.tracker.as_mut().filter(|it| it.caching_for == state.commands) {
         let stays_open = state.transaction.is_open() && !matches!(call.id, Exec | Discard | KvOnce);
-        tracker.caching_for +=
-            u64::from(stays_open || matches!(call.spec.row_id(), Client | Multi));
+        tracker.caching_for += u64::from(stays_open || matches!(call.spec.id, Client | Multi));
     }
 }
 
