@@ -11,20 +11,20 @@ use coracle_engine::{ClientId, Core, Reply, ReplySize, Token, WallMillis};
 use coracle_net::resp::{self, Limits, Parsed, ProtocolError, RequestParser};
 use coracle_ring::{Ring, SocketId};
 
+use super::commands::waiting::Waiting;
 use super::deliveries::Deliveries;
-use super::input::InputBuffer;
-use super::large_replies::Chunks;
-use super::large_state::{Finished, Large};
+use super::input::buffer::InputBuffer;
+use super::large::{Finished, Large};
+use super::lifecycle::timeouts::{Reading, Timeouts};
 use super::lifecycle::{Closing, Lifecycle};
 use super::limits::SizeLimits;
-use super::memory::Usage;
+use super::memory::budget::Usage;
 use super::meter::{Calls, Meter};
+use super::output::large_replies::Chunks;
+use super::output::pushes::{Backlog, Piece, Pushes};
+use super::output::reply_queue::{Answer, Pending, ReplyQueue};
 use super::pubsub::ScriptMessages;
-use super::pushes::{Backlog, Piece, Pushes};
-use super::reply_queue::{Answer, Pending, ReplyQueue};
 use super::state::ClientState;
-use super::timeouts::{Reading, Timeouts};
-use super::waiting::Waiting;
 use crate::call::KeptCall;
 use crate::offload::Offload;
 use crate::shared::Shared;
@@ -458,9 +458,9 @@ mod tests {
     use coracle_setup::config::test_config;
 
     use super::super::state::tests::state;
-    use super::super::timeouts::OUTPUT_SECONDS;
     use super::*;
     use crate::admin::Timings;
+    use crate::clients::lifecycle::timeouts::OUTPUT_SECONDS;
     use crate::offload::Pool;
 
     fn connection(ring: &mut Ring) -> Connection {

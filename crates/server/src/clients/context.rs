@@ -3,9 +3,9 @@
 use coracle_engine::{Core, CoreAddr, WallMillis};
 
 use super::changes::Changes;
-use super::feeds::Feeds;
+use super::changes::library_checks::LibraryChecks;
+use super::key_events::feeds::Feeds;
 use super::key_stats::KeyStats;
-use super::library_checks::LibraryChecks;
 use super::monitor::Monitors;
 use super::pubsub::PubSub;
 use super::tracking::table::Tracking;

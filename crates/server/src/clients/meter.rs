@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use coracle_engine::command::{CommandId, Scope, Spec};
 use coracle_engine::{CoreId, Reply};
 
-use super::input::InputBuffer;
+use super::input::buffer::InputBuffer;
 use super::key_stats;
 
 use super::state::ClientState;

@@ -10,7 +10,7 @@ const NUMBER_BYTES: usize = size_of::<u32>();
 
 /// A list of commands: each is its number of arguments, and each argument its length and bytes.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Packed {
+pub(crate) struct Packed {
     /// No argument spans two.
     blocks: Vec<Vec<u8>>,
 }

@@ -4,7 +4,7 @@
 //! The engine appoints the masters. The port has a thread of its own, and names what a core has
 //! published. If it knows no master, it closes its connections.
 //!
-//! Not here: what a node that is cut off does on its plain port (`clients::cut_off`).
+//! Not here: what a node that is cut off does on its plain port (`clients::lifecycle::cut_off`).
 
 mod commands;
 mod events;

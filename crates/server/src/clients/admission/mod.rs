@@ -16,12 +16,12 @@ use coracle_engine::command::{CommandId, PausedBy, Reach, Scope};
 use coracle_engine::{PipelineOrder, Reply, Via};
 use coracle_net::resp::Protocol;
 
+use super::commands::waiting::{Body, Preparation, Progress, Reason};
 use super::lifecycle::{Lifecycle, StopsAt};
+use super::output::reply_queue::ReplyQueue;
 use super::pubsub::ScriptMessages;
-use super::reply_queue::ReplyQueue;
 use super::state::ClientState;
 use super::transaction::{ABORTED, is_broadcast};
-use super::waiting::{Body, Preparation, Progress, Reason};
 use crate::access::{authorize, is_closed_by_load, refusal_by_load};
 use crate::call::Call;
 use crate::failure::Failure;

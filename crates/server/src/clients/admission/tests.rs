@@ -5,8 +5,8 @@ use coracle_setup::config::test_config;
 use super::*;
 use crate::access::Identity;
 use crate::clients::limits::SizeLimits;
+use crate::clients::output::reply_queue::tests::push;
 use crate::clients::packed::Packed;
-use crate::clients::reply_queue::tests::push;
 use crate::clients::state::tests::state;
 
 /// The words that describe the node, the connection and the progress of the call.

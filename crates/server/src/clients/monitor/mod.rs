@@ -18,7 +18,7 @@ use coracle_engine::{CoreAddr, PeerMessage, Reply, Token};
 use self::frame::Frame;
 use self::recorder::{Recorder, TIME_BYTES};
 use super::connection::Connection;
-use super::pushes::{Backlog, Piece};
+use super::output::pushes::{Backlog, Piece};
 use crate::broadcast::{push_string, strings};
 
 /// One core's part in `MONITOR`.

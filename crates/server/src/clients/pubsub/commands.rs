@@ -9,13 +9,15 @@ use super::queries::{self, Merge};
 use super::{PubSub, QUERIES_MAX, Request, Waiter};
 use crate::admin;
 use crate::call::Call;
+use crate::clients::commands::refusals;
+use crate::clients::commands::waiting::{Begun, Progress};
 use crate::clients::connection::Connection;
 use crate::clients::context::Context;
+use crate::clients::key_events::preparation;
+use crate::clients::key_stats;
 use crate::clients::state::ClientState;
 use crate::clients::subscriptions::Space;
 use crate::clients::transaction::Keyless;
-use crate::clients::waiting::{Begun, Progress};
-use crate::clients::{key_stats, preparation, refusals};
 use crate::failure::Failure;
 
 const NOT_UPGRADED: &str = "TRYAGAIN pub/sub works once all nodes have started with this version, \

@@ -19,7 +19,7 @@ use super::{Delivery, PubSub, pause_state, script_queries, sharing};
 use crate::admin;
 use crate::broadcast::{Event, Item, strings};
 use crate::clients::connection::Connection;
-use crate::clients::pushes::Backlog;
+use crate::clients::output::pushes::Backlog;
 use crate::clients::subscriptions::{Name, Space};
 use crate::clients::{Clients, Context};
 

@@ -14,7 +14,7 @@ use coracle_ring::Ring;
 use super::PubSub;
 use super::delivery::{EACH_STEPS, Reason, try_pattern};
 use crate::clients::connection::Connection;
-use crate::clients::pushes::Backlog;
+use crate::clients::output::pushes::Backlog;
 use crate::clients::subscriptions::Space;
 use crate::clients::{Clients, Context};
 

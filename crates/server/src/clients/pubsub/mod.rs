@@ -36,7 +36,7 @@ use self::fragments::{Outbox, Outgoing, Reassembly, WHOLE_BYTES_MAX};
 use self::pause_state::Pause;
 use self::queries::{Merge, Request};
 use self::script_messages::ScriptMessage;
-use super::pushes::{Backlog, Piece};
+use super::output::pushes::{Backlog, Piece};
 use super::subscriptions::{Index, Name, Space};
 use crate::admin::PubSubUse;
 use crate::broadcast::{Broadcast, Item, Kind, Limits, Scope, Siblings};

@@ -14,7 +14,7 @@ use super::{PubSub, Waiter};
 use crate::admin::PauseChange;
 use crate::broadcast::Kind;
 use crate::clients::connection::Connection;
-use crate::clients::reply_queue::Answer;
+use crate::clients::output::reply_queue::Answer;
 use crate::clients::{Clients, Context};
 use crate::clock::boot_ms;
 

@@ -8,8 +8,9 @@ use super::queries::{self, Merge};
 use super::{PubSub, QUERIES_MAX, Waiter};
 use crate::admin::Outcome;
 use crate::call::Call;
+use crate::clients::Context;
+use crate::clients::commands::keyless;
 use crate::clients::state::ClientState;
-use crate::clients::{Context, keyless};
 
 /// Queries that one turn begins.
 const TURN_MAX: usize = 16;

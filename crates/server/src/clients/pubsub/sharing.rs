@@ -15,7 +15,7 @@ use super::fragments::Outgoing;
 use super::queries::answer_of;
 use super::{PubSub, Waiter, key_counts, script_queries};
 use crate::broadcast::{Item, Kind, strings};
-use crate::clients::waiting::Waiting;
+use crate::clients::commands::waiting::Waiting;
 use crate::clients::{Clients, Context};
 use crate::shared::Shared;
 

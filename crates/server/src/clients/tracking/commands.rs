@@ -13,13 +13,13 @@ use super::options::{Mode, Options};
 use super::table::Reader;
 use super::tracker::{OwnWrite, Tracker};
 use crate::call::Call;
+use crate::clients::commands::waiting::{Begun, Preparation, Progress, Reason};
 use crate::clients::connection::Connection;
 use crate::clients::context::Context;
-use crate::clients::feeds::all_shards;
+use crate::clients::key_events::feeds::all_shards;
+use crate::clients::key_events::preparation;
 use crate::clients::lifecycle::StopsAt;
-use crate::clients::preparation;
 use crate::clients::state::ClientState;
-use crate::clients::waiting::{Begun, Preparation, Progress, Reason};
 
 /// The longest wait of a read for its feeds, and of a reply for its events.
 pub(super) const PATIENCE_MS: u64 = 1000;

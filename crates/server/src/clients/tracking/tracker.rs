@@ -9,7 +9,7 @@ use coracle_net::resp::{self, Protocol};
 use coracle_raft::GroupId;
 
 use super::options::{Mode, Options};
-use crate::clients::feeds::Wait;
+use crate::clients::key_events::feeds::Wait;
 
 /// More invalidations than this that wait for replies become one of all keys.
 const QUEUED_BYTES_MAX: usize = 4 << 20;

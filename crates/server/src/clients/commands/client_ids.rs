@@ -1,0 +1,66 @@
+//! Gives each user client ids of its own, and refuses all others in `KV.ONCE`. Thus no user reads
+//! the saved replies of another, or acknowledges them.
+
+use coracle_acl::UserId;
+use coracle_engine::command::{Command, is_client_id, parse_integer};
+use coracle_engine::{FeatureLevel, Input, Reply, Request, Token};
+
+use crate::clients::connection::Connection;
+use crate::clients::context::Context;
+use crate::clients::lifecycle::Closing;
+
+/// Submits `KV.SESSION`. No further command is taken meanwhile, so the user stays the same.
+pub(crate) fn ask(connection: &mut Connection, command: Command, context: &mut Context<'_>) {
+    let (client, token) = (connection.client(), connection.expect_exclusive());
+    connection.state.asks_client_id = Some(token);
+    let (via, read_mode, at) = (connection.state.via, connection.state.read_mode, context.now);
+    context.core.handle(Input::Request(Request { client, token, via, read_mode, at, command }));
+}
+
+/// The reply for the client, given the engine's reply to any command.
+#[inline]
+pub(crate) fn answered(
+    connection: &mut Connection,
+    token: Token,
+    reply: Reply,
+    context: &Context<'_>,
+) -> Reply {
+    match (connection.state.asks_client_id.take_if(|asked| *asked == token), reply) {
+        (Some(_), Reply::Integer(id)) => {
+            let users = context.shared.users().current();
+            let own = users.client_id(connection.state.user.id(), id.cast_unsigned());
+            Reply::Integer(own.map_or(id, u64::cast_signed))
+        }
+        (_, reply) => reply,
+    }
+}
+
+/// Checks the client id of a `KV.ONCE` that has been decoded. The error is the reply.
+pub(crate) fn check(
+    connection: &mut Connection,
+    args: &[&[u8]],
+    context: &Context<'_>,
+) -> Result<(), Reply> {
+    let (state, map) = (&mut connection.state, &context.core.config().map);
+    let (user, id) = (state.user.id(), parse_integer(args[2]).unwrap_or(0).cast_unsigned());
+    // Below that level the id of the cluster may be unknown, and the engine refuses all sessions.
+    if state.checked_client_id == Some((user, id)) || map.level() < FeatureLevel::V1 {
+        return Ok(());
+    }
+    let own = context.shared.users().current().client_id(user, id);
+    if own.map_or_else(|| is_client_id(map.configuration().cluster_id, id), |own| own == id) {
+        state.checked_client_id = Some((user, id));
+        return Ok(());
+    }
+    if own.is_some() {
+        // The checksum is short, and an invented id would harm the sessions of others. So a guess
+        // at it costs as much as one at a password.
+        let delays = context.shared.login_delays();
+        delays.failed(state.ip, id, context.now);
+        if delays.delay(state.ip, context.now).is_some() {
+            connection.life.close(Closing::GuessedClientId);
+        }
+    }
+    let whose = if user == UserId::DEFAULT { "this cluster" } else { "this cluster and user" };
+    Err(Reply::Error(format!("SESSIONUNKNOWN {id} is no client id of {whose}; use KV.SESSION")))
+}

@@ -1,0 +1,93 @@
+//! This core's part in core queries: lists or closes its connections, and reports its digests.
+
+use std::time::Instant;
+
+use coracle_engine::{Core, Unblock};
+use coracle_ring::Ring;
+
+use crate::admin::{CoreAnswer, CoreQuery, Filter, digest_rows};
+use crate::clients::connection::Connection;
+use crate::clients::lifecycle::Closing;
+use crate::clients::{Clients, Context};
+
+impl Clients {
+    /// Answers the open queries, and sends the replies of finished ones to the clients of this core
+    /// that opened them.
+    pub(in crate::clients) fn answer_core_queries(
+        &mut self,
+        ring: &mut Ring,
+        context: &mut Context<'_>,
+    ) {
+        let (queries, here) = (context.shared.core_queries(), context.me.core);
+        for (number, query) in queries.unanswered(here) {
+            let answer = match query {
+                CoreQuery::List(filter) => {
+                    let open = self.slots.iter().filter_map(|slot| slot.connection.as_ref());
+                    let selected = open.filter(|connection| filter.matches(&connection.state));
+                    let line = |c: &Connection| (c.state.id, c.line(context.now));
+                    CoreAnswer::Lines(selected.map(line).collect())
+                }
+                CoreQuery::Kill(filter) | CoreQuery::KillOne(filter) => {
+                    CoreAnswer::Killed(self.kill(&filter, ring, context))
+                }
+                CoreQuery::Unblock(id, how) => {
+                    CoreAnswer::Killed(self.unblock(id, how, context).into())
+                }
+                CoreQuery::Digests { now } => CoreAnswer::Digests(digest_rows(context.core, now)),
+            };
+            queries.answer(here, number, answer);
+        }
+        for (token, reply) in queries.take_finished(here, Instant::now()) {
+            self.reply(token, reply, context);
+        }
+    }
+
+    /// `CLIENT UNBLOCK`. Returns whether the client of this id is here, and was blocked.
+    fn unblock(&self, id: u64, how: Unblock, context: &mut Context<'_>) -> bool {
+        let mut open = self.slots.iter().filter_map(|slot| slot.connection.as_ref());
+        let blocked = open.find(|it| it.state.id == id && it.state.is_blocked);
+        blocked.map(|connection| context.core.unblock(connection.client(), how)).is_some()
+    }
+
+    /// Closes the blocked connections, which would take elements from what a load brings.
+    pub(crate) fn disconnect_blocked(&self, core: &mut Core) {
+        let open = self.slots.iter().filter_map(|slot| slot.connection.as_ref());
+        for connection in open.filter(|connection| connection.state.is_blocked) {
+            core.unblock(connection.client(), Unblock::Disconnect);
+        }
+    }
+
+    /// Closes all connections, so that their clients log in again.
+    pub(crate) fn close_all(&mut self, ring: &mut Ring, context: &mut Context<'_>) {
+        self.kill(&Filter::default(), ring, context);
+    }
+
+    /// Closes connections, and returns their number.
+    fn kill(&mut self, filter: &Filter, ring: &mut Ring, context: &mut Context<'_>) -> u64 {
+        let mut count = 0;
+        for index in 0..self.slots.len() {
+            if self.slots[index].connection.as_ref().is_some_and(|it| filter.matches(&it.state)) {
+                count += 1;
+                self.kill_one(index, ring, context);
+            }
+        }
+        count
+    }
+
+    /// Closes a connection. If it waits for the reply of an exclusive command, it gets that first.
+    pub(in crate::clients) fn kill_one(
+        &mut self,
+        index: usize,
+        ring: &mut Ring,
+        context: &mut Context<'_>,
+    ) {
+        match self.slots[index].connection.as_mut().filter(|it| it.replies.has_exclusive()) {
+            Some(connection) => {
+                connection.life.close(Closing::Killed);
+                context.pubsub.forget(connection);
+                self.touch(index);
+            }
+            None => self.close(index, ring, context),
+        }
+    }
+}

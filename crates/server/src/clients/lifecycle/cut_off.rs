@@ -1,0 +1,55 @@
+//! With `sentinel_port`, a node on the wrong side of a partition closes the plain connections that
+//! it cannot serve. Libraries ask their Sentinels again only after a connection has failed, and not
+//! after an error.
+
+use coracle_engine::{Database, Reply, Token, Via};
+use coracle_ring::Ring;
+use coracle_setup::error_kind::ErrorKind;
+
+use crate::clients::state::ClientState;
+use crate::clients::{Clients, Context, slot_of};
+
+impl Clients {
+    /// Closes a connection in place of a reply, if another node may have a better one. The tools of
+    /// an operator get their errors.
+    pub(crate) fn close_if_unserved(
+        &mut self,
+        (token, reply): &(Token, Reply),
+        ring: &mut Ring,
+        context: &mut Context<'_>,
+    ) {
+        let (Reply::Error(text), Some(connection)) = (reply, self.connection_of(*token)) else {
+            return;
+        };
+        let (kind, state) = (ErrorKind::of(text), &connection.state);
+        if (kind.is_retryable() || kind == ErrorKind::Uncertain)
+            && state.via == Via::Plain
+            && !state.last_command.starts_with("kv.")
+        {
+            self.close(slot_of(*token), ring, context);
+        }
+    }
+
+    /// The database of each connection. In a split, they decide which side keeps the clients.
+    pub(crate) fn databases(&self) -> impl Iterator<Item = Database> {
+        let open = self.slots.iter().filter_map(|slot| slot.connection.as_ref());
+        open.map(|it| it.state.selection.database())
+    }
+
+    /// Closes the connections that wait for elements or messages that may never come.
+    pub(crate) fn close_waiting(&mut self, ring: &mut Ring, context: &mut Context<'_>) {
+        let is_accepted = |addr| context.peers.reaches(addr);
+        let reached: Vec<_> = Database::colocated()
+            .filter(|&it| context.core.reaches_database(it, is_accepted))
+            .collect();
+        let is_reached = |state: &ClientState| reached.contains(&state.selection.database());
+        for index in 0..self.slots.len() {
+            if let Some(state) = self.slots[index].connection.as_ref().map(|it| &it.state)
+                && state.via == Via::Plain
+                && (state.subscriptions.any() || (state.is_blocked && !is_reached(state)))
+            {
+                self.close(index, ring, context);
+            }
+        }
+    }
+}
