@@ -80,8 +80,6 @@ pub(super) struct Connection {
     pub(super) reading: Reading,
     /// The client has been silent for a second while it was its turn to send.
     pub(super) is_stalled: bool,
-    /// Whether the connection is on the list of those to process at the end of the turn.
-    pub(super) touched: bool,
     /// The kernel is executing a send.
     pub(super) sending: bool,
     /// Deadlines of the client.
@@ -142,7 +140,6 @@ impl Connection {
             reading: Reading::default(),
             is_stalled: false,
             receive: Receive::Nothing,
-            touched: false,
             sending: false,
             timeouts: Timeouts::default(),
             calls: Calls::new(meter),

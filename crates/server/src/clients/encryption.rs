@@ -12,7 +12,7 @@ use crate::tls::{Channel, NO_TLS};
 impl Clients {
     /// Gives a new connection its encryption.
     pub(super) fn begin_tls(&mut self, index: usize, tls: Box<Channel>, context: &mut Context<'_>) {
-        let Some(connection) = self.slots[index].connection.as_mut() else { return };
+        let Some(connection) = self.table.get_mut(index) else { return };
         connection.tls = Some(tls);
         self.used.encrypted += 1;
         // Commands may have come with the last message of the handshake.
@@ -21,12 +21,12 @@ impl Clients {
 
     /// Takes bytes that arrived on a connection.
     pub(crate) fn received(&mut self, index: usize, data: &[u8], context: &mut Context<'_>) {
-        let Some(connection) = self.slots[index].connection.as_mut() else { return };
+        let Some(connection) = self.table.get_mut(index) else { return };
         let Some(tls) = &mut connection.tls else {
             if connection.state.commands == 0 && is_handshake(data) && connection.is_silent() {
                 connection.answer(Reply::error(NO_TLS));
                 connection.refuse();
-                self.touch(index);
+                self.table.touch(index);
             }
             return self.take_input(index, data, context);
         };

@@ -22,6 +22,7 @@ mod packed;
 mod pubsub;
 pub(crate) mod state;
 mod subscriptions;
+mod table;
 pub(crate) mod tracking;
 mod transaction;
 
@@ -30,8 +31,8 @@ use std::ops::Range;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
 
-use coracle_engine::{ClientId, Core, Input, Publication, Reply, Token, Via};
-use coracle_ring::{Chunk, Ring, SocketId};
+use coracle_engine::{Core, Input, Reply, Token, Via};
+use coracle_ring::{Chunk, Ring};
 use coracle_tls::Session;
 
 use self::changes::library_checks;
@@ -46,6 +47,7 @@ use self::memory::budget::ClientMemory;
 use self::memory::gates;
 use self::output::large_replies::small_bytes;
 use self::state::ClientState;
+use self::table::{Orphan, Table};
 use crate::admin::ClientUse;
 use crate::memory::HeldBytes;
 use crate::offload::Offload;
@@ -68,33 +70,12 @@ pub(crate) use self::pubsub::PubSub;
 /// a request that trickles in is not parsed byte by byte.
 const TOP_UP_MIN: usize = 64;
 
-/// A slot of the connection table. The numbering of commands continues when the slot is used again.
-struct Slot {
-    connection: Option<Connection>,
-    next_sequence: u64,
-    orphan: Option<Box<Orphan>>,
-}
-
-/// An `EXEC` with messages whose connection the node has closed. They must go out if it commits, so
-/// the engine keeps the client, and the slot stays taken, until it is answered.
-struct Orphan {
-    client: ClientId,
-    token: Token,
-    publications: Vec<Publication>,
-    /// The ring has released the socket.
-    is_released: bool,
-}
-
 /// All client connections of a core.
 pub(crate) struct Clients {
-    slots: Vec<Slot>,
-    free: Vec<usize>,
-    /// Connections that have something to send or may resume, each once.
-    touched: Vec<usize>,
+    table: Table,
     ranges: Vec<Range<usize>>,
     /// The buffer into which received bytes are decrypted.
     decrypted: Vec<u8>,
-    open: usize,
     ticks: usize,
     /// The tick in which a pop last gave a client an element.
     popped_at: Option<usize>,
@@ -122,12 +103,9 @@ impl Clients {
         offload: Offload<Shared, Finished>,
     ) -> Self {
         Self {
-            slots: Vec::new(),
-            free: Vec::new(),
-            touched: Vec::new(),
+            table: Table::default(),
             ranges: Vec::new(),
             decrypted: Vec::new(),
-            open: 0,
             ticks: 0,
             popped_at: None,
             draining: Draining::default(),
@@ -149,7 +127,7 @@ impl Clients {
 
     /// Number of open connections.
     pub(crate) const fn open(&self) -> usize {
-        self.open
+        self.table.open()
     }
 
     /// How much of that part is in use or reserved.
@@ -183,17 +161,22 @@ impl Clients {
         context: &mut Context<'_>,
     ) {
         let (shared, tls) = (context.shared, session.map(Channel::new));
-        if !shared.admits_client(context.me.core, self.open) {
+        if !shared.admits_client(context.me.core, self.open()) {
             // Like Redis: say why, then close. The buffer of a new socket takes the line at once.
             let text = b"-ERR max number of clients reached\r\n";
             send_at_once(&fd, &tls.map_or(text.to_vec(), |mut tls| tls.encrypt(text)));
             return;
         }
-        let index = self.reserve();
         let (id, users) = (shared.next_client_id(), shared.users().current());
         let state = ClientState::new(id, via, &fd, context.now, shared.config(), &users);
-        let socket = ring.add_socket(key(Kind::Client, index), fd);
-        self.insert(index, socket, state, context.core);
+        let (meter, offload) = (Rc::clone(&self.meter), Rc::clone(&self.offload));
+        let index = self.table.insert(|index, first| {
+            let socket = ring.add_socket(key(Kind::Client, index), fd);
+            let limits = self.memory.limits;
+            let connection = Connection::new(socket, state, index, first, meter, offload, limits);
+            context.core.set_pipeline_order(connection.client(), connection.state.order);
+            connection
+        });
         if let Some(tls) = tls {
             self.begin_tls(index, tls, context);
         }
@@ -202,37 +185,18 @@ impl Clients {
 
     /// Frees a file. The connection that has come last would not be admitted now.
     pub(crate) fn close_newest(&mut self, ring: &mut Ring, context: &mut Context<'_>) {
-        let open = self.slots.iter().filter_map(|slot| slot.connection.as_ref());
-        if let Some(newest) = open.max_by_key(|it| (it.replies.is_empty(), it.state.id)) {
+        if let Some(newest) =
+            self.table.iter().max_by_key(|it| (it.replies.is_empty(), it.state.id))
+        {
             let (client, fix) = (&newest.state.peer, coracle_setup::open_files::FIX);
             tracing::warn!(target: "net", client, "client closed: the node needs its file; {fix}");
             self.close(newest.slot(), ring, context);
         }
     }
 
-    /// Reserves a table slot; its number goes into the ring key of the connection's socket.
-    fn reserve(&mut self) -> usize {
-        self.free.pop().unwrap_or_else(|| {
-            self.slots.push(Slot { connection: None, next_sequence: 0, orphan: None });
-            self.slots.len() - 1
-        })
-    }
-
-    /// Puts a connection into a reserved slot.
-    fn insert(&mut self, index: usize, socket: SocketId, state: ClientState, core: &mut Core) {
-        let slot = &mut self.slots[index];
-        assert!(slot.connection.is_none(), "connection slot {index} is taken");
-        let (meter, offload) = (Rc::clone(&self.meter), Rc::clone(&self.offload));
-        let (first, limits) = (slot.next_sequence, self.memory.limits);
-        let connection = Connection::new(socket, state, index, first, meter, offload, limits);
-        core.set_pipeline_order(connection.client(), connection.state.order);
-        slot.connection = Some(connection);
-        self.open += 1;
-    }
-
     /// Takes plain text that arrived on a connection.
     fn take_input(&mut self, index: usize, mut data: &[u8], context: &mut Context<'_>) {
-        let Some(connection) = self.slots[index].connection.as_mut() else { return };
+        let Some(connection) = self.table.get_mut(index) else { return };
         // Input that is only dropped must not keep the replies of a client that never reads.
         if !connection.life.is_closing() && !connection.life.has_overflow() {
             connection.note_activity();
@@ -268,25 +232,22 @@ impl Clients {
             take_buffered(connection, &mut ranges, memory, context);
         }
         self.ranges = ranges;
-        self.touch(index);
+        self.table.touch(index);
     }
 
     /// Closes a connection at once, which drops the commands that have not begun.
     pub(crate) fn close(&mut self, index: usize, ring: &mut Ring, context: &mut Context<'_>) {
-        let slot = &mut self.slots[index];
-        let Some(mut connection) = slot.connection.take() else { return };
+        let Some(mut connection) = self.table.remove(index) else { return };
         if let Some(why) = connection.life.closing().filter(|&it| it != Closing::ClientLeft) {
             let (core, client) = (context.me.core.0, &connection.state.peer);
             tracing::debug!(target: "net", core, client, ?why, "client closed");
         }
         tracking::commands::end(&mut connection, context);
-        slot.next_sequence = connection.replies.next_sequence();
         self.memory.release(index, &mut connection);
         context.pubsub.forget(&mut connection);
         let client = connection.client();
         if let Some((token, publications)) = connection.state.transaction.take_publications() {
-            slot.orphan =
-                Some(Box::new(Orphan { client, token, publications, is_released: false }));
+            self.table.keep_orphan(Orphan { client, token, publications });
             context.core.open_gate(client, None);
         } else {
             context.core.handle(Input::ClientGone(client));
@@ -294,15 +255,11 @@ impl Clients {
         self.used.encrypted -= u64::from(connection.tls.is_some());
         connection.end_tls(ring);
         ring.close(connection.socket);
-        self.open -= 1;
     }
 
     /// Frees the slot of a socket that the ring has released.
     pub(crate) fn closed(&mut self, index: usize) {
-        match &mut self.slots[index].orphan {
-            Some(orphan) => orphan.is_released = true,
-            None => self.free.push(index),
-        }
+        self.table.release(index);
     }
 
     /// Stops the pipelines behind the failures that the engine is about to deliver.
@@ -313,9 +270,9 @@ impl Clients {
         }
         for (tokens, from) in [(refused, StopsAt::NextWrite), (failed, StopsAt::NextCommand)] {
             for token in tokens {
-                self.connection_of(token)
-                    .into_iter()
-                    .for_each(|it| stopping::stop(it, Some(token), from));
+                if let Some(connection) = self.table.of_token(token) {
+                    stopping::stop(connection, Some(token), from);
+                }
             }
         }
     }
@@ -332,7 +289,7 @@ impl Clients {
             _ => {}
         }
         let index = slot_of(token);
-        if let Some(connection) = self.connection_of(token) {
+        if let Some(connection) = self.table.of_token(token) {
             let is_popping = connection.state.is_blocked || connection.replies.is_popping();
             let has_popped = is_popping && !matches!(reply, Reply::Null | Reply::Error(_));
             connection.note_delivery(token, context.core);
@@ -344,14 +301,13 @@ impl Clients {
                 false => connection.reply(token, reply),
             }
             self.popped_at = has_popped.then_some(self.ticks).or(self.popped_at);
-            return self.touch(index);
+            return self.table.touch(index);
         }
-        if let Some(orphan) = self.slots[index].orphan.take_if(|it| it.token == token) {
+        if let Some(orphan) = self.table.take_orphan(token) {
             if matches!(reply, Reply::Array(_)) {
                 orphan.publications.into_iter().for_each(|it| context.pubsub.publish(it));
             }
             context.core.handle(Input::ClientGone(orphan.client));
-            self.free.extend(orphan.is_released.then_some(index));
         }
         if small_bytes(&reply, &self.memory.limits).is_none() {
             self.offload.free(reply);
@@ -363,9 +319,9 @@ impl Clients {
         while let Some(finished) = self.offload.pop() {
             match finished {
                 Finished::Encoded(token, chunks) => {
-                    let Some(connection) = self.connection_of(token) else { continue };
+                    let Some(connection) = self.table.of_token(token) else { continue };
                     connection.encoded(token, chunks);
-                    self.touch(slot_of(token));
+                    self.table.touch(slot_of(token));
                 }
                 Finished::Command(index, id, returned) => {
                     self.wake((index, id), |waiting| waiting.take_from_thread(returned));
@@ -378,15 +334,15 @@ impl Clients {
     /// are sent.
     pub(crate) fn disconnect(&mut self, token: Token) {
         let index = slot_of(token);
-        if let Some(connection) = self.slots[index].connection.as_mut() {
+        if let Some(connection) = self.table.get_mut(index) {
             connection.abandon(token);
-            self.touch(index);
+            self.table.touch(index);
         }
     }
 
     /// Handles a completed send.
     pub(crate) fn sent(&mut self, index: usize, chunks: Vec<Chunk>, ring: &mut Ring, core: &Core) {
-        if let Some(connection) = self.slots[index].connection.as_mut() {
+        if let Some(connection) = self.table.get_mut(index) {
             connection.note_activity();
             connection.reading.note_send();
             let chunks = match &mut connection.tls {
@@ -405,7 +361,7 @@ impl Clients {
                 return self.memory.recount(connection, core);
             }
             stopping::end_if_over(connection);
-            self.touch(index);
+            self.table.touch(index);
         }
     }
 
@@ -419,9 +375,9 @@ impl Clients {
         self.tick_key_events(ring, context);
         self.memory.is_large_running = context.shared.memory().data().is_large_running();
         self.tick_pause(context);
-        std::mem::take(&mut self.due_at_tick).into_iter().for_each(|index| self.touch(index));
+        std::mem::take(&mut self.due_at_tick).into_iter().for_each(|index| self.table.touch(index));
         for (token, reply) in changes::take_finished(context) {
-            if let Some(connection) = self.connection_of(token) {
+            if let Some(connection) = self.table.of_token(token) {
                 stopping::stop_if_failed(connection, Some(token), &reply);
             }
             self.reply(token, reply, context);
@@ -429,13 +385,15 @@ impl Clients {
         self.end_library_checks(context);
         self.tick_monitors(ring, context);
         while let Some(deadline) = self.draining.next() {
-            let client = self.slots[deadline.index].connection.as_mut();
+            let client = self.table.get_mut(deadline.index);
             if self.draining.ends(&deadline, client, ring) {
                 self.close(deadline.index, ring, context);
             }
         }
-        for index in (self.ticks % ticks_per_second..self.slots.len()).step_by(ticks_per_second) {
-            let Some(connection) = self.slots[index].connection.as_mut() else { continue };
+        for index in
+            (self.ticks % ticks_per_second..self.table.slot_count()).step_by(ticks_per_second)
+        {
+            let Some(connection) = self.table.get_mut(index) else { continue };
             if connection.sending || connection.reading.is_due() {
                 connection.reading.check(ring.unsent_bytes(connection.socket), connection.sending);
             }
@@ -468,7 +426,7 @@ impl Clients {
                 || connection.life.stop().is_some()
             {
                 // Memory may not be short any more, or the client may have stopped reading.
-                self.touch(index);
+                self.table.touch(index);
             }
         }
     }
@@ -481,18 +439,17 @@ impl Clients {
         }
         self.take_room_requests(context.core);
         self.has_work = false;
-        if !self.touched.is_empty() {
+        if !self.table.touched().is_empty() {
             self.flush_touched(ring, context);
         }
         self.share_memory(ring, context);
     }
 
     fn flush_touched(&mut self, ring: &mut Ring, context: &mut Context<'_>) {
-        let mut touched = std::mem::take(&mut self.touched);
+        let mut touched = self.table.take_touched();
         let mut ranges = std::mem::take(&mut self.ranges);
         for index in touched.drain(..) {
-            let Some(connection) = self.slots[index].connection.as_mut() else { continue };
-            connection.touched = false;
+            let Some(connection) = self.table.visit(index) else { continue };
             gates::update(connection, &mut self.memory, context.core);
             let may_go_on = take_waiting(connection, &mut ranges, &mut self.memory, context);
             self.has_work |= may_go_on;
@@ -507,9 +464,6 @@ impl Clients {
             // The engine may begin its commands in the next turn, which makes room.
             let may_begin = !connection.has_gate && connection.fills_engine(context.core);
             let makes_room = may_go_on || (connection.paused && may_begin);
-            if makes_room && !std::mem::replace(&mut connection.touched, true) {
-                self.touched.push(index);
-            }
             if let Some(output) = connection.take_output() {
                 self.used.sent_bytes +=
                     output.iter().map(|it| it.bytes().len() as u64).sum::<u64>();
@@ -529,38 +483,26 @@ impl Clients {
             } else if is_done {
                 self.draining.begin(index, connection, ring);
             }
+            if makes_room {
+                self.table.touch(index);
+            }
         }
-        touched.append(&mut self.touched);
-        self.touched = touched;
+        self.table.reuse(touched);
         self.ranges = ranges;
     }
 
     /// Tells the waiting command of the client with this slot and id of an event, if it has one.
     fn wake(&mut self, (index, id): (usize, u64), tell: impl FnOnce(&mut Waiting)) {
-        let connection = self.slots[index].connection.as_mut().filter(|it| it.state.id == id);
+        let connection = self.table.get_mut(index).filter(|it| it.state.id == id);
         if let Some(waiting) = connection.and_then(|it| it.waiting.as_mut()) {
             tell(waiting);
-            self.touch(index);
+            self.table.touch(index);
         }
-    }
-
-    /// The connection of an unanswered command, unless it is closed.
-    fn connection_of(&mut self, token: Token) -> Option<&mut Connection> {
-        let connection = self.slots.get_mut(slot_of(token))?.connection.as_mut();
-        connection.filter(|connection| connection.replies.position(token).is_some())
     }
 
     fn update_receive(&mut self, index: usize, ring: &mut Ring) {
-        if let Some(connection) = self.slots[index].connection.as_mut() {
+        if let Some(connection) = self.table.get_mut(index) {
             connection.set_receive(self.memory.receive(index, connection), ring);
-        }
-    }
-
-    fn touch(&mut self, index: usize) {
-        if let Some(connection) = self.slots[index].connection.as_mut()
-            && !std::mem::replace(&mut connection.touched, true)
-        {
-            self.touched.push(index);
         }
     }
 }

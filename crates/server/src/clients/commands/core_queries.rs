@@ -22,8 +22,8 @@ impl Clients {
         for (number, query) in queries.unanswered(here) {
             let answer = match query {
                 CoreQuery::List(filter) => {
-                    let open = self.slots.iter().filter_map(|slot| slot.connection.as_ref());
-                    let selected = open.filter(|connection| filter.matches(&connection.state));
+                    let selected =
+                        self.table.iter().filter(|connection| filter.matches(&connection.state));
                     let line = |c: &Connection| (c.state.id, c.line(context.now));
                     CoreAnswer::Lines(selected.map(line).collect())
                 }
@@ -44,15 +44,13 @@ impl Clients {
 
     /// `CLIENT UNBLOCK`. Returns whether the client of this id is here, and was blocked.
     fn unblock(&self, id: u64, how: Unblock, context: &mut Context<'_>) -> bool {
-        let mut open = self.slots.iter().filter_map(|slot| slot.connection.as_ref());
-        let blocked = open.find(|it| it.state.id == id && it.state.is_blocked);
+        let blocked = self.table.iter().find(|it| it.state.id == id && it.state.is_blocked);
         blocked.map(|connection| context.core.unblock(connection.client(), how)).is_some()
     }
 
     /// Closes the blocked connections, which would take elements from what a load brings.
     pub(crate) fn disconnect_blocked(&self, core: &mut Core) {
-        let open = self.slots.iter().filter_map(|slot| slot.connection.as_ref());
-        for connection in open.filter(|connection| connection.state.is_blocked) {
+        for connection in self.table.iter().filter(|connection| connection.state.is_blocked) {
             core.unblock(connection.client(), Unblock::Disconnect);
         }
     }
@@ -65,8 +63,8 @@ impl Clients {
     /// Closes connections, and returns their number.
     fn kill(&mut self, filter: &Filter, ring: &mut Ring, context: &mut Context<'_>) -> u64 {
         let mut count = 0;
-        for index in 0..self.slots.len() {
-            if self.slots[index].connection.as_ref().is_some_and(|it| filter.matches(&it.state)) {
+        for index in 0..self.table.slot_count() {
+            if self.table.get(index).is_some_and(|it| filter.matches(&it.state)) {
                 count += 1;
                 self.kill_one(index, ring, context);
             }
@@ -81,11 +79,11 @@ impl Clients {
         ring: &mut Ring,
         context: &mut Context<'_>,
     ) {
-        match self.slots[index].connection.as_mut().filter(|it| it.replies.has_exclusive()) {
+        match self.table.get_mut(index).filter(|it| it.replies.has_exclusive()) {
             Some(connection) => {
                 connection.life.close(Closing::Killed);
                 context.pubsub.forget(connection);
-                self.touch(index);
+                self.table.touch(index);
             }
             None => self.close(index, ring, context),
         }

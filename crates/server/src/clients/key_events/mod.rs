@@ -34,7 +34,7 @@ impl Clients {
         if context.feeds.waiting.is_empty() && context.feeds.due.is_empty() {
             return;
         }
-        for index in context.feeds.take_due(self.touched.iter().copied(), context.core) {
+        for index in context.feeds.take_due(self.table.touched().iter().copied(), context.core) {
             match self.prepare(index, context) | self.advance_tracker(index, context) {
                 true => context.feeds.waiting.insert(index),
                 false => context.feeds.waiting.remove(&index),
@@ -87,10 +87,11 @@ impl Clients {
 
     /// Returns whether the command of a connection has to wait longer.
     fn prepare(&mut self, index: usize, context: &mut Context<'_>) -> bool {
-        let connection = self.slots[index].connection.as_mut();
-        let Some(waiting) = connection.and_then(|it| it.waiting.as_mut()) else { return false };
+        let Some(waiting) = self.table.get_mut(index).and_then(|it| it.waiting.as_mut()) else {
+            return false;
+        };
         if waiting.end_feeds_if(|wait| context.feeds.poll(index, wait, context.core)) {
-            self.touch(index);
+            self.table.touch(index);
             return false;
         }
         waiting.awaits_feeds()

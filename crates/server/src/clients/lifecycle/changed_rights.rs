@@ -19,8 +19,8 @@ impl Clients {
             return;
         }
         let users = context.shared.users().current();
-        for index in 0..self.slots.len() {
-            let Some(connection) = self.slots[index].connection.as_mut() else { continue };
+        for index in 0..self.table.slot_count() {
+            let Some(connection) = self.table.get_mut(index) else { continue };
             if !follow(connection, &users) {
                 let (core, client) = (context.me.core.0, &connection.state.peer);
                 tracing::debug!(target: "net", core, client, "client closed: it has lost a right");

@@ -18,7 +18,7 @@ impl Clients {
         ring: &mut Ring,
         context: &mut Context<'_>,
     ) {
-        let (Reply::Error(text), Some(connection)) = (reply, self.connection_of(*token)) else {
+        let (Reply::Error(text), Some(connection)) = (reply, self.table.of_token(*token)) else {
             return;
         };
         let (kind, state) = (ErrorKind::of(text), &connection.state);
@@ -32,8 +32,7 @@ impl Clients {
 
     /// The database of each connection. In a split, they decide which side keeps the clients.
     pub(crate) fn databases(&self) -> impl Iterator<Item = Database> {
-        let open = self.slots.iter().filter_map(|slot| slot.connection.as_ref());
-        open.map(|it| it.state.selection.database())
+        self.table.iter().map(|it| it.state.selection.database())
     }
 
     /// Closes the connections that wait for elements or messages that may never come.
@@ -43,8 +42,8 @@ impl Clients {
             .filter(|&it| context.core.reaches_database(it, is_accepted))
             .collect();
         let is_reached = |state: &ClientState| reached.contains(&state.selection.database());
-        for index in 0..self.slots.len() {
-            if let Some(state) = self.slots[index].connection.as_ref().map(|it| &it.state)
+        for index in 0..self.table.slot_count() {
+            if let Some(state) = self.table.get(index).map(|it| &it.state)
                 && state.via == Via::Plain
                 && (state.subscriptions.any() || (state.is_blocked && !is_reached(state)))
             {

@@ -15,7 +15,7 @@ impl Clients {
     /// Handles the end of a client's input, which `is_orderly` unless the connection broke.
     /// Complete commands are still executed.
     pub(crate) fn ended(&mut self, index: usize, is_orderly: bool, core: &mut Core) {
-        if let Some(connection) = self.slots[index].connection.as_mut() {
+        if let Some(connection) = self.table.get_mut(index) {
             let is_done = connection.replies.is_empty()
                 && !connection.holds_command()
                 && !connection.has_input()
@@ -29,7 +29,7 @@ impl Clients {
             }
             core.client_leaves(connection.client());
             connection.life.end_input();
-            self.touch(index);
+            self.table.touch(index);
         }
     }
 
@@ -41,7 +41,7 @@ impl Clients {
         ring: &mut Ring,
         core: &mut Core,
     ) {
-        let Some(connection) = self.slots[index].connection.as_mut() else { return };
+        let Some(connection) = self.table.get_mut(index) else { return };
         if connection.life.lose_client() {
             core.client_leaves(connection.client());
             // No later send may succeed, and the input must end after what the socket holds. If

@@ -13,24 +13,23 @@ impl Clients {
     /// Pauses blocking commands. Returns whether no pop is under way, and the last element has left
     /// long enough ago.
     pub(crate) fn end_pops(&self, core: &mut Core, tick_ms: u32) -> bool {
-        let mut open = self.slots.iter().filter_map(|slot| slot.connection.as_ref());
         let record_ticks = RECORD_MS.div_ceil(tick_ms) as usize;
         core.pause_blocking()
             && self.popped_at.is_none_or(|tick| self.ticks > tick + record_ticks)
-            && !open.any(|connection| connection.replies.is_popping())
+            && !self.table.iter().any(|connection| connection.replies.is_popping())
     }
 
     /// Lets no connection take another command, and closes each once it has its replies.
     pub(crate) fn finish(&mut self, ring: &Ring) {
-        for index in 0..self.slots.len() {
-            if let Some(connection) = self.slots[index].connection.as_mut() {
+        for index in 0..self.table.slot_count() {
+            if let Some(connection) = self.table.get_mut(index) {
                 connection.waiting.take_if(|it| it.call().treatment().is_pop);
                 // Unread input would cause a reset, which discards replies.
                 match ring.unread_bytes(connection.socket) {
                     0 => connection.life.close(Closing::NodeStops),
                     _ => connection.life.close_draining(Closing::NodeStops, 0),
                 }
-                self.touch(index);
+                self.table.touch(index);
             }
         }
     }

@@ -10,11 +10,12 @@ impl Clients {
     /// Evicts connections while memory is scarce, and resumes paused ones when there is room.
     pub(in crate::clients) fn share_memory(&mut self, ring: &mut Ring, context: &mut Context<'_>) {
         while self.memory.is_scarce() {
-            let evictable = self.slots.iter().enumerate().filter_map(|(index, slot)| {
-                Some((self.memory.evictable_bytes(slot.connection.as_ref()?)?, index))
-            });
+            let evictable = self
+                .table
+                .iter()
+                .filter_map(|it| Some((self.memory.evictable_bytes(it)?, it.slot())));
             let Some((bytes, index)) = evictable.max() else { break };
-            if let Some(connection) = &self.slots[index].connection {
+            if let Some(connection) = self.table.get(index) {
                 let (core, client) = (context.me.core.0, &connection.state.peer);
                 tracing::debug!(target: "net", core, client, bytes, "client closed: out of memory");
             }
@@ -22,8 +23,9 @@ impl Clients {
             self.close(index, ring, context);
         }
         while let Some(index) = self.memory.next() {
-            let connection = self.slots[index].connection.as_mut();
-            if let Some(connection) = connection.filter(|connection| connection.memory_paused) {
+            if let Some(connection) =
+                self.table.get_mut(index).filter(|connection| connection.memory_paused)
+            {
                 self.memory.resume(index, connection);
                 self.update_receive(index, ring);
             }
@@ -32,7 +34,7 @@ impl Clients {
         let is_short = self.memory.is_short();
         if !std::mem::replace(&mut self.was_short, is_short) && is_short {
             // Each of those that are silent now could otherwise fill all buffers of the ring.
-            (0..self.slots.len()).for_each(|index| self.update_receive(index, ring));
+            (0..self.table.slot_count()).for_each(|index| self.update_receive(index, ring));
         }
     }
 
@@ -40,7 +42,7 @@ impl Clients {
     pub(in crate::clients) fn take_room_requests(&mut self, core: &mut Core) {
         for RoomRequest { client, token, bytes, .. } in core.take_room_requests() {
             let index = slot_of(token);
-            let Some(connection) = self.slots[index].connection.as_mut() else {
+            let Some(connection) = self.table.get_mut(index) else {
                 core.open_gate(client, None);
                 continue;
             };
@@ -48,19 +50,19 @@ impl Clients {
                 connection.replies.room_mut().correct(position, bytes);
             }
             connection.has_gate = true;
-            self.touch(index);
+            self.table.touch(index);
         }
     }
 
     /// Gives the room that has become free to the connections that wait for it.
     fn serve_queue(&mut self, core: &mut Core) {
         while let Some(index) = self.memory.first_queued() {
-            let connection = self.slots[index].connection.as_mut().expect("a queued one is open");
+            let connection = self.table.get_mut(index).expect("a queued one is open");
             if self.memory.reserve(connection, core) {
                 break;
             }
             gates::open(connection, core);
-            self.touch(index);
+            self.table.touch(index);
         }
         self.memory.report_room(core);
     }

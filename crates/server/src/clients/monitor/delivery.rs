@@ -28,9 +28,7 @@ impl Clients {
         let monitors = &mut *context.monitors;
         let core_count = map.cores().count().max(1);
         monitors.recorder.tick(BUFFER_BYTES_MAX.min(memory / BUFFERS_PART / core_count));
-        monitors.open.retain(|&slot, _| {
-            self.slots[slot].connection.as_ref().is_some_and(|it| it.state.is_monitor)
-        });
+        monitors.open.retain(|&slot, _| self.table.get(slot).is_some_and(|it| it.state.is_monitor));
         if monitors.open.is_empty() {
             (monitors.sources, monitors.arrived) = Default::default();
             return;
@@ -59,7 +57,7 @@ impl Clients {
         let spec = lookup(b"monitor").expect("the table has it");
         let (mut pieces, mut revoked, mut behind) = (BTreeMap::new(), Vec::new(), Vec::new());
         for (&slot, monitor) in &monitors.open {
-            let connection = self.slots[slot].connection.as_mut().expect("a monitor is open");
+            let connection = self.table.get_mut(slot).expect("a monitor is open");
             // Checked here, because `AUTH` changes the rights of a connection too.
             if authorize(&connection.state.user, spec, &[b"monitor"]).is_err()
                 && !is_planted!("revoked-user-keeps-watching")
@@ -76,7 +74,7 @@ impl Clients {
                 connection.push_message(piece);
             }
             behind.push((connection.unread_message_bytes(), slot));
-            self.touch(slot);
+            self.table.touch(slot);
         }
         (revoked, behind)
     }

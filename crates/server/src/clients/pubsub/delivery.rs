@@ -66,7 +66,9 @@ impl Clients {
             self.take_answers(waiter, &answers, context);
         }
         if context.pubsub.has_room() && !context.pubsub.is_starting() {
-            std::mem::take(&mut context.pubsub.held).into_iter().for_each(|it| self.touch(it));
+            std::mem::take(&mut context.pubsub.held)
+                .into_iter()
+                .for_each(|it| self.table.touch(it));
         }
     }
 
@@ -78,7 +80,7 @@ impl Clients {
         pubsub: &mut PubSub,
     ) {
         // No reply follows for a connection that is closed.
-        let Some(connection) = self.connection_of(token) else {
+        let Some(connection) = self.table.of_token(token) else {
             return pubsub.publish(publication);
         };
         connection.script_messages.note_sent();
@@ -86,8 +88,7 @@ impl Clients {
     }
 
     pub(super) fn subscribers(&self) -> impl Iterator<Item = &Connection> {
-        let open = self.slots.iter().filter_map(|slot| slot.connection.as_ref());
-        open.filter(|connection| connection.state.subscriptions.any())
+        self.table.iter().filter(|connection| connection.state.subscriptions.any())
     }
 
     /// Closes all subscribers, because any of them may have missed a message.
@@ -162,9 +163,10 @@ impl Clients {
     /// This core's answer to `CLIENT LIST`.
     fn list(&self, options: &[&[u8]], steps: &mut usize, context: &Context<'_>) -> Vec<u8> {
         let Ok(filter) = admin::list_filter(options) else { return Vec::new() };
-        *steps += self.slots.len();
-        let open = self.slots.iter().filter_map(|slot| slot.connection.as_ref());
-        answer_of(open.filter(|it| filter.matches(&it.state)).map(|it| it.line(context.now)))
+        *steps += self.table.slot_count();
+        answer_of(
+            self.table.iter().filter(|it| filter.matches(&it.state)).map(|it| it.line(context.now)),
+        )
     }
 
     /// Tries the next pattern, or ends the delivery if there is none.
@@ -228,7 +230,7 @@ impl Clients {
         };
         let mut heads = [None, None];
         for &index in slots {
-            let connection = self.slots[index].connection.as_mut().expect("a subscriber is open");
+            let connection = self.table.get_mut(index).expect("a subscriber is open");
             // It would never be drained.
             if connection.life.is_closing() {
                 continue;
@@ -239,7 +241,7 @@ impl Clients {
             delivery.long.iter().for_each(|piece| connection.push_message(piece));
             connection.pushes.note_long(fragment_bytes);
             delivery.receivers += 1;
-            self.touch(index);
+            self.table.touch(index);
         }
         let pieces = slots.len() * delivery.long.len().max(1);
         pieces * EACH_STEPS + channel.len() + prefix.iter().map(|it| it.len()).sum::<usize>()
@@ -251,8 +253,8 @@ impl Clients {
         if context.pubsub.backlog.bytes() <= max {
             return;
         }
-        let open = self.slots.iter().filter_map(|slot| slot.connection.as_ref());
-        let mut behind: Vec<_> = open.map(|it| (it.unread_message_bytes(), it.slot())).collect();
+        let mut behind: Vec<_> =
+            self.table.iter().map(|it| (it.unread_message_bytes(), it.slot())).collect();
         behind.sort_unstable();
         // Well below the limit, so that the next message does not sort them again.
         while context.pubsub.backlog.bytes() > max / 4 * 3
@@ -280,7 +282,7 @@ impl Clients {
         context: &mut Context<'_>,
     ) {
         for index in slots {
-            let Some(connection) = &self.slots[index].connection else { continue };
+            let Some(connection) = self.table.get(index) else { continue };
             let (core, client) = (context.me.core.0, &connection.state.peer);
             match reason {
                 Reason::Slow => {

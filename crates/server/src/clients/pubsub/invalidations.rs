@@ -56,8 +56,9 @@ impl Clients {
             let Some(&(slot, _)) = pubsub.targets.get(&id) else { return Vec::new() };
             self.push_invalidation(slot, keys, true, pubsub);
         } else {
-            let mut open = self.slots.iter().filter_map(|slot| slot.connection.as_ref());
-            let Some(target) = open.find(|it| it.state.id == id) else { return Vec::new() };
+            let Some(target) = self.table.iter().find(|it| it.state.id == id) else {
+                return Vec::new();
+            };
             let (slot, senders) = pubsub.targets.entry(id).or_default();
             *slot = target.slot();
             senders.insert(item.sender());
@@ -72,8 +73,9 @@ impl Clients {
         target: u64,
         pubsub: &PubSub,
     ) {
-        let connection = self.slots[index].connection.as_mut();
-        let Some(connection) = connection.filter(|it| it.state.id == id) else { return };
+        let Some(connection) = self.table.get_mut(index).filter(|it| it.state.id == id) else {
+            return;
+        };
         let tracker = connection.state.tracker.as_mut();
         let Some(tracker) = tracker.filter(|it| it.options.redirect == Some(target)) else {
             return;
@@ -83,7 +85,7 @@ impl Clients {
             let name = Reply::Bulk(b"tracking-redir-broken".to_vec());
             let push = Reply::Array(vec![name, Reply::Integer(target.cast_signed())]);
             connection.push_confirmations(&[push], &pubsub.backlog);
-            self.touch(index);
+            self.table.touch(index);
         }
     }
 
@@ -102,7 +104,7 @@ impl Clients {
     }
 
     fn push_invalidation(&mut self, index: usize, keys: &[u8], is_target: bool, pubsub: &PubSub) {
-        let connection = self.slots[index].connection.as_mut().expect("a target is open");
+        let connection = self.table.get_mut(index).expect("a target is open");
         let (protocol, is_subscriber) =
             (connection.state.protocol, connection.state.subscriptions.any());
         let head: &[&[u8]] = match protocol {
@@ -120,6 +122,6 @@ impl Clients {
             _ => bytes.extend_from_slice(keys),
         }
         connection.push_message(&pubsub.backlog.piece(&bytes));
-        self.touch(index);
+        self.table.touch(index);
     }
 }

@@ -132,7 +132,7 @@ impl Clients {
         }
         let mut shared = [None, None];
         for &index in slots {
-            let connection = self.slots[index].connection.as_mut().expect("a subscriber is open");
+            let connection = self.table.get_mut(index).expect("a subscriber is open");
             let (protocol, via) = (connection.state.protocol, connection.state.via);
             if connection.life.is_closing() || (via == Via::Core && !notifier.is_for_core_port) {
                 continue;
@@ -149,17 +149,17 @@ impl Clients {
                 backlog.piece(&bytes)
             });
             connection.push_message(piece);
-            self.touch(index);
+            self.table.touch(index);
         }
         slots.len() * EACH_STEPS + strings.iter().map(|it| it.len()).sum::<usize>()
     }
 
     fn end_run(&mut self, Notifier { run: (index, bytes), .. }: &mut Notifier, backlog: &Backlog) {
         if !bytes.is_empty() {
-            let connection = self.slots[*index].connection.as_mut().expect("a subscriber is open");
+            let connection = self.table.get_mut(*index).expect("a subscriber is open");
             connection.push_message(&backlog.piece(bytes));
             bytes.clear();
-            self.touch(*index);
+            self.table.touch(*index);
         }
     }
 }

@@ -100,7 +100,7 @@ impl Clients {
         if has_new_cores && state != State::default() {
             pubsub.share(Kind::Query, state.encode(), Waiter::Nobody);
         }
-        let waiting = self.due_at_tick.iter().filter_map(|&it| self.slots[it].connection.as_ref());
+        let waiting = self.due_at_tick.iter().filter_map(|&it| self.table.get(it));
         self.used.paused =
             waiting.flat_map(|it| &it.waiting).filter(|it| it.is_paused()).count() as u64;
     }
@@ -111,8 +111,8 @@ impl Clients {
         if pause.state.until_ms == 0 {
             return Vec::new();
         }
-        let open = self.slots.iter().filter_map(|slot| slot.connection.as_ref());
-        let writes: BTreeSet<_> = open.flat_map(Connection::writes_in_flight).collect();
+        let writes: BTreeSet<_> =
+            self.table.iter().flat_map(Connection::writes_in_flight).collect();
         // Transactions that only read go on, and cannot be told from the others.
         let earlier = pause.in_flight.get_or_insert_with(|| writes.clone());
         if earlier.is_disjoint(&writes) { Vec::new() } else { vec![1] }

@@ -21,7 +21,7 @@ impl Clients {
     /// Takes the keys that scripts have read, ahead of their replies.
     pub(crate) fn take_script_reads(&mut self, context: &mut Context<'_>) {
         for (token, keys) in context.core.take_script_reads() {
-            if let Some(connection) = self.connection_of(token) {
+            if let Some(connection) = self.table.of_token(token) {
                 commands::take_script_reads(connection, (token, &keys), context);
             }
         }
@@ -50,7 +50,7 @@ impl Clients {
     pub(in crate::clients) fn invalidate_prefixes(&mut self, context: &mut Context<'_>) {
         for (prefix, changed) in std::mem::take(&mut context.tracking.changed) {
             for &index in context.tracking.prefixes.get(&prefix).into_iter().flatten() {
-                let state = &mut self.slots[index].connection.as_mut().expect("it is open").state;
+                let state = &mut self.table.get_mut(index).expect("it is open").state;
                 let tracker = state.tracker.as_mut().expect("it has prefixes");
                 let names = changed.iter().filter(|it| !tracker.ignores(*it.1)).map(|it| &**it.0);
                 // Unlike a key that it has read, the user may have no right to know the name.
@@ -94,7 +94,7 @@ impl Clients {
     ) -> bool {
         self.release_own_writes(index, context);
         self.send_invalidations(index, false, context);
-        let Some(connection) = self.slots[index].connection.as_mut() else { return false };
+        let Some(connection) = self.table.get_mut(index) else { return false };
         let Some(tracker) = &mut connection.state.tracker else { return false };
         while tracker
             .scripts
@@ -113,7 +113,7 @@ impl Clients {
                 true => self.reply(request.token, Reply::stopped(), context),
                 false => commands::begin(connection, request, context),
             }
-            self.touch(index);
+            self.table.touch(index);
         }
         is_waiting
     }
@@ -129,8 +129,8 @@ impl Clients {
             self.invalidate_all(context);
         }
         // Their clients would fill their caches again, and no read tells this core of that.
-        for index in (0..self.slots.len()).take_while(|_| loses_prefixes) {
-            let Some(state) = self.slots[index].connection.as_ref().map(|it| &it.state) else {
+        for index in (0..self.table.slot_count()).take_while(|_| loses_prefixes) {
+            let Some(state) = self.table.get(index).map(|it| &it.state) else {
                 continue;
             };
             if state.tracker.as_ref().is_some_and(|it| it.options.mode == Mode::Broadcast) {
@@ -151,7 +151,7 @@ impl Clients {
         context: &mut Context<'_>,
     ) -> usize {
         context.tracking.retain(key, |reader| {
-            let Some(connection) = self.slots[reader.slot].connection.as_mut() else {
+            let Some(connection) = self.table.get_mut(reader.slot) else {
                 return false;
             };
             let tracker = connection.state.tracker.as_mut();
@@ -172,7 +172,7 @@ impl Clients {
     fn invalidate_all(&mut self, context: &mut Context<'_>) {
         self.offload.free(context.tracking.take_keys());
         context.tracking.flush = None;
-        for connection in self.slots.iter_mut().filter_map(|slot| slot.connection.as_mut()) {
+        for connection in self.table.iter_mut() {
             if let Some(tracker) = &mut connection.state.tracker {
                 tracker.invalidate(&[], context.feeds.now_ms());
                 context.feeds.due.insert(connection.slot());
@@ -182,7 +182,7 @@ impl Clients {
 
     /// Lets the replies to writes go whose events have come.
     fn release_own_writes(&mut self, index: usize, context: &mut Context<'_>) {
-        let Some(connection) = self.slots[index].connection.as_mut() else { return };
+        let Some(connection) = self.table.get_mut(index) else { return };
         let Some(mut tracker) = connection.state.tracker.take() else { return };
         let (writes, Context { feeds, core, tracking, .. }) = (&mut tracker.writes, context);
         let before = writes.len();
@@ -203,13 +203,13 @@ impl Clients {
         connection.state.tracker = Some(tracker);
         if has_released {
             connection.encode_replies();
-            self.touch(index);
+            self.table.touch(index);
         }
     }
 
     /// `is_last`: no reply will follow.
     fn send_invalidations(&mut self, index: usize, is_last: bool, context: &mut Context<'_>) {
-        while let Some(connection) = self.slots[index].connection.as_mut()
+        while let Some(connection) = self.table.get_mut(index)
             && let Some(tracker) = &mut connection.state.tracker
             && (is_last || context.pubsub.can_send_to(tracker.options.redirect))
             && let answered = if is_last { u64::MAX } else { connection.replies.first_sequence() }
