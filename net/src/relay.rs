@@ -62,7 +62,7 @@ impl Relay {
 
 #[cfg(test)]
 mod tests {
-    use coracle_control::{Change, Configuration, FeatureLevel, Node, Topology};
+    use coracle_control::{Change, Configuration, FeatureLevel, Node};
 
     use super::*;
 
@@ -70,9 +70,9 @@ mod tests {
     fn each_core_of_another_node_is_on_exactly_one_path() {
         for (own, cores) in (1..=12).flat_map(|own| (1..=12).map(move |other| (own, other))) {
             let first = Configuration::first([(1, Node::default())].into(), own, 64, 64);
-            let first = Topology::from(Configuration { level: FeatureLevel::NEWEST, ..first });
+            let first = Configuration { level: FeatureLevel::NEWEST, ..first };
             let both = first.changed(&Change::Register { id: 2, node: Node::default(), cores });
-            let (map, other) = (ClusterMap::of_topology(both.unwrap()), NodeId::new(2));
+            let (map, other) = (ClusterMap::of(both.unwrap().into()), NodeId::new(2));
             for from in map.cores_of(NodeId::new(1)) {
                 let links = map.cores_of(other).filter(|&to| map.can_share_groups(from, to));
                 let mut reached: Vec<_> =

@@ -194,7 +194,7 @@ impl Poller {
         load: &mut Series,
         rates: &mut Rates,
     ) -> Option<Poll> {
-        let configuration = self.node.topology();
+        let configuration = self.node.configuration();
         let report = ctl::poll(pool, &configuration).ok().filter(|_| configuration.number > 0)?;
         // To a user who was deleted, all nodes look down.
         if !report.is_up(self.node.config().id.get()) {

@@ -6,7 +6,9 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use coracle_control::{Balance, Burden, Change, NodeState, Relief, ShardCost, ShardLoad, Topology};
+use coracle_control::{
+    Balance, Burden, Change, Configuration, NodeState, Relief, ShardCost, ShardLoad,
+};
 use coracle_setup::fatal::Fatal;
 
 use super::change_args::ChangeFlags;
@@ -91,7 +93,7 @@ fn by_shards(remote: &mut Remote, flags: &ChangeFlags, json: bool) -> Result<Exi
         ));
     }
     let change = Change::Replicas { factor, recompute: true };
-    let compute = |before: &Topology| before.changed(&change);
+    let compute = |before: &Configuration| before.changed(&change);
     change::store_after(remote, configuration, Some(&change), &compute, flags, json)
 }
 

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use coracle_control::{Change, ChangeError, Configuration, Policy, Topology};
+use coracle_control::{Change, ChangeError, Configuration, Policy};
 use coracle_setup::fatal::Fatal;
 use serde_json::json;
 
@@ -26,7 +26,7 @@ pub(super) fn run(
 ) -> Result<ExitCode, Fatal> {
     let spares_kept = command.spares_kept();
     let (change, flags) = command.into_parts(remote)?;
-    let next = |before: &Topology| {
+    let next = |before: &Configuration| {
         before.changed(&change)?.with_spares_kept(spares_kept.unwrap_or(before.spares_kept()))
     };
     store(remote, Some(&change), &next, &flags, json)
@@ -46,7 +46,7 @@ pub(super) fn apply(
 pub(super) fn store(
     remote: &mut Remote,
     change: Option<&Change>,
-    compute: &dyn Fn(&Topology) -> Result<Topology, ChangeError>,
+    compute: &dyn Fn(&Configuration) -> Result<Configuration, ChangeError>,
     flags: &ChangeFlags,
     json: bool,
 ) -> Result<ExitCode, Fatal> {
@@ -57,9 +57,9 @@ pub(super) fn store(
 /// The same if the caller has chosen its change by the configuration `before`.
 pub(super) fn store_after(
     remote: &mut Remote,
-    mut before: Topology,
+    mut before: Configuration,
     change: Option<&Change>,
-    compute: &dyn Fn(&Topology) -> Result<Topology, ChangeError>,
+    compute: &dyn Fn(&Configuration) -> Result<Configuration, ChangeError>,
     flags: &ChangeFlags,
     json: bool,
 ) -> Result<ExitCode, Fatal> {
@@ -69,8 +69,7 @@ pub(super) fn store_after(
         check_expected(flags, base)?;
         let next = compute(&before).map_err(|error| refusal(&error, &before))?;
         let cluster = check(remote, change, &before, &next)?;
-        let is_due = !flags.plan
-            && before != next.with(Configuration { number: base, ..Configuration::clone(&next) });
+        let is_due = !flags.plan && before != Configuration { number: base, ..next.clone() };
         if is_due && let Attempt::Overtaken(other) = attempts.store(remote, &before, &next)? {
             before = *other;
         } else {
@@ -126,8 +125,8 @@ pub(super) fn store_after(
 fn check(
     remote: &mut Remote,
     change: Option<&Change>,
-    before: &Topology,
-    next: &Topology,
+    before: &Configuration,
+    next: &Configuration,
 ) -> Result<ClusterReport, Fatal> {
     let start = Instant::now();
     let mut plan = Plan { change, cluster: remote.poll_nodes(before)?, next };

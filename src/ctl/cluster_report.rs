@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coracle_control::{
-    CoreLoad, CoreReport, Obstacle, Resources, ShardReport, Topology, VoterReport,
+    Configuration, CoreLoad, CoreReport, Obstacle, Resources, ShardReport, VoterReport,
 };
 use coracle_dial::Info;
 use serde::{Deserialize, Serialize};
@@ -14,7 +14,7 @@ pub(super) type Answer = Result<Vec<CoreReport>, String>;
 
 /// The reports of all nodes at one moment. The controller counts as the shard after the last one.
 pub(crate) struct ClusterReport {
-    pub(super) configuration: Topology,
+    pub(super) configuration: Configuration,
     /// The controller has said that there is no newer configuration.
     pub(super) is_confirmed: bool,
     pub(super) answers: BTreeMap<u32, Answer>,
@@ -156,8 +156,7 @@ pub(super) struct Shard {
 }
 
 impl ClusterReport {
-    pub(super) fn new(configuration: impl Into<Topology>, answers: BTreeMap<u32, Answer>) -> Self {
-        let configuration = configuration.into();
+    pub(super) fn new(configuration: Configuration, answers: BTreeMap<u32, Answer>) -> Self {
         let (leaders, (conditions, detours)) = (leaders(&answers), Default::default());
         Self { configuration, is_confirmed: false, answers, conditions, detours, leaders }
     }

@@ -1,7 +1,7 @@
 //! Stores a configuration beside others who do the same. A command is repeated after the cluster's
 //! own bookkeeping, and refused after an operator's change.
 
-use coracle_control::{Configuration, Node, Topology};
+use coracle_control::{Configuration, Node};
 use coracle_setup::fatal::Fatal;
 
 use super::Remote;
@@ -20,7 +20,7 @@ pub(super) struct Attempts {
 pub(super) enum Attempt {
     Stored,
     /// The cluster has stored this one. The change is to be checked and computed again.
-    Overtaken(Box<Topology>),
+    Overtaken(Box<Configuration>),
 }
 
 impl Attempts {
@@ -28,8 +28,8 @@ impl Attempts {
     pub(super) fn store(
         &mut self,
         remote: &Remote,
-        before: &Topology,
-        next: &Topology,
+        before: &Configuration,
+        next: &Configuration,
     ) -> Result<Attempt, Fatal> {
         if remote.store(next)? {
             return Ok(Attempt::Stored);

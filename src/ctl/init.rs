@@ -10,7 +10,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use coracle_control::{Change, NodeState, Topology};
+use coracle_control::{Change, Configuration, NodeState};
 use coracle_dial::{Client, ClientError, Dialer, Info, Resend, Timeouts};
 use coracle_engine::Reply;
 use coracle_setup::error_kind::{ErrorDetail, ErrorKind};
@@ -53,7 +53,7 @@ struct Member {
 
 /// The result of a step.
 enum Step {
-    Done(Box<Topology>),
+    Done(Box<Configuration>),
     /// Another one is needed. This is the error if the time is up.
     Pending(Fatal),
 }
@@ -146,7 +146,7 @@ impl Init<'_> {
     }
 
     /// Adds those of `ids` that are spares, in one change.
-    fn add(&mut self, before: Topology, ids: &BTreeSet<u32>) -> Result<Step, Fatal> {
+    fn add(&mut self, before: Configuration, ids: &BTreeSet<u32>) -> Result<Step, Fatal> {
         let mut spares = in_state(&before, NodeState::Spare);
         spares.retain(|id| ids.contains(id));
         if spares.is_empty() || !is_unfinished(&before) {
@@ -276,8 +276,8 @@ fn look(mut client: Client) -> Result<Seen, Fatal> {
     let join = info.text("coracle_join").into_iter().flat_map(|list| list.split(','));
     let join = join.map(str::to_owned).collect();
     let known = match ask(&[b"KV.CONFIG", b"GET"])? {
-        Ok(json) => Topology::decode(&json).map_err(|_| unreadable())?,
-        Err(_) => Topology::default(),
+        Ok(json) => Configuration::decode(&json).map_err(|_| unreadable())?,
+        Err(_) => Configuration::default(),
     };
     Ok(match known.number {
         0 => Seen::Silent(format!("{at} has no configuration yet")),
@@ -286,18 +286,16 @@ fn look(mut client: Client) -> Result<Seen, Fatal> {
 }
 
 /// Whether the nodes that another run has added are still getting their replicas.
-fn is_growing(remote: &mut Remote, configuration: &Topology) -> Result<bool, Fatal> {
+fn is_growing(remote: &mut Remote, configuration: &Configuration) -> Result<bool, Fatal> {
     let cluster = remote.poll_nodes(configuration)?;
     let groups: Vec<_> = (0..=cluster.controller()).map(|shard| cluster.shard(shard)).collect();
     let is_short = |it: &Shard| it.leader.is_some() && it.voters.len() < it.target.len().min(3);
     let was_new = || {
-        remote
-            .read(configuration.number - 1)
-            .is_ok_and(|it| it.as_deref().is_some_and(is_unfinished))
+        remote.read(configuration.number - 1).is_ok_and(|it| it.as_ref().is_some_and(is_unfinished))
     };
     Ok(groups.iter().any(is_short) || (groups.iter().any(|it| it.phase.is_some()) && was_new()))
 }
 
-fn in_state(configuration: &Topology, state: NodeState) -> Vec<u32> {
+fn in_state(configuration: &Configuration, state: NodeState) -> Vec<u32> {
     configuration.nodes.iter().filter(|(_, node)| node.state == state).map(|(&id, _)| id).collect()
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coracle_control::{Change, Configuration, CoreReport, Founders, NodeState, Topology};
+use coracle_control::{Change, Configuration, CoreReport, Founders, NodeState};
 use coracle_setup::fatal::Fatal;
 use serde::Serialize;
 
@@ -16,7 +16,7 @@ pub(super) struct Plan<'a> {
     pub(super) change: Option<&'a Change>,
     /// The cluster before the change.
     pub(super) cluster: ClusterReport,
-    pub(super) next: &'a Topology,
+    pub(super) next: &'a Configuration,
 }
 
 #[derive(Serialize)]

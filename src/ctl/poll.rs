@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::thread;
 
-use coracle_control::{CoreReport, Node, Topology};
+use coracle_control::{Configuration, CoreReport, Node};
 use coracle_dial::error_kind::ErrorKind;
 use coracle_dial::{Dialer, Info, Pool, endpoint};
 use coracle_engine::Reply;
@@ -17,7 +17,7 @@ const ATTEMPTS_PER_CORE: usize = 16;
 ///
 /// # Errors
 /// The reply of a node that refuses the user. It is not down.
-pub(crate) fn poll(pool: &Pool, configuration: &Topology) -> Result<ClusterReport, String> {
+pub(crate) fn poll(pool: &Pool, configuration: &Configuration) -> Result<ClusterReport, String> {
     let ask = |id, node| -> (Answer, Condition) {
         let mut condition = Condition::default();
         let report = |core| report(configuration.cluster_id, id, node, core, pool, &mut condition);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 
-use coracle_control::{Configuration, Node, Policy, Topology};
+use coracle_control::{Configuration, Node, Policy};
 use coracle_dial::endpoint;
 use coracle_setup::fatal::Fatal;
 use serde_json::{Value, json};
@@ -23,7 +23,7 @@ pub(super) fn run(remote: &mut Remote, number: Option<i64>, json: bool) -> Resul
 }
 
 /// The newest configuration. Without the controller it is one node's copy, with a warning.
-pub(super) fn newest(remote: &mut Remote) -> Result<Topology, Fatal> {
+pub(super) fn newest(remote: &mut Remote) -> Result<Configuration, Fatal> {
     let mut configuration = remote.known()?;
     if let Err(error) = remote.update(&mut configuration) {
         say(&format!("warning: {}; this is one node's copy", error.what));
@@ -31,10 +31,10 @@ pub(super) fn newest(remote: &mut Remote) -> Result<Topology, Fatal> {
     Ok(configuration)
 }
 
-fn numbered(remote: &mut Remote, number: u64) -> Result<Topology, Fatal> {
+fn numbered(remote: &mut Remote, number: u64) -> Result<Configuration, Fatal> {
     let mut configuration = remote.known()?;
     if number == 0 {
-        return Ok(Topology::default());
+        return Ok(Configuration::default());
     } else if number == configuration.number {
         return Ok(configuration);
     }
@@ -44,7 +44,7 @@ fn numbered(remote: &mut Remote, number: u64) -> Result<Topology, Fatal> {
     remote.read(number)?.ok_or(unknown)
 }
 
-fn as_json(configuration: &Topology) -> Value {
+fn as_json(configuration: &Configuration) -> Value {
     let node = |id, node: &Node| {
         json!({
             "address": endpoint(&node.host, node.plain_port),
@@ -78,8 +78,8 @@ fn as_json(configuration: &Topology) -> Value {
     })
 }
 
-fn as_text(configuration: &Topology) -> String {
-    let Configuration { number, shards, sets, nodes, controllers, .. } = &**configuration;
+fn as_text(configuration: &Configuration) -> String {
+    let Configuration { number, shards, sets, nodes, controllers, .. } = configuration;
     if *number == 0 {
         return "configuration 0: empty\n".to_owned();
     }
@@ -93,7 +93,7 @@ fn as_text(configuration: &Topology) -> String {
     text += &line(&format!("set of each shard: {}", ids(shards).replace(',', " ")));
     text += &line(&Replicas::of(configuration).to_string());
     text += &line(&format!("controller: {}", named("node", controllers)));
-    if !configuration.core_counts().is_empty() {
+    if !configuration.core_counts.is_empty() {
         let mut by_count = BTreeMap::<_, Vec<_>>::new();
         nodes
             .keys()

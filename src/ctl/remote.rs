@@ -6,7 +6,7 @@ use std::cmp::Reverse;
 use std::sync::{Once, OnceLock};
 use std::time::Duration;
 
-use coracle_control::{Node, Topology};
+use coracle_control::{Configuration, Node};
 use coracle_dial::configuration::{self, Configurations as _, Stored};
 use coracle_dial::{Access, Client, ClientError, Dialer, Member, Pool, Retry, advice, endpoint};
 use coracle_engine::Reply;
@@ -81,7 +81,7 @@ impl Remote {
     }
 
     /// The newest configuration that one node knows. This needs no controller.
-    pub(crate) fn known(&self) -> Result<Topology, Fatal> {
+    pub(crate) fn known(&self) -> Result<Configuration, Fatal> {
         let (mut client, retry) = (self.client()?, Retry::within(FIRST_MAX));
         loop {
             if let Some(known) = client.known_configuration().map_err(unanswered)? {
@@ -90,25 +90,25 @@ impl Remote {
                 return Ok(known);
             }
             if !retry.pause() {
-                return Ok(Topology::default());
+                return Ok(Configuration::default());
             }
         }
     }
 
     /// A configuration from the controller, unless there is none with this number yet.
-    pub(super) fn read(&self, number: u64) -> Result<Option<Topology>, Fatal> {
+    pub(super) fn read(&self, number: u64) -> Result<Option<Configuration>, Fatal> {
         self.client()?.configuration(number).map_err(unanswered)
     }
 
     /// The newest configuration of the controller.
-    pub(super) fn newest(&mut self) -> Result<Topology, Fatal> {
+    pub(super) fn newest(&mut self) -> Result<Configuration, Fatal> {
         let mut configuration = self.known()?;
         self.update(&mut configuration)?;
         Ok(configuration)
     }
 
     /// Replaces a configuration by the newest one of the controller.
-    pub(super) fn update(&mut self, known: &mut Topology) -> Result<(), Fatal> {
+    pub(super) fn update(&mut self, known: &mut Configuration) -> Result<(), Fatal> {
         self.catch_up(known).or_else(|error| {
             // The node that was asked may be the only one that does not reach the controller.
             let cluster = self.poll_nodes(known)?;
@@ -117,7 +117,7 @@ impl Remote {
         })
     }
 
-    fn catch_up(&self, known: &mut Topology) -> Result<(), Fatal> {
+    fn catch_up(&self, known: &mut Configuration) -> Result<(), Fatal> {
         if known.number == 0 {
             return Err(not_ready());
         }
@@ -125,7 +125,7 @@ impl Remote {
     }
 
     /// Stores a configuration. Returns false if another one has taken its number.
-    pub(super) fn store(&self, next: &Topology) -> Result<bool, Fatal> {
+    pub(super) fn store(&self, next: &Configuration) -> Result<bool, Fatal> {
         let number = next.number;
         match self.client()?.store_configuration(next).map_err(unanswered)? {
             Stored::Yes => Ok(true),
@@ -163,7 +163,10 @@ impl Remote {
     }
 
     /// Polls all nodes, and remembers those that answer.
-    pub(super) fn poll_nodes(&mut self, configuration: &Topology) -> Result<ClusterReport, Fatal> {
+    pub(super) fn poll_nodes(
+        &mut self,
+        configuration: &Configuration,
+    ) -> Result<ClusterReport, Fatal> {
         let dialer = self.dialer()?;
         let mut cluster = poll(&Pool::new(dialer.clone()), configuration).map_err(error_reply)?;
         self.poll_given(&dialer, &mut cluster);

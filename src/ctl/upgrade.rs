@@ -119,7 +119,7 @@ fn finish(remote: &mut Remote, flags: &ChangeFlags, json: bool) -> Result<ExitCo
         }
         let is_due = upgrade.is_some() && !flags.plan;
         let number = before.number + 1;
-        let next = before.with(Configuration { number, level, ..Configuration::clone(&before) });
+        let next = Configuration { number, level, ..before.clone() };
         if !is_due || matches!(attempts.store(remote, &before, &next)?, Attempt::Stored) {
             break (before, upgrade, level, is_due);
         }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coracle_control::{Change, Configuration, NodeState, Safety, Topology};
+use coracle_control::{Change, Configuration, NodeState, Safety};
 use serde::Serialize;
 
 use super::cluster_report::ClusterReport;
@@ -61,7 +61,7 @@ pub(super) fn safety_under(cluster: &ClusterReport, configuration: &Configuratio
 
 /// The zones that may fail after a change. Each group that newly depends on a zone is a warning,
 /// also if a node that is down hides it for now.
-pub(super) fn notes(cluster: &ClusterReport, next: &Topology) -> Vec<String> {
+pub(super) fn notes(cluster: &ClusterReport, next: &Configuration) -> Vec<String> {
     let before = &cluster.configuration;
     if !next.has_zones() {
         return Vec::new();
@@ -115,9 +115,9 @@ fn without_zone(configuration: &Configuration) -> Vec<u32> {
     if configuration.has_zones() { ids.collect() } else { Vec::new() }
 }
 
-fn repair(topology: &Topology) -> Option<String> {
-    let fatal = Some(topology.fatal_zones(|_| true).len()).filter(|&count| count > 0)?;
-    let factor = super::redundancy::factor_to_keep(topology);
-    let next = topology.changed(&Change::Replicas { factor, recompute: true }).ok()?;
+fn repair(configuration: &Configuration) -> Option<String> {
+    let fatal = Some(configuration.fatal_zones(|_| true).len()).filter(|&count| count > 0)?;
+    let factor = super::redundancy::factor_to_keep(configuration);
+    let next = configuration.changed(&Change::Replicas { factor, recompute: true }).ok()?;
     (next.fatal_zones(|_| true).len() < fatal).then(|| format!("replicas {factor} --computed"))
 }

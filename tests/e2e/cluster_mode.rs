@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use coracle_control::{Change, Configuration, Topology};
+use coracle_control::{Change, Configuration};
 use coracle_engine::Reply;
 
 use crate::common::client::{text, words};
@@ -36,7 +36,7 @@ fn like_an_old_cluster() -> Cluster {
     let mut cluster = Cluster::start(&Options::single());
     let node = &mut cluster.nodes[0];
     node.wait_for_configuration(1);
-    let next = Topology::from(Configuration { number: 2, ..node.configuration() });
+    let next = Configuration { number: 2, ..node.configuration() };
     let json = String::from_utf8(next.with_standalone_databases(false).encode()).expect("JSON");
     assert_eq!(node.client().call(&["KV.CONFIG", "SET", &json]).expect("a reply"), Reply::OK);
     node.wait_for_configuration(2);

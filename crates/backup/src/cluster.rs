@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use coracle_control::{Configuration, Topology};
+use coracle_control::Configuration;
 use coracle_dial::configuration::{self, Configurations as _};
 use coracle_dial::error_kind::ErrorKind;
 use coracle_dial::{Client, ClientError, Connection, Dialer, Resend, Timeouts, advice};
@@ -95,23 +95,13 @@ impl Cluster {
     /// # Errors
     /// As [`Self::call`], and if the cluster has no configuration.
     pub fn configuration(&self) -> Result<Configuration, Fatal> {
-        self.topology().map(|known| Configuration::clone(&known))
-    }
-
-    /// [`Self::configuration`] with all fields.
-    pub(crate) fn topology(&self) -> Result<Topology, Fatal> {
         let known = self.with_client(|client| client.known_configuration().map_err(unreadable))?;
         known.ok_or_else(|| unreadable(configuration::Error::Malformed("it has none yet".into())))
     }
 
     /// The newest configuration, as the controller confirms it.
     pub(crate) fn newest_configuration(&self) -> Result<Configuration, Fatal> {
-        self.newest_topology().map(|newest| Configuration::clone(&newest))
-    }
-
-    /// The same with all fields.
-    pub(crate) fn newest_topology(&self) -> Result<Topology, Fatal> {
-        let mut newest = self.topology()?;
+        let mut newest = self.configuration()?;
         self.with_client(|client| client.update_configuration(&mut newest).map_err(unreadable))?;
         Ok(newest)
     }

@@ -1,9 +1,7 @@
-//! Balancing: spreads shards over given sets, leaders over cores, and the controller over nodes.
+//! Balancing: spreads shards over given sets and the controller over nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::assignment::assign;
-use crate::cores::{CoreCounts, Cores, LeaderPins};
 use crate::{Configuration, NodeState, Role};
 
 impl Configuration {
@@ -46,34 +44,6 @@ impl Configuration {
         let mut free = largest.iter().rev().copied().filter(|shard| !self.pins.contains(shard));
         let is_adjacent = |&it: &u32| is_received(it + 1) || is_received(it.wrapping_sub(1));
         free.clone().find(is_adjacent).or_else(|| free.next())
-    }
-
-    /// Spreads the preferred leaders over the cores as evenly as the sets and pins allow, then
-    /// over the nodes, with the fewest changes.
-    pub(crate) fn balance_leaders(&mut self, counts: &CoreCounts, pins: &LeaderPins) {
-        let cores = Cores::of(self, counts);
-        let choices = |(shard, &leader): (u32, &u32)| {
-            let choice = |&id: &u32| (cores.at(shard, id), i64::from(id != leader));
-            let replicas = self.replicas(shard);
-            let pinned = pins.get(&shard).filter(|id| replicas.contains(id));
-            pinned.map_or(replicas, std::slice::from_ref).iter().map(choice).collect()
-        };
-        let shards: Vec<Vec<_>> = (0..).zip(&self.leaders).map(choices).collect();
-        let chosen = assign(&shards, Vec::clone, &vec![0; cores.owners.len()], &cores.owners);
-        self.leaders = chosen.into_iter().map(|at| cores.owners[at]).collect();
-    }
-
-    /// Whether no shard has a replica whose bin leads two shards less than that of its leader.
-    /// `bin_of` takes a shard and a node.
-    pub(crate) fn has_even_leaders(&self, bin_of: impl Fn(u32, u32) -> usize) -> bool {
-        let mut led = BTreeMap::<usize, usize>::new();
-        (0..)
-            .zip(&self.leaders)
-            .for_each(|(shard, &id)| *led.entry(bin_of(shard, id)).or_default() += 1);
-        (0..).zip(&self.leaders).all(|(shard, &leader)| {
-            let led = |id| led.get(&bin_of(shard, id)).copied().unwrap_or(0);
-            self.replicas(shard).iter().all(|&id| led(leader) <= led(id) + 1)
-        })
     }
 
     /// The size of the controller: five nodes, or seven beside seven replicas, if there are enough.

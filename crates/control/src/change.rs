@@ -4,10 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::configuration::ALIVE_SECONDS;
-use crate::cores::{CoreCounts, LeaderPins};
 use crate::{
-    Configuration, FeatureLevel, InvalidConfiguration, Node, NodeState, Policy, ReplicationFactor,
-    Role,
+    Configuration, FeatureLevel, InvalidConfiguration, LeaderPin, Node, NodeState, Policy,
+    ReplicationFactor, Role,
 };
 
 /// Maximum number of nodes in a set. More would only make each write slower.
@@ -35,7 +34,7 @@ pub enum Change {
         id: u32,
         /// The node's description. The state is ignored.
         node: Node,
-        /// The node's number of cores. Only [`Topology::changed`](crate::Topology::changed) accepts
+        /// The node's number of cores. Only [`Configuration::changed`](crate::Configuration::changed) accepts
         /// another one than the founders'.
         cores: u16,
     },
@@ -70,6 +69,18 @@ pub enum Change {
         /// shards only to even out the cores.
         recompute: bool,
     },
+}
+
+impl Change {
+    /// Whether this change frees a pinned leader.
+    fn ends(&self, pin: &LeaderPin) -> bool {
+        match self {
+            Self::Drain(ids) | Self::Remove(ids) => ids.contains(&pin.node),
+            &Self::Replace { old, .. } => old == pin.node,
+            Self::Replicas { recompute: true, .. } => pin.is_measured,
+            _ => false,
+        }
+    }
 }
 
 /// Why a change is refused. Retrying helps only after [`Self::NotReady`].
@@ -161,20 +172,16 @@ pub enum ChangeError {
 
 impl Configuration {
     /// The next configuration after this valid one. Equal inputs give equal results.
+    ///
+    /// Pinned leaders stay, but computing the sets anew ends the pins of balancing by load.
     pub fn changed(&self, change: &Change) -> Result<Self, ChangeError> {
-        self.changed_on(&CoreCounts::new(), &LeaderPins::new(), change)
-    }
-
-    pub(crate) fn changed_on(
-        &self,
-        counts: &CoreCounts,
-        leader_pins: &LeaderPins,
-        change: &Change,
-    ) -> Result<Self, ChangeError> {
         require(self.number > 0, ChangeError::NotReady)?;
         let mut next = Self { number: self.number + 1, ..self.clone() };
-        // A shard with a pinned leader must stay on that node, so it keeps its set meanwhile.
-        next.pins.extend(leader_pins.keys());
+        if let Some(pins) = &mut next.leader_pins {
+            pins.retain(|_, pin| !change.ends(pin));
+            // A shard with a pinned leader must stay on that node, so it keeps its set meanwhile.
+            next.pins.extend(pins.keys());
+        }
         match change {
             Change::Join(sets) => next.join(sets)?,
             Change::Leave(sets) => next.leave(sets)?,
@@ -187,11 +194,15 @@ impl Configuration {
             &Change::Unpin(shard) => {
                 self.check_shard(shard)?;
                 require(next.pins.remove(&shard), ChangeError::NotPinned(shard))?;
+                if let Some(pins) = &mut next.leader_pins {
+                    pins.remove(&shard);
+                }
             }
             &Change::Register { id, ref node, cores } => {
                 require(!self.removed.contains(&id), ChangeError::Removed(id))?;
                 require(!self.nodes.contains_key(&id), ChangeError::NodeExists(id))?;
-                require(cores == self.cores, ChangeError::Cores(cores, self.cores))?;
+                self.check_new_cores(cores)?;
+                next.core_counts.extend((cores != self.cores).then_some((id, cores)));
                 next.nodes.insert(id, Node { state: NodeState::Spare, ..node.clone() });
             }
             Change::Readdress { id, node } => {
@@ -199,7 +210,10 @@ impl Configuration {
                 let start = node.start.or(known.start);
                 *known = Node { role: known.role, state: known.state, start, ..node.clone() };
             }
-            Change::Add(ids) => next.add(ids)?,
+            Change::Add(ids) => {
+                next.add(ids)?;
+                next.fill_vacancies(ids);
+            }
             Change::Drain(ids) => next.retire(ids, NodeState::Drained)?,
             &Change::Replace { old, new } => next.replace(old, new)?,
             Change::Remove(ids) => next.retire(ids, NodeState::Leaving)?,
@@ -212,7 +226,7 @@ impl Configuration {
         let is_recomputed = matches!(change, Change::Replicas { recompute: true, .. });
         let keeps_shards = matches!(change, Change::Replace { .. } | Change::Leave(_));
         if is_recomputed || (next.sets != self.sets && !keeps_shards) {
-            next.even_out_cores(self, counts, is_recomputed);
+            next.even_out_cores(self, is_recomputed);
         }
         let moved = if let Change::Move { shard, .. } = change { Some(shard) } else { None };
         next.pins.retain(|shard| self.pins.contains(shard) || moved == Some(shard));
@@ -226,10 +240,10 @@ impl Configuration {
             require(!next.controllers.is_empty(), ChangeError::LastController)?;
         }
         if is_placed_anew || is_recomputed {
-            next.balance_leaders(counts, leader_pins);
+            next.balance_leaders();
         }
         next.may_follow(self)?;
-        Ok(next)
+        Ok(next.without_outdated())
     }
 
     fn join(&mut self, sets: &BTreeMap<u32, Vec<u32>>) -> Result<(), ChangeError> {
@@ -340,6 +354,11 @@ impl Configuration {
             self.fit_sets();
         }
         Ok(())
+    }
+
+    /// Checks that the cluster has the feature level for pinned leaders and a reserve of spares.
+    pub fn check_level_7(&self) -> Result<(), ChangeError> {
+        require(self.has_level_7(), ChangeError::NeedsLevel7(self.level))
     }
 
     pub(crate) fn check_shard(&self, shard: u32) -> Result<(), ChangeError> {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{FeatureLevel, ReplicationFactor};
+use crate::{FeatureLevel, LeaderPin, ReplicationFactor};
 
 /// The first members of a shard when there are enough founders. Every log begins with them, so this
 /// does not follow the replication factor.
@@ -17,6 +17,9 @@ pub(crate) const CORES_MAX: u16 = 256;
 pub const ALIVE_SECONDS: u32 = 3;
 
 /// The desired state of a cluster. The default is configuration 0, which is empty.
+///
+/// The fields from `standalone_databases` on are `None` in a cluster that has never stated them,
+/// and from a client that leaves them as they are.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Configuration {
     /// One more than the number of the configuration that it was computed from.
@@ -25,8 +28,7 @@ pub struct Configuration {
     /// changes.
     #[serde(default)]
     pub cluster_id: u32,
-    /// Number of cores of each founder; [`Topology`](crate::Topology) has those of later nodes.
-    /// Never changes.
+    /// Number of cores of each founder. Never changes.
     pub cores: u16,
     /// Number of buckets in the key space. Never changes.
     pub buckets: u16,
@@ -59,6 +61,25 @@ pub struct Configuration {
     /// The size of computed sets. It has no effect on manual ones.
     #[serde(default, skip_serializing_if = "ReplicationFactor::is_implied")]
     pub replication_factor: ReplicationFactor,
+    /// The numbers of cores that are not the founders', by node. Those of removed nodes stay,
+    /// because such a node still runs for a moment, and what was promised to its cores still holds.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub core_counts: BTreeMap<u32, u16>,
+    /// See [`Self::has_standalone_databases`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub standalone_databases: Option<bool>,
+    /// The pinned leaders, by shard. A pin ends when the shard gets another preferred leader.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub leader_pins: Option<BTreeMap<u32, LeaderPin>>,
+    /// See [`Self::spares_kept`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub spares_kept: Option<u32>,
+    /// See [`Self::vacancies`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub vacancies: Option<BTreeSet<u32>>,
+    /// See [`Self::holds_expiry`]. `None` whenever the cluster is not loading.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub holds_expiry: Option<bool>,
 }
 
 /// An unfinished restore or import.
@@ -163,7 +184,7 @@ pub enum Policy {
 pub struct InvalidConfiguration(String);
 
 impl InvalidConfiguration {
-    pub(crate) fn of(error: impl std::error::Error) -> Self {
+    fn of(error: impl std::error::Error) -> Self {
         Self(error.to_string())
     }
 }
@@ -229,6 +250,32 @@ impl Configuration {
         self.loading.as_ref().map(|loading| loading.loader)
     }
 
+    /// Whether a client that has selected a database other than 0 is told of no cluster. Programs
+    /// name their keys by that answer, so it belongs to the data and not to a version.
+    pub fn has_standalone_databases(&self) -> bool {
+        self.standalone_databases == Some(true)
+    }
+
+    /// Sets [`Self::has_standalone_databases`]. Below feature level 7 it stays false.
+    #[must_use]
+    pub fn with_standalone_databases(mut self, are_standalone: bool) -> Self {
+        self.standalone_databases = self.has_level_7().then_some(are_standalone);
+        self
+    }
+
+    /// Whether the load that is under way keeps Unix time at 0, so that no key expires by it. An
+    /// import that follows Redis needs that: a renewal may arrive after the time that it prolongs.
+    pub fn holds_expiry(&self) -> bool {
+        self.holds_expiry == Some(true)
+    }
+
+    /// Sets [`Self::holds_expiry`]. It stays false without a load, and below feature level 7.
+    #[must_use]
+    pub fn with_expiry_held(mut self, is_held: bool) -> Self {
+        self.holds_expiry = self.has_level_7().then_some(is_held);
+        self.without_outdated()
+    }
+
     /// The nodes that are about to be removed.
     pub fn leaving(&self) -> impl Iterator<Item = u32> {
         self.nodes.iter().filter(|(_, node)| node.state == NodeState::Leaving).map(|(&id, _)| id)
@@ -243,6 +290,20 @@ impl Configuration {
         next
     }
 
+    /// Drops the pins, vacancies and holds that no longer apply.
+    #[must_use]
+    pub fn without_outdated(mut self) -> Self {
+        if let Some(pins) = &mut self.leader_pins {
+            pins.retain(|&shard, pin| self.leaders.get(shard as usize) == Some(&pin.node));
+        }
+        if let Some(vacancies) = &mut self.vacancies {
+            vacancies
+                .retain(|id| self.nodes.get(id).is_some_and(|it| it.state == NodeState::Spare));
+        }
+        self.holds_expiry.take_if(|_| self.loading.is_none());
+        self
+    }
+
     /// Encodes the configuration as JSON, which is how it is stored and sent.
     pub fn encode(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("plain fields become JSON")
@@ -253,7 +314,7 @@ impl Configuration {
         let read = serde_json::from_slice::<Self>(bytes);
         let configuration = read.map_err(InvalidConfiguration::of)?;
         configuration.validate()?;
-        Ok(configuration)
+        Ok(configuration.without_outdated())
     }
 
     /// Checks that the configuration is consistent.
@@ -287,7 +348,35 @@ impl Configuration {
         let are_led = self.leaders.len() == shards
             && (0..).zip(&self.leaders).all(|(shard, id)| self.replicas(shard).contains(id));
         require(are_led, "each shard needs a set, and a leader in it")?;
-        require(self.pins.iter().all(|&pin| (pin as usize) < shards), "a pin names no shard")
+        require(self.pins.iter().all(|&pin| (pin as usize) < shards), "a pin names no shard")?;
+        let needs_level_7 = self.standalone_databases.is_some()
+            || self.leader_pins.is_some()
+            || self.spares_kept.is_some()
+            || self.vacancies.is_some()
+            || self.holds_expiry.is_some();
+        require(
+            !needs_level_7 || self.has_level_7(),
+            "standalone databases, pinned leaders and a reserve need feature level 7",
+        )?;
+        for (&id, &cores) in &self.core_counts {
+            require(self.has_used(id), "a number of cores is that of an unknown node")?;
+            self.check_new_cores(cores).map_err(InvalidConfiguration::of)?;
+        }
+        Ok(())
+    }
+
+    /// Checks that a client may store this after `before`, and adds the fields that it lacks.
+    pub fn following(mut self, before: &Self) -> Result<Self, InvalidConfiguration> {
+        self.may_follow(before)?;
+        let is_kept = |(&id, &cores)| !before.has_used(id) || before.cores_of(id) == cores;
+        require(self.core_counts.iter().all(is_kept), "a node keeps its number of cores")?;
+        self.core_counts.extend(&before.core_counts);
+        self.standalone_databases = self.standalone_databases.or(before.standalone_databases);
+        self.leader_pins = self.leader_pins.or_else(|| before.leader_pins.clone());
+        self.spares_kept = self.spares_kept.or(before.spares_kept);
+        self.vacancies = self.vacancies.or_else(|| before.vacancies.clone());
+        self.holds_expiry = self.holds_expiry.or(before.holds_expiry);
+        Ok(self.without_outdated())
     }
 
     /// Checks that a client may store this configuration after `before`. Only the cluster itself
@@ -314,8 +403,16 @@ impl Configuration {
         let still_leaves = |id| self.nodes[&id].state == NodeState::Leaving;
         require(before.leaving().all(still_leaves), "a leaving node cannot come back")
     }
+
+    pub(crate) fn has_level_7(&self) -> bool {
+        self.level >= FeatureLevel::V7
+    }
+
+    fn has_used(&self, id: u32) -> bool {
+        self.nodes.contains_key(&id) || self.removed.contains(&id)
+    }
 }
 
-pub(crate) fn require(holds: bool, rule: &str) -> Result<(), InvalidConfiguration> {
+fn require(holds: bool, rule: &str) -> Result<(), InvalidConfiguration> {
     if holds { Ok(()) } else { Err(InvalidConfiguration(rule.to_owned())) }
 }

@@ -3,13 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::{Configuration, Role};
-
-/// The numbers of cores that are not the founders', by node.
-pub(crate) type CoreCounts = BTreeMap<u32, u16>;
-
-/// The pinned leaders, by shard.
-pub(crate) type LeaderPins = BTreeMap<u32, u32>;
+use crate::configuration::CORES_MAX;
+use crate::{ChangeError, Configuration, FeatureLevel, Role};
 
 /// Shards of a set that are tried as the partner of one swap.
 const PARTNERS_MAX: usize = 64;
@@ -23,10 +18,10 @@ pub(crate) struct Cores {
 }
 
 impl Cores {
-    pub(crate) fn of(configuration: &Configuration, counts: &CoreCounts) -> Self {
+    pub(crate) fn of(configuration: &Configuration) -> Self {
         let mut cores = Self { nodes: BTreeMap::new(), owners: Vec::new() };
         for id in configuration.active_except(Role::Ctrl) {
-            let count = usize::from(*counts.get(&id).unwrap_or(&configuration.cores));
+            let count = usize::from(configuration.cores_of(id));
             cores.nodes.insert(id, (cores.owners.len(), count));
             cores.owners.extend(std::iter::repeat_n(id, count));
         }
@@ -81,10 +76,50 @@ struct Cost {
 }
 
 impl Configuration {
+    /// The number of cores of a node. An unknown node counts as a founder.
+    pub fn cores_of(&self, id: u32) -> u16 {
+        self.core_counts.get(&id).copied().unwrap_or(self.cores)
+    }
+
+    /// Checks that a new node may have so many cores.
+    pub fn check_new_cores(&self, cores: u16) -> Result<(), ChangeError> {
+        let most = CORES_MAX.min(self.shards.len() as u16);
+        if cores == self.cores {
+            Ok(())
+        } else if self.level < FeatureLevel::V6 {
+            Err(ChangeError::Cores(cores, self.cores))
+        } else if !(1..=most).contains(&cores) {
+            Err(ChangeError::CoresOutOfRange(cores, most))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// By active data node, the cores that are to hold no shard.
+    pub fn empty_cores(&self) -> BTreeMap<u32, Vec<u32>> {
+        let (cores, mut empty) = (Cores::of(self), BTreeMap::<_, Vec<_>>::new());
+        for (at, _) in cores.replicas(self).into_iter().enumerate().filter(|(_, held)| *held == 0) {
+            let id = cores.owners[at];
+            empty.entry(id).or_default().push((at - cores.at(0, id)) as u32);
+        }
+        empty
+    }
+
+    /// The same configuration with its replicas spread over the zones, and with replicas and
+    /// leaders even over the cores. That is for a new cluster, whose shards cost nothing to move.
+    #[must_use]
+    pub fn spread_over_cores(&self) -> Self {
+        let zoned = self.with_repaired_zones().unwrap_or_else(|| self.clone());
+        let mut even = Self { number: self.number, ..zoned };
+        even.even_out_cores(self, true);
+        even.balance_leaders();
+        even
+    }
+
     /// Swaps shards between sets of one size while that makes the cores more even. So each node
     /// keeps its number of replicas. Only if it `may_copy` do more of them differ from `before`.
-    pub(crate) fn even_out_cores(&mut self, before: &Self, counts: &CoreCounts, may_copy: bool) {
-        let cores = Cores::of(self, counts);
+    pub(crate) fn even_out_cores(&mut self, before: &Self, may_copy: bool) {
+        let cores = Cores::of(self);
         if self.has_manual_sets || cores.are_nodes() {
             return;
         }

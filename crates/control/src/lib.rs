@@ -27,6 +27,7 @@ mod balance;
 mod change;
 mod configuration;
 mod cores;
+mod leaders;
 mod level;
 mod load;
 mod plan;
@@ -36,13 +37,13 @@ mod report;
 mod safety;
 mod sets;
 mod summary;
-mod topology;
 
 pub use change::{Change, ChangeError};
 pub use configuration::{
     ALIVE_SECONDS, Configuration, Founders, InvalidConfiguration, Loading, Node, NodeState, Policy,
     Role, Start,
 };
+pub use leaders::LeaderPin;
 pub use level::FeatureLevel;
 pub use load::{CoreLoad, ShardLoad};
 pub use plan::{Balance, Burden, Relief, ShardCost};
@@ -50,4 +51,3 @@ pub use policy::Decision;
 pub use replication::{InvalidReplicationFactor, ReplicationFactor, may_fail};
 pub use report::{CoreReport, Obstacle, Resources, ShardReport, VoterReport};
 pub use safety::Safety;
-pub use topology::Topology;

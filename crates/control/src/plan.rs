@@ -7,8 +7,8 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use crate::Configuration;
 use crate::cores::Cores;
-use crate::{Configuration, Topology};
 
 /// A bin is left alone unless it can lose one of so many parts of its load. Measurements are noisy,
 /// and loads change.
@@ -49,19 +49,19 @@ pub struct Burden {
     pub after: u64,
 }
 
-/// The result of [`Topology::relieved`].
+/// The result of [`Configuration::relieved`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Relief {
     /// The next configuration. It differs only in its number if no move is worth making.
-    pub next: Topology,
+    pub next: Configuration,
     /// All cores or nodes, in their order.
     pub burdens: Vec<Burden>,
     /// A shard that by itself is nearly all of the highest burden after the plan.
     pub dominant_shard: Option<u32>,
 }
 
-impl Topology {
+impl Configuration {
     /// Plans moves for these costs, one for each shard. Pins of an operator hold. Leaders go only
     /// to nodes that `may_lead`, and by load they are pinned there, which needs feature level 7.
     ///
@@ -74,8 +74,8 @@ impl Topology {
         may_lead: &dyn Fn(u32) -> bool,
     ) -> Relief {
         assert_eq!(costs.len(), self.shards.len(), "each shard needs a cost");
-        let cores = Cores::of(self, self.core_counts());
-        let inputs = Inputs { topology: self, costs, by, may_lead, cores };
+        let cores = Cores::of(self);
+        let inputs = Inputs { configuration: self, costs, by, may_lead, cores };
         let mut state = State {
             places: self.shards.iter().copied().zip(self.leaders.iter().copied()).collect(),
             loads: vec![0; inputs.cores.owners.len()],
@@ -95,13 +95,13 @@ impl Topology {
         Relief {
             burdens: inputs.cores.owners.iter().enumerate().filter_map(burden).collect(),
             dominant_shard: inputs.dominant_shard(&state),
-            next: inputs.topology_of(&state),
+            next: inputs.configuration_of(&state),
         }
     }
 }
 
 struct Inputs<'a> {
-    topology: &'a Topology,
+    configuration: &'a Configuration,
     costs: &'a [ShardCost],
     by: Balance,
     may_lead: &'a dyn Fn(u32) -> bool,
@@ -158,8 +158,8 @@ impl Inputs<'_> {
 
     /// The moves of a leader and the swaps that might relieve a bin. That bin's shard is first.
     fn steps(&self, state: &State, bin: usize, may_swap: bool) -> Vec<Vec<(u32, Place)>> {
-        let Self { topology, .. } = self;
-        let is_free = |&shard: &u32| !topology.is_led_by_hand(shard);
+        let Self { configuration, .. } = self;
+        let is_free = |&shard: &u32| !configuration.is_led_by_hand(shard);
         let mut here = Vec::from_iter((0..self.costs.len() as u32).filter(is_free));
         here.retain(|&shard| self.cost_in(state, shard, bin) > 0);
         here.sort_by_key(|&shard| Reverse(self.cost_in(state, shard, bin)));
@@ -170,13 +170,14 @@ impl Inputs<'_> {
             let is_led_here = self.bin(shard, leader) == bin;
             steps.extend(others.filter(|_| is_led_here).map(|id| vec![(shard, (set, id))]));
         }
-        let may_move = |shard: &u32| may_swap && is_free(shard) && !topology.pins.contains(shard);
+        let may_move =
+            |shard: &u32| may_swap && is_free(shard) && !configuration.pins.contains(shard);
         for &shard in here.iter().filter(|it| may_move(it)).take(SWAP_CANDIDATES_MAX) {
             let from = state.places[shard as usize].0;
             let is_alike = |(&to, nodes): (&u32, &Vec<u32>)| {
-                (to != from && nodes.len() == topology.sets[&from].len()).then_some(to)
+                (to != from && nodes.len() == configuration.sets[&from].len()).then_some(to)
             };
-            for to in topology.sets.iter().filter_map(is_alike) {
+            for to in configuration.sets.iter().filter_map(is_alike) {
                 let held = (0..).zip(&state.places).filter(|(_, place)| place.0 == to);
                 let mut partners = Vec::from_iter(held.map(|(it, _)| it).filter(may_move));
                 partners.sort_by_key(|&it| self.costs[it as usize].leader);
@@ -200,7 +201,7 @@ impl Inputs<'_> {
     }
 
     fn leaders_of(&self, set: u32) -> impl Iterator<Item = u32> {
-        self.topology.sets[&set].iter().copied().filter(|&id| (self.may_lead)(id))
+        self.configuration.sets[&set].iter().copied().filter(|&id| (self.may_lead)(id))
     }
 
     /// Returns the step that undoes it.
@@ -231,7 +232,7 @@ impl Inputs<'_> {
         let of = move |&id: &u32| {
             (self.bin(shard, id), if id == leader { cost.leader } else { cost.follower })
         };
-        self.topology.sets[&set].iter().map(of)
+        self.configuration.sets[&set].iter().map(of)
     }
 
     fn bin(&self, shard: u32, node: u32) -> usize {
@@ -244,17 +245,16 @@ impl Inputs<'_> {
         (0..self.costs.len() as u32).find(is_most)
     }
 
-    fn topology_of(&self, state: &State) -> Topology {
-        let Self { topology, .. } = self;
+    fn configuration_of(&self, state: &State) -> Configuration {
+        let configuration = self.configuration;
         let (shards, leaders) = state.places.iter().copied().unzip();
-        let number = topology.number + 1;
-        let mut next = Configuration { number, shards, leaders, ..Configuration::clone(topology) };
+        let number = configuration.number + 1;
+        let mut next = Configuration { number, shards, leaders, ..configuration.clone() };
         if self.by == Balance::Load {
-            return topology.with(next).with_measured_pins(&state.relieving);
+            next.pin_measured_leaders(&state.relieving);
+        } else if next.shards != configuration.shards {
+            next.balance_leaders();
         }
-        if next.shards != topology.shards {
-            next.balance_leaders(topology.core_counts(), &topology.leader_pins());
-        }
-        topology.with(next)
+        next.without_outdated()
     }
 }

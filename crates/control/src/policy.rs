@@ -7,53 +7,42 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::configuration::ALIVE_SECONDS;
-use crate::{Change, Configuration, NodeState, Policy, Role, Topology};
+use crate::{Change, ChangeError, Configuration, NodeState, Policy, Role};
 
 /// What the auto policy does about the state of a cluster, and why.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Decision {
     /// The next configuration; `None` if the policy waits.
-    pub next: Option<Topology>,
+    pub next: Option<Configuration>,
     /// The decision with its cause, for people. It may quote the names of zones.
     pub text: String,
 }
 
 impl Configuration {
-    /// The next configuration that the auto policy wants now, if any; see [`Topology::decide`].
-    pub fn by_policy(&self, silence: &dyn Fn(u32) -> Duration) -> Option<Self> {
-        Topology::from(self.clone()).by_policy(silence)
+    /// How many live spares the auto policy leaves in reserve.
+    pub fn spares_kept(&self) -> u32 {
+        self.spares_kept.unwrap_or(0)
     }
 
-    fn has_majorities(&self, is_alive: &dyn Fn(u32) -> bool) -> bool {
-        let mut groups = self.sets.values().chain([&self.controllers]);
-        groups.all(|ids| 2 * ids.iter().filter(|&&id| is_alive(id)).count() > ids.len())
+    /// Sets [`Self::spares_kept`].
+    pub fn with_spares_kept(mut self, count: u32) -> Result<Self, ChangeError> {
+        if count != self.spares_kept() {
+            self.check_level_7()?;
+            self.spares_kept = Some(count);
+        }
+        Ok(self)
     }
 
-    /// Whether `next` keeps the number of replicas, and creates them only on live nodes. The
-    /// controller may shrink as long as it survives as many failures as the shards.
-    fn gains_by(&self, next: &Self, is_alive: &dyn Fn(u32) -> bool) -> bool {
-        let can_move =
-            |old: &[u32], new: &[u32]| new.iter().all(|id| old.contains(id) || is_alive(*id));
-        let is_kept = |shard| {
-            let (old, new) = (self.replicas(shard), next.replicas(shard));
-            new.len() >= old.len() && can_move(old, new)
-        };
-        (0..self.shards.len() as u32).all(is_kept)
-            && next.controllers.len() >= self.controllers.len().min(self.controllers_needed())
-            && can_move(&self.controllers, &next.controllers)
-            && next.has_majorities(is_alive)
+    /// The spares that the policy has drained, and whose place no node has taken.
+    pub fn vacancies(&self) -> impl Iterator<Item = u32> {
+        self.vacancies.iter().flatten().copied()
     }
 
-    fn in_state(&self, state: NodeState) -> impl Iterator<Item = u32> {
-        self.nodes.iter().filter(move |(_, node)| node.state == state).map(|(&id, _)| id)
-    }
-}
-
-impl Topology {
-    /// The configuration of [`Self::decide`] alone.
-    pub fn by_policy(&self, silence: &dyn Fn(u32) -> Duration) -> Option<Configuration> {
-        self.decide(silence)?.next.as_deref().cloned()
+    /// Whether nodes take new replicas only while that leaves room for clients. Nobody has checked
+    /// the sizes of the policy's moves, and those stay its own after the policy is switched off.
+    pub fn moves_leave_room(&self) -> bool {
+        self.policy != Policy::Manual || self.vacancies().next().is_some()
     }
 
     /// What the auto policy does now; `None` if nothing is to be done. `silence` returns the time
@@ -174,6 +163,58 @@ impl Topology {
         }
         remedies.push(Change::Drain(failed.to_vec()));
         remedies
+    }
+
+    /// Makes spares of nodes that the policy has taken out of use.
+    fn with_spares(mut self, ids: &[u32], are_vacancies: bool) -> Self {
+        for (_, node) in self.nodes.iter_mut().filter(|(id, _)| ids.contains(id)) {
+            node.state = NodeState::Spare;
+        }
+        if are_vacancies && self.has_level_7() {
+            self.vacancies.get_or_insert_default().extend(ids);
+        }
+        self
+    }
+
+    /// Gives each of the `added` nodes that is no vacancy itself the place of one in its zone.
+    pub(crate) fn fill_vacancies(&mut self, added: &[u32]) {
+        let newcomers = Vec::from_iter(added.iter().copied().filter(|&id| !self.is_vacancy(id)));
+        for id in newcomers {
+            let is_spare = |it: &u32| self.nodes[it].state == NodeState::Spare;
+            let is_near = |it: &u32| self.zone_of(*it) == self.zone_of(id);
+            let filled = self.vacancies().filter(is_spare).find(is_near);
+            if let (Some(filled), Some(vacancies)) = (filled, &mut self.vacancies) {
+                vacancies.remove(&filled);
+            }
+        }
+    }
+
+    fn is_vacancy(&self, id: u32) -> bool {
+        self.vacancies().any(|it| it == id)
+    }
+
+    fn has_majorities(&self, is_alive: &dyn Fn(u32) -> bool) -> bool {
+        let mut groups = self.sets.values().chain([&self.controllers]);
+        groups.all(|ids| 2 * ids.iter().filter(|&&id| is_alive(id)).count() > ids.len())
+    }
+
+    /// Whether `next` keeps the number of replicas, and creates them only on live nodes. The
+    /// controller may shrink as long as it survives as many failures as the shards.
+    fn gains_by(&self, next: &Self, is_alive: &dyn Fn(u32) -> bool) -> bool {
+        let can_move =
+            |old: &[u32], new: &[u32]| new.iter().all(|id| old.contains(id) || is_alive(*id));
+        let is_kept = |shard| {
+            let (old, new) = (self.replicas(shard), next.replicas(shard));
+            new.len() >= old.len() && can_move(old, new)
+        };
+        (0..self.shards.len() as u32).all(is_kept)
+            && next.controllers.len() >= self.controllers.len().min(self.controllers_needed())
+            && can_move(&self.controllers, &next.controllers)
+            && next.has_majorities(is_alive)
+    }
+
+    fn in_state(&self, state: NodeState) -> impl Iterator<Item = u32> {
+        self.nodes.iter().filter(move |(_, node)| node.state == state).map(|(&id, _)| id)
     }
 
     fn harm_of(&self, next: &Self) -> String {

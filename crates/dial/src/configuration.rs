@@ -1,6 +1,6 @@
 //! Reads and stores the configurations of a cluster, with `KV.CONFIG`.
 
-use coracle_control::{Configuration, Topology};
+use coracle_control::Configuration;
 use coracle_engine::Reply;
 
 use crate::connection::Connection;
@@ -47,7 +47,7 @@ pub trait Configurations {
     ///
     /// # Errors
     /// If the node does not tell.
-    fn known_configuration(&mut self) -> Result<Option<Topology>, Error> {
+    fn known_configuration(&mut self) -> Result<Option<Configuration>, Error> {
         decode(self.ask(&[b"KV.CONFIG", b"GET"], Resend::Always))
     }
 
@@ -55,7 +55,7 @@ pub trait Configurations {
     ///
     /// # Errors
     /// If the controller does not tell.
-    fn configuration(&mut self, number: u64) -> Result<Option<Topology>, Error> {
+    fn configuration(&mut self, number: u64) -> Result<Option<Configuration>, Error> {
         decode(self.ask(&[b"KV.CONFIG", b"GET", number.to_string().as_bytes()], Resend::Always))
     }
 
@@ -63,7 +63,7 @@ pub trait Configurations {
     ///
     /// # Errors
     /// If the controller does not tell. `known` may be newer than before all the same.
-    fn update_configuration(&mut self, known: &mut Topology) -> Result<(), Error> {
+    fn update_configuration(&mut self, known: &mut Configuration) -> Result<(), Error> {
         while let Some(next) = self.configuration(known.number + 1)? {
             *known = next;
         }
@@ -74,7 +74,7 @@ pub trait Configurations {
     ///
     /// # Errors
     /// If it was certainly not stored, for another reason than a conflict.
-    fn store_configuration(&mut self, next: &Topology) -> Result<Stored, Error> {
+    fn store_configuration(&mut self, next: &Configuration) -> Result<Stored, Error> {
         let json = next.encode();
         for sent_before in 0..SENDS_MAX {
             let refusal = match self.ask(&[b"KV.CONFIG", b"SET", &json], Resend::IfNotExecuted) {
@@ -119,7 +119,7 @@ impl Error {
 }
 
 /// The ports of all cores, which describe the cluster whatever `plain_port_mode` says.
-pub fn core_endpoints(configuration: &Topology) -> impl Iterator<Item = String> {
+pub fn core_endpoints(configuration: &Configuration) -> impl Iterator<Item = String> {
     configuration.nodes.iter().flat_map(|(&id, node)| {
         let ports = (node.core_port..=u16::MAX).take(configuration.cores_of(id).into());
         ports.map(|port| endpoint(&node.host, port))
@@ -134,10 +134,10 @@ pub fn without_starts(configuration: &Configuration) -> Configuration {
     configuration
 }
 
-fn decode(outcome: Result<Reply, ClientError>) -> Result<Option<Topology>, Error> {
+fn decode(outcome: Result<Reply, ClientError>) -> Result<Option<Configuration>, Error> {
     match outcome.map_err(Error::Client)? {
         Reply::Null => Ok(None),
-        Reply::Bulk(json) => match Topology::decode(&json) {
+        Reply::Bulk(json) => match Configuration::decode(&json) {
             Ok(read) => Ok(Some(read).filter(|read| read.number > 0)),
             Err(error) => Err(Error::Malformed(error.to_string())),
         },

@@ -140,7 +140,7 @@ impl World {
             .find_map(|group| self.misplacement(group, &map))
             .or_else(|| self.unsettled_node(newest))
             .or_else(|| {
-                let is_due = newest.by_policy(&|_| Duration::ZERO).is_some()
+                let is_due = newest.decide(&|_| Duration::ZERO).and_then(|it| it.next).is_some()
                     || newest.level < FeatureLevel::NEWEST;
                 (is_ordered || is_due || stored.max() != Some(newest.number))
                     .then(|| format!("configuration {} is not the last", newest.number))

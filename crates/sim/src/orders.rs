@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use coracle_control::{Change, Topology};
+use coracle_control::{Change, Configuration};
 
 use crate::queue::Micros;
 use crate::rng::Rng;
@@ -13,7 +13,7 @@ pub(crate) const OPERATOR: usize = usize::MAX;
 /// An operator's request to a node.
 #[derive(Clone, Debug)]
 pub(crate) enum Order {
-    Store(Topology),
+    Store(Configuration),
     /// `is_stored`: the configuration existed before the question.
     Read {
         number: u64,

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use coracle_control::{Configuration, Topology};
+use coracle_control::Configuration;
 use coracle_engine::{ClusterMap, Input};
 use coracle_raft::{GroupId, NodeId};
 
@@ -49,12 +49,11 @@ impl World {
 
     /// The layout that a node starts with.
     pub(crate) fn saved_layout(&self, node: usize) -> ClusterMap {
-        let saved = self.nodes[node].configuration.clone().map(|it| self.topology.with(it));
-        saved.map_or_else(|| self.map.clone(), ClusterMap::of_topology)
+        self.nodes[node].configuration.clone().map_or_else(|| self.map.clone(), ClusterMap::of)
     }
 
     /// Traces and checks a configuration that a core reports as stored by the controller.
-    pub(crate) fn saw_configuration(&mut self, host: usize, seen: &Topology) -> Step {
+    pub(crate) fn saw_configuration(&mut self, host: usize, seen: &Arc<Configuration>) -> Step {
         let is_wrong = |&&id: &&u32| seen.cores_of(id) != self.plan.cores_of(id as usize - 1);
         if let Some(id) = seen.nodes.keys().chain(&seen.removed).find(is_wrong) {
             let text = format!("node {id} has {} in {}", seen.cores_of(*id), seen.number);
@@ -69,10 +68,9 @@ impl World {
             );
             self.trace.cluster(self.now, "Configuration", detail);
             self.count_change_of_factor(seen);
-            self.topology = seen.clone();
         }
         self.check_level(seen)?;
-        let checked = self.invariants.configured(self.hosts[host].addr, seen.configuration());
+        let checked = self.invariants.configured(self.hosts[host].addr, seen);
         checked.map_err(|violation| self.violation(&violation))
     }
 
@@ -87,8 +85,7 @@ impl World {
 
     /// Begins to save a configuration that a core has learned. A full disk may refuse.
     pub(crate) fn save_configuration(&mut self, host: usize, learned: Arc<Configuration>) -> Step {
-        let core = self.hosts[host].core.as_ref().expect("it has just had a turn");
-        self.saw_configuration(host, &core.topology_of(Arc::clone(&learned)))?;
+        self.saw_configuration(host, &learned)?;
         let node = self.node_of(host);
         let is_full = self.faulty && self.spells.contains_key(&(Fault::FullDisk, node));
         let lags = self.plan.changes.as_ref().is_some_and(|changes| changes.laggard == Some(node));
@@ -116,7 +113,7 @@ impl World {
         if saved.removed.contains(&id_of(node).get()) {
             return self.retire(node, Service::Removed);
         }
-        let map = Arc::new(ClusterMap::of_topology(self.topology.with(saved)));
+        let map = Arc::new(ClusterMap::of(saved));
         for host in self.hosts_of(node) {
             let (generation, arrival) =
                 (self.hosts[host].generation, Arrival::Layout(Arc::clone(&map)));

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coracle_control::Topology;
 use coracle_engine::{ClusterMap, CoreAddr, CoreId, Drain, Input, Outcome, PeerMessage, testing};
 use coracle_raft::{GroupId, NodeId};
 
@@ -51,8 +50,6 @@ pub(crate) struct World {
     pub(crate) hosts: Vec<Host>,
     /// The first host of each node, and then the number of hosts.
     first_hosts: Vec<usize>,
-    /// The newest configuration that anybody has seen, with its numbers of cores.
-    pub(crate) topology: Topology,
     pub(crate) nodes: Vec<Node>,
     pub(crate) net: Network,
     pub(crate) relays: Relays,
@@ -144,7 +141,6 @@ impl World {
             queue: Queue::default(),
             hosts,
             first_hosts,
-            topology: Topology::default(),
             nodes,
             net,
             relays: Relays::new(&plan),

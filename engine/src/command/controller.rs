@@ -2,7 +2,7 @@
 //! so of two changes to the same configuration only the first one is stored. Users have one value
 //! that is replaced, so that old hashes of passwords cannot be read back.
 
-use coracle_control::Topology;
+use coracle_control::Configuration;
 
 use crate::command::encoding::{Header, Op};
 use crate::command::flags::set;
@@ -39,7 +39,7 @@ pub fn read_configuration(number: u64, at: WallMillis) -> Command {
 }
 
 /// The command that stores a configuration. Its answer is OK, or null if the number is taken.
-pub(crate) fn store_configuration(configuration: &Topology, at: WallMillis) -> Command {
+pub(crate) fn store_configuration(configuration: &Configuration, at: WallMillis) -> Command {
     let header = Header { flags: set::NX, ..Header::new(Op::Set, SlotId::CONTROLLER, at) };
     header.encode(&[key(configuration.number).as_bytes(), &configuration.encode()])
 }

@@ -80,13 +80,14 @@ impl Clocks {
             is_alone: is_alone(me, map),
             follows_wall: false,
             configuration: map.number(),
-            holds_expiry: map.topology().holds_expiry(),
+            holds_expiry: map.configuration().holds_expiry(),
         }
     }
 
     /// Adopts a new layout.
     pub(crate) fn adopt(&mut self, map: &ClusterMap) {
-        (self.configuration, self.holds_expiry) = (map.number(), map.topology().holds_expiry());
+        (self.configuration, self.holds_expiry) =
+            (map.number(), map.configuration().holds_expiry());
         (self.active, self.is_alone) = (active_nodes(map), is_alone(self.me, map));
         self.follows_wall &= self.is_alone;
         self.walls.retain(|&node, _| map.node(node).is_some());

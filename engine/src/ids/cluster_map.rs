@@ -4,7 +4,7 @@ use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 
-use coracle_control::{Configuration, FeatureLevel, Founders, Node, Role, Topology};
+use coracle_control::{Configuration, FeatureLevel, Founders, Node, Role};
 use coracle_raft::{GroupId, Membership, NodeId};
 
 use crate::{BucketId, CoreAddr, CoreId, Database, SlotId};
@@ -44,7 +44,7 @@ pub struct ClusterMap {
     founders: Founders,
     /// Roles and zones for the first configuration.
     roles: Vec<(NodeId, Role, Option<String>)>,
-    topology: Topology,
+    configuration: Arc<Configuration>,
     /// The nodes that the configuration is about to remove.
     leaving: Vec<NodeId>,
 }
@@ -135,21 +135,14 @@ impl ClusterMap {
             replicas: Vec::new(),
             founders: Founders::default(),
             roles: Vec::new(),
-            topology: Topology::default(),
+            configuration: Arc::default(),
             leaving: Vec::new(),
         };
         unplaced.with_roles(&[])
     }
 
-    /// The layout of a configuration, which must be valid and not the empty one. All nodes get the
-    /// founders' number of cores.
+    /// The layout of a configuration, which must be valid and not the empty one.
     pub fn of(configuration: Arc<Configuration>) -> Self {
-        Self::of_topology(configuration.into())
-    }
-
-    /// Like [`Self::of`], with each node's own number of cores.
-    pub fn of_topology(topology: Topology) -> Self {
-        let configuration = topology.configuration();
         assert!(configuration.number > 0, "configuration 0 has no layout");
         let info = |(&id, node): (&u32, &Node)| NodeInfo {
             id: NodeId::new(id),
@@ -174,7 +167,7 @@ impl ClusterMap {
             founders: configuration.founders.clone(),
             roles: Vec::new(),
             leaving: configuration.leaving().map(NodeId::new).collect(),
-            topology,
+            configuration,
         }
     }
 
@@ -210,22 +203,17 @@ impl ClusterMap {
 
     /// The number of its configuration; 0 for the layout of the first start.
     pub fn number(&self) -> u64 {
-        self.topology.number
+        self.configuration.number
     }
 
     /// The feature level that all nodes of the cluster support.
     pub fn level(&self) -> FeatureLevel {
-        if self.number() == 0 { FeatureLevel::V0 } else { self.topology.level }
+        if self.number() == 0 { FeatureLevel::V0 } else { self.configuration.level }
     }
 
     /// Its configuration; the empty one for the layout of the first start.
     pub const fn configuration(&self) -> &Arc<Configuration> {
-        self.topology.configuration()
-    }
-
-    /// Its configuration, with the numbers of cores.
-    pub const fn topology(&self) -> &Topology {
-        &self.topology
+        &self.configuration
     }
 
     /// The founders: the nodes of the first start.
@@ -321,7 +309,7 @@ impl ClusterMap {
     /// Cores of a node. One that this layout does not know yet counts as a founder.
     #[inline]
     pub fn core_count_of(&self, node: NodeId) -> u16 {
-        self.topology.core_counts().get(&node.get()).copied().unwrap_or(self.core_count)
+        self.configuration.core_counts.get(&node.get()).copied().unwrap_or(self.core_count)
     }
 
     /// Whether this is a core of one of the nodes.

@@ -206,7 +206,7 @@ pub(super) fn a_busy_replica_syncs_before_it_gets_a_learner() {
     let next = cluster.configuration().changed(&Change::Join([(9, vec![2])].into())).unwrap();
     let shard = next.shards.iter().position(|&set| set == 9).unwrap() as u32;
     let line = format!("INCR {}", key(&cluster, shard, 0));
-    let store = cluster.core(addr(1, 0)).store_topology(next.into(), cluster.wall()).unwrap();
+    let store = cluster.core(addr(1, 0)).store_configuration(next, cluster.wall()).unwrap();
     submit(&mut cluster, 1, store);
     for step in 0..2000 {
         cluster.freeze_disk(1, step % 17 > 0);

@@ -1,6 +1,6 @@
 //! While a load holds expiry, no key expires by its Unix time.
 
-use coracle_control::{Configuration, Loading, Topology};
+use coracle_control::{Configuration, Loading};
 use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::Reply;
 use coracle_engine::testing::{addr, show};
@@ -17,9 +17,9 @@ fn configure(cluster: &mut Cluster, holds: Option<bool>) {
     let current = cluster.configuration();
     let loading = Loading { source: "test".into(), started_ms: 1, paused_at_ms: None, loader: 1 };
     let (number, loading) = (current.number + 1, holds.map(|_| loading));
-    let next = Topology::from(Configuration { number, loading, ..Configuration::clone(&current) });
+    let next = Configuration { number, loading, ..Configuration::clone(&current) };
     let next = holds.iter().fold(next, |next, &holds| next.with_expiry_held(holds));
-    let reply = cluster.store_topology(1, next);
+    let reply = cluster.store(1, next);
     assert!(!matches!(reply, Reply::Error(_)), "{reply:?}");
     cluster.run(3_000);
 }
@@ -110,7 +110,7 @@ fn a_leader_that_has_missed_the_beginning_keeps_the_hold() {
     configure(&mut cluster, Some(true));
     assert_eq!(ask(&mut cluster, 1, "SET lock v PXAT 1000"), "+OK");
     elect(&mut cluster, behind);
-    assert!(!cluster.core(addr(behind, 0)).config().map.topology().holds_expiry());
+    assert!(!cluster.core(addr(behind, 0)).config().map.configuration().holds_expiry());
     cluster.run(200);
     assert_eq!(ask(&mut cluster, 1, "GET lock"), "$v");
 }

@@ -41,8 +41,9 @@ fn decision(cluster: &mut Cluster) -> String {
 }
 
 fn keep_spares(cluster: &mut Cluster, count: u32) {
-    let next = cluster.map().topology().changed(&AUTO).unwrap().with_spares_kept(count).unwrap();
-    assert_eq!(cluster.store_topology(1, next), Reply::OK);
+    let next =
+        cluster.map().configuration().changed(&AUTO).unwrap().with_spares_kept(count).unwrap();
+    assert_eq!(cluster.store(1, next), Reply::OK);
     cluster.run(500);
 }
 

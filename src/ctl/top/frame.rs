@@ -96,7 +96,7 @@ impl Frame {
         }
         frame.shards.sort_by_key(|shard| Reverse(shard.work.weight()));
         frame.shards.truncate(limit);
-        let map = ClusterMap::of_topology(now.configuration.clone());
+        let map = ClusterMap::of(now.configuration.clone().into());
         for Shard { shard, databases, .. } in &mut frame.shards {
             let is_here = |&it: &Database| map.groups_of_database(it).any(|it| it.get() == *shard);
             databases.extend(Database::colocated().filter(is_here).map(|it| u32::from(it.get())));

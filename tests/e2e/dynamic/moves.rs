@@ -1,6 +1,6 @@
 //! Shards move under load, and while nodes die.
 
-use coracle_control::{Change, Configuration, Topology};
+use coracle_control::{Change, Configuration};
 use coracle_engine::Reply;
 
 use super::load::Load;
@@ -123,7 +123,8 @@ fn only_the_next_configuration_is_stored() {
         (first.encode(), "OUTDATED"),
         (Configuration { number: u64::MAX, ..next.clone() }.encode(), "TRYAGAIN"),
         (Configuration { cores: 1, ..next.clone() }.encode(), "ERR the configuration is invalid"),
-        (next.encode(), "OK"),
+        // A program that does not know this field cannot remove it.
+        (Configuration { standalone_databases: None, ..next.clone() }.encode(), "OK"),
     ];
     for (json, want) in cases {
         let reply = set(&json);
@@ -131,8 +132,6 @@ fn only_the_next_configuration_is_stored() {
     }
     assert_ne!(set(&Configuration { number: 2, ..first.clone() }.encode()), "OK");
     for want in [Configuration::default(), first, next] {
-        // A program that does not know this field cannot remove it.
-        let want = Topology::from(want).with_standalone_databases(true);
         assert_eq!(
             client.run(&format!("KV.CONFIG GET {}", want.number)),
             Reply::Bulk(want.encode())

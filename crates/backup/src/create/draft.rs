@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, RandomState};
 
-use coracle_control::Topology;
+use coracle_control::Configuration;
 use coracle_engine::backup::EntryId;
 use coracle_rdb::{Record, Timed};
 use coracle_setup::fatal::{Exit, Fatal};
@@ -215,7 +215,7 @@ impl<'a> RecordWriter<'a> {
     /// `only` these databases, unless there are none.
     pub(crate) fn new(
         target: &'a Target,
-        cluster: &Topology,
+        cluster: &Configuration,
         only: BTreeSet<u8>,
         progress: &dyn Progress,
     ) -> Result<Self, Fatal> {

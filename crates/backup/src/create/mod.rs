@@ -121,10 +121,10 @@ pub fn create(
     draft.remove_leftovers()?;
     let mut job = Job::new(shards, draft, options)?;
     let time_ms = job.run(options.pause_max)?;
-    let topology = cluster.topology()?;
-    refuse_loading(&topology)?;
+    let configuration = cluster.configuration()?;
+    refuse_loading(&configuration)?;
     let Job { shards, mut draft, frames, parts, .. } = job;
-    draft.standalone_databases = topology.has_standalone_databases();
+    draft.standalone_databases = configuration.has_standalone_databases();
     draft.users = SavedUsers::of(cluster).map_err(warn).ok().flatten().or(first_users);
     draft.settings = SavedSettings::of(cluster).map_err(warn).unwrap_or(first_settings);
     draft.libraries = libraries::of(cluster).map_err(warn).unwrap_or(first_libraries);

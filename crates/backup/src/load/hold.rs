@@ -3,7 +3,7 @@
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::{Duration, Instant};
 
-use coracle_control::{Configuration, FeatureLevel, Loading, Topology};
+use coracle_control::{Configuration, FeatureLevel, Loading};
 use coracle_dial::configuration::{self, Configurations as _, Stored};
 use coracle_dial::{Batch, Retry};
 use coracle_engine::{Database, Reply};
@@ -321,21 +321,20 @@ fn change(cluster: &Cluster, from: Option<u64>, loading: Option<&Loading>) -> Re
             return Ok(None);
         }
         require_loader(newest, from)?;
-        Ok(Some(Configuration { loading: loading.cloned(), ..Configuration::clone(newest) }.into()))
+        Ok(Some(Configuration { loading: loading.cloned(), ..newest.clone() }))
     })
 }
 
 /// Stores what `edit` makes of the newest configuration, if anything, under the next number.
 fn store(
     cluster: &Cluster,
-    edit: impl Fn(&Topology) -> Result<Option<Topology>, Fatal>,
+    edit: impl Fn(&Configuration) -> Result<Option<Configuration>, Fatal>,
 ) -> Result<(), Fatal> {
     const WHAT: &str = "cannot change the configuration of the cluster";
     let (retry, _wait) = (Retry::within(TIMEOUT), cluster.wait());
     loop {
-        let Some(next) = edit(&cluster.newest_topology()?)? else { return Ok(()) };
-        let next =
-            next.with(Configuration { number: next.number + 1, ..Configuration::clone(&next) });
+        let Some(next) = edit(&cluster.newest_configuration()?)? else { return Ok(()) };
+        let next = Configuration { number: next.number + 1, ..next }.without_outdated();
         let stored = cluster.with_client(|client| {
             client.store_configuration(&next).map_err(|error| match error {
                 configuration::Error::Client(error) => unanswered(error),

@@ -275,7 +275,7 @@ impl Run<'_> {
     /// A cluster that goes on serving keeps its answers, and so does one of an earlier version.
     fn warn_of_other_answers(&self) -> Result<(), Fatal> {
         let Some(wanted) = self.source.has_standalone_databases() else { return Ok(()) };
-        if self.cluster.newest_topology()?.has_standalone_databases() != wanted {
+        if self.cluster.newest_configuration()?.has_standalone_databases() != wanted {
             let mode = if wanted { "standalone" } else { "cluster" };
             self.progress.warn(&format!(
                 "outside of database 0, this cluster and that of the backup answer CLUSTER INFO \

@@ -130,15 +130,15 @@ impl Costs {
 
     /// The most that a node of `cluster` needs. With `is_copy` the cluster keeps its own keys.
     pub(super) fn require_fit(&self, cluster: &Cluster, is_copy: bool) -> Result<Needs, Fatal> {
-        let topology = cluster.topology()?;
-        let map = ClusterMap::of_topology(topology.clone());
+        let configuration = cluster.configuration()?;
+        let map = ClusterMap::of(configuration.clone().into());
         let new_part = if is_copy { Some(self.new_part(cluster)?) } else { None };
         let (mut most, mut lacks) = (Needs::default(), Lacks::default());
-        for (node, info) in nodes::ask_all(cluster, &topology)? {
-            let cores = u32::from(topology.cores_of(node));
+        for (node, info) in nodes::ask_all(cluster, &configuration)? {
+            let cores = u32::from(configuration.cores_of(node));
             let share = self.share(|slot| {
                 let shard = map.group_of_slot(slot).get();
-                topology.replicas(shard).contains(&node).then_some(shard % cores)
+                configuration.replicas(shard).contains(&node).then_some(shard % cores)
             });
             let room = NodeRoom::of(node, &info);
             let needs = match new_part {

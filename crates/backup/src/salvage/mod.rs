@@ -39,7 +39,7 @@ pub fn create(
     let users = unless_allowed(directories.users(progress), allow_missing, progress)?;
     let settings = unless_allowed(directories.settings(progress), allow_missing, progress)?;
     let libraries = unless_allowed(directories.libraries(progress), allow_missing, progress)?;
-    let mut writer = RecordWriter::new(target, directories.map.topology(), only, progress)?;
+    let mut writer = RecordWriter::new(target, directories.map.configuration(), only, progress)?;
     let found = read(&directories, progress, &mut |record| writer.add(&record))?;
     let mut doubts = found.shards.iter().flat_map(|shard| &shard.doubts);
     if doubts.any(|doubt| matches!(doubt, Doubt::UnknownEntry(_))) {

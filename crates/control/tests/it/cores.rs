@@ -2,24 +2,24 @@
 
 use std::collections::BTreeMap;
 
-use coracle_control::{Change, Configuration, FeatureLevel, Node, Topology};
+use coracle_control::{Change, Configuration, FeatureLevel, Node};
 
 use crate::common::{copies, count, join, replicas, spread};
 
 const SHARDS: u32 = 64;
 
-fn first(nodes: u32, cores: u16, shards: u32) -> Topology {
+fn first(nodes: u32, cores: u16, shards: u32) -> Configuration {
     let first = Configuration::first(
         (1..=nodes).map(|id| (id, Node::default())).collect(),
         cores,
         4096,
         shards,
     );
-    Configuration { level: FeatureLevel::NEWEST, ..first }.into()
+    Configuration { level: FeatureLevel::NEWEST, ..first }
 }
 
 /// Adds nodes with these numbers of cores in one step, as `ctl init` does.
-fn grown(start: &Topology, cores: &[u16]) -> Topology {
+fn grown(start: &Configuration, cores: &[u16]) -> Configuration {
     let ids: Vec<u32> = (start.nodes.len() as u32 + 1..).take(cores.len()).collect();
     let register = |(&id, &cores)| Change::Register { id, node: Node::default(), cores };
     let changes = ids.iter().zip(cores).map(register).chain([Change::Add(ids.clone())]);
@@ -27,7 +27,7 @@ fn grown(start: &Topology, cores: &[u16]) -> Topology {
 }
 
 /// By node and core: its replicas and its leaders.
-fn loads(it: &Topology) -> BTreeMap<(u32, u32), [usize; 2]> {
+fn loads(it: &Configuration) -> BTreeMap<(u32, u32), [usize; 2]> {
     let cores =
         it.nodes.keys().flat_map(|&id| (0..it.cores_of(id).into()).map(move |core| (id, core)));
     let mut loads: BTreeMap<_, _> = cores.map(|core| (core, [0, 0])).collect();
@@ -42,7 +42,7 @@ fn loads(it: &Topology) -> BTreeMap<(u32, u32), [usize; 2]> {
 }
 
 /// The cores of each node hold nearly the same, and no leader would be better off elsewhere.
-fn check(it: &Topology, shape: &str) {
+fn check(it: &Configuration, shape: &str) {
     let loads = loads(it);
     for &id in it.nodes.keys() {
         let held = loads.range((id, 0)..(id + 1, 0)).map(|(_, it)| it[0]);
@@ -60,7 +60,7 @@ fn check(it: &Topology, shape: &str) {
     assert_eq!(it.with_leaders_by_core(), None, "{shape} does not settle");
 }
 
-fn check_equal(it: &Topology, shape: &str) {
+fn check_equal(it: &Configuration, shape: &str) {
     check(it, shape);
     let loads = loads(it);
     let led = loads.values().map(|it| it[1]);
@@ -140,6 +140,6 @@ fn pins_manual_sets_and_chosen_leaders_stay() {
     assert_eq!(pinned.shards[..12], old.shards[..12]);
     let manual = old.changed(&join(9, &[1, 3, 5])).unwrap();
     assert!(copies(&manual, &manual.spread_over_cores()).is_empty());
-    let chosen = Configuration { leaders: vec![1; 64], ..Configuration::clone(&first(3, 3, 64)) };
-    assert_eq!(Topology::from(chosen).with_leaders_by_core(), None);
+    let chosen = Configuration { leaders: vec![1; 64], ..first(3, 3, 64) };
+    assert_eq!(chosen.with_leaders_by_core(), None);
 }

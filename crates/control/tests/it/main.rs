@@ -2,11 +2,11 @@
 
 mod changes;
 mod common;
+mod core_counts;
 mod cores;
 mod format;
 mod plan;
 mod policy;
 mod random;
 mod replicas;
-mod topology;
 mod zones;

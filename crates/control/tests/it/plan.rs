@@ -1,32 +1,32 @@
 //! Pinned leaders, and the plans that relieve busy cores and full nodes.
 
 use coracle_control::{
-    Balance, Change, ChangeError, Configuration, FeatureLevel, Relief, ShardCost, Topology,
+    Balance, Change, ChangeError, Configuration, FeatureLevel, Relief, ShardCost,
 };
 use proptest::collection::vec;
 use proptest::prelude::*;
 
 use crate::common::{cluster, replicas, zoned};
 
-fn costs(topology: &Topology, busy: &[(u32, u64)]) -> Vec<ShardCost> {
-    let mut costs = vec![ShardCost { leader: 1, follower: 0 }; topology.shards.len()];
+fn costs(configuration: &Configuration, busy: &[(u32, u64)]) -> Vec<ShardCost> {
+    let mut costs = vec![ShardCost { leader: 1, follower: 0 }; configuration.shards.len()];
     for &(shard, leader) in busy {
         costs[shard as usize] = ShardCost { leader, follower: leader / 7 };
     }
     costs
 }
 
-fn relieved(topology: &Topology, busy: &[(u32, u64)]) -> Relief {
-    topology.relieved(&costs(topology, busy), Balance::Load, &|_| true)
+fn relieved(configuration: &Configuration, busy: &[(u32, u64)]) -> Relief {
+    configuration.relieved(&costs(configuration, busy), Balance::Load, &|_| true)
 }
 
-fn is_empty(before: &Topology, relief: &Relief) -> bool {
+fn is_empty(before: &Configuration, relief: &Relief) -> bool {
     (&before.shards, &before.leaders) == (&relief.next.shards, &relief.next.leaders)
 }
 
 #[test]
 fn a_pinned_leader_outlasts_changes_until_its_node_goes() {
-    let first = Topology::from(cluster(3, 3, 12));
+    let first = cluster(3, 3, 12);
     assert_eq!(first.with_leader(0, 4), Err(ChangeError::NoReplica(0, 4)));
     let mut now = first.with_leader(0, 2).and_then(|it| it.with_leader(3, 2)).unwrap();
     let changes = [Change::Add(vec![4, 5, 6]), replicas(5, true), Change::Drain(vec![1])];
@@ -34,26 +34,25 @@ fn a_pinned_leader_outlasts_changes_until_its_node_goes() {
         now = now.changed(&change).unwrap();
         assert_eq!((now.leaders[0], now.leaders[3], now.pins.len()), (2, 2, 0), "{change:?}");
     }
-    assert_eq!(Topology::decode(&now.encode()).as_ref(), Ok(&now));
+    assert_eq!(Configuration::decode(&now.encode()).as_ref(), Ok(&now));
     assert_eq!(now.changed(&Change::Unpin(3)).unwrap().leader_pins(), [(0, 2)].into());
     assert_eq!(now.changed(&Change::Drain(vec![2])).unwrap().leader_pins(), [].into());
 }
 
 #[test]
 fn a_client_that_drops_the_pins_keeps_those_whose_leaders_it_leaves() {
-    let before =
-        Topology::from(cluster(3, 0, 4)).with_leader(0, 2).unwrap().with_leader(1, 1).unwrap();
-    let mut next = Configuration { number: before.number + 1, ..Configuration::clone(&before) };
+    let before = cluster(3, 0, 4).with_leader(0, 2).unwrap().with_leader(1, 1).unwrap();
+    let mut next = Configuration { number: before.number + 1, leader_pins: None, ..before.clone() };
     next.leaders[1] = 3;
-    assert_eq!(Topology::from(next).following(&before).unwrap().leader_pins(), [(0, 2)].into());
-    let old = Topology::from(Configuration { level: FeatureLevel::V6, ..cluster(3, 0, 4) });
+    assert_eq!(next.following(&before).unwrap().leader_pins(), [(0, 2)].into());
+    let old = Configuration { level: FeatureLevel::V6, ..cluster(3, 0, 4) };
     assert_eq!(old.with_leader(0, 2), Err(ChangeError::NeedsLevel7(FeatureLevel::V6)));
 }
 
 /// Shards 0 and 6 are both led by core 0 of node 1.
 #[test]
 fn two_busy_shards_part_without_a_copy() {
-    let (before, busy) = (Topology::from(cluster(3, 0, 12)), [(0, 700), (6, 700)]);
+    let (before, busy) = (cluster(3, 0, 12), [(0, 700), (6, 700)]);
     let relief = relieved(&before, &busy);
     assert_eq!((&relief.next.shards, relief.next.leader_pins().len()), (&before.shards, 1));
     assert_ne!(relief.next.leaders[0], relief.next.leaders[6]);
@@ -64,7 +63,7 @@ fn two_busy_shards_part_without_a_copy() {
 
 #[test]
 fn a_plan_leaves_alone_what_it_cannot_or_may_not_help() {
-    let before = Topology::from(cluster(3, 0, 12));
+    let before = cluster(3, 0, 12);
     let alone = relieved(&before, &[(5, 700)]);
     assert!(is_empty(&before, &alone) && alone.dominant_shard == Some(5), "{alone:?}");
     assert!(is_empty(&before, &relieved(&before, &[(0, 700), (6, 50)])), "under a tenth");
@@ -77,7 +76,7 @@ fn a_plan_leaves_alone_what_it_cannot_or_may_not_help() {
 
 #[test]
 fn large_shards_swap_their_sets_and_keep_the_zones() {
-    let before = Topology::from(zoned("abcabc", 6));
+    let before = zoned("abcabc", 6);
     let bytes = |shard| if shard % 6 == 0 { 1000 } else { 10 };
     let costs =
         Vec::from_iter((0..12).map(|it| ShardCost { leader: bytes(it), follower: bytes(it) }));
@@ -94,7 +93,7 @@ proptest! {
         cores in 1..17_u16,
         busy in vec((0..32_u32, 1..2000_u64), 0..12),
     ) {
-        let before = Topology::from(Configuration { cores, ..cluster(nodes, 0, 32) });
+        let before = Configuration { cores, ..cluster(nodes, 0, 32) };
         let Relief { next, burdens, .. } = relieved(&before, &busy);
         prop_assert_eq!(next.may_follow(&before), Ok(()));
         let highest = burdens.iter().map(|it| it.before).max();

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use coracle_control::Change::{self, Add, Drain, Replace};
-use coracle_control::{Configuration, NodeState, Policy, Topology};
+use coracle_control::{Configuration, NodeState, Policy};
 
 use crate::common::{after, cluster, join, replicas, zoned};
 
@@ -12,7 +12,7 @@ fn auto(configuration: &Configuration) -> Configuration {
 }
 
 fn step(now: &Configuration, silent: &[u32], seconds: u64) -> Option<Configuration> {
-    now.by_policy(&|id| Duration::from_secs(if silent.contains(&id) { seconds } else { 0 }))
+    now.decide(&|id| Duration::from_secs(if silent.contains(&id) { seconds } else { 0 }))?.next
 }
 
 /// The policy removes no node.
@@ -23,7 +23,7 @@ fn replaced(now: &Configuration, old: u32, new: u32) -> Configuration {
 }
 
 /// The text of the decision, and the next configuration if there is one.
-fn decide(now: &Topology, silent: &[u32]) -> (String, Topology) {
+fn decide(now: &Configuration, silent: &[u32]) -> (String, Configuration) {
     let decision = now.decide(&|id| Duration::from_secs(if silent.contains(&id) { 60 } else { 0 }));
     decision.map_or((String::new(), now.clone()), |it| (it.text, it.next.unwrap_or(now.clone())))
 }
@@ -49,7 +49,7 @@ fn replicas_go_to_the_first_place_that_adds_no_fatal_zone() {
     ];
     for (zones, founders, silent, want) in cases {
         let now = auto(&after(&zoned(zones, founders), [replicas(3, true)]));
-        let (text, next) = decide(&now.into(), silent);
+        let (text, next) = decide(&now, silent);
         assert!(text.contains(want), "{zones}: {text}");
         assert!(next.fatal_zones(|_| true).is_empty() && next.leaving().count() == 0, "{zones}");
     }
@@ -57,7 +57,7 @@ fn replicas_go_to_the_first_place_that_adds_no_fatal_zone() {
 
 #[test]
 fn zones_are_repaired_once_all_nodes_are_alive() {
-    let now = Topology::from(auto(&zoned("aabbcc", 6)));
+    let now = auto(&zoned("aabbcc", 6));
     assert_eq!(step(&now, &[1], 3), None);
     let (text, next) = decide(&now, &[]);
     assert!(text.ends_with("a majority depends on zones a, b, c"), "{text}");
@@ -66,7 +66,7 @@ fn zones_are_repaired_once_all_nodes_are_alive() {
 
 #[test]
 fn the_reserve_waits_for_a_failure_and_not_beyond() {
-    let now = Topology::from(auto(&cluster(3, 2, 8))).with_spares_kept(1).unwrap();
+    let now = auto(&cluster(3, 2, 8)).with_spares_kept(1).unwrap();
     let (text, now) = decide(&now, &[]);
     assert_eq!((&*text, &*decide(&now, &[]).0), ("adds node 5: not needed as a spare", ""));
     // The reserve is down too, so the others take over, perhaps without the room for it.

@@ -62,7 +62,7 @@ fn check_policy(mut now: Configuration, dead: &[u32]) {
     let silence = |id| Duration::from_secs(if dead.contains(&id) { 60 } else { 0 });
     let live = |ids: &[u32]| ids.iter().filter(|id| !dead.contains(id)).count();
     for _ in 0..dead.len() + 3 {
-        let Some(next) = now.by_policy(&silence) else { return };
+        let Some(next) = now.decide(&silence).and_then(|it| it.next) else { return };
         assert_eq!(next.may_follow(&now), Ok(()));
         assert!(copies(&now, &next).iter().all(|id| !dead.contains(id)));
         for shard in 0..now.shards.len() as u32 {

@@ -89,7 +89,8 @@ fn the_controller_is_not_left_weaker_than_the_shards() {
     let roles = [Role::All, Role::All, Role::All, Role::All, Role::All, Role::Kv, Role::Kv];
     let five = with(&cluster_of(&roles.map(|role| node(role, None)), 7, 7), 5);
     let auto = after(&five, [Change::Policy(Policy::Auto { timeout_seconds: 60 })]);
-    let without = |dead| auto.by_policy(&|id| Duration::from_secs(if id == dead { 60 } else { 0 }));
+    let without =
+        |dead| auto.decide(&|id| Duration::from_secs(if id == dead { 60 } else { 0 }))?.next;
     assert_eq!((without(1), without(7).is_some()), (None, true));
     let left =
         after(&five, [join(9, &[3, 4, 5, 6, 7]), Leave(five.sets.keys().copied().collect())]);

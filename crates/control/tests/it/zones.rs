@@ -1,6 +1,6 @@
 //! The measure of safety, and the changes that keep a cluster able to lose any zone.
 
-use coracle_control::{Change, Configuration, Role, Topology};
+use coracle_control::{Change, Configuration, Role};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -40,7 +40,7 @@ fn a_move_counts_with_the_worse_of_its_ends() {
 
 #[test]
 fn a_new_cluster_follows_its_zones_and_not_its_ids() {
-    let first = Topology::from(zoned("aabbcc", 6));
+    let first = zoned("aabbcc", 6);
     assert_eq!(fatal(&first, &[]), "abc");
     let spread = first.spread_over_cores();
     assert_eq!((spread.number, fatal(&spread, &[])), (1, String::new()));
@@ -64,7 +64,7 @@ fn a_fatal_zone_from_before_a_replacement_is_left_to_the_repair() {
         after(&zoned("abcaba", 3), [Change::Drain(vec![3]), Change::Add(vec![4, 5])]);
     let next = after(&in_two_zones, [Change::Replace { old: 1, new: 3 }, Change::Remove(vec![6])]);
     assert_eq!(fatal(&next, &[]), "b");
-    let repaired = Topology::from(next).with_repaired_zones().expect("there are three zones");
+    let repaired = next.with_repaired_zones().expect("there are three zones");
     assert_eq!(fatal(&repaired, &[]), "");
 }
 
@@ -113,8 +113,8 @@ proptest! {
                 _ => false,
             };
             let was_bad = repairs_nothing && !fatal(&now, &[]).is_empty();
-            let repaired = was_bad.then(|| Topology::from(next.clone()).with_repaired_zones());
-            let last = repaired.flatten().map_or_else(|| next.clone(), |it| (*it).clone());
+            let repaired = was_bad.then(|| next.with_repaired_zones());
+            let last = repaired.flatten().unwrap_or_else(|| next.clone());
             prop_assert!(used.len() < 3 || fatal(&last, &[]).is_empty(), "{change:?}: {last:?}");
             now = next;
         }

@@ -400,6 +400,6 @@ fn an_uncertain_store_is_resolved_by_reading_its_number() {
         ([uncertain, nil].repeat(4), Stored::Unknown),
     ] {
         let mut client = quick(vec![scripted(replies.clone().leak())]);
-        assert_eq!(client.store_configuration(&first_of(1).into()), Ok(want), "{replies:?}");
+        assert_eq!(client.store_configuration(&first_of(1)), Ok(want), "{replies:?}");
     }
 }

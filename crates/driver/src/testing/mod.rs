@@ -397,7 +397,7 @@ impl Cluster {
         let learned = effects.configuration.take();
         self.machine(at).process.as_mut().expect("as before").effects = effects;
         if let Some(configuration) = learned {
-            self.save_configuration(at.node.get(), self.core(at).topology_of(configuration));
+            self.save_configuration(at.node.get(), configuration);
         }
     }
 

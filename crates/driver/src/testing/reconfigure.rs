@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use coracle_control::{Change, Configuration, Node, Topology};
+use coracle_control::{Change, Configuration, Node};
 use coracle_engine::testing::addr;
 use coracle_engine::{ClusterMap, CoreAddr, Input, ReadMode, Reply, StoredUsers, Via};
 use coracle_raft::{GroupId, NodeId};
@@ -21,13 +21,8 @@ impl Cluster {
 
     /// Asks a node to store a configuration, and waits for the answer.
     pub fn store(&mut self, node: u32, next: Configuration) -> Reply {
-        self.store_topology(node, next.into())
-    }
-
-    /// The same with the fields that a configuration lacks.
-    pub fn store_topology(&mut self, node: u32, next: Topology) -> Reply {
         let at = addr(node, 0);
-        match self.core(at).store_topology(next, self.wall()) {
+        match self.core(at).store_configuration(next, self.wall()) {
             Ok(command) => {
                 let tokens = self.submit_all(at, Via::Plain, ReadMode::Leader, None, vec![command]);
                 self.wait(tokens[0])
@@ -39,11 +34,11 @@ impl Cluster {
     /// Makes a change through a node, and runs until that node follows it.
     pub fn change(&mut self, node: u32, change: &Change) {
         self.configuration();
-        let next = self.map.topology().changed(change).expect("the change is possible");
+        let next = self.map.configuration().changed(change).expect("the change is possible");
         let number = next.number;
         let knows = |it: &Self, number| it.core(addr(node, 0)).config().map.number() >= number;
         assert!(self.run_until(20_000, |it| knows(it, number - 1)), "{node} stays behind");
-        assert_eq!(self.store_topology(node, next), Reply::OK, "{change:?}");
+        assert_eq!(self.store(node, next), Reply::OK, "{change:?}");
         assert!(self.run_until(20_000, |it| knows(it, number)), "{node} does not learn {number}");
     }
 
@@ -133,14 +128,14 @@ impl Cluster {
     }
 
     /// Saves and applies a configuration that one of the node's cores has learned.
-    pub(super) fn save_configuration(&mut self, node: u32, configuration: Topology) {
+    pub(super) fn save_configuration(&mut self, node: u32, configuration: Arc<Configuration>) {
         if !self.machines[&addr(node, 0)].saves_configurations {
             return;
         }
         if configuration.removed.contains(&node) {
             return self.kill(node);
         }
-        let map = ClusterMap::of_topology(configuration);
+        let map = ClusterMap::of(configuration);
         for core in self.cores_of(node) {
             self.machine(addr(node, core)).map = map.clone();
             self.give(addr(node, core), Input::Layout(Arc::new(map.clone())));

@@ -59,7 +59,7 @@ fn plain_port_mode(view: &NodeView<'_>) -> PlainPortMode {
 fn has_standalone_databases(view: &NodeView<'_>) -> bool {
     match view.map.number() {
         0 => view.config.is_new_founder(),
-        _ => view.map.topology().has_standalone_databases(),
+        _ => view.map.configuration().has_standalone_databases(),
     }
 }
 

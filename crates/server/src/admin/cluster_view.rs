@@ -204,7 +204,7 @@ pub(super) fn nodes(view: &NodeView<'_>) -> Reply {
 
 /// A different number for each endpoint, as config epochs are in Redis.
 fn epoch(map: &ClusterMap, addr: CoreAddr) -> u64 {
-    let most = map.topology().core_counts().values().copied().fold(map.core_count(), u16::max);
+    let most = map.configuration().core_counts.values().copied().fold(map.core_count(), u16::max);
     u64::from(addr.node.get()) * u64::from(most) + u64::from(addr.core.0)
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use coracle_control::{CoreLoad, CoreReport, Topology, VoterReport};
+use coracle_control::{Configuration, CoreLoad, CoreReport, VoterReport};
 use coracle_engine::Reply;
 use coracle_engine::command::{self, Command, CommandId, Spec};
 use serde::Serialize;
@@ -30,15 +30,15 @@ const HELP: &[&str] = &[
 /// Translates `KV.CONFIG` into a command for the controller. `Err` is the reply if it needs none.
 pub(super) fn config(call: &Call<'_>, view: &NodeView<'_>) -> Result<Command, Reply> {
     match (call.id, call.rest()) {
-        (CommandId::KvConfigGet, []) => Err(Reply::Bulk(view.map.topology().encode())),
+        (CommandId::KvConfigGet, []) => Err(Reply::Bulk(view.map.configuration().encode())),
         (CommandId::KvConfigGet, [number]) => {
             match command::parse_integer(number).map(u64::try_from) {
-                Some(Ok(0)) => Err(Reply::Bulk(Topology::default().encode())),
+                Some(Ok(0)) => Err(Reply::Bulk(Configuration::default().encode())),
                 Some(Ok(number)) => Ok(command::read_configuration(number, view.now)),
                 _ => Err(Reply::error("ERR value is not an integer or out of range")),
             }
         }
-        (CommandId::KvConfigSet, [json]) => match Topology::decode(json) {
+        (CommandId::KvConfigSet, [json]) => match Configuration::decode(json) {
             Ok(next) => (view.store_configuration)(next),
             Err(error) => Err(Reply::error(format!("ERR {error}").replace(char::is_control, " "))),
         },

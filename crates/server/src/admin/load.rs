@@ -40,14 +40,11 @@ pub(super) fn load(
         (CommandId::KvLoadAbandon, []) if current.loading.is_none() => {
             Err(Reply::error("ERR no restore or import is under way"))
         }
-        (CommandId::KvLoadAbandon, []) => (view.store_configuration)(
-            Configuration {
-                number: current.number + 1,
-                loading: None,
-                ..Configuration::clone(current)
-            }
-            .into(),
-        ),
+        (CommandId::KvLoadAbandon, []) => (view.store_configuration)(Configuration {
+            number: current.number + 1,
+            loading: None,
+            ..Configuration::clone(current)
+        }),
         (CommandId::KvLoadAttach, [loader]) => {
             state.loader = Some(positive(loader)?);
             Err(Reply::OK)

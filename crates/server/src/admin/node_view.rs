@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use coracle_control::{CoreLoad, CoreReport, Topology, VoterReport};
+use coracle_control::{Configuration, CoreLoad, CoreReport, VoterReport};
 use coracle_engine::command::{Command, lacks_redis_7_4};
 use coracle_engine::{ClusterMap, CoreAddr, Reply, SlotId, WallClocks, WallMillis};
 use coracle_raft::{GroupId, NodeId};
@@ -65,7 +65,7 @@ pub(crate) struct NodeView<'a> {
     /// Their work.
     pub(crate) load: &'a dyn Fn() -> CoreLoad,
     /// Builds the command that stores the next configuration; the error is the reply.
-    pub(crate) store_configuration: &'a dyn Fn(Topology) -> Result<Command, Reply>,
+    pub(crate) store_configuration: &'a dyn Fn(Configuration) -> Result<Command, Reply>,
     /// Answers `KV.CONFIG ADMITS` for the frames of a handshake.
     pub(crate) dry_run: &'a dyn Fn(&[u8]) -> Reply,
     /// Whether a core can be reached, as far as this one knows.

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use coracle_control::{Change, Configuration, FeatureLevel, Node, Topology};
+use coracle_control::{Change, Configuration, FeatureLevel, Node};
 use coracle_engine::testing::{addr, map_of};
 use fastrand::Rng;
 
@@ -87,11 +87,11 @@ impl World {
 
     fn of(shape: &[u16], bug: Option<Bug>) -> Self {
         let first = Configuration::first([(1, Node::default())].into(), shape[0], 8, 8);
-        let mut all = Topology::from(Configuration { level: FeatureLevel::NEWEST, ..first });
+        let mut all = Configuration { level: FeatureLevel::NEWEST, ..first };
         for (id, &cores) in (2..).zip(&shape[1..]) {
             all = all.changed(&Change::Register { id, node: Node::default(), cores }).unwrap();
         }
-        let map = ClusterMap::of_topology(all);
+        let map = ClusterMap::of(all.into());
         let mut world = Self {
             addresses: map.cores().collect(),
             map,

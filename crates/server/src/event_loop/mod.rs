@@ -355,7 +355,7 @@ impl EventLoop {
         });
         each(&mut effects.jobs, |job| self.script_tasks.push_job(job));
         if let Some(configuration) = effects.configuration.take() {
-            self.shared.layouts().offer(News::Configuration(self.core.topology_of(configuration)));
+            self.shared.layouts().offer(News::Configuration(configuration));
         }
         each(&mut effects.leaders, |new| self.log_leader(&new));
         each(&mut effects.divergences, |found| admin::log_divergence(self.me.core.0, &found));

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use coracle_acl::User;
-use coracle_control::{Configuration, Topology};
+use coracle_control::Configuration;
 use coracle_setup::config::Config;
 use hyper::{Request, Response};
 
@@ -68,8 +68,8 @@ impl LocalNode {
     }
 
     /// The configuration that it follows, with the numbers of cores.
-    pub fn topology(&self) -> Topology {
-        self.0.layouts().current().topology().clone()
+    pub fn configuration(&self) -> Arc<Configuration> {
+        self.0.layouts().current().configuration().clone()
     }
 
     /// Reads what the cores have published.

@@ -3,13 +3,13 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 
-use coracle_control::Topology;
+use coracle_control::Configuration;
 use coracle_engine::ClusterMap;
 
 /// A membership change that the node must persist before it acts on it.
 pub(crate) enum News {
     /// A newer configuration.
-    Configuration(Topology),
+    Configuration(Arc<Configuration>),
     /// Peers say that this node was removed. `is_certain`: they are most of its controller.
     Removed { is_certain: bool },
 }

@@ -49,7 +49,7 @@ pub(super) fn save(shared: &Shared, file: &ClusterFile, starts: &Starts) -> Fata
                 let (before, level) = (own.configuration(), next.level);
                 let changes =
                     if before.number > 0 { next.changes_since(before) } else { Vec::new() };
-                layouts.publish(shared.config().map_of_topology(next));
+                layouts.publish(shared.config().map_of(next));
                 let changes = Some(changes.join(", ")).filter(|it| !it.is_empty());
                 tracing::info!(target: "node", number, nodes, changes, "new configuration");
                 if before.number > 0 && level > before.level {
@@ -65,7 +65,7 @@ pub(super) fn save(shared: &Shared, file: &ClusterFile, starts: &Starts) -> Fata
                 if !std::mem::replace(&mut was_full, true) {
                     tracing::warn!(target: "node", %error, "a configuration waits for disk space");
                 }
-                layouts.offer(News::Configuration(next));
+                layouts.offer(News::Configuration(next.into()));
                 std::thread::sleep(PAUSE);
             }
             Err(error) => return error,
@@ -103,7 +103,7 @@ pub(super) fn announce(
             Progress::Pending | Progress::Learned(_) => {}
         }
         if let Some(next) = announcer.take_learned() {
-            shared.layouts().offer(News::Configuration(next));
+            shared.layouts().offer(News::Configuration(next.into()));
         }
     }
 }

@@ -1,6 +1,8 @@
 //! The cluster as the settings list it, and the layout that results with a configuration.
 
-use coracle_control::{Configuration, FeatureLevel, Role, Topology};
+use std::sync::Arc;
+
+use coracle_control::{Configuration, FeatureLevel, Role};
 use coracle_engine::{ClusterMap, NodeInfo};
 use coracle_raft::NodeId;
 
@@ -58,12 +60,12 @@ impl Listed {
     }
 
     /// The layout of node `me` under a configuration. Its own address is always the listed one.
-    pub(super) fn map_of(&self, topology: Topology, me: NodeId) -> ClusterMap {
+    pub(super) fn map_of(&self, configuration: Arc<Configuration>, me: NodeId) -> ClusterMap {
         let mut listed = self.nodes.clone();
-        if !has_first_nodes(&topology) {
+        if !has_first_nodes(&configuration) {
             listed.retain(|node| node.id == me);
         }
-        self.with_leaders(ClusterMap::of_topology(topology).with_addresses(&listed))
+        self.with_leaders(ClusterMap::of(configuration).with_addresses(&listed))
     }
 
     fn with_leaders(&self, map: ClusterMap) -> ClusterMap {

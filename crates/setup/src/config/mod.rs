@@ -34,7 +34,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use coracle_control::{Configuration, Role, Topology};
+use coracle_control::{Configuration, Role};
 use coracle_engine::{ClusterMap, EventClasses, NodeInfo, PipelineOrder};
 use coracle_raft::NodeId;
 use coracle_text::{Unusable, read_secret};
@@ -351,12 +351,7 @@ impl Config {
     /// The layout under a configuration. The listed addresses apply until a node is added or
     /// removed.
     pub fn map_of(&self, configuration: Arc<Configuration>) -> ClusterMap {
-        self.map_of_topology(configuration.into())
-    }
-
-    /// Like [`Self::map_of`], with each node's own number of cores.
-    pub fn map_of_topology(&self, topology: Topology) -> ClusterMap {
-        self.listed.map_of(topology, self.id)
+        self.listed.map_of(configuration, self.id)
     }
 
     /// The number of cores of this node.

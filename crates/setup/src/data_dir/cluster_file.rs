@@ -6,7 +6,7 @@
 
 use std::path::{Path, PathBuf};
 
-use coracle_control::{Configuration, Topology};
+use coracle_control::Configuration;
 use serde::{Deserialize, Serialize};
 
 use super::files::write_beside;
@@ -38,14 +38,14 @@ impl ClusterFile {
     }
 
     /// The saved configuration; `None` if there has never been one.
-    pub(crate) fn read(&self) -> Result<Option<Topology>, Fatal> {
+    pub(crate) fn read(&self) -> Result<Option<Configuration>, Fatal> {
         let identity = Identity::read_existing(&self.dir)?;
         let unusable = |cause: &str| damaged(&self.dir, CLUSTER, cause);
         let Some(stored) = sealed::read::<Stored>(&self.dir, CLUSTER, damaged)? else {
             let is_missed = identity.has_configuration;
             return if is_missed { Err(unusable("the file is gone")) } else { Ok(None) };
         };
-        let found = Topology::decode(stored.configuration.to_string().as_bytes())
+        let found = Configuration::decode(stored.configuration.to_string().as_bytes())
             .map_err(|error| unusable(&error.to_string()))?;
         let counts = (identity.shards, identity.groups as usize);
         if stored.cluster_id != identity.cluster_id
@@ -63,17 +63,12 @@ impl ClusterFile {
         Ok(Some(found))
     }
 
-    /// [`Self::save`], for a cluster whose nodes all have the same number of cores.
-    pub fn write(&self, configuration: &Configuration) -> Result<(), Fatal> {
-        self.save(&configuration.clone().into())
-    }
-
     /// Saves a configuration durably, and reserves the space for the next one: draining a node must
     /// work when its disk is full.
     ///
     /// Versions below its feature level are locked out first. A core stores nothing of a level
     /// before it follows a configuration of that level, and it follows only saved ones.
-    pub fn save(&self, configuration: &Topology) -> Result<(), Fatal> {
+    pub fn save(&self, configuration: &Configuration) -> Result<(), Fatal> {
         let _only = lock_for_update();
         let mut identity = Identity::read_existing(&self.dir)?;
         identity.require(configuration.level, &self.dir)?;
@@ -100,7 +95,7 @@ impl ClusterFile {
 
     /// The saved configuration, for a node that is about to follow it. An operator may have copied
     /// the file from another node, so the format of the directory may still have to be raised.
-    pub(crate) fn read_to_follow(&self) -> Result<Option<Topology>, Fatal> {
+    pub(crate) fn read_to_follow(&self) -> Result<Option<Configuration>, Fatal> {
         let Some(configuration) = self.read()? else { return Ok(None) };
         let mut identity = Identity::read_existing(&self.dir)?;
         identity.require(configuration.level, &self.dir)?;

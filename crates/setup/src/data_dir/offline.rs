@@ -82,7 +82,7 @@ impl Offline {
                 .map_err(|error| damaged(error.to_string()))?;
         // Logs can be read without the configuration; `starts_files` reports its damage.
         let saved = ClusterFile::new(path).read().ok().flatten();
-        let map = saved.map_or(map, ClusterMap::of_topology);
+        let map = saved.map_or(map, |saved| ClusterMap::of(saved.into()));
         Ok(Self {
             path: path.to_owned(),
             cluster: identity.cluster,

@@ -256,7 +256,7 @@ fn the_format_rises_with_the_feature_level() {
     let at = |level| Configuration { level, ..first.clone() };
     let file = open_dir(&config).expect("first start").cluster_file();
     assert_eq!(format(), 1);
-    file.write(&at(FeatureLevel::V2)).expect("saved");
+    file.save(&at(FeatureLevel::V2)).expect("saved");
     assert_eq!(file.read_to_follow().expect("read"), Some(at(FeatureLevel::V2).into()));
     assert_eq!(format(), 1);
     assert!(tmp.path().join("identity.json.tmp").exists(), "space is kept for the next one");
@@ -265,11 +265,11 @@ fn the_format_rises_with_the_feature_level() {
     // The configuration is not saved unless the format is.
     let in_the_way = tmp.path().join("identity.json.tmp");
     fs::remove_file(&in_the_way).and_then(|()| fs::create_dir(&in_the_way)).expect("a directory");
-    file.write(&at(FeatureLevel::V3)).expect_err("the identity cannot be written");
+    file.save(&at(FeatureLevel::V3)).expect_err("the identity cannot be written");
     assert_eq!(file.read().expect("read"), Some(at(FeatureLevel::V2).into()));
     fs::remove_dir(&in_the_way).expect("removed");
 
-    file.write(&at(FeatureLevel::V3)).expect("saved");
+    file.save(&at(FeatureLevel::V3)).expect("saved");
     assert_eq!(format(), 2);
     drop(open_dir(&config).expect("this version opens it"));
     assert_eq!(format(), 2);

@@ -4,7 +4,7 @@
 use std::cell::LazyCell;
 use std::time::{Duration, Instant};
 
-use coracle_control::{Change, Configuration, Node, Topology};
+use coracle_control::{Change, Configuration, Node};
 use coracle_engine::ClusterMap;
 use coracle_net::peers::StartHistory;
 use coracle_net::provenance::{Foreign, Provenance};
@@ -27,7 +27,7 @@ pub struct Announcer {
     /// Why the last step has failed.
     logged: String,
     refused_at: Option<Instant>,
-    learned: Option<Topology>,
+    learned: Option<Configuration>,
     is_alone: bool,
 }
 
@@ -48,7 +48,7 @@ impl Announcer {
     }
 
     /// The configuration of the last [`Progress::Learned`], with the numbers of cores.
-    pub const fn take_learned(&mut self) -> Option<Topology> {
+    pub const fn take_learned(&mut self) -> Option<Configuration> {
         self.learned.take()
     }
 

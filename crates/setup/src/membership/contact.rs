@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use coracle_control::{Change, Configuration, Topology};
+use coracle_control::{Change, Configuration};
 use coracle_dial::configuration::{self, Configurations as _, Stored};
 use coracle_dial::error_kind::{ErrorDetail, ErrorKind};
 use coracle_dial::{Connection, Dialer, Info, Retry};
@@ -164,7 +164,7 @@ impl Contacts {
             contact.check_joinable()?;
             let starting = || Failure::Transient("it has no configuration yet".to_owned());
             let followed = contact.followed()?.ok_or_else(starting)?;
-            return Ok(Probe::Member(name, Box::new(Configuration::clone(&followed))));
+            return Ok(Probe::Member(name, Box::new(followed)));
         }
         match contact.connection.call(&[b"KV.INIT", b"STATE"])? {
             Reply::Bulk(json) => {
@@ -267,7 +267,7 @@ fn dialer(security: &Security) -> Dialer {
 
 impl Contact {
     /// The configuration that it follows, if it has one. Works without the controller.
-    pub(super) fn followed(&mut self) -> Result<Option<Topology>, Failure> {
+    pub(super) fn followed(&mut self) -> Result<Option<Configuration>, Failure> {
         // Earlier versions have neither the line nor the command.
         if self.info.text("coracle_configuration").is_none_or(|number| number == "0") {
             return Ok(None);
@@ -276,7 +276,7 @@ impl Contact {
     }
 
     /// Like [`Self::followed`], where there has to be one.
-    pub(super) fn configuration(&mut self) -> Result<Topology, Failure> {
+    pub(super) fn configuration(&mut self) -> Result<Configuration, Failure> {
         self.followed()?.ok_or_else(|| {
             let text = "it has no configuration until all its nodes have run this version";
             Failure::Transient(text.to_owned())
@@ -294,9 +294,9 @@ impl Contact {
     /// Stores the configuration that follows `newest` by `change`, and returns it.
     pub(super) fn change(
         &mut self,
-        newest: &Topology,
+        newest: &Configuration,
         change: &Change,
-    ) -> Result<Topology, Failure> {
+    ) -> Result<Configuration, Failure> {
         let next = newest.changed(change).map_err(|error| {
             Fatal::new(Exit::WrongIdentity, "the cluster refuses this node", error.to_string(), "")
         })?;

@@ -1,7 +1,7 @@
 //! Joining a running cluster: a node fetches its counts and configuration, and registers as a
 //! spare.
 
-use coracle_control::{Change, ChangeError, Configuration, Node, NodeState, Role, Start, Topology};
+use coracle_control::{Change, ChangeError, Configuration, Node, NodeState, Role, Start};
 use coracle_engine::ClusterMap;
 use coracle_net::peers::StartHistory;
 use coracle_raft::NodeId;
@@ -21,7 +21,7 @@ pub(super) fn fetch(
     found: Option<&Identity>,
     numbering: Numbering,
     contacts: &Contacts,
-) -> Result<Option<Topology>, Fatal> {
+) -> Result<Option<Configuration>, Fatal> {
     let endpoints = [config.join.clone(), others(config.map.nodes(), config)].concat();
     let has_begun = found.is_some_and(|found| found.has_joined);
     let joins = has_begun || !config.join.is_empty();
@@ -72,7 +72,7 @@ pub(super) fn fetch(
     config.map = config.listed.first_map(buckets, shards)?;
     // Any other node has lost its disk, or has asked a node of an earlier cluster. Whether it may
     // take part is for most of its peers to say.
-    let is_expected = |fetched: &Topology| {
+    let is_expected = |fetched: &Configuration| {
         joins || fetched.nodes.get(&config.id.get()).is_some_and(|it| replaces_disk_of(config, it))
     };
     Ok(fetched.filter(is_expected))
@@ -86,7 +86,7 @@ pub(super) fn register(
     start_history: &StartHistory,
     numbering: Numbering,
     contacts: &Contacts,
-) -> Result<(u32, Topology), Fatal> {
+) -> Result<(u32, Configuration), Fatal> {
     contacts.retry(&config.join, |contact| {
         contact.check_joinable()?;
         let cluster = contact.configuration()?;
@@ -103,7 +103,7 @@ pub(super) fn register(
             let is_own = known.start.map_or(!start_history.replaces().is_empty(), is_own);
             return if is_own { Ok((id, cluster)) } else { Err(id_in_use(id, known).into()) };
         }
-        let map = &ClusterMap::of_topology(cluster.clone());
+        let map = &ClusterMap::of(cluster.clone().into());
         let dry_run = DryRun { config, id: NodeId::new(id), start_history, map, contacts };
         if let Err(refusal) = dry_run.ask(contact) {
             // Another node may have taken this id meanwhile, and then this disk looks wrong.
@@ -144,7 +144,7 @@ pub(super) fn check_not_running(
     let stored = format!("{}:{}", known.host, known.plain_port);
     let has_moved = (&known.host, known.plain_port) != (&me.host, me.plain_port);
     // The address may have gone to another cluster of the same name.
-    let is_ours = |theirs: Topology| theirs.cluster_id == configuration.cluster_id;
+    let is_ours = |theirs: Configuration| theirs.cluster_id == configuration.cluster_id;
     let answers = || {
         contacts.connect(&stored).is_ok_and(|mut it| {
             it.info.get::<u32>("coracle_node") == Some(id) && it.configuration().is_ok_and(is_ours)
@@ -183,7 +183,7 @@ pub(super) fn check_host(config: &Config, cluster: &Configuration) -> Result<(),
 }
 
 /// The number of cores that most active data nodes have; of two such numbers, the higher one.
-fn usual_cores(cluster: &Topology) -> u16 {
+fn usual_cores(cluster: &Configuration) -> u16 {
     let holds_data = |node: &Node| node.state == NodeState::Active && node.role != Role::Ctrl;
     let nodes = cluster.nodes.iter().filter(|(_, node)| holds_data(node));
     let counts = nodes.map(|(&id, _)| cluster.cores_of(id));
@@ -202,7 +202,7 @@ fn adopt_cores(config: &mut Config, count: u16) -> Result<(), Fatal> {
 }
 
 /// `fixed` is the number that the cluster knows for this node's id.
-fn check_cores(config: &Config, fixed: Option<u16>, cluster: &Topology) -> Result<(), Fatal> {
+fn check_cores(config: &Config, fixed: Option<u16>, cluster: &Configuration) -> Result<(), Fatal> {
     const SET: &str = "list as many CPUs in `cores`, or set `core_count`";
     let (id, here) = (config.id.get(), config.core_count());
     let (what, cause, fix) = match (fixed, cluster.check_new_cores(here)) {

@@ -15,7 +15,7 @@ mod join;
 mod numbering;
 mod search;
 
-use coracle_control::{Configuration, FeatureLevel, Topology};
+use coracle_control::{Configuration, FeatureLevel};
 use coracle_engine::ClusterMap;
 
 pub use self::announcer::{Announcer, Progress};
@@ -81,7 +81,7 @@ pub fn enter(config: &mut Config, outcome: Option<Outcome>) -> Result<Member, Fa
         None => founding::check(config, found.as_ref())?,
     }
     let mut identity = config.identity();
-    let outgrows_list = |saved: &Topology| !config.join.is_empty() || !has_first_nodes(saved);
+    let outgrows_list = |saved: &Configuration| !config.join.is_empty() || !has_first_nodes(saved);
     identity.has_joined = fetched.is_some() || saved.as_ref().is_some_and(outgrows_list);
     let data_dir = DataDir::open(&dir, &identity, &config.replaces_disk)?;
     preflight::check_directory_and_ports(config)?;
@@ -102,7 +102,7 @@ pub fn enter(config: &mut Config, outcome: Option<Outcome>) -> Result<Member, Fa
     }
     // Read again: only now is it certain that no other process saves a newer one.
     let map = match data_dir.cluster_file().read_to_follow()? {
-        Some(topology) => config.map_of_topology(topology),
+        Some(configuration) => config.map_of(configuration.into()),
         None => config.map.clone(),
     };
     if let Some(own) = map.configuration().nodes.get(&config.id.get())
@@ -134,7 +134,7 @@ pub fn check_level(configuration: &Configuration) -> Result<(), Fatal> {
 }
 
 /// The saved configuration of a node that was not removed.
-fn saved(found: &Identity, config: &Config) -> Result<Option<Topology>, Fatal> {
+fn saved(found: &Identity, config: &Config) -> Result<Option<Configuration>, Fatal> {
     if found.is_removed {
         return Err(Fatal::removed(found.node));
     }

@@ -36,7 +36,7 @@ impl World {
         let victim = *self.rng.pick(&all);
         let silence =
             |id| Duration::from_micros(if id == id_of(victim).get() { PATIENCE } else { 0 });
-        if configuration.by_policy(&silence).is_some()
+        if configuration.decide(&silence).and_then(|it| it.next).is_some()
             || (0..self.plan.groups).any(|it| self.members(GroupId::new(it)).len() < 3)
         {
             return Ok(());

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use coracle_control::{Change, Configuration, FeatureLevel, Node, Topology};
+use coracle_control::{Change, Configuration, FeatureLevel, Node};
 use coracle_engine::{ClusterMap, CoreAddr};
 use coracle_net::relay::Relay;
 
@@ -20,13 +20,13 @@ pub(crate) struct Relays {
 impl Relays {
     pub(crate) fn new(plan: &Plan) -> Self {
         let first = Configuration::first([(1, Node::default())].into(), plan.cores, 64, 64);
-        let mut all = Topology::from(Configuration { level: FeatureLevel::NEWEST, ..first });
+        let mut all = Configuration { level: FeatureLevel::NEWEST, ..first };
         for id in 2..=plan.all_nodes() {
             let (node, cores) = (Node::default(), plan.cores_of(id as usize - 1));
             all = all.changed(&Change::Register { id, node, cores }).expect("the id is new");
         }
         Self {
-            map: ClusterMap::of_topology(all),
+            map: ClusterMap::of(all.into()),
             by_host: BTreeMap::new(),
             expected: BTreeMap::new(),
         }

@@ -5,7 +5,7 @@ mod choice;
 
 use std::sync::Arc;
 
-use coracle_control::{Change, Configuration, FeatureLevel, Topology};
+use coracle_control::{Change, Configuration, FeatureLevel};
 use coracle_engine::{Reply, command};
 
 use crate::arrival::Arrival;
@@ -84,8 +84,7 @@ impl World {
     }
 
     fn ask_for(&mut self, change: &Change, known: &Configuration, host: usize) {
-        // Like a client that does not know the numbers of cores, and so drops them.
-        let Ok(next) = Topology::from(known.clone()).changed(change) else { return };
+        let Ok(next) = known.changed(change) else { return };
         self.operators.has_shrunk |= choice::fewest_replicas(&next) < 3;
         self.trace.cluster(self.now, "Change", format!("{}: {change:?}", next.number));
         self.arrive(host, Arrival::Order(Order::Store(next)));
@@ -96,7 +95,7 @@ impl World {
         let at = self.nodes[self.node_of(host)].wall(self.now);
         let Some(core) = &self.hosts[host].core else { return Ok(()) };
         let command = match &order {
-            Order::Store(next) => core.store_topology(next.clone(), at),
+            Order::Store(next) => core.store_configuration(next.clone(), at),
             Order::Read { number, .. } => Ok(command::read_configuration(*number, at)),
         };
         self.operators.serial += 1;
@@ -126,8 +125,8 @@ impl World {
                 self.counters.changes_outdated += 1;
             }
             (&Order::Read { number, .. }, Reply::Bulk(json)) => {
-                let read = Topology::decode(json).ok().filter(|it| it.number == number);
-                self.saw_configuration(host, &read.ok_or_else(|| wrong(self))?)?;
+                let read = Configuration::decode(json).ok().filter(|it| it.number == number);
+                self.saw_configuration(host, &read.ok_or_else(|| wrong(self))?.into())?;
             }
             (Order::Read { is_stored: false, .. }, Reply::Null) => {}
             _ if is_error(&["TRYAGAIN", "CLUSTERDOWN", "UNCERTAIN", "OOM"]) => {}

@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 
-use coracle_control::{Configuration, FeatureLevel, Start, Topology};
+use coracle_control::{Configuration, FeatureLevel, Start};
 use coracle_raft::{GroupId, NodeId, Term};
 
 use crate::command::{
@@ -35,7 +35,7 @@ const LOST_AFTER_TIMEOUTS: u64 = 3;
 #[derive(Debug, Default)]
 pub(in crate::core) struct Controller {
     /// A newer one that is not in use yet.
-    learned: Option<Topology>,
+    learned: Option<Arc<Configuration>>,
     /// It is to be handed out with the next drain.
     is_due: bool,
     /// A command of this core to the controller is not answered yet.
@@ -95,7 +95,7 @@ impl Controller {
             read_configuration(stored, at)
         } else if group.raft.can_read() && stored == ctx.config.map.number() {
             let next = self.next_configuration(ctx, failover, is_interval)?;
-            let mut next = next.with(self.with_starts(ctx, Configuration::clone(&next)));
+            let mut next = self.with_starts(ctx, next);
             if stored == 0 && self.is_new_founder {
                 next = next.with_standalone_databases(true).spread_over_cores();
             }
@@ -124,7 +124,7 @@ impl Controller {
     pub(in crate::core) fn store(
         &self,
         ctx: &Context,
-        next: Topology,
+        next: Configuration,
         at: WallMillis,
     ) -> Result<Command, Reply> {
         let (number, known) = (next.number, ctx.config.map.number());
@@ -137,7 +137,7 @@ impl Controller {
         } else if number - 1 > known {
             format!("TRYAGAIN this node knows configuration {known}, and not yet {}", number - 1)
         } else {
-            match next.following(ctx.config.map.topology()) {
+            match next.following(ctx.config.map.configuration()) {
                 Err(invalid) => format!("ERR {invalid}"),
                 Ok(next)
                     if next.level > ctx.config.map.level()
@@ -148,10 +148,7 @@ impl Controller {
                 Ok(next) if next.encode().len() > VALUE_BYTES_MAX / 2 => {
                     format!("ERR the configuration has more than {} bytes", VALUE_BYTES_MAX / 2)
                 }
-                Ok(next) => {
-                    let completed = self.with_starts(ctx, Configuration::clone(&next));
-                    return Ok(store_configuration(&next.with(completed), at));
-                }
+                Ok(next) => return Ok(store_configuration(&self.with_starts(ctx, next), at)),
             }
         };
         Err(Reply::Error(refusal))
@@ -159,9 +156,10 @@ impl Controller {
 
     /// Takes note of a configuration that the controller has stored.
     pub(in crate::core) fn learn(&mut self, ctx: &mut Context, json: &[u8]) {
-        let read = Topology::decode(json).ok().filter(|it| it.number > self.newest(ctx).number);
-        let Some(next) = read else { return };
-        let (map, theirs) = (&ctx.config.map, ClusterMap::of_topology(next.clone()));
+        let read =
+            Configuration::decode(json).ok().filter(|it| it.number > self.newest(ctx).number);
+        let Some(next) = read.map(Arc::new) else { return };
+        let (map, theirs) = (&ctx.config.map, ClusterMap::of(Arc::clone(&next)));
         let is_ours = map.number() == 0 || next.cluster_id == map.configuration().cluster_id;
         if !is_ours || !theirs.has_counts_of(map) {
             ctx.counters.ignored_messages += 1;
@@ -178,13 +176,12 @@ impl Controller {
 
     /// The configuration that the driver is to save.
     pub(in crate::core) fn take_due(&mut self) -> Option<Arc<Configuration>> {
-        let due = std::mem::take(&mut self.is_due).then_some(self.learned.as_ref())??;
-        Some(Arc::clone(due.configuration()))
+        std::mem::take(&mut self.is_due).then(|| self.learned.clone())?
     }
 
     /// The newest configuration that this core knows, saved or not.
-    pub(super) fn newest<'a>(&'a self, ctx: &'a Context) -> &'a Topology {
-        self.learned.as_ref().unwrap_or(ctx.config.map.topology())
+    pub(super) fn newest<'a>(&'a self, ctx: &'a Context) -> &'a Configuration {
+        self.learned.as_ref().unwrap_or(ctx.config.map.configuration())
     }
 
     pub(in crate::core) const fn is_due(&self) -> bool {
@@ -301,27 +298,23 @@ impl Controller {
         ctx: &Context,
         failover: &Failover,
         is_interval: bool,
-    ) -> Option<Topology> {
-        let (map, now) = (&ctx.config.map, ctx.config.map.topology());
+    ) -> Option<Configuration> {
+        let (map, now) = (&ctx.config.map, ctx.config.map.configuration());
         if map.number() == 0 {
             let cluster_id = coracle_crc::crc32c(&ctx.config.seed.to_le_bytes());
             // The controller is founded only when all nodes know it.
             let level = upgrade::lowest_level(ctx).max(FeatureLevel::V1);
-            return Some(now.with(Configuration {
-                cluster_id,
-                level,
-                ..map.first_configuration()
-            }));
+            return Some(Configuration { cluster_id, level, ..map.first_configuration() });
         }
         if is_interval && let Some(level) = upgrade::agreed_level(ctx) {
             let number = map.number() + 1;
-            return Some(now.with(Configuration { number, level, ..Configuration::clone(now) }));
+            return Some(Configuration { number, level, ..Configuration::clone(now) });
         }
         if !map.leaving().is_empty() && self.vacated.len() > map.group_count() as usize {
-            return Some(now.with(now.without_leaving()));
+            return Some(now.without_leaving());
         }
-        let by_core = || Some(now.with(with_leaders_by_core(map)?));
-        is_interval.then(|| self.policy.decide(ctx, failover).or_else(by_core))?
+        is_interval
+            .then(|| self.policy.decide(ctx, failover).or_else(|| with_leaders_by_core(map)))?
     }
 
     /// Records the starts that this core knows better.
@@ -341,13 +334,18 @@ impl Controller {
 
 /// Once all nodes are upgraded, so that no earlier version chooses them back.
 fn with_leaders_by_core(map: &ClusterMap) -> Option<Configuration> {
-    let founders =
-        planted(Bug::BalanceUsesFoundersCores).then(|| Arc::clone(map.configuration()).into());
-    let topology: &Topology = founders.as_ref().unwrap_or(map.topology());
-    let next = (map.level() >= FeatureLevel::V7).then(|| topology.with_leaders_by_core())??;
-    let mut next = Configuration::clone(&next);
+    let now = &**map.configuration();
+    let as_founders = planted(Bug::BalanceUsesFoundersCores).then(|| Configuration {
+        core_counts: [].into(),
+        leader_pins: None,
+        ..now.clone()
+    });
+    let basis = as_founders.as_ref().unwrap_or(now);
+    let by_core = (map.level() >= FeatureLevel::V7).then(|| basis.with_leaders_by_core())??;
+    let mut next =
+        Configuration { number: by_core.number, leaders: by_core.leaders, ..now.clone() };
     if planted(Bug::RebalanceNeverSettles) {
-        next.leaders.clone_from(&topology.leaders);
+        next.leaders.clone_from(&now.leaders);
     }
     Some(next)
 }
@@ -366,7 +364,7 @@ fn tell_silent_nodes(ctx: &mut Context) {
 }
 
 fn configuration(ctx: &Context) -> Control {
-    Control::Configuration(ctx.config.map.topology().encode())
+    Control::Configuration(ctx.config.map.configuration().encode())
 }
 
 /// Configurations are numbered from 1 without a gap, so their count is the newest number.

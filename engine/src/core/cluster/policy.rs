@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use coracle_control::{ALIVE_SECONDS, Decision, Policy, Topology};
+use coracle_control::{ALIVE_SECONDS, Configuration, Decision, Policy};
 use coracle_raft::NodeId;
 
 use crate::core::cluster::failover::Failover;
@@ -39,7 +39,7 @@ impl PolicyState {
     }
 
     /// The next configuration that the policy wants.
-    pub(super) fn decide(&mut self, ctx: &Context, failover: &Failover) -> Option<Topology> {
+    pub(super) fn decide(&mut self, ctx: &Context, failover: &Failover) -> Option<Configuration> {
         let map = &ctx.config.map;
         let silent_ms = self.measure(ctx, failover);
         let Policy::Auto { timeout_seconds } = map.configuration().policy else { return None };
@@ -58,7 +58,7 @@ impl PolicyState {
         );
         if self.last.as_ref().is_none_or(|last| last.0 != inputs) {
             let silence = |id| Duration::from_secs(inputs.1.get(&id).map_or(0, |&it| it.into()));
-            let decision = map.topology().decide(&silence);
+            let decision = map.configuration().decide(&silence);
             if self.last.as_ref().is_none_or(|last| last.1 != decision) {
                 self.text =
                     decision.as_ref().filter(|it| it.next.is_none()).map(|it| it.text.clone());

@@ -1,8 +1,6 @@
 //! Creation and deletion of replicas as a core follows its configuration, see [`super`].
 
-use std::sync::Arc;
-
-use coracle_control::{Configuration, CoreReport, Topology};
+use coracle_control::{Configuration, CoreReport};
 use coracle_raft::{Body, Conflict, GroupId, LogIndex, Message, NodeId, Raft, Term};
 
 use crate::command::Command;
@@ -34,24 +32,11 @@ impl Core {
         next: Configuration,
         at: WallMillis,
     ) -> Result<Command, Reply> {
-        self.store_topology(next.into(), at)
-    }
-
-    /// Like [`Self::store_configuration`], but new nodes may have their own numbers of cores.
-    ///
-    /// # Errors
-    /// Also if `next` changes the number of a known node.
-    pub fn store_topology(&self, next: Topology, at: WallMillis) -> Result<Command, Reply> {
         self.controller.store(&self.ctx, next, at)
     }
 
-    /// Adds the numbers of cores to a configuration that this core has handed out.
-    pub fn topology_of(&self, configuration: Arc<Configuration>) -> Topology {
-        self.controller.newest(&self.ctx).with(configuration)
-    }
-
     /// Tells whether a first configuration would be that of a new cluster, which then
-    /// [has standalone databases](Topology::has_standalone_databases). A cluster of the first
+    /// [has standalone databases](Configuration::has_standalone_databases). A cluster of the first
     /// release also gets its first one when it is upgraded.
     pub const fn set_new_founder(&mut self, is_new: bool) {
         self.controller.is_new_founder = is_new;

@@ -85,7 +85,7 @@ impl ReplicaAdmission {
 
 /// A blocked move is better than a node that refuses its clients.
 fn leaves_room(ctx: &Context) -> bool {
-    ctx.config.map.topology().moves_leave_room() && !planted(Bug::RepairFillsSurvivors)
+    ctx.config.map.configuration().moves_leave_room() && !planted(Bug::RepairFillsSurvivors)
 }
 
 /// The part of a replica of `memory_bytes` that has not arrived yet.

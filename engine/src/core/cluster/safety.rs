@@ -68,7 +68,7 @@ impl Core {
     }
 
     /// Says whether little more data would make the disk refuse writes. Such a core takes no
-    /// replica from a move that [leaves room](coracle_control::Topology::moves_leave_room).
+    /// replica from a move that [leaves room](coracle_control::Configuration::moves_leave_room).
     pub const fn set_disk_nearly_full(&mut self, is_nearly_full: bool) {
         self.ctx.is_disk_nearly_full = is_nearly_full;
     }

@@ -401,7 +401,7 @@ impl<'a> Following<'a> {
         match Replay::new(receiver, hold, marker)?.run(is_enough) {
             Err(fatal) if fatal.what == DISPLACED => {
                 // A cut-over releases expiry before it displaces the follower.
-                let newest = self.cluster.newest_topology()?;
+                let newest = self.cluster.newest_configuration()?;
                 let started_ms = newest.loading.as_ref().map(|it| it.started_ms);
                 let is_released =
                     started_ms == Some(hold.loading.started_ms) && !newest.holds_expiry();

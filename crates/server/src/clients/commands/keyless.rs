@@ -160,7 +160,7 @@ pub(crate) fn with_view<T>(context: &Context<'_>, look: impl FnOnce(&NodeView<'_
         report: &|| core.report(),
         voter_reports: &|| core.voter_reports(),
         load: &|| core.load(),
-        store_configuration: &|next| core.store_topology(next, context.now),
+        store_configuration: &|next| core.store_configuration(next, context.now),
         dry_run: &|frames| context.peers.dry_run(frames, context.shared),
         master_for: &|host| context.shared.failover().master_for(host, context.me.node),
         wall_clocks: &|| core.wall_clocks(),
