@@ -1,12 +1,5 @@
 //! What a program compiles when it uses this crate.
 
-/// An example of a release, which must compile as it is.
-#[cfg(not(clippy))]
-#[rustfmt::skip]
-#[allow(dead_code, deprecated)]
-#[path = "released/876ff7b/bank.rs"]
-mod released_bank;
-
 use std::process::Command;
 
 #[test]

@@ -48,7 +48,6 @@ pub mod backup;
 pub mod command;
 mod config;
 mod core;
-mod deprecated;
 mod events;
 mod execute;
 mod group;
@@ -94,8 +93,6 @@ pub use coracle_raft::Drain;
 pub use core::maintenance::defragmentation::Defragmentation;
 pub use core::maintenance::memory::MemoryBudget;
 pub use core::{Barrier, Core, EventBatch, ReplySize, SpaceGauge, Stall};
-#[expect(deprecated, reason = "exported for old programs")]
-pub use deprecated::{ShardId, offline};
 pub use events::{EventClasses, EventFilter, EventName, EventReader, KeyEvent};
 pub use execute::lookups::KeyLookups;
 pub use execute::workspace::{ScriptRunner, Workspace};

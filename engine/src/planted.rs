@@ -1,6 +1,5 @@
 //! The bugs that tests can plant in this crate (`crates/sim/FAULTS.md`).
 
-// Add new ones at the end: the numbers of released variants are public.
 coracle_raft::planted_bugs! {
     // Reads.
     ReadBeforeApplied "read-before-applied"
@@ -343,7 +342,6 @@ coracle_raft::planted_bugs! {
         "A leader with an outdated configuration reverses a newer move \
          (docs/internals/decisions/moves.md).";
 
-    // New rows go last: the position of a released row is its public discriminant.
     RunPassesScript "run-passes-script"
         "A command begins while a script before it is in flight, and misses a write to a key that \
          the script has not declared (docs/internals/pipelines.md).";

@@ -33,7 +33,6 @@
 )]
 
 pub mod admission;
-mod deprecated;
 pub mod frame;
 pub mod layout;
 pub mod peers;

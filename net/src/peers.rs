@@ -177,26 +177,6 @@ pub enum StaleDisk {
     },
 }
 
-/// The former name of [`StartHistory`].
-#[deprecated(note = "use `StartHistory`")]
-pub type Lineage = StartHistory;
-
-/// The former name of [`StartHistory`].
-#[deprecated(note = "use `StartHistory`")]
-pub type Incarnations = StartHistory;
-
-/// The former name of [`Verdict`].
-#[deprecated(note = "use `Verdict`")]
-pub type Meeting = Verdict;
-
-/// The former name of [`StaleDisk`].
-#[deprecated(note = "use `StaleDisk`")]
-pub type Amnesia = StaleDisk;
-
-/// The former name of [`KnownPeers`].
-#[deprecated(note = "use `KnownPeers`")]
-pub type PeerBook = KnownPeers;
-
 /// The last known start of each other node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KnownPeers {

@@ -33,7 +33,6 @@ mod catch_up;
 mod config;
 mod conflict;
 mod crc;
-mod deprecated;
 mod eager_commit;
 mod election;
 mod error;
@@ -68,8 +67,6 @@ mod types;
 
 pub use config::{Config, ConfigError, ReadPolicy};
 pub use conflict::{Conflict, ConflictKind};
-#[expect(deprecated, reason = "exported for old programs")]
-pub use deprecated::Place;
 pub use error::{MembershipError, ProposeError, TransferError};
 pub use membership::{InvalidMembership, Membership, MembershipChange};
 pub use message::{AppendOutcome, Body, Message};

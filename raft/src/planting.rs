@@ -5,8 +5,7 @@
 //! of the bug is left in the product.
 
 /// Declares a crate's `Bug`, `plant` and `planted`. Each bug has a variant, a name that is unique
-/// in the workspace, and a sentence that says which rule it breaks. A new bug goes at the end, so
-/// that released variants keep their discriminants.
+/// in the workspace, and a sentence that says which rule it breaks.
 #[macro_export]
 macro_rules! planted_bugs {
     ($( $bug:ident $name:literal $what:literal; )*) => {

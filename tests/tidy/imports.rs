@@ -29,24 +29,8 @@ const CRATES: &[&str] = &[
 
 /// The modules of the engine, lowest first: each imports only those before it.
 const ENGINE: &[&str] = &[
-    "planted",
-    "sorted",
-    "ids",
-    "reply",
-    "events",
-    "command",
-    "config",
-    "values",
-    "store",
-    "execute",
-    "snapshot",
-    "backup",
-    "api",
-    "request",
-    "group",
-    "recovery",
-    "core",
-    "deprecated",
+    "planted", "sorted", "ids", "reply", "events", "command", "config", "values", "store",
+    "execute", "snapshot", "backup", "api", "request", "group", "recovery", "core",
 ];
 
 /// What is in the folder of the engine at most: files and folders.

@@ -4,7 +4,6 @@ mod engine;
 mod errors;
 mod generated;
 mod imports;
-mod released;
 mod versions;
 
 use std::collections::BTreeSet;
@@ -143,13 +142,8 @@ fn short(path: &Path) -> String {
     path.strip_prefix(root()).expect("all files are below the root").display().to_string()
 }
 
-/// Every file below `dir` with this extension, but for the frozen examples of releases.
-fn files(dir: &Path, extension: &str) -> Vec<PathBuf> {
-    all_files(dir, extension).into_iter().filter(|path| !released::is_frozen(path)).collect()
-}
-
 /// Every file below `dir` with this extension, build output and hidden directories apart.
-fn all_files(dir: &Path, extension: &str) -> Vec<PathBuf> {
+fn files(dir: &Path, extension: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
     let mut open = vec![dir.to_owned()];
     while let Some(dir) = open.pop() {

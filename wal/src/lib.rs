@@ -65,7 +65,6 @@ macro_rules! failpoint {
 }
 
 mod checkpoint;
-mod deprecated;
 mod disk;
 mod error;
 mod format;
@@ -82,8 +81,6 @@ pub use checkpoint::{
     read_checkpoints, read_checkpoints_releasing,
 };
 pub use coracle_ring::AlignedBuf;
-#[expect(deprecated, reason = "exported for old programs")]
-pub use deprecated::{Checkpoint, Seen, open_checkpoints};
 pub use disk::{
     Disk, DiskOp, MemDisk, MemFile, MemMap, OpenError, ReadAround, RealDisk, SECTOR_BYTES, Unsynced,
 };

@@ -50,7 +50,6 @@ coracle_raft::planted_bugs! {
         "A new checkpoint removes both older ones, and nothing is left if it rots \
          (docs/internals/checkpoint-format.md).";
 
-    // New rows go last: the position of a released row is its public discriminant.
     IncarnationNotRestated "incarnation-not-restated"
         "The start of a segment repeats terms and votes without their incarnations \
          (docs/internals/wal-format.md).";

@@ -1,16 +1,15 @@
-//! Checks with `cargo-semver-checks` that the public libraries break no program that was written
+//! Checks with `cargo-semver-checks` that `client` and `replica` break no program that was written
 //! for the newest release.
 //!
 //! The tool gets the API of both versions as rustdoc's JSON. If it built that itself, it would
 //! ignore `Cargo.lock`, and compile the dependencies anew for each library.
 
-use std::ffi::OsString;
 use std::fs;
 use std::path::Path;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 
-use crate::context::{Context, WITHOUT_PRIVATE_CRATES};
+use crate::context::Context;
 use crate::output::say;
 use crate::process::CARGO_LIMIT;
 use crate::report::Outcome;
@@ -18,6 +17,9 @@ use crate::{environment, process, releases};
 
 /// It must know the JSON format of the installed rustdoc, so a new Rust can need a newer one.
 const TOOL_VERSION: &str = "0.51.0";
+
+/// The packages that promise a stable API.
+const LIBRARIES: [&str; 2] = ["coracle-client", "coracle-replica"];
 
 /// The optional features that programs may use. The others only serve Coracle's own tests.
 const FEATURES: &str = "--features=coracle-client/tls";
@@ -29,7 +31,7 @@ const RUSTDOC_FLAGS: &str = "-Z unstable-options --output-format=json --cap-lint
 /// Findings that break no program: the lint, and the item as the tool names it.
 const ACCEPTED: &[(&str, &str)] = &[];
 
-/// Runs one check for each library of the release.
+/// Runs one check for each library.
 pub(crate) fn check(context: &Context) -> Result<Outcome> {
     let release = releases::all(context)?.pop().context("releases.txt has no release")?;
     let (what, mut outcome) = (format!("API of {}", release.version), Outcome::default());
@@ -43,7 +45,8 @@ pub(crate) fn check(context: &Context) -> Result<Outcome> {
     let inputs = format!(" {FEATURES} {rustdoc}");
     release.build_once(context, &old, &inputs, |source| write_api(context, source, &old))?;
     write_api(context, context.root(), &new)?;
-    for library in json_files(&old)? {
+    for package in LIBRARIES {
+        let library = package.replace('-', "_") + ".json";
         let mut command = context.command(&tool);
         command.args(["semver-checks", "--release-type=patch", "--color=never"]);
         command.arg("--baseline-rustdoc").arg(old.join(&library));
@@ -74,7 +77,7 @@ fn has_only(accepted: &[(&str, &str)], report: &[String]) -> bool {
     is_excused
 }
 
-/// Replaces `dir` by a folder with one JSON file for each public library in `source`.
+/// Replaces `dir` by a folder with one JSON file for each of [`LIBRARIES`] in `source`.
 fn write_api(context: &Context, source: &Path, dir: &Path) -> Result<()> {
     // Not shared with other builds: `RUSTC_BOOTSTRAP` makes build scripts run again.
     let target = context.target().join("releases/api-build");
@@ -82,20 +85,12 @@ fn write_api(context: &Context, source: &Path, dir: &Path) -> Result<()> {
         let _ = fs::remove_dir_all(outdated);
     }
     let mut cargo = context.cheap_cargo(source, &target);
-    cargo.args(["doc", "--locked", "--no-deps", "--lib", "--workspace", FEATURES]);
+    cargo.args(["doc", "--locked", "--no-deps", "--lib", FEATURES]);
+    cargo.args(LIBRARIES.map(|package| format!("--package={package}")));
     // The JSON output is unstable, and this lets a stable rustdoc write it.
     cargo.env("RUSTC_BOOTSTRAP", "1").env("RUSTDOCFLAGS", RUSTDOC_FLAGS);
-    process::run(cargo.args(WITHOUT_PRIVATE_CRATES), CARGO_LIMIT)?;
+    process::run(&mut cargo, CARGO_LIMIT)?;
     fs::rename(target.join("doc"), dir).with_context(|| format!("cannot make {}", dir.display()))
-}
-
-fn json_files(dir: &Path) -> Result<Vec<OsString>> {
-    let entries = fs::read_dir(dir).with_context(|| format!("cannot list {}", dir.display()))?;
-    let mut names = entries.map(|entry| Ok(entry?.file_name())).collect::<Result<Vec<_>>>()?;
-    names.retain(|name| name.to_string_lossy().ends_with(".json"));
-    ensure!(!names.is_empty(), "{} describes no library; remove it, then again", dir.display());
-    names.sort();
-    Ok(names)
 }
 
 #[cfg(test)]

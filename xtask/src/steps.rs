@@ -57,7 +57,7 @@ pub(crate) const SOAK: Plan = Plan(&[&[Lane::Normal(&[
     ENVIRONMENT,
     step("deny", "licences and sources of dependencies", &[], deny::install_and_check),
     step("package", "every public crate can be packaged", &[], package),
-    step("semver", "public libraries against the newest release", &[], semver::check),
+    step("semver", "client and replica against the newest release", &[], semver::check),
     BUILD,
     step("upgrade", "a rolling upgrade from each release", &[], rust_tests::upgrades),
     step("system", "tests with their wall-clock limits", TOOLS_AND_BUILD, rust_tests::system),

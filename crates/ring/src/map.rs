@@ -33,16 +33,6 @@ impl FileMap {
         Ok(Self { map })
     }
 
-    /// As [`Self::of_unchanging`], whose condition the caller must keep here too.
-    ///
-    /// # Errors
-    /// Those of [`Self::of_unchanging`].
-    #[deprecated(since = "0.4.0", note = "unsound if the file changes; use `of_unchanging`")]
-    pub fn of(file: &File) -> io::Result<Self> {
-        // SAFETY: left to the caller, as documented. That is why this function is deprecated.
-        unsafe { Self::of_unchanging(file) }
-    }
-
     /// Takes the pages that were read out of the resident memory of the process. The bytes stay
     /// readable.
     pub fn release_pages(&self) {
@@ -91,12 +81,13 @@ mod tests {
     }
 
     #[test]
-    #[expect(deprecated, reason = "the released name keeps working")]
     fn what_is_appended_later_is_not_seen() {
         let file = tempfile::tempfile().expect("a file for the test");
-        assert!(FileMap::of(&file).expect("an empty file is no error").is_empty());
+        // SAFETY: the file is only appended to.
+        let map_now = || unsafe { FileMap::of_unchanging(&file) };
+        assert!(map_now().expect("an empty file is no error").is_empty());
         file.write_all_at(b"whole", 0).expect("written");
-        let map = FileMap::of(&file).expect("it can be mapped");
+        let map = map_now().expect("it can be mapped");
         file.write_all_at(b"more", 5).expect("written");
         assert_eq!(&*map, b"whole");
     }

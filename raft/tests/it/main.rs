@@ -13,10 +13,3 @@ mod recovery;
 mod regressions;
 mod regressions_liveness;
 mod scripts;
-
-/// An example of a release, which must compile as it is.
-#[cfg(not(clippy))]
-#[rustfmt::skip]
-#[allow(dead_code, deprecated)]
-#[path = "../released/876ff7b/counter.rs"]
-mod released_counter;

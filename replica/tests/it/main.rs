@@ -15,17 +15,3 @@ mod options;
 mod relay;
 mod snapshots;
 mod stress;
-
-/// An example of a release, which must compile as it is.
-#[cfg(not(clippy))]
-#[rustfmt::skip]
-#[allow(dead_code, deprecated)]
-#[path = "../released/876ff7b/lock_service.rs"]
-mod released_lock_service;
-
-/// An example of a release, which must compile as it is.
-#[cfg(not(clippy))]
-#[rustfmt::skip]
-#[allow(dead_code, deprecated)]
-#[path = "../released/876ff7b/replicated_counter.rs"]
-mod released_replicated_counter;

@@ -28,10 +28,3 @@ mod on_epoll {
     mod stress;
     mod wakeups;
 }
-
-/// An example of a release, which must compile as it is.
-#[cfg(not(clippy))]
-#[rustfmt::skip]
-#[allow(dead_code, deprecated)]
-#[path = "../released/876ff7b/echo.rs"]
-mod released_echo;
