@@ -31,7 +31,7 @@ enum Content {
 }
 
 /// An object that a fetch passes to a core of the same node. It never reaches a client, and is no
-/// bytes to another node. [`Reply`] is public and exhaustive, so it has no variant for this.
+/// bytes to another node. As a variant of [`Reply`], it would need an arm in every codec.
 #[derive(Clone)]
 struct Handle(Arc<dyn Object>);
 

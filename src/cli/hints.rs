@@ -1,7 +1,7 @@
 //! Hints for commands that a node has refused: misspelt names, missing quotes, usage.
 
+use coracle_dial::error_kind::ErrorKind;
 use coracle_engine::command::{CommandId, Spec, lookup};
-use coracle_setup::error_kind::ErrorKind;
 
 /// Advice for the error reply to `words`. `names` are the commands that the prompt knows.
 pub(super) fn hint(error: &str, words: &[Vec<u8>], names: &[String]) -> Option<String> {
@@ -9,7 +9,7 @@ pub(super) fn hint(error: &str, words: &[Vec<u8>], names: &[String]) -> Option<S
     if kind == ErrorKind::UnknownCommand {
         return Some(unknown(&words[0], names));
     }
-    if kind == ErrorKind::ClusterDown {
+    if matches!(kind, ErrorKind::ClusterDown | ErrorKind::NoCluster) {
         let advice = "the key's shard has no leader, usually because no majority of its nodes is \
                       up; `coracle ctl status` shows which are down";
         return Some(advice.to_owned());

@@ -26,7 +26,7 @@ use coracle_engine::Reply;
 use coracle_engine::command::{CommandId, SPECS, lookup};
 
 use crate::interrupt::{Wait, catch_ctrl_c};
-use coracle_setup::error_kind::ErrorKind;
+use coracle_dial::error_kind::ErrorKind;
 use coracle_setup::fatal::{Exit, Fatal};
 use coracle_setup::output::print;
 

@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use std::str::FromStr;
 
 use coracle_dial::ClientError;
+use coracle_dial::error_kind::ErrorKind;
 use coracle_server::Visit;
-use coracle_setup::error_kind::ErrorKind;
 use coracle_text::one_line;
 use hyper::header::{self, AsHeaderName, HeaderValue};
 use hyper::http::uri::Authority;

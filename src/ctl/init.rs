@@ -11,9 +11,9 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use coracle_control::{Change, Configuration, NodeState};
+use coracle_dial::error_kind::ErrorKind;
 use coracle_dial::{Client, ClientError, Dialer, Info, Resend, Timeouts};
 use coracle_engine::Reply;
-use coracle_setup::error_kind::{ErrorDetail, ErrorKind};
 use coracle_setup::fatal::{Exit, Fatal};
 use coracle_setup::membership::{Candidate, is_unfinished};
 use serde_json::json;
@@ -249,9 +249,7 @@ fn look(mut client: Client) -> Result<Seen, Fatal> {
     let at = client.endpoint().to_owned();
     let mut ask = |words: &[&[u8]]| match client.call(words, Resend::IfNotExecuted) {
         Ok(Reply::Bulk(text)) => Ok(Ok(text.to_vec())),
-        Ok(Reply::Error(text)) if ErrorDetail::of(&text) == Some(ErrorDetail::NoCluster) => {
-            Ok(Err(None))
-        }
+        Ok(Reply::Error(text)) if ErrorKind::of(&text) == ErrorKind::NoCluster => Ok(Err(None)),
         Ok(Reply::Null) => Ok(Err(Some(format!("{at} is starting")))),
         other => match failure(other) {
             error if error.exit == Exit::Unreachable => Ok(Err(Some(error.cause))),

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use coracle_control::{Configuration, Node};
 use coracle_dial::configuration::{self, Configurations as _, Stored};
+use coracle_dial::error_kind::ErrorKind;
 use coracle_dial::{Access, Client, ClientError, Dialer, Member, Pool, Retry, advice, endpoint};
 use coracle_engine::Reply;
-use coracle_setup::error_kind::{ErrorDetail, ErrorKind};
 use coracle_setup::fatal::{Exit, Fatal};
 
 use super::cluster_report::ClusterReport;
@@ -244,7 +244,7 @@ fn unanswered(error: configuration::Error) -> Fatal {
 }
 
 fn error_reply(text: String) -> Fatal {
-    if ErrorDetail::of(&text) == Some(ErrorDetail::NoCluster) {
+    if ErrorKind::of(&text) == ErrorKind::NoCluster {
         let fix = "for a new cluster, run `coracle ctl init`; otherwise name a node that has one";
         return Fatal::new(Exit::Unreachable, "the node waits for its cluster", text, fix);
     }

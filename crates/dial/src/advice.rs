@@ -1,6 +1,6 @@
 //! What a user can do about the errors with which a server refuses a client.
 
-use crate::error_kind::{ErrorDetail, ErrorKind};
+use crate::error_kind::ErrorKind;
 
 /// The fix for an error reply about login, rights or TLS, given without its leading `-`.
 pub fn advice(error: &str) -> Option<&'static str> {
@@ -13,7 +13,7 @@ pub fn advice(error: &str) -> Option<&'static str> {
             "log in with --user as a user who may do this, or have an administrator grant it; \
              `ACL GETUSER NAME` shows a user's rights",
         ),
-        _ if ErrorDetail::of(error) == Some(ErrorDetail::TlsRequired) => {
+        ErrorKind::TlsRequired => {
             Some("name the cluster's CA with --cacert, or use --tls or rediss:// for a public CA")
         }
         _ => None,

@@ -20,6 +20,8 @@ pub enum ErrorKind<'a> {
     TryAgain,
     /// `CLUSTERDOWN`: the command was not executed, because its shard has no leader.
     ClusterDown,
+    /// [`NO_CLUSTER`]: the command was not executed, because the node waits for its cluster.
+    NoCluster,
     /// `UNCERTAIN`: the command may have been executed, or may be later.
     Uncertain,
     /// `OUTDATED`: another configuration was stored first.
@@ -32,6 +34,10 @@ pub enum ErrorKind<'a> {
     Loading,
     /// `BUSYKEY`: the key of a `RESTORE` exists.
     BusyKey,
+    /// `VIEWLOST`: the leader has no such view for a backup, or cannot open one.
+    ViewLost,
+    /// [`TLS_REQUIRED`].
+    TlsRequired,
     /// `NOAUTH`: the node needs a password.
     NoAuth,
     /// `WRONGPASS`: the password is wrong.
@@ -63,6 +69,7 @@ impl<'a> ErrorKind<'a> {
         match code {
             "MOVED" => Self::Moved { owner: message.split(' ').nth(1) },
             "TRYAGAIN" => Self::TryAgain,
+            "CLUSTERDOWN" if text.starts_with(NO_CLUSTER) => Self::NoCluster,
             "CLUSTERDOWN" => Self::ClusterDown,
             "UNCERTAIN" => Self::Uncertain,
             "OUTDATED" => Self::Outdated,
@@ -70,12 +77,14 @@ impl<'a> ErrorKind<'a> {
             "OOM" => Self::OutOfMemory,
             "LOADING" => Self::Loading,
             "BUSYKEY" => Self::BusyKey,
+            "VIEWLOST" => Self::ViewLost,
             "NOAUTH" => Self::NoAuth,
             "WRONGPASS" => Self::WrongPass,
             "NOPERM" => Self::NoPermission,
             "ERR" if message == "syntax error" => Self::Syntax,
             "ERR" if message.starts_with("AUTH") => Self::UnexpectedPassword,
             "ERR" if message.starts_with("unknown command") => Self::UnknownCommand,
+            "ERR" if text.starts_with(TLS_REQUIRED) => Self::TlsRequired,
             "ERR" => {
                 message.strip_prefix("wrong number of arguments").map_or(Self::Other, |rest| {
                     let name =
@@ -89,7 +98,7 @@ impl<'a> ErrorKind<'a> {
 
     /// Whether the command was certainly not executed, and may succeed if it is sent again.
     pub const fn is_retryable(self) -> bool {
-        matches!(self, Self::TryAgain | Self::ClusterDown)
+        matches!(self, Self::TryAgain | Self::ClusterDown | Self::NoCluster)
     }
 
     /// Whether the client lacks the node's password.
@@ -98,49 +107,9 @@ impl<'a> ErrorKind<'a> {
     }
 }
 
-/// Errors that [`ErrorKind`] does not tell from others. Programs may match that exhaustively, so it
-/// takes no new variant.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum ErrorDetail {
-    /// `VIEWLOST`: the leader has no such view for a backup, or cannot open one.
-    ViewLost,
-    /// [`NO_CLUSTER`].
-    NoCluster,
-    /// [`TLS_REQUIRED`].
-    TlsRequired,
-}
-
-impl ErrorDetail {
-    /// Classifies the text of an error reply, without its leading `-`.
-    pub fn of(text: &str) -> Option<Self> {
-        let beginnings = [
-            ("VIEWLOST ", Self::ViewLost),
-            (NO_CLUSTER, Self::NoCluster),
-            (TLS_REQUIRED, Self::TlsRequired),
-        ];
-        beginnings.into_iter().find(|(it, _)| text.starts_with(it)).map(|(_, detail)| detail)
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use super::ErrorDetail;
     use super::ErrorKind::{self, *};
-
-    #[test]
-    fn details_are_told_by_the_beginning() {
-        let cases = [
-            ("VIEWLOST the shard has another leader", Some(ErrorDetail::ViewLost)),
-            ("CLUSTERDOWN this node has no cluster yet; it waits", Some(ErrorDetail::NoCluster)),
-            ("ERR this node requires TLS", Some(ErrorDetail::TlsRequired)),
-            ("CLUSTERDOWN Hash slot not served", None),
-            ("ERR unknown command 'VIEWLOST '", None),
-        ];
-        for (text, detail) in cases {
-            assert_eq!(ErrorDetail::of(text), detail, "{text}");
-        }
-    }
 
     #[test]
     fn the_code_decides_and_not_what_follows_it() {
@@ -151,6 +120,10 @@ mod tests {
             ("TRYAGAIN later", TryAgain),
             ("CLUSTERDOWN Hash slot not served", ClusterDown),
             ("UNCERTAIN outcome unknown: lost", Uncertain),
+            ("CLUSTERDOWN this node has no cluster yet; it waits", NoCluster),
+            ("VIEWLOST the shard has another leader", ViewLost),
+            ("ERR this node requires TLS", TlsRequired),
+            ("ERR unknown command 'VIEWLOST '", UnknownCommand),
             ("OUTDATED", Outdated),
             ("CROSSSLOT Keys in request", CrossSlot),
             ("OOM command not allowed", OutOfMemory),

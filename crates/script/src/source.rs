@@ -71,22 +71,13 @@ pub struct Flags {
     pub no_writes: bool,
     /// `no-cluster`: the script must not run in a cluster.
     pub no_cluster: bool,
+    /// `allow-oom`: the script may write while the memory is full.
+    pub allow_oom: bool,
 }
 
 impl Flags {
     /// Checks the length and the first line of a script. The error is the reply for the client.
     pub fn of(body: &[u8]) -> Result<Self, Reply> {
-        Self::parse(body).map(|(flags, _)| flags)
-    }
-
-    /// Whether the shebang line of a script has `allow-oom`; `None` without such a line.
-    pub fn allows_oom(body: &[u8]) -> Option<bool> {
-        let (flags, allows_oom) = Self::parse(body).ok()?;
-        flags.is_declared.then_some(allows_oom)
-    }
-
-    /// The flags, and `allow-oom`, for which this released type has no field.
-    fn parse(body: &[u8]) -> Result<(Self, bool), Reply> {
         if body.len() > SCRIPT_BYTES_MAX {
             return Err(Reply::Error(format!(
                 "ERR the script has {} bytes, at most {SCRIPT_BYTES_MAX} are allowed; pass data \
@@ -95,7 +86,7 @@ impl Flags {
             )));
         }
         if !body.starts_with(b"#!") {
-            return Ok((Self::default(), false));
+            return Ok(Self::default());
         }
         let line = &body[..body.len() - code(body).len()];
         if line.len() == body.len() {
@@ -110,7 +101,6 @@ impl Flags {
             return unexpected("Unexpected engine in script shebang", engine);
         }
         let mut flags = Self { is_declared: true, ..Self::default() };
-        let mut allows_oom = false;
         for word in words {
             let Some(list) = word.strip_prefix(b"flags=") else {
                 return unexpected("Unknown lua shebang option", word);
@@ -119,13 +109,18 @@ impl Flags {
                 match flag {
                     b"no-writes" => flags.no_writes = true,
                     b"no-cluster" => flags.no_cluster = true,
-                    b"allow-oom" => allows_oom = true,
+                    b"allow-oom" => flags.allow_oom = true,
                     b"allow-stale" | b"allow-cross-slot-keys" => {}
                     _ => return unexpected("Unexpected flag in script shebang", flag),
                 }
             }
         }
-        Ok((flags, allows_oom))
+        Ok(flags)
+    }
+
+    /// Whether the shebang line of a script has `allow-oom`; `None` without such a line.
+    pub fn allows_oom(body: &[u8]) -> Option<bool> {
+        Self::of(body).ok().filter(|flags| flags.is_declared).map(|flags| flags.allow_oom)
     }
 }
 

@@ -397,7 +397,7 @@ fn the_first_line_declares_flags() {
     assert_eq!(flags("#!lua flags=\n"), Ok(declared));
     assert_eq!(
         flags("#!lua flags=allow-oom,no-writes\n"),
-        Ok(Flags { no_writes: true, ..declared })
+        Ok(Flags { no_writes: true, allow_oom: true, ..declared })
     );
     let refused = [
         ("#!lua", "-ERR Invalid script shebang"),

@@ -1,9 +1,9 @@
 //! Conversion between [`TaskOutcome`] and the [`Outcome`] that cores send each other.
 //!
-//! Between cores an error is only its text: the protocol and the public type have no field for a
-//! kind. This is the one place in the engine that reads such a text. It sees only the answers to
-//! forwarded commands and to writes of sessions. Scripts run where their client is and in no
-//! session, so no text of theirs gets here.
+//! Between cores an error is only its text: the peer protocol has no field for a kind. This is the
+//! one place in the engine that reads such a text. It sees only the answers to forwarded commands
+//! and to writes of sessions. Scripts run where their client is and in no session, so no text of
+//! theirs gets here.
 
 use crate::reply::{ErrorKind, OUT_OF_ORDER};
 use crate::request::outcome::{DISK_FULL, NOT_CONFIGURED, OVERLOADED, TaskOutcome};

@@ -6,7 +6,7 @@ mod scan;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use coracle_dial::error_kind::{ErrorDetail, ErrorKind};
+use coracle_dial::error_kind::ErrorKind;
 use coracle_dial::{Batch, Client, ClientError, Resend};
 use coracle_engine::backup::{Cut, Lost, ShardClock, ViewHead, Words, first_slots};
 use coracle_engine::{ClusterMap, Reply, SlotId};
@@ -178,7 +178,7 @@ impl<'a> Shards<'a> {
         for reply in &replies {
             let Reply::Error(text) = reply else { continue };
             wait.note(text);
-            if !is_transient(text) && ErrorDetail::of(text) != Some(ErrorDetail::ViewLost) {
+            if !is_transient(text) && ErrorKind::of(text) != ErrorKind::ViewLost {
                 let fix = match ErrorKind::of(text) {
                     ErrorKind::Moved { .. } => "name the plain port of a node, not that of a core",
                     ErrorKind::NoPermission => "the user needs the rules +@role-backup %R~*",

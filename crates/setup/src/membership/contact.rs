@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use coracle_control::{Change, Configuration};
 use coracle_dial::configuration::{self, Configurations as _, Stored};
-use coracle_dial::error_kind::{ErrorDetail, ErrorKind};
+use coracle_dial::error_kind::ErrorKind;
 use coracle_dial::{Connection, Dialer, Info, Retry};
 use coracle_engine::{NodeInfo, Reply};
 
@@ -194,7 +194,7 @@ impl Contacts {
     ) -> Result<(), Failure> {
         // Before any secret is sent in plain text to a cluster that is meant to have none.
         if let Reply::Error(text) = connection.call(&[b"PING"])?
-            && ErrorDetail::of(&text) == Some(ErrorDetail::TlsRequired)
+            && ErrorKind::of(&text) == ErrorKind::TlsRequired
         {
             let what = format!("the node at {endpoint} requires TLS");
             return Err(Fatal::failed(what, "this one dials without", SAME_TLS).into());
@@ -255,7 +255,7 @@ fn foreign(endpoint: &str, cause: String) -> Fatal {
 }
 
 fn has_no_cluster(error: &str) -> bool {
-    ErrorDetail::of(error) == Some(ErrorDetail::NoCluster)
+    ErrorKind::of(error) == ErrorKind::NoCluster
 }
 
 /// It uses TLS if this node expects that of all others.

@@ -54,6 +54,7 @@ impl Verdict {
             | ErrorKind::Moved { .. }
             | ErrorKind::CrossSlot
             | ErrorKind::ClusterDown
+            | ErrorKind::NoCluster
             | ErrorKind::Loading
             | ErrorKind::TryAgain
             | ErrorKind::OutOfMemory => Self::Rejected,
