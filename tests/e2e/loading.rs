@@ -181,7 +181,7 @@ fn all_types_arrive_while_others_are_refused() {
         Record { database: 15, expires_at_ms: Some(at), ..string("key:0") },
         Record { expires_at_ms: Some(1), ..string("expired") },
         Record { expires_at_ms: Some(at), ..whole("set", Value::Set(vec!["m".into()])) },
-        whole("hash", Value::Hash(vec![("f".into(), "v".into())])),
+        whole("hash", Value::hash(vec![("f".into(), "v".into())])),
         whole("zset", Value::SortedSet(vec![("a".into(), -0.0), ("b".into(), f64::INFINITY)])),
     ];
     let records = [list("list", 3), strings(600), stream("stream"), others].concat();

@@ -3,12 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coracle_engine::Database;
-use coracle_rdb::{Record, Timed};
+use coracle_rdb::Record;
 use coracle_setup::fatal::Fatal;
 use serde::{Deserialize, Serialize};
 
 use crate::load::the_databases;
-use crate::load::without_times;
 use crate::{Progress, Source};
 
 /// The choices of `--db` and `--map-db`. The default reads all databases as they are.
@@ -146,15 +145,7 @@ impl Source for Mapped<'_> {
         progress: &dyn Progress,
         take: &mut dyn FnMut(Record) -> Result<(), Fatal>,
     ) -> Result<(), Fatal> {
-        self.read_timed(progress, &mut without_times(take))
-    }
-
-    fn read_timed(
-        &self,
-        progress: &dyn Progress,
-        take: &mut dyn FnMut(Timed<Record>) -> Result<(), Fatal>,
-    ) -> Result<(), Fatal> {
-        self.source.read_timed(progress, &mut |mut record| {
+        self.source.read(progress, &mut |mut record| {
             let Some(database) = self.map.number(record.database)? else { return Ok(()) };
             record.database = database;
             take(record)

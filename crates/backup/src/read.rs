@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use coracle_rdb::{Record, Timed};
+use coracle_rdb::Record;
 use coracle_setup::fatal::Fatal;
 
 use crate::format::damaged;
@@ -10,7 +10,6 @@ use crate::format::frames::{DATA, FrameReader};
 use crate::format::layer::Databases;
 use crate::format::manifest::{Manifest, Name, Summary};
 use crate::format::part::{Part, sum_by_database};
-use crate::load::without_times;
 use crate::{Progress, SavedSettings, SavedUsers, Source, Target, catalog, libraries};
 
 /// A backup whose objects are all there. Their content is checked as it is read.
@@ -137,14 +136,6 @@ impl Source for Backup<'_> {
         &self,
         progress: &dyn Progress,
         take: &mut dyn FnMut(Record) -> Result<(), Fatal>,
-    ) -> Result<(), Fatal> {
-        self.read_timed(progress, &mut without_times(take))
-    }
-
-    fn read_timed(
-        &self,
-        progress: &dyn Progress,
-        take: &mut dyn FnMut(Timed<Record>) -> Result<(), Fatal>,
     ) -> Result<(), Fatal> {
         let mut frames = self.frames();
         self.parts.iter().try_for_each(|part| part.read(&mut frames, progress, take))

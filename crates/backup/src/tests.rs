@@ -47,7 +47,7 @@ fn all_types() -> Vec<Record> {
         Record { is_first: false, ..record("list", Value::List(vec!["b".into()])) },
         record("set", Value::Set(vec!["m".into()])),
         record("scores", Value::SortedSet(vec![("m".into(), -1.5)])),
-        record("hash", Value::Hash(vec![("f".into(), "v".into())])),
+        record("hash", Value::hash(vec![("f".into(), "v".into())])),
         record("stream", Value::Stream(stream)),
     ]
 }

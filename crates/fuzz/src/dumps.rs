@@ -3,7 +3,7 @@
 use std::io::{self, BufReader};
 
 use coracle_rdb::{
-    DisputedForm, Error, Event, Outline, Reader, Record, Value, Version, Writer, payload,
+    DisputedForm, Error, Entry, Outline, Reader, Record, Value, Version, Writer, payload,
 };
 
 use crate::seeds::samples;
@@ -46,8 +46,12 @@ pub(crate) fn repair_checksum(bytes: &mut Vec<u8>) {
 
 fn records(source: impl io::BufRead, len: usize) -> Result<Vec<Record>, Error> {
     let (mut reader, mut records) = (Reader::new(source, len as u64)?, Vec::new());
-    while let Some(event) = reader.read()? {
-        if let Event::Record(record) = event {
+    while let Some(event) = reader.next_entry()? {
+        if let Entry::Record(mut record) = event {
+            // The version that is exported has no times of fields.
+            if let Value::Hash(_, times) = &mut record.value {
+                times.clear();
+            }
             records.push(record);
         }
     }
@@ -62,7 +66,7 @@ fn check_value(value: &Value) {
 /// What can be imported can be exported, and stays the same.
 fn check_export(imported: &[Record]) {
     let (mut file, mut outline) = (Vec::new(), Outline::default());
-    imported.iter().for_each(|record| outline.add(record, &[]));
+    imported.iter().for_each(|record| outline.add(record));
     let mut writer = Writer::outlined(&mut file, Version::V11, DisputedForm::New, outline);
     imported.iter().for_each(|record| writer.write(record).expect("the pieces are in order"));
     writer.finish().expect("the last key is complete");

@@ -57,7 +57,7 @@ pub enum Unsupported {
     Functions,
     /// The value of a key is an array.
     Array,
-    /// Fields of a hash expire, which only a [`Timed`](crate::Timed) value holds.
+    /// Fields of a hash expire.
     FieldExpiry,
     /// Pending entries of a stream that `XNACK` has released, so that they have no consumer.
     ReleasedEntries,

@@ -18,8 +18,8 @@ mod writer;
 
 pub use error::{Error, Unsupported};
 pub use format::{Dialect, DisputedForm};
-pub use reader::{Entry, Event, Reader};
+pub use reader::{Entry, Reader};
 pub use value::{
-    Consumer, Group, Pending, Record, Stream, StreamEntry, StreamHead, StreamId, Timed, Value,
+    Consumer, Group, Pending, Record, Stream, StreamEntry, StreamHead, StreamId, Value,
 };
 pub use writer::{Needs, Outline, Version, Writer};

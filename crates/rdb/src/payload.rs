@@ -9,34 +9,25 @@
 use crate::decode::{Cursor, Input, Start, pass_key_metadata};
 use crate::encode::timed_hash;
 use crate::format::{CHECKSUM, Dialect, FUNCTIONS_VERSION, kind, opcode};
-use crate::{Error, Timed, Unsupported, Value, encode};
+use crate::{Error, Unsupported, Value, encode};
 
 /// Bytes that the payload of a string has at most beside the string.
 pub const STRING_OVERHEAD_BYTES: usize = 1 + 5 + 2 + 8;
 
-/// The payload for a value. It is not compressed: that would hold up a core.
+/// The payload for a value. It is not compressed: that would hold up a core. Only Redis 7.4 and
+/// later read that of a hash with times.
 pub fn encode(value: &Value) -> Vec<u8> {
     // A server refuses versions above its own, so each type gets the oldest that has its encoding.
     let version = match value {
         Value::String(string) => return encode_string(string),
-        Value::List(_) | Value::Set(_) | Value::Hash(_) => 6,
+        Value::Hash(_, times) if !times.is_empty() => Dialect::Redis.field_times_version(),
+        Value::List(_) | Value::Set(_) | Value::Hash(..) => 6,
         Value::SortedSet(_) => 8,
         Value::Stream(_) => 11,
     };
     let mut out = Vec::new();
     encode_body(value, &mut out);
     seal(out, version)
-}
-
-/// As [`encode()`], with the [times](Timed::field_times) of a hash. If there are any, only Redis
-/// 7.4 and later read the payload.
-pub fn encode_timed(value: &Value, field_times: &[u64]) -> Vec<u8> {
-    if field_times.is_empty() {
-        return encode(value);
-    }
-    let mut out = Vec::new();
-    encode_timed_body(value, field_times, &mut out);
-    seal(out, Dialect::Redis.field_times_version())
 }
 
 /// The payload of `FUNCTION DUMP` for the sources of libraries.
@@ -88,24 +79,18 @@ pub fn encode_chunks<'a>(len: usize, chunks: impl Iterator<Item = &'a [u8]>) -> 
 
 /// Appends a payload without version and checksum. Backups store these bytes.
 pub fn encode_body(value: &Value, out: &mut Vec<u8>) {
-    out.push(encode::kind_of(value, kind::STREAM_3));
-    encode::value(value, kind::STREAM_3, out);
-}
-
-/// As [`encode_body`], with the [times](Timed::field_times) of a hash.
-pub fn encode_timed_body(value: &Value, field_times: &[u64], out: &mut Vec<u8>) {
     match value {
-        Value::Hash(fields) if !field_times.is_empty() => {
+        Value::Hash(fields, times) if !times.is_empty() => {
             out.push(timed_hash::kind_of(Dialect::Redis));
             timed_hash::head(Dialect::Redis, out);
             encode::number(fields.len() as u64, out);
-            timed_hash::rows(fields, field_times, Dialect::Redis, out);
+            timed_hash::rows(fields, times, Dialect::Redis, out);
         }
-        _ => encode_body(value, out),
+        _ => encode::body(value, out),
     }
 }
 
-/// Whether a body that [`encode_timed_body`] has written has times.
+/// Whether a body that [`encode_body`] has written has times.
 pub fn has_field_times(body: &[u8]) -> bool {
     body.first() == Some(&timed_hash::kind_of(Dialect::Redis))
 }
@@ -124,21 +109,13 @@ pub fn is_stream(body: &[u8]) -> bool {
 /// The value in a payload of Redis or Valkey, which may be any bytes.
 ///
 /// `bytes_max` bounds the size of the value, and with it time and memory. A string counts its
-/// length. In a collection each string counts 4 bytes more, a score 8, and an entry, group,
-/// consumer or pending entry of a stream 16.
+/// length. In a collection each string counts 4 bytes more, a score 8, the time of a field 12, and
+/// an entry, group, consumer or pending entry of a stream 16.
 ///
 /// # Errors
 /// [`Error::Checksum`], [`Error::Version`], [`Error::TooLarge`] and [`Error::Unsupported`]; all
 /// others mean bad data.
 pub fn decode(payload: &[u8], bytes_max: usize) -> Result<Value, Error> {
-    decode_timed(payload, bytes_max).and_then(without_times)
-}
-
-/// As [`decode()`], for a hash whose fields may expire. A time counts 12 bytes.
-///
-/// # Errors
-/// As [`decode()`].
-pub fn decode_timed(payload: &[u8], bytes_max: usize) -> Result<Timed<Value>, Error> {
     let (dialect, body) = unseal(payload)?;
     decode_in(dialect, body, bytes_max)
 }
@@ -154,18 +131,6 @@ pub fn decode_admitted(
     element_bytes_max: usize,
     admit: &mut dyn FnMut(Part) -> bool,
 ) -> Result<Value, Error> {
-    decode_timed_admitted(payload, element_bytes_max, admit).and_then(without_times)
-}
-
-/// As [`decode_admitted`], for a hash whose fields may expire.
-///
-/// # Errors
-/// As [`decode()`].
-pub fn decode_timed_admitted(
-    payload: &[u8],
-    element_bytes_max: usize,
-    admit: &mut dyn FnMut(Part) -> bool,
-) -> Result<Timed<Value>, Error> {
     let (dialect, body) = unseal(payload)?;
     let mut bytes_max = element_bytes_max;
     if let Some(string) = body.strip_prefix(&[kind::STRING]) {
@@ -194,22 +159,7 @@ pub enum Part {
 /// # Errors
 /// As [`decode()`], without the first two.
 pub fn decode_body(body: &[u8], bytes_max: usize) -> Result<Value, Error> {
-    decode_timed_body(body, bytes_max).and_then(without_times)
-}
-
-/// The value that [`encode_timed_body`] has written. The bytes may be any.
-///
-/// # Errors
-/// As [`decode_body`].
-pub fn decode_timed_body(body: &[u8], bytes_max: usize) -> Result<Timed<Value>, Error> {
     decode_in(Dialect::Redis, body, bytes_max)
-}
-
-fn without_times(value: Timed<Value>) -> Result<Value, Error> {
-    match value.has_expiring_fields() {
-        true => Err(Error::Unsupported(Unsupported::FieldExpiry)),
-        false => Ok(value.inner),
-    }
 }
 
 fn seal(mut body: Vec<u8>, version: u16) -> Vec<u8> {
@@ -233,13 +183,11 @@ fn unseal(payload: &[u8]) -> Result<(Dialect, &[u8]), Error> {
     }
 }
 
-fn decode_in(dialect: Dialect, body: &[u8], bytes_max: usize) -> Result<Timed<Value>, Error> {
+fn decode_in(dialect: Dialect, body: &[u8], bytes_max: usize) -> Result<Value, Error> {
     let (input, mut room) = (Input::new(body, body.len() as u64, bytes_max as u64), bytes_max);
     let fits = |_: &mut _, bytes| room.checked_sub(bytes).map(|rest| room = rest).is_some();
     match decode_items(dialect, input, fits)? {
-        Timed { inner: Value::String(string), .. } if string.len() > bytes_max => {
-            Err(Error::TooLarge)
-        }
+        Value::String(string) if string.len() > bytes_max => Err(Error::TooLarge),
         value => Ok(value),
     }
 }
@@ -249,20 +197,20 @@ fn decode_items<'a>(
     dialect: Dialect,
     mut input: Input<&'a [u8]>,
     mut admit: impl FnMut(&mut Input<&'a [u8]>, usize) -> bool,
-) -> Result<Timed<Value>, Error> {
+) -> Result<Value, Error> {
     let kind = input.byte()?;
     if (dialect, kind) == (Dialect::Redis, opcode::KEY_METADATA) {
         pass_key_metadata(&mut input)?;
         return Err(Error::Unsupported(Unsupported::KeyMetadata));
     }
     let value = match Cursor::start(&mut input, dialect, kind, 0)? {
-        Start::String(string) => Value::String(string).into(),
+        Start::String(string) => Value::String(string),
         Start::Unsupported(what) => return Err(Error::Unsupported(what)),
         Start::Collection(mut cursor) => {
-            let mut value = Timed::from(cursor.empty_value());
+            let mut value = cursor.empty_value();
             while let Some(item) = cursor.next(&mut input)? {
                 admit(&mut input, item.bytes()).then_some(()).ok_or(Error::TooLarge)?;
-                item.add_to(&mut value.inner, &mut value.field_times);
+                item.add_to(&mut value);
             }
             if let Some(what) = cursor.take_losses().pop_first() {
                 return Err(Error::Unsupported(what));

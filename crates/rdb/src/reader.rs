@@ -9,7 +9,7 @@ use crate::decode::{
     Cursor, Input, Item, Start, module_name, pass_key_metadata, pass_module_parts,
 };
 use crate::format::{CHECKSUM, Dialect, opcode};
-use crate::{Error, Record, Timed, Unsupported, Value};
+use crate::{Error, Record, Unsupported, Value};
 
 const PIECE_BYTES: usize = 256 << 10;
 const PIECE_ITEMS: usize = 16_384;
@@ -24,23 +24,9 @@ const CHECKSUM_SINCE_VERSION: u16 = 5;
 #[non_exhaustive]
 pub enum Entry {
     /// A key, or a piece of about 256 KiB or 16,384 elements.
-    Record(Timed<Record>),
+    Record(Record),
     /// The source of a library of functions.
     Library(Vec<u8>),
-    /// As [`Event::Unsupported`].
-    Unsupported {
-        /// What it is.
-        what: Unsupported,
-        /// The database and the key that it belongs to.
-        key: Option<(u32, Vec<u8>)>,
-    },
-}
-
-/// An [`Entry`] for a reader that knows neither expiring fields nor functions.
-#[derive(Clone, Debug, PartialEq)]
-pub enum Event {
-    /// A key, or a piece of about 256 KiB or 16,384 elements.
-    Record(Record),
     /// Something that no record says. If it is a part of a key, it follows the key's last piece.
     Unsupported {
         /// What it is.
@@ -52,7 +38,7 @@ pub enum Event {
 
 /// The entries of a dump of Redis or Valkey, which may be any bytes.
 ///
-/// The checksum comes last, so no event can be trusted before the end was reached. Like the
+/// The checksum comes last, so no entry can be trusted before the end was reached. Like the
 /// servers, it leaves out empty collections other than streams, and hash fields that had expired
 /// when the dump was made. It holds one piece, the longest string of the file, and the pending
 /// entries of one group.
@@ -71,8 +57,6 @@ pub struct Reader<R> {
     open: Option<Open>,
     /// What the last key has lost.
     queued: VecDeque<Entry>,
-    /// For [`Reader::read`]: an earlier piece of the current key had expiring fields.
-    has_dropped_times: bool,
     /// That of the file's bytes, once they are read.
     checksum: Option<u64>,
 }
@@ -111,7 +95,6 @@ impl<R: Read> Reader<R> {
             next_opcode: None,
             open: None,
             queued: VecDeque::new(),
-            has_dropped_times: false,
             checksum: None,
         })
     }
@@ -121,7 +104,7 @@ impl<R: Read> Reader<R> {
         self.version
     }
 
-    /// Who wrote the dump, such as `Redis 7.2.4`. It is known after the first event, and may be
+    /// Who wrote the dump, such as `Redis 7.2.4`. It is known after the first entry, and may be
     /// any text.
     pub fn server(&self) -> Option<&str> {
         self.server.as_deref()
@@ -141,24 +124,6 @@ impl<R: Read> Reader<R> {
     /// The CRC-64 of the dump once it has ended, also if the file has none.
     pub const fn checksum(&self) -> Option<u64> {
         self.checksum
-    }
-
-    /// The [next entry](Self::next_entry) as an event.
-    ///
-    /// # Errors
-    /// The same.
-    pub fn read(&mut self) -> Result<Option<Event>, Error> {
-        Ok(self.next_entry()?.map(|entry| match entry {
-            Entry::Record(record) => {
-                self.has_dropped_times |= record.has_expiring_fields();
-                if record.is_last && std::mem::take(&mut self.has_dropped_times) {
-                    self.queue(Unsupported::FieldExpiry, &record.key);
-                }
-                Event::Record(record.inner)
-            }
-            Entry::Library(_) => Event::Unsupported { what: Unsupported::Functions, key: None },
-            Entry::Unsupported { what, key } => Event::Unsupported { what, key },
-        }))
     }
 
     /// The next entry, or `None` if the dump has ended and is whole.
@@ -226,11 +191,11 @@ impl<R: Read> Reader<R> {
 
     /// KeyDB writes the times of members as auxiliary fields behind their key. A hash in one piece
     /// gets them as times of its fields.
-    fn member_times(&mut self, record: &mut Timed<Record>) -> Result<(), Error> {
-        let Timed { inner: Record { key, value, is_first, .. }, field_times } = record;
-        let fields = match value {
-            Value::Hash(fields) if *is_first => Some(&*fields),
-            _ => None,
+    fn member_times(&mut self, record: &mut Record) -> Result<(), Error> {
+        let Record { key, value, is_first, .. } = record;
+        let (fields, field_times) = match value {
+            Value::Hash(fields, times) if *is_first => (Some(&*fields), times),
+            _ => (None, &mut Vec::new()),
         };
         let (mut member, mut positions, mut has_lost) = (None, None, false);
         loop {
@@ -325,9 +290,9 @@ impl<R: Read> Reader<R> {
     }
 
     /// The next piece; `None` for an empty collection.
-    fn piece(&mut self, open: Open) -> Result<Option<Timed<Record>>, Error> {
+    fn piece(&mut self, open: Open) -> Result<Option<Record>, Error> {
         let Open { mut cursor, mut record, mut carried } = open;
-        let (mut bytes, mut items, mut field_times) = (0, 0, Vec::new());
+        let (mut bytes, mut items) = (0, 0);
         while let Some(item) =
             carried.take().map_or_else(|| cursor.next(&mut self.input), |it| Ok(Some(it)))?
         {
@@ -337,13 +302,13 @@ impl<R: Read> Reader<R> {
                 let (key, value) = (record.key.clone(), item.piece_after(&record.value));
                 let next = Record { key, value, is_first: false, ..record };
                 self.open = Some(Open { cursor, record: next, carried: Some(item) });
-                return Ok(Some(Timed { inner: Record { is_last: false, ..record }, field_times }));
+                return Ok(Some(Record { is_last: false, ..record }));
             }
             (bytes, items) = (bytes + item.bytes(), items + 1);
-            item.add_to(&mut record.value, &mut field_times);
+            item.add_to(&mut record.value);
         }
         cursor.take_losses().into_iter().for_each(|what| self.queue(what, &record.key));
-        Ok((items > 0).then_some(Timed { inner: record, field_times }))
+        Ok((items > 0).then_some(record))
     }
 
     fn queue(&mut self, what: Unsupported, key: &[u8]) {

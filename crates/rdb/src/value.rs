@@ -1,7 +1,5 @@
 //! Values as applications see them, independent of any encoding.
 
-use std::ops::{Deref, DerefMut};
-
 /// A key with its value, or with one piece of a large collection.
 ///
 /// The pieces of a key follow each other without another record between them.
@@ -32,46 +30,33 @@ pub enum Value {
     Set(Vec<Vec<u8>>),
     /// Members with their scores, in any order. No score is NaN.
     SortedSet(Vec<(Vec<u8>, f64)>),
-    /// Fields with their values, in any order.
-    Hash(Vec<(Vec<u8>, Vec<u8>)>),
+    /// Fields with their values, in any order; and for each field the Unix time in milliseconds at
+    /// which it expires, or 0. The times may be empty if no field of the whole hash expires, and
+    /// then are empty in all pieces.
+    Hash(Vec<(Vec<u8>, Vec<u8>)>, Vec<u64>),
     /// A stream.
     Stream(Stream),
 }
 
-/// A [`Value`] or a [`Record`], with the expiry times of its fields if it is a hash.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Timed<T> {
-    /// The value or the record.
-    pub inner: T,
-    /// For each field the Unix time in milliseconds at which it expires, or 0. It may be empty if
-    /// no field of the whole hash expires, and then is empty in all pieces.
-    pub field_times: Vec<u64>,
-}
+impl Value {
+    /// A hash whose fields do not expire.
+    pub const fn hash(fields: Vec<(Vec<u8>, Vec<u8>)>) -> Self {
+        Self::Hash(fields, Vec::new())
+    }
 
-impl<T> Timed<T> {
-    /// Whether one of its own fields expires.
+    /// The times of a [hash](Self::Hash); none for other types.
+    pub fn field_times(&self) -> &[u64] {
+        if let Self::Hash(_, times) = self { times } else { &[] }
+    }
+
+    /// The same, to be changed.
+    pub fn field_times_mut(&mut self) -> &mut [u64] {
+        if let Self::Hash(_, times) = self { times } else { &mut [] }
+    }
+
+    /// Whether it is a hash with a field that expires.
     pub fn has_expiring_fields(&self) -> bool {
-        self.field_times.iter().any(|&at| at != 0)
-    }
-}
-
-impl<T> From<T> for Timed<T> {
-    fn from(inner: T) -> Self {
-        Self { inner, field_times: Vec::new() }
-    }
-}
-
-impl<T> Deref for Timed<T> {
-    type Target = T;
-
-    fn deref(&self) -> &T {
-        &self.inner
-    }
-}
-
-impl<T> DerefMut for Timed<T> {
-    fn deref_mut(&mut self) -> &mut T {
-        &mut self.inner
+        self.field_times().iter().any(|&at| at != 0)
     }
 }
 

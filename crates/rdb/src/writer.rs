@@ -95,9 +95,9 @@ struct Seen {
 }
 
 impl Outline {
-    /// Takes what [`Writer::write_timed`] will get.
-    pub fn add(&mut self, record: &Record, field_times: &[u64]) {
-        self.open.add(&record.value, field_times);
+    /// Takes what [`Writer::write`] will get.
+    pub fn add(&mut self, record: &Record) {
+        self.open.add(&record.value);
         if let Value::Stream(piece) = &record.value {
             let disputed =
                 piece.entries.iter().filter(|it| encode::stream::has_disputed_length(it));
@@ -173,20 +173,12 @@ impl<W: Write> Writer<W> {
     /// Those of the output, and `InvalidInput` if the pieces of a key do not follow each other, or
     /// are not those of the outline.
     pub fn write(&mut self, record: &Record) -> io::Result<()> {
-        self.write_timed(record, &[])
-    }
-
-    /// As [`Self::write`], with the [times](crate::Timed::field_times) of a hash.
-    ///
-    /// # Errors
-    /// The same.
-    pub fn write_timed(&mut self, record: &Record, field_times: &[u64]) -> io::Result<()> {
         let (announced, mut seen) = match (self.open.take(), record.is_first) {
             (None, true) => (None, Seen::default()),
             (Some((shape, seen)), false) => (Some(shape), seen),
             _ => return Err(invalid(MISSING_PIECE)),
         };
-        seen.add(&record.value, field_times);
+        seen.add(&record.value);
         let shape = match announced {
             Some(shape) => shape,
             None if record.is_last => seen.shape,
@@ -198,7 +190,7 @@ impl<W: Write> Writer<W> {
         }
         let out = &mut self.buffer;
         match (&record.value, dialect) {
-            (Value::Hash(fields), Some(it)) => timed_hash::rows(fields, field_times, it, out),
+            (Value::Hash(fields, times), Some(it)) => timed_hash::rows(fields, times, it, out),
             (value, _) => encode::rows(value, self.form, out),
         }
         if !record.is_last {
@@ -259,10 +251,10 @@ impl<W: Write> Writer<W> {
 }
 
 impl Seen {
-    fn add(&mut self, value: &Value, field_times: &[u64]) {
+    fn add(&mut self, value: &Value) {
         self.shape.rows += encode::row_count(value);
         match value {
-            Value::Hash(_) => self.shape.has_field_times |= field_times.iter().any(|&at| at != 0),
+            Value::Hash(..) => self.shape.has_field_times |= value.has_expiring_fields(),
             Value::Stream(piece) => self.add_stream(piece),
             _ => {}
         }

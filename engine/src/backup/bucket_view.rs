@@ -215,7 +215,7 @@ impl Reading {
             ValueRef::Collection(collection) => {
                 let (value, next) = piece(collection, self.position, piece_bytes);
                 let mut body = Vec::new();
-                coracle_rdb::payload::encode_timed_body(&value, &value.field_times, &mut body);
+                coracle_rdb::payload::encode_body(&value, &mut body);
                 let first = if self.position == 0 { FIRST } else { 0 };
                 let kind = if item.value().long_string().is_some() { STRING_PIECE } else { PIECE };
                 put_entry(kind | first | next.map_or(LAST, |_| 0), &item, out);

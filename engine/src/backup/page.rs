@@ -51,7 +51,7 @@ pub enum Content<'a> {
     String(&'a [u8]),
     /// A piece of a collection, or of a string above 8 MiB.
     Piece {
-        /// As `coracle_rdb::payload::encode_timed_body` writes it.
+        /// As `coracle_rdb::payload::encode_body` writes it.
         body: &'a [u8],
         /// No piece of the key comes before it.
         is_first: bool,

@@ -13,7 +13,7 @@
 
 use std::iter::Take;
 
-use coracle_rdb::{Stream, Timed, Value};
+use coracle_rdb::{Stream, Value};
 
 use crate::command::encoding::{EncodedArgs, Header};
 use crate::command::error::CommandError;
@@ -79,19 +79,21 @@ impl<'a> StreamPart<'a> {
 }
 
 /// The [flags](restore) and the arguments for a collection; the error has a string's bytes.
-pub(crate) fn encode(value: Timed<Value>) -> Result<(u8, Vec<Vec<u8>>), Vec<u8>> {
+pub(crate) fn encode(value: Value) -> Result<(u8, Vec<Vec<u8>>), Vec<u8>> {
     let has_times = value.has_expiring_fields();
-    Ok(match value.inner {
+    Ok(match value {
         Value::String(bytes) => return Err(bytes),
         Value::List(elements) => (restore::LIST, elements),
         Value::Set(members) => (restore::SET, members),
-        Value::Hash(pairs) if has_times => {
-            let timed = pairs.into_iter().zip(value.field_times);
+        Value::Hash(pairs, times) if has_times => {
+            let timed = pairs.into_iter().zip(times);
             let args =
                 timed.flat_map(|((field, value), at)| [field, value, at.to_be_bytes().into()]);
             (restore::HASH | restore::FIELD_TIMES, args.collect())
         }
-        Value::Hash(pairs) => (restore::HASH, pairs.into_iter().flat_map(<[_; 2]>::from).collect()),
+        Value::Hash(pairs, _) => {
+            (restore::HASH, pairs.into_iter().flat_map(<[_; 2]>::from).collect())
+        }
         Value::SortedSet(entries) => {
             let pair = |(member, score)| [member, Score::new(score).to_bytes().to_vec()];
             (restore::SORTED_SET, entries.into_iter().flat_map(pair).collect())

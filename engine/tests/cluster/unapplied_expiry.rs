@@ -57,11 +57,12 @@ pub(super) fn a_write_sees_no_field_that_expired_before_its_time_was_applied() {
 pub(super) fn a_write_sees_no_field_that_expired_before_its_payload_was_applied() {
     let mut cluster = cluster_of(3, 1);
     let source = format!("{{{A}}}source");
-    let hash = Value::Hash(vec![("added".into(), "1".into()), ("old".into(), "5".into())]);
+    let fields = vec![("added".into(), "1".into()), ("old".into(), "5".into())];
     for way in 0..4 {
         call(&mut cluster, 1, &format!("DEL {A}"));
         call(&mut cluster, 1, &format!("HSET {A} kept 1"));
-        let payload = payload::encode_timed(&hash, &[0, cluster.wall().0 + LIFE_MS]);
+        let payload =
+            payload::encode(&Value::Hash(fields.clone(), vec![0, cluster.wall().0 + LIFE_MS]));
         let write = |op: &str, key: &str, end: &[&[u8]]| {
             let start: [&[u8]; 4] = [op.as_bytes(), key.as_bytes(), b"0", &payload];
             decode(&[&start, end].concat(), cluster.wall()).unwrap()

@@ -15,7 +15,7 @@ use std::thread;
 use std::time::Duration;
 
 use coracle_engine::Reply;
-use coracle_rdb::{Event, Reader, Value};
+use coracle_rdb::{Entry, Reader, Value};
 use rustix::process::Signal;
 
 use super::stores::{command, signal, succeeds};
@@ -214,7 +214,7 @@ impl Scene {
         let len = file.metadata().expect("its size").len();
         let (mut reader, mut data) = (Reader::new(file, len).expect("a dump"), Data::new());
         let text = |bytes| String::from_utf8(bytes).expect("text");
-        while let Some(Event::Record(record)) = reader.read().expect("a whole dump") {
+        while let Some(Entry::Record(record)) = reader.next_entry().expect("a whole dump") {
             data.entry(text(record.key)).or_default().extend(match record.value {
                 Value::String(value) => vec![text(value)],
                 Value::List(elements) => elements.into_iter().map(text).collect(),

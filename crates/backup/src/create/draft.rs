@@ -5,7 +5,7 @@ use std::hash::{BuildHasher as _, RandomState};
 
 use coracle_control::Configuration;
 use coracle_engine::backup::EntryId;
-use coracle_rdb::{Record, Timed};
+use coracle_rdb::Record;
 use coracle_setup::fatal::{Exit, Fatal};
 
 use crate::catalog::{self, Run};
@@ -233,7 +233,7 @@ impl<'a> RecordWriter<'a> {
         self.draft.previous()
     }
 
-    pub(crate) fn add(&mut self, record: &Timed<Record>) -> Result<(), Fatal> {
+    pub(crate) fn add(&mut self, record: &Record) -> Result<(), Fatal> {
         let stored = Stored::of_record(record, &mut self.body);
         if !is_chosen(&self.only, stored.database) {
             return Ok(());

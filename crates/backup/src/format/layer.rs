@@ -6,7 +6,7 @@
 use coracle_engine::Database;
 use coracle_engine::backup::{Content, Entry, EntryId, ShardClock};
 use coracle_engine::command::STRING_BYTES_MAX;
-use coracle_rdb::{Record, Timed, Value, payload};
+use coracle_rdb::{Record, Value, payload};
 use coracle_setup::fatal::Fatal;
 use serde::{Deserialize, Serialize};
 
@@ -84,12 +84,12 @@ impl<'a> Stored<'a> {
     }
 
     /// A record of one of a cluster's databases. `body` is room for its encoding.
-    pub(crate) fn of_record(record: &'a Timed<Record>, body: &'a mut Vec<u8>) -> Self {
+    pub(crate) fn of_record(record: &'a Record, body: &'a mut Vec<u8>) -> Self {
         let (kind, value) = match &record.value {
             Value::String(value) if record.is_first && record.is_last => (STRING, value.as_slice()),
             piece => {
                 body.clear();
-                payload::encode_timed_body(piece, &record.field_times, body);
+                payload::encode_body(piece, body);
                 (piece_kind(record.is_first, record.is_last), body.as_slice())
             }
         };
@@ -126,20 +126,19 @@ impl<'a> Stored<'a> {
     }
 
     /// `None` if its piece is malformed.
-    fn to_record(self, clock: ShardClock) -> Option<Timed<Record>> {
-        let Timed { inner: value, field_times } = match self.kind {
-            STRING => Value::String(self.value.to_vec()).into(),
-            _ => payload::decode_timed_body(self.value, PIECE_BYTES_MAX).ok()?,
+    fn to_record(self, clock: ShardClock) -> Option<Record> {
+        let value = match self.kind {
+            STRING => Value::String(self.value.to_vec()),
+            _ => payload::decode_body(self.value, PIECE_BYTES_MAX).ok()?,
         };
-        let inner = Record {
+        Some(Record {
             database: self.database.into(),
             key: self.key.to_vec(),
             expires_at_ms: clock.expires_at_ms(self.expiry),
             value,
             is_first: self.is_first(),
             is_last: self.is_last(),
-        };
-        Some(Timed { inner, field_times })
+        })
     }
 
     /// Takes one off the front of a frame.
@@ -178,8 +177,8 @@ impl Decoder {
         &mut self,
         stored: Stored<'_>,
         clock: ShardClock,
-    ) -> Result<Option<Timed<Record>>, Malformed> {
-        let Timed { inner: mut record, field_times } = stored.to_record(clock).ok_or(Malformed)?;
+    ) -> Result<Option<Record>, Malformed> {
+        let mut record = stored.to_record(clock).ok_or(Malformed)?;
         match (&mut record.value, self.string.take(), record.is_first) {
             (Value::String(_), None, true) => {}
             (Value::String(piece), Some(mut string), false)
@@ -193,7 +192,7 @@ impl Decoder {
         }
         match record.value {
             Value::String(string) if !record.is_last => self.string = Some(string),
-            _ => return Ok(Some(Timed { inner: record, field_times })),
+            _ => return Ok(Some(record)),
         }
         Ok(None)
     }

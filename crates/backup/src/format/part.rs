@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use coracle_engine::backup::ShardClock;
-use coracle_rdb::{Record, Timed};
+use coracle_rdb::Record;
 use coracle_setup::fatal::Fatal;
 use serde::{Deserialize, Serialize};
 
@@ -77,7 +77,7 @@ impl Part {
         &self,
         frames: &mut FrameReader<'_>,
         progress: &dyn Progress,
-        take: &mut dyn FnMut(Timed<Record>) -> Result<(), Fatal>,
+        take: &mut dyn FnMut(Record) -> Result<(), Fatal>,
     ) -> Result<(), Fatal> {
         let counts = self.read_live(frames)?;
         let clock = ShardClock { log_ms: self.clock.0, ahead_ms: self.clock.1 };

@@ -6,7 +6,7 @@ use std::time::UNIX_EPOCH;
 
 use coracle_dial::Batch;
 use coracle_engine::Reply;
-use coracle_rdb::{Record, Stream, StreamEntry, Timed, Value};
+use coracle_rdb::{Record, Stream, StreamEntry, Value};
 use coracle_setup::fatal::Fatal;
 use sha2::{Digest as _, Sha256};
 
@@ -50,7 +50,7 @@ pub(super) struct Merger<'l, 'a> {
 pub(super) fn merge_keys(
     link: &mut Link<'_>,
     existing: Existing,
-    records: &[&Timed<Record>],
+    records: &[&Record],
 ) -> Result<Vec<Outcome>, Fatal> {
     let mut batch = Batch::default();
     for record in records {
@@ -61,7 +61,7 @@ pub(super) fn merge_keys(
         }
     }
     let mut strings = link.execute(&batch)?.into_iter();
-    let outcome = |record: &&Timed<Record>| {
+    let outcome = |record: &&Record| {
         let mut merger = Merger::new(link, existing);
         match &record.value {
             Value::String(value) => merger.compare(strings.next().is_some_and(|it| is(&it, value))),
@@ -77,7 +77,7 @@ impl<'l, 'a> Merger<'l, 'a> {
         Self { link, adds: existing == Existing::Merge, list: None, outcome: Outcome::default() }
     }
 
-    pub(super) fn take(&mut self, piece: &Timed<Record>) -> Result<(), Fatal> {
+    pub(super) fn take(&mut self, piece: &Record) -> Result<(), Fatal> {
         match &piece.value {
             _ if self.outcome.differs && !self.adds => Ok(()),
             Value::String(_) => unreachable!("strings come whole"),
@@ -86,9 +86,9 @@ impl<'l, 'a> Merger<'l, 'a> {
             Value::SortedSet(all) => {
                 all.chunks(CHUNK).try_for_each(|it| self.take_sorted_set(piece, it))
             }
-            Value::Hash(all) => {
+            Value::Hash(all, times) => {
                 let now_ms = UNIX_EPOCH.elapsed().map_or(0, |it| it.as_millis() as u64);
-                let times = piece.field_times.iter().copied().chain(std::iter::repeat(0));
+                let times = times.iter().copied().chain(std::iter::repeat(0));
                 let live = all.iter().zip(times).filter(|&(_, at)| at == 0 || at > now_ms);
                 let live: Vec<_> = live.map(|(it, at)| (&it.0[..], &it.1[..], at)).collect();
                 live.chunks(CHUNK).try_for_each(|it| self.take_hash(piece, it))
@@ -212,7 +212,7 @@ impl<'l, 'a> Merger<'l, 'a> {
             Value::List(_) => "list",
             Value::Set(_) => "set",
             Value::SortedSet(_) => "zset",
-            Value::Hash(_) => "hash",
+            Value::Hash(..) => "hash",
             Value::Stream(_) => "stream",
         };
         let found = self.link.call(key.database, &[b"TYPE", &key.key])?;

@@ -15,7 +15,7 @@ use std::time::Instant;
 use coracle_control::{FeatureLevel, Loading};
 use coracle_engine::command::{FIELD_TIME_MS_MAX, matches_pattern, owning_queue, parse_integer};
 use coracle_engine::{Database, Reply};
-use coracle_rdb::{Record, Timed};
+use coracle_rdb::Record;
 use coracle_setup::fatal::Fatal;
 use crossbeam::channel::{self, RecvTimeoutError};
 
@@ -66,24 +66,12 @@ pub trait Source {
     /// Passes every record to `take`, and advances `progress`.
     ///
     /// # Errors
-    /// If the source cannot be read or has fields that expire, and the first error of `take`.
+    /// If the source cannot be read, and the first error of `take`.
     fn read(
         &self,
         progress: &dyn Progress,
         take: &mut dyn FnMut(Record) -> Result<(), Fatal>,
     ) -> Result<(), Fatal>;
-
-    /// As [`Source::read`], with the times of fields.
-    ///
-    /// # Errors
-    /// If the source cannot be read, and the first error of `take`.
-    fn read_timed(
-        &self,
-        progress: &dyn Progress,
-        take: &mut dyn FnMut(Timed<Record>) -> Result<(), Fatal>,
-    ) -> Result<(), Fatal> {
-        self.read(progress, &mut |record| take(record.into()))
-    }
 
     /// The sources of its libraries of functions.
     ///
@@ -91,20 +79,6 @@ pub trait Source {
     /// If they cannot be read.
     fn libraries(&self) -> Result<Vec<Vec<u8>>, Fatal> {
         Ok(Vec::new())
-    }
-}
-
-/// For [`Source::read`]. Fields without their times would never expire, so it refuses those.
-pub(crate) fn without_times(
-    take: &mut dyn FnMut(Record) -> Result<(), Fatal>,
-) -> impl FnMut(Timed<Record>) -> Result<(), Fatal> {
-    |record| match record.has_expiring_fields() {
-        true => Err(Fatal::failed(
-            format!("cannot read {}", named(record.database, &record.key)),
-            "its fields expire, and a record does not hold their times",
-            "use Source::read_timed",
-        )),
-        false => take(record.inner),
     }
 }
 
@@ -383,16 +357,16 @@ impl Run<'_> {
         mode: Mode,
         started_ms: u64,
         ledger: &Ledger,
-        see: &mut dyn FnMut(&Timed<Record>),
+        see: &mut dyn FnMut(&Record),
     ) -> Result<Loaded, Fatal> {
         let shift_ms = self.options.paused_at_ms.map_or(0, |at| started_ms.saturating_sub(at));
         let (confirmed, mut loaded) = (ledger.confirmed(), Loaded::default());
         let (mut count, mut is_wanted) = (0, false);
-        let mut take = |mut record: Timed<Record>, feed: &mut Feed<'_>| {
+        let mut take = |mut record: Record, feed: &mut Feed<'_>| {
             if let Some(at) = &mut record.expires_at_ms {
                 *at = at.saturating_add(shift_ms).min(i64::MAX.cast_unsigned());
             }
-            for at in record.field_times.iter_mut().filter(|at| **at != 0) {
+            for at in record.value.field_times_mut().iter_mut().filter(|at| **at != 0) {
                 *at = at.saturating_add(shift_ms).min(FIELD_TIME_MS_MAX);
             }
             if record.is_first {
@@ -416,7 +390,7 @@ impl Run<'_> {
         };
         self.progress.begin("loading", self.source.total_bytes());
         send(self.cluster, mode, (ledger, self.progress), |feed| {
-            self.source.read_timed(self.progress, &mut |record| take(record, feed))
+            self.source.read(self.progress, &mut |record| take(record, feed))
         })?;
         Ok(loaded)
     }

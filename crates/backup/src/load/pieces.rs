@@ -8,7 +8,7 @@ use std::time::Duration;
 use coracle_dial::Batch;
 use coracle_dial::error_kind::ErrorKind;
 use coracle_engine::{Reply, SlotId};
-use coracle_rdb::{Record, Timed, Value, payload};
+use coracle_rdb::{Record, Value, payload};
 use coracle_setup::fatal::Fatal;
 use coracle_text::one_line;
 use crossbeam::channel::{Receiver, RecvTimeoutError};
@@ -41,7 +41,7 @@ pub(super) enum Mode {
 pub(super) fn write_keys(
     link: &mut Link<'_>,
     mode: Mode,
-    records: &[Timed<Record>],
+    records: &[Record],
 ) -> Result<Vec<usize>, Fatal> {
     let replies = match mode {
         Mode::Fill { replaces, .. } => {
@@ -77,7 +77,7 @@ pub(super) fn write_keys(
 pub(super) fn write_collection(
     link: &mut Link<'_>,
     mode: Mode,
-    first: &mut Timed<Record>,
+    first: &mut Record,
     rest: &mut Rest<'_>,
 ) -> Result<Option<LeftOut>, Fatal> {
     if let Mode::Copy { replaces: false, .. } = mode {
@@ -111,8 +111,8 @@ pub(super) fn write_collection(
 
 /// Adds a field that does not expire to the first piece of a hash whose fields do, and returns its
 /// name. Without it, the key could be gone before the pieces with its lasting fields arrive.
-fn add_anchor(first: &mut Timed<Record>) -> Option<Vec<u8>> {
-    let Timed { inner: Record { value: Value::Hash(fields), .. }, field_times } = first else {
+fn add_anchor(first: &mut Record) -> Option<Vec<u8>> {
+    let Value::Hash(fields, field_times) = &mut first.value else {
         return None;
     };
     let name = (!field_times.is_empty()).then(|| format!("coracle-restore:{:x}", random_id()))?;
@@ -136,7 +136,7 @@ fn remove_anchor(
 
 /// The pieces of a collection behind its first.
 pub(super) struct Rest<'a> {
-    pub(super) pieces: &'a Receiver<Timed<Record>>,
+    pub(super) pieces: &'a Receiver<Record>,
     /// The [`size`] of those that were taken.
     pub(super) bytes: u64,
     pub(super) is_over: bool,
@@ -144,7 +144,7 @@ pub(super) struct Rest<'a> {
 
 impl Rest<'_> {
     /// The next piece, unless it takes longer than `timeout`.
-    pub(super) fn next(&mut self, timeout: Duration) -> Result<Option<Timed<Record>>, Fatal> {
+    pub(super) fn next(&mut self, timeout: Duration) -> Result<Option<Record>, Fatal> {
         match self.pieces.recv_timeout(timeout) {
             Ok(piece) => {
                 (self.bytes, self.is_over) = (self.bytes + size(&piece), piece.is_last);
@@ -157,8 +157,9 @@ impl Rest<'_> {
 }
 
 /// Writes the first piece under a new name in the slot of its key, and returns that name.
-fn begin_temporary(link: &mut Link<'_>, first: &Timed<Record>) -> Result<Vec<u8>, Fatal> {
-    let (own, payload) = (format!("coracle-restore:{:x}:", random_id()), encode(first));
+fn begin_temporary(link: &mut Link<'_>, first: &Record) -> Result<Vec<u8>, Fatal> {
+    let (own, payload) =
+        (format!("coracle-restore:{:x}:", random_id()), payload::encode(&first.value));
     let mut reply = Reply::Null;
     // The first matches no pattern of the application. The second is for a user who is limited to
     // such patterns.
@@ -196,7 +197,7 @@ fn append(
             && !rest.is_over
             && let Some(piece) = rest.next(std::mem::take(&mut timeout))?
         {
-            pieces.push((position.to_string(), encode(&piece)));
+            pieces.push((position.to_string(), payload::encode(&piece.value)));
             position += element_count(&piece.value);
             // Those that follow have the same position, so a wrong order would not be refused.
             if matches!(&piece.value, Value::Stream(stream) if !stream.groups.is_empty()) {
@@ -233,7 +234,7 @@ fn append(
 fn rename(
     link: &mut Link<'_>,
     temporary: &[u8],
-    record: &Timed<Record>,
+    record: &Record,
     replaces: bool,
 ) -> Result<Option<LeftOut>, Fatal> {
     let at = record.expires_at_ms.map(|at| at.to_string());
@@ -243,7 +244,9 @@ fn rename(
     match link.execute_once(|writes| writes.push(record.database, &args))?.swap_remove(0) {
         Reply::Integer(1) => Ok(None),
         Reply::Integer(_) => Ok(Some(LeftOut::Appeared)),
-        Reply::Error(text) if !record.field_times.is_empty() && text == "ERR no such key" => {
+        Reply::Error(text)
+            if !record.value.field_times().is_empty() && text == "ERR no such key" =>
+        {
             Ok(Some(LeftOut::Expired))
         }
         other => Err(cannot_write(record, other)),
@@ -251,7 +254,7 @@ fn rename(
 }
 
 /// Gives `take` the command that writes a whole value, or the first piece of one.
-fn command(record: &Timed<Record>, replaces: bool, take: impl FnOnce(&[&[u8]])) {
+fn command(record: &Record, replaces: bool, take: impl FnOnce(&[&[u8]])) {
     let (key, at) = (&record.key[..], record.expires_at_ms.map(|at| at.to_string()));
     match (&record.value, at.as_ref().map(String::as_bytes)) {
         (Value::String(value), None) => {
@@ -261,15 +264,11 @@ fn command(record: &Timed<Record>, replaces: bool, take: impl FnOnce(&[&[u8]])) 
             take(&[b"SET", key, value, b"PXAT", at, b"NX"][..6 - usize::from(replaces)]);
         }
         (_, at) => {
-            let payload = encode(record);
+            let payload = payload::encode(&record.value);
             let args = [b"RESTORE", key, at.unwrap_or(b"0"), &payload, b"ABSTTL", b"REPLACE"];
             take(&args[..5 + usize::from(replaces)]);
         }
     }
-}
-
-fn encode(record: &Timed<Record>) -> Vec<u8> {
-    payload::encode_timed(&record.value, &record.field_times)
 }
 
 /// The bytes of a record's elements, and for the first piece those of its key.
@@ -279,7 +278,7 @@ pub(super) fn size(record: &Record) -> u64 {
         Value::String(bytes) => bytes.len(),
         Value::List(items) | Value::Set(items) => items.iter().map(Vec::len).sum(),
         Value::SortedSet(members) => members.iter().map(|it| it.0.len() + size_of::<f64>()).sum(),
-        Value::Hash(fields) => pairs(fields),
+        Value::Hash(fields, _) => pairs(fields),
         Value::Stream(stream) => stream.entries.iter().map(|it| pairs(&it.fields)).sum(),
     };
     (value + if record.is_first { record.key.len() } else { 0 }) as u64
@@ -296,7 +295,7 @@ pub(super) const fn element_count(value: &Value) -> usize {
         Value::String(_) => 1,
         Value::List(items) | Value::Set(items) => items.len(),
         Value::SortedSet(members) => members.len(),
-        Value::Hash(fields) => fields.len(),
+        Value::Hash(fields, _) => fields.len(),
         Value::Stream(stream) => stream.entries.len(),
     }
 }

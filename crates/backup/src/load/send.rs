@@ -8,7 +8,7 @@ use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use coracle_engine::command::VALUE_BYTES_MAX;
-use coracle_rdb::{Record, Timed, Value};
+use coracle_rdb::{Record, Value};
 use coracle_setup::fatal::Fatal;
 use crossbeam::channel::{self, Receiver, Sender};
 
@@ -88,21 +88,21 @@ struct Job {
 }
 
 enum Work {
-    Keys(Vec<Timed<Record>>),
+    Keys(Vec<Record>),
     /// The sender is dropped when the string has been written.
-    LongString(Timed<Record>, Sender<()>),
-    Pieces(Receiver<Timed<Record>>),
+    LongString(Record, Sender<()>),
+    Pieces(Receiver<Record>),
 }
 
 /// The reader's end of the workers.
 pub(super) struct Feed<'a> {
     ledger: &'a Ledger,
     jobs: Sender<Job>,
-    batch: Vec<Timed<Record>>,
+    batch: Vec<Record>,
     batch_bytes: u64,
     /// The first and the last key of `batch`.
     span: (u64, u64),
-    pieces: Option<Sender<Timed<Record>>>,
+    pieces: Option<Sender<Record>>,
 }
 
 struct Worker<'a> {
@@ -135,12 +135,7 @@ pub(super) fn send(
 
 impl Feed<'_> {
     /// Takes a record of the key with this number. `bytes` is its [`size`].
-    pub(super) fn push(
-        &mut self,
-        number: u64,
-        record: Timed<Record>,
-        bytes: u64,
-    ) -> Result<(), Fatal> {
+    pub(super) fn push(&mut self, number: u64, record: Record, bytes: u64) -> Result<(), Fatal> {
         if matches!(&record.value, Value::String(bytes) if bytes.len() > VALUE_BYTES_MAX) {
             // One at a time: each takes several times its size here, and on a node.
             let (sending, sent) = channel::bounded(0);
@@ -205,7 +200,7 @@ impl Worker<'_> {
         }
     }
 
-    fn send_keys(&mut self, records: &[Timed<Record>]) -> Result<(), Fatal> {
+    fn send_keys(&mut self, records: &[Record]) -> Result<(), Fatal> {
         let positions = write_keys(&mut self.link, self.mode, records)?;
         let found: Vec<_> = positions.into_iter().map(|position| &records[position]).collect();
         match self.merges().filter(|_| !found.is_empty()) {
@@ -216,7 +211,7 @@ impl Worker<'_> {
         Ok(())
     }
 
-    fn send_pieces(&mut self, pieces: &Receiver<Timed<Record>>) -> Result<(), Fatal> {
+    fn send_pieces(&mut self, pieces: &Receiver<Record>) -> Result<(), Fatal> {
         let mut first = pieces.recv().map_err(|_| cut_short())?;
         let mut rest = Rest { pieces, bytes: size(&first), is_over: false };
         let Some(why) = write_collection(&mut self.link, self.mode, &mut first, &mut rest)? else {

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use coracle_engine::command::{HoldField, queue_of_holds};
-use coracle_rdb::{Record, Timed, Value};
+use coracle_rdb::{Record, Value};
 
 /// The holds of one queue.
 #[derive(Clone, Default)]
@@ -46,14 +46,14 @@ pub(super) struct HeldJobs {
 
 impl HeldJobs {
     /// Keeps a record if it is of a hash of holds, and otherwise gives it back.
-    pub(super) fn collect(&mut self, record: Timed<Record>) -> Option<Timed<Record>> {
-        let (Some(queue), Value::Hash(fields)) = (queue_of_holds(&record.key), &record.value)
+    pub(super) fn collect(&mut self, record: Record) -> Option<Record> {
+        let (Some(queue), Value::Hash(fields, _)) = (queue_of_holds(&record.key), &record.value)
         else {
             return Some(record);
         };
         let held = self.queues.entry(record.database).or_default().entry(queue.into()).or_default();
         held.fields.extend_from_slice(fields);
-        held.key = record.inner.key;
+        held.key = record.key;
         None
     }
 
@@ -62,12 +62,12 @@ impl HeldJobs {
     }
 
     /// What becomes of a record, once all holds are collected.
-    pub(super) fn merge(&mut self, mut record: Timed<Record>) -> Option<Timed<Record>> {
-        if queue_of_holds(&record.key).is_some() && matches!(record.value, Value::Hash(_)) {
+    pub(super) fn merge(&mut self, mut record: Record) -> Option<Record> {
+        if queue_of_holds(&record.key).is_some() && matches!(record.value, Value::Hash(..)) {
             return None;
         }
         let Some(queues) = self.queues.get_mut(&record.database) else { return Some(record) };
-        let Record { key, value, is_first, is_last, .. } = &mut record.inner;
+        let Record { key, value, is_first, is_last, .. } = &mut record;
         match (queues.get_mut(key), value) {
             (None, _) => {}
             (Some(held), Value::List(piece)) => {
@@ -88,7 +88,7 @@ impl HeldJobs {
         for (database, queues) in std::mem::take(&mut self.queues) {
             for (queue, held) in queues.into_iter().filter(|it| it.1.len() > 0) {
                 let (key, value) = if held.is_stranded {
-                    (held.key, Value::Hash(held.fields))
+                    (held.key, Value::hash(held.fields))
                 } else {
                     let mut elements = Vec::new();
                     held.add_to(&mut elements, true, true);

@@ -5,7 +5,7 @@ use std::time::SystemTime;
 
 use coracle_engine::command::FIELD_TIME_MS_MAX;
 use coracle_engine::{SLOT_COUNT, SlotId};
-use coracle_rdb::{Entry, Record, Timed, Unsupported};
+use coracle_rdb::{Entry, Record, Unsupported};
 use coracle_setup::data_dir::StoredLibraries;
 use coracle_setup::fatal::Fatal;
 use sha2::{Digest as _, Sha256};
@@ -14,7 +14,7 @@ use super::dump::Dump;
 use super::lineage::Lineage;
 use super::server::origin;
 use super::survey::{Obstacle, Origin, Size, Survey};
-use crate::load::{matches_key, without_times};
+use crate::load::matches_key;
 use crate::{DatabaseMap, Progress, Source};
 
 /// Dumps that were read once and are whole. As a [`Source`] it leaves out what cannot be moved.
@@ -122,22 +122,14 @@ impl Source for Import {
         self.parts.iter().map(|part| part.dump.len).sum()
     }
 
-    fn read(
-        &self,
-        progress: &dyn Progress,
-        take: &mut dyn FnMut(Record) -> Result<(), Fatal>,
-    ) -> Result<(), Fatal> {
-        self.read_timed(progress, &mut without_times(take))
-    }
-
     fn libraries(&self) -> Result<Vec<Vec<u8>>, Fatal> {
         Ok(self.libraries.iter().cloned().collect())
     }
 
-    fn read_timed(
+    fn read(
         &self,
         progress: &dyn Progress,
-        take: &mut dyn FnMut(Timed<Record>) -> Result<(), Fatal>,
+        take: &mut dyn FnMut(Record) -> Result<(), Fatal>,
     ) -> Result<(), Fatal> {
         for part in &self.parts {
             let (mut position, mut is_wanted) = (0, false);
@@ -195,7 +187,7 @@ impl Surveyor<'_> {
                     return Ok(());
                 }
             }
-            has_far_time |= record.field_times.iter().any(|&at| at > FIELD_TIME_MS_MAX);
+            has_far_time |= record.value.field_times().iter().any(|&at| at > FIELD_TIME_MS_MAX);
             if record.is_last {
                 if has_far_time {
                     self.survey.far_field_times.add(Some((record.database, &record.key)));

@@ -9,7 +9,7 @@ use coracle_engine::command::{
     COMMAND_BYTES_MAX, KEY_BYTES_MAX, STRING_BYTES_MAX, VALUE_BYTES_MAX,
 };
 use coracle_engine::{Backlog, Database, SlotId};
-use coracle_rdb::{Record, Timed, Unsupported, Value};
+use coracle_rdb::{Record, Unsupported, Value};
 use coracle_setup::fatal::Fatal;
 use serde::Serialize;
 
@@ -167,7 +167,7 @@ impl Survey {
             Value::List(_) => &mut counts.lists,
             Value::Set(_) => &mut counts.sets,
             Value::SortedSet(_) => &mut counts.sorted_sets,
-            Value::Hash(_) => &mut counts.hashes,
+            Value::Hash(..) => &mut counts.hashes,
             Value::Stream(_) => &mut counts.streams,
         } += 1;
         counts.expiring += u64::from(record.expires_at_ms.is_some());
@@ -175,7 +175,7 @@ impl Survey {
         self.memory_bytes += size.cost.memory_bytes;
         let (memory, (len, bytes)) = (size.cost.memory_bytes as usize, size.list);
         let backlog = match record.value {
-            Value::Hash(_) => Backlog::of_hash(memory),
+            Value::Hash(..) => Backlog::of_hash(memory),
             _ => Backlog::of_list(len, bytes, memory),
         };
         let slot = SlotId::of_key(&stored_key(record));
@@ -273,7 +273,7 @@ impl fmt::Display for Obstacle {
 
 impl Size {
     /// The size of a piece, or why Coracle cannot store it.
-    pub(super) fn of(record: &Timed<Record>) -> Result<Self, Obstacle> {
+    pub(super) fn of(record: &Record) -> Result<Self, Obstacle> {
         let key = record.key.len();
         match record.database {
             number if Database::numbered(number).is_none() => return Err(Obstacle::Database),
@@ -290,10 +290,10 @@ impl Size {
             long_bytes += if string.len() >= LONG_STRING_BYTES_MIN { string.len() } else { 0 };
             string.len()
         });
-        if let Value::Hash(fields) = &record.value {
-            let timed = fields.iter().zip(&record.field_times).filter(|it| *it.1 != 0);
+        if let Value::Hash(fields, times) = &record.value {
+            let timed = fields.iter().zip(times).filter(|it| *it.1 != 0);
             rows_bytes += timed.map(|((field, _), _)| TIMED_BYTES + 2 * field.len()).sum::<usize>();
-            strings += 2 * record.field_times.len();
+            strings += 2 * times.len();
         }
         let command_bytes = COMMAND_OVERHEAD_BYTES + key + bytes + FRAMING_BYTES * strings;
         let is_too_long = match record.value {
@@ -323,7 +323,7 @@ impl Size {
         let list =
             if let Value::List(all) = &record.value { (all.len(), data_bytes) } else { (0, 0) };
         let row_count = match &record.value {
-            Value::Hash(all) => all.len(),
+            Value::Hash(all, _) => all.len(),
             Value::List(all) | Value::Set(all) => all.len(),
             Value::SortedSet(all) => 2 * all.len(),
             _ => 0,
@@ -335,7 +335,7 @@ impl Size {
                 cost.resident_bytes = rows + rows / 16;
             }
             // Later pieces split the leaves that earlier ones have filled.
-            Value::Hash(_) | Value::Set(_) | Value::SortedSet(_) if !is_whole => {
+            Value::Hash(..) | Value::Set(_) | Value::SortedSet(_) if !is_whole => {
                 cost.resident_bytes += memory_bytes / 24;
             }
             _ if rows_bytes <= SHORT_ROW_BYTES * row_count => cost.resident_bytes = rows + rows / 6,
@@ -398,7 +398,7 @@ fn rows_bytes(value: &Value, mut len: impl FnMut(&[u8]) -> usize) -> usize {
         Value::List(all) => all.iter().map(|it| ROW_BYTES + len(it)).sum(),
         Value::Set(all) => all.iter().map(|it| NAMED_ROW_BYTES + len(it)).sum(),
         Value::SortedSet(all) => all.iter().map(|(member, _)| 2 * len(member) + SCORED_BYTES).sum(),
-        Value::Hash(all) => all.iter().map(|it| NAMED_ROW_BYTES + len(&it.0) + len(&it.1)).sum(),
+        Value::Hash(all, _) => all.iter().map(|it| NAMED_ROW_BYTES + len(&it.0) + len(&it.1)).sum(),
         Value::Stream(stream) => {
             let fields = stream.entries.iter().flat_map(|entry| &entry.fields);
             let mut bytes = fields.map(|it| 2 + len(&it.0) + len(&it.1)).sum::<usize>();
@@ -423,14 +423,13 @@ mod tests {
         for (key, value) in keys {
             let (database, expires_at_ms, is_first, is_last) = (0, None, true, true);
             let record = Record { database, key, expires_at_ms, value, is_first, is_last };
-            let record = Timed::from(record);
             survey.add(&record, Size::of(&record).unwrap());
         }
         survey.needs().maxmemory_bytes
     }
 
     fn jobs(count: u32, bytes: usize) -> impl Iterator<Item = (Vec<u8>, Value)> {
-        let job = Value::Hash(vec![(vec![], vec![0; bytes])]);
+        let job = Value::hash(vec![(vec![], vec![0; bytes])]);
         (0..count).map(move |id| (id.to_string().into_bytes(), job.clone()))
     }
 

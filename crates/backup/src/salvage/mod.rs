@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use coracle_engine::CoreId;
-use coracle_engine::salvage::{self, Doubt, Salvage, TakeTimed};
+use coracle_engine::salvage::{self, Doubt, Salvage, TakeRecord};
 use coracle_setup::fatal::{Exit, Fatal};
 
 use self::directories::{Directories, old_copies};
@@ -97,7 +97,7 @@ fn unless_allowed<T>(
 fn read(
     directories: &Directories,
     progress: &dyn Progress,
-    take: &mut TakeTimed<'_, Fatal>,
+    take: &mut TakeRecord<'_, Fatal>,
 ) -> Result<salvage::Report, Fatal> {
     let mut salvage = Salvage::in_parts(directories.part_count(), directories.map.clone());
     let parts = || (0..directories.part_count()).map(CoreId);
@@ -117,7 +117,7 @@ fn read(
             progress.advance(log.file_bytes());
         }
         let read = &mut |at: usize, location| readers[at].as_mut()?.value(location).ok();
-        salvage.extract_timed(part, read, take)?;
+        salvage.extract(part, read, take)?;
         for (at, log) in logs.iter().enumerate() {
             if logs.len() > 1 && salvage.lacks_values(part) {
                 salvage.repair(at, log.recover(&())?, read, &mut |record| take(record.into()))?;
@@ -125,5 +125,5 @@ fn read(
         }
         progress.advance(bytes(part));
     }
-    salvage.finish_timed(take)
+    salvage.finish(take)
 }

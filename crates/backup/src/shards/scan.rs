@@ -5,7 +5,7 @@ use std::thread;
 
 use coracle_engine::SlotId;
 use coracle_engine::backup::{Lost, ViewHead};
-use coracle_rdb::{Record, Timed};
+use coracle_rdb::Record;
 use coracle_setup::fatal::Fatal;
 
 use super::{FIRST_PAUSE, Reader, Shards, Stop, Wanted, bucket_order};
@@ -22,7 +22,7 @@ pub(crate) fn scan<T>(
     cluster: &Cluster,
     progress: &dyn Progress,
     empty: impl Fn() -> T + Sync,
-    add: impl Fn(&mut T, &Timed<Record>) + Sync,
+    add: impl Fn(&mut T, &Record) + Sync,
     done: impl Fn(T) + Sync,
 ) -> Result<(), Fatal> {
     let mut shards = Shards::new(cluster, Some(u64::MAX), progress)?;

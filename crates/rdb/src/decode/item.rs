@@ -43,13 +43,13 @@ impl Item {
         }
     }
 
-    pub(crate) fn add_to(self, value: &mut Value, field_times: &mut Vec<u64>) {
+    pub(crate) fn add_to(self, value: &mut Value) {
         match (self, value) {
             (Self::Element(element), Value::List(all) | Value::Set(all)) => all.push(element),
             (Self::Scored(member, score), Value::SortedSet(all)) => all.push((member, score)),
-            (Self::Field(field, value, at), Value::Hash(all)) => {
+            (Self::Field(field, value, at), Value::Hash(all, times)) => {
                 all.push((field, value));
-                field_times.extend(at);
+                times.extend(at);
             }
             (Self::Entry(entry), Value::Stream(stream)) => {
                 // These hold until the real counters come, which follow all entries.
@@ -75,7 +75,7 @@ impl Item {
             Value::List(_) => return Value::List(Vec::new()),
             Value::Set(_) => return Value::Set(Vec::new()),
             Value::SortedSet(_) => return Value::SortedSet(Vec::new()),
-            Value::Hash(_) => return Value::Hash(Vec::new()),
+            Value::Hash(..) => return Value::hash(Vec::new()),
             Value::Stream(stream) => stream,
         };
         let is_pending = matches!(self, Self::Pending(_));

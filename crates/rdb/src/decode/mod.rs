@@ -134,7 +134,7 @@ impl Cursor {
                 Shape::List => Value::List(Vec::new()),
                 Shape::Set => Value::Set(Vec::new()),
                 Shape::SortedSet { .. } => Value::SortedSet(Vec::new()),
-                Shape::Hash(_) => Value::Hash(Vec::new()),
+                Shape::Hash(_) => Value::hash(Vec::new()),
             },
         }
     }

@@ -15,13 +15,14 @@ pub(crate) const fn kind_of(value: &Value, stream_kind: u8) -> u8 {
         Value::List(_) => kind::LIST,
         Value::Set(_) => kind::SET,
         Value::SortedSet(_) => kind::SORTED_SET,
-        Value::Hash(_) => kind::HASH,
+        Value::Hash(..) => kind::HASH,
         Value::Stream(_) => stream_kind,
     }
 }
 
-/// Appends a whole value, without its type.
-pub(crate) fn value(value: &Value, stream_kind: u8, out: &mut Vec<u8>) {
+/// Appends the type and the whole of a value, without the times of fields.
+pub(crate) fn body(value: &Value, out: &mut Vec<u8>) {
+    out.push(kind_of(value, kind::STREAM_3));
     if let Value::String(bytes) = value {
         return string(bytes, out);
     }
@@ -30,7 +31,7 @@ pub(crate) fn value(value: &Value, stream_kind: u8, out: &mut Vec<u8>) {
     if let Value::Stream(whole) = value {
         let mut extent = Extent::default();
         whole.entries.iter().for_each(|entry| extent.add(entry.id));
-        stream::tail(extent, whole.head, &whole.groups, stream_kind, out);
+        stream::tail(extent, whole.head, &whole.groups, kind::STREAM_3, out);
     }
 }
 
@@ -40,7 +41,7 @@ pub(crate) fn row_count(value: &Value) -> u64 {
         Value::String(_) => 0,
         Value::List(elements) | Value::Set(elements) => elements.len(),
         Value::SortedSet(members) => members.len(),
-        Value::Hash(fields) => fields.len(),
+        Value::Hash(fields, _) => fields.len(),
         Value::Stream(piece) => stream::nodes(&piece.entries).count(),
     }) as u64
 }
@@ -58,7 +59,7 @@ pub(crate) fn rows(value: &Value, form: DisputedForm, out: &mut Vec<u8>) {
                 out.extend(score.to_le_bytes());
             }
         }
-        Value::Hash(fields) => {
+        Value::Hash(fields, _) => {
             for (field, value) in fields {
                 string(field, out);
                 string(value, out);

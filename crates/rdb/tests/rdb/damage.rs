@@ -2,7 +2,7 @@
 //! make the bytes before it trustworthy.
 
 use coracle_rdb::payload::{decode, encode};
-use coracle_rdb::{Event, Value};
+use coracle_rdb::{Entry, Value};
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
 
@@ -74,7 +74,7 @@ proptest! {
     fn a_damaged_file_is_refused_or_has_valid_values(edits in edits()) {
         for (content, version) in contents() {
             for event in events(&file(&edited(&content, &edits), version)).unwrap_or_default() {
-                if let Event::Record(record) = event {
+                if let Entry::Record(record) = event {
                     check(&record.value);
                 }
             }

@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 
 use coracle_rdb::{
-    Consumer, DisputedForm, Event, Group, Needs, Outline, Pending, Reader, Record, Stream,
+    Consumer, DisputedForm, Entry, Group, Needs, Outline, Pending, Reader, Record, Stream,
     StreamEntry, StreamHead, Unsupported, Value, Version, Writer, payload,
 };
 use proptest::prelude::*;
@@ -31,7 +31,7 @@ fn write(records: &[Record], version: Version) -> (Vec<u8>, Needs) {
 
 fn write_in(records: &[Record], version: Version, form: DisputedForm) -> (Vec<u8>, Needs) {
     let (mut bytes, mut outline) = (Vec::new(), Outline::default());
-    records.iter().for_each(|record| outline.add(record, &[]));
+    records.iter().for_each(|record| outline.add(record));
     let needs = outline.needs();
     let mut writer = Writer::outlined(&mut bytes, version, form, outline);
     records.iter().for_each(|record| writer.write(record).unwrap());
@@ -41,8 +41,8 @@ fn write_in(records: &[Record], version: Version, form: DisputedForm) -> (Vec<u8
 
 fn records(file: &[u8]) -> Vec<Record> {
     let record = |event| match event {
-        Event::Record(record) => record,
-        other @ Event::Unsupported { .. } => panic!("{other:?}"),
+        Entry::Record(record) => record,
+        other => panic!("{other:?}"),
     };
     events(file).unwrap().into_iter().map(record).collect()
 }
@@ -51,8 +51,8 @@ fn records(file: &[u8]) -> Vec<Record> {
 fn every_encoding_is_read_and_what_it_loses_follows_it() {
     for sample in samples::all() {
         let key = Some((0, b"k".to_vec()));
-        let loss = sample.loss.map(|what| Event::Unsupported { what, key });
-        let want = sample.value.map(record).map(Event::Record).into_iter().chain(loss);
+        let loss = sample.loss.map(|what| Entry::Unsupported { what, key });
+        let want = sample.value.map(record).map(Entry::Record).into_iter().chain(loss);
         let got = events(&file(&keyed(&sample.body), sample.version));
         assert_eq!(got.unwrap(), Vec::from_iter(want), "{}", sample.name);
     }
@@ -60,32 +60,32 @@ fn every_encoding_is_read_and_what_it_loses_follows_it() {
 
 #[test]
 fn a_field_that_had_expired_before_the_dump_does_not_come_back() {
-    for sample in samples::all().iter().filter(|it| it.loss == Some(Unsupported::FieldExpiry)) {
+    for sample in samples::all().iter().filter(|it| it.name == "expiring fields") {
         let at = |seconds: &[u8]| {
             file(&[b"\xFA\x05ctime\xC0", seconds, &keyed(&sample.body)].concat(), sample.version)
         };
-        assert_eq!(records(&at(&[9])), [record(Value::Hash(pairs("a 1")))]);
-        assert_eq!(events(&at(&[8])).unwrap().len(), 2);
+        assert_eq!(records(&at(&[9])), [record(Value::Hash(pairs("a 1"), vec![0]))]);
+        assert_eq!(records(&at(&[8])), [record(sample.value.clone().unwrap())]);
     }
 }
 
 #[test]
 fn opcodes_apply_to_the_next_key_or_are_reported() {
     let string = |database, expires_at_ms, text: &str| {
-        Event::Record(Record { database, expires_at_ms, ..record(Value::String(text.into())) })
+        Entry::Record(Record { database, expires_at_ms, ..record(Value::String(text.into())) })
     };
     let want = [
-        Event::Unsupported { what: Unsupported::Functions, key: None },
-        Event::Unsupported { what: Unsupported::ModuleData("ReJSON-RL".into()), key: None },
+        Entry::Library(b"code".into()),
+        Entry::Unsupported { what: Unsupported::ModuleData("ReJSON-RL".into()), key: None },
         string(3, Some(7), "a"),
-        Event::Unsupported { what: Unsupported::KeyMetadata, key: Some((3, b"k".into())) },
+        Entry::Unsupported { what: Unsupported::KeyMetadata, key: Some((3, b"k".into())) },
         string(3, Some(2000), "b"),
         string(64, None, "c"),
     ];
     let bytes = file(OPCODES, 14);
     assert_eq!(events(&bytes).unwrap(), want);
     let mut reader = Reader::new(&bytes[..], bytes.len() as u64).unwrap();
-    while reader.read().unwrap().is_some() {}
+    while reader.next_entry().unwrap().is_some() {}
     assert_eq!((reader.server(), reader.version()), (Some("Redis 8.8.0"), 14));
     assert_eq!(reader.offset(), bytes.len() as u64);
     assert_eq!(reader.checksum().unwrap().to_le_bytes(), bytes[bytes.len() - 8..]);
@@ -149,7 +149,7 @@ fn large_values() -> Vec<Value> {
         Value::List(vec![vec![1; 10], vec![2; 300_000], vec![3; 10]]),
         Value::Set(short().collect()),
         Value::SortedSet(short().map(|member| (member, 0.5)).collect()),
-        Value::Hash(short().map(|field| (field, vec![4; 20])).collect()),
+        Value::hash(short().map(|field| (field, vec![4; 20])).collect()),
         Value::Stream(Stream { entries: (1..600).map(entry).collect(), head, groups }),
     ]
 }
@@ -217,7 +217,7 @@ fn a_missing_piece_is_an_error() {
     let last = Record { is_last: true, ..piece(false) };
     let new = || {
         let mut outline = Outline::default();
-        [piece(true), piece(false), last.clone()].iter().for_each(|it| outline.add(it, &[]));
+        [piece(true), piece(false), last.clone()].iter().for_each(|it| outline.add(it));
         Writer::outlined(Vec::new(), Version::V9, DisputedForm::New, outline)
     };
     let mut writer = new();

@@ -41,7 +41,7 @@ fn bodies_keep_their_bytes() {
         (Value::String(b"-129".into()), b"\x00\xC1\x7F\xFF", 6),
         (Value::List(words("a 1 ")), b"\x01\x03\x01a\xC0\x01\x00", 6),
         (Value::Set(words("65536")), b"\x02\x01\xC2\x00\x00\x01\x00", 6),
-        (Value::Hash(pairs("a b")), b"\x04\x01\x01a\x01b", 6),
+        (Value::hash(pairs("a b")), b"\x04\x01\x01a\x01b", 6),
         (Value::SortedSet(vec![(b"a".into(), -0.0)]), b"\x05\x01\x01a\0\0\0\0\0\0\0\x80", 8),
         (Value::Stream(samples::stream(21)), &stream.concat(), 11),
     ];
@@ -208,7 +208,7 @@ pub(crate) fn value() -> impl Strategy<Value = Value> {
         vec(string(), 1..5).prop_map(Value::List),
         vec(string(), 1..5).prop_map(Value::Set),
         vec((string(), score), 1..5).prop_map(Value::SortedSet),
-        vec((string(), string()), 1..5).prop_map(Value::Hash),
+        vec((string(), string()), 1..5).prop_map(Value::hash),
         stream().prop_map(Value::Stream),
     ]
 }

@@ -1,7 +1,7 @@
 //! A value in each encoding, written byte by byte, and ways to wrap and read them.
 
 use coracle_rdb::{
-    Consumer, Error, Event, Group, Pending, Reader, Stream, StreamEntry, StreamHead, StreamId,
+    Consumer, Entry, Error, Group, Pending, Reader, Stream, StreamEntry, StreamHead, StreamId,
     Unsupported, Value,
 };
 use crc::{CRC_64_REDIS, Crc};
@@ -35,9 +35,9 @@ pub(crate) fn keyed(body: &[u8]) -> Vec<u8> {
     [&body[..1], b"\x01k", &body[1..]].concat()
 }
 
-pub(crate) fn events(file: &[u8]) -> Result<Vec<Event>, Error> {
+pub(crate) fn events(file: &[u8]) -> Result<Vec<Entry>, Error> {
     let mut reader = Reader::new(file, file.len() as u64)?;
-    std::iter::from_fn(|| reader.read().transpose()).collect()
+    std::iter::from_fn(|| reader.next_entry().transpose()).collect()
 }
 
 pub(crate) fn words(text: &str) -> Vec<Vec<u8>> {
@@ -133,7 +133,7 @@ pub(crate) fn all() -> Vec<Sample> {
         loss: None,
     };
     let (list, set) = (|text| Value::List(words(text)), |text| Value::Set(words(text)));
-    let (hash, text) = (|| Value::Hash(pairs("a 1 b x")), |it: &str| Value::String(it.into()));
+    let (hash, text) = (|| Value::hash(pairs("a 1 b x")), |it: &str| Value::String(it.into()));
     let sorted = || Value::SortedSet(vec![(b"a".into(), 1.5), (b"b".into(), f64::NEG_INFINITY)]);
     #[rustfmt::skip]
     let zip_numbers = ziplist(&[
@@ -188,8 +188,8 @@ pub(crate) fn all() -> Vec<Sample> {
         (80, &[b"\x16\x02\x01a\x011", &[0xFF; 8], b"\x01b\x01x", &time]),
     ];
     for (version, parts) in expiring {
-        let loss = Some(Unsupported::FieldExpiry);
-        all.push(Sample { version, loss, ..sample(("expiring fields", parts, hash())) });
+        let value = Value::Hash(pairs("a 1 b x"), vec![0, 9000]);
+        all.push(Sample { version, ..sample(("expiring fields", parts, value)) });
     }
     all.extend(partly_unsupported());
     all

@@ -1,49 +1,42 @@
 //! Expiring fields and libraries of functions, in payloads and in files.
 
 use coracle_rdb::{
-    DisputedForm, Entry, Error, Event, Outline, Reader, Record, Timed, Unsupported, Value, Version,
-    Writer, payload,
+    DisputedForm, Entry, Error, Outline, Reader, Record, Value, Version, Writer, payload,
 };
 
 const AT: u64 = 4_000_000_000_000;
 
-fn hash(fields: &[(&str, u64)]) -> Timed<Value> {
+fn hash(fields: &[(&str, u64)]) -> Value {
     let pairs = fields.iter().map(|(field, _)| (field.as_bytes().into(), b"v".into()));
-    Timed {
-        inner: Value::Hash(pairs.collect()),
-        field_times: fields.iter().map(|it| it.1).collect(),
-    }
+    Value::Hash(pairs.collect(), fields.iter().map(|it| it.1).collect())
 }
 
-fn piece(value: Timed<Value>, is_first: bool, is_last: bool) -> Timed<Record> {
-    let Timed { inner: value, field_times } = value;
+fn piece(value: Value, is_first: bool, is_last: bool) -> Record {
     let (database, key, expires_at_ms) = (0, b"h".to_vec(), None);
-    Timed { inner: Record { database, key, expires_at_ms, value, is_first, is_last }, field_times }
+    Record { database, key, expires_at_ms, value, is_first, is_last }
 }
 
-fn file(version: Version, libraries: &[&str], pieces: &[Timed<Record>]) -> Vec<u8> {
+fn file(version: Version, libraries: &[&str], pieces: &[Record]) -> Vec<u8> {
     let (mut bytes, mut outline) = (Vec::new(), Outline::default());
-    pieces.iter().for_each(|it| outline.add(it, &it.field_times));
+    pieces.iter().for_each(|it| outline.add(it));
     let mut writer = Writer::outlined(&mut bytes, version, DisputedForm::New, outline);
     libraries.iter().for_each(|it| writer.write_library(it.as_bytes()).unwrap());
-    pieces.iter().for_each(|it| writer.write_timed(it, &it.field_times).unwrap());
+    pieces.iter().for_each(|it| writer.write(it).unwrap());
     writer.finish().unwrap();
     bytes
 }
 
 #[test]
-fn a_payload_keeps_the_times_or_is_refused() {
+fn a_payload_keeps_the_times() {
     let value = hash(&[("a", AT), ("b", 0), ("c", 1)]);
-    let bytes = payload::encode_timed(&value, &value.field_times);
-    assert_eq!(payload::decode_timed(&bytes, 1000).unwrap(), value);
-    let refusal = payload::decode(&bytes, 1000);
-    assert!(matches!(refusal, Err(Error::Unsupported(Unsupported::FieldExpiry))), "{refusal:?}");
-    assert!(matches!(payload::decode_timed(&bytes, 3 * 22 - 1), Err(Error::TooLarge)));
+    let bytes = payload::encode(&value);
+    assert_eq!(payload::decode(&bytes, 1000).unwrap(), value);
+    assert!(matches!(payload::decode(&bytes, 3 * 22 - 1), Err(Error::TooLarge)));
 }
 
 #[test]
 fn a_hash_is_plain_if_it_has_no_time_or_the_version_has_none() {
-    let plain = [piece(hash(&[("a", 0)]).inner.into(), true, true)];
+    let plain = [piece(Value::hash(vec![("a".into(), "v".into())]), true, true)];
     for (version, at) in [(Version::V11, AT), (Version::V12, 0), (Version::V80, 0)] {
         let timed = [piece(hash(&[("a", at)]), true, true)];
         assert_eq!(file(version, &[], &timed), file(version, &[], &plain));
@@ -56,16 +49,9 @@ fn times_that_begin_in_a_later_piece_are_read_back_in_both_dialects() {
     let whole = piece(hash(&[("a", 0), ("b", AT)]), true, true);
     for version in [Version::V12, Version::V80] {
         let bytes = file(version, &["code"], &pieces);
-        let reader = || Reader::new(&bytes[..], bytes.len() as u64).unwrap();
-        let (mut new, mut old) = (reader(), reader());
-        let entries = Vec::from_iter(std::iter::from_fn(|| new.next_entry().unwrap()));
+        let mut reader = Reader::new(&bytes[..], bytes.len() as u64).unwrap();
+        let entries = Vec::from_iter(std::iter::from_fn(|| reader.next_entry().unwrap()));
         assert_eq!(entries, [Entry::Library(b"code".into()), Entry::Record(whole.clone())]);
-        let events = [
-            Event::Unsupported { what: Unsupported::Functions, key: None },
-            Event::Record(whole.inner.clone()),
-            Event::Unsupported { what: Unsupported::FieldExpiry, key: Some((0, b"h".into())) },
-        ];
-        assert_eq!(Vec::from_iter(std::iter::from_fn(|| old.read().unwrap())), events);
     }
 }
 

@@ -1,6 +1,6 @@
 //! Parsers of the commands that restore keys. Of a payload of `DUMP`, only the content is logged.
 
-use coracle_rdb::{Error, Timed, Value, payload};
+use coracle_rdb::{Error, Value, payload};
 
 use crate::SlotId;
 use crate::command::arguments::{Arguments, integer};
@@ -98,11 +98,11 @@ pub(super) fn rename(mut args: Arguments<'_>, mut header: Header) -> Parsed {
 }
 
 /// Decodes a payload whose content fits a log entry.
-fn decode(payload: &[u8]) -> Result<Timed<Value>, Error> {
+fn decode(payload: &[u8]) -> Result<Value, Error> {
     let bytes_max = effective(COMMAND_BYTES_MAX);
     if payload.len() > bytes_max {
         Err(Error::TooLarge)
     } else {
-        payload::decode_timed(payload, bytes_max)
+        payload::decode(payload, bytes_max)
     }
 }

@@ -1,7 +1,7 @@
 //! Cuts a collection into *pieces*, which are values as applications see them: for backups and
 //! `DUMP`. [`restore`](super::restore) puts them together again.
 
-use coracle_rdb::{Timed, Value};
+use coracle_rdb::Value;
 
 use crate::execute::collections::shared::FieldRows;
 use crate::execute::collections::sorted_set::SortedSet;
@@ -48,18 +48,13 @@ pub(crate) fn piece(
     collection: &Collection,
     from: usize,
     bytes_max: usize,
-) -> (Timed<Value>, Option<usize>) {
+) -> (Value, Option<usize>) {
     cut(collection, from, &mut Room::new(ELEMENTS_MAX, bytes_max))
 }
 
 /// As [`piece`], with any limits.
-pub(super) fn cut(
-    collection: &Collection,
-    from: usize,
-    room: &mut Room,
-) -> (Timed<Value>, Option<usize>) {
+pub(super) fn cut(collection: &Collection, from: usize, room: &mut Room) -> (Value, Option<usize>) {
     let (set, mut len) = (SortedSet::of(collection), collection.field_count());
-    let mut field_times = Vec::new();
     let rows = collection.range(from.min(len)..len);
     let split = |row| FieldRows::UNTAGGED.split(row);
     let value = match collection.kind() {
@@ -72,15 +67,16 @@ pub(super) fn cut(
             let time = &[0; TIME_BYTES][..];
             let pairs =
                 rows.map(split).take_while(|&(field, value)| room.take([field, value, time]));
-            let pair = |(field, value): (&[u8], &[u8])| {
-                field_times.push(collection.field_time(field).map_or(0, |(at_ms, _)| at_ms));
-                (field.into(), value.into())
+            let timed = |(field, value): (&[u8], &[u8])| {
+                let at_ms = collection.field_time(field).map_or(0, |(at_ms, _)| at_ms);
+                ((field.into(), value.into()), at_ms)
             };
-            Value::Hash(pairs.map(pair).collect())
+            let (fields, times) = pairs.map(timed).unzip();
+            Value::Hash(fields, times)
         }
         Kind::Hash => {
             let pairs = rows.map(split).take_while(|&(field, value)| room.take([field, value]));
-            Value::Hash(pairs.map(|(field, value)| (field.into(), value.into())).collect())
+            Value::hash(pairs.map(|(field, value)| (field.into(), value.into())).collect())
         }
         Kind::SortedSet => {
             len = set.len();
@@ -96,5 +92,5 @@ pub(super) fn cut(
             return (Value::Stream(piece).into(), next);
         }
     };
-    (Timed { inner: value, field_times }, Some(from + room.elements).filter(|&next| next < len))
+    (value, Some(from + room.elements).filter(|&next| next < len))
 }

@@ -227,7 +227,7 @@ fn the_pieces_of_a_long_string_add_up_to_it() {
     let (value, mut joined, mut next) = (letters(100_000), Vec::new(), Some(0));
     while let Some(from) = next {
         let (part, after) = piece(&rows_of(&value), from, 10_000);
-        let Value::String(bytes) = part.inner else { panic!() };
+        let Value::String(bytes) = part else { panic!() };
         assert!(bytes.len() <= 10_000);
         joined.extend(bytes);
         next = after;

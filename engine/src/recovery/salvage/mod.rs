@@ -4,8 +4,8 @@
 //! keys, and a [`Report`] of what may be missing.
 //!
 //! Contract: for one core number after the other, [`Salvage::add`] all directories, call
-//! [`Salvage::extract_timed`], and [`Salvage::repair`] while values are lacking. Then
-//! [`Salvage::finish_timed`]. If the directories have different numbers of cores, the *parts* of
+//! [`Salvage::extract`], and [`Salvage::repair`] while values are lacking. Then
+//! [`Salvage::finish`]. If the directories have different numbers of cores, the *parts* of
 //! [`Salvage::in_parts`] stand in for the cores.
 //!
 //! Not here: files (`backup`).
@@ -27,7 +27,7 @@ pub use self::logs::ReadRecord;
 use self::report::TRANSACTIONS_MAX;
 pub use self::report::{Doubt, Reason, Report, Shard, Transaction};
 use self::shard::Candidates;
-pub use self::shard::{TakeRecord, TakeTimed};
+pub use self::shard::TakeRecord;
 use crate::recovery::Recovery;
 use crate::{ClusterMap, CoreId};
 
@@ -66,28 +66,15 @@ impl Salvage {
         }
     }
 
-    /// [`Self::extract_timed`] without the times of fields.
+    /// Gives out the keys of the shards of a core, except for those that transactions have locked.
     ///
     /// # Errors
-    /// The same.
+    /// The first error of `take`.
     pub fn extract<E>(
         &mut self,
         core: CoreId,
         read: &mut ReadRecord<'_>,
         take: &mut TakeRecord<'_, E>,
-    ) -> Result<(), E> {
-        self.extract_timed(core, read, &mut |record| take(record.inner))
-    }
-
-    /// Gives out the keys of the shards of a core, except for those that transactions have locked.
-    ///
-    /// # Errors
-    /// The first error of `take`.
-    pub fn extract_timed<E>(
-        &mut self,
-        core: CoreId,
-        read: &mut ReadRecord<'_>,
-        take: &mut TakeTimed<'_, E>,
     ) -> Result<(), E> {
         for id in self.shards_of(core) {
             let found = self.candidates.remove(&id).unwrap_or_default();
@@ -116,17 +103,7 @@ impl Salvage {
         take: &mut TakeRecord<'_, E>,
     ) -> Result<(), E> {
         let mut shards = self.shards.values_mut();
-        // Only strings can be unreadable.
-        let take: &mut TakeTimed<'_, E> = &mut |record| take(record.inner);
         shards.try_for_each(|shard| shard.repair(directory, &mut recovery, read, take))
-    }
-
-    /// [`Self::finish_timed`] without the times of fields.
-    ///
-    /// # Errors
-    /// The same.
-    pub fn finish<E>(self, take: &mut TakeRecord<'_, E>) -> Result<Report, E> {
-        self.finish_timed(&mut |record| take(record.inner))
     }
 
     /// Decides the open transactions, and gives out their keys.
@@ -136,7 +113,7 @@ impl Salvage {
     ///
     /// # Panics
     /// If a core has not been extracted.
-    pub fn finish_timed<E>(self, take: &mut TakeTimed<'_, E>) -> Result<Report, E> {
+    pub fn finish<E>(self, take: &mut TakeRecord<'_, E>) -> Result<Report, E> {
         assert_eq!(self.shards.len(), self.map.group_count() as usize, "all cores are extracted");
         let open: BTreeSet<_> = self.shards.values().flat_map(shard::Shard::open).collect();
         let coverage = self.shards.values().map(|shard| shard.coverage).collect();

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
 use coracle_raft::{GroupId, HardState, LogIndex, LogPosition};
-use coracle_rdb::{Record, Timed};
+use coracle_rdb::Record;
 
 use super::history::{Coverage, History};
 use super::logs::{Logs, ReadRecord, Replica};
@@ -22,9 +22,6 @@ const PIECE_BYTES: usize = 256 << 10;
 
 /// Takes the next record.
 pub type TakeRecord<'a, E> = dyn FnMut(Record) -> Result<(), E> + 'a;
-
-/// The same, with the times of a hash's fields.
-pub type TakeTimed<'a, E> = dyn FnMut(Timed<Record>) -> Result<(), E> + 'a;
 
 /// How far the snapshots of a replica are trusted, most first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -104,7 +101,7 @@ impl Shard {
         candidates: Candidates,
         history: &mut History,
         read: &mut ReadRecord<'_>,
-        take: &mut TakeTimed<'_, E>,
+        take: &mut TakeRecord<'_, E>,
     ) -> Result<Self, E> {
         let Candidates { replicas, buckets, committed, damaged, diverged } = candidates;
         let mut shard = Self {
@@ -197,7 +194,7 @@ impl Shard {
         directory: usize,
         recovery: &mut Recovery,
         read: &mut ReadRecord<'_>,
-        take: &mut TakeTimed<'_, E>,
+        take: &mut TakeRecord<'_, E>,
     ) -> Result<(), E> {
         let Some((logs, found)) = self.logs.as_ref().zip(recovery.groups.remove(&self.id)) else {
             return Ok(());
@@ -235,7 +232,7 @@ impl Shard {
     pub(super) fn finish<E>(
         mut self,
         history: &History,
-        take: &mut TakeTimed<'_, E>,
+        take: &mut TakeRecord<'_, E>,
     ) -> Result<report::Shard, E> {
         let index = self.report.end.index.next();
         for txn_id in self.open() {
@@ -262,7 +259,7 @@ impl Shard {
         &mut self,
         item: &Item,
         value: Value,
-        take: &mut TakeTimed<'_, E>,
+        take: &mut TakeRecord<'_, E>,
     ) -> Result<(), E> {
         let (store, key) = (&mut self.locked.store, item.key());
         if let Some(at) = store.lock(key).and_then(|_| store.index_of_slot(SlotId::of_key(key))) {
@@ -273,14 +270,13 @@ impl Shard {
         self.report.keys += 1;
         let (database, name) = Database::split(key);
         let expires_at_ms = (item.expires_at != 0).then(|| store.clock().unix(item.expires_at));
-        let mut give = |Timed { inner: value, field_times }, is_first, is_last| {
+        let mut give = |value, is_first, is_last| {
             let (database, key) = (database.get().into(), name.to_vec());
-            let inner = Record { database, key, expires_at_ms, value, is_first, is_last };
-            take(Timed { inner, field_times })
+            take(Record { database, key, expires_at_ms, value, is_first, is_last })
         };
         let collection = match value {
             Value::Memory(bytes) => {
-                return give(coracle_rdb::Value::String(bytes).into(), true, true);
+                return give(coracle_rdb::Value::String(bytes), true, true);
             }
             Value::Collection(collection) => collection,
             Value::Log(_) | Value::Missing(_) => unreachable!("the value was loaded"),

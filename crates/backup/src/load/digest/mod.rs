@@ -11,7 +11,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use ahash::RandomState;
 use coracle_engine::SlotId;
-use coracle_rdb::{Record, Stream, StreamId, Timed, Value};
+use coracle_rdb::{Record, Stream, StreamId, Value};
 
 /// Both digests are made by one process, so the hash need not be the same on all machines.
 const HASHER: RandomState = RandomState::with_seeds(
@@ -71,7 +71,7 @@ impl Digest {
         Self { origin_ms, sums: HashMap::with_hasher(HASHER), carry: Carry::default() }
     }
 
-    pub(super) fn add(&mut self, record: &Timed<Record>) {
+    pub(super) fn add(&mut self, record: &Record) {
         if record.is_first {
             self.carry = Carry::default();
         }
@@ -91,8 +91,8 @@ impl Digest {
                 // The sum turns -0 into 0, which is the same score.
                 members.iter().for_each(|(name, score)| add(hash((name, (score + 0.0).to_bits()))));
             }
-            Value::Hash(fields) => {
-                let times = record.field_times.iter().copied().chain(std::iter::repeat(0));
+            Value::Hash(fields, times) => {
+                let times = times.iter().copied().chain(std::iter::repeat(0));
                 for (field, at) in fields.iter().zip(times) {
                     let own_end_ms = if at == 0 { end_ms } else { at.min(end_ms) };
                     self.carry.fields_end_ms = self.carry.fields_end_ms.max(own_end_ms);

@@ -76,11 +76,11 @@ fn every_difference_of_keys_and_values_is_noticed() {
         Value::Set(bytes("a")),
         Value::Set(bytes("a b")),
         Value::Set(bytes("a c")),
-        Value::Hash(pairs("a b")),
-        Value::Hash(pairs("b a")),
-        Value::Hash(pairs("ab ")),
-        Value::Hash(pairs("a 1 b 2")),
-        Value::Hash(pairs("a 2 b 1")),
+        Value::hash(pairs("a b")),
+        Value::hash(pairs("b a")),
+        Value::hash(pairs("ab ")),
+        Value::hash(pairs("a 1 b 2")),
+        Value::hash(pairs("a 2 b 1")),
         scored("a", 1.0),
         scored("a", -1.0),
         scored("b", 1.0),
@@ -158,7 +158,7 @@ fn pieces_and_order_make_no_difference() {
     let cases = [
         (Value::List(bytes("a b c")), vec![Value::List(bytes("a b")), Value::List(bytes("c"))]),
         (Value::Set(bytes("a b c")), vec![Value::Set(bytes("c")), Value::Set(bytes("b a"))]),
-        (Value::Hash(pairs("a 1 b 2")), vec![Value::Hash(pairs("b 2")), Value::Hash(pairs("a 1"))]),
+        (Value::hash(pairs("a 1 b 2")), vec![Value::hash(pairs("b 2")), Value::hash(pairs("a 1"))]),
         (scored(&[("a", -0.0), ("b", 2.0)]), vec![scored(&[("b", 2.0)]), scored(&[("a", 0.0)])]),
         (Value::Stream(all), parts.into_iter().map(Value::Stream).collect()),
     ];
@@ -188,8 +188,8 @@ fn only_keys_that_may_have_expired_are_left_out() {
 fn only_fields_that_may_have_expired_are_left_out() {
     let (soon, late) = (NOW + 1000, NOW + 1_000_000);
     let of = |words: &str, field_times: &[u64]| {
-        let (inner, mut digest) = (whole("k", Value::Hash(pairs(words))), Digest::new(NOW));
-        digest.add(&Timed { inner, field_times: field_times.into() });
+        let mut digest = Digest::new(NOW);
+        digest.add(&whole("k", Value::Hash(pairs(words), field_times.into())));
         digest
     };
     let compare = |source: &Digest, cluster| source.compare(&cluster, 2 * soon - NOW).ok();

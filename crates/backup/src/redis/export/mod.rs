@@ -9,7 +9,7 @@ mod plan;
 
 use coracle_dial::Info;
 use coracle_engine::Database;
-use coracle_rdb::{Needs, Outline, Record, Timed, Value, Writer};
+use coracle_rdb::{Needs, Outline, Record, Value, Writer};
 use coracle_setup::fatal::Fatal;
 
 pub use self::library::{Library, Quirk};
@@ -56,7 +56,7 @@ pub fn export(
 ) -> Result<Export, Fatal> {
     let (mut held, mut contents) = (HeldJobs::default(), Contents::default());
     progress.begin("checking", source.total_bytes());
-    source.read_timed(progress, &mut |record| {
+    source.read(progress, &mut |record| {
         held.collect(record).map_or(Ok(()), |it| contents.add(&it, source.map))
     })?;
     // A queue may come before its holds. Most sources have none.
@@ -72,9 +72,8 @@ pub fn export(
     let failed = output.explainer();
     let mut writer = Writer::outlined(&mut output, plan.version, plan.form, outline);
     plan.libraries.iter().try_for_each(|it| writer.write_library(&it.source)).map_err(&failed)?;
-    let stranded = read_merged(source, &mut held, progress, |record| {
-        writer.write_timed(record, &record.field_times).map_err(&failed)
-    })?;
+    let stranded =
+        read_merged(source, &mut held, progress, |record| writer.write(record).map_err(&failed))?;
     writer.finish().map_err(failed)?;
     let bytes = output.finish()?;
     stranded.iter().for_each(|warning| progress.warn(warning));
@@ -105,8 +104,8 @@ pub fn check_before_export(
 }
 
 impl Contents {
-    fn add(&mut self, record: &Timed<Record>, map: &DatabaseMap) -> Result<(), Fatal> {
-        self.outline.add(record, &record.field_times);
+    fn add(&mut self, record: &Record, map: &DatabaseMap) -> Result<(), Fatal> {
+        self.outline.add(record);
         self.keys += u64::from(record.is_first);
         self.last_database = self.last_database.max(record.database);
         check_number(record.database, map)
@@ -118,12 +117,12 @@ fn read_merged(
     source: &Mapped<'_>,
     held: &mut HeldJobs,
     progress: &dyn Progress,
-    mut take: impl FnMut(&Timed<Record>) -> Result<(), Fatal>,
+    mut take: impl FnMut(&Record) -> Result<(), Fatal>,
 ) -> Result<Vec<String>, Fatal> {
-    source.read_timed(progress, &mut |record| held.merge(record).map_or(Ok(()), |it| take(&it)))?;
+    source.read(progress, &mut |record| held.merge(record).map_or(Ok(()), |it| take(&it)))?;
     let mut warnings = Vec::new();
     for record in held.rest() {
-        if matches!(record.value, Value::Hash(_)) {
+        if matches!(record.value, Value::Hash(..)) {
             warnings.push(format!(
                 "held jobs stay in the hash {} of database {}, because their queue is no list; \
                  push them to a queue yourself",

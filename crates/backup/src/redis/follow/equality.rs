@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coracle_rdb::{Stream, Timed, Value};
+use coracle_rdb::{Stream, Value};
 
 /// How far a time may be off that was computed from a duration.
 const TIME_ERROR_MS: u64 = 1000;
@@ -28,7 +28,7 @@ impl Terms {
     }
 }
 
-pub(super) fn are_equal(theirs: &Timed<Value>, ours: &Timed<Value>, terms: &Terms) -> bool {
+pub(super) fn are_equal(theirs: &Value, ours: &Value, terms: &Terms) -> bool {
     fn living<'a, T: Ord>(fields: &'a [T], times: &[u64], now_ms: u64) -> BTreeSet<(&'a T, u64)> {
         let times = times.iter().copied().chain(std::iter::repeat(0));
         fields.iter().zip(times).filter(|&(_, at)| at == 0 || at > now_ms).collect()
@@ -36,13 +36,12 @@ pub(super) fn are_equal(theirs: &Timed<Value>, ours: &Timed<Value>, terms: &Term
     fn by_name(members: &[(Vec<u8>, f64)]) -> BTreeMap<&[u8], f64> {
         members.iter().map(|(name, score)| (&name[..], *score)).collect()
     }
-    match (&theirs.inner, &ours.inner) {
+    match (theirs, ours) {
         (Value::String(theirs), Value::String(ours)) => {
             theirs == ours || registers(theirs).is_some_and(|it| Some(it) == registers(ours))
         }
-        (Value::Hash(fields), Value::Hash(our_fields)) => {
-            living(fields, &theirs.field_times, terms.now_ms)
-                == living(our_fields, &ours.field_times, terms.now_ms)
+        (Value::Hash(fields, times), Value::Hash(our_fields, our_times)) => {
+            living(fields, times, terms.now_ms) == living(our_fields, our_times, terms.now_ms)
         }
         (Value::Set(theirs), Value::Set(ours)) => {
             BTreeSet::from_iter(theirs) == BTreeSet::from_iter(ours)
@@ -108,7 +107,7 @@ mod tests {
         Terms { tells_times: true, has_field_times: true, compares_groups: true, now_ms: 100 };
 
     fn equal(theirs: Value, ours: Value) -> bool {
-        are_equal(&theirs.into(), &ours.into(), &TERMS)
+        are_equal(&theirs, &ours, &TERMS)
     }
 
     #[test]
@@ -134,7 +133,7 @@ mod tests {
         assert!(!equal(Value::List(forward.clone()), Value::Set(forward)));
         let hash = |field_times: Vec<u64>| {
             let fields = [(a.clone(), b.clone()), (b.clone(), a.clone())];
-            Timed { inner: Value::Hash(fields[..field_times.len()].to_vec()), field_times }
+            Value::Hash(fields[..field_times.len()].to_vec(), field_times)
         };
         assert!(are_equal(&hash(vec![0]), &hash(vec![0, 100]), &TERMS));
         assert!(!are_equal(&hash(vec![0]), &hash(vec![0, 101]), &TERMS));

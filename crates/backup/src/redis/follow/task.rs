@@ -5,7 +5,7 @@
 
 use coracle_engine::Reply;
 use coracle_engine::command::FIELD_TIME_MS_MAX;
-use coracle_rdb::{Timed, Value, payload};
+use coracle_rdb::{Value, payload};
 
 use super::equality::{Terms, are_equal};
 use super::extent::{BLOCK_BYTES, Extent, Parts};
@@ -189,8 +189,8 @@ impl Task {
         terms: &Terms,
     ) -> Verdict {
         let decode = |reply: &Reply| match self {
-            Self::Get => Some(Timed::from(Value::String(bytes(reply)?.to_vec()))),
-            _ => payload::decode_timed(bytes(reply)?, VALUE_BYTES_MAX).ok(),
+            Self::Get => Some(Value::String(bytes(reply)?.to_vec())),
+            _ => payload::decode(bytes(reply)?, VALUE_BYTES_MAX).ok(),
         };
         if ours == theirs.to_reads.first() && ours.and_then(bytes).is_some() {
             return Verdict::Equal;
@@ -205,13 +205,13 @@ impl Task {
             };
             return Verdict::Unfinished;
         };
-        value.field_times.iter_mut().for_each(|at| *at = FIELD_TIME_MS_MAX.min(*at));
+        value.field_times_mut().iter_mut().for_each(|at| *at = FIELD_TIME_MS_MAX.min(*at));
         if ours.and_then(decode).is_some_and(|ours| are_equal(&value, &ours, terms)) {
             return Verdict::Equal;
         }
         let at = if let Expiry::At(at) = theirs.expiry { at } else { 0 };
         let mut restore = words(&format!("RESTORE {at} ABSTTL REPLACE"));
-        restore.insert(2, payload::encode_timed(&value, &value.field_times));
+        restore.insert(2, payload::encode(&value));
         *extent = Extent::Whole;
         Verdict::Differs(Difference::Value, vec![restore])
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use coracle_engine::Reply;
 use coracle_engine::backup::{Content, EntryId, Lost, Pages, ShardClock, ViewHead, Words};
 use coracle_rdb::Value;
-use coracle_rdb::payload::decode_timed_body;
+use coracle_rdb::payload::decode_body;
 
 /// The copies of all buckets, by their first slots.
 pub(super) type Parts = BTreeMap<u16, Part>;
@@ -107,13 +107,13 @@ impl Pass {
                     (whole(Value::String(bytes.to_vec()), Vec::new()), true, true)
                 }
                 Content::Piece { body, is_first, is_last } => {
-                    let piece = decode_timed_body(body, usize::MAX)
+                    let piece = decode_body(body, usize::MAX)
                         .map_err(|error| Stop::Wrong(format!("{entry:?}: {error}")))?;
-                    let mut times = piece.field_times;
-                    if let Value::Hash(fields) = &piece.inner {
+                    let mut times = piece.field_times().to_vec();
+                    if let Value::Hash(fields, _) = &piece {
                         times.resize(fields.len(), 0);
                     }
-                    (whole(piece.inner, times), is_first, is_last)
+                    (whole(piece, times), is_first, is_last)
                 }
             };
             let before = std::mem::replace(&mut self.unfinished, (!is_last).then_some(entry.id));

@@ -74,7 +74,7 @@ fn living_fields(key: Key, copied: &Copied, clock: ShardClock) -> Read {
     let pieces = copied
         .pieces
         .iter()
-        .filter_map(|it| if let Value::Hash(it) = it { Some(it) } else { None });
+        .filter_map(|it| if let Value::Hash(it, _) = it { Some(it) } else { None });
     let (mut line, mut living) = (format!("HLIVING @{key}"), BTreeMap::new());
     for ((field, value), &at_ms) in pieces.flatten().zip(&copied.field_times) {
         match clock.is_past(at_ms) {
@@ -143,7 +143,7 @@ impl KeySet {
                     words.extend(elements.iter().map(|it| text(it)));
                     if matches!(piece, Value::List(_)) { Type::List } else { Type::Set }
                 }
-                Value::Hash(fields) => {
+                Value::Hash(fields, _) => {
                     words.extend(pairs(fields));
                     Type::Hash
                 }

@@ -5,7 +5,7 @@
 //! about rows is checked here, before the first change.
 
 use coracle_rdb::payload::{self, Part};
-use coracle_rdb::{Error, Timed, Unsupported, Value};
+use coracle_rdb::{Error, Unsupported, Value};
 
 use crate::command::encoding::{EncodedArgs, Header, Op};
 use crate::command::error::CommandError;
@@ -50,7 +50,7 @@ pub(in crate::execute) fn dump(
     budget.hold(collection.bytes() + ELEMENT_BYTES * collection.len())?;
     budget.allocate(collection.packed_bytes())?;
     let (value, _) = cut(collection, 0, &mut Room::new(usize::MAX, usize::MAX));
-    Ok(Reply::Bulk(payload::encode_timed(&value, &value.field_times)))
+    Ok(Reply::Bulk(payload::encode(&value)))
 }
 
 /// The reply of `DUMP`, if one log entry can restore it.
@@ -60,7 +60,7 @@ fn dump_within_entry(collection: &Collection, budget: &WorkBudget) -> Result<Rep
     let (value, next) = cut(collection, 0, &mut room);
     budget.search_many(room.elements, room.bytes)?;
     let is_whole = next.is_none() && room.bytes <= effective(DUMP_BYTES_MAX);
-    match is_whole.then(|| payload::encode_timed(&value, &value.field_times)) {
+    match is_whole.then(|| payload::encode(&value)) {
         Some(payload) if payload.len() <= effective(DUMP_BYTES_MAX) => {
             budget.element(Reply::Bulk(payload))
         }
@@ -153,7 +153,7 @@ pub(in crate::execute) fn restore_large(
 }
 
 /// Counts the memory as it is taken: a short payload may expand to any size.
-fn decode_large(keys: &Keys<'_>, payload: &[u8]) -> Result<Timed<Value>, CommandError> {
+fn decode_large(keys: &Keys<'_>, payload: &[u8]) -> Result<Value, CommandError> {
     let (budget, mut total, mut refusal) = (keys.budget(), 0, None);
     let mut count = |part| match part {
         Part::String(len) => long_string::check_len(keys, len).and_then(|()| budget.hold(len)),
@@ -173,7 +173,7 @@ fn decode_large(keys: &Keys<'_>, payload: &[u8]) -> Result<Timed<Value>, Command
         }
     };
     let admit = &mut |part| count(part).map_err(|error| refusal = Some(error)).is_ok();
-    payload::decode_timed_admitted(payload, COMMAND_BYTES_MAX, admit).map_err(|error| match error {
+    payload::decode_admitted(payload, COMMAND_BYTES_MAX, admit).map_err(|error| match error {
         Error::TooLarge => refusal.unwrap_or(CommandError::ElementTooLong),
         other => other.into(),
     })

@@ -1,7 +1,7 @@
 //! Collections that are cut into pieces and put together again, and payloads that no server makes.
 
 use coracle_rdb::{
-    Consumer, Group, Pending, Stream, StreamEntry, StreamHead, StreamId, Timed, Value, payload,
+    Consumer, Group, Pending, Stream, StreamEntry, StreamHead, StreamId, Value, payload,
 };
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
@@ -65,13 +65,13 @@ fn pieces(shard: &Shard, bytes_max: usize) -> Vec<(usize, Value)> {
     let (mut pieces, mut position, mut next) = (Vec::new(), 0, Some(0));
     while let Some((from, collection)) = next.zip(shard.collection(b"k")) {
         let value;
-        (Timed { inner: value, .. }, next) = piece(collection, from, bytes_max);
+        (value, next) = piece(collection, from, bytes_max);
         assert!(next.is_none_or(|next| next > from), "{next:?} after {from}");
         let len = match &value {
             Value::String(_) => panic!("a string"),
             Value::List(all) | Value::Set(all) => all.len(),
             Value::SortedSet(all) => all.len(),
-            Value::Hash(all) => all.len(),
+            Value::Hash(all, _) => all.len(),
             Value::Stream(stream) => stream.entries.len(),
         };
         pieces.push((position, value));
@@ -175,7 +175,7 @@ fn odd_value() -> impl Strategy<Value = Value> {
         });
     let score = select(&[-0.0, 0.0, 5e-324, f64::INFINITY, f64::NEG_INFINITY, f64::NAN][..]);
     prop_oneof![
-        1 => vec((name(), name()), 0..4).prop_map(Value::Hash),
+        1 => vec((name(), name()), 0..4).prop_map(Value::hash),
         1 => vec(name(), 0..4).prop_map(Value::List),
         1 => vec(name(), 0..4).prop_map(Value::Set),
         1 => vec((name(), score), 0..4).prop_map(Value::SortedSet),
@@ -298,9 +298,9 @@ fn impossible_values_are_refused() {
     let pair = |field: &str| (Vec::from(field), Vec::from("v"));
     let cases = [
         ("empty list", Value::List(vec![])),
-        ("empty hash", Value::Hash(vec![])),
+        ("empty hash", Value::hash(vec![])),
         ("member twice", Value::Set(words("a b a"))),
-        ("field twice", Value::Hash(vec![pair("f"), pair("g"), pair("f")])),
+        ("field twice", Value::hash(vec![pair("f"), pair("g"), pair("f")])),
         ("two scores", Value::SortedSet(vec![("m".into(), 1.0), ("m".into(), 2.0)])),
         ("no number", Value::SortedSet(vec![("m".into(), f64::NAN)])),
         ("id 0-0", stream_of(&[0], &[])),
@@ -432,7 +432,7 @@ fn elements_keep_their_encoding() {
         (command.op() as u8, command.view().flags, args.join(" "))
     };
     let cases = [
-        (Value::Hash(vec![("f".into(), "v".into())]), 1, "66 76".to_owned()),
+        (Value::hash(vec![("f".into(), "v".into())]), 1, "66 76".to_owned()),
         (Value::List(words("b a")), 2, "62 61".to_owned()),
         (Value::Set(words("a")), 3, "61".to_owned()),
         (Value::SortedSet(vec![("m".into(), -0.0)]), 4, "6d 8000000000000000".to_owned()),
