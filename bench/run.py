@@ -35,9 +35,8 @@ NAMES = sorted(file.stem.replace("_", "-") for file in FILES)
 
 
 def refuse(message: str, status: int) -> NoReturn:
-    """The scripts of earlier releases set their own status for wrong usage and missing programs."""
     print(f"error: {message}", file=sys.stderr)
-    sys.exit(int(os.environ.get("BENCH_REFUSAL_STATUS", status)))
+    sys.exit(status)
 
 
 class Parser(argparse.ArgumentParser):
@@ -66,9 +65,6 @@ def parse(name: str, module: ModuleType, arguments: list[str]) -> list[str]:
     for option in dict.fromkeys(options):
         add(f"--{option.name}", dest=option.name, help=f"{option.help} (default: {option.value!r})")
     add("--coracle", action="append", default=[], help="the build to measure, in place of --bin")
-    # Names of earlier releases.
-    add("--folder", dest="data", help=argparse.SUPPRESS)
-    add("--rows", nargs="+", default=[], help=argparse.SUPPRESS)
     given = vars(parser.parse_intermixed_args(arguments))
     for option in options:
         variable = os.environ.get(option.name.upper().replace("-", "_"))
@@ -83,7 +79,7 @@ def parse(name: str, module: ModuleType, arguments: list[str]) -> list[str]:
         except ValueError as error:
             parser.error(f"--{option.name} cannot be {text!r}: {error}")
     programs.BUILDS.extend(given["coracle"])
-    parts: list[str] = given["parts"] + given["rows"]
+    parts: list[str] = given["parts"]
     for part in set(parts) - set(known):
         parser.error(f"no part is called {part!r}; there are: {' '.join(known)}")
     return parts or known

@@ -1,4 +1,4 @@
-"""Blocked and subscribed clients, for queues.sh. PORTS are plain ports on this machine.
+"""Blocked and subscribed clients, for suite/queues.py. PORTS are plain ports on this machine.
 
 waiters.py wake PORTS...                 median milliseconds of a SET, and from a push to its pop
 waiters.py idle VERB COUNT NAMES PORTS...   prints `ready`, and waits until its input ends

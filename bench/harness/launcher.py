@@ -248,8 +248,8 @@ def coracle(
 
 
 def layout(shards: int, leaders: str) -> list[str]:
-    """Settings, in the names that all releases know. Without `leaders`, all nodes lead."""
-    return [f"groups = {size(shards, min(shards, 8))}", f"raft.leaders = [{leaders}]"]
+    """The settings for so many shards. Without `leaders`, all nodes lead."""
+    return [f"shard_count = {size(shards, min(shards, 8))}", f"raft.leaders = [{leaders}]"]
 
 
 @contextmanager

@@ -1,6 +1,5 @@
 """What TLS and key patterns cost, and what a storm of handshakes does to a cluster.
 
-`off` compares this build, without TLS and users, with an earlier one.
 docs/benchmarks.md has the results.
 """
 
@@ -16,11 +15,8 @@ from harness.options import Missing, Option, fail, size, skip
 from harness.programs import PIPES, coracle, finish, helper, output, running
 from harness.turns import Sample, compare
 
-from .builds import other_build
-
 ROUNDS = options.rounds(7)
 SECONDS = Option("seconds", 2, "length of a turn")
-EARLIER = Option("earlier", "", "a build from before TLS and users, for `off`")
 LOADS = [(command, value_size) for value_size in [100, 4096] for command in ["set", "get"]]
 # Loads run in the folder of their cluster.
 TLS = "--cacert certs/ca.crt"
@@ -96,19 +92,6 @@ def patterns() -> None:
             compare(f"{command} of 100 bytes", sides, ROUNDS.value)
 
 
-def off() -> None:
-    if (earlier := other_build(EARLIER.value)) is None:
-        return skip("`off` needs --earlier")
-    with launcher.coracle(1, program=earlier) as old, launcher.coracle(1) as new:
-        launcher.settle()
-        for command, value_size in size(LOADS, LOADS[:1]):
-            plain = load(command, value_size)
-            for cluster in (old, new):
-                plain.but("--preload").run(cluster)
-            sides = {"before": plain.on(old), "now": plain.on(new)}
-            compare(f"{command} of {value_size} bytes", sides, ROUNDS.value)
-
-
 def storm() -> None:
     try:
         program = helper("handshakes")
@@ -133,7 +116,7 @@ def storm() -> None:
         )
 
 
-PARTS = {part.__name__: part for part in [tls, patterns, off, storm]}
+PARTS = {part.__name__: part for part in [tls, patterns, storm]}
 
 
 def main(parts: list[str]) -> None:

@@ -5,7 +5,7 @@ to the file QUEUE_LEDGER. For each line `FIRST END` of its input, a producer sen
 a time, checks their results, and prints `done`. For BullMQ, QUEUE_IN_FLIGHT replaces the 50,
 and QUEUE_NAME names the queue.
 
-`queues.py LIBRARY PORT SECONDS` prints the jobs per second of an empty server, for bench/queues.sh.
+`queues.py LIBRARY PORT SECONDS` prints the jobs per second of an empty server, for benchmarks.
 """
 
 import atexit

@@ -46,7 +46,7 @@ fn main() -> ExitCode {
             print_help();
             ExitCode::SUCCESS
         }
-        ["test", only @ ..] => test(only),
+        ["test", only @ ..] => run_steps(&TEST, only, Context::new),
         ["soak", only @ ..] => run_steps(&SOAK, only, Context::for_soak),
         ["bench", args @ ..] => chore(|context| benchmarks::launch(context, args)),
         ["dist"] => chore(dist::make),
@@ -80,31 +80,6 @@ fn chore(run: impl FnOnce(&Context) -> Result<()>) -> ExitCode {
     result
         .inspect_err(|error| println!("error: {error:#}"))
         .map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
-}
-
-/// Runs the test command. It also takes the names that steps had in earlier releases.
-fn test(only: &[&str]) -> ExitCode {
-    let steps: Vec<_> = only.iter().flat_map(successors).copied().collect();
-    if !only.contains(&"bench") {
-        return run_steps(&TEST, &steps, Context::new);
-    }
-    if !steps.is_empty() {
-        let status = run_steps(&TEST, &steps, Context::new);
-        if status != ExitCode::SUCCESS {
-            return status;
-        }
-    }
-    run_steps(&SOAK, &["bench"], Context::new)
-}
-
-/// The steps of the test command that a name stands for.
-fn successors<'a>(name: &'a &'a str) -> &'a [&'a str] {
-    match *name {
-        "test" => &["system", "logic", "doctest"],
-        "failpoints" => &["system"],
-        "bench" => &[],
-        _ => std::slice::from_ref(name),
-    }
 }
 
 /// Runs the steps named in `only`, or all of them, and prints the report.

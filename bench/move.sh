@@ -1,3 +1,0 @@
-#!/bin/sh
-# The earlier name of `cargo xtask bench move`.
-cd "$(dirname "$0")/.." && BENCH_REFUSAL_STATUS=1 exec bench/run.py move "$@"

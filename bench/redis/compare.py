@@ -1,9 +1,0 @@
-#!/usr/bin/env python3
-"""The earlier name of `cargo xtask bench redis`."""
-
-import os
-import sys
-
-os.environ["BENCH_REFUSAL_STATUS"] = "2"
-run = os.path.join(os.path.dirname(__file__), "../run.py")
-os.execv(sys.executable, [sys.executable, run, "redis", *sys.argv[1:]])
