@@ -42,7 +42,7 @@ fn find(dir: &Offline, core: u16) -> Vec<String> {
     let (disk, identity) = (RealDisk::read_only(&dir.core_dir(core)), dir.log_identity(core));
     let mut keys = Finder(ReservedKeys::new(&dir.map));
     let _ = coracle_wal::read_checkpoints(&disk, identity, &mut |it| keys.0.section(it.bytes));
-    let _ = coracle_wal::inspect_into(&disk, Some(identity), &mut keys);
+    let _ = coracle_wal::inspect(&disk, Some(identity), &mut keys);
     let quoted = |key: &[u8]| {
         let dots = if key.len() > SHOWN_BYTES_MAX { "..." } else { "" };
         format!("\"{}\"{dots}", key[..key.len().min(SHOWN_BYTES_MAX)].escape_ascii())

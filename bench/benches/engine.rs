@@ -11,14 +11,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use coracle_control::{Configuration, Node};
-use coracle_engine::command::{Command, Script, decode, script, transaction};
+use coracle_engine::command::{Command, Script, Selection, decode, transaction};
 use coracle_engine::{
     CheckpointWork, ClientId, ClusterMap, Core, CoreAddr, CoreConfig, CoreId, Declined, Drain,
     Effects, FeatureLevel, Input, LogWriter, NodeInfo, PROTOCOL_DYNAMIC, PipelineOrder, ReadMode,
     Recovery, Reply, Request, ShortRun, ShortScripts, SlotId, Token, Via, WallMillis,
 };
 use coracle_raft::{BatchSeq, LogLocation, NodeId, Record};
-use coracle_script::{Call, Host, Interpreter, Limits, LogLevel};
+use coracle_script::{Call, Host, Interpreter, Limits, LogLevel, Sha};
 use criterion::{BenchmarkId, Criterion, Throughput};
 
 const KEYS: usize = 1024;
@@ -85,7 +85,7 @@ impl ShortScripts for Lua {
             args: &script.args,
             started: Instant::now(),
         };
-        Ok(self.0.run(call, &mut Keys(keys)).expect("the script is short"))
+        Ok(self.0.run(Sha::of(call.body), call, &mut Keys(keys)).expect("the script is short"))
     }
 
     fn is_late(&mut self) -> bool {
@@ -380,7 +380,9 @@ fn commands(criterion: &mut Criterion) {
         return redis.call('XADD', KEYS[2], 'MAXLEN', 100, '*', 'added', id)";
     let command = |words: &[&[u8]]| decode(words, AT).expect("a well-formed command");
     let transfer = [command(&[b"DECR", b"from"]), command(&[b"INCR", b"to"])];
-    let add_job = script(ADD_JOB, &[b"ids", b"events"], &[&[b'v'; 64]], false, AT);
+    let (keys, args) = (vec![&b"ids"[..], b"events"], vec![&[b'v'; 64][..]]);
+    let add_job =
+        Script { body: ADD_JOB, keys, args, is_read_only: false }.command(Selection::CLUSTER, 0);
     let loads = [
         ("write", set_commands(KEYS, 16)),
         ("read", get_commands()),

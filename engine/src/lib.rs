@@ -83,7 +83,7 @@ pub use api::{
     LogWriter, NewLeader, PipelineOrder, ReadMode, ReadValue, RepairNews, Request, ScanSegment,
     Token, Unblock, UpgradeConsent, Via,
 };
-pub use command::documents::{Document, StoredDocument, StoredUsers};
+pub use command::documents::{Document, StoredDocument};
 pub use command::glob::matches_name;
 #[cfg(feature = "tiny-limits")]
 pub use command::tiny_limits::set_tiny_limits;

@@ -12,9 +12,9 @@ use crate::recovery::DurableState;
 use crate::rng::Rng;
 use crate::role::Role;
 use crate::{
-    BatchSeq, Body, Config, ConfigError, Conflict, Drain, Entry, EntryKind, HardState, LogIndex,
-    LogPosition, Membership, Message, NodeId, Payload, ProposeError, ReadPolicy, Ready, Recovered,
-    Term, queue_ends,
+    BatchSeq, Body, Config, Conflict, Drain, Entry, EntryKind, HardState, LogIndex, LogPosition,
+    Membership, Message, NodeId, Payload, ProposeError, ReadPolicy, Ready, Recovered, Term,
+    queue_ends,
 };
 
 /// Upper bound on terms and indexes. Counting never reaches it, so larger values are invalid.
@@ -141,13 +141,12 @@ pub struct Raft {
 impl Raft {
     /// Creates a replica from its recovered state, as a follower without a leader.
     ///
-    /// # Errors
-    /// If a value of `config` is outside its range.
-    ///
     /// # Panics
-    /// If `recovered` contradicts itself.
-    pub fn try_new(config: Config, mut recovered: Recovered) -> Result<Self, ConfigError> {
-        config.validate()?;
+    /// If [`Config::validate`] refuses `config`, or `recovered` contradicts itself.
+    pub fn new(config: Config, mut recovered: Recovered) -> Self {
+        if let Err(error) = config.validate() {
+            panic!("invalid configuration: {error}");
+        }
         let mut memberships =
             VecDeque::from([(recovered.base.index, recovered.membership.clone())]);
         for entry in &recovered.memberships {
@@ -173,7 +172,7 @@ impl Raft {
             }
             _ => 0,
         };
-        Ok(Self {
+        Self {
             log,
             role: Role::Follower,
             term,
@@ -225,17 +224,6 @@ impl Raft {
             conflicts: Vec::new(),
             is_halted: false,
             config,
-        })
-    }
-
-    /// As [`Self::try_new`], for configurations known to be valid.
-    ///
-    /// # Panics
-    /// If a value of `config` is outside its range.
-    pub fn new(config: Config, recovered: Recovered) -> Self {
-        match Self::try_new(config, recovered) {
-            Ok(raft) => raft,
-            Err(error) => panic!("invalid configuration: {error}"),
         }
     }
 

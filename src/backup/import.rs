@@ -103,7 +103,7 @@ pub(crate) fn run(args: &ImportArgs) -> Result<ExitCode, Fatal> {
             Some((server, options)) => vec![fetch_as_follower(server, options, &screen)?],
             None => dumps(args, &mut completeness, &mut is_cluster, &screen)?,
         };
-        Import::survey_mapped(dumps, options.pattern.as_deref(), databases, &screen)?
+        Import::survey(dumps, options.pattern.as_deref(), databases, &screen)?
     };
     if let Some(is_cluster) = is_cluster {
         import.set_single_server(!is_cluster);

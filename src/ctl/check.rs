@@ -279,7 +279,7 @@ fn read_checkpoints(
     let mut newest = None;
     let mut whole = BTreeSet::new();
     let each = &mut |section: SectionRead<'_>| {
-        let SectionRead { checkpoint, file, group, bucket, bytes } = section;
+        let SectionRead { checkpoint, file, group, bucket, bytes, .. } = section;
         let is_newest = *newest.get_or_insert(checkpoint) == checkpoint;
         whole.insert((group, bucket, checkpoint));
         // The controller is checked like a shard, but only the data of clients are counted.

@@ -78,7 +78,7 @@ mod recovery;
 pub use checkpoint::{
     CheckpointError, CheckpointRead, CheckpointReport, CheckpointWriter, DamagedFile,
     DamagedSection, FileDamage, Finished, SECTIONS_MAX, SectionDamage, SectionRead,
-    read_checkpoints, read_checkpoints_releasing,
+    read_checkpoints,
 };
 pub use coracle_ring::AlignedBuf;
 pub use disk::{
@@ -95,5 +95,5 @@ pub use options::{Options, OptionsError};
 pub use read::{Decoded, ReadOp, ScanCandidate, ScanRead, Scanned, ValueRead};
 pub use recovery::{
     Brief, Damage, DamageKind, Examination, Found, LostEntry, RecoveryReport, Torn, ValueError,
-    Visitor, inspect, inspect_into, recover, recover_into,
+    Visitor, inspect, recover,
 };

@@ -24,9 +24,10 @@
 //! let result = disk.write_at(file, write.offset, &write.buffer[..write.len]);
 //! disk.sync_data(file)?;
 //! let now = Duration::from_micros(100);
-//! assert!(!log.may_seal(now, 4096), "a short batch gathers while a write is under way");
+//! let may_seal = |log: &LogDriver<MemDisk>| log.may_seal_at(4096).is_some_and(|at| at <= now);
+//! assert!(!may_seal(&log), "a short batch gathers while a write is under way");
 //! assert_eq!(log.written(write.id, result, write.buffer, now)?, Some(BatchSeq::new(1)));
-//! assert!(log.may_seal(now, 4096));
+//! assert!(may_seal(&log));
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!

@@ -50,13 +50,8 @@ impl<D: Disk> LogDriver<D> {
         &self.wal
     }
 
-    /// Whether a batch of about `waiting_bytes` has accumulated for long enough and would be
-    /// written at once.
-    pub fn may_seal(&self, now: Duration, waiting_bytes: usize) -> bool {
-        self.may_seal_at(waiting_bytes).is_some_and(|at| at <= now)
-    }
-
-    /// The time at which [`Self::may_seal`] becomes true if nothing else happens.
+    /// The time from which a batch of about `waiting_bytes` has accumulated for long enough and
+    /// would be written at once, if nothing else happens.
     pub fn may_seal_at(&self, waiting_bytes: usize) -> Option<Duration> {
         self.wal.can_seal().then(|| self.batching.seal_from(waiting_bytes))
     }

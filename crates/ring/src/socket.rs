@@ -88,13 +88,6 @@ impl Ring {
         Some(self.sockets.get(socket.0).filter(|socket| !socket.closing)?.fd.as_fd())
     }
 
-    /// Changes the key that comes with later events of this socket.
-    pub fn set_key(&mut self, socket: SocketId, key: Key) {
-        if let Some(socket) = self.sockets.get_mut(socket.0) {
-            socket.key = key;
-        }
-    }
-
     /// Receives until [`Ring::pause_receive`], [`Ring::close`] or the end of the stream: any
     /// number of [`Event::Received`], then at most one [`Event::ReceiveClosed`].
     pub fn receive(&mut self, socket: SocketId) {

@@ -132,7 +132,7 @@ impl Interpreter {
         })
     }
 
-    /// Whether [`Interpreter::run_by_digest`] would not have to compile this script.
+    /// Whether [`Interpreter::run`] would not have to compile this script.
     pub fn is_compiled(&self, sha: Sha) -> bool {
         self.machine.as_ref().is_some_and(|machine| machine.is_compiled(sha))
     }
@@ -175,20 +175,10 @@ impl Interpreter {
         })
     }
 
-    /// Runs a script. An error that it raises is a reply like any other: as in Redis, its earlier
-    /// writes are not rolled back.
-    pub fn run(&mut self, call: Call<'_>, host: &mut dyn Host) -> Result<Reply, Stopped> {
-        self.run_by_digest(Sha::of(call.body), call, host)
-    }
-
-    /// [`Interpreter::run`] for a caller that knows `sha`, the digest of the script. If the script
-    /// is already compiled, its text is not read.
-    pub fn run_by_digest(
-        &mut self,
-        sha: Sha,
-        call: Call<'_>,
-        host: &mut dyn Host,
-    ) -> Result<Reply, Stopped> {
+    /// Runs a script whose digest is `sha`. If it is already compiled, its text is not read. An
+    /// error that it raises is a reply like any other: as in Redis, its earlier writes are not
+    /// rolled back.
+    pub fn run(&mut self, sha: Sha, call: Call<'_>, host: &mut dyn Host) -> Result<Reply, Stopped> {
         let result = self.with_machine(call.started, |it, budget| it.run(budget, sha, call, host));
         self.report_interruption(host);
         result

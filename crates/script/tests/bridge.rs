@@ -55,7 +55,7 @@ fn interpreter() -> Interpreter {
 
 fn run_with(lua: &mut Interpreter, body: &str, args: &[&[u8]]) -> Result<String, Stopped> {
     let call = Call { body: body.as_bytes(), keys: args, args, started: Instant::now() };
-    lua.run(call, &mut Echo::default()).map(|reply| show(&reply))
+    lua.run(Sha::of(call.body), call, &mut Echo::default()).map(|reply| show(&reply))
 }
 
 fn run(lua: &mut Interpreter, body: &str) -> Result<String, Stopped> {
@@ -156,7 +156,8 @@ fn no_command_follows_a_refusal() {
     for memory_bytes in (1..16).map(|it| it << 13) {
         let mut lua = Interpreter::new(Limits { memory_bytes, ..LIMITS }, Arc::default());
         let (mut host, started) = (Echo::default(), Instant::now());
-        let result = lua.run(Call { body, keys: &[], args: &args, started }, &mut host);
+        let result =
+            lua.run(Sha::of(body), Call { body, keys: &[], args: &args, started }, &mut host);
         stops += usize::from(result.is_err() && host.calls == 2);
         assert!(result.is_ok() || host.calls < 3, "{memory_bytes}: {result:?}");
         assert!(
@@ -234,7 +235,8 @@ fn a_panic_of_the_host_reaches_the_caller_past_any_handler() {
         let body = format!("local function f() redis.pcall('panic') end {catcher} redis.call('x')");
         let call = Call { body: body.as_bytes(), keys: &[], args: &[], started: Instant::now() };
         let mut host = Echo::default();
-        let panic = catch_unwind(AssertUnwindSafe(|| lua.run(call, &mut host))).unwrap_err();
+        let panic = catch_unwind(AssertUnwindSafe(|| lua.run(Sha::of(call.body), call, &mut host)))
+            .unwrap_err();
         assert_eq!((panic.downcast_ref(), host.calls), (Some(&"the host has a bug"), 1));
         assert!(!lua.is_compiled(Sha::of(call.body)), "the state is dropped");
         assert_eq!(run(&mut lua, "return 1").as_deref(), Ok(":1"));

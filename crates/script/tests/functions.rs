@@ -258,7 +258,10 @@ fn scripts_and_libraries_share_an_interpreter_but_no_globals() {
     let script =
         Call { body: b"return KEYS[1]", keys: &[b"k"], args: &[], started: Instant::now() };
     for _ in 0..2 {
-        assert_eq!(show(&lua.run(script, &mut Echo::default()).unwrap()), "$k");
+        assert_eq!(
+            show(&lua.run(Sha::of(script.body), script, &mut Echo::default()).unwrap()),
+            "$k"
+        );
         assert_eq!(call(lua, &source), ":7");
         let broken = b"#!lua name=l\nx()";
         assert!(lua.describe(broken, &mut Echo::default()).is_err());
@@ -354,7 +357,7 @@ fn a_function_answers_as_the_same_script_does() {
         for body in bodies {
             let (script, started) = (format!("\n\n{body}").into_bytes(), Instant::now());
             let script = Call { body: &script, keys: &[], args: &[], started };
-            let want = match lua.run(script, &mut Echo::default()) {
+            let want = match lua.run(Sha::of(script.body), script, &mut Echo::default()) {
                 Err(Stopped::Syntax(_)) => continue,
                 want => show(&want.unwrap_or_else(|why| why.reply())),
             };
@@ -389,7 +392,7 @@ fn twelve_large_libraries_stay_loaded_whatever_runs_beside_them() {
     sources.iter().for_each(|source| assert!(call(lua, source).starts_with(':')));
     let greedy =
         Call { body: b"return ('x'):rep(2^30)", keys: &[], args: &[], started: Instant::now() };
-    assert!(lua.run(greedy, &mut Echo::default()).is_err());
+    assert!(lua.run(Sha::of(greedy.body), greedy, &mut Echo::default()).is_err());
     for (number, source) in (0..).zip(&sources) {
         let library = Sha::of(source.as_bytes());
         for action in ["change", "grow", "refuse"] {

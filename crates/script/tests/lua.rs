@@ -87,7 +87,7 @@ impl Fixture {
         self.store.kill.store(false, Ordering::Relaxed);
         let (body, started) = (body.as_bytes(), Instant::now());
         let call = Call { body, keys: &[b"k1", b"k2"], args: &[b"a", b"7"], started };
-        self.interpreter.run(call, &mut self.store)
+        self.interpreter.run(Sha::of(call.body), call, &mut self.store)
     }
 
     fn show(&mut self, body: &str) -> String {
@@ -199,11 +199,14 @@ fn a_run_with_the_same_seed_does_the_same() {
                  return {order, cjson.encode(t), cmsgpack.pack(t)}";
     with(AMPLE, move |lua| {
         let call = Call { body, keys: &[], args: &[], started: Instant::now() };
-        let first = lua.interpreter.run(call, &mut Seeded(1));
+        let first = lua.interpreter.run(Sha::of(call.body), call, &mut Seeded(1));
         assert!(matches!(first, Ok(Reply::Array(_))));
-        assert_ne!(lua.interpreter.run(call, &mut Seeded(2)), first);
-        assert_eq!(lua.interpreter.run_by_digest(Sha::of(body), call, &mut Seeded(1)), first);
-        assert_eq!(Interpreter::new(AMPLE, Arc::default()).run(call, &mut Seeded(1)), first);
+        assert_ne!(lua.interpreter.run(Sha::of(call.body), call, &mut Seeded(2)), first);
+        assert_eq!(lua.interpreter.run(Sha::of(body), call, &mut Seeded(1)), first);
+        assert_eq!(
+            Interpreter::new(AMPLE, Arc::default()).run(Sha::of(call.body), call, &mut Seeded(1)),
+            first
+        );
     });
 }
 
@@ -218,7 +221,10 @@ fn the_time_limit_covers_keys_and_arguments() {
         let strings: Vec<_> = strings.iter().map(Vec::as_slice).collect();
         for (keys, args) in [(&strings[..], &[][..]), (&[], &strings)] {
             let call = Call { body: b"return 1", keys, args, started: Instant::now() };
-            assert_eq!(lua.interpreter.run(call, &mut lua.store), Err(Stopped::Time(time)));
+            assert_eq!(
+                lua.interpreter.run(Sha::of(call.body), call, &mut lua.store),
+                Err(Stopped::Time(time))
+            );
             assert!(call.started.elapsed() < Duration::from_secs(10));
         }
     });
@@ -440,7 +446,7 @@ fn bytecode_runs_without_its_text_and_keeps_its_lines() {
         let (want, mut other) = (lua.run(body), Interpreter::new(AMPLE, Arc::default()));
         other.load(&lua.interpreter.bytecode(body.as_bytes()).unwrap()).unwrap();
         let call = Call { body: b"", keys: &[], args: &[], started: Instant::now() };
-        assert_eq!(other.run_by_digest(Sha::of(body.as_bytes()), call, &mut lua.store), want);
+        assert_eq!(other.run(Sha::of(body.as_bytes()), call, &mut lua.store), want);
         assert!(show(&want.unwrap()).contains("user_script:2: v"));
     });
 }

@@ -218,10 +218,10 @@ impl World {
         };
         // The records in full are for the invariants only.
         let mut all = All::default();
-        let looked = coracle_wal::inspect_into(&disk, Some(options.identity), &mut all);
+        let looked = coracle_wal::inspect(&disk, Some(options.identity), &mut all);
         let All { mut records, mut read } = all;
         let recovered = looked.and_then(|_| {
-            coracle_wal::recover_into(disk.clone(), options, &mut RecoveryVisitor(&mut recovery))
+            coracle_wal::recover(disk.clone(), options, &mut RecoveryVisitor(&mut recovery))
         });
         let (wal, report) = match recovered {
             Ok(recovered) => recovered,
@@ -345,7 +345,7 @@ fn read_checkpoints(
     recovery: &mut Recovery,
 ) -> Result<Option<Newest>, String> {
     let read = coracle_wal::read_checkpoints(disk, identity, &mut |section| {
-        recovery.section(section.checkpoint, section.bytes);
+        recovery.section(section.checkpoint, section.bytes, section.release_pages);
     });
     let (checkpoints, report) = read.map_err(|error| error.to_string())?;
     recovery.taken_numbers(report.newest_number);

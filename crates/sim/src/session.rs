@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coracle_engine::command::{
-    Command, Once, Selection, SessionLimits, SessionTag, Watched, decode_once_in, transaction,
+    Command, Once, Selection, SessionLimits, SessionTag, Watched, decode_once, transaction,
     transaction_once,
 };
 use coracle_engine::{Reply, WallMillis};
@@ -159,7 +159,8 @@ impl Attempt {
         match (self.tag, self.form) {
             (None, Form::Write) | (_, Form::Plain) => decode(self.selection, false, command, at),
             (Some(tag), Form::Write) => {
-                decode_once_in(self.selection, &Once { key: &self.key, tag, command }, at)
+                decode_once(self.selection, &Once { key: &self.key, tag, command }, at)
+                    .map_err(|error| error.reply)
             }
             (None, _) => Ok(transaction(&self.watched, &parts()?, at)),
             (Some(tag), _) => Ok(transaction_once(&self.watched, &parts()?, at, tag)),

@@ -188,7 +188,7 @@ impl Storage {
 
     /// See [`Driver::begin_drain`].
     pub(crate) fn begin_drain(&mut self, core: &Core, now: Micros) -> Drain {
-        self.driver.begin_drain(core, time(now))
+        self.driver.begin_drain(core, || time(now))
     }
 
     pub(crate) fn enable_eager_commits(&self, core: &mut Core) {

@@ -86,11 +86,6 @@ impl Trace {
         self.hash
     }
 
-    /// Events so far.
-    pub const fn events(&self) -> u64 {
-        self.events
-    }
-
     /// Records an event.
     pub fn push(&mut self, event: Event) {
         self.events += 1;

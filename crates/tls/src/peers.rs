@@ -90,14 +90,6 @@ impl Peers {
         (self.connector.clone(), self.verifier.name.to_str().into_owned())
     }
 
-    /// Makes the handshake of the node that dials, as [`Connector::connect`] does.
-    ///
-    /// # Errors
-    /// Those of [`Connector::connect`].
-    pub fn connect(&self, socket: TcpStream) -> io::Result<Stream> {
-        self.connector.connect(socket, &self.verifier.name.to_str())
-    }
-
     /// Makes the handshake of the node that is dialled, within the timeouts of the socket.
     ///
     /// # Errors

@@ -88,14 +88,10 @@ impl Pages {
         Self { slot, name: view.name, number: 0, since, committed }
     }
 
-    /// The command for the next page. It may be sent again until [`Self::take`] has succeeded.
-    pub fn command(&self) -> Words {
-        self.later_command(0)
-    }
-
-    /// The command for the page so many behind the next, to be sent right after those before it.
-    /// These cannot be sent again then. Behind the last page, it gets an empty one.
-    pub fn later_command(&self, skipped: u64) -> Words {
+    /// The command for the next page, or for the page so many behind it. That for the next may be
+    /// sent again until [`Self::take`] has succeeded, unless later ones were sent right after it.
+    /// Behind the last page, it gets an empty one.
+    pub fn command(&self, skipped: u64) -> Words {
         let Self { slot, name, number, since, .. } = *self;
         let mut command = words("READ", &[slot, name.0, name.1, number + skipped, since]);
         command.push(self.committed.clone());

@@ -7,7 +7,7 @@ use coracle_control::Configuration;
 use crate::command::encoding::{Header, Op};
 use crate::command::flags::set;
 use crate::command::{Command, parse_integer};
-use crate::{Document, Reply, SlotId, StoredDocument, StoredUsers, WallMillis};
+use crate::{Document, Reply, SlotId, StoredDocument, WallMillis};
 
 /// The counter of client ids for sessions.
 const CLIENTS_KEY: &[u8] = b"{config}/clients";
@@ -109,21 +109,6 @@ pub fn store_document(document: Document, next: &StoredDocument, at: WallMillis)
     let ([version_key, key], version) = (document_keys(document), next.version.to_string());
     let pairs = [version_key, version.as_bytes(), key, &next.bytes];
     Header::new(Op::MSetIfNewer, SlotId::CONTROLLER, at).encode(&pairs)
-}
-
-/// [`read_document`] for the users.
-pub fn read_users(at: WallMillis) -> Command {
-    read_document(Document::Users, at)
-}
-
-/// [`parse_document`] for the users.
-pub fn parse_users(reply: &Reply) -> Option<StoredUsers> {
-    parse_document(reply)
-}
-
-/// [`store_document`] for the users.
-pub fn store_users(users: &StoredUsers, at: WallMillis) -> Command {
-    store_document(Document::Users, users, at)
 }
 
 fn bytes(reply: &Reply) -> Option<&[u8]> {

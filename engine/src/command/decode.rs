@@ -27,28 +27,18 @@ pub fn decode(args: &[&[u8]], at: WallMillis) -> Result<Command, Reply> {
 
 /// [`decode`] for a caller that has looked up `spec` already.
 pub fn decode_spec(spec: &Spec, args: &[&[u8]], at: WallMillis) -> Result<Command, Reply> {
-    decode_in(Selection::CLUSTER, spec, args, at)
+    decode_in(Selection::CLUSTER, spec, args, at).map_err(|error| error.reply)
 }
 
-/// [`decode_spec`] for a client that has selected a database.
+/// [`decode_spec`] for a client that has selected a database. Its error says if it is a limit.
 pub fn decode_in(
-    selection: Selection,
-    spec: &Spec,
-    args: &[&[u8]],
-    at: WallMillis,
-) -> Result<Command, Reply> {
-    try_decode(selection, spec, args, at).map_err(|error| error.reply)
-}
-
-/// [`decode_in`], with an error that tells whether it is a limit.
-pub fn try_decode(
     selection: Selection,
     spec: &Spec,
     args: &[&[u8]],
     at: WallMillis,
 ) -> Result<Command, DecodeError> {
     if spec.id == CommandId::KvOnce {
-        return try_decode_once(selection, &Once::parse(args).map_err(DecodeError::limit)?, at);
+        return decode_once(selection, &Once::parse(args).map_err(DecodeError::limit)?, at);
     }
     if !spec.accepts(args.len()) {
         return Err(super::arity_error(spec, args, CommandError::WrongArity(spec.name)).into());
@@ -72,21 +62,8 @@ pub(crate) fn decode_call(
     encode(selection, spec, args, at, None)
 }
 
-/// [`decode`] for a write of a session.
-pub fn decode_once(once: &Once<'_>, at: WallMillis) -> Result<Command, Reply> {
-    decode_once_in(Selection::CLUSTER, once, at)
-}
-
-/// [`decode_once`] for a client that has selected a database.
-pub fn decode_once_in(
-    selection: Selection,
-    once: &Once<'_>,
-    at: WallMillis,
-) -> Result<Command, Reply> {
-    try_decode_once(selection, once, at).map_err(|error| error.reply)
-}
-
-fn try_decode_once(
+/// [`decode_in`] for a write of a session.
+pub fn decode_once(
     selection: Selection,
     once: &Once<'_>,
     at: WallMillis,

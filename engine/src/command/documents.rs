@@ -40,20 +40,17 @@ impl fmt::Display for Document {
     }
 }
 
-/// One version of any [`Document`].
-pub type StoredDocument = StoredUsers;
-
-/// One version of all users. `Debug` leaves out the bytes, which hold hashes of passwords.
+/// One version of a [`Document`]. `Debug` leaves out the bytes, which may hold hashes of passwords.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub struct StoredUsers {
-    /// Counts the changes; 0 means that no users were ever stored.
+pub struct StoredDocument {
+    /// Counts the changes; 0 means that none was ever stored.
     pub version: u64,
-    /// The users, in a format that only the driver knows.
+    /// The content, in a format that only the driver knows.
     pub bytes: Arc<[u8]>,
 }
 
-impl fmt::Debug for StoredUsers {
+impl fmt::Debug for StoredDocument {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("StoredUsers").field("version", &self.version).finish_non_exhaustive()
+        f.debug_struct("StoredDocument").field("version", &self.version).finish_non_exhaustive()
     }
 }

@@ -69,15 +69,12 @@ use coracle_raft::Payload;
 pub use arguments::parse_integer;
 pub(crate) use controller::{BACKUP_KEY, OTHER_KEYS, document_keys, store_configuration};
 pub use controller::{
-    parse_document, parse_document_version, parse_users, read_client_count, read_configuration,
-    read_document, read_document_version, read_load_progress, read_users, store_document,
-    store_held_backups, store_last_backup, store_load_progress, store_users,
+    parse_document, parse_document_version, read_client_count, read_configuration, read_document,
+    read_document_version, read_load_progress, store_document, store_held_backups,
+    store_last_backup, store_load_progress,
 };
 pub(crate) use decode::{ROW_BYTES_MAX, decode_call};
-pub use decode::{
-    decode, decode_in, decode_once, decode_once_in, decode_spec, try_decode, unknown_command,
-    wrong_arity,
-};
+pub use decode::{decode, decode_in, decode_once, decode_spec, unknown_command, wrong_arity};
 pub use decode_error::DecodeError;
 pub use double::format_double;
 pub use glob::matches as matches_pattern;
@@ -91,8 +88,8 @@ pub use lookup::lookup;
 pub use once::Once;
 pub(crate) use once::already_acknowledged;
 pub use properties::Access;
-pub use queued::{decode_queued, fixed_error, try_decode_queued};
-pub use script::{Script, script};
+pub use queued::{decode_queued, fixed_error};
+pub use script::Script;
 pub use selection::Selection;
 pub use shape::ReplyShape;
 pub use spec::{Scope, Spec};

@@ -22,16 +22,6 @@ pub fn decode_queued(
     spec: &Spec,
     args: &[&[u8]],
     at: WallMillis,
-) -> Result<Command, Reply> {
-    try_decode_queued(selection, spec, args, at).map_err(|error| error.reply)
-}
-
-/// [`decode_queued`], with an error that tells whether it is a limit.
-pub fn try_decode_queued(
-    selection: Selection,
-    spec: &Spec,
-    args: &[&[u8]],
-    at: WallMillis,
 ) -> Result<Command, DecodeError> {
     if !spec.accepts(args.len()) {
         return Err(arity_error(spec, args, CommandError::WrongArity(spec.name)).into());

@@ -11,7 +11,7 @@ const READ_ONLY: u8 = 1;
 /// The five flags above [`READ_ONLY`] hold the [`Selection`] of the caller.
 const SELECTION_SHIFT: u32 = 1;
 
-/// A call of a script, as [`script()`] got it.
+/// A call of a script.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Script<'a> {
     /// The source, or a name by which the script's runner finds it.
@@ -24,54 +24,31 @@ pub struct Script<'a> {
     pub is_read_only: bool,
 }
 
-/// The command that runs a script, in a [`Job`](crate::Job). The error is the reply to the client.
-pub fn script(
-    body: &[u8],
-    keys: &[&[u8]],
-    args: &[&[u8]],
-    is_read_only: bool,
-    at: WallMillis,
-) -> Result<Command, Reply> {
-    encode(Selection::CLUSTER, body, keys, args, is_read_only, at)
-}
-
-fn encode(
-    selection: Selection,
-    body: &[u8],
-    keys: &[&[u8]],
-    args: &[&[u8]],
-    is_read_only: bool,
-    at: WallMillis,
-) -> Result<Command, Reply> {
-    if keys.iter().any(|key| key.len() > KEY_BYTES_MAX) {
-        return Err(CommandError::KeyTooLong.into());
-    }
-    let mut all = SmallVec::<[&[u8]; 24]>::with_capacity(1 + keys.len() + args.len());
-    all.push(body);
-    all.extend_from_slice(keys);
-    all.extend_from_slice(args);
-    check_total(HEADER_BYTES + all.iter().map(|arg| 4 + arg.len()).sum::<usize>())?;
-    let slot = SlotId::of_key(keys.first().copied().unwrap_or_default());
-    let flags = (u8::from(is_read_only) * READ_ONLY) | (selection.code() << SELECTION_SHIFT);
-    // Even without keys it gets a slot of its database.
-    let header = selection.apply_to(Header::new(Op::Script, slot, at));
-    let command = Header { flags, ..header }.with_counted_keys(keys.len()).encode(&all);
-    check_total(command.payload().len())?;
-    selection.check_keys(&command, keys)?;
-    Ok(command)
-}
-
 impl Script<'_> {
-    /// Like [`script()`], on behalf of `caller`: a number that the engine does not interpret, and
-    /// that [`Workspace::caller`](crate::Workspace::caller) returns while the script runs.
-    pub fn command_of(&self, caller: u64) -> Result<Command, Reply> {
-        self.command_in(Selection::CLUSTER, caller)
-    }
-
-    /// [`Script::command_of`] for a caller that has selected a database.
-    pub fn command_in(&self, selection: Selection, caller: u64) -> Result<Command, Reply> {
+    /// The command that runs it, in a [`Job`](crate::Job). `caller` is a number that the engine
+    /// does not interpret, and that [`Workspace::caller`](crate::Workspace::caller) returns while
+    /// the script runs. The error is the reply to the client.
+    pub fn command(&self, selection: Selection, caller: u64) -> Result<Command, Reply> {
+        let (body, keys, args) = (self.body, &self.keys[..], &self.args[..]);
+        if keys.iter().any(|key| key.len() > KEY_BYTES_MAX) {
+            return Err(CommandError::KeyTooLong.into());
+        }
+        let mut all = SmallVec::<[&[u8]; 24]>::with_capacity(1 + keys.len() + args.len());
+        all.push(body);
+        all.extend_from_slice(keys);
+        all.extend_from_slice(args);
+        check_total(HEADER_BYTES + all.iter().map(|arg| 4 + arg.len()).sum::<usize>())?;
+        let slot = SlotId::of_key(keys.first().copied().unwrap_or_default());
+        let flags =
+            (u8::from(self.is_read_only) * READ_ONLY) | (selection.code() << SELECTION_SHIFT);
         // A script is never logged, so its timestamp is free to hold the number.
-        encode(selection, self.body, &self.keys, &self.args, self.is_read_only, WallMillis(caller))
+        let at = WallMillis(caller);
+        // Even without keys it gets a slot of its database.
+        let header = selection.apply_to(Header::new(Op::Script, slot, at));
+        let command = Header { flags, ..header }.with_counted_keys(keys.len()).encode(&all);
+        check_total(command.payload().len())?;
+        selection.check_keys(&command, keys)?;
+        Ok(command)
     }
 }
 

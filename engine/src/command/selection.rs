@@ -123,7 +123,7 @@ mod tests {
         for selection in Database::every().map(Selection::of).chain([Selection::CLUSTER]) {
             for keys in [vec![], vec![&b"k"[..]]] {
                 let script = Script { body: b"", keys, args: Vec::new(), is_read_only: true };
-                let command = script.command_in(selection, 0).unwrap();
+                let command = script.command(selection, 0).unwrap();
                 let view = command.view();
                 assert_eq!((view.script_selection(), view.script()), (selection, script));
                 assert_eq!((command.has_tag(), view.time_to_live()), (false, None));

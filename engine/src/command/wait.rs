@@ -43,17 +43,9 @@ impl Wait {
         Ok(Self { replicas, timeout_ms: timeout.try_into().map_err(negative)? })
     }
 
-    /// The command for a core. Its answer is the number of those replicas.
-    pub fn command(self, at: WallMillis) -> Command {
-        self.encode(0, at)
-    }
-
-    /// As [`Self::command`], with the answer that the command of `spec` has.
-    pub fn command_for(self, spec: &Spec, at: WallMillis) -> Command {
-        self.encode(if spec.id == CommandId::WaitAof { Self::AOF } else { 0 }, at)
-    }
-
-    fn encode(self, flags: u8, at: WallMillis) -> Command {
+    /// The command for a core. Its answer is the number of those replicas, in the form of `spec`.
+    pub fn command(self, spec: &Spec, at: WallMillis) -> Command {
+        let flags = if spec.id == CommandId::WaitAof { Self::AOF } else { 0 };
         let header = Header::new(Op::Wait, SlotId::new(0).expect("slot 0 exists"), at);
         Header { flags, ..header }
             .encode(&[&self.replicas.to_le_bytes(), &self.timeout_ms.to_le_bytes()])

@@ -113,15 +113,6 @@ impl Core {
         load
     }
 
-    /// The keys of each sharded database, by its number.
-    pub fn database_stats(&self) -> [DatabaseStats; Database::COUNT] {
-        let (used, mut all) = (self.keys_by_database(), [DatabaseStats::default(); _]);
-        for (stats, database) in all.iter_mut().zip(Database::all()) {
-            *stats = used.get(&database).copied().unwrap_or_default();
-        }
-        all
-    }
-
     /// The keys of the databases of either kind that are in use here.
     pub fn keys_by_database(&self) -> BTreeMap<Database, DatabaseStats> {
         let (mut all, mut first) = (BTreeMap::<_, DatabaseStats>::new(), None);

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use coracle_raft::{GroupId, LogLocation, NodeId};
 
 use crate::api::stats::GroupDigest;
-use crate::command::Command;
 use crate::command::encoding::CommandView;
 use crate::core::Core;
 use crate::core::maintenance::{empty_segments, log_release};
@@ -129,12 +128,6 @@ impl Core {
         group.map_or_else(Vec::new, |group| group.store.keys_of_slot(slot, max))
     }
 
-    /// Keys of the groups led here.
-    pub fn keys_led(&self) -> u64 {
-        let led = self.ctx.groups.shards().filter(|group| group.leads());
-        led.map(|group| group.store.keys()).sum()
-    }
-
     /// Keys of all groups with a replica here.
     pub fn keys_hosted(&self) -> u64 {
         self.ctx.groups.shards().map(|group| group.store.keys()).sum()
@@ -191,12 +184,6 @@ impl Core {
     /// still needed. All values that were moved out of them are durable.
     pub fn unneeded_segments(&self) -> Vec<u64> {
         self.checkpoints.empty.unneeded(&self.ctx)
-    }
-
-    /// An estimate of the bytes of values in the reply to a command, from this replica's index: 0
-    /// if there is no replica of the group, or all values are short.
-    pub fn reply_bytes(&self, command: &Command) -> usize {
-        self.ctx.reply_bytes(command)
     }
 
     /// About how many bytes of entries wait for the next [`Drain::All`](coracle_raft::Drain::All).

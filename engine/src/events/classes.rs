@@ -8,6 +8,7 @@ use std::ops::BitOr;
 pub struct EventClasses(u16);
 
 /// The letter of each bit from the lowest on, which is the order in which Redis prints them.
+/// Coracle has no events of the classes `e` and `d`: it evicts no keys, and has no modules.
 const LETTERS: &[u8] = b"g$lshzxetdnKE";
 
 impl EventClasses {
@@ -27,12 +28,8 @@ impl EventClasses {
     pub const SORTED_SET: Self = Self(1 << 5);
     /// `x`: keys that expire.
     pub const EXPIRED: Self = Self(1 << 6);
-    /// `e`: evicted keys, of which Coracle has none.
-    pub const EVICTED: Self = Self(1 << 7);
     /// `t`: commands on streams.
     pub const STREAM: Self = Self(1 << 8);
-    /// `d`: commands of modules, of which Coracle has none.
-    pub const MODULE: Self = Self(1 << 9);
     /// `n`: keys that are created.
     pub const NEW: Self = Self(1 << 10);
     /// `K`: publish on `__keyspace@<db>__:<key>`.

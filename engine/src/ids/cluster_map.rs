@@ -68,10 +68,6 @@ pub enum MapError {
     DuplicateNode(NodeId),
     /// A preferred leader is not a node of the cluster.
     UnknownLeader(NodeId),
-    /// A replica is placed on a node that is not in the cluster.
-    UnknownReplica(NodeId),
-    /// A group has no replica.
-    NoReplicas(GroupId),
     /// All nodes have this role, so the other task has none.
     OnlyRole(Role),
 }
@@ -86,14 +82,10 @@ impl fmt::Display for MapError {
             Self::UnknownLeader(id) => {
                 write!(f, "node {} is to lead, but is not one of the nodes", id.get())
             }
-            Self::UnknownReplica(id) => {
-                write!(f, "node {} is to hold groups, but is not one of the nodes", id.get())
-            }
             Self::OnlyRole(Role::Kv) => {
                 write!(f, "all nodes have the role kv, so none runs the controller")
             }
             Self::OnlyRole(_) => write!(f, "all nodes have the role ctrl, so none holds data"),
-            Self::NoReplicas(group) => write!(f, "group {} is on no node", group.get()),
         }
     }
 }
@@ -101,9 +93,6 @@ impl fmt::Display for MapError {
 impl std::error::Error for MapError {}
 
 impl ClusterMap {
-    /// Replicas per group at the first start, when there are enough nodes.
-    pub const REPLICAS: u16 = 3;
-
     /// Checks the counts and builds the layout. `nodes` may come in any order.
     pub fn new(
         mut nodes: Vec<NodeInfo>,
@@ -267,24 +256,6 @@ impl ClusterMap {
         Ok(self)
     }
 
-    /// Puts the groups on these nodes, one list for each group.
-    pub fn with_replicas(mut self, replicas: Vec<Vec<NodeId>>) -> Result<Self, MapError> {
-        let count = replicas.len() as u64;
-        if count != u64::from(self.group_count) {
-            let (min, max) = (self.group_count.into(), self.group_count.into());
-            let what = "the number of lists of replicas";
-            return Err(MapError::OutOfRange { what, value: count, min, max });
-        }
-        if let Some(&unknown) = replicas.iter().flatten().find(|&&id| self.node(id).is_none()) {
-            return Err(MapError::UnknownReplica(unknown));
-        }
-        if let Some(group) = replicas.iter().position(Vec::is_empty) {
-            return Err(MapError::NoReplicas(GroupId::new(group as u32)));
-        }
-        self.replicas.splice(..replicas.len(), replicas);
-        Ok(self)
-    }
-
     /// Whether another layout has the same numbers of buckets, groups and cores of founders.
     pub fn has_counts_of(&self, other: &Self) -> bool {
         let counts = |map: &Self| (map.core_count, map.bucket_count, map.group_count);
@@ -409,11 +380,6 @@ impl ClusterMap {
         one.node != other.node && one.core.0 % gcd == other.core.0 % gcd
     }
 
-    /// The core that hosts a group on a founder. [`Self::replica_at`] is right for every node.
-    pub fn core_of(&self, group: GroupId) -> CoreId {
-        CoreId((group.get() % u32::from(self.core_count)) as u16)
-    }
-
     /// The node that leads a group as long as it can.
     pub fn preferred_leader(&self, group: GroupId) -> NodeId {
         let is_to_lead = |id: &NodeId| self.leaders.is_empty() || self.leaders.contains(id);
@@ -430,11 +396,6 @@ impl ClusterMap {
     pub fn groups_for(&self, at: CoreAddr) -> impl Iterator<Item = GroupId> + use<> {
         let count = self.core_count_of(at.node).into();
         (u32::from(at.core.0)..=self.group_count).step_by(count).map(GroupId::new)
-    }
-
-    /// [`Self::groups_for`] a core of a founder.
-    pub fn groups_of(&self, core: CoreId) -> impl Iterator<Item = GroupId> {
-        (u32::from(core.0)..=self.group_count).step_by(self.core_count.into()).map(GroupId::new)
     }
 
     /// The groups that are to be on one core.

@@ -118,14 +118,9 @@ impl Recovery {
 
     /// Takes a section of checkpoint file `file`, before all records of the log. Sections of the
     /// newest file come first; of those of older ones only what they are about is looked at, unless
-    /// the newer one is missing.
-    pub fn section(&mut self, file: u64, bytes: &[u8]) {
-        self.section_with_progress(file, bytes, &|| ());
-    }
-
-    /// Like [`Self::section`]. Calls `progress` every few megabytes, so that the caller can release
-    /// the pages of a mapped file.
-    pub fn section_with_progress(&mut self, file: u64, bytes: &[u8], progress: &dyn Fn()) {
+    /// the newer one is missing. Calls `progress` every few megabytes, so that the caller can
+    /// release the pages of a mapped file.
+    pub fn section(&mut self, file: u64, bytes: &[u8], progress: &dyn Fn()) {
         let understood = self.read_section(file, bytes, progress).is_some();
         self.ignored += u64::from(!understood);
     }
@@ -352,11 +347,6 @@ impl Recovery {
     /// Records that belong to no group of this core or contradict those before them.
     pub const fn ignored(&self) -> u64 {
         self.ignored
-    }
-
-    /// The groups that have records, for the driver's report.
-    pub fn groups(&self) -> impl Iterator<Item = GroupId> {
-        self.groups.keys().copied()
     }
 
     /// Marks a group whose log could not be read in full: it may have lost a vote or an

@@ -130,7 +130,7 @@ fn recovered_keys_are_hashed_by_the_seed() {
         let mut recovery = Recovery::new(map_of(1, 1, 1, 1), addr(1, 0)).with_seed(seed);
         let (at, clock) = (position(7, 1), 0.into());
         let about = About { group, bucket: BucketId(0), at, clock, values_from: 1 };
-        recovery.section(1, &section::SectionDraft::new(about).encode());
+        recovery.section(1, &section::SectionDraft::new(about).encode(), &|| ());
         let found = recovery.groups.get(&group).and_then(|it| it.buckets.get(&BucketId(0)));
         found.expect("a bucket").bucket.hasher.hash_one(b"key")
     };
@@ -151,7 +151,7 @@ fn one_checkpoint_alone_is_no_reason_to_forget_the_log() {
             clock: 0.into(),
             values_from: 1,
         };
-        recovery.section(file, &section::SectionDraft::new(about).encode());
+        recovery.section(file, &section::SectionDraft::new(about).encode(), &|| ());
         let found = recovery.groups.get(&group).and_then(|it| it.buckets.get(&BucketId(0)));
         let snapshots = &found.expect("a bucket").snapshots;
         let (older, newer) = (snapshots.fallback(), snapshots.newer.index);
@@ -225,7 +225,7 @@ fn a_snapshot_that_fills_a_replica_beats_a_later_section_of_its_predecessor() {
     for incarnation in [0, 10].map(Incarnation::new) {
         let mut recovery = Recovery::new(map.clone(), addr(1, 0));
         let about = About { group, bucket, at: position(70, 1), clock: 0.into(), values_from: 1 };
-        recovery.section(9, &section::SectionDraft::new(about).encode());
+        recovery.section(9, &section::SectionDraft::new(about).encode(), &|| ());
         recovery.incarnation(group, incarnation);
         let mut content = Bucket::new(bucket, &map, hasher.clone());
         let mut reader =

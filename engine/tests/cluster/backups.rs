@@ -59,10 +59,10 @@ fn read_since(
         for bucket in &view.buckets {
             let mut pages = Pages::new(view, bucket, earlier.get(shard).map_or(0, |it| it.index));
             loop {
-                let first = round(cluster, &[pages.command()]).remove(0);
+                let first = round(cluster, &[pages.command(0)]).remove(0);
                 let mut again = pages.clone();
                 let page = pages.take(&first)?;
-                let second = round(cluster, &[again.command()]).remove(0);
+                let second = round(cluster, &[again.command(0)]).remove(0);
                 assert_eq!(again.take(&second)?.entries, page.entries);
                 for entry in page.entries.iter().filter(|it| !view.clock.is_past(it.expiry)) {
                     let text = match entry.content {

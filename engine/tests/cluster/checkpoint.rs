@@ -337,7 +337,7 @@ fn add_up_or_not(seed: u64, nodes: u32) {
         let mut recovery = Recovery::new(cluster.map().clone(), at);
         let files: Vec<_> = cluster.files(at).into_iter().take(files).collect();
         for (number, sections) in files.into_iter().rev() {
-            sections.iter().for_each(|section| recovery.section(number, section));
+            sections.iter().for_each(|section| recovery.section(number, section, &|| ()));
         }
         let location = coracle_raft::LogLocation::new(segment, 0);
         records.iter().filter(|record| keep(record)).for_each(|record| {

@@ -38,7 +38,7 @@ pub(super) fn script(database: u8, body: &str) -> Command {
 pub(super) fn script_on(database: u8, keys: &[&str], body: &str) -> Command {
     let keys = keys.iter().map(|key| key.as_bytes()).collect();
     let script = Script { body: body.as_bytes(), keys, args: Vec::new(), is_read_only: false };
-    script.command_in(Selection::of(Database::numbered(database).unwrap()), 0).unwrap()
+    script.command(Selection::of(Database::numbered(database).unwrap()), 0).unwrap()
 }
 
 pub(super) fn multi(cluster: &Cluster, database: u8, lines: &[&str]) -> Command {

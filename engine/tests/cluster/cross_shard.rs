@@ -2,7 +2,8 @@
 
 use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::command::{
-    Command, SessionLimits, SessionTag, Watched, decode, script, transaction, transaction_once,
+    Command, Script, Selection, SessionLimits, SessionTag, Watched, decode, transaction,
+    transaction_once,
 };
 use coracle_engine::testing::{addr, show};
 use coracle_engine::{
@@ -86,7 +87,8 @@ pub(super) fn assert_nothing_is_left(cluster: &mut Cluster) {
 
 pub(super) fn eval(cluster: &Cluster, body: &str, keys: &[&str], is_read_only: bool) -> Command {
     let keys: Vec<_> = keys.iter().map(|key| key.as_bytes()).collect();
-    script(body.as_bytes(), &keys, &[], is_read_only, cluster.wall()).unwrap()
+    let script = Script { body: body.as_bytes(), keys, args: Vec::new(), is_read_only };
+    script.command(Selection::CLUSTER, cluster.wall().0).unwrap()
 }
 
 pub(super) fn watch(cluster: &mut Cluster, keys: &[&str]) -> Vec<Watched> {

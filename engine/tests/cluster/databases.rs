@@ -62,8 +62,8 @@ fn append(cluster: &mut Cluster, node: u32, databases: &[u8], keys: Range<u32>) 
 }
 
 fn sizes(cluster: &Cluster, node: u32) -> [u64; 3] {
-    let all = cluster.core(addr(node, 0)).database_stats();
-    [0, 1, 2].map(|number| all[number].keys)
+    let all = cluster.core(addr(node, 0)).keys_by_database();
+    [0, 1, 2].map(|number| all.get(&Database::numbered(number).unwrap()).map_or(0, |it| it.keys))
 }
 
 #[test]

@@ -25,7 +25,7 @@ pub(crate) fn a_deposed_leader_serves_no_read() {
         cluster.run(1000);
         assert_eq!(cluster.call(addr(2, 0), "SET k new"), Reply::OK);
         if reaches_a_follower {
-            let leader = if cluster.core(addr(2, 0)).keys_led() == 1 { 2 } else { 3 };
+            let leader = if cluster.core(addr(2, 0)).stats().keys_led == 1 { 2 } else { 3 };
             cluster.heal();
             cluster.cut(1, leader);
         }

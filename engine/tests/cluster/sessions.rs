@@ -1,7 +1,7 @@
 //! A write of a session takes effect once, and its retries get the same reply.
 
 use coracle_driver::testing::{Cluster, ClusterOptions};
-use coracle_engine::command::{Once, SPECS, Scope, decode_once};
+use coracle_engine::command::{Once, SPECS, Scope, Selection, decode_once};
 use coracle_engine::testing::{addr, show};
 use coracle_engine::{FeatureLevel, PROTOCOL_DYNAMIC, ReadMode, Reply, Token, Via};
 
@@ -53,7 +53,7 @@ impl Session {
         let args: Vec<_> = line.split(' ').map(str::as_bytes).collect();
         let mut once = Once::parse(&args).unwrap();
         once.tag.limits.idle_ms = self.idle_ms;
-        let command = decode_once(&once, self.cluster.wall()).unwrap();
+        let command = decode_once(Selection::CLUSTER, &once, self.cluster.wall()).unwrap();
         self.cluster.submit_all(addr(node, 0), Via::Plain, ReadMode::Leader, None, vec![command])[0]
     }
 

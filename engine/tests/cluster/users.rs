@@ -4,7 +4,7 @@ use coracle_control::Change;
 use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::command::{self, Command};
 use coracle_engine::testing::{addr, show};
-use coracle_engine::{PROTOCOL_DYNAMIC, ReadMode, Reply, StoredUsers, Token, Via};
+use coracle_engine::{Document, PROTOCOL_DYNAMIC, ReadMode, Reply, StoredDocument, Token, Via};
 
 use crate::moves::{checkpoint, cluster_of, options, restart};
 
@@ -18,25 +18,30 @@ fn cluster(spares: u32) -> Cluster {
 }
 
 /// Too long for the index.
-fn users(version: u64, text: &str) -> StoredUsers {
-    StoredUsers { version, bytes: text.repeat(500).as_bytes().into() }
+fn users(version: u64, text: &str) -> StoredDocument {
+    StoredDocument { version, bytes: text.repeat(500).as_bytes().into() }
 }
 
 fn submit(cluster: &mut Cluster, node: u32, command: Command) -> Token {
     cluster.submit_all(addr(node, 0), Via::Plain, ReadMode::Leader, None, vec![command])[0]
 }
 
-fn store(cluster: &mut Cluster, node: u32, users: &StoredUsers) -> Reply {
-    let token = submit(cluster, node, command::store_users(users, cluster.wall()));
+fn controller_core(cluster: &Cluster) -> u16 {
+    cluster.map().replica_at(cluster.map().controller(), addr(1, 0).node).core.0
+}
+
+fn store(cluster: &mut Cluster, node: u32, users: &StoredDocument) -> Reply {
+    let token =
+        submit(cluster, node, command::store_document(Document::Users, users, cluster.wall()));
     cluster.wait(token)
 }
 
-fn read(cluster: &mut Cluster, node: u32) -> Option<StoredUsers> {
-    let token = submit(cluster, node, command::read_users(cluster.wall()));
-    command::parse_users(&cluster.wait(token))
+fn read(cluster: &mut Cluster, node: u32) -> Option<StoredDocument> {
+    let token = submit(cluster, node, command::read_document(Document::Users, cluster.wall()));
+    command::parse_document(&cluster.wait(token))
 }
 
-fn assert_spread(cluster: &mut Cluster, nodes: &[u32], users: &StoredUsers) {
+fn assert_spread(cluster: &mut Cluster, nodes: &[u32], users: &StoredDocument) {
     let have = |it: &Cluster| nodes.iter().all(|&node| it.users(node) == users);
     assert!(cluster.run_until(5000, have), "{nodes:?} do not get {users:?}");
 }
@@ -44,12 +49,16 @@ fn assert_spread(cluster: &mut Cluster, nodes: &[u32], users: &StoredUsers) {
 #[test]
 fn of_concurrent_changes_one_is_stored_and_outlasts_restarts() {
     let mut cluster = cluster(0);
-    assert_eq!(read(&mut cluster, 1), Some(StoredUsers::default()));
+    assert_eq!(read(&mut cluster, 1), Some(StoredDocument::default()));
     for version in 1..=3 {
         let rivals = ["a", "b", "c"].map(|text| users(version, text));
         let (at, mut tokens) = (cluster.wall(), Vec::new());
         for (node, rival) in (1..).zip(&rivals) {
-            tokens.push(submit(&mut cluster, node, command::store_users(rival, at)));
+            tokens.push(submit(
+                &mut cluster,
+                node,
+                command::store_document(Document::Users, rival, at),
+            ));
         }
         let replies: Vec<_> = tokens.into_iter().map(|token| cluster.wait(token)).collect();
         assert_eq!(replies.iter().filter(|it| **it == Reply::Null).count(), 2, "{replies:?}");
@@ -79,9 +88,9 @@ fn users_reach_nodes_that_were_down_or_are_new_also_without_the_controller() {
 #[test]
 fn a_node_tells_who_lags_and_gets_users_again_that_it_could_not_save() {
     let mut cluster = cluster(0);
-    let core = cluster.map().core_of(cluster.map().controller()).0;
+    let core = controller_core(&cluster);
     let lowest = |it: &Cluster| {
-        let versions = it.core(addr(1, core)).users_versions();
+        let versions = it.core(addr(1, core)).document_versions(Document::Users);
         versions.into_iter().map(|(node, version)| (version, node.get())).min().unwrap()
     };
     cluster.block_configurations(3, true);
@@ -101,7 +110,7 @@ fn a_node_tells_who_lags_and_gets_users_again_that_it_could_not_save() {
 #[test]
 fn a_starting_node_learns_what_it_has_missed_only_from_a_majority() {
     let mut cluster = cluster(0);
-    let at = addr(3, cluster.map().core_of(cluster.map().controller()).0);
+    let at = addr(3, controller_core(&cluster));
     assert_eq!(store(&mut cluster, 1, &users(1, "a")), Reply::OK);
     (1..=3).for_each(|node| cluster.kill(node));
     cluster.start(3);
@@ -110,7 +119,7 @@ fn a_starting_node_learns_what_it_has_missed_only_from_a_majority() {
             cluster.start(1);
         }
         cluster.run(3000);
-        assert_eq!(cluster.core_mut(at).first_users_version(), expected);
+        assert_eq!(cluster.core_mut(at).first_document_version(Document::Users), expected);
     }
 }
 
@@ -127,8 +136,8 @@ fn under_faults_no_acknowledged_change_is_lost_and_all_nodes_agree() {
             let base = read(&mut cluster, via).filter(|_| dice & 16 == 0);
             let base = base.unwrap_or_else(|| cluster.users(via).clone());
             let bytes = [&base.bytes[..], &[round; 100]].concat().into();
-            let next = StoredUsers { version: base.version + 1, bytes };
-            let command = command::store_users(&next, cluster.wall());
+            let next = StoredDocument { version: base.version + 1, bytes };
+            let command = command::store_document(Document::Users, &next, cluster.wall());
             let token = submit(&mut cluster, via, command);
             cluster.run(dice / 32 % 8);
             if victim == via || dice & 256 == 0 {

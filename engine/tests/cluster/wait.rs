@@ -1,7 +1,7 @@
 //! `WAIT` counts the replicas that have the earlier writes of its connection (Redis, "WAIT").
 
 use coracle_driver::testing::{Cluster, ClusterOptions};
-use coracle_engine::command::Wait;
+use coracle_engine::command::{Wait, lookup};
 use coracle_engine::testing::{addr, show};
 use coracle_engine::{FeatureLevel, PROTOCOL_DYNAMIC, ReadMode, Token, Via};
 
@@ -17,7 +17,7 @@ fn submit(
     timeout_ms: u64,
 ) -> Token {
     let mut commands: Vec<_> = lines.iter().map(|line| command(cluster, line)).collect();
-    commands.push(Wait { replicas, timeout_ms }.command(cluster.wall()));
+    commands.push(Wait { replicas, timeout_ms }.command(lookup(b"WAIT").unwrap(), cluster.wall()));
     let tokens = cluster.submit_all(addr(node, 0), Via::Plain, ReadMode::Leader, None, commands);
     tokens[lines.len()]
 }
@@ -73,7 +73,9 @@ fn only_the_shards_that_the_connection_wrote_to_count() {
     assert_eq!(show(&cluster.wait(early)), ":2");
     cluster.freeze_disk(follower, true);
     assert_eq!(wait(&mut cluster, 1, &[&format!("SET {B} 1")], 2), (":1".into(), true));
-    let again = vec![Wait { replicas: 2, timeout_ms: 1000 }.command(cluster.wall())];
+    let again = vec![
+        Wait { replicas: 2, timeout_ms: 1000 }.command(lookup(b"WAIT").unwrap(), cluster.wall()),
+    ];
     let at = addr(leaders[0], 0);
     let again = cluster.submit_all(at, Via::Core, ReadMode::Leader, Some(early), again)[0];
     assert_eq!(show(&cluster.wait(again)), ":2");

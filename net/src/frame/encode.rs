@@ -26,16 +26,11 @@ const _: () = assert!(SPLIT_BYTES <= HEADER_BYTES_MAX && SPLIT_BYTES <= FRAME_BY
 /// A message that no frame can hold is left out and reported; all others are encoded. An oversized
 /// reply to a forwarded command is replaced by an error reply.
 pub fn encode(messages: &[PeerMessage], frame: &mut FrameBuf) -> Result<(), TooLong> {
-    encode_at(0, messages, frame)
+    encode_for(None, 0, messages, frame)
 }
 
-/// As [`encode`], and says that the sender's log is durable up to `lsn`, even without messages.
-/// Peers below [`super::PROTOCOL_ROLLBACK`] take only 0, which says nothing.
-pub fn encode_at(lsn: u64, messages: &[PeerMessage], frame: &mut FrameBuf) -> Result<(), TooLong> {
-    encode_for(None, lsn, messages, frame)
-}
-
-/// As [`encode_at`], for the receiver to pass on to a `sibling`. Only peers with
+/// As [`encode`], and says that the sender's log is durable up to `lsn`, even without messages; 0
+/// says nothing. The receiver is to pass the messages on to a `sibling`. Only peers with
 /// [`super::PROTOCOL_RELAY`] or later do that.
 pub fn encode_for(
     sibling: Option<CoreId>,

@@ -65,7 +65,7 @@ mod wire_handshake;
 
 pub use buf::{FrameBuf, Part};
 pub use decode::{Decoder, Incoming};
-pub use encode::{encode, encode_at, encode_for};
+pub use encode::{encode, encode_for};
 pub use error::{FrameError, TooLong};
 pub use hello::{
     Challenge, Greeting, Hello, Proof, Refusal, RefusalKind, encode_admission, encode_challenge,

@@ -172,7 +172,7 @@ fn frames_carry_evidence_timelines_and_positions() {
     let (mut frames, mut decoder) = (FrameBuf::new(), Decoder::new());
     frame::encode_evidence(&evidence, &mut frames);
     frame::encode_timeline(&timeline, &mut frames);
-    frame::encode_at(9, &[], &mut frames).expect("it is short");
+    frame::encode_for(None, 9, &[], &mut frames).expect("it is short");
     frames.parts().iter().for_each(|part| decoder.push(part.bytes()));
     assert_eq!(decoder.next(), Ok(Some(Incoming::Messages(Vec::new()))));
     assert_eq!(decoder.take_evidence(), Some(evidence));

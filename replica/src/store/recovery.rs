@@ -88,7 +88,7 @@ pub(crate) fn open_log(directory: &Directory, options: &Options) -> Result<Wal<R
         groups_max: 1,
         ..coracle_wal::Options::default()
     };
-    let opened = coracle_wal::recover_into(disk, options, &mut Skip);
+    let opened = coracle_wal::recover(disk, options, &mut Skip);
     let (wal, report) = opened.map_err(|error| explain(&log, error))?;
     check(&log, &report).map(|()| wal)
 }

@@ -21,7 +21,7 @@ pub use error::CheckpointError;
 pub use format::SECTIONS_MAX;
 pub use reader::{
     CheckpointRead, CheckpointReport, DamagedFile, DamagedSection, FileDamage, SectionDamage,
-    SectionRead, read_checkpoints, read_checkpoints_releasing,
+    SectionRead, read_checkpoints,
 };
 pub use writer::{CheckpointWriter, Finished};
 

@@ -19,7 +19,7 @@ const WINDOW_BYTES: u64 = 4 << 20;
 const BUFFERED_BYTES_MAX: u64 = WINDOW_BYTES;
 
 /// A section whose checksum has been verified.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 pub struct SectionRead<'a> {
     /// The number of the checkpoint.
     pub checkpoint: u64,
@@ -31,6 +31,9 @@ pub struct SectionRead<'a> {
     pub bucket: u16,
     /// The section's content, aligned to 64 bytes in memory.
     pub bytes: &'a [u8],
+    /// To be called now and then: it takes what was read of a mapped section out of the resident
+    /// memory of the process.
+    pub release_pages: &'a dyn Fn(),
 }
 
 /// A checkpoint that was read.
@@ -135,22 +138,6 @@ pub fn read_checkpoints<D: Disk>(
     disk: &D,
     identity: Identity,
     visit: &mut dyn FnMut(SectionRead<'_>),
-) -> Result<(Vec<CheckpointRead>, CheckpointReport), CheckpointError> {
-    read_checkpoints_releasing(disk, identity, &mut |section, _| visit(section))
-}
-
-/// Takes a section, and a function that releases its pages.
-type Visit<'a> = dyn FnMut(SectionRead<'_>, &dyn Fn()) + 'a;
-
-/// Like [`read_checkpoints`]. `visit` also gets a function to call now and then: it takes what was
-/// read of a mapped section out of the resident memory of the process.
-///
-/// # Errors
-/// See [`CheckpointError`].
-pub fn read_checkpoints_releasing<D: Disk>(
-    disk: &D,
-    identity: Identity,
-    visit: &mut Visit<'_>,
 ) -> Result<(Vec<CheckpointRead>, CheckpointReport), CheckpointError> {
     let mut window = Window::default();
     let mut damaged = Vec::new();
@@ -266,7 +253,7 @@ fn read_sections<D: Disk>(
     number: u64,
     window: &mut Window,
     damaged: &mut Vec<DamagedSection>,
-    visit: &mut Visit<'_>,
+    visit: &mut dyn FnMut(SectionRead<'_>),
 ) -> Result<Result<CheckpointRead, FileDamage>, CheckpointError> {
     let name = file_name(number);
     let bulk = disk.open_for_bulk(&name).map_err(io(disk, &name, "open"))?;
@@ -294,8 +281,9 @@ fn read_sections<D: Disk>(
         let damage = match intact {
             Ok(Some(bytes)) => {
                 read.section_bytes += len;
-                let section = SectionRead { checkpoint: number, file: &file, group, bucket, bytes };
-                visit(section, &|| map.iter().for_each(|map| disk.release_pages(map)));
+                let release_pages = &|| map.iter().for_each(|map| disk.release_pages(map));
+                let (checkpoint, file) = (number, file.as_str());
+                visit(SectionRead { checkpoint, file, group, bucket, bytes, release_pages });
                 continue;
             }
             Ok(None) => SectionDamage::Checksum,

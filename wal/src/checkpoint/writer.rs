@@ -232,11 +232,6 @@ impl<D: Disk> CheckpointWriter<D> {
         Ok(None)
     }
 
-    /// Removes the temporary file. Dropping the writer does the same.
-    pub fn abandon(self) {
-        drop(self);
-    }
-
     fn check(&self) -> Result<(), CheckpointError> {
         if self.failed {
             return Err(CheckpointError::Failed { number: self.number });

@@ -91,14 +91,7 @@ struct SegmentUse {
     max_index: LogIndex,
     /// Position and batch number of the newest state record. Batches of earlier processes count
     /// as 0.
-    max_state: Option<(Lsn, BatchSeq)>,
-}
-
-/// State records before this are superseded.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Before {
-    Position(Lsn),
-    Batch(BatchSeq),
+    max_state: Option<BatchSeq>,
 }
 
 /// The log's state for one group.
@@ -118,7 +111,6 @@ pub(crate) struct Group {
     /// reset, because they prove the damage.
     pub(crate) pin: Option<SegmentId>,
     durable_base: LogIndex,
-    released_position: Lsn,
     released_batch: BatchSeq,
     uses: VecDeque<SegmentUse>,
     runs: VecDeque<Run>,
@@ -187,7 +179,7 @@ impl Group {
 
     /// Adds a state record. Returns whether the group did not use the segment before.
     pub(crate) fn add_state(&mut self, extent: Extent, batch: BatchSeq) -> bool {
-        self.used(extent.segment, |used| used.max_state = Some((extent.lsn, batch)))
+        self.used(extent.segment, |used| used.max_state = Some(batch))
     }
 
     fn used(&mut self, segment: SegmentId, update: impl FnOnce(&mut SegmentUse)) -> bool {
@@ -260,11 +252,8 @@ impl Group {
 
     /// Records that older state records are durably superseded. Returns the same as
     /// [`Group::purge_durable`].
-    pub(super) fn state_released(&mut self, before: Before) -> Vec<SegmentId> {
-        match before {
-            Before::Position(lsn) => self.released_position = self.released_position.max(lsn),
-            Before::Batch(batch) => self.released_batch = self.released_batch.max(batch),
-        }
+    pub(super) fn state_released(&mut self, before: BatchSeq) -> Vec<SegmentId> {
+        self.released_batch = self.released_batch.max(before);
         self.unused()
     }
 
@@ -287,9 +276,7 @@ impl Group {
         let mut freed = Vec::new();
         while let Some(used) = self.uses.front() {
             let entries_dead = used.max_index <= self.durable_base;
-            let state_dead = used.max_state.is_none_or(|(lsn, batch)| {
-                lsn < self.released_position || batch < self.released_batch
-            });
+            let state_dead = used.max_state.is_none_or(|batch| batch < self.released_batch);
             if !entries_dead || !state_dead {
                 break;
             }
@@ -389,9 +376,8 @@ mod tests {
         let freed = group.purge_durable(index(9));
         assert_eq!(freed, [SegmentId::new(1), SegmentId::new(2)]);
         assert_eq!(group.oldest_segment(), Some(SegmentId::new(3)));
-        assert_eq!(group.state_released(Before::Position(state.lsn)), []);
-        assert_eq!(group.state_released(Before::Batch(BatchSeq::new(5))), []);
-        assert_eq!(group.state_released(Before::Batch(BatchSeq::new(6))), [SegmentId::new(3)]);
+        assert_eq!(group.state_released(BatchSeq::new(5)), []);
+        assert_eq!(group.state_released(BatchSeq::new(6)), [SegmentId::new(3)]);
         assert_eq!(group.oldest_segment(), None);
     }
 

@@ -129,7 +129,7 @@ pub struct Wal<D: Disk> {
 /// A release of log space that takes effect once the log is durable up to a position.
 #[derive(Clone, Copy, Debug)]
 enum Release {
-    State(GroupId, groups::Before),
+    State(GroupId, BatchSeq),
     ValuesBefore(SegmentId),
 }
 

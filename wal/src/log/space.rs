@@ -5,7 +5,6 @@ use std::io;
 use coracle_raft::{BatchSeq, GroupId};
 
 use super::batch::DurableEffect;
-use super::groups::Before;
 use super::segment::{Job, Retired, Segment, SegmentDone, SegmentTask};
 use super::{Release, Wal};
 use crate::disk::{is_full, is_out_of_descriptors};
@@ -290,22 +289,11 @@ impl<D: Disk> Wal<D> {
         std::mem::take(&mut self.released)
     }
 
-    /// Releases the state records of the group before `position`: newer ones replace them. The
-    /// release takes effect once everything appended so far is on disk, so it may be called as soon
-    /// as the newer records are appended.
-    ///
-    /// Get the position from [`Wal::position`] before appending the first record that must stay.
-    pub fn release_state_before(&mut self, group: GroupId, position: Lsn) {
-        self.release_state(group, Before::Position(position));
-    }
-
-    /// Like [`Wal::release_state_before`], for the state records with batch numbers below `batch`.
-    /// Those of earlier processes count as older than all of this one.
-    pub fn release_state_before_batch(&mut self, group: GroupId, batch: BatchSeq) {
-        self.release_state(group, Before::Batch(batch));
-    }
-
-    fn release_state(&mut self, group: GroupId, before: Before) {
+    /// Releases the state records of the group with batch numbers below `before`: newer ones
+    /// replace them. Those of earlier processes count as older than all of this one. The release
+    /// takes effect once everything appended so far is on disk, so it may be called as soon as the
+    /// newer records are appended.
+    pub fn release_state_before(&mut self, group: GroupId, before: BatchSeq) {
         if self.latched || !self.groups.contains_key(&group) {
             return;
         }

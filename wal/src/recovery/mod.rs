@@ -28,8 +28,6 @@ mod scan;
 mod survey;
 mod visitor;
 
-use coracle_raft::{LogLocation, Record};
-
 pub use examine::{Examination, Found, ValueError};
 pub use report::{Damage, DamageKind, LostEntry, RecoveryReport, Torn};
 pub use visitor::{Brief, Visitor};
@@ -37,10 +35,10 @@ pub use visitor::{Brief, Visitor};
 use crate::options::RECOVERY_HEADERS_MAX;
 use crate::{Disk, Identity, Options, RecoverError, Wal};
 
-/// Opens the log in a directory, which may be empty, and calls `visit` with the records of the log
+/// Opens the log in a directory, which may be empty, and gives `visitor` the records of the log
 /// proper, see [`Wal::log_start`], and their locations.
 ///
-/// For each group, `visit` sees first a purge, if the group's log does not start at 1; then its
+/// For each group, it sees first a purge, if the group's log does not start at 1; then its
 /// hard states, entries after the base, state records and values, in the order in which they were
 /// appended. For a damaged group it sees only the records before the damage, and all later hard
 /// states. The location of that first purge has no meaning, because it may stand for several
@@ -54,19 +52,6 @@ use crate::{Disk, Identity, Options, RecoverError, Wal};
 /// # Errors
 /// See [`RecoverError`]. Damage is not an error: see [`RecoveryReport::is_damaged`].
 pub fn recover<D: Disk>(
-    disk: D,
-    options: Options,
-    visit: &mut dyn FnMut(LogLocation, Record),
-) -> Result<(Wal<D>, RecoveryReport), RecoverError> {
-    recover_into(disk, options, &mut &mut *visit)
-}
-
-/// Like [`recover`], for callers that do not need the content of all commands and values: see
-/// [`Visitor::brief`].
-///
-/// # Errors
-/// See [`RecoverError`].
-pub fn recover_into<D: Disk>(
     disk: D,
     options: Options,
     visitor: &mut dyn Visitor,
@@ -99,18 +84,6 @@ pub fn recover_into<D: Disk>(
 /// # Errors
 /// See [`RecoverError`].
 pub fn inspect<D: Disk>(
-    disk: &D,
-    identity: Option<Identity>,
-    visit: &mut dyn FnMut(LogLocation, Record),
-) -> Result<RecoveryReport, RecoverError> {
-    inspect_into(disk, identity, &mut &mut *visit)
-}
-
-/// Like [`inspect`], for callers that also need to know the lost entries: see [`Visitor`].
-///
-/// # Errors
-/// See [`RecoverError`].
-pub fn inspect_into<D: Disk>(
     disk: &D,
     identity: Option<Identity>,
     visitor: &mut dyn Visitor,

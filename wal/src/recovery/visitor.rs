@@ -17,7 +17,7 @@ pub struct Brief {
     pub bytes_behind: u64,
 }
 
-/// Receives the records that [`recover_into`](super::recover_into) finds, in the order described at
+/// Receives the records that [`recover`](super::recover) finds, in the order described at
 /// [`recover`](super::recover).
 pub trait Visitor {
     /// Receives a record of the log proper.

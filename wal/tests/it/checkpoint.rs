@@ -70,7 +70,7 @@ impl Checkpoint {
 fn open<D: Disk>(disk: &D) -> (Vec<Checkpoint>, CheckpointReport) {
     let mut read: BTreeMap<u64, BTreeMap<_, _>> = BTreeMap::new();
     let (found, report) = read_checkpoints(disk, identity(), &mut |section| {
-        let SectionRead { checkpoint, file, group, bucket, bytes } = section;
+        let SectionRead { checkpoint, file, group, bucket, bytes, .. } = section;
         assert_eq!(file, disk.display(&name(checkpoint)));
         assert!(bytes.as_ptr().addr().is_multiple_of(64), "rkyv wants them aligned");
         let before =
@@ -672,16 +672,12 @@ fn number_that_is_taken_is_refused() {
 #[test]
 fn unfinished_checkpoint_leaves_nothing() {
     let disk = with_checkpoints(2);
-    type End = fn(CheckpointWriter<MemDisk>);
-    let ends: [(&str, End); 2] = [("dropped", drop), ("abandoned", CheckpointWriter::abandon)];
-    for (why, end) in ends {
-        let mut writer = CheckpointWriter::create(disk.clone(), identity(), 3).expect("created");
-        writer.add(group(1), 1, &vec![7; 1 << 20]).expect("added");
-        assert!(writer.bytes() > 1 << 20);
-        assert_eq!(checkpoint_names(&disk)[2], "0000000003.ckp.tmp", "{why}");
-        end(writer);
-        assert_eq!(checkpoint_names(&disk), [name(1), name(2)], "{why}");
-    }
+    let mut writer = CheckpointWriter::create(disk.clone(), identity(), 3).expect("created");
+    writer.add(group(1), 1, &vec![7; 1 << 20]).expect("added");
+    assert!(writer.bytes() > 1 << 20);
+    assert_eq!(checkpoint_names(&disk)[2], "0000000003.ckp.tmp");
+    drop(writer);
+    assert_eq!(checkpoint_names(&disk), [name(1), name(2)]);
 }
 
 /// A failed write may be partly on disk: it is not repeated.

@@ -4,7 +4,7 @@ use crate::common;
 use crate::common::{Models, Rig, entry, group, index, options, purge, vote};
 use coracle_raft::{BatchSeq, GroupId, LogLocation, LogPosition, Record};
 use coracle_ring::AlignedBuf;
-use coracle_wal::{Brief, Disk, OpenError, Options, RealDisk, Visitor, Wal, recover, recover_into};
+use coracle_wal::{Brief, Disk, OpenError, Options, RealDisk, Visitor, Wal, recover};
 
 /// A directory on a file system that takes `O_DIRECT`: the temporary one may be in memory.
 fn directory() -> tempfile::TempDir {
@@ -188,7 +188,7 @@ fn short_entries_are_read_once() {
     // One header for five entries.
     let options = Options { recovery_headers_max: 1000, ..options() };
     let mut seen = NoContent(0);
-    let (_, report) = recover_into(rig.disk.fork(), options, &mut seen).expect("the log opens");
+    let (_, report) = recover(rig.disk.fork(), options, &mut seen).expect("the log opens");
     assert_eq!(seen.0, ENTRIES);
     let read = report.bytes_read;
     assert!(read < log_bytes * 3 / 2, "{read} bytes read of a log of {log_bytes}");

@@ -215,8 +215,8 @@ impl Run {
                 }
             }
             Step::ReleaseState(of) => {
-                let position = self.rig.wal.position();
-                self.rig.wal.release_state_before(common::group(*of), position);
+                let next = self.rig.next_batch();
+                self.rig.wal.release_state_before(common::group(*of), next);
                 self.released_states = true;
             }
             Step::Turn(blocks) => {

@@ -282,8 +282,8 @@ fn check_before_log_proper(older_are_gone: bool) {
         if at == 40 {
             rig.commit(&[entry(4, 1, 1, 10)]);
         } else if at < 36 {
-            let position = rig.wal.position();
-            rig.wal.release_state_before(group(3), position);
+            let next = rig.next_batch();
+            rig.wal.release_state_before(group(3), next);
         }
     }
     rig.idle();

@@ -363,8 +363,7 @@ fn state_is_kept_until_released_and_pins_only_while_needed() {
     let oldest = rig.wal.oldest_needed(group(1)).expect("state is needed");
     assert!(rig.wal.oldest_needed(group(2)).is_none(), "all of it is purged");
     assert_eq!(oldest.get(), 0);
-    let mark = rig.wal.position();
-    rig.append(&[state(1, &[3; 1000])]);
+    let mark = rig.append(&[state(1, &[3; 1000])]);
     rig.wal.release_state_before(group(1), mark);
     assert!(rig.wal.live_segments().count() > 2, "the newer state is not on disk yet");
     rig.flush();

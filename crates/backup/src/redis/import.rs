@@ -61,20 +61,8 @@ impl Import {
     /// Reads all dumps. With a `pattern`, the survey has only the keys that match it.
     ///
     /// # Errors
-    /// If a dump is damaged, or two could have the same key.
+    /// If a dump is damaged, two could have the same key, or two databases would get one number.
     pub fn survey(
-        dumps: Vec<Dump>,
-        pattern: Option<&[u8]>,
-        progress: &dyn Progress,
-    ) -> Result<(Self, Survey), Fatal> {
-        Self::survey_mapped(dumps, pattern, DatabaseMap::default(), progress)
-    }
-
-    /// [`Import::survey`] with other numbers for the `databases`.
-    ///
-    /// # Errors
-    /// The same, and if two databases would get one number.
-    pub fn survey_mapped(
         dumps: Vec<Dump>,
         pattern: Option<&[u8]>,
         databases: DatabaseMap,

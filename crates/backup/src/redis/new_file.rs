@@ -58,11 +58,6 @@ impl NewFile {
         Ok(new)
     }
 
-    /// The folder that it is in.
-    pub fn folder(&self) -> &Path {
-        folder_of(&self.path)
-    }
-
     /// The name that it has until it is whole.
     pub(super) fn temporary_path(&self) -> &Path {
         self.temporary.path()

@@ -172,7 +172,7 @@ impl Log<'_> {
     pub(super) fn recover(&self, progress: &dyn Progress) -> Result<Recovery, Fatal> {
         let mut recovery = self.empty();
         let read = coracle_wal::read_checkpoints(&self.disk, self.identity, &mut |section| {
-            recovery.section(section.checkpoint, section.bytes);
+            recovery.section(section.checkpoint, section.bytes, section.release_pages);
         });
         if let Some((_, report)) = self.tolerate(read, progress)?
             && !(report.damaged_files.is_empty() && report.damaged_sections.is_empty())
@@ -180,7 +180,7 @@ impl Log<'_> {
             progress.warn(&format!("a checkpoint in {} is damaged", self.disk.dir().display()));
         }
         let visitor = &mut RecoveryVisitor(&mut recovery);
-        let read = coracle_wal::inspect_into(&self.disk, Some(self.identity), visitor);
+        let read = coracle_wal::inspect(&self.disk, Some(self.identity), visitor);
         // `examine` has warned of it.
         let report = self.tolerate(read, &())?;
         self.complete(&mut recovery, report.as_ref());

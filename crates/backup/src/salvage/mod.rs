@@ -99,7 +99,7 @@ fn read(
     progress: &dyn Progress,
     take: &mut TakeRecord<'_, Fatal>,
 ) -> Result<salvage::Report, Fatal> {
-    let mut salvage = Salvage::in_parts(directories.part_count(), directories.map.clone());
+    let mut salvage = Salvage::new(directories.part_count(), directories.map.clone());
     let parts = || (0..directories.part_count()).map(CoreId);
     let bytes = |part| directories.logs(part).iter().map(|log| log.file_bytes()).sum::<u64>();
     // Half of the time goes into reading the logs, and half into the keys.
@@ -110,9 +110,9 @@ fn read(
             logs.iter().map(|log| log.examine(progress)).collect::<Result<_, _>>()?;
         let are_old = old_copies(&logs, &readers)?;
         for (at, (log, reader)) in logs.iter().zip(&mut readers).enumerate() {
-            salvage.add_part(part, at, log.recover(progress)?.on_old_copy(are_old[at]));
+            salvage.add(part, at, log.recover(progress)?.on_old_copy(are_old[at]));
             if let Some(rest) = reader.as_mut().and_then(|it| log.behind_damage(it, progress)) {
-                salvage.add_part(part, at, rest);
+                salvage.add(part, at, rest);
             }
             progress.advance(log.file_bytes());
         }

@@ -317,7 +317,7 @@ impl<'r> Bucket<'r> {
     }
 
     fn command(&self, skipped: u64) -> Words {
-        self.pages.as_ref().map_or_else(|| open(self.wanted.slot), |it| it.later_command(skipped))
+        self.pages.as_ref().map_or_else(|| open(self.wanted.slot), |it| it.command(skipped))
     }
 
     /// Takes the reply to [`Self::command`]. Returns the bytes that it keeps.

@@ -100,30 +100,14 @@ impl<D: Disk> Driver<D> {
         self.log.wal.file(segment)
     }
 
-    /// Whether the core's next batch has accumulated for long enough and would be written at once.
-    /// If so, drain with [`Drain::All`].
-    pub fn may_seal(&self, core: &Core, now: Duration) -> bool {
-        self.log.may_seal(now, core.unbatched_bytes())
-    }
-
-    /// The time at which [`Self::may_seal`] becomes true if nothing else happens.
-    pub fn may_seal_at(&self, core: &Core) -> Option<Duration> {
-        self.log.may_seal_at(core.unbatched_bytes())
-    }
-
     /// Lets the core [commit eagerly](Core::enable_eager_commits) on this log.
     pub fn enable_eager_commits(&self, core: &mut Core) {
         core.enable_eager_commits(self.log.wal.options().payload_bytes_max());
     }
 
-    /// The mode of the drain that follows. In place of [`Self::may_seal`], this lets more entries
-    /// share a write. The host must then drain again, and ask for a write, at [`Self::wake_at`].
-    pub fn begin_drain(&mut self, core: &Core, now: Duration) -> Drain {
-        self.begin_drain_by(core, || now)
-    }
-
-    /// As [`Self::begin_drain`], but reads the clock only if the time matters.
-    pub fn begin_drain_by(&mut self, core: &Core, clock: impl Fn() -> Duration) -> Drain {
+    /// The mode of the drain that follows, chosen so that entries share writes. The host must drain
+    /// again, and ask for a write, at [`Self::wake_at`]. The clock is read only if that matters.
+    pub fn begin_drain(&mut self, core: &Core, clock: impl Fn() -> Duration) -> Drain {
         let may_defer = (core.unbatched_bytes() > 0).then(|| self.may_defer(core));
         let (is_writing, write_time) = (self.log.wal.inflight() > 0, self.last_write_time());
         self.sharing.note_waiting(may_defer, is_writing, &clock, write_time);
@@ -178,7 +162,7 @@ impl<D: Disk> Driver<D> {
         effects.batch = None;
         self.count_appended();
         for &(group, batch) in &effects.released {
-            self.log.wal.release_state_before_batch(group, batch);
+            self.log.wal.release_state_before(group, batch);
         }
         effects.released.clear();
         if let Some(segment) = effects.values_from.take() {
@@ -582,19 +566,18 @@ mod tests {
     fn a_short_batch_waits_for_the_write_before_it() {
         let (mut driver, mut core) = open();
         let at = Duration::from_micros;
-        assert!(driver.may_seal(&core, at(1000)));
+        assert!(driver.log.may_seal_at(0).is_some_and(|from| from <= at(1000)));
         assert!(!driver.may_write());
         append(&mut driver, 1);
         assert!(driver.may_write());
         let op = driver.next_write(at(1000)).expect("a segment is ready");
         assert!(!driver.may_write());
-        assert_eq!(driver.begin_drain_by(&core, || at(1299)), Drain::Urgent);
-        assert!(!driver.may_seal(&core, at(1299)) && driver.may_seal(&core, at(1300)));
-        assert_eq!(driver.may_seal_at(&core), Some(at(1300)));
+        assert_eq!(driver.begin_drain(&core, || at(1299)), Drain::Urgent);
+        assert_eq!(driver.log.may_seal_at(0), Some(at(1300)));
         driver.written(op.id, Ok(op.len), op.buffer, &mut core, at(1040)).expect("written");
-        assert!(driver.may_seal(&core, at(1040)));
+        assert!(driver.log.may_seal_at(0).is_some_and(|from| from <= at(1040)));
         assert_eq!(driver.last_write_time(), at(40));
-        assert_eq!(driver.begin_drain_by(&core, || panic!("no time is too early")), Drain::All);
+        assert_eq!(driver.begin_drain(&core, || panic!("no time is too early")), Drain::All);
     }
 
     /// The core may ask for a value as soon as it knows its location.

@@ -5,9 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use coracle_engine::CoreAddr;
 use coracle_engine::testing::addr;
 use coracle_raft::{GroupId, LogIndex, LogLocation, LogPosition, Record};
-use coracle_wal::{
-    Brief, Disk, MemDisk, RECORD_HEADER_BYTES, SegmentId, Visitor, inspect, inspect_into,
-};
+use coracle_wal::{Brief, Disk, MemDisk, RECORD_HEADER_BYTES, SegmentId, Visitor, inspect};
 
 use crate::testing::Cluster;
 use crate::testing::machine::Machine;
@@ -90,7 +88,7 @@ impl Machine {
     /// The entries on the disk.
     fn found(&self) -> Entries {
         let mut entries = Entries::default();
-        let read = inspect_into(&self.disk, Some(self.identity), &mut entries);
+        let read = inspect(&self.disk, Some(self.identity), &mut entries);
         read.expect("the disk can be read");
         entries
     }
@@ -123,7 +121,7 @@ impl Machine {
         let bad = std::mem::take(&mut self.bad_entries);
         bad.iter().for_each(|&bad_byte| flip(&self.disk, bad_byte));
         let mut starts = Starts::default();
-        let report = inspect_into(&self.disk, Some(self.identity), &mut starts);
+        let report = inspect(&self.disk, Some(self.identity), &mut starts);
         let report = report.expect("the disk can be read");
         let unproven = report.end.get().saturating_sub(report.watermark.get());
         let from = starts.0.range(..=unproven).next_back().map(|(_, &from)| from);

@@ -5,10 +5,10 @@ use std::io;
 use std::time::Duration;
 
 use coracle_engine::{
-    ClusterMap, Core, CoreConfig, Effects, Input, LogWriter, Recovery, StoredUsers,
+    ClusterMap, Core, CoreConfig, Effects, Input, LogWriter, Recovery, StoredDocument,
 };
 use coracle_raft::{BatchSeq, GroupId, HardState, Incarnation, LogLocation, Record};
-use coracle_wal::{Disk, Identity, MemDisk, MemFile, Options, WriteOp, recover_into};
+use coracle_wal::{Disk, Identity, MemDisk, MemFile, Options, WriteOp, recover};
 
 use crate::keys::{Read, split};
 use crate::testing::damage::{Flip, mend};
@@ -39,7 +39,7 @@ pub(super) struct Machine {
     /// The layout that its node has saved.
     pub(super) map: ClusterMap,
     /// The users that its node has saved.
-    pub(super) users: StoredUsers,
+    pub(super) users: StoredDocument,
     pub(super) saves_configurations: bool,
     /// The disk replaces a lost one.
     pub(super) is_replacement: bool,
@@ -130,7 +130,7 @@ impl Machine {
             disk: MemDisk::new(),
             identity,
             map,
-            users: StoredUsers::default(),
+            users: StoredDocument::default(),
             saves_configurations: true,
             is_replacement: false,
             process: None,
@@ -176,15 +176,14 @@ impl Machine {
             .on_replacement(self.is_replacement)
             .with_tail_of(seed % (400 << 10));
         let read = coracle_wal::read_checkpoints(&self.disk, self.identity, &mut |section| {
-            recovery.section(section.checkpoint, section.bytes);
+            recovery.section(section.checkpoint, section.bytes, section.release_pages);
         });
         let (checkpoints, report) = read.expect("the disk can be read");
         recovery.taken_numbers(report.newest_number);
         let newest = checkpoints
             .first()
             .map(|newest| Newest { number: newest.number, bytes: newest.section_bytes });
-        let recovered =
-            recover_into(self.disk.clone(), options, &mut RecoveryVisitor(&mut recovery));
+        let recovered = recover(self.disk.clone(), options, &mut RecoveryVisitor(&mut recovery));
         let (wal, report) = recovered.expect("the log can be opened");
         recovery.log_ends_in(report.newest_segment);
         for &group in report.groups.iter().filter(|&&group| report.is_damaged(group)) {
@@ -272,7 +271,7 @@ impl Process {
     /// Drains the core, if it has anything to hand out. Returns whether it had.
     pub(super) fn drain(&mut self, now: Duration, scripts: Option<&mut CoreInterpreter>) -> bool {
         let Self { core, driver, effects, log, .. } = self;
-        let mode = driver.begin_drain(core, now);
+        let mode = driver.begin_drain(core, || now);
         if !core.has_pending(mode) && !core.is_dropping() {
             return false;
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use coracle_control::{Change, Configuration, Node};
 use coracle_engine::testing::addr;
-use coracle_engine::{ClusterMap, CoreAddr, Input, ReadMode, Reply, StoredUsers, Via};
+use coracle_engine::{ClusterMap, CoreAddr, Document, Input, ReadMode, Reply, StoredDocument, Via};
 use coracle_raft::{GroupId, NodeId};
 use coracle_wal::Identity;
 
@@ -100,7 +100,7 @@ impl Cluster {
     }
 
     /// The users that a node has saved.
-    pub fn users(&self, node: u32) -> &StoredUsers {
+    pub fn users(&self, node: u32) -> &StoredDocument {
         &self.machines[&self.map.replica_at(self.map.controller(), NodeId::new(node))].users
     }
 
@@ -108,12 +108,15 @@ impl Cluster {
     pub(super) fn save_users(&mut self, at: CoreAddr) {
         let machine = self.machine(at);
         let Some(process) = &mut machine.process else { return };
-        let learned = process.core.take_users_to_save().filter(|_| machine.saves_configurations);
+        let learned = process
+            .core
+            .take_document_to_save(Document::Users)
+            .filter(|_| machine.saves_configurations);
         if let Some(learned) = learned {
             assert!(learned.version > machine.users.version, "{at} goes back to {learned:?}");
             machine.users = learned;
         }
-        process.core.use_users(&machine.users);
+        process.core.use_document(Document::Users, &machine.users);
     }
 
     pub(super) fn cores_of(&self, node: u32) -> Range<u16> {

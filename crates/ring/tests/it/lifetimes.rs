@@ -73,7 +73,6 @@ fn stale_ids_do_nothing() {
     server.ring.receive(new);
     server.ring.pause_receive(old);
     server.ring.send(old, owned(b"to nobody"));
-    server.ring.set_key(old, 3);
     server.ring.close(old);
     assert!(server.ring.socket_fd(old).is_none());
     assert!(!server.ring.is_sending(old));

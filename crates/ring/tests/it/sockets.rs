@@ -437,18 +437,6 @@ fn addresses_of_both_families_work() {
     }
 }
 
-#[test]
-fn a_changed_key_comes_with_later_events() {
-    let mut server = Loop::new();
-    let (socket, mut peer) = server.accepted(1);
-    server.ring.receive(socket);
-    peer.write_all(b"a").expect("connected");
-    assert!(matches!(server.next(), Event::Received { key: 1, .. }));
-    server.ring.set_key(socket, 2);
-    peer.write_all(b"b").expect("connected");
-    assert!(matches!(server.next(), Event::Received { key: 2, .. }));
-}
-
 /// The limit is exact, also across buffers, and replaces a receive without one.
 #[test]
 fn a_limited_receive_leaves_the_rest_in_the_socket() {

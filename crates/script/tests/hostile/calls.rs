@@ -168,7 +168,7 @@ pub(crate) fn run(lua: &mut Interpreter, body: &str, is_function: bool) -> Resul
     let started = Instant::now() - Duration::from_secs(1);
     let call = Call { body: text.as_bytes(), keys: &[], args: &[], started };
     if !is_function {
-        return lua.run(call, &mut Echo);
+        return lua.run(Sha::of(call.body), call, &mut Echo);
     }
     let library = Sha::of(call.body);
     lua.release_libraries(|other| other == library);

@@ -115,7 +115,7 @@ fn handle(call: &Call<'_>, state: &mut ClientState, view: &NodeView<'_>) -> Resu
         }
         (Id::Time, _) => time(view.now).into(),
         (Id::Wait | Id::WaitAof, _) => {
-            Outcome::Engine(Wait::of_call(call.args)?.command_for(call.spec, view.now))
+            Outcome::Engine(Wait::of_call(call.args)?.command(call.spec, view.now))
         }
         _ => Reply::error(format!("ERR '{}' is not answered by a node", call.spec.name)).into(),
     })

@@ -46,7 +46,7 @@ pub(crate) enum Action {
 /// Builds the command that runs a script for `caller`. `args[1]` is its source or a reference to
 /// it, also for `EVALSHA`.
 pub(crate) fn decode(caller: Caller, spec: &Spec, args: &[&[u8]]) -> Result<Command, Failure> {
-    parse(caller, spec, args)?.command_in(caller.selection, caller.user.0).map_err(Failure::Limit)
+    parse(caller, spec, args)?.command(caller.selection, caller.user.0).map_err(Failure::Limit)
 }
 
 /// As [`decode`], in a transaction. Only a limit is an error; any other becomes the script's reply.
@@ -59,7 +59,7 @@ pub(crate) fn decode_queued(
         return function_calls::measure(caller, args);
     }
     match parse(caller, spec, args) {
-        Ok(script) => script.command_in(caller.selection, caller.user.0).map_err(Failure::Limit),
+        Ok(script) => script.command(caller.selection, caller.user.0).map_err(Failure::Limit),
         Err(Reply::Error(text)) if args[1].len() <= SCRIPT_BYTES_MAX => {
             Ok(command::fixed_error(&text))
         }

@@ -94,7 +94,7 @@ fn encode(
     let mut body = [PREFIX, &version.to_le_bytes(), args[1]].concat();
     body[PREFIX.len() + size_of_val(&version)..].make_ascii_lowercase();
     let script = Script { body: &body, keys: keys.to_vec(), args: rest.to_vec(), is_read_only };
-    script.command_in(caller.selection, caller.user.0).map_err(Failure::Limit)
+    script.command(caller.selection, caller.user.0).map_err(Failure::Limit)
 }
 
 impl<'a> Named<'a> {

@@ -119,7 +119,7 @@ impl Code<'_> {
         host: &mut dyn Host,
     ) -> Result<Reply, Stopped> {
         match self {
-            Self::Script(sha) => lua.run_by_digest(sha, call, host),
+            Self::Script(sha) => lua.run(sha, call, host),
             Self::Function(function) => lua.call(function, call, host),
         }
     }

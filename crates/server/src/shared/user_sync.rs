@@ -47,7 +47,7 @@ impl UserSync {
         let mut state = self.lock();
         let version = self.document.exchange(Document::Users, core, u64::MAX);
         let Some(doubt) = &mut *state else { return };
-        let needed = core.first_users_version();
+        let needed = core.first_document_version(Document::Users);
         let before = std::mem::replace(&mut doubt.version, version);
         let was_behind = version > before && needed.is_none_or(|needed| needed > before);
         if was_behind && !self.holds_clients() {

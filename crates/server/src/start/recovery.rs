@@ -74,7 +74,7 @@ pub(super) fn recover(
     let newest = read_checkpoints(shared, &disk, identity, me, &mut recovery)?;
     let log_began = Instant::now();
     let visitor = &mut RecoveryVisitor(&mut recovery);
-    let (mut wal, report) = coracle_wal::recover_into(disk, options, visitor)?;
+    let (mut wal, report) = coracle_wal::recover(disk, options, visitor)?;
     if config.wal.bytes_min == 0 {
         wal.start_small(SHORT_SEGMENT_BYTES);
     }
@@ -143,10 +143,10 @@ pub fn rehearse(
 ) -> Result<Recovery, Fatal> {
     let mut recovery = Recovery::new(map.clone(), me).with_tail_of(0);
     coracle_wal::read_checkpoints(disk, identity, &mut |section| {
-        recovery.section(section.checkpoint, section.bytes);
+        recovery.section(section.checkpoint, section.bytes, section.release_pages);
     })?;
     let visitor = &mut RecoveryVisitor(&mut recovery);
-    let report = coracle_wal::inspect_into(disk, Some(identity), visitor)?;
+    let report = coracle_wal::inspect(disk, Some(identity), visitor)?;
     complete(map, me, &report, &mut recovery);
     Ok(recovery)
 }
@@ -171,10 +171,9 @@ fn read_checkpoints(
     recovery: &mut Recovery,
 ) -> Result<Option<Newest>, Fatal> {
     let began = Instant::now();
-    let (checkpoints, report) =
-        coracle_wal::read_checkpoints_releasing(disk, identity, &mut |section, release| {
-            recovery.section_with_progress(section.checkpoint, section.bytes, release);
-        })?;
+    let (checkpoints, report) = coracle_wal::read_checkpoints(disk, identity, &mut |section| {
+        recovery.section(section.checkpoint, section.bytes, section.release_pages);
+    })?;
     let CheckpointReport { newest_number, damaged_files, damaged_sections } = report;
     if !damaged_files.is_empty() || !damaged_sections.is_empty() {
         shared.publish_damage();

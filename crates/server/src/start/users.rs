@@ -1,7 +1,7 @@
 //! Loads the node's copy of the users, and saves newer ones. Saving blocks, so no core does it.
 
 use coracle_acl::Users;
-use coracle_engine::{Document, StoredUsers};
+use coracle_engine::{Document, StoredDocument};
 use coracle_setup::data_dir::UsersFile;
 use coracle_setup::fatal::{Exit, Fatal};
 
@@ -64,7 +64,7 @@ pub(super) fn save(shared: &Shared, file: &UsersFile) -> Fatal {
 
 fn put_in_force(shared: &Shared, users: Users) {
     let (version, count) = (users.version(), users.iter().len());
-    let stored = StoredUsers { version, bytes: users.encode().as_bytes().into() };
+    let stored = StoredDocument { version, bytes: users.encode().as_bytes().into() };
     if shared.users().current().version() == 0 && shared.config().password.is_some() {
         tracing::info!(
             target: "node",

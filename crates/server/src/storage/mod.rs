@@ -69,7 +69,7 @@ impl Storage {
 
     /// See [`Driver::begin_drain`].
     pub(super) fn begin_drain(&mut self, core: &Core) -> Drain {
-        self.driver.begin_drain_by(core, || self.began.elapsed())
+        self.driver.begin_drain(core, || self.began.elapsed())
     }
 
     /// See [`Driver::wake_at`].
@@ -300,7 +300,7 @@ impl LogWriter for Storage {
 /// The driver's settings, with one core's share of the node's disk limits.
 fn driver_config(config: &Config, maxdisk_bytes: u64) -> coracle_driver::Config {
     let (log, checkpoint) =
-        (config.wal_per_core_at(maxdisk_bytes), config.checkpoint_per_core_at(maxdisk_bytes));
+        (config.wal_per_core(maxdisk_bytes), config.checkpoint_per_core(maxdisk_bytes));
     coracle_driver::Config {
         log_bytes_min: log.bytes_min,
         log_bytes_max: log.bytes_max,

@@ -401,12 +401,7 @@ impl Config {
 
     /// The checkpoint settings of one core. Only checkpoints free disk space, so a small disk
     /// budget makes them more frequent. So does little memory, which a long replay would exceed.
-    pub fn checkpoint_per_core(&self) -> CheckpointConfig {
-        self.checkpoint_per_core_at(self.maxdisk_bytes)
-    }
-
-    /// The same under a `maxdisk` that may have changed since the start.
-    pub fn checkpoint_per_core_at(&self, maxdisk_bytes: u64) -> CheckpointConfig {
+    pub fn checkpoint_per_core(&self, maxdisk_bytes: u64) -> CheckpointConfig {
         let mut checkpoint = self.checkpoint;
         if !self.is_set("checkpoint.bytes") {
             checkpoint.bytes = checkpoint.bytes.min(self.memory_per_core_bytes() / 4);
@@ -419,12 +414,7 @@ impl Config {
     }
 
     /// The log settings of one core. The log takes at most two thirds of a disk budget.
-    pub fn wal_per_core(&self) -> WalConfig {
-        self.wal_per_core_at(self.maxdisk_bytes)
-    }
-
-    /// The same under a `maxdisk` that may have changed since the start.
-    pub fn wal_per_core_at(&self, maxdisk_bytes: u64) -> WalConfig {
+    pub fn wal_per_core(&self, maxdisk_bytes: u64) -> WalConfig {
         let mut wal = self.wal;
         if maxdisk_bytes > 0 {
             let share = maxdisk_bytes / u64::from(self.core_count());

@@ -62,11 +62,12 @@ pub(crate) fn decode(
 ) -> Result<Command, Reply> {
     let [name @ (b"EVAL" | b"EVAL_RO"), body, count, rest @ ..] = args else {
         let spec = lookup(args[0]).expect("clients send known commands");
-        return if is_queued { decode_queued } else { decode_in }(selection, spec, args, at);
+        let decode = if is_queued { decode_queued } else { decode_in };
+        return decode(selection, spec, args, at).map_err(|error| error.reply);
     };
     let (keys, args) = rest.split_at(length(count));
     let (keys, args, is_read_only) = (keys.to_vec(), args.to_vec(), *name == b"EVAL_RO");
-    Script { body, keys, args, is_read_only }.command_in(selection, 0)
+    Script { body, keys, args, is_read_only }.command(selection, 0)
 }
 
 pub(crate) fn run_in_job(script: Script<'_>, keys: &mut Workspace) -> Result<Reply, Reply> {

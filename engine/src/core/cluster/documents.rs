@@ -6,7 +6,7 @@ use coracle_raft::NodeId;
 use crate::core::Core;
 use crate::core::requests::admission::lack_of_level;
 use crate::request::{Origin, Task};
-use crate::{Document, Reply, StoredDocument, StoredUsers, WallMillis};
+use crate::{Document, Reply, StoredDocument, WallMillis};
 
 impl Core {
     /// A newer version. It is to be saved, and then given to [`Core::use_document`]; until then it
@@ -39,26 +39,6 @@ impl Core {
     pub fn document_refusal(&self, document: Document) -> Option<Reply> {
         (self.ctx.config.map.level() < document.level())
             .then(|| lack_of_level(&self.ctx, document.level(), "this command works").into_reply())
-    }
-
-    /// [`Core::take_document_to_save`] for the users.
-    pub fn take_users_to_save(&mut self) -> Option<StoredUsers> {
-        self.take_document_to_save(Document::Users)
-    }
-
-    /// [`Core::use_document`] for the users.
-    pub fn use_users(&mut self, saved: &StoredUsers) {
-        self.use_document(Document::Users, saved);
-    }
-
-    /// [`Core::first_document_version`] for the users.
-    pub const fn first_users_version(&mut self) -> Option<u64> {
-        self.first_document_version(Document::Users)
-    }
-
-    /// [`Core::document_versions`] for the users.
-    pub fn users_versions(&self) -> Vec<(NodeId, u64)> {
-        self.document_versions(Document::Users)
     }
 
     pub(in crate::core) fn tick_documents(&mut self) {

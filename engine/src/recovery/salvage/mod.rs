@@ -6,7 +6,7 @@
 //! Contract: for one core number after the other, [`Salvage::add`] all directories, call
 //! [`Salvage::extract`], and [`Salvage::repair`] while values are lacking. Then
 //! [`Salvage::finish`]. If the directories have different numbers of cores, the *parts* of
-//! [`Salvage::in_parts`] stand in for the cores.
+//! [`Salvage::new`] stand in for the cores.
 //!
 //! Not here: files (`backup`).
 
@@ -41,26 +41,16 @@ pub struct Salvage {
 }
 
 impl Salvage {
-    /// Begins the salvage of a cluster with this layout.
-    pub fn new(map: ClusterMap) -> Self {
-        Self::in_parts(map.core_count(), map)
-    }
-
     /// Begins a salvage in which shard `s` belongs to part `s % part_count`. In each directory, one
     /// core must have all shards of a part.
-    pub fn in_parts(part_count: u16, map: ClusterMap) -> Self {
+    pub fn new(part_count: u16, map: ClusterMap) -> Self {
         let (candidates, shards) = (BTreeMap::new(), BTreeMap::new());
         Self { map, part_count, candidates, shards, history: History::default() }
     }
 
-    /// Takes the replicas of one core of a directory. Of snapshots it keeps only those that are
+    /// Takes the replicas of one part of a directory. Of snapshots it keeps only those that are
     /// better than the ones so far. The parts of a log around a hole come as two recoveries.
-    pub fn add(&mut self, directory: usize, recovery: Recovery) {
-        self.add_part(recovery.addr.core, directory, recovery);
-    }
-
-    /// Like [`Self::add`], for those of the replicas that belong to one part.
-    pub fn add_part(&mut self, part: CoreId, directory: usize, mut recovery: Recovery) {
+    pub fn add(&mut self, part: CoreId, directory: usize, mut recovery: Recovery) {
         for id in self.shards_of(part) {
             self.candidates.entry(id).or_default().add(id, directory, &mut recovery);
         }

@@ -144,7 +144,7 @@ impl Disk {
 
     fn recover(&self) -> Recovery {
         let mut recovery = Recovery::new(map(), addr(self.node, 0));
-        self.sections.iter().for_each(|section| recovery.section(1, section));
+        self.sections.iter().for_each(|section| recovery.section(1, section, &|| ()));
         for (at, record) in self.records.iter().enumerate() {
             recovery.record(location(at), record.clone());
         }
@@ -156,7 +156,7 @@ impl Disk {
 
 /// All keys as `key=value`, or `key=value@expiry`, in their order; and the report.
 fn salvage(disks: &[Disk]) -> (String, Report) {
-    let (mut salvage, mut keys) = (Salvage::new(map()), Vec::new());
+    let (mut salvage, mut keys) = (Salvage::new(map().core_count(), map()), Vec::new());
     let read = &mut |at: usize, location| disks[at].read(location);
     let take = &mut |record: coracle_rdb::Record| {
         let coracle_rdb::Value::String(value) = record.value else { return Err("a collection") };
@@ -164,7 +164,7 @@ fn salvage(disks: &[Disk]) -> (String, Report) {
         keys.push(format!("{}={}{expiry}", record.key.escape_ascii(), value.escape_ascii()));
         Ok(())
     };
-    disks.iter().enumerate().for_each(|(at, disk)| salvage.add(at, disk.recover()));
+    disks.iter().enumerate().for_each(|(at, disk)| salvage.add(CoreId(0), at, disk.recover()));
     salvage.extract(CoreId(0), read, take).unwrap();
     for (at, disk) in disks.iter().enumerate() {
         if salvage.lacks_values(CoreId(0)) {

@@ -11,8 +11,8 @@ use coracle_raft::{
 };
 use coracle_wal::{
     AlignedBuf, Brief, Decoded, Disk, Identity, LoadError, MemDisk, Options, ReadAround,
-    RecoverError, RecoveryReport, ScanCandidate, SegmentId, Visitor, Wal, WriteOp, inspect_into,
-    recover_into,
+    RecoverError, RecoveryReport, ScanCandidate, SegmentId, Visitor, Wal, WriteOp, inspect,
+    recover,
 };
 
 pub fn options() -> Options {
@@ -196,7 +196,7 @@ impl Rig {
         let looked_at = Collected::of(&disk.fork(), &options);
         let mut found =
             Collected { wants: |location| location.get() / 8 % 3 > 0, ..Collected::default() };
-        let (mut wal, report) = recover_into(disk.clone(), options, &mut found)?;
+        let (mut wal, report) = recover(disk.clone(), options, &mut found)?;
         found.check(&report, looked_at);
         let Collected { records: recovered, locations: recovered_locations, .. } = found;
         wal.start_small(short_bytes);
@@ -255,6 +255,11 @@ impl Rig {
         }
         assert_eq!(self.wal.pending_bytes(), 0, "everything is written");
         durable
+    }
+
+    /// A number above those of all batches so far.
+    pub fn next_batch(&self) -> BatchSeq {
+        BatchSeq::new(self.batch + 1)
     }
 
     pub fn commit(&mut self, records: &[Record]) {
@@ -424,7 +429,7 @@ impl Collected {
     /// All of it, with every content; nothing if the log cannot be opened.
     fn of(disk: &MemDisk, options: &Options) -> Option<(Self, RecoveryReport)> {
         let mut all = Self::default();
-        let report = inspect_into(disk, Some(options.identity), &mut all).ok()?;
+        let report = inspect(disk, Some(options.identity), &mut all).ok()?;
         Some((all, report))
     }
 

@@ -330,8 +330,7 @@ impl<'a> Following<'a> {
             Dump::open(&spool.dump_path()).map(|dump| Dump { name, ..dump })
         };
         let databases = self.options.databases.clone();
-        let (import, survey) =
-            Import::survey_mapped(vec![open()?], None, databases, self.progress)?;
+        let (import, survey) = Import::survey(vec![open()?], None, databases, self.progress)?;
         accept(&import, &survey)?;
         let has_streams = survey.databases.values().any(|counts| counts.streams > 0);
         Ok((import, has_streams.then(open).transpose()?))

@@ -23,7 +23,7 @@ pub(crate) fn decode(
 ) -> Result<Command, Failure> {
     Ok(match spec.scope {
         Scope::Script => scripts::decode(caller, spec, args)?,
-        _ => command::try_decode(caller.selection, spec, args, now)?,
+        _ => command::decode_in(caller.selection, spec, args, now)?,
     })
 }
 
@@ -36,7 +36,7 @@ pub(crate) fn decode_queued(
 ) -> Result<Command, Failure> {
     Ok(match spec.scope {
         Scope::Script => scripts::decode_queued(caller, spec, args)?,
-        _ => command::try_decode_queued(caller.selection, spec, args, now)?,
+        _ => command::decode_queued(caller.selection, spec, args, now)?,
     })
 }
 

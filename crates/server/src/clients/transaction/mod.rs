@@ -304,7 +304,7 @@ impl Transaction {
                 Ok(step)
             }
             CommandId::Wait | CommandId::WaitAof if Wait::of_call(args).is_ok() => {
-                self.push_ahead(call).map(|()| Step::Submit(QUEUED_WAIT.command_for(spec, now)))
+                self.push_ahead(call).map(|()| Step::Submit(QUEUED_WAIT.command(spec, now)))
             }
             CommandId::Select => {
                 // `EXEC` reports a wrong index, and the commands behind it keep their database.
@@ -488,7 +488,7 @@ impl Transaction {
                  {WATCH_FRAME_BYTES} more for each; watch fewer"
             ))),
         };
-        let decode = |()| Ok(command::try_decode(selection, call.spec, call.args, now)?);
+        let decode = |()| Ok(command::decode_in(selection, call.spec, call.args, now)?);
         let command = grown.and_then(decode).inspect_err(|_| self.meet_limit())?;
         self.watching = command.keys().map(<[u8]>::to_vec).collect();
         // Cluster clients expect `WATCH` to be redirected, and go on using the connection.

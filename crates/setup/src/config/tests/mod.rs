@@ -217,7 +217,8 @@ fn the_bound_of_the_log_follows_its_segments() {
         ("maxdisk = \"900MiB\"", 600),
         ("[wal]\nsegment_size = \"32MiB\"\nmax_size = \"1GiB\"", 1024),
     ] {
-        let log = minimal(extra).expect(extra).wal_per_core();
+        let config = minimal(extra).expect(extra);
+        let log = config.wal_per_core(config.maxdisk_bytes);
         assert_eq!(log.bytes_max, mebibytes << 20, "{extra}");
     }
 }

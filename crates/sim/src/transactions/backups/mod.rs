@@ -118,7 +118,7 @@ impl World {
             && self.copier(client).rng.chance(0.1)
         {
             self.run_until(self.now + VIEW_TIME_MAX)?;
-            let read = Pages::new(&view, &view.buckets[0], 0).command();
+            let read = Pages::new(&view, &view.buckets[0], 0).command(0);
             if !matches!(self.exchange(client, vec![read])?[0], Reply::Error(_)) {
                 return Err(self.failure("backups", format!("{view:?} stays for ever")));
             }

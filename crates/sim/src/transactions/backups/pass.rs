@@ -64,7 +64,7 @@ impl Pass {
     pub(super) fn command(&mut self, parts: &mut Parts) -> Option<Words> {
         loop {
             if let Some((pages, _)) = &self.reading {
-                return Some(pages.command());
+                return Some(pages.command(0));
             }
             let &(view, bucket) = self.left.last()?;
             let (view, bucket) = (&self.views[view], &self.views[view].buckets[bucket]);
