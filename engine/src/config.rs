@@ -87,7 +87,6 @@ pub struct CoreConfig {
 }
 
 /// The reason why a [`CoreConfig`] is invalid.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConfigError {
     /// The node or core of `addr` is not in the layout.

@@ -5,7 +5,6 @@ use crate::{LogIndex, NodeId};
 
 /// A contradiction between this replica and another one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub struct Conflict {
     /// What was found.
     pub kind: ConflictKind,
@@ -17,7 +16,6 @@ pub struct Conflict {
 
 /// The kinds of conflicts, and what the replica does about each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum ConflictKind {
     /// A leader lacks entries that are committed here. This replica keeps its log, and takes no
     /// further part. A restart forgets the commit index, so the driver must persist that.

@@ -5,7 +5,6 @@ use std::fmt;
 use crate::{InvalidMembership, LogIndex, NodeId};
 
 /// Why a proposal was refused. It was certainly not appended; the caller may retry every variant.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ProposeError {
     /// This replica is not the leader; `hint` is the leader it heard from in this term.
@@ -41,7 +40,6 @@ impl fmt::Display for ProposeError {
 impl std::error::Error for ProposeError {}
 
 /// Why a membership change was refused.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MembershipError {
     /// Refused for a reason that applies to any proposal.
@@ -74,7 +72,6 @@ impl fmt::Display for MembershipError {
 impl std::error::Error for MembershipError {}
 
 /// Why a leadership transfer was refused.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TransferError {
     /// This replica is not the leader.

@@ -39,7 +39,6 @@ pub struct MembershipChange {
 }
 
 /// Why a membership cannot be decoded, or a change is invalid.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum InvalidMembership {
     /// There would be no voters.

@@ -11,7 +11,6 @@ macro_rules! planted_bugs {
     ($( $bug:ident $name:literal $what:literal; )*) => {
         /// A bug that can be planted.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        #[non_exhaustive]
         pub enum Bug {
             $( #[doc = $what] $bug, )*
         }

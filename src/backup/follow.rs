@@ -61,14 +61,17 @@ impl FollowArgs {
             let fix = "for a Redis Cluster, stop its writers and import without --follow";
             return Err(Fatal::usage("only one server can be followed", "", fix));
         };
-        let mut options = FollowOptions::new(server);
-        options.spool = self.spool.clone().unwrap_or(options.spool);
-        options.spool_bytes_max = self.spool_size.unwrap_or(options.spool_bytes_max);
-        options.psync_command = self.psync_command.clone().unwrap_or(options.psync_command);
-        options.databases = databases.clone();
-        (options.restart, options.compare_all) = (self.restart, self.compare_all);
-        options.accepts_clocks = self.accept_clocks;
-        options.accepts_gone_replicas = self.accept_gone_replicas;
+        let name = server.to_string().replace(|it: char| !it.is_alphanumeric() && it != '.', "-");
+        let options = FollowOptions {
+            spool: self.spool.clone().unwrap_or_else(|| format!("coracle-spool-{name}").into()),
+            spool_bytes_max: self.spool_size.unwrap_or(4 << 30),
+            psync_command: self.psync_command.clone().unwrap_or_else(|| "PSYNC".to_owned()),
+            databases: databases.clone(),
+            restart: self.restart,
+            compare_all: self.compare_all,
+            accepts_clocks: self.accept_clocks,
+            accepts_gone_replicas: self.accept_gone_replicas,
+        };
         Ok(Some((server, options)))
     }
 }

@@ -12,7 +12,6 @@ use crate::{Identity, OptionsError};
 /// that is in flight or appended later is ever acknowledged. Exit the process; recovery determines
 /// what is on disk.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum WalError {
     /// A batch could not be written.
     #[error("writing {len} bytes at {offset} of {file} failed: {source}")]
@@ -79,7 +78,6 @@ impl WalError {
 /// Why a log cannot be opened. A damaged log can be opened, see
 /// [`RecoveryReport`](crate::RecoveryReport).
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum RecoverError {
     /// An option is out of its range.
     #[error(transparent)]
@@ -152,7 +150,6 @@ pub enum RecoverError {
 
 /// Why entries or values cannot be read back.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum LoadError {
     /// The log does not hold the first entry of the request: it was purged or never appended.
     #[error("entry {first} of group {} is not in the log", group.get())]

@@ -2,7 +2,6 @@
 
 /// Why one rule is refused. The caller must correct it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum RuleError {
     /// It is no rule.
     #[error("Syntax error")]
@@ -49,7 +48,6 @@ pub enum RuleError {
 
 /// Why a change of users is refused. Nothing has changed then.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum ChangeError {
     /// A rule is wrong.
     #[error("Error in ACL SETUSER modifier {rule}: {error}")]

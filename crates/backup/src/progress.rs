@@ -22,7 +22,6 @@ pub trait Progress: Sync {
 
 /// How far a cluster is behind the server that it follows.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Lag {
     /// The writes that were replayed, also by earlier attempts.
     pub writes: u64,
@@ -40,7 +39,6 @@ pub struct Lag {
 
 /// Why a key is not copied into a serving cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum LeftOut {
     /// Its time to live has passed.
     Expired,

@@ -85,7 +85,6 @@ impl Change {
 
 /// Why a change is refused. Retrying helps only after [`Self::NotReady`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum ChangeError {
     /// Configuration 0 cannot be changed.
     #[error("the cluster has no configuration yet")]

@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 
 /// The counters of one core.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct CoreLoad {
     /// The Unix time at which its process started, in milliseconds.
     pub started_ms: u64,
@@ -22,7 +21,6 @@ pub struct CoreLoad {
 
 /// The counters of one replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ShardLoad {
     /// Reads that it has served, including those for transactions and scripts.
     pub reads: u64,

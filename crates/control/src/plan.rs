@@ -27,7 +27,6 @@ pub struct ShardCost {
 
 /// What is evened out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Balance {
     /// The work of cores.
     Load,
@@ -37,7 +36,6 @@ pub enum Balance {
 
 /// A core or node, and the costs of its replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Burden {
     /// The node.
     pub node: u32,
@@ -51,7 +49,6 @@ pub struct Burden {
 
 /// The result of [`Configuration::relieved`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Relief {
     /// The next configuration. It differs only in its number if no move is worth making.
     pub next: Configuration,

@@ -11,7 +11,6 @@ use crate::{Change, ChangeError, Configuration, NodeState, Policy, Role};
 
 /// What the auto policy does about the state of a cluster, and why.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Decision {
     /// The next configuration; `None` if the policy waits.
     pub next: Option<Configuration>,

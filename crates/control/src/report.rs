@@ -72,7 +72,6 @@ pub struct ShardReport {
 
 /// What a leader knows of its voters beside its [`ShardReport`]. Earlier versions do not tell it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct VoterReport {
     /// Voters that lack entries which were committed a second or two ago.
     pub lagging: Vec<u32>,

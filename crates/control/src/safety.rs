@@ -9,7 +9,6 @@ use crate::{Configuration, NodeState, may_fail};
 
 /// The further failures that some groups survive.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Safety {
     /// How many more nodes may fail, whichever they are.
     pub nodes_may_fail: usize,

@@ -14,7 +14,6 @@ const SENDS_MAX: usize = 4;
 
 /// Why a configuration could not be read or stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Error {
     /// There is no reply.
     Client(ClientError),

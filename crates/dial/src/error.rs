@@ -111,7 +111,6 @@ pub struct Member {
 
 /// Why a command has no reply. The texts name the endpoints.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ClientError {
     /// No endpoint could be connected to: the command was not sent.
     Unreachable(String),

@@ -10,7 +10,6 @@ const PAUSE: Duration = Duration::from_millis(50);
 
 /// When a command is sent again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Resend {
     /// It is sent once.
     Never,

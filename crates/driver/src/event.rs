@@ -7,7 +7,6 @@ use coracle_wal::{LoadError, SegmentId, WalError};
 
 /// An event for the operator's log.
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum Event {
     /// No segment could be created when the log was opened. The core serves reads, and resumes
     /// writing when there is space.

@@ -4,7 +4,6 @@ use std::{fmt, io};
 
 /// Why a payload or a file was refused. Only after [`Error::Io`] can another attempt succeed.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// The bytes were changed after they were written, or are no payload.
     #[error("the checksum is wrong")]
@@ -45,7 +44,6 @@ pub enum Error {
 
 /// Something that Redis or Valkey can store, and a [`Value`](crate::Value) cannot hold.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Unsupported {
     /// The value of a key has this type of a module, such as `ReJSON-RL`.
     ModuleValue(String),

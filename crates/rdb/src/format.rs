@@ -88,7 +88,6 @@ pub(crate) const FUNCTIONS_VERSION: u16 = 10;
 /// The two servers have different formats for what came after Redis 7.2, and neither reads that of
 /// the other.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Dialect {
     /// Fields expire from Redis 7.4 on.
     #[default]

@@ -21,7 +21,6 @@ const CHECKSUM_SINCE_VERSION: u16 = 5;
 
 /// What a dump holds.
 #[derive(Clone, Debug, PartialEq)]
-#[non_exhaustive]
 pub enum Entry {
     /// A key, or a piece of about 256 KiB or 16,384 elements.
     Record(Record),

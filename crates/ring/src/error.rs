@@ -8,7 +8,6 @@ use thiserror::Error;
 /// Why a ring could not be set up. None of these goes away by trying again at once, except
 /// [`SetupError::OutOfMemory`] shortly after another ring of the same user was closed.
 #[derive(Debug, Error)]
-#[non_exhaustive]
 pub enum SetupError {
     /// A field of the configuration is out of range.
     #[error("ring configuration: {field} is {value}, but must be {must_be}")]

@@ -12,7 +12,6 @@ use crate::uring::Uring;
 
 /// The interface of the kernel that a ring uses. Events and durability are the same with both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Backend {
     /// io_uring, of Linux 6.1 or newer.
     IoUring,

@@ -12,7 +12,6 @@ pub const REPLICA_CLIENTS_MAX: usize = 1024;
 
 /// The state of a node, apart from its links. The best is the greatest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Readiness {
     /// Its clients should leave.
     #[default]
@@ -25,7 +24,6 @@ pub enum Readiness {
 
 /// What only the driver knows of its node. See [`crate::Core::set_failover`].
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct FailoverInput {
     /// The state of the node.
     pub readiness: Readiness,
@@ -41,7 +39,6 @@ pub struct FailoverInput {
 
 /// The nodes that clients should use, as one node sees them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct FailoverView {
     /// This node reaches no leader at the moment, or other nodes serve more than it does.
     pub lacks_leaders: bool,
@@ -55,7 +52,6 @@ pub struct FailoverView {
 
 /// The node that Sentinels give for one name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Master {
     /// Its id.
     pub node: NodeId,

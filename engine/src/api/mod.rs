@@ -51,7 +51,6 @@ pub enum ReadMode {
 
 /// The commands of a connection that take effect in the order sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum PipelineOrder {
     /// All of them, as in Redis, and a crash keeps a prefix. Only for [`Via::Plain`].
     Connection,
@@ -424,7 +423,6 @@ impl Effects {
 
 /// Whether a node lets its cluster raise the feature level without an operator.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum UpgradeConsent {
     /// It does.
     #[default]

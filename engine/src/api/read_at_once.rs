@@ -4,7 +4,6 @@ use crate::Reply;
 
 /// The answer of [`Core::read_at_once`](crate::Core::read_at_once).
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct ReadAtOnce {
     /// It is no error, and shows only what is durable.
     pub reply: Reply,

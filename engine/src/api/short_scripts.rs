@@ -40,7 +40,6 @@ pub trait ShortScripts {
 
 /// Why a script was not run on a core.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Declined {
     /// It needs a thread. So do its next calls, for a moment.
     NeedsThread,

@@ -165,7 +165,6 @@ pub struct CoreStats {
 
 /// The keys of one database on one core.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct DatabaseStats {
     /// Keys of all groups here.
     pub keys: u64,
@@ -223,7 +222,6 @@ pub struct GroupDigest {
 
 /// Where the commands that a core has coordinated were executed, since its start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ExecutionCounts {
     /// Runs of scripts that have ended on the core's own thread.
     pub scripts_on_core: u64,
@@ -246,7 +244,6 @@ impl std::ops::AddAssign for ExecutionCounts {
 
 /// The elements that a core holds for redelivery, see [`crate::Core::set_redelivery`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RedeliveryCounts {
     /// Elements that its clients have not acknowledged yet.
     pub holds: u64,

@@ -5,7 +5,6 @@ use crate::command::error::CommandError;
 
 /// Why no command is made of a client's arguments.
 #[derive(Clone, Debug, PartialEq)]
-#[non_exhaustive]
 pub struct DecodeError {
     /// The reply to the client.
     pub reply: Reply,

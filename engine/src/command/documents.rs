@@ -7,7 +7,6 @@ use crate::FeatureLevel;
 
 /// A value that the controller stores, and of which every node keeps a copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Document {
     /// All users with their rules.
     Users,

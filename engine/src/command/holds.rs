@@ -50,7 +50,6 @@ pub fn queue_of_holds(name: &[u8]) -> Option<&[u8]> {
 
 /// What a field in a hash of holds has as its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum HoldField {
     /// An element that was taken from the head of its queue.
     FromHead,

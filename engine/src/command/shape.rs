@@ -9,7 +9,6 @@ use crate::command::{CommandId, Spec, lookup};
 
 /// How the reply of one call differs in RESP2.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ReplyShape {
     /// Only as [`Reply`] says.
     Plain,

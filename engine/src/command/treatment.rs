@@ -3,7 +3,6 @@
 
 /// The properties of a command that decide whether it is refused, waits, or is queued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Treatment {
     /// What it reads or changes, and so which earlier commands it waits for.
     pub reach: Reach,
@@ -19,7 +18,6 @@ pub struct Treatment {
 
 /// What a command reads or changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Reach {
     /// Only state of its connection that earlier commands no longer depend on.
     Connection,
@@ -39,7 +37,6 @@ pub enum Reach {
 
 /// What becomes of a command in a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum InMulti {
     /// It is not queued.
     AtOnce,
@@ -59,7 +56,6 @@ pub enum InMulti {
 
 /// The kinds of `CLIENT PAUSE` that hold a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum PausedBy {
     /// No restart of one node ends a pause, so an operator must be able to, and nodes must start.
     Nothing,

@@ -20,7 +20,6 @@ const DEADLINES: u64 = 2;
 
 /// Why a shard is stuck.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Stall {
     /// Its leader, on this core, has entries that are not committed or not applied.
     Log,

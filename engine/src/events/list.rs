@@ -14,7 +14,6 @@ const KEPT_BYTES: usize = 64 << 10;
 
 /// One event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct KeyEvent<'a> {
     /// What has happened.
     pub name: EventName,

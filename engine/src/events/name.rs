@@ -6,7 +6,6 @@ macro_rules! names {
     ($($name:ident = $code:literal $text:literal $class:ident;)*) => {
         /// What has happened to a key. The codes are stored in the log, and are below 128.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        #[non_exhaustive]
         pub enum EventName {
             /// A change for which Redis has no event. Only tracking needs it.
             Changed = 0,

@@ -2,7 +2,6 @@
 
 /// The keys that reading commands have looked up: `keyspace_hits` and `keyspace_misses` of Redis.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct KeyLookups {
     /// Keys that existed, of whatever type.
     pub hits: u64,

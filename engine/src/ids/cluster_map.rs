@@ -50,7 +50,6 @@ pub struct ClusterMap {
 }
 
 /// The reason why a layout is invalid.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MapError {
     /// A count is outside its range.

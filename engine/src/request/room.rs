@@ -9,7 +9,6 @@ use crate::{BucketId, ClientId, CoreAddr, SlotId, Token};
 
 /// A command that waits until its driver has reserved room for its reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RoomRequest {
     /// Its client, whose gate is now at this command or before it.
     pub client: ClientId,

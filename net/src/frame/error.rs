@@ -2,7 +2,6 @@
 
 /// Why received bytes are not a frame. The link must be closed; nothing after the error can be
 /// trusted.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     /// The bytes do not start with the frame magic.

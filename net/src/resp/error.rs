@@ -4,7 +4,6 @@ use coracle_engine::Reply;
 
 /// A RESP protocol error. The connection must be closed; a server sends [`ProtocolError::reply`]
 /// first. The texts match those of Redis where Redis has one.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProtocolError {
     /// The number of arguments is not a number, or above the limit.

@@ -10,7 +10,6 @@ const LENGTH_MAX: usize = 512 << 20;
 
 /// A part of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum RequestPart<'a> {
     /// The request has so many arguments.
     Count(usize),

@@ -11,7 +11,6 @@ use crate::{Disk, Identity};
 /// The older ones and the log are not affected: continue with them, and take another checkpoint
 /// later.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum CheckpointError {
     /// The checkpoint belongs to another cluster, node or core: the directory is in the wrong
     /// place.

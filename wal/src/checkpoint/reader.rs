@@ -71,7 +71,6 @@ pub struct DamagedFile {
 
 /// Damage that makes a whole file unusable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum FileDamage {
     /// Both copies of the header are damaged or cannot be read.
     #[error("no valid header")]
@@ -115,7 +114,6 @@ pub struct DamagedSection {
 
 /// Damage that makes a section unusable.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum SectionDamage {
     /// Reading the section failed with an I/O error.
     #[error("cannot be read: {error}")]

@@ -28,7 +28,6 @@ pub struct RealDisk {
 
 /// Why a directory cannot hold a log.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum OpenError {
     /// The file system refuses `O_DIRECT`: use another one, or open without `direct`.
     #[error(

@@ -49,7 +49,6 @@ pub enum Found {
 
 /// Why a value cannot be read.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ValueError {
     /// There is no valid record at the location.
     #[error(transparent)]

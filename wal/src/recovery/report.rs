@@ -126,7 +126,6 @@ impl fmt::Display for Damage {
 
 /// The part that is damaged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum DamageKind {
     /// The payload of a record; its header is valid.
     Payload,

@@ -18,7 +18,6 @@ const SETTLING_TIME: Duration = Duration::from_secs(2);
 
 /// The memory and the disk of one node.
 #[derive(Clone, Copy, Debug, serde::Serialize)]
-#[non_exhaustive]
 pub struct NodeRoom {
     /// Its id.
     pub node: u32,
@@ -38,7 +37,6 @@ pub struct NodeRoom {
 
 /// The memory and the disks of a cluster.
 #[derive(Clone, Debug, serde::Serialize)]
-#[non_exhaustive]
 pub struct Rooms {
     /// The nodes that answer. There is at least one.
     pub nodes: Vec<NodeRoom>,

@@ -27,7 +27,6 @@ const TAIL_BYTES: usize = 1024;
 
 /// What a server says of itself. It says nothing to a user that may only fetch dumps.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Identity {
     /// Whether it is a node of a Redis Cluster.
     pub is_cluster: Option<bool>,

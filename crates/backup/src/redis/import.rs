@@ -157,7 +157,6 @@ impl Surveyor<'_> {
                     }
                     return Ok(());
                 }
-                other => unreachable!("the reader of this release returns no {other:?}"),
             };
             if record.is_first {
                 position += 1;

@@ -25,7 +25,6 @@ pub(super) const SENTINEL_FIX: &str = "just before the pause, send every Sentine
 
 /// Something about a server that its owner should know before the move.
 #[derive(Clone, Debug, Serialize)]
-#[non_exhaustive]
 pub struct Finding {
     /// A word for programs, such as `eviction`.
     pub topic: &'static str,

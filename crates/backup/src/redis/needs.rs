@@ -50,7 +50,6 @@ const SAMPLES_MAX: usize = 512;
 
 /// What a node needs to hold its share of an import, and to take writes afterwards.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Needs {
     /// The `maxmemory` to set, in whole MiB.
     pub maxmemory_bytes: u64,

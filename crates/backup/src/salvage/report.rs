@@ -11,7 +11,6 @@ const KEY_BYTES_MAX: usize = 128;
 
 /// What a backup from data directories holds, and what it may lack.
 #[derive(Clone, Debug, Serialize)]
-#[non_exhaustive]
 pub struct Report {
     /// Every acknowledged write is there, and every transaction is whole or absent.
     pub is_complete: bool,
@@ -31,7 +30,6 @@ pub struct Report {
 
 /// What was found of one shard.
 #[derive(Clone, Debug, Serialize)]
-#[non_exhaustive]
 pub struct Shard {
     /// Its number.
     pub shard: u32,
@@ -59,7 +57,6 @@ pub struct Shard {
 
 /// A transaction that had to be decided, or may be torn.
 #[derive(Clone, Debug, Serialize)]
-#[non_exhaustive]
 pub struct Transaction {
     /// Its coordinator and its number.
     pub id: String,

@@ -9,7 +9,6 @@ use crate::histogram::Histogram;
 
 /// One of the series of a node's history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Resolution {
     /// Five minutes, in steps of two seconds.
     Recent,
@@ -36,7 +35,6 @@ impl Resolution {
 
 /// One step of one node. Steps begin at multiples of their length, so those of all nodes line up.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct HistoryPoint {
     /// The Unix time at which the step begins.
     pub time_ms: u64,

@@ -153,10 +153,11 @@ impl Failover {
         let flags = Database::colocated().zip(&self.selected);
         let selected = flags.filter(|(_, flag)| flag.swap(false, Ordering::Relaxed));
         state.databases.extend(selected.map(|(database, _)| (database, now)));
-        let mut input = FailoverInput::default();
-        input.databases = recent(&mut state.databases, now);
-        input.replica_clients = recent(&mut state.own_replica_clients, now);
-        Some(input)
+        Some(FailoverInput {
+            databases: recent(&mut state.databases, now),
+            replica_clients: recent(&mut state.own_replica_clients, now),
+            ..FailoverInput::default()
+        })
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

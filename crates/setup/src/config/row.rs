@@ -69,7 +69,6 @@ macro_rules! settings {
 
         /// The value of each setting: the given one, or else its default.
         #[derive(Clone, Debug)]
-        #[non_exhaustive]
         pub struct Values {$(
             $(#[doc = $help])+
             $visibility $name: $type,

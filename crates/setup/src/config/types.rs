@@ -96,7 +96,6 @@ pub(super) enum Order {
 /// Whether the plain port calls itself one server or a node of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum PlainPortMode {
     /// One server, which cluster clients can still use as their seed
     Auto,
@@ -109,7 +108,6 @@ pub enum PlainPortMode {
 /// Which node a Sentinel names as the master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum SentinelMode {
     /// The same one as all other Sentinels
     Shared,

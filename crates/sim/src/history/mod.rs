@@ -116,7 +116,6 @@ pub enum Reply {
 
 /// Error in reading a history.
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum HistoryError {
     /// The reader failed.
     Io(io::Error),

@@ -79,12 +79,12 @@ impl Core {
     }
 
     fn voter_report(&self, group: &Group) -> VoterReport {
-        let (mut report, membership) = (VoterReport::default(), group.raft.membership());
-        report.lagging = self.commit_marks.lagging(group);
-        report.joint = membership
-            .is_joint()
-            .then(|| [numbers(&membership.outgoing), numbers(&membership.voters)]);
-        report
+        let membership = group.raft.membership();
+        let both = || [numbers(&membership.outgoing), numbers(&membership.voters)];
+        VoterReport {
+            lagging: self.commit_marks.lagging(group),
+            joint: membership.is_joint().then(both),
+        }
     }
 }
 

@@ -27,7 +27,6 @@ pub struct Barrier(u64);
 
 /// The next events of one shard. Those of a key are in the order of their commits.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct EventBatch {
     /// The shard.
     pub shard: GroupId,

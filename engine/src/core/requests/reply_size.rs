@@ -15,7 +15,6 @@ const COLLECTIONS_MAX: usize = 64;
 
 /// The estimated size of a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ReplySize {
     /// Bytes of values and elements. It is 0 only if the reply cannot hold any.
     pub bytes: usize,

@@ -9,7 +9,6 @@ pub(super) const TRANSACTIONS_MAX: usize = 1000;
 
 /// The result of a salvage.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Report {
     /// All shards, in their order.
     pub shards: Vec<Shard>,
@@ -26,7 +25,6 @@ pub struct Report {
 
 /// What was found of one shard.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Shard {
     /// The directories that were used. The first one has the end of the log.
     pub directories: Vec<usize>,
@@ -89,7 +87,6 @@ impl Doubt {
 
 /// A transaction over several buckets.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Transaction {
     /// Its coordinator and its number.
     pub id: String,

@@ -43,7 +43,6 @@ const PING_BYTES_MAX: u64 = 1 << 20;
 
 /// What a cut-over has found.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct CutOver {
     /// The keys that both sides have.
     pub keys: u64,

@@ -35,11 +35,10 @@ const CLOCK_ERROR_MS_MAX: u64 = 2000;
 
 /// How a server is followed.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct FollowOptions {
     /// The folder for the dump, and for the writes that wait.
     pub spool: PathBuf,
-    /// The most that the writes take there, apart from one command. Default: 4 GiB.
+    /// The most that the writes take there, apart from one command.
     pub spool_bytes_max: u64,
     /// What the server calls `PSYNC`.
     pub psync_command: String,
@@ -53,23 +52,6 @@ pub struct FollowOptions {
     pub accepts_clocks: bool,
     /// The cut-over goes on although replicas have left the server.
     pub accepts_gone_replicas: bool,
-}
-
-impl FollowOptions {
-    /// The defaults, with a spool in the current folder that is named after the server.
-    pub fn new(server: &Server) -> Self {
-        let name = server.to_string().replace(|it: char| !it.is_alphanumeric() && it != '.', "-");
-        Self {
-            spool: format!("coracle-spool-{name}").into(),
-            spool_bytes_max: 4 << 30,
-            psync_command: "PSYNC".to_owned(),
-            databases: DatabaseMap::default(),
-            restart: false,
-            compare_all: false,
-            accepts_clocks: false,
-            accepts_gone_replicas: false,
-        }
-    }
 }
 
 /// A move from a running server into a cluster.
