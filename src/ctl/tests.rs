@@ -276,8 +276,7 @@ fn a_plan_needs_live_nodes_with_room() {
         (|it| (it[0].node, it[2].node) = (0, 0), "its shards cannot move"),
     ];
     for (edit, want) in cases {
-        let plan =
-            Plan { change: Some(&REPLACE), cluster: cluster(before(), edit), next: &next().into() };
+        let plan = Plan { change: Some(&REPLACE), cluster: cluster(before(), edit), next: &next() };
         let checked = plan.check_nodes().and_then(|()| plan.check_room());
         let got = checked.map_or_else(|error| error.what, |()| "accepted".to_owned());
         assert!(got.contains(want), "{want}: {got}");
@@ -300,7 +299,7 @@ fn planned(before: &Configuration, change: &Change, down: u32) -> String {
     let answer = |id| if id == down { Err(String::new()) } else { Ok(vec![CoreReport::default()]) };
     let answers = before.nodes.keys().map(|&id| (id, answer(id))).collect();
     let (cluster, next) = (ClusterReport::new(before.clone(), answers), before.changed(change));
-    let text = Plan { change: Some(change), cluster, next: &next.expect("possible").into() }.text();
+    let text = Plan { change: Some(change), cluster, next: &next.expect("possible") }.text();
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 

@@ -277,7 +277,7 @@ impl<R: Read> Reader<R> {
         };
         match Cursor::start(&mut self.input, self.dialect, kind, self.dumped_at_ms)? {
             Start::String(it) => {
-                return Ok(Some(Entry::Record(record(key, Value::String(it)).into())));
+                return Ok(Some(Entry::Record(record(key, Value::String(it)))));
             }
             Start::Unsupported(what) => self.queue(what, &key),
             Start::Collection(cursor) => {

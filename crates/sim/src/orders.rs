@@ -13,7 +13,7 @@ pub(crate) const OPERATOR: usize = usize::MAX;
 /// An operator's request to a node.
 #[derive(Clone, Debug)]
 pub(crate) enum Order {
-    Store(Configuration),
+    Store(Box<Configuration>),
     /// `is_stored`: the configuration existed before the question.
     Read {
         number: u64,

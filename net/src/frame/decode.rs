@@ -61,7 +61,7 @@ pub struct Decoder {
     /// The rkyv header of the frame that is arriving; aligned as rkyv wants it.
     header: AlignedVec,
     tail: Tail,
-    // `Incoming` is exhaustive, so later kinds of frames are kept beside it.
+    // These only add to other frames, and most readers of a link have no use for them.
     evidence: Option<Evidence>,
     timeline: Option<Timeline>,
     durable_lsn: u64,

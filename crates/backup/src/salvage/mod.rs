@@ -120,7 +120,7 @@ fn read(
         salvage.extract(part, read, take)?;
         for (at, log) in logs.iter().enumerate() {
             if logs.len() > 1 && salvage.lacks_values(part) {
-                salvage.repair(at, log.recover(&())?, read, &mut |record| take(record.into()))?;
+                salvage.repair(at, log.recover(&())?, read, take)?;
             }
         }
         progress.advance(bytes(part));

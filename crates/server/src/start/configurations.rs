@@ -65,7 +65,7 @@ pub(super) fn save(shared: &Shared, file: &ClusterFile, starts: &Starts) -> Fata
                 if !std::mem::replace(&mut was_full, true) {
                     tracing::warn!(target: "node", %error, "a configuration waits for disk space");
                 }
-                layouts.offer(News::Configuration(next.into()));
+                layouts.offer(News::Configuration(next));
                 std::thread::sleep(PAUSE);
             }
             Err(error) => return error,

@@ -87,7 +87,7 @@ impl World {
         let Ok(next) = known.changed(change) else { return };
         self.operators.has_shrunk |= choice::fewest_replicas(&next) < 3;
         self.trace.cluster(self.now, "Change", format!("{}: {change:?}", next.number));
-        self.arrive(host, Arrival::Order(Order::Store(next)));
+        self.arrive(host, Arrival::Order(Order::Store(Box::new(next))));
     }
 
     /// Submits an order that has reached a core.
@@ -95,7 +95,7 @@ impl World {
         let at = self.nodes[self.node_of(host)].wall(self.now);
         let Some(core) = &self.hosts[host].core else { return Ok(()) };
         let command = match &order {
-            Order::Store(next) => core.store_configuration(next.clone(), at),
+            Order::Store(next) => core.store_configuration(Configuration::clone(next), at),
             Order::Read { number, .. } => Ok(command::read_configuration(*number, at)),
         };
         self.operators.serial += 1;

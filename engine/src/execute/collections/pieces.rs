@@ -89,7 +89,7 @@ pub(super) fn cut(collection: &Collection, from: usize, room: &mut Room) -> (Val
         }
         Kind::Stream => {
             let (piece, next) = stream::cut(collection, from, room);
-            return (Value::Stream(piece).into(), next);
+            return (Value::Stream(piece), next);
         }
     };
     (value, Some(from + room.elements).filter(|&next| next < len))

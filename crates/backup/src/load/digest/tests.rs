@@ -26,7 +26,7 @@ fn in_pieces(values: Vec<Value>) -> Vec<Record> {
 
 fn digest(records: &[Record]) -> Digest {
     let mut digest = Digest::new(NOW);
-    records.iter().for_each(|record| digest.add(&record.clone().into()));
+    records.iter().for_each(|record| digest.add(record));
     digest
 }
 

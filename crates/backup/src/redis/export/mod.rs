@@ -130,7 +130,7 @@ fn read_merged(
                 record.database
             ));
         }
-        take(&record.into())?;
+        take(&record)?;
     }
     Ok(warnings)
 }
