@@ -29,7 +29,6 @@ mod users;
 
 pub use catalog::{Keep, choose, list, time_text};
 pub use cluster::Cluster;
-pub use coracle_dial::Connection;
 pub use create::{CreateOptions, Created, create};
 pub use databases::{DatabaseMap, Mapped};
 pub use format::manifest::{Name, Summary};

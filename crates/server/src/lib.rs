@@ -67,7 +67,7 @@ pub use history::{HistoryPoint, Resolution};
 pub use memory::HugePagePause;
 pub use monitoring::health_socket::check_health;
 pub use monitoring::{Console, LocalNode, Observation, Visit};
-pub use start::{ExitOnSignal, rehearse, run, unfit, wait_for_cluster};
+pub use start::{ExitOnSignal, rehearse, run, wait_for_cluster};
 
 /// Values are allocated and freed at the rate of writes, on cold memory: this allocator keeps its
 /// free lists out of the freed blocks. It is declared here because the default build does not

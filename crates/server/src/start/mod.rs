@@ -39,7 +39,7 @@ use crate::shared::{POPS_MAX, Phase, RESIGN_MAX, Shared};
 use crate::storage::Storage;
 use crate::tls::Handshakes;
 
-pub use self::recovery::{rehearse, unfit};
+pub use self::recovery::rehearse;
 pub use self::waiting::{ExitOnSignal, wait_for_cluster};
 
 /// Pause between two checks whether the node may stop.

@@ -4,7 +4,6 @@
 //! contents of entries fetch them later; other damaged groups are rebuilt from other replicas. Not
 //! here: what the bytes mean (`wal`, `engine`).
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Instant;
 
@@ -120,18 +119,6 @@ fn record_end(starts: &Starts, end: u64, file: &TimelinesFile) -> Result<Records
         written => written?,
     }
     Ok(records)
-}
-
-/// The groups that would be rebuilt if the node were started now, and why. Changes nothing.
-pub fn unfit(
-    map: &ClusterMap,
-    me: CoreAddr,
-    disk: &RealDisk,
-    identity: Identity,
-) -> Result<BTreeMap<GroupId, String>, Fatal> {
-    let mut recovery = rehearse(map, me, disk, identity)?;
-    recovery.distrust_short_log();
-    Ok(recovery.damaged())
 }
 
 /// What a core would recover if the node were started now. Changes nothing.
