@@ -56,7 +56,6 @@ fn layer(draft: &mut Draft<'_>, index: u64, records: &[Record]) -> Layer {
     let (mut writer, mut body) = (LayerWriter::default(), Vec::new());
     for record in records {
         let id = EntryId { version: index, digest: record.key.len() as u64 };
-        let record = record;
         writer.add(id, &Stored::of_record(record, &mut body), &mut draft.writers).unwrap();
     }
     writer.finish(index, &mut draft.writers).unwrap()

@@ -10,7 +10,6 @@ use std::time::Instant;
 use coracle_driver::RecoveryVisitor;
 use coracle_engine::{ClusterMap, Core, CoreAddr, CoreConfig, Recovery};
 use coracle_net::rollback::{Records, Timeline};
-use coracle_raft::GroupId;
 use coracle_setup::data_dir::{Starts, TimelinesFile};
 use coracle_setup::fatal::{Exit, Fatal};
 use coracle_wal::{CheckpointReport, Identity, OpenError, Options, RealDisk, RecoveryReport, Wal};

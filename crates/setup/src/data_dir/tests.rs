@@ -257,7 +257,7 @@ fn the_format_rises_with_the_feature_level() {
     let file = open_dir(&config).expect("first start").cluster_file();
     assert_eq!(format(), 1);
     file.save(&at(FeatureLevel::V2)).expect("saved");
-    assert_eq!(file.read_to_follow().expect("read"), Some(at(FeatureLevel::V2).into()));
+    assert_eq!(file.read_to_follow().expect("read"), Some(at(FeatureLevel::V2)));
     assert_eq!(format(), 1);
     assert!(tmp.path().join("identity.json.tmp").exists(), "space is kept for the next one");
     let before = fs::read(&identity).expect("identity");
@@ -266,7 +266,7 @@ fn the_format_rises_with_the_feature_level() {
     let in_the_way = tmp.path().join("identity.json.tmp");
     fs::remove_file(&in_the_way).and_then(|()| fs::create_dir(&in_the_way)).expect("a directory");
     file.save(&at(FeatureLevel::V3)).expect_err("the identity cannot be written");
-    assert_eq!(file.read().expect("read"), Some(at(FeatureLevel::V2).into()));
+    assert_eq!(file.read().expect("read"), Some(at(FeatureLevel::V2)));
     fs::remove_dir(&in_the_way).expect("removed");
 
     file.save(&at(FeatureLevel::V3)).expect("saved");
@@ -275,6 +275,6 @@ fn the_format_rises_with_the_feature_level() {
     assert_eq!(format(), 2);
 
     fs::write(&identity, before).expect("write");
-    assert_eq!(file.read_to_follow().expect("read"), Some(at(FeatureLevel::V3).into()));
+    assert_eq!(file.read_to_follow().expect("read"), Some(at(FeatureLevel::V3)));
     assert_eq!(format(), 2);
 }
