@@ -96,7 +96,7 @@ pub use core::{Barrier, Core, EventBatch, ReplySize, SpaceGauge, Stall};
 pub use events::{EventClasses, EventFilter, EventName, EventReader, KeyEvent};
 pub use execute::lookups::KeyLookups;
 pub use execute::workspace::{ScriptRunner, Workspace};
-pub use group::clocks::WallClocks;
+pub use group::time::clocks::WallClocks;
 pub use ids::cluster_map::{ClusterMap, MapError, NodeInfo};
 pub use ids::database::Database;
 pub use ids::{BucketId, CoreAddr, CoreId, SLOT_COUNT, SlotId, WallMillis};

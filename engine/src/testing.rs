@@ -12,9 +12,9 @@ pub use crate::events::tap::tap_events;
 pub use crate::store::collection::{TreeLimits, set_tree_limits};
 
 /// Buckets of a group that may go on without a value.
-pub const MISSING_MAX: usize = crate::group::missing_values::MISSING_MAX;
+pub const MISSING_MAX: usize = crate::group::blocked::missing_values::MISSING_MAX;
 /// Bytes of commands of a group that may wait for values.
-pub const BLOCKED_BYTES_MAX: usize = crate::group::blocked_buckets::BLOCKED_BYTES_MAX;
+pub const BLOCKED_BYTES_MAX: usize = crate::group::blocked::BLOCKED_BYTES_MAX;
 /// Bytes of old values that a transaction may need.
 pub const OLD_BYTES_MAX: usize = crate::execute::transaction::OLD_BYTES_MAX;
 

@@ -1603,7 +1603,7 @@ commands {
         op(HExpire = 140, (key: Key, flags: Flags, time: Integer, field: List))
         => hash_expiry::expire
         { access: Write, on: Shard, old: Rows, growth: Bookkeeping, cost: Constant, joins: false }
-        // A leader's own entry, see `group::field_expiry`.
+        // A leader's own entry, see `group::sweeps::field_expiry`.
         op(ExpireFields = 141, (flags: Flags, time: Integer, count: Integer, key: Keys))
         => hash_expiry::sweep
         { access: Write, on: Shard, old: Rows, growth: Never, cost: Constant, joins: false };

@@ -2,7 +2,7 @@
 
 use crate::core::Core;
 use crate::group::Group;
-use crate::group::missing_values::MissingValue;
+use crate::group::blocked::missing_values::MissingValue;
 use crate::store::{Item, Pair, Part, Value, ViewId};
 use crate::values::located::Located;
 use crate::{ClientId, SlotId};

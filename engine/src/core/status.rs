@@ -11,7 +11,7 @@ use crate::core::maintenance::{empty_segments, log_release};
 use crate::core::peer_table::Link;
 use crate::core::repair::consistency_check;
 use crate::core::stalls::Stall;
-use crate::group::clocks::WallClocks;
+use crate::group::time::clocks::WallClocks;
 use crate::values::record::ValueRecord;
 use crate::{ClientId, CoreAddr, CoreConfig, Database, DiskSpace, SlotId};
 

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 use crate::store::LOG_TIME;
 
-/// How far two shards that both follow the wall clock may be apart, see [`crate::group::log_time`].
+/// How far two shards that both follow the wall clock may be apart, see [`crate::group::time`].
 const AGREEMENT_MS: u64 = 100;
 
 /// The clocks of a shard at the time of a fetch.

@@ -26,7 +26,7 @@ pub(crate) enum ReadBlocked {
     ClockBehind,
     /// Not all values are in memory.
     Cold(PartialReply),
-    /// A value is unreadable on this replica for now, see [`crate::group::missing_values`].
+    /// A value is unreadable on this replica for now, see [`crate::group::blocked`].
     ValueMissing,
     /// It is more than a step, or meets a limit, so its coordinator is to execute it.
     Large,

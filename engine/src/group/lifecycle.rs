@@ -5,7 +5,7 @@ use coracle_raft::{GroupId, LogPosition, NodeId, Progress};
 
 use crate::ClusterMap;
 use crate::group::apply::HELD_BY_SNAPSHOT;
-use crate::group::entry_locations::EntryLocations;
+use crate::group::backlog::entry_locations::EntryLocations;
 use crate::group::turn::Tally;
 use crate::group::{Group, GroupState};
 use crate::request::Outbox;

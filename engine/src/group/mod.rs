@@ -2,55 +2,26 @@
 //! reads.
 
 pub(crate) mod apply;
-mod backlog;
-mod backup_state;
+pub(crate) mod backlog;
 mod backups;
-pub(crate) mod blocked_buckets;
-mod check;
-pub(crate) mod clocks;
+pub(crate) mod blocked;
+pub(crate) mod checks;
 mod compaction;
-pub(crate) mod consistency;
-pub(crate) mod entry_locations;
-pub(crate) mod field_expiry;
-mod follower_reads;
-pub(crate) mod glance;
-mod guard_state;
 mod guards;
-pub(crate) mod held_buckets;
 pub(crate) mod journal;
-mod large_writes;
-mod latches;
-pub(crate) mod leadership;
-pub(crate) mod leaps;
 mod lifecycle;
-mod locked_reads;
 pub(crate) mod locks;
-mod log_release;
-pub(crate) mod log_retention;
-pub(crate) mod log_time;
-pub(crate) mod long_transactions;
-pub(crate) mod missing_values;
-mod outcomes;
 pub(crate) mod polls;
 mod prefetch;
-mod preview;
-mod proposals;
-mod reads;
-mod serve_reads;
-pub(crate) mod shares;
+pub(crate) mod proposals;
+pub(crate) mod reads;
 pub(crate) mod signal_queue;
-mod skipped_writes;
-mod snapshot_receiver;
-mod snapshot_sender;
-mod snapshot_transfer;
-pub(crate) mod stamps;
+pub(crate) mod snapshots;
 mod status;
-mod sweep_state;
-pub(crate) mod term_ends;
+pub(crate) mod sweeps;
+pub(crate) mod time;
 pub(crate) mod turn;
-mod unapplied_keys;
-pub(crate) mod unconfirmed;
-mod waiting_reads;
+pub(crate) mod visits;
 
 use std::cell::Cell;
 
@@ -63,23 +34,23 @@ use coracle_raft::{
 
 use crate::command::Command;
 use crate::command::two_phase::is_one_of_several;
+use crate::group::backlog::entry_locations::EntryLocations;
 use crate::group::backlog::{Backlog, UnknownEntry};
-use crate::group::backup_state::Backups;
-use crate::group::blocked_buckets::BlockedBuckets;
+use crate::group::backups::Backups;
+use crate::group::blocked::BlockedBuckets;
+use crate::group::checks::Checks;
 use crate::group::compaction::{Compaction, Files};
-use crate::group::consistency::Checks;
-use crate::group::entry_locations::EntryLocations;
-use crate::group::guard_state::Guards;
+use crate::group::guards::Guards;
 use crate::group::journal::Journal;
-use crate::group::leadership::{Leadership, Visits};
 use crate::group::locks::Locks;
-use crate::group::log_time::LogTime;
 use crate::group::proposals::Proposals;
-use crate::group::snapshot_receiver::SnapshotReceiver;
-use crate::group::snapshot_sender::SnapshotSender;
-use crate::group::sweep_state::Sweeps;
+use crate::group::reads::WaitingReads;
+use crate::group::snapshots::receiver::SnapshotReceiver;
+use crate::group::snapshots::sender::SnapshotSender;
+use crate::group::sweeps::Sweeps;
+use crate::group::time::LogTime;
 use crate::group::turn::{OpenBatch, Tally, Turn};
-use crate::group::waiting_reads::WaitingReads;
+use crate::group::visits::{Leadership, Visits};
 use crate::planted::{Bug, planted};
 use crate::request::{Outbox, Requester, Task, TaskOutcome};
 use crate::snapshot::consistency_state::{ConsistencyState, Standing};
@@ -99,7 +70,7 @@ pub(crate) struct GroupState {
     pub(crate) has_remains: bool,
     /// The result of its last consistency check.
     pub(crate) consistency: ConsistencyState,
-    /// See [`skipped_writes`].
+    /// See `blocked::skipped_writes`.
     pub(crate) skipped: SortedSet<LogIndex>,
 }
 

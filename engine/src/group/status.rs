@@ -6,10 +6,10 @@ use coracle_raft::{Drain, LogIndex, NodeId};
 use crate::SlotId;
 use crate::command::encoding::{CommandView, Op};
 use crate::group::Group;
-use crate::group::blocked_buckets::BlockedBuckets;
+use crate::group::blocked::BlockedBuckets;
+use crate::group::blocked::missing_values::MissingValues;
 use crate::group::journal::Journal;
-use crate::group::leadership::Leadership;
-use crate::group::missing_values::MissingValues;
+use crate::group::visits::Leadership;
 
 impl Group {
     /// Reads that wait for their read index, or for it to be applied.

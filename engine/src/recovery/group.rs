@@ -8,7 +8,7 @@ use coracle_raft::{
     LogPosition, Membership, NodeId, Term,
 };
 
-use crate::group::entry_locations::EntryLocations;
+use crate::group::backlog::entry_locations::EntryLocations;
 use crate::snapshot::consistency_state::ConsistencyState;
 use crate::snapshot::pieces::{Apart, Piece, PieceValue, SnapshotBuilder};
 use crate::snapshot::state_queue::{BucketSnapshot, BucketSnapshots};

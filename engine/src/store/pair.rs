@@ -18,7 +18,7 @@ pub(crate) enum Value {
     Memory(Vec<u8>),
     /// In the log.
     Log(Located),
-    /// Unknown here for now, see [`crate::group::missing_values`]; the length is known, and is that
+    /// Unknown here for now, see [`crate::group::blocked`]; the length is known, and is that
     /// of a long value.
     Missing(u32),
     /// Always in memory.

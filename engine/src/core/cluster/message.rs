@@ -11,7 +11,7 @@ use crate::core::cluster::failover::report::Report;
 use crate::core::context::Context;
 use crate::core::delays::Condition;
 use crate::core::memory_reports::MemoryLevel;
-use crate::group::term_ends::TermEnd;
+use crate::group::proposals::term_ends::TermEnd;
 use crate::{Document, StoredDocument, UpgradeConsent};
 
 /// The obstacles to a new replica, indexed by their codes in messages.

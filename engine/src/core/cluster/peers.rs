@@ -11,7 +11,7 @@ use crate::core::maintenance::{disk_space, memory};
 use crate::core::memory_reports::MemoryLevel;
 use crate::core::peer_table::Link;
 use crate::core::repair::consistency_check;
-use crate::group::held_buckets::Held;
+use crate::group::snapshots::held_buckets::Held;
 use crate::{ClusterMap, CoreAddr};
 
 impl Core {

@@ -1,4 +1,4 @@
-//! Exchange of wall clocks and log times between cores, see [`crate::group::log_time`].
+//! Exchange of wall clocks and log times between cores, see [`crate::group::time`].
 
 use coracle_raft::{Drain, GroupId, Payload, Term};
 

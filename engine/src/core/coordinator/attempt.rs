@@ -36,7 +36,7 @@ use crate::core::outages::has_leader;
 use crate::core::requests::guards::Guards;
 use crate::execute::fetch::ShardState;
 use crate::execute::passes::{Evaluation, Executed};
-use crate::group::long_transactions::RENEWAL_TICKS;
+use crate::group::locks::long_transactions::RENEWAL_TICKS;
 use crate::planted::{Bug, planted};
 use crate::reply::ErrorKind;
 use crate::request::{APPLIED, DURABLE, Origin, Task, TaskOutcome, limit, read_lost};

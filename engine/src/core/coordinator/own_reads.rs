@@ -2,7 +2,7 @@
 
 use coracle_raft::{BatchSeq, GroupId, LogIndex, Term};
 
-use crate::group::unconfirmed::Knowledge;
+use crate::group::reads::unconfirmed::Knowledge;
 use crate::sorted::SortedMap;
 
 /// What an attempt has read on the replicas of its core.

@@ -9,7 +9,7 @@ use crate::core::context::Context;
 use crate::core::coordinator::attempt::{Attempt, Work};
 use crate::core::coordinator::stages::Stage;
 use crate::core::outages::has_leader;
-use crate::group::long_transactions::RENEWAL_TICKS;
+use crate::group::locks::long_transactions::RENEWAL_TICKS;
 use crate::planted::{Bug, planted};
 use crate::request::{Origin, not_served};
 

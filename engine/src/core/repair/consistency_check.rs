@@ -1,4 +1,4 @@
-//! The core's part of the consistency check between replicas, see `group::check`.
+//! The core's part of the consistency check between replicas, see `group::checks`.
 
 use coracle_raft::GroupId;
 
@@ -6,7 +6,7 @@ use crate::api::stats::GroupDigest;
 use crate::core::cluster::leadership;
 use crate::core::context::Context;
 use crate::group::Group;
-use crate::group::consistency::DigestReport;
+use crate::group::checks::DigestReport;
 use crate::{CoreAddr, DiskSpace};
 
 /// The newest digests that the replicas here have reported, those of each group oldest first. They

@@ -15,7 +15,7 @@ use coracle_raft::{GroupId, LogLocation};
 use crate::core::context::Context;
 use crate::core::maintenance::log_release;
 use crate::group::Group;
-use crate::group::missing_values::MissingValue;
+use crate::group::blocked::missing_values::MissingValue;
 use crate::store::Value;
 use crate::values::located::{Located, Wanted};
 use crate::{RepairNews, SlotId};

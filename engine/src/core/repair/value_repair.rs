@@ -5,7 +5,7 @@
 //! once more, like a value that is moved out of an old segment, and the index is pointed at it. All
 //! that wait for the value (client reads, commands, snapshots, a segment that is to be emptied)
 //! wait for that. A bucket whose command waits may also go on with a later version, see
-//! [`crate::group::missing_values`].
+//! [`crate::group::blocked::missing_values`].
 //!
 //! Replicas are asked one at a time, in turn. When none of them could help, clients are sent
 //! elsewhere, leadership goes to another replica, the value is tried on the own disk once more, and
@@ -21,7 +21,7 @@ use crate::core::repair::unrecoverable::{self, Unrecoverable};
 use crate::core::values::pending_reads::Open;
 use crate::core::values::value_waiters;
 use crate::core::values::value_writer::Relocated;
-use crate::group::missing_values::{MISSING_MAX, MissingValue};
+use crate::group::blocked::missing_values::{MISSING_MAX, MissingValue};
 use crate::group::turn::Waiter;
 use crate::planted::{Bug, planted};
 use crate::request::TaskOutcome;

@@ -11,7 +11,7 @@ use coracle_raft::{Body, GroupId, Message, Term};
 use crate::core::cluster::message::{Control, send_control};
 use crate::core::context::Context;
 use crate::group::Group;
-use crate::group::term_ends::{TermEnd, TermEnds};
+use crate::group::proposals::term_ends::{TermEnd, TermEnds};
 use crate::sorted::SortedMap;
 use crate::{CoreAddr, FeatureLevel};
 

@@ -12,7 +12,7 @@ use crate::core::Core;
 use crate::core::cluster::moves::must_change_members;
 use crate::core::context::Context;
 use crate::core::requests::forward::{NO_DEADLINE, Sent};
-use crate::group::leadership::Leadership;
+use crate::group::visits::Leadership;
 use crate::request::{DURABLE, Origin, Task, TaskOutcome};
 use crate::{CoreAddr, Effects, FeatureLevel, NewLeader, ReadMode, Reply};
 

@@ -8,9 +8,9 @@ use crate::core::cluster::time;
 use crate::core::context::Context;
 use crate::core::maintenance::{disk_space, memory, overdraft};
 use crate::core::memory_reports::MemoryLevel;
-use crate::group::field_expiry::Clearance;
-use crate::group::leaps::Survey;
+use crate::group::backlog::leaps::Survey;
 use crate::group::locks::Admission;
+use crate::group::sweeps::field_expiry::Clearance;
 use crate::request::Task;
 use crate::{FeatureLevel, Reply, SlotId};
 

@@ -4,7 +4,7 @@
 //! counts as changed even if no register does.
 //!
 //! Whether `PFADD` changes a value in the log at all depends on its bytes, so a replica that
-//! cannot read them does not apply it (see [`crate::group::missing_values`]).
+//! cannot read them does not apply it (see [`crate::group::blocked::missing_values`]).
 
 mod estimate;
 mod format;

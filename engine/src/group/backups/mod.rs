@@ -1,0 +1,66 @@
+//! What a leader keeps for backups: its pause and its views.
+
+mod steps;
+
+use ahash::RandomState;
+use coracle_raft::{LogIndex, Term};
+
+use crate::backup::bucket_view::{BucketView, Reading};
+use crate::store::{LiveBytes, LogClock};
+
+/// The state that backups have in a group.
+#[derive(Debug)]
+pub(crate) struct Backups {
+    /// The newest applied entry that a client may have heard of. Clock entries and checks are none.
+    /// It is complete from this replica's first term as leader on, and only compared within a term.
+    pub(super) last_write: LogIndex,
+    /// Writes wait. Has the tick at which that began, and the boot time at which it ends.
+    pub(super) pause: Option<(u64, u64)>,
+    pub(super) views: Vec<View>,
+    /// Views that this replica has opened.
+    pub(super) opened: u64,
+    pub(super) hasher: RandomState,
+}
+
+/// Some or all buckets of the group, as of one entry.
+#[derive(Debug)]
+pub(super) struct View {
+    pub(super) name: (Term, u64),
+    pub(super) at: (LogIndex, LogClock),
+    /// The buckets that have not been begun, by their index in the store.
+    pub(super) buckets: Vec<(usize, BucketView)>,
+    pub(super) reading: Option<Reading>,
+    pub(super) live: LiveBytes,
+    /// By the boot clock.
+    pub(super) used_at_ms: u64,
+}
+
+impl View {
+    pub(super) fn all_buckets(&self) -> impl Iterator<Item = (usize, &BucketView)> {
+        let reading = self.reading.iter().map(|it| (it.bucket_index, it.view()));
+        self.buckets.iter().map(|(bucket_index, view)| (*bucket_index, view)).chain(reading)
+    }
+}
+
+impl Backups {
+    pub(super) const fn new(hasher: RandomState) -> Self {
+        Self { last_write: LogIndex::ZERO, pause: None, views: Vec::new(), opened: 0, hasher }
+    }
+
+    pub(super) const fn note_write(&mut self, index: LogIndex) {
+        self.last_write = index;
+    }
+
+    pub(crate) const fn is_paused(&self) -> bool {
+        self.pause.is_some()
+    }
+
+    pub(crate) const fn is_idle(&self) -> bool {
+        self.pause.is_none() && self.views.is_empty()
+    }
+
+    /// The segments that each view refers to.
+    pub(crate) fn live(&self) -> impl Iterator<Item = &LiveBytes> {
+        self.views.iter().map(|view| &view.live)
+    }
+}
