@@ -39,6 +39,9 @@ const ENGINE_ENTRIES_MAX: usize = 20;
 /// Files that may import each other in a circle: a type and its parts.
 const CYCLE_FILES_MAX: usize = 3;
 
+/// Fields of `Group`. New state belongs into the part whose invariant it shares.
+const GROUP_FIELDS_MAX: usize = 20;
+
 /// A module by its path in the crate: `group::turn`; the root is empty.
 type Module = String;
 
@@ -243,7 +246,7 @@ fn modules_of_the_engine_import_only_lower_ones() {
 }
 
 /// A field that the whole crate can change is a way around the borders. `Group` shows its id and
-/// the parts that are state machines of their own.
+/// the parts that are state machines of their own. No part shows a field outside of its module.
 #[test]
 fn cores_and_groups_keep_their_fields_to_their_modules() {
     let cases: [(&str, &str, &[&str]); 3] = [
@@ -257,17 +260,45 @@ fn cores_and_groups_keep_their_fields_to_their_modules() {
     ];
     for (file, name, allowed) in cases {
         let source = read(&root().join("engine/src").join(file));
-        let (_, rest) = source.split_once(&format!("struct {name} {{")).expect("it is declared");
-        let visible: Vec<_> = rest
-            .lines()
-            .take_while(|&line| line != "}")
-            .filter_map(|line| line.trim().split_once(':')?.0.split_once(' '))
-            .filter(|&(visibility, _)| match visibility {
+        let visible: Vec<_> = fields(&source, name)
+            .expect("it is declared")
+            .iter()
+            .filter(|it| match it.visibility {
                 "pub(super)" => file.ends_with("mod.rs"),
-                other => other.starts_with("pub"),
+                other => !other.is_empty(),
             })
-            .map(|(_, field)| field)
+            .map(|it| it.name)
             .collect();
         assert_eq!(visible, allowed, "make the other fields of {name} private, and add methods");
     }
+
+    let modules = modules(&root().join("engine/src/group"));
+    let parts = fields(&modules[""], "Group").expect("it is declared");
+    assert!(parts.len() <= GROUP_FIELDS_MAX, "Group has {} fields: find their parts", parts.len());
+    let mut findings = Vec::new();
+    for part in parts {
+        let all = modules.values().filter_map(|source| fields(source, part.kind)).flatten();
+        let visible = all.filter(|it| !it.visibility.is_empty());
+        findings.extend(visible.map(|it| format!("{}::{}", part.kind, it.name)));
+    }
+    check("the fields of a group's parts are private", &findings);
+}
+
+/// A field of a struct.
+struct Field<'a> {
+    /// Empty if it is private.
+    visibility: &'a str,
+    name: &'a str,
+    kind: &'a str,
+}
+
+/// The fields of a struct, if `source` declares it.
+fn fields<'a>(source: &'a str, name: &str) -> Option<Vec<Field<'a>>> {
+    let (_, rest) = source.split_once(&format!("struct {name} {{"))?;
+    let field = |line: &'a str| {
+        let (head, kind) = code(line).trim().split_once(": ")?;
+        let (visibility, name) = head.rsplit_once(' ').unwrap_or(("", head));
+        Some(Field { visibility, name, kind: kind.trim_end_matches(',') })
+    };
+    Some(rest.lines().take_while(|&line| line != "}").filter_map(field).collect())
 }

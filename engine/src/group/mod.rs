@@ -1,5 +1,8 @@
 //! One Raft group on this core: its Raft state, its state machine, and its pending proposals and
 //! reads.
+//!
+//! [`Group`] is made of parts with private fields, none of which knows it. A part's folder has its
+//! state in `mod.rs`, and beside that the methods of `Group` that work on it.
 
 pub(crate) mod apply;
 pub(crate) mod backlog;

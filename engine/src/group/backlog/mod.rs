@@ -82,7 +82,7 @@ impl Backlog {
         &self.locations
     }
 
-    pub(super) const fn leaps(&self) -> &Leaps {
+    const fn leaps(&self) -> &Leaps {
         &self.leaps
     }
 
@@ -155,7 +155,7 @@ impl Backlog {
     }
 
     /// See [`Leaps::has_extreme_after`].
-    pub(super) fn may_store_extreme(&mut self, raft: &Raft) -> bool {
+    fn may_store_extreme(&mut self, raft: &Raft) -> bool {
         self.leaps.has_extreme_after(raft, self.applied)
     }
 

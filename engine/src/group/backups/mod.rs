@@ -13,30 +13,30 @@ use crate::store::{LiveBytes, LogClock};
 pub(crate) struct Backups {
     /// The newest applied entry that a client may have heard of. Clock entries and checks are none.
     /// It is complete from this replica's first term as leader on, and only compared within a term.
-    pub(super) last_write: LogIndex,
+    last_write: LogIndex,
     /// Writes wait. Has the tick at which that began, and the boot time at which it ends.
-    pub(super) pause: Option<(u64, u64)>,
-    pub(super) views: Vec<View>,
+    pause: Option<(u64, u64)>,
+    views: Vec<View>,
     /// Views that this replica has opened.
-    pub(super) opened: u64,
-    pub(super) hasher: RandomState,
+    opened: u64,
+    hasher: RandomState,
 }
 
 /// Some or all buckets of the group, as of one entry.
 #[derive(Debug)]
-pub(super) struct View {
-    pub(super) name: (Term, u64),
-    pub(super) at: (LogIndex, LogClock),
+struct View {
+    name: (Term, u64),
+    at: (LogIndex, LogClock),
     /// The buckets that have not been begun, by their index in the store.
-    pub(super) buckets: Vec<(usize, BucketView)>,
-    pub(super) reading: Option<Reading>,
-    pub(super) live: LiveBytes,
+    buckets: Vec<(usize, BucketView)>,
+    reading: Option<Reading>,
+    live: LiveBytes,
     /// By the boot clock.
-    pub(super) used_at_ms: u64,
+    used_at_ms: u64,
 }
 
 impl View {
-    pub(super) fn all_buckets(&self) -> impl Iterator<Item = (usize, &BucketView)> {
+    fn all_buckets(&self) -> impl Iterator<Item = (usize, &BucketView)> {
         let reading = self.reading.iter().map(|it| (it.bucket_index, it.view()));
         self.buckets.iter().map(|(bucket_index, view)| (*bucket_index, view)).chain(reading)
     }

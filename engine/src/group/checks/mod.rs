@@ -152,7 +152,7 @@ pub(crate) struct Checks {
     /// What was reported last: entry, standing, who diverged.
     reported: Option<(LogIndex, Standing, SortedSet<NodeId>)>,
     /// The tick at which the next check is due, while this replica leads.
-    pub(super) due: Option<u64>,
+    due: Option<u64>,
 }
 
 impl Checks {

@@ -116,7 +116,7 @@ impl Compaction {
     /// The index up to which the log can be compacted. It is kept after the base of a snapshot that
     /// is being sent. With `limits`, it is also kept after the matched indexes of `followers` that
     /// may lag so far, or were left so far behind by a snapshot.
-    pub(super) fn point(
+    fn point(
         &self,
         applied: LogIndex,
         sent_base: Option<LogIndex>,
@@ -153,7 +153,7 @@ impl Compaction {
     }
 
     /// The batch with the record that the replicas differ, while they do.
-    pub(super) fn divergence_batch(&self) -> Option<BatchSeq> {
+    fn divergence_batch(&self) -> Option<BatchSeq> {
         self.divergence_batch.filter(|_| !planted(Bug::DivergenceForgotten))
     }
 

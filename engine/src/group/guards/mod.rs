@@ -22,44 +22,44 @@ const ALL_NOTE_BYTES_MAX: usize = 32 << 20;
 #[derive(Debug, Default)]
 pub(super) struct Guards {
     /// They count only while this replica leads in this term.
-    pub(super) term: Option<Term>,
-    pub(super) all: BTreeMap<GuardName, Guard>,
+    term: Option<Term>,
+    all: BTreeMap<GuardName, Guard>,
     /// Guards that this replica has begun.
-    pub(super) begun: u32,
+    begun: u32,
     /// Those that want the barrier. If it is closed, the first has it.
-    pub(super) line: VecDeque<GuardName>,
+    line: VecDeque<GuardName>,
     /// `None` while it is open.
-    pub(super) barrier: Option<Box<Barrier>>,
+    barrier: Option<Box<Barrier>>,
     /// The commands that the last barrier has held have not been looked at yet.
-    pub(super) is_releasing: bool,
+    is_releasing: bool,
     /// The buckets record their changes.
     is_recording: bool,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Guard {
-    pub(super) instance: u64,
-    pub(super) filters: Vec<Command>,
+struct Guard {
+    instance: u64,
+    filters: Vec<Command>,
     /// That of its newest request, and the tick at which that came.
-    pub(super) round: u64,
-    pub(super) asked_at: u64,
-    pub(super) changes: u64,
+    round: u64,
+    asked_at: u64,
+    changes: u64,
     /// Those that its core has not confirmed, and the bytes before them.
-    pub(super) notes: Vec<u8>,
-    pub(super) received: u64,
+    notes: Vec<u8>,
+    received: u64,
     /// The round in which it has opened the barrier, after a hold without a gap.
-    pub(super) held_until: u64,
+    held_until: u64,
 }
 
 /// Keeps new transactions out of the log, and during a hold also plain writes.
 #[derive(Debug, Default)]
-pub(super) struct Barrier {
-    pub(super) closed_at: u64,
-    pub(super) own: Option<TransactionId>,
+struct Barrier {
+    closed_at: u64,
+    own: Option<TransactionId>,
     /// Sorted.
-    pub(super) passing: Vec<TransactionId>,
+    passing: Vec<TransactionId>,
     /// During a hold, the filters of its guard, and the end of the log when it began.
-    pub(super) hold: Option<(Vec<Command>, LogIndex)>,
+    hold: Option<(Vec<Command>, LogIndex)>,
 }
 
 impl Guards {
@@ -114,7 +114,7 @@ impl Guards {
     }
 
     /// Turns what the buckets have recorded into notes, and ends the guards that miss any.
-    pub(super) fn collect(&mut self, store: &mut Store) {
+    fn collect(&mut self, store: &mut Store) {
         let was_recording = std::mem::replace(&mut self.is_recording, !self.all.is_empty());
         for index in 0..store.buckets().len() {
             match store.take_key_changes(index, self.is_recording) {
@@ -178,7 +178,7 @@ impl Guard {
 impl Barrier {
     /// Whether a write must wait. Outcomes and flushes have no keys, and never do.
     #[cold]
-    pub(super) fn stops(&self, write: &CommandView<'_>) -> bool {
+    fn stops(&self, write: &CommandView<'_>) -> bool {
         match write.txn_id().filter(|_| matches!(write.op, Op::Prepare | Op::Stage | Op::Apply)) {
             Some(id) => !is_own(self.own, id) && self.passing.binary_search(&id).is_err(),
             None => write.keys().any(|key| cover(self.filters(), key)),
@@ -197,16 +197,16 @@ impl Barrier {
 }
 
 /// An attempt chooses its deciding bucket after its hold has begun.
-pub(super) fn is_own(own: Option<TransactionId>, txn_id: TransactionId) -> bool {
+fn is_own(own: Option<TransactionId>, txn_id: TransactionId) -> bool {
     own.is_some_and(|own| TransactionId { decider: txn_id.decider, ..own } == txn_id)
 }
 
-pub(super) fn is_flush(filters: &[Command]) -> bool {
+fn is_flush(filters: &[Command]) -> bool {
     filters.first().is_some_and(|filter| filter.op() == Op::Flush)
 }
 
 /// Whether a key may match one of these filters.
-pub(super) fn cover(filters: &[Command], key: &[u8]) -> bool {
+fn cover(filters: &[Command], key: &[u8]) -> bool {
     filters.iter().map(Command::view).any(|view| match view.op {
         Op::Flush => view.flushed_database().is_none_or(|it| it == Database::of_key(key)),
         _ => Filter::of(&view).covers(key).unwrap_or(true),

@@ -69,7 +69,7 @@ pub(crate) struct Locks {
     is_release_due: bool,
     latches: Latches,
     /// The transactions whose coordinators have said that they still work, and the tick of that.
-    pub(super) renewals: SortedMap<TransactionId, u64>,
+    renewals: SortedMap<TransactionId, u64>,
 }
 
 impl Locks {
@@ -133,7 +133,7 @@ impl Locks {
     }
 
     /// The entry that releases the locks of a transaction, if just one is on its way.
-    pub(super) fn only_release(&self, txn_id: TransactionId) -> Option<LogIndex> {
+    fn only_release(&self, txn_id: TransactionId) -> Option<LogIndex> {
         self.releases.get(&txn_id).filter(|(first, last)| first == last).map(|it| it.0)
     }
 
@@ -188,7 +188,7 @@ impl Locks {
     }
 
     /// Whether reads wait, for which a follower may still ask for the commit index in this tick.
-    pub(super) const fn may_request_commit(&self) -> bool {
+    const fn may_request_commit(&self) -> bool {
         !self.reads.is_empty() && self.commit_requests < COMMIT_REQUESTS_MAX
     }
 
@@ -196,7 +196,7 @@ impl Locks {
         self.commit_requests += 1;
     }
 
-    pub(super) const fn has_reads_to_recheck(&self) -> bool {
+    const fn has_reads_to_recheck(&self) -> bool {
         self.has_changed && !self.reads.is_empty()
     }
 

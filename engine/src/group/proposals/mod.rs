@@ -56,7 +56,7 @@ impl Proposals {
         self.pending.len()
     }
 
-    pub(super) fn oldest_term(&self) -> Option<Term> {
+    fn oldest_term(&self) -> Option<Term> {
         self.pending.front().map(|pending| pending.position.term)
     }
 
@@ -95,7 +95,7 @@ impl Proposals {
     }
 
     /// Whether the leader of `term` must not append the write with this tag.
-    pub(super) fn fence_off(&self, tag: ForwardTag, term: Term) -> bool {
+    fn fence_off(&self, tag: ForwardTag, term: Term) -> bool {
         if tag.term != term {
             return !planted(Bug::ForwardOutlivesTerm);
         }
@@ -154,7 +154,7 @@ impl Proposals {
     }
 
     /// Retries the proposals that are behind the end of their term.
-    pub(super) fn term_ended(&mut self, end: TermEnd, out: &mut Outbox, tally: &mut Tally) {
+    fn term_ended(&mut self, end: TermEnd, out: &mut Outbox, tally: &mut Tally) {
         let first = self.pending.partition_point(|it| it.position <= end.last);
         let first = if planted(Bug::TermEndLosesAll) { 0 } else { first };
         let beyond = self.pending.partition_point(|it| it.position.term < end.next);

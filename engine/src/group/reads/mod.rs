@@ -76,7 +76,7 @@ impl WaitingReads {
     }
 
     /// Whether a read in a round of the core would overtake none.
-    pub(super) fn may_share(&self) -> bool {
+    fn may_share(&self) -> bool {
         !self.awaits_index() && !self.is_open()
     }
 
@@ -86,18 +86,18 @@ impl WaitingReads {
     }
 
     /// Adds a read that is served at `index`, once a round of the core is confirmed.
-    pub(super) fn push_shared(&mut self, task: Task, index: LogIndex, round: u64) {
+    fn push_shared(&mut self, task: Task, index: LogIndex, round: u64) {
         self.count += 1;
         self.are_shared = true;
         self.open.push(Read { task, floor: index, round });
     }
 
-    pub(super) fn awaited_round(&self) -> Option<u64> {
+    fn awaited_round(&self) -> Option<u64> {
         self.open.first().filter(|_| self.are_shared).map(|read| read.round)
     }
 
     /// As [`Self::confirmed`], for all rounds of the core up to `round`.
-    pub(super) fn round_confirmed(&mut self, round: u64, index: LogIndex, applied: LogIndex) {
+    fn round_confirmed(&mut self, round: u64, index: LogIndex, applied: LogIndex) {
         if !self.are_shared {
             return;
         }
@@ -110,14 +110,14 @@ impl WaitingReads {
     }
 
     /// Adds a read whose sender has it confirmed later. It is served at `index`.
-    pub(super) fn push_unconfirmed(&mut self, task: Task, index: LogIndex, applied: LogIndex) {
+    fn push_unconfirmed(&mut self, task: Task, index: LogIndex, applied: LogIndex) {
         self.count += 1;
         self.ready_at(task, index, applied);
     }
 
     /// Holds a confirmed read until the clock entry at `index` is applied, or an earlier one that
     /// other reads wait for. It may then have to wait again.
-    pub(super) fn wait_for_clock(&mut self, task: Task, index: LogIndex) {
+    fn wait_for_clock(&mut self, task: Task, index: LogIndex) {
         self.count += 1;
         if self.behind_clock.is_empty() {
             self.clock_entry = index;
@@ -126,7 +126,7 @@ impl WaitingReads {
     }
 
     /// The clock entry that earlier reads wait for, if it is not applied yet.
-    pub(super) fn awaited_clock(&self, applied: LogIndex) -> Option<LogIndex> {
+    fn awaited_clock(&self, applied: LogIndex) -> Option<LogIndex> {
         Some(self.clock_entry).filter(|&entry| entry > applied)
     }
 
@@ -198,7 +198,7 @@ impl WaitingReads {
     }
 
     /// Releases the reads that waited for this turn, or for all buckets to get to `settled`.
-    pub(super) fn release_for_turn(&mut self, settled: LogIndex) {
+    fn release_for_turn(&mut self, settled: LogIndex) {
         self.ready.extend(self.next_turn.drain(..));
         self.count -= release(&mut self.settling, settled, &mut self.ready);
     }
@@ -210,7 +210,7 @@ impl WaitingReads {
 
     /// The oldest read that may be executed.
     #[inline]
-    pub(super) fn pop_ready(&mut self) -> Option<Task> {
+    fn pop_ready(&mut self) -> Option<Task> {
         let task = self.ready.pop_front();
         rewind(&mut self.ready);
         task
@@ -250,12 +250,12 @@ impl WaitingReads {
     }
 
     /// Whether this follower may confirm a read that begins at `tick` in one exchange.
-    pub(super) fn allow_follower_read(&self, tick: u64) -> bool {
+    fn allow_follower_read(&self, tick: u64) -> bool {
         self.forwards_until <= tick && self.may_share()
     }
 
     /// Leaves reads to the leader for a while.
-    pub(super) const fn pause_follower_reads(&mut self, now: u64) {
+    const fn pause_follower_reads(&mut self, now: u64) {
         self.forwards_until = now + FORWARDING_TICKS;
     }
 
@@ -274,7 +274,7 @@ impl WaitingReads {
     }
 
     /// Whether this follower still lacks entries that reads have waited for in vain.
-    pub(super) fn is_far_behind(&self, applied: LogIndex, now: u64) -> bool {
+    fn is_far_behind(&self, applied: LogIndex, now: u64) -> bool {
         applied < self.awaited.0 && self.awaited.1 <= now
     }
 
@@ -293,7 +293,7 @@ impl WaitingReads {
     }
 
     /// Takes out all reads that a follower was to confirm in one exchange.
-    pub(super) fn of_follower(&mut self) -> Vec<Task> {
+    fn of_follower(&mut self) -> Vec<Task> {
         self.extract(|task| task.follower_ticks > 0)
     }
 

@@ -1,4 +1,4 @@
-//! What a leader keeps of its sweeps of due fields, see `field_expiry`.
+//! What a leader keeps of its sweeps of due fields, see [`field_expiry`].
 
 pub(crate) mod field_expiry;
 
@@ -48,7 +48,7 @@ impl Sweeps {
         self.pending.insert(key, sweep);
     }
 
-    pub(super) fn prune(&mut self, settled: LogPosition) {
+    fn prune(&mut self, settled: LogPosition) {
         if mem::replace(&mut self.pruned_at, settled) != settled {
             self.pending.retain(|_, it| is_after(it.position, settled));
         }
@@ -60,31 +60,31 @@ impl Sweeps {
 
     /// Begins a pass in the background, unless the last one is on its way. Returns whether that has
     /// left fields that are due.
-    pub(super) fn begin_background(&mut self, settled: LogPosition) -> Option<bool> {
+    fn begin_background(&mut self, settled: LogPosition) -> Option<bool> {
         (!is_after(self.background, settled)).then(|| mem::take(&mut self.is_behind))
     }
 
     /// Ends the pass, which may have appended sweeps up to `last`.
-    pub(super) fn end_background(&mut self, last: Option<LogPosition>, is_behind: bool) {
+    fn end_background(&mut self, last: Option<LogPosition>, is_behind: bool) {
         (self.background, self.is_behind) = (last.unwrap_or(self.background), is_behind);
     }
 
-    pub(super) fn has_unapplied_times(&self) -> bool {
+    fn has_unapplied_times(&self) -> bool {
         !self.unapplied.is_empty()
     }
 
     /// The earliest Unix time that an unapplied entry gives a key, or its fields.
-    pub(super) fn unapplied_time(&self, key: &[u8]) -> Option<u64> {
+    fn unapplied_time(&self, key: &[u8]) -> Option<u64> {
         self.unapplied.get(key).map(|&(_, first_ms)| first_ms)
     }
 
-    pub(super) fn note_time(&mut self, key: &[u8], position: LogPosition, time_ms: u64) {
+    fn note_time(&mut self, key: &[u8], position: LogPosition, time_ms: u64) {
         let noted = self.unapplied.entry(key.into()).or_insert((position, time_ms));
         *noted = (position, noted.1.min(time_ms));
     }
 
     /// Drops the times that the store has now. Returns whether there were any.
-    pub(super) fn drop_applied_times(&mut self, settled: LogPosition) -> bool {
+    fn drop_applied_times(&mut self, settled: LogPosition) -> bool {
         let count = self.unapplied.len();
         self.unapplied.retain(|_, (last, _)| is_after(*last, settled));
         self.unapplied.len() < count

@@ -71,19 +71,19 @@ pub(super) struct LogTime {
     time_proposed: LogPosition,
     /// The newest clock entry left keys that are due.
     is_behind_expiry: bool,
-    pub(super) mending: Mending,
+    mending: Mending,
 }
 
 /// When a leader puts small errors of its Unix time right.
 #[derive(Debug, Default)]
-pub(super) struct Mending {
+struct Mending {
     /// The end of the log at the last comparison. A group whose log still ends there is idle.
-    pub(super) compared_at: LogIndex,
+    compared_at: LogIndex,
     /// No earlier than this, by the boot clock.
-    pub(super) not_before: u64,
+    not_before: u64,
     /// There is an error, which waits for a write.
-    pub(super) is_due: bool,
-    pub(super) is_disk_full: bool,
+    is_due: bool,
+    is_disk_full: bool,
 }
 
 /// A correction of Unix time, which its leader shows from the moment that it proposes it.
@@ -170,11 +170,11 @@ impl LogTime {
     }
 
     /// Whether the other replicas have been sent the time since it was settled.
-    pub(super) const fn is_told(&self) -> bool {
+    const fn is_told(&self) -> bool {
         self.running.is_told
     }
 
-    pub(super) const fn note_told(&mut self) {
+    const fn note_told(&mut self) {
         self.running.is_told = true;
     }
 
@@ -191,12 +191,12 @@ impl LogTime {
     }
 
     /// A lower bound on the time of the last leader that wrote one into the log, if that is known.
-    pub(super) fn inherited(&self, boot: u64) -> Option<u64> {
+    fn inherited(&self, boot: u64) -> Option<u64> {
         (self.running.term >= self.stamped_in).then(|| self.at_least(boot))
     }
 
     /// Whether this replica still waits to learn the time.
-    pub(super) fn is_awaited(&self, leads_in: Option<Term>) -> bool {
+    fn is_awaited(&self, leads_in: Option<Term>) -> bool {
         match leads_in {
             // A leader with a full disk cannot log that time stood still, and must serve reads.
             Some(_) => !self.is_settled(leads_in) && !self.has_waited_enough(),
@@ -209,46 +209,46 @@ impl LogTime {
         self.waited_ticks = self.waited_ticks.saturating_add(1);
     }
 
-    pub(super) const fn stop_waiting(&mut self) {
+    const fn stop_waiting(&mut self) {
         self.waited_ticks = 0;
     }
 
     /// Whether this leader gives up waiting for wall clocks that agree.
-    pub(super) const fn has_waited_enough(&self) -> bool {
+    const fn has_waited_enough(&self) -> bool {
         self.waited_ticks > AGREEMENT_TICKS
     }
 
-    pub(super) const fn note_clock_proposed(&mut self, position: LogPosition, stamp: u64) {
+    const fn note_clock_proposed(&mut self, position: LogPosition, stamp: u64) {
         self.clock_proposed = (position, stamp);
     }
 
     /// The index and stamp of the newest [`Op::Clock`], if it is of `term` and not yet applied.
-    pub(super) fn pending_clock(&self, term: Term, applied: LogIndex) -> Option<(LogIndex, u64)> {
+    fn pending_clock(&self, term: Term, applied: LogIndex) -> Option<(LogIndex, u64)> {
         let (position, stamp) = self.clock_proposed;
         (position.term == term && position.index > applied).then_some((position.index, stamp))
     }
 
-    pub(super) const fn note_time_proposed(&mut self, position: LogPosition) {
+    const fn note_time_proposed(&mut self, position: LogPosition) {
         self.time_proposed = position;
     }
 
     /// Shows a correction that was just proposed, but no Unix time before `floor`.
-    pub(super) const fn begin_correction(&mut self, ahead: i64, floor: u64) {
+    const fn begin_correction(&mut self, ahead: i64, floor: u64) {
         self.running.correction = Some(Correction { ahead, floor });
     }
 
     /// Shows the log clock as it is.
-    pub(super) const fn drop_correction(&mut self) {
+    const fn drop_correction(&mut self) {
         self.running.correction = None;
     }
 
     /// Ends an applied correction if the log clock has caught up with what was shown.
-    pub(super) fn end_correction(&mut self, wall: u64) {
+    fn end_correction(&mut self, wall: u64) {
         self.running.correction.take_if(|it| it.floor <= wall);
     }
 
     /// Whether an [`Op::Time`] of `term` is not yet applied.
-    pub(super) fn has_pending_time(&self, term: Term, applied: LogIndex) -> bool {
+    fn has_pending_time(&self, term: Term, applied: LogIndex) -> bool {
         self.time_proposed.term == term && self.time_proposed.index > applied
     }
 
