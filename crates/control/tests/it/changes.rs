@@ -176,7 +176,7 @@ fn bad_changes_say_what_is_wrong() {
         (Unpin(0), "not pinned"),
         (register(2, 2), "a node 2 already"),
         (register(6, 2), "never used again"),
-        (register(7, 4), "has 4 cores, but every node of this cluster needs 2"),
+        (register(7, 9), "has 9 cores, but it can use only 1 to 8"),
         (register(0, 2), "id 0"),
         (Add(vec![2]), "in use already"),
         (Add(vec![6]), "was removed"),
