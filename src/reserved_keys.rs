@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use coracle_engine::{FeatureLevel, ReservedKeys};
+use coracle_engine::ReservedKeys;
 use coracle_raft::{GroupId, LogLocation, LogPosition, Record};
 use coracle_setup::data_dir::Offline;
 use coracle_setup::fatal::{Exit, Fatal};
@@ -14,8 +14,7 @@ const SHOWN_BYTES_MAX: usize = 200;
 
 /// Refuses a data directory with such keys. Its other faults are left to the start itself.
 pub(crate) fn check(data_dir: &Path) -> Result<(), Fatal> {
-    // From level 6 on, no node of the cluster takes such a key.
-    let dir = Offline::open(data_dir).ok().filter(|dir| dir.map.level() < FeatureLevel::V6);
+    let dir = Offline::open(data_dir).ok().filter(|dir| !dir.has_colocated_databases);
     let Some(dir) = dir else { return Ok(()) };
     let found: Vec<_> = std::thread::scope(|scope| {
         let dir = &dir;

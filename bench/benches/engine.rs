@@ -14,8 +14,8 @@ use coracle_control::{Configuration, Node};
 use coracle_engine::command::{Command, Script, Selection, decode, transaction};
 use coracle_engine::{
     CheckpointWork, ClientId, ClusterMap, Core, CoreAddr, CoreConfig, CoreId, Declined, Drain,
-    Effects, FeatureLevel, Input, LogWriter, NodeInfo, PROTOCOL_DYNAMIC, PipelineOrder, ReadMode,
-    Recovery, Reply, Request, ShortRun, ShortScripts, SlotId, Token, Via, WallMillis,
+    Effects, FeatureLevel, Input, LogWriter, NodeInfo, PipelineOrder, ReadMode, Recovery, Reply,
+    Request, ShortRun, ShortScripts, SlotId, Token, Via, WallMillis,
 };
 use coracle_raft::{BatchSeq, LogLocation, NodeId, Record};
 use coracle_script::{Call, Host, Interpreter, Limits, LogLevel, Sha};
@@ -158,9 +158,8 @@ impl Cluster {
             config.seed = u64::from(addr.node.get());
             let mut core = Core::new(config, Recovery::new(map.clone(), addr));
             core.enable_eager_commits(usize::MAX);
-            let version = PROTOCOL_DYNAMIC + FeatureLevel::NEWEST.get() - 1;
             for to in map.cores().filter(|&to| to != addr && map.number() > 0) {
-                core.handle(Input::PeerVersion { to, version });
+                core.handle(Input::PeerLinked { to, level: FeatureLevel::NEWEST });
             }
             core
         };

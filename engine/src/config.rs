@@ -36,9 +36,6 @@ pub struct CoreConfig {
     pub inflight_bytes_max: usize,
     /// Reads that may wait at once. Default: 262144.
     pub reads_max: usize,
-    /// Whether client ids with a wrong checksum are refused. A driver that gives ids other
-    /// checksums must check them itself, and all nodes must agree on that. Default: true.
-    pub checks_client_ids: bool,
     /// Commands without a known leader that may wait at once. Default: 4096.
     pub parked_max: usize,
     /// How long a command may wait for its outcome. Default: 100.
@@ -128,7 +125,6 @@ impl CoreConfig {
             memory_budget_bytes: usize::MAX,
             inflight_bytes_max: 64 << 20,
             reads_max: 262_144,
-            checks_client_ids: true,
             parked_max: 4096,
             forward_timeout_ticks: 100,
             election_timeout_ticks: 20,

@@ -68,10 +68,7 @@ pub use api::failover::{
 };
 pub use api::job::{Exchange, Job, JobDone, WaitId};
 pub use api::node_query::NodeQuery;
-pub use api::peer::{
-    EntriesAnswer, EntriesWanted, Forward, PROTOCOL_DYNAMIC, PROTOCOL_FIRST, PeerMessage,
-    ValueAnswer, ValueWanted, feature_level,
-};
+pub use api::peer::{EntriesAnswer, EntriesWanted, Forward, PeerMessage, ValueAnswer, ValueWanted};
 pub use api::read_at_once::ReadAtOnce;
 pub use api::short_scripts::{Declined, ShortRun, ShortScripts};
 pub use api::signal::Signal;

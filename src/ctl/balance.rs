@@ -126,7 +126,7 @@ fn measure(
         let before = steady(remote)?;
         before
             .configuration
-            .check_level_7()
+            .check_ready()
             .map_err(|it| change::refusal(&it, &before.configuration))?;
         if !is_quiet {
             say(&format!("{spoiled}measuring the load for {} s", interval.as_secs_f64()));

@@ -170,9 +170,9 @@ pub(super) fn refusal(error: &ChangeError, before: &Configuration) -> Fatal {
             "somebody has made sets with `join`",
             "add --computed to replace them; with --plan you see the moves first",
         ),
-        ChangeError::LowLevel(_) | ChangeError::NeedsLevel7(_) => (
-            "the level rises when all nodes, spares too, run this version",
-            "upgrade, start or remove the remaining nodes; then use `upgrade finish`",
+        ChangeError::Outdated(_) => (
+            "its nodes run a version before 0.5.0, or have only just started with this one",
+            "use the `coracle` of their version, or try again in a moment",
         ),
         ChangeError::UnknownSet(_) => (&*sets, "name one of them"),
         ChangeError::SetExists(_) => (&*sets, "give the new set another number"),

@@ -63,7 +63,7 @@ impl Run {
         cluster.nodes.iter_mut().for_each(start);
         let run = Self { cluster, bytes, began: Instant::now() };
         run.wait("collections work", || {
-            run.cluster.nodes.iter().all(|node| node.configuration().level >= FeatureLevel::V3)
+            run.cluster.nodes.iter().all(|node| node.configuration().level >= FeatureLevel::OLDEST)
         });
         run
     }

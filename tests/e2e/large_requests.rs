@@ -18,7 +18,7 @@ fn single(flags: &str) -> Cluster {
     let flags = flags.split_whitespace().map(str::to_owned).collect();
     let cluster = Cluster::start(&Options { flags, ..Options::single() });
     wait_until("the level is raised", || {
-        cluster.nodes[0].configuration().level >= FeatureLevel::V6
+        cluster.nodes[0].configuration().level >= FeatureLevel::OLDEST
     });
     cluster
 }

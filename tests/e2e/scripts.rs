@@ -4,7 +4,7 @@ use std::thread;
 use std::time::Duration;
 
 use coracle_control::Change;
-use coracle_engine::{FeatureLevel, Reply, SlotId};
+use coracle_engine::{Reply, SlotId};
 
 use crate::common::client::{Client, bulk, text};
 use crate::common::{Cluster, Options, PATIENCE, wait_until};
@@ -370,7 +370,6 @@ fn incrbyfloat_rounds_alone_in_transactions_and_in_scripts() {
     const LONG: &str = "0.012345678901234568";
     let cluster = start(&Options::single());
     let node = &cluster.nodes[0];
-    wait_until("the level is raised", || node.configuration().level >= FeatureLevel::V2);
     let (mut client, keys) = (node.client(), key_per_shard());
     let rounded = || bulk("0.01234567890123457");
     // A core may follow a configuration a moment after the node has it.

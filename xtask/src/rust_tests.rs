@@ -72,8 +72,10 @@ pub(crate) fn memcheck(context: &Context) -> Result<Outcome> {
     process::run_counted(&mut command, CARGO_LIMIT)
 }
 
-/// Runs the test of `tests/e2e/dynamic/upgrade.rs` once for each release.
+/// Runs the tests of `tests/e2e/dynamic` that upgrade from a release, for each release.
 pub(crate) fn upgrades(context: &Context) -> Result<Outcome> {
+    /// The feature level of 0.5.0.
+    const ROLLING_LEVEL_MIN: u16 = 7;
     let mut outcome = Outcome::default();
     for release in releases::all(context)? {
         let what = format!("upgrade from {}", release.version);
@@ -82,7 +84,9 @@ pub(crate) fn upgrades(context: &Context) -> Result<Outcome> {
             continue;
         }
         say(format_args!("-- {what}"));
-        let mut command = in_test_build(context, &["test", "--test", "e2e", "a_rolling_upgrade"]);
+        let is_rolling = release.feature_level >= ROLLING_LEVEL_MIN;
+        let tests = if is_rolling { "a_rolling_upgrade" } else { "an_upgrade_with_all_nodes" };
+        let mut command = in_test_build(context, &["test", "--test", "e2e", tests]);
         command.env("RELEASED_CORACLE", release.binary(context)?);
         command.env("RELEASED_FEATURE_LEVEL", release.feature_level.to_string());
         let mut part = run_with_skips(context, "upgrade", command)?;

@@ -1,6 +1,5 @@
 //! The commands that a user may execute: the rules by name, and the bits that follow from them.
 
-use coracle_engine::FeatureLevel;
 use coracle_engine::command::{SPECS, Spec, is_of_redis, lookup};
 
 use crate::categories;
@@ -100,12 +99,7 @@ impl Commands {
         match second {
             None => self.set(spec, ALL, allows),
             // A version that lacked the command has stored this. To refuse it would end the node.
-            Some(_)
-                if !allows
-                    && unknown == Unknown::Keep
-                    && spec.subcommands().is_empty()
-                    && spec.level() >= FeatureLevel::V7 =>
-            {
+            Some(_) if !allows && unknown == Unknown::Keep && spec.subcommands().is_empty() => {
                 self.set(spec, ALL, false);
             }
             Some(argument) if spec.subcommands().is_empty() => {

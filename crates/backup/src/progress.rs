@@ -46,12 +46,10 @@ pub enum LeftOut {
     Exists,
     /// It was merged, and the cluster has other values for some of its fields or members.
     Conflict,
-    /// A client has created it while it was being copied. This and the next two fail the load.
+    /// A client has created it while it was being copied. This and the next fail the load.
     Appeared,
     /// The cluster has a part of it, from an interrupted copy by an earlier version.
     HalfCopy,
-    /// It is a large collection, and the cluster is below feature level 6.
-    LowLevel,
 }
 
 impl std::fmt::Display for LeftOut {
@@ -62,7 +60,6 @@ impl std::fmt::Display for LeftOut {
             Self::Conflict => "it was merged, but some of its values differ in the cluster",
             Self::Appeared => "a client has created it meanwhile",
             Self::HalfCopy => "an earlier version has left a part of it in the cluster",
-            Self::LowLevel => "a collection of this size needs feature level 6",
         })
     }
 }

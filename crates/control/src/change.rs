@@ -134,9 +134,6 @@ pub enum ChangeError {
     /// This node may not run the controller.
     #[error("node {0} has the role 'kv', so it cannot run the controller")]
     ShardsOnly(u32),
-    /// A new node has the wrong number of cores. Holds its number and the cluster's.
-    #[error("the node has {0} cores, but every node of this cluster needs {1}")]
-    Cores(u16, u16),
     /// No node would hold the shards.
     #[error("this would remove the last replicas of the shards")]
     LastReplicas,
@@ -152,9 +149,6 @@ pub enum ChangeError {
     /// The replication factor has no effect on manual sets.
     #[error("the sets are manual, so their sizes decide the number of replicas")]
     ManualSets,
-    /// Some node may not know the replication factor. Holds the cluster's feature level.
-    #[error("5 or 7 replicas need feature level 5, and the cluster has level {0}")]
-    LowLevel(FeatureLevel),
     /// The resulting configuration would be invalid.
     #[error(transparent)]
     Invalid(#[from] InvalidConfiguration),
@@ -164,9 +158,9 @@ pub enum ChangeError {
     /// A leader is to be pinned to a node without a replica. Holds the shard and the node.
     #[error("node {1} has no replica of shard {0}")]
     NoReplica(u32, u32),
-    /// The change needs feature level 7. Holds the cluster's level.
+    /// The configuration is of a release before 0.5.0. Holds its feature level.
     #[error("this needs feature level 7, and the cluster has level {0}")]
-    NeedsLevel7(FeatureLevel),
+    Outdated(FeatureLevel),
 }
 
 impl Configuration {
@@ -174,7 +168,7 @@ impl Configuration {
     ///
     /// Pinned leaders stay, but computing the sets anew ends the pins of balancing by load.
     pub fn changed(&self, change: &Change) -> Result<Self, ChangeError> {
-        require(self.number > 0, ChangeError::NotReady)?;
+        self.check_ready()?;
         let mut next = Self { number: self.number + 1, ..self.clone() };
         if let Some(pins) = &mut next.leader_pins {
             pins.retain(|_, pin| !change.ends(pin));
@@ -342,9 +336,8 @@ impl Configuration {
 
     fn replicate(&mut self, factor: ReplicationFactor, recompute: bool) -> Result<(), ChangeError> {
         require(recompute || !self.has_manual_sets, ChangeError::ManualSets)?;
-        // Three are the default of clusters of every size and level.
+        // Three are the default of clusters of every size.
         if !factor.is_implied() {
-            require(self.level >= FeatureLevel::V5, ChangeError::LowLevel(self.level))?;
             let nodes = self.active_except(Role::Ctrl).len();
             require(nodes >= factor.get(), ChangeError::TooFewNodes(factor, nodes))?;
         }
@@ -355,9 +348,10 @@ impl Configuration {
         Ok(())
     }
 
-    /// Checks that the cluster has the feature level for pinned leaders and a reserve of spares.
-    pub fn check_level_7(&self) -> Result<(), ChangeError> {
-        require(self.has_level_7(), ChangeError::NeedsLevel7(self.level))
+    /// Checks that the cluster has a configuration which this version can change.
+    pub fn check_ready(&self) -> Result<(), ChangeError> {
+        require(self.number > 0, ChangeError::NotReady)?;
+        require(self.level >= FeatureLevel::OLDEST, ChangeError::Outdated(self.level))
     }
 
     pub(crate) fn check_shard(&self, shard: u32) -> Result<(), ChangeError> {

@@ -259,7 +259,7 @@ impl Configuration {
     /// Sets [`Self::has_standalone_databases`]. Below feature level 7 it stays false.
     #[must_use]
     pub fn with_standalone_databases(mut self, are_standalone: bool) -> Self {
-        self.standalone_databases = self.has_level_7().then_some(are_standalone);
+        self.standalone_databases = Some(are_standalone);
         self
     }
 
@@ -272,7 +272,7 @@ impl Configuration {
     /// Sets [`Self::holds_expiry`]. It stays false without a load, and below feature level 7.
     #[must_use]
     pub fn with_expiry_held(mut self, is_held: bool) -> Self {
-        self.holds_expiry = self.has_level_7().then_some(is_held);
+        self.holds_expiry = Some(is_held);
         self.without_outdated()
     }
 
@@ -323,11 +323,6 @@ impl Configuration {
             return require(*self == Self::default(), "number 0 must be empty");
         }
         let shards = self.shards.len();
-        require(self.level >= FeatureLevel::V1, "its feature level is 0")?;
-        let may_load = self.loading.is_none() || self.level >= FeatureLevel::V5;
-        require(may_load, "a load needs feature level 5")?;
-        let is_known = self.replication_factor.is_implied() || self.level >= FeatureLevel::V5;
-        require(is_known, "more than three replicas need feature level 5")?;
         require((1..=CORES_MAX).contains(&self.cores), "it needs 1 to 256 cores")?;
         require((1..=16384).contains(&self.buckets), "it needs 1 to 16384 buckets")?;
         require((1..=self.buckets.into()).contains(&shards), "each shard needs a bucket")?;
@@ -349,15 +344,6 @@ impl Configuration {
             && (0..).zip(&self.leaders).all(|(shard, id)| self.replicas(shard).contains(id));
         require(are_led, "each shard needs a set, and a leader in it")?;
         require(self.pins.iter().all(|&pin| (pin as usize) < shards), "a pin names no shard")?;
-        let needs_level_7 = self.standalone_databases.is_some()
-            || self.leader_pins.is_some()
-            || self.spares_kept.is_some()
-            || self.vacancies.is_some()
-            || self.holds_expiry.is_some();
-        require(
-            !needs_level_7 || self.has_level_7(),
-            "standalone databases, pinned leaders and a reserve need feature level 7",
-        )?;
         for (&id, &cores) in &self.core_counts {
             require(self.has_used(id), "a number of cores is that of an unknown node")?;
             self.check_new_cores(cores).map_err(InvalidConfiguration::of)?;
@@ -402,10 +388,6 @@ impl Configuration {
         require(!is_hasty, "the timeout of the policy is too short")?;
         let still_leaves = |id| self.nodes[&id].state == NodeState::Leaving;
         require(before.leaving().all(still_leaves), "a leaving node cannot come back")
-    }
-
-    pub(crate) fn has_level_7(&self) -> bool {
-        self.level >= FeatureLevel::V7
     }
 
     fn has_used(&self, id: u32) -> bool {

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use crate::configuration::CORES_MAX;
-use crate::{ChangeError, Configuration, FeatureLevel, Role};
+use crate::{ChangeError, Configuration, Role};
 
 /// Shards of a set that are tried as the partner of one swap.
 const PARTNERS_MAX: usize = 64;
@@ -86,8 +86,6 @@ impl Configuration {
         let most = CORES_MAX.min(self.shards.len() as u16);
         if cores == self.cores {
             Ok(())
-        } else if self.level < FeatureLevel::V6 {
-            Err(ChangeError::Cores(cores, self.cores))
         } else if !(1..=most).contains(&cores) {
             Err(ChangeError::CoresOutOfRange(cores, most))
         } else {

@@ -25,7 +25,7 @@ impl Configuration {
 
     /// The next configuration, in which a shard's leader is pinned to a node.
     pub fn with_leader(&self, shard: u32, node: u32) -> Result<Self, ChangeError> {
-        self.check_level_7()?;
+        self.check_ready()?;
         self.check_shard(shard)?;
         if !self.nodes.contains_key(&node) {
             return Err(ChangeError::UnknownNode(node));

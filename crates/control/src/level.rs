@@ -14,27 +14,13 @@ use serde::{Deserialize, Serialize};
 pub struct FeatureLevel(u16);
 
 impl FeatureLevel {
-    /// The first release: strings on a fixed cluster, which has no configuration.
-    pub const V0: Self = Self(0);
-    /// Configurations, moves, log time, sessions, transactions over shards, and commands on bits.
-    pub const V1: Self = Self(1);
-    /// Configurations state their level, and a replica stops at a log entry that it does not
-    /// understand.
-    pub const V2: Self = Self(2);
-    /// Collections, and databases other than 0.
-    pub const V3: Self = Self(3);
-    /// Blocking commands, pub/sub, sessions of cores, and batches of coordinated commands.
-    pub const V4: Self = Self(4);
-    /// A follower confirms its reads in one exchange with its leader. Configurations state a
-    /// replication factor.
-    pub const V5: Self = Self(5);
-    /// Replicas have incarnations, followers report that their memory is full, and each node has
-    /// its own number of cores.
-    pub const V6: Self = Self(6);
-    /// Nodes agree on the masters that Sentinels name, and holds count their deliveries.
-    pub const V7: Self = Self(7);
+    /// The level of 0.5.0, and the lowest one that this version works at. A configuration of a lower
+    /// level is *outdated*: it is of an earlier release, and the controller replaces it.
+    pub const OLDEST: Self = Self(7);
+    /// The level of 0.6.0.
+    pub const V8: Self = Self(8);
     /// The level of this version.
-    pub const NEWEST: Self = Self::V7;
+    pub const NEWEST: Self = Self::V8;
 
     /// The level with this number, which may be one of a later version.
     pub const fn new(number: u16) -> Self {
@@ -55,7 +41,7 @@ impl FeatureLevel {
 /// The level of a configuration that states none.
 impl Default for FeatureLevel {
     fn default() -> Self {
-        Self::V1
+        Self(1)
     }
 }
 

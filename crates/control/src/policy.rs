@@ -27,7 +27,7 @@ impl Configuration {
     /// Sets [`Self::spares_kept`].
     pub fn with_spares_kept(mut self, count: u32) -> Result<Self, ChangeError> {
         if count != self.spares_kept() {
-            self.check_level_7()?;
+            self.check_ready()?;
             self.spares_kept = Some(count);
         }
         Ok(self)
@@ -169,7 +169,7 @@ impl Configuration {
         for (_, node) in self.nodes.iter_mut().filter(|(id, _)| ids.contains(id)) {
             node.state = NodeState::Spare;
         }
-        if are_vacancies && self.has_level_7() {
+        if are_vacancies {
             self.vacancies.get_or_insert_default().extend(ids);
         }
         self

@@ -30,7 +30,6 @@ pub(crate) const FUNCTIONS: &[(&str, Native)] = &[
         ask(stack, run, |host, args, _| Reply::Integer(host.allows(args).into())).and_then(raise_if)
     }),
     ("is_command", |stack, _| stack.push_boolean(lookup(&stack.text_arg(1)?).is_some())),
-    ("lacks_redis_7_4", |stack, run| stack.push_boolean(run.host.borrow().lacks_redis_7_4())),
     ("log", log),
 ];
 

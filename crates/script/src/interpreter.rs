@@ -57,10 +57,6 @@ pub trait Host {
     }
     /// The script has been stopped for exceeding that.
     fn interrupt(&mut self) {}
-    /// Whether `redis.REDIS_VERSION` is to be 7.2, because the commands of 7.4 are not there yet.
-    fn lacks_redis_7_4(&self) -> bool {
-        false
-    }
     /// Takes a line of `redis.log`.
     fn log(&mut self, level: LogLevel, line: &str);
     /// The seed of `math.random`, asked for once per run. A host that repeats a run gives the same

@@ -79,17 +79,9 @@ local function nothing() end
 local redis = {
   LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
   REPL_NONE = 0, REPL_AOF = 1, REPL_SLAVE = 2, REPL_REPLICA = 2, REPL_ALL = 3,
+  REDIS_VERSION = '7.4.0', REDIS_VERSION_NUM = 0x070400,
   call = native.call, pcall = native.pcall, debug = nothing,
 }
-
--- Scripts choose their commands by these, and the state outlives an upgrade.
-local version = { REDIS_VERSION = '7.4.0', REDIS_VERSION_NUM = 0x070400 }
-local former_version = { REDIS_VERSION = '7.2.4', REDIS_VERSION_NUM = 0x070204 }
-setmetatable(redis, {
-  __index = function(_, name)
-    return (native.lacks_redis_7_4() and former_version or version)[name]
-  end,
-})
 
 local function fail(text) error({ err = 'ERR ' .. text }) end
 

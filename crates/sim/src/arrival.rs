@@ -38,7 +38,7 @@ pub(crate) enum Arrival {
     Frame(Frame),
     Mail(CoreAddr, PeerMessage),
     Relayed(CoreAddr, Relayed),
-    /// A connection that this core dialled is up: an [`Input::PeerVersion`].
+    /// A connection that this core dialled is up: an [`Input::PeerLinked`].
     PeerSpeaks(Input),
     /// The connection this core dialled has ended.
     LinkEnded {

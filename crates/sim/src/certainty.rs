@@ -2,7 +2,7 @@
 //! time (`docs/internals/forwarding.md`): never before the command's deadline, and not after it if
 //! its node has long been able to ask a leader of every shard and no disk has stalled.
 
-use coracle_engine::{FeatureLevel, Reply};
+use coracle_engine::Reply;
 use coracle_raft::{GroupId, Raft, Role, Term};
 
 use crate::event::Step;
@@ -31,13 +31,7 @@ impl World {
         self.sample_log_times();
         let leaders = self.working_leaders();
         for host in 0..self.hosts.len() {
-            let (node, core) = (self.node_of(host), self.hosts[host].core.as_ref());
-            if core.is_some_and(|core| core.config().map.level() >= FeatureLevel::V4) {
-                self.certainty.upgraded.entry(host).or_insert(self.now);
-            } else if core.is_some() {
-                // With an empty disk, a node has forgotten the feature level, and sends no tags.
-                self.certainty.upgraded.remove(&host);
-            }
+            let node = self.node_of(host);
             let reaches = |&(leader, _): &(usize, Term)| self.is_joined(node, leader);
             let reached = leaders.as_ref().filter(|all| all.iter().all(reaches));
             let terms = reached.map(|all| all.iter().map(|&(_, term)| term).collect::<Vec<_>>());
@@ -90,7 +84,6 @@ impl World {
         let Reply::Error(text) = reply else { return Ok(()) };
         let is_promised = text.starts_with("UNCERTAIN")
             && self.plan.pipelines.is_none_or(|plan| plan.deadline_ticks.is_none())
-            && self.certainty.upgraded.get(&host).is_some_and(|&since| since < arrived)
             && !OTHER_CAUSES.iter().any(|cause| text.contains(cause));
         // A write that a lone replica skips has no receipt, and a batch does not pass on the cause.
         let may_be_skipped = self.lone_read_errors.values().any(|&at| at >= arrived);

@@ -9,8 +9,6 @@ use crate::queue::Micros;
 /// What the check has seen of each host, by samples.
 #[derive(Debug, Default)]
 pub(crate) struct Certainty {
-    /// Since when it has the feature level with receipts.
-    pub(crate) upgraded: BTreeMap<usize, Micros>,
     /// Since when it reaches working leaders of all shards, and their terms.
     pub(crate) served: BTreeMap<usize, (Micros, Vec<Term>)>,
     /// The end of the last read or write of a log that took half the deadline of a command.

@@ -3,7 +3,7 @@
 //! They read no replies. The invariants see whether an entry meets a limit, or replicas differ.
 
 use coracle_engine::command::{Command, decode, transaction};
-use coracle_engine::{FeatureLevel, Input, ReadMode, Request, Via, WallMillis};
+use coracle_engine::{Input, ReadMode, Request, Via, WallMillis};
 
 use crate::host::GROWER;
 use crate::world::World;
@@ -38,11 +38,10 @@ impl World {
         let at = self.nodes[self.node_of(host)].wall(self.now);
         let is_due = self.rng.chance(BURSTS_PER_TICK / self.hosts.len() as f64);
         let state = &mut self.hosts[host];
-        let level = state.core.as_ref().expect("it has a tick").config().map.level();
         if is_due || !self.clients_run {
             (0..CONNECTIONS).for_each(|serial| state.client_gone(GROWER, serial));
         }
-        if !is_due || !self.clients_run || level < FeatureLevel::V6 {
+        if !is_due || !self.clients_run {
             return;
         }
         let (burst, mut sent) = (*self.rng.pick(BURSTS), Vec::new());

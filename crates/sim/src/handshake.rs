@@ -161,7 +161,7 @@ impl World {
     }
 
     fn greet(&mut self, link: usize, sender: usize, host: usize) -> Step {
-        self.reached_by(sender, host).into_iter().for_each(|it| self.tell_version(sender, it));
+        self.reached_by(sender, host).into_iter().for_each(|it| self.tell_level(sender, it));
         self.net.greet(link).into_iter().try_for_each(|frame| self.take_frame(host, frame))
     }
 

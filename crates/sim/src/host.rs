@@ -6,8 +6,8 @@ use std::sync::Arc;
 use coracle_control::Configuration;
 use coracle_engine::command::{Command, decode, transaction};
 use coracle_engine::{
-    ClientId, ClusterMap, Core, CoreAddr, Effects, EventReader, Input, ReadMode, Reply, Request,
-    Token, Via, WallMillis,
+    ClientId, ClusterMap, Core, CoreAddr, Effects, EventReader, FeatureLevel, Input, ReadMode,
+    Reply, Request, Token, Via, WallMillis,
 };
 use coracle_net::peers::{Start, StartHistory};
 use coracle_net::resp::{self, Limits, Parsed, Protocol, RequestParser};
@@ -354,8 +354,8 @@ pub(crate) struct Node {
     pub(crate) slowness: u64,
     /// The time at which each executor is free. With fewer executors than cores, one runs several.
     pub(crate) busy: Vec<Micros>,
-    /// The version of the protocol that it speaks.
-    pub(crate) version: u16,
+    /// The feature level of the version that it runs.
+    pub(crate) level: FeatureLevel,
     /// Offset of the wall clock from true time, and the drift of the node's clocks.
     pub(crate) clock_ms: i64,
     pub(crate) drift_ppm: i64,
@@ -401,7 +401,7 @@ pub(crate) enum Service {
 }
 
 impl Node {
-    pub(crate) fn new(service: Service, version: u16, cores: usize, drift_ppm: i64) -> Self {
+    pub(crate) fn new(service: Service, level: FeatureLevel, cores: usize, drift_ppm: i64) -> Self {
         Self {
             service,
             up: false,
@@ -410,7 +410,7 @@ impl Node {
             last_heard: 0,
             slowness: 1,
             busy: vec![0; cores],
-            version,
+            level,
             clock_ms: 0,
             drift_ppm,
             leases: None,

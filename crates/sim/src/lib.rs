@@ -61,7 +61,6 @@ mod transactions;
 mod trees;
 mod upgrade;
 mod values;
-mod versions;
 mod victim;
 mod waits;
 mod world;

@@ -20,7 +20,6 @@ use crate::queue::Micros;
 use crate::report::Failure;
 use crate::storage::Storage;
 use crate::values;
-use crate::versions::PROTOCOL_FIXED;
 use crate::world::World;
 
 /// Writes of one log in flight, as in the node.
@@ -161,9 +160,6 @@ impl World {
             return Ok(());
         }
         self.nodes[node].up = true;
-        if self.now > 0 {
-            self.nodes[node].version = self.nodes[node].version.max(PROTOCOL_FIXED);
-        }
         self.counters.starts += 1;
         self.set_up_leases(node);
         self.choose_tree_limits(node);

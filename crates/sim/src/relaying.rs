@@ -2,7 +2,6 @@
 //! a relay gets the frames and the ends of a link in their order.
 
 use coracle_engine::{CoreAddr, CoreId, Input, PeerMessage};
-use coracle_net::frame::PROTOCOL_RELAY;
 use coracle_net::relay::{Relay, Relayed, relay_for};
 
 use crate::arrival::Arrival;
@@ -14,16 +13,13 @@ impl World {
     pub(crate) fn start_relays(&mut self, node: usize) {
         let hosts = self.hosts_of(node);
         self.relays.expected.retain(|(host, _), _| !hosts.contains(host));
-        if self.nodes[node].version >= PROTOCOL_RELAY {
-            self.relays.by_host.extend(hosts.map(|host| (host, Relay::default())));
-        }
+        self.relays.by_host.extend(hosts.map(|host| (host, Relay::default())));
     }
 
     /// The host at the other end of the link that takes messages for `target`.
     pub(crate) fn first_hop(&self, host: usize, target: usize) -> usize {
         let (from, to) = (self.hosts[host].addr, self.hosts[target].addr);
-        let relays = [host, target].iter().all(|it| self.relays.by_host.contains_key(it));
-        match relays && !self.relays.map.can_share_groups(from, to) {
+        match !self.relays.map.can_share_groups(from, to) {
             true => self.host_at(relay_for(&self.relays.map, from, to.node)),
             false => target,
         }

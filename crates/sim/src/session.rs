@@ -12,8 +12,6 @@ use crate::client::{Call, Open};
 use crate::queue::Micros;
 use crate::transactions::scripts::decode;
 
-/// An id that no cluster issues, because its count is 0.
-pub(crate) const INVENTED_ID: u64 = 0xC_0DE5;
 /// No key has this version: `DISCARD` is a transaction that watches it.
 pub(crate) const DISCARD_VERSION: i64 = -1;
 

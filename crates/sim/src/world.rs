@@ -30,7 +30,7 @@ use crate::trace::Trace;
 use crate::transactions::Transactions;
 use crate::transactions::pipelines::client::Pipelines;
 use crate::transactions::short_scripts::CoreInterpreter;
-use crate::versions::first_versions;
+use crate::upgrade::first_level;
 use crate::waits::listers::Listers;
 use crate::waits::script_threads::ScriptThreads;
 
@@ -117,12 +117,15 @@ impl World {
         }
         let mut rng = Rng::new(plan.seed, "world");
         let drift = i64::try_from(plan.drift_ppm).unwrap_or(0);
-        let node = |(node, version)| {
+        let node = |(node, level)| {
             let service = if node < plan.nodes { Service::Running } else { Service::Unlisted };
             let cores = plan.cores_of(node as usize).into();
-            Node::new(service, version, cores, rng.between(0, 2 * plan.drift_ppm) as i64 - drift)
+            Node::new(service, level, cores, rng.between(0, 2 * plan.drift_ppm) as i64 - drift)
         };
-        let nodes = (0..).zip(first_versions(&plan)).map(node).collect();
+        let nodes = (0..)
+            .zip((0..plan.all_nodes()).map(|node| first_level(&plan, node)))
+            .map(node)
+            .collect();
         let founders = first_hosts[plan.nodes as usize];
         let addrs: Vec<CoreAddr> = hosts.iter().map(|host| host.addr).collect();
         let net = Network::new(plan.seed, plan.net.clone(), &addrs);
@@ -481,7 +484,6 @@ impl World {
         self.record(host);
         self.observe(host)?;
         self.check_leases(host, &effects.sends)?;
-        self.check_versions(&effects.sends)?;
         self.note_incarnations(host, &effects.checkpoint)?;
         if let Some(learned) = effects.configuration.take().filter(|_| !self.is_restoring) {
             self.save_configuration(host, learned)?;

@@ -9,7 +9,7 @@ pub(crate) mod short_scripts;
 pub(crate) mod signal;
 pub(crate) mod stats;
 
-use coracle_control::{Configuration, Start};
+use coracle_control::{Configuration, FeatureLevel, Start};
 use coracle_raft::{
     BatchSeq, Entry, GroupId, HardState, Incarnation, LogIndex, LogLocation, NodeId, Record, Term,
 };
@@ -112,14 +112,12 @@ pub enum Input {
         /// The message.
         message: PeerMessage,
     },
-    /// The link to a core is up, and that core reads messages up to this version of the protocol
-    /// between nodes ([`crate::PROTOCOL_FIRST`] if nothing is said). Newer ones must not be sent to
-    /// it.
-    PeerVersion {
+    /// The link to a core of another node is up.
+    PeerLinked {
         /// The core at the other end.
         to: CoreAddr,
-        /// The newest protocol version that it reads.
-        version: u16,
+        /// The feature level of its version.
+        level: FeatureLevel,
     },
     /// A node was admitted with this start, or this node has begun it. New configurations record
     /// it.

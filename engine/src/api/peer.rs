@@ -1,21 +1,9 @@
-//! Messages between cores, and the versions of the peer protocol.
+//! Messages between cores.
 
-use coracle_control::FeatureLevel;
 use coracle_raft::{Entry, GroupId, LogIndex, LogPosition, Message, Payload, Term};
 
 use crate::command::{Access, Command};
 use crate::{DiskSpace, Outcome, SlotId, WallMillis};
-
-/// The first version of the protocol between nodes; the handshake of these nodes does not tell it.
-pub const PROTOCOL_FIRST: u16 = 1;
-/// The first version with a controller, and with shards that move.
-pub const PROTOCOL_DYNAMIC: u16 = 3;
-
-/// The feature level that a node reports with its version of the protocol. From
-/// [`PROTOCOL_DYNAMIC`] on, each version is one level.
-pub const fn feature_level(protocol: u16) -> FeatureLevel {
-    FeatureLevel::new(protocol.saturating_sub(PROTOCOL_DYNAMIC - 1))
-}
 
 /// A command forwarded to the core that leads its slot's group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -107,7 +95,7 @@ pub enum PeerMessage {
     /// A forwarded command.
     Forward(Forward),
     /// A forwarded write that the receiver may append only as leader of this term. Earlier releases
-    /// send it, from version 2 of the protocol on. Within a node, term 0 marks a read that a
+    /// send it. Within a node, term 0 marks a read that a
     /// follower may serve.
     ForwardIn {
         /// The term.
@@ -141,18 +129,15 @@ pub enum PeerMessage {
     /// The sender's disk space level. Sent when it changes, and periodically while it is not
     /// [`DiskSpace::Ample`].
     Space(DiskSpace),
-    /// The sender's wall clock and log times, in this crate's encoding. Sent regularly, from
-    /// version 2 of the protocol on.
+    /// The sender's wall clock and log times, in this crate's encoding. Sent regularly.
     Times(Payload),
-    /// A message about configurations and shard moves, in this crate's encoding. From
-    /// [`PROTOCOL_DYNAMIC`] on. Those that begin with byte 255 belong to the driver, which carries
-    /// pub/sub in them.
+    /// A message about configurations and shard moves, in this crate's encoding. Those that begin
+    /// with byte 255 belong to the driver, which carries pub/sub in them.
     Control(Payload),
-    /// The heartbeats, read rounds and acknowledgements of many groups, see [`crate::Signal`]. From
-    /// [`PROTOCOL_DYNAMIC`] on.
+    /// The heartbeats, read rounds and acknowledgements of many groups, see [`crate::Signal`].
     Signals(Payload),
     /// Clients scan through the sender's port, and may continue for `ticks`. Sent periodically
-    /// until then, from version 2 of the protocol on.
+    /// until then.
     Scans {
         /// The remaining ticks.
         ticks: u32,

@@ -12,7 +12,7 @@ macro_rules! declare {
             [$entry_access:ident $entry_role:ident $entry_old:ident] $entry_args:tt;
         )* }
         commands { $(
-            $id:ident $name:literal $since:literal $level:ident
+            $id:ident $name:literal $since:literal
             $family:ident $speed:ident [$($mark:ident)*]
             $summary:literal
             $args:tt $($syntax:literal)?
@@ -71,12 +71,10 @@ macro_rules! declare {
             $( all[$entry_code] = Definition {
                 properties: Properties::of_entry($entry_access, $entry_role, $entry_old),
                 signature: signature!($entry_args),
-                level: FeatureLevel::V0,
             }; )*
             $($( all[$code] = Definition {
                 properties: Properties { access: $access $(, $property: $value)* },
                 signature: signature!($($stored)? $args),
-                level: FeatureLevel::$level,
             }; )*)*
             all
         };
@@ -89,7 +87,6 @@ macro_rules! declare {
             name: $name,
             name_words: 1,
             since: $since,
-            level: FeatureLevel::$level,
             family: Family::$family,
             speed: Speed::$speed,
             marks: Marks::NONE$(.with(Mark::$mark))*,

@@ -3,8 +3,6 @@
 use std::fmt;
 use std::sync::Arc;
 
-use crate::FeatureLevel;
-
 /// A value that the controller stores, and of which every node keeps a copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Document {
@@ -18,15 +16,6 @@ pub enum Document {
 
 impl Document {
     pub(crate) const ALL: [Self; 3] = [Self::Users, Self::Settings, Self::Libraries];
-
-    /// The feature level from which it can be stored.
-    pub const fn level(self) -> FeatureLevel {
-        match self {
-            Self::Users => FeatureLevel::V5,
-            Self::Settings => FeatureLevel::V6,
-            Self::Libraries => FeatureLevel::V7,
-        }
-    }
 }
 
 impl fmt::Display for Document {

@@ -1,10 +1,10 @@
-//! The flags by which a client's command gets the newest behaviour that all nodes know.
+//! The flags by which a client's command gets today's behaviour. Log entries of earlier
+//! releases lack them, so handlers keep both forms.
 //!
 //! The fingerprint in a session's tag stays, so a retry matches an attempt without them.
 
 use smallvec::SmallVec;
 
-use crate::FeatureLevel;
 use crate::command::Command;
 use crate::command::encoding::{Op, op_of};
 use crate::command::flags::describe::{USAGE, USAGE_IN_REDIS};
@@ -13,29 +13,22 @@ use crate::command::flags::stream::PAGED;
 use crate::command::flags::{ANY_TYPE, ORDERED, ROUNDS, STAYS_SPARSE, TOUCHES};
 
 impl Command {
-    /// Gives a client's command, or the parts of its transaction, the flags of this level.
+    /// Gives a client's command, or the parts of its transaction, its flags.
     #[inline(always)]
-    pub(crate) fn use_newest_forms(&mut self, level: FeatureLevel) {
+    pub(crate) fn use_newest_forms(&mut self) {
         if self.op == Op::Exec {
-            return self.flag_parts(level);
+            return self.flag_parts();
         }
-        let is_paged = level >= FeatureLevel::V6 && self.reads_backlog();
-        self.set_flags(
-            newest_flags(self.op, || self.view().flags, level) | (u8::from(is_paged) * PAGED),
-        );
+        let paged = u8::from(self.reads_backlog()) * PAGED;
+        self.set_flags(newest_flags(self.op, || self.view().flags) | paged);
     }
 
     /// The same for a call of a script, which reads no backlog in pages.
     #[inline]
-    pub(crate) fn use_forms_of_scripts(&mut self, level: FeatureLevel) {
+    pub(crate) fn use_forms_of_scripts(&mut self) {
         // For a script, `SORT` hides the order of a set, as in Redis.
         if !matches!(self.op, Op::Sort | Op::SortRo) {
-            // Only the result is logged, so rounding needs no feature level.
-            self.set_flags(newest_flags(
-                self.op,
-                || self.view().flags,
-                level.max(FeatureLevel::V2),
-            ));
+            self.set_flags(newest_flags(self.op, || self.view().flags));
         }
     }
 
@@ -48,11 +41,11 @@ impl Command {
     }
 
     #[inline(never)]
-    fn flag_parts(&mut self, level: FeatureLevel) {
+    fn flag_parts(&mut self) {
         let (view, mut changes) = (self.view(), SmallVec::<[_; 8]>::new());
         for (start, _) in view.part_ranges() {
             let part = &view.bytes()[start..];
-            let flags = op_of(part).map_or(0, |op| newest_flags(op, || part[1], level));
+            let flags = op_of(part).map_or(0, |op| newest_flags(op, || part[1]));
             if flags != 0 {
                 changes.push((start + 1, flags));
             }
@@ -64,17 +57,16 @@ impl Command {
 }
 
 #[inline]
-fn newest_flags(op: Op, own_flags: impl FnOnce() -> u8, level: FeatureLevel) -> u8 {
-    let (flags, since) = match op {
+fn newest_flags(op: Op, own_flags: impl FnOnce() -> u8) -> u8 {
+    match op {
         // Rounding the argument itself would make it another command for a session.
-        Op::IncrByFloat => (ROUNDS, FeatureLevel::V2),
-        Op::Dump => (ANY_TYPE, FeatureLevel::V5),
-        Op::PfAdd => (STAYS_SPARSE, FeatureLevel::V6),
-        Op::LTrim | Op::GetEx => (TOUCHES, FeatureLevel::V6),
-        Op::Describe if own_flags() == USAGE => (USAGE_IN_REDIS, FeatureLevel::V7),
-        Op::RestoreLarge if level >= FeatureLevel::V7 => (ORDERED | FIELD_TIMES, FeatureLevel::V7),
-        _ if op.has_order() => (ORDERED, FeatureLevel::V6),
-        _ => return 0,
-    };
-    if level >= since { flags } else { 0 }
+        Op::IncrByFloat => ROUNDS,
+        Op::Dump => ANY_TYPE,
+        Op::PfAdd => STAYS_SPARSE,
+        Op::LTrim | Op::GetEx => TOUCHES,
+        Op::Describe if own_flags() == USAGE => USAGE_IN_REDIS,
+        Op::RestoreLarge => ORDERED | FIELD_TIMES,
+        _ if op.has_order() => ORDERED,
+        _ => 0,
+    }
 }

@@ -129,7 +129,7 @@ impl Resolution {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::FeatureLevel;
+
     use crate::command::{SessionLimits, SessionTag};
 
     const TAG: ForwardTag =
@@ -146,7 +146,7 @@ mod tests {
             let view = CommandView::parse(bytes).unwrap();
             assert_eq!((view.forward_tag(), view.tag()), (Some(TAG), plain.view().tag()));
             assert!(view.args().eq(plain.view().args()));
-            assert_eq!((view.level(), plain.view().forward_tag()), (FeatureLevel::V4, None));
+            assert_eq!(plain.view().forward_tag(), None);
             assert!(bytes.ends_with([1u64, 2, 3, 4].map(u64::to_le_bytes).as_flattened()));
             assert!(CommandView::parse(&bytes[..bytes.len() - 1]).is_none());
         }

@@ -1,6 +1,5 @@
 //! Finds the row of a command or subcommand by its name.
 
-use crate::FeatureLevel;
 use crate::command::row::{Family, Mark, Row};
 use crate::command::spec::Spec;
 use crate::command::table::{CommandId, ROWS, SPECS, SUBCOMMANDS, TREATMENTS};
@@ -44,11 +43,6 @@ impl Spec {
     /// Whether it has the flag `noscript`.
     pub(crate) const fn is_noscript(&self) -> bool {
         self.row().marks.has(Mark::NoScript)
-    }
-
-    /// The feature level that the cluster needs for every form of the command.
-    pub fn level(&self) -> FeatureLevel {
-        self.row().level
     }
 
     /// Whether it is a command of pub/sub.

@@ -32,6 +32,7 @@ pub(crate) mod glob;
 pub(crate) mod guard;
 pub(crate) mod holds;
 mod iter;
+mod levels;
 mod limits;
 mod lookup;
 mod once;
@@ -79,6 +80,7 @@ pub use decode_error::DecodeError;
 pub use double::format_double;
 pub use glob::matches as matches_pattern;
 pub use holds::{HoldField, owning_queue, queue_of_holds};
+pub use levels::KEY_OF_LEVEL_8;
 pub use limits::{
     COMMAND_BYTES_MAX, ENTRY_BYTES_MAX, FIELD_TIME_MS_MAX, KEY_BYTES_MAX, MESSAGE_BYTES_MAX,
     REQUEST_BYTES_MAX, STRING_BYTES_MAX, VALUE_BYTES_MAX,
@@ -100,7 +102,7 @@ pub use transaction::{Watched, transaction, transaction_once};
 pub(crate) use transaction::{absence, absent_since, batch, mixed_run};
 pub use treatment::{InMulti, PausedBy, Reach, Treatment};
 pub(crate) use unsupported::{arity_error, is_for_scripts_of_redis, is_newer};
-pub use unsupported::{is_missing_on_keys, is_of_redis, lacks_redis_7_4};
+pub use unsupported::{is_missing_on_keys, is_of_redis};
 pub use wait::Wait;
 
 use crate::SlotId;

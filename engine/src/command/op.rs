@@ -2,20 +2,13 @@
 
 use crate::command::encoding::CommandView;
 use crate::command::field::Fields;
-use crate::command::flags::{
-    ANY_TYPE, ONE_DATABASE, ORDERED, STAYS_SPARSE, TIMED, TOUCHES, describe, hash, restore, set,
-    sort, splice, stream,
-};
-use crate::command::geo::Search;
-use crate::command::geo::option::MEMBER_LIST;
-use crate::command::holds::{COUNTS_FAILURES, EXCUSES, is_holds_key};
+use crate::command::flags::{ANY_TYPE, ONE_DATABASE, TIMED, set, splice, stream};
+use crate::command::holds::is_holds_key;
 use crate::command::limits::HYPERLOGLOG_BYTES;
 use crate::command::properties::{Access, Cost, Growth, Old, Properties, Role};
-use crate::command::queued::HELP;
 use crate::command::table::Op;
-use crate::command::two_phase::EXTENDS;
 use crate::planted::{Bug, planted};
-use crate::{Database, FeatureLevel, SlotId};
+use crate::{Database, SlotId};
 
 impl Op {
     #[inline]
@@ -116,31 +109,6 @@ impl Op {
             || matches!(self, Self::Sort | Self::SortRo)
     }
 
-    /// Its flags that nodes below feature level 6 do not know.
-    const fn flags_of_level_6(self) -> u8 {
-        match self {
-            Self::PfAdd => STAYS_SPARSE,
-            Self::LTrim | Self::GetEx => TOUCHES,
-            // Earlier versions could not read its lines in the saved reply of a session.
-            Self::FixedReply => HELP,
-            Self::HScan => hash::NO_VALUES,
-            Self::XRead => stream::LAST_ENTRY,
-            Self::Sort | Self::SortRo => sort::PATTERNS | ORDERED,
-            _ if self.has_order() => ORDERED,
-            _ => 0,
-        }
-    }
-
-    /// The same for feature level 7.
-    const fn flags_of_level_7(self) -> u8 {
-        match self {
-            Self::Describe => describe::USAGE_IN_REDIS & !describe::USAGE,
-            Self::XAdd | Self::XTrim => stream::DEL_REF | stream::ACKED,
-            Self::Restore | Self::RestoreLarge | Self::AppendPiece => restore::FIELD_TIMES,
-            _ => 0,
-        }
-    }
-
     /// Whether it may have more than one key.
     pub(crate) const fn is_multi_key(self) -> bool {
         let signature = &self.definition().signature;
@@ -163,70 +131,11 @@ impl<'a> CommandView<'a> {
         }
     }
 
-    /// The feature level from which all nodes know it and its parts.
-    pub(crate) fn level(&self) -> FeatureLevel {
-        let is_of_level_7 = |step: Self| {
-            step.op.definition().level == FeatureLevel::V7
-                || step.flags & step.op.flags_of_level_7() != 0
-        };
-        if self.concerns_failed_deliveries()
-            || self.op == Op::Guard
-            || self.steps().any(is_of_level_7)
-        {
-            return FeatureLevel::V7;
-        }
-        if self.is_paged()
-            || self.steps().any(|step| step.has_option_of_level_6())
-            || matches!(self.op, Op::Stage | Op::FinishPiece | Op::Renew | Op::Rows)
-            || matches!(self.op, Op::Delegate | Op::Receipt | Op::Note)
-            || matches!(self.op, Op::PopAndHold | Op::RenewHolds | Op::Requeue)
-            || self.databases().any(Database::is_colocated)
-        {
-            return FeatureLevel::V6;
-        }
-        if self.op == Op::Backup || self.dumps_any_type() {
-            return FeatureLevel::V5;
-        }
-        let extends = self.op == Op::Prepare && self.flags & EXTENDS != 0;
-        if matches!(self.op, Op::Resolve | Op::Probe) || extends || self.has_forward_tag() {
-            return FeatureLevel::V4;
-        }
-        if self.op == Op::Splice || self.databases().any(|it| it != Database::FIRST) {
-            return self.op.definition().level.max(FeatureLevel::V3);
-        }
-        let is_new_form = self.has_tag() || (self.op == Op::Set && self.flags & set::BUSY != 0);
-        let form = if is_new_form { FeatureLevel::V1 } else { FeatureLevel::V0 };
-        self.parts().map(|part| part.level()).fold(form.max(self.op.definition().level), Ord::max)
-    }
-
-    const fn concerns_failed_deliveries(&self) -> bool {
-        match self.op {
-            Op::PopAndHold | Op::Requeue => self.flags & COUNTS_FAILURES != 0,
-            Op::RenewHolds => self.flags & EXCUSES != 0,
-            op => matches!(op, Op::ForgetFailures),
-        }
-    }
-
-    fn has_option_of_level_6(&self) -> bool {
-        match self.op {
-            Op::GeoSearch | Op::GeoSearchStore => {
-                Search::decode(self.arg(0)).is_some_and(|search| search.has(MEMBER_LIST))
-            }
-            op => self.flags & op.flags_of_level_6() != 0,
-        }
-    }
-
     /// Whether it removes entries of a stream with a look at all consumer groups.
     #[inline]
     pub(crate) const fn looks_at_groups(&self) -> bool {
         matches!(self.op, Op::XAdd | Op::XTrim | Op::XDelEx | Op::XAckDel)
             && self.flags & (stream::DEL_REF | stream::ACKED) != 0
-    }
-
-    /// The databases that it uses. Its parts answer for themselves.
-    fn databases(&self) -> impl Iterator<Item = Database> {
-        let named = self.op.is_keyspace_wide().then(|| self.database());
-        self.own_keys().map(Database::of_key).chain(named)
     }
 
     /// The database of its first key, or else of its first script, if that is colocated.
@@ -377,7 +286,7 @@ impl<'a> CommandView<'a> {
 mod tests {
     use super::*;
     use crate::WallMillis;
-    use crate::command::table::ROWS;
+
     use crate::command::{SPECS, decode};
 
     /// These codes are stored in logs, and `coracle ctl` prints the names. Later codes may follow.
@@ -390,14 +299,6 @@ mod tests {
             Dump Describe Rename Copy Bitwise Lcs Recall Wait Holders";
         for (code, name) in (1..).zip(released.split(' ')).filter(|(_, name)| *name != "-") {
             assert_eq!(Op::from_code(code).map(|op| format!("{op:?}")).as_deref(), Some(name));
-        }
-    }
-
-    /// The level that is enforced is that of the operation, so an alias cannot promise a lower one.
-    #[test]
-    fn no_command_names_a_level_below_that_of_its_operation() {
-        for row in ROWS {
-            assert!(row.op.is_none_or(|op| op.definition().level <= row.level), "{}", row.name);
         }
     }
 
@@ -429,7 +330,6 @@ mod tests {
             for call in (1..=words.len()).map(|count| &words[..count]) {
                 let Ok(command) = decode(call, WallMillis(1)) else { continue };
                 let view = CommandView::parse(command.payload().bytes()).expect(spec.name);
-                assert!(view.level() <= spec.level(), "{}", spec.name);
                 if spec.first_key > 0 && !spec.has_flag("movablekeys") {
                     let keys = spec.key_positions(call.len()).count();
                     assert_eq!(view.keys().count(), keys, "{}", spec.name);

@@ -1,7 +1,6 @@
 //! The properties that the table declares for an operation. Routing, admission, sessions and
 //! transactions go by these, and name no operation on keys.
 
-use crate::FeatureLevel;
 use crate::command::signature::Signature;
 
 /// Whether a command changes anything.
@@ -120,8 +119,6 @@ pub(super) struct Definition {
     pub(super) properties: Properties,
     /// The arguments of the encoded command.
     pub(super) signature: Signature,
-    /// The feature level from which all nodes know it.
-    pub(super) level: FeatureLevel,
 }
 
 impl Definition {
@@ -129,6 +126,5 @@ impl Definition {
     pub(super) const UNUSED: Self = Self {
         properties: Properties::of_entry(Access::Read, Role::Internal, Old::Metadata),
         signature: Signature::of(&[]),
-        level: FeatureLevel::NEWEST,
     };
 }

@@ -1,6 +1,5 @@
 //! A row of the table, and how the [`Spec`] of its command follows from it at compile time.
 
-use crate::FeatureLevel;
 use crate::command::properties::{Access, Properties, Role};
 use crate::command::signature::{ANY, Signature};
 use crate::command::spec::{Scope, Spec};
@@ -131,7 +130,6 @@ pub(super) struct Row {
     /// Words of the name: 2 for a subcommand.
     pub(super) name_words: u32,
     pub(super) since: &'static str,
-    pub(super) level: FeatureLevel,
     pub(super) family: Family,
     pub(super) speed: Speed,
     pub(super) marks: Marks,

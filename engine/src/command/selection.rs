@@ -106,15 +106,15 @@ fn parse_index(index: &[u8]) -> Result<i32, CommandError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::WallMillis;
     use crate::command::encoding::CommandView;
     use crate::command::{CommandId, SPECS, Scope, Script, decode_in, decode_spec};
-    use crate::{FeatureLevel, WallMillis};
 
     /// No command needs code of its own for databases, so none may have a key that is left out.
     #[test]
     fn every_command_has_its_keys_in_the_selected_database() {
-        check_every_command(Database::new(7).unwrap(), FeatureLevel::V3);
-        check_every_command(Database::numbered(107).unwrap(), FeatureLevel::V6);
+        check_every_command(Database::new(7).unwrap());
+        check_every_command(Database::numbered(107).unwrap());
     }
 
     /// The two highest flags mean the same in all commands, and are not free for this.
@@ -131,7 +131,7 @@ mod tests {
         }
     }
 
-    fn check_every_command(database: Database, level: FeatureLevel) {
+    fn check_every_command(database: Database) {
         let (reserved, at) = (database.key(b"1"), WallMillis(1));
         for spec in SPECS.iter().filter(|it| it.scope == Scope::Data && it.id != CommandId::KvOnce)
         {
@@ -148,7 +148,6 @@ mod tests {
                     "{}",
                     spec.name
                 );
-                assert!(view.level() >= level, "{}", spec.name);
                 assert_eq!(view.arg_count(), first.view().arg_count(), "{}", spec.name);
                 if first.keys().any(|key| key == b"1") {
                     let call = [&[call[0], &*reserved], &call[2..]].concat();

@@ -1,22 +1,21 @@
 //! Tells from its arguments whether a client's command is too much for a log entry or for a step
 //! (`docs/internals/large-commands.md`).
 
+use crate::SlotId;
 use crate::command::encoding::{CommandView, Op};
 use crate::command::step::{Size, StepLimits};
 use crate::command::tiny_limits::effective;
 use crate::command::{COMMAND_BYTES_MAX, Command, ENTRY_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::{FeatureLevel, SlotId};
 
 impl Command {
-    /// Sets the size of a command that has just arrived. That takes less than a step. Below feature
-    /// level 6, only a command that no entry could hold is not small.
+    /// Sets the size of a command that has just arrived. That takes less than a step.
     #[inline(always)]
-    pub(crate) fn measure(&mut self, level: FeatureLevel) {
-        if self.is_watch() && level >= FeatureLevel::V6 {
+    pub(crate) fn measure(&mut self) {
+        if self.is_watch() {
             // Only a fetch tells the version of a missing key.
             self.set_coordinated();
         }
-        if self.op == Op::XGroup && self.view().number(3) > 0 && level >= FeatureLevel::V6 {
+        if self.op == Op::XGroup && self.view().number(3) > 0 {
             // Only a coordinator cuts `ENTRIESREAD` down to the entries that the stream has had.
             self.set_coordinated();
         }
@@ -24,18 +23,17 @@ impl Command {
         let step = StepLimits::current();
         let is_short = self.payload.len() <= 4 * step.keys.min(step.changed);
         if !is_short || self.op == Op::Exec || self.view().written_end() != 0 {
-            self.measure_arguments(level);
+            self.measure_arguments();
         }
     }
 
-    fn measure_arguments(&mut self, level: FeatureLevel) {
+    fn measure_arguments(&mut self) {
         if self.slot == SlotId::CONTROLLER || self.op.is_keyspace_wide() || self.op == Op::Backup {
             return;
         }
         let (view, step) = (self.view(), StepLimits::current());
-        let has_steps = level >= FeatureLevel::V6;
         if view.bytes().len() > effective(COMMAND_BYTES_MAX)
-            || (has_steps && !self.blocks() && has_many_arguments(&view, step))
+            || (!self.blocks() && has_many_arguments(&view, step))
             || view.steps().any(|step| has_long_argument(&step))
         {
             self.size = Size::Large;

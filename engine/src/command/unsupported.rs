@@ -3,7 +3,6 @@
 //! Their errors must not be taken for mistakes of the client, which fail only one command of a
 //! transaction or script. Only calls that have failed are looked up here.
 
-use crate::FeatureLevel;
 use crate::command::error::CommandError;
 use crate::command::{CommandId, Spec};
 
@@ -52,12 +51,6 @@ fn newer_options(spec: &Spec) -> &'static str {
         XReadGroup => "claim maxcount maxsize",
         _ => "",
     }
-}
-
-/// Whether a cluster at this level is known to lack the commands of Redis 7.4. One that is just
-/// being founded has level 0, and will have them before it serves.
-pub fn lacks_redis_7_4(level: FeatureLevel) -> bool {
-    (FeatureLevel::V1..FeatureLevel::V7).contains(&level)
 }
 
 /// Whether Redis 7.2 has a command that the table lacks.

@@ -5,7 +5,7 @@
 
 use coracle_raft::{BatchSeq, GroupId, NodeId};
 
-use crate::api::peer::{PROTOCOL_DYNAMIC, PeerMessage};
+use crate::api::peer::PeerMessage;
 use crate::api::stats::CoreStats;
 use crate::command::Command;
 use crate::command::holds::Protected;
@@ -28,9 +28,7 @@ use crate::snapshot::state_queue::StateQueue;
 use crate::sorted::SortedSet;
 use crate::store::{DropQueue, stable_hash};
 use crate::values::cache::Cache;
-use crate::{
-    CoreAddr, CoreConfig, DiskRoom, DiskSpace, Effects, FeatureLevel, SlotId, UpgradeConsent,
-};
+use crate::{CoreAddr, CoreConfig, DiskRoom, DiskSpace, Effects, SlotId, UpgradeConsent};
 
 /// Flushed keys dropped by one turn: about a hundred microseconds of it.
 const DROPPED_PER_TURN: usize = 512;
@@ -250,16 +248,9 @@ impl Context {
         Estimate::of(Replicas { groups: &self.groups, map: &self.config.map }, command)
     }
 
-    /// Whether a core of another node has announced support for membership changes.
-    pub(super) fn is_dynamic(&self, at: CoreAddr) -> bool {
-        self.peers.version(at) >= PROTOCOL_DYNAMIC
-    }
-
-    /// Enables signals to other nodes, once all nodes support them.
+    /// Has signals go to the peer cores of the present layout.
     pub(super) fn update_signal_readers(&mut self) {
-        let are_known = self.config.map.level() >= FeatureLevel::V1;
-        let mut readers = self.peer_cores();
-        readers.retain(|&to| are_known && self.is_dynamic(to));
+        let readers = self.peer_cores();
         self.outgoing.signals().set_readers(&readers);
     }
 

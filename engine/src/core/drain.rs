@@ -56,7 +56,6 @@ impl Core {
             count: 0,
             newest_segment: self.ctx.newest_segment,
             next_checkpoint: self.checkpoints.newest + 1,
-            level: self.ctx.config.map.level(),
             groups: Vec::new(),
         };
         if mode == Drain::All && self.absent.has_unwritten() {

@@ -177,7 +177,7 @@ impl Core {
         let divergences = groups.iter().filter_map(Group::remembered).collect();
         let (replay, mut delays) = (Replay::new(&groups), Delays::default());
         delays.own.is_replaying = replay.is_long(&groups);
-        let ctx = Context {
+        let mut ctx = Context {
             ticks: 0,
             clocks: Clocks::new(addr.node, &config.map),
             peers: PeerTable::new(&config, hasher.clone()),
@@ -211,6 +211,7 @@ impl Core {
             groups,
             config,
         };
+        ctx.update_signal_readers();
         Self {
             pipelines: Pipelines::new(),
             forwarded_batches: ForwardedBatches::new(hasher.clone()),
@@ -268,9 +269,8 @@ impl Core {
             Input::ClientGone(client) => self.client_gone(client),
             Input::Layout(map) => self.replace_layout(map),
             Input::Peer { from, message } => self.peer(from, message),
-            Input::PeerVersion { to, version } => {
-                self.ctx.peers.note_version(to, version);
-                self.ctx.update_signal_readers();
+            Input::PeerLinked { to, level } => {
+                self.ctx.peers.note_level(to, level);
                 time::tell_times(&mut self.ctx, Some(to));
                 self.controller.linked(&mut self.ctx, to);
                 self.gossip.iter().for_each(|gossip| gossip.linked(&mut self.ctx, to));

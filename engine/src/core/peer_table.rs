@@ -1,11 +1,11 @@
-//! The state of the other cores as this one sees it: links, protocol versions, liveness, and the
+//! The state of the other cores as this one sees it: links, feature levels, liveness, and the
 //! last known leader of each group.
 
 use ahash::RandomState;
 use coracle_raft::{GroupId, NodeId, Term};
 use hashbrown::HashMap;
 
-use crate::{CoreAddr, CoreConfig, DiskSpace, FeatureLevel, UpgradeConsent, feature_level};
+use crate::{CoreAddr, CoreConfig, DiskSpace, FeatureLevel, UpgradeConsent};
 
 /// The last known leader of a group.
 #[derive(Clone, Copy, Debug, Default)]
@@ -27,8 +27,8 @@ pub(super) struct Link {
     pub(super) heard: u64,
     /// The number of times that the link has broken.
     pub(super) losses: u32,
-    /// The newest protocol version that it reads, announced with each new link; 0 if it never has.
-    pub(super) version: u16,
+    /// The feature level of its version, which it announces with each new link.
+    pub(super) level: Option<FeatureLevel>,
     /// Its last reported disk space level, and the tick of the report.
     pub(super) space: (DiskSpace, u64),
     /// The tick in which it last answered a ping.
@@ -78,15 +78,9 @@ impl PeerTable {
         self.link(addr).is_some_and(|link| link.up)
     }
 
-    /// The protocol version that a core has announced, or 0.
-    #[inline]
-    pub(super) fn version(&self, addr: CoreAddr) -> u16 {
-        self.link(addr).map_or(0, |link| link.version)
-    }
-
-    /// Whether some node has announced a lower feature level.
-    pub(super) fn has_node_below(&self, level: FeatureLevel) -> bool {
-        self.links.values().any(|link| link.version > 0 && feature_level(link.version) < level)
+    /// The feature level that a core has announced last, if it has had a link.
+    pub(super) fn level(&self, addr: CoreAddr) -> Option<FeatureLevel> {
+        self.link(addr)?.level
     }
 
     /// Adds a core with this state, unless it is known.
@@ -114,9 +108,9 @@ impl PeerTable {
         true
     }
 
-    pub(super) fn note_version(&mut self, addr: CoreAddr, version: u16) {
+    pub(super) fn note_level(&mut self, addr: CoreAddr, level: FeatureLevel) {
         if let Some(link) = self.links.get_mut(&addr) {
-            link.version = version;
+            link.level = Some(level);
         }
     }
 

@@ -286,14 +286,6 @@ fn encoded_rows(collection: &Collection, flags: u8) -> Reply {
     Reply::Bulk(rows)
 }
 
-/// A collection is too large to be sent to a node without a replica.
-pub(crate) fn too_large_to_send() -> Reply {
-    Reply::Error(format!(
-        "ERR not executed: the command needs all of a collection of more than {REPLY_BYTES_MAX} \
-         bytes, of which this node has no replica; send it to a node that has one"
-    ))
-}
-
 /// The values that a coordinator needs exceed [`REPLY_BYTES_MAX`], whatever its reply would be.
 pub(crate) fn too_long_to_fetch() -> Reply {
     Reply::Error(format!(

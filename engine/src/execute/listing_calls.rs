@@ -19,7 +19,7 @@ use crate::execute::questions::{Question, Wait};
 use crate::execute::value::Entry;
 use crate::execute::workspace::Workspace;
 use crate::planted::{Bug, planted};
-use crate::{Database, FeatureLevel, Reply};
+use crate::{Database, Reply};
 
 /// Steps for matching a pattern with the keys that a batch has touched, in one call.
 const PATTERN_FUEL: u32 = 100_000_000;
@@ -34,7 +34,6 @@ const MATCHES_MAX: usize = 1000;
 impl Workspace {
     /// Executes a read of the whole keyspace.
     pub(super) fn list(&mut self, view: &CommandView<'_>) -> Result<Reply, CommandError> {
-        self.check_level(FeatureLevel::V4, "scripts and transactions can list keys")?;
         let filter = Filter::of(view);
         match view.op {
             Op::Size => Ok(self.count_keys(filter)),

@@ -1,11 +1,11 @@
 //! The calls of a script that only its node can answer: `INFO`, `PUBSUB`, and the number of
 //! receivers of a message. Each is asked once in an attempt.
 
+use crate::Reply;
 use crate::command::error::CommandError;
 use crate::command::{CommandId, Spec, VALUE_BYTES_MAX};
 use crate::execute::questions::{NodeCall, Question};
 use crate::execute::workspace::Workspace;
-use crate::{FeatureLevel, Reply};
 
 /// Calls that are asked after one pass.
 const CALLS_MAX: usize = 8192;
@@ -16,7 +16,7 @@ impl Workspace {
     /// [`Core::take_node_queries`](crate::Core::take_node_queries).
     pub fn allow_node_queries(&mut self, counts_receivers: bool) {
         self.script.may_ask_node = true;
-        self.script.counts_receivers = counts_receivers && self.setting.level >= FeatureLevel::V6;
+        self.script.counts_receivers = counts_receivers;
     }
 
     /// The reply to `PUBLISH` or `SPUBLISH`, whose message is sent after the commit.
@@ -30,7 +30,6 @@ impl Workspace {
 
     /// Executes `INFO` or `PUBSUB` with these arguments.
     pub(super) fn call_node(&mut self, spec: &Spec, args: &[&[u8]]) -> Result<Reply, CommandError> {
-        self.check_level(FeatureLevel::V4, "this command works")?;
         if args.iter().map(|arg| 4 + arg.len()).sum::<usize>() > VALUE_BYTES_MAX {
             let text = format!("the names of one command may have at most {VALUE_BYTES_MAX} bytes");
             return Err(CommandError::limit(text));

@@ -26,7 +26,7 @@ use crate::execute::work_budget::{Allowance, WorkBudget};
 use crate::execute::workspace::{BYTES_MAX, Known, ScriptRunner, Workspace, keys_max};
 use crate::planted::{Bug, planted};
 use crate::store::{Collection, stable_hash};
-use crate::{FeatureLevel, Publication, Reply};
+use crate::{Publication, Reply};
 
 /// Bytes of copies and replies from which a pass begins no further command.
 pub(super) const FULL_BYTES: usize = 4 << 20;
@@ -341,9 +341,7 @@ impl Workspace {
         let (mut results, mut reply_bytes, mut work) = (Vec::with_capacity(batch.len()), 0, 0);
         self.copies.reserve(self.known.len());
         let has_writer = || batch.iter().any(|it| it.command.writer() != 0);
-        if self.setting.level >= FeatureLevel::V6
-            && (self.setting.has_notifications || has_writer())
-        {
+        if self.setting.has_notifications || has_writer() {
             self.pass.notes = Some(Notes::default());
             self.executor.events = EventList::recording();
         }
@@ -410,7 +408,7 @@ impl Workspace {
                     }
                     run(script, self).inspect(|reply| self.end_script(reply))
                 }
-                Op::Version if self.setting.level >= FeatureLevel::V6 => Ok(self.watch(&step)),
+                Op::Version => Ok(self.watch(&step)),
                 Op::FixedReply => Ok(step.fixed_reply()),
                 Op::List => {
                     let listed = step.listing().and_then(|read| self.list(&read));

@@ -17,7 +17,7 @@ use crate::execute::questions::Question;
 use crate::execute::workspace::Workspace;
 use crate::planted::{Bug, planted};
 use crate::store::Kind;
-use crate::{FeatureLevel, Reply, SlotId};
+use crate::{Reply, SlotId};
 
 /// A script that repeats a short write, such as a pop, gets so many more of them probed for each.
 const REPEATS_AHEAD: usize = 3;
@@ -77,10 +77,6 @@ impl Workspace {
                 let reply = probed.reply.clone();
                 if probed.has_met_limit {
                     return self.budget.note_limit(reply);
-                }
-                if matches!(reply, Reply::Error(_)) && self.setting.level < FeatureLevel::V6 {
-                    // It may be a limit, which the next pass finds out with all rows.
-                    self.ask(Question::Key(key.into(), Need::Whole));
                 }
                 reply
             }

@@ -5,9 +5,8 @@ use std::sync::Arc;
 use crate::command::encoding::CommandView;
 use crate::command::error::{CommandError, MISSING, excerpt};
 use crate::command::{
-    CommandId, KEY_BYTES_MAX, MESSAGE_BYTES_MAX, Scope, Selection, Spec, VALUE_BYTES_MAX,
-    arity_error, decode_call, is_for_scripts_of_redis, is_newer, lacks_redis_7_4, lookup,
-    wrong_arity,
+    CommandId, KEY_BYTES_MAX, MESSAGE_BYTES_MAX, Scope, Selection, Spec, arity_error, decode_call,
+    is_for_scripts_of_redis, is_newer, lookup, wrong_arity,
 };
 use crate::execute::listings::Listing;
 use crate::execute::questions::NodeAnswers;
@@ -15,6 +14,8 @@ use crate::execute::workspace::{KeySource, Workspace};
 use crate::store::stable_hash;
 use crate::{Database, FeatureLevel, Publication, Reply, WallMillis};
 
+const NOT_UPGRADED: &str = "TRYAGAIN this command works once all nodes have started with this \
+    version, and after 'coracle ctl upgrade finish' if the upgrade is held; see 'coracle ctl status'";
 /// Bytes accounted for a message, beside its content.
 const PUBLICATION_BYTES: usize = 64;
 
@@ -179,21 +180,11 @@ impl Workspace {
         let mut command =
             decode_call(self.script.selection, spec, args, WallMillis(self.setting.wall))
                 .map_err(|error| self.decode_error(spec, error))?;
-        command.use_forms_of_scripts(self.setting.level);
+        command.use_forms_of_scripts();
         let view = command.view();
-        if self.setting.level < FeatureLevel::NEWEST {
-            // Libraries that try it under `pcall` go on as they did before the upgrade began.
-            if view.level() == FeatureLevel::V7 && lacks_redis_7_4(self.setting.level) {
-                let text = "Unknown Redis command called from script before the upgrade's end";
-                return Err(CommandError::other(text).missing(args[0]));
-            }
-            self.check_level(view.level(), "this command works")?;
-            if view.keys().any(|key| !self.known.contains_key(key)) {
-                self.check_level(
-                    FeatureLevel::V4,
-                    "scripts can use keys that they do not declare",
-                )?;
-            }
+        if self.setting.level < FeatureLevel::NEWEST && view.level() > self.setting.level {
+            self.pass.lacks_level = true;
+            return Err(CommandError::Limit(NOT_UPGRADED.to_owned()));
         }
         if view.may_write() {
             self.check_write()?;
@@ -242,13 +233,11 @@ impl Workspace {
                 reply
             }
             (CommandId::Publish | CommandId::SPublish, [_, channel, message]) => {
-                self.check_level(FeatureLevel::V4, "this command works")?;
                 self.check_write()?;
-                let has_fragments = self.setting.level >= FeatureLevel::V6;
-                let max = if has_fragments { MESSAGE_BYTES_MAX } else { VALUE_BYTES_MAX };
-                if channel.len() > KEY_BYTES_MAX || message.len() > max {
+                if channel.len() > KEY_BYTES_MAX || message.len() > MESSAGE_BYTES_MAX {
                     return Err(CommandError::limit(format_args!(
-                        "a channel may have {KEY_BYTES_MAX} bytes, and a message {max}"
+                        "a channel may have {KEY_BYTES_MAX} bytes, and a message \
+                         {MESSAGE_BYTES_MAX}"
                     )));
                 }
                 self.pass.bytes += PUBLICATION_BYTES + channel.len() + message.len();
@@ -265,23 +254,6 @@ impl Workspace {
             }
             _ => return Err(unsupported(args[0])),
         })
-    }
-
-    /// `what` is a subject with its verb.
-    pub(super) fn check_level(
-        &mut self,
-        needed: FeatureLevel,
-        what: &str,
-    ) -> Result<(), CommandError> {
-        let is_reached = needed <= self.setting.level.max(FeatureLevel::V2);
-        self.pass.lacks_level |= !is_reached;
-        match is_reached {
-            true => Ok(()),
-            false => Err(CommandError::Limit(format!(
-                "TRYAGAIN {what} once all nodes have started with this version, and after \
-                 'coracle ctl upgrade finish' if the upgrade is held; see 'coracle ctl status'"
-            ))),
-        }
     }
 
     /// Redis refuses a write before it looks at the arguments.

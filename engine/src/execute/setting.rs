@@ -20,7 +20,7 @@ pub(crate) struct Setting {
     pub(crate) level: FeatureLevel,
     /// Neither replies nor changes depend on what the keys hold, so nothing was fetched.
     pub(crate) is_blind: bool,
-    /// The names of events are logged, as far as the feature level allows it.
+    /// The names of events are logged.
     pub(crate) has_notifications: bool,
     /// Edits may [split](super::long_string) strings.
     pub(crate) splits_strings: bool,

@@ -6,13 +6,13 @@
 
 use std::cell::Cell;
 
+use crate::Reply;
 use crate::command::error::CommandError;
 use crate::command::step::StepLimits;
 use crate::command::tiny_limits::effective;
 use crate::execute::REPLY_BYTES_MAX;
 use crate::planted::{Bug, planted};
 use crate::store::mix;
-use crate::{FeatureLevel, Reply};
 
 /// Bytes of strings that an entry may go through.
 const SCANNED_BYTES_MAX: usize = 512 << 20;
@@ -46,14 +46,6 @@ pub(crate) enum Allowance {
     Step,
     /// A large command, which may take so many bytes of memory.
     Large(usize),
-}
-
-impl Allowance {
-    /// That of a read, or of a pass of an ordinary command.
-    #[inline]
-    pub(crate) fn at(level: FeatureLevel) -> Self {
-        if level >= FeatureLevel::V6 { Self::Step } else { Self::Log }
-    }
 }
 
 /// The work done so far, and the source of random choices.

@@ -5,6 +5,7 @@
 
 use std::fmt;
 
+use crate::Reply;
 use crate::command::Script;
 use crate::command::encoding::{CommandView, Op};
 use crate::command::holds::{self, Protected};
@@ -20,7 +21,6 @@ use crate::execute::script_calls::Running;
 use crate::execute::setting::Setting;
 use crate::execute::work_budget::{Allowance, WorkBudget};
 use crate::store::Kind;
-use crate::{FeatureLevel, Reply};
 
 /// Keys of one command below feature level 6: a core goes through them in one turn.
 const KEYS_MAX: usize = 100_000;
@@ -86,11 +86,6 @@ impl Workspace {
     /// What a pass that has not begun was given.
     pub(crate) fn into_parts(self) -> (Setting, Known) {
         (self.setting, self.known)
-    }
-
-    /// The feature level of the cluster.
-    pub const fn level(&self) -> FeatureLevel {
-        self.setting.level
     }
 
     /// In a large command, the bytes of memory that it may take.
@@ -175,7 +170,6 @@ impl Workspace {
             return self.refuse(reply);
         }
         if self.protected.may_be_deleted_by(view.op)
-            && self.setting.level >= FeatureLevel::V6
             && let Some(purge) = holds::purge(self.protected.deleted_by(view), view.at)
         {
             self.execute(&purge.view());

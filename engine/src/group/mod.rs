@@ -35,6 +35,7 @@ use coracle_raft::{
     Role, Term,
 };
 
+use crate::Load;
 use crate::command::Command;
 use crate::command::two_phase::is_one_of_several;
 use crate::group::backlog::entry_locations::EntryLocations;
@@ -60,7 +61,6 @@ use crate::snapshot::consistency_state::{ConsistencyState, Standing};
 use crate::snapshot::state_queue::BucketSnapshots;
 use crate::sorted::SortedSet;
 use crate::store::Store;
-use crate::{FeatureLevel, Load};
 
 /// The recovered state of a group, apart from its Raft state.
 pub(crate) struct GroupState {
@@ -85,8 +85,6 @@ pub(crate) struct Group {
     visits: Visits,
     /// In a cell, because some reads only borrow the group.
     load: Cell<ShardLoad>,
-    /// The feature level was below 6 at its last turn, so its leader may be an earlier release.
-    has_older_peers: bool,
 
     // A write passes these in order.
     proposals: Proposals,
@@ -129,7 +127,6 @@ impl Group {
         Self {
             visits: Visits::default(),
             load: Cell::default(),
-            has_older_peers: true,
             proposals: Proposals::new(
                 applied_term.map(|term| LogPosition { term, index: applied }),
             ),
@@ -273,7 +270,6 @@ impl Group {
 
     /// One turn: submits reads, drains Raft, applies committed entries, and replies.
     pub(crate) fn turn(&mut self, turn: &mut Turn<'_, '_>) {
-        self.has_older_peers = turn.log.level < FeatureLevel::V6;
         if self.visits.begin_turn(self.leads_in()) {
             // Other entries may replace those that pipelined reads are behind.
             turn.out.retries.extend(self.reads.leadership_changed());
@@ -396,7 +392,9 @@ impl Group {
         let mut next = self.proposals.committed(entry, is_fetched, self.raft.term(), out, tally);
         let is_reserved =
             |it: &Command| it.view().reserved_key(self.store.bucket_count()).is_some();
-        if self.has_older_peers && matches!(&next.command, Ok(Some(it)) if is_reserved(it)) {
+        // A replica that was behind at an upgrade gets entries that its start has not checked.
+        let is_old = next.position.term < self.raft.term();
+        if is_old && matches!(&next.command, Ok(Some(it)) if is_reserved(it)) {
             next.command = Err(UnknownEntry);
         }
         self.backlog.push(next);

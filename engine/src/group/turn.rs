@@ -19,7 +19,7 @@ use crate::snapshot::state_queue::StateQueue;
 use crate::store::DropQueue;
 use crate::values::cache::Cache;
 use crate::values::located::Wanted;
-use crate::{ClusterMap, CoreAddr, Effects, FeatureLevel, LogWriter, ReadMode};
+use crate::{ClusterMap, CoreAddr, Effects, LogWriter, ReadMode};
 
 /// Work on collections after which a group stops applying, and stops reading, in one turn: some
 /// milliseconds. A short command can cause much of it.
@@ -134,8 +134,6 @@ pub(crate) struct OpenBatch<'a> {
     pub(crate) newest_segment: u64,
     /// The number of the next checkpoint to begin.
     pub(crate) next_checkpoint: u64,
-    /// The level that the core follows. No older version opens its directory.
-    pub(crate) level: FeatureLevel,
     /// The groups whose consensus waits for it.
     pub(crate) groups: Vec<GroupId>,
 }
@@ -150,8 +148,7 @@ impl OpenBatch<'_> {
     /// Adds the reset that begins the next incarnation of a group's replica.
     pub(crate) fn reset(&mut self, group: GroupId, hard_state: HardState) {
         let number = u32::try_from(self.next_checkpoint).ok();
-        let stored = number.filter(|_| self.level >= FeatureLevel::V6);
-        let incarnation = stored.map_or(Incarnation::ZERO, Incarnation::new);
+        let incarnation = number.map_or(Incarnation::ZERO, Incarnation::new);
         let location = self.log.append_reset(self.number, group, hard_state, incarnation);
         self.appended(location);
     }

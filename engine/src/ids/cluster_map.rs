@@ -194,9 +194,10 @@ impl ClusterMap {
         self.configuration.number
     }
 
-    /// The feature level that all nodes of the cluster support.
+    /// The feature level that the cluster works at. That is [`FeatureLevel::OLDEST`] at least, also
+    /// before a configuration says so.
     pub fn level(&self) -> FeatureLevel {
-        if self.number() == 0 { FeatureLevel::V0 } else { self.configuration.level }
+        self.configuration.level.max(FeatureLevel::OLDEST)
     }
 
     /// Its configuration; the empty one for the layout of the first start.

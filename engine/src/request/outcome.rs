@@ -190,11 +190,10 @@ pub(crate) fn read_lost() -> TaskOutcome {
     TaskOutcome::failed(ErrorKind::Unavailable, text)
 }
 
-/// The command needs a higher feature level. `what` is a subject with its verb.
-pub(crate) fn not_upgraded(what: &str) -> TaskOutcome {
-    let text = format!(
-        "TRYAGAIN {what} once all nodes have started with this version; see 'coracle ctl status'"
-    );
+/// The command needs a higher feature level.
+pub(crate) fn not_upgraded() -> TaskOutcome {
+    let text = "TRYAGAIN this command works once all nodes have started with this version; see \
+                'coracle ctl status'";
     TaskOutcome::failed(ErrorKind::Unavailable, text)
 }
 

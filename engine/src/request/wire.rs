@@ -124,7 +124,7 @@ mod tests {
             TaskOutcome::Locked,
             not_configured(),
             skipped(),
-            not_upgraded("sessions begin"),
+            not_upgraded(),
             not_served(),
             contended(),
             TaskOutcome::given_up(),

@@ -54,8 +54,7 @@ pub(crate) use self::prefetch::{
 pub(crate) use self::reallocation::Reallocation;
 pub(crate) use self::sessions::receipts::{RECEIPT_BYTES, RECEIPT_LIFE_MS};
 pub(crate) use self::sessions::{
-    Attempt, REPLY_BYTES, append_reply, decode_reply, encode_reply, is_reply_of_collections,
-    take_reply,
+    Attempt, REPLY_BYTES, append_reply, decode_reply, encode_reply, take_reply,
 };
 pub(crate) use self::staged::Staged;
 use self::table::SlotTable;

@@ -1,19 +1,19 @@
 //! A limit of Coracle refuses a whole transaction or script. An error of Redis fails one command.
 
 use coracle_driver::testing::Cluster;
+use coracle_engine::set_tiny_limits;
 use coracle_engine::testing::addr;
-use coracle_engine::{FeatureLevel, PROTOCOL_DYNAMIC, set_tiny_limits};
 
-use crate::cross_shard::{assert_nothing_is_left, call, cluster_at, multi, run, total};
+use crate::cross_shard::{assert_nothing_is_left, call, cluster_of, multi, run, total};
 use crate::passes::script;
 
 /// The node without replicas.
 pub(super) const SPARE: u32 = 4;
 
 /// Values have 16 KiB, replies 30 KiB, and a command changes 488 elements and searches 7,812.
-pub(super) fn tiny_cluster(level: FeatureLevel) -> Cluster {
+pub(super) fn tiny_cluster() -> Cluster {
     set_tiny_limits(true);
-    let mut cluster = cluster_at(level, 3, 1);
+    let mut cluster = cluster_of(3, 1);
     cluster.add_spare(1);
     cluster
 }
@@ -23,8 +23,8 @@ fn numbers(range: std::ops::Range<usize>, times: usize) -> String {
 }
 
 /// All keys but `other` are in one bucket.
-fn filled(level: FeatureLevel) -> Cluster {
-    let mut cluster = tiny_cluster(level);
+fn filled() -> Cluster {
+    let mut cluster = tiny_cluster();
     let mut lines = vec![
         format!("SET {{k}}text {}", "x".repeat(16_000)),
         format!("MSET {{k}}huge 1e30 {{k}}large 9e20 {{k}}long 1.{}", "0".repeat(80)),
@@ -89,33 +89,44 @@ fn as_transaction(cluster: &mut Cluster, node: u32, body: &str) -> String {
     run(cluster, node, command)
 }
 
-/// Puts each case in the middle of a transfer. Leaders of level 5 do not tell what is a limit.
-fn check_undone(execute: Execute, cases: &[String], large: &[String]) {
-    for level in [FeatureLevel::NEWEST, FeatureLevel::V5] {
-        let mut cluster = filled(level);
-        for case in cases.iter().chain(large.iter().filter(|_| level == FeatureLevel::V5)) {
-            for (node, to) in [(1, "{k}to"), (2, "other"), (SPARE, "{k}to")] {
-                let body = format!("DECR {{k}}from;{case};INCR {to}");
-                let reply = execute(&mut cluster, node, &body);
-                let written = call(&mut cluster, 3, &format!("EXISTS {{k}}from {to}"));
-                assert_eq!(written, ":0", "half of it on node {node}: {case:.60}: {reply:.200}");
-                let waits = level == FeatureLevel::V5 && reply.contains("once all nodes have");
-                assert!(reply.starts_with("-ERR ") || waits, "{case:.60}: {reply:.200}");
-            }
+/// Puts each case in the middle of a transfer.
+fn check_undone(execute: Execute, cases: &[String]) {
+    let mut cluster = filled();
+    for case in cases {
+        for (node, to) in [(1, "{k}to"), (2, "other"), (SPARE, "{k}to")] {
+            let body = format!("DECR {{k}}from;{case};INCR {to}");
+            let reply = execute(&mut cluster, node, &body);
+            let written = call(&mut cluster, 3, &format!("EXISTS {{k}}from {to}"));
+            assert_eq!(written, ":0", "half of it on node {node}: {case:.60}: {reply:.200}");
+            assert!(reply.starts_with("-ERR "), "{case:.60}: {reply:.200}");
         }
-        assert_eq!(call(&mut cluster, 1, "LLEN {k}list"), ":2000");
-        assert_nothing_is_left(&mut cluster);
     }
+    assert_eq!(call(&mut cluster, 1, "LLEN {k}list"), ":2000");
+    assert_nothing_is_left(&mut cluster);
+}
+
+/// Appends a command as it is, as leaders before 0.4.0 did with those that may meet a limit.
+pub(super) fn append_unchecked(cluster: &mut Cluster, line: &str) {
+    let command = crate::cross_shard::command(cluster, line);
+    let shard = cluster.map().group_of_slot(command.slot());
+    let leader = cluster.leader(shard.get()).expect("it has one");
+    cluster.core_mut(leader).propose_bytes(shard, command.payload().bytes()).expect("it leads");
+    cluster.run(300);
+}
+
+#[test]
+pub(super) fn an_old_entry_that_was_refused_is_refused_again() {
+    let (mut cluster, remove) = (filled(), "ZREMRANGEBYRANK {k}zset 1 -1");
+    append_unchecked(&mut cluster, remove);
+    crate::moves::restart(&mut cluster, 1..=SPARE);
+    cluster.run(300);
+    assert_eq!(call(&mut cluster, 1, "ZCARD {k}zset"), ":2000", "it was executed");
+    assert_eq!(call(&mut cluster, 1, remove), ":1999");
 }
 
 #[test]
 pub(super) fn a_limit_undoes_a_transaction() {
-    let together = ["GET {k}text;GET {k}text", "LPOP {k}list 1000;LPOP {k}list 1000"];
-    check_undone(
-        as_transaction,
-        &beyond_limits(),
-        &[large(), together.map(String::from).into()].concat(),
-    );
+    check_undone(as_transaction, &beyond_limits());
 }
 
 /// The scripts of this cluster go on after every error, as with `pcall`.
@@ -136,35 +147,13 @@ pub(super) fn a_limit_undoes_a_script() {
     cases.extend(
         ["GET @", "RPUSH {k}new @", "KEYS @", "PUBLISH @ m"].map(|it| it.replace('@', &long)),
     );
-    let more = [
-        format!("DEL{}", numbers(0..200, 1)),
-        format!("SET {{k}}new {}", "x".repeat(17_000)),
-        "SETBIT {k}text 200000 1".to_owned(),
-    ];
-    check_undone(as_script, &cases, &[large(), more.into()].concat());
-}
-
-#[test]
-pub(super) fn an_entry_that_was_refused_is_refused_again_after_an_upgrade() {
-    let mut cluster = filled(FeatureLevel::V5);
-    let remove = "ZREMRANGEBYRANK {k}zset 1 -1";
-    let refusal = call(&mut cluster, 1, remove);
-    let newest = PROTOCOL_DYNAMIC + FeatureLevel::NEWEST.get() - 1;
-    (1..=SPARE).for_each(|node| cluster.speak(node, newest));
-    crate::moves::restart(&mut cluster, 1..=SPARE);
-    assert!(
-        cluster
-            .run_until(5000, |it| it.core(addr(1, 0)).config().map.level() == FeatureLevel::NEWEST)
-    );
-    cluster.run(300);
-    assert_eq!(call(&mut cluster, 1, "ZCARD {k}zset"), ":2000", "executed: {refusal}");
-    assert_eq!(call(&mut cluster, 1, remove), ":1999");
+    check_undone(as_script, &cases);
 }
 
 #[test]
 fn what_is_more_than_a_step_is_executed_whole() {
     for (execute, node) in [(as_script as Execute, 1), (as_transaction, 2), (as_script, SPARE)] {
-        let mut cluster = filled(FeatureLevel::NEWEST);
+        let mut cluster = filled();
         for (case, count) in large().iter().zip(1..) {
             let reply = execute(&mut cluster, node, &format!("DECR {{k}}from;{case};INCR other"));
             let is_whole = reply.starts_with(&format!("[:-{count} "))
@@ -182,7 +171,7 @@ fn what_is_more_than_a_step_is_executed_whole() {
 
 #[test]
 fn an_error_of_redis_keeps_the_other_writes() {
-    let mut cluster = filled(FeatureLevel::NEWEST);
+    let mut cluster = filled();
     let both = [
         "INCR {k}list",
         "INCRBYFLOAT {k}text 1",
@@ -204,7 +193,7 @@ fn an_error_of_redis_keeps_the_other_writes() {
 
 #[test]
 fn a_transaction_that_fits_whatever_its_keys_hold_needs_no_coordinator() {
-    let mut cluster = filled(FeatureLevel::NEWEST);
+    let mut cluster = filled();
     let before = total(&cluster, |it| it.transactions_committed);
     for (body, commits) in [
         ("INCR {k}n;EXPIRE {k}n 60", 0),
@@ -219,7 +208,7 @@ fn a_transaction_that_fits_whatever_its_keys_hold_needs_no_coordinator() {
 
 #[test]
 fn a_full_cluster_runs_what_redis_runs_at_maxmemory() {
-    let mut cluster = filled(FeatureLevel::NEWEST);
+    let mut cluster = filled();
     call(&mut cluster, 1, "XGROUP CREATE {k}stream g 0");
     (1..=3).for_each(|node| cluster.core_mut(addr(node, 0)).set_memory_budget(1));
     let cases: [(Execute, &str, &str); 7] = [
@@ -239,7 +228,7 @@ fn a_full_cluster_runs_what_redis_runs_at_maxmemory() {
 
 #[test]
 fn scripts_overdraw_a_full_node_only_so_far() {
-    let mut cluster = cluster_at(FeatureLevel::NEWEST, 1, 1);
+    let mut cluster = cluster_of(1, 1);
     cluster.core_mut(addr(1, 0)).set_memory_budget(0);
     let most = cluster.core(addr(1, 0)).config().inflight_bytes_max >> 20;
     let body = format!("DEL missing;RPUSH queue {}", "x".repeat(1 << 20));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use coracle_driver::testing::Cluster;
 use coracle_engine::testing::{addr, show};
-use coracle_engine::{FeatureLevel, MemoryBudget, Reply};
+use coracle_engine::{MemoryBudget, Reply};
 
 use crate::all_or_nothing::{SPARE, tiny_cluster};
 use crate::cross_shard::{A, B, C, assert_nothing_is_left, call, multi, run};
@@ -60,7 +60,7 @@ fn set_room(cluster: &mut Cluster, node: u32, budget: &MemoryBudget, bytes: u64)
 
 #[test]
 fn a_backlog_is_read_at_once() {
-    let mut cluster = tiny_cluster(FeatureLevel::NEWEST);
+    let mut cluster = tiny_cluster();
     let layouts: [&[&str]; 3] = [&[A], &["{k}1", "{k}2", "{k}3"], &[A, B, C]];
     for (keys, node) in layouts.into_iter().flat_map(|keys| [(keys, 2), (keys, SPARE)]) {
         for backlog @ (count, _) in [(300, 1), (4, 16_000)] {
@@ -79,7 +79,7 @@ fn a_backlog_is_read_at_once() {
 
 #[test]
 fn only_a_read_without_count_that_lacks_memory_is_paged() {
-    let (mut cluster, budget) = (tiny_cluster(FeatureLevel::NEWEST), MemoryBudget::new(u64::MAX));
+    let (mut cluster, budget) = (tiny_cluster(), MemoryBudget::new(u64::MAX));
     fill(&mut cluster, A, (60, 1000));
     set_room(&mut cluster, 2, &budget, 40_000);
     let reply = call(&mut cluster, 2, &format!("XREADGROUP GROUP g c COUNT 50 STREAMS {A} >"));
@@ -88,13 +88,4 @@ fn only_a_read_without_count_that_lacks_memory_is_paged() {
         assert!(drain(&mut cluster, 2, read, &[A], 60) > 1, "{read:?}");
     }
     assert_nothing_is_left(&mut cluster);
-}
-
-/// An older replica would ignore the flag, and refuse what the others execute.
-#[test]
-fn pages_wait_for_their_feature_level() {
-    let mut cluster = tiny_cluster(FeatureLevel::V5);
-    fill(&mut cluster, A, (60, 1000));
-    let reply = call(&mut cluster, 1, &format!("XREADGROUP GROUP g c STREAMS {A} >"));
-    assert!(reply.starts_with("-ERR not executed"), "{reply:.80}");
 }

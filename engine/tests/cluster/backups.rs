@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::backup::{Content, Cut, Lost, Pages, ViewHead, Words};
-use coracle_engine::testing::{addr, show};
-use coracle_engine::{CoreConfig, DiskSpace, FeatureLevel, PROTOCOL_DYNAMIC, Reply, Token};
+use coracle_engine::testing::addr;
+use coracle_engine::{CoreConfig, DiskSpace, Reply, Token};
 use coracle_raft::LogIndex;
 use coracle_rdb::{Value, payload};
 
-use crate::cross_shard::{A, B, call, cluster_at, cluster_of, multi, shard_of, submit, total};
+use crate::cross_shard::{A, B, call, cluster_of, multi, shard_of, submit, total};
 use crate::moves::checkpoint;
 use crate::values::long;
 
@@ -107,9 +107,8 @@ fn write(cluster: &mut Cluster, values: impl Iterator<Item = String>) -> Keys {
 }
 
 fn configured(nodes: u32, configure: fn(&mut CoreConfig)) -> Cluster {
-    let version = PROTOCOL_DYNAMIC + FeatureLevel::NEWEST.get() - 1;
     let mut cluster =
-        Cluster::with_config(ClusterOptions { nodes, version, ..Default::default() }, configure);
+        Cluster::with_config(ClusterOptions { nodes, ..Default::default() }, configure);
     cluster.configuration();
     cluster.run(300);
     cluster
@@ -136,8 +135,7 @@ fn a_view_keeps_its_values_and_their_segments() {
 /// even in a first read, which then began again for ever.
 #[test]
 fn a_first_read_gives_a_key_of_version_zero() {
-    let version = PROTOCOL_DYNAMIC + FeatureLevel::NEWEST.get() - 1;
-    let mut cluster = Cluster::new(ClusterOptions { nodes: 1, version, ..Default::default() });
+    let mut cluster = Cluster::new(ClusterOptions { nodes: 1, ..Default::default() });
     let shard = cluster.core_mut(addr(1, 0)).stray(b"k").unwrap();
     assert_eq!(cluster.core(addr(1, 0)).version_of(shard, b"k"), Some(LogIndex::ZERO));
     cluster.configuration();
@@ -340,7 +338,7 @@ fn views_end_before_memory_or_disk_space_does() {
 }
 
 #[test]
-fn bad_steps_and_old_clusters_are_refused() {
+fn bad_steps_are_refused() {
     let mut cluster = cluster_of(1, 1);
     for (line, want) in [
         ("KV.BACKUP NOTHING 0", "syntax error"),
@@ -352,7 +350,4 @@ fn bad_steps_and_old_clusters_are_refused() {
     ] {
         assert!(call(&mut cluster, 1, line).contains(want), "{line}");
     }
-    let mut old = cluster_at(FeatureLevel::V4, 3, 1);
-    let refusal = show(&old.call(addr(1, 0), "KV.BACKUP OPEN 0"));
-    assert!(refusal.contains("this command works"), "{refusal}");
 }

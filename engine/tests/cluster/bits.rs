@@ -4,21 +4,15 @@
 use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::command::{self, Command, STRING_BYTES_MAX};
 use coracle_engine::testing::{addr, show};
-use coracle_engine::{PROTOCOL_DYNAMIC, ReadMode, Reply, Via};
+use coracle_engine::{ReadMode, Reply, Via};
 
-fn options(version: u16) -> ClusterOptions {
-    ClusterOptions {
-        groups: 2,
-        buckets: 4,
-        version,
-        segment_bytes: 4 << 20,
-        ..ClusterOptions::default()
-    }
+fn options() -> ClusterOptions {
+    ClusterOptions { groups: 2, buckets: 4, segment_bytes: 4 << 20, ..ClusterOptions::default() }
 }
 
 /// Three nodes that keep no value in memory longer than they must.
 fn cluster() -> Cluster {
-    let mut cluster = Cluster::with_config(options(PROTOCOL_DYNAMIC), |config| {
+    let mut cluster = Cluster::with_config(options(), |config| {
         (config.value_cache_bytes_max, config.kept_entries_max) = (0, 0);
         config.computed_bytes_max = 0;
     });
@@ -131,25 +125,8 @@ fn work_on_whole_values_is_limited() {
 /// A new cluster serves `SET` a moment before it has its configuration.
 #[test]
 fn new_operations_wait_for_the_first_configuration() {
-    let mut cluster = Cluster::new(options(PROTOCOL_DYNAMIC));
+    let mut cluster = Cluster::new(options());
     let commands = ["SETBIT k 1 1", "GET k"].map(|line| decode(&cluster, line)).to_vec();
     let replies: Vec<_> = run(&mut cluster, 1, commands).iter().map(show).collect();
     assert_eq!(replies, [":0", "$@"]);
-}
-
-/// An old node would pass over their entries, and refuse a whole batch that holds one.
-#[test]
-fn new_operations_wait_for_old_nodes() {
-    let mut cluster = Cluster::new(options(2));
-    cluster.wait_for_leaders();
-    let lines = ON_A_LONG_VALUE.iter().map(|it| it.0).chain(["DUMP k", "MEMORY USAGE k"]);
-    for (node, line) in (1..=3).cycle().zip(lines) {
-        let [set, new, get] = ["SET k 1", line, "GET k"].map(|line| decode(&cluster, line));
-        let both =
-            command::transaction(&[], &[decode(&cluster, "DEL k"), new.clone()], cluster.wall());
-        let replies = run(&mut cluster, node, vec![set.clone(), new, set, both, get]);
-        let replies: Vec<_> = replies.iter().map(show).collect();
-        let codes: Vec<_> = replies.iter().map(|it| it.split(' ').next().unwrap()).collect();
-        assert_eq!(codes, ["+OK", "-TRYAGAIN", "+OK", "-TRYAGAIN", "$1"], "{line}: {replies:?}");
-    }
 }

@@ -2,9 +2,9 @@
 
 use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::testing::{addr, show};
-use coracle_engine::{FeatureLevel, Input, PROTOCOL_DYNAMIC, ReadMode, Reply, Token, Unblock, Via};
+use coracle_engine::{Input, ReadMode, Reply, Token, Unblock, Via};
 
-use crate::cross_shard::{A, B, C, call, cluster_at, cluster_of, command, multi, run, total};
+use crate::cross_shard::{A, B, C, call, cluster_of, command, multi, run, total};
 use crate::two_phase::leader_of;
 
 /// Steps in which a waiter has its element. A poll that is not answered takes up to 500.
@@ -248,7 +248,7 @@ fn planted_bugs_of_queues_are_found() {
 }
 
 #[test]
-fn core_ports_redirect_and_older_clusters_refuse() {
+fn core_ports_redirect() {
     let mut cluster = cluster_of(3, 11);
     let leader = leader_of(&cluster, A);
     let cases = [
@@ -260,10 +260,6 @@ fn core_ports_redirect_and_older_clusters_refuse() {
         let commands = vec![command(&cluster, line)];
         let token = cluster.submit_all(addr(node, 0), Via::Core, ReadMode::Leader, None, commands);
         assert!(prompt_reply(&mut cluster, token[0]).starts_with(want), "{line}");
-    }
-    let mut older = cluster_at(FeatureLevel::V3, 3, 1);
-    for line in ["BLPOP b 0", "BLMOVE b c LEFT LEFT 0", "XREAD BLOCK 0 STREAMS b $"] {
-        assert!(call(&mut older, 1, line).starts_with("-TRYAGAIN commands block once"), "{line}");
     }
 }
 
@@ -286,8 +282,7 @@ fn idle_waiters_share_few_polls_and_need_neither_reads_nor_entries() {
 
 #[test]
 fn waiters_count_against_a_limit() {
-    let version = PROTOCOL_DYNAMIC + FeatureLevel::NEWEST.get() - 1;
-    let options = ClusterOptions { nodes: 1, version, ..ClusterOptions::default() };
+    let options = ClusterOptions { nodes: 1, ..ClusterOptions::default() };
     let mut cluster = Cluster::with_config(options, |config| config.inflight_bytes_max = 10 << 20);
     let line = format!("BLPOP {}0", format!("{} ", "k".repeat(1000)).repeat(2000));
     let first = send(&mut cluster, 1, &line);

@@ -1,12 +1,11 @@
 //! A time to live keeps its end when a transaction takes it to another key, or writes it again.
 
 use coracle_driver::testing::Cluster;
+use coracle_engine::Reply;
 use coracle_engine::testing::{addr, show};
-use coracle_engine::{FeatureLevel, Reply};
 
 use crate::cross_shard::{
-    A, A2, B, C, assert_nothing_is_left, call, cluster_at, cluster_of, command, eval, multi, run,
-    submit,
+    A, A2, B, C, assert_nothing_is_left, call, cluster_of, command, eval, multi, run, submit,
 };
 use crate::locked_reads::{self, stall};
 use crate::two_phase::leader_of;
@@ -102,14 +101,4 @@ fn wall_clocks_and_new_leaders_do_not_move_the_end() {
     let left = number(&mut cluster, &format!("PTTL {A}"));
     let (late, took) = ((cluster.wall().0 + left).abs_diff(end), cluster.wall().0 - began);
     assert!(late <= 500, "{late} ms off after {took} ms");
-}
-
-/// An older replica would take a moment of log time for a Unix time long past, and delete the key.
-#[test]
-fn beside_older_nodes_the_time_that_was_left_begins_again() {
-    let mut cluster = cluster_at(FeatureLevel::V1, 3, 1);
-    call(&mut cluster, 1, &format!("SET {A} 1 EX 600"));
-    let end = end_of(&mut cluster, A);
-    assert_eq!(call(&mut cluster, 1, &format!("RENAME {A} {B}")), "+OK");
-    assert!((end + 1..end + 500).contains(&end_of(&mut cluster, B)));
 }

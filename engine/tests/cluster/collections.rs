@@ -5,30 +5,21 @@ use std::rc::Rc;
 
 use coracle_driver::testing::{Cluster, ClusterOptions, Watch};
 use coracle_engine::command::{SessionLimits, SessionTag, transaction_once};
-use coracle_engine::testing::{TreeLimits, addr, set_tree_limits, show};
-use coracle_engine::{
-    Core, CoreAddr, CoreConfig, Drain, Effects, FeatureLevel, PROTOCOL_DYNAMIC, ReadMode, Reply,
-    Via,
-};
+use coracle_engine::testing::{TreeLimits, addr, set_tree_limits};
+use coracle_engine::{Core, CoreAddr, CoreConfig, Drain, Effects, ReadMode, Reply, Via};
 use coracle_raft::{GroupId, Record};
 
 use crate::Nowhere;
 use crate::cross_shard::{
-    A, B, assert_nothing_is_left, call, cluster_at, cluster_of, command, multi, run, submit,
+    A, B, assert_nothing_is_left, call, cluster_of, command, multi, run, submit,
 };
 use crate::locked_reads::{self, stall};
 
 /// One node with one shard.
 fn single(buckets: u16, configure: fn(&mut CoreConfig)) -> Cluster {
-    let (version, segment_bytes) = (PROTOCOL_DYNAMIC + FeatureLevel::NEWEST.get() - 1, 32 << 20);
-    let options = ClusterOptions {
-        nodes: 1,
-        groups: 1,
-        buckets,
-        version,
-        segment_bytes,
-        ..Default::default()
-    };
+    let segment_bytes = 32 << 20;
+    let options =
+        ClusterOptions { nodes: 1, groups: 1, buckets, segment_bytes, ..Default::default() };
     let mut cluster = Cluster::with_config(options, configure);
     cluster.configuration();
     cluster.run(300);
@@ -91,24 +82,16 @@ pub(super) fn a_full_node_pops() {
     assert_eq!(call(&mut cluster, 1, &format!("RPUSH {B} 6")), ":3");
 }
 
-/// Elements that fit no reply would be lost, so they stay. From feature level 6 on all fit.
+/// Elements that fit no reply would have been lost, so they stayed.
 #[test]
-pub(super) fn a_pop_takes_no_more_than_its_reply_holds() {
-    let (mut cluster, at, value) =
-        (cluster_at(FeatureLevel::V5, 3, 1), addr(1, 0), vec![b'x'; 1 << 20]);
+pub(super) fn an_old_pop_takes_no_more_than_its_reply_holds() {
+    let (mut cluster, value) = (cluster_of(3, 1), vec![b'x'; 1 << 20]);
     for _ in 0..20 {
-        let token = cluster.submit(at, &[b"RPUSH", b"list", &value]);
+        let token = cluster.submit(addr(1, 0), &[b"RPUSH", b"list", &value]);
         cluster.wait(token);
     }
-    let is_refusal =
-        |reply: &Reply| matches!(reply, Reply::Error(_)) && show(reply).contains("fewer");
-    let reply = cluster.call(at, "LPOP list 20");
+    crate::all_or_nothing::append_unchecked(&mut cluster, "LPOP list 20");
     assert_eq!(call(&mut cluster, 1, "LLEN list"), ":20", "elements are gone");
-    assert!(is_refusal(&reply));
-    let twice = multi(&cluster, &[], &["LPOP list 10", "LPOP list 10"].map(str::to_owned));
-    let token = submit(&mut cluster, 1, twice);
-    assert!(is_refusal(&cluster.wait(token)));
-    assert_eq!(call(&mut cluster, 1, "LLEN list"), ":20");
 }
 
 /// Views, as checkpoints have them, keep the rows of a hash that is changed, or deleted.

@@ -3,10 +3,10 @@
 use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::command::{Command, Script, Selection, transaction};
 use coracle_engine::testing::{addr, show};
-use coracle_engine::{Database, FeatureLevel, PROTOCOL_DYNAMIC, Reply, SlotId};
+use coracle_engine::{Database, Reply, SlotId};
 use coracle_raft::GroupId;
 
-use crate::cross_shard::{assert_nothing_is_left, cluster_at, run, submit};
+use crate::cross_shard::{assert_nothing_is_left, run, submit};
 use crate::databases::{call, check, command, send};
 use crate::moves::{checkpoint, place, restart};
 
@@ -16,9 +16,7 @@ const SPLIT: u8 = 121;
 
 /// Three shards. A database has three buckets, and leaders stay where they are.
 pub(super) fn cluster_with(options: ClusterOptions) -> Cluster {
-    let version = PROTOCOL_DYNAMIC + FeatureLevel::NEWEST.get() - 1;
-    let options =
-        ClusterOptions { groups: 3, buckets: 192, version, segment_bytes: 8 << 20, ..options };
+    let options = ClusterOptions { groups: 3, buckets: 192, segment_bytes: 8 << 20, ..options };
     let mut cluster = Cluster::with_config(options, |config| config.balance_after_ticks = 0);
     (1..=4).for_each(|node| cluster.run_scripts_on_cores(node, 0));
     cluster.configuration();
@@ -171,20 +169,4 @@ fn keys_outlast_a_checkpoint_a_move_and_a_restart() {
     restart(&mut cluster, 4..=4);
     check(&mut cluster, &[(WHOLE, "DBSIZE", ":300"), (SPLIT, "DBSIZE", ":200")]);
     check(&mut cluster, &[(WHOLE, "GET k299", "$299"), (SPLIT, "MGET k1 k7", "[$1 $7]")]);
-}
-
-/// An older node would take their keys for those of database 0.
-#[test]
-fn they_wait_for_feature_level_6() {
-    let mut cluster = cluster_at(FeatureLevel::V5, 3, 1);
-    check(&mut cluster, &[(0, "SET a 1", "+OK"), (0, "MOVE a 100", "-TRYAGAIN")]);
-    for line in ["SET a 1", "GET a", "MSET a 1 b 2", "BLPOP a 1", "DBSIZE", "SCAN 0", "FLUSHDB"] {
-        check(&mut cluster, &[(WHOLE, line, "-TRYAGAIN")]);
-    }
-    let both = multi(&cluster, WHOLE, &["INCR a", "INCR b"]);
-    for command in [both, script(WHOLE, "SET a 1"), script(0, "DEL a;SELECT 100;SET a 1")] {
-        let reply = run(&mut cluster, 1, command);
-        assert!(reply.starts_with("-TRYAGAIN"), "{reply}");
-    }
-    check(&mut cluster, &[(0, "KEYS *", "[$a]")]);
 }

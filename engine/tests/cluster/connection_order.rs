@@ -2,6 +2,7 @@
 
 use coracle_driver::testing::Cluster;
 use coracle_engine::command::Command;
+use coracle_engine::command::KEY_OF_LEVEL_8;
 use coracle_engine::testing::{addr, show};
 use coracle_engine::{FeatureLevel, PipelineOrder, ReadMode, Reply, Token, Via};
 use coracle_raft::{GroupId, NodeId, Record};
@@ -61,14 +62,13 @@ fn code(reply: &str) -> &str {
 
 #[test]
 fn a_run_gets_a_transaction_only_if_that_saves_commits() {
-    for (name, level, nodes, line, count, transactions) in [
-        ("three stretches", FeatureLevel::NEWEST, 3, "INCR #", 3, 0),
-        ("many stretches", FeatureLevel::NEWEST, 3, "INCR #", 200, 1),
-        ("one bucket", FeatureLevel::NEWEST, 3, "INCR {tag}#", 200, 0),
-        ("the only replicas", FeatureLevel::NEWEST, 1, "INCR #", 200, 0),
-        ("no batches yet", FeatureLevel::V3, 3, "INCR #", 20, 0),
+    for (name, nodes, line, count, transactions) in [
+        ("three stretches", 3, "INCR #", 3, 0),
+        ("many stretches", 3, "INCR #", 200, 1),
+        ("one bucket", 3, "INCR {tag}#", 200, 0),
+        ("the only replicas", 1, "INCR #", 200, 0),
     ] {
-        let mut cluster = cluster_at(level, nodes, 1);
+        let mut cluster = cluster_of(nodes, 1);
         let (client, lines) = (Connection::open(&mut cluster, 1), spread(&cluster, line, count));
         assert_eq!(client.call(&mut cluster, &lines), vec![":1"; count], "{name}");
         assert_eq!(committed(&cluster), transactions, "{name}");
@@ -154,7 +154,10 @@ fn an_error_in_a_batch_concerns_only_its_command() {
 
 #[test]
 fn edits_of_a_string_that_is_not_split_do_not_log_all_of_it() {
-    let mut cluster = cluster_at(FeatureLevel::V6, 3, 1);
+    let mut cluster = cluster_of(3, 1);
+    // Strings are split only while half of the memory is free.
+    call(&mut cluster, 1, &format!("LPUSH list {}", "x".repeat(900)));
+    cluster.core_mut(addr(1, 0)).set_memory_budget(1 << 20);
     call(&mut cluster, 1, "SETBIT bits 800000 1");
     let mut lines = spread(&cluster, "INCR #", 12);
     lines.insert(6, "SETBIT bits 1 1".to_owned());
@@ -206,10 +209,10 @@ fn a_failed_write_stops_what_was_received_behind_it() {
 /// The leader holds both writes. The second is for a free key, and could be appended.
 #[test]
 fn a_script_that_lacks_its_feature_level_stops_its_pipeline() {
-    let mut cluster = cluster_at(FeatureLevel::V3, 3, 1);
-    let lines = ["EVAL SET undeclared 1", "DEL job"].map(str::to_owned);
+    let mut cluster = cluster_at(FeatureLevel::OLDEST, 3, 1);
+    let lines = [format!("EVAL SET {KEY_OF_LEVEL_8} 1"), "DEL job".to_owned()];
     let got = Connection::open(&mut cluster, 1).call(&mut cluster, &lines);
-    assert!(got[0].starts_with("-TRYAGAIN scripts can use keys"), "{got:?}");
+    assert!(got[0].starts_with("-TRYAGAIN this command works once"), "{got:?}");
     assert_eq!(got[1], show(&Reply::stopped()));
 }
 

@@ -5,13 +5,12 @@ use std::collections::BTreeSet;
 use coracle_control::{Change, Configuration};
 use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::testing::{addr, show};
-use coracle_engine::{CoreConfig, FeatureLevel, PROTOCOL_DYNAMIC, Reply, SlotId};
+use coracle_engine::{CoreConfig, Reply, SlotId};
 use coracle_raft::{GroupId, NodeId};
 
 /// A founder and two more nodes with so many cores, and six shards. Node 1 leads all.
 fn mixed([cores, spares @ ..]: [u16; 3], configure: fn(&mut CoreConfig)) -> Cluster {
-    let version = PROTOCOL_DYNAMIC + FeatureLevel::NEWEST.get() - 1;
-    let options = ClusterOptions { nodes: 1, cores, groups: 6, version, ..Default::default() };
+    let options = ClusterOptions { nodes: 1, cores, groups: 6, ..Default::default() };
     let mut cluster = Cluster::with_config(options, configure);
     spares.into_iter().for_each(|cores| cluster.add_spare_with(1, cores));
     // As a client that knows nothing of the counts would store it.

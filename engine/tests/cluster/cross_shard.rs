@@ -6,9 +6,7 @@ use coracle_engine::command::{
     transaction_once,
 };
 use coracle_engine::testing::{addr, show};
-use coracle_engine::{
-    CoreAddr, CoreStats, FeatureLevel, PROTOCOL_DYNAMIC, ReadMode, Reply, SlotId, Token, Via,
-};
+use coracle_engine::{CoreAddr, CoreStats, FeatureLevel, ReadMode, Reply, SlotId, Token, Via};
 
 use crate::values::long;
 
@@ -18,14 +16,14 @@ pub(super) const A2: &str = "aa";
 pub(super) const B: &str = "c";
 pub(super) const C: &str = "a";
 
-/// A cluster of the newest feature level that keeps no long value in memory.
+/// A cluster that keeps no long value in memory.
 pub(super) fn cluster_of(nodes: u32, seed: u64) -> Cluster {
     cluster_at(FeatureLevel::NEWEST, nodes, seed)
 }
 
 pub(super) fn cluster_at(level: FeatureLevel, nodes: u32, seed: u64) -> Cluster {
-    let (version, segment_bytes) = (PROTOCOL_DYNAMIC + level.get() - 1, 4 << 20);
-    let options = ClusterOptions { nodes, seed, version, segment_bytes, ..Default::default() };
+    let options =
+        ClusterOptions { nodes, seed, level, segment_bytes: 4 << 20, ..Default::default() };
     let mut cluster = Cluster::with_config(options, |config| {
         (config.value_cache_bytes_max, config.computed_bytes_max) = (0, 0);
         config.kept_entries_max = 0;
@@ -35,10 +33,10 @@ pub(super) fn cluster_at(level: FeatureLevel, nodes: u32, seed: u64) -> Cluster 
     cluster
 }
 
-/// Nodes that keep the longest values in memory, and have the limits of feature level 5.
+/// Nodes that keep the longest values in memory.
 pub(super) fn cluster_for_long_values() -> Cluster {
-    let (version, segment_bytes) = (PROTOCOL_DYNAMIC + FeatureLevel::V5.get() - 1, 32 << 20);
-    let options = ClusterOptions { version, segment_bytes, ..Default::default() };
+    let segment_bytes = 32 << 20;
+    let options = ClusterOptions { segment_bytes, ..Default::default() };
     let mut cluster = Cluster::with_config(options, |it| it.computed_bytes_max = 1 << 30);
     cluster.configuration();
     cluster.run(300);
@@ -339,25 +337,6 @@ fn a_session_saves_the_reply_with_the_decision() {
     assert_nothing_is_left(&mut cluster);
 }
 
-#[test]
-fn below_feature_level_6_what_is_too_large_is_refused_whole() {
-    let mut cluster = cluster_at(FeatureLevel::V5, 3, 10);
-    let grow = |keys: &[&str]| -> Vec<_> {
-        keys.iter().map(|key| format!("SETRANGE {key} 8000000 x")).collect()
-    };
-    for (lines, want) in [
-        (grow(&[A, A2, B]), "-ERR the transaction would write more than"),
-        (grow(&[A, B, C, "d", "e"]), "-ERR the values of the transaction grew beyond"),
-    ] {
-        let all = multi(&cluster, &[], &lines);
-        let reply = run(&mut cluster, 1, all);
-        assert!(reply.starts_with(want), "{reply}");
-    }
-    let keys: Vec<_> = (0..100_001).map(|key| key.to_string()).collect();
-    assert!(call(&mut cluster, 1, &format!("DEL {}", keys.join(" "))).contains("100000 keys"));
-    assert_eq!(call(&mut cluster, 1, "DBSIZE"), ":0");
-}
-
 /// Each of these was told of a limit that it had not met.
 #[test]
 fn a_refusal_names_the_limit_that_was_met() {
@@ -390,7 +369,7 @@ fn a_refusal_names_the_limit_that_was_met() {
 /// A new cluster has no configuration for a moment; one with an old node has none for long.
 #[test]
 fn transactions_begin_with_the_first_configuration() {
-    let options = ClusterOptions { version: PROTOCOL_DYNAMIC, ..Default::default() };
+    let options = ClusterOptions::default();
     let mut cluster = Cluster::new(options);
     assert_eq!(cluster.map().number(), 0);
     assert_eq!(call(&mut cluster, 1, &format!("MSET {A} 1 {B} 2")), "+OK");

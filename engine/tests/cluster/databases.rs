@@ -5,11 +5,11 @@ use std::ops::Range;
 use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::command::{Command, Selection, decode_in, lookup, transaction};
 use coracle_engine::testing::{addr, show};
-use coracle_engine::{Database, FeatureLevel, PROTOCOL_DYNAMIC, SlotId, Token};
+use coracle_engine::{Database, SlotId, Token};
 use coracle_raft::{GroupId, LogIndex};
 
 use crate::checkpoint::base;
-use crate::cross_shard::{A, B, assert_nothing_is_left, cluster_at, cluster_of, submit, total};
+use crate::cross_shard::{A, B, assert_nothing_is_left, cluster_of, submit, total};
 use crate::moves::{checkpoint, restart};
 use crate::values::long;
 
@@ -42,8 +42,7 @@ pub(super) fn check(cluster: &mut Cluster, cases: &[(u8, &str, &str)]) {
 
 /// One bucket, and the node that leads it.
 fn one_bucket() -> (Cluster, u32) {
-    let version = PROTOCOL_DYNAMIC + FeatureLevel::NEWEST.get() - 1;
-    let options = ClusterOptions { groups: 1, buckets: 1, version, ..ClusterOptions::default() };
+    let options = ClusterOptions { groups: 1, buckets: 1, ..ClusterOptions::default() };
     let mut cluster = Cluster::new(options);
     cluster.configuration();
     cluster.run(300);
@@ -119,42 +118,6 @@ fn cluster_bytes_when_empty() -> u64 {
     cluster_of(3, 1).core(addr(1, 0)).index_bytes()
 }
 
-#[test]
-fn other_databases_wait_for_their_feature_level() {
-    let mut cluster = cluster_at(FeatureLevel::V2, 3, 1);
-    let refused = ["SET a 1", "GET a", "MSET a 1 c 2", "DBSIZE", "SCAN 0", "KEYS *", "FLUSHDB"];
-    check(&mut cluster, &refused.map(|line| (1, line, "-TRYAGAIN")));
-    check(
-        &mut cluster,
-        &[
-            (0, "SET a 1", "+OK"),
-            (0, "MOVE a 1", "-TRYAGAIN"),
-            (0, "COPY a a DB 1", "-TRYAGAIN"),
-            (0, "SCAN 0 TYPE string", "[$0 [$a]]"),
-            (0, "SCAN 0 TYPE hash", "[$0 []]"),
-            (0, "FLUSHDB", "+OK"),
-            (0, "DBSIZE", ":0"),
-        ],
-    );
-    (1..=3).for_each(|node| cluster.speak(node, PROTOCOL_DYNAMIC + 2));
-    assert!(cluster.run_until(2000, |it| it.map().level() >= FeatureLevel::V3));
-    cluster.run(100);
-    check(&mut cluster, &[(1, "SET a 1", "+OK")]);
-}
-
-/// Nodes below feature level 3 apply `FLUSHDB` as `FLUSHALL`, and must not diverge by that.
-#[test]
-fn with_one_database_both_flushes_leave_the_same() {
-    let after = |flush| {
-        let mut cluster = cluster_at(FeatureLevel::V2, 3, 1);
-        check(&mut cluster, &[(0, "MSET a 1 b 2", "+OK"), (0, "EXPIRE b 99", ":1")]);
-        check(&mut cluster, &[(0, flush, "+OK"), (0, "INCR b", ":1")]);
-        cluster.assert_replicas_agree();
-        (0..4).map(|it| cluster.core(addr(1, 0)).content(GroupId::new(it))).collect::<Vec<_>>()
-    };
-    assert_eq!(after("FLUSHDB"), after("FLUSHALL"));
-}
-
 /// If each flush made the section begin again, this checkpoint would never end.
 #[test]
 fn a_checkpoint_goes_on_through_flushes() {
@@ -215,7 +178,7 @@ fn a_snapshot_goes_on_through_flushes() {
 fn a_flush_waits_in_line_behind_commands_that_need_a_value() {
     for seed in 1..=4 {
         // At this level the flush is appended at once, ahead of the last command.
-        let mut cluster = cluster_at(FeatureLevel::V6, 3, seed);
+        let mut cluster = cluster_of(3, seed);
         let (value, grown) = (long(1), format!(":{}", long(1).len() + 1));
         let set = format!("SET {A} {value}");
         check(&mut cluster, &[(1, &set, "+OK"), (2, &set, "+OK")]);

@@ -1,10 +1,9 @@
 //! The two ways in which a job stops returning: it has failed too often, or its queue is deleted.
 
 use coracle_driver::testing::Cluster;
-use coracle_engine::FeatureLevel;
 use coracle_engine::testing::{addr, show};
 
-use crate::cross_shard::{A, A2, B, C, call, cluster_at, eval, multi, run};
+use crate::cross_shard::{A, A2, B, C, call, eval, multi, run};
 use crate::redelivery::{RETURN_STEPS, SECOND, Worker, cluster, fields};
 
 /// Elements die at their third failure, and return ten times as fast as usual.
@@ -76,14 +75,6 @@ fn a_planned_stop_is_no_failed_delivery() {
         worker.end(&mut cluster, "reset");
         assert_eq!(fail(&mut cluster, 1, "BRPOP c 3", 1), want);
     }
-}
-
-#[test]
-fn below_level_7_nothing_is_counted() {
-    let mut cluster = limited(cluster_at(FeatureLevel::V6, 3, 1), 3);
-    call(&mut cluster, 1, &format!("LPUSH {B} job"));
-    (0..4).for_each(|_| assert_eq!(fail(&mut cluster, 2, "BRPOP c 1", 1), [":1", ":0"]));
-    assert_eq!(fields(&mut cluster, B), ":0");
 }
 
 /// `A` is empty but for its hold, and `B` has a further element.

@@ -4,7 +4,7 @@
 use coracle_control::Change;
 use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::testing::{addr, show};
-use coracle_engine::{DiskSpace, EventFilter, FeatureLevel, PROTOCOL_DYNAMIC, Token};
+use coracle_engine::{DiskSpace, EventFilter, Token};
 use coracle_raft::GroupId;
 
 use crate::connection_order::Connection;
@@ -17,8 +17,7 @@ const A_WHILE: u64 = 40;
 
 /// With two cores, `b` is on the first, and `c` and `a` are on the second.
 pub(super) fn sole(cores: u16) -> Cluster {
-    let version = PROTOCOL_DYNAMIC + FeatureLevel::NEWEST.get() - 1;
-    let options = ClusterOptions { nodes: 1, cores, version, ..Default::default() };
+    let options = ClusterOptions { nodes: 1, cores, ..Default::default() };
     let mut cluster = Cluster::new(options);
     cluster.run_scripts_on_cores(1, 0);
     cluster.configuration();

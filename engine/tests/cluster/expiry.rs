@@ -275,57 +275,6 @@ fn a_later_leader_is_not_overtaken_by_the_time_of_an_earlier_one() {
     }
 }
 
-/// While a member does not understand log time, every entry means what it always did; once all do,
-/// the keys that are there keep their expiries.
-#[test]
-fn log_time_waits_for_all_members() {
-    let mut cluster =
-        Cluster::new(ClusterOptions { groups: 1, tick_ms: 0, ..ClusterOptions::default() });
-    cluster.speak(2, 1);
-    cluster.wait_for_leaders();
-    cluster.run(2_000);
-    let id = GroupId::new(0);
-    assert!((1..=3).all(|node| !cluster.core(addr(node, 0)).has_log_time(id)));
-    for node in 1..=3 {
-        cluster.set_clock(node, -3_000);
-        let take = format!("SET lock{node} me NX PX 2000");
-        assert_eq!(ask(&mut cluster, node, &take), "+OK");
-        assert_eq!(ask(&mut cluster, node, &take), "_", "by the clock of the leader");
-        cluster.set_clock(node, 0);
-    }
-    let at = cluster.wall().0 + 50_000;
-    assert_eq!(ask(&mut cluster, 1, &format!("SET a v PXAT {at}")), "+OK");
-    assert_eq!(ask(&mut cluster, 1, "SET b v EX 100"), "+OK");
-    cluster.speak(2, 2);
-    cluster.wait_for_log_time();
-    assert_eq!(ask(&mut cluster, 1, "TTL a"), ":50");
-    assert_eq!(ask(&mut cluster, 1, "TTL b"), ":100");
-    cluster.advance_wall(50_000);
-    assert_eq!(ask(&mut cluster, 1, "GET a"), "_");
-    assert_eq!(ask(&mut cluster, 1, "TTL b"), ":50");
-    cluster.assert_replicas_agree();
-}
-
-/// A group whose log clock an older version has carried away is right again with log time.
-#[test]
-fn log_time_mends_a_log_clock_that_ran_ahead() {
-    let mut cluster =
-        Cluster::new(ClusterOptions { groups: 1, tick_ms: 0, ..ClusterOptions::default() });
-    cluster.speak(3, 1);
-    (1..=3).for_each(|node| cluster.set_clock(node, 7_200_000));
-    cluster.wait_for_leaders();
-    assert_eq!(ask(&mut cluster, 1, "SET a v EX 60"), "+OK");
-    (1..=3).for_each(|node| cluster.set_clock(node, 0));
-    cluster.run(500);
-    let at = cluster.wall().0 + 3_600_000;
-    assert_eq!(ask(&mut cluster, 1, &format!("SET b v PXAT {at}")), "+OK");
-    assert_eq!(ask(&mut cluster, 1, "GET b"), "_", "as it was with that version");
-    cluster.speak(3, 2);
-    cluster.wait_for_log_time();
-    assert_eq!(ask(&mut cluster, 1, &format!("SET b v PXAT {at}")), "+OK");
-    assert_eq!(ask(&mut cluster, 1, "TTL b"), ":3600");
-}
-
 /// The very first key of a new group has its time to live in log time already.
 #[test]
 fn log_time_begins_with_the_first_write() {

@@ -2,7 +2,6 @@
 
 use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::testing::addr;
-use coracle_engine::{FeatureLevel, PROTOCOL_DYNAMIC};
 use coracle_raft::{GroupId, NodeId};
 
 use crate::cross_shard::{A, B, C, call, cluster_of, total};
@@ -32,8 +31,7 @@ fn stutter(cluster: &mut Cluster, nodes: &[u32], steps: u64, stall: fn(&mut Clus
 #[test]
 fn the_shards_of_a_killed_node_elect_once_and_long_before_a_timeout() {
     for (seed, has_leases) in crate::seeds(10, 200).map(|seed| (seed, seed % 2 == 0)) {
-        let version = PROTOCOL_DYNAMIC + FeatureLevel::NEWEST.get() - 1;
-        let options = ClusterOptions { groups: 16, seed, version, ..Default::default() };
+        let options = ClusterOptions { groups: 16, seed, ..Default::default() };
         let mut cluster = match has_leases {
             true => Cluster::with_config(options, |config| config.has_leases = true),
             false => Cluster::new(options),

@@ -7,12 +7,7 @@ use coracle_engine::{ClusterMap, CoreAddr, Reply};
 use coracle_raft::{GroupId, NodeId};
 
 fn one_group() -> Cluster {
-    one_group_of(ClusterOptions::default().version)
-}
-
-/// Its nodes speak this version of the protocol.
-fn one_group_of(version: u16) -> Cluster {
-    let options = ClusterOptions { groups: 1, buckets: 4, version, ..ClusterOptions::default() };
+    let options = ClusterOptions { groups: 1, buckets: 4, ..ClusterOptions::default() };
     let mut cluster = Cluster::new(options);
     cluster.wait_for_leaders();
     cluster
@@ -135,7 +130,7 @@ fn a_write_committed_by_the_next_leader_gets_its_real_answer() {
 #[test]
 pub(super) fn an_unknown_outcome_is_said_to_be_unknown() {
     // With newer nodes a write whose link breaks waits until its fate is known.
-    let mut cluster = one_group_of(1);
+    let mut cluster = one_group();
     cluster.run(50);
     let old = cluster.leader(0).unwrap();
     let client = other_than(old);

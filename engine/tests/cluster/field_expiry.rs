@@ -2,11 +2,11 @@
 
 use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::testing::{StepLimits, addr, set_step_limits, show};
-use coracle_engine::{EventFilter, FeatureLevel, PROTOCOL_DYNAMIC, ReadMode, Via};
+use coracle_engine::{EventFilter, ReadMode, Via};
 
 use crate::cross_shard::{
-    A, B, assert_nothing_is_left, call, cluster_at, cluster_of, command, eval, multi, run,
-    shard_of, submit, total, watch,
+    A, B, assert_nothing_is_left, call, cluster_of, command, eval, multi, run, shard_of, submit,
+    total, watch,
 };
 use crate::key_events::{events, follow};
 use crate::locked_reads::{self, stall};
@@ -200,10 +200,9 @@ fn a_write_behind_a_late_outcome_does_not_see_a_field_that_it_brings() {
 #[test]
 pub(super) fn commands_get_through_while_a_field_expires_at_every_moment() {
     // Clocks tick several times while a sweep is replicated.
-    let (version, tick_steps) = (PROTOCOL_DYNAMIC + FeatureLevel::V7.get() - 1, 3);
+    let tick_steps = 3;
     let (net_steps, disk_steps) = (3..=3, 3..=3);
-    let options =
-        ClusterOptions { version, tick_steps, net_steps, disk_steps, ..Default::default() };
+    let options = ClusterOptions { tick_steps, net_steps, disk_steps, ..Default::default() };
     let mut cluster = Cluster::new(options);
     cluster.configuration();
     cluster.run(300);
@@ -288,23 +287,4 @@ pub(super) fn a_hash_that_a_listing_has_missed_does_not_come_back() {
         missed += u32::from(is_missed);
     }
     assert!(missed > 1, "{missed}");
-}
-
-#[test]
-fn the_newer_commands_wait_for_feature_level_7() {
-    let mut cluster = cluster_at(FeatureLevel::V6, 3, 1);
-    let lines = "HSETEX k FIELDS 1 f v,HTTL k FIELDS 1 f,SET k v IFEQ a,SET k v IFDNE a,DIGEST k,\
-        DELIFEQ k v,MSETEX 1 k v,XDELEX k IDS 1 1,XTRIM k MAXLEN 1 ACKED,\
-        XADD k DELREF MINID 1 * f v";
-    for line in lines.split(',') {
-        let in_multi = multi(&cluster, &[], &[format!("INCR {A}"), line.to_owned()]);
-        let in_script = eval(&cluster, line, &["k"], false);
-        let reply = run(&mut cluster, 1, in_script);
-        assert!(reply.contains("Unknown Redis command"), "a script can catch it: {reply}");
-        for command in [command(&cluster, line), in_multi] {
-            let reply = run(&mut cluster, 1, command);
-            assert!(reply.starts_with("-TRYAGAIN"), "{line}: {reply}");
-        }
-    }
-    assert_eq!(call(&mut cluster, 1, &format!("EXISTS {A}")), ":0");
 }

@@ -2,10 +2,7 @@
 
 use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::testing::{addr, show};
-use coracle_engine::{
-    ClientId, Drain, Effects, FeatureLevel, Input, PROTOCOL_DYNAMIC, PeerMessage, ReadMode,
-    Request, Token, Via,
-};
+use coracle_engine::{ClientId, Drain, Effects, Input, PeerMessage, ReadMode, Request, Token, Via};
 use coracle_raft::{GroupId, Payload};
 
 use crate::Nowhere;
@@ -18,10 +15,8 @@ const INDEX: u8 = 14;
 const ASK_BYTES: usize = 21;
 
 /// Node 1 leads the only shard, in which `A` is "old" on all replicas. A message takes two steps.
-fn one_shard(level: FeatureLevel, nodes: u32) -> Cluster {
-    let version = PROTOCOL_DYNAMIC + level.get() - 1;
-    let options =
-        ClusterOptions { nodes, groups: 1, version, net_steps: 2..=2, ..Default::default() };
+fn one_shard(nodes: u32) -> Cluster {
+    let options = ClusterOptions { nodes, groups: 1, net_steps: 2..=2, ..Default::default() };
     let mut cluster = Cluster::new(options);
     cluster.configuration();
     cluster.run(30 * TICK);
@@ -32,7 +27,7 @@ fn one_shard(level: FeatureLevel, nodes: u32) -> Cluster {
 }
 
 fn newest() -> Cluster {
-    one_shard(FeatureLevel::NEWEST, 3)
+    one_shard(3)
 }
 
 /// The answer to a command after so many steps.
@@ -119,15 +114,13 @@ fn tokens(effects: &Effects) -> Vec<u64> {
 
 #[test]
 fn a_follower_reads_after_one_round_trip_to_its_leader() {
-    for (level, is_local) in [(FeatureLevel::V4, false), (FeatureLevel::V5, true)] {
-        let mut cluster = one_shard(level, 3);
-        cluster.kill(3);
-        assert_eq!(call(&mut cluster, 1, &format!("SET {A} new")), "+OK");
-        let before = forwarded(&cluster);
-        let got = after(&mut cluster, 2, &format!("GET {A}"), 5);
-        assert_eq!(got.as_deref(), is_local.then_some("$new"), "level {level}");
-        assert_eq!(forwarded(&cluster) - before, u64::from(!is_local));
-    }
+    let mut cluster = one_shard(3);
+    cluster.kill(3);
+    assert_eq!(call(&mut cluster, 1, &format!("SET {A} new")), "+OK");
+    let before = forwarded(&cluster);
+    let got = after(&mut cluster, 2, &format!("GET {A}"), 5);
+    assert_eq!(got.as_deref(), Some("$new"));
+    assert_eq!(forwarded(&cluster), before);
 }
 
 #[test]
@@ -180,7 +173,7 @@ pub(crate) fn a_new_leader_confirms_no_read_before_it_has_committed() {
 
 #[test]
 pub(crate) fn a_leader_answers_only_those_that_are_a_quorum_with_it() {
-    let mut cluster = one_shard(FeatureLevel::NEWEST, 6);
+    let mut cluster = one_shard(6);
     let raft = cluster.core(addr(1, 0)).raft(GroupId::new(0)).expect("it leads");
     let (term, voters) = (raft.term().get(), raft.membership().voters.clone());
     for node in 2..=6 {

@@ -1,8 +1,8 @@
 //! No entry meets a limit when it is applied, whatever the entries before it do to its keys.
 
 use coracle_driver::testing::Cluster;
+use coracle_engine::Token;
 use coracle_engine::testing::{addr, show};
-use coracle_engine::{FeatureLevel, Token};
 
 use crate::all_or_nothing::{SPARE, tiny_cluster};
 use crate::cross_shard::{call, command, multi, shard_of, submit, total};
@@ -38,7 +38,7 @@ fn fill(cluster: &mut Cluster, setup: &[&str]) {
 
 /// Sends `last` at each step of the way of the `earlier` commands. All must be executed.
 fn check(setup: &[&str], earlier: &[&str], last: &str) {
-    let mut cluster = tiny_cluster(FeatureLevel::NEWEST);
+    let mut cluster = tiny_cluster();
     for (delay, is_forwarded) in (0..12).flat_map(|it| [(it, false), (it, true)]) {
         fill(&mut cluster, setup);
         let leader = leader(&cluster);
@@ -105,7 +105,7 @@ fn a_consumer_gets_more_than_it_would_from_the_store() {
 
 #[test]
 fn a_sum_beyond_the_range_of_decimals_is_refused_before_the_log() {
-    let mut cluster = tiny_cluster(FeatureLevel::NEWEST);
+    let mut cluster = tiny_cluster();
     let (of_string, of_field) = ("INCRBYFLOAT @k 1", "HINCRBYFLOAT @k f 1");
     for (earlier, last) in [
         ("SET @k 1e300", of_string),
@@ -131,7 +131,7 @@ fn a_sum_beyond_the_range_of_decimals_is_refused_before_the_log() {
 /// A zero byte of a name takes two in its row, and no snapshot could carry a row of any length.
 #[test]
 fn a_name_whose_row_no_entry_holds_is_refused() {
-    let mut cluster = tiny_cluster(FeatureLevel::NEWEST);
+    let mut cluster = tiny_cluster();
     let create = |byte: &str| format!("XGROUP CREATE x {} 0 MKSTREAM", byte.repeat(16_000));
     let reply = call(&mut cluster, 1, &create("\0"));
     assert!(reply.starts_with("-ERR not executed: the command needs a request"), "{reply}");
@@ -141,7 +141,7 @@ fn a_name_whose_row_no_entry_holds_is_refused() {
 
 #[test]
 fn workers_on_long_collections_need_no_coordinator() {
-    let mut cluster = tiny_cluster(FeatureLevel::NEWEST);
+    let mut cluster = tiny_cluster();
     let list = format!("RPUSH @l {}", words(1000, |_| "$50".into()));
     let set = format!("ZADD @z {}", words(1000, |it| format!("{it} {it}")));
     let others = [&list, &set, "XGROUP CREATE @x g $", "SET @s $16000"];

@@ -6,7 +6,6 @@ use coracle_engine::Reply;
 use coracle_engine::testing::{addr, show};
 
 use crate::moves::options;
-use crate::safety::PROTOCOL_NEWEST;
 
 fn ask(cluster: &mut Cluster, node: u32, command: &str) -> String {
     show(&cluster.call(addr(node, 0), command))
@@ -25,8 +24,7 @@ fn configure(cluster: &mut Cluster, holds: Option<bool>) {
 }
 
 fn cluster() -> Cluster {
-    let mut cluster =
-        Cluster::new(ClusterOptions { groups: 1, version: PROTOCOL_NEWEST, ..options() });
+    let mut cluster = Cluster::new(ClusterOptions { groups: 1, ..options() });
     cluster.wait_for_leaders();
     cluster.wait_for_log_time();
     cluster.run(3_000);

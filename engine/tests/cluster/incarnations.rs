@@ -2,8 +2,8 @@
 //! below their feature level.
 
 use coracle_driver::testing::{Cluster, ClusterOptions};
+use coracle_engine::CoreAddr;
 use coracle_engine::testing::addr;
-use coracle_engine::{CoreAddr, FeatureLevel, PROTOCOL_DYNAMIC};
 use coracle_raft::{GroupId, LogIndex};
 
 use crate::moves::restart;
@@ -12,21 +12,14 @@ use crate::values::long;
 
 const SHARD: GroupId = GroupId::new(0);
 const VICTIM: CoreAddr = addr(3, 0);
-const LEVELS: [FeatureLevel; 2] = [FeatureLevel::V5, FeatureLevel::V6];
-
-const fn protocol(level: FeatureLevel) -> u16 {
-    PROTOCOL_DYNAMIC + level.get() - 1
-}
-
 /// The victim has two checkpoints with a key that the others lack, and was then filled from entry
 /// 1.
-fn rebuilt(level: FeatureLevel, loses_log: bool) -> Cluster {
-    let options =
-        ClusterOptions { groups: 1, buckets: 2, version: protocol(level), ..Default::default() };
+fn rebuilt(loses_log: bool) -> Cluster {
+    let options = ClusterOptions { groups: 1, buckets: 2, ..Default::default() };
     let mut cluster = Cluster::with_config(options, |config| {
         (config.value_cache_bytes_max, config.check_interval_ticks) = (0, 0);
     });
-    assert_eq!(cluster.configuration().level, level);
+    cluster.configuration();
     cluster.wait_for_leaders();
     (0..20).for_each(|n| set(&mut cluster, "k", &long(n)));
     cluster.assert_replicas_agree();
@@ -65,38 +58,25 @@ fn assert_restarts(cluster: &mut Cluster) {
 
 #[test]
 fn a_rebuilt_replica_does_not_start_from_its_predecessor() {
-    for (level, loses_log) in LEVELS.into_iter().flat_map(|it| [(it, false), (it, true)]) {
-        let mut cluster = rebuilt(level, loses_log);
+    for loses_log in [false, true] {
+        let mut cluster = rebuilt(loses_log);
         (0..3).for_each(|_| assert_restarts(&mut cluster));
     }
 }
 
 #[test]
 fn a_predecessor_does_not_stand_in_for_a_lost_checkpoint() {
-    for level in LEVELS {
-        let mut cluster = rebuilt(level, true);
-        checkpoint(&mut cluster);
-        assert_restarts(&mut cluster);
-        cluster.kill(3);
-        cluster.lose_newest_checkpoint(3);
-        assert_restarts(&mut cluster);
-    }
-}
-
-#[test]
-fn a_replica_that_was_rebuilt_before_an_upgrade_keeps_to_its_own_checkpoints() {
-    let mut cluster = rebuilt(FeatureLevel::V5, true);
-    (1..=3).for_each(|node| cluster.speak(node, protocol(FeatureLevel::V6)));
-    assert!(cluster.run_until(5000, |it| it.core(VICTIM).config().map.level() == FeatureLevel::V6));
+    let mut cluster = rebuilt(true);
+    checkpoint(&mut cluster);
     assert_restarts(&mut cluster);
-    (0..2).for_each(|_| checkpoint(&mut cluster));
-    assert!(base(&cluster) > LogIndex::ZERO);
+    cluster.kill(3);
+    cluster.lose_newest_checkpoint(3);
     assert_restarts(&mut cluster);
 }
 
 #[test]
 fn checkpoints_count_after_all_earlier_ones_were_lost() {
-    let mut cluster = rebuilt(FeatureLevel::V6, true);
+    let mut cluster = rebuilt(true);
     cluster.kill(3);
     (0..2).for_each(|_| cluster.lose_newest_checkpoint(3));
     assert_restarts(&mut cluster);

@@ -177,8 +177,8 @@ pub(super) fn scans_find_what_stays() {
 /// direction, is not missed.
 #[test]
 fn scans_of_all_endpoints_miss_no_group_that_moves() {
-    for (first, second, version) in [(1, 2, 1), (2, 1, 1), (1, 2, 2), (2, 1, 2)] {
-        let options = ClusterOptions { cores: 2, seed: 3, version, ..ClusterOptions::default() };
+    for (first, second) in [(1, 2), (2, 1)] {
+        let options = ClusterOptions { cores: 2, seed: 3, ..ClusterOptions::default() };
         let mut cluster = Cluster::new(options);
         cluster.wait_for_leaders();
         let keys = fill(&mut cluster, 120);
@@ -604,22 +604,18 @@ fn move_group(cluster: &mut Cluster, to: u32) {
 }
 
 /// A scan that begins when none is under way sees every key once, whoever led its group before.
-/// Older nodes do not tell of their scans, so that nobody knows.
 #[test]
 fn later_scans_of_all_endpoints_see_each_key_once() {
-    for version in [1, 2] {
-        let options = ClusterOptions { cores: 2, version, ..ClusterOptions::default() };
-        let mut cluster = Cluster::new(options);
-        cluster.wait_for_leaders();
-        let keys = fill(&mut cluster, 120);
-        for round in 0..4u32 {
-            move_group(&mut cluster, round % 3 + 1);
-            // No client needs longer for the few keys that it was given.
-            cluster.run(700);
-            let seen = scan_endpoints(&mut cluster);
-            assert_eq!(seen.iter().cloned().collect::<BTreeSet<_>>(), keys, "round {round}");
-            let is_exact = version == 2 || round == 0;
-            assert_eq!(seen.len() == keys.len(), is_exact, "{version}, {round}: {}", seen.len());
-        }
+    let options = ClusterOptions { cores: 2, ..ClusterOptions::default() };
+    let mut cluster = Cluster::new(options);
+    cluster.wait_for_leaders();
+    let keys = fill(&mut cluster, 120);
+    for round in 0..4u32 {
+        move_group(&mut cluster, round % 3 + 1);
+        // No client needs longer for the few keys that it was given.
+        cluster.run(700);
+        let seen = scan_endpoints(&mut cluster);
+        assert_eq!(seen.iter().cloned().collect::<BTreeSet<_>>(), keys, "round {round}");
+        assert_eq!(seen.len(), keys.len(), "{round}");
     }
 }

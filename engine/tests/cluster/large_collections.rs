@@ -1,8 +1,8 @@
 //! Collections that take many pieces of a checkpoint or a snapshot.
 
 use coracle_driver::testing::{Cluster, ClusterOptions};
+use coracle_engine::Reply;
 use coracle_engine::testing::{addr, show};
-use coracle_engine::{PROTOCOL_DYNAMIC, Reply};
 use coracle_raft::GroupId;
 
 use crate::moves::{checkpoint, options, place, restart};
@@ -14,7 +14,7 @@ const MEMORY_BYTES: usize = 4 << 20;
 
 /// One shard with a hash of 3 MB.
 fn cluster() -> Cluster {
-    let options = ClusterOptions { groups: 1, version: PROTOCOL_DYNAMIC + 2, ..options() };
+    let options = ClusterOptions { groups: 1, ..options() };
     let mut cluster = Cluster::with_config(options, |config| {
         config.memory_budget_bytes = MEMORY_BYTES;
         config.value_cache_bytes_max = 0;

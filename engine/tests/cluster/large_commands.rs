@@ -2,11 +2,11 @@
 
 use coracle_driver::testing::Cluster;
 use coracle_engine::testing::{StepLimits, addr, set_step_limits, show};
-use coracle_engine::{FeatureLevel, MemoryBudget, ReadMode, Via};
+use coracle_engine::{MemoryBudget, ReadMode, Via};
 
 use crate::all_or_nothing::SPARE;
 use crate::cross_shard::{
-    A, B, C, assert_nothing_is_left, call, cluster_at, command, multi, run, submit, total,
+    A, B, C, assert_nothing_is_left, call, cluster_of, command, multi, run, submit, total,
 };
 use crate::passes::script;
 
@@ -14,7 +14,7 @@ use crate::passes::script;
 pub(super) fn cluster(seed: u64) -> Cluster {
     let limits = StepLimits { changed: 4, searched: 8, keys: 4, piece_items: 3, piece_bytes: 60 };
     set_step_limits(Some(limits));
-    let mut cluster = cluster_at(FeatureLevel::NEWEST, 3, seed);
+    let mut cluster = cluster_of(3, seed);
     cluster.add_spare(1);
     cluster
 }

@@ -3,9 +3,7 @@
 use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::command::decode;
 use coracle_engine::testing::{addr, show};
-use coracle_engine::{
-    CoreConfig, Input, PROMISE_MS, PROTOCOL_DYNAMIC, PeerMessage, ReadMode, Reply, Via,
-};
+use coracle_engine::{CoreConfig, Input, PROMISE_MS, PeerMessage, ReadMode, Reply, Via};
 use coracle_raft::{Body, GroupId, LogPosition, Message, NodeId, Payload, Raft, Role, Term};
 
 const SHARD: GroupId = GroupId::new(0);
@@ -13,8 +11,7 @@ const STEP_MS: u64 = 5;
 
 fn options() -> ClusterOptions {
     let (net_steps, disk_steps) = (1..=1, 1..=1);
-    let version = PROTOCOL_DYNAMIC;
-    ClusterOptions { groups: 1, version, net_steps, disk_steps, ..Default::default() }
+    ClusterOptions { groups: 1, net_steps, disk_steps, ..Default::default() }
 }
 
 const fn with_leases(config: &mut CoreConfig) {
@@ -98,16 +95,6 @@ fn a_lease_needs_the_setting_on_a_quorum() {
     cluster.run(PROMISE_MS / STEP_MS);
     read_and_rest(&mut cluster);
     assert!(!has_lease(&cluster));
-}
-
-#[test]
-fn old_nodes_are_asked_for_no_promise() {
-    let mut cluster = Cluster::with_config(ClusterOptions { version: 2, ..options() }, with_leases);
-    cluster.wait_for_leaders();
-    assert_eq!(cluster.call(addr(1, 0), "SET {b}k old"), Reply::OK);
-    read_and_rest(&mut cluster);
-    read_and_rest(&mut cluster);
-    assert!((1..=3).all(|node| cluster.core(addr(node, 0)).stats().lease_reads == 0));
 }
 
 #[test]

@@ -6,7 +6,6 @@ use coracle_engine::{DiskCapacity, DiskSpace, Reply};
 use coracle_raft::{GroupId, LogIndex};
 
 use crate::moves::{assert_keys, cluster_of, options};
-use crate::safety::PROTOCOL_NEWEST;
 
 const SHARD: GroupId = GroupId::new(0);
 /// Room for the usual keys, and not for the large one.
@@ -15,7 +14,7 @@ const SMALL: DiskCapacity =
 
 /// Node 3 has dropped a large value.
 fn left_behind() -> Cluster {
-    let options = ClusterOptions { groups: 1, version: PROTOCOL_NEWEST, ..options() };
+    let options = ClusterOptions { groups: 1, ..options() };
     let mut cluster = cluster_of(options, 0);
     cluster.configuration();
     assert!(cluster.run_until(10_000, |it| it.leader(0) == Some(addr(1, 0))));

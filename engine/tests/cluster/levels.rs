@@ -2,27 +2,19 @@
 
 use coracle_control::{Change, Configuration, Policy};
 use coracle_driver::testing::{Cluster, ClusterOptions};
+use coracle_engine::command::KEY_OF_LEVEL_8;
 use coracle_engine::testing::{addr, show};
-use coracle_engine::{FeatureLevel, PROTOCOL_DYNAMIC, Reply};
+use coracle_engine::{FeatureLevel, Reply};
 use coracle_raft::{GroupId, Record};
 
-use crate::cross_shard::{A, B, multi, run};
+use crate::cross_shard::{B, multi, run};
 use crate::moves::{checkpoint, cluster_of, options, restart};
-
-const PROTOCOL_V2: u16 = PROTOCOL_DYNAMIC + 1;
 
 #[test]
 fn a_new_cluster_begins_with_the_level_of_its_nodes() {
-    let cases = [
-        (0, FeatureLevel::V1),
-        (1, FeatureLevel::V2),
-        (2, FeatureLevel::V3),
-        (3, FeatureLevel::V4),
-        (4, FeatureLevel::V5),
-        (9, FeatureLevel::NEWEST),
-    ];
-    for (later, level) in cases {
-        let options = ClusterOptions { version: PROTOCOL_DYNAMIC + later, ..options() };
+    let (oldest, newest) = (FeatureLevel::OLDEST, FeatureLevel::NEWEST);
+    for (own, level) in [(oldest, oldest), (newest, newest), (FeatureLevel::new(99), newest)] {
+        let options = ClusterOptions { level: own, ..options() };
         let mut cluster = cluster_of(options, 0);
         cluster.run(1000);
         assert_eq!((cluster.configuration().number, cluster.map().level()), (1, level));
@@ -31,22 +23,22 @@ fn a_new_cluster_begins_with_the_level_of_its_nodes() {
 
 #[test]
 fn the_level_rises_when_every_node_runs_it_and_never_falls() {
-    let mut cluster = cluster_of(options(), 1);
-    (1..=3).for_each(|node| cluster.speak(node, PROTOCOL_V2));
+    let mut cluster = cluster_of(ClusterOptions { level: FeatureLevel::OLDEST, ..options() }, 1);
+    (1..=3).for_each(|node| cluster.set_level(node, FeatureLevel::NEWEST));
     cluster.run(1000);
-    assert_eq!(cluster.map().level(), FeatureLevel::V1, "a spare counts too");
+    assert_eq!(cluster.map().level(), FeatureLevel::OLDEST, "a spare counts too");
 
-    cluster.speak(3, PROTOCOL_DYNAMIC);
-    cluster.speak(4, PROTOCOL_V2);
+    cluster.set_level(3, FeatureLevel::OLDEST);
+    cluster.set_level(4, FeatureLevel::NEWEST);
     cluster.run(200);
     cluster.kill(4);
     cluster.run(200);
-    cluster.speak(3, PROTOCOL_V2);
+    cluster.set_level(3, FeatureLevel::NEWEST);
     cluster.run(1000);
-    assert_eq!(cluster.map().level(), FeatureLevel::V1, "one that is down may come back older");
+    assert_eq!(cluster.map().level(), FeatureLevel::OLDEST, "one that is down may come back older");
 
     cluster.start(4);
-    assert!(cluster.run_until(2000, |it| it.map().level() == FeatureLevel::V2));
+    assert!(cluster.run_until(2000, |it| it.map().level() == FeatureLevel::NEWEST));
     cluster.run(100);
     let change = Change::Policy(Policy::Auto { timeout_seconds: 60 });
     let next = cluster.configuration().changed(&change).unwrap();
@@ -93,22 +85,22 @@ fn a_replica_stops_before_an_entry_that_it_does_not_know() {
 fn a_follower_stores_nothing_of_a_level_before_it_has_saved_it() {
     for way in ["command", "edit", "snapshot"] {
         let by_snapshot = way == "snapshot";
-        let options = ClusterOptions { groups: 1, ..options() };
+        let options = ClusterOptions { groups: 1, level: FeatureLevel::OLDEST, ..options() };
         let mut cluster = Cluster::with_config(options, |config| config.kept_entries_max = 0);
         cluster.wait_for_leaders();
         cluster.run(1000);
         let (first, late) = (addr(1, 0), addr(3, 0));
         cluster.block_configurations(3, true);
-        (1..=3).for_each(|node| cluster.speak(node, PROTOCOL_V2 + 1));
+        (1..=3).for_each(|node| cluster.set_level(node, FeatureLevel::NEWEST));
         let level = |cluster: &Cluster, at| cluster.core(at).config().map.level();
-        assert!(cluster.run_until(2000, |it| level(it, first) == FeatureLevel::V3));
+        assert!(cluster.run_until(2000, |it| level(it, first) == FeatureLevel::NEWEST));
         cluster.run(100);
         if by_snapshot {
             cluster.kill(3);
             cluster.wait_for_leaders();
         }
         // A coordinator logs what it has done as edits, without the command.
-        let mut lines = vec![format!("HSET {A} field value")];
+        let mut lines = vec![format!("HSET {KEY_OF_LEVEL_8} field value")];
         lines.extend((way == "edit").then(|| format!("INCR {B}")));
         let write = multi(&cluster, &[], &lines);
         assert!(run(&mut cluster, 1, write).starts_with("[:1"), "{way}");
@@ -125,11 +117,11 @@ fn a_follower_stores_nothing_of_a_level_before_it_has_saved_it() {
             stored.into_iter().any(|payload| payload.bytes().windows(5).any(|it| it == b"field"))
         };
         cluster.run(2000);
-        assert!(level(&cluster, late) < FeatureLevel::V3 && !has_hash(&cluster), "{way}");
+        assert!(level(&cluster, late) < FeatureLevel::NEWEST && !has_hash(&cluster), "{way}");
 
         cluster.block_configurations(3, false);
         cluster.run(3000);
-        assert_eq!(level(&cluster, late), FeatureLevel::V3);
+        assert_eq!(level(&cluster, late), FeatureLevel::NEWEST);
         assert_eq!(cluster.core(late).stats().snapshots_installed > 0, by_snapshot);
         assert!(has_hash(&cluster), "{way}");
         cluster.assert_replicas_agree();

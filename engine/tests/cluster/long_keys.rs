@@ -1,7 +1,6 @@
 //! However long keys and names are, no entry and no request outgrows its bound.
 
 use coracle_driver::testing::Cluster;
-use coracle_engine::FeatureLevel;
 use coracle_engine::command::{COMMAND_BYTES_MAX, ENTRY_BYTES_MAX};
 use coracle_engine::testing::{StepLimits, addr, set_step_limits, show};
 use coracle_raft::Record;
@@ -16,7 +15,7 @@ const COUNT: usize = 160;
 fn cluster() -> Cluster {
     let (changed, searched, keys, piece_items, piece_bytes) = (400, 4000, 400, 400, 512);
     set_step_limits(Some(StepLimits { changed, searched, keys, piece_items, piece_bytes }));
-    tiny_cluster(FeatureLevel::NEWEST)
+    tiny_cluster()
 }
 
 /// The longest key of a tiny cluster. All are in one bucket.

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::testing::{BLOCKED_BYTES_MAX, MISSING_MAX, addr};
-use coracle_engine::{CoreConfig, FeatureLevel, SlotId};
+use coracle_engine::{CoreConfig, SlotId};
 use coracle_raft::GroupId;
 
-use crate::cross_shard::{call, cluster_at};
+use crate::cross_shard::{call, cluster_of};
 use crate::repair::{followers, read_at, set};
 use crate::values::long;
 
@@ -58,7 +58,7 @@ fn buckets_that_wait_for_each_other_go_on() {
 fn a_hyperloglog_is_added_to_without_its_bytes() {
     let header = |encoding: u8| [&b"HYLL"[..], &[encoding], &[0; 10], &[0x80]].concat();
     for value in [[header(0), vec![0; 12_288]].concat(), [header(1), vec![63; 256]].concat()] {
-        let mut cluster = cluster_at(FeatureLevel::NEWEST, 3, 1);
+        let mut cluster = cluster_of(3, 1);
         let leader = cluster.leader(cluster.map().group_of_slot(SlotId::of_key(b"h")).get());
         let [behind, other] = followers(leader.unwrap());
         let set = cluster.submit(other, &[b"SET", b"h", &value]);

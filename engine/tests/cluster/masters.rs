@@ -1,9 +1,7 @@
 //! The masters that Sentinels name, and which nodes are fit (`docs/internals/sentinel.md`).
 
 use coracle_driver::testing::{Cluster, ClusterOptions};
-use coracle_engine::{
-    CoreAddr, Database, FailoverInput, FailoverView, FeatureLevel, PROTOCOL_DYNAMIC, Readiness,
-};
+use coracle_engine::{CoreAddr, Database, FailoverInput, FailoverView, Readiness};
 use coracle_raft::NodeId;
 
 const TICK: u64 = 10;
@@ -11,8 +9,6 @@ const TICK: u64 = 10;
 const SHORT: u64 = 8 * TICK;
 /// Longer than all timeouts in a row.
 const LONG: u64 = 300 * TICK;
-const PROTOCOL: u16 = PROTOCOL_DYNAMIC + FeatureLevel::NEWEST.get() - 1;
-
 /// A cluster whose nodes have Sentinels. Node 1 leads database 100.
 struct Sentinels {
     cluster: Cluster,
@@ -90,7 +86,7 @@ impl Sentinels {
 }
 
 fn options() -> ClusterOptions {
-    ClusterOptions { cores: 2, version: PROTOCOL, ..Default::default() }
+    ClusterOptions { cores: 2, ..Default::default() }
 }
 
 #[test]
@@ -263,19 +259,4 @@ fn names_are_spread_and_requests_for_one_epoch_replace_one_master() {
     it.replace_master(1, 1);
     assert_eq!((named.len(), it.named(&[1, 2, 3], SHORT)), (2, vec![named[1]]));
     assert_eq!(it.view(2).masters[1..], before[1..]);
-}
-
-#[test]
-fn upgraded_nodes_agree_and_tell_older_ones_nothing() {
-    let mut it = Sentinels::with(ClusterOptions { version: PROTOCOL_DYNAMIC + 5, ..options() }, 0);
-    it.input.master_count = 1;
-    let mut upgraded = Vec::new();
-    for node in [3, 2, 1] {
-        assert_eq!(it.view(node).masters, []);
-        it.cluster.kill(node);
-        it.cluster.speak(node, PROTOCOL);
-        it.start(node);
-        upgraded.push(node);
-        assert_eq!(it.named(&upgraded, LONG), [3]);
-    }
 }

@@ -2,7 +2,7 @@
 
 use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::testing::addr;
-use coracle_engine::{Defragmentation, FeatureLevel, MemoryBudget, PROTOCOL_DYNAMIC, SlotId};
+use coracle_engine::{Defragmentation, MemoryBudget, SlotId};
 use coracle_raft::GroupId;
 
 use crate::cross_shard::call;
@@ -13,10 +13,9 @@ const REPORT_STEPS: u64 = 700;
 const ELEMENT_BYTES: usize = 20_000;
 
 /// One shard for each core.
-fn cluster_of(nodes: u32, cores: u16, level: FeatureLevel) -> Cluster {
-    let (version, groups) = (PROTOCOL_DYNAMIC + level.get() - 1, cores.into());
-    let mut cluster =
-        Cluster::new(ClusterOptions { nodes, cores, groups, version, ..Default::default() });
+fn cluster_of(nodes: u32, cores: u16) -> Cluster {
+    let groups = cores.into();
+    let mut cluster = Cluster::new(ClusterOptions { nodes, cores, groups, ..Default::default() });
     cluster.configuration();
     cluster.run(300);
     cluster
@@ -42,8 +41,7 @@ fn share(cluster: &mut Cluster, node: u32, budget: &MemoryBudget) {
 #[test]
 pub(super) fn one_core_or_two_can_spend_the_budget_once() {
     for writing_cores in [1, 2] {
-        let (mut cluster, budget) =
-            (cluster_of(1, 2, FeatureLevel::V6), MemoryBudget::new(990_000));
+        let (mut cluster, budget) = (cluster_of(1, 2), MemoryBudget::new(990_000));
         let pushed = (0..100).filter(|n| {
             share(&mut cluster, 1, &budget);
             push(&mut cluster, n % writing_cores)
@@ -61,7 +59,7 @@ fn a_node_with_little_room_replays_its_log_before_it_catches_up() {
         ("the replay is stuck", 1_900_000, 1000, true),
     ];
     for (name, capacity, slow_steps, catches_up) in cases {
-        let mut cluster = cluster_of(3, 2, FeatureLevel::V6);
+        let mut cluster = cluster_of(3, 2);
         assert!((0..40).all(|_| push(&mut cluster, 0)));
         cluster.checkpoint_on(addr(3, 0), 1 << 30);
         assert!((0..40).all(|_| push(&mut cluster, 0)));
@@ -86,7 +84,7 @@ fn a_node_with_little_room_replays_its_log_before_it_catches_up() {
 /// Each shard needs more than half of the new node's memory.
 #[test]
 fn moves_are_admitted_against_the_free_memory_of_the_node() {
-    let (mut cluster, budget) = (cluster_of(3, 2, FeatureLevel::V6), MemoryBudget::new(800_000));
+    let (mut cluster, budget) = (cluster_of(3, 2), MemoryBudget::new(800_000));
     assert!((0..40).all(|n| push(&mut cluster, n % 2)));
     cluster.add_spare(1);
     (0..2).for_each(|core| cluster.core_mut(addr(4, core)).set_memory_budget(0));
@@ -112,7 +110,7 @@ fn fill_follower(cluster: &mut Cluster) -> (u32, u32) {
 
 #[test]
 pub(super) fn a_full_follower_refuses_what_a_full_leader_refuses() {
-    let mut cluster = cluster_of(3, 1, FeatureLevel::V6);
+    let mut cluster = cluster_of(3, 1);
     let (leader, follower) = fill_follower(&mut cluster);
     for via in 1..=3 {
         for line in ["RPUSH q 4", "SET a 1", "MSET a 1 b 2"] {
@@ -133,7 +131,7 @@ pub(super) fn a_full_follower_refuses_what_a_full_leader_refuses() {
 #[test]
 pub(super) fn a_full_follower_that_dies_or_hangs_stops_nothing() {
     for hangs in [false, true] {
-        let mut cluster = cluster_of(3, 1, FeatureLevel::V6);
+        let mut cluster = cluster_of(3, 1);
         let (leader, follower) = fill_follower(&mut cluster);
         match hangs {
             true => cluster.pause(follower, true),
@@ -146,24 +144,17 @@ pub(super) fn a_full_follower_that_dies_or_hangs_stops_nothing() {
 
 #[test]
 fn a_full_node_without_a_replica_stops_nothing() {
-    let mut cluster = cluster_of(3, 1, FeatureLevel::V6);
+    let mut cluster = cluster_of(3, 1);
     cluster.add_spare(1);
     cluster.core_mut(addr(4, 0)).set_memory_budget(0);
     cluster.run(REPORT_STEPS);
     assert_eq!(call(&mut cluster, 4, "SET a 1"), "+OK");
 }
 
-#[test]
-fn followers_report_nothing_before_level_6() {
-    let mut cluster = cluster_of(3, 1, FeatureLevel::V5);
-    let (leader, _) = fill_follower(&mut cluster);
-    assert_eq!(call(&mut cluster, leader, "SET a 1"), "+OK");
-}
-
 /// Only node 1 defragments, while keys come and go and checkpoints are written.
 #[test]
 fn defragmentation_changes_no_content() {
-    let (mut cluster, mut pass) = (cluster_of(3, 1, FeatureLevel::V6), Defragmentation::default());
+    let (mut cluster, mut pass) = (cluster_of(3, 1), Defragmentation::default());
     let (text, mut passes) = ("x".repeat(3000), 0);
     for n in 0..600 {
         let line = match n % 6 {

@@ -3,7 +3,7 @@
 use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::command::decode;
 use coracle_engine::testing::{addr, show};
-use coracle_engine::{CoreAddr, CoreConfig, FeatureLevel, PROTOCOL_DYNAMIC, Reply, Token};
+use coracle_engine::{CoreAddr, CoreConfig, Reply, Token};
 use coracle_raft::GroupId;
 
 use super::pipeline::together;
@@ -111,8 +111,8 @@ fn a_value_that_another_client_is_writing_costs_a_run_no_reply() {
 /// Together the pushes change more elements than one entry may.
 #[test]
 fn the_commands_of_a_run_share_no_work_limit() {
-    let (version, segment_bytes) = (PROTOCOL_DYNAMIC + FeatureLevel::NEWEST.get() - 1, 32 << 20);
-    let mut cluster = Cluster::new(ClusterOptions { version, segment_bytes, ..Default::default() });
+    let segment_bytes = 32 << 20;
+    let mut cluster = Cluster::new(ClusterOptions { segment_bytes, ..Default::default() });
     cluster.configuration();
     cluster.run(100);
     let push = format!("RPUSH list{}", " ".repeat(86_000));
@@ -151,7 +151,7 @@ fn reads_of_a_run_are_never_uncertain() {
 }
 
 fn with_transactions() -> Cluster {
-    let options = ClusterOptions { buckets: 512, version: PROTOCOL_DYNAMIC, ..Default::default() };
+    let options = ClusterOptions { buckets: 512, ..Default::default() };
     let mut cluster = Cluster::new(options);
     cluster.configuration();
     cluster.run(100);

@@ -4,16 +4,14 @@ use coracle_control::{Change, Configuration, Obstacle, Policy};
 use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::command::read_configuration;
 use coracle_engine::testing::{addr, show};
-use coracle_engine::{
-    DiskSpace, Input, PROTOCOL_DYNAMIC, PeerMessage, ReadMode, Reply, Via, WallClocks,
-};
+use coracle_engine::{DiskSpace, Input, PeerMessage, ReadMode, Reply, Via, WallClocks};
 use coracle_raft::{Body, GroupId, LogIndex, Message, NodeId, Term};
 
 const SHARD: GroupId = GroupId::new(0);
 const KEYS: usize = 40;
 
 pub(crate) fn options() -> ClusterOptions {
-    ClusterOptions { groups: 2, buckets: 4, version: PROTOCOL_DYNAMIC, ..ClusterOptions::default() }
+    ClusterOptions { groups: 2, buckets: 4, ..ClusterOptions::default() }
 }
 
 fn value(key: usize) -> String {
@@ -84,13 +82,13 @@ fn tell(cluster: &mut Cluster, (from, to): (u32, u32), term: Term, body: Body) {
 }
 
 #[test]
-fn the_first_layout_is_adopted_once_all_nodes_support_it() {
-    let mut cluster = Cluster::new(ClusterOptions { nodes: 5, groups: 4, version: 2, ..options() });
+fn the_first_layout_is_adopted_once_all_nodes_have_started() {
+    let mut cluster = Cluster::new(ClusterOptions { nodes: 5, groups: 4, ..options() });
     let first = cluster.map().clone();
-    (1..=4).for_each(|node| cluster.speak(node, PROTOCOL_DYNAMIC));
+    cluster.kill(5);
     cluster.run(2000);
     assert!(cluster.core(addr(1, 0)).raft(first.controller()).is_none());
-    cluster.speak(5, PROTOCOL_DYNAMIC);
+    cluster.start(5);
     assert_eq!(cluster.configuration().number, 1);
     for group in (0..4).map(GroupId::new) {
         assert!(cluster.map().replicas(group).eq(first.replicas(group)), "{group} would move");
@@ -252,12 +250,15 @@ fn a_core_fills_few_replicas_at_once() {
 
 #[test]
 pub(crate) fn disks_that_were_replaced_long_ago_found_the_controller() {
-    let mut cluster = cluster_of(ClusterOptions { version: 2, ..options() }, 0);
+    let mut cluster = Cluster::new(ClusterOptions { nodes: 4, groups: 1, ..options() });
+    // It holds nothing, but the controller waits for it.
+    cluster.kill(4);
+    cluster.wait_for_leaders();
     for node in [1, 2] {
         cluster.replace_disk(node);
         assert!(cluster.run_until(20_000, |it| it.core(addr(node, 0)).stats().recalling == 0));
     }
-    (1..=3).for_each(|node| cluster.speak(node, PROTOCOL_DYNAMIC));
+    cluster.start(4);
     assert_eq!(cluster.configuration().number, 1);
 }
 

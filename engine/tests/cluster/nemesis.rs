@@ -75,7 +75,6 @@ impl Run {
             groups: 2,
             buckets: 4,
             cores: 1 + (seed % 2) as u16,
-            version: 1 + (seed / 2 % 2) as u16,
             ..ClusterOptions::default()
         };
         let configure: fn(&mut coracle_engine::CoreConfig) = |config| {

@@ -7,8 +7,8 @@ use coracle_driver::testing::{Cluster, ClusterOptions, Watch};
 use coracle_engine::command::{Command, decode, transaction};
 use coracle_engine::testing::{addr, show};
 use coracle_engine::{
-    ClientId, Core, CoreAddr, DiskSpace, Effects, FeatureLevel, Input, PROTOCOL_DYNAMIC,
-    PeerMessage, ReadMode, Reply, Request, Token, Via,
+    ClientId, Core, CoreAddr, DiskSpace, Effects, Input, PeerMessage, ReadMode, Reply, Request,
+    Token, Via,
 };
 use coracle_raft::{GroupId, LogIndex, Record};
 
@@ -27,9 +27,8 @@ const SPARE: u32 = 4;
 
 /// One shard on three nodes, and so many spares.
 fn one_shard(spares: u32) -> Cluster {
-    let (version, segment_bytes) = (PROTOCOL_DYNAMIC + FeatureLevel::NEWEST.get() - 1, 32 << 20);
-    let options =
-        ClusterOptions { groups: 1, buckets: 4, version, segment_bytes, ..Default::default() };
+    let segment_bytes = 32 << 20;
+    let options = ClusterOptions { groups: 1, buckets: 4, segment_bytes, ..Default::default() };
     let mut cluster = Cluster::with_config(options, |config| {
         (config.kept_entries_max, config.kept_bytes_min, config.balance_after_ticks) = (0, 0, 0);
     });

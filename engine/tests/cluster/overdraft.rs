@@ -3,7 +3,6 @@
 use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::command::{SessionLimits, SessionTag, transaction_once};
 use coracle_engine::testing::addr;
-use coracle_engine::{FeatureLevel, PROTOCOL_DYNAMIC};
 
 use crate::cross_shard::{call, command, run};
 use crate::databases;
@@ -18,9 +17,7 @@ fn name(number: usize) -> String {
 }
 
 fn full_node(fill: impl Fn(usize) -> String) -> Cluster {
-    let version = PROTOCOL_DYNAMIC + FeatureLevel::NEWEST.get() - 1;
-    let options =
-        ClusterOptions { nodes: 1, groups: 1, buckets: 1, version, ..ClusterOptions::default() };
+    let options = ClusterOptions { nodes: 1, groups: 1, buckets: 1, ..ClusterOptions::default() };
     let mut cluster = Cluster::with_config(options, |it| it.inflight_bytes_max = INFLIGHT_BYTES);
     cluster.configuration();
     cluster.run(300);

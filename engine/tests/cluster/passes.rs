@@ -4,11 +4,10 @@ use std::collections::BTreeSet;
 
 use coracle_driver::testing::Cluster;
 use coracle_engine::testing::{TreeLimits, set_tree_limits, show};
-use coracle_engine::{FeatureLevel, Reply, Token};
+use coracle_engine::{Reply, Token};
 
 use crate::cross_shard::{
-    A, A2, B, C, assert_nothing_is_left, call, cluster_at, cluster_of, command, eval, run, submit,
-    total,
+    A, A2, B, C, assert_nothing_is_left, call, cluster_of, command, eval, run, submit, total,
 };
 
 pub(super) fn begin(cluster: &mut Cluster, node: u32, body: &str, keys: &[&str]) -> Token {
@@ -46,14 +45,6 @@ pub(super) fn scripts_use_keys_that_they_do_not_declare() {
     }
     assert_eq!(call(&mut cluster, 3, &format!("MGET {A} {A2} {C}")), format!("[_ _ ${B}]"));
     assert_nothing_is_left(&mut cluster);
-}
-
-#[test]
-fn undeclared_keys_wait_for_their_feature_level() {
-    let mut cluster = cluster_at(FeatureLevel::V3, 3, 1);
-    let reply = script(&mut cluster, 1, &format!("INCR {A};INCR {B}"), &[A]);
-    assert!(reply.starts_with("-TRYAGAIN scripts can use keys that they do not"), "{reply}");
-    assert_eq!(call(&mut cluster, 1, &format!("EXISTS {A}")), ":0");
 }
 
 #[test]
@@ -106,15 +97,6 @@ fn sort_reads_the_keys_of_its_patterns_in_any_shard() {
         }
     }
     assert_nothing_is_left(&mut cluster);
-}
-
-#[test]
-fn new_options_of_old_commands_wait_for_their_feature_level() {
-    let mut cluster = cluster_at(FeatureLevel::V5, 3, 1);
-    for line in ["SORT l BY w:*", "HSCAN h 0 NOVALUES", "XREAD STREAMS x +"] {
-        let reply = call(&mut cluster, 1, line);
-        assert!(reply.starts_with("-TRYAGAIN"), "{line}: {reply}");
-    }
 }
 
 /// The seed of the first command of a batch once came out the same in all attempts.

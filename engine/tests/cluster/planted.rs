@@ -225,11 +225,7 @@ fn limits_find_planted_bugs() {
             "meets a limit",
         ),
         (Bug::UnboundedExecLogged, a_limit_undoes_a_transaction, "half of it"),
-        (
-            Bug::ReplayUsesNewLimit,
-            an_entry_that_was_refused_is_refused_again_after_an_upgrade,
-            "executed",
-        ),
+        (Bug::ReplayUsesNewLimit, an_old_entry_that_was_refused_is_refused_again, "executed"),
     ]);
 }
 
@@ -415,7 +411,7 @@ fn collections_find_planted_bugs() {
             "no bound",
         ),
         (Bug::FullNodeRefusesPops, collections::a_full_node_pops, "OOM"),
-        (Bug::PopOutgrowsReply, collections::a_pop_takes_no_more_than_its_reply_holds, "gone"),
+        (Bug::PopOutgrowsReply, collections::an_old_pop_takes_no_more_than_its_reply_holds, "gone"),
         (Bug::CloneCountedTwice, cloned, "counted twice"),
         (Bug::CloneFreedAtOnce, cloned, "not kept"),
         (

@@ -1,17 +1,16 @@
 //! Idle groups get no ticks, and still notice everything in time.
 
 use coracle_driver::testing::{Cluster, ClusterOptions};
+use coracle_engine::Reply;
 use coracle_engine::testing::{addr, show};
-use coracle_engine::{PROTOCOL_DYNAMIC, Reply};
 
 const GROUPS: u32 = 30;
 /// Steps of the shortest election timeout.
 const TIMEOUT: u64 = 200;
 
 fn quiet_cluster() -> Cluster {
-    let (groups, buckets, version) = (GROUPS, 64, PROTOCOL_DYNAMIC);
-    let mut cluster =
-        Cluster::new(ClusterOptions { groups, buckets, version, ..Default::default() });
+    let (groups, buckets) = (GROUPS, 64);
+    let mut cluster = Cluster::new(ClusterOptions { groups, buckets, ..Default::default() });
     wait_until_quiet(&mut cluster);
     cluster
 }

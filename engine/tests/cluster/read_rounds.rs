@@ -1,12 +1,12 @@
 //! The leaders of a core share their read rounds.
 
 use coracle_driver::testing::{Cluster, ClusterOptions};
+use coracle_engine::Reply;
 use coracle_engine::testing::{addr, show};
-use coracle_engine::{PROTOCOL_DYNAMIC, Reply};
 
 /// Node 1 leads the only shard, and knows the epochs of the others.
 fn cluster_after_a_read() -> Cluster {
-    let options = ClusterOptions { groups: 1, version: PROTOCOL_DYNAMIC, ..Default::default() };
+    let options = ClusterOptions { groups: 1, ..Default::default() };
     let mut cluster = Cluster::new(options);
     cluster.configuration();
     assert_eq!(cluster.call(addr(1, 0), "SET k old"), Reply::OK);

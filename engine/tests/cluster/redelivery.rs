@@ -3,9 +3,9 @@
 
 use coracle_driver::testing::Cluster;
 use coracle_engine::testing::{addr, show};
-use coracle_engine::{DiskSpace, FeatureLevel, Input, ReadMode, Token, Via};
+use coracle_engine::{DiskSpace, Input, ReadMode, Token, Via};
 
-use crate::cross_shard::{A, B, C, call, cluster_at, cluster_of, multi, run, total};
+use crate::cross_shard::{A, B, C, call, cluster_of, multi, run, total};
 use crate::databases;
 use crate::two_phase::leader_of;
 
@@ -247,24 +247,6 @@ fn full_nodes_hold_and_requeue() {
     }
     cluster.run(RETURN_STEPS);
     assert_eq!(call(&mut cluster, 1, &format!("LLEN {B}")), ":2");
-}
-
-#[test]
-fn below_level_6_a_matching_pop_takes_nothing() {
-    let mut cluster = cluster_at(FeatureLevel::V5, 3, 1);
-    cluster.core_mut(addr(1, 0)).set_redelivery(&[A]);
-    call(&mut cluster, 1, &format!("RPUSH {A} job"));
-    let pops = [format!("BLPOP {A} 0"), format!("BLPOP {B} {A} 0")];
-    let tokens = pops.map(|pop| Worker::on(1).send(&mut cluster, &pop));
-    cluster.run(8 * SECOND);
-    assert_eq!(tokens.map(|token| cluster.answer(token)), [None; 2]);
-    // Only an operator ends this wait.
-    cluster.core_mut(addr(1, 0)).set_upgrade_consent(coracle_engine::UpgradeConsent::Withheld);
-    for token in tokens {
-        let reply = show(&cluster.wait(token));
-        assert!(reply.starts_with("-ERR") && reply.contains("upgrade finish"), "{reply}");
-    }
-    assert_eq!(call(&mut cluster, 1, &format!("LLEN {A}")), ":1");
 }
 
 #[test]

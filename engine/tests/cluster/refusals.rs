@@ -1,6 +1,7 @@
 //! No write passes a refusal that Redis would not give (`docs/internals/pipelines.md`).
 
 use coracle_driver::testing::Cluster;
+use coracle_engine::command::KEY_OF_LEVEL_8;
 use coracle_engine::testing::{addr, show};
 use coracle_engine::{DiskSpace, FeatureLevel, Reply, UpgradeConsent};
 
@@ -99,11 +100,11 @@ fn at_maxmemory_a_session_stops_its_pipeline_only_for_the_reply_that_it_cannot_s
 
 #[test]
 fn no_write_passes_a_command_that_a_held_upgrade_refuses() {
-    let cluster = &mut cluster_at(FeatureLevel::V6, 3, 1);
+    let cluster = &mut cluster_at(FeatureLevel::OLDEST, 3, 1);
     for node in 1..=3 {
         cluster.core_mut(addr(node, 0)).set_upgrade_consent(UpgradeConsent::Withheld);
     }
-    check_on(cluster, 3, "DELEX k IFEQ 1", "-ERR this command needs", |_, _, _| ());
+    check_on(cluster, 3, &format!("DEL {KEY_OF_LEVEL_8}"), "-ERR this command needs", |_, _, _| ());
 }
 
 #[test]

@@ -1,14 +1,12 @@
 //! `DUMP`, `RESTORE`, `KV.APPEND` and `KV.RENAME` in transactions, sessions and upgrades.
 
 use coracle_driver::testing::Cluster;
+use coracle_engine::Reply;
 use coracle_engine::command::{Command, decode, transaction};
 use coracle_engine::testing::{addr, show};
-use coracle_engine::{FeatureLevel, Reply};
 use coracle_rdb::{Value, payload};
 
-use crate::cross_shard::{
-    A, B, C, assert_nothing_is_left, call, cluster_at, cluster_of, command, run, submit,
-};
+use crate::cross_shard::{A, B, C, assert_nothing_is_left, call, cluster_of, command, run, submit};
 
 /// Words, and then the payload of a value.
 fn with_payload(cluster: &Cluster, line: &str, value: &Value) -> Command {
@@ -66,20 +64,6 @@ fn a_session_restores_once() {
         call(&mut cluster, 1, "RPUSH k a");
     }
     cluster.assert_replicas_agree();
-}
-
-#[test]
-fn only_strings_are_dumped_and_restored_until_all_nodes_are_upgraded() {
-    let mut cluster = cluster_at(FeatureLevel::V4, 3, 1);
-    let string = with_payload(&cluster, "RESTORE s 0", &Value::String("v".into()));
-    assert_eq!(run(&mut cluster, 1, string), "+OK");
-    assert!(call(&mut cluster, 1, "DUMP s").starts_with('$'));
-    assert_eq!(call(&mut cluster, 1, "RPUSH k a"), ":1");
-    assert!(call(&mut cluster, 1, "DUMP k").starts_with("-ERR DUMP of a list is not supported"));
-    for line in ["RESTORE new 0", "KV.APPEND k 1"] {
-        let write = with_payload(&cluster, line, &list(&["b"]));
-        assert!(run(&mut cluster, 1, write).starts_with("-TRYAGAIN"), "{line}");
-    }
 }
 
 #[test]
@@ -157,11 +141,4 @@ fn a_transaction_over_shards_renames_within_a_slot() {
         assert_eq!(call(&mut cluster, node, &format!("LLEN {A}")), ":1");
     }
     assert_nothing_is_left(&mut cluster);
-}
-
-#[test]
-fn nothing_is_renamed_within_a_slot_until_all_nodes_are_upgraded() {
-    let mut cluster = cluster_at(FeatureLevel::V5, 3, 1);
-    call(&mut cluster, 1, "RPUSH {k}t a");
-    assert!(call(&mut cluster, 1, "KV.RENAME {k}t k").starts_with("-TRYAGAIN"));
 }

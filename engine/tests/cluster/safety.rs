@@ -3,18 +3,17 @@
 use coracle_control::{Change, Configuration, Node, NodeState, Obstacle, Policy, Safety};
 use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::testing::{addr, show};
-use coracle_engine::{DiskSpace, FailoverInput, FeatureLevel, PROTOCOL_DYNAMIC, Reply};
+use coracle_engine::{DiskSpace, FailoverInput, Reply};
 use coracle_raft::GroupId;
 
 use crate::moves::{assert_keys, cluster_of, options, place, voters};
 
-pub(crate) const PROTOCOL_NEWEST: u16 = PROTOCOL_DYNAMIC + FeatureLevel::NEWEST.get() - 1;
 const SHARD: GroupId = GroupId::new(0);
 const AUTO: Change = Change::Policy(Policy::Auto { timeout_seconds: 5 });
 
 /// One shard on nodes 1 to 3, which node 1 leads. `zones` has a letter for each node, or none.
 fn cluster(spares: u32, zones: &str) -> Cluster {
-    let options = ClusterOptions { groups: 1, version: PROTOCOL_NEWEST, ..options() };
+    let options = ClusterOptions { groups: 1, ..options() };
     let mut cluster = cluster_of(options, spares);
     for (id, zone) in (1..).zip(zones.chars()) {
         let node = Node { zone: Some(zone.into()), ..cluster.configuration().nodes[&id].clone() };

@@ -1,10 +1,10 @@
 //! Scripts that wait for their keys, and the time that they are told.
 
 use coracle_driver::testing::{Cluster, ClusterOptions};
+use coracle_engine::Reply;
 use coracle_engine::testing::{
     StepLimits, TreeLimits, addr, set_step_limits, set_tree_limits, show,
 };
-use coracle_engine::{FeatureLevel, PROTOCOL_DYNAMIC, Reply};
 
 use crate::cross_shard::{A, A2, B, C, assert_nothing_is_left, call, cluster_of, shard_of, total};
 use crate::passes::{begin, script};
@@ -214,8 +214,7 @@ pub(super) fn scripts_on_one_key_are_told_rising_times() {
 #[test]
 pub(super) fn time_rises_within_a_millisecond_too() {
     for body in [format!("TIME;INCR {B}"), format!("TIME;INCR {A};INCR {B}")] {
-        let version = PROTOCOL_DYNAMIC + FeatureLevel::NEWEST.get() - 1;
-        let options = ClusterOptions { version, tick_steps: 200, ..ClusterOptions::default() };
+        let options = ClusterOptions { tick_steps: 200, ..ClusterOptions::default() };
         let mut cluster = Cluster::new(options);
         cluster.configuration();
         cluster.run(6000);

@@ -3,13 +3,13 @@
 use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::command::{Once, SPECS, Scope, Selection, decode_once};
 use coracle_engine::testing::{addr, show};
-use coracle_engine::{FeatureLevel, PROTOCOL_DYNAMIC, ReadMode, Reply, Token, Via};
+use coracle_engine::{ReadMode, Reply, Token, Via};
 
 use crate::moves::{checkpoint, move_to, restart};
 
 fn options() -> ClusterOptions {
-    let (version, segment_bytes) = (PROTOCOL_DYNAMIC, 4 << 20);
-    ClusterOptions { groups: 1, buckets: 4, version, segment_bytes, ..Default::default() }
+    let segment_bytes = 4 << 20;
+    ClusterOptions { groups: 1, buckets: 4, segment_bytes, ..Default::default() }
 }
 
 /// A cluster without a value cache, and one client.
@@ -146,8 +146,7 @@ const COLLECTIONS: [(&str, &str, &str); 8] = [
 
 #[test]
 fn a_write_on_a_collection_answers_as_without_a_session_and_takes_effect_once() {
-    let version = PROTOCOL_DYNAMIC + FeatureLevel::NEWEST.get() - 1;
-    let options = ClusterOptions { version, ..options() };
+    let options = options();
     let (mut session, mut number) = (Session::with(options), 0);
     for (setup, reads, writes) in COLLECTIONS {
         let prepare = |session: &mut Session| {
@@ -196,8 +195,7 @@ fn every_write_answers_as_without_a_session_and_its_retry_changes_nothing() {
         let has_case = all.flat_map(|it| it.split(',')).any(|it| it.starts_with(&name));
         assert!(is_apart || has_case, "{name}");
     }
-    let version = PROTOCOL_DYNAMIC + FeatureLevel::NEWEST.get() - 1;
-    let (mut session, mut number) = (Session::with(ClusterOptions { version, ..options() }), 0);
+    let (mut session, mut number) = (Session::with(options()), 0);
     for old in ["5".to_owned(), "x".repeat(200)] {
         for write in writes.split(',') {
             number += 1;
@@ -244,11 +242,14 @@ fn bad_input_is_refused_and_changes_nothing() {
 }
 
 #[test]
-fn sessions_wait_for_old_nodes() {
-    let mut cluster = Cluster::new(ClusterOptions { version: 2, ..options() });
+fn sessions_wait_for_the_first_configuration() {
+    let mut cluster = Cluster::new(options());
+    cluster.kill(3);
     cluster.wait_for_leaders();
     for command in ["KV.SESSION", "KV.ONCE k 1 1 0 INCR k"] {
-        assert!(show(&cluster.call(addr(2, 0), command)).starts_with("-TRYAGAIN sessions begin"));
+        assert!(
+            show(&cluster.call(addr(2, 0), command)).starts_with("-TRYAGAIN this command works")
+        );
     }
 }
 

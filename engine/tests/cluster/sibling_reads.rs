@@ -3,8 +3,8 @@
 use std::ops::RangeInclusive;
 
 use coracle_driver::testing::{Cluster, ClusterOptions};
+use coracle_engine::CoreStats;
 use coracle_engine::testing::{addr, show};
-use coracle_engine::{CoreStats, FeatureLevel, PROTOCOL_DYNAMIC};
 
 use crate::connection_order::{Connection, spread};
 use crate::cross_shard::{call, command, submit};
@@ -12,10 +12,8 @@ use crate::shared_batches::{TICK, key};
 use crate::values::long;
 
 /// Six shards on nodes of three cores, which keep no long value in memory.
-fn cluster_at(level: FeatureLevel, nodes: u32, net_steps: RangeInclusive<u64>) -> Cluster {
-    let version = PROTOCOL_DYNAMIC + level.get() - 1;
-    let options =
-        ClusterOptions { nodes, cores: 3, groups: 6, version, net_steps, ..Default::default() };
+fn cluster_with(nodes: u32, net_steps: RangeInclusive<u64>) -> Cluster {
+    let options = ClusterOptions { nodes, cores: 3, groups: 6, net_steps, ..Default::default() };
     let mut cluster = Cluster::with_config(options, |config| {
         (config.value_cache_bytes_max, config.kept_entries_max) = (0, 0);
     });
@@ -25,7 +23,7 @@ fn cluster_at(level: FeatureLevel, nodes: u32, net_steps: RangeInclusive<u64>) -
 }
 
 fn cluster() -> Cluster {
-    cluster_at(FeatureLevel::NEWEST, 3, 1..=1)
+    cluster_with(3, 1..=1)
 }
 
 /// A number, added up over all cores.
@@ -52,16 +50,11 @@ fn a_read_stays_on_a_node_that_has_a_replica() {
     assert_eq!(call(&mut cluster, node, &format!("GET {key}")), "$2", "the sibling is behind");
 }
 
-/// Five nodes lack some replicas, whose leaders take shares from feature level 7 on.
+/// Five nodes lack some replicas, whose leaders take shares.
 #[test]
 fn reads_of_many_cores_need_no_fetch_also_for_values_on_disk() {
-    for (level, nodes, fetches) in [
-        (FeatureLevel::NEWEST, 1, false),
-        (FeatureLevel::V6, 3, false),
-        (FeatureLevel::NEWEST, 5, false),
-        (FeatureLevel::V6, 5, true),
-    ] {
-        let mut cluster = cluster_at(level, nodes, 1..=2);
+    for nodes in [1, 3, 5] {
+        let mut cluster = cluster_with(nodes, 1..=2);
         let (keys, gets) = (spread(&cluster, "#", 12), spread(&cluster, "GET #", 12));
         let value = |n| if n % 3 == 0 { long(n) } else { n.to_string() };
         (0..)
@@ -80,7 +73,7 @@ fn reads_of_many_cores_need_no_fetch_also_for_values_on_disk() {
         let lines = [gets, vec![mget, format!("GETRANGE {} -2 -1", keys[9])]].concat();
         assert_eq!(client.call(&mut cluster, &lines), [want, vec![list, "$09".into()]].concat());
         let after = counts(&cluster);
-        assert_eq!((after.0 > before.0, after.1 > before.1), (fetches, true), "{nodes} nodes");
+        assert_eq!((after.0 > before.0, after.1 > before.1), (false, true), "{nodes} nodes");
     }
 }
 
@@ -119,7 +112,7 @@ fn read_during(cluster: &mut Cluster, mget: &str, writes: Vec<(u16, String)>) ->
 
 #[test]
 pub(crate) fn the_shares_of_a_read_hold_at_one_moment() {
-    let mut cluster = cluster_at(FeatureLevel::NEWEST, 1, 1..=15);
+    let mut cluster = cluster_with(1, 1..=15);
     let [a, b] = [1, 2].map(|shard| key(&cluster, shard, 0));
     for _ in 0..30 {
         call(&mut cluster, 1, &format!("DEL {a} {b}"));
@@ -141,7 +134,7 @@ pub(crate) fn the_shares_of_a_read_hold_at_one_moment() {
 
 #[test]
 fn no_read_of_several_cores_shows_half_a_flush() {
-    let mut cluster = cluster_at(FeatureLevel::NEWEST, 1, 1..=15);
+    let mut cluster = cluster_with(1, 1..=15);
     let [a, b] = [1, 2].map(|shard| key(&cluster, shard, 0));
     for core in [0, 1, 2, 1, 2] {
         call(&mut cluster, 1, &format!("MSET {a} 1 {b} 1"));

@@ -1,13 +1,13 @@
 //! An edit of a string logs its change, also in a script, a transaction or a batch.
 
 use coracle_driver::testing::{Cluster, ClusterOptions};
+use coracle_engine::set_tiny_limits;
 use coracle_engine::testing::{addr, show};
-use coracle_engine::{FeatureLevel, PROTOCOL_DYNAMIC, set_tiny_limits};
 use coracle_raft::Record;
 
 use crate::connection_order::{Connection, spread};
 use crate::cross_shard::{
-    A, B, C, assert_nothing_is_left, call, cluster_at, cluster_of, command, multi, run, submit,
+    A, B, C, assert_nothing_is_left, call, cluster_of, command, multi, run, submit,
 };
 use crate::passes::{begin, script};
 use crate::shared_batches::{TICK, committed};
@@ -100,26 +100,20 @@ fn all_commands_answer_as_on_one_value() {
 }
 
 #[test]
-fn strings_stay_whole_beside_older_nodes_and_when_memory_is_short() {
-    for (level, capacity_bytes) in [(FeatureLevel::V6, 1 << 30), (FeatureLevel::V7, 1 << 20)] {
-        let mut cluster = cluster_at(level, 3, 1);
-        call(&mut cluster, 1, &format!("LPUSH list {}", "x".repeat(450_000)));
-        cluster.core_mut(addr(1, 0)).set_memory_budget(capacity_bytes);
-        for bit in [160_000, 1] {
-            let before = logged(&mut cluster);
-            assert_eq!(script(&mut cluster, 1, &format!("SETBIT {A} {bit} 1"), &[A]), "[:0]");
-            assert!(logged(&mut cluster) - before > 20_000, "{level:?}");
-        }
+fn strings_stay_whole_when_memory_is_short() {
+    let mut cluster = cluster_of(3, 1);
+    call(&mut cluster, 1, &format!("LPUSH list {}", "x".repeat(450_000)));
+    cluster.core_mut(addr(1, 0)).set_memory_budget(1 << 20);
+    for bit in [160_000, 1] {
+        let before = logged(&mut cluster);
+        assert_eq!(script(&mut cluster, 1, &format!("SETBIT {A} {bit} 1"), &[A]), "[:0]");
+        assert!(logged(&mut cluster) - before > 20_000);
     }
 }
 
 #[test]
 fn a_pipeline_splits_more_strings_than_one_batch_can_fetch() {
-    let options = ClusterOptions {
-        version: PROTOCOL_DYNAMIC + FeatureLevel::NEWEST.get() - 1,
-        segment_bytes: 32 << 20,
-        ..Default::default()
-    };
+    let options = ClusterOptions { segment_bytes: 32 << 20, ..Default::default() };
     let mut cluster = Cluster::new(options);
     cluster.configuration();
     cluster.run(300);

@@ -1,8 +1,8 @@
 //! A shard that makes no progress is reported, and no other (`docs/operations/status.md`).
 
 use coracle_driver::testing::{Cluster, ClusterOptions};
+use coracle_engine::Stall;
 use coracle_engine::testing::{addr, show};
-use coracle_engine::{FeatureLevel, PROTOCOL_DYNAMIC, Stall};
 use coracle_raft::NodeId;
 
 use crate::all_or_nothing::SPARE;
@@ -36,8 +36,8 @@ fn freeze_followers(cluster: &mut Cluster, leader: u32, is_frozen: bool) {
 /// The shard of `A` must decide the transaction, and the other one keeps a lock until it has.
 #[test]
 fn a_log_that_commits_nothing_is_stuck_and_so_are_the_locks_that_wait_for_it() {
-    let (cores, version) = (2, PROTOCOL_DYNAMIC + FeatureLevel::NEWEST.get() - 1);
-    let mut cluster = Cluster::new(ClusterOptions { cores, version, ..Default::default() });
+    let cores = 2;
+    let mut cluster = Cluster::new(ClusterOptions { cores, ..Default::default() });
     cluster.configuration();
     cluster.run(300);
     cluster.add_spare(1);

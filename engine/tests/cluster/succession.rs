@@ -3,9 +3,7 @@
 use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::command::decode;
 use coracle_engine::testing::{addr, show};
-use coracle_engine::{
-    CoreAddr, FeatureLevel, Forward, Input, PROTOCOL_DYNAMIC, PeerMessage, Reply, Token,
-};
+use coracle_engine::{CoreAddr, Forward, Input, PeerMessage, Reply, Token};
 use coracle_raft::{GroupId, Term};
 
 use crate::pipeline::together;
@@ -13,23 +11,17 @@ use crate::pipeline::together;
 /// Steps of a tick, and ticks for which a command may wait for an answer.
 const TICK: u64 = 10;
 const PATIENCE: u64 = 100;
-/// The first version of the protocol whose writes leave receipts, see [`crate::outcomes`].
-const RECEIPTS: u16 = PROTOCOL_DYNAMIC + FeatureLevel::V4.get() - 1;
 
 /// One group, its leader, and another node.
-fn one_group(version: u16) -> (Cluster, CoreAddr, CoreAddr) {
-    let options = ClusterOptions { groups: 1, buckets: 4, version, ..ClusterOptions::default() };
+fn one_group() -> (Cluster, CoreAddr, CoreAddr) {
+    let options = ClusterOptions { groups: 1, buckets: 4, ..ClusterOptions::default() };
     let mut cluster = Cluster::new(options);
     cluster.wait_for_leaders();
     let leader = cluster.leader(0).expect("it was waited for");
     assert_eq!(cluster.call(leader, "SET k v"), Reply::OK);
-    if version > 1 {
-        cluster.wait_for_log_time();
-    }
-    if version >= PROTOCOL_DYNAMIC {
-        cluster.configuration();
-        cluster.run(10 * TICK);
-    }
+    cluster.wait_for_log_time();
+    cluster.configuration();
+    cluster.run(10 * TICK);
     (cluster, leader, addr(leader.node.get() % 3 + 1, 0))
 }
 
@@ -47,7 +39,7 @@ fn answers(cluster: &mut Cluster, old: CoreAddr, tokens: &[Token]) -> Vec<String
 /// the old one, when it wakes up, does not do it again.
 #[test]
 fn commands_to_a_paused_leader_go_to_the_next_one() {
-    let (mut cluster, old, at) = one_group(RECEIPTS);
+    let (mut cluster, old, at) = one_group();
     cluster.pause(old.node.get(), true);
     let read = cluster.submit(at, &[b"GET", b"k"]);
     let write = cluster.submit(at, &[b"INCR", b"n"]);
@@ -67,22 +59,10 @@ fn commands_to_a_paused_leader_go_to_the_next_one() {
     );
 }
 
-/// A link that ends in one direction says nothing of the other one, nor of what the node there
-/// understands: the command can still be told from one that the old leader has taken.
-#[test]
-fn a_lost_link_makes_no_node_older() {
-    let (mut cluster, old, at) = one_group(RECEIPTS);
-    cluster.core_mut(at).handle(Input::PeerLost(old));
-    cluster.run(PATIENCE);
-    cluster.pause(old.node.get(), true);
-    let write = cluster.submit(at, &[b"INCR", b"n"]);
-    assert_eq!(answers(&mut cluster, old, &[write]), [":1"]);
-}
-
 /// The same when it ends, and its links with it.
 #[test]
 fn commands_to_a_leader_that_ends_go_to_the_next_one() {
-    let (mut cluster, old, at) = one_group(RECEIPTS);
+    let (mut cluster, old, at) = one_group();
     cluster.pause(old.node.get(), true);
     let write = cluster.submit(at, &[b"INCR", b"n"]);
     cluster.run(TICK);
@@ -94,45 +74,10 @@ fn commands_to_a_leader_that_ends_go_to_the_next_one() {
     cluster.assert_replicas_agree();
 }
 
-/// What the old leader has told others is in the log of the next one. Without receipts nobody
-/// knows what it would have answered, and that is said as soon as nothing more is heard of it.
-#[test]
-fn a_write_that_the_next_leader_has_is_left_open_and_not_repeated() {
-    for is_killed in [false, true] {
-        let (mut cluster, old, at) = one_group(2);
-        let last = |cluster: &Cluster| {
-            let status = cluster.core(at).group_status(GroupId::new(0));
-            status.expect("it has a replica").last
-        };
-        let before = last(&cluster);
-        let write = cluster.submit(at, &[b"INCR", b"n"]);
-        assert!(cluster.run_until(1000, |cluster| last(cluster) > before));
-        match is_killed {
-            true => cluster.kill(old.node.get()),
-            false => cluster.pause(old.node.get(), true),
-        }
-        let got = answers(&mut cluster, old, &[write]).remove(0);
-        assert!(got.starts_with("-UNCERTAIN "), "{got}");
-        assert_eq!(show(&cluster.call(at, "GET n")), "$1");
-    }
-}
-
-/// Without receipts only reads are certain.
-#[test]
-fn writes_to_older_nodes_are_left_open() {
-    let (mut cluster, old, at) = one_group(1);
-    cluster.pause(old.node.get(), true);
-    let read = cluster.submit(at, &[b"GET", b"k"]);
-    let write = cluster.submit(at, &[b"INCR", b"n"]);
-    let got = answers(&mut cluster, old, &[read, write]);
-    assert_eq!(got[0], "$v");
-    assert!(got[1].starts_with("-UNCERTAIN "), "{got:?}");
-}
-
 /// A write that was meant for a leader of an earlier term may have been executed since.
 #[test]
 fn a_leader_takes_no_write_that_was_meant_for_an_earlier_term() {
-    let (mut cluster, leader, from) = one_group(2);
+    let (mut cluster, leader, from) = one_group();
     let at = cluster.wall();
     let status = cluster.core(leader).group_status(GroupId::new(0)).expect("it leads");
     let now = status.term.get();
@@ -152,11 +97,7 @@ fn a_leader_takes_no_write_that_was_meant_for_an_earlier_term() {
 /// answers.
 #[test]
 fn nothing_is_left_open_when_leadership_is_handed_over() {
-    [2, RECEIPTS].into_iter().for_each(hand_over_under_load);
-}
-
-fn hand_over_under_load(version: u16) {
-    let (mut cluster, _, _) = one_group(version);
+    let (mut cluster, _, _) = one_group();
     let mut sum = 0;
     for round in 0..60u32 {
         let leader = cluster.leader(0).expect("it leads");
@@ -183,8 +124,7 @@ fn hand_over_under_load(version: u16) {
 /// that alone, and clients waited for the rest of its replay.
 #[test]
 fn a_node_leads_again_only_after_its_replay() {
-    let version = PROTOCOL_DYNAMIC + FeatureLevel::NEWEST.get() - 1;
-    let options = ClusterOptions { groups: 1, buckets: 4, version, ..ClusterOptions::default() };
+    let options = ClusterOptions { groups: 1, buckets: 4, ..ClusterOptions::default() };
     let mut cluster = Cluster::with_config(options, |config| config.balance_after_ticks = 20);
     cluster.wait_for_leaders();
     cluster.wait_for_log_time();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::command::Command;
 use coracle_engine::testing::{addr, show};
-use coracle_engine::{DiskSpace, FeatureLevel, PROTOCOL_DYNAMIC, Token};
+use coracle_engine::{DiskSpace, FeatureLevel, Token};
 
 use crate::connection_order::Connection;
 use crate::cross_shard::{call, command, eval, multi, submit, total};
@@ -17,7 +17,6 @@ const SLOW: u64 = 100;
 pub(super) fn cluster(nodes: u32, disk_steps: u64, net_steps: u64) -> Cluster {
     let options = ClusterOptions {
         nodes,
-        version: PROTOCOL_DYNAMIC + FeatureLevel::NEWEST.get() - 1,
         disk_steps: disk_steps..=disk_steps,
         net_steps: net_steps..=net_steps,
         tick_steps: 5 * disk_steps.max(net_steps),

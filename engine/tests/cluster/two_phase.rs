@@ -2,11 +2,11 @@
 
 use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::testing::{addr, show};
-use coracle_engine::{FeatureLevel, PROTOCOL_DYNAMIC, ReadMode, Via};
+use coracle_engine::{ReadMode, Via};
 
 use crate::cross_shard::{
-    A, A2, B, C, assert_nothing_is_left, call, cluster_at, cluster_of, command, multi, run,
-    shard_of, submit, total,
+    A, A2, B, C, assert_nothing_is_left, call, cluster_of, command, multi, run, shard_of, submit,
+    total,
 };
 use crate::moves::{checkpoint, move_to, restart};
 
@@ -17,7 +17,7 @@ pub(super) fn leader_of(cluster: &Cluster, key: &str) -> u32 {
 /// A cluster whose node 4 holds nothing, so that it can be lost with its transactions alone. At
 /// level 3 their locks stay until a timer resolves them, as those of a node that restarts at once.
 fn cluster_with_spare(seed: u64) -> Cluster {
-    let mut cluster = cluster_at(FeatureLevel::V3, 3, seed);
+    let mut cluster = cluster_of(3, seed);
     cluster.add_spare(1);
     assert_eq!(call(&mut cluster, 4, &format!("MSET {A} 0 {A2} 0 {B} 0")), "+OK");
     assert_nothing_is_left(&mut cluster);
@@ -210,7 +210,7 @@ fn a_coordinator_that_comes_too_late_begins_again() {
 /// A lock whose prepare was not applied yet did not count, and the write got `CLUSTERDOWN`.
 #[test]
 fn a_write_that_waits_too_long_for_a_lock_is_told_to_try_again() {
-    let options = ClusterOptions { version: PROTOCOL_DYNAMIC, ..Default::default() };
+    let options = ClusterOptions::default();
     let mut cluster = Cluster::with_config(options, |config| config.forward_timeout_ticks = 8);
     cluster.configuration();
     cluster.run(300);

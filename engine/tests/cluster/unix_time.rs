@@ -2,16 +2,13 @@
 
 use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::testing::addr;
-use coracle_engine::{FeatureLevel, PROTOCOL_DYNAMIC};
 
 use crate::cross_shard::call;
 use crate::passes::script;
 
 /// A message takes up to two ticks.
 fn cluster(tick_ms: u64) -> Cluster {
-    let version = PROTOCOL_DYNAMIC + FeatureLevel::NEWEST.get() - 1;
-    let options =
-        ClusterOptions { groups: 1, version, tick_ms, tick_steps: 2, ..Default::default() };
+    let options = ClusterOptions { groups: 1, tick_ms, tick_steps: 2, ..Default::default() };
     let mut cluster = Cluster::with_config(options, |it| it.check_interval_ticks = 1 << 30);
     cluster.configuration();
     cluster.run(600);

@@ -4,7 +4,7 @@
 use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::command::{Command, SessionLimits, SessionTag, transaction, transaction_once};
 use coracle_engine::testing::{addr, show};
-use coracle_engine::{CoreAddr, FeatureLevel, PROTOCOL_DYNAMIC, Reply, SlotId, Token};
+use coracle_engine::{CoreAddr, Reply, SlotId, Token};
 use coracle_raft::GroupId;
 
 use crate::cross_shard::{call, command, run, submit};
@@ -14,14 +14,8 @@ use crate::values::long;
 
 /// One shard of two buckets that keeps no long value in memory; its leader and its followers.
 fn cluster() -> (Cluster, [CoreAddr; 3]) {
-    let version = PROTOCOL_DYNAMIC + FeatureLevel::NEWEST.get() - 1;
-    let options = ClusterOptions {
-        groups: 1,
-        buckets: 2,
-        version,
-        segment_bytes: 128 << 10,
-        ..Default::default()
-    };
+    let options =
+        ClusterOptions { groups: 1, buckets: 2, segment_bytes: 128 << 10, ..Default::default() };
     let mut cluster = Cluster::with_config(options, |config| {
         (config.value_cache_bytes_max, config.check_interval_ticks) = (0, 5);
     });
@@ -191,8 +185,7 @@ pub(super) fn a_record_with_another_version_is_repaired() {
 
 /// One node whose key `k` has its value on the disk only.
 fn lone_replica() -> (Cluster, CoreAddr) {
-    let version = PROTOCOL_DYNAMIC + FeatureLevel::NEWEST.get() - 1;
-    let options = ClusterOptions { nodes: 1, groups: 1, buckets: 1, version, ..Default::default() };
+    let options = ClusterOptions { nodes: 1, groups: 1, buckets: 1, ..Default::default() };
     let mut cluster = Cluster::with_config(options, |config| config.value_cache_bytes_max = 0);
     cluster.configuration();
     cluster.wait_for_leaders();

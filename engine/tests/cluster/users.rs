@@ -3,15 +3,13 @@
 use coracle_control::Change;
 use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::command::{self, Command};
-use coracle_engine::testing::{addr, show};
-use coracle_engine::{Document, PROTOCOL_DYNAMIC, ReadMode, Reply, StoredDocument, Token, Via};
+use coracle_engine::testing::addr;
+use coracle_engine::{Document, ReadMode, Reply, StoredDocument, Token, Via};
 
 use crate::moves::{checkpoint, cluster_of, options, restart};
 
-const PROTOCOL_V5: u16 = PROTOCOL_DYNAMIC + 4;
-
 fn cluster(spares: u32) -> Cluster {
-    let mut cluster = cluster_of(ClusterOptions { version: PROTOCOL_V5, ..options() }, spares);
+    let mut cluster = cluster_of(options(), spares);
     cluster.configuration();
     cluster.run(100);
     cluster
@@ -127,7 +125,7 @@ fn a_starting_node_learns_what_it_has_missed_only_from_a_majority() {
 #[test]
 fn under_faults_no_acknowledged_change_is_lost_and_all_nodes_agree() {
     for seed in crate::seeds(4, 100) {
-        let options = ClusterOptions { version: PROTOCOL_V5, seed, ..options() };
+        let options = ClusterOptions { seed, ..options() };
         let (mut cluster, mut acknowledged) = (cluster_of(options, 1), Vec::new());
         for round in 0..24u8 {
             let dice = (seed * 24 + u64::from(round)).wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32;
@@ -169,13 +167,4 @@ fn the_controller_removes_a_node_after_users_were_stored() {
     assert_eq!(store(&mut cluster, 1, &users(1, "a")), Reply::OK);
     cluster.change(1, &Change::Remove(vec![4]));
     assert!(cluster.run_until(5000, |it| it.map().configuration().removed.contains(&4)));
-}
-
-#[test]
-fn no_users_are_stored_below_feature_level_5() {
-    let mut cluster = cluster_of(ClusterOptions { version: PROTOCOL_V5 - 1, ..options() }, 0);
-    cluster.configuration();
-    cluster.run(100);
-    let reply = show(&store(&mut cluster, 1, &users(1, "a")));
-    assert!(reply.contains("once all nodes have started with this version"), "{reply}");
 }

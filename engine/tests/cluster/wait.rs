@@ -3,9 +3,9 @@
 use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::command::{Wait, lookup};
 use coracle_engine::testing::{addr, show};
-use coracle_engine::{FeatureLevel, PROTOCOL_DYNAMIC, ReadMode, Token, Via};
+use coracle_engine::{ReadMode, Token, Via};
 
-use crate::cross_shard::{A, B, C, cluster_at, cluster_of, command};
+use crate::cross_shard::{A, B, C, cluster_of, command};
 use crate::two_phase::leader_of;
 
 /// Sends the lines and `WAIT` at once, on a new connection.
@@ -82,15 +82,8 @@ fn only_the_shards_that_the_connection_wrote_to_count() {
 }
 
 #[test]
-fn older_leaders_are_not_asked() {
-    let mut cluster = cluster_at(FeatureLevel::V1, 3, 1);
-    assert_eq!(wait(&mut cluster, 1, &["SET k v"], 2), (":1".into(), false));
-}
-
-#[test]
 fn a_new_cluster_is_waited_for() {
-    let version = PROTOCOL_DYNAMIC + 1;
-    let mut cluster = Cluster::new(ClusterOptions { version, ..ClusterOptions::default() });
+    let mut cluster = Cluster::new(ClusterOptions::default());
     let token = submit(&mut cluster, 1, &[], 2, 0);
     assert_eq!(show(&cluster.wait(token)), ":2");
 }

@@ -30,8 +30,7 @@ pub fn encode(messages: &[PeerMessage], frame: &mut FrameBuf) -> Result<(), TooL
 }
 
 /// As [`encode`], and says that the sender's log is durable up to `lsn`, even without messages; 0
-/// says nothing. The receiver is to pass the messages on to a `sibling`. Only peers with
-/// [`super::PROTOCOL_RELAY`] or later do that.
+/// says nothing. The receiver is to pass the messages on to a `sibling`.
 pub fn encode_for(
     sibling: Option<CoreId>,
     lsn: u64,

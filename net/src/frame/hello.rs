@@ -88,7 +88,7 @@ pub fn encode_hello(hello: &Hello, frame: &mut FrameBuf) {
     frame.append(|out| push_headers(Kind::Hello, &header, 0, out));
 }
 
-/// Appends a frame with `greeting`. Only for peers with protocol version 2 or later.
+/// Appends a frame with `greeting`.
 pub fn encode_greeting(greeting: &Greeting, frame: &mut FrameBuf) {
     let Greeting { version, from, start } = greeting;
     let wire = GreetingV2 {
@@ -103,7 +103,7 @@ pub fn encode_greeting(greeting: &Greeting, frame: &mut FrameBuf) {
     frame.append(|out| push_headers(Kind::Greeting, &header, 0, out));
 }
 
-/// Appends a frame with `layout`. Only for peers with protocol version 2 or later.
+/// Appends a frame with `layout`.
 pub fn encode_layout(layout: &Layout, frame: &mut FrameBuf) {
     let node = |node: &NodeInfo| NodeV2 {
         id: node.id.get(),
@@ -124,7 +124,7 @@ pub fn encode_layout(layout: &Layout, frame: &mut FrameBuf) {
     frame.append(|out| push_headers(Kind::Layout, &header, 0, out));
 }
 
-/// Appends a frame with `provenance`. Only for peers with protocol version 4 or later.
+/// Appends a frame with `provenance`.
 pub fn encode_provenance(provenance: &Provenance, frame: &mut FrameBuf) {
     let Start { disk, count, nonce } =
         provenance.start.unwrap_or(Start { disk: 0, count: 0, nonce: 0 });
@@ -139,22 +139,22 @@ pub fn encode_provenance(provenance: &Provenance, frame: &mut FrameBuf) {
     frame.append(|out| push_headers(Kind::Provenance, &header, 0, out));
 }
 
-/// Appends a frame with `evidence`. Only for peers with [`super::PROTOCOL_ROLLBACK`] or later.
+/// Appends a frame with `evidence`.
 pub fn encode_evidence(evidence: &Evidence, frame: &mut FrameBuf) {
     frame.append(|out| push_headers(Kind::Evidence, &evidence.encode(), 0, out));
 }
 
-/// Appends a frame with `timeline`. Only for peers with [`super::PROTOCOL_ROLLBACK`] or later.
+/// Appends a frame with `timeline`.
 pub fn encode_timeline(timeline: &Timeline, frame: &mut FrameBuf) {
     frame.append(|out| push_headers(Kind::Timeline, &timeline.encode(), 0, out));
 }
 
-/// Appends an admission: messages are accepted. Only for peers with protocol version 2 or later.
+/// Appends an admission: messages are accepted.
 pub fn encode_admission(frame: &mut FrameBuf) {
     frame.append(|out| push_headers(Kind::Admission, &[], 0, out));
 }
 
-/// Appends a handover. Only for peers with [`super::PROTOCOL_HANDOVER`] or later.
+/// Appends a handover.
 pub fn encode_handover(frame: &mut FrameBuf) {
     frame.append(|out| push_headers(Kind::Handover, &[], 0, out));
 }

@@ -10,8 +10,8 @@
 //! | 6 | 2 | kind, see below |
 //! | 8 | 4 | bytes of the rkyv header, without padding |
 //! | 12 | 4 | bytes of the tail |
-//! | 16 | 8 | messages, from protocol 9 on: the LSN up to which the sender's log is durable, or 0 |
-//! | 24 | 2 | messages, from protocol 9 on: 1 + the core that they are passed on to, or 0 |
+//! | 16 | 8 | messages: the LSN up to which the sender's log is durable, or 0 |
+//! | 24 | 2 | messages: 1 + the core that they are passed on to, or 0 |
 //! | 26 | 2 | zeros |
 //! | 28 | 4 | CRC32C of bytes 0..28 and of the padded rkyv header |
 //!
@@ -22,22 +22,21 @@
 //!
 //! The dialling side sends, and the dialled side only answers. The handshake:
 //!
-//! | dials | is dialled | from [`PROTOCOL`] |
-//! |---|---|---|
-//! | hello | | 1 |
-//! | | evidence | 9 |
-//! | | greeting: identifies the dialled core | 2 |
-//! | | challenge | 1 |
-//! | proof | | 1 |
-//! | provenance | | 4 |
-//! | timeline, if the two can share a group | | 9 |
-//! | handover, if the link replaces another | | 7 |
-//! | layout | | 2 |
-//! | messages, without waiting | | 1 |
-//! | | admission: messages are accepted | 2 |
+//! | dials | is dialled |
+//! |---|---|
+//! | hello | |
+//! | | evidence |
+//! | | greeting: identifies the dialled core |
+//! | | challenge |
+//! | proof | |
+//! | provenance | |
+//! | timeline, if the two can share a group | |
+//! | handover, if the link replaces another | |
+//! | layout | |
+//! | messages, without waiting | |
+//! | | admission: messages are accepted |
 //!
-//! A refusal may replace any answer. Nodes of version 1 close a link on an unknown frame, so each
-//! side omits what the other cannot read; hello and greeting state the versions.
+//! A refusal may replace any answer. Hello and greeting state the versions of the [`PROTOCOL`].
 //!
 //! A link that replaces another carries no messages until it is admitted. The old link then ends
 //! with a handover, and the dialled side reads the new one only after that. So no message is lost
@@ -63,6 +62,8 @@ mod tail;
 mod wire;
 mod wire_handshake;
 
+use coracle_control::FeatureLevel;
+
 pub use buf::{FrameBuf, Part};
 pub use decode::{Decoder, Incoming};
 pub use encode::{encode, encode_for};
@@ -78,22 +79,15 @@ pub const VERSION: u16 = 1;
 
 /// The newest version of the peer protocol that this build speaks, which determines the kinds of
 /// frames and messages. The frame format is the same in all versions.
-pub const PROTOCOL: u16 = 9;
+pub const PROTOCOL: u16 = 10;
 
-/// The first version of the protocol with a provenance in the handshake.
-pub const PROTOCOL_PROVENANCE: u16 = 4;
-
-/// The first version of the protocol in which a link can replace another.
-pub const PROTOCOL_HANDOVER: u16 = 7;
-
-/// The first version of the protocol with evidence, timelines and positions.
-pub const PROTOCOL_ROLLBACK: u16 = 9;
-
-/// The first version of the protocol with [relays](crate::relay).
-pub const PROTOCOL_RELAY: u16 = 9;
+/// The feature level that a node reports with its version of the protocol.
+pub const fn feature_level(protocol: u16) -> FeatureLevel {
+    FeatureLevel::new(protocol.saturating_sub(2))
+}
 
 const _: () = assert!(
-    coracle_engine::feature_level(PROTOCOL).get() == coracle_engine::FeatureLevel::NEWEST.get(),
+    feature_level(PROTOCOL).get() == FeatureLevel::NEWEST.get(),
     "nodes report their feature level by their version of the protocol"
 );
 

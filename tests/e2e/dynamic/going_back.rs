@@ -54,10 +54,6 @@ fn a_rolling_upgrade_that_is_held_can_be_undone() {
             "RELEASED_CORACLE is not set; `cargo xtask soak upgrade` runs this test",
         );
     };
-    // The data of this test needs level 6.
-    if env::var("RELEASED_FEATURE_LEVEL").is_ok_and(|it| it.parse::<u16>().expect("a level") < 6) {
-        return;
-    }
     let _alone = alone();
     let flags = "--checkpoint-bytes=1MiB --redeliver=jobs".split(' ').map(str::to_owned).collect();
     let (options, _secret) = Options { cores: 2, groups: 8, flags, nodes: 3 }.with_peer_secret();
@@ -65,22 +61,17 @@ fn a_rolling_upgrade_that_is_held_can_be_undone() {
     cluster.nodes.iter_mut().for_each(|node| start(node, &release));
     wait_until_healthy(&mut cluster);
     let (level, ctl) = (cluster.configuration().level, Ctl(cluster.nodes[0].ports.plain));
-    // Without a new level there is nothing to finish, and the way back stays open.
-    let has_new_level = level < FeatureLevel::NEWEST;
     write(&cluster.nodes[0], 0);
     let load = Load::start(&cluster.nodes);
 
     for at in 0..3 {
         replace(&mut cluster, at, CORACLE);
         write(&cluster.nodes[at], 1 + at);
-        if at == 0 && has_new_level {
+        if at == 0 {
             ctl.says("upgrade finish", 1, "node 2 runs an earlier version");
         }
     }
-    if has_new_level {
-        ctl.says("status", 0, "level 7 is available; nodes can still go back");
-        ctl.says("lead 0 2", 1, "upgrade finish");
-    }
+    ctl.says("status", 0, "level 8 is available; nodes can still go back");
     let spare = use_the_new_version(&mut cluster);
     let backup = cluster.dir().join("backup");
     let endpoint = cluster.nodes[0].endpoint();
@@ -117,11 +108,6 @@ fn a_rolling_upgrade_that_is_held_can_be_undone() {
     write(&cluster.nodes[1], 6);
 
     (0..4).for_each(|at| replace(&mut cluster, at, CORACLE));
-    if !has_new_level {
-        ctl.says("upgrade finish", 0, "nothing was changed");
-        load.check(&cluster.nodes[0]);
-        return;
-    }
     cluster.nodes[spare].kill();
     ctl.says("upgrade finish", 1, "node 4 is down: start it, or use `node remove 4`");
     start(&mut cluster.nodes[spare], CORACLE);

@@ -1,21 +1,15 @@
 //! A node acts only on evidence from its own cluster's present history.
 
 use std::fs;
-use std::io::Write as _;
-use std::net::TcpStream;
 use std::process::Command;
 
 use coracle_control::Change;
-use coracle_engine::testing::addr;
-use coracle_engine::{PROTOCOL_DYNAMIC, Reply};
-use coracle_net::frame::{self, Decoder, FrameBuf, Hello, Incoming};
-use coracle_net::layout::Layout;
-use coracle_net::peers::StartHistory;
+use coracle_engine::Reply;
 
 use super::{DAMAGED, WRONG_IDENTITY, expect_exit, lose_disk};
 use crate::common::client::{Client, bulk};
 use crate::common::stored::copy;
-use crate::common::{CORACLE, Cluster, Node, Options, PATIENCE, alone, wait_until};
+use crate::common::{CORACLE, Cluster, Node, Options, alone, wait_until};
 
 const LEFT_OVER: &str = "may be left over from an earlier cluster of this name, or from before";
 
@@ -149,47 +143,4 @@ fn a_grown_founder_without_its_disk_founds_nothing() {
     }
     founder.start();
     wait_for_value(founder, "key", "value");
-}
-
-#[test]
-fn a_node_below_the_feature_level_is_refused() {
-    let _alone = alone();
-    let cluster = Cluster::start(&Options::single());
-    let configuration = cluster.settle();
-    let identity = fs::read(cluster.nodes[0].data_dir.join("identity.json")).expect("it has run");
-    let identity: serde_json::Value = serde_json::from_slice(&identity).expect("JSON");
-    let name_id = identity["cluster_id"].as_str().expect("a text");
-    let hello = Hello {
-        version: PROTOCOL_DYNAMIC,
-        cluster_id: u128::from_str_radix(name_id, 16).expect("hexadecimal"),
-        from: addr(2, 0),
-        to: addr(1, 0),
-        incarnations: StartHistory::new(1, Vec::new(), 1),
-    };
-    let mut stream =
-        TcpStream::connect(("127.0.0.1", cluster.nodes[0].ports.peer)).expect("listens");
-    stream.set_read_timeout(Some(PATIENCE)).expect("an option");
-    let (mut frames, mut decoder, mut buffer) = (FrameBuf::new(), Decoder::new(), [0; 4096]);
-    frame::encode_hello(&hello, &mut frames);
-    let refusal = loop {
-        frames.take_parts().for_each(|part| stream.write_all(part.bytes()).expect("open"));
-        match decoder.next().expect("frames") {
-            Some(Incoming::Refusal(refusal)) => break refusal.text,
-            Some(Incoming::Challenge(challenge)) => {
-                let key = coracle_setup::password::PeerKey::default();
-                frame::encode_proof(&key.prove(&challenge), &mut frames);
-                let map = coracle_engine::ClusterMap::of(configuration.clone().into());
-                frame::encode_layout(&Layout::of(&map), &mut frames);
-            }
-            Some(_) => {}
-            None => {
-                let count = std::io::Read::read(&mut stream, &mut buffer).expect("an answer");
-                assert!(count > 0, "closed without a reason");
-                decoder.push(&buffer[..count]);
-            }
-        }
-    };
-    let levels =
-        format!("has feature level 1, while the cluster uses level {}", configuration.level);
-    assert!(refusal.contains(&levels), "{refusal}");
 }

@@ -185,7 +185,7 @@ fn an_upgrade_that_is_forgotten() {
         return;
     };
     let held = |name: &str, now: &str| {
-        if name.starts_with("coracle_feature_level{") { "6" } else { now }.to_owned()
+        if name.starts_with("coracle_feature_level{") { "7" } else { now }.to_owned()
     };
     prometheus.expect_within(6 * 24 * 60, held, &[]);
     prometheus.expect_within(8 * 24 * 60, held, &["CoracleUpgradeUnfinished"]);

@@ -4,7 +4,7 @@
 
 mod fields;
 mod groups;
-mod held_functions;
+mod held_upgrade;
 mod jobs;
 mod recordings;
 mod reserved_keys;

@@ -137,6 +137,26 @@ fn all_types_databases_sessions_and_users_outlast_an_upgrade() {
     }
 }
 
+/// All nodes die as soon as one of them has locked the earlier release out.
+#[test]
+fn a_crash_during_the_first_start_on_older_data_loses_nothing() {
+    for folder in recordings("types") {
+        let mut cluster = unpack(&folder, 3);
+        let clock = clock_after_the_stop(&cluster);
+        let identity = cluster.nodes[0].data_dir.join("identity.json");
+        cluster.nodes.iter_mut().for_each(|node| node.start_with(&clock.environment()));
+        wait_until("the format is raised", || {
+            let json = std::fs::read(&identity).expect("it is replaced at once");
+            let json: serde_json::Value = serde_json::from_slice(&json).expect("JSON");
+            json["format"].as_u64() >= Some(6)
+        });
+        cluster.nodes.iter_mut().for_each(Node::kill);
+        start(&mut cluster, &clock.environment());
+        cluster.nodes.iter().for_each(|node| expect_replies(node, &folder, "state.txt"));
+        compare_replicas(&cluster);
+    }
+}
+
 /// A limit that is checked when an entry is applied is a part of the log's format.
 #[test]
 fn entries_that_a_release_refused_are_refused_again_when_they_are_replayed() {

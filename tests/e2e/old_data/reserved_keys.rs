@@ -42,4 +42,10 @@ fn the_data_opens_once_the_key_is_renamed() {
     let mut client = cluster.nodes[0].client();
     let replies = ["GET renamed", "DBSIZE", "SELECT 100", "DBSIZE"].map(|it| show(&client.run(it)));
     assert_eq!(replies, ["$kept", ":1", "+OK", ":0"]);
+    // Such keys are now those of database 100, whatever level the saved configuration has.
+    assert_eq!(show(&client.run("SET job new")), "+OK");
+    cluster.nodes[0].kill();
+    start(&mut cluster, &[]);
+    let mut client = cluster.nodes[0].client();
+    assert_eq!(["SELECT 100", "GET job"].map(|it| show(&client.run(it))), ["+OK", "$new"]);
 }

@@ -223,8 +223,8 @@ pub(crate) fn check(
     paused_at_ms: Option<u64>,
 ) -> Result<Option<Loading>, Fatal> {
     let newest = cluster.newest_configuration()?;
-    if newest.level < FeatureLevel::V5 {
-        let cause = format!("it has feature level {}, and a load needs 5", newest.level);
+    if newest.level < FeatureLevel::OLDEST {
+        let cause = format!("it has feature level {}, and a load needs 7", newest.level);
         return Err(Fatal::failed("the cluster is too old", cause, "upgrade all its nodes"));
     }
     match &newest.loading {
@@ -291,9 +291,7 @@ fn read_saved(cluster: &Cluster, loading: &Loading) -> Result<Option<Saved>, Fat
 
 fn key_count(cluster: &Cluster, loader: Option<u64>) -> Result<i64, Fatal> {
     let mut batch = Batch::default();
-    let has_colocated = cluster.newest_configuration()?.level >= FeatureLevel::V6;
-    let databases = Database::every().filter(|it| has_colocated || !it.is_colocated());
-    databases.for_each(|database| batch.push(database.get().into(), &[b"DBSIZE"]));
+    Database::every().for_each(|database| batch.push(database.get().into(), &[b"DBSIZE"]));
     let counts =
         Link::new(cluster, loader)?.execute(&batch)?.into_iter().map(|reply| match reply {
             Reply::Integer(count) => Ok(count),

@@ -12,7 +12,7 @@ mod send;
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
-use coracle_control::{FeatureLevel, Loading};
+use coracle_control::Loading;
 use coracle_engine::command::{FIELD_TIME_MS_MAX, matches_pattern, owning_queue, parse_integer};
 use coracle_engine::{Database, Reply};
 use coracle_rdb::Record;
@@ -263,9 +263,9 @@ impl Run<'_> {
     fn copy(&self) -> Result<Loaded, Fatal> {
         let newest = self.cluster.newest_configuration()?;
         require_loader(&newest, None)?;
-        let (replaces, can_rename) = (self.options.replace, newest.level >= FeatureLevel::V6);
+        let replaces = self.options.replace;
         let existing = self.options.existing;
-        let (mode, ledger) = (Mode::Copy { replaces, existing, can_rename }, Ledger::default());
+        let (mode, ledger) = (Mode::Copy { replaces, existing }, Ledger::default());
         let mut loaded = self.transfer(mode, self.clock.now_ms(), &ledger, &mut |_| {})?;
         let skipped = ledger.skipped();
         (loaded.skipped, loaded.merged, loaded.differing) =
@@ -273,10 +273,7 @@ impl Run<'_> {
         loaded.keys -= skipped.keys;
         loaded.bytes -= skipped.bytes;
         let Some((key, why)) = skipped.first_missed else { return Ok(loaded) };
-        let fix = match why {
-            LeftOut::LowLevel => "upgrade all nodes, and run this command again",
-            _ => "rename such keys and run this command again, or overwrite them with --replace",
-        };
+        let fix = "rename such keys and run this command again, or overwrite them with --replace";
         let (missed, all) = (skipped.missed, skipped.missed + loaded.keys);
         Err(Fatal::failed(
             format!("{missed} of {all} keys were not copied"),

@@ -33,8 +33,8 @@ pub(super) enum Mode {
     /// The loader with this id holds the cluster. Unless it `replaces` them, a command that arrives
     /// late and a second time cannot undo a later write.
     Fill { loader: u64, replaces: bool },
-    /// The cluster serves. It `can_rename` if it knows `KV.RENAME`.
-    Copy { replaces: bool, existing: Existing, can_rename: bool },
+    /// The cluster serves.
+    Copy { replaces: bool, existing: Existing },
 }
 
 /// Writes whole keys. Returns the positions of those that exist and stay.
@@ -90,14 +90,11 @@ pub(super) fn write_collection(
     }
     let (anchor, first) = (add_anchor(first), &*first);
     let end = |link: &mut Link<'_>, key| remove_anchor(link, first, key, anchor.as_deref());
-    let Mode::Copy { replaces, can_rename, .. } = mode else {
+    let Mode::Copy { replaces, .. } = mode else {
         write_keys(link, mode, std::slice::from_ref(first))?;
         append(link, first, None, rest)?;
         return end(link, &first.key).map(|()| None);
     };
-    if !can_rename {
-        return Ok(Some(LeftOut::LowLevel));
-    }
     let temporary = begin_temporary(link, first)?;
     let outcome = append(link, first, Some(&temporary), rest)
         .and_then(|()| end(link, &temporary))

@@ -1,6 +1,6 @@
 //! The numbers of cores of nodes.
 
-use coracle_control::{Change, ChangeError, Configuration, FeatureLevel, Node};
+use coracle_control::{Change, ChangeError, Configuration, Node};
 
 use crate::common::cluster;
 
@@ -9,11 +9,9 @@ fn register(before: &Configuration, cores: u16) -> Result<Configuration, ChangeE
 }
 
 #[test]
-fn another_number_needs_level_6_and_a_shard_for_each_core() {
+fn another_number_needs_a_shard_for_each_core() {
     let first = Configuration { cores: 1, ..cluster(3, 0, 8) };
-    let old = Configuration { level: FeatureLevel::V5, ..first.clone() };
-    assert_eq!(register(&old, 2), Err(ChangeError::Cores(2, 1)));
-    let alike = register(&old, 1).unwrap();
+    let alike = register(&first, 1).unwrap();
     assert!(!String::from_utf8(alike.encode()).unwrap().contains("core_counts"));
     for cores in [0, 9] {
         assert_eq!(register(&first, cores), Err(ChangeError::CoresOutOfRange(cores, 8)));

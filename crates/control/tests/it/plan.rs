@@ -45,8 +45,8 @@ fn a_client_that_drops_the_pins_keeps_those_whose_leaders_it_leaves() {
     let mut next = Configuration { number: before.number + 1, leader_pins: None, ..before.clone() };
     next.leaders[1] = 3;
     assert_eq!(next.following(&before).unwrap().leader_pins(), [(0, 2)].into());
-    let old = Configuration { level: FeatureLevel::V6, ..cluster(3, 0, 4) };
-    assert_eq!(old.with_leader(0, 2), Err(ChangeError::NeedsLevel7(FeatureLevel::V6)));
+    let old = Configuration { level: FeatureLevel::new(6), ..cluster(3, 0, 4) };
+    assert_eq!(old.with_leader(0, 2), Err(ChangeError::Outdated(FeatureLevel::new(6))));
 }
 
 /// Shards 0 and 6 are both led by core 0 of node 1.

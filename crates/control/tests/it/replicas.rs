@@ -99,7 +99,7 @@ fn the_controller_is_not_left_weaker_than_the_shards() {
 
 #[test]
 fn a_factor_that_cannot_be_had_is_refused() {
-    let old = Configuration { level: FeatureLevel::V4, ..cluster(5, 0, 8) };
+    let old = Configuration { level: FeatureLevel::new(4), ..cluster(5, 0, 8) };
     let roles = [Role::All, Role::All, Role::All, Role::All, Role::Ctrl];
     for (before, want) in [
         (cluster(3, 2, 8), "5 replicas need 5 active data nodes, and the cluster has 3"),
@@ -115,7 +115,7 @@ fn a_factor_that_cannot_be_had_is_refused() {
 
 /// A program of an earlier level writes back only the fields that it knows.
 #[test]
-fn the_factor_is_stored_only_with_its_level_and_cannot_be_erased() {
+fn the_factor_is_stored_and_cannot_be_erased() {
     let text = |it: &Configuration| String::from_utf8(it.encode()).expect("JSON");
     let five = with(&cluster(5, 0, 8), 5);
     assert!(!text(&with(&five, 3)).contains("replication_factor"));
@@ -124,7 +124,6 @@ fn the_factor_is_stored_only_with_its_level_and_cannot_be_erased() {
     let stored = format!(",\"level\":{},\"replication_factor\":5", FeatureLevel::NEWEST);
     for (written, want) in [
         ("", "older than the cluster"),
-        (",\"level\":4,\"replication_factor\":5", "need feature level 5"),
         (",\"level\":5,\"replication_factor\":4", "must be 3, 5 or 7"),
     ] {
         let read = Configuration::decode(next.replace(&stored, written).as_bytes());

@@ -1,19 +1,19 @@
-//! The clocks of a test cluster, and the protocol versions of its nodes.
+//! The clocks of a test cluster, and the feature levels of its nodes.
 
 use std::collections::BTreeMap;
 
 use coracle_engine::testing::addr;
-use coracle_engine::{CoreAddr, Input, WallMillis};
+use coracle_engine::{CoreAddr, FeatureLevel, Input, WallMillis};
 
 use crate::testing::Cluster;
 
-/// Per-node clock skew and protocol versions.
+/// Per-node clock skew and feature levels.
 #[derive(Debug, Default)]
 pub(super) struct Clocks {
     /// Milliseconds by which wall clocks are ahead of the true time.
     ahead: BTreeMap<u32, i64>,
-    versions: BTreeMap<u32, u16>,
-    /// The links on which the version was announced, each with its number of cuts at that time.
+    levels: BTreeMap<u32, FeatureLevel>,
+    /// The links on which the level was announced, each with its number of cuts at that time.
     told: BTreeMap<(CoreAddr, CoreAddr), u64>,
 }
 
@@ -29,9 +29,9 @@ impl Cluster {
         self.clocks.ahead.insert(node, ahead_ms);
     }
 
-    /// Sets the protocol version that a node announces from now on.
-    pub fn speak(&mut self, node: u32, version: u16) {
-        self.clocks.versions.insert(node, version);
+    /// Sets the feature level that a node announces from now on.
+    pub fn set_level(&mut self, node: u32, level: FeatureLevel) {
+        self.clocks.levels.insert(node, level);
         self.clocks.told.retain(|(_, to), _| to.node.get() != node);
     }
 
@@ -63,13 +63,11 @@ impl Cluster {
                 {
                     continue;
                 }
-                let version = self
-                    .clocks
-                    .versions
-                    .get(&b.node.get())
-                    .copied()
-                    .unwrap_or(self.options.version);
-                self.give(a, Input::PeerVersion { to: b, version });
+                let level = self.clocks.levels.get(&b.node.get()).copied();
+                self.give(
+                    a,
+                    Input::PeerLinked { to: b, level: level.unwrap_or(self.options.level) },
+                );
             }
         }
     }

@@ -27,8 +27,8 @@ use std::time::Duration;
 
 use coracle_engine::testing::{addr, map_of};
 use coracle_engine::{
-    ClientId, ClusterMap, Core, CoreAddr, CoreConfig, DiskSpace, Divergence, Input, Reply, Token,
-    WallMillis,
+    ClientId, ClusterMap, Core, CoreAddr, CoreConfig, DiskSpace, Divergence, FeatureLevel, Input,
+    Reply, Token, WallMillis,
 };
 use coracle_raft::NodeId;
 use coracle_wal::SegmentId;
@@ -69,8 +69,8 @@ pub struct ClusterOptions {
     /// Length of a segment of the log. Default: 1 MiB. A quarter of it must hold a piece of a
     /// snapshot, and all of it the longest value. Each write takes 4 KiB or more.
     pub segment_bytes: u64,
-    /// Version of the protocol that all nodes read. Default: 2.
-    pub version: u16,
+    /// The feature level of the version that the nodes run. Default: the newest.
+    pub level: FeatureLevel,
 }
 
 impl Default for ClusterOptions {
@@ -86,7 +86,7 @@ impl Default for ClusterOptions {
             tick_steps: 10,
             tick_ms: 50,
             segment_bytes: 1 << 20,
-            version: 2,
+            level: FeatureLevel::NEWEST,
         }
     }
 }

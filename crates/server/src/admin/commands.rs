@@ -5,14 +5,14 @@
 //! Out: an [`Outcome`]. Nothing here touches a socket, a file or the store.
 
 use coracle_engine::command::{self, Command, CommandId, Wait};
-use coracle_engine::{FeatureLevel, PipelineOrder, ReadMode, Reply, Via, WallMillis};
+use coracle_engine::{PipelineOrder, ReadMode, Reply, Via, WallMillis};
 use coracle_net::resp::Protocol;
 
 use super::client::PauseChange;
 use super::cluster_mode::Visibility;
 use super::config::SettingsChange;
 use super::core_queries::CoreQuery;
-use super::node_view::NodeView;
+use super::node_view::{NodeView, REDIS_VERSION};
 use super::replies::{bulk, number, printable};
 use super::user_changes::UserChange;
 use super::{acl, client, cluster, config, control, info, load, login};
@@ -67,12 +67,8 @@ fn handle(call: &Call<'_>, state: &mut ClientState, view: &NodeView<'_>) -> Resu
         (_, Id::ClientKill) => Outcome::CoreQuery(client::kill_query(rest, state.id, view)?),
         (_, Id::ClientList) => Outcome::CoreQuery(CoreQuery::List(client::list_filter(rest)?)),
         (_, Id::ClientUnblock) => Outcome::CoreQuery(client::unblock(call)?),
-        (_, Id::ClientPause) => {
-            once_upgraded("CLIENT PAUSE", Outcome::Pause(client::pause(call, view.now)?), view)
-        }
-        (_, Id::ClientUnpause) => {
-            once_upgraded("CLIENT PAUSE", Outcome::Pause(PauseChange::End), view)
-        }
+        (_, Id::ClientPause) => Outcome::Pause(client::pause(call, view.now)?),
+        (_, Id::ClientUnpause) => Outcome::Pause(PauseChange::End),
         (Id::Client, _) => client::answer(call, state, view).into(),
         (_, Id::ClusterDigests) => Outcome::CoreQuery(cluster::digests(call)?),
         (Id::Cluster, _) => cluster::answer(call, Visibility::of(state, view), view).into(),
@@ -88,7 +84,7 @@ fn handle(call: &Call<'_>, state: &mut ClientState, view: &NodeView<'_>) -> Resu
         (Id::KvStatus, _) => control::history(call.spec, rest, view).into(),
         (Id::LastSave, _) => number(view.now.0 / 1000).into(),
         (Id::Latency, _) => view.timings.spikes.answer(call, &view.timings.counters).into(),
-        (Id::Monitor, _) => once_upgraded("MONITOR", Outcome::Monitor, view),
+        (Id::Monitor, _) => Outcome::Monitor,
         (Id::Ping | Id::Echo, _) => ping(call).into(),
         (Id::Quit, _) => Outcome::ReplyThenClose(Reply::OK),
         (Id::ReadOnly, _) => {
@@ -119,19 +115,6 @@ fn handle(call: &Call<'_>, state: &mut ClientState, view: &NodeView<'_>) -> Resu
         }
         _ => Reply::error(format!("ERR '{}' is not answered by a node", call.spec.name)).into(),
     })
-}
-
-/// Refuses a command that needs the help of all nodes while some of them are too old.
-fn once_upgraded(name: &str, outcome: Outcome, view: &NodeView<'_>) -> Outcome {
-    if view.map.level() >= FeatureLevel::V6 { outcome } else { Outcome::Reply(not_upgraded(name)) }
-}
-
-/// The refusal of a command that needs feature level 6.
-pub(crate) fn not_upgraded(name: &str) -> Reply {
-    Reply::Error(format!(
-        "ERR {name} works once all nodes have started with this version, and after 'coracle ctl \
-         upgrade finish' if the upgrade is held; see 'coracle ctl status'"
-    ))
 }
 
 fn ping(call: &Call<'_>) -> Reply {
@@ -198,7 +181,7 @@ fn hello(args: &[&[u8]], state: &mut ClientState, view: &NodeView<'_>) -> Reply 
     };
     Reply::Map(vec![
         (bulk("server"), bulk("redis")),
-        (bulk("version"), bulk(view.redis_version())),
+        (bulk("version"), bulk(REDIS_VERSION)),
         (bulk("proto"), Reply::Integer(version)),
         (bulk("id"), number(state.id)),
         (bulk("mode"), bulk(Visibility::of(state, view).mode())),

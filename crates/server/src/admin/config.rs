@@ -5,7 +5,7 @@
 use std::ops::RangeInclusive;
 
 use coracle_engine::command::CommandId;
-use coracle_engine::{Database, Document, Reply, matches_name};
+use coracle_engine::{Database, Reply, matches_name};
 use coracle_setup::config::{ByteSize, Config};
 use coracle_setup::data_dir::StoredSettings;
 
@@ -152,7 +152,7 @@ fn get(patterns: &[&[u8]], view: &NodeView<'_>) -> Reply {
 }
 
 fn can_store(view: &NodeView<'_>) -> bool {
-    view.map.level() >= Document::Settings.level()
+    view.map.number() > 0
 }
 
 fn parse_set(pairs: &[&[u8]], view: &NodeView<'_>) -> Result<SettingsChange, Reply> {
@@ -163,9 +163,7 @@ fn parse_set(pairs: &[&[u8]], view: &NodeView<'_>) -> Result<SettingsChange, Rep
         if let Some(setting) = stored {
             let value = setting.parse(value).map_err(|why| failed(&name, &why))?;
             if !can_store(view) && !setting.can_be_local() && value != view.settings.get(setting) {
-                let why = "it can be changed once all nodes have started with this version, and \
-                           after 'coracle ctl upgrade finish' if the upgrade is held; see \
-                           'coracle ctl status'";
+                let why = "it can be changed once all nodes have started; see 'coracle ctl status'";
                 return Err(failed(&name, why));
             }
             change.push(setting, Some(value));

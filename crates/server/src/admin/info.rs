@@ -122,7 +122,7 @@ fn server(w: &mut Writer<'_>) {
         Via::Plain => me.plain_port,
         Via::Core => me.core_port + view.me.core.0,
     };
-    w.line("redis_version", view.redis_version());
+    w.line("redis_version", super::REDIS_VERSION);
     w.line("coracle_version", env!("CARGO_PKG_VERSION"));
     w.line("redis_mode", Visibility::of(w.state, view).mode());
     w.line("os", std::env::consts::OS);

@@ -2,8 +2,8 @@
 //! (`docs/internals/loading.md`).
 
 use coracle_control::Configuration;
+use coracle_engine::Reply;
 use coracle_engine::command::{self, Command, CommandId};
-use coracle_engine::{FeatureLevel, Reply};
 
 use super::node_view::NodeView;
 use super::replies::{help, misuse, number};
@@ -75,10 +75,6 @@ pub(super) fn note_backup(call: &Call<'_>, view: &NodeView<'_>) -> Result<Comman
         [_, unix_ms, held] => (positive(unix_ms)?, Some(positive(held)?)),
         _ => return Err(misuse(call)),
     };
-    // An earlier version would count the key as a configuration.
-    if view.map.level() < FeatureLevel::V5 {
-        return Err(Reply::error("TRYAGAIN this command works once all nodes run this version"));
-    }
     Ok(match held.map(|count| u8::try_from(count).unwrap_or(u8::MAX)) {
         Some(count) => command::store_held_backups(unix_ms, count, view.now),
         None => command::store_last_backup(unix_ms, view.now),

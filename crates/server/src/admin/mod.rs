@@ -26,7 +26,7 @@ mod timings;
 mod user_changes;
 
 pub(crate) use self::client::{PauseChange, list_filter};
-pub(crate) use self::commands::{Outcome, execute, not_upgraded, time};
+pub(crate) use self::commands::{Outcome, execute, time};
 pub(crate) use self::config::{SettingsChange, config_refusal};
 pub(crate) use self::core_queries::{CoreAnswer, CoreQueries, CoreQuery, Filter};
 pub(crate) use self::digests::{digest_rows, log_divergence};

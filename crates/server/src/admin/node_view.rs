@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use coracle_control::{Configuration, CoreLoad, CoreReport, VoterReport};
-use coracle_engine::command::{Command, lacks_redis_7_4};
+use coracle_engine::command::Command;
 use coracle_engine::{ClusterMap, CoreAddr, Reply, SlotId, WallClocks, WallMillis};
 use coracle_raft::{GroupId, NodeId};
 use coracle_setup::config::Config;
@@ -18,13 +18,6 @@ use crate::users::CurrentUsers;
 
 /// The Redis version that the node reports, and whose commands and replies it follows.
 pub(crate) const REDIS_VERSION: &str = "7.4.0";
-
-impl NodeView<'_> {
-    /// Clients choose their commands by it, so it rises only when the cluster has those.
-    pub(crate) fn redis_version(&self) -> &'static str {
-        if lacks_redis_7_4(self.map.level()) { "7.2.4" } else { REDIS_VERSION }
-    }
-}
 
 /// The state of the node that commands of node scope are answered from.
 pub(crate) struct NodeView<'a> {

@@ -15,8 +15,7 @@
 //!   Finished items are kept for them within limits, so a short outage loses nothing.
 //! - A message does not wait for a *slow* core either, which still gets it.
 //!
-//! One core of each node receives a stream for all of them (`siblings`), so they lag together. On a
-//! node of an earlier version each core receives it.
+//! One core of each node receives a stream for all of them (`siblings`), so they lag together.
 //!
 //! Not here: what items and answers mean (`clients::pubsub`).
 
@@ -27,12 +26,12 @@ mod siblings;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use coracle_engine::{ClusterMap, CoreAddr, PeerMessage};
 use coracle_net::relay::relay_for;
-use coracle_raft::{NodeId, Payload};
+use coracle_raft::Payload;
 
 use self::frame::Frame;
 use self::receiving::Sender;
@@ -86,13 +85,6 @@ pub(crate) enum Kind {
     Message,
     /// It is of no use once it is finished.
     Query,
-}
-
-/// For whom a core gets the items of a stream, which goes by the version of its sender.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Scope {
-    Core,
-    Node,
 }
 
 /// What a core has to act on.
@@ -181,8 +173,6 @@ struct Peer {
     sender: Sender,
     /// This core receives its stream.
     is_source: bool,
-    /// This core is the one that it sends to, if it sends to one core of the node.
-    is_relayed_here: bool,
 }
 
 /// One core's part in the protocol. `W` names whoever waits for the answers to an item.
@@ -212,7 +202,7 @@ pub(crate) struct Broadcast<W> {
 impl<W> Broadcast<W> {
     /// Begins a stream. `epoch` must differ from those of the core's earlier starts.
     pub(crate) fn new(me: CoreAddr, epoch: u64, limits: Limits, siblings: Siblings) -> Self {
-        let mut own = Peer { is_relayed_here: true, ..Peer::default() };
+        let mut own = Peer::default();
         own.receiver.cores = siblings.filter.core_count();
         (own.receiver.is_current, own.sender.is_heard) = (true, true);
         Self {
@@ -235,20 +225,15 @@ impl<W> Broadcast<W> {
         }
     }
 
-    /// Sets the nodes of the cluster, and those among them whose cores each need their own stream.
-    /// New receivers lag until they answer a probe.
-    pub(crate) fn follow(&mut self, map: &ClusterMap, meshed: &BTreeSet<NodeId>) {
+    /// Sets the nodes of the cluster. New receivers lag until they answer a probe.
+    pub(crate) fn follow(&mut self, map: &ClusterMap) {
         let (me, end) = (self.me, self.end());
         self.peers.retain(|core, _| core.node == me.node || map.has_core(*core));
         map.cores_of(me.node).for_each(|sibling| _ = self.peers.entry(sibling).or_default());
         for core in map.cores().filter(|core| core.node != me.node) {
-            let (peer, is_meshed) =
-                (self.peers.entry(core).or_default(), meshed.contains(&core.node));
-            peer.is_relayed_here = relay_for(map, core, me.node) == me;
-            peer.is_source = is_meshed || peer.is_relayed_here;
-            if is_meshed {
-                peer.receiver.set_cores(1, end);
-            } else if relay_for(map, me, core.node) == core {
+            let peer = self.peers.entry(core).or_default();
+            peer.is_source = relay_for(map, core, me.node) == me;
+            if relay_for(map, me, core.node) == core {
                 peer.receiver.set_cores(map.core_count_of(core.node).into(), end);
             } else if peer.is_source {
                 peer.receiver = Receiver::default();
@@ -314,9 +299,9 @@ impl<W> Broadcast<W> {
     }
 
     /// Takes a message for which [`is_frame`] holds.
-    pub(crate) fn receive(&mut self, from: CoreAddr, scope: Scope, message: PeerMessage) {
+    pub(crate) fn receive(&mut self, from: CoreAddr, message: PeerMessage) {
         if let PeerMessage::Control(payload) = message {
-            self.receive_frame(from, scope, payload);
+            self.receive_frame(from, payload);
         }
     }
 
@@ -374,10 +359,10 @@ impl<W> Broadcast<W> {
     /// Receives the frames that this core has sent to itself.
     fn loop_back(&mut self) {
         let own: Vec<_> = self.sends.extract_if(.., |(to, _)| *to == self.me).collect();
-        own.into_iter().for_each(|(me, frame)| self.receive_frame(me, Scope::Node, frame));
+        own.into_iter().for_each(|(me, frame)| self.receive_frame(me, frame));
     }
 
-    fn receive_frame(&mut self, from: CoreAddr, scope: Scope, payload: Payload) {
+    fn receive_frame(&mut self, from: CoreAddr, payload: Payload) {
         let Some(Peer { sender, receiver, .. }) = self.peers.get_mut(&from) else { return };
         match Frame::decode(payload.bytes()) {
             Some((_, Frame::Ack { next, answers }))
@@ -398,7 +383,7 @@ impl<W> Broadcast<W> {
                 if sender.inbox.is_empty() {
                     self.turns.push_back(from);
                 }
-                sender.inbox.push_back((scope, payload));
+                sender.inbox.push_back(payload);
             }
         }
     }

@@ -7,7 +7,7 @@ use coracle_raft::Payload;
 
 use super::frame::Frame;
 use super::siblings::Open;
-use super::{Broadcast, EACH_BYTES, Event, Item, Peer, Scope};
+use super::{Broadcast, EACH_BYTES, Event, Item, Peer};
 
 /// Answers are sent as soon as they have this many bytes, so that they fit into a peer frame.
 const ANSWERS_BYTES_MAX: usize = 1 << 20;
@@ -24,7 +24,7 @@ pub(super) struct Sender {
     /// One of its probes has arrived.
     pub(super) is_heard: bool,
     /// Frames that wait for their turn. Its limit on unfinished items bounds them.
-    pub(super) inbox: VecDeque<(Scope, Payload)>,
+    pub(super) inbox: VecDeque<Payload>,
     pub(super) owes_ack: bool,
     answers: Vec<(u64, Vec<u8>)>,
     answer_bytes: usize,
@@ -36,11 +36,11 @@ impl<W> Broadcast<W> {
         self.loop_back();
         while let Some(from) = self.turns.pop_front() {
             let sender = &mut self.peers.get_mut(&from).expect("only peers have turns").sender;
-            let (scope, frame) = sender.inbox.pop_front().expect("a turn is for a frame");
+            let frame = sender.inbox.pop_front().expect("a turn is for a frame");
             if !sender.inbox.is_empty() {
                 self.turns.push_back(from);
             }
-            if let Some(event) = self.handle_stream(from, scope, frame) {
+            if let Some(event) = self.handle_stream(from, frame) {
                 return Some(event);
             }
         }
@@ -71,9 +71,9 @@ impl<W> Broadcast<W> {
     }
 
     /// Handles a frame about the stream of `from`.
-    fn handle_stream(&mut self, from: CoreAddr, scope: Scope, payload: Payload) -> Option<Event> {
+    fn handle_stream(&mut self, from: CoreAddr, payload: Payload) -> Option<Event> {
         let own_end = self.end();
-        let Peer { receiver, sender, is_relayed_here, .. } = self.peers.get_mut(&from)?;
+        let Peer { receiver, sender, is_source, .. } = self.peers.get_mut(&from)?;
         let (epoch, frame) = Frame::decode(payload.bytes())?;
         if sender.epoch != epoch {
             *sender =
@@ -92,18 +92,15 @@ impl<W> Broadcast<W> {
                     body_bytes,
                 }));
             }
-            // The sender has not noticed yet that this node was upgraded.
-            Frame::Item { .. } | Frame::Resume { .. }
-                if scope == Scope::Node && !*is_relayed_here => {}
+            // The sender has another layout, and takes this core for its relay.
+            Frame::Item { .. } | Frame::Resume { .. } if !*is_source && from != self.me => {}
             Frame::Item { position, .. } if position != sender.next => {}
             Frame::Item { body: [], .. } => {
                 (sender.next, sender.owes_ack) = (sender.next + 1, true);
             }
             Frame::Item { body, .. } => {
                 let body_bytes = body.len();
-                if scope == Scope::Node {
-                    self.pass_item(from, body);
-                }
+                self.pass_item(from, body);
                 return Some(Event::Item(Item { from, via: from, frame: payload, body_bytes }));
             }
             Frame::Probe { round, end, is_starting } => {
@@ -126,7 +123,7 @@ impl<W> Broadcast<W> {
             Frame::Resume { from: position, lost_end } => {
                 let is_loss = sender.next < lost_end;
                 (sender.next, sender.owes_ack) = (sender.next.max(position), true);
-                if is_loss && scope == Scope::Node {
+                if is_loss {
                     self.pass_loss(from);
                 }
                 return is_loss.then_some(Event::Loss(from));

@@ -1,10 +1,12 @@
 //! Cores on links that lose frames, with pauses and restarts. Each core has one subscriber, which
 //! subscribes as soon as it may, and again whenever it is closed or has left.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use coracle_control::{Change, Configuration, FeatureLevel, Node};
 use coracle_engine::testing::{addr, map_of};
+use coracle_raft::NodeId;
 use fastrand::Rng;
 
 use super::*;
@@ -66,12 +68,10 @@ struct Record {
 struct World {
     map: ClusterMap,
     addresses: Vec<CoreAddr>,
-    /// The nodes that run an earlier version.
-    old: BTreeSet<NodeId>,
     bug: Option<Bug>,
     cores: Vec<Core>,
     /// By sender and receiver.
-    links: [[VecDeque<(Scope, PeerMessage)>; CORES_MAX]; CORES_MAX],
+    links: [[VecDeque<PeerMessage>; CORES_MAX]; CORES_MAX],
     is_cut: [[bool; CORES_MAX]; CORES_MAX],
     items: Vec<Record>,
     epochs: u64,
@@ -95,7 +95,6 @@ impl World {
         let mut world = Self {
             addresses: map.cores().collect(),
             map,
-            old: BTreeSet::new(),
             bug,
             cores: Vec::new(),
             links: Default::default(),
@@ -119,7 +118,7 @@ impl World {
             let mut siblings = Siblings::new(Arc::clone(&filter), |_| Some(CHANNEL));
             siblings.planted = self.bug;
             let mut broadcast = Broadcast::new(me, self.epochs, LIMITS, siblings);
-            broadcast.follow(&self.map, &BTreeSet::new());
+            broadcast.follow(&self.map);
             let (is_in_filter, first_got, got, open) = Default::default();
             Core {
                 broadcast,
@@ -181,10 +180,7 @@ impl World {
 
     fn tick(&mut self, at: usize) {
         let (core, is_cut) = (&mut self.cores[at], self.is_cut[at]);
-        let is_old = self.old.contains(&self.addresses[at].node);
-        let nodes = self.addresses.iter().map(|it| it.node);
-        core.broadcast
-            .follow(&self.map, &nodes.filter(|it| is_old || self.old.contains(it)).collect());
+        core.broadcast.follow(&self.map);
         core.broadcast.tick(|to| !is_cut[self.addresses.binary_search(&to).unwrap()]);
         if !core.broadcast.is_starting() {
             core.subscribed_at.get_or_insert(self.items.len());
@@ -197,16 +193,11 @@ impl World {
     /// One turn of a core, which takes so many frames of each link, and so many events.
     fn turn(&mut self, at: usize, frames: usize, events: usize) {
         self.update_filter(at);
-        let is_old = self.old.contains(&self.addresses[at].node);
         for from in 0..self.cores.len() {
             let link = &mut self.links[from][at];
-            for (scope, frame) in link.drain(..frames.min(link.len())) {
+            for frame in link.drain(..frames.min(link.len())) {
                 assert!(is_frame(&frame));
-                self.cores[at].broadcast.receive(
-                    self.addresses[from],
-                    if is_old { Scope::Core } else { scope },
-                    frame,
-                );
+                self.cores[at].broadcast.receive(self.addresses[from], frame);
             }
         }
         for _ in 0..events {
@@ -234,8 +225,7 @@ impl World {
             let to = self.addresses.binary_search(&to).unwrap();
             self.frames += 1;
             if !self.is_cut[at][to] {
-                self.links[at][to]
-                    .push_back((if is_old { Scope::Core } else { Scope::Node }, frame));
+                self.links[at][to].push_back(frame);
             }
         }
         while let Some((number, answers)) = core.broadcast.take_finished() {
@@ -345,15 +335,7 @@ impl World {
             }
             750..1000 => self.is_cut[at][other] = false,
             _ => match rng.u8(..8) {
-                0 => {
-                    let node = self.addresses[at].node;
-                    if rng.u8(..3) == 0 {
-                        self.old.insert(node);
-                    } else {
-                        self.old.remove(&node);
-                    }
-                    self.restart(at);
-                }
+                0 => self.restart(at),
                 1 | 2 => self.cores[at].is_paused = true,
                 3 => self.isolate(at, true),
                 _ if self.is_remote(at, other) => {
@@ -491,32 +473,12 @@ fn the_first_message_after_an_unnoticed_restart_waits_for_one_probe() {
     assert_eq!(world.losses, 0);
 }
 
-/// Seed 2084080030: a node answers a query, and comes back with another version while that is open.
-/// Its cores then get the stream in another way, and used to be counted again.
-#[test]
-fn a_core_answers_once_although_its_node_changes_its_version() {
-    let mut world = World::of(&[2, 2], None);
-    world.cores[1].is_paused = true;
-    let query = world.send(0, Kind::Query);
-    world.settle();
-    world.old.insert(world.addresses[2].node);
-    world.restart(2);
-    // Cores that are still starting would skip it.
-    for _ in 0..LIMITS.start_ticks {
-        (2..4).for_each(|at| world.tick(at));
-    }
-    (2..4).for_each(|at| _ = world.cores[at].broadcast.take_sends().count());
-    world.run(2 * PROBE_TICKS);
-    world.heal();
-    assert_eq!(world.items[query].answers, Some(vec![0, 1, 2, 3]));
-}
-
 #[test]
 fn a_removed_core_is_not_waited_for() {
     let mut world = World::new();
     world.cores[3].is_paused = true;
     assert_eq!(world.publish(), None);
-    world.cores[0].broadcast.follow(&map_of(3, 1, 8, 8), &BTreeSet::new());
+    world.cores[0].broadcast.follow(&map_of(3, 1, 8, 8));
     world.settle();
     assert_eq!(world.items[0].answers, Some(vec![0, 1, 2]));
     assert_eq!(world.cores[0].broadcast.bytes(), 0);

@@ -6,7 +6,7 @@ use coracle_setup::fatal::Fatal;
 
 use super::EventLoop;
 use super::mailbox::Mail;
-use crate::broadcast::{self, Scope};
+use crate::broadcast;
 
 /// Messages taken from other cores of the node in one turn.
 const MAILBOX_TURN_MAX: usize = 4096;
@@ -40,7 +40,7 @@ impl EventLoop {
                     self.core.handle(Input::Peer { from, message });
                 }
                 Mail::Message(frame) if self.monitors.receive(from, &frame) => {}
-                Mail::Message(frame) => self.pubsub.receive(from, Scope::Core, frame),
+                Mail::Message(frame) => self.pubsub.receive(from, frame),
             }
         }
         Ok(())

@@ -421,9 +421,9 @@ impl EventLoop {
 
     /// Delivers the messages that have arrived, and queues the frames of the broadcast.
     fn run_pubsub(&mut self, now: WallMillis) {
-        for (from, scope, frame) in self.peers.take_broadcasts() {
+        for (from, frame) in self.peers.take_broadcasts() {
             if !self.monitors.receive(from, &frame) {
-                self.pubsub.receive(from, scope, frame);
+                self.pubsub.receive(from, frame);
             }
         }
         // Before a poll is answered, because `MONITOR` may return then.
@@ -512,7 +512,6 @@ impl EventLoop {
         self.shared.failover().publish_tick(&mut self.core);
         self.with_peers(Peers::tick);
         self.slowness.tick(&mut self.core);
-        self.pubsub.set_meshed(self.peers.meshed(), &self.core.config().map);
         let is_slow = |it: CoreAddr| it.node != self.me.node && self.core.is_slow(it.node);
         self.pubsub.tick(|core| self.peers.reaches(core), is_slow);
         self.pubsub.tick_sharing(self.me.core.0 == 0, &self.shared);

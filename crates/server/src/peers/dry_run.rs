@@ -36,7 +36,7 @@ impl Peers {
             if !secrets.accepts(&proof, &Challenge::default()) {
                 return Err(wrong_secret(&secrets).to_owned());
             }
-            self.check_settings(&hello, Some(&layout), shared)?;
+            self.check_settings(&hello, &layout, shared)?;
             provenance.check(me, &self.start_history, own).map_err(|why| foreign(me, node, why))?;
             let refusal = self.known_starts.refusal(own, node, &hello.incarnations);
             refusal.map_or(Ok(()), |refusal| Err(refusal.to_string()))

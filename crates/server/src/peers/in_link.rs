@@ -3,11 +3,9 @@
 //! Not here: the frames of the handshake (`inbound`), and which disk a node must have
 //! (`net::peers`).
 
-use coracle_engine::{
-    ClusterMap, CoreAddr, CoreId, PROTOCOL_DYNAMIC, PROTOCOL_FIRST, PeerMessage, feature_level,
-};
+use coracle_engine::{ClusterMap, CoreAddr, CoreId, FeatureLevel, PeerMessage};
 use coracle_net::frame::{Challenge, Decoder, Hello, Proof};
-use coracle_net::layout::{Difference, Layout, has_roles};
+use coracle_net::layout::{Difference, Layout};
 use coracle_net::provenance::{Foreign, Provenance};
 use coracle_net::rollback::Position;
 use coracle_raft::NodeId;
@@ -35,14 +33,14 @@ pub(super) struct InLink {
     pub(super) stage: Stage,
     /// Ticks left to be admitted.
     pub(super) deadline_ticks: u32,
-    /// What the peer's configuration says about this node; older versions do not tell.
+    /// What the peer's configuration says about this node.
     pub(super) provenance: Provenance,
     /// The last position of the peer on this link, once it is admitted.
     pub(super) heard: Option<Position>,
     /// Messages of a newcomer for this core or a sibling, which are processed when it is admitted.
     pub(super) held: Vec<(Option<CoreId>, PeerMessage)>,
-    /// The protocol version in the peer's hello.
-    pub(super) version: u16,
+    /// The feature level that the peer has stated in its hello.
+    pub(super) level: FeatureLevel,
     /// It is not read, because a mailbox is full.
     pub(super) is_paused: bool,
 }
@@ -109,9 +107,8 @@ pub(super) struct LocalCore<'a> {
 }
 
 impl LocalCore<'_> {
-    /// Checks a hello, and the layout of its sender if that shows one. The error is for the
-    /// operators of both nodes.
-    pub(super) fn check(&self, hello: &Hello, layout: Option<&Layout>) -> Result<(), String> {
+    /// Checks a hello, and the layout of its sender. The error is for the operators of both nodes.
+    pub(super) fn check(&self, hello: &Hello, layout: &Layout) -> Result<(), String> {
         let Self { me, map, cluster, .. } = self;
         if hello.cluster_id != self.cluster_id {
             return Err(format!(
@@ -119,41 +116,38 @@ impl LocalCore<'_> {
                  or the addresses of the nodes in the configuration"
             ));
         }
-        if let Some(layout) = layout {
-            let differences = Layout::of(map).differences(layout);
-            if !differences.is_empty() {
-                return Err(mismatch(me.node, hello.from.node, &differences));
-            }
+        let differences = Layout::of(map).differences(layout);
+        if !differences.is_empty() {
+            return Err(mismatch(me.node, hello.from.node, &differences));
         }
         if hello.to != *me {
             return Err(misdirected(*me, hello.to));
         }
-        let may_have_joined = hello.version >= PROTOCOL_DYNAMIC;
-        let is_listed = map.node(hello.from.node).is_some();
-        let known = if is_listed { map.has_core(hello.from) } else { may_have_joined };
-        if !known || hello.from.node == me.node {
+        // A node that is not listed may have joined.
+        let is_possible = map.node(hello.from.node).is_none() || map.has_core(hello.from);
+        if !is_possible || hello.from.node == me.node {
             return Err(format!("{} is not another core of this cluster", hello.from));
         }
         Ok(())
     }
 }
 
-/// Refuses a node below the feature level of the cluster. Nodes of version 1 show no layout, so one
-/// is also refused if its layout is probably not that of this node.
-pub(super) fn check_version(
+/// Refuses a node whose version cannot work with this one in this cluster.
+pub(super) fn check_level(
     peer: NodeId,
-    version: u16,
+    level: FeatureLevel,
     config: &Config,
     map: &ClusterMap,
 ) -> Result<(), String> {
-    let (is_first, level, needed) =
-        (version <= PROTOCOL_FIRST, feature_level(version), map.level());
-    let why = if is_first && (map.number() > 0 || has_roles(map.founders())) {
-        "knows neither configurations nor roles: upgrade it".to_owned()
-    } else if is_first && config.has_default_shards() {
-        "has another default for `groups`: set `groups` on all nodes".to_owned()
+    const TOGETHER: &str = "stop all nodes, and upgrade them together";
+    let needed = map.level();
+    let why = if level < FeatureLevel::OLDEST {
+        format!("is before 0.5.0, and cannot run beside this one: {TOGETHER}")
     } else if level < needed {
         format!("has feature level {level}, while the cluster uses level {needed}: upgrade it")
+    } else if level == FeatureLevel::OLDEST && config.has_outdated_data(map) {
+        // It would follow the lower level of the configuration, and drop this node's entries.
+        format!("has not finished its upgrade to feature level {level}: {TOGETHER}")
     } else {
         return Ok(());
     };
@@ -214,6 +208,7 @@ fn mismatch(here: NodeId, there: NodeId, differences: &[Difference]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use coracle_control::{Configuration, Node};
     use coracle_engine::testing::{addr, map_of};
     use coracle_net::frame::PROTOCOL;
     use coracle_net::peers::StartHistory;
@@ -232,41 +227,45 @@ mod tests {
         let local = LocalCore { me: addr(1, 0), map: &map, cluster_id: 7, cluster: "orders" };
         let good = hello(addr(2, 1), addr(1, 0));
         let (same, different) = (Layout::of(&map), Layout::of(&other));
-        assert_eq!(local.check(&good, None), Ok(()), "nodes of version 1 show none");
-        assert_eq!(local.check(&good, Some(&same)), Ok(()));
+        assert_eq!(local.check(&good, &same), Ok(()));
         let stranger = Hello { cluster_id: 8, ..good.clone() };
         let cases = [
             (&stranger, &different, "of the cluster \"orders\""),
             (&good, &different, "`groups` is 8 on node 1 and 4 on node 2; all nodes"),
             (&hello(addr(2, 0), addr(3, 0)), &same, "this is n1/c0, not n3/c0"),
-            (
-                &Hello { version: 2, ..hello(addr(4, 0), addr(1, 0)) },
-                &same,
-                "n4/c0 is not another core",
-            ),
             (&hello(addr(2, 2), addr(1, 0)), &same, "n2/c2 is not another core"),
             (&hello(addr(1, 1), addr(1, 0)), &same, "n1/c1 is not another core"),
         ];
         for (hello, layout, why) in cases {
-            let error = local.check(hello, Some(layout)).expect_err(why);
+            let error = local.check(hello, layout).expect_err(why);
             assert!(error.contains(why), "{why}: {error}");
         }
     }
 
-    /// Two nodes that cut the keys differently would corrupt each other's shards.
     #[test]
-    fn version_1_is_refused_where_its_layout_must_differ() {
+    fn only_versions_that_work_at_the_level_of_this_node_are_admitted() {
+        let node = "--id 1 --cluster t --data-dir /d --node 1=h1:1/2/3 --node 2=h2:1/2/3";
+        let config = coracle_setup::config::test_config(node);
+        // The level of the configuration, that of the peer, and the advice.
         let cases = [
-            ("--groups 64", true),
-            ("--shards 8", true),
-            ("", false),
-            ("--groups 8 --node 3=h3:1/2/3/ctrl", false),
+            (None, 6, Some("stop all nodes")),
+            (None, 7, None),
+            (Some(6), 6, Some("stop all nodes")),
+            (Some(6), 7, Some("stop all nodes")),
+            (Some(6), 8, None),
+            (Some(7), 0, Some("stop all nodes")),
+            (Some(7), 7, None),
+            (Some(8), 7, Some("upgrade it")),
+            (Some(8), 9, None),
         ];
-        for (flags, is_admitted) in cases {
-            let node = "--id 1 --cluster t --data-dir /d --node 1=h1:1/2/3 --node 2=h2:1/2/3";
-            let config = coracle_setup::config::test_config(&format!("{node} {flags}"));
-            let checked = check_version(NodeId::new(2), PROTOCOL_FIRST, &config, &config.map);
-            assert_eq!(checked.is_ok(), is_admitted, "{flags}: {checked:?}");
+        for (stored, peer, advice) in cases {
+            let map = stored.map_or(config.map.clone(), |level| {
+                let first = Configuration::first([(1, Node::default())].into(), 1, 64, 64);
+                ClusterMap::of(Configuration { level: FeatureLevel::new(level), ..first }.into())
+            });
+            let refusal = check_level(NodeId::new(2), FeatureLevel::new(peer), &config, &map).err();
+            assert_eq!(refusal.is_some(), advice.is_some(), "{stored:?} and {peer}: {refusal:?}");
+            assert!(refusal.unwrap_or_default().contains(advice.unwrap_or_default()));
         }
     }
 
@@ -277,7 +276,7 @@ mod tests {
         let texts = [(0, 1), (1, 0)].map(|(here, there)| {
             let (me, from) = (addr(here as u32 + 1, 0), addr(there as u32 + 1, 0));
             let local = LocalCore { me, map: &maps[here], cluster_id: 7, cluster: "c" };
-            local.check(&hello(from, me), Some(&Layout::of(&maps[there]))).expect_err("they differ")
+            local.check(&hello(from, me), &Layout::of(&maps[there])).expect_err("they differ")
         });
         assert_eq!(texts[0], texts[1]);
         let both = "`cores` is 1 on node 1 and 2 on node 2, `shards` is 64 on node 1 and 32";

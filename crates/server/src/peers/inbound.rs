@@ -12,11 +12,11 @@
 use std::os::fd::OwnedFd;
 use std::time::Instant;
 
-use coracle_engine::{CoreAddr, Input, NodeInfo, PeerMessage};
+use coracle_engine::{CoreAddr, FeatureLevel, Input, NodeInfo, PeerMessage};
 use coracle_net::admission::{Refused, is_newcomer};
 use coracle_net::frame::{
     self, Challenge, Decoder, FrameBuf, FrameError, Greeting, Hello, Incoming, PROTOCOL,
-    PROTOCOL_RELAY, RefusalKind,
+    RefusalKind,
 };
 use coracle_net::layout::Layout;
 use coracle_net::peers::{StaleDisk, Verdict};
@@ -31,7 +31,7 @@ use rustix::rand::GetRandomFlags;
 
 use super::addresses::OUTDATED_DNS;
 use super::forks::FORKED;
-use super::in_link::{InLink, LocalCore, Stage, check_version, foreign, wrong_secret};
+use super::in_link::{InLink, LocalCore, Stage, check_level, foreign, wrong_secret};
 use super::{Context, Peers};
 use crate::ring_key::{Kind, key};
 use crate::shared::Shared;
@@ -41,10 +41,6 @@ use crate::tls::{Channel, send_at_once};
 const HANDSHAKE_TICKS: u32 = 200;
 /// Links that may be open beside two for every outbound one: reconnects need the second.
 const SPARE_LINKS: usize = 16;
-
-/// The first version of the protocol whose nodes name themselves when they are dialled, and show
-/// their layout.
-const PROTOCOL_GREETS: u16 = 2;
 
 impl Peers {
     /// The number of inbound links that this core may have.
@@ -90,7 +86,7 @@ impl Peers {
             provenance: Provenance::default(),
             heard: None,
             held: Vec::new(),
-            version: 0,
+            level: FeatureLevel::OLDEST,
             is_paused: false,
         });
         context.ring.receive(socket);
@@ -158,7 +154,7 @@ impl Peers {
                     continue;
                 }
             };
-            let (version, sibling) = (link.version, link.decoder.sibling());
+            let sibling = link.decoder.sibling();
             if sibling
                 .is_some_and(|core| usize::from(core.0) >= context.shared.config().cores.len())
             {
@@ -170,7 +166,7 @@ impl Peers {
                     if let Some(position) = link.take_position() {
                         self.known_starts.hear(position);
                     }
-                    self.deliver((from, version), sibling, messages, context);
+                    self.deliver(from, sibling, messages, context);
                 }
                 (_, frame) => self.read_other(index, frame, context)?,
             }
@@ -187,7 +183,7 @@ impl Peers {
         context: &mut Context<'_>,
     ) -> Result<(), Fatal> {
         let Some(link) = self.in_links[index].as_mut() else { return Ok(()) };
-        let (version, sibling) = (link.version, link.decoder.sibling());
+        let sibling = link.decoder.sibling();
         match (std::mem::replace(&mut link.stage, Stage::Connected), frame) {
             // The stage was taken, so the engine does not hear of a loss.
             (Stage::Admitted(from), Incoming::Handover) => {
@@ -209,7 +205,7 @@ impl Peers {
                 messages.retain(|it| {
                     matches!(it, PeerMessage::Forward(_) | PeerMessage::ForwardIn { .. })
                 });
-                self.deliver((from, version), sibling, messages, context);
+                self.deliver(from, sibling, messages, context);
             }
             (Stage::Connected, Incoming::Hello(hello)) => self.challenge(index, hello, context),
             (Stage::Claimed(hello, challenge), Incoming::Proof(proof)) => {
@@ -217,17 +213,15 @@ impl Peers {
                 link.proof = Some((challenge, proof));
                 if !secrets.accepts(&proof, &challenge) {
                     self.refuse(index, wrong_secret(&secrets), context);
-                } else if hello.version >= PROTOCOL_GREETS {
-                    link.stage = Stage::Proven(hello);
                 } else {
-                    self.check_hello(index, hello, None, context)?;
+                    link.stage = Stage::Proven(hello);
                 }
             }
             (stage @ Stage::Proven(_), Incoming::Provenance(provenance)) => {
                 (link.stage, link.provenance) = (stage, provenance);
             }
             (Stage::Proven(hello), Incoming::Layout(layout)) => {
-                self.check_hello(index, hello, Some(&layout), context)?;
+                self.check_hello(index, hello, &layout, context)?;
             }
             (stage, _) => {
                 link.stage = stage;
@@ -240,10 +234,13 @@ impl Peers {
     /// Answers a hello: names this core, and asks the peer to prove that it belongs to this
     /// cluster.
     fn challenge(&mut self, index: usize, hello: Hello, context: &mut Context<'_>) {
-        let mut frame = FrameBuf::new();
-        if hello.version >= frame::PROTOCOL_ROLLBACK
-            && hello.cluster_id == context.shared.cluster_id()
-        {
+        let (mut frame, level) = (FrameBuf::new(), frame::feature_level(hello.version));
+        if hello.cluster_id == context.shared.cluster_id() {
+            // At once, because an earlier version would not understand the next frames.
+            let config = context.shared.config();
+            if let Err(text) = check_level(hello.from.node, level, config, &self.map) {
+                return self.refuse(index, &text, context);
+            }
             frame::encode_evidence(&self.evidence_for(&hello), &mut frame);
         }
         if self.inquiry.is_some() {
@@ -252,13 +249,11 @@ impl Peers {
         let Some(link) = self.in_links[index].as_mut() else { return };
         let mut challenge = Challenge::default();
         let filled = rustix::rand::getrandom(&mut challenge, GetRandomFlags::empty());
-        if hello.version >= PROTOCOL_GREETS {
-            let start = self.start_history.last();
-            let greeting = Greeting { version: PROTOCOL, from: self.me, start };
-            frame::encode_greeting(&greeting, &mut frame);
-        }
+        let start = self.start_history.last();
+        let greeting = Greeting { version: PROTOCOL, from: self.me, start };
+        frame::encode_greeting(&greeting, &mut frame);
         frame::encode_challenge(&challenge, &mut frame);
-        link.version = hello.version;
+        link.level = level;
         link.stage = Stage::Claimed(Box::new(hello), challenge);
         if filled == Ok(challenge.len()) {
             self.answer(index, frame, context);
@@ -288,7 +283,7 @@ impl Peers {
         &mut self,
         index: usize,
         hello: Box<Hello>,
-        layout: Option<&Layout>,
+        layout: &Layout,
         context: &mut Context<'_>,
     ) -> Result<(), Fatal> {
         if let Err(text) = self.check_settings(&hello, layout, context.shared) {
@@ -296,7 +291,7 @@ impl Peers {
             return Ok(());
         }
         let compares = self.me.core.0 == 0 && has_first_nodes(self.map.configuration());
-        if let Some(layout) = layout.filter(|_| compares) {
+        if compares {
             self.compare_addresses(hello.from.node, layout);
         }
         if let Some(link) = self.in_links[index].as_mut() {
@@ -309,7 +304,7 @@ impl Peers {
     pub(super) fn check_settings(
         &self,
         hello: &Hello,
-        layout: Option<&Layout>,
+        layout: &Layout,
         shared: &Shared,
     ) -> Result<(), String> {
         let local = LocalCore {
@@ -319,7 +314,8 @@ impl Peers {
             cluster: &shared.config().cluster,
         };
         local.check(hello, layout)?;
-        check_version(hello.from.node, hello.version, shared.config(), &self.map)
+        let level = frame::feature_level(hello.version);
+        check_level(hello.from.node, level, shared.config(), &self.map)
     }
 
     /// Logs nodes for which a peer has another address than this node.
@@ -345,8 +341,7 @@ impl Peers {
     /// Whether the start of a peer is known, or answers at the node's own address.
     fn is_at_own_address(&self, hello: &Hello) -> bool {
         let start = Some(hello.incarnations.last());
-        hello.version < PROTOCOL_GREETS
-            || self.known_starts.last_start(hello.from.node) == start
+        self.known_starts.last_start(hello.from.node) == start
             || self.out_links.answers_at(hello.from).0 == start
     }
 
@@ -393,7 +388,7 @@ impl Peers {
         let Some(link) = self.in_links[index].as_ref() else { return Ok(()) };
         let Stage::Waiting(hello) = &link.stage else { return Ok(()) };
         let (from, node, socket) = (hello.from, hello.from.node, link.socket);
-        let (greets, start) = (hello.version >= PROTOCOL_GREETS, hello.incarnations.last());
+        let start = hello.incarnations.last();
         let is_successor = link.is_successor;
         let has_older = self.in_links.iter().flatten().any(|link| link.from() == Some(from));
         match self.known_starts.check(self.map.configuration(), from, &hello.incarnations, timeline)
@@ -416,17 +411,14 @@ impl Peers {
                 link.stage = Stage::Admitted(from);
                 link.heard = Some(Position { core: from, start, lsn: 0 });
                 context.core.handle(Input::PeerStart { node, start });
-                let version = link.version;
                 for (sibling, message) in std::mem::take(&mut link.held) {
-                    self.deliver((from, version), sibling, vec![message], context);
+                    self.deliver(from, sibling, vec![message], context);
                 }
                 if self.stale_nodes.remove(&node) {
                     tracing::info!(target: "net", %node, "the node is not refused any more");
                 }
                 context.ring.resume_receive(socket);
-                if greets {
-                    self.answer_admission(index, context);
-                }
+                self.answer_admission(index, context);
             }
             Ok(Verdict::Unsaved) => {
                 context.ring.pause_receive(socket);
@@ -570,9 +562,7 @@ impl Peers {
             return;
         };
         context.core.handle(Input::PeerLost(from));
-        if link.version >= PROTOCOL_RELAY {
-            self.relay.lose(&self.map, from, self.me);
-        }
+        self.relay.lose(&self.map, from, self.me);
         self.known_starts.has_lost_link = true;
         // It would wait for a handover in vain, and the peer has to learn of the loss too.
         let succeeds = |link: &mut InLink| link.succeeds(from);

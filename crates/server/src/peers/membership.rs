@@ -11,7 +11,7 @@ use coracle_net::peers::StaleDisk;
 use coracle_net::provenance::{Foreign, Provenance};
 use coracle_setup::fatal::Fatal;
 
-use super::in_link::{Stage, foreign};
+use super::in_link::{Stage, check_level, foreign};
 use super::{Context, Peers};
 
 /// How long a removed node gets answers to the last commands of its clients.
@@ -44,6 +44,13 @@ impl Peers {
                     let (refused, mut frame) = (Refused::Removed(from.node), FrameBuf::new());
                     frame::encode_refusal(refused.kind(), &refused.to_string(), &mut frame);
                     self.answer(index, frame, context);
+                }
+                // An empty node learns only now that its cluster is outdated.
+                &Stage::Admitted(from) => {
+                    let config = context.shared.config();
+                    if let Err(text) = check_level(from.node, link.level, config, &self.map) {
+                        self.refuse(index, &text, context);
+                    }
                 }
                 _ => {}
             }

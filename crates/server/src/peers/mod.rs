@@ -22,7 +22,7 @@ mod renewal;
 mod resolver;
 mod rollback;
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -41,7 +41,6 @@ pub(crate) use self::known_starts::KnownStarts;
 use self::out_links::OutLinks;
 use self::renewal::Renewal;
 use self::resolver::Resolver;
-use crate::broadcast::Scope;
 use crate::notices::{Notices, Outage, Outages};
 use crate::shared::Shared;
 use crate::tls::Handshaker;
@@ -62,7 +61,7 @@ pub(crate) struct Peers {
     out_links: OutLinks,
     in_links: Vec<Option<InLink>>,
     /// Frames of the broadcast that have arrived. They are not for the engine.
-    broadcasts: Vec<(CoreAddr, Scope, PeerMessage)>,
+    broadcasts: Vec<(CoreAddr, PeerMessage)>,
     relay: Relay,
     /// The buffer into which received bytes are decrypted.
     decrypted: Vec<u8>,
@@ -139,20 +138,13 @@ impl Peers {
     }
 
     /// Takes the frames of the broadcast that have arrived, with their senders.
-    pub(crate) fn take_broadcasts(
-        &mut self,
-    ) -> impl Iterator<Item = (CoreAddr, Scope, PeerMessage)> {
+    pub(crate) fn take_broadcasts(&mut self) -> impl Iterator<Item = (CoreAddr, PeerMessage)> {
         self.broadcasts.drain(..)
     }
 
     /// The links that this core keeps in each direction.
     pub(crate) fn link_count(&self) -> usize {
         self.out_links.used_count()
-    }
-
-    /// The nodes of an earlier version, to each of whose cores this one has a link.
-    pub(crate) const fn meshed(&self) -> &BTreeSet<NodeId> {
-        self.out_links.meshed()
     }
 
     /// Whether another core accepts messages of this one. The cores of one node live and die

@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use coracle_engine::{ClusterMap, Input, PROTOCOL_FIRST};
-use coracle_net::frame::{Challenge, Incoming, PROTOCOL_RELAY, Refusal, RefusalKind};
+use coracle_engine::{ClusterMap, Input};
+use coracle_net::frame::{Challenge, Incoming, Refusal, RefusalKind};
 use coracle_raft::NodeId;
 use coracle_ring::{Chunk, Ring, SocketId};
 use coracle_setup::data_dir::old_copy_advice;
@@ -16,7 +16,7 @@ use coracle_tls::Session;
 use socket2::SockRef;
 
 use super::addresses::{Addresses, OUTDATED_DNS};
-use super::in_link::{MISDIRECTED, check_version, misdirected};
+use super::in_link::{MISDIRECTED, check_level, misdirected};
 use super::out_links::LinkAction;
 use super::{Context, Peers};
 use crate::keepalive::{PEER_IDLE, set_keepalive};
@@ -207,23 +207,10 @@ impl Peers {
                     self.retry_waiting(|from| from.node == to.node, context)?;
                 }
                 Ok(Some(Incoming::Challenge(challenge))) => {
-                    let (version, config) =
-                        (self.out_links.version(index), context.shared.config());
-                    if let Err(text) = check_version(to.node, version, config, &self.map) {
+                    let (level, config) = (self.out_links.level(index), context.shared.config());
+                    if let Err(text) = check_level(to.node, level, config, &self.map) {
                         self.refused(index, &text);
                         self.disconnect(index, &text, context);
-                        return Ok(());
-                    }
-                    if version == PROTOCOL_FIRST {
-                        self.answered(to, false);
-                    }
-                    let is_meshed = version < PROTOCOL_RELAY;
-                    for surplus in
-                        self.out_links.set_meshed(to.node, is_meshed, &self.map, &config.map)
-                    {
-                        self.retire(surplus, context);
-                    }
-                    if self.out_links.is_retired(index) {
                         return Ok(());
                     }
                     self.prove(index, &challenge, context);
@@ -255,7 +242,7 @@ impl Peers {
 
     /// Answers a challenge, or keeps it until this node is cleared.
     pub(super) fn prove(&mut self, index: usize, challenge: &Challenge, context: &mut Context<'_>) {
-        let (to, version) = (self.out_links.target(index), self.out_links.version(index));
+        let (to, level) = (self.out_links.target(index), self.out_links.level(index));
         if self.withholds_proof(to) {
             return self.out_links.keep_challenge(index, *challenge);
         }
@@ -263,7 +250,7 @@ impl Peers {
         self.out_links.prove(index, &proof, &self.known_starts.witness.timeline(), &self.map);
         if !self.out_links.is_spare(index) {
             for to in self.out_links.reached_by(index) {
-                context.core.handle(Input::PeerVersion { to, version });
+                context.core.handle(Input::PeerLinked { to, level });
             }
         }
     }

@@ -1,12 +1,11 @@
 //! A core as a relay for its siblings, and as the receiver of what they relay (`net::relay`).
 
 use coracle_engine::{CoreAddr, CoreId, Input, PeerMessage};
-use coracle_net::frame::PROTOCOL_RELAY;
 use coracle_net::relay::{Relay, Relayed};
 use coracle_ring::Ring;
 
 use super::{Context, Peers};
-use crate::broadcast::{self, Scope};
+use crate::broadcast;
 
 impl Peers {
     /// What this core has to pass on.
@@ -21,7 +20,7 @@ impl Peers {
             || self.stale_nodes.contains(&from.node);
         match it {
             Relayed::Messages(_) if is_refused => {}
-            Relayed::Messages(all) => self.deliver((from, PROTOCOL_RELAY), None, all, context),
+            Relayed::Messages(all) => self.deliver(from, None, all, context),
             Relayed::Loss => context.core.handle(Input::PeerLost(from)),
         }
     }
@@ -41,7 +40,7 @@ impl Peers {
     #[inline]
     pub(super) fn deliver(
         &mut self,
-        (from, version): (CoreAddr, u16),
+        from: CoreAddr,
         sibling: Option<CoreId>,
         mut messages: Vec<PeerMessage>,
         context: &mut Context<'_>,
@@ -49,9 +48,8 @@ impl Peers {
         if let Some(to) = sibling {
             return self.relay.pass(from, to, messages);
         }
-        let scope = if version >= PROTOCOL_RELAY { Scope::Node } else { Scope::Core };
         let frames = messages.extract_if(.., |message| broadcast::is_frame(message));
-        self.broadcasts.extend(frames.map(|frame| (from, scope, frame)));
+        self.broadcasts.extend(frames.map(|frame| (from, frame)));
         context.core.handle_messages(from, messages);
     }
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use coracle_acl::{UserId, Users};
-use coracle_engine::command::{Script, lacks_redis_7_4, lookup};
+use coracle_engine::command::{Script, lookup};
 use coracle_engine::{Declined, Reply, ShortRun, ShortScripts};
 use coracle_script::{Bytecode, Call, Flags, Host, Interpreter, Library, Limits, LogLevel, Sha};
 use coracle_setup::data_dir::StoredLibrary;
@@ -354,10 +354,6 @@ impl Host for Keys<'_, '_> {
     fn allows(&self, args: &[&[u8]]) -> bool {
         let spec = args.first().and_then(|name| lookup(name));
         spec.is_some_and(|spec| authorize(self.user, spec, args).is_ok())
-    }
-
-    fn lacks_redis_7_4(&self) -> bool {
-        lacks_redis_7_4(self.keys.workspace().level())
     }
 
     fn is_refused(&self) -> bool {

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use coracle_acl::UserId;
-use coracle_engine::command::{Script, lacks_redis_7_4, lookup};
+use coracle_engine::command::{Script, lookup};
 use coracle_engine::{Exchange, Job, JobDone, Reply, Workspace};
 use coracle_script::{
     Call, Flags, Function, Host, Interpreter, Library, LogLevel, REPLY_BYTES_MAX, Sha, Stopped,
@@ -339,10 +339,6 @@ impl Host for Keys<'_> {
     fn allows(&self, args: &[&[u8]]) -> bool {
         let spec = args.first().and_then(|name| lookup(name));
         spec.is_some_and(|spec| authorize(&self.user, spec, args).is_ok())
-    }
-
-    fn lacks_redis_7_4(&self) -> bool {
-        lacks_redis_7_4(self.workspace.level())
     }
 
     fn is_refused(&self) -> bool {

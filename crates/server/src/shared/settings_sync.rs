@@ -44,7 +44,7 @@ impl SettingsSync {
         let ready = self.ready.iter().map(|it| it.load(Ordering::Acquire)).min().unwrap_or(0);
         self.document.exchange(Document::Settings, core, ready);
         if self.is_in_doubt() {
-            let is_current = core.config().map.level() >= Document::Settings.level()
+            let is_current = core.config().map.number() > 0
                 && core.first_document_version(Document::Settings).is_some_and(|it| it <= ready);
             let is_overdue = self.since.get_or_init(Instant::now).elapsed() >= WAIT_MAX;
             self.is_in_doubt.store(!is_current && !is_overdue, Ordering::Release);

@@ -16,7 +16,6 @@ use std::thread::{Builder, JoinHandle};
 use std::time::{Duration, Instant};
 
 use coracle_engine::{ClusterMap, CoreAddr, CoreId, Input};
-use coracle_net::frame::PROTOCOL;
 use coracle_net::rollback::Witness;
 use coracle_ring::{Backend, Ring, RingConfig};
 use coracle_setup::config::Config;
@@ -344,9 +343,6 @@ fn start_core(start: CoreStart) -> Result<EventLoop, Fatal> {
     core.set_new_founder(config.is_new_founder());
     if me.core.0 == 0 && !patterns.is_empty() {
         tracing::info!(target: "node", ?patterns, limit, "redelivery is on");
-    }
-    for to in map.cores().filter(|to| to.node == me.node && *to != me) {
-        core.handle(Input::PeerVersion { to, version: PROTOCOL });
     }
     let background = Background::start(me.core.0, cpu, &ring)
         .map_err(|error| Fatal::thread("background", &error))?;

@@ -199,8 +199,6 @@ fn core_config(shared: &Shared, map: &ClusterMap, me: CoreAddr) -> CoreConfig {
         value_cache_bytes_max: usize::try_from(config.value_cache_per_core_bytes())
             .unwrap_or(usize::MAX),
         segment_bytes: config.wal.segment_bytes,
-        // Each user has ids of its own, see `clients::commands::client_ids`.
-        checks_client_ids: false,
         seed: seed(),
         ..defaults
     }

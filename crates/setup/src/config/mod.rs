@@ -34,7 +34,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use coracle_control::{Configuration, Role};
+use coracle_control::{Configuration, FeatureLevel, Role};
 use coracle_engine::{ClusterMap, EventClasses, NodeInfo, PipelineOrder};
 use coracle_raft::NodeId;
 use coracle_text::{Unusable, read_secret};
@@ -359,16 +359,6 @@ impl Config {
         self.map.core_count()
     }
 
-    /// Whether the number of shards is not set, and is the default for new clusters, which earlier
-    /// versions do not share.
-    pub fn has_default_shards(&self) -> bool {
-        /// The default of version 1 of the protocol between nodes.
-        const EARLIER: u32 = 8;
-        let default =
-            defaults::shards(self.core_count(), Some(self.map.bucket_count()), self.has_table());
-        self.listed.shards.is_none() && self.map.group_count() == default && default != EARLIER
-    }
-
     /// This node's entry in the map.
     pub fn me(&self) -> &NodeInfo {
         self.map.node(self.id).expect("validate() found this node in the list")
@@ -433,11 +423,13 @@ impl Config {
         self.value_cache_bytes / u64::from(self.core_count())
     }
 
-    /// The first peer port that version 0.3.0 derives, if this node derives another.
-    pub(crate) fn earlier_peer_port(&self) -> Option<u16> {
-        let port = defaults::port_block(defaults::PEER_PORTS, self.me().plain_port);
-        (!self.has_table() && !self.is_set("peer_port") && port != self.me().peer_port)
-            .then_some(port)
+    /// Whether the data is of a release before 0.5.0, and no configuration of today's feature levels
+    /// has been saved since. `map` is the layout that the node follows.
+    pub fn has_outdated_data(&self, map: &ClusterMap) -> bool {
+        match map.number() {
+            0 => self.listed.first_level.is_none(),
+            _ => map.configuration().level < FeatureLevel::OLDEST,
+        }
     }
 
     /// Every TCP address that this node listens on, with its purpose.

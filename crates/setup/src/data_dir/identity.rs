@@ -19,7 +19,7 @@ use super::files::{core_dir, disk, exists, holds_files, replace, write_beside};
 use super::starts::PeersFile;
 use crate::fatal::{Exit, Fatal};
 
-/// The format of a new directory, which every version opens.
+/// The format of the first two releases.
 const FORMAT_FIRST: u32 = 1;
 /// The newest format that this program opens.
 const FORMAT_NEWEST: u32 = format_for(FeatureLevel::NEWEST);
@@ -33,7 +33,7 @@ pub(crate) const CHANGING_CORES: &str = "To use another number, start a new node
 /// its own: versions up to level 1 skip log entries that they do not know, and check nothing but
 /// the format.
 const fn format_for(level: FeatureLevel) -> u32 {
-    FORMAT_FIRST + level.get().saturating_sub(FeatureLevel::V2.get()) as u32
+    FORMAT_FIRST + level.get().saturating_sub(2) as u32
 }
 
 /// Whether a node has been started with this directory.
@@ -94,7 +94,7 @@ impl Identity {
     /// The identity of `node` in a cluster of this name, number and layout.
     pub fn new(cluster: &str, cluster_id: u128, node: NodeId, map: &ClusterMap) -> Self {
         Self {
-            format: FORMAT_FIRST,
+            format: format_for(FeatureLevel::OLDEST),
             cluster: cluster.to_owned(),
             cluster_id: format!("{cluster_id:032x}"),
             node: node.get(),
@@ -171,6 +171,12 @@ impl Identity {
         }
         self.format = format_for(level);
         self.write(dir)
+    }
+
+    /// Whether a version has run here that reserves the keys of colocated databases. That began with
+    /// level 6.
+    pub(super) const fn has_colocated_databases(&self) -> bool {
+        self.format >= format_for(FeatureLevel::new(6))
     }
 
     /// Reserves the space to raise the format, if that is still to come: a node that cannot raise

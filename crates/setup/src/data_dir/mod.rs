@@ -25,6 +25,8 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use coracle_control::FeatureLevel;
+
 pub use self::cluster_file::ClusterFile;
 pub(crate) use self::files::chown_advice;
 pub(crate) use self::identity::CHANGING_CORES;
@@ -65,7 +67,10 @@ impl DataDir {
         let has_joined = found.as_ref().is_some_and(|found| found.has_joined);
         match found {
             None => wanted.write(path)?,
-            Some(found) if found.check(wanted, path, false).is_ok() => {}
+            // The node works at this level at once, so earlier releases are locked out first.
+            Some(mut found) if found.check(wanted, path, false).is_ok() => {
+                found.require(FeatureLevel::OLDEST, path)?;
+            }
             Some(found) => {
                 let is_unused = found.is_unused(path)?;
                 if !is_unused || !found.has_the_logs_of(wanted) {

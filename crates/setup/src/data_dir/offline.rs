@@ -39,6 +39,8 @@ pub struct Offline {
     pub shards: u16,
     /// Which core holds which group. Without a configuration, nodes have no addresses here.
     pub map: ClusterMap,
+    /// Whether keys with the prefix of a colocated database are certain to be of one.
+    pub has_colocated_databases: bool,
     /// Keeps a node from starting on it.
     _lock: Option<File>,
 }
@@ -85,6 +87,7 @@ impl Offline {
         let map = saved.map_or(map, |saved| ClusterMap::of(saved.into()));
         Ok(Self {
             path: path.to_owned(),
+            has_colocated_databases: identity.has_colocated_databases(),
             cluster: identity.cluster,
             cluster_id,
             node: identity.node,

@@ -237,7 +237,7 @@ fn a_book_of_peers_is_kept() {
     }
 }
 
-/// Released versions open only format 1. They must be able to until the level is raised, and no
+/// 0.5.0 opens formats up to 6. It must be able to until the level is raised, and no
 /// longer, also if the configuration was copied into the directory.
 #[test]
 fn the_format_rises_with_the_feature_level() {
@@ -255,26 +255,42 @@ fn the_format_rises_with_the_feature_level() {
         Configuration::first(nodes, map.core_count(), map.bucket_count(), map.group_count());
     let at = |level| Configuration { level, ..first.clone() };
     let file = open_dir(&config).expect("first start").cluster_file();
-    assert_eq!(format(), 1);
-    file.save(&at(FeatureLevel::V2)).expect("saved");
-    assert_eq!(file.read_to_follow().expect("read"), Some(at(FeatureLevel::V2)));
-    assert_eq!(format(), 1);
+    assert_eq!(format(), 6);
+    file.save(&at(FeatureLevel::OLDEST)).expect("saved");
+    assert_eq!(file.read_to_follow().expect("read"), Some(at(FeatureLevel::OLDEST)));
+    assert_eq!(format(), 6);
     assert!(tmp.path().join("identity.json.tmp").exists(), "space is kept for the next one");
     let before = fs::read(&identity).expect("identity");
 
     // The configuration is not saved unless the format is.
     let in_the_way = tmp.path().join("identity.json.tmp");
     fs::remove_file(&in_the_way).and_then(|()| fs::create_dir(&in_the_way)).expect("a directory");
-    file.save(&at(FeatureLevel::V3)).expect_err("the identity cannot be written");
-    assert_eq!(file.read().expect("read"), Some(at(FeatureLevel::V2)));
+    file.save(&at(FeatureLevel::V8)).expect_err("the identity cannot be written");
+    assert_eq!(file.read().expect("read"), Some(at(FeatureLevel::OLDEST)));
     fs::remove_dir(&in_the_way).expect("removed");
 
-    file.save(&at(FeatureLevel::V3)).expect("saved");
-    assert_eq!(format(), 2);
+    file.save(&at(FeatureLevel::V8)).expect("saved");
+    assert_eq!(format(), 7);
     drop(open_dir(&config).expect("this version opens it"));
-    assert_eq!(format(), 2);
+    assert_eq!(format(), 7);
 
     fs::write(&identity, before).expect("write");
-    assert_eq!(file.read_to_follow().expect("read"), Some(at(FeatureLevel::V3)));
-    assert_eq!(format(), 2);
+    assert_eq!(file.read_to_follow().expect("read"), Some(at(FeatureLevel::V8)));
+    assert_eq!(format(), 7);
+}
+
+/// The node appends entries of level 7 before any configuration says so.
+#[test]
+fn a_start_on_older_data_locks_earlier_releases_out_before_it_counts() {
+    let tmp = tempfile::tempdir().expect("temp dir");
+    let (config, identity) = (config(tmp.path(), ""), tmp.path().join(IDENTITY));
+    drop(open_dir(&config).expect("first start"));
+    let text = fs::read_to_string(&identity).expect("identity");
+    fs::write(&identity, text.replace("\"format\": 6", "\"format\": 1")).expect("write");
+    let in_the_way = tmp.path().join("identity.json.tmp");
+    fs::create_dir(&in_the_way).expect("a directory");
+    open_dir(&config).expect_err("the identity cannot be written");
+    fs::remove_dir(&in_the_way).expect("removed");
+    drop(open_dir(&config).expect("the next start"));
+    assert_eq!(fs::read_to_string(&identity).expect("identity"), text);
 }

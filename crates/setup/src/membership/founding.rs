@@ -4,11 +4,8 @@
 //! refuse it, but a sole founder needs nobody's consent, and would serve as a new, empty cluster.
 //! So it first listens for nodes that still dial it.
 
-use std::fs;
 use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use coracle_control::{Configuration, NodeState};
@@ -97,11 +94,8 @@ fn listen(config: &Config) -> Result<Option<FormerPeer>, Fatal> {
         let own = SocketAddr::new(ip, config.me().peer_port);
         let listener = retry_in_use(Instant::now() + PORTS_MAX, || open(own));
         listeners.push(listener.map_err(|error| explain_bind(&own.to_string(), "peers", &error))?);
-        // The lost directory may have been of that version. If the port is taken, it is a
-        // neighbour's.
-        listeners.extend(config.earlier_peer_port().and_then(|port| open((ip, port).into()).ok()));
     }
-    let is_quick = leads_home(&config.me().host) && !has_node_of_other_program();
+    let is_quick = leads_home(&config.me().host);
     let ticks = if is_quick { LOCAL_REDIAL_TICKS_MAX * 3 } else { REDIAL_TICKS_MAX * 3 / 2 };
     let tick = Duration::from_millis(config.raft.tick_ms.into());
     let end = Instant::now() + (tick * ticks).min(LISTEN_MAX);
@@ -115,17 +109,6 @@ fn listen(config: &Config) -> Result<Option<FormerPeer>, Fatal> {
         std::thread::sleep(ACCEPT_PAUSE);
     }
     Ok(None)
-}
-
-/// Whether a node runs here that may be of an earlier version, which always dials slowly.
-fn has_node_of_other_program() -> bool {
-    let program = |of: &Path| fs::metadata(of.join("exe")).ok().map(|it| (it.dev(), it.ino()));
-    let own = program(Path::new("/proc/self"));
-    let is_other = |process: &Path| {
-        let words = fs::read(process.join("cmdline")).unwrap_or_default();
-        words.split(|&byte| byte == 0).nth(1) == Some(b"node") && program(process) != own
-    };
-    fs::read_dir("/proc").map_or(true, |all| all.flatten().any(|it| is_other(&it.path())))
 }
 
 /// Answers a caller until it has proven that it is of a cluster with this name and secret.

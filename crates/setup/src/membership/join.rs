@@ -1,7 +1,7 @@
 //! Joining a running cluster: a node fetches its counts and configuration, and registers as a
 //! spare.
 
-use coracle_control::{Change, ChangeError, Configuration, Node, NodeState, Role, Start};
+use coracle_control::{Change, Configuration, Node, NodeState, Role, Start};
 use coracle_engine::ClusterMap;
 use coracle_net::peers::StartHistory;
 use coracle_raft::NodeId;
@@ -212,13 +212,6 @@ fn check_cores(config: &Config, fixed: Option<u16>, cluster: &Configuration) -> 
             format!("{SET}. {CHANGING_CORES}"),
         ),
         (_, Ok(())) => return Ok(()),
-        (_, Err(ChangeError::Cores(_, there))) => (
-            "this node has another number of cores than the cluster",
-            format!("it has {here}, and every node of the cluster needs {there}"),
-            format!(
-                "{SET}; or first upgrade all nodes: numbers may differ from feature level 6 on"
-            ),
-        ),
         (_, Err(error)) => (
             "this node has more cores than the cluster has shards",
             error.to_string(),

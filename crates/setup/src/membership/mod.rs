@@ -80,6 +80,7 @@ pub fn enter(config: &mut Config, outcome: Option<Outcome>) -> Result<Member, Fa
         Some(configuration) => check_level(configuration)?,
         None => founding::check(config, found.as_ref())?,
     }
+    fetched.as_ref().map_or(Ok(()), |it| check_not_outdated(it))?;
     let mut identity = config.identity();
     let outgrows_list = |saved: &Configuration| !config.join.is_empty() || !has_first_nodes(saved);
     identity.has_joined = fetched.is_some() || saved.as_ref().is_some_and(outgrows_list);
@@ -130,6 +131,20 @@ pub fn check_level(configuration: &Configuration) -> Result<(), Fatal> {
         "this version of coracle is too old for the cluster",
         format!("the cluster uses feature level {level}, and this version has level {newest}"),
         "start this node with the version that the other nodes run",
+    ))
+}
+
+/// Checks that the nodes which have told this configuration can have links with this one.
+fn check_not_outdated(configuration: &Configuration) -> Result<(), Fatal> {
+    let (level, oldest) = (configuration.level, FeatureLevel::OLDEST);
+    if level >= oldest {
+        return Ok(());
+    }
+    Err(Fatal::new(
+        Exit::UnknownFormat,
+        "the cluster is too old for this version of coracle",
+        format!("it uses feature level {level}, and this version needs level {oldest}"),
+        "stop all its nodes and upgrade them together, and start this one afterwards",
     ))
 }
 

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coracle_engine::{FailoverView, FeatureLevel, Master};
+use coracle_engine::{FailoverView, Master};
 use coracle_raft::{GroupId, NodeId};
 
 use super::MASTERS;
@@ -21,7 +21,7 @@ const PATIENCE: Micros = 30 * SECOND;
 
 impl World {
     pub(crate) fn expect_stable_masters(&mut self) -> Step {
-        if !self.plan.has_redelivery || self.invariants.configuration().level < FeatureLevel::V7 {
+        if !self.plan.has_redelivery {
             return Ok(());
         }
         // Links end for seconds after a power loss, and each of them would be a second fault.

@@ -1,6 +1,5 @@
 //! What a healed cluster must do when one node, or every disk, turns slow.
 
-use coracle_engine::FeatureLevel;
 use coracle_raft::{GroupId, Role};
 
 use super::jobs::QUEUES;
@@ -25,7 +24,6 @@ impl World {
             && self.plan.leases.is_none()
             && !self.plan.hits_victim()
             && !self.plan.faults.iter().any(|fault| needs_copies.contains(fault))
-            && self.invariants.configuration().level >= FeatureLevel::V6
             && (0..self.plan.groups).all(|it| self.members(GroupId::new(it)).len() >= 3);
         let Some(leader) = self.leader_of(group).filter(|_| is_possible) else { return Ok(()) };
         self.jobs.is_producing = true;

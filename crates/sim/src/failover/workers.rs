@@ -5,7 +5,7 @@
 //! its pops, and an operator returns dead jobs to their queues.
 
 use coracle_engine::command::decode;
-use coracle_engine::{Core, Effects, FeatureLevel, Input, ReadMode, Reply, Request, Token, Via};
+use coracle_engine::{Core, Effects, Input, ReadMode, Reply, Request, Token, Via};
 
 use super::jobs::{Actor, DEAD, HELD, QUEUES, Sent};
 use crate::event::Step;
@@ -132,7 +132,7 @@ impl World {
                     None => self.read_pipeline(actor),
                 }
             }
-            (Sent::Pop, _) if job_of(&reply).is_some_and(|it| self.ends_worker(it)) => {
+            (Sent::Pop, _) if job_of(&reply).is_some_and(|it| self.jobs.is_poison(it)) => {
                 Action::Reset
             }
             (Sent::Pop, Reply::Null) => Action::Send(Sent::Pop),
@@ -147,15 +147,9 @@ impl World {
         })
     }
 
-    /// Below feature level 7 such a job would return for ever.
-    fn ends_worker(&self, job: u64) -> bool {
-        let mut cores = self.hosts.iter().filter_map(|host| host.core.as_ref());
-        self.jobs.is_poison(job) && cores.any(|it| it.config().map.level() >= FeatureLevel::V7)
-    }
-
     fn read_pipeline(&mut self, actor: &mut Actor) -> Action {
         let jobs = std::mem::take(&mut actor.unread);
-        if jobs.iter().any(|&job| self.ends_worker(job)) {
+        if jobs.iter().any(|&job| self.jobs.is_poison(job)) {
             return Action::Reset;
         }
         jobs.into_iter().for_each(|job| self.count_job(job));

@@ -44,7 +44,6 @@ use coracle_control::Configuration;
 use coracle_engine::{ClusterMap, Core, CoreAddr, PeerMessage, Signal};
 use coracle_raft::{GroupId, LogIndex, Membership, Message, Raft, Record};
 
-use self::applied_limits::AppliedLimits;
 use self::bounds::{Limits, LogBytes};
 use self::configurations::Configurations;
 pub(crate) use self::digests::RULE as DIGESTS;
@@ -60,7 +59,6 @@ pub struct Invariants {
     /// The groups, by number.
     groups: Vec<Group>,
     configurations: Configurations,
-    applied_limits: AppliedLimits,
     epochs: BTreeMap<CoreAddr, Epochs>,
     running: Vec<CoreAddr>,
     /// The groups that each core can hold.
@@ -78,19 +76,9 @@ impl Invariants {
         let groups: Vec<_> = (0..=map.group_count()).map(GroupId::new).map(group).collect();
         let replicas = map.replicas(GroupId::new(0)).count();
         let same_groups = replicas == map.nodes().len();
-        let (configurations, applied_limits, epochs, running, hosted, entries) = Default::default();
+        let (configurations, epochs, running, hosted, entries) = Default::default();
         let map = map.clone();
-        Self {
-            groups,
-            configurations,
-            applied_limits,
-            epochs,
-            running,
-            hosted,
-            same_groups,
-            map,
-            entries,
-        }
+        Self { groups, configurations, epochs, running, hosted, same_groups, map, entries }
     }
 
     /// Checks core `at`, which has just been recovered from its disk.
@@ -132,7 +120,7 @@ impl Invariants {
             Limits::new(core.config(), self.same_groups && self.configuration().number <= 1);
         limits.check(at, &core.levels())?;
         unknown_values::check(at, core.overdue_value())?;
-        self.applied_limits.check(at, core)?;
+        applied_limits::check(at, core)?;
         if !self.running.contains(&at) {
             return self.started(at, core);
         }

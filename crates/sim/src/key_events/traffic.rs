@@ -2,9 +2,7 @@
 
 use coracle_engine::command::{decode, transaction};
 use coracle_engine::testing::{show, tap_events};
-use coracle_engine::{
-    Core, Effects, EventClasses, FeatureLevel, Input, ReadMode, Reply, Request, SlotId, Via,
-};
+use coracle_engine::{Core, Effects, EventClasses, Input, ReadMode, Reply, Request, SlotId, Via};
 
 use super::listener::{Listener, Sent, shards};
 use super::record::{ByKey, by_key};
@@ -42,7 +40,7 @@ impl World {
         if rng.chance(if is_tracking { 0.02 * f64::from(self.clients_run) } else { 0.1 }) {
             listener.set_tracking(!is_tracking, core, &self.key_events);
         }
-        if listener.sent.is_some() || core.config().map.level() < FeatureLevel::V6 {
+        if listener.sent.is_some() {
             return;
         }
         let key = *rng.pick([COUNTERS, TEXTS].as_flattened());
@@ -97,7 +95,7 @@ impl World {
 
     /// Checks events and caches in a healthy cluster without writes. The listeners end with that.
     pub(crate) fn check_key_events(&mut self) -> Step {
-        if !self.plan.has_events || self.invariants.configuration().level < FeatureLevel::V6 {
+        if !self.plan.has_events {
             return Ok(());
         }
         let is_right = |it: &Listener, _: &Core| {

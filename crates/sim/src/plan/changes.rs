@@ -24,7 +24,7 @@ pub struct ChangePlan {
     pub has_policy: bool,
     /// Operators change the replication factor, and return to computed sets.
     pub has_factors: bool,
-    /// The founders begin with a protocol that cannot move shards.
+    /// The founders begin with the last release.
     pub has_upgrade: bool,
     /// The index of a node that takes long to save configurations, and so leads by old ones.
     pub laggard: Option<usize>,

@@ -6,7 +6,7 @@ pub(crate) use self::replies::lacks_value;
 use crate::client::{Call, Expect};
 use crate::event::{Event, Step};
 use crate::plan::{MS, SessionPlan};
-use crate::session::{Attempt, Awaited, Form, INVENTED_ID, Request};
+use crate::session::{Attempt, Awaited, Form, Request};
 use crate::world::World;
 
 /// With this many requests due a client sends no new ones: long operations are costly to check.
@@ -36,7 +36,7 @@ impl World {
             let attempt = Attempt::plain(&[b"KV.SESSION"]);
             return self.send_attempts(client, vec![(attempt, Awaited::Id(newest))]);
         }
-        if let Some((calls, version)) = session.watching.take() {
+        if let Some((calls, version)) = session.watching.take_if(|_| session.id.is_some()) {
             return self.send_new(client, vec![(calls, Form::Watched(version))]);
         }
         let calls = match rng.chance(0.1) {
@@ -44,7 +44,7 @@ impl World {
             false => self.clients[client].next(&self.plan.load, self.now, rng),
         };
         let is_plain = calls[0].key.is_empty() || calls.iter().all(|call| !call.writes);
-        if is_plain || (session.id.is_none() && rng.chance(0.8)) {
+        if is_plain || session.id.is_none() {
             return self.client_send(client, calls);
         }
         let has_history = matches!(calls[0].expect, Expect::Op(_) | Expect::Exactly(..));
@@ -96,7 +96,7 @@ impl World {
             let parts = self.open_calls(calls);
             let session = self.sessions.of(client);
             session.last_number += 1;
-            let (id, number) = (session.id.unwrap_or(INVENTED_ID), session.last_number);
+            let (id, number) = (session.id.expect("its caller has checked"), session.last_number);
             let request =
                 Request { id, form, parts, attempts: 0, is_uncertain: false, reply: None };
             session.requests.insert(number, request);

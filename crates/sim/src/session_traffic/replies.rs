@@ -3,14 +3,14 @@
 //! A command enters the history once, from its first attempt to its first result. So the history is
 //! not linearizable if a second execution shows, or a first one is missing.
 
-use coracle_engine::{PROTOCOL_DYNAMIC, Reply};
+use coracle_engine::Reply;
 
 use crate::client::{self, Verdict};
 use crate::event::Step;
 use crate::history::Outcome;
 use crate::plan::{Fault, MS, SECOND};
 use crate::queue::Micros;
-use crate::session::{Awaited, Form, INVENTED_ID, Request};
+use crate::session::{Awaited, Form, Request};
 use crate::world::World;
 
 /// How far log time may lag when a session is renewed.
@@ -58,9 +58,6 @@ impl World {
         if id <= newest || self.sessions.issued.insert(id, asked).is_some() {
             return Err(format!("id {id} is issued twice, or after {newest}"));
         }
-        if self.nodes.iter().any(|node| node.version < PROTOCOL_DYNAMIC) {
-            return Err(format!("id {id} is issued while a node is old"));
-        }
         self.sessions.of(client).id = Some(id);
         self.counters.sessions += 1;
         Ok(())
@@ -95,7 +92,6 @@ impl World {
             "" | "ERR" | "WRONGTYPE" | "INVALIDOBJ" => {
                 self.take_result(client, number, request, reply).map_err(named)?;
             }
-            "SESSIONUNKNOWN" if id == INVENTED_ID => {}
             "SESSIONEXPIRED" if self.may_be_evicted(id) => {
                 self.counters.sessions_expired += 1;
                 self.sessions.of(client).id.take_if(|current| *current == id);
@@ -144,7 +140,6 @@ impl World {
     ) -> Result<(), String> {
         match (&request.reply, request.form) {
             (_, Form::Plain) => return self.record_result(client, &request, reply),
-            _ if request.id == INVENTED_ID => return Err("an invented id is taken".to_owned()),
             (Some(first), _) if first == reply => self.counters.replies_repeated += 1,
             (Some(first), _) => return Err(format!("answered {first:?}, and then {reply:?}")),
             (None, Form::Watched(_)) if *reply == Reply::Null => self.counters.watches_failed += 1,
@@ -182,9 +177,9 @@ impl World {
         Ok(())
     }
 
-    /// Reads and commands with an invented id have no effect, so they are dropped.
+    /// Reads have no effect, so they are dropped.
     fn try_again(&mut self, client: usize, number: u64, request: Request) {
-        if request.form != Form::Plain && request.id != INVENTED_ID {
+        if request.form != Form::Plain {
             let session = self.sessions.of(client);
             session.requests.insert(number, request);
             session.due.insert(number);

@@ -36,8 +36,6 @@ pub(crate) struct Transactions {
     in_use: Vec<usize>,
     /// Values made so far: each is written by one command only.
     values: u32,
-    /// From this moment on, all cores have had the feature level of guards.
-    guarded_from_ns: Option<u64>,
     waiters: Waiters,
     /// The clients that make backups, by their index.
     copiers: BTreeMap<usize, Copier>,

@@ -3,7 +3,7 @@
 //! A request in a session enters its history once, from its first attempt to its first result. So
 //! the history is not serializable if a second execution shows, or a first one is missing.
 
-use coracle_engine::{FeatureLevel, Reply};
+use coracle_engine::Reply;
 
 use super::key_set::Kind;
 use super::{Awaited, Request, Shape, scripts, wire};
@@ -16,9 +16,6 @@ use crate::world::World;
 
 /// Answered requests that a client leaves unacknowledged, to repeat them later.
 const KEPT_MAX: usize = 6;
-/// Commands that create a collection, which older nodes would not do.
-const CREATING: &[&str] = &["HSET", "LPUSH", "RPUSH", "SADD", "ZADD", "XADD"];
-
 impl World {
     pub(crate) fn transaction_reply(&mut self, client: usize, step: usize, reply: &Reply) -> Step {
         let teller = self.transactions.of(client);
@@ -161,16 +158,10 @@ impl World {
         Ok(())
     }
 
-    /// The checks that need no search: totals, locks and the feature level.
+    /// The checks that need no search: totals and locks.
     pub(super) fn check_answers(&mut self, request: &Request, answers: &[Answer]) -> Step {
         let times = (request.transaction.call_ns, self.moment());
         let commands = &request.transaction.commands;
-        let creates =
-            |it: &Command| matches!(it, Command::Call(it) if CREATING.contains(&it.name()));
-        if self.invariants.configuration().level < FeatureLevel::V3 && commands.iter().any(creates)
-        {
-            return Err(self.failure("codec", format!("{commands:?} precedes its feature level")));
-        }
         self.audit(request.set, &request.transaction, answers)?;
         let set = &self.transactions.sets[request.set];
         for pair in commands.iter().zip(answers).filter(|_| request.times_count) {
@@ -201,10 +192,6 @@ impl World {
         let mut transaction = request.transaction.clone();
         let now_ns = self.moment();
         transaction.result = Some((now_ns, answers));
-        let mut cores = self.hosts.iter().map(|host| host.core.as_ref());
-        if cores.all(|core| core.is_some_and(|it| it.config().map.level() >= FeatureLevel::V7)) {
-            self.transactions.guarded_from_ns.get_or_insert(now_ns);
-        }
         let (set, counters) = (&mut self.transactions.sets[request.set], &mut self.counters);
         let (writes, spans) = (transaction.writes(), set.spans_shards(&transaction));
         counters.count_answer(writes);

@@ -92,10 +92,7 @@ impl World {
         if self.use_queues(client, set) {
             return;
         }
-        if self.plan.waits.is_some()
-            && self.has_guards(self.clients[client].host)
-            && self.rng.chance(0.2)
-        {
+        if self.plan.waits.is_some() && self.rng.chance(0.2) {
             let request = self.workload(set).listing();
             return self.send_requests(client, vec![request]);
         }

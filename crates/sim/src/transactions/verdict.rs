@@ -164,13 +164,15 @@ impl World {
         let is_suited = matches!(set.kind, Kind::Bank | Kind::Registers)
             && self.plan.pipelines.is_none()
             && !self.keyspace_ops.is_empty();
-        let from_ns = self.transactions.guarded_from_ns.filter(|_| is_suited)?;
+        if !is_suited {
+            return None;
+        }
         let mut history: Vec<_> =
             set.history.iter().map(|it| Transaction { pipeline: None, ..it.clone() }).collect();
         for op in self.keyspace_ops.iter().filter(|it| matches!(it.did, Did::Clear | Did::Keys(_)))
         {
             match parts(op, set) {
-                all if op.call_ns < from_ns || op.return_ns.is_none() => history.extend(all),
+                all if op.return_ns.is_none() => history.extend(all),
                 all => history.extend(all.into_iter().reduce(joined)),
             }
         }

@@ -3,7 +3,7 @@
 //! *Sleepers* block without a timeout on every core, on queues that stay empty until the cluster is
 //! healed. Then each must get an element.
 
-use coracle_engine::{FeatureLevel, Reply};
+use coracle_engine::Reply;
 
 use super::collection_workload::call;
 use super::key_set::{Collections, Kind, Type};
@@ -88,8 +88,7 @@ impl World {
     /// Gives a core the sleepers that it lacks.
     pub(crate) fn keep_sleepers(&mut self, host: usize) {
         let has_queues = self.plan.collections.is_some_and(|plan| plan.are_queues);
-        if !has_queues || !self.clients_run || self.hosts[host].layout().level() < FeatureLevel::V4
-        {
+        if !has_queues || !self.clients_run {
             return;
         }
         let set = self.sleepers_set();

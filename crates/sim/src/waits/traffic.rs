@@ -1,6 +1,6 @@
 //! The traffic of the listers, and the jobs of their runs.
 
-use coracle_engine::{FeatureLevel, Job, JobDone, Reply, Via};
+use coracle_engine::{Job, JobDone, Reply, Via};
 use coracle_raft::{plant_named, planted_name};
 
 use super::answers::Checked;
@@ -31,7 +31,7 @@ impl World {
     /// The turn of a lister.
     pub(crate) fn lister_next(&mut self, client: usize) {
         let host = self.clients[client].host;
-        if !self.has_guards(host) {
+        if self.hosts[host].core.is_none() {
             return self.client_later(client);
         }
         let now_ms = self.nodes[self.node_of(host)].wall(self.now).0;
@@ -56,11 +56,6 @@ impl World {
             let (database, request) = (sent.database.get(), &sent.request);
             self.failure(kind, format!("{request:?} in database {database}: {text}"))
         })
-    }
-
-    /// Whether a core runs, and has the feature level of guards and of the times of fields.
-    pub(crate) fn has_guards(&self, host: usize) -> bool {
-        self.hosts[host].core.as_ref().is_some_and(|it| it.config().map.level() >= FeatureLevel::V7)
     }
 
     /// Runs a job until it ends, or until its script waits.

@@ -8,12 +8,11 @@ use crate::core::Core;
 use crate::core::blocking::waiter::{State, Try, Verdict, Waiter};
 use crate::core::blocking::{Blocking, leader};
 use crate::core::maintenance::memory;
-use crate::core::requests::admission::lack_of_level;
 use crate::planted::{Bug, planted};
 use crate::request::{
     self, ClientCommand, DURABLE, Origin, Task, TaskOutcome, cross_slot, refused,
 };
-use crate::{ClientId, FeatureLevel, Reply, Unblock, Via, WallMillis};
+use crate::{ClientId, Reply, Unblock, Via, WallMillis};
 
 /// Ticks for which a line waits for the try of a waiter that it has woken. That try may be stuck on
 /// another shard, and must not hold up the waiters behind it.
@@ -92,9 +91,6 @@ impl Core {
 
     fn blocking_refusal(&mut self, task: &Task, bytes: usize) -> Option<TaskOutcome> {
         let ctx = &mut self.ctx;
-        if ctx.config.map.level() < FeatureLevel::V4 {
-            return Some(lack_of_level(ctx, FeatureLevel::V4, "commands block"));
-        }
         if task.via == Via::Core && ctx.spans_buckets(&task.command) {
             return Some(cross_slot());
         }

@@ -9,7 +9,7 @@ use crate::core::blocking::holds::Hold;
 use crate::core::blocking::waiter::{Protection, Waiter};
 use crate::planted::{Bug, planted};
 use crate::request::{ClientCommand, Origin, Task, TaskOutcome, limit};
-use crate::{ClientId, Database, FeatureLevel, RedeliveryCounts, Reply, Token, WallMillis};
+use crate::{ClientId, Database, RedeliveryCounts, Reply, Token, WallMillis};
 
 /// Holds of one client. Each is renewed every two seconds.
 const HOLDS_MAX: usize = 16_384;
@@ -20,13 +20,13 @@ impl Core {
     /// unless its client acknowledges it: by its next blocking pop, or by [`Core::acknowledge`].
     /// `DEL` of such a list removes its holds.
     ///
-    /// The seed of the core must differ between starts. Below feature level 6 such pops wait.
+    /// The seed of the core must differ between starts.
     pub fn set_redelivery(&mut self, patterns: &[impl AsRef<[u8]>]) {
         self.ctx.protected = Protected::new(patterns);
     }
 
     /// Has an element go to the dead jobs of its queue once so many of its holds were abandoned.
-    /// With 0, the default, and below feature level 7, it returns any number of times.
+    /// With 0, the default, it returns any number of times.
     pub const fn set_delivery_limit(&mut self, deliveries: u32) {
         self.blocking.holds.delivery_limit = deliveries;
     }
@@ -160,9 +160,7 @@ impl Core {
 
     pub(super) fn tick_holds(&mut self) {
         let (ctx, at) = (&self.ctx, self.hold_time());
-        if ctx.config.map.level() >= FeatureLevel::V6 {
-            self.blocking.holds.tick(ctx.clocks.boot_ms(), at, |key| ctx.is_missing_here(key));
-        }
+        self.blocking.holds.tick(ctx.clocks.boot_ms(), at, |key| ctx.is_missing_here(key));
     }
 
     pub(super) fn send_hold_requests(&mut self) {
@@ -186,7 +184,7 @@ impl Core {
     /// `None` while failed deliveries are not counted.
     fn delivery_limit(&self) -> Option<u32> {
         let limit = self.blocking.holds.delivery_limit;
-        (limit > 0 && self.ctx.config.map.level() >= FeatureLevel::V7).then_some(limit)
+        (limit > 0).then_some(limit)
     }
 
     fn delete_holds(&mut self, ended: impl IntoIterator<Item = Hold>) {

@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 
-use coracle_control::{Configuration, FeatureLevel, Start};
+use coracle_control::{Configuration, Start};
 use coracle_raft::{GroupId, NodeId, Term};
 
 use crate::command::{
@@ -129,9 +129,7 @@ impl Controller {
     ) -> Result<Command, Reply> {
         let (number, known) = (next.number, ctx.config.map.number());
         let refusal = if known == 0 {
-            "TRYAGAIN the cluster has no configuration yet: each node must have run once with a \
-             version that can move shards"
-                .to_owned()
+            "TRYAGAIN the cluster has no configuration yet: each node must have run once".to_owned()
         } else if number <= known {
             format!("OUTDATED configuration {known} exists already: base the change on that one")
         } else if number - 1 > known {
@@ -302,11 +300,10 @@ impl Controller {
         let (map, now) = (&ctx.config.map, ctx.config.map.configuration());
         if map.number() == 0 {
             let cluster_id = coracle_crc::crc32c(&ctx.config.seed.to_le_bytes());
-            // The controller is founded only when all nodes know it.
-            let level = upgrade::lowest_level(ctx).max(FeatureLevel::V1);
+            let level = upgrade::lowest_level(ctx);
             return Some(Configuration { cluster_id, level, ..map.first_configuration() });
         }
-        if is_interval && let Some(level) = upgrade::agreed_level(ctx) {
+        if let Some(level) = upgrade::next_level(ctx, is_interval) {
             let number = map.number() + 1;
             return Some(Configuration { number, level, ..Configuration::clone(now) });
         }
@@ -332,7 +329,6 @@ impl Controller {
     }
 }
 
-/// Once all nodes are upgraded, so that no earlier version chooses them back.
 fn with_leaders_by_core(map: &ClusterMap) -> Option<Configuration> {
     let now = &**map.configuration();
     let as_founders = planted(Bug::BalanceUsesFoundersCores).then(|| Configuration {
@@ -341,7 +337,7 @@ fn with_leaders_by_core(map: &ClusterMap) -> Option<Configuration> {
         ..now.clone()
     });
     let basis = as_founders.as_ref().unwrap_or(now);
-    let by_core = (map.level() >= FeatureLevel::V7).then(|| basis.with_leaders_by_core())??;
+    let by_core = basis.with_leaders_by_core()?;
     let mut next =
         Configuration { number: by_core.number, leaders: by_core.leaders, ..now.clone() };
     if planted(Bug::RebalanceNeverSettles) {

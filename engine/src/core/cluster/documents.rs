@@ -4,15 +4,14 @@
 use coracle_raft::NodeId;
 
 use crate::core::Core;
-use crate::core::requests::admission::lack_of_level;
-use crate::request::{Origin, Task};
+use crate::request::{Origin, Task, not_configured};
 use crate::{Document, Reply, StoredDocument, WallMillis};
 
 impl Core {
     /// A newer version. It is to be saved, and then given to [`Core::use_document`]; until then it
     /// comes again now and then.
     pub fn take_document_to_save(&mut self, document: Document) -> Option<StoredDocument> {
-        self.gossip[document as usize].take_due(&self.ctx)
+        self.gossip[document as usize].take_due()
     }
 
     /// Says that the node has saved this version and uses it. Older ones are ignored.
@@ -34,11 +33,10 @@ impl Core {
         reached.map(|node| (node, gossip.version_of(&self.ctx, node))).collect()
     }
 
-    /// The error for a command that needs a document, while the cluster lacks the level for that.
+    /// The error for a command that needs a document, until the cluster has a configuration.
     #[inline]
-    pub fn document_refusal(&self, document: Document) -> Option<Reply> {
-        (self.ctx.config.map.level() < document.level())
-            .then(|| lack_of_level(&self.ctx, document.level(), "this command works").into_reply())
+    pub fn document_refusal(&self) -> Option<Reply> {
+        (self.ctx.config.map.number() == 0).then(|| not_configured().into_reply())
     }
 
     pub(in crate::core) fn tick_documents(&mut self) {

@@ -69,10 +69,8 @@ impl Gossip {
         }
     }
 
-    pub(super) fn take_due(&mut self, ctx: &Context) -> Option<StoredDocument> {
-        // Saving the configuration of that level locks out versions that would ignore it.
-        let may_save = ctx.config.map.level() >= self.document.level();
-        (may_save && std::mem::take(&mut self.is_due)).then(|| self.learned.clone())?
+    pub(super) fn take_due(&mut self) -> Option<StoredDocument> {
+        std::mem::take(&mut self.is_due).then(|| self.learned.clone())?
     }
 
     pub(super) fn on_saved(&mut self, ctx: &mut Context, saved: &StoredDocument) {

@@ -7,15 +7,13 @@
 use coracle_raft::{Body, Entry, EntryKind, Message};
 
 use crate::FeatureLevel;
-use crate::command::encoding::{CommandView, Op};
+use crate::command::encoding::CommandView;
 use crate::core::context::Context;
 use crate::snapshot::pieces::Piece;
-use crate::store::is_reply_of_collections;
 
 /// Whether a message of a leader may go to the log.
 pub(super) fn may_store(ctx: &Context, message: &Message) -> bool {
-    // The format of a directory does not tell the levels up to 2 apart.
-    let level = ctx.config.map.level().max(FeatureLevel::V2);
+    let level = ctx.config.map.level();
     if level >= FeatureLevel::NEWEST {
         return true;
     }
@@ -32,8 +30,5 @@ pub(super) fn may_store(ctx: &Context, message: &Message) -> bool {
 
 fn level_of(entry: &Entry) -> Option<FeatureLevel> {
     let command = (entry.kind == EntryKind::Command).then(|| entry.payload.bytes())?;
-    let view = CommandView::parse(command)?;
-    let saved = (view.op == Op::Decide).then(|| view.decided_reply()).flatten();
-    let saves_new_form = saved.is_some_and(|(.., reply)| is_reply_of_collections(reply));
-    Some(if saves_new_form { FeatureLevel::V3 } else { view.level() })
+    Some(CommandView::parse(command)?.level())
 }

@@ -220,11 +220,8 @@ const fn kinds(document: Document) -> [u8; 2] {
     }
 }
 
-/// Sends a control message, if the receiver's protocol version has them.
 pub(in crate::core) fn send_control(ctx: &mut Context, to: crate::CoreAddr, message: &Control) {
-    if to.node == ctx.config.addr.node || ctx.is_dynamic(to) {
-        ctx.outgoing.send(to, PeerMessage::Control(message.encode()));
-    }
+    ctx.outgoing.send(to, PeerMessage::Control(message.encode()));
 }
 
 #[cfg(test)]

@@ -9,7 +9,6 @@
 use coracle_raft::{GroupId, LogIndex, NodeId, Term};
 
 use crate::CoreAddr;
-use crate::FeatureLevel;
 use crate::api::signal::{AnySignal, Signal};
 use crate::core::Core;
 use crate::core::cluster::moves;
@@ -98,8 +97,7 @@ fn may_quiesce(ctx: &Context, group: &Group) -> bool {
     let raft = &group.raft;
     let answers = |node| ctx.peers.is_answering(ctx.replica_at(group.id, node));
     let answering = || raft.progress().filter(|&(node, _)| answers(node));
-    ctx.config.map.level() >= FeatureLevel::V1
-        && group.shared_time(&ctx.clocks).is_some()
+    group.shared_time(&ctx.clocks).is_some()
         && group.is_idle()
         && moves::has_desired_members(ctx, group)
         && !moves::must_change_members(ctx, group)

@@ -223,8 +223,7 @@ impl Core {
         let group = &ctx.groups[id];
         let is_in_doubt = group.raft.leader().is_none() || (!group.votes() && !ctx.is_desired(id));
         let leader = ctx.peers.hint(id).last;
-        let can_answer = |node| ctx.is_dynamic(ctx.replica_at(id, node));
-        if let Some(leader) = leader.filter(|&leader| is_in_doubt && can_answer(leader)) {
+        if let Some(leader) = leader.filter(|_| is_in_doubt) {
             ctx.groups[id].raft.ask_membership(leader);
         }
     }

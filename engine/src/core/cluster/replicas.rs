@@ -84,10 +84,11 @@ impl Absent {
         is_unborn: Option<bool>,
     ) -> Option<Raft> {
         let (id, me) = (ctx.config.map.controller(), ctx.config.addr.node);
-        let is_supported =
-            is_unborn == Some(false) || ctx.cores_for(id).into_iter().all(|to| ctx.is_dynamic(to));
+        // The first configuration records the feature level of all founders.
+        let has_met_all = is_unborn == Some(false)
+            || ctx.cores_for(id).into_iter().all(|to| ctx.peers.level(to).is_some());
         let &Absence::Unfounded { is_in_doubt } = self.groups.get(&id)? else { return None };
-        if !is_supported || self.is_resetting(id) {
+        if !has_met_all || self.is_resetting(id) {
             return None;
         }
         if is_in_doubt && is_unborn? && !planted(Bug::ReplacementForever) {

@@ -3,12 +3,12 @@
 
 use coracle_raft::{GroupId, NodeId};
 
+use crate::CoreAddr;
 use crate::core::Core;
 use crate::core::cluster::leadership;
 use crate::core::cluster::message::{Control, send_control};
 use crate::core::context::Context;
 use crate::planted::{Bug, planted};
-use crate::{CoreAddr, FeatureLevel};
 
 impl Core {
     /// Whether a core of a node that shares groups with this one, or this one itself, is much
@@ -35,9 +35,6 @@ pub(in crate::core) fn tick_slowness(ctx: &mut Context) {
     let (now, config) = (ctx.clocks.boot_ms(), &ctx.config);
     ctx.delays.own.has_replicas = ctx.groups.shards().next().is_some();
     ctx.delays.sample(now, config.heartbeat_ticks.into(), |node| config.map.node(node).is_some());
-    if config.map.level() < FeatureLevel::V6 {
-        return;
-    }
     let threshold_ms = ctx.delays.threshold_ms(now);
     for to in ctx.peer_cores() {
         if ctx.peers.is_linked(to) && ctx.delays.ask(to, now) {

@@ -4,14 +4,10 @@ use coracle_raft::{Drain, GroupId, Payload, Term};
 
 use crate::api::peer::PeerMessage;
 use crate::core::context::Context;
-use crate::core::peer_table::Link;
 use crate::group::Group;
 use crate::planted::{Bug, planted};
 use crate::store::LOG_TIME;
 use crate::{CoreAddr, DiskSpace, WallMillis};
-
-/// The first version of the protocol between nodes with log time.
-const LOG_TIME_VERSION: u16 = 2;
 
 /// The content of [`PeerMessage::Times`].
 #[derive(Debug, PartialEq, Eq)]
@@ -96,7 +92,7 @@ fn confirm_clock(ctx: &mut Context) {
 #[inline(always)]
 pub(in crate::core) fn ready_time(ctx: &mut Context, id: GroupId) {
     // Ahead of each write, so that the first time to live is one of log time already.
-    if ctx.groups[id].may_start_time() && all_read_log_time(ctx, id) {
+    if ctx.groups[id].may_start_time() {
         ctx.groups[id].start_time(&ctx.clocks);
     }
     if ctx.groups[id].has_time_to_tell() {
@@ -104,29 +100,14 @@ pub(in crate::core) fn ready_time(ctx: &mut Context, id: GroupId) {
     }
 }
 
-/// Whether all members of a group understand log time.
-fn all_read_log_time(ctx: &Context, id: GroupId) -> bool {
-    // Then all nodes do, also those that have had no link since the start.
-    if ctx.config.map.level() >= crate::FeatureLevel::V1 {
-        return true;
-    }
-    let me = ctx.config.addr.node;
-    ctx.groups[id]
-        .members()
-        .into_iter()
-        .all(|node| node == me || ctx.peers.version(ctx.replica_at(id, node)) >= LOG_TIME_VERSION)
-}
-
 /// Sends the times to all peer cores, or to `only` one of them.
 pub(in crate::core) fn tell_times(ctx: &mut Context, only: Option<CoreAddr>) {
     let me = ctx.config.addr;
-    let hears = |(to, link): (&CoreAddr, &Link)| {
+    let hears = |to: &CoreAddr| {
         let is_meant = only.is_none_or(|only| only == *to);
-        let shares =
-            ctx.is_peer_core(*to) && (to.core == me.core || !planted(Bug::TimeToEqualCores));
-        (is_meant && shares && link.version >= LOG_TIME_VERSION).then_some(*to)
+        is_meant && (to.core == me.core || !planted(Bug::TimeToEqualCores))
     };
-    let hearers: Vec<_> = ctx.peers.links().filter_map(hears).collect();
+    let hearers: Vec<_> = ctx.peer_cores().into_iter().filter(hears).collect();
     // Before the first tick this node's own clock is not known.
     if hearers.is_empty() || !ctx.clocks.knows(me.node) {
         return;

@@ -7,8 +7,8 @@
 use crate::core::cluster::message::{Control, send_control};
 use crate::core::context::Context;
 use crate::planted::{Bug, planted};
-use crate::request::{TaskOutcome, limit};
-use crate::{CoreAddr, FeatureLevel, UpgradeConsent, feature_level};
+use crate::request::{TaskOutcome, limit, not_upgraded};
+use crate::{CoreAddr, FeatureLevel, UpgradeConsent};
 
 /// A consent lapses when so many repetitions are missing.
 const REPORTS_MISSED_MAX: u64 = 2;
@@ -17,7 +17,7 @@ pub(in crate::core) fn tick_consent(ctx: &mut Context) {
     let is_due = ctx.ticks.is_multiple_of(ctx.config.leads_interval_ticks.into());
     if is_due && ctx.config.map.level() < FeatureLevel::NEWEST && ctx.config.map.number() > 0 {
         for to in ctx.peer_cores() {
-            if ctx.peers.is_linked(to) && level_of(ctx, to) >= FeatureLevel::V7 {
+            if ctx.peers.is_linked(to) {
                 send_control(ctx, to, &Control::Consent(ctx.consent));
             }
         }
@@ -32,13 +32,20 @@ pub(super) fn lowest_level(ctx: &Context) -> FeatureLevel {
         .fold(FeatureLevel::NEWEST, Ord::min)
 }
 
-/// The level to which the cluster rises by itself now, if any. Earlier versions cannot object.
-pub(super) fn agreed_level(ctx: &Context) -> Option<FeatureLevel> {
+/// The level that the controller is to record now, if any.
+pub(super) fn next_level(ctx: &Context, is_interval: bool) -> Option<FeatureLevel> {
+    let map = &ctx.config.map;
+    if map.configuration().level < map.level() {
+        // The nodes have started on older data, and already work at that level.
+        return Some(map.level());
+    }
+    is_interval.then(|| agreed_level(ctx))?
+}
+
+fn agreed_level(ctx: &Context) -> Option<FeatureLevel> {
     let level = Some(lowest_level(ctx)).filter(|&level| level > ctx.config.map.level())?;
     let consents = |to| {
-        consent_of(ctx, to) == Some(UpgradeConsent::Given)
-            || level_of(ctx, to) < FeatureLevel::V7
-            || planted(Bug::OnlyOwnConsentCounts)
+        consent_of(ctx, to) == Some(UpgradeConsent::Given) || planted(Bug::OnlyOwnConsentCounts)
     };
     let is_agreed = ctx.consent == UpgradeConsent::Given
         && obstacle(ctx, level).is_none()
@@ -60,18 +67,19 @@ pub(super) fn obstacle(ctx: &Context, level: FeatureLevel) -> Option<String> {
     })
 }
 
-/// The refusal of a command that needs a higher level, if some node waits for its operator. A retry
-/// would not help.
-pub(in crate::core) fn refusal_if_held(ctx: &Context, needed: FeatureLevel) -> Option<TaskOutcome> {
+/// The refusal of a command that needs a higher level. While some node waits for its operator, a
+/// retry would not help.
+pub(in crate::core) fn lack_of_level(ctx: &Context, needed: FeatureLevel) -> TaskOutcome {
     let holds = |&to: &CoreAddr| consent_of(ctx, to) == Some(UpgradeConsent::Withheld);
     let is_held = ctx.consent == UpgradeConsent::Withheld || ctx.peer_cores().iter().any(holds);
-    (is_held && ctx.config.map.number() > 0).then(|| {
-        limit(format!(
-            "ERR this command needs feature level {needed}, and the upgrade is held at level {}; \
-             upgrade all nodes, and run 'coracle ctl upgrade finish'",
-            ctx.config.map.level()
-        ))
-    })
+    if !is_held || ctx.config.map.number() == 0 {
+        return not_upgraded();
+    }
+    limit(format!(
+        "ERR this command needs feature level {needed}, and the upgrade is held at level {}; \
+         upgrade all nodes, and run 'coracle ctl upgrade finish'",
+        ctx.config.map.level()
+    ))
 }
 
 fn consent_of(ctx: &Context, at: CoreAddr) -> Option<UpgradeConsent> {
@@ -81,5 +89,5 @@ fn consent_of(ctx: &Context, at: CoreAddr) -> Option<UpgradeConsent> {
 }
 
 fn level_of(ctx: &Context, at: CoreAddr) -> FeatureLevel {
-    feature_level(ctx.peers.version(at))
+    ctx.peers.level(at).unwrap_or(FeatureLevel::OLDEST)
 }

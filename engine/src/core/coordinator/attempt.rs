@@ -300,9 +300,7 @@ impl Attempt {
             (Ask::Vote { was_locked, .. }, _) => self.take_vote(group, was_locked, outcome, work),
             (Ask::Fetch { shard, .. }, Stage::Verifying) => self.take_versions(&shard, outcome),
             (Ask::Fetch { shard, flags }, _) => self.take_keys(shard, flags, outcome, work),
-            (Ask::Probe { key, commands }, _) => {
-                self.take_probed(group, &key, commands, outcome, work.ctx)
-            }
+            (Ask::Probe { key, commands }, _) => self.take_probed(group, &key, commands, outcome),
             (Ask::Listing(command), _) => self.take_listing(command, outcome, work),
             (Ask::Guard(sequel), _) => return self.guard_answered(sequel, outcome, work),
         };

@@ -24,11 +24,8 @@ pub(super) const GUEST_BYTES_MAX: usize = 64 << 10;
 
 /// Whether a coordinated command may be in a queue with others. A decision saves one reply of a
 /// session, and reads have no commit to share.
-pub(in crate::core) fn may_share_queue(command: &Command, ctx: &Context) -> bool {
-    ctx.config.map.level() >= FeatureLevel::V4
-        && !command.has_tag()
-        && command.size() != Size::Large
-        && command.view().may_write()
+pub(in crate::core) fn may_share_queue(command: &Command) -> bool {
+    !command.has_tag() && command.size() != Size::Large && command.view().may_write()
 }
 
 /// Whether a command means the same in a batch, and costs no more there. A decision saves only one
@@ -44,7 +41,7 @@ pub(in crate::core) fn may_be_guest(command: &Command, ctx: &Context) -> bool {
         && command.slot() != SlotId::CONTROLLER
         && command.payload().len() <= GUEST_BYTES_MAX
         && (command.view().written_end() <= GUEST_BYTES_MAX || ctx.memory_reports.splits_strings)
-        && (level >= FeatureLevel::NEWEST || level >= command.view().level().max(FeatureLevel::V4))
+        && (level >= FeatureLevel::NEWEST || level >= command.view().level())
 }
 
 /// Whether a transaction uses keys, and is not known to list them.

@@ -4,6 +4,7 @@ use std::mem;
 
 use coracle_raft::{GroupId, LogIndex};
 
+use crate::SlotId;
 use crate::command::flags::splice;
 use crate::command::tiny_limits::effective;
 use crate::command::two_phase::{
@@ -14,7 +15,6 @@ use crate::core::context::Context;
 use crate::core::coordinator::attempt::{Attempt, Work};
 use crate::core::coordinator::guard_state::Sequel;
 use crate::core::coordinator::plan::ShardKeys;
-use crate::core::coordinator::reading::too_large;
 use crate::core::coordinator::stages::{Ask, Failure, Stage};
 use crate::execute::change::Change;
 use crate::execute::fetch::Found;
@@ -24,7 +24,6 @@ use crate::planted::{Bug, planted};
 use crate::request::TaskOutcome;
 use crate::sorted::SortedMap;
 use crate::store::{Collection, Finished, encode_reply};
-use crate::{FeatureLevel, Reply, SlotId};
 
 impl Attempt {
     /// Logs the changes of the last pass, on condition of the versions that it has read.
@@ -37,7 +36,6 @@ impl Attempt {
             Ok(shards) => shards,
             Err(refusal) => return self.refuse(refusal, work),
         };
-        let level = work.ctx.config.map.level();
         let first = shards.values().next().expect("a key was touched")[0].slot();
         if self.holder().is_none() && !self.has_tag() {
             // Some scripts use no key that they declare. A leader here saves a round trip.
@@ -45,7 +43,7 @@ impl Attempt {
             self.txn_id.decider = led.map_or(first, |(_, parts)| parts[0].slot());
         }
         let needs_memory = self.evaluation.as_ref().expect("a pass counts").needs_memory;
-        let flags = u8::from(!needs_memory && level >= FeatureLevel::V6) * ALLOWS_OOM;
+        let flags = u8::from(!needs_memory) * ALLOWS_OOM;
         let is_there = |shard: &ShardKeys| shards.contains_key(&shard.group);
         let needs_decision = self.has_tag() || self.guarded().is_some();
         let is_one_entry = shards.len() == 1 && self.locks.iter().all(is_there) && !needs_decision;
@@ -79,11 +77,10 @@ impl Attempt {
         }
         self.participants = participants.values().copied().collect();
         self.stage = Stage::Preparing;
-        // The holder of the turnstile waits for the keys that it has not locked yet. To older
-        // versions, a prepare that waits has no changes.
+        // The holder of the turnstile waits for the keys that it has not locked yet.
         let waits =
             self.reading.is_blind && self.holder().is_some() && work.queues.is_shared(self.queue);
-        let flags = flags | (u8::from(waits && level >= FeatureLevel::V6) * WAITS);
+        let flags = flags | (u8::from(waits) * WAITS);
         shards.values().for_each(|parts| self.prepare(flags, parts, work));
     }
 
@@ -95,7 +92,7 @@ impl Attempt {
     ) -> Result<SortedMap<GroupId, Vec<Command>>, TaskOutcome> {
         let pass = self.evaluation.as_mut().expect("a pass counts");
         let changes =
-            mem::replace(&mut pass.changes, Ok(Vec::new())).map_err(|it| too_large(it, ctx))?;
+            mem::replace(&mut pass.changes, Ok(Vec::new())).map_err(|_| TaskOutcome::Large)?;
         let first = &self.batch[0].task.command;
         let mut shards: SortedMap<_, Vec<_>> = SortedMap::new();
         let group_of = |part: &Command| ctx.config.map.group_of_slot(part.slot());
@@ -104,7 +101,7 @@ impl Attempt {
                 || changes.is_empty()
                 || self.batch.iter().any(|it| it.task.command.keys().any(|own| own == key))
         };
-        let told_us = if ctx.config.map.level() >= FeatureLevel::V7 { pass.told_us } else { 0 };
+        let told_us = pass.told_us;
         let known = &self.reading.known;
         for key in pass.touched.iter().filter(|key| !known.is_empty() && is_checked(key)) {
             if let Some(found) = known.get(key) {
@@ -144,12 +141,7 @@ impl Attempt {
         }
         let bytes = |parts: &Vec<Command>| parts.iter().map(|part| 4 + part.payload().len()).sum();
         if shards.values().map(bytes).any(|bytes: usize| bytes > effective(COMMAND_BYTES_MAX)) {
-            let refusal = Reply::Error(format!(
-                "ERR the transaction would write more than {COMMAND_BYTES_MAX} bytes to one shard, \
-                 counting whole values, each key twice and up to 80 more for it, and was not \
-                 executed; use fewer keys at once"
-            ));
-            return Err(too_large(refusal, ctx));
+            return Err(TaskOutcome::Large);
         }
         if first.has_tag() && pass.results[0].reply.bytes() > effective(COMMAND_BYTES_MAX) {
             return Err(too_long_to_save().into());
@@ -162,9 +154,7 @@ impl Attempt {
         let slot = parts[0].slot();
         let was_locked =
             self.involved.insert(work.ctx.config.map.group_of_slot(slot), slot).is_some();
-        let again =
-            if work.ctx.config.map.level() >= FeatureLevel::V4 { AGAIN | EXTENDS } else { AGAIN };
-        let flags = flags | (u8::from(was_locked) * again);
+        let flags = flags | (u8::from(was_locked) * (AGAIN | EXTENDS));
         self.ask(
             Ask::Vote { slot, was_locked },
             two_phase::prepare(self.txn_id, flags, parts),

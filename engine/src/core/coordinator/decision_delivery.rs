@@ -18,7 +18,7 @@ use crate::core::peer_table::Link;
 use crate::planted::{Bug, planted};
 use crate::request::{DURABLE, Origin, Task, TaskOutcome};
 use crate::sorted::{SortedMap, SortedSet};
-use crate::{FeatureLevel, Reply, SlotId, WallMillis};
+use crate::{Reply, SlotId, WallMillis};
 
 /// Interval at which a leader looks at prepared transactions, and asks about those that it saw last
 /// time. That is well within the time for which commands wait. Quiescent leaders get these ticks
@@ -198,10 +198,7 @@ impl DecisionDelivery {
     /// behind them would time out. A wrong suspicion costs one attempt.
     fn recover_orphans(&mut self, ctx: &mut Context, id: GroupId) {
         let (group, config) = (&ctx.groups[id], &ctx.config);
-        if group.store.totals().prepared == 0
-            || !group.leads()
-            || config.map.level() < FeatureLevel::V4
-        {
+        if group.store.totals().prepared == 0 || !group.leads() {
             return;
         }
         let patience = u64::from(config.leads_interval_ticks + config.heartbeat_ticks);

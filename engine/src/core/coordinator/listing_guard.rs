@@ -3,7 +3,6 @@
 //! A command with a guard runs alone. Its guard lasts as long as its listings, and a hold for one
 //! attempt.
 
-use crate::FeatureLevel;
 use crate::command::Command;
 use crate::core::coordinator::attempt::{Attempt, Work};
 use crate::core::coordinator::guard_state::{Guarded, Sequel};
@@ -25,19 +24,17 @@ impl Attempt {
 
     /// Makes a listing for the first command, once its guard has the filter.
     pub(super) fn list_guarded(&mut self, command: Command, work: &mut Work<'_>) {
-        if work.ctx.config.map.level() >= FeatureLevel::V7 {
-            self.cut(1, work);
-            let (first, filter) = (&mut self.batch[0], guard_filter(&command));
-            first.is_alone = true;
-            let guarded = first.guarded.get_or_insert_with(|| {
-                let (id, until) = (work.guards.begin(), guards::deadline(work.ctx));
-                Box::new(Guarded { id, until, failed_checks: 0 })
-            });
-            if work.guards.corrections(&guarded.id, &filter).is_none() {
-                let groups = work.ctx.config.map.groups_of_database(filter.view().database());
-                let goal = Goal::Open(filter, groups.collect());
-                return self.pursue(goal, Sequel::List(command), work);
-            }
+        self.cut(1, work);
+        let (first, filter) = (&mut self.batch[0], guard_filter(&command));
+        first.is_alone = true;
+        let guarded = first.guarded.get_or_insert_with(|| {
+            let (id, until) = (work.guards.begin(), guards::deadline(work.ctx));
+            Box::new(Guarded { id, until, failed_checks: 0 })
+        });
+        if work.guards.corrections(&guarded.id, &filter).is_none() {
+            let groups = work.ctx.config.map.groups_of_database(filter.view().database());
+            let goal = Goal::Open(filter, groups.collect());
+            return self.pursue(goal, Sequel::List(command), work);
         }
         self.stage = Stage::Listing;
         self.ask(Ask::Listing(command.clone()), command, work);

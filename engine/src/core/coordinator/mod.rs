@@ -82,8 +82,6 @@ use self::queues::{Place, Queues};
 use self::shared_state::Shared;
 use self::stages::Stage;
 use crate::api::job::{JobResult, JobWork};
-use crate::command::encoding::{CommandView, Op};
-use crate::command::properties::Cost;
 use crate::command::step::Size;
 use crate::command::transaction_id::TransactionId;
 use crate::core::Core;
@@ -91,12 +89,12 @@ use crate::core::context::Context;
 use crate::core::outgoing::hand_over;
 use crate::core::requests::admission;
 use crate::execute::work_budget::Allowance;
-use crate::execute::workspace::{keys_max, too_many_keys};
+use crate::execute::workspace::keys_max;
 use crate::ids::id_map::IdMap;
-use crate::request::{Origin, Task, TaskOutcome, cross_slot, not_upgraded, overloaded, refused};
+use crate::request::{Origin, Task, TaskOutcome, cross_slot, overloaded, refused};
 use crate::{
-    CoreAddr, Effects, ExecutionCounts, FeatureLevel, Job, JobDone, Publication, ReadMode, Reply,
-    ShortScripts, Token, Via,
+    CoreAddr, Effects, ExecutionCounts, Job, JobDone, Publication, ReadMode, Reply, ShortScripts,
+    Token, Via,
 };
 
 /// Bytes of a reply that a core frees by itself.
@@ -253,11 +251,8 @@ impl Core {
         let names = if is_large { Names::new() } else { names(&task.command, &self.ctx) };
         let mut command = Queued::new(task.clone(), names, &self.ctx);
         command.task.follows = task.follows.min(self.ctx.eager.newest());
-        let allowance = Allowance::at(self.ctx.config.map.level());
-        let has_many_keys = command.key_count > keys_max(allowance);
-        let too_many =
-            || (has_many_keys && allowance == Allowance::Log).then(|| too_many_keys().into());
-        if let Some(refusal) = self.coordination_refusal(task).or_else(too_many) {
+        let has_many_keys = command.key_count > keys_max(Allowance::Step);
+        if let Some(refusal) = self.coordination_refusal(task) {
             self.ctx.answer(task, refusal.into_limit());
             return None;
         }
@@ -332,36 +327,19 @@ impl Core {
         if task.via == Via::Core && ctx.spans_buckets(command) {
             return Some(cross_slot());
         }
-        // A new cluster is about to have its configuration, and the command waits for that.
-        if ctx.config.map.level() < FeatureLevel::V1 && ctx.peers.has_node_below(FeatureLevel::V1) {
-            return Some(if command.needs_coordinator() {
-                not_upgraded("scripts and commands on several shards begin")
-            } else {
-                cross_slot()
-            });
-        }
         let limit = ctx.config.inflight_bytes_max;
         // The driver bounds large commands, which it counts among those that wait for their client.
         if self.coordinator.queues.bytes() > limit && command.size() != Size::Large {
             ctx.counters.refused_overload += 1;
             return Some(overloaded("bytes of transactions and scripts", limit));
         }
-        // Sessions save maps, which `LCS` answers with, from level 3 on.
-        let saves_maps = ctx.config.map.level() >= FeatureLevel::V3;
-        let unsaved = |step: CommandView<'_>| match (step.op, step.op.properties().cost) {
-            (Op::Script, _) => Some("a script"),
-            (_, Cost::Quadratic) if !saves_maps => Some("LCS below feature level 3"),
-            _ => None,
-        };
-        if command.has_tag()
-            && let Some(what) = command.view().steps().find_map(unsaved)
-        {
-            return Some(refused(format!(
-                "SESSIONCOMMAND a session cannot save the reply of {what}; send the transaction \
-                 without KV.ONCE"
-            )));
+        if command.has_tag() && command.has_script() {
+            return Some(refused(
+                "SESSIONCOMMAND a session cannot save the reply of a script; send the transaction \
+                 without KV.ONCE",
+            ));
         }
-        admission::coordinated_refusal(ctx, command)
+        admission::version_refusal(ctx, command)
     }
 
     /// Where a cluster client is sent with a command on one bucket.

@@ -18,7 +18,7 @@ use crate::group::time::clocks::Clocks;
 use crate::sorted::SortedMap;
 use crate::store::LOG_TIME;
 use crate::values::cache::Cache;
-use crate::{ClusterMap, FeatureLevel, SlotId};
+use crate::{ClusterMap, SlotId};
 
 /// Bytes of strings that an attempt reads this way. Beyond that it fetches, which has limits.
 const BYTES_MAX: usize = 1 << 20;
@@ -121,10 +121,8 @@ impl Attempt {
         };
         let own = &mut self.reading.own;
         // A batch that cannot write needs its round anyway.
-        own.is_used = work.ctx.config.map.level() >= FeatureLevel::V4
-            && self.batch.iter().any(|it| it.task.command.view().may_write());
+        own.is_used = self.batch.iter().any(|it| it.task.command.view().may_write());
         own.takes_previews = own.is_used
-            && work.ctx.config.map.level() >= FeatureLevel::V7
             && self.batch.iter().all(|it| it.conflicts == 0 && !it.task.command.needs_leaders());
         // A stale read would count as contention of a shared queue.
         own.uses_followers = !self.is_shared && !self.batch.iter().any(needs_round);

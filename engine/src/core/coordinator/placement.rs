@@ -17,7 +17,7 @@ impl Coordinator {
     /// Puts a single command into a queue, and returns that.
     pub(super) fn place(&mut self, mut queued: Queued, place: Place, ctx: &Context) -> QueueId {
         let (queues, command) = (&mut self.queues, &queued.task.command);
-        if !may_share_queue(command, ctx) {
+        if !may_share_queue(command) {
             (queued.is_alone, queued.names) = (true, Names::new());
         }
         // One shard needs only one entry.
@@ -85,7 +85,7 @@ impl Coordinator {
         let queues = &mut self.queues;
         let names = if queues.is_shared(queue) { Names::new() } else { names(&task.command, ctx) };
         let is_at_home = is_coordinated
-            && may_share_queue(&task.command, ctx)
+            && may_share_queue(&task.command)
             && (!queues.exists(queue) || queues.having(&names).any(|it| it == queue));
         let mut queued = Queued::new(task, names, ctx);
         queued.is_guest = !is_at_home;

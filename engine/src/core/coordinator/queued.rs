@@ -5,7 +5,6 @@ use std::sync::Arc;
 use coracle_raft::GroupId;
 use smallvec::SmallVec;
 
-use crate::FeatureLevel;
 use crate::command::step::Size;
 use crate::core::context::Context;
 use crate::core::coordinator::batching::{Connection, Names};
@@ -14,7 +13,7 @@ use crate::core::coordinator::large_state::LargeCommand;
 use crate::core::outages::{has_leader, is_down};
 use crate::execute::listings::Listing;
 use crate::execute::questions::{Effort, Expected};
-use crate::request::{Origin, Task, TaskOutcome, not_served, not_upgraded};
+use crate::request::{Origin, Task, TaskOutcome, not_served};
 
 /// Bytes accounted for each key of a command, beside two copies of the key.
 const KEY_BYTES: usize = 128;
@@ -169,10 +168,6 @@ impl Queued {
     /// Why it cannot finish now. Such a command takes no lock, or it would keep others from keys
     /// whose shards are healthy.
     pub(super) fn obstacle(&self, ctx: &Context) -> Option<TaskOutcome> {
-        if ctx.config.map.level() < FeatureLevel::V1 && !self.groups.is_empty() {
-            // A new cluster is about to have its configuration.
-            return Some(not_upgraded("scripts and commands on several shards begin"));
-        }
         let is_served = || self.groups.iter().all(|&group| has_leader(ctx, group));
         (self.ending.is_none() && !is_served()).then(not_served)
     }

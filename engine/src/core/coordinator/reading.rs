@@ -24,20 +24,20 @@ use crate::core::coordinator::script_notes::Note;
 use crate::core::coordinator::stages::{Ask, Failure, Stage};
 use crate::core::outages;
 use crate::execute::REPLY_BYTES_MAX;
-use crate::execute::fetch::{Need, Probed, ShardState, too_large_to_send, too_long_to_fetch};
+use crate::execute::fetch::{Need, Probed, ShardState};
 use crate::execute::listings::Listing;
 use crate::execute::node_calls::due_calls;
 use crate::execute::passes::{Evaluation, Member};
+use crate::execute::plain_sets;
 use crate::execute::questions::{Effort, NodeAnswers, Question};
 use crate::execute::script_clock::ScriptClock;
 use crate::execute::setting::Setting;
 use crate::execute::work_budget::Allowance;
-use crate::execute::workspace::{Known, Workspace, keys_max, too_many_keys};
-use crate::execute::{plain_sets, probe};
+use crate::execute::workspace::{Known, Workspace, keys_max};
 use crate::planted::{Bug, planted};
 use crate::reply::ErrorKind;
 use crate::request::{TaskOutcome, overloaded};
-use crate::{FeatureLevel, Job, Reply};
+use crate::{Job, Reply};
 
 /// Guesses after which a batch is cut before the first command that still raises questions. A
 /// script that is alone then leaves the core for a thread, where it can wait.
@@ -144,11 +144,10 @@ impl Attempt {
     /// Reads keys at once if that needs no wait, and otherwise asks for them.
     fn fetch(&mut self, shard: ShardKeys, work: &mut Work<'_>) {
         let Err(shard) = self.read_own_replica(shard, work.ctx) else { return };
-        let (level, with_rows) = (work.ctx.config.map.level(), shard.need >= Need::Rows);
+        let with_rows = shard.need >= Need::Rows;
         // Without log time, a carried time to live begins again with the outcome.
-        let may_carry_expiry = |command: &Command| {
-            command.needs_coordinator() && command.view().may_write() && level >= FeatureLevel::V2
-        };
+        let may_carry_expiry =
+            |command: &Command| command.needs_coordinator() && command.view().may_write();
         let is_timed = self.batch.iter().any(|it| may_carry_expiry(&it.task.command));
         let has_replica = with_rows && work.ctx.is_desired(shard.group);
         let until = work.shared.local_until.get(&shard.group);
@@ -158,7 +157,7 @@ impl Attempt {
             | (u8::from(with_rows) * WITH_ROWS)
             | (u8::from(has_replica && !is_local) * HAS_REPLICA)
             | (u8::from(is_local) * LOCAL)
-            | (u8::from(shard.need == Need::Rows && level >= FeatureLevel::V4) * MAY_PROBE);
+            | (u8::from(shard.need == Need::Rows) * MAY_PROBE);
         let fetch = self.fetch_of(flags, &shard, work.ctx);
         self.ask(Ask::Fetch { shard, flags }, fetch, work);
     }
@@ -184,17 +183,13 @@ impl Attempt {
                 self.fetch(shard, work);
                 return Ok(());
             }
-            if shard.need == Need::Whole || work.ctx.config.map.level() < FeatureLevel::V4 {
-                // A replica that is behind has passed the read on to its leader. Only a large
-                // command need not wait for it.
-                let refusal = too_large(too_large_to_send(), work.ctx);
-                let waits = is_local && refusal != TaskOutcome::Large;
-                return Err(if waits { Failure::Aborted } else { Failure::Refused(refusal) });
+            if shard.need == Need::Whole {
+                return Err(Failure::Refused(TaskOutcome::Large));
             }
         }
         let (reading, limit) = (&mut self.reading, work.ctx.config.inflight_bytes_max);
         if reading.bytes + state.bytes > effective(REPLY_BYTES_MAX) {
-            return Err(Failure::Refused(too_large(too_long_to_fetch(), work.ctx)));
+            return Err(Failure::Refused(TaskOutcome::Large));
         } else if state.bytes > 0 && work.shared.fetched_bytes > limit {
             let bytes = reading.bytes + state.bytes;
             self.request_room(0, bytes, work);
@@ -221,7 +216,6 @@ impl Attempt {
         key: &[u8],
         commands: Vec<Command>,
         outcome: TaskOutcome,
-        ctx: &Context,
     ) -> Result<(), Failure> {
         let probed = outcome.parse(|reply| Probed::parse(reply, commands));
         let probed = probed.map_err(Failure::Refused)?.ok_or(Failure::Conflict(group))?;
@@ -231,7 +225,7 @@ impl Attempt {
         (found.probed, found.probe_count) = (probed, found.probe_count + 1);
         match self.reading.bytes <= 2 * effective(REPLY_BYTES_MAX) {
             true => Ok(()),
-            false => Err(Failure::Refused(too_large(probe::too_much(), ctx))),
+            false => Err(Failure::Refused(TaskOutcome::Large)),
         }
     }
 
@@ -320,7 +314,7 @@ impl Attempt {
             is_blind: reading.is_blind,
             has_notifications: ctx.has_notifications,
             splits_strings: ctx.memory_reports.splits_strings,
-            allowance: Allowance::at(ctx.config.map.level()),
+            allowance: Allowance::Step,
             bucket_count: ctx.config.map.bucket_count(),
             waiting: (has_script && !reading.is_short).then(waiting),
         };
@@ -475,8 +469,8 @@ impl Attempt {
             plan.add(key, *need);
         }
         // A pass begins further commands of its batch until half of this is used.
-        if self.reading.known.len() + plan.len() > 2 * keys_max(Allowance::at(map.level())) {
-            return Err(too_large(too_many_keys(), work.ctx));
+        if self.reading.known.len() + plan.len() > 2 * keys_max(Allowance::Step) {
+            return Err(TaskOutcome::Large);
         }
         for (_, question) in others {
             match question {
@@ -485,7 +479,7 @@ impl Attempt {
                 Question::Probe(key, commands) if !plan.has(&key) => {
                     let bytes = commands.iter().map(|it| 4 + it.payload().len()).sum::<usize>();
                     if bytes > effective(COMMAND_BYTES_MAX) {
-                        return Err(too_large(probe::too_much(), work.ctx));
+                        return Err(TaskOutcome::Large);
                     }
                     probes.push((key, commands));
                 }
@@ -532,7 +526,7 @@ impl Attempt {
         let bytes: usize = listings.map(|it| it.bytes_up_to(bytes_max + 1)).sum();
         if self.window.is_none() && bytes > bytes_max {
             work.shared.jobs.push(Job { id: 0, work: JobWork::Free(None, reply) });
-            return Err(Failure::Refused(too_large(too_long_to_fetch(), work.ctx)));
+            return Err(Failure::Refused(TaskOutcome::Large));
         }
         work.queues.add_listing(&mut self.batch[0], Listing::new(command, reply));
         // That is progress, and the number of listings is limited.
@@ -540,9 +534,4 @@ impl Attempt {
         self.made_progress(work);
         Ok(())
     }
-}
-
-/// The outcome of a command that exceeds a limit on its size: the `refusal` below feature level 6.
-pub(super) fn too_large(refusal: Reply, ctx: &Context) -> TaskOutcome {
-    if ctx.config.map.level() >= FeatureLevel::V6 { TaskOutcome::Large } else { refusal.into() }
 }

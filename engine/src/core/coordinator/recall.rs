@@ -1,17 +1,17 @@
 //! A refused command of a session may be a retry, which gets its saved reply instead.
 
+use crate::Reply;
 use crate::command::two_phase;
 use crate::core::coordinator::attempt::{Attempt, Work};
 use crate::core::coordinator::stages::{Ask, Stage};
 use crate::request::TaskOutcome;
-use crate::{FeatureLevel, Reply};
 
 impl Attempt {
     pub(super) fn recall(&mut self, work: &mut Work<'_>) {
         self.release(work);
         let command = self.batch[0].task.command.clone();
         match (command.view().tag(), command.view().first_key()) {
-            (Some((tag, sum)), Some(key)) if work.ctx.config.map.level() >= FeatureLevel::V2 => {
+            (Some((tag, sum)), Some(key)) => {
                 self.stage = Stage::Recalling;
                 self.ask(Ask::Outcome, two_phase::recall(key, tag, sum), work);
             }

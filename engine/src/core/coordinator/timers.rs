@@ -3,7 +3,6 @@
 
 use coracle_raft::GroupId;
 
-use crate::FeatureLevel;
 use crate::core::Core;
 use crate::core::context::Context;
 use crate::core::coordinator::attempt::{Attempt, Work};
@@ -57,7 +56,7 @@ impl Attempt {
 
     /// Gives its commands, and those that wait in its queue, a whole deadline again.
     pub(super) fn renew_deadlines(&mut self, work: &mut Work<'_>) {
-        if work.ctx.config.map.level() >= FeatureLevel::V6 && self.stage != Stage::Inquiring {
+        if self.stage != Stage::Inquiring {
             self.batch.iter_mut().for_each(|command| command.task.deadline = work.ctx.deadline());
             self.made_progress(work);
         }
@@ -65,10 +64,8 @@ impl Attempt {
 
     /// Keeps leaders from aborting it, and from refusing the commands that wait for its locks.
     fn renew(&mut self, work: &mut Work<'_>) {
-        if work.ctx.config.map.level() >= FeatureLevel::V6 {
-            work.shared.decisions.renew(work.ctx, self.txn_id, self.involved.values().copied());
-            self.renew_deadlines(work);
-        }
+        work.shared.decisions.renew(work.ctx, self.txn_id, self.involved.values().copied());
+        self.renew_deadlines(work);
     }
 
     fn has_long_pass(&self, now: u64) -> bool {

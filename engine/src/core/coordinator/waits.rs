@@ -9,7 +9,7 @@ use crate::core::coordinator::stages::Stage;
 use crate::execute::node_calls::due_calls;
 use crate::execute::questions::{Wait, expected_of};
 use crate::execute::workspace::Known;
-use crate::{FeatureLevel, Reply, WaitId};
+use crate::{Reply, WaitId};
 
 impl Core {
     /// Whether the batch that has waited is still reading, so that further jobs may answer it.
@@ -44,7 +44,7 @@ impl Attempt {
         (self.reading.known, self.reading.waiter) = (known, Some(position));
         self.count_pass_time(work);
         // Even a script that only reads then needs one round at its end, and not one for each key.
-        self.reading.own.is_used = work.ctx.config.map.level() >= FeatureLevel::V4;
+        self.reading.own.is_used = true;
         let mut questions: Vec<_> = questions.into_iter().map(|it| (position, it)).collect();
         if questions.is_empty() {
             return self.evaluate(work);

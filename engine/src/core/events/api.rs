@@ -5,7 +5,7 @@ use coracle_raft::GroupId;
 use super::feed::{Barrier, EventBatch};
 use crate::core::Core;
 use crate::request::{Origin, Task};
-use crate::{EventFilter, FeatureLevel, WallMillis};
+use crate::{EventFilter, WallMillis};
 
 impl Core {
     /// Says whether notifications are on. Only then do the commands that this core coordinates log
@@ -54,9 +54,6 @@ impl Core {
     /// Sends the requests that feeds need.
     pub(in crate::core) fn send_for_feeds(&mut self) {
         for shard in self.feeds.take_due() {
-            if self.ctx.config.map.level() < FeatureLevel::V6 {
-                continue;
-            }
             let at = WallMillis(self.ctx.clocks.own());
             for (id, command) in self.feeds.requests(shard, &self.ctx).into_iter().flatten() {
                 self.route(Task::new(Origin::Feed { shard, id }, command, at, self.ctx.deadline()));

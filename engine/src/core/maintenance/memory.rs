@@ -23,7 +23,7 @@ use crate::core::memory_reports::MemoryLevel;
 use crate::core::removed_jobs::RemovedJobs;
 use crate::planted::{Bug, planted};
 use crate::store::backlog::{Backlog, is_long_list};
-use crate::{CoreAddr, FeatureLevel, SlotId};
+use crate::{CoreAddr, SlotId};
 
 /// A core publishes no smaller change, so that most turns write nothing that other CPUs read.
 const PUBLISHED_STEP_BYTES: u64 = 16 << 10;
@@ -301,19 +301,15 @@ pub(in crate::core) fn tick_memory(ctx: &mut Context) {
 fn may_split_strings(ctx: &Context) -> bool {
     let budget = ctx.config.memory_budget_bytes as u64;
     let free = budget.saturating_sub(ctx.memory_bytes());
-    ctx.config.map.level() >= FeatureLevel::V7
-        && free >= ctx.memory_reports.capacity_bytes.unwrap_or(budget) / 2
+    free >= ctx.memory_reports.capacity_bytes.unwrap_or(budget) / 2
         && worst_level(ctx) == MemoryLevel::Ample
 }
 
 /// Tells the peer cores of a change, and if it `repeats`, that memory is short.
 fn report(ctx: &mut Context, repeats: bool) {
-    let level = match level(ctx) {
-        MemoryLevel::Near if ctx.config.map.level() < FeatureLevel::V7 => MemoryLevel::Ample,
-        level => level,
-    };
+    let level = level(ctx);
     let is_due = level != ctx.memory_reports.level || (level > MemoryLevel::Ample && repeats);
-    if is_due && ctx.config.map.level() >= FeatureLevel::V6 {
+    if is_due {
         ctx.memory_reports.level = level;
         for to in ctx.peer_cores() {
             send_control(ctx, to, &Control::Memory(level));

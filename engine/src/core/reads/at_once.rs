@@ -20,7 +20,7 @@ impl Core {
         command: &mut Command,
         bytes_max: usize,
     ) -> Option<ReadAtOnce> {
-        let (op, slot, level) = (command.op(), command.slot(), self.ctx.config.map.level());
+        let (op, slot) = (command.op(), command.slot());
         let id = self.ctx.config.map.group_of_slot(slot);
         if op.access() != Access::Read
             || !op.is_part()
@@ -33,11 +33,11 @@ impl Core {
         {
             return None;
         }
-        command.measure(level);
+        command.measure();
         if command.needs_coordinator() || command.blocks() || command.has_undeclared_keys() {
             return None;
         }
-        command.use_newest_forms(level);
+        command.use_newest_forms();
         let ctx = &mut self.ctx;
         if ctx.spans_buckets(command)
             || admission::version_refusal(ctx, command).is_some()
@@ -46,7 +46,7 @@ impl Core {
             return None;
         }
         ctx.tally.peeks += 1;
-        let (group, occasion) = (&ctx.groups[id], (ctx.tally.peeks, Allowance::at(level)));
+        let (group, occasion) = (&ctx.groups[id], (ctx.tally.peeks, Allowance::Step));
         let peek = group.peek(&command.view(), occasion, &mut ctx.cache, &ctx.clocks)?;
         ctx.tally.work += peek.work;
         let reply = peek.reply.ok().filter(|reply| {

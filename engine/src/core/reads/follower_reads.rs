@@ -10,7 +10,7 @@ use crate::api::signal::ReadSignal;
 use crate::command::encoding::Op;
 use crate::core::context::Context;
 use crate::request::{Origin, Task};
-use crate::{CoreAddr, DiskSpace, FeatureLevel, ReadMode, SlotId, Via};
+use crate::{CoreAddr, DiskSpace, ReadMode, SlotId, Via};
 
 /// Up to so many replicas, a follower and its leader are a quorum.
 const PAIR_IS_QUORUM_MAX: usize = 3;
@@ -18,9 +18,8 @@ const PAIR_IS_QUORUM_MAX: usize = 3;
 /// Whether the follower of a group here can confirm a read in one exchange now.
 pub(in crate::core) fn is_possible(ctx: &Context, id: GroupId) -> bool {
     let leader = ctx.groups.get(id).and_then(|group| group.leader_for_read(ctx.ticks));
-    ctx.config.map.level() >= FeatureLevel::V5
-        // It would wait for entries that it drops.
-        && ctx.space < DiskSpace::Out
+    // It would wait for entries that it drops.
+    ctx.space < DiskSpace::Out
         && leader.is_some_and(|node| ctx.peers.is_linked(ctx.replica_at(id, node)))
 }
 
@@ -29,10 +28,7 @@ pub(in crate::core) fn is_possible(ctx: &Context, id: GroupId) -> bool {
 pub(in crate::core) fn reading_sibling(ctx: &Context, id: GroupId) -> Option<CoreAddr> {
     let (map, me) = (&ctx.config.map, ctx.config.addr);
     Some(ctx.replica_at(id, me.node)).filter(|&sibling| {
-        sibling != me
-            && map.level() >= FeatureLevel::V5
-            && ctx.is_desired(id)
-            && map.replicas(id).count() <= PAIR_IS_QUORUM_MAX
+        sibling != me && ctx.is_desired(id) && map.replicas(id).count() <= PAIR_IS_QUORUM_MAX
     })
 }
 

@@ -252,7 +252,7 @@ impl Share {
             Reply::Array(strings)
         } else {
             ctx.tally.peeks += 1;
-            let occasion = (ctx.tally.peeks, Allowance::at(ctx.config.map.level()));
+            let occasion = (ctx.tally.peeks, Allowance::Step);
             let peek = ctx.groups[group].peek(view, occasion, &mut ctx.cache, &ctx.clocks)?;
             (lookups, self.work) = (peek.lookups, self.work + peek.work);
             peek.reply.unwrap_or_else(|partial| {

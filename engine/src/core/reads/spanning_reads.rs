@@ -20,7 +20,7 @@ use crate::core::reads::share::Share;
 use crate::core::reads::split::{Avoided, Reader, Split, Stage};
 use crate::planted::{Bug, planted};
 use crate::request::{APPLIED, Task, TaskOutcome};
-use crate::{ClientId, CoreAddr, FeatureLevel, Reply, Via};
+use crate::{ClientId, CoreAddr, Reply, Via};
 
 /// How long a phase waits for other cores, in multiples of a follower's patience.
 pub(super) const PHASE_PATIENCES: u64 = 4;
@@ -97,7 +97,7 @@ impl Core {
 
     fn may_read_spanning(&self) -> bool {
         let config = &self.ctx.config;
-        let is_on = config.map.level() >= FeatureLevel::V5 && config.read == ReadPolicy::Quorum;
+        let is_on = config.read == ReadPolicy::Quorum;
         is_on && self.shares.have_room() && self.spanning_reads.open.len() < OPEN_MAX
     }
 

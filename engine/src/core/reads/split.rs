@@ -10,7 +10,7 @@ use crate::core::context::Context;
 use crate::core::reads::follower_reads::reading_sibling;
 use crate::core::reads::share::{BYTES_MAX, KEYS_MAX, can_confirm};
 use crate::request::Task;
-use crate::{CoreAddr, FeatureLevel, Reply};
+use crate::{CoreAddr, Reply};
 
 /// How long a core gets no share of a group that it could not read.
 const AVOIDED_TICKS: u64 = 20;
@@ -178,11 +178,8 @@ impl Avoided {
             return Some(me);
         }
         let is_welcome = |core: &CoreAddr| !self.0.contains_key(&(group, *core));
-        let takes_shares = |&core: &CoreAddr| {
-            (core.node == me.node || ctx.config.map.level() >= FeatureLevel::V7)
-                && ctx.peers.is_linked(core)
-        };
-        let leader = || ctx.leader_core(group).filter(takes_shares).filter(is_welcome);
+        let is_linked = |&core: &CoreAddr| ctx.peers.is_linked(core);
+        let leader = || ctx.leader_core(group).filter(is_linked).filter(is_welcome);
         reading_sibling(ctx, group).filter(is_welcome).or_else(leader)
     }
 }

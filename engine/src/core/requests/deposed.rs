@@ -8,12 +8,12 @@
 
 use coracle_raft::{Body, GroupId, Message, Term};
 
+use crate::CoreAddr;
 use crate::core::cluster::message::{Control, send_control};
 use crate::core::context::Context;
 use crate::group::Group;
 use crate::group::proposals::term_ends::{TermEnd, TermEnds};
 use crate::sorted::SortedMap;
-use crate::{CoreAddr, FeatureLevel};
 
 /// The ends of terms that deleted replicas knew. The new replicas of a shard may know none.
 #[derive(Debug, Default)]
@@ -37,7 +37,7 @@ impl RetiredTermEnds {
 
 /// Asks all other nodes for the end of the term in which a replica has open proposals.
 pub(in crate::core) fn ask_for_term_end(ctx: &mut Context, id: GroupId) {
-    if let Some(term) = ctx.groups[id].term_in_doubt().filter(|_| can_ask(ctx)) {
+    if let Some(term) = ctx.groups[id].term_in_doubt() {
         for to in ctx.cores_for(id) {
             send_control(ctx, to, &Control::TermEndWanted { group: id, term });
         }
@@ -57,10 +57,5 @@ pub(in crate::core) fn on_term_end(ctx: &mut Context, id: GroupId, end: TermEnd)
 #[inline]
 pub(in crate::core) fn must_wait(ctx: &Context, id: GroupId, message: &Message) -> bool {
     matches!(message.body, Body::Snapshot { .. } | Body::MembershipAnswer { is_member: false, .. })
-        && can_ask(ctx)
         && ctx.groups[id].owes_replies(ctx.ticks)
-}
-
-fn can_ask(ctx: &Context) -> bool {
-    ctx.config.map.level() >= FeatureLevel::V4
 }

@@ -14,7 +14,7 @@ use crate::core::context::Context;
 use crate::core::requests::forward::{NO_DEADLINE, Sent};
 use crate::group::visits::Leadership;
 use crate::request::{DURABLE, Origin, Task, TaskOutcome};
-use crate::{CoreAddr, Effects, FeatureLevel, NewLeader, ReadMode, Reply};
+use crate::{CoreAddr, Effects, NewLeader, ReadMode, Reply};
 
 /// In place of a term, which a leader never has.
 const ANY_REPLICA: Term = Term::new(0);
@@ -96,9 +96,6 @@ impl Core {
         if let Some(tag) = tag {
             self.tagged.observe(tag.number);
         }
-        // The sender has learned of the level a moment earlier, and tries again.
-        let is_early = (tag.is_some() || command.op() == Op::Resolve)
-            && self.ctx.config.map.level() < FeatureLevel::V4;
         let mut task =
             Task { follows: DURABLE, ..Task::new(origin, command, at, self.ctx.deadline()) };
         if from.node == self.ctx.config.addr.node {
@@ -114,7 +111,7 @@ impl Core {
             let group = self.ctx.groups.get(group);
             group.is_some_and(|group| group.leads() && group.raft.term() == term)
         };
-        match (task.is_for_follower || term.is_none_or(leads_in)) && !is_early {
+        match task.is_for_follower || term.is_none_or(leads_in) {
             true => self.route(task),
             false => self.route_to_leader(group, None, task),
         };

@@ -10,7 +10,7 @@ use crate::core::Core;
 use crate::core::maintenance::memory;
 use crate::core::memory_reports::MemoryLevel;
 use crate::request::{ClientCommand, TaskOutcome};
-use crate::{ClientId, FeatureLevel, Reply, SlotId};
+use crate::{ClientId, Reply, SlotId};
 
 /// A connection moves jobs for so long after it has removed an element.
 const MOVER_MS: u64 = 60_000;
@@ -25,10 +25,7 @@ impl Core {
         {
             let level = memory::worst_level(&self.ctx);
             self.note_removals(client, &command.view(), level);
-            if level > MemoryLevel::Ample
-                && self.ctx.config.map.level() >= FeatureLevel::V6
-                && self.is_move(client, &command.view(), level)
-            {
+            if level > MemoryLevel::Ample && self.is_move(client, &command.view(), level) {
                 command.set_move();
             }
         }

@@ -12,7 +12,7 @@ use crate::group::backlog::leaps::Survey;
 use crate::group::locks::Admission;
 use crate::group::sweeps::field_expiry::Clearance;
 use crate::request::Task;
-use crate::{FeatureLevel, Reply, SlotId};
+use crate::{Reply, SlotId};
 
 /// Why a write is not appended now.
 pub(in crate::core) enum Obstacle {
@@ -51,9 +51,8 @@ pub(in crate::core) fn check(
         Clearance::NeedsCoordinator => return Err(Obstacle::Large),
     }
     let survey = Survey::of(&view);
-    let Context { config, groups, clocks, protected, out, tally, .. } = ctx;
-    if config.map.level() >= FeatureLevel::V6
-        && view.slot != SlotId::CONTROLLER
+    let Context { groups, clocks, protected, out, tally, .. } = ctx;
+    if view.slot != SlotId::CONTROLLER
         && ((survey.is_in_doubt() && groups[id].is_too_large((&view, survey), clocks, out, tally))
             || groups[id].may_delete_holds(&view, protected))
     {

@@ -18,7 +18,7 @@ use crate::request::{
     Origin, Task, TaskOutcome, cross_slot, disk_full, not_served, out_of_memory, overloaded,
     queue_too_long, refused,
 };
-use crate::{CoreAddr, Database, DiskSpace, FeatureLevel, Outcome, ReadMode, Reply, SlotId, Via};
+use crate::{CoreAddr, Database, DiskSpace, Outcome, ReadMode, Reply, SlotId, Via};
 
 /// Times a command is sent on at once before it waits for a tick.
 const HOPS_AT_ONCE_MAX: u8 = 3;
@@ -187,7 +187,7 @@ impl Core {
     fn check(&self, task: &Task) -> Option<TaskOutcome> {
         let (command, map) = (&task.command, &self.ctx.config.map);
         if !command.fits_entry() {
-            return Some(admission::oversized(&self.ctx, task));
+            return Some(admission::oversized(task));
         }
         let view = command.view();
         if (command.is_keyspace_wide() && view.op != Op::Keys)
@@ -338,8 +338,7 @@ impl Core {
             ctx.groups.mark(id);
             return Routed::Held;
         }
-        let shares =
-            ctx.config.map.level() >= FeatureLevel::V1 && ctx.config.read == ReadPolicy::Quorum;
+        let shares = ctx.config.read == ReadPolicy::Quorum;
         let now = ctx.lease_clock();
         ctx.groups.change_reads(id, |group| match shares {
             true => ctx.counters.lease_reads += u64::from(ctx.read_rounds.read(group, task, now)),

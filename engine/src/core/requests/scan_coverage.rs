@@ -25,8 +25,6 @@ const KEYS_PER_TICK: u64 = 8;
 const PACE: u64 = 4;
 /// Cursors that are remembered.
 const GIVEN_MAX: usize = 1024;
-/// Nodes that read messages of this version know [`PeerMessage::Scans`].
-const TOLD_FROM_VERSION: u16 = 2;
 
 /// The scans through the ports of cores that may be under way.
 #[derive(Debug, Default)]
@@ -89,10 +87,7 @@ impl Scans {
         if left == 0 || !ctx.ticks.is_multiple_of(interval) {
             return;
         }
-        let (here, peers) = (ctx.config.addr, &ctx.peers);
-        let reads_it =
-            |to: &CoreAddr| to.node == here.node || peers.version(*to) >= TOLD_FROM_VERSION;
-        let others = ctx.config.map.cores().filter(|to| *to != here && reads_it(to));
+        let others = ctx.config.map.cores().filter(|to| *to != ctx.config.addr);
         let ticks = u32::try_from(left).unwrap_or(u32::MAX);
         ctx.outgoing.broadcast(others, &PeerMessage::Scans { ticks });
     }
@@ -119,12 +114,8 @@ impl Scans {
             .or_else(|| self.led_before.get(&group).copied());
         // They may hear of a scan so late.
         let grace = 2 * u64::from(ctx.config.leads_interval_ticks);
-        let all_tell = ctx.peers.links().all(|(to, link)| {
-            to.node == ctx.config.addr.node || !link.up || link.version >= TOLD_FROM_VERSION
-        });
-        let is_needed = |led_at: u64| {
-            ctx.ticks - led_at <= COVERED_TICKS && (!all_tell || self.since <= led_at + grace)
-        };
+        let is_needed =
+            |led_at: u64| ctx.ticks - led_at <= COVERED_TICKS && self.since <= led_at + grace;
         ctx.groups.are_led(group) || led_at.is_some_and(is_needed)
     }
 }

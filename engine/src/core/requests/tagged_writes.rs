@@ -16,7 +16,7 @@ use crate::planted::{Bug, planted};
 use crate::request::{Origin, Task};
 use crate::sorted::SortedMap;
 use crate::store::{RECEIPT_BYTES, RECEIPT_LIFE_MS};
-use crate::{BucketId, CoreAddr, CoreConfig, FeatureLevel, SlotId, WallMillis};
+use crate::{BucketId, CoreAddr, CoreConfig, SlotId, WallMillis};
 
 /// Low bits of a number, which count the writes of one millisecond.
 const COUNT_BITS: u32 = 20;
@@ -92,7 +92,7 @@ impl TaggedWrites {
     ) -> Option<(Command, Range<u64>)> {
         // A core of this node fails only together with this one.
         let is_remote = to.node != ctx.config.addr.node;
-        if !is_remote || !needs_tag(command) || ctx.config.map.level() < FeatureLevel::V4 {
+        if !is_remote || !needs_tag(command) {
             return None;
         }
         let (view, number) = (command.view(), self.next_number);

@@ -253,10 +253,10 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
+    use crate::Reply;
     use crate::execute::collections::tests::{Shard, show};
     use crate::store::collection::{TreeLimits, set_tree_limits};
     use crate::store::stable_hash;
-    use crate::{FeatureLevel, Reply};
 
     #[test]
     fn a_small_hash_keeps_the_order_of_insertion() {
@@ -285,7 +285,7 @@ mod tests {
     #[test]
     fn entries_of_earlier_releases_keep_a_hash_sorted() {
         let mut shard = Shard::new();
-        shard.level = FeatureLevel::V5;
+        shard.has_old_forms = true;
         shard.check(&[("HSET h z 1 a 2 m 3 b 4 y 5", "5"), ("HINCRBY h c 1", "1")]);
         assert!(is_sorted(shard.collection(b"h").unwrap()));
     }
@@ -310,7 +310,7 @@ mod tests {
         for step in 0..8 * names {
             let dice = |bound| stable_hash(&step.to_le_bytes(), bound) % bound;
             let (field, value) = (dice(names).to_string(), "v".repeat(dice(value_bytes) as usize));
-            shard.level = if dice(5) == 0 { FeatureLevel::V5 } else { FeatureLevel::NEWEST };
+            shard.has_old_forms = dice(5) == 0;
             let (reply, is_counted) = match dice(3) {
                 0 => (shard.call(&["HDEL", "h", &field]), fields.remove(&field)),
                 _ => (shard.call(&["HSET", "h", &field, &value]), fields.insert(field)),

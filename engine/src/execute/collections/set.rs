@@ -245,9 +245,9 @@ mod tests {
     fn small_sets_of_integers_are_sorted() {
         let (mut shard, all) = (Shard::new(), "[-20 -3 0 9 10 100]");
         shard.check(&[("SADD s 10 -3 100 9 0 -20", "6"), ("SSCAN s 0", &format!("[0 {all}]"))]);
-        shard.level = crate::FeatureLevel::V5;
+        shard.has_old_forms = true;
         assert_ne!(shard.run("SMEMBERS s"), all, "a session saves what earlier releases save");
-        shard.level = crate::FeatureLevel::NEWEST;
+        shard.has_old_forms = false;
         let lines =
             "SMEMBERS s,SINTER s s,SUNION s t,SDIFF s t,SORT s BY x,SRANDMEMBER s 6,SPOP s 7";
         lines.split(',').for_each(|line| shard.check(&[(line, all)]));

@@ -16,7 +16,7 @@ use crate::store::{Collection, Item, Store};
 use crate::testing::map_of;
 use crate::values::cache::Cache;
 use crate::values::located::Fetched;
-use crate::{FeatureLevel, Reply, SlotId, WallMillis, execute};
+use crate::{Reply, SlotId, WallMillis, execute};
 
 /// One replica of a shard with one bucket.
 pub(in crate::execute) struct Shard {
@@ -24,14 +24,14 @@ pub(in crate::execute) struct Shard {
     index: LogIndex,
     /// The time of the next commands.
     pub(in crate::execute) now_ms: u64,
-    /// The feature level of the core that takes them.
-    pub(in crate::execute) level: FeatureLevel,
+    /// They lack the flags of today's forms, like the log entries of 0.3.0.
+    pub(in crate::execute) has_old_forms: bool,
 }
 
 impl Shard {
     pub(in crate::execute) fn new() -> Self {
         let store = Store::new(GroupId::new(0), &map_of(1, 1, 1, 1), &hasher());
-        Self { store, index: LogIndex::ZERO, now_ms: 1_000_000, level: FeatureLevel::NEWEST }
+        Self { store, index: LogIndex::ZERO, now_ms: 1_000_000, has_old_forms: false }
     }
 
     pub(in crate::execute) fn call(&mut self, args: &[impl AsRef<[u8]>]) -> Reply {
@@ -81,10 +81,10 @@ impl Shard {
 
     /// Operations for a coordinator run in the bucket too.
     fn execute(&mut self, mut command: Command) -> Reply {
-        let level = self.level.max(FeatureLevel::V5);
         match command.op() {
-            Op::Sort | Op::SortRo => command.use_newest_forms(level),
-            _ => command.use_forms_of_scripts(level),
+            _ if self.has_old_forms => {}
+            Op::Sort | Op::SortRo => command.use_newest_forms(),
+            _ => command.use_forms_of_scripts(),
         }
         let clock = self.store.clock().at(self.now_ms);
         self.store.set_clock(clock);
@@ -273,18 +273,18 @@ fn a_result_that_is_too_large_is_refused_before_it_is_computed() {
 
 /// Logged transactions compare versions, so the entries of released nodes must keep their effect.
 #[test]
-fn a_write_without_a_change_gives_a_new_version_only_from_level_6_on() {
+fn a_write_without_a_change_gives_a_new_version_only_in_todays_form() {
     for (create, write, read) in [
         ("RPUSH k a b", "LTRIM k 0 -1", "LRANGE k 0 -1"),
         ("SET k v PXAT 9000000", "GETEX k PXAT 9000000", "PEXPIRETIME k"),
     ] {
-        for level in [FeatureLevel::V5, FeatureLevel::V6] {
-            let mut shard = Shard { level, ..Shard::new() };
+        for has_old_forms in [true, false] {
+            let mut shard = Shard { has_old_forms, ..Shard::new() };
             shard.run(create);
             let before = shard.run(read);
             shard.run(write);
             let item = shard.store.bucket(SlotId::of_key(b"k")).unwrap().peek(b"k").unwrap();
-            assert_eq!(item.version == shard.index, level == FeatureLevel::V6, "{write}");
+            assert_eq!(item.version == shard.index, !has_old_forms, "{write}");
             assert_eq!(shard.run(read), before, "{write}");
         }
     }

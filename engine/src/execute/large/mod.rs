@@ -32,7 +32,7 @@ use crate::execute::work_budget::{Allowance, out_of_memory};
 use crate::execute::workspace::{Known, Workspace};
 use crate::sorted::SortedMap;
 use crate::store::stable_hash;
-use crate::{ClusterMap, FeatureLevel, Reply, SlotId};
+use crate::{ClusterMap, Reply, SlotId};
 
 /// Keys of a wait that the core looks for on its own replicas.
 const AWAITED_MAX: usize = 16;
@@ -175,7 +175,7 @@ impl Planner {
         let (member, protected) = (member.clone(), protected.clone());
         let brief = Brief { member, protected, map: Arc::clone(map), ..self.brief };
         let Self { known, locked, expected, effort, .. } = mem::replace(self, Self::new(brief));
-        self.brief.member.command.use_newest_forms(self.brief.map.level());
+        self.brief.member.command.use_newest_forms();
         let command = self.brief.member.command.clone();
         if command.has_undeclared_keys() {
             self.expected = if known.is_empty() { expected } else { expected_of(&known) };
@@ -383,7 +383,6 @@ impl Planner {
         }
         let Evaluation { needs_memory, told_us, .. } =
             *self.evaluation.as_ref().expect("it counts");
-        let told_us = if self.brief.map.level() >= FeatureLevel::V7 { told_us } else { 0 };
         let conditions = touched.iter().filter_map(|key| match self.locked.binary_search(key) {
             // Nothing changes a key that was locked before it was fetched.
             Ok(_) => (told_us != 0).then(|| two_phase::lock_at(key, told_us)),

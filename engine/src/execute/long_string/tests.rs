@@ -34,7 +34,7 @@ impl Pass {
             Ok(command) => command,
             Err(reply) => return reply,
         };
-        command.use_newest_forms(crate::FeatureLevel::V5);
+        command.use_newest_forms();
         let budget = WorkBudget::of(self.allowance, 0);
         Executor::new(NOW).execute(&mut self.copies, &command.view(), &budget)
     }

@@ -5,13 +5,13 @@
 //! effect. It stays in the log; from feature level 6 on, a state record makes every replay skip it.
 //! That record follows the entry, so the log keeps it at least as long.
 
+use crate::SlotId;
 use crate::command::Command;
 use crate::group::Group;
 use crate::group::blocked::BlockedStep;
 use crate::group::turn::Turn;
 use crate::snapshot::pieces::encode_skipped;
 use crate::values::located::Wanted;
-use crate::{FeatureLevel, SlotId};
 
 impl Group {
     /// A value is unreadable, and there is no other replica. If a bucket waits for it, a write that
@@ -44,9 +44,7 @@ impl Group {
         turn: &mut Turn<'_, '_>,
     ) {
         let BlockedStep::Write { index, command, .. } = step else { return };
-        if turn.map.level() >= FeatureLevel::V6 {
-            turn.state.push(self.id, encode_skipped(*index));
-        }
+        turn.state.push(self.id, encode_skipped(*index));
         self.leave_no_receipt(bucket, command);
     }
 

@@ -6,6 +6,7 @@
 
 use coracle_raft::LogIndex;
 
+use crate::SlotId;
 use crate::command::encoding::Op;
 use crate::execute::pushes::follows_stream;
 use crate::group::Group;
@@ -14,7 +15,6 @@ use crate::group::turn::Turn;
 use crate::planted::{Bug, planted};
 use crate::request::{Task, contended};
 use crate::store::{Bucket, Lock, LogClock};
-use crate::{FeatureLevel, SlotId};
 
 /// With more keys than this and no more locks, it is cheaper to go through the locks.
 const MANY_KEYS: usize = 64;
@@ -114,7 +114,7 @@ impl Group {
         self.reads.note_executed(&task);
         let is_nearly_late = (turn.tick + 1..=turn.tick + 2).contains(&task.deadline);
         // Only the leader knows whether the lock is of a long transaction, and worth more time.
-        if is_nearly_late && !self.leads() && turn.map.level() >= FeatureLevel::V6 {
+        if is_nearly_late && !self.leads() {
             return turn.leave_to_leader(task);
         }
         if task.deadline <= turn.tick {

@@ -137,7 +137,7 @@ impl Group {
                     Origin::Forwarded { from, .. } => from.node == self.raft.node(),
                     _ => true,
                 };
-                let allowance = Allowance::at(turn.map.level());
+                let allowance = Allowance::Step;
                 let occasion = Occasion { now, seed, is_local, allowance, previews: &previews };
                 read::read(&self.store, &mut values, &view, occasion)
             };

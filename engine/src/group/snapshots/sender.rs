@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 
 use coracle_raft::{LogIndex, LogLocation, LogPosition, NodeId, Payload, Raft, Role, SnapshotAck};
 
+use crate::BucketId;
 use crate::group::blocked::BlockedBuckets;
 use crate::group::checks::Checks;
 use crate::group::snapshots::receiver::TRANSFER_TICKS_MAX;
@@ -15,7 +16,6 @@ use crate::snapshot::pieces::{PIECE_BYTES, SnapshotReader};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::{DropQueue, LiveBytes, Part, Store};
 use crate::values::located::Wanted;
-use crate::{BucketId, FeatureLevel};
 
 /// Pieces sent ahead of the follower's acknowledgement.
 pub(super) const WINDOW_PIECES: usize = 4;
@@ -302,7 +302,7 @@ impl Outgoing {
                 let mut reader = source
                     .store
                     .change(bucket_index, |bucket| SnapshotReader::new(bucket, at, clock));
-                reader.begin.level = Some(turn.map.level()).filter(|&it| it >= FeatureLevel::V3);
+                reader.begin.level = Some(turn.map.level());
                 let is_move = !source.raft.membership().learners.is_empty();
                 let lacks_sessions = planted(Bug::SnapshotLacksSessions)
                     || (is_move && planted(Bug::MoveLosesSessions));

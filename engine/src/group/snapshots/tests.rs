@@ -17,7 +17,7 @@ use crate::snapshot::consistency_state::ConsistencyState;
 use crate::store::{Item, Pair, Store, Value};
 use crate::testing::map_of;
 use crate::values::cache::Cache;
-use crate::{ClusterMap, FeatureLevel, LogWriter, SlotId};
+use crate::{ClusterMap, LogWriter, SlotId};
 
 const GROUP: GroupId = GroupId::new(0);
 const LEADER: NodeId = NodeId::new(1);
@@ -73,7 +73,6 @@ fn with_transfer(test: impl FnOnce(&mut SnapshotSender, &mut Source<'_>, &mut Tu
             count: 0,
             newest_segment: 0,
             next_checkpoint: 1,
-            level: FeatureLevel::V6,
             groups: Vec::new(),
         },
         clocks: &Clocks::new(LEADER, &map),

@@ -14,9 +14,7 @@ use hashbrown::HashTable;
 use smallvec::SmallVec;
 
 use self::saved::SavedReply;
-pub(crate) use self::saved::{
-    append_reply, decode_reply, encode_reply, is_reply_of_collections, take_reply,
-};
+pub(crate) use self::saved::{append_reply, decode_reply, encode_reply, take_reply};
 use crate::Reply;
 use crate::command::{SessionLimits, SessionTag, already_acknowledged};
 use crate::planted::{Bug, planted};

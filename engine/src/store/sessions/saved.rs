@@ -101,18 +101,6 @@ pub(crate) fn take_reply(bytes: &mut &[u8]) -> Option<Reply> {
     read(bytes, SCRIPT_DEPTH_MAX, &|value, _| Reply::Bulk(value.to_vec()))
 }
 
-/// Whether an encoded reply has a form that nodes below feature level 3 cannot decode.
-pub(crate) fn is_reply_of_collections(bytes: &[u8]) -> bool {
-    fn is_new(reply: &Reply, depth: u8) -> bool {
-        match reply {
-            Reply::Array(items) => depth == 2 || items.iter().any(|item| is_new(item, depth + 1)),
-            Reply::Status(text) => !STATUSES[..3].contains(text),
-            _ => matches!(reply, Reply::Set(_) | Reply::Map(_) | Reply::Double(_)),
-        }
-    }
-    decode_reply(bytes).is_some_and(|reply| is_new(&reply, 0))
-}
-
 fn payload(bytes: &[u8]) -> Payload {
     Payload::new(bytes, coracle_crc::crc32c(bytes))
 }

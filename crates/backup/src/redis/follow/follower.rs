@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::atomic::Ordering::Relaxed;
 
-use coracle_control::{FeatureLevel, Loading};
+use coracle_control::Loading;
 use coracle_engine::Reply;
 use coracle_rdb::{Entry, Value};
 use coracle_setup::fatal::Fatal;
@@ -158,11 +158,6 @@ impl<'a> Following<'a> {
     fn check_cluster(&self) -> Result<Option<Loading>, Fatal> {
         cluster_time_ms(self.cluster)?;
         let earlier = hold::check(self.cluster, (SOURCE, None), None)?;
-        let level = self.cluster.newest_configuration()?.level;
-        if level < FeatureLevel::V7 {
-            let cause = format!("it has feature level {level}, and --follow needs 7");
-            return Err(Fatal::failed("the cluster is too old", cause, "upgrade all its nodes"));
-        }
         if earlier.is_none() && !libraries::of(self.cluster)?.is_empty() {
             let cause = "it has libraries of functions, which those of the server would replace";
             return Err(Fatal::failed("the cluster is not empty", cause, "send it FUNCTION FLUSH"));

@@ -73,8 +73,6 @@ pub(super) trait NodeState {
     fn loader(&self) -> Option<u64>;
     /// Until when a login from this address has to wait.
     fn login_due(&self, from: IpAddr) -> Option<Instant>;
-    /// Whether the cluster has the feature level for pub/sub.
-    fn has_broadcast(&self) -> bool;
     /// Whether the broadcast has started, and has room for a command of this reach.
     fn broadcast_takes(&self, reach: Reach, earlier: &ScriptMessages) -> bool;
 }
@@ -239,7 +237,7 @@ impl<N: NodeState> Admission<'_, N> {
     }
 
     fn uses_broadcast(&self) -> bool {
-        let is_global = || self.sender.state.via == Via::Plain && self.node.has_broadcast();
+        let is_global = || self.sender.state.via == Via::Plain;
         is_broadcast(self.call.treatment) && (self.call.id != CommandId::ClientList || is_global())
     }
 

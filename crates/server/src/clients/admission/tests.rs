@@ -81,10 +81,6 @@ impl NodeState for Scene {
         self.has("guessing").then(Instant::now)
     }
 
-    fn has_broadcast(&self) -> bool {
-        true
-    }
-
     fn broadcast_takes(&self, _: Reach, _: &ScriptMessages) -> bool {
         !self.has("congested")
     }

@@ -111,14 +111,9 @@ struct Applied {
 
 /// Takes a change. [`take_finished`] returns its reply.
 pub(super) fn begin(waiter: Waiter, change: Change, entry: Entry, context: &mut Context<'_>) {
-    let (changes, document) = (&mut *context.changes, change.document());
-    if context.core.config().map.level() < document.level() {
-        let text = format!(
-            "TRYAGAIN {document} can be stored once all nodes have started with this version, and \
-             after 'coracle ctl upgrade finish' if the upgrade is held; see \
-             'coracle ctl status'"
-        );
-        return changes.refused.push((waiter, Reply::Error(text)));
+    let changes = &mut *context.changes;
+    if let Some(refusal) = context.core.document_refusal() {
+        return changes.refused.push((waiter, refusal));
     }
     if changes.queue.len() + changes.spreading.len() >= OPEN_MAX {
         let text = format!(

@@ -3,7 +3,7 @@
 
 use coracle_acl::UserId;
 use coracle_engine::command::{Command, is_client_id, parse_integer};
-use coracle_engine::{FeatureLevel, Input, Reply, Request, Token};
+use coracle_engine::{Input, Reply, Request, Token};
 
 use crate::clients::connection::Connection;
 use crate::clients::context::Context;
@@ -43,8 +43,8 @@ pub(crate) fn check(
 ) -> Result<(), Reply> {
     let (state, map) = (&mut connection.state, &context.core.config().map);
     let (user, id) = (state.user.id(), parse_integer(args[2]).unwrap_or(0).cast_unsigned());
-    // Below that level the id of the cluster may be unknown, and the engine refuses all sessions.
-    if state.checked_client_id == Some((user, id)) || map.level() < FeatureLevel::V1 {
+    // Without a configuration the id of the cluster is unknown, and the engine refuses all sessions.
+    if state.checked_client_id == Some((user, id)) || map.number() == 0 {
         return Ok(());
     }
     let own = context.shared.users().current().client_id(user, id);

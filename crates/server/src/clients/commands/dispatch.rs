@@ -221,10 +221,6 @@ impl NodeState for Context<'_> {
         self.shared.login_delays().delay(from, self.now).map(|delay| Instant::now() + delay)
     }
 
-    fn has_broadcast(&self) -> bool {
-        self.pubsub.is_enabled()
-    }
-
     fn broadcast_takes(&self, reach: Reach, earlier: &ScriptMessages) -> bool {
         self.pubsub.takes(reach, earlier)
     }

@@ -1,7 +1,7 @@
 //! `FUNCTION` and `FCALL` on a connection: when they wait, and who executes them.
 
 use coracle_engine::command::{Command, CommandId};
-use coracle_engine::{Document, Reply, Via};
+use coracle_engine::{Reply, Via};
 
 use super::refusals;
 use super::waiting::{Begun, Preparation, Progress, Reason};
@@ -28,7 +28,7 @@ pub(crate) fn manage(
 ) -> Begun {
     if let Err(failure) = prepare(connection, call, progress, context)? {
         refusals::refuse(connection, call, failure, context);
-    } else if !is_change(call) || lacks_level(context) {
+    } else if !is_change(call) || context.core.document_refusal().is_some() {
         connection.answer(answer(call, context));
     } else {
         match Request::parse(call) {
@@ -46,7 +46,7 @@ pub(crate) fn answer(call: &Call<'_>, context: &Context<'_>) -> Reply {
     }
     // This is `FLUSH`. Test suites send it before they begin, also where no library can be stored.
     match Request::parse(call) {
-        Ok(_) if lacks_level(context) => Reply::OK,
+        Ok(_) if context.core.document_refusal().is_some() => Reply::OK,
         Ok(_) => waits_for_cores(),
         Err(refusal) => refusal,
     }
@@ -73,10 +73,10 @@ pub(crate) fn prepare(
     context: &mut Context<'_>,
 ) -> Prepared {
     let (state, loader) = (&connection.state, context.core.config().map.configuration().loader());
-    if let Some(refusal) = context.core.document_refusal(Document::Libraries) {
+    if let Some(refusal) = context.core.document_refusal() {
         use CommandId::{Function, FunctionFlush, FunctionHelp, FunctionList};
-        let is_older = matches!(call.id, Function | FunctionFlush | FunctionHelp | FunctionList);
-        return Ok(if is_older { Ok(()) } else { Err(Failure::Limit(refusal)) });
+        let needs_none = matches!(call.id, Function | FunctionFlush | FunctionHelp | FunctionList);
+        return Ok(if needs_none { Ok(()) } else { Err(Failure::Limit(refusal)) });
     }
     match call.id {
         CommandId::FCall | CommandId::FCallRo => {
@@ -100,7 +100,7 @@ fn prepare_call(
     progress: &Progress,
     context: &mut Context<'_>,
 ) -> Prepared {
-    if let Some(refusal) = context.core.document_refusal(Document::Libraries) {
+    if let Some(refusal) = context.core.document_refusal() {
         return Ok(Err(Failure::Limit(refusal)));
     }
     if is_known && !context.shared.library_sync().is_in_doubt() {
@@ -150,8 +150,4 @@ fn begin_change(
 const fn is_change(call: &Call<'_>) -> bool {
     use CommandId::{FunctionDelete, FunctionFlush, FunctionLoad, FunctionRestore};
     matches!(call.id, FunctionLoad | FunctionRestore | FunctionDelete | FunctionFlush)
-}
-
-fn lacks_level(context: &Context<'_>) -> bool {
-    context.core.config().map.level() < Document::Libraries.level()
 }

@@ -2,7 +2,7 @@
 //! are up to date. The client then gets every later event, and no earlier one.
 
 use coracle_engine::command::CommandId;
-use coracle_engine::{EventClasses, FeatureLevel, Reply};
+use coracle_engine::{EventClasses, Reply};
 
 use super::feeds::{Wait, all_shards};
 use crate::call::Call;
@@ -37,11 +37,7 @@ pub(crate) fn for_subscriptions(
     }
     // A feed that is only late loses nothing.
     let has_begun = |&it: &_| context.core.event_lag_ticks(it).is_some();
-    Ok(if all_shards(context.core).iter().all(has_begun) {
-        Ok(())
-    } else {
-        Err(refusal(context).into())
-    })
+    Ok(if all_shards(context.core).iter().all(has_begun) { Ok(()) } else { Err(refusal().into()) })
 }
 
 fn subscribes(call: &Call<'_>) -> bool {
@@ -58,21 +54,10 @@ pub(crate) fn wait_for_all(context: &mut Context<'_>) -> Wait {
     context.feeds.wait_for(&all_shards(context.core), PATIENCE_MS, context.core)
 }
 
-pub(crate) fn has_level(context: &Context<'_>) -> bool {
-    context.core.config().map.level() >= FeatureLevel::V6
-}
-
 /// The error for a command whose feeds have not begun in time.
-pub(crate) fn refusal(context: &Context<'_>) -> Reply {
-    Reply::error(match has_level(context) {
-        true => {
-            "TRYAGAIN a shard does not answer, so changes of its keys would be missed; see \
-             'coracle ctl status'"
-        }
-        false => {
-            "TRYAGAIN notifications and tracking work once all nodes have started with this \
-             version, and after 'coracle ctl upgrade finish' if the upgrade is held; see 'coracle \
-             ctl status'"
-        }
-    })
+pub(crate) fn refusal() -> Reply {
+    Reply::error(
+        "TRYAGAIN a shard does not answer, so changes of its keys would be missed; see \
+         'coracle ctl status'",
+    )
 }

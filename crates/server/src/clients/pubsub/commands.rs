@@ -20,10 +20,6 @@ use crate::clients::subscriptions::Space;
 use crate::clients::transaction::Keyless;
 use crate::failure::Failure;
 
-const NOT_UPGRADED: &str = "TRYAGAIN pub/sub works once all nodes have started with this version, \
-                            and after 'coracle ctl upgrade finish' if the upgrade is held; \
-                            see 'coracle ctl status'";
-
 /// What a pub/sub command results in.
 enum Outcome {
     Reply(Reply),
@@ -87,27 +83,20 @@ pub(in crate::clients) fn check(
     state: &ClientState,
     pubsub: &PubSub,
 ) -> Result<(), Failure> {
-    check_sizes(call, pubsub)
+    check_sizes(call)
         .and_then(|()| check_room(call, state, pubsub, 0))
         .map(drop)
         .map_err(Failure::Limit)
 }
 
-fn check_sizes(call: &Call<'_>, pubsub: &PubSub) -> Result<(), Reply> {
-    let Call { spec, args, .. } = *call;
-    if key_stats::Query::is_one(spec) && !pubsub.has_level_6 {
-        return Err(admin::not_upgraded(&spec.name.to_ascii_uppercase()));
-    }
-    if !pubsub.is_enabled {
-        return Err(Reply::error(NOT_UPGRADED));
-    }
+fn check_sizes(call: &Call<'_>) -> Result<(), Reply> {
+    let args = call.args;
     let is_message = call.treatment.reach == Reach::Subscribers;
     let (names, message) = args.split_at(args.len() - usize::from(is_message));
-    let message_max = if pubsub.has_level_6 { MESSAGE_BYTES_MAX } else { VALUE_BYTES_MAX };
     let (what, max) = if names.iter().any(|name| name.len() > KEY_BYTES_MAX) {
         ("a channel or pattern", KEY_BYTES_MAX)
-    } else if message.iter().any(|message| message.len() > message_max) {
-        ("a message", message_max)
+    } else if message.iter().any(|message| message.len() > MESSAGE_BYTES_MAX) {
+        ("a message", MESSAGE_BYTES_MAX)
     } else if names.iter().map(|name| name.len() + 4).sum::<usize>() > VALUE_BYTES_MAX {
         ("the names of one command", VALUE_BYTES_MAX)
     } else {
@@ -123,8 +112,7 @@ pub(in crate::clients) fn check_transaction(
 ) -> Result<(), Reply> {
     let (mut queries, mut bytes) = (0, 0);
     for call in state.transaction.keyless_calls() {
-        let is_global = state.via == Via::Plain && pubsub.is_enabled;
-        if call.id() == CommandId::ClientList && !is_global {
+        if call.id() == CommandId::ClientList && state.via != Via::Plain {
             return Err(admin::waits_for_cores());
         }
         queries += usize::from(call.treatment().reach == Reach::AllCores);

@@ -1,7 +1,7 @@
 //! The section "Keyspace" of `INFO` on a node that lacks some shards: each core of the cluster
 //! counts the keys that it leads. From feature level 7 on.
 
-use coracle_engine::{Core, FeatureLevel, Reply, Via};
+use coracle_engine::{Core, Reply, Via};
 use coracle_raft::GroupId;
 
 use super::Waiter;
@@ -24,7 +24,6 @@ pub(in crate::clients) fn answer_info(
     let (map, me, pubsub) = (&context.core.config().map, context.me.node, &mut *context.pubsub);
     let is_here = |group| map.replicas(GroupId::new(group)).any(|node| node == me);
     let asks = connection.state.via == Via::Plain
-        && map.level() >= FeatureLevel::V7
         && pubsub.sharing.is_on
         && pubsub.has_room()
         && !pubsub.is_starting()

@@ -26,10 +26,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use coracle_engine::command::Reach;
-use coracle_engine::{
-    ClusterMap, CoreAddr, FeatureLevel, NodeQuery, PeerMessage, Publication, Reply, Token,
-};
-use coracle_raft::NodeId;
+use coracle_engine::{ClusterMap, CoreAddr, NodeQuery, PeerMessage, Publication, Reply, Token};
 use coracle_ring::Chunk;
 
 use self::fragments::{Outbox, Outgoing, Reassembly, WHOLE_BYTES_MAX};
@@ -39,15 +36,13 @@ use self::script_messages::ScriptMessage;
 use super::output::pushes::{Backlog, Piece};
 use super::subscriptions::{Index, Name, Space};
 use crate::admin::PubSubUse;
-use crate::broadcast::{Broadcast, Item, Kind, Limits, Scope, Siblings};
+use crate::broadcast::{Broadcast, Item, Kind, Limits, Siblings};
 use crate::shared::Shared;
 
 pub(super) use self::script_messages::ScriptMessages;
 
 /// Queries of one core that may be unanswered. Their answers may be long, so more have to wait.
 const QUERIES_MAX: usize = 16;
-/// How long after the start commands wait for a new cluster to reach its feature level.
-const LEVEL_WAIT_MS: u32 = 3000;
 
 /// Whoever waits for the answers to an item.
 #[derive(Debug)]
@@ -102,8 +97,6 @@ struct Delivery {
 /// The pub/sub state of one core.
 pub(crate) struct PubSub {
     broadcast: Broadcast<Waiter>,
-    /// The nodes of an earlier version, each of whose cores gets all items.
-    meshed: BTreeSet<NodeId>,
     outbox: Outbox,
     reassembly: Reassembly,
     index: Index,
@@ -111,12 +104,6 @@ pub(crate) struct PubSub {
     targets: BTreeMap<u64, (usize, BTreeSet<CoreAddr>)>,
     sharing: Sharing,
     pause: Pause,
-    /// The cluster has the feature level for it.
-    is_enabled: bool,
-    /// All cores take messages in fragments, and the queries of `key_stats`.
-    has_level_6: bool,
-    /// Ticks for which commands still wait for the former.
-    level_wait_ticks: u32,
     /// The message that is being delivered, if that takes several turns.
     delivery: Option<Delivery>,
     backlog: Backlog,
@@ -148,16 +135,12 @@ impl PubSub {
                 limits,
                 Siblings::new(filter(), delivery::channel_of),
             ),
-            meshed: BTreeSet::new(),
             outbox: Outbox::new(epoch),
             reassembly: Reassembly::new(limits.kept_ticks),
-            has_level_6: false,
             index: Index::new(memory / 2, filter(), me.core),
             targets: BTreeMap::new(),
             sharing: Sharing::default(),
             pause: Pause::default(),
-            is_enabled: false,
-            level_wait_ticks: LEVEL_WAIT_MS / config.raft.tick_ms,
             delivery: None,
             backlog: Backlog::default(),
             backlog_bytes_max: memory,
@@ -177,23 +160,13 @@ impl PubSub {
 
     /// Adapts to a new layout.
     pub(crate) fn follow(&mut self, map: &ClusterMap) {
-        self.is_enabled = map.level() >= FeatureLevel::V4;
-        self.has_level_6 = map.level() >= FeatureLevel::V6;
-        self.sharing.is_on = map.level() >= FeatureLevel::V6 && map.nodes().len() > 1;
-        self.broadcast.follow(map, &self.meshed);
-    }
-
-    /// Adapts to the versions of the other nodes.
-    pub(crate) fn set_meshed(&mut self, meshed: &BTreeSet<NodeId>, map: &ClusterMap) {
-        if self.meshed != *meshed {
-            self.meshed.clone_from(meshed);
-            self.broadcast.follow(map, meshed);
-        }
+        self.sharing.is_on = map.nodes().len() > 1;
+        self.broadcast.follow(map);
     }
 
     /// Takes a frame of another core.
-    pub(crate) fn receive(&mut self, from: CoreAddr, scope: Scope, message: PeerMessage) {
-        self.broadcast.receive(from, scope, message);
+    pub(crate) fn receive(&mut self, from: CoreAddr, message: PeerMessage) {
+        self.broadcast.receive(from, message);
     }
 
     /// Advances the timers. `reaches` tells whether the link to a core is up.
@@ -202,12 +175,9 @@ impl PubSub {
         reaches: impl Fn(CoreAddr) -> bool,
         is_slow: impl Fn(CoreAddr) -> bool,
     ) {
-        self.level_wait_ticks = self.level_wait_ticks.saturating_sub(1);
-        if self.is_enabled {
-            self.broadcast.set_slow(is_slow);
-            self.broadcast.tick(reaches);
-            self.reassembly.tick();
-        }
+        self.broadcast.set_slow(is_slow);
+        self.broadcast.tick(reaches);
+        self.reassembly.tick();
     }
 
     /// Sends a message for which nobody waits.
@@ -240,16 +210,12 @@ impl PubSub {
             patterns,
             shard_channels,
             bytes: (self.index.bytes() + self.backlog.bytes() + under_way) as u64,
-            lagging_cores: if self.is_enabled { self.broadcast.lagging() as u64 } else { 0 },
+            lagging_cores: self.broadcast.lagging() as u64,
             published: self.published,
             delivered: self.delivered,
             closed_slow: self.closed_slow,
             closed_lost: self.closed_lost,
         }
-    }
-
-    pub(super) const fn is_enabled(&self) -> bool {
-        self.is_enabled
     }
 
     /// Whether a command may go on, behind the `earlier` messages of its connection's scripts.
@@ -270,7 +236,7 @@ impl PubSub {
 
     /// Whether commands have to wait, because the core has only just started.
     fn is_starting(&self) -> bool {
-        if self.is_enabled { self.broadcast.is_starting() } else { self.level_wait_ticks > 0 }
+        self.broadcast.is_starting()
     }
 
     /// Whether whoever can wait may send another message or query.
@@ -284,7 +250,7 @@ impl PubSub {
     }
 
     fn message_request(&self, name: &str, channel: &[u8], message: Cow<'_, [u8]>) -> Request {
-        if message.len() <= WHOLE_BYTES_MAX || !self.has_level_6 {
+        if message.len() <= WHOLE_BYTES_MAX {
             return Request::new(name, &[channel, &message], Merge::Sum);
         }
         Request { long: message.into_owned(), ..Request::new(name, &[channel, b""], Merge::Sum) }

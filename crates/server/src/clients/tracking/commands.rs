@@ -196,17 +196,13 @@ fn switch(
              fewer, or raise maxmemory",
         ));
     }
-    // A new cluster reaches its feature level in a moment, and then its feeds begin.
-    let needs_feeds = options.mode == Mode::Broadcast || !preparation::has_level(context);
+    let needs_feeds = options.mode == Mode::Broadcast;
     let shards = if needs_feeds { all_shards(context.core) } else { Vec::new() };
     match (prepared, options.redirect) {
         (Preparation::None, target) if needs_feeds || target.is_some() => {
             let none = context.feeds.track(shards, 0, context.core);
             let wait = if needs_feeds { preparation::wait_for_all(context) } else { none };
             let Some(target) = target else { return Ok(Err(Reason::Feeds(wait))) };
-            if !preparation::has_level(context) {
-                return Err(preparation::refusal(context));
-            }
             context.pubsub.find_target(target, (slot, connection.state.id));
             return Ok(Err(Reason::TargetSearch(wait)));
         }
@@ -214,7 +210,7 @@ fn switch(
             return Err(Reply::error("ERR The client ID you want redirect to does not exist"));
         }
         _ if shards.iter().all(|&it| context.feeds.covers(it, context.core)) => {}
-        _ => return Err(preparation::refusal(context)),
+        _ => return Err(preparation::refusal()),
     }
     old.into_iter().for_each(|old| context.tracking.leave(slot, old));
     context.tracking.join(slot, &options);

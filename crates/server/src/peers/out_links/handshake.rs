@@ -2,7 +2,7 @@
 
 use std::io;
 
-use coracle_engine::{ClusterMap, PROTOCOL_FIRST};
+use coracle_engine::{ClusterMap, FeatureLevel};
 use coracle_net::frame::{self, Challenge, Decoder, Greeting, Hello, Proof};
 use coracle_net::layout::Layout;
 use coracle_net::peers::StartHistory;
@@ -79,9 +79,9 @@ impl OutLinks {
         self.links[index].greeting = Some(greeting);
     }
 
-    /// The newest protocol version that the other end reads. Only version 1 does not name itself.
-    pub(in crate::peers) fn version(&self, index: usize) -> u16 {
-        self.links[index].greeting.map_or(PROTOCOL_FIRST, |greeting| greeting.version)
+    /// The feature level of the other end. Only the first release does not name itself.
+    pub(in crate::peers) fn level(&self, index: usize) -> FeatureLevel {
+        frame::feature_level(self.links[index].greeting.map_or(1, |greeting| greeting.version))
     }
 
     /// Keeps the other end's challenge for later.
@@ -101,26 +101,21 @@ impl OutLinks {
         timeline: &Timeline,
         map: &ClusterMap,
     ) {
-        let version = self.version(index);
         let link = &mut self.links[index];
         if let State::Up { handshake: handshake @ Handshake::Unproven { .. }, .. } = &mut link.state
         {
             *handshake = Handshake::Proven;
             frame::encode_proof(proof, &mut link.frame);
-            if version >= frame::PROTOCOL_PROVENANCE {
-                let provenance = Provenance::of(map.configuration(), link.to.node);
-                frame::encode_provenance(&provenance, &mut link.frame);
-            }
-            if version >= frame::PROTOCOL_ROLLBACK && map.can_share_groups(self.me, link.to) {
+            let provenance = Provenance::of(map.configuration(), link.to.node);
+            frame::encode_provenance(&provenance, &mut link.frame);
+            if map.can_share_groups(self.me, link.to) {
                 frame::encode_timeline(timeline, &mut link.frame);
                 link.told = Some(Told::default());
             }
             if self.spare == Some(index) {
                 frame::encode_handover(&mut link.frame);
             }
-            if link.greeting.is_some() {
-                frame::encode_layout(&Layout::of(map), &mut link.frame);
-            }
+            frame::encode_layout(&Layout::of(map), &mut link.frame);
             link.queue_frame();
         }
     }

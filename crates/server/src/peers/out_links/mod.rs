@@ -8,7 +8,7 @@ mod paths;
 mod positions;
 mod replacement;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use coracle_engine::{ClusterMap, CoreAddr, CoreId, Outcome, PeerMessage};
@@ -93,11 +93,11 @@ pub(super) struct OutLink {
     generation: u64,
     /// Reassembles the answers of the other end.
     decoder: Decoder,
-    /// The greeting of the core that has answered; nodes of version 1 send none.
+    /// The greeting of the core that has answered.
     greeting: Option<Greeting>,
     /// The challenge of the other end, while this node withholds its proof.
     challenge: Option<Challenge>,
-    /// `None` if the other end takes no positions.
+    /// `None` if the other end can share no group with this core, and so takes no positions.
     told: Option<Told>,
     backoff_ticks: u32,
     wait_ticks_max: u32,
@@ -141,7 +141,6 @@ pub(super) struct OutLinks {
     by_address: BTreeMap<CoreAddr, usize>,
     /// The relay for each core without a link.
     relays: BTreeMap<CoreAddr, CoreAddr>,
-    meshed: BTreeSet<NodeId>,
     /// The link that is being made to replace another, or the one that was replaced. It is retired
     /// in between.
     spare: Option<usize>,
@@ -157,9 +156,9 @@ impl OutLinks {
         listed: &ClusterMap,
         cluster_id: u128,
     ) -> Self {
-        let (links, by_address, relays, meshed) = Default::default();
+        let (links, by_address, relays) = Default::default();
         let mut links =
-            Self { me, cluster_id, links, by_address, relays, meshed, spare: None, position: 0 };
+            Self { me, cluster_id, links, by_address, relays, spare: None, position: 0 };
         links.connect_all(map, listed);
         links
     }
@@ -348,10 +347,6 @@ impl OutLinks {
                 State::Up { .. } | State::Retired => false,
             };
             link.told.iter_mut().for_each(Told::tick);
-            // Nodes of version 1 do not confirm that they accept messages, but refuse them at once.
-            if link.greeting.is_none() && !link.refused {
-                link.admit();
-            }
             if stays_down {
                 refuse(link, &mut refused);
             }
@@ -615,18 +610,12 @@ mod tests {
         assert!(links.overdue().is_empty() && links.flush(0).is_none(), "not again at once");
     }
 
-    /// A rolling upgrade, and the way back.
     #[test]
-    fn only_a_node_that_relays_nothing_gets_a_link_to_each_core() {
-        let (map, node) = (map_of(2, 3, 8, 8), NodeId::new(2));
+    fn one_link_reaches_all_cores_of_a_node() {
+        let map = map_of(2, 3, 8, 8);
         let mut links = OutLinks::new(addr(1, 1), &map, &map, 7);
         let cores = |links: &OutLinks| links.reached_by(0).map(|it| it.core.0).collect::<Vec<_>>();
         assert_eq!((links.len(), cores(&links)), (1, vec![1, 0, 2]));
-        links.push(addr(2, 2), forward(1));
-        assert!(links.set_meshed(node, true, &map, &map).is_empty());
-        assert_eq!((links.len(), cores(&links)), (3, vec![1]));
-        assert_eq!(links.set_meshed(node, false, &map, &map), [1, 2]);
-        assert_eq!(links.retire(2).1[0].0, addr(2, 2), "the command has moved to its own link");
         links.push(addr(2, 2), forward(2));
         assert_eq!(links.lost(0, "no answer")[0].0, addr(2, 2), "it is refused for its receiver");
     }

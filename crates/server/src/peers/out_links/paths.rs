@@ -1,12 +1,7 @@
 //! Which link carries the messages for a core: its own, or that to a relay (`net::relay`).
-//!
-//! A node of an earlier version relays nothing, and gets a link to each core: a *mesh*.
-
-use std::collections::BTreeSet;
 
 use coracle_engine::{ClusterMap, CoreAddr};
 use coracle_net::relay;
-use coracle_raft::NodeId;
 
 use super::{Addresses, OutLink, OutLinks, address, redial_ticks_max};
 
@@ -15,9 +10,8 @@ impl OutLinks {
     pub(in crate::peers) fn connect_all(&mut self, map: &ClusterMap, listed: &ClusterMap) {
         let new = |(host, port): (&str, u16)| Addresses::new(host.to_owned(), port);
         let me = self.me;
-        self.meshed.retain(|&node| map.node(node).is_some());
         for to in map.cores().filter(|core| core.node != me.node) {
-            if !map.can_share_groups(me, to) && !self.meshed.contains(&to.node) {
+            if !map.can_share_groups(me, to) {
                 self.relays.insert(to, relay::relay_for(map, me, to.node));
                 continue;
             }
@@ -34,35 +28,9 @@ impl OutLinks {
         }
     }
 
-    /// Says whether a node needs a mesh. Returns the links that are to be retired.
-    pub(in crate::peers) fn set_meshed(
-        &mut self,
-        node: NodeId,
-        is_meshed: bool,
-        map: &ClusterMap,
-        listed: &ClusterMap,
-    ) -> Vec<usize> {
-        let is_news = if is_meshed { self.meshed.insert(node) } else { self.meshed.remove(&node) };
-        if !is_news {
-            return Vec::new();
-        }
-        self.connect_all(map, listed);
-        let its = self.links.iter_mut().filter(|link| link.to.node == node);
-        for (core, messages) in its.flat_map(|it| it.relayed.drain(..)).collect::<Vec<_>>() {
-            messages.into_iter().for_each(|message| self.push(CoreAddr { node, core }, message));
-        }
-        let relayed = map.cores_of(node).filter(|to| self.relays.contains_key(to));
-        relayed.filter_map(|to| self.by_address.get(&to).copied()).collect()
-    }
-
     /// The links that are neither spare nor retired.
     pub(in crate::peers) fn used_count(&self) -> usize {
         self.by_address.len()
-    }
-
-    /// The nodes that were last seen to need a mesh.
-    pub(in crate::peers) const fn meshed(&self) -> &BTreeSet<NodeId> {
-        &self.meshed
     }
 
     /// The core at the other end of a link, and those behind it.

@@ -3,7 +3,7 @@
 
 use std::net::SocketAddr;
 
-use coracle_net::frame::{self, PROTOCOL_HANDOVER};
+use coracle_net::frame;
 
 use super::{DIAL_TICKS, Handshake, OutLink, OutLinks, State};
 
@@ -39,13 +39,12 @@ impl OutLinks {
         self.spare_of(index).is_some_and(|spare| self.links[spare].is_admitted())
     }
 
-    /// Begins to replace a link, if its other end can do that. Returns the successor, and the
+    /// Begins to replace a link, if it is admitted. Returns the successor, and the
     /// address to dial for it.
     pub(in crate::peers) fn replace(&mut self, index: usize) -> Option<(usize, SocketAddr)> {
         assert!(!self.is_replacing(), "one replacement at a time");
         let old = &self.links[index];
-        let is_able = old.is_admitted() && self.version(index) >= PROTOCOL_HANDOVER;
-        let address = old.addresses.current().filter(|_| is_able)?;
+        let address = old.addresses.current().filter(|_| old.is_admitted())?;
         let successor = OutLink {
             state: State::Dialling { socket: None, left_ticks: DIAL_TICKS },
             alternative: old.alternative.clone(),

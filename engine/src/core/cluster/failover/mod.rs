@@ -2,7 +2,7 @@
 //! (`docs/internals/sentinel.md`).
 //!
 //! The core that would hold the controller does this for its node. It sends its [`Report`] to each
-//! node of feature level 7, when it changes and once per period. Nothing is stored.
+//! node, when it changes and once per period. Nothing is stored.
 
 mod api;
 mod masters;
@@ -11,7 +11,7 @@ pub(super) mod report;
 
 use coracle_raft::NodeId;
 
-use self::nodes::{Nodes, bit_of, has_reports, patience, period, silence};
+use self::nodes::{Nodes, bit_of, patience, period, silence};
 use self::report::{Appointment, Contact, Report};
 use crate::core::cluster::message::{Control, send_control};
 use crate::core::context::Context;
@@ -69,7 +69,7 @@ impl Failover {
 
     /// Sends the report to a core, if that takes part. Called for each new link too.
     pub(in crate::core) fn tell(&self, ctx: &mut Context, to: CoreAddr) {
-        if self.input.is_some() && to == ctx.controller_at(to.node) && has_reports(ctx, to.node) {
+        if self.input.is_some() && to == ctx.controller_at(to.node) {
             send_control(ctx, to, &Control::Failover(self.nodes.own.clone()));
         }
     }

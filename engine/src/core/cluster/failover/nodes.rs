@@ -8,7 +8,7 @@ use coracle_raft::{GroupId, NodeId};
 use super::report::{Contact, Report};
 use crate::core::context::Context;
 use crate::planted::{Bug, planted};
-use crate::{Database, FeatureLevel, Readiness, feature_level};
+use crate::{Database, Readiness};
 
 /// Ticks in which every node that runs is heard.
 pub(super) fn period(ctx: &Context) -> u64 {
@@ -23,11 +23,6 @@ pub(super) fn patience(ctx: &Context) -> u64 {
 /// Ticks since the last message of another node.
 pub(super) fn silence(ctx: &Context, node: NodeId) -> u64 {
     ctx.ticks - ctx.peers.link(ctx.controller_at(node)).map_or(0, |link| link.heard)
-}
-
-/// Whether a node sends and understands reports.
-pub(super) fn has_reports(ctx: &Context, node: NodeId) -> bool {
-    feature_level(ctx.peers.version(ctx.controller_at(node))) >= FeatureLevel::V7
 }
 
 #[derive(Debug, Default)]
@@ -59,7 +54,6 @@ impl Nodes {
                 _ if is_linked && silence(ctx, node) > patience(ctx) => Contact::Silent,
                 Some(report) if report.can_be_master() => Contact::Fit,
                 Some(_) => Contact::Heard,
-                None if is_linked && is_older(ctx, node) => Contact::Heard,
                 None if peer.has_timed_out => Contact::Silent,
                 None => Contact::Ended,
             };
@@ -140,9 +134,4 @@ impl Nodes {
 /// The bit of a database in [`Report::databases`]; 0 for a sharded one.
 pub(super) fn bit_of(database: Database) -> u64 {
     database.get().checked_sub(Database::COLOCATED.start).map_or(0, |number| 1 << number)
-}
-
-/// A node's first messages can arrive before its version does.
-fn is_older(ctx: &Context, node: NodeId) -> bool {
-    ctx.peers.version(ctx.controller_at(node)) > 0 && !has_reports(ctx, node)
 }

@@ -3,6 +3,7 @@
 
 use coracle_raft::GroupId;
 
+use crate::Reply;
 use crate::command::Command;
 use crate::command::delegation::{Delegation, receipt};
 use crate::command::step::Size;
@@ -19,7 +20,6 @@ use crate::execute::questions::Question;
 use crate::planted::{Bug, planted};
 use crate::request::{Origin, Task, TaskOutcome};
 use crate::sorted::SortedSet;
-use crate::{FeatureLevel, Reply};
 
 /// Ticks for which commands wait here, in a queue or for locks. Behind a long script their
 /// deadlines would end, which their own coordinator can renew.
@@ -37,12 +37,12 @@ impl Core {
         let delegations = &mut coordinator.shared.delegations;
         delegations.add_texts(&texts);
         delegations.last_id += 1;
-        let (id, level) = (delegations.last_id, ctx.config.map.level());
+        let id = delegations.last_id;
         // A right that the sender knows to be revoked must not be used here.
         let knows_users = coordinator.shared.users_version.is_some_and(|own| own >= users_version);
-        let is_ready = level >= FeatureLevel::V6 && coordinator.has_room_for_guests(ctx);
+        let is_ready = coordinator.has_room_for_guests(ctx);
         let queued = |mut command: Command| {
-            command.measure(level);
+            command.measure();
             let fits = command.size() == Size::Small && (knows_users || !command.has_script());
             let names = names(&command, ctx);
             let task = Task {

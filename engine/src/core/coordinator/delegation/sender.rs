@@ -13,7 +13,7 @@ use crate::core::coordinator::stages::{Ask, Stage};
 use crate::execute::passes::Evaluation;
 use crate::planted::{Bug, planted};
 use crate::request::TaskOutcome;
-use crate::{FeatureLevel, Reply, ShortScripts, SlotId, Via};
+use crate::{Reply, ShortScripts, SlotId, Via};
 
 /// Bytes of the commands of one delegation.
 const BYTES_MAX: usize = 256 << 10;
@@ -35,10 +35,10 @@ impl Attempt {
         scripts: Option<&(dyn ShortScripts + '_)>,
         work: &mut Work<'_>,
     ) -> bool {
-        let (ctx, room) = (&*work.ctx, &work.ctx.out.room);
+        let room = &work.ctx.out.room;
         // Once a command is executed, its reply cannot wait for room.
         let has_room = room.long_bytes.is_none() || room.free_bytes > 0;
-        let is_possible = ctx.config.map.level() >= FeatureLevel::V6 && !self.is_shared && has_room;
+        let is_possible = !self.is_shared && has_room;
         let Some(Target { group, count, is_for_sibling }) =
             is_possible.then(|| self.target(work)).flatten()
         else {

@@ -38,7 +38,7 @@ use crate::execute::scan::{PART_KEYS_MAX, Part};
 use crate::planted::{Bug, planted};
 use crate::request::{Origin, TaskOutcome, not_served, overloaded};
 use crate::sorted::SortedMap;
-use crate::{CoreConfig, Database, FeatureLevel, Reply, SlotId, Via, WallMillis};
+use crate::{CoreConfig, Database, Reply, SlotId, Via, WallMillis};
 
 /// Commands of this kind under way on one core.
 const OPEN_MAX: usize = 256;
@@ -198,7 +198,7 @@ impl Keyspace {
         let began_ms = ctx.clocks.boot_ms();
         let gathering = |pattern| Gathering { pattern, began_ms, ..Gathering::default() };
         let work = match view.op {
-            Op::Scan if matches_nothing(ctx, view.flags) => {
+            Op::Scan if view.flags & scan::NOTHING != 0 => {
                 return Step::Done(origin, scanned(None, Vec::new()).into());
             }
             Op::Scan => {
@@ -470,13 +470,6 @@ impl Keyspace {
 fn groups_of(ctx: &Context, database: Database, via: Via) -> impl Iterator<Item = GroupId> {
     let groups = ctx.config.map.groups_of_database(database);
     groups.filter(move |&group| via == Via::Plain || ctx.groups.are_led(group))
-}
-
-/// Whether no key can have the type that a `SCAN` asks for. Leaders that know no collections would
-/// ignore the type, so they are not asked.
-fn matches_nothing(ctx: &Context, flags: u8) -> bool {
-    let wants_collections = scan::wanted_type(flags).is_some_and(|name| name != "string");
-    flags & scan::NOTHING != 0 || (wants_collections && ctx.config.map.level() < FeatureLevel::V3)
 }
 
 /// Splitmix64.

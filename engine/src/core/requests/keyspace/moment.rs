@@ -20,7 +20,7 @@ use crate::core::context::Context;
 use crate::core::requests::guards::{self, Finding, Goal, GuardId};
 use crate::planted::{Bug, planted};
 use crate::request::{Origin, TaskOutcome, contended};
-use crate::{FeatureLevel, Reply, Via};
+use crate::{Reply, Via};
 
 /// Times that a command may lose its guard or fail its check.
 const SETBACKS_MAX: u32 = 16;
@@ -74,7 +74,7 @@ impl Keyspace {
             Work::Flush { .. } => open.shards(ctx).len() > 1,
             _ => false,
         };
-        (needs_one && ctx.config.map.level() >= FeatureLevel::V7).then(|| {
+        needs_one.then(|| {
             let (guard, filter, until) =
                 (self.guards.begin(), command.clone(), guards::deadline(ctx));
             open.moment =

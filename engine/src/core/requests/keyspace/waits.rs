@@ -14,7 +14,7 @@ use crate::command::{self, Command};
 use crate::core::context::Context;
 use crate::core::requests::keyspace::step::{Step, first_slot};
 use crate::request::{Origin, TaskOutcome};
-use crate::{ClientId, FeatureLevel, Reply, WallMillis};
+use crate::{ClientId, Reply, WallMillis};
 
 /// Rounds of questions without a pause: a healthy follower is only a write to its disk behind.
 /// After them, one shard is asked per tick.
@@ -104,25 +104,17 @@ impl Waits {
             0 => u64::MAX,
             timeout_ms => ctx.clocks.boot_ms().saturating_add(timeout_ms),
         };
-        // While leaders cannot be asked, it is only known that a majority has each write.
-        let may_ask = map.level() >= FeatureLevel::V2;
-        let known = |group| if may_ask { 0 } else { map.replicas(group).count() as u64 / 2 };
         let mut wait = Wait {
             origin,
             at: view.at,
             wanted: view.number(0).cast_unsigned(),
             is_aof: view.flags & command::Wait::AOF != 0,
             until_ms,
-            shards: groups.map(|group| Shard { group, index, count: known(group) }).collect(),
+            shards: groups.map(|group| Shard { group, index, count: 0 }).collect(),
             unanswered: 0,
             eager_rounds: EAGER_ROUNDS,
         };
-        let step = match may_ask {
-            true => wait.ask(ctx, id, |_| true),
-            false if wait.count() >= wait.wanted || is_upgrading(ctx) => return wait.done(),
-            // A new cluster is about to have its feature level.
-            false => Step::Wait,
-        };
+        let step = wait.ask(ctx, id, |_| true);
         self.open.insert(id, wait);
         step
     }
@@ -158,24 +150,18 @@ impl Waits {
     ) -> Vec<Step> {
         let is_over = |_: &u64, wait: &mut Wait| {
             let is_left = matches!(wait.origin, Origin::Client(it) if is_leaving(it.client));
-            let gives_up = (is_left || is_upgrading(ctx)) && wait.unanswered == 0;
+            let gives_up = is_left && wait.unanswered == 0;
             gives_up || wait.until_ms <= ctx.clocks.boot_ms()
         };
         let mut steps: Vec<_> =
             self.open.extract_if(.., is_over).map(|(_, it)| it.done()).collect();
-        let may_ask = ctx.config.map.level() >= FeatureLevel::V2;
-        for (&id, wait) in self.open.iter_mut().filter(|(_, it)| may_ask && it.unanswered == 0) {
+        for (&id, wait) in self.open.iter_mut().filter(|(_, it)| it.unanswered == 0) {
             // No other shard matters before the one with the lowest count has a higher one.
             let lowest = wait.shards.iter().min_by_key(|shard| shard.count).map(|it| it.group);
             steps.push(wait.ask(ctx, id, |shard| Some(shard.group) == lowest));
         }
         steps
     }
-}
-
-/// Whether leaders cannot be asked until an operator has upgraded a node, which may take days.
-fn is_upgrading(ctx: &Context) -> bool {
-    ctx.config.map.level() < FeatureLevel::V2 && ctx.peers.has_node_below(FeatureLevel::V2)
 }
 
 impl Wait {

@@ -31,9 +31,7 @@ use crate::execute::bounds;
 use crate::planted::{Bug, planted};
 use crate::reply::ErrorKind;
 use crate::request::{APPLIED, ClientCommand, Origin, Task, TaskOutcome, stopped};
-use crate::{
-    BucketId, ClientId, FeatureLevel, PipelineOrder, ReadMode, Reply, Request, SlotId, Token, Via,
-};
+use crate::{BucketId, ClientId, PipelineOrder, ReadMode, Reply, Request, SlotId, Token, Via};
 
 /// Commands on one bucket that go to another node together.
 const TOGETHER_MAX: usize = 128;
@@ -57,9 +55,9 @@ impl Core {
     /// is known which of those behind it go with it.
     pub(in crate::core) fn request(&mut self, mut request: Request) {
         self.ctx.counters.commands += 1;
-        request.command.measure(self.ctx.config.map.level());
+        request.command.measure();
         if request.command.size() != Size::Large {
-            request.command.use_newest_forms(self.ctx.config.map.level());
+            request.command.use_newest_forms();
         }
         if request.command.slot() == SlotId::CONTROLLER {
             // It has no slot that a client could be redirected to.
@@ -216,7 +214,7 @@ impl Core {
 
     /// Whether a command without a lane goes to a queue of the coordinator that keeps its order.
     fn may_pipeline(&self, command: &Command) -> bool {
-        !command.is_keyspace_wide() && !command.blocks() && may_share_queue(command, &self.ctx)
+        !command.is_keyspace_wide() && !command.blocks() && may_share_queue(command)
     }
 
     fn advance_lane(&mut self, client: ClientId, bucket: BucketId) {
@@ -491,20 +489,15 @@ impl Core {
         is_in_one.then(|| self.ctx.config.map.bucket_of(command.slot()))
     }
 
-    /// Whether a transaction needs a coordinator to be refused as a whole. There are none below
-    /// feature level 1.
+    /// Whether a transaction needs a coordinator to be refused as a whole.
     fn may_meet_limit(&self, command: &Command) -> bool {
         command.slot() != SlotId::CONTROLLER
-            && self.ctx.config.map.level() >= FeatureLevel::V1
             && !(bounds::always_fits(&command.view()) || planted(Bug::UnboundedExecLogged))
     }
 
     /// Whether a transaction only reads, which a coordinator does without the log.
     fn needs_no_entry(&self, command: &Command) -> bool {
-        command.slot() != SlotId::CONTROLLER
-            && self.ctx.config.map.level() >= FeatureLevel::V6
-            && !command.has_tag()
-            && !command.view().may_write()
+        command.slot() != SlotId::CONTROLLER && !command.has_tag() && !command.view().may_write()
     }
 
     /// The buckets of such a command.

@@ -2,7 +2,7 @@
 
 use crate::command::decode;
 use crate::execute::collections::tests::Shard;
-use crate::{FeatureLevel, Reply, WallMillis};
+use crate::{Reply, WallMillis};
 
 fn list(members: &[&str]) -> Reply {
     Reply::Array(members.iter().map(|it| Reply::Bulk(it.as_bytes().into())).collect())
@@ -52,9 +52,6 @@ fn every_member_that_is_named_as_the_center_must_exist() {
     ] {
         let line = format!("{start} frommember {first} byradius 1 km frommember {last}");
         assert_eq!(shard.call(&line.split(' ').collect::<Vec<_>>()), want, "{line}");
-        let args: Vec<_> = line.split(' ').map(str::as_bytes).collect();
-        let command = decode(&args, WallMillis(0)).unwrap();
-        assert_eq!(command.view().level() == FeatureLevel::V6, first != last, "{line}");
     }
 }
 

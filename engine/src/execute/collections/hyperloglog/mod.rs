@@ -177,9 +177,9 @@ mod tests {
 
     /// This is a part of the log format.
     #[test]
-    fn below_level_6_a_long_value_becomes_dense_and_always_gets_a_new_version() {
+    fn in_the_old_form_a_long_value_becomes_dense_and_always_gets_a_new_version() {
         let mut shard = Shard::new();
-        shard.level = crate::FeatureLevel::V5;
+        shard.has_old_forms = true;
         shard.check(&[("PFADD h a", "1")]);
         let version = shard.run("WATCH h");
         shard.check(&[("PFADD h a", "0"), ("WATCH h", &version)]);

@@ -1,10 +1,10 @@
-//! The commands of Redis 7.4 wait for the end of an upgrade, and so does the version that nodes
-//! report. Until then functions leave nothing in a data directory.
+//! A node on older data works at feature level 7 at once, and holds only the step to level 8.
 
 use std::net::SocketAddr;
 use std::thread;
 
 use coracle_control::{Change, FeatureLevel, Node};
+use coracle_engine::command::KEY_OF_LEVEL_8;
 use coracle_engine::testing::show;
 
 use super::recordings::{recordings, unpack};
@@ -21,47 +21,26 @@ fn held_upgrade() -> Cluster {
     cluster.nodes[0].set("--upgrade", "manual");
     cluster.nodes[0].start();
     cluster.wait_until_ready();
+    wait_until("level 7 is stored", || cluster.configuration().level == FeatureLevel::OLDEST);
     cluster
 }
 
 #[test]
-fn functions_are_refused_while_an_upgrade_is_held() {
+fn only_commands_of_level_8_wait_for_the_end_of_an_upgrade() {
     let cluster = held_upgrade();
-    let node = &cluster.nodes[0];
+    let (node, newer) = (&cluster.nodes[0], format!("INCR {KEY_OF_LEVEL_8}"));
     let mut client = node.client();
-    let mut call = |line: &str| {
-        let args = line.split(' ').map(|word| if word == "SOURCE" { SOURCE } else { word });
-        show(&client.call(&args.collect::<Vec<_>>()).expect("a reply"))
-    };
-    let held = "-ERR this command needs feature level 7, and the upgrade is held at level 6; \
-        upgrade all nodes, and run 'coracle ctl upgrade finish'";
-    for (line, want) in [
-        ("FUNCTION LOAD SOURCE", held),
-        ("FUNCTION RESTORE x", held),
-        ("FUNCTION DELETE app", held),
-        ("FUNCTION DUMP", held),
-        ("FCALL f 0", held),
-        ("FUNCTION LIST", "[]"),
-        ("FUNCTION FLUSH", "+OK"),
-        ("MULTI", "+OK"),
-        ("FUNCTION FLUSH", "+QUEUED"),
-        ("EXEC", "[+OK]"),
-        ("MULTI", "+OK"),
-        ("FCALL_RO f 0", held),
-        ("DISCARD", "+OK"),
-        ("HTTL k FIELDS 1 f", held),
-        ("EVAL return(redis.REDIS_VERSION) 0", "$7.2.4"),
-        ("EVAL redis.pcall('HTTL','k','FIELDS',1,'f')return(1) 0", ":1"),
-    ] {
-        assert_eq!(call(line), want, "{line}");
-    }
-    assert!(call("HELLO").contains("$7.2.4") && call("INFO server").contains("version:7.2.4"));
-    assert!(!node.data_dir.join("libraries.bin").exists());
+    assert_eq!(show(&client.call(&["FUNCTION", "LOAD", SOURCE]).expect("a reply")), "$app");
+    let mut call = |line: &str| show(&client.run(line));
+    assert_eq!([call("FCALL f 0"), call("HTTL k FIELDS 1 f")], [":1", "[:-2]"]);
+    assert_eq!(
+        call(&newer),
+        "-ERR this command needs feature level 8, and the upgrade is held at level 7; upgrade all \
+         nodes, and run 'coracle ctl upgrade finish'"
+    );
     Ctl(node.ports.plain).settle("upgrade finish");
     wait_until("the level rises", || node.configuration().level == FeatureLevel::NEWEST);
-    assert_eq!([call("FUNCTION LOAD SOURCE"), call("FCALL f 0")], ["$app", ":1"]);
-    assert!(call("HELLO").contains("$7.4.0") && call("INFO server").contains("version:7.4.0"));
-    assert_eq!(call("EVAL return(redis.REDIS_VERSION) 0"), "$7.4.0");
+    assert_eq!(call(&newer), ":1");
 }
 
 /// A node, restarted for the upgrade, announces its new address while `ctl` stores the level.
