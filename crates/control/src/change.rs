@@ -34,8 +34,7 @@ pub enum Change {
         id: u32,
         /// The node's description. The state is ignored.
         node: Node,
-        /// The node's number of cores. Only [`Configuration::changed`](crate::Configuration::changed) accepts
-        /// another one than the founders'.
+        /// The node's number of cores.
         cores: u16,
     },
     /// Gives a node other addresses or another zone. Nothing moves.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{FeatureLevel, LeaderPin, ReplicationFactor};
+use crate::{FeatureLevel, ReplicationFactor};
 
 /// The first members of a shard when there are enough founders. Every log begins with them, so this
 /// does not follow the replication factor.
@@ -80,6 +80,15 @@ pub struct Configuration {
     /// See [`Self::holds_expiry`]. `None` whenever the cluster is not loading.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub holds_expiry: Option<bool>,
+}
+
+/// Keeps a shard's preferred leader on one node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeaderPin {
+    /// The node that is to lead.
+    pub node: u32,
+    /// Balancing by load has made the pin, and may change it.
+    pub is_measured: bool,
 }
 
 /// An unfinished restore or import.

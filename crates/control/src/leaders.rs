@@ -2,20 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::{Deserialize, Serialize};
-
 use crate::assignment::assign;
 use crate::cores::Cores;
-use crate::{ChangeError, Configuration};
-
-/// Keeps a shard's preferred leader on one node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LeaderPin {
-    /// The node that is to lead.
-    pub node: u32,
-    /// Balancing by load has made the pin, and may change it.
-    pub is_measured: bool,
-}
+use crate::{ChangeError, Configuration, LeaderPin};
 
 impl Configuration {
     /// The pinned leaders, by shard.

@@ -40,10 +40,9 @@ mod summary;
 
 pub use change::{Change, ChangeError};
 pub use configuration::{
-    ALIVE_SECONDS, Configuration, Founders, InvalidConfiguration, Loading, Node, NodeState, Policy,
-    Role, Start,
+    ALIVE_SECONDS, Configuration, Founders, InvalidConfiguration, LeaderPin, Loading, Node,
+    NodeState, Policy, Role, Start,
 };
-pub use leaders::LeaderPin;
 pub use level::FeatureLevel;
 pub use load::{CoreLoad, ShardLoad};
 pub use plan::{Balance, Burden, Relief, ShardCost};
