@@ -40,7 +40,7 @@ const ENGINE_ENTRIES_MAX: usize = 20;
 const CYCLE_FILES_MAX: usize = 3;
 
 /// Fields of `Group`. New state belongs into the part whose invariant it shares.
-const GROUP_FIELDS_MAX: usize = 20;
+const GROUP_FIELDS_MAX: usize = 19;
 
 /// A module by its path in the crate: `group::turn`; the root is empty.
 type Module = String;
