@@ -1,5 +1,6 @@
 //! Rules about the source itself that no compiler checks: layers, purity, sizes, leftovers.
 
+mod connection;
 mod engine;
 mod errors;
 mod generated;

@@ -74,7 +74,7 @@ pub(super) fn answer(call: &Call<'_>, state: &mut ClientState, view: &NodeView<'
             Err(refusal) => refusal,
         },
         (CommandId::ClientSetInfo, [what, value]) => set_info(what, value, state),
-        (CommandId::ClientInfo, []) => Reply::Verbatim(format!("{}\n", state.line(view.now, 0, 0))),
+        (CommandId::ClientInfo, []) => Reply::Verbatim(format!("{}\n", state.line(view.now))),
         (CommandId::ClientReply, [mode]) => set_replies(mode, state),
         (CommandId::ClientNoEvict, [mode]) => switch(&mut state.no_evict, mode),
         (CommandId::ClientNoTouch, [mode]) => switch(&mut state.no_touch, mode),

@@ -51,7 +51,7 @@ pub(super) fn authenticate(
 ) -> Result<Identity, Reply> {
     let NodeView { users, is_peer_secret, login_delays: delays, denials, now, .. } = *view;
     let logins = Logins { users, is_peer_secret, delays, denials, now };
-    logins.check(name, password, state.ip, || state.line(now, 0, 0))
+    logins.check(name, password, state.ip, || state.line(now))
 }
 
 impl Logins<'_> {

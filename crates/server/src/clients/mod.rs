@@ -1,13 +1,11 @@
 //! The client connections of one core: accepting, receiving, sending, backpressure and closing.
 
 mod admission;
-mod blocked;
+mod blocking;
 mod changes;
 mod commands;
 mod connection;
 mod context;
-mod deliveries;
-mod encryption;
 mod input;
 mod key_events;
 mod key_stats;
@@ -25,6 +23,7 @@ mod subscriptions;
 mod table;
 pub(crate) mod tracking;
 mod transaction;
+mod transport;
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -39,21 +38,22 @@ use self::changes::library_checks;
 use self::commands::waiting::Waiting;
 use self::commands::{client_ids, keyless};
 use self::connection::Connection;
-use self::input::parsing::{take_buffered, take_commands, take_waiting};
+use self::input::parsing::take_waiting;
 use self::lifecycle::draining::Draining;
-use self::lifecycle::timeouts::Overdue;
+use self::lifecycle::timeouts::{self, Overdue};
 use self::lifecycle::{Closing, StopsAt, stopping};
 use self::memory::budget::ClientMemory;
 use self::memory::gates;
 use self::output::large_replies::small_bytes;
 use self::state::ClientState;
 use self::table::{Orphan, Table};
+use self::transport::Transport;
 use crate::admin::ClientUse;
 use crate::memory::HeldBytes;
 use crate::offload::Offload;
 use crate::ring_key::{Kind, key};
 use crate::shared::Shared;
-use crate::tls::{Channel, Sent, send_at_once};
+use crate::tls::{Channel, send_at_once};
 
 pub(crate) use self::changes::Changes;
 pub(crate) use self::changes::library_checks::LibraryChecks;
@@ -65,10 +65,6 @@ pub(crate) use self::meter::Meter;
 pub(crate) use self::monitor::Monitors;
 pub(crate) use self::output::reply_queue::slot_of;
 pub(crate) use self::pubsub::PubSub;
-
-/// An incomplete command is extended by at least this many bytes before it is parsed again, so that
-/// a request that trickles in is not parsed byte by byte.
-const TOP_UP_MIN: usize = 64;
 
 /// All client connections of a core.
 pub(crate) struct Clients {
@@ -170,69 +166,31 @@ impl Clients {
         let (id, users) = (shared.next_client_id(), shared.users().current());
         let state = ClientState::new(id, via, &fd, context.now, shared.config(), &users);
         let (meter, offload) = (Rc::clone(&self.meter), Rc::clone(&self.offload));
+        let (limits, is_encrypted) = (self.memory.limits, tls.is_some());
         let index = self.table.insert(|index, first| {
-            let socket = ring.add_socket(key(Kind::Client, index), fd);
-            let limits = self.memory.limits;
-            let connection = Connection::new(socket, state, index, first, meter, offload, limits);
-            context.core.set_pipeline_order(connection.client(), connection.state.order);
-            connection
+            let transport = Transport::new(ring.add_socket(key(Kind::Client, index), fd), tls);
+            let new = Connection::new(transport, state, index, first, meter, offload, limits);
+            context.core.set_pipeline_order(new.client(), new.state.order);
+            new
         });
-        if let Some(tls) = tls {
-            self.begin_tls(index, tls, context);
+        if is_encrypted {
+            self.used.encrypted += 1;
+            // Commands may have come with the last message of the handshake.
+            self.received(index, &[], context);
         }
-        self.update_receive(index, ring);
+        if let Some(connection) = self.table.get_mut(index) {
+            self.memory.update_receive(connection, ring);
+        }
     }
 
     /// Frees a file. The connection that has come last would not be admitted now.
     pub(crate) fn close_newest(&mut self, ring: &mut Ring, context: &mut Context<'_>) {
-        if let Some(newest) =
-            self.table.iter().max_by_key(|it| (it.replies.is_empty(), it.state.id))
-        {
+        let rank = |it: &&Connection| (it.replies.is_empty(), it.state.id);
+        if let Some(newest) = self.table.iter().max_by_key(rank) {
             let (client, fix) = (&newest.state.peer, coracle_setup::open_files::FIX);
             tracing::warn!(target: "net", client, "client closed: the node needs its file; {fix}");
             self.close(newest.slot(), ring, context);
         }
-    }
-
-    /// Takes plain text that arrived on a connection.
-    fn take_input(&mut self, index: usize, mut data: &[u8], context: &mut Context<'_>) {
-        let Some(connection) = self.table.get_mut(index) else { return };
-        // Input that is only dropped must not keep the replies of a client that never reads.
-        if !connection.life.is_closing() && !connection.life.has_overflow() {
-            connection.note_activity();
-        }
-        connection.deliveries.received += data.len() as u64;
-        self.used.received_bytes += data.len() as u64;
-        if connection.life.is_closing() {
-            return connection.life.drop_input(data.len());
-        }
-        let memory = &mut self.memory;
-        let mut ranges = std::mem::take(&mut self.ranges);
-        while !data.is_empty() {
-            if connection.life.is_closing() {
-                break;
-            }
-            if connection.paused {
-                if connection.reading.has_stopped() && memory.is_input_full(connection) {
-                    connection.life.overflow(0);
-                }
-                connection.input.keep(data);
-                break;
-            }
-            if connection.input.is_empty() {
-                let consumed = take_commands(connection, data, &mut ranges, memory, context);
-                connection.input.extend(&data[consumed..]);
-                break;
-            }
-            // A command began in earlier bytes: add what is missing, and parse the rest without
-            // copying.
-            let missing = connection.missing_bytes.max(TOP_UP_MIN).min(data.len());
-            connection.input.extend(&data[..missing]);
-            data = &data[missing..];
-            take_buffered(connection, &mut ranges, memory, context);
-        }
-        self.ranges = ranges;
-        self.table.touch(index);
     }
 
     /// Closes a connection at once, which drops the commands that have not begun.
@@ -243,7 +201,7 @@ impl Clients {
             tracing::debug!(target: "net", core, client, ?why, "client closed");
         }
         tracking::commands::end(&mut connection, context);
-        self.memory.release(index, &mut connection);
+        self.memory.release(&mut connection);
         context.pubsub.forget(&mut connection);
         let client = connection.client();
         if let Some((token, publications)) = connection.state.transaction.take_publications() {
@@ -252,9 +210,8 @@ impl Clients {
         } else {
             context.core.handle(Input::ClientGone(client));
         }
-        self.used.encrypted -= u64::from(connection.tls.is_some());
-        connection.end_tls(ring);
-        ring.close(connection.socket);
+        self.used.encrypted -= u64::from(connection.transport.is_encrypted());
+        connection.transport.close(ring);
     }
 
     /// Frees the slot of a socket that the ring has released.
@@ -290,13 +247,15 @@ impl Clients {
         }
         let index = slot_of(token);
         if let Some(connection) = self.table.of_token(token) {
-            let is_popping = connection.state.is_blocked || connection.replies.is_popping();
+            let is_blocked = connection.blocking.is_blocked();
+            let is_popping = is_blocked || connection.replies.is_popping();
             let has_popped = is_popping && !matches!(reply, Reply::Null | Reply::Error(_));
-            connection.note_delivery(token, context.core);
+            // A blocking command is always the last one.
+            if is_blocked && context.core.holds_element_of(connection.client(), token) {
+                connection.blocking.hold(connection.replies.next_sequence() - 1);
+            }
             let reply = client_ids::answered(connection, token, reply, context);
-            match connection.state.transaction.has_keyless()
-                || connection.state.unsynced_exec.is_some()
-            {
+            match connection.state.transaction.has_keyless() || connection.replies.has_unsynced() {
                 true => keyless::complete(connection, Some(token), reply, context),
                 false => connection.reply(token, reply),
             }
@@ -343,20 +302,9 @@ impl Clients {
     /// Handles a completed send.
     pub(crate) fn sent(&mut self, index: usize, chunks: Vec<Chunk>, ring: &mut Ring, core: &Core) {
         if let Some(connection) = self.table.get_mut(index) {
-            connection.note_activity();
-            connection.reading.note_send();
-            let chunks = match &mut connection.tls {
-                None => chunks,
-                Some(tls) => match tls.sent(chunks) {
-                    Sent::Partly(records) => return ring.send(connection.socket, records),
-                    Sent::Completely(chunks) => chunks,
-                },
-            };
-            let buffer = chunks.into_iter().find_map(|chunk| match chunk {
-                Chunk::Owned(buffer) => Some(buffer),
-                Chunk::Shared { .. } => None,
-            });
-            connection.sent(buffer.unwrap_or_default());
+            connection.timeouts.end_send();
+            let Some(output) = connection.transport.sent(chunks, ring) else { return };
+            connection.output.sent(output);
             if connection.is_idle() && !self.memory.is_short() {
                 return self.memory.recount(connection, core);
             }
@@ -390,27 +338,25 @@ impl Clients {
                 self.close(deadline.index, ring, context);
             }
         }
-        for index in
-            (self.ticks % ticks_per_second..self.table.slot_count()).step_by(ticks_per_second)
-        {
+        let first = self.ticks % ticks_per_second;
+        for index in (first..self.table.slot_count()).step_by(ticks_per_second) {
             let Some(connection) = self.table.get_mut(index) else { continue };
-            if connection.sending || connection.reading.is_due() {
-                connection.reading.check(ring.unsent_bytes(connection.socket), connection.sending);
-            }
+            let unsent_bytes = || connection.transport.unsent_bytes(ring);
+            connection.timeouts.check_reading(connection.output.is_sending(), unsent_bytes);
             if connection.is_drained() && !connection.has_input() {
                 connection.life.note_all_answered();
             }
-            if !connection.timeouts.active {
+            if connection.timeouts.is_silent() {
                 connection.release_buffers();
-                connection.note_silence();
-                self.memory.count(index, connection, context.core);
-                self.memory.pass_on(index, connection);
-                connection.set_receive(self.memory.receive(index, connection), ring);
+                timeouts::note_silence(connection);
+                self.memory.count(connection, context.core);
+                self.memory.pass_on(connection);
+                self.memory.update_receive(connection, ring);
             }
             // A worker is silent while it runs its job, which would be repeated if it were closed.
             let has_job = context.core.held_elements(connection.client()) > 0;
             let idle_seconds = if has_job { 0 } else { idle_seconds };
-            if let Some(why) = connection.check_timeouts(idle_seconds, self.memory.is_short()) {
+            if let Some(why) = timeouts::check(connection, idle_seconds, self.memory.is_short()) {
                 let (core, client) = (context.me.core.0, &connection.state.peer);
                 if matches!(why, Overdue::Output | Overdue::Turn) {
                     tracing::warn!(target: "net", core, client, %why, "client closed");
@@ -418,9 +364,9 @@ impl Clients {
                     tracing::debug!(target: "net", core, client, %why, "client closed");
                 }
                 self.close(index, ring, context);
-            } else if std::mem::take(&mut connection.awaits_exec)
-                || connection.paused
-                || connection.has_gate
+            } else if connection.output.end_wait()
+                || connection.input.is_paused()
+                || connection.account.has_gate()
                 || connection.life.is_closing()
                 || connection.large.is_arriving()
                 || connection.life.stop().is_some()
@@ -447,36 +393,30 @@ impl Clients {
 
     fn flush_touched(&mut self, ring: &mut Ring, context: &mut Context<'_>) {
         let mut touched = self.table.take_touched();
-        let mut ranges = std::mem::take(&mut self.ranges);
         for index in touched.drain(..) {
             let Some(connection) = self.table.visit(index) else { continue };
             gates::update(connection, &mut self.memory, context.core);
-            let may_go_on = take_waiting(connection, &mut ranges, &mut self.memory, context);
+            let may_go_on = take_waiting(connection, &mut self.ranges, &mut self.memory, context);
             self.has_work |= may_go_on;
             let is_waiting = connection.large.is_waiting();
             if is_waiting || connection.holds_command() {
                 self.due_at_tick.insert(index);
             }
-            if connection.life.is_half_closed() && !connection.paused {
+            if connection.life.is_half_closed() && !connection.input.is_paused() {
                 connection.life.close(Closing::ClientLeft);
             }
             stopping::review(connection, ring);
             // The engine may begin its commands in the next turn, which makes room.
-            let may_begin = !connection.has_gate && connection.fills_engine(context.core);
-            let makes_room = may_go_on || (connection.paused && may_begin);
-            if let Some(output) = connection.take_output() {
-                self.used.sent_bytes +=
-                    output.iter().map(|it| it.bytes().len() as u64).sum::<u64>();
-                connection.deliveries.note_send(|| ring.unread_bytes(connection.socket));
-                connection.send(output, ring);
-            }
-            self.memory.count(index, connection, context.core);
-            connection.set_receive(self.memory.receive(index, connection), ring);
-            blocked::check(connection, context.core);
+            let may_begin = !connection.account.has_gate() && connection.fills_engine(context.core);
+            let makes_room = may_go_on || (connection.input.is_paused() && may_begin);
+            self.used.sent_bytes += connection.send(ring);
+            self.memory.count(connection, context.core);
+            self.memory.update_receive(connection, ring);
+            connection.unblock_if_unwatched(context.core);
             let is_done = connection.life.is_closing() && connection.is_drained();
             let may_be_reset =
-                || !connection.life.is_half_closed() && ring.unsent_bytes(connection.socket) > 0;
-            if connection.is_slow_subscriber() {
+                || !connection.life.is_half_closed() && connection.transport.unsent_bytes(ring) > 0;
+            if connection.output.is_slow_subscriber() {
                 self.close_slow_subscriber(index, ring, context);
             } else if is_done && !connection.life.is_draining() && !may_be_reset() {
                 self.close(index, ring, context);
@@ -488,7 +428,6 @@ impl Clients {
             }
         }
         self.table.reuse(touched);
-        self.ranges = ranges;
     }
 
     /// Tells the waiting command of the client with this slot and id of an event, if it has one.
@@ -497,12 +436,6 @@ impl Clients {
         if let Some(waiting) = connection.and_then(|it| it.waiting.as_mut()) {
             tell(waiting);
             self.table.touch(index);
-        }
-    }
-
-    fn update_receive(&mut self, index: usize, ring: &mut Ring) {
-        if let Some(connection) = self.table.get_mut(index) {
-            connection.set_receive(self.memory.receive(index, connection), ring);
         }
     }
 }

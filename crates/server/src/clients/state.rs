@@ -1,7 +1,7 @@
 //! The session state of a client connection: protocol version, user, database, names, read mode and
 //! open transaction.
 //!
-//! Not here: its buffers (`connection`) and the commands (`admin`).
+//! Not here: its buffers (`input`, `output`) and the commands (`admin`).
 
 use std::fmt::Write;
 use std::io;
@@ -61,8 +61,6 @@ pub(crate) struct ClientState {
     pub(crate) rights_generation: u32,
     /// Its `KV.SESSION` that is not answered yet.
     pub(crate) asks_client_id: Option<Token>,
-    /// Its `EXEC` whose reply has to wait for the disk, once that reply is whole.
-    pub(crate) unsynced_exec: Option<Token>,
     /// The last client id that was found to belong to its user.
     pub(crate) checked_client_id: Option<(UserId, u64)>,
     /// The id from `KV.LOAD ATTACH`. It reaches keys only while the configuration has the same.
@@ -88,11 +86,11 @@ pub(crate) struct ClientState {
     /// Address of the node that the client connected to.
     pub(crate) local: String,
     /// Time of the accept.
-    pub(crate) created: WallMillis,
+    created: WallMillis,
     /// Time of the last command.
-    pub(crate) active: WallMillis,
+    active: WallMillis,
     /// Name of the last command.
-    pub(crate) last_command: &'static str,
+    last_command: &'static str,
     /// Number of commands taken.
     pub(crate) commands: u64,
     /// The scripts that its commands refer to.
@@ -105,8 +103,6 @@ pub(crate) struct ClientState {
     pub(crate) no_evict: bool,
     /// `CLIENT NO-TOUCH`.
     pub(crate) no_touch: bool,
-    /// Its last command may block, and is not answered yet.
-    pub(crate) is_blocked: bool,
     /// The open transaction and the watched keys.
     pub(crate) transaction: Transaction,
     /// Its channels and patterns.
@@ -144,7 +140,6 @@ impl ClientState {
             user: Identity::first(users),
             rights_generation: 0,
             asks_client_id: None,
-            unsynced_exec: None,
             checked_client_id: None,
             loader: None,
             selection: first_selection(via),
@@ -168,7 +163,6 @@ impl ClientState {
             replies: ReplyMode::On,
             no_evict: false,
             no_touch: false,
-            is_blocked: false,
             transaction: Transaction::default(),
             subscriptions: Subscriptions::default(),
             tracker: None,
@@ -205,9 +199,25 @@ impl ClientState {
         self.commands += 1;
     }
 
-    /// One line of `CLIENT LIST` (Redis, "CLIENT LIST"), without the line end. `input_bytes` and
-    /// `output_bytes` wait in the connection's buffers.
-    pub(crate) fn line(&self, now: WallMillis, input_bytes: usize, output_bytes: usize) -> String {
+    /// Whether its last command is one of those that the tools of an operator send.
+    pub(super) fn is_operating(&self) -> bool {
+        self.last_command.starts_with("kv.")
+    }
+
+    /// The line of `CLIENT LIST` for a connection whose own command is being executed.
+    pub(crate) fn line(&self, now: WallMillis) -> String {
+        self.line_with(now, (0, 0), false)
+    }
+
+    /// One line of `CLIENT LIST` (Redis, "CLIENT LIST"), without the line end. `buffered` are the
+    /// bytes that wait in the connection's input and output.
+    pub(super) fn line_with(
+        &self,
+        now: WallMillis,
+        buffered: (usize, usize),
+        is_blocked: bool,
+    ) -> String {
+        let (input_bytes, output_bytes) = buffered;
         let seconds = |since: WallMillis| now.0.saturating_sub(since.0) / 1000;
         let mut line = String::new();
         // Writing to a string cannot fail.
@@ -223,7 +233,7 @@ impl ClientState {
             self.name,
             seconds(self.created),
             seconds(self.active),
-            self.flags(),
+            self.flags(is_blocked),
             self.selection.database().get(),
             self.subscriptions.of(Space::Channels).len(),
             self.subscriptions.of(Space::Patterns).len(),
@@ -246,7 +256,7 @@ impl ClientState {
         line
     }
 
-    fn flags(&self) -> String {
+    fn flags(&self, is_blocked: bool) -> String {
         let mut flags = String::new();
         if self.is_monitor {
             flags.push('O');
@@ -266,7 +276,7 @@ impl ClientState {
         if self.transaction.queued().is_some() {
             flags.push('x');
         }
-        if self.is_blocked {
+        if is_blocked {
             flags.push('b');
         }
         if let Some(tracker) = &self.tracker {

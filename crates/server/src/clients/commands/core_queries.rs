@@ -44,13 +44,13 @@ impl Clients {
 
     /// `CLIENT UNBLOCK`. Returns whether the client of this id is here, and was blocked.
     fn unblock(&self, id: u64, how: Unblock, context: &mut Context<'_>) -> bool {
-        let blocked = self.table.iter().find(|it| it.state.id == id && it.state.is_blocked);
+        let blocked = self.table.iter().find(|it| it.state.id == id && it.blocking.is_blocked());
         blocked.map(|connection| context.core.unblock(connection.client(), how)).is_some()
     }
 
     /// Closes the blocked connections, which would take elements from what a load brings.
     pub(crate) fn disconnect_blocked(&self, core: &mut Core) {
-        for connection in self.table.iter().filter(|connection| connection.state.is_blocked) {
+        for connection in self.table.iter().filter(|connection| connection.blocking.is_blocked()) {
             core.unblock(connection.client(), Unblock::Disconnect);
         }
     }

@@ -47,23 +47,18 @@ pub(crate) fn take_large(
     memory: &mut ClientMemory,
     context: &mut Context<'_>,
 ) {
-    let bytes = std::mem::take(&mut connection.large.bytes);
     let head = large::commands::abridge(&args);
     let head = head.first(count);
     let Some(call) = Call::find(&head).map(|it| Call { count, is_abridged: true, ..it }) else {
+        connection.large.release();
         return refusals::refuse_unknown(connection, &head, context);
     };
     if large::commands::is_for_threads(&call, &connection.state.transaction) {
-        connection.large.bytes = bytes;
         let body = Some(Box::new(Body::Arguments(args, None)));
-        return arrive(
-            connection,
-            &call,
-            Progress { body, ..Progress::default() },
-            memory,
-            context,
-        );
+        let progress = Progress { body, ..Progress::default() };
+        return arrive(connection, &call, progress, memory, context);
     }
+    connection.large.release();
     connection.calls.name(call.spec);
     match large::commands::on_core(&call, &args) {
         Ok(args) => take(connection, &args, memory, context),

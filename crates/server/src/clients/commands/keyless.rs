@@ -15,8 +15,7 @@ use crate::clients::changes::abandon::Abandon;
 use crate::clients::changes::{self, Change};
 use crate::clients::connection::Connection;
 use crate::clients::context::Context;
-use crate::clients::lifecycle::Closing;
-use crate::clients::lifecycle::stopping;
+use crate::clients::lifecycle::{Closing, stopping};
 use crate::clients::output::large_replies::OnKeys;
 use crate::clients::pubsub::{commands as pubsub, key_counts};
 use crate::clients::state::ClientState;
@@ -43,7 +42,7 @@ pub(crate) fn run(connection: &mut Connection, call: &Call<'_>, context: &mut Co
     if !call.spec.has_flag("fast") {
         connection.calls.read_clock();
     }
-    connection.update_limits();
+    connection.input.update_limits(&connection.state, &connection.limits);
     match outcome {
         Outcome::Reply(Reply::Verbatim(text)) if call.id == CommandId::Info => {
             key_counts::answer_info(connection, text, context);
@@ -202,9 +201,8 @@ pub(crate) fn complete(
             };
             let replies = execute_parts(connection, keyless, on_keys, &mut effects, context);
             if is_early {
-                connection.replies.make_exclusive();
-                token = token.or_else(|| Some(connection.expect(ReplyShape::Plain, 0)));
-                connection.state.unsynced_exec = token;
+                let token = *token.get_or_insert_with(|| connection.expect(ReplyShape::Plain, 0));
+                connection.replies.mark_unsynced(token);
             }
             if has_pubsub || !effects.changes.is_empty() {
                 let token = *token.get_or_insert_with(|| connection.expect(ReplyShape::Plain, 0));
@@ -228,7 +226,7 @@ pub(crate) fn complete(
         (_, reply) => reply,
     };
     match token {
-        Some(token) if connection.state.unsynced_exec.take_if(|it| *it == token).is_some() => {
+        Some(token) if connection.replies.take_unsynced(token) => {
             context.core.withhold_reply(token, reply);
         }
         Some(token) => connection.reply(token, reply),

@@ -23,9 +23,6 @@ use crate::clients::transaction::Step;
 use crate::failure::Failure;
 use crate::scripts::{Action, Task};
 
-/// Output that may wait for the reply to `EXEC`.
-const HELD_BYTES_MAX: usize = 4 << 10;
-
 /// Queues a command.
 pub(crate) fn queue(
     connection: &mut Connection,
@@ -177,8 +174,7 @@ fn submit_exec(
         Ok((command, shape)) => {
             connection.state.transaction.end();
             submit(connection, command, shape, memory, context);
-            connection.awaits_exec =
-                connection.replies.len() == 1 && connection.output.len() <= HELD_BYTES_MAX;
+            connection.output.await_exec(connection.replies.len());
         }
         Err(failure) => refusals::refuse(connection, call, failure, context),
     }

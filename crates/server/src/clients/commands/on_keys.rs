@@ -12,6 +12,7 @@ use crate::audit::Entry;
 use crate::call::Call;
 use crate::clients::connection::Connection;
 use crate::clients::context::Context;
+use crate::clients::large;
 use crate::clients::lifecycle::Closing;
 use crate::clients::memory::budget::ClientMemory;
 use crate::clients::memory::gates;
@@ -19,7 +20,6 @@ use crate::clients::output::reply_queue::slot_of;
 use crate::clients::state::ClientState;
 use crate::clients::tracking::commands as tracking;
 use crate::clients::transaction::exec;
-use crate::clients::{blocked, large};
 use crate::scripts::is_function_call;
 
 /// Decodes and submits a command that is no part of a transaction.
@@ -76,10 +76,11 @@ fn submit_decoded(
     {
         return refusals::refuse_for_limit(connection, refusal);
     }
+    let mut shape = ReplyShape::of(call.spec, call.args);
     if command.blocks() {
         connection.report_unread(context.core);
+        shape = connection.blocking.begin(call, shape);
     }
-    let shape = blocked::begin(connection, &command, call);
     let size = estimate(connection, &command, context);
     if command.access() == Access::Read
         && size.is_known
@@ -92,11 +93,11 @@ fn submit_decoded(
         if read.has_searched {
             connection.calls.read_clock();
         }
-        let before = connection.output.len();
+        let before = connection.output.encoded_bytes();
         let is_flat = connection.state.protocol == Protocol::Resp2 && shape != ReplyShape::Plain;
         let reply = if is_flat { shape.flatten(read.reply) } else { read.reply };
         connection.answer_shaped(&reply, &shape);
-        return memory.add(connection, connection.output.len() - before);
+        return memory.add(connection, connection.output.encoded_bytes() - before);
     }
     submit_sized(connection, command, (shape, size), memory, context);
     if call.treatment.is_pop {
@@ -140,10 +141,10 @@ pub(crate) fn submit(
 #[inline(always)]
 fn estimate(connection: &Connection, command: &Command, context: &mut Context<'_>) -> ReplySize {
     if !connection.state.no_touch {
-        context.key_stats.note(command, connection.large.bytes > 0, context.now);
+        context.key_stats.note(command, connection.large.bytes() > 0, context.now);
     }
     // To look up all keys of a large command would take too long. The engine asks for more room.
-    match connection.large.bytes {
+    match connection.large.bytes() {
         1.. if !command.blocks() => ReplySize::known(connection.limits.long),
         _ => context.core.reply_size(command),
     }

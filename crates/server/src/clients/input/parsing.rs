@@ -2,8 +2,9 @@
 
 use std::ops::Range;
 
-use coracle_net::resp::Parsed;
+use coracle_net::resp::{Limits, Parsed, ProtocolError, RequestParser};
 
+use super::parser_limits;
 use crate::clients::commands::dispatch;
 use crate::clients::connection::Connection;
 use crate::clients::context::Context;
@@ -15,17 +16,19 @@ const ARGS_INLINE: usize = 8;
 
 /// Takes the commands that `connection.input` holds. Those of its next segment have to wait for the
 /// next turn.
-pub(crate) fn take_buffered(
+pub(super) fn take_buffered(
     connection: &mut Connection,
     ranges: &mut Vec<Range<usize>>,
     memory: &mut ClientMemory,
     context: &mut Context<'_>,
 ) {
-    let mut input = std::mem::take(&mut connection.input);
+    let mut input = std::mem::take(&mut connection.input.buffer);
     let consumed = take_commands(connection, input.rest(), ranges, memory, context);
     input.consume(consumed);
-    connection.paused = connection.paused || (!connection.life.is_closing() && input.advance());
-    connection.input = input;
+    if !connection.input.is_paused && !connection.life.is_closing() {
+        connection.input.is_paused = input.advance();
+    }
+    connection.input.buffer = input;
 }
 
 /// Goes on with the waiting command of a connection and its buffered input, as far as they may.
@@ -38,10 +41,10 @@ pub(crate) fn take_waiting(
     context: &mut Context<'_>,
 ) -> bool {
     let may_resume = |connection: &Connection, memory: &ClientMemory, context: &Context<'_>| {
-        connection.paused && connection.may_resume(memory.unread_limit(), context.core)
+        connection.input.is_paused && connection.may_resume(memory.unread_limit(), context.core)
     };
     // The rest of a refused command may never come.
-    if connection.is_stalled || connection.life.is_half_closed() {
+    if connection.timeouts.is_stalled() || connection.life.is_half_closed() {
         large::input::send_refusal(connection);
     }
     dispatch::resume(connection, memory, context);
@@ -49,7 +52,7 @@ pub(crate) fn take_waiting(
     if !may_resume(connection, memory, context) {
         return false;
     }
-    connection.paused = false;
+    connection.input.is_paused = false;
     take_buffered(connection, ranges, memory, context);
     dispatch::resume(connection, memory, context);
     large::input::update_claim(connection, context);
@@ -58,7 +61,7 @@ pub(crate) fn take_waiting(
 
 /// Takes commands off the front of `input` until it ends or the connection is full; returns how
 /// many bytes they took.
-pub(crate) fn take_commands(
+pub(super) fn take_commands(
     connection: &mut Connection,
     input: &[u8],
     ranges: &mut Vec<Range<usize>>,
@@ -71,21 +74,21 @@ pub(crate) fn take_commands(
     let mut taken = 0;
     while taken < input.len() && !connection.life.is_closing() {
         if connection.is_full(memory.unread_limit(), context.core) {
-            connection.paused = true;
+            connection.input.is_paused = true;
             break;
         }
         let rest = &input[taken..];
         if connection.large.is_arriving() {
             taken += take_large(connection, rest, memory, context);
             if connection.large.is_arriving() && !connection.large.is_waiting() {
-                connection.missing_bytes = 1;
+                connection.input.missing_bytes = 1;
                 break;
             }
             continue;
         }
         ranges.clear();
-        connection.deliveries.command = connection.deliveries.consumed + taken as u64;
-        let consumed = match connection.parse(rest, ranges) {
+        connection.input.command_at = connection.input.parsed_until + taken as u64;
+        let consumed = match parse(connection, rest, ranges) {
             Ok(Some(Parsed::Complete { consumed })) => {
                 connection.calls.begin(&rest[..consumed]);
                 with_args(rest, ranges, |args| dispatch::take(connection, args, memory, context));
@@ -99,7 +102,7 @@ pub(crate) fn take_commands(
             }
             Ok(Some(Parsed::Empty { consumed })) => consumed,
             Ok(Some(Parsed::Incomplete { needed_bytes })) => {
-                connection.missing_bytes = needed_bytes;
+                connection.input.missing_bytes = needed_bytes;
                 break;
             }
             Ok(None) => 0,
@@ -109,10 +112,10 @@ pub(crate) fn take_commands(
                 0
             }
         };
-        connection.timeouts.progressed = true;
+        connection.timeouts.note_progress();
         taken += consumed;
     }
-    connection.deliveries.consumed += taken as u64;
+    connection.input.parsed_until += taken as u64;
     taken
 }
 
@@ -130,19 +133,19 @@ fn count_refused(
         if connection.large.is_arriving() {
             taken += take_large(connection, &input[taken..], memory, context);
             if connection.large.is_arriving() {
-                connection.missing_bytes = 1;
+                connection.input.missing_bytes = 1;
                 break;
             }
             continue;
         }
         ranges.clear();
-        match connection.parse(&input[taken..], ranges) {
+        match parse(connection, &input[taken..], ranges) {
             Ok(Some(Parsed::Complete { consumed } | Parsed::Quoted { consumed, .. })) => {
                 (taken, count) = (taken + consumed, count + 1);
             }
             Ok(Some(Parsed::Empty { consumed })) => taken += consumed,
             Ok(Some(Parsed::Incomplete { needed_bytes })) => {
-                connection.missing_bytes = needed_bytes;
+                connection.input.missing_bytes = needed_bytes;
                 break;
             }
             Ok(None) => {}
@@ -151,6 +154,36 @@ fn count_refused(
     }
     connection.life.overflow(count);
     taken
+}
+
+/// Finds the next command at the start of `input`. `None` if a large one begins there.
+#[inline(always)]
+fn parse(
+    connection: &mut Connection,
+    input: &[u8],
+    args: &mut Vec<Range<usize>>,
+) -> Result<Option<Parsed>, ProtocolError> {
+    use ProtocolError::{CommandTooLarge, InvalidBulkLength, InvalidMultibulkLength};
+    match connection.input.parser.parse(input, args) {
+        Err(InvalidMultibulkLength | InvalidBulkLength | CommandTooLarge { .. })
+            if connection.state.user.is_authenticated() =>
+        {
+            if input.starts_with(b"*") {
+                connection.large.begin();
+                return Ok(None);
+            }
+            // The length of its line bounds an inline command.
+            reset_parser(connection);
+            RequestParser::new(Limits::DEFAULT).parse(input, args).map(Some)
+        }
+        parsed => parsed.map(Some),
+    }
+}
+
+/// Prepares for the command behind one that has exceeded the limits of the parser.
+fn reset_parser(connection: &mut Connection) {
+    let limits = parser_limits(&connection.state, &connection.limits);
+    connection.input.parser = RequestParser::new(limits);
 }
 
 /// Calls `then` with the arguments as slices.
@@ -176,6 +209,9 @@ fn take_large(
     context: &mut Context<'_>,
 ) -> usize {
     let (taken, complete) = large::input::take(connection, input, context);
+    if !connection.large.is_arriving() {
+        reset_parser(connection);
+    }
     if let Some((args, count)) = complete {
         dispatch::take_large(connection, args, count, memory, context);
     }

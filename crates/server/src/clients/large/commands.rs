@@ -145,7 +145,7 @@ pub(crate) fn finish(connection: &mut Connection, body: Box<Body>) {
     let last = connection.replies.next_sequence().saturating_sub(1);
     // The claim covers the command until it is answered, so the next one has to wait.
     if connection.large.claimed_bytes() > 0
-        && !connection.state.is_blocked
+        && !connection.blocking.is_blocked()
         && connection.replies.is_unanswered(last)
     {
         connection.replies.make_exclusive();

@@ -9,8 +9,7 @@ use coracle_engine::Reply;
 use coracle_engine::command::{REQUEST_BYTES_MAX, STRING_BYTES_MAX};
 use coracle_net::resp::{ProtocolError, RequestPart};
 
-use super::Incoming;
-use super::Large;
+use super::{Incoming, Large};
 use crate::clients::commands::refusals::refuse_for_limit;
 use crate::clients::commands::waiting::Waiting;
 use crate::clients::connection::Connection;
@@ -46,7 +45,9 @@ pub(crate) fn take(
                 return (taken, None);
             }
         };
-        connection.timeouts.progressed |= incoming.note(&input[taken..taken + consumed]);
+        if incoming.note(&input[taken..taken + consumed]) {
+            connection.timeouts.note_progress();
+        }
         taken += consumed;
         match incoming.add(part) {
             Err(refusal) => drop_command(connection, refusal),
@@ -56,7 +57,6 @@ pub(crate) fn take(
     }
     send_refusal(connection);
     let incoming = connection.large.incoming.take().expect("a command is arriving");
-    connection.reset_parser();
     if incoming.args.is_some() {
         connection.calls.begin(&incoming.start);
     }

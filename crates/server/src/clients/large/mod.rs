@@ -14,30 +14,30 @@ use crate::memory::Claim;
 /// The large command or transaction of a connection, from its first bytes to its reply.
 #[derive(Default)]
 pub(super) struct Large {
-    pub(super) incoming: Option<Box<Incoming>>,
+    incoming: Option<Box<Incoming>>,
     /// The memory of the command. An open transaction counts its own.
-    pub(super) bytes: usize,
-    pub(super) claim: Option<Claim>,
+    bytes: usize,
+    claim: Option<Claim>,
     /// The claim is too small, so nothing is received or taken.
-    pub(super) is_waiting: bool,
+    is_waiting: bool,
 }
 
 /// A command that is arriving.
 #[derive(Default)]
-pub(super) struct Incoming {
-    pub(super) stream: RequestStream,
+struct Incoming {
+    stream: RequestStream,
     /// `None` once it is refused: the rest is dropped.
-    pub(super) args: Option<Packed>,
+    args: Option<Packed>,
     /// The refusal, until it is sent.
-    pub(super) refusal: Option<Reply>,
-    pub(super) count: usize,
+    refusal: Option<Reply>,
+    count: usize,
     /// Its size so far, as the limit counts it.
-    pub(super) size: usize,
+    size: usize,
     /// The length of an argument that has no room yet.
-    pub(super) next_length: Option<usize>,
-    pub(super) received_bytes: usize,
+    next_length: Option<usize>,
+    received_bytes: usize,
     /// Its first bytes, for the slow log.
-    pub(super) start: Vec<u8>,
+    start: Vec<u8>,
 }
 
 impl Large {
@@ -47,6 +47,16 @@ impl Large {
 
     pub(super) const fn is_waiting(&self) -> bool {
         self.is_waiting
+    }
+
+    /// The memory of the command; 0 while the connection has no large one.
+    pub(super) const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Stops counting the command, which the core handles like a small one.
+    pub(super) const fn release(&mut self) {
+        self.bytes = 0;
     }
 
     /// The memory that the node has granted, apart from the budget of the core.

@@ -44,7 +44,7 @@ fn follow(connection: &mut Connection, users: &Users) -> bool {
         return true;
     }
     state.rights_generation = state.rights_generation.wrapping_add(1);
-    let blocking = connection.blocking.as_ref().filter(|_| state.is_blocked);
+    let blocking = connection.blocking.call();
     let is_allowed = |call: &Call<'_>| match call.is_abridged {
         true => state.user.has_all_rights(),
         false => authorize(&state.user, call.spec, call.args).is_ok(),

@@ -4,8 +4,9 @@
 
 use coracle_engine::{Database, Reply, Token, Via};
 use coracle_ring::Ring;
-use coracle_setup::error_kind::ErrorKind;
 
+use super::stopping::is_outage;
+use crate::clients::connection::Connection;
 use crate::clients::state::ClientState;
 use crate::clients::{Clients, Context, slot_of};
 
@@ -18,14 +19,8 @@ impl Clients {
         ring: &mut Ring,
         context: &mut Context<'_>,
     ) {
-        let (Reply::Error(text), Some(connection)) = (reply, self.table.of_token(*token)) else {
-            return;
-        };
-        let (kind, state) = (ErrorKind::of(text), &connection.state);
-        if (kind.is_retryable() || kind == ErrorKind::Uncertain)
-            && state.via == Via::Plain
-            && !state.last_command.starts_with("kv.")
-        {
+        let Some(state) = self.table.of_token(*token).map(|it| &it.state) else { return };
+        if is_outage(reply) && state.via == Via::Plain && !state.is_operating() {
             self.close(slot_of(*token), ring, context);
         }
     }
@@ -43,9 +38,9 @@ impl Clients {
             .collect();
         let is_reached = |state: &ClientState| reached.contains(&state.selection.database());
         for index in 0..self.table.slot_count() {
-            if let Some(state) = self.table.get(index).map(|it| &it.state)
+            if let Some(Connection { state, blocking, .. }) = self.table.get(index)
                 && state.via == Via::Plain
-                && (state.subscriptions.any() || (state.is_blocked && !is_reached(state)))
+                && (state.subscriptions.any() || (blocking.is_blocked() && !is_reached(state)))
             {
                 self.close(index, ring, context);
             }

@@ -7,7 +7,6 @@ use std::net::Shutdown;
 
 use coracle_engine::Core;
 use coracle_ring::{Chunk, Ring};
-use socket2::SockRef;
 
 use crate::clients::Clients;
 
@@ -21,8 +20,9 @@ impl Clients {
                 && !connection.has_input()
                 && connection.state.transaction.queued().is_none();
             // A client also closes in reaction to the node, and then proves nothing.
-            let is_forced =
-                connection.life.is_closing() || connection.life.is_gone() || connection.has_failed;
+            let is_forced = connection.life.is_closing()
+                || connection.life.is_gone()
+                || connection.blocking.has_failed();
             if is_orderly && is_done && !is_forced {
                 connection.report_unread(core);
                 core.client_closed(connection.client());
@@ -44,11 +44,8 @@ impl Clients {
         let Some(connection) = self.table.get_mut(index) else { return };
         if connection.life.lose_client() {
             core.client_leaves(connection.client());
-            // No later send may succeed, and the input must end after what the socket holds. If
-            // this fails, a reset has seen to both.
-            if let Some(socket) = ring.socket_fd(connection.socket) {
-                let _ = SockRef::from(&socket).shutdown(Shutdown::Both);
-            }
+            // No later send may succeed, and the input must end after what the socket holds.
+            connection.transport.shut_down(Shutdown::Both, ring);
         }
         self.sent(index, chunks, ring, core);
     }

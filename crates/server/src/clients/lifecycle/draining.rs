@@ -6,7 +6,6 @@ use std::net::Shutdown;
 use std::time::{Duration, Instant};
 
 use coracle_ring::Ring;
-use socket2::SockRef;
 
 use crate::clients::connection::Connection;
 
@@ -36,12 +35,10 @@ impl Draining {
             return;
         }
         self.wait(index, connection);
-        (connection.input, connection.large) = Default::default();
-        connection.end_tls(ring);
-        if let Some(socket) = ring.socket_fd(connection.socket) {
-            // This fails only if the client is gone.
-            let _ = SockRef::from(&socket).shutdown(Shutdown::Write);
-        }
+        connection.input.discard();
+        connection.large = Default::default();
+        connection.transport.end_tls(ring);
+        connection.transport.shut_down(Shutdown::Write, ring);
     }
 
     fn wait(&mut self, index: usize, connection: &mut Connection) {
@@ -68,7 +65,7 @@ impl Draining {
             return false;
         };
         let is_sending = client.life.refused_bytes() < deadline.refused_bytes;
-        let is_busy = is_sending || ring.unsent_bytes(client.socket) > 0;
+        let is_busy = is_sending || client.transport.unsent_bytes(ring) > 0;
         if is_busy {
             self.wait(deadline.index, client);
         }

@@ -16,16 +16,16 @@ const SEND_COUNT: usize = 256;
 
 /// The refused commands of such a connection.
 #[derive(Debug, Default)]
-pub(crate) struct Overflow {
+pub(super) struct Overflow {
     /// Those that are not answered yet.
-    pub(crate) owed: usize,
+    pub(super) owed: usize,
     /// An earlier check has found all of them answered.
     was_answered: bool,
 }
 
 impl Overflow {
     /// Encodes the next refusals. All earlier commands must have their replies in `output`.
-    pub(crate) fn answer(&mut self, output: &mut Vec<u8>, is_stopped: bool) {
+    pub(super) fn answer(&mut self, output: &mut Vec<u8>, is_stopped: bool) {
         let count = self.owed.min(SEND_COUNT);
         let refusal = if is_stopped { Reply::stopped() } else { Reply::error(REFUSAL) };
         (0..count).for_each(|_| resp::encode_reply(&refusal, Protocol::Resp2, output));
@@ -34,7 +34,7 @@ impl Overflow {
 
     /// Records that a check has found everything answered, and returns whether to close. The first
     /// time, the end of the pipeline may still be on its way.
-    pub(crate) const fn ends(&mut self) -> bool {
+    pub(super) const fn ends(&mut self) -> bool {
         std::mem::replace(&mut self.was_answered, true)
     }
 }

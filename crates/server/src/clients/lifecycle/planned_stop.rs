@@ -25,7 +25,7 @@ impl Clients {
             if let Some(connection) = self.table.get_mut(index) {
                 connection.waiting.take_if(|it| it.call().treatment().is_pop);
                 // Unread input would cause a reset, which discards replies.
-                match ring.unread_bytes(connection.socket) {
+                match connection.transport.unread_bytes(ring) {
                     0 => connection.life.close(Closing::NodeStops),
                     _ => connection.life.close_draining(Closing::NodeStops, 0),
                 }

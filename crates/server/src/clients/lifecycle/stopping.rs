@@ -13,12 +13,17 @@ use coracle_setup::error_kind::ErrorKind;
 use super::{Closing, StopsAt};
 use crate::clients::connection::Connection;
 
+/// Whether a reply reports a failure of the cluster, which one Redis server would not have had.
+pub(crate) fn is_outage(reply: &Reply) -> bool {
+    let Reply::Error(text) = reply else { return false };
+    let kind = ErrorKind::of(text);
+    kind.is_retryable() || kind == ErrorKind::Uncertain
+}
+
 /// Stops the pipeline if the node itself is about to give such a reply: to the last command, which
 /// has `token`, or else to the one that is being taken.
 pub(crate) fn stop_if_failed(connection: &mut Connection, token: Option<Token>, reply: &Reply) {
-    let Reply::Error(text) = reply else { return };
-    let kind = ErrorKind::of(text);
-    if kind.is_retryable() || kind == ErrorKind::Uncertain {
+    if is_outage(reply) {
         stop(connection, token, StopsAt::NextCommand);
     }
 }
@@ -47,25 +52,26 @@ pub(crate) fn stop(connection: &mut Connection, token: Option<Token>, from: Stop
 pub(crate) fn review(connection: &mut Connection, ring: &Ring) {
     end_if_over(connection);
     let Some(stop) = connection.life.stop() else { return };
-    let socket = connection.socket;
-    let is_in_command = !connection.paused && connection.has_input();
+    let transport = &connection.transport;
+    let is_in_command = !connection.input.is_paused() && connection.has_input();
     if connection.life.has_overflow() {
         // A client that sends before it reads gets a reply to each command. One that keeps up with
         // its replies is closed at once, since it gets only refusals until it reconnects.
-        let is_quiet = !connection.has_input() || (is_in_command && connection.is_stalled);
+        let is_quiet =
+            !connection.has_input() || (is_in_command && connection.timeouts.is_stalled());
         if is_quiet
             && !connection.life.is_closing()
             && connection.is_drained()
-            && ring.unread_bytes(socket) + ring.unsent_bytes(socket) == 0
+            && transport.unread_bytes(ring) + transport.unsent_bytes(ring) == 0
         {
             connection.life.close_draining(Closing::Overflow, usize::MAX);
         }
-    } else if is_in_command || (!stop.is_reported && ring.unread_bytes(socket) > 0) {
+    } else if is_in_command || (!stop.is_reported && transport.unread_bytes(ring) > 0) {
         // Otherwise the stop lasts until a write comes, or the input ends.
         if stop.from == StopsAt::NextCommand {
             connection.life.overflow(0);
         }
-    } else if !connection.sending && connection.replies.position(stop.token).is_none() {
+    } else if !connection.output.is_sending() && connection.replies.position(stop.token).is_none() {
         connection.life.report_stop();
     }
 }
@@ -74,7 +80,7 @@ pub(crate) fn review(connection: &mut Connection, ring: &Ring) {
 #[inline]
 pub(crate) fn end_if_over(connection: &mut Connection) {
     if let Some(stop) = connection.life.stop()
-        && !connection.sending
+        && !connection.output.is_sending()
         && !connection.holds_command()
         && !connection.has_input()
         && !connection.state.tracker.as_ref().is_some_and(|it| it.is_parked())

@@ -7,6 +7,7 @@
 use std::fmt;
 
 use crate::clients::connection::Connection;
+use crate::clients::transport::Receive;
 
 /// Seconds to give the password, if one is needed.
 pub(crate) const AUTH_SECONDS: u32 = 10;
@@ -53,67 +54,34 @@ impl fmt::Display for Overdue {
 
 /// The state of a connection at a check.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct State {
+struct State {
     /// The client has given the password, or needs none.
-    pub(crate) authenticated: bool,
+    authenticated: bool,
     /// Commands are being executed, or the client waits for messages.
-    pub(crate) busy: bool,
+    busy: bool,
     /// Part of a command has arrived, and the node waits for the rest.
-    pub(crate) in_command: bool,
+    in_command: bool,
     /// The client makes no progress with its replies, or too many messages are unread.
-    pub(crate) over_output_limit: bool,
+    over_output_limit: bool,
     /// The client was refused because of a protocol error, and has to read that.
-    pub(crate) draining: bool,
+    draining: bool,
     /// The client is silent within a large command or transaction, and others wait for their turn.
-    pub(crate) holds_up_others: bool,
+    holds_up_others: bool,
 }
 
-/// Whether a client reads its replies. A large send completes only at its end, so this also goes by
-/// the queue of the socket.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Reading {
-    /// A send has begun or completed since the last check.
-    has_sent: bool,
-    unsent_bytes: usize,
-    has_stopped: bool,
-}
-
-impl Reading {
-    /// Records that a send has begun or completed.
-    pub(crate) const fn note_send(&mut self) {
-        (self.has_sent, self.has_stopped) = (true, false);
-    }
-
-    /// Whether the socket may have bytes to transmit, so that [`Self::check`] has to be called.
-    pub(crate) const fn is_due(&self) -> bool {
-        self.has_sent || self.has_unsent()
-    }
-
-    /// Takes the bytes that the socket has not transmitted, once per second.
-    pub(crate) const fn check(&mut self, unsent_bytes: usize, is_sending: bool) {
-        let is_waiting = is_sending || unsent_bytes > 0;
-        self.has_stopped = is_waiting && !self.has_sent && unsent_bytes == self.unsent_bytes;
-        (self.has_sent, self.unsent_bytes) = (false, unsent_bytes);
-    }
-
-    /// Whether the socket had bytes to transmit at the last check.
-    pub(crate) const fn has_unsent(&self) -> bool {
-        self.unsent_bytes > 0
-    }
-
-    /// Whether replies wait, and the client has read nothing between the last two checks.
-    pub(crate) const fn has_stopped(&self) -> bool {
-        self.has_stopped
-    }
-}
-
-/// The timeouts of one connection.
+/// The timeouts of one connection, and the signs of life that they go by.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Timeouts {
     /// The client has sent or read something since the last check.
-    pub(crate) active: bool,
+    active: bool,
     /// A command has been taken since the last check.
-    pub(crate) progressed: bool,
+    progressed: bool,
+    is_stalled: bool,
+    /// A send has begun or completed since the last check.
+    has_sent: bool,
+    /// The queue of the socket at the last check.
+    unsent_bytes: usize,
+    has_stopped_reading: bool,
     auth_seconds: u32,
     command_seconds: u32,
     output_seconds: u32,
@@ -123,9 +91,60 @@ pub(crate) struct Timeouts {
 }
 
 impl Timeouts {
+    /// Records that the client has sent or read something.
+    pub(crate) const fn note_activity(&mut self) {
+        (self.active, self.is_stalled) = (true, false);
+    }
+
+    /// Extends the deadline for completing a command.
+    pub(crate) const fn note_progress(&mut self) {
+        self.progressed = true;
+    }
+
+    /// Does not count this second as silence, because the client has waited for the node.
+    pub(crate) const fn excuse(&mut self) {
+        self.active = true;
+    }
+
+    /// Records that a send has begun. The client has a second from now on to read it.
+    pub(crate) const fn begin_send(&mut self) {
+        (self.active, self.has_sent, self.has_stopped_reading) = (true, true, false);
+    }
+
+    /// Records that the ring has completed a send.
+    pub(crate) const fn end_send(&mut self) {
+        self.note_activity();
+        (self.has_sent, self.has_stopped_reading) = (true, false);
+    }
+
+    pub(crate) const fn is_silent(&self) -> bool {
+        !self.active
+    }
+
+    /// Whether the client has been silent for a second while it was its turn to send.
+    pub(crate) const fn is_stalled(&self) -> bool {
+        self.is_stalled
+    }
+
+    /// Whether replies wait, and the client has read nothing between the last two checks.
+    pub(crate) const fn has_stopped_reading(&self) -> bool {
+        self.has_stopped_reading
+    }
+
+    /// Finds out whether the client reads, once per second. A large send completes only at its end,
+    /// so this also goes by the bytes that the socket has not transmitted.
+    pub(crate) fn check_reading(&mut self, is_sending: bool, unsent: impl FnOnce() -> usize) {
+        if is_sending || self.has_sent || self.unsent_bytes > 0 {
+            let bytes = unsent();
+            let is_waiting = is_sending || bytes > 0;
+            self.has_stopped_reading = is_waiting && !self.has_sent && bytes == self.unsent_bytes;
+            (self.has_sent, self.unsent_bytes) = (false, bytes);
+        }
+    }
+
     /// Advances the timers by a second, and returns the timeout that has expired, if any.
     /// `idle_max` is the idle timeout in seconds, 0 for none.
-    pub(crate) fn check(&mut self, state: State, idle_max: u32) -> Option<Overdue> {
+    fn check(&mut self, state: State, idle_max: u32) -> Option<Overdue> {
         let active = std::mem::take(&mut self.active);
         let progressed = std::mem::take(&mut self.progressed);
         let count = |clock: &mut u32, runs: bool, max: u32| {
@@ -153,36 +172,34 @@ impl Timeouts {
     }
 }
 
-impl Connection {
-    /// Checks the deadlines, once per second. Returns the one that has expired, if any.
-    pub(crate) fn check_timeouts(
-        &mut self,
-        idle_max_seconds: u32,
-        is_short: bool,
-    ) -> Option<Overdue> {
-        let is_owed = !self.is_drained() || self.reading.has_unsent();
-        let is_stuck = self.reading.has_stopped() && !self.timeouts.active;
-        let is_subscriber = self.state.is_monitor || self.state.subscriptions.any();
-        // One that costs little may stay, unless idle clients are to be closed.
-        let must_read = self.life.is_closing()
-            || self.paused
-            || self.unread_bytes() >= if is_short { self.limits.long } else { self.limits.unread }
-            || (idle_max_seconds > 0 && !is_subscriber);
-        let is_waiting = self.paused || self.memory_paused || self.large.is_waiting();
-        let state = State {
-            authenticated: self.state.user.is_authenticated(),
-            busy: is_owed || is_subscriber || self.large.is_waiting(),
-            in_command: self.has_input() && !is_waiting && !is_owed,
-            holds_up_others: self.is_stalled
-                && !is_waiting
-                && !is_owed
-                && self.large.holds_up_others(),
-            over_output_limit: (is_stuck && must_read)
-                || self.unread_message_bytes() >= MESSAGES_SOFT_MAX,
-            draining: self.life.is_draining() && (!is_owed || self.reading.has_stopped()),
-        };
-        self.timeouts.check(state, idle_max_seconds)
-    }
+/// Records a second without activity, which may mark the client as stalled.
+pub(crate) fn note_silence(connection: &mut Connection) {
+    let Connection { transport, replies, output, timeouts, .. } = connection;
+    let may_send = transport.receive() != Receive::Nothing && replies.is_empty();
+    timeouts.is_stalled |= may_send && !output.is_sending() && timeouts.unsent_bytes == 0;
+}
+
+/// Checks the deadlines, once per second. Returns the one that has expired, if any.
+pub(crate) fn check(connection: &mut Connection, idle_max: u32, is_short: bool) -> Option<Overdue> {
+    let Connection { input, large, output, state, life, timeouts, limits, .. } = &*connection;
+    let is_owed = !connection.is_drained() || timeouts.unsent_bytes > 0;
+    let is_stuck = timeouts.has_stopped_reading && !timeouts.active;
+    let is_subscriber = state.is_monitor || state.subscriptions.any();
+    // One that costs little may stay, unless idle clients are to be closed.
+    let must_read = life.is_closing()
+        || input.is_paused()
+        || output.unread_bytes() >= if is_short { limits.long } else { limits.unread }
+        || (idle_max > 0 && !is_subscriber);
+    let is_waiting = input.is_paused() || connection.account.is_paused() || large.is_waiting();
+    let state = State {
+        authenticated: state.user.is_authenticated(),
+        busy: is_owed || is_subscriber || large.is_waiting(),
+        in_command: connection.has_input() && !is_waiting && !is_owed,
+        holds_up_others: timeouts.is_stalled && !is_waiting && !is_owed && large.holds_up_others(),
+        over_output_limit: (is_stuck && must_read) || output.message_bytes() >= MESSAGES_SOFT_MAX,
+        draining: life.is_draining() && (!is_owed || timeouts.has_stopped_reading),
+    };
+    connection.timeouts.check(state, idle_max)
 }
 
 #[cfg(test)]

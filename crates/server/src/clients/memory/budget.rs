@@ -6,16 +6,22 @@
 //! is received in small steps, and only one long command or transaction is received further. From
 //! three quarters on it is *scarce*: clients that have stalled within one are closed.
 //!
-//! A large command or transaction claims memory of the whole node instead (`large_input`).
+//! A large command or transaction claims memory of the whole node instead (`large::input`).
 //!
 //! No connection that is owed a reply is closed for memory.
 
 use std::collections::VecDeque;
 
 use coracle_engine::Core;
+use coracle_ring::Ring;
 
-use crate::clients::connection::{Connection, Receive};
+use super::Usage;
+use crate::call::KeptCall;
+use crate::clients::commands::waiting::Waiting;
+use crate::clients::connection::Connection;
 use crate::clients::limits::SizeLimits;
+use crate::clients::state::ClientState;
+use crate::clients::transport::Receive;
 use crate::memory::HeldBytes;
 
 /// Bytes that are always received behind a blocking command.
@@ -23,39 +29,6 @@ const BLOCKED_INPUT_BYTES: usize = 64 << 10;
 /// Large commands keep their reservations for seconds. Meanwhile replies up to this size pass those
 /// that wait for more.
 const PASSING_BYTES_MAX: usize = 1 << 20;
-
-/// The bytes of one connection, or of all.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Usage {
-    /// The three below, and all others.
-    pub(crate) total: usize,
-    /// Input that waits because no command is taken.
-    pub(crate) buffered: usize,
-    /// Replies that only wait for their client to read, if they are long together. Those behind an
-    /// unanswered command do not count: that command must not wait for them.
-    pub(crate) unread: usize,
-    /// Reservations for long replies.
-    pub(crate) reserved: usize,
-    /// What the node has granted for large commands. It is no part of the total.
-    pub(crate) claimed: usize,
-    /// That, and large replies.
-    pub(crate) large: usize,
-}
-
-impl Usage {
-    /// Each difference is that of one connection, so no check is needed, and vector instructions
-    /// do this.
-    #[inline]
-    const fn exchange(&mut self, old: Self, new: Self) {
-        macro_rules! exchange {
-            ($($field:ident),*) => {$(
-                debug_assert!(self.$field >= old.$field, "more is given back than was counted");
-                self.$field = self.$field.wrapping_sub(old.$field).wrapping_add(new.$field);
-            )*};
-        }
-        exchange!(total, buffered, unread, reserved, claimed, large);
-    }
-}
 
 /// The client memory budget of one core.
 #[derive(Debug)]
@@ -109,7 +82,7 @@ impl ClientMemory {
     }
 
     /// Whether three quarters of the budget are used, without reservations.
-    pub(crate) const fn is_scarce(&self) -> bool {
+    pub(super) const fn is_scarce(&self) -> bool {
         self.used.total - self.used.reserved >= self.max / 4 * 3
     }
 
@@ -125,18 +98,21 @@ impl ClientMemory {
     }
 
     /// Tells the engine how many bytes of long replies it may hand out.
-    pub(crate) const fn report_room(&self, core: &mut Core) {
+    pub(super) const fn report_room(&self, core: &mut Core) {
         core.set_reply_room((self.max / 2).saturating_sub(self.used.unread), self.limits.long);
     }
 
     /// Reserves room for the commands at a connection's gate, as far as there is any. Returns
     /// whether the connection waits in the queue; otherwise it waits only for its own replies.
-    pub(crate) fn reserve(&mut self, connection: &mut Connection, core: &Core) -> bool {
+    pub(super) fn reserve(&mut self, connection: &mut Connection, core: &Core) -> bool {
         let index = connection.slot();
         while let Some((position, bytes)) = connection.replies.room().gate() {
             self.recount(connection, core);
-            let own =
-                if position == 0 { connection.unread_bytes() } else { connection.reply_bytes() };
+            let own = if position == 0 {
+                connection.output.unread_bytes()
+            } else {
+                connection.reply_bytes()
+            };
             let is_long = bytes > self.limits.long;
             if own >= self.unread_limit().max(1)
                 || (is_long && connection.replies.may_wait_before(position))
@@ -149,7 +125,7 @@ impl ClientMemory {
                 if position > 0 {
                     break;
                 }
-                if !std::mem::replace(&mut connection.is_queued, true) {
+                if !std::mem::replace(&mut connection.account.is_queued, true) {
                     self.queue.push_back(index);
                 }
                 return true;
@@ -171,51 +147,61 @@ impl ClientMemory {
     }
 
     /// The connection that has waited for room the longest.
-    pub(crate) fn first_queued(&self) -> Option<usize> {
+    pub(super) fn first_queued(&self) -> Option<usize> {
         self.queue.front().copied()
     }
 
     fn leave_queue(&mut self, connection: &mut Connection) {
-        if std::mem::take(&mut connection.is_queued) {
+        if std::mem::take(&mut connection.account.is_queued) {
             let place = self.queue.iter().position(|&index| index == connection.slot());
             self.queue.remove(place.expect("the connection is in the queue"));
         }
     }
 
     /// The bytes that evicting this connection frees; `None` if it may not be evicted.
-    pub(crate) fn evictable_bytes(&self, connection: &Connection) -> Option<usize> {
-        let bytes = connection.counted.total;
-        let is_idle = connection.is_stalled && connection.is_drained() && !connection.paused;
+    pub(super) fn evictable_bytes(&self, connection: &Connection) -> Option<usize> {
+        let bytes = connection.account.counted.total;
+        let is_idle = connection.timeouts.is_stalled()
+            && connection.is_drained()
+            && !connection.input.is_paused();
         (is_idle && bytes > SizeLimits::USUAL.long).then_some(bytes)
     }
 
     /// Whether no more commands can be buffered for a client that does not read.
     pub(crate) const fn is_input_full(&self, connection: &Connection) -> bool {
-        let bytes = connection.input.len();
+        let bytes = connection.input.buffer().len();
         bytes > self.limits.long
             && (self.used.buffered >= self.max / 2 || bytes >= self.limits.input)
     }
 
-    /// How much may be received from a connection now.
-    pub(crate) fn receive(&self, index: usize, connection: &Connection) -> Receive {
+    /// Tells the ring how much may be received from a connection now.
+    #[inline]
+    pub(crate) fn update_receive(&self, connection: &mut Connection, ring: &mut Ring) {
+        let receive = self.receive(connection);
+        connection.transport.set_receive(receive, ring);
+    }
+
+    fn receive(&self, connection: &Connection) -> Receive {
         if connection.life.is_closing() {
             // It is dropped. The client may not read its last replies before it has sent it.
             Receive::All
         } else if connection.large.is_waiting() {
             Receive::Nothing
-        } else if connection.paused && connection.reading.has_stopped() {
+        } else if connection.input.is_paused() && connection.timeouts.has_stopped_reading() {
             // Many clients read no reply until they have sent their whole pipeline.
             #[cfg(feature = "failpoints")]
             fail::fail_point!("full-input-stops-receiving", self.is_input_full(connection), |_| {
                 Receive::Nothing
             });
             Receive::AtMost(self.limits.long)
-        } else if connection.memory_paused || (connection.paused && !self.reads_ahead(connection)) {
+        } else if connection.account.is_paused
+            || (connection.input.is_paused() && !self.reads_ahead(connection))
+        {
             Receive::Nothing
         } else if !self.is_short() || connection.large.claimed_bytes() > 0 {
             Receive::All
-        } else if self.admitted == Some(index) {
-            Receive::AtMost(connection.missing_bytes.max(self.limits.step))
+        } else if self.admitted == Some(connection.slot()) {
+            Receive::AtMost(connection.input.missing_bytes().max(self.limits.step))
         } else {
             Receive::AtMost(self.limits.step)
         }
@@ -224,9 +210,9 @@ impl ClientMemory {
     /// Whether input is buffered although no command is taken: to notice the end of a blocked
     /// client, or to spare one that sends first the second that it takes to find that out.
     const fn reads_ahead(&self, connection: &Connection) -> bool {
-        let bytes = connection.input.len();
+        let bytes = connection.input.buffer().len();
         let has_room = self.used.buffered < self.max / 2 && bytes < self.limits.read_ahead;
-        match connection.state.is_blocked {
+        match connection.blocking.is_blocked() {
             _ if connection.life.is_half_closed() => false,
             true => has_room || bytes < BLOCKED_INPUT_BYTES,
             // The held command may be behind a `WAIT`, which ends only with its client.
@@ -234,55 +220,58 @@ impl ClientMemory {
                 has_room
             }
             false => {
-                has_room && !self.is_short() && connection.unread_bytes() >= self.limits.unread / 2
+                has_room
+                    && !self.is_short()
+                    && connection.output.unread_bytes() >= self.limits.unread / 2
             }
         }
     }
 
     /// Counts what a connection uses now.
     pub(crate) fn recount(&mut self, connection: &mut Connection, core: &Core) {
-        let usage = connection.usage(core);
-        self.used.exchange(std::mem::replace(&mut connection.counted, usage), usage);
+        let usage = usage(connection, core);
+        self.used.exchange(std::mem::replace(&mut connection.account.counted, usage), usage);
     }
 
     /// Counts a short reservation ahead of the next [`Self::recount`], which takes longer.
     pub(crate) const fn add(&mut self, connection: &mut Connection, bytes: usize) {
         self.used.total += bytes;
-        connection.counted.total += bytes;
+        connection.account.counted.total += bytes;
     }
 
     /// As [`Self::recount`]. Pauses the connection's long command if it is not its turn.
     #[inline(always)]
-    pub(crate) fn count(&mut self, index: usize, connection: &mut Connection, core: &Core) {
+    pub(crate) fn count(&mut self, connection: &mut Connection, core: &Core) {
         self.recount(connection, core);
-        let arriving = connection.arriving_bytes();
+        let arriving = arriving_bytes(connection);
         let long_bytes = || if self.is_scarce() { self.limits.step } else { self.limits.long };
         if arriving == 0 || arriving <= long_bytes() {
-            self.admitted.take_if(|admitted| *admitted == index);
+            self.admitted.take_if(|admitted| *admitted == connection.slot());
             // Its transaction may have ended with input that had arrived already.
-            connection.memory_paused &= arriving > 0;
-        } else if !connection.memory_paused
+            connection.account.is_paused &= arriving > 0;
+        } else if !connection.account.is_paused
             && self.is_short()
-            && *self.admitted.get_or_insert(index) != index
+            && *self.admitted.get_or_insert(connection.slot()) != connection.slot()
         {
-            self.pause(index, connection);
+            self.pause(connection);
         }
     }
 
-    fn pause(&mut self, index: usize, connection: &mut Connection) {
-        connection.memory_paused = true;
-        self.paused.push_back(index);
+    fn pause(&mut self, connection: &mut Connection) {
+        connection.account.is_paused = true;
+        self.paused.push_back(connection.slot());
     }
 
     /// Moves a silent connection behind the paused ones, if it is the admitted one.
-    pub(crate) fn pass_on(&mut self, index: usize, connection: &mut Connection) {
-        if !self.paused.is_empty() && self.admitted.take_if(|at| *at == index).is_some() {
-            self.pause(index, connection);
+    pub(crate) fn pass_on(&mut self, connection: &mut Connection) {
+        if !self.paused.is_empty() && self.admitted == Some(connection.slot()) {
+            self.admitted = None;
+            self.pause(connection);
         }
     }
 
     /// The next paused connection, if one may continue now.
-    pub(crate) fn next(&mut self) -> Option<usize> {
+    pub(super) fn next(&mut self) -> Option<usize> {
         if self.is_short() && self.admitted.is_some() {
             return None;
         }
@@ -290,18 +279,63 @@ impl ClientMemory {
     }
 
     /// Resumes the connection that [`Self::next`] has returned.
-    pub(crate) fn resume(&mut self, index: usize, connection: &mut Connection) {
+    pub(super) fn resume(&mut self, connection: &mut Connection) {
         // It was not the client that was silent.
-        (connection.memory_paused, connection.timeouts.active) = (false, true);
-        if connection.arriving_bytes() > 0 {
-            self.admitted = self.is_short().then_some(index);
+        connection.account.is_paused = false;
+        connection.timeouts.excuse();
+        if arriving_bytes(connection) > 0 {
+            self.admitted = self.is_short().then_some(connection.slot());
         }
     }
 
     /// Releases the memory of a closed connection.
-    pub(crate) fn release(&mut self, index: usize, connection: &mut Connection) {
-        self.used.exchange(connection.counted, Usage::default());
-        self.admitted.take_if(|admitted| *admitted == index);
+    pub(crate) fn release(&mut self, connection: &mut Connection) {
+        self.used.exchange(connection.account.counted, Usage::default());
+        self.admitted.take_if(|admitted| *admitted == connection.slot());
         self.leave_queue(connection);
+    }
+}
+
+/// The memory that the connection uses, or will use soon.
+fn usage(connection: &Connection, core: &Core) -> Usage {
+    let Connection { state, transport, input, large, waiting, blocking, replies, .. } = connection;
+    let Connection { output, calls, limits, .. } = connection;
+    let claimed = large.claimed_bytes();
+    let commands = core.waiting_bytes(connection.client()).max(large.bytes());
+    let commands = (commands + state.transaction.bytes()).saturating_sub(claimed);
+    let (input_bytes, reserved) = (input.buffer().memory_bytes(), replies.room().long_bytes());
+    let reply_bytes = connection.reply_bytes();
+    let mut total = input_bytes + output.spare_bytes() + reply_bytes + commands + calls.bytes();
+    total += state.scripts.bytes();
+    let has_more = waiting.is_some() | blocking.is_blocked() | transport.is_encrypted();
+    if has_more | state.tracker.is_some() {
+        let kept = waiting.iter().map(Waiting::call).chain(blocking.call());
+        total += kept.map(KeptCall::bytes).sum::<usize>()
+            + state.tracker.as_ref().map_or(0, |it| it.bytes())
+            + transport.bytes();
+    }
+    let buffered = if input.is_paused() { input_bytes } else { 0 };
+    let mut usage = Usage { total, buffered, unread: 0, reserved, claimed, large: claimed };
+    if reply_bytes > limits.long {
+        let is_output_full = output.encoded_bytes() >= limits.unread || replies.has_large_reply();
+        let unread = if is_output_full { reply_bytes - reserved } else { output.unread_bytes() };
+        usage.unread = if unread > limits.long { unread } else { 0 };
+        usage.large += if usage.unread > 2 * limits.large_bytes { unread } else { 0 };
+    }
+    usage
+}
+
+/// The least size of the command and the transaction that the client is in the middle of
+/// sending; 0 without either, or if the node has granted its memory.
+#[inline(always)]
+fn arriving_bytes(connection: &Connection) -> usize {
+    let Connection { input, large, life, state: ClientState { transaction, .. }, .. } = connection;
+    let is_open = transaction.queued().is_some() && !life.has_overflow();
+    let queued = if is_open { transaction.bytes() } else { 0 };
+    let queued = queued + if large.is_arriving() { large.bytes() } else { 0 };
+    match input.is_paused() || input.buffer().is_empty() {
+        _ if life.is_closing() || large.claimed_bytes() > 0 => 0,
+        true => queued,
+        false => queued + input.buffer().len() + input.missing_bytes(),
     }
 }

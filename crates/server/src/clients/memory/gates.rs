@@ -14,7 +14,7 @@ pub(crate) fn reserve_or_close(
     memory.reserve(connection, core);
     if let Some(gate) = connection.replies.gate() {
         core.close_gate(connection.client(), gate);
-        connection.has_gate = true;
+        connection.account.has_gate = true;
     }
 }
 
@@ -22,16 +22,16 @@ pub(crate) fn reserve_or_close(
 /// and forward as far as there is room.
 #[inline]
 pub(crate) fn update(connection: &mut Connection, memory: &mut ClientMemory, core: &mut Core) {
-    if std::mem::take(&mut connection.is_underestimated)
+    if std::mem::take(&mut connection.account.is_underestimated)
         && connection.reply_bytes() >= memory.unread_limit()
     {
         connection.replies.room_mut().revoke(0);
         if let Some(gate) = connection.replies.gate() {
             core.recall_commands(connection.client(), gate);
-            connection.has_gate = true;
+            connection.account.has_gate = true;
         }
     }
-    if connection.has_gate {
+    if connection.account.has_gate {
         memory.reserve(connection, core);
         open(connection, core);
     }
@@ -39,6 +39,6 @@ pub(crate) fn update(connection: &mut Connection, memory: &mut ClientMemory, cor
 
 /// Lets the commands begin that have got their room.
 pub(crate) fn open(connection: &mut Connection, core: &mut Core) {
-    connection.has_gate = connection.replies.gate().is_some();
+    connection.account.has_gate = connection.replies.gate().is_some();
     core.open_gate(connection.client(), connection.replies.gate());
 }

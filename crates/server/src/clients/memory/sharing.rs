@@ -10,31 +10,25 @@ impl Clients {
     /// Evicts connections while memory is scarce, and resumes paused ones when there is room.
     pub(in crate::clients) fn share_memory(&mut self, ring: &mut Ring, context: &mut Context<'_>) {
         while self.memory.is_scarce() {
-            let evictable = self
-                .table
-                .iter()
-                .filter_map(|it| Some((self.memory.evictable_bytes(it)?, it.slot())));
-            let Some((bytes, index)) = evictable.max() else { break };
-            if let Some(connection) = self.table.get(index) {
-                let (core, client) = (context.me.core.0, &connection.state.peer);
-                tracing::debug!(target: "net", core, client, bytes, "client closed: out of memory");
-            }
+            let bytes = |it| Some((self.memory.evictable_bytes(it)?, it));
+            let evictable = self.table.iter().filter_map(bytes);
+            let Some((bytes, connection)) = evictable.max_by_key(|it| it.0) else { break };
+            let (core, client) = (context.me.core.0, &connection.state.peer);
+            tracing::debug!(target: "net", core, client, bytes, "client closed: out of memory");
             self.used.evicted += 1;
-            self.close(index, ring, context);
+            self.close(connection.slot(), ring, context);
         }
         while let Some(index) = self.memory.next() {
-            if let Some(connection) =
-                self.table.get_mut(index).filter(|connection| connection.memory_paused)
-            {
-                self.memory.resume(index, connection);
-                self.update_receive(index, ring);
+            if let Some(connection) = self.table.get_mut(index).filter(|it| it.account.is_paused) {
+                self.memory.resume(connection);
+                self.memory.update_receive(connection, ring);
             }
         }
         self.serve_queue(context.core);
         let is_short = self.memory.is_short();
         if !std::mem::replace(&mut self.was_short, is_short) && is_short {
             // Each of those that are silent now could otherwise fill all buffers of the ring.
-            (0..self.table.slot_count()).for_each(|index| self.update_receive(index, ring));
+            self.table.iter_mut().for_each(|it| self.memory.update_receive(it, ring));
         }
     }
 
@@ -49,7 +43,7 @@ impl Clients {
             if let Some(position) = connection.replies.position(token) {
                 connection.replies.room_mut().correct(position, bytes);
             }
-            connection.has_gate = true;
+            connection.account.has_gate = true;
             self.table.touch(index);
         }
     }

@@ -73,7 +73,7 @@ impl Clients {
             {
                 connection.push_message(piece);
             }
-            behind.push((connection.unread_message_bytes(), slot));
+            behind.push((connection.output.message_bytes(), slot));
             self.table.touch(slot);
         }
         (revoked, behind)

@@ -1,22 +1,52 @@
 //! The replies of one connection, from their arrival in any order to the socket.
 
+use std::rc::Rc;
+
 use coracle_engine::command::ReplyShape;
-use coracle_engine::{Reply, Token};
+use coracle_engine::{Reply, ReplySize, Token};
 use coracle_net::resp::{self, Protocol};
-use coracle_ring::Chunk;
+use coracle_ring::{Chunk, Ring};
 
 use super::large_replies::{Chunks, OnKeys, estimate_bytes, small_bytes};
-use super::muting::is_outage;
+use super::pushes::{Backlog, Piece};
 use super::reply_queue::{Answer, Pending};
 use crate::clients::connection::Connection;
-use crate::clients::input::buffer::BUFFER_KEEP;
 use crate::clients::large::Finished;
+use crate::clients::lifecycle::Closing;
+use crate::clients::lifecycle::stopping::is_outage;
 use crate::clients::meter::count_errors;
+use crate::clients::state::ReplyMode;
 
 impl Connection {
+    /// Takes a command that is answered later and waits for no room, although it holds `bytes`
+    /// until then; the token names it.
+    pub(crate) fn expect(&mut self, shape: ReplyShape, bytes: usize) -> Token {
+        let token = self.expect_sized(shape, ReplySize::known(bytes));
+        if self.replies.gate() == Some(token) {
+            self.replies.room_mut().grant();
+        }
+        token
+    }
+
+    /// Takes a command whose reply needs room. If that is long, the command is at the gate.
+    #[inline(always)]
+    pub(crate) fn expect_sized(&mut self, shape: ReplyShape, size: ReplySize) -> Token {
+        let (protocol, call) = (self.state.protocol, self.calls.take());
+        let is_muted = self.state.replies.take_muted();
+        self.replies
+            .push(Pending { answer: Answer::Missing, protocol, shape, call, is_muted }, size)
+    }
+
+    /// Takes an exclusive command, a core query or `SCRIPT LOAD`: the connection takes no further
+    /// command until this one has its reply.
+    pub(crate) fn expect_exclusive(&mut self) -> Token {
+        self.replies.make_exclusive();
+        self.expect(ReplyShape::Plain, 0)
+    }
+
     /// Answers a command that was executed here.
     pub(crate) fn answer(&mut self, reply: Reply) {
-        self.has_failed |= matches!(reply, Reply::Error(_));
+        self.blocking.note_answer(&reply);
         if self.replies.is_empty() {
             self.answer_shaped(&reply, &ReplyShape::Plain);
         } else {
@@ -30,7 +60,7 @@ impl Connection {
         let has_stopped = self.is_stopped_by_oldest();
         self.finish_at_once(reply);
         if !self.state.replies.take_muted() {
-            resp::encode_shaped(reply, shape, self.state.protocol, &mut self.output);
+            resp::encode_shaped(reply, shape, self.state.protocol, &mut self.output.buffer);
         } else if has_stopped || is_outage(reply) {
             self.fail_muted();
         }
@@ -47,7 +77,33 @@ impl Connection {
         self.finish_at_once(&Reply::OK);
         // They are pushes, which are never muted.
         self.state.replies.take_muted();
-        resp::encode_pushes(confirmations, self.state.protocol, &mut self.output);
+        resp::encode_pushes(confirmations, self.state.protocol, &mut self.output.buffer);
+    }
+
+    /// Sends confirmations that have no place in the reply of their transaction.
+    pub(crate) fn push_confirmations(&mut self, confirmations: &[Reply], backlog: &Backlog) {
+        let mut bytes = Vec::new();
+        resp::encode_pushes(confirmations, self.state.protocol, &mut bytes);
+        self.push_message(&backlog.piece(&bytes));
+    }
+
+    /// Sends a piece of a message. As in Redis, a client's own message follows the reply to the
+    /// command that has published it.
+    pub(crate) fn push_message(&mut self, piece: &Rc<Piece>) {
+        self.output.pushes.push(piece, self.replies.published_until());
+        if self.output.chunks.is_empty() {
+            self.output.pushes.release(self.replies.first_sequence(), self.output.buffer.len());
+        }
+    }
+
+    /// Closes the connection without any further reply, after `CLIENT REPLY` has dropped a failure.
+    /// That is the only way to tell the client of a lost write, and a later reply would suggest
+    /// that all before it were executed.
+    #[cold]
+    fn fail_muted(&mut self) {
+        self.replies.mute();
+        self.state.replies = ReplyMode::Off;
+        self.drop_waiting(Closing::MutedFailure);
     }
 
     /// Whether the next reply to leave is a failure that has stopped the pipeline.
@@ -72,14 +128,15 @@ impl Connection {
     /// Fills in the reply to an earlier command.
     pub(crate) fn reply(&mut self, token: Token, reply: Reply) {
         let Some(offset) = self.replies.position(token) else { return };
-        self.awaits_exec = false;
+        self.output.awaits_exec = false;
         // A blocking command is always the last one.
-        if self.replies.note_reply(offset) && std::mem::take(&mut self.state.is_blocked) {
+        if self.replies.note_reply(offset) && self.blocking.is_blocked() {
             self.calls.unblocked(&mut self.replies.at(offset).call);
-            self.blocking = None;
+            self.blocking.end();
         }
         let reply = self.state.transaction.answered(token, reply);
-        self.is_underestimated |= self.keep_reply(offset, reply);
+        let is_underestimated = self.keep_reply(offset, reply);
+        self.account.note_reply(is_underestimated);
         self.encode_replies();
     }
 
@@ -142,7 +199,7 @@ impl Connection {
 
     /// Encodes the oldest replies until the output is full. Many can share one stored value.
     pub(crate) fn encode_replies(&mut self) {
-        while self.output.len() < self.limits.unread
+        while self.output.buffer.len() < self.limits.unread
             && let first = self.replies.first_sequence()
             && !self.state.tracker.as_ref().is_some_and(|it| it.holds_reply(first))
             && let Some(Pending { answer, protocol, shape, is_muted, .. }) = self.replies.oldest()
@@ -156,11 +213,11 @@ impl Connection {
                 }
                 Answer::Encoded(_) if *is_muted => self.finish_oldest(),
                 Answer::Ready(reply) => {
-                    resp::encode_shaped(reply, shape, *protocol, &mut self.output);
+                    resp::encode_shaped(reply, shape, *protocol, &mut self.output.buffer);
                     self.finish_oldest();
                 }
                 Answer::Encoded(chunks) => {
-                    self.chunks = std::mem::take(chunks);
+                    self.output.chunks = std::mem::take(chunks);
                     *answer = Answer::Sending;
                     return self.replies.room_mut().resize(0, 0);
                 }
@@ -172,51 +229,45 @@ impl Connection {
     #[inline(always)]
     fn finish_oldest(&mut self) {
         self.calls.finish(self.replies.pop(), &self.state);
-        self.pushes.release(self.replies.first_sequence(), self.output.len());
+        self.output.pushes.release(self.replies.first_sequence(), self.output.buffer.len());
     }
 
-    pub(crate) const fn has_output(&self) -> bool {
-        !self.output.is_empty() || self.pushes.has_queued()
+    /// Hands the output to the kernel, if it can be sent now. Returns its bytes.
+    #[inline]
+    pub(crate) fn send(&mut self, ring: &mut Ring) -> u64 {
+        let Some(chunks) = self.take_output() else { return 0 };
+        let bytes = chunks.iter().map(|it| it.bytes().len() as u64).sum();
+        let arrived = || self.input.received_until() + self.transport.unread_bytes(ring) as u64;
+        self.blocking.note_send(self.output.sent_until, arrived);
+        self.transport.send(chunks, ring);
+        bytes
     }
 
     /// Bytes to send now, if any and if no send is under way.
     pub(crate) fn take_output(&mut self) -> Option<Vec<Chunk>> {
-        if self.sending || (self.awaits_exec && !self.pushes.has_queued()) {
+        if self.output.is_sending || (self.output.awaits_exec && !self.output.pushes.has_queued()) {
             return None;
         }
         if self.life.has_overflow() && self.replies.is_empty() && !self.holds_command() {
-            self.life.encode_refusals(&mut self.output);
+            self.life.encode_refusals(&mut self.output.buffer);
         }
-        let chunks = if self.has_output() {
-            self.sent_bytes = self.output.len();
-            let output = std::mem::replace(&mut self.output, std::mem::take(&mut self.spare));
-            self.pushes.merge(output)
-        } else if self.chunks.is_empty() {
+        let chunks = if self.output.has_queued() {
+            self.output.sent_bytes = self.output.buffer.len();
+            let spare = std::mem::take(&mut self.output.spare);
+            self.output.pushes.merge(std::mem::replace(&mut self.output.buffer, spare))
+        } else if self.output.chunks.is_empty() {
             return None;
         } else {
-            let chunks = self.chunks.take();
-            self.sent_bytes = chunks.iter().map(|chunk| chunk.bytes().len()).sum();
-            if self.chunks.is_empty() {
+            let chunks = self.output.chunks.take();
+            self.output.sent_bytes = chunks.iter().map(|chunk| chunk.bytes().len()).sum();
+            if self.output.chunks.is_empty() {
                 self.finish_oldest();
             }
             chunks
         };
-        // The client has a second from now on to read it.
-        (self.sending, self.timeouts.active) = (true, true);
-        self.reading.note_send();
-        self.deliveries.sent_until = self.replies.first_sequence();
+        (self.output.is_sending, self.output.sent_until) = (true, self.replies.first_sequence());
+        self.timeouts.begin_send();
         self.encode_replies();
         Some(chunks)
-    }
-
-    /// Handles a completed send, and keeps its buffer for reuse.
-    pub(crate) fn sent(&mut self, mut buffer: Vec<u8>) {
-        self.sending = false;
-        self.sent_bytes = 0;
-        self.pushes.sent();
-        if buffer.capacity() <= BUFFER_KEEP {
-            buffer.clear();
-            self.spare = buffer;
-        }
     }
 }

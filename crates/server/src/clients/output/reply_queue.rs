@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use coracle_engine::command::ReplyShape;
+use coracle_engine::command::{ReplyShape, Spec};
 use coracle_engine::{Reply, ReplySize, Token};
 use coracle_net::resp::Protocol;
 
@@ -24,17 +24,17 @@ pub(crate) const fn slot_of(token: Token) -> usize {
 }
 
 /// A command whose reply is not in the output yet.
-pub(crate) struct Pending {
-    pub(crate) answer: Answer,
-    pub(crate) protocol: Protocol,
+pub(super) struct Pending {
+    pub(super) answer: Answer,
+    pub(super) protocol: Protocol,
     /// How its reply differs in RESP2.
-    pub(crate) shape: ReplyShape,
-    pub(crate) call: Timing,
+    pub(super) shape: ReplyShape,
+    pub(super) call: Timing,
     /// `CLIENT REPLY` suppresses its reply.
-    pub(crate) is_muted: bool,
+    pub(super) is_muted: bool,
 }
 
-pub(crate) enum Answer {
+pub(super) enum Answer {
     Missing,
     /// A part of the reply to `EXEC` has come, with too many elements to add the rest here.
     Partial(Box<OnKeys>),
@@ -54,6 +54,8 @@ pub(crate) struct ReplyQueue {
     /// One for each of `pending`.
     reservations: Reservations,
     has_exclusive: bool,
+    /// The `EXEC` whose reply has to wait for the disk, once that reply is whole.
+    unsynced: Option<Token>,
     /// The sequence numbers after the last command that may wait for ever, that publishes, and that
     /// pops without blocking.
     waits_until: u64,
@@ -71,6 +73,7 @@ impl ReplyQueue {
             pending: VecDeque::new(),
             reservations: Reservations::new(limits),
             has_exclusive: false,
+            unsynced: None,
             waits_until: first,
             published_until: first,
             pops_until: first,
@@ -97,7 +100,7 @@ impl ReplyQueue {
         self.first + self.len() as u64
     }
 
-    pub(crate) const fn token_at(&self, position: usize) -> Token {
+    pub(super) const fn token_at(&self, position: usize) -> Token {
         let sequence = self.first + position as u64;
         Token(((self.slot as u64) << SEQUENCE_BITS) | (sequence & SEQUENCE_MASK))
     }
@@ -116,7 +119,7 @@ impl ReplyQueue {
 
     /// Adds a command. If its reply is long, it is at the gate.
     #[inline(always)]
-    pub(crate) fn push(&mut self, pending: Pending, size: ReplySize) -> Token {
+    pub(super) fn push(&mut self, pending: Pending, size: ReplySize) -> Token {
         let token = self.next_token();
         self.pending.push_back(pending);
         self.reservations.push(size);
@@ -124,14 +127,14 @@ impl ReplyQueue {
     }
 
     /// Counts a command whose reply goes straight to the output.
-    pub(crate) fn pass(&mut self) {
+    pub(super) fn pass(&mut self) {
         assert!(self.is_empty(), "a reply would pass {} earlier ones", self.len());
         self.first += 1;
     }
 
     /// Removes the oldest command, whose reply is in the output.
     #[inline(always)]
-    pub(crate) fn pop(&mut self) -> Timing {
+    pub(super) fn pop(&mut self) -> Timing {
         self.reservations.pop_front();
         self.first += 1;
         self.pending.pop_front().expect("it has a reservation").call
@@ -148,19 +151,23 @@ impl ReplyQueue {
         is_last
     }
 
-    pub(crate) fn at(&mut self, position: usize) -> &mut Pending {
+    pub(super) fn at(&mut self, position: usize) -> &mut Pending {
         &mut self.pending[position]
     }
 
-    pub(crate) fn oldest(&mut self) -> Option<&mut Pending> {
+    pub(super) fn oldest(&mut self) -> Option<&mut Pending> {
         self.pending.front_mut()
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (Token, &Pending)> {
-        self.pending.iter().enumerate().map(|(position, it)| (self.token_at(position), it))
+    /// The known commands without an answer, among the oldest `count`.
+    pub(crate) fn unanswered(&self, count: usize) -> impl Iterator<Item = (Token, &'static Spec)> {
+        self.pending.iter().take(count).enumerate().filter_map(|(position, pending)| {
+            let spec = pending.call.spec().filter(|_| matches!(pending.answer, Answer::Missing))?;
+            Some((self.token_at(position), spec))
+        })
     }
 
-    pub(crate) fn mute(&mut self) {
+    pub(super) fn mute(&mut self) {
         self.pending.iter_mut().for_each(|pending| pending.is_muted = true);
     }
 
@@ -199,8 +206,22 @@ impl ReplyQueue {
         self.has_exclusive
     }
 
+    /// Marks the last command, an `EXEC` that has seen unsynced writes, and makes it exclusive.
+    pub(crate) const fn mark_unsynced(&mut self, token: Token) {
+        (self.unsynced, self.has_exclusive) = (Some(token), true);
+    }
+
+    pub(crate) const fn has_unsynced(&self) -> bool {
+        self.unsynced.is_some()
+    }
+
+    /// Removes that mark from a command, and returns whether it had it.
+    pub(crate) fn take_unsynced(&mut self, token: Token) -> bool {
+        self.unsynced.take_if(|it| *it == token).is_some()
+    }
+
     /// Records that a reply has arrived. Returns whether it is that of the last command.
-    pub(crate) fn note_reply(&mut self, position: usize) -> bool {
+    pub(super) fn note_reply(&mut self, position: usize) -> bool {
         let is_last = position + 1 == self.len();
         self.has_exclusive &= !is_last;
         is_last

@@ -1,6 +1,6 @@
 //! The room that is reserved for the replies of one connection, in the order of its commands.
 //!
-//! Not here: whether the core has that room (`memory`), and the replies themselves (`connection`).
+//! Not here: whether the core has that room (`memory`), and the replies themselves (`replies`).
 
 use std::collections::VecDeque;
 

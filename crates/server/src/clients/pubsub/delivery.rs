@@ -239,7 +239,7 @@ impl Clients {
             let cached = &mut heads[usize::from(protocol == Protocol::Resp3)];
             connection.push_message(cached.get_or_insert_with(|| head(protocol)));
             delivery.long.iter().for_each(|piece| connection.push_message(piece));
-            connection.pushes.note_long(fragment_bytes);
+            connection.output.note_long_message(fragment_bytes);
             delivery.receivers += 1;
             self.table.touch(index);
         }
@@ -254,7 +254,7 @@ impl Clients {
             return;
         }
         let mut behind: Vec<_> =
-            self.table.iter().map(|it| (it.unread_message_bytes(), it.slot())).collect();
+            self.table.iter().map(|it| (it.output.message_bytes(), it.slot())).collect();
         behind.sort_unstable();
         // Well below the limit, so that the next message does not sort them again.
         while context.pubsub.backlog.bytes() > max / 4 * 3

@@ -14,23 +14,18 @@ use super::{PubSub, Waiter};
 use crate::admin::PauseChange;
 use crate::broadcast::Kind;
 use crate::clients::connection::Connection;
-use crate::clients::output::reply_queue::Answer;
 use crate::clients::{Clients, Context};
 use crate::clock::boot_ms;
 
 /// How long `CLIENT PAUSE` waits for earlier writes.
 const DRAIN_MAX: Duration = Duration::from_secs(5);
 
-impl Connection {
-    /// Its unanswered commands that may write, except one that blocks.
-    fn writes_in_flight(&self) -> impl Iterator<Item = Token> {
-        let count = self.replies.len().saturating_sub(self.state.is_blocked.into());
-        self.replies.iter().take(count).filter_map(|(token, pending)| {
-            let spec = pending.call.spec().filter(|_| matches!(pending.answer, Answer::Missing))?;
-            let paused_by = spec.id.treatment().paused_by;
-            matches!(paused_by, PausedBy::Write | PausedBy::Queued).then_some(token)
-        })
-    }
+/// The unanswered commands of a connection that may write, except one that blocks.
+fn writes_in_flight(connection: &Connection) -> impl Iterator<Item = Token> {
+    let count = connection.replies.len().saturating_sub(connection.blocking.is_blocked().into());
+    connection.replies.unanswered(count).filter_map(|(token, spec)| {
+        matches!(spec.id.treatment().paused_by, PausedBy::Write | PausedBy::Queued).then_some(token)
+    })
 }
 
 impl PubSub {
@@ -111,8 +106,7 @@ impl Clients {
         if pause.state.until_ms == 0 {
             return Vec::new();
         }
-        let writes: BTreeSet<_> =
-            self.table.iter().flat_map(Connection::writes_in_flight).collect();
+        let writes: BTreeSet<_> = self.table.iter().flat_map(writes_in_flight).collect();
         // Transactions that only read go on, and cannot be told from the others.
         let earlier = pause.in_flight.get_or_insert_with(|| writes.clone());
         if earlier.is_disjoint(&writes) { Vec::new() } else { vec![1] }

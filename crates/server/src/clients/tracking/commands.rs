@@ -68,7 +68,7 @@ pub(in crate::clients) fn submit(
 ) {
     let (slot, state) = (connection.slot(), &mut connection.state);
     let tracker = state.tracker.as_mut().expect("it is a tracker");
-    if tracker.tracks(state.commands) && connection.large.bytes == 0 {
+    if tracker.tracks(state.commands) && connection.large.bytes() == 0 {
         let keys = request.command.read_keys().chain(request.command.script_keys());
         let mut wait =
             context.feeds.track(shards_of(keys, context.core), PATIENCE_MS, context.core);
@@ -93,7 +93,7 @@ pub(super) fn begin(connection: &mut Connection, mut request: Request, context: 
     let (state, command) = (&mut connection.state, &mut request.command);
     let tracker = state.tracker.as_mut().expect("it is a tracker");
     // To go through all its keys would take too long.
-    let is_large = connection.large.bytes > 0;
+    let is_large = connection.large.bytes() > 0;
     if tracker.tracks(state.commands) && !is_large {
         track_reads(tracker, command, (slot, until), context);
     } else if tracker.tracks(state.commands) && command.may_read() {
