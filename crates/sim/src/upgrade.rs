@@ -7,14 +7,8 @@ use coracle_engine::{CheckpointWork, Input};
 use crate::arrival::Arrival;
 use crate::event::{Event, Step};
 use crate::lifecycle::Crash;
-use crate::plan::{Fault, MS, Plan};
+use crate::plan::{Fault, MS};
 use crate::world::World;
-
-/// The feature level of a node at its first start.
-pub(crate) fn first_level(plan: &Plan, node: u32) -> FeatureLevel {
-    let has_upgrade = plan.changes.as_ref().is_some_and(|changes| changes.has_upgrade);
-    if has_upgrade && node < plan.nodes { FeatureLevel::OLDEST } else { FeatureLevel::NEWEST }
-}
 
 impl World {
     /// A step of a rolling upgrade. Where a disk is to be lost, the last step waits until that is

@@ -30,7 +30,6 @@ use crate::trace::Trace;
 use crate::transactions::Transactions;
 use crate::transactions::pipelines::client::Pipelines;
 use crate::transactions::short_scripts::CoreInterpreter;
-use crate::upgrade::first_level;
 use crate::waits::listers::Listers;
 use crate::waits::script_threads::ScriptThreads;
 
@@ -122,10 +121,8 @@ impl World {
             let cores = plan.cores_of(node as usize).into();
             Node::new(service, level, cores, rng.between(0, 2 * plan.drift_ppm) as i64 - drift)
         };
-        let nodes = (0..)
-            .zip((0..plan.all_nodes()).map(|node| first_level(&plan, node)))
-            .map(node)
-            .collect();
+        let nodes =
+            (0..).zip((0..plan.all_nodes()).map(|node| plan.first_level(node))).map(node).collect();
         let founders = first_hosts[plan.nodes as usize];
         let addrs: Vec<CoreAddr> = hosts.iter().map(|host| host.addr).collect();
         let net = Network::new(plan.seed, plan.net.clone(), &addrs);

@@ -1,6 +1,7 @@
 //! A limit of Coracle refuses a whole transaction or script. An error of Redis fails one command.
 
 use coracle_driver::testing::Cluster;
+use coracle_engine::command::Command;
 use coracle_engine::set_tiny_limits;
 use coracle_engine::testing::addr;
 
@@ -106,8 +107,7 @@ fn check_undone(execute: Execute, cases: &[String]) {
 }
 
 /// Appends a command as it is, as leaders before 0.4.0 did with those that may meet a limit.
-pub(super) fn append_unchecked(cluster: &mut Cluster, line: &str) {
-    let command = crate::cross_shard::command(cluster, line);
+pub(super) fn append_unchecked(cluster: &mut Cluster, command: &Command) {
     let shard = cluster.map().group_of_slot(command.slot());
     let leader = cluster.leader(shard.get()).expect("it has one");
     cluster.core_mut(leader).propose_bytes(shard, command.payload().bytes()).expect("it leads");
@@ -117,7 +117,8 @@ pub(super) fn append_unchecked(cluster: &mut Cluster, line: &str) {
 #[test]
 pub(super) fn an_old_entry_that_was_refused_is_refused_again() {
     let (mut cluster, remove) = (filled(), "ZREMRANGEBYRANK {k}zset 1 -1");
-    append_unchecked(&mut cluster, remove);
+    let entry = crate::cross_shard::command(&cluster, remove);
+    append_unchecked(&mut cluster, &entry);
     crate::moves::restart(&mut cluster, 1..=SPARE);
     cluster.run(300);
     assert_eq!(call(&mut cluster, 1, "ZCARD {k}zset"), ":2000", "it was executed");

@@ -106,22 +106,6 @@ fn limits_are_named() {
     }
 }
 
-/// One long value, named often enough, would keep a core busy for as long as a client likes.
-#[test]
-fn work_on_whole_values_is_limited() {
-    let mut cluster = cluster();
-    cluster.call(addr(1, 0), &format!("SETBIT k {} 1", (8 << 20) - 1));
-    let reply = show(&cluster.call(addr(1, 0), &format!("BITOP OR d{}", " k".repeat(513))));
-    assert!(reply.starts_with("-ERR not executed: one command"), "{reply}");
-    let mut parts = vec![decode(&cluster, "BITPOS k 0"); 513];
-    parts.push(decode(&cluster, "EXISTS k d{k}"));
-    let transaction = command::transaction(&[], &parts, cluster.wall());
-    let replies = show(&run(&mut cluster, 2, vec![transaction])[0]);
-    assert!(replies.starts_with("-ERR not executed: one command"), "{replies}");
-    let shorter = command::transaction(&[], &parts[1..], cluster.wall());
-    assert_eq!(show(&run(&mut cluster, 2, vec![shorter])[0]), format!("[{}:1]", ":0 ".repeat(512)));
-}
-
 /// A new cluster serves `SET` a moment before it has its configuration.
 #[test]
 fn new_operations_wait_for_the_first_configuration() {

@@ -14,6 +14,9 @@ pub(super) fn cluster(groups: u32, seed: u64) -> Cluster {
 
 fn cluster_of(options: ClusterOptions) -> Cluster {
     let mut cluster = Cluster::with_config(options, |config| config.cache_bytes_max = 1 << 20);
+    // Otherwise the controller may need a snapshot too.
+    cluster.configuration();
+    cluster.run(100);
     cluster.wait_for_leaders();
     cluster
 }
@@ -144,7 +147,9 @@ pub(super) fn a_replica_too_far_behind_gets_a_snapshot() {
         }
         cluster.assert_replicas_agree();
         let stats = cluster.core(addr(victim, 0)).stats();
-        assert_eq!(stats.snapshots_installed, 2, "seed {seed}: one for each group");
+        // The controller has a new entry if the victim was its leader.
+        assert!((2..=3).contains(&stats.snapshots_installed), "seed {seed}: one for each group");
+        assert!((0..2).all(|g| base(&cluster, addr(victim, 0), g) > LogIndex::new(100)));
         // And what it got is on its own disk.
         cluster.kill(victim);
         cluster.start(victim);

@@ -90,7 +90,8 @@ pub(super) fn an_old_pop_takes_no_more_than_its_reply_holds() {
         let token = cluster.submit(addr(1, 0), &[b"RPUSH", b"list", &value]);
         cluster.wait(token);
     }
-    crate::all_or_nothing::append_unchecked(&mut cluster, "LPOP list 20");
+    let entry = crate::cross_shard::command(&cluster, "LPOP list 20");
+    crate::all_or_nothing::append_unchecked(&mut cluster, &entry);
     assert_eq!(call(&mut cluster, 1, "LLEN list"), ":20", "elements are gone");
 }
 

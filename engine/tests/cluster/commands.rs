@@ -429,10 +429,7 @@ fn values_of_every_size_come_back() {
         );
     }
     let token = cluster.submit(addr(1, 0), &[b"APPEND", b"\0k\r\n", b"x"]);
-    assert_eq!(
-        show(&cluster.wait(token)),
-        "-ERR string exceeds maximum allowed size (proto-max-bulk-len)"
-    );
+    assert_eq!(show(&cluster.wait(token)), format!(":{}", VALUE_BYTES_MAX + 1));
 }
 
 #[test]

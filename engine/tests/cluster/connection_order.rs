@@ -156,8 +156,10 @@ fn an_error_in_a_batch_concerns_only_its_command() {
 fn edits_of_a_string_that_is_not_split_do_not_log_all_of_it() {
     let mut cluster = cluster_of(3, 1);
     // Strings are split only while half of the memory is free.
-    call(&mut cluster, 1, &format!("LPUSH list {}", "x".repeat(900)));
-    cluster.core_mut(addr(1, 0)).set_memory_budget(1 << 20);
+    let budget = 2 * cluster.core(addr(1, 0)).memory_bytes() + 150_000;
+    cluster.core_mut(addr(1, 0)).set_memory_budget(budget);
+    (0..200).for_each(|it| drop(call(&mut cluster, 1, &format!("LPUSH {it} {}", "x".repeat(400)))));
+    cluster.run(20);
     call(&mut cluster, 1, "SETBIT bits 800000 1");
     let mut lines = spread(&cluster, "INCR #", 12);
     lines.insert(6, "SETBIT bits 1 1".to_owned());
@@ -224,8 +226,14 @@ fn a_write_that_waits_for_a_lock_in_vain_is_not_passed_in_its_bucket() {
         let locked = key(&cluster, 1, 0);
         let client = Connection::open(&mut cluster, if is_forwarded { other } else { leader });
         let mset = command(&cluster, &format!("MSET {} 1 {locked} 1", key(&cluster, 0, 0)));
+        let commits = |it: &Cluster| {
+            let of = |(shard, node)| it.core(addr(node, 0)).group_status(GroupId::new(shard));
+            [(0, decider), (1, leader)].map(|it| of(it).unwrap().commit)
+        };
+        let before = commits(&cluster);
         submit(&mut cluster, decider, mset);
-        assert!(cluster.run_until(TICK, |it| total(it, |it| it.transactions_prepared) > 0));
+        let are_prepared = |it: &Cluster| commits(it).into_iter().zip(before).all(|(a, b)| a > b);
+        assert!(cluster.run_until(2 * TICK, are_prepared));
         // The outcome cannot be logged.
         (1..=3).for_each(|node| cluster.freeze_disk(node, true));
         let lines = [format!("SET {locked} 2"), format!("SET {{{locked}}}free 2")];

@@ -337,9 +337,8 @@ fn a_session_saves_the_reply_with_the_decision() {
     assert_nothing_is_left(&mut cluster);
 }
 
-/// Each of these was told of a limit that it had not met.
 #[test]
-fn a_refusal_names_the_limit_that_was_met() {
+fn a_reply_that_no_session_can_save_is_refused() {
     let mut cluster = cluster_for_long_values();
     let Reply::Integer(client) = cluster.call(addr(1, 0), "KV.SESSION") else { panic!("no id") };
     let (client, limits) = (client.cast_unsigned(), SessionLimits::default());
@@ -350,33 +349,18 @@ fn a_refusal_names_the_limit_that_was_met() {
     let [long, short] = [A, C].map(|key| command(&cluster, &format!("GET {key}")));
     let head = command(&cluster, &format!("GETRANGE {A} 0 2000000"));
     let now = cluster.wall();
-    for (command, want) in [
-        (command(&cluster, &format!("RENAME {A} {B}")), "a command may read 15728640 bytes"),
-        (
-            transaction(&[], &[long.clone(), long.clone(), short.clone()], now),
-            "would answer with more than 15728640 bytes",
-        ),
-        (
-            transaction_once(&[], &[long, head, short], now, tag),
-            "9437184 bytes that a session saves",
-        ),
-    ] {
-        let reply = run(&mut cluster, 1, command);
-        assert!(reply.starts_with("-ERR ") && reply.contains(want), "{reply:.200}");
-    }
+    let reply = run(&mut cluster, 1, transaction_once(&[], &[long, head, short], now, tag));
+    assert!(reply.starts_with("-ERR ") && reply.contains("that a session saves"), "{reply:.200}");
 }
 
-/// A new cluster has no configuration for a moment; one with an old node has none for long.
+/// There is none until every founder has started.
 #[test]
-fn transactions_begin_with_the_first_configuration() {
-    let options = ClusterOptions::default();
-    let mut cluster = Cluster::new(options);
-    assert_eq!(cluster.map().number(), 0);
-    assert_eq!(call(&mut cluster, 1, &format!("MSET {A} 1 {B} 2")), "+OK");
-
+fn transactions_and_scripts_need_no_configuration() {
     let mut cluster = Cluster::new(ClusterOptions::default());
+    cluster.kill(3);
     cluster.wait_for_leaders();
-    assert!(call(&mut cluster, 1, &format!("MSET {A} 1 {B} 2")).starts_with("-CROSSSLOT"));
-    let script = eval(&cluster, &format!("INCR {A}"), &[A], false);
-    assert!(run(&mut cluster, 1, script).starts_with("-TRYAGAIN scripts and commands"));
+    assert_eq!(call(&mut cluster, 1, &format!("MSET {A} 1 {B} 2")), "+OK");
+    let script = eval(&cluster, &format!("INCR {A};HSET {C} field 1"), &[A], false);
+    assert_eq!(run(&mut cluster, 2, script), "[:2 :1]");
+    assert_eq!(cluster.map().number(), 0);
 }

@@ -177,8 +177,13 @@ fn a_snapshot_goes_on_through_flushes() {
 #[test]
 fn a_flush_waits_in_line_behind_commands_that_need_a_value() {
     for seed in 1..=4 {
-        // At this level the flush is appended at once, ahead of the last command.
-        let mut cluster = cluster_of(3, seed);
+        // With one shard the flush needs no guard, and is appended ahead of the last command.
+        let options = ClusterOptions { groups: 1, seed, ..ClusterOptions::default() };
+        let mut cluster = Cluster::with_config(options, |config| {
+            (config.value_cache_bytes_max, config.computed_bytes_max) = (0, 0);
+        });
+        cluster.configuration();
+        cluster.run(300);
         let (value, grown) = (long(1), format!(":{}", long(1).len() + 1));
         let set = format!("SET {A} {value}");
         check(&mut cluster, &[(1, &set, "+OK"), (2, &set, "+OK")]);

@@ -280,7 +280,8 @@ fn checks_can_be_asked_for() {
     for n in 1..=3 {
         cluster.core_mut(addr(n, 0)).check_soon();
     }
-    cluster.run(100);
+    // A quiescent leader is looked at in every sixteenth tick.
+    cluster.run(300);
     let first = cluster.core(addr(1, 0)).digests();
     assert_eq!(first.len(), 4);
     assert_eq!(cluster.core(addr(2, 0)).digests(), first);

@@ -64,7 +64,12 @@ fn reads_see_no_key_past_its_time() {
 /// Without keys that are due no clock entries are written: an idle group stays idle.
 #[test]
 fn idle_groups_write_nothing() {
-    let mut cluster = cluster(1);
+    let options = ClusterOptions { groups: 1, tick_ms: 0, ..ClusterOptions::default() };
+    let mut cluster = Cluster::with_config(options, |config| config.check_interval_ticks = 0);
+    cluster.wait_for_log_time();
+    // Log time may have begun before the clocks were compared, which one entry mends later.
+    cluster.advance_wall(1_000_000);
+    cluster.run(1000);
     assert_eq!(cluster.call(addr(1, 0), "SET k v EX 1000"), Reply::OK);
     cluster.run(200);
     let last =

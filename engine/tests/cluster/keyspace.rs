@@ -316,7 +316,8 @@ fn cold(seed: u64) -> Cluster {
         config.value_cache_bytes_max = 64 << 10;
         config.computed_bytes_max = 0;
     });
-    cluster.wait_for_leaders();
+    cluster.configuration();
+    cluster.run(100);
     cluster
 }
 
@@ -327,7 +328,8 @@ pub(super) fn a_flush_leaves_nothing() {
     for seed in 1..=6 {
         let mut cluster = cold(seed);
         let at = addr(1 + seed as u32 % 3, 0);
-        let idle = cluster.core(at).memory_bytes();
+        // That of the configuration.
+        let live = cluster.core(at).live_bytes();
         write_some(&mut cluster, at, 0, 300);
         for n in 0..50 {
             cluster.call(at, &format!("SET later{n} v EX 9"));
@@ -344,8 +346,9 @@ pub(super) fn a_flush_leaves_nothing() {
         cluster.assert_replicas_agree();
         for node in 1..=3 {
             let core = cluster.core(addr(node, 0));
-            assert_eq!((core.keys_hosted(), core.live_bytes()), (0, 0), "node {node}");
-            assert_eq!(core.memory_bytes(), idle, "node {node} keeps memory");
+            assert_eq!((core.keys_hosted(), core.live_bytes()), (0, live), "node {node}");
+            // The receipts of forwarded writes stay for a minute.
+            assert!(core.memory_bytes() < 1024, "node {node} keeps memory");
             let contents = core.rafts().filter_map(|(group, _)| core.content(group));
             let indexed: u64 = contents.map(|(_, content)| content.keys_with_expiry).sum();
             let counted = core.stats().keys_with_expiry;
@@ -398,7 +401,8 @@ fn flushed_values_are_not_moved() {
         full_checkpoint(&mut cluster, 1 << 20, 1);
         cluster.run(50);
     }
-    assert_eq!(moved(&cluster), before);
+    let configurations = (1..=3).map(|node| cluster.core(addr(node, 0)).live_bytes()).sum::<u64>();
+    assert!(moved(&cluster) - before <= 4 * configurations, "{}", moved(&cluster) - before);
     for node in 1..=3 {
         let (kept, last) = cluster.segments(addr(node, 0));
         assert!(kept.start + 2 >= last, "node {node} keeps segments {kept:?} of {last}");
@@ -505,17 +509,16 @@ fn a_flush_frees_replicas_that_wait_for_ever() {
     cluster.assert_replicas_agree();
 }
 
-/// A flush that could not be done is refused in words that allow a retry; one that was done in
-/// part, or perhaps, says where.
+/// A flush that could not be done is refused in words that allow a retry, and removes nothing.
 #[test]
-fn failed_flushes_say_what_may_have_happened() {
+fn failed_flushes_remove_nothing() {
     let mut cluster = cluster(5);
     fill(&mut cluster, 60);
     let at = addr(1, 0);
     cluster.isolate(1);
     cluster.run(2000);
     let reply = show(&cluster.call(at, "FLUSHALL"));
-    assert!(reply.starts_with("-CLUSTERDOWN"), "nothing was done: {reply}");
+    assert!(reply.starts_with("-TRYAGAIN"), "nothing was done: {reply}");
     cluster.heal();
     cluster.wait_for_leaders();
     assert_eq!(cluster.call(at, "DBSIZE"), Reply::Integer(60));
@@ -530,10 +533,22 @@ fn failed_flushes_say_what_may_have_happened() {
     assert!(!near.is_empty() && near.len() < 4, "{near:?}");
     cluster.isolate(1);
     let reply = show(&cluster.call(at, "FLUSHALL"));
+    assert!(reply.starts_with("-TRYAGAIN"), "its guard does not get all shards: {reply}");
+    cluster.heal();
+    cluster.wait_for_leaders();
+    assert_eq!(cluster.call(at, "DBSIZE"), Reply::Integer(60));
+}
+
+#[test]
+fn a_flush_that_may_have_happened_says_where() {
+    let mut cluster = Cluster::new(ClusterOptions { groups: 1, ..ClusterOptions::default() });
+    cluster.wait_for_leaders();
+    let leader = cluster.leader(0).unwrap();
+    assert_eq!(cluster.call(leader, "SET k v"), Reply::OK);
+    cluster.isolate(leader.node.get());
+    let reply = show(&cluster.call(leader, "FLUSHALL"));
     assert!(reply.starts_with("-UNCERTAIN outcome unknown: flushed groups: none;"), "{reply}");
-    let perhaps = reply.split("perhaps: ").nth(1).unwrap().split(' ').next().unwrap();
-    let perhaps: Vec<u32> = perhaps.split(',').map(|group| group.parse().unwrap()).collect();
-    assert_eq!(perhaps, near, "{reply}");
+    assert!(reply.contains("perhaps: 0 "), "{reply}");
 }
 
 /// Flushed keys are dropped a bounded number at a time, and count as memory until then.

@@ -18,15 +18,15 @@ fn give(cluster: &mut Cluster, map: &Arc<ClusterMap>) {
 fn moved(old: &ClusterMap, leader: NodeId) -> Arc<ClusterMap> {
     let mut nodes = old.nodes().to_vec();
     nodes.iter_mut().for_each(|node| node.host = format!("new{}", node.id.get()));
-    let map = ClusterMap::new(nodes, old.core_count(), old.bucket_count(), old.group_count());
-    Arc::new(map.and_then(|map| map.with_leaders(vec![leader])).expect("the same counts"))
+    Arc::new(old.clone().with_addresses(&nodes).with_leaders(vec![leader]).expect("it is a node"))
 }
 
 #[test]
 fn clients_are_sent_to_new_addresses_and_new_leaders_take_over() {
     let options = ClusterOptions { groups: 3, buckets: 12, ..ClusterOptions::default() };
     let mut cluster = Cluster::new(options);
-    cluster.wait_for_leaders();
+    cluster.configuration();
+    cluster.run(100);
     assert_eq!(show(&cluster.call(addr(1, 0), "SET k before")), "+OK");
     for leader in [3, 2].map(NodeId::new) {
         let map = moved(cluster.map(), leader);

@@ -22,6 +22,8 @@ const fn with_leases(config: &mut CoreConfig) {
 fn started(options: ClusterOptions, configure: fn(&mut CoreConfig)) -> Cluster {
     let mut cluster = Cluster::with_config(options, configure);
     cluster.configuration();
+    // Until the lease for the read of the first configuration is over.
+    cluster.run(15_000 / STEP_MS);
     assert!(cluster.run_until(10_000, |cluster| cluster.leader(0) == Some(addr(1, 0))));
     assert_eq!(cluster.call(addr(1, 0), "SET {b}k old"), Reply::OK);
     cluster

@@ -157,6 +157,8 @@ fn forwarded_reads_are_bounded() {
     assert_eq!(cluster.wait(token), Reply::OK);
     cluster.assert_replicas_agree();
     let at = addr(leader.node.get() % 3 + 1, 0);
+    // A follower that can would read by itself.
+    cluster.set_disk_space(at.node.get(), coracle_engine::DiskSpace::Out);
     for _ in 0..2 {
         let before = cluster.core(at).stats().forwarded;
         let tokens: Vec<_> = (0..8).map(|_| cluster.submit(at, &[b"GET", b"k"])).collect();

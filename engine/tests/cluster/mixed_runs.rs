@@ -186,7 +186,7 @@ fn commands_on_several_buckets_overlap_unless_they_share_one() {
     }
     let lines = ["MSET a 1 b 1", "MSET c 1 d 1", "SET f 1", "MSET b 2 c 2", "MGET a b c d f"];
     let tokens = send(&mut cluster, at, &lines);
-    assert_eq!(cluster.waiting(at, tokens[0]), 2);
+    assert_eq!(cluster.waiting(at, tokens[0]), 1, "the writes share a batch");
     let Reply::Array(values) = cluster.wait(tokens[4]) else { panic!("MGET answers with a list") };
     assert_eq!(values.iter().map(show).collect::<Vec<_>>(), ["$1", "$2", "$2", "$1", "$1"]);
 }

@@ -189,6 +189,8 @@ fn a_batch_that_asks_for_much_is_answered_in_parts() {
     let at = addr(leader.node.get() % 3 + 1, 0);
     let value = "v".repeat(600 << 10);
     assert_eq!(cluster.call(at, &format!("SET k {value}")), Reply::OK);
+    // A follower that can would read by itself.
+    cluster.set_disk_space(at.node.get(), coracle_engine::DiskSpace::Out);
     let reads = {
         let commands = batch_of(&cluster, &["GET k"; 9].map(str::to_owned));
         together(&mut cluster, at, commands)
@@ -204,12 +206,12 @@ fn a_batch_that_asks_for_much_is_answered_in_parts() {
 fn a_batch_goes_on_behind_a_refusal() {
     let (mut cluster, leader) = one_group();
     let at = addr(leader.node.get() % 3 + 1, 0);
-    let texts = ["SET k 1", "MSET k 2 a 2 b 2 c 2 d 2", "APPEND k 3"].map(str::to_owned);
+    let texts = ["SET k 1", "LPUSH k 2", "APPEND k 3"].map(str::to_owned);
     let commands = batch_of(&cluster, &texts);
     let tokens = together(&mut cluster, at, commands);
     let replies: Vec<_> = tokens.into_iter().map(|token| show(&cluster.wait(token))).collect();
     assert_eq!(replies[0], "+OK");
-    assert!(replies[1].starts_with("-CROSSSLOT "), "{replies:?}");
+    assert!(replies[1].starts_with("-WRONGTYPE "), "{replies:?}");
     assert_eq!(replies[2], ":2");
 }
 

@@ -84,7 +84,7 @@ pub(super) fn a_follower_with_lost_entries_catches_up() {
         let ends = [0, 1].map(|group| last(&cluster, group));
         cluster.kill(at.node.get());
         let lost = cluster.lose_entries(at, |group, entry| {
-            let end = ends[group.get() as usize];
+            let Some(end) = ends.get(group.get() as usize) else { return false };
             entry.index.get() % 7 < 2 || (end.get() - 3..=end.get()).contains(&entry.index.get())
         });
         assert!(lost > 50, "seed {seed}: only {lost} are lost");

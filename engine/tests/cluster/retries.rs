@@ -109,12 +109,12 @@ fn locks_do_not_hide_a_saved_reply() {
     assert!(call(&mut cluster, leader, &format!("GET {A}")).starts_with("-TRYAGAIN other"));
 }
 
-/// Clients report `ERR` as "changed nothing", so it must be the answer to every attempt or to none.
+/// The values decide whether an attempt is a large command, and those of one request may differ.
 #[test]
 fn values_that_grow_or_shrink_do_not_change_the_answer() {
     let mut cluster = cluster_for_long_values();
     let client = open(&mut cluster);
-    // Beyond what a transaction may read, and beyond what it may write to one shard.
+    // Beyond what a step may read, and beyond what it may write to one shard.
     for (number, other, length) in [(1, B, 8_000_000), (3, A2, 5_000_000)] {
         let lines = [A, other].map(|key| format!("APPEND {key} x"));
         let [early, late] = [number, number + 1].map(|it| multi_once(&cluster, client, it, &lines));
@@ -123,10 +123,10 @@ fn values_that_grow_or_shrink_do_not_change_the_answer() {
             call(&mut cluster, 1, &format!("SETRANGE {key} {length} x"));
         }
         assert_eq!(run(&mut cluster, 1, early), "[:1 :1]");
-        let refusal = run(&mut cluster, 1, late.clone());
-        assert!(refusal.starts_with("-ERR "), "{refusal}");
+        let lengths = format!("[:{0} :{0}]", length + 2);
+        assert_eq!(run(&mut cluster, 1, late.clone()), lengths);
         assert_eq!(call(&mut cluster, 1, &format!("DEL {A} {other}")), ":2");
-        assert_eq!(run(&mut cluster, 1, late), refusal);
+        assert_eq!(run(&mut cluster, 1, late), lengths);
         assert_eq!(call(&mut cluster, 1, "DBSIZE"), ":0");
     }
     assert_nothing_is_left(&mut cluster);

@@ -73,12 +73,14 @@ fn core_ports_answer_moved() {
     }
 }
 
-/// Keys of different buckets in one command are refused; keys of one bucket are not.
+/// Keys of different buckets in one command are refused on a core port; those of one are not.
 #[test]
 fn commands_across_buckets_are_refused() {
     let mut cluster = cluster(wide());
     for command in ["MGET a b c d", "MSET a 1 b 2 c 3", "DEL a b c", "EXISTS a b c"] {
-        let got = show(&cluster.call(addr(1, 0), command));
+        let args: Vec<_> = command.split(' ').map(str::as_bytes).collect();
+        let token = cluster.submit_as(addr(1, 0), Via::Core, ReadMode::Leader, None, &args);
+        let got = show(&cluster.wait(token));
         assert_eq!(got, "-CROSSSLOT Keys in request don't hash to the same slot", "{command}");
     }
     assert_eq!(show(&cluster.call(addr(1, 0), "MSET {t}a 1 {t}b 2")), "+OK");
@@ -203,6 +205,8 @@ fn senseless_messages_are_ignored() {
 #[test]
 fn dishonest_forwards_are_refused() {
     let mut cluster = cluster(ClusterOptions { groups: 1, ..ClusterOptions::default() });
+    cluster.configuration();
+    cluster.run(100);
     let leader = cluster.leader(0).unwrap();
     let from = addr(leader.node.get() % 3 + 1, 0);
     let now = cluster.wall();

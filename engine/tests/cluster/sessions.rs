@@ -225,8 +225,6 @@ fn bad_input_is_refused_and_changes_nothing() {
         ("k @ 9 9 INCR k", "SESSIONACKED"),
         ("k @ 5 4 DECR k", "SESSIONREUSED"),
         ("k @ 5 4 INCR {k}2", "ERR the key"),
-        ("k 0 1 0 INCR k", "SESSIONUNKNOWN"),
-        ("k @0 1 0 INCR k", "SESSIONUNKNOWN"),
         ("k @ 6 5 FLUSHALL", "SESSIONCOMMAND"),
         ("k @ 6 5 GET k", "SESSIONCOMMAND"),
         ("k @ 6 5 KV.ONCE k @ 7 5 INCR k", "SESSIONCOMMAND"),

@@ -13,6 +13,7 @@ const GROUP: GroupId = GroupId::new(0);
 fn cluster() -> Cluster {
     let options = ClusterOptions { groups: 1, buckets: 1, tick_ms: 0, ..ClusterOptions::default() };
     let mut cluster = Cluster::new(options);
+    cluster.configuration();
     cluster.wait_for_leaders();
     until(&mut cluster, "the preferred leader leads", |cluster| leader(cluster) == 1);
     assert_eq!(cluster.call(addr(1, 0), "SET a 1"), Reply::OK);

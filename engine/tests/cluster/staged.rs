@@ -95,15 +95,18 @@ pub(super) fn a_backup_at_any_step_has_all_or_nothing() {
 /// Its renewals end, and it is back too soon for its node to count as silent.
 #[test]
 pub(super) fn the_locks_of_a_restarted_coordinator_end() {
-    let mut cluster = cluster(1);
-    let long = command(&cluster, &format!("RPUSH {A} {}", words(6000, |it| it.to_string())));
-    submit(&mut cluster, SPARE, long);
-    cluster.run(250);
-    assert!(total(&cluster, |it| it.transactions_prepared) > 0);
-    cluster.kill(SPARE);
-    cluster.start(SPARE);
-    assert_nothing_is_left(&mut cluster);
-    assert_eq!(show(&cluster.call(addr(1, 0), &format!("LLEN {A}"))), ":0");
+    // Some restarts fall between two ticks.
+    for steps in [250, 253, 256, 259] {
+        let mut cluster = cluster(1);
+        let long = command(&cluster, &format!("RPUSH {A} {}", words(6000, |it| it.to_string())));
+        submit(&mut cluster, SPARE, long);
+        cluster.run(steps);
+        assert!(total(&cluster, |it| it.transactions_prepared) > 0);
+        cluster.kill(SPARE);
+        cluster.start(SPARE);
+        assert_nothing_is_left(&mut cluster);
+        assert_eq!(show(&cluster.call(addr(1, 0), &format!("LLEN {A}"))), ":0");
+    }
 }
 
 /// The deciding bucket aborts and drops its pieces while the coordinator stands still.

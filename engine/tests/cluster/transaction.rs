@@ -116,9 +116,9 @@ fn nothing_happens_if_a_watched_key_has_changed() {
     assert_eq!(show(&cluster.call(at, "GET {w}n")), format!("${}", changes.len()));
 }
 
-/// More than memory should hold at once is refused before anything is changed.
+/// Leaders before 0.4.0 appended transactions that needed more old values than fit into memory.
 #[test]
-fn old_values_are_bounded() {
+fn an_old_entry_that_needs_too_many_values_changes_nothing() {
     let mut cluster = cluster_with(4, 32 << 20);
     let at = addr(1, 0);
     let value = "v".repeat(OLD_BYTES_MAX / 2);
@@ -126,33 +126,16 @@ fn old_values_are_bounded() {
     cluster.call(at, &format!("SET {{b}}2 {value}"));
     cluster.call(at, "SET {b}3 long-enough");
     let appends = ["SET {b}4 x", "APPEND {b}1 x", "APPEND {b}2 x", "APPEND {b}3 x"];
-    let refused = exec(&mut cluster, at, &[], &appends);
-    assert!(refused.starts_with("-ERR the transaction needs more than"), "{refused}");
-    assert_eq!(exec(&mut cluster, at, &[], &["EXISTS {b}4", "STRLEN {b}3"]), "[:0 :11]");
-    // What SETRANGE adds is memory too, but only once.
-    let far = ["SETRANGE {b}5 8000000 x", "SETRANGE {b}6 8000000 x"];
-    let refused = exec(&mut cluster, at, &[], &far);
-    assert!(refused.starts_with("-ERR the transaction needs more than"), "{refused}");
-    let bits = [far[0]; 100];
-    let done = exec(&mut cluster, at, &[], &bits);
-    assert!(done.starts_with("[:8000001 :8000001"), "{done}");
-    // One value is counted once, but each answer with it.
-    let token = submit(&mut cluster, at, &[], &["GET {b}1", "GET {b}1", "GET {b}1", "EXISTS {b}1"]);
-    let Reply::Array(replies) = cluster.wait(token) else { panic!("a list") };
-    assert!(replies.iter().map(Reply::bytes).sum::<usize>() < OLD_BYTES_MAX + 1000);
-    assert!(matches!(&replies[2], Reply::Error(text) if text.contains("executed, but")));
-    // All at the same place whichever command it is.
-    assert_eq!(replies.len(), 4);
+    // What SETRANGE adds is memory too.
+    let far = ["SET {b}4 x", "SETRANGE {b}5 8000000 x", "SETRANGE {b}6 8000000 x", "DEL {b}3"];
+    for lines in [appends, far] {
+        let entry = crate::cross_shard::multi(&cluster, &[], &lines.map(str::to_owned));
+        crate::all_or_nothing::append_unchecked(&mut cluster, &entry);
+        assert_eq!(exec(&mut cluster, at, &[], &["EXISTS {b}4", "STRLEN {b}3"]), "[:0 :11]");
+    }
+    let done = exec(&mut cluster, at, &[], &appends);
+    assert!(done.starts_with("[+OK"), "a coordinator has no such limit: {done}");
     cluster.assert_replicas_agree();
-}
-
-/// Keys of several buckets are refused whole.
-#[test]
-fn one_bucket_at_a_time() {
-    let mut cluster = cluster(5);
-    let refused = exec(&mut cluster, addr(1, 0), &[], &["SET a 1", "SET b 1", "SET c 1"]);
-    assert!(refused.starts_with("-CROSSSLOT"), "{refused}");
-    assert_eq!(show(&cluster.call(addr(1, 0), "GET a")), "_");
 }
 
 /// A transaction waits for a value that only its own disk has, and its bucket with it, until the

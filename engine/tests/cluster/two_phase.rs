@@ -14,8 +14,7 @@ pub(super) fn leader_of(cluster: &Cluster, key: &str) -> u32 {
     cluster.leader(shard_of(cluster, key)).unwrap().node.get()
 }
 
-/// A cluster whose node 4 holds nothing, so that it can be lost with its transactions alone. At
-/// level 3 their locks stay until a timer resolves them, as those of a node that restarts at once.
+/// A cluster whose node 4 holds nothing, so that it can be lost with its transactions alone.
 fn cluster_with_spare(seed: u64) -> Cluster {
     let mut cluster = cluster_of(3, seed);
     cluster.add_spare(1);
@@ -24,13 +23,14 @@ fn cluster_with_spare(seed: u64) -> Cluster {
     cluster
 }
 
-/// Node 4 begins a transaction, and dies when the commit is decided, or just before it would be.
+/// Node 4 begins a transaction, and hangs when the commit is decided, or just before it would be.
+/// Its links stay up, so the locks stay for a while.
 fn orphan(cluster: &mut Cluster, lines: &[String], is_decided: bool) {
     let (all, before) = (multi(cluster, &[], lines), total(cluster, |it| it.proposals));
     submit(cluster, 4, all);
     let entries = 2 + u64::from(is_decided);
     assert!(cluster.run_until(100, |it| total(it, |it| it.proposals) == before + entries));
-    cluster.kill(4);
+    cluster.pause(4, true);
     cluster.run(60);
     assert!(total(cluster, |it| it.transactions_prepared) > 0);
     assert_eq!(total(cluster, |it| it.transactions_decided), 3 * u64::from(is_decided));
@@ -183,6 +183,8 @@ fn shards_move_with_their_transactions() {
     (0..3).for_each(|_| cluster.add_spare(1));
     (0..3).for_each(|_| checkpoint(&mut cluster));
     orphan(&mut cluster, &increments(), true);
+    cluster.kill(4);
+    cluster.pause(4, false);
     cluster.start(4);
     move_to(&mut cluster, &[5, 6, 7]);
     let again = multi(&cluster, &[], &increments());
@@ -217,7 +219,11 @@ fn a_write_that_waits_too_long_for_a_lock_is_told_to_try_again() {
     let leader = leader_of(&cluster, B);
     (1..=3).for_each(|node| cluster.freeze_disk(node, true));
     let both = command(&cluster, &format!("MSET {A} 1 {B} 1"));
-    submit(&mut cluster, leader, both);
-    let reply = call(&mut cluster, leader % 3 + 1, &format!("SET {B} 2"));
+    let coordinator = leader % 3 + 1;
+    submit(&mut cluster, coordinator, both);
+    cluster.run(5);
+    // It would give up, and so unlock the key.
+    cluster.pause(coordinator, true);
+    let reply = call(&mut cluster, leader, &format!("SET {B} 2"));
     assert!(reply.starts_with("-TRYAGAIN other transactions kept its keys locked"), "{reply}");
 }

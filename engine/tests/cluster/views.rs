@@ -57,12 +57,12 @@ pub(super) fn a_large_bucket_is_checkpointed_in_parts_under_writes() {
         let at = addr(victim, 0);
         let (mut parts, mut files) = (0, 0);
         while files < 2 {
-            let written = cluster.core(at).stats().checkpointed_buckets;
+            let written = cluster.core(at).stats().checkpoints;
             cluster.checkpoint_on(at, 4 << 10);
             let from = parts * 379 % KEYS;
             write(&mut cluster, leader, (from..from + 40).chain(KEYS - from..KEYS - from + 40));
             parts += 1;
-            files += cluster.core(at).stats().checkpointed_buckets - written;
+            files += cluster.core(at).stats().checkpoints - written;
         }
         assert!(parts > 30, "{parts} parts for two files: the bucket is not taken in parts");
         if seed != 2 {

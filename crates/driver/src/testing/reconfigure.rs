@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use coracle_control::{Change, Configuration, Node};
 use coracle_engine::testing::addr;
-use coracle_engine::{ClusterMap, CoreAddr, Document, Input, ReadMode, Reply, StoredDocument, Via};
+use coracle_engine::{
+    ClusterMap, CoreAddr, CoreConfig, Document, Input, ReadMode, Reply, StoredDocument, Via,
+};
 use coracle_raft::{GroupId, NodeId};
 use coracle_wal::Identity;
 
@@ -141,7 +143,10 @@ impl Cluster {
         let map = ClusterMap::of(configuration);
         for core in self.cores_of(node) {
             self.machine(addr(node, core)).map = map.clone();
-            self.give(addr(node, core), Input::Layout(Arc::new(map.clone())));
+            // As on a node, the settings have their say in each layout.
+            let mut config = CoreConfig::new(addr(node, core), map.clone());
+            (self.configure)(&mut config);
+            self.give(addr(node, core), Input::Layout(config.map));
         }
         if map.number() > self.map.number() {
             self.map = map;

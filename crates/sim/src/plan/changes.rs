@@ -3,6 +3,8 @@
 
 use std::fmt;
 
+use coracle_control::FeatureLevel;
+
 use super::{Fault, MS, Plan, Profile};
 use crate::queue::Micros;
 use crate::rng::Rng;
@@ -88,6 +90,12 @@ impl Plan {
     /// The founders and the spares.
     pub fn all_nodes(&self) -> u32 {
         self.nodes + self.changes.as_ref().map_or(0, |changes| changes.spares)
+    }
+
+    /// The feature level of a node at its first start.
+    pub(crate) fn first_level(&self, node: u32) -> FeatureLevel {
+        let has_upgrade = self.changes.as_ref().is_some_and(|changes| changes.has_upgrade);
+        if has_upgrade && node < self.nodes { FeatureLevel::OLDEST } else { FeatureLevel::NEWEST }
     }
 
     /// Whether clients rest at this time.
