@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 pub struct FeatureLevel(u16);
 
 impl FeatureLevel {
-    /// The level of 0.5.0, and the lowest one that this version works at. A configuration of a lower
-    /// level is *outdated*: it is of an earlier release, and the controller replaces it.
+    /// The level of 0.5.0, and the lowest one that this version works at. A configuration of a
+    /// lower level is *outdated*: it is of an earlier release, and the controller replaces it.
     pub const OLDEST: Self = Self(7);
     /// The level of 0.6.0.
     pub const V8: Self = Self(8);

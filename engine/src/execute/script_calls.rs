@@ -15,7 +15,8 @@ use crate::store::stable_hash;
 use crate::{Database, FeatureLevel, Publication, Reply, WallMillis};
 
 const NOT_UPGRADED: &str = "TRYAGAIN this command works once all nodes have started with this \
-    version, and after 'coracle ctl upgrade finish' if the upgrade is held; see 'coracle ctl status'";
+    version, and after 'coracle ctl upgrade finish' if the upgrade is held; see \
+    'coracle ctl status'";
 /// Bytes accounted for a message, beside its content.
 const PUBLICATION_BYTES: usize = 64;
 

@@ -423,8 +423,8 @@ impl Config {
         self.value_cache_bytes / u64::from(self.core_count())
     }
 
-    /// Whether the data is of a release before 0.5.0, and no configuration of today's feature levels
-    /// has been saved since. `map` is the layout that the node follows.
+    /// Whether the data is of a release before 0.5.0, and no configuration of today's feature
+    /// levels has been saved since. `map` is the layout that the node follows.
     pub fn has_outdated_data(&self, map: &ClusterMap) -> bool {
         match map.number() {
             0 => self.listed.first_level.is_none(),

@@ -173,8 +173,8 @@ impl Identity {
         self.write(dir)
     }
 
-    /// Whether a version has run here that reserves the keys of colocated databases. That began with
-    /// level 6.
+    /// Whether a version has run here that reserves the keys of colocated databases. That began
+    /// with level 6.
     pub(super) const fn has_colocated_databases(&self) -> bool {
         self.format >= format_for(FeatureLevel::new(6))
     }

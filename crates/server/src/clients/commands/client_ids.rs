@@ -43,7 +43,8 @@ pub(crate) fn check(
 ) -> Result<(), Reply> {
     let (state, map) = (&mut connection.state, &context.core.config().map);
     let (user, id) = (state.user.id(), parse_integer(args[2]).unwrap_or(0).cast_unsigned());
-    // Without a configuration the id of the cluster is unknown, and the engine refuses all sessions.
+    // Without a configuration the id of the cluster is unknown, and the engine refuses all
+    // sessions.
     if state.checked_client_id == Some((user, id)) || map.number() == 0 {
         return Ok(());
     }
