@@ -83,7 +83,7 @@ use crate::core::requests::deposed::RetiredTermEnds;
 use crate::core::requests::forward::{Forwards, Parked};
 use crate::core::requests::forwarded_batch::ForwardedBatches;
 use crate::core::requests::keyspace::Keyspace;
-use crate::core::requests::lanes::Pipelines;
+use crate::core::requests::pipeline::Pipelines;
 use crate::core::requests::tagged_writes::TaggedWrites;
 use crate::core::stalls::Stalls;
 use crate::core::values::pending_reads::PendingReads;
@@ -213,7 +213,7 @@ impl Core {
         };
         ctx.update_signal_readers();
         Self {
-            pipelines: Pipelines::new(),
+            pipelines: Pipelines::default(),
             forwarded_batches: ForwardedBatches::new(hasher.clone()),
             coordinator: Coordinator::new(hasher.hash_one(addr), addr.node),
             forwards: Forwards::new(ctx.config.random("forwards"), hasher),

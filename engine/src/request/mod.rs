@@ -114,10 +114,10 @@ pub(crate) struct ClientCommand {
     pub(crate) access: Access,
     /// `None`: it concerns several, or all.
     pub(crate) bucket: Option<BucketId>,
-    /// Its place among the client's commands on that bucket.
+    /// Its place among the commands of its client.
     pub(crate) number: u64,
-    /// See `core::requests::push_order`.
-    pub(crate) epoch: u64,
+    /// Later pushes of its client wait for it, in bucket order.
+    pub(crate) is_awaited: bool,
     /// Its client has [`PipelineOrder::Connection`](crate::PipelineOrder::Connection).
     pub(crate) is_ordered: bool,
     /// `Some` for a write of a session.

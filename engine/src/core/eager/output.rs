@@ -6,7 +6,6 @@ use coracle_raft::{BatchSeq, GroupId};
 use crate::command::Access;
 use crate::core::Core;
 use crate::core::eager::withheld::Output;
-use crate::core::requests::lanes::Followers;
 use crate::group::Group;
 use crate::planted::{Bug, planted};
 use crate::reply::ErrorKind;
@@ -64,7 +63,7 @@ impl Core {
                     self.end_command(&id, &outcome);
                     return self.withhold(batch, Output::Reply(id, outcome));
                 }
-                pipeline.runs.followers = Followers::None;
+                pipeline.close_run();
             }
             // The store shows what it has taken, so the next poll does not count that.
             Origin::Waiter(id) => self.blocking.release_line(id),

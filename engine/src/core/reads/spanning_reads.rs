@@ -79,18 +79,14 @@ impl Core {
         if !self.may_read_spanning() {
             return Err(NoRun::Unreadable);
         }
-        let waiting = self.pipelines.get(client).behind.range(..count.end());
+        let waiting = self.pipelines.get(client).waiting().range(..count.end());
         let commands: Vec<_> = waiting.map(|request| request.command.view()).collect();
         let begun = self.spanning_reads.begin(&mut self.ctx, &commands, *count.start())?;
         let count = match &begun {
             Begun::Here(share) => share.results.len(),
             Begun::Split(split) => split.count,
         };
-        let take = |_| {
-            let (id, request) = self.pipelines.of(client).begin_without_lane();
-            self.task_of(request, id)
-        };
-        let tasks = (0..count).map(take).collect();
+        let tasks = (0..count).map(|_| self.take_task(client)).collect();
         self.open_spanning(begun, Reads { tasks, is_run: true });
         Ok(())
     }

@@ -54,11 +54,7 @@ impl Core {
     /// As [`Core::close_gate`], and takes back the client's reads that are not executed yet.
     pub fn recall_commands(&mut self, client: ClientId, token: Token) {
         self.close_gate(client, token);
-        for (&bucket, lane) in &mut self.pipelines.of(client).lanes {
-            if lane.recall(self.ctx.ticks) {
-                self.ctx.out.room.recalled.insert((client, bucket));
-            }
-        }
+        self.pipelines.recall(client, self.ctx.ticks, &mut self.ctx.out.room);
     }
 
     /// Lets the commands of a client begin that come before `until`, or all of them.

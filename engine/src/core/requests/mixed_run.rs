@@ -5,14 +5,14 @@
 //! the replies one by one, and must not notice: a run that is refused is executed command by
 //! command, and a read is never `UNCERTAIN`.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
 use crate::command::encoding::{CommandView, Op};
 use crate::command::properties::Growth::Appends;
 use crate::command::tiny_limits::effective;
 use crate::command::{Access, Command, VALUE_BYTES_MAX};
 use crate::core::context::Context;
-use crate::core::requests::lanes::{Growth, Waiting};
+use crate::core::requests::reply_size::Growth;
 use crate::execute;
 use crate::group::Group;
 use crate::reply::ErrorKind;
@@ -35,19 +35,18 @@ const REPLY_BYTES_MAX: usize = 6 << 20;
 /// Bytes of the reply to one command beside its values: a number or an error.
 const PART_BYTES: usize = 256;
 
-/// How many of the first commands of `queue` make a run; `None` if no write among them comes after
+/// How many of the first `commands` of a lane make a run; `None` if no write among them comes after
 /// a read. `growth` is that of the writes in flight.
-pub(super) fn length(
+pub(super) fn length<'a>(
     ctx: &Context,
-    queue: &VecDeque<Waiting>,
+    commands: impl Iterator<Item = &'a Command> + Clone,
     mut growth: Growth,
 ) -> Option<usize> {
-    let is_read = |waiting: &Waiting| waiting.request.command.access() == Access::Read;
-    let first_read = queue.iter().take(FIRST_WRITES_MAX).position(is_read)?;
-    let turn = queue.iter().take(KEYS_MAX).skip(first_read).position(|it| !is_read(it))?;
+    let is_read = |command: &Command| command.access() == Access::Read;
+    let first_read = commands.clone().take(FIRST_WRITES_MAX).position(is_read)?;
+    let turn = commands.clone().take(KEYS_MAX).skip(first_read).position(|it| !is_read(it))?;
     let (mut keys, mut bytes, mut arguments, mut stored, mut written) = (0, 0, 0, 0, 0);
-    let fits = |waiting: &&Waiting| {
-        let command = &waiting.request.command;
+    let fits = |command: &&Command| {
         let view = command.view();
         let count = if view.op.is_multi_key() { view.arg_count() } else { 1 };
         (keys, bytes) = (keys + count, bytes + command.payload().len());
@@ -61,10 +60,9 @@ pub(super) fn length(
         let is_short = stored <= REPLY_BYTES_MAX / 2 && written <= REPLY_BYTES_MAX;
         let is_small =
             keys <= KEYS_MAX && bytes <= BYTES_MAX && arguments <= effective(ARGUMENTS_MAX);
-        let is_gated = ctx.out.room.is_gated(waiting.request.client, waiting.request.token);
-        !waiting.is_alone && !is_gated && may_join(command) && is_small && is_short
+        may_join(command) && is_small && is_short
     };
-    Some(queue.iter().take_while(fits).count()).filter(|&count| count > first_read + turn)
+    Some(commands.take_while(fits).count()).filter(|&count| count > first_read + turn)
 }
 
 /// Whether a command means the same as a part of a transaction, and has a short reply if it writes.

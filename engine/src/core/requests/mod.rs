@@ -5,21 +5,18 @@
 
 pub(super) mod admission;
 mod back_pressure;
-mod claims;
 pub(super) mod deposed;
 pub(super) mod forward;
 pub(super) mod forwarded_batch;
 pub(super) mod guards;
 mod held_commands;
 pub(super) mod keyspace;
-pub(super) mod lanes;
 pub(super) mod leader_change;
 mod mixed_run;
 mod moved_jobs;
 mod outcomes;
-mod pipeline;
+pub(super) mod pipeline;
 pub(super) mod proposal;
-mod push_order;
 pub(super) mod reply_size;
 mod resolution;
 mod route;

@@ -1,8 +1,11 @@
 //! Estimates the size of a reply from the replicas of this core, before its command executes.
 
-use crate::command::Command;
 use crate::command::encoding::{CommandView, Op};
+use crate::command::properties::Growth::{
+    Appends, AtFields, AtOffset, Bookkeeping, Deliveries, Never, Replaces, ToRegisters,
+};
 use crate::command::properties::Old;
+use crate::command::{Command, HYPERLOGLOG_BYTES, VALUE_BYTES_MAX};
 use crate::core::groups::Groups;
 use crate::execute::REPLY_BYTES_MAX;
 use crate::execute::collections::reply_size;
@@ -122,5 +125,38 @@ impl Estimate {
         };
         self.is_unknown |= bytes.is_none();
         self.bytes = self.bytes.saturating_add(bytes.unwrap_or(0)).min(REPLY_BYTES_MAX);
+    }
+}
+
+/// An upper bound on the length that writes can give a value.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Growth {
+    /// The longest write that replaces a value.
+    replaced_bytes: usize,
+    /// All writes that add to one.
+    added_bytes: usize,
+}
+
+impl Growth {
+    /// Counts a command.
+    pub(super) fn add(&mut self, command: &Command) {
+        let bytes = command.payload().len();
+        match command.op().properties().growth {
+            _ if command.is_transaction() => self.added_bytes += bytes,
+            Appends => self.added_bytes += bytes,
+            AtOffset | AtFields => self.replaced_bytes = VALUE_BYTES_MAX,
+            ToRegisters => self.replaced_bytes = self.replaced_bytes.max(HYPERLOGLOG_BYTES),
+            Never | Bookkeeping | Deliveries | Replaces => {
+                self.replaced_bytes = self.replaced_bytes.max(bytes);
+            }
+        }
+    }
+
+    pub(super) const fn appends(self) -> bool {
+        self.added_bytes > 0
+    }
+
+    pub(super) const fn bytes(self) -> usize {
+        self.replaced_bytes + self.added_bytes
     }
 }

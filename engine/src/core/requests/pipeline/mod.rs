@@ -1,528 +1,405 @@
-//! Pipelining (`docs/internals/pipelines.md`). This file orders the commands of one client on one
-//! bucket. In connection order, [`runs`] hands them to it, and [`stops`] handles their failures.
+//! The order of a pipeline (`docs/internals/pipelines.md`).
 //!
-//! Waiting for each answer before the next command begins would be enough. Where this core leads
-//! the bucket's group, commands overlap: they are in its log in their order. That ends with its
-//! leadership, for then commands find their new way one by one: one that follows another is not
-//! executed elsewhere, but comes back. To another leader, those that wait go together, see
-//! [`super::forwarded_batch`]. Reads and writes that alternate become a [`mixed_run`].
+//! A client's commands wait in one queue. The [`scheduler`] decides whether the first may begin, by
+//! its [`conflicts`] with those in flight, and in which way. [`begin`] does that, a [`lane`] keeps
+//! the order on one bucket, and [`answers`] ends commands, repeats them, or stops their pipeline.
 //!
-//! On the plain port, a command that comes back or meets an overloaded core begins again once
-//! nothing of its lane is in flight, unless a later one may have been executed by then.
+//! This file has the state that they share. Not here: the way of a command to its leader (`route`).
 
-mod runs;
-mod stops;
+mod answers;
+mod begin;
+mod conflicts;
+mod lane;
+mod scheduler;
 mod stretches;
 
-use coracle_raft::{BatchSeq, GroupId, Term};
+use std::collections::VecDeque;
+use std::mem;
 
-use crate::command::encoding::Op;
-use crate::command::step::Size;
-use crate::command::{Access, Command};
-use crate::core::Core;
-use crate::core::coordinator::batching::may_share_queue;
-use crate::core::coordinator::queues::Place;
-use crate::core::requests::claims::{Claim, Turn};
-use crate::core::requests::forwarded_batch::Sent;
-use crate::core::requests::lanes::{Lane, Order, Retry, Runs, Waiting};
-use crate::core::requests::route::Routed;
-use crate::core::requests::{admission, mixed_run};
-use crate::execute::bounds;
-use crate::planted::{Bug, planted};
-use crate::reply::ErrorKind;
-use crate::request::{APPLIED, ClientCommand, Origin, Task, TaskOutcome, stopped};
-use crate::{BucketId, ClientId, PipelineOrder, ReadMode, Reply, Request, SlotId, Token, Via};
+use coracle_raft::BatchSeq;
+use hashbrown::hash_map::Entry;
 
-/// Commands on one bucket that go to another node together.
-const TOGETHER_MAX: usize = 128;
-/// Bytes of them, unless one alone has more.
-const TOGETHER_BYTES_MAX: usize = 256 << 10;
+use self::conflicts::{Ahead, Claim, Fences};
+use self::lane::{Lane, Waiting};
+use self::stretches::Caution;
+use crate::core::requests::keyspace::Written;
+use crate::ids::id_map::IdMap;
+use crate::request::room::Room;
+use crate::request::{ClientCommand, InSession, TaskOutcome};
+use crate::{BucketId, ClientId, ClusterMap, Request, Token, Unblock};
 
-/// The action for the first waiting commands of a lane.
-enum Next {
-    /// One is refused: it came back, and a later one was executed.
-    Refuse,
-    /// One begins.
-    One(Order),
-    /// This many go to another node as a batch.
-    Batch(usize),
-    /// This many begin as a mixed run.
-    Run(usize, Order),
+/// Bytes of refused commands that all clients may have waiting for the next tick. They count as
+/// their clients' memory, and a driver can stop only what has not arrived yet.
+const RETURNED_BYTES_MAX: usize = 16 << 20;
+
+/// The unanswered commands of one client.
+#[derive(Debug, Default)]
+pub(in crate::core) struct Pipeline {
+    /// Distinguishes the connections that have had this client id.
+    generation: u32,
+    /// It has [`PipelineOrder::Connection`](crate::PipelineOrder::Connection).
+    is_ordered: bool,
+    /// The commands that the scheduler has not let begin.
+    waiting: VecDeque<Request>,
+    /// Bytes of these, and of the queues of the lanes.
+    waiting_bytes: usize,
+    /// The number of the last command that has left `waiting`.
+    last_number: u64,
+    /// Only those with commands.
+    lanes: IdMap<BucketId, Lane>,
+    /// Commands in flight that are in no lane.
+    without_lane: u32,
+    /// In connection order: where the commands in flight are, if there are any.
+    run: Ahead,
+    /// In bucket order: the commands in flight that are in no lane.
+    claims: Vec<Claim>,
+    fences: Fences,
+    caution: Caution,
+    /// A write has stopped the pipeline, so no command in flight begins again.
+    is_stopped: bool,
+    /// The first of `waiting` waits for the next tick.
+    is_delayed: bool,
+    /// As [`Lane::retries_until`], for the commands without a lane.
+    retries_until: Option<u64>,
+    /// `waiting` is among the queues that are due.
+    is_listed: bool,
+    /// The newest batch that a withheld reply of an ended command waits for.
+    pub(in crate::core) unsynced: BatchSeq,
+    /// The shards that its `WAIT` asks.
+    written: Written,
+    /// The client has closed its side, and may be gone: `WAIT` must not block for ever.
+    is_leaving: bool,
+    /// How its latest blocking command is to end, if it is not to wait.
+    pub(in crate::core) unblock: Option<Unblock>,
+    /// The boot clock at its last command that removes elements.
+    pub(super) removed_at_ms: Option<u64>,
+    /// That command is a pop, which may block, so its reply sets the time again.
+    pub(super) awaits_element: bool,
+    /// The boot clock at its last script that may write.
+    pub(super) scripted_at_ms: Option<u64>,
 }
 
-impl Core {
-    /// A client's command: begins it, or keeps it until those before it are answered, or until it
-    /// is known which of those behind it go with it.
-    pub(in crate::core) fn request(&mut self, mut request: Request) {
-        self.ctx.counters.commands += 1;
-        request.command.measure();
-        if request.command.size() != Size::Large {
-            request.command.use_newest_forms();
-        }
-        if request.command.slot() == SlotId::CONTROLLER {
-            // It has no slot that a client could be redirected to.
-            request.via = Via::Plain;
-        }
-        self.note_move(request.client, &mut request.command);
-        let (client, bytes) = (request.client, request.command.payload().len());
-        if request.command.access() == Access::Write {
-            self.note_write(client, &request.command);
-        }
-        let pipeline = self.pipelines.of(client);
-        let is_next = !pipeline.is_ordered
-            && pipeline.behind.is_empty()
-            && !self.ctx.out.room.is_gated(client, request.token);
-        let bucket = if is_next { self.bucket_of(&request) } else { None };
-        let pipeline = self.pipelines.of(client);
-        let Some(bucket) = bucket.filter(|&it| pipeline.may_enter(it, &request)) else {
-            pipeline.unblock.take_if(|_| request.command.blocks());
-            pipeline.waiting_bytes += bytes;
-            pipeline.behind.push_back(request);
-            if pipeline.is_ordered {
-                // Its run is chosen when all that has arrived with it is known.
-                self.pipelines.list(client);
-            } else if is_next {
-                self.advance_behind(client);
-            }
-            return;
-        };
-        self.enter_lane(bucket, request);
+impl Pipeline {
+    /// The commands that have not begun, and are in no lane.
+    pub(in crate::core) const fn waiting(&self) -> &VecDeque<Request> {
+        &self.waiting
     }
 
-    /// Begins a command, or keeps it in its lane.
+    /// Lets no further command begin in connection order until those in flight have ended.
+    pub(in crate::core) const fn close_run(&mut self) {
+        self.run = Ahead::Barrier;
+    }
+
+    /// The first waiting command, unless it must wait for a tick or for room.
     #[inline]
-    fn enter_lane(&mut self, bucket: BucketId, request: Request) -> Option<Routed> {
-        let (led, bytes) = (self.led_term(&request.command), request.command.payload().len());
-        let pipeline = self.pipelines.of(request.client);
-        let is_deferred = pipeline.must_defer(bucket, &request);
-        let (lane, access) = (pipeline.lanes.entry(bucket).or_default(), request.command.access());
-        let is_forwarded = request.via == Via::Plain && led.is_none();
-        // Once in flight, the read would hold up a write that arrives with it.
-        let may_begin_run = access == Access::Read && lane.is_writing();
-        let order = lane.order(access, led);
-        let waits = is_deferred || !lane.queue.is_empty() || order == Order::Waits;
-        if is_forwarded || may_begin_run || waits {
-            pipeline.waiting_bytes += bytes;
-            self.pipelines.push(bucket, request);
-            return None;
-        }
-        let number = lane.next_number();
-        lane.begin(&request.command, led);
-        let id = pipeline.begin_at_once(bucket, number, &request);
-        self.begin(request, id, order)
+    fn first(&self, room: &Room) -> Option<&Request> {
+        self.waiting.front().filter(|it| !self.is_delayed && !room.is_gated(it.client, it.token))
     }
 
-    /// Remembers for `WAIT` which shards a client writes to.
-    #[inline]
-    fn note_write(&mut self, client: ClientId, command: &Command) {
-        let (map, written) = (&self.ctx.config.map, &mut self.pipelines.of(client).written);
-        if command.is_keyspace_wide() || command.size() == Size::Large {
-            (0..map.group_count()).for_each(|group| written.insert(GroupId::new(group)));
-        } else if command.op().is_multi_key() && command.slot() != SlotId::CONTROLLER {
-            if written.count() < map.group_count() {
-                command.view().slots().for_each(|slot| written.insert(map.group_of_slot(slot)));
-            }
-        } else if command.slot() != SlotId::CONTROLLER {
-            written.insert(map.group_of_slot(command.slot()));
-        }
-    }
-
-    /// Reports that a client has closed its side of the connection, and may be gone. Its commands
-    /// are still executed, but a `WAIT` answers with what it finds, instead of blocking, and a
-    /// blocked command takes nothing.
-    pub fn client_leaves(&mut self, client: ClientId) {
-        self.pipelines.of(client).is_leaving = true;
-        self.review_waiter(client);
-    }
-
-    /// Sets the order of a client's later commands. All earlier ones must be answered. A new
-    /// client has [`PipelineOrder::Bucket`].
-    pub fn set_pipeline_order(&mut self, client: ClientId, order: PipelineOrder) {
-        let pipeline = self.pipelines.of(client);
-        (pipeline.is_ordered, pipeline.runs) =
-            (order == PipelineOrder::Connection, Runs::default());
-    }
-
-    /// The writes that the last drain has taken from their pipelines and appended, for tracing.
-    pub fn proposed_writes(&self) -> &[Token] {
-        &self.pipelines.proposed
-    }
-
-    /// Begins the commands that need not wait any more.
-    pub(in crate::core) fn advance_clients(&mut self) {
-        self.take_back_returned();
-        let is_draining =
-            |it: &(_, _)| self.pipelines.lane(it.0, it.1).is_some_and(Lane::is_draining);
-        self.ctx.out.room.recalled.retain(is_draining);
-        // Twice, for the lanes that commands enter from behind one without a bucket.
-        for _ in 0..2 {
-            for (client, bucket) in self.pipelines.take_ready() {
-                match bucket {
-                    Some(bucket) => self.advance_lane(client, bucket),
-                    None => {
-                        self.pipelines.of(client).is_listed = false;
-                        self.advance_behind(client);
-                    }
-                }
-            }
-        }
-    }
-
-    /// Lets commands enter their lanes, or begin if they have none, until one must wait.
-    fn advance_behind(&mut self, client: ClientId) {
-        if self.pipelines.of(client).is_ordered {
-            return self.advance_runs(client);
-        }
-        while let Some(request) = self.pipelines.of(client).next_behind(&self.ctx.out.room) {
-            let Some(bucket) = self.bucket_of(&request) else {
-                match self.begin_claimed(request) {
-                    Ok(()) => continue,
-                    Err(request) => return self.pipelines.of(client).behind.push_front(request),
-                }
-            };
-            let pipeline = self.pipelines.of(client);
-            if !pipeline.may_enter(bucket, &request) {
-                return pipeline.behind.push_front(request);
-            }
-            self.pipelines.push(bucket, request);
-        }
-    }
-
-    /// Begins a command without a lane, or gives it back if it must wait.
-    fn begin_claimed(&mut self, request: Request) -> Result<(), Request> {
-        let (claim, command) = (self.claim_of(&request.command), &request.command);
-        let may_pipeline = self.may_pipeline(command);
-        let pipeline = self.pipelines.of(request.client);
-        let place = match pipeline.turn(&request, &claim, may_pipeline) {
-            Turn::Now if pipeline.runs.serial > 0 => Place::ByKeys,
-            Turn::Now => Place::Any,
-            Turn::Behind(queue) if self.coordinator.admits(queue, command) => Place::Behind(queue),
-            Turn::Behind(_) | Turn::Later => return Err(request),
-        };
-        let id = pipeline.claim(&request, claim);
-        if !may_pipeline {
-            self.begin(request, id, Order::Free);
-            return Ok(());
-        }
-        match self.coordinate_in(&self.task_of(request, id), place) {
-            Some(queue) => self.pipelines.of(id.client).claims.set_queue(queue),
-            // The next one must not pass it.
-            None => self.take_back_returned(),
-        }
-        Ok(())
-    }
-
-    /// Whether a command without a lane goes to a queue of the coordinator that keeps its order.
-    fn may_pipeline(&self, command: &Command) -> bool {
-        !command.is_keyspace_wide() && !command.blocks() && may_share_queue(command)
-    }
-
-    fn advance_lane(&mut self, client: ClientId, bucket: BucketId) {
-        if !self.pipelines.visit(client, bucket, self.ctx.ticks) {
-            return;
-        }
-        let mut may_run = true;
-        while let Some(lane) = self.pipelines.lane(client, bucket)
-            && let Some((next, led)) = self.next(lane, &mut may_run)
-        {
-            let mut take = |led| self.pipelines.of(client).begin_first(bucket, led);
-            match next {
-                Next::Refuse => {
-                    let text = "TRYAGAIN the command was not executed, and later commands of its \
-                                pipeline have passed it";
-                    let refusal = TaskOutcome::failed(ErrorKind::Unavailable, text);
-                    self.ctx.out.reply(Origin::Client(take(None).0), refusal);
-                }
-                Next::One(order) => {
-                    let (id, request) = take(led);
-                    if led.is_some() {
-                        let lane = self.pipelines.of(client).lane(bucket);
-                        lane.reply_bytes += self.ctx.reply_bytes(&request.command);
-                    }
-                    self.begin(request, id, order);
-                }
-                Next::Batch(count) => {
-                    let steps: Vec<_> = (0..count).map(|_| take(None)).collect();
-                    if planted(Bug::RunScattered) {
-                        for (id, request) in steps {
-                            self.begin(request, id, Order::Free);
-                        }
-                        continue;
-                    }
-                    let task = self.batch_of(steps, false);
-                    self.route(task);
-                }
-                Next::Run(count, order) => {
-                    let steps = (0..count).map(|_| take(None)).collect();
-                    // Nothing follows it: if it is refused, its commands begin again one by one.
-                    self.pipelines.of(client).lane(bucket).led = None;
-                    let task = self.batch_of(steps, true);
-                    self.route(Task { is_pipelined: order == Order::Pipelined, ..task });
-                }
-            }
-        }
-    }
-
-    /// What may begin in a lane, and the term in which this core would take it as leader. A run is
-    /// looked for only while `may_run` is set, so that a long queue is searched once.
-    fn next(&self, lane: &Lane, may_run: &mut bool) -> Option<(Next, Option<Term>)> {
-        let first = &lane.queue.front()?.request;
-        let (access, led) = (first.command.access(), self.led_term(&first.command));
-        let order = lane.order(access, led);
-        if lane.is_overtaken() {
-            return Some((Next::Refuse, None));
-        }
-        if order == Order::Waits || self.ctx.out.room.is_gated(first.client, first.token) {
-            return None;
-        }
-        let is_forwarded = first.via == Via::Plain && led.is_none();
-        // At the leader, writes need no run before the first read.
-        if (is_forwarded || (led.is_some() && access == Access::Read)) && std::mem::take(may_run) {
-            let order = lane.order(Access::Write, led);
-            let growth = if order == Order::Free { Default::default() } else { lane.growth };
-            let run =
-                (order != Order::Waits).then(|| mixed_run::length(&self.ctx, &lane.queue, growth));
-            if let Some(count) = run.flatten() {
-                return Some((Next::Run(count, order), led));
-            }
-        }
-        let count = if is_forwarded { self.batch_length(lane, access) } else { 1 };
-        Some((if count > 1 { Next::Batch(count) } else { Next::One(order) }, led))
-    }
-
-    /// How many of the first commands of a lane can go to their leader as a batch.
-    fn batch_length(&self, lane: &Lane, access: Access) -> usize {
-        let mut bytes = 0;
-        let joins = |waiting: &&Waiting| {
-            let Request { client, token, via, read_mode, command, .. } = &waiting.request;
-            bytes += command.payload().len();
-            // Others are answered with where the leader is, or read here.
-            let is_for_leader =
-                *via == Via::Plain && (access == Access::Write || *read_mode == ReadMode::Leader);
-            let is_single = command.is_transaction()
-                || self.ctx.out.room.is_gated(*client, *token)
-                || command.op() == Op::Backup
-                || command.needs_coordinator()
-                || command.changes_and_shows()
-                || admission::version_refusal(&self.ctx, command).is_some();
-            command.access() == access && is_for_leader && !is_single && bytes <= TOGETHER_BYTES_MAX
-        };
-        lane.queue.iter().take(TOGETHER_MAX).take_while(joins).count()
+    /// Whether a command has left `waiting`, and is not answered.
+    fn is_busy(&self) -> bool {
+        self.without_lane > 0 || !self.lanes.is_empty()
     }
 
     #[inline]
-    pub(in crate::core) fn task_of(&self, request: Request, id: ClientCommand) -> Task {
-        let Request { via, read_mode, at, command, .. } = request;
-        let follows = self.pipelines.get(id.client).unsynced;
-        Task {
-            via,
-            read_mode,
-            follows,
-            ..Task::new(Origin::Client(id), command, at, self.ctx.deadline())
+    fn take_first(&mut self) -> Request {
+        let request = self.waiting.pop_front().expect("the scheduler has looked at it");
+        self.waiting_bytes -= request.command.payload().len();
+        self.caution.note_begun();
+        // A stop closes the run, so all that it has stopped has ended by now.
+        self.is_stopped = false;
+        request
+    }
+
+    /// Gives a command the next number.
+    #[inline]
+    fn next_id(&mut self, request: &Request, bucket: Option<BucketId>) -> ClientCommand {
+        self.last_number += 1;
+        ClientCommand {
+            client: request.client,
+            generation: self.generation,
+            token: request.token,
+            access: request.command.access(),
+            bucket,
+            number: self.last_number,
+            is_ordered: self.is_ordered,
+            is_awaited: !self.is_ordered && conflicts::is_awaited(request),
+            session: InSession::of(&request.command),
         }
     }
 
-    fn batch_of(&mut self, steps: Vec<(ClientCommand, Request)>, is_run: bool) -> Task {
-        let follows = self.pipelines.get(steps[0].0.client).unsynced;
-        Task { follows, ..self.forwarded_batches.send(steps, is_run, self.ctx.deadline()) }
-    }
-
-    /// Returns where the command is, if it was routed to its bucket.
-    fn begin(&mut self, request: Request, id: ClientCommand, order: Order) -> Option<Routed> {
-        if request.command.is_keyspace_wide() {
-            let (Request { via, at, command, .. }, origin) = (request, Origin::Client(id));
-            let written = &self.pipelines.of(id.client).written;
-            let step = match command.op() {
-                Op::Wait => self.keyspace.wait(&self.ctx, origin, &command, written),
-                _ => self.keyspace.take(&mut self.ctx, origin, via, at, &command),
-            };
-            self.advance_keyspace(step);
-            return None;
-        }
-        let mut task = self.task_of(request, id);
-        task.is_pipelined = order == Order::Pipelined;
-        let lane = || self.pipelines.lane(id.client, id.bucket?);
-        if task.is_pipelined && id.access == Access::Read && lane().is_some_and(Lane::is_writing) {
-            // The batch of the write before it is not known yet.
-            task.follows = APPLIED;
-        }
-        let mut routed = None;
-        if task.command.blocks() {
-            self.block(id, &task);
-        } else if id.bucket.is_none() && task.command.lists_strings() && !task.command.is_long() {
-            self.read_spanning(task);
-        } else if id.bucket.is_none() || task.command.needs_coordinator() {
-            self.coordinate(&task);
-        } else {
-            routed = Some(self.route_in_lane(task));
-        }
-        // If it was refused, the next one must not pass it.
-        if !self.ctx.out.returned.is_empty() {
-            self.take_back_returned();
-        }
-        routed
-    }
-
-    /// Puts the commands that were refused for now back into their lanes.
-    fn take_back_returned(&mut self) {
-        for (id, task, outcome) in std::mem::take(&mut self.ctx.out.returned) {
-            let deadline = task.deadline;
-            self.retry_or_answer(id, request_of(&id, task), outcome, deadline);
-        }
-    }
-
-    /// Gives a command of a batch or read run back to its pipeline, where `serial` commands then go
-    /// one by one. Of several commands, the last must come first.
-    pub(in crate::core) fn fall_back(&mut self, task: Task, serial: usize) {
-        let Origin::Client(id) = task.origin else { unreachable!("only clients have pipelines") };
-        if !self.pipelines.fall_back(&id, request_of(&id, task), serial) {
-            self.ctx.out.reply(Origin::Client(id), stopped());
-        }
-    }
-
-    /// Handles the answer to a batch or a mixed run of this core's clients.
-    pub(in crate::core) fn batch_answered(
-        &mut self,
-        number: u64,
-        outcome: TaskOutcome,
-        shown: BatchSeq,
-    ) {
-        let Some(Sent { mut steps, is_run, deadline }) = self.forwarded_batches.take(number) else {
-            return;
-        };
-        if is_run && mixed_run::must_split(&outcome) {
-            for (id, request) in steps {
-                if !self.pipelines.take_back(&id, request, Retry::Alone, self.ctx.ticks) {
-                    self.ctx.out.reply(Origin::Client(id), stopped());
-                }
-            }
-            return;
-        }
-        let outcomes: Vec<_> = match outcome {
-            TaskOutcome::Done(Reply::Array(replies)) if !replies.is_empty() => {
-                replies.into_iter().map(TaskOutcome::Done).collect()
-            }
-            TaskOutcome::Parts(parts) => parts,
-            // The room is for the first. The others wait behind it.
-            TaskOutcome::NeedsRoom(_) => {
-                let others = std::iter::repeat_n(TaskOutcome::NeedsRoom(0), steps.len() - 1);
-                std::iter::once(outcome).chain(others).collect()
-            }
-            refusal => vec![refusal; steps.len()],
-        };
-        let has_failure =
-            outcomes.iter().any(|it| it.kind().is_some_and(|it| it != ErrorKind::Refused));
-        let rest = steps.split_off(outcomes.len().min(steps.len()));
-        for ((id, request), mut outcome) in steps.into_iter().zip(outcomes) {
-            if is_run {
-                outcome = mixed_run::outcome_of(&request.command, outcome);
-            }
-            match outcome.is_transient() {
-                true => self.retry_or_answer(id, request, outcome, deadline),
-                false => self.ctx.out.reply_showing(shown, Origin::Client(id), outcome),
-            }
-        }
-        if rest.last().is_some_and(|(id, _)| self.ctx.out.room.is_gated(id.client, id.token)) {
-            for (id, request) in rest {
-                self.retry_or_answer(id, request, TaskOutcome::NeedsRoom(0), deadline);
-            }
-        } else if has_failure {
-            // They must not pass a command that begins again, or that stops its pipeline.
-            for (id, request) in rest {
-                self.retry_or_answer(id, request, TaskOutcome::OutOfOrder, deadline);
-            }
-        } else if !rest.is_empty() {
-            let task = self.batch_of(rest, false);
-            self.route(task);
-        }
-    }
-
-    fn retry_or_answer(
-        &mut self,
-        id: ClientCommand,
-        mut request: Request,
-        outcome: TaskOutcome,
-        deadline: u64,
-    ) {
-        let now = self.ctx.ticks;
-        if outcome.is_transient() && self.pipelines.get(id.client).runs.is_stopped {
-            return self.ctx.out.reply(Origin::Client(id), stopped());
-        }
-        if outcome == TaskOutcome::Large {
-            request.command.set_coordinated();
-            self.pipelines.take_back(&id, request, Retry::Alone, now);
-            return;
-        }
-        if let TaskOutcome::NeedsRoom(bytes) = outcome {
-            // The lack may be that of another core, which needs time.
-            let retry = Retry::WithRoom { tick: now + u64::from(bytes > 0) };
-            let room = &mut self.ctx.out.room;
-            if self.pipelines.take_back(&id, request, retry, now) && room.is_long(bytes) {
-                room.request(&id, bytes);
-            }
-            return;
-        }
-        // An overloaded core needs time; a new leader is waited for on the way to it.
-        let retry =
-            Retry::From { tick: now + u64::from(outcome != TaskOutcome::OutOfOrder), deadline };
-        // Core ports retry only what has come back for the sake of a large command.
-        let is_behind_large = || self.pipelines.is_behind_large(&id);
-        let may_pass_later =
-            outcome.is_transient() && (request.via == Via::Plain || is_behind_large());
-        if !(may_pass_later && self.pipelines.take_back(&id, request, retry, now)) {
-            self.ctx.out.reply(Origin::Client(id), outcome);
-        }
-    }
-
-    /// `None` for a command that concerns several buckets, or all, that blocks, that may use
-    /// undeclared keys, or that may have to be undone.
+    /// Takes out the first waiting command, which is in flight without a lane from now on.
     #[inline(always)]
-    fn bucket_of(&self, request: &Request) -> Option<BucketId> {
-        let command = &request.command;
-        let is_in_one = command.size() != Size::Large
-            && !command.is_keyspace_wide()
-            && !command.blocks()
-            && !command.has_undeclared_keys()
-            && !self.ctx.spans_buckets(command)
-            && !(command.is_transaction()
-                && (self.may_meet_limit(command) || self.needs_no_entry(command)));
-        is_in_one.then(|| self.ctx.config.map.bucket_of(command.slot()))
+    fn begin_without_lane(&mut self, map: &ClusterMap) -> (ClientCommand, Request) {
+        let request = self.take_first();
+        let id = self.next_id(&request, None);
+        self.without_lane += 1;
+        if !self.is_ordered {
+            self.claims.push(Claim::new(&id, &request.command, map));
+        }
+        (id, request)
     }
 
-    /// Whether a transaction needs a coordinator to be refused as a whole.
-    fn may_meet_limit(&self, command: &Command) -> bool {
-        command.slot() != SlotId::CONTROLLER
-            && !(bounds::always_fits(&command.view()) || planted(Bug::UnboundedExecLogged))
-    }
-
-    /// Whether a transaction only reads, which a coordinator does without the log.
-    fn needs_no_entry(&self, command: &Command) -> bool {
-        command.slot() != SlotId::CONTROLLER && !command.has_tag() && !command.view().may_write()
-    }
-
-    /// The buckets of such a command.
-    fn claim_of(&self, command: &Command) -> Claim {
-        let bucket_of = |key| self.ctx.config.map.bucket_of(SlotId::of_key(key));
-        // A script that declares no key has given no hint.
-        let is_wide =
-            command.is_keyspace_wide() || command.size() == Size::Large || command.lists_keys();
-        match is_wide || command.blocks() || command.keys().next().is_none() {
-            true => Claim::All,
-            false => Claim::Buckets(command.view().keys().map(bucket_of).collect()),
+    #[inline]
+    fn end_without_lane(&mut self, id: &ClientCommand) {
+        self.without_lane -= 1;
+        if !self.is_ordered {
+            self.claims.retain(|claim| claim.number != id.number);
         }
     }
 
-    /// The term in which this core would take the command as leader.
-    fn led_term(&self, command: &Command) -> Option<Term> {
-        let group = self.ctx.config.map.group_of_slot(command.slot());
-        let here = self.ctx.groups.get(group)?;
-        let takes =
-            here.raft.accepts_proposals() && here.can_stamp() && !command.needs_coordinator();
-        (takes && !self.parked.holds(group)).then(|| here.raft.term())
+    /// The lane of a bucket that has commands.
+    fn lane(&mut self, bucket: BucketId) -> &mut Lane {
+        self.lanes.get_mut(&bucket).expect("a lane stays until its commands are answered")
+    }
+
+    /// Takes out the commands that have not begun, from the first on for which `is_first` holds.
+    #[cold]
+    fn take_from(&mut self, is_first: impl Fn(&Request) -> bool) -> Vec<Token> {
+        let mut taken = Vec::new();
+        for Lane { queue, .. } in self.lanes.values_mut() {
+            let first = queue.iter().position(|it| is_first(&it.request)).unwrap_or(queue.len());
+            taken.extend(queue.drain(first..).map(|it| it.request));
+        }
+        let first = self.waiting.iter().position(|it| !taken.is_empty() || is_first(it));
+        taken.extend(self.waiting.drain(first.unwrap_or(self.waiting.len())..));
+        self.lanes.retain(|_, lane| !lane.is_empty());
+        self.waiting_bytes -= taken.iter().map(|it| it.command.payload().len()).sum::<usize>();
+        taken.into_iter().map(|request| request.token).collect()
     }
 }
 
-fn request_of(id: &ClientCommand, task: Task) -> Request {
-    let Task { via, read_mode, at, command, .. } = task;
-    Request { client: id.client, token: id.token, via, read_mode, at, command }
+/// The queue of a client's lane, or without a bucket its [`Pipeline::waiting`].
+type QueueOf = (ClientId, Option<BucketId>);
+
+/// The queues whose first commands may begin.
+#[derive(Debug, Default)]
+struct Due(VecDeque<QueueOf>);
+
+impl Due {
+    /// `is_listed` belongs to the queue, and keeps it from being listed twice.
+    #[inline]
+    fn add(&mut self, queue: QueueOf, is_listed: &mut bool) {
+        if !mem::replace(is_listed, true) {
+            self.0.push_back(queue);
+        }
+    }
+}
+
+/// When a command that was certainly not executed begins again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Retry {
+    /// At once, but not together with others.
+    Alone,
+    /// From this tick on.
+    From(u64),
+}
+
+/// The commands of all clients of one core.
+#[derive(Debug, Default)]
+pub(in crate::core) struct Pipelines {
+    /// By the client's number.
+    list: Vec<Pipeline>,
+    due: Due,
+    /// The queues that are due with the next tick.
+    delayed: Vec<QueueOf>,
+    /// Bytes of the commands that came back in this tick, and wait for the next.
+    returned_bytes: usize,
+    /// Writes that have stopped their pipelines, until the driver takes them.
+    stopped: Vec<Token>,
+    /// The same for commands that stop them at their next write.
+    refused: Vec<Token>,
+    /// Writes that the last drain has taken from their pipelines and appended.
+    proposed: Vec<Token>,
+}
+
+impl Pipelines {
+    #[inline]
+    pub(in crate::core) fn of(&mut self, client: ClientId) -> &mut Pipeline {
+        let index = client.0 as usize;
+        if index >= self.list.len() {
+            self.grow(index + 1);
+        }
+        &mut self.list[index]
+    }
+
+    #[cold]
+    fn grow(&mut self, len: usize) {
+        self.list.resize_with(len, Pipeline::default);
+    }
+
+    /// The pipeline of a client that has sent a command.
+    pub(in crate::core) fn get(&self, client: ClientId) -> &Pipeline {
+        &self.list[client.0 as usize]
+    }
+
+    /// Has the scheduler look at a client's waiting commands in the next drain.
+    #[inline]
+    fn schedule(&mut self, client: ClientId) {
+        self.due.add((client, None), &mut self.list[client.0 as usize].is_listed);
+    }
+
+    /// As [`Pipelines::schedule`], but only after the next tick.
+    fn delay(&mut self, client: ClientId) {
+        self.of(client).is_delayed = true;
+        self.delayed.push((client, None));
+    }
+
+    /// Lets a command wait in its lane, in the order of their numbers.
+    fn enqueue(&mut self, bucket: BucketId, command: Waiting) {
+        let ClientCommand { client, number, .. } = command.id;
+        let pipeline = &mut self.list[client.0 as usize];
+        pipeline.waiting_bytes += command.request.command.payload().len();
+        let Lane { queue, is_listed, .. } = pipeline.lanes.entry(bucket).or_default();
+        match queue.back().is_none_or(|last| last.id.number < number) {
+            true => queue.push_back(command),
+            false => queue.insert(queue.partition_point(|it| it.id.number < number), command),
+        }
+        self.due.add((client, Some(bucket)), is_listed);
+    }
+
+    /// Lists the queues of a client whose gate has moved. The time at it counts for no deadline.
+    pub(super) fn review(&mut self, client: ClientId, room: &Room) {
+        let Some(pipeline) = self.list.get_mut(client.0 as usize) else { return };
+        for (&bucket, lane) in &mut pipeline.lanes {
+            let is_open = |first: &Waiting| !room.is_gated(client, first.id.token);
+            if lane.queue.front().is_some_and(is_open) && !lane.is_listed {
+                lane.retries_until = None;
+                self.due.add((client, Some(bucket)), &mut lane.is_listed);
+            }
+        }
+        if !pipeline.waiting.is_empty() && !pipeline.is_listed {
+            pipeline.retries_until = None;
+            self.schedule(client);
+        }
+    }
+
+    /// Has the reads in flight in a client's lanes come back, unless they are executed already.
+    pub(super) fn recall(&mut self, client: ClientId, now: u64, room: &mut Room) {
+        for (&bucket, lane) in &mut self.of(client).lanes {
+            if lane.recall(now) {
+                room.recalled.insert((client, bucket));
+            }
+        }
+    }
+
+    pub(in crate::core) fn tick(&mut self) {
+        for &(client, _) in &self.delayed {
+            self.list[client.0 as usize].is_delayed = false;
+        }
+        self.due.0.extend(self.delayed.drain(..));
+        self.returned_bytes = 0;
+    }
+
+    pub(in crate::core) fn begin_drain(&mut self) {
+        self.proposed.clear();
+    }
+
+    /// Whether the connection of a command is still open.
+    #[inline]
+    pub(in crate::core) fn is_current(&self, id: &ClientCommand) -> bool {
+        self.get(id.client).generation == id.generation
+    }
+
+    /// Records the answer to such a command, and lists the queues that may have waited for it.
+    fn answered(&mut self, id: &ClientCommand, outcome: &TaskOutcome) {
+        let (client, pipeline) = (id.client, &mut self.list[id.client.0 as usize]);
+        if let Some(bucket) = id.bucket {
+            let Entry::Occupied(mut entry) = pipeline.lanes.entry(bucket) else {
+                unreachable!("the command has begun")
+            };
+            let lane = entry.get_mut();
+            lane.answered(id, outcome);
+            if lane.is_empty() {
+                entry.remove();
+            } else if !lane.queue.is_empty() {
+                self.due.add((client, Some(bucket)), &mut lane.is_listed);
+            }
+            if id.is_awaited {
+                pipeline.fences.answered(id.number);
+                while let Some(bucket) = pipeline.fences.next_released() {
+                    self.due.add((client, Some(bucket)), &mut pipeline.lane(bucket).is_listed);
+                }
+            }
+        } else {
+            pipeline.end_without_lane(id);
+            pipeline.retries_until.take_if(|_| !outcome.is_transient());
+        }
+        if !pipeline.waiting.is_empty() {
+            self.due.add((client, None), &mut pipeline.is_listed);
+        }
+    }
+
+    /// Counts a retry after a refusal, of a command with this deadline. Returns `false` if its time
+    /// is over, or if too much has come back. `delayed_bytes` are those that wait for a tick.
+    fn admit_retry(
+        &mut self,
+        id: &ClientCommand,
+        deadline: u64,
+        delayed_bytes: usize,
+        now: u64,
+    ) -> bool {
+        let pipeline = &mut self.list[id.client.0 as usize];
+        let retries_until = match id.bucket {
+            Some(bucket) => &mut pipeline.lane(bucket).retries_until,
+            None => &mut pipeline.retries_until,
+        };
+        let is_admitted = now < *retries_until.get_or_insert(deadline)
+            && self.returned_bytes + delayed_bytes <= RETURNED_BYTES_MAX;
+        if is_admitted {
+            self.returned_bytes += delayed_bytes;
+        }
+        is_admitted
+    }
+
+    /// Puts a command that was certainly not executed back where it waited.
+    fn take_back(&mut self, id: ClientCommand, request: Request, retry: Retry) {
+        let (pipeline, is_alone) = (self.of(id.client), retry == Retry::Alone);
+        if let Some(bucket) = id.bucket {
+            pipeline.lane(bucket).came_back(id.access, retry);
+            return self.enqueue(bucket, Waiting { id, request, is_fenced: false, is_alone });
+        }
+        // Nothing that conflicts with it has passed it.
+        pipeline.end_without_lane(&id);
+        pipeline.waiting_bytes += request.command.payload().len();
+        pipeline.waiting.push_front(request);
+        if is_alone { self.schedule(id.client) } else { self.delay(id.client) }
+    }
+
+    /// Drops the commands of a closed connection. Returns the generation of the client id that
+    /// ends.
+    pub(in crate::core) fn forget(&mut self, client: ClientId) -> u32 {
+        let pipeline = self.of(client);
+        let generation = pipeline.generation;
+        *pipeline = Pipeline { generation: generation.wrapping_add(1), ..Pipeline::default() };
+        generation
+    }
+
+    /// Whether all commands of a client are answered, and no answer waits for the disk.
+    #[inline]
+    pub(in crate::core) fn is_idle(&self, client: ClientId, durable: BatchSeq) -> bool {
+        let pipeline = self.list.get(client.0 as usize);
+        pipeline.is_none_or(|it| it.waiting.is_empty() && !it.is_busy() && it.unsynced <= durable)
+    }
+
+    pub(in crate::core) fn is_leaving(&self, client: ClientId) -> bool {
+        self.list.get(client.0 as usize).is_some_and(|pipeline| pipeline.is_leaving)
+    }
+
+    /// Whether commands wait that may begin.
+    pub(in crate::core) fn are_ready(&self) -> bool {
+        !self.due.0.is_empty()
+    }
+
+    /// Commands of a client that have not begun.
+    #[cfg(any(test, feature = "testing"))]
+    pub(in crate::core) fn waiting_commands(&self, client: ClientId) -> usize {
+        let Some(pipeline) = self.list.get(client.0 as usize) else { return 0 };
+        pipeline.waiting.len() + pipeline.lanes.values().map(|it| it.queue.len()).sum::<usize>()
+    }
+
+    /// Bytes of the commands of a client that have not begun.
+    pub(in crate::core) fn waiting_bytes(&self, client: ClientId) -> usize {
+        self.list.get(client.0 as usize).map_or(0, |pipeline| pipeline.waiting_bytes)
+    }
 }

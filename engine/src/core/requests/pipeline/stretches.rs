@@ -1,138 +1,159 @@
-//! Chooses the next run of a pipeline in connection order.
+//! The cheapest way for the waiting commands of a pipeline in connection order, when none is in
+//! flight. Any of the ways keeps the order.
 //!
 //! A *stretch* is a sequence of commands that keep their order without a transaction: those of one
 //! lane, reads, or overlapped writes. Each takes a round or a commit, and a batch about three. In a
 //! colocated database a batch takes one.
 
+use crate::BucketId;
 use crate::command::{Access, Command};
-use crate::core::Core;
+use crate::core::context::Context;
 use crate::core::coordinator::batching::may_be_guest;
-use crate::core::requests::lanes::{Pipeline, RUN_MAX};
-use crate::{BucketId, Request};
+use crate::core::requests::pipeline::Pipeline;
+use crate::core::requests::pipeline::scheduler::{Way, lane_of};
 
+/// Commands of one batch or read run.
+const RUN_MAX: usize = 1024;
+/// Reads to which failures can shorten a read run.
+const READS_MIN: usize = 4;
 /// Rounds and commits, one after the other, up to which commands are not batched.
 pub(super) const SERIAL_STEPS_MAX: usize = 3;
 /// A stretch of this length is worth a commit of its own.
 const LONG_STRETCH: usize = 32;
 
-/// The way in which the first waiting commands are executed.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Run {
-    /// The first, which has no lane.
-    Alone,
-    Lane(BucketId),
-    Overlapped,
-    Reads,
-    Batch,
+/// What a pipeline has learned from batches and read runs that failed, or could not begin.
+#[derive(Debug, Default)]
+pub(super) struct Caution {
+    /// So many of the next commands join no batch.
+    pub(super) serial: usize,
+    /// The next command joins no read run either.
+    pub(super) is_next_alone: bool,
+    /// How often the length of read runs is halved.
+    halvings: u32,
+}
+
+impl Caution {
+    #[inline]
+    pub(super) const fn note_begun(&mut self) {
+        (self.serial, self.is_next_alone) = (self.serial.saturating_sub(1), false);
+    }
+
+    /// A command has come back from its batch or read run.
+    pub(super) fn note_return(&mut self, serial: usize, access: Access) {
+        self.serial = self.serial.max(serial);
+        if !std::mem::replace(&mut self.is_next_alone, true) && access == Access::Read {
+            // One of the two takes back what the run was granted when it began.
+            self.halvings = (self.halvings + 2).min((RUN_MAX / READS_MIN).ilog2());
+        }
+    }
+
+    /// The greatest length of a read run that begins now. If it succeeds, the next may be twice as
+    /// long, and otherwise half.
+    pub(super) const fn grant_reads(&mut self) -> usize {
+        let count = RUN_MAX >> self.halvings;
+        self.halvings = self.halvings.saturating_sub(1);
+        count
+    }
 }
 
 /// What all commands of a stretch have in common.
 #[derive(Clone, Copy, Debug)]
 struct Stretch {
-    bucket: Option<BucketId>,
+    lane: Option<BucketId>,
     reads: bool,
     overlaps: bool,
     length: usize,
 }
 
 impl Stretch {
+    #[inline]
+    fn of(command: &Command, lane: Option<BucketId>, ctx: &Context) -> Self {
+        let overlaps = lane.is_some() && may_overlap(ctx, command);
+        Self { lane, reads: is_plain_read(command), overlaps, length: 1 }
+    }
+
     fn extended(self, next: Self) -> Option<Self> {
-        let bucket = self.bucket.filter(|_| self.bucket == next.bucket);
+        let lane = self.lane.filter(|_| self.lane == next.lane);
         let (reads, overlaps) = (self.reads && next.reads, self.overlaps && next.overlaps);
         let length = self.length + 1;
-        (bucket.is_some() || reads || overlaps).then_some(Self { bucket, reads, overlaps, length })
+        (lane.is_some() || reads || overlaps).then_some(Self { lane, reads, overlaps, length })
     }
 
     /// A command without a lane needs a transaction anyway.
     const fn steps(self) -> usize {
-        if self.bucket.is_some() || self.reads || self.overlaps { 1 } else { 2 }
+        if self.lane.is_some() || self.reads || self.overlaps { 1 } else { 2 }
     }
 
-    const fn run(self) -> Run {
-        match self.bucket {
-            _ if self.overlaps => Run::Overlapped,
-            Some(bucket) => Run::Lane(bucket),
-            None if self.length > 1 => Run::Reads,
-            None => Run::Alone,
+    /// `first` is the lane of its first command.
+    const fn way(self, first: Option<BucketId>) -> Way {
+        match first {
+            Some(bucket) if self.overlaps => Way::Overlapped(bucket),
+            Some(bucket) if self.lane.is_some() => Way::Lane(bucket),
+            _ if self.length > 1 => Way::Reads,
+            _ => Way::Alone,
         }
     }
 }
 
-impl Core {
-    /// The next run of a pipeline whose first command may begin.
-    #[inline]
-    pub(super) fn choose_run(&self, pipeline: &Pipeline) -> Run {
-        let mut first = self.stretch_of(&pipeline.behind[0]);
-        if pipeline.behind.len() == 1 || pipeline.runs.is_next_alone {
-            return first.run();
+/// `lane` is that of the first waiting command.
+#[inline]
+pub(super) fn cheapest_way(pipeline: &Pipeline, lane: Option<BucketId>, ctx: &Context) -> Way {
+    let Pipeline { waiting, caution, .. } = pipeline;
+    let command = &waiting[0].command;
+    let mut first = Stretch::of(command, lane, ctx);
+    if waiting.len() == 1 || caution.is_next_alone {
+        return first.way(lane);
+    }
+    // With one log no step costs a sync, so only several reads gain from a longer look.
+    if ctx.eager.has_all_shards
+        && lane.is_some()
+        && !(first.reads && is_plain_read(&waiting[1].command))
+        && is_on_eager_shard(ctx, command)
+    {
+        return first.way(lane);
+    }
+    let stretch_of = |command| Stretch::of(command, lane_of(pipeline, command, ctx), ctx);
+    let mut later = joinable(pipeline, ctx).skip(1).map(stretch_of).peekable();
+    while let Some(longer) = later.peek().and_then(|&next| first.extended(next)) {
+        if longer.length >= LONG_STRETCH {
+            return longer.way(lane);
         }
-        // With one log no step costs a sync, so only several reads gain from a longer look.
-        if self.ctx.eager.has_all_shards
-            && first.bucket.is_some()
-            && !(first.reads && is_plain_read(&pipeline.behind[1].command))
-            && self.is_on_eager_shard(&pipeline.behind[0].command)
-        {
-            return first.run();
+        (first, _) = (longer, later.next());
+    }
+    let (mut last, mut steps) = (first, first.steps());
+    let steps_max = if is_colocated(command) { 1 } else { SERIAL_STEPS_MAX };
+    for next in later.take_while(|_| caution.serial == 0) {
+        last = last.extended(next).unwrap_or_else(|| {
+            steps += next.steps();
+            next
+        });
+        if steps > steps_max {
+            return Way::Batch;
         }
-        let mut later = self.joinable(pipeline).skip(1).map(|it| self.stretch_of(it)).peekable();
-        while let Some(longer) = later.peek().and_then(|&next| first.extended(next)) {
-            if longer.length >= LONG_STRETCH {
-                return longer.run();
-            }
-            (first, _) = (longer, later.next());
-        }
-        let (mut last, mut steps) = (first, first.steps());
-        let steps_max =
-            if is_colocated(&pipeline.behind[0].command) { 1 } else { SERIAL_STEPS_MAX };
-        for next in later.take_while(|_| pipeline.runs.serial == 0) {
-            last = last.extended(next).unwrap_or_else(|| {
-                steps += next.steps();
-                next
-            });
-            if steps > steps_max {
-                return Run::Batch;
-            }
-        }
-        first.run()
     }
+    first.way(lane)
+}
 
-    /// The waiting commands up to one that can join no batch and no read run.
-    pub(super) fn joinable<'a>(
-        &'a self,
-        pipeline: &'a Pipeline,
-    ) -> impl Iterator<Item = &'a Request> {
-        pipeline.behind.iter().take(RUN_MAX).take_while(|it| {
-            may_be_guest(&it.command, &self.ctx) && !self.ctx.out.room.is_gated(it.client, it.token)
-        })
-    }
+/// The waiting commands up to one that can join no batch and no read run.
+pub(super) fn joinable<'a>(
+    pipeline: &'a Pipeline,
+    ctx: &'a Context,
+) -> impl Iterator<Item = &'a Command> {
+    let joinable = pipeline.waiting.iter().take(RUN_MAX).take_while(|it| {
+        may_be_guest(&it.command, ctx) && !ctx.out.room.is_gated(it.client, it.token)
+    });
+    joinable.map(|it| &it.command)
+}
 
-    #[inline]
-    fn stretch_of(&self, request: &Request) -> Stretch {
-        let command = &request.command;
-        let bucket = self.bucket_of(request).filter(|_| !command.needs_coordinator());
-        let overlaps = bucket.is_some() && self.may_overlap(command);
-        Stretch { bucket, reads: is_plain_read(command), overlaps, length: 1 }
-    }
+/// Whether a command of a lane is a write that commits as soon as this core has logged it.
+#[inline(always)]
+pub(super) fn may_overlap(ctx: &Context, command: &Command) -> bool {
+    command.access() == Access::Write && is_on_eager_shard(ctx, command)
+}
 
-    /// Whether a command of a lane is a write that commits as soon as this core has logged it.
-    #[inline(always)]
-    pub(super) fn may_overlap(&self, command: &Command) -> bool {
-        command.access() == Access::Write && self.is_on_eager_shard(command)
-    }
-
-    /// Whether a command needs no transaction, and the next one can begin within the same drain.
-    pub(super) fn needs_no_sync(&self, request: &Request) -> bool {
-        let command = &request.command;
-        self.is_on_eager_shard(command)
-            && self.bucket_of(request).is_some()
-            && !command.needs_coordinator()
-    }
-
-    #[inline]
-    fn is_on_eager_shard(&self, command: &Command) -> bool {
-        let groups = &self.ctx.groups;
-        groups.are_eager && groups.is_eager(self.ctx.config.map.group_of_slot(command.slot()))
-    }
+#[inline]
+pub(super) fn is_on_eager_shard(ctx: &Context, command: &Command) -> bool {
+    ctx.groups.are_eager && ctx.groups.is_eager(ctx.config.map.group_of_slot(command.slot()))
 }
 
 /// Whether a command may be in a read run.

@@ -1,0 +1,364 @@
+//! A *lane* keeps the order of one client's commands on one bucket.
+//!
+//! Waiting for each answer before the next command begins would be enough. Where this core leads
+//! the bucket's group, commands overlap: they are in its log in their order. That ends with its
+//! leadership, for then commands find their new way one by one: one that follows another is not
+//! executed elsewhere, but comes back. To another leader, those that wait go together, as a
+//! forwarded batch. Reads and writes that alternate become a [`mixed_run`].
+//!
+//! A command that comes back begins again once nothing of its lane is in flight, unless a later one
+//! may have been executed by then.
+
+use std::collections::VecDeque;
+
+use coracle_raft::Term;
+
+use crate::command::encoding::Op;
+use crate::command::step::Size;
+use crate::command::{Access, Command};
+use crate::core::Core;
+use crate::core::context::Context;
+use crate::core::requests::pipeline::{Pipeline, Retry};
+use crate::core::requests::reply_size::Growth;
+use crate::core::requests::route::Routed;
+use crate::core::requests::{admission, mixed_run};
+use crate::planted::{Bug, planted};
+use crate::reply::ErrorKind;
+use crate::request::{APPLIED, ClientCommand, Origin, Task, TaskOutcome};
+use crate::store::SHORT_BYTES;
+use crate::{BucketId, ClientId, ReadMode, Request, Via};
+
+/// Bytes of replies that the commands in flight of one lane may be expected to have. The driver
+/// reserves by what keys hold when a command arrives, and earlier commands can make them larger.
+const REPLY_BYTES_MAX: usize = 16 << 20;
+/// Commands on one bucket that go to another node together.
+const TOGETHER_MAX: usize = 128;
+/// Bytes of them, unless one alone has more.
+const TOGETHER_BYTES_MAX: usize = 256 << 10;
+
+/// A command in a lane that has not begun, or is to begin again.
+#[derive(Debug)]
+pub(super) struct Waiting {
+    pub(super) id: ClientCommand,
+    pub(super) request: Request,
+    /// It is a push that has got a [fence](super::conflicts::Fences).
+    pub(super) is_fenced: bool,
+    /// It has come back, and joins no mixed run.
+    pub(super) is_alone: bool,
+}
+
+/// The unanswered commands of a client on one bucket.
+#[derive(Debug, Default)]
+pub(super) struct Lane {
+    /// In the order of their numbers.
+    pub(super) queue: VecDeque<Waiting>,
+    /// Commands in flight, and the reads among them.
+    count: u32,
+    reads: u32,
+    /// The term in which this core took them as leader, if others may follow them.
+    led: Option<Term>,
+    /// The longest value that they can leave, as far as it is made of their own bytes.
+    growth: Growth,
+    /// What their replies may hold, with that growth.
+    reply_bytes: usize,
+    /// The last command that was answered, and may have been executed.
+    last_done: u64,
+    /// Commands have come back: nothing begins before all in flight have ended, nor before this
+    /// tick.
+    held_until: Option<u64>,
+    /// The deadline of the first command that came back since one was executed. They share it, or a
+    /// long queue would wait for one deadline after the other.
+    pub(super) retries_until: Option<u64>,
+    /// It is among the queues that are due, or delayed.
+    pub(super) is_listed: bool,
+}
+
+impl Lane {
+    /// Whether a write counts for the replies of its lane: it shows a value, or makes a long one.
+    #[inline]
+    pub(super) fn must_count(write: &Command) -> bool {
+        let mut growth = Growth::default();
+        growth.add(write);
+        growth.appends() || growth.bytes() > SHORT_BYTES || write.view().returns_data()
+    }
+
+    /// Whether all its commands are answered.
+    pub(super) fn is_empty(&self) -> bool {
+        self.count == 0 && self.queue.is_empty()
+    }
+
+    /// Whether a command may begin now, which this core would take as the leader of `led`.
+    fn admits(&self, access: Access, led: Option<Term>) -> bool {
+        // Reads do not go through the log: one that waits could see a later write.
+        let overtakes = self.reads > 0 && access == Access::Write;
+        let follows_here = led.is_some() && self.led == led && self.reply_bytes < REPLY_BYTES_MAX;
+        self.held_until.is_none() && (self.count == 0 || (follows_here && !overtakes))
+    }
+
+    /// Whether a write is in flight.
+    const fn is_writing(&self) -> bool {
+        self.count > self.reads
+    }
+
+    /// Records that a command is in flight.
+    fn begin(&mut self, command: &Command, led: Option<Term>) {
+        if self.count == 0 {
+            (self.led, self.growth, self.reply_bytes) = (led, Growth::default(), 0);
+        } else if self.growth.bytes() > SHORT_BYTES && command.view().returns_data() {
+            self.reply_bytes += self.growth.bytes();
+        }
+        self.count += 1;
+        self.reads += u32::from(command.access() == Access::Read);
+        self.growth.add(command);
+    }
+
+    fn end(&mut self, access: Access) {
+        self.count -= 1;
+        self.reads -= u32::from(access == Access::Read);
+    }
+
+    #[inline]
+    pub(super) fn answered(&mut self, id: &ClientCommand, outcome: &TaskOutcome) {
+        self.end(id.access);
+        if !outcome.is_transient() {
+            (self.last_done, self.retries_until) = (self.last_done.max(id.number), None);
+        }
+    }
+
+    pub(super) fn came_back(&mut self, access: Access, retry: Retry) {
+        self.end(access);
+        let tick = if let Retry::From(tick) = retry { tick } else { 0 };
+        self.held_until = self.held_until.max(Some(tick));
+    }
+
+    /// Lets nothing begin before its reads in flight have ended. Returns whether it has any.
+    pub(super) fn recall(&mut self, now: u64) -> bool {
+        self.held_until = self.held_until.max((self.reads > 0).then_some(now));
+        self.reads > 0
+    }
+
+    /// Whether it waits for commands in flight, because others have come back or were recalled.
+    pub(super) const fn is_draining(&self) -> bool {
+        self.count > 0 && self.held_until.is_some()
+    }
+
+    /// Whether a command before this one waits to be coordinated for its size.
+    pub(super) fn has_large_before(&self, number: u64) -> bool {
+        let first = self.queue.front().filter(|it| it.id.number < number);
+        first.is_some_and(|it| it.request.command.size() != Size::Small)
+    }
+}
+
+/// What becomes of the first waiting commands of a lane.
+enum Next {
+    /// One is refused: it came back, and a later one was executed.
+    Refuse,
+    /// One begins, which this core would take as the leader of this term.
+    One(Option<Term>),
+    /// This many go to another node as a batch.
+    Batch(usize),
+    /// This many begin as a mixed run.
+    MixedRun(usize),
+}
+
+impl Core {
+    /// Begins a command, or lets it wait in its lane. Only one that waits there has its reply
+    /// estimated again. Returns whether it was appended at once.
+    #[inline]
+    pub(super) fn enter_lane(
+        &mut self,
+        bucket: BucketId,
+        request: Request,
+        needs_estimate: bool,
+    ) -> bool {
+        let led = self.led_term(&request.command);
+        let pipeline = self.pipelines.of(request.client);
+        let id = pipeline.next_id(&request, Some(bucket));
+        let is_fenced = !id.is_ordered && pipeline.fences.enter(&id, bucket, &request);
+        let lane = pipeline.lanes.entry(bucket).or_default();
+        // A forwarded batch takes all that arrives with it, and so does a mixed run: once in
+        // flight, the read would hold up the next write.
+        let may_join_others = (request.via == Via::Plain && led.is_none())
+            || (id.access == Access::Read && lane.is_writing());
+        let must_wait = is_fenced || !lane.queue.is_empty() || !lane.admits(id.access, led);
+        if may_join_others || must_wait || needs_estimate {
+            self.pipelines.enqueue(bucket, Waiting { id, request, is_fenced, is_alone: false });
+            return false;
+        }
+        let is_pipelined = lane.count > 0;
+        lane.begin(&request.command, led);
+        self.begin_in_lane(id, request, is_pipelined)
+    }
+
+    /// Begins the waiting commands of a lane that is due, until one must wait.
+    pub(super) fn advance_lane(&mut self, client: ClientId, bucket: BucketId) {
+        let Some(lane) = self.pipelines.of(client).lanes.get_mut(&bucket) else { return };
+        if lane.count == 0 && lane.held_until.is_some_and(|tick| tick > self.ctx.ticks) {
+            lane.is_listed = true;
+            return self.pipelines.delayed.push((client, Some(bucket)));
+        }
+        lane.held_until.take_if(|_| lane.count == 0);
+        lane.is_listed = false;
+        // A long queue is searched for a mixed run only once.
+        let mut may_mix = true;
+        while let pipeline = self.pipelines.get(client)
+            && let Some(lane) = pipeline.lanes.get(&bucket)
+            && let Some(next) = self.next_in_lane(pipeline, lane, &mut may_mix)
+        {
+            let is_pipelined = lane.count > 0;
+            let mut take = |led| self.pipelines.of(client).take_from_lane(bucket, led);
+            match next {
+                Next::Refuse => {
+                    let text = "TRYAGAIN the command was not executed, and later commands of its \
+                                pipeline have passed it";
+                    let refusal = TaskOutcome::failed(ErrorKind::Unavailable, text);
+                    self.ctx.out.reply(Origin::Client(take(None).0), refusal);
+                }
+                Next::One(led) => {
+                    let (id, request) = take(led);
+                    if led.is_some() {
+                        let lane = self.pipelines.of(client).lane(bucket);
+                        lane.reply_bytes += self.ctx.reply_bytes(&request.command);
+                    }
+                    self.begin_in_lane(id, request, is_pipelined);
+                }
+                Next::Batch(count) if planted(Bug::RunScattered) => {
+                    for (id, request) in (0..count).map(|_| take(None)).collect::<Vec<_>>() {
+                        self.begin_in_lane(id, request, false);
+                    }
+                }
+                Next::Batch(count) => {
+                    let steps = (0..count).map(|_| take(None)).collect();
+                    let task = self.batch_of(steps, false);
+                    self.route(task);
+                }
+                Next::MixedRun(count) => {
+                    let steps = (0..count).map(|_| take(None)).collect();
+                    // Nothing follows it: if it is refused, its commands begin again one by one.
+                    self.pipelines.of(client).lane(bucket).led = None;
+                    let task = self.batch_of(steps, true);
+                    self.route(Task { is_pipelined, ..task });
+                }
+            }
+        }
+    }
+
+    fn next_in_lane(&self, pipeline: &Pipeline, lane: &Lane, may_mix: &mut bool) -> Option<Next> {
+        let (ctx, first) = (&self.ctx, lane.queue.front()?);
+        if lane.held_until.is_none() && first.id.number < lane.last_done {
+            return Some(Next::Refuse);
+        }
+        let is_free = |it: &&Waiting| {
+            let is_fenced = it.is_fenced && pipeline.fences.hold(it.id.number);
+            !is_fenced && !ctx.out.room.is_gated(it.id.client, it.id.token)
+        };
+        let (access, led) = (first.id.access, self.led_term(&first.request.command));
+        if !lane.admits(access, led) || !is_free(&first) {
+            return None;
+        }
+        if lane.queue.len() == 1 {
+            return Some(Next::One(led));
+        }
+        let free = lane.queue.iter().take_while(is_free);
+        let is_forwarded = first.request.via == Via::Plain && led.is_none();
+        // At the leader, writes need no run before the first read.
+        if (is_forwarded || (led.is_some() && access == Access::Read))
+            && std::mem::take(may_mix)
+            && lane.admits(Access::Write, led)
+        {
+            let growth = if lane.count == 0 { Growth::default() } else { lane.growth };
+            let commands = free.clone().take_while(|it| !it.is_alone);
+            let commands = commands.map(|it| &it.request.command);
+            if let Some(count) = mixed_run::length(ctx, commands, growth) {
+                return Some(Next::MixedRun(count));
+            }
+        }
+        let count = if is_forwarded { batch_length(ctx, free, access) } else { 1 };
+        Some(if count > 1 { Next::Batch(count) } else { Next::One(led) })
+    }
+
+    /// Sends a command of a lane on its way. Returns whether it was appended at once.
+    fn begin_in_lane(&mut self, id: ClientCommand, request: Request, is_pipelined: bool) -> bool {
+        let mut task = Task { is_pipelined, ..self.task_of(id, request) };
+        let lane = || self.pipelines.get(id.client).lanes.get(&id.bucket?);
+        if is_pipelined && id.access == Access::Read && lane().is_some_and(Lane::is_writing) {
+            // The batch of the write before it is not known yet.
+            task.follows = APPLIED;
+        }
+        let is_appended = if task.command.needs_coordinator() {
+            self.coordinate(&task);
+            false
+        } else {
+            self.route_in_lane(&id, task) == Routed::Appended
+        };
+        self.pipelines.proposed.extend(is_appended.then_some(id.token));
+        // If it was refused, the next one must not pass it.
+        self.take_back_returned();
+        is_appended
+    }
+
+    /// Routes a client's command. In connection order, nothing follows a write that has got no
+    /// place here.
+    #[inline]
+    pub(super) fn route_in_lane(&mut self, id: &ClientCommand, task: Task) -> Routed {
+        let routed = self.route(task);
+        if !matches!(routed, Routed::Appended | Routed::Held)
+            && id.is_ordered
+            && id.access == Access::Write
+            && let Some(bucket) = id.bucket
+            && let Some(lane) = self.pipelines.of(id.client).lanes.get_mut(&bucket)
+        {
+            lane.led = None;
+        }
+        routed
+    }
+
+    /// Makes one task of commands of a lane: a forwarded batch, or a mixed run.
+    pub(super) fn batch_of(&mut self, steps: Vec<(ClientCommand, Request)>, is_run: bool) -> Task {
+        let follows = self.pipelines.get(steps[0].0.client).unsynced;
+        Task { follows, ..self.forwarded_batches.send(steps, is_run, self.ctx.deadline()) }
+    }
+
+    /// The term in which this core would take the command as leader.
+    fn led_term(&self, command: &Command) -> Option<Term> {
+        let group = self.ctx.config.map.group_of_slot(command.slot());
+        let here = self.ctx.groups.get(group)?;
+        let takes =
+            here.raft.accepts_proposals() && here.can_stamp() && !command.needs_coordinator();
+        (takes && !self.parked.holds(group)).then(|| here.raft.term())
+    }
+}
+
+impl Pipeline {
+    /// Takes out the first command that waits in a lane: it is in flight from now on.
+    fn take_from_lane(&mut self, bucket: BucketId, led: Option<Term>) -> (ClientCommand, Request) {
+        let lane = self.lane(bucket);
+        let Waiting { id, request, .. } = lane.queue.pop_front().expect("it was looked at");
+        lane.begin(&request.command, led);
+        self.waiting_bytes -= request.command.payload().len();
+        (id, request)
+    }
+}
+
+/// How many of the first commands of a lane can go to their leader as a batch.
+fn batch_length<'a>(
+    ctx: &Context,
+    commands: impl Iterator<Item = &'a Waiting>,
+    access: Access,
+) -> usize {
+    let mut bytes = 0;
+    let joins = |waiting: &&Waiting| {
+        let Request { via, read_mode, command, .. } = &waiting.request;
+        bytes += command.payload().len();
+        // Others are answered with where the leader is, or read here.
+        let is_for_leader =
+            *via == Via::Plain && (access == Access::Write || *read_mode == ReadMode::Leader);
+        let is_single = command.is_transaction()
+            || command.op() == Op::Backup
+            || command.needs_coordinator()
+            || command.changes_and_shows()
+            || admission::version_refusal(ctx, command).is_some();
+        command.access() == access && is_for_leader && !is_single && bytes <= TOGETHER_BYTES_MAX
+    };
+    commands.take(TOGETHER_MAX).take_while(joins).count()
+}
