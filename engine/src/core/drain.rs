@@ -42,7 +42,6 @@ impl Core {
         mut scripts: Option<&mut dyn ShortScripts>,
         effects: &mut Effects,
     ) {
-        self.pipelines.begin_drain();
         self.coordinator.begin_drain();
         self.ctx.out.copied = 0;
         self.release_withheld(effects);
@@ -84,6 +83,7 @@ impl Core {
             self.blocking.all_back_at = 0;
         }
         hand_over(&mut self.blocking.disconnects, &mut effects.disconnects);
+        self.pipelines.end_drain();
         self.coordinator.hand_out(effects);
         hand_over(&mut self.checkpoints.work, &mut effects.checkpoint);
         effects.values_from = self.checkpoints.values_from.take().or(effects.values_from);

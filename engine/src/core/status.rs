@@ -191,11 +191,6 @@ impl Core {
         self.ctx.tally.unbatched_bytes
     }
 
-    /// Writes that leaders here have appended since the start.
-    pub const fn proposals(&self) -> u64 {
-        self.ctx.counters.proposals
-    }
-
     /// Bytes of the commands of a client that have not begun.
     pub fn waiting_bytes(&self, client: ClientId) -> usize {
         self.pipelines.waiting_bytes(client)

@@ -16,7 +16,6 @@ use crate::clients::large;
 use crate::clients::lifecycle::Closing;
 use crate::clients::memory::budget::ClientMemory;
 use crate::clients::memory::gates;
-use crate::clients::output::reply_queue::slot_of;
 use crate::clients::state::ClientState;
 use crate::clients::tracking::commands as tracking;
 use crate::clients::transaction::exec;
@@ -174,9 +173,5 @@ fn submit_sized(
     if connection.state.tracker.is_some() {
         return tracking::submit(connection, request, context);
     }
-    let proposals = context.core.proposals();
     context.core.handle(Input::Request(request));
-    if context.core.proposals() > proposals {
-        context.trace.proposed(token, slot_of(token));
-    }
 }

@@ -93,9 +93,9 @@ impl Core {
         (pipeline.is_stopped, pipeline.caution) = (false, Caution::default());
     }
 
-    /// The writes that the last drain has taken from their pipelines and appended, for tracing.
+    /// The writes of clients that were appended in the last drain or just before, for tracing.
     pub fn proposed_writes(&self) -> &[Token] {
-        &self.pipelines.proposed
+        &self.pipelines.handed_out
     }
 
     /// Begins the commands that need not wait any more.

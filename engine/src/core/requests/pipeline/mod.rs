@@ -209,8 +209,10 @@ pub(in crate::core) struct Pipelines {
     stopped: Vec<Token>,
     /// The same for commands that stop them at their next write.
     refused: Vec<Token>,
-    /// Writes that the last drain has taken from their pipelines and appended.
+    /// Writes of clients that were appended since the last drain.
     proposed: Vec<Token>,
+    /// The same, as that drain has handed them out.
+    handed_out: Vec<Token>,
 }
 
 impl Pipelines {
@@ -291,8 +293,9 @@ impl Pipelines {
         self.returned_bytes = 0;
     }
 
-    pub(in crate::core) fn begin_drain(&mut self) {
-        self.proposed.clear();
+    pub(in crate::core) fn end_drain(&mut self) {
+        self.handed_out.clear();
+        mem::swap(&mut self.proposed, &mut self.handed_out);
     }
 
     /// Whether the connection of a command is still open.
