@@ -86,10 +86,10 @@ local closed = {
 -- `redis` for the top level, and for the functions.
 local top_redis, redis = setmetatable({ register_function = register }, closed), sandbox.redis
 for name, value in next, redis do
-  if name == 'log' or name:sub(1, 4) == 'LOG_' then top_redis[name] = value end
+  if name == 'log' or name:sub(1, 4) == 'LOG_' or name:sub(1, 6) == 'REDIS_' then
+    top_redis[name] = value
+  end
 end
-for name, value in next, sandbox.version do top_redis[name], redis[name] = value, value end
-setmetatable(redis, nil)
 redis.replicate_commands, redis.breakpoint, redis.debug = nil, nil, nil
 globals.KEYS, globals.ARGV = nil, nil
 

@@ -218,6 +218,5 @@ setmetatable(globals, {
 
 return {
   globals, globals._G, views,
-  { native = native, globals = globals, redis = redis, version = version, fail = fail,
-    view_of = view_of },
+  { native = native, globals = globals, redis = redis, fail = fail, view_of = view_of },
 }
