@@ -10,13 +10,14 @@ use crate::core::coordinator::batching::is_slow;
 use crate::core::coordinator::queued::QueueId;
 use crate::core::coordinator::queues::Place;
 use crate::core::reads::spanning_reads::NoRun;
+use crate::core::requests::pipeline::caution::Caution;
 use crate::core::requests::pipeline::conflicts::Ahead;
 use crate::core::requests::pipeline::lane::Lane;
 use crate::core::requests::pipeline::scheduler::{
     Way, bucket_of, decide, keeps_place_in_queue, lane_of,
 };
 use crate::core::requests::pipeline::stretches::{
-    Caution, SERIAL_STEPS_MAX, is_colocated, is_on_eager_shard, is_plain_read, joinable,
+    SERIAL_STEPS_MAX, is_colocated, is_on_eager_shard, is_plain_read, joinable,
 };
 use crate::core::requests::route::Routed;
 use crate::planted::{Bug, planted};

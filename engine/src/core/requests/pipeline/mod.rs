@@ -8,6 +8,7 @@
 
 mod answers;
 mod begin;
+mod caution;
 mod conflicts;
 mod lane;
 mod scheduler;
@@ -19,9 +20,9 @@ use std::mem;
 use coracle_raft::BatchSeq;
 use hashbrown::hash_map::Entry;
 
+use self::caution::Caution;
 use self::conflicts::{Ahead, Claim, Fences};
 use self::lane::{Lane, Waiting};
-use self::stretches::Caution;
 use crate::core::requests::keyspace::Written;
 use crate::ids::id_map::IdMap;
 use crate::request::room::Room;

@@ -87,13 +87,13 @@ pub(super) fn lane_of(pipeline: &Pipeline, command: &Command, ctx: &Context) -> 
 /// undeclared keys, or that may have to be undone.
 #[inline(always)]
 pub(super) fn bucket_of(ctx: &Context, command: &Command) -> Option<BucketId> {
-    let is_in_one = command.size() != Size::Large
-        && !command.is_keyspace_wide()
-        && !command.blocks()
-        && !command.has_undeclared_keys()
-        && !ctx.spans_buckets(command)
-        && !(command.is_transaction() && is_for_coordinator(command));
-    is_in_one.then(|| ctx.config.map.bucket_of(command.slot()))
+    let has_none = command.size() == Size::Large
+        || command.is_keyspace_wide()
+        || command.blocks()
+        || command.has_undeclared_keys()
+        || ctx.spans_buckets(command)
+        || (command.is_transaction() && is_for_coordinator(command));
+    (!has_none).then(|| ctx.config.map.bucket_of(command.slot()))
 }
 
 /// Whether a transaction may meet a limit, and so needs a coordinator to be refused as a whole. Or

@@ -1,153 +1,26 @@
-//! A *lane* keeps the order of one client's commands on one bucket.
-//!
-//! Waiting for each answer before the next command begins would be enough. Where this core leads
-//! the bucket's group, commands overlap: they are in its log in their order. That ends with its
-//! leadership, for then commands find their new way one by one: one that follows another is not
-//! executed elsewhere, but comes back. To another leader, those that wait go together, as a
-//! forwarded batch. Reads and writes that alternate become a [`mixed_run`].
-//!
-//! A command that comes back begins again once nothing of its lane is in flight, unless a later one
-//! may have been executed by then.
+//! How the commands of a lane begin: alone, overlapped, as a forwarded batch, or as a mixed run.
 
-use std::collections::VecDeque;
+use super::{Lane, Waiting};
 
 use coracle_raft::Term;
 
 use crate::command::encoding::Op;
-use crate::command::step::Size;
 use crate::command::{Access, Command};
 use crate::core::Core;
 use crate::core::context::Context;
-use crate::core::requests::pipeline::{Pipeline, Retry};
+use crate::core::requests::pipeline::Pipeline;
 use crate::core::requests::reply_size::Growth;
 use crate::core::requests::route::Routed;
 use crate::core::requests::{admission, mixed_run};
 use crate::planted::{Bug, planted};
 use crate::reply::ErrorKind;
 use crate::request::{APPLIED, ClientCommand, Origin, Task, TaskOutcome};
-use crate::store::SHORT_BYTES;
 use crate::{BucketId, ClientId, ReadMode, Request, Via};
 
-/// Bytes of replies that the commands in flight of one lane may be expected to have. The driver
-/// reserves by what keys hold when a command arrives, and earlier commands can make them larger.
-const REPLY_BYTES_MAX: usize = 16 << 20;
 /// Commands on one bucket that go to another node together.
 const TOGETHER_MAX: usize = 128;
 /// Bytes of them, unless one alone has more.
 const TOGETHER_BYTES_MAX: usize = 256 << 10;
-
-/// A command in a lane that has not begun, or is to begin again.
-#[derive(Debug)]
-pub(super) struct Waiting {
-    pub(super) id: ClientCommand,
-    pub(super) request: Request,
-    /// It is a push that has got a [fence](super::conflicts::Fences).
-    pub(super) is_fenced: bool,
-    /// It has come back, and joins no mixed run.
-    pub(super) is_alone: bool,
-}
-
-/// The unanswered commands of a client on one bucket.
-#[derive(Debug, Default)]
-pub(super) struct Lane {
-    /// In the order of their numbers.
-    pub(super) queue: VecDeque<Waiting>,
-    /// Commands in flight, and the reads among them.
-    count: u32,
-    reads: u32,
-    /// The term in which this core took them as leader, if others may follow them.
-    led: Option<Term>,
-    /// The longest value that they can leave, as far as it is made of their own bytes.
-    growth: Growth,
-    /// What their replies may hold, with that growth.
-    reply_bytes: usize,
-    /// The last command that was answered, and may have been executed.
-    last_done: u64,
-    /// Commands have come back: nothing begins before all in flight have ended, nor before this
-    /// tick.
-    held_until: Option<u64>,
-    /// The deadline of the first command that came back since one was executed. They share it, or a
-    /// long queue would wait for one deadline after the other.
-    pub(super) retries_until: Option<u64>,
-    /// It is among the queues that are due, or delayed.
-    pub(super) is_listed: bool,
-}
-
-impl Lane {
-    /// Whether a write counts for the replies of its lane: it shows a value, or makes a long one.
-    #[inline]
-    pub(super) fn must_count(write: &Command) -> bool {
-        let mut growth = Growth::default();
-        growth.add(write);
-        growth.appends() || growth.bytes() > SHORT_BYTES || write.view().returns_data()
-    }
-
-    /// Whether all its commands are answered.
-    pub(super) fn is_empty(&self) -> bool {
-        self.count == 0 && self.queue.is_empty()
-    }
-
-    /// Whether a command may begin now, which this core would take as the leader of `led`.
-    fn admits(&self, access: Access, led: Option<Term>) -> bool {
-        // Reads do not go through the log: one that waits could see a later write.
-        let overtakes = self.reads > 0 && access == Access::Write;
-        let follows_here = led.is_some() && self.led == led && self.reply_bytes < REPLY_BYTES_MAX;
-        self.held_until.is_none() && (self.count == 0 || (follows_here && !overtakes))
-    }
-
-    /// Whether a write is in flight.
-    const fn is_writing(&self) -> bool {
-        self.count > self.reads
-    }
-
-    /// Records that a command is in flight.
-    fn begin(&mut self, command: &Command, led: Option<Term>) {
-        if self.count == 0 {
-            (self.led, self.growth, self.reply_bytes) = (led, Growth::default(), 0);
-        } else if self.growth.bytes() > SHORT_BYTES && command.view().returns_data() {
-            self.reply_bytes += self.growth.bytes();
-        }
-        self.count += 1;
-        self.reads += u32::from(command.access() == Access::Read);
-        self.growth.add(command);
-    }
-
-    fn end(&mut self, access: Access) {
-        self.count -= 1;
-        self.reads -= u32::from(access == Access::Read);
-    }
-
-    #[inline]
-    pub(super) fn answered(&mut self, id: &ClientCommand, outcome: &TaskOutcome) {
-        self.end(id.access);
-        if !outcome.is_transient() {
-            (self.last_done, self.retries_until) = (self.last_done.max(id.number), None);
-        }
-    }
-
-    pub(super) fn came_back(&mut self, access: Access, retry: Retry) {
-        self.end(access);
-        let tick = if let Retry::From(tick) = retry { tick } else { 0 };
-        self.held_until = self.held_until.max(Some(tick));
-    }
-
-    /// Lets nothing begin before its reads in flight have ended. Returns whether it has any.
-    pub(super) fn recall(&mut self, now: u64) -> bool {
-        self.held_until = self.held_until.max((self.reads > 0).then_some(now));
-        self.reads > 0
-    }
-
-    /// Whether it waits for commands in flight, because others have come back or were recalled.
-    pub(super) const fn is_draining(&self) -> bool {
-        self.count > 0 && self.held_until.is_some()
-    }
-
-    /// Whether a command before this one waits to be coordinated for its size.
-    pub(super) fn has_large_before(&self, number: u64) -> bool {
-        let first = self.queue.front().filter(|it| it.id.number < number);
-        first.is_some_and(|it| it.request.command.size() != Size::Small)
-    }
-}
 
 /// What becomes of the first waiting commands of a lane.
 enum Next {
@@ -165,7 +38,7 @@ impl Core {
     /// Begins a command, or lets it wait in its lane. Only one that waits there has its reply
     /// estimated again. Returns whether it was appended at once.
     #[inline]
-    pub(super) fn enter_lane(
+    pub(in crate::core::requests::pipeline) fn enter_lane(
         &mut self,
         bucket: BucketId,
         request: Request,
@@ -191,7 +64,11 @@ impl Core {
     }
 
     /// Begins the waiting commands of a lane that is due, until one must wait.
-    pub(super) fn advance_lane(&mut self, client: ClientId, bucket: BucketId) {
+    pub(in crate::core::requests::pipeline) fn advance_lane(
+        &mut self,
+        client: ClientId,
+        bucket: BucketId,
+    ) {
         let Some(lane) = self.pipelines.of(client).lanes.get_mut(&bucket) else { return };
         if lane.count == 0 && lane.held_until.is_some_and(|tick| tick > self.ctx.ticks) {
             lane.is_listed = true;
@@ -300,7 +177,11 @@ impl Core {
     /// Routes a client's command. In connection order, nothing follows a write that has got no
     /// place here.
     #[inline]
-    pub(super) fn route_in_lane(&mut self, id: &ClientCommand, task: Task) -> Routed {
+    pub(in crate::core::requests::pipeline) fn route_in_lane(
+        &mut self,
+        id: &ClientCommand,
+        task: Task,
+    ) -> Routed {
         let routed = self.route(task);
         if !matches!(routed, Routed::Appended | Routed::Held)
             && id.is_ordered
@@ -314,7 +195,11 @@ impl Core {
     }
 
     /// Makes one task of commands of a lane: a forwarded batch, or a mixed run.
-    pub(super) fn batch_of(&mut self, steps: Vec<(ClientCommand, Request)>, is_run: bool) -> Task {
+    pub(in crate::core::requests::pipeline) fn batch_of(
+        &mut self,
+        steps: Vec<(ClientCommand, Request)>,
+        is_run: bool,
+    ) -> Task {
         let follows = self.pipelines.get(steps[0].0.client).unsynced;
         Task { follows, ..self.forwarded_batches.send(steps, is_run, self.ctx.deadline()) }
     }
