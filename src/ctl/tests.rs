@@ -17,9 +17,14 @@ use super::status::Status;
 
 const REPLACE: Change = Change::Replace { old: 3, new: 4 };
 
+/// One shard, on nodes of one core.
+fn first_configuration(nodes: std::collections::BTreeMap<u32, Node>) -> Configuration {
+    Configuration { level: FeatureLevel::NEWEST, ..Configuration::first(nodes, 1, 1, 1) }
+}
+
 /// One shard on nodes 1 to 3, and a spare.
 fn before() -> Configuration {
-    let first = Configuration::first((1..=3).map(|id| (id, Node::default())).collect(), 1, 1, 1);
+    let first = first_configuration((1..=3).map(|id| (id, Node::default())).collect());
     first.changed(&Change::Register { id: 4, node: Node::default(), cores: 1 }).expect("new")
 }
 
@@ -215,7 +220,7 @@ fn a_status_names_what_lacks_room_and_the_spare_for_a_node_that_is_down() {
 #[test]
 fn a_plan_warns_of_a_zone_that_gets_a_majority() {
     let zoned = |zone: &str| Node { zone: Some(zone.to_owned()), ..Node::default() };
-    let first = Configuration::first((1..).zip(["a", "b", "c"].map(zoned)).collect(), 1, 1, 1);
+    let first = first_configuration((1..).zip(["a", "b", "c"].map(zoned)).collect());
     for (node, want) in [
         (zoned("c"), "afterwards 1 zone may fail"),
         (zoned("a"), "warning: the loss of zone a would stop shard 0 and the controller"),
@@ -286,8 +291,8 @@ fn a_plan_needs_live_nodes_with_room() {
 /// So many nodes, all active, and one shard with five replicas.
 fn five_replicas_on(roles: &[Role]) -> Configuration {
     let nodes = (1..).zip(roles).map(|(id, &role)| (id, Node { role, ..Node::default() }));
-    let first = Configuration::first(nodes.collect(), 1, 1, 1);
-    Configuration { level: FeatureLevel::NEWEST, ..first }.changed(&replicas(5)).expect("enough")
+    let first = first_configuration(nodes.collect());
+    first.changed(&replicas(5)).expect("enough")
 }
 
 fn replicas(count: usize) -> Change {

@@ -189,13 +189,16 @@ pub(super) fn fields_stay_hidden_after_a_restart() {
         for delay in 1..6 {
             assert_eq!(call(&mut cluster, 4, &format!("HGET {A} f999")), "_");
             cluster.run(20);
-            // The leader first, so that no follower drops a sweep that is on its way.
-            let leader = cluster.leader(shard_of(&cluster, A)).expect("a leader");
-            cluster.set_disk_space(leader.node.get(), DiskSpace::Out);
-            cluster.run(20);
-            set_space(&mut cluster, DiskSpace::Out);
-            cluster.checkpoint(1 << 20);
+            // A full disk would drop a sweep that is on its way.
             let shard = shard_of(&cluster, A);
+            let last = |it: &Cluster, node| {
+                it.core(addr(node, 0)).group_status(GroupId::new(shard)).map(|it| it.last)
+            };
+            assert!(cluster.run_until(500, |it| (2..=3).all(|node| last(it, node) == last(it, 1))));
+            set_space(&mut cluster, DiskSpace::Out);
+            cluster.run(20);
+            cluster.checkpoint(1 << 20);
+            let leader = cluster.leader(shard).expect("a leader");
             let next = leader.node.get() % 3 + 1;
             cluster.kill(next);
             cluster.start(next);

@@ -451,8 +451,9 @@ fn a_replica_that_missed_a_flush_forgets_too() {
 /// asks about; what follows it sees nothing.
 #[test]
 pub(super) fn a_flush_keeps_its_place_behind_commands_that_wait() {
-    for seed in 1..=8 {
-        let options = ClusterOptions { groups: 2, buckets: 4, seed, ..ClusterOptions::default() };
+    // With one shard the flush needs no guard, and is appended at once.
+    for (seed, groups) in (1..=8).zip([1, 2].repeat(4)) {
+        let options = ClusterOptions { groups, buckets: 4, seed, ..ClusterOptions::default() };
         let mut cluster = Cluster::with_config(options, |config| {
             config.cache_bytes_max = 512 << 10;
             config.value_cache_bytes_max = 0;

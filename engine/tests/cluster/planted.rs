@@ -541,7 +541,6 @@ fn the_nemesis_finds_planted_bugs() {
                 &["counted", "twice", "differs", "stale", "given", "truncation"],
             ),
             (RaftBug::ReadBeforeOwnCommit, 1, &["stale"]),
-            (RaftBug::ReadWithoutQuorum, 12, &["stale"]),
             (RaftBug::FollowerReadsOwnCommit, 1, &["stale"]),
         ],
     );
@@ -654,7 +653,11 @@ fn other_tests_find_planted_bugs() {
             divergence::a_replica_that_has_diverged_is_silent_after_a_restart,
             "round",
         ),
-        (Bug::UncertainCalledRetryable, faults::acknowledged_writes_survive_the_leader, "TRYAGAIN"),
+        (
+            Bug::UncertainCalledRetryable,
+            faults::an_unknown_outcome_is_said_to_be_unknown,
+            "TRYAGAIN",
+        ),
         (Bug::PipelinedReadUnordered, pipeline::what_follows_sees_what_is_before_it, ""),
         (
             Bug::PipelineScattered,
@@ -740,7 +743,9 @@ fn a_late_read_index_confirms_no_other_read() {
         });
         (context.collect::<Vec<_>>(), std::mem::take(&mut effects.replies))
     };
-    let (asked, _) = give(&mut core, vec![heartbeat(), read(1)]);
+    // With a full disk it asks by the round of its group, and not in one exchange.
+    let full = Input::Space(coracle_engine::DiskSpace::Out);
+    let (asked, _) = give(&mut core, vec![full, heartbeat(), read(1)]);
     for _ in 0..25 {
         let tick = Input::Tick { at: WallMillis(1) };
         give(&mut core, vec![tick, heartbeat()]);

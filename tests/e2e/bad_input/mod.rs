@@ -265,7 +265,7 @@ fn the_peer_port_wants_a_proof() {
     let mut scene = Scene::new(&[]);
     let core = |node| CoreAddr { node: NodeId::new(node), core: CoreId(0) };
     let start_history = StartHistory::from_parts(1, vec![], 1, vec![1]).expect("plausible");
-    let (version, from, to) = (frame::VERSION, core(2), core(1));
+    let (version, from, to) = (frame::PROTOCOL, core(2), core(1));
     let mut hello = FrameBuf::new();
     frame::encode_hello(
         &Hello { version, cluster_id: 0, from, to, incarnations: start_history },
@@ -285,6 +285,7 @@ fn the_peer_port_wants_a_proof() {
         }
         let mut decoder = Decoder::new();
         decoder.push(&client.read_to_close().expect("the server closes"));
+        assert!(matches!(decoder.next(), Ok(Some(Incoming::Greeting(_)))), "{why}");
         assert!(matches!(decoder.next(), Ok(Some(Incoming::Challenge(_)))), "{why}");
         let Ok(Some(Incoming::Refusal(refusal))) = decoder.next() else { panic!("no refusal") };
         assert!(refusal.text.contains(why), "{refusal:?}");

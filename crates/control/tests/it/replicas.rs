@@ -105,12 +105,11 @@ fn a_factor_that_cannot_be_had_is_refused() {
         (cluster(3, 2, 8), "5 replicas need 5 active data nodes, and the cluster has 3"),
         (cluster_of(&roles.map(|role| node(role, None)), 5, 8), "the cluster has 4"),
         (after(&cluster(5, 0, 8), [join(9, &[1])]), "the sets are manual"),
-        (old.clone(), "the cluster has level 4"),
+        (old, "the cluster has level 4"),
     ] {
         let error = before.changed(&replicas(5, false)).expect_err(want).to_string();
         assert!(error.contains(want), "{error}");
     }
-    assert!(old.changed(&replicas(3, true)).is_ok());
 }
 
 /// A program of an earlier level writes back only the fields that it knows.

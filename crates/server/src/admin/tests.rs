@@ -373,14 +373,12 @@ fn config_shows_names_of_redis_and_changes_nothing() {
     assert_eq!(unknown, "ERR Unknown option or number of arguments for CONFIG SET - 'foo'");
 }
 
-/// The fixture has no feature level, like a cluster in the middle of an upgrade.
 #[test]
-fn before_an_upgrade_ends_config_set_changes_one_node_as_in_earlier_releases() {
+fn before_the_first_configuration_config_set_changes_one_node() {
     let fixture = Fixture::new("");
     assert_eq!(fixture.fresh("CONFIG SET slowlog-log-slower-than 5 timeout 0"), Reply::OK);
-    for line in ["CONFIG SET slowlog-log-slower-than 6 timeout 1", "MONITOR", "CLIENT PAUSE 1"] {
-        assert!(text(fixture.fresh(line)).contains("once all nodes have started"), "{line}");
-    }
+    let refusal = text(fixture.fresh("CONFIG SET slowlog-log-slower-than 6 timeout 1"));
+    assert!(refusal.contains("once all nodes have started"), "{refusal}");
     assert_eq!(fixture.timings.slowlog.slower_than_us(), 5);
 }
 

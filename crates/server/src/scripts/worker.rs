@@ -440,7 +440,8 @@ mod tests {
         let deleted = UserId(9);
         let cases = [
             (deleted, "GET", "NOAUTH "),
-            (UserId::DEFAULT, "GET", "TRYAGAIN scripts can use keys that they do not declare"),
+            // It is allowed, and fails only because its argument is no number.
+            (UserId::DEFAULT, "SELECT", "ERR "),
             (deleted, "NOSUCH", "ERR Unknown Redis command"),
         ];
         for (user, name, want) in cases {

@@ -185,7 +185,7 @@ fn damage_and_unknown_formats_are_refused() {
     let good = fs::read_to_string(&identity).expect("identity");
     let cases = [
         (good[..20].to_owned(), Exit::DataDamaged),
-        (good.replace("\"format\": 1", "\"format\": 9"), Exit::UnknownFormat),
+        (good.replace("\"format\": 6", "\"format\": 9"), Exit::UnknownFormat),
         ("{\"format\": 9, \"new\": true}".to_owned(), Exit::UnknownFormat),
     ];
     for (text, exit) in cases {

@@ -250,7 +250,7 @@ fn a_wiped_disk_is_found_unless_it_was_on_purpose() {
         let at = addr(3, 0);
         let mut invariants = run.shared.invariants.borrow_mut();
         if on_purpose {
-            let groups: Vec<_> = run.cluster.map().groups_on(at).collect();
+            let groups: Vec<_> = run.cluster.map().groups_for(at).collect();
             invariants.forgot(at, &groups);
         }
         invariants.started(at, fresh.cluster.core(at))
