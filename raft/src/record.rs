@@ -10,7 +10,7 @@ use crate::{Entry, GroupId, HardState, LogPosition, Payload};
 pub struct Incarnation(u32);
 
 impl Incarnation {
-    /// Of a group's first replica, and of any in a log that older versions must be able to read.
+    /// Of a group's first replica, and of any in a log from before incarnations existed.
     pub const ZERO: Self = Self(0);
 
     /// Wraps the raw number.

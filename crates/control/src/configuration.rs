@@ -265,7 +265,7 @@ impl Configuration {
         self.standalone_databases == Some(true)
     }
 
-    /// Sets [`Self::has_standalone_databases`]. Below feature level 7 it stays false.
+    /// Sets [`Self::has_standalone_databases`].
     #[must_use]
     pub fn with_standalone_databases(mut self, are_standalone: bool) -> Self {
         self.standalone_databases = Some(are_standalone);
@@ -278,7 +278,7 @@ impl Configuration {
         self.holds_expiry == Some(true)
     }
 
-    /// Sets [`Self::holds_expiry`]. It stays false without a load, and below feature level 7.
+    /// Sets [`Self::holds_expiry`]. It stays false without a load.
     #[must_use]
     pub fn with_expiry_held(mut self, is_held: bool) -> Self {
         self.holds_expiry = Some(is_held);

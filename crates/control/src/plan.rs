@@ -60,7 +60,7 @@ pub struct Relief {
 
 impl Configuration {
     /// Plans moves for these costs, one for each shard. Pins of an operator hold. Leaders go only
-    /// to nodes that `may_lead`, and by load they are pinned there, which needs feature level 7.
+    /// to nodes that `may_lead`, and by load they are pinned there.
     ///
     /// # Panics
     /// If there is not one cost for each shard.

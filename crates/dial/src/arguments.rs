@@ -84,7 +84,7 @@ fn login(word: &[u8]) -> Option<std::ops::Range<usize>> {
 fn overwrite(old: &[u8], new: &[u8]) -> io::Result<()> {
     let elsewhere = || io::Error::other("the kernel does not tell where it is");
     let stat = Process::myself().and_then(|it| it.stat()).map_err(io::Error::other)?;
-    let start = stat.arg_end.and_then(|end| (end as u64).checked_sub(old.len() as u64 + 1));
+    let start = stat.arg_end.and_then(|end| end.checked_sub(old.len() as u64 + 1));
     let start = start.ok_or_else(elsewhere)?;
     let memory = File::options().read(true).write(true).open("/proc/self/mem")?;
     let mut found = vec![0; old.len()];

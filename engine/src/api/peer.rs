@@ -94,9 +94,9 @@ pub enum PeerMessage {
     },
     /// A forwarded command.
     Forward(Forward),
-    /// A forwarded write that the receiver may append only as leader of this term. Earlier releases
-    /// send it. Within a node, term 0 marks a read that a
-    /// follower may serve.
+    /// A forwarded write that the receiver may append only as leader of this term. Only releases
+    /// before 0.5.0 sent it to other nodes. Within a node, term 0 marks a read that a follower may
+    /// serve.
     ForwardIn {
         /// The term.
         term: Term,

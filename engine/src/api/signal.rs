@@ -37,8 +37,8 @@ pub enum Signal {
     Promise(u64, u64, u64),
 }
 
-/// A signal for the reads of followers, from feature level 5 on. These are no variants of
-/// [`Signal`], because programs may match on all of those.
+/// A signal for the reads of followers. These are no variants of [`Signal`], because programs may
+/// match on all of those.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReadSignal {
     /// The sender follows the receiver in this group and term. Has the number of its read round.

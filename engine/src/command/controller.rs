@@ -59,12 +59,12 @@ pub fn read_load_progress(at: WallMillis) -> Command {
     Header::new(Op::Get, SlotId::CONTROLLER, at).encode(&[PROGRESS_KEY])
 }
 
-/// The command that stores the progress of a loader. The cluster must have feature level 5.
+/// The command that stores the progress of a loader.
 pub fn store_load_progress(progress: &[u8], at: WallMillis) -> Command {
     Header::new(Op::Set, SlotId::CONTROLLER, at).encode(&[PROGRESS_KEY, progress])
 }
 
-/// The command that stores the time of the last backup. The cluster must have feature level 5.
+/// The command that stores the time of the last backup.
 pub fn store_last_backup(unix_ms: u64, at: WallMillis) -> Command {
     Header::new(Op::Set, SlotId::CONTROLLER, at).encode(&[BACKUP_KEY, &unix_ms.to_le_bytes()])
 }

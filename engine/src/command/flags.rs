@@ -124,8 +124,7 @@ pub(crate) mod restore {
     pub(crate) const STREAM: u8 = 5;
     /// `Op::Restore`: also if the key exists.
     pub(crate) const REPLACE: u8 = 8;
-    /// The fields of a hash come with their times; for `Op::RestoreLarge`, they may. From feature
-    /// level 7 on.
+    /// The fields of a hash come with their times; for `Op::RestoreLarge`, they may.
     pub(crate) const FIELD_TIMES: u8 = 16;
 }
 
@@ -147,7 +146,7 @@ pub(crate) mod hash {
     pub(crate) const FIELDS: u8 = 1;
     /// `Op::HGetAll`: reply with the values.
     pub(crate) const VALUES: u8 = 2;
-    /// `Op::HScan`: reply without the values. From feature level 6 on.
+    /// `Op::HScan`: reply without the values.
     pub(crate) const NO_VALUES: u8 = 1;
 }
 
@@ -179,7 +178,7 @@ pub(crate) mod sort {
     pub(crate) const ALPHA: u8 = 2;
     /// Elements keep the order of their collection.
     pub(crate) const UNSORTED: u8 = 4;
-    /// A pattern names other keys. From feature level 6 on.
+    /// A pattern names other keys.
     pub(crate) const PATTERNS: u8 = 8;
 }
 
@@ -191,26 +190,26 @@ pub(crate) mod ttl {
     pub(crate) const ABSOLUTE: u8 = 2;
 }
 
-/// Flag of `Op::IncrByFloat`: both numbers are rounded to 17 decimal places. Without it they are
-/// truncated, as nodes below feature level 2 do with or without it.
+/// Flag of `Op::IncrByFloat`: both numbers are rounded to 17 decimal places. Log entries of earlier
+/// releases lack the flag, and truncate them.
 pub(crate) const ROUNDS: u8 = 1;
 
-/// Flag of `Op::Dump`: a collection is dumped too. Without it that is an error, as on nodes below
-/// feature level 5. Each replica computes the reply that a session saves, so they must agree.
+/// Flag of `Op::Dump`: a collection is dumped too. Log entries of earlier releases lack the flag,
+/// and give an error. Each replica computes the reply that a session saves, so they must agree.
 pub(crate) const ANY_TYPE: u8 = 1;
 
-/// Flag of `Op::PfAdd`: the value stays sparse as long as in Redis. Without it, it is sparse only
-/// while it fits into the index, as on nodes below feature level 6.
+/// Flag of `Op::PfAdd`: the value stays sparse as long as in Redis. Log entries of earlier releases
+/// lack the flag, and keep it sparse only while it fits into the index.
 pub(crate) const STAYS_SPARSE: u8 = 1;
 
 /// Flag of `Op::LTrim` and `Op::GetEx`: the key gets a new version even if the list keeps all its
-/// elements, or the expiry is the same, so that `WATCH` notices it as in Redis. Nodes below feature
-/// level 6 leave the version.
+/// elements, or the expiry is the same, so that `WATCH` notices it as in Redis. Log entries of
+/// earlier releases lack the flag, and leave the version.
 pub(crate) const TOUCHES: u8 = 4;
 
 /// Flag of the operations of `Op::has_order`: a new field of a small hash comes last, and a small
-/// set of integers is returned in ascending order. Without it both are in the order of their
-/// cursors, as on nodes below feature level 6.
+/// set of integers is returned in ascending order. Log entries of earlier releases lack the flag,
+/// and have both in the order of their cursors.
 pub(crate) const ORDERED: u8 = 32;
 
 /// Flag of `Op::BitField` and `Op::BitFieldRead`: reply with the only field, not with a list.
@@ -250,7 +249,7 @@ pub(crate) mod describe {
     pub(crate) const FREQ: u8 = 8;
     /// `MEMORY USAGE`.
     pub(crate) const USAGE: u8 = 16;
-    /// The same as an estimate for Redis, in place of the memory here. From feature level 7 on.
+    /// The same as an estimate for Redis, in place of the memory here.
     pub(crate) const USAGE_IN_REDIS: u8 = USAGE | 32;
 }
 
@@ -266,21 +265,19 @@ pub(crate) mod stream {
     /// `Op::XAdd`: do not create the stream.
     pub(crate) const ONLY_EXISTING: u8 = 4;
     /// `Op::XAdd`, `Op::XTrim`, `Op::XDelEx`, `Op::XAckDel`: the entries are no longer pending in
-    /// any group. This and the next are from feature level 7 on.
+    /// any group.
     pub(crate) const DEL_REF: u8 = 8;
     /// The same four: only entries that all groups have read and acknowledged are removed.
     pub(crate) const ACKED: u8 = 16;
     /// `Op::XRange`: newest first.
     pub(crate) const REVERSE: u8 = 1;
-    /// `Op::XRead`: in place of null, reply with the last id of each stream. From feature level 4
-    /// on.
+    /// `Op::XRead`: in place of null, reply with the last id of each stream.
     pub(crate) const LAST_IDS: u8 = 4;
     /// `Op::XReadGroup`: new entries do not become pending.
     pub(crate) const NO_ACK: u8 = 2;
-    /// `Op::XRead`, `Op::XReadGroup`: in place of meeting a limit, return the first entries. From
-    /// feature level 6 on.
+    /// `Op::XRead`, `Op::XReadGroup`: in place of meeting a limit, return the first entries.
     pub(crate) const PAGED: u8 = 8;
-    /// `Op::XRead`: the id `+` asks for the last entry, and is no error. From feature level 6 on.
+    /// `Op::XRead`: the id `+` asks for the last entry, and is no error.
     pub(crate) const LAST_ENTRY: u8 = 16;
     /// `Op::XPending`: reply with counts.
     pub(crate) const SUMMARY: u8 = 1;

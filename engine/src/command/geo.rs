@@ -97,8 +97,7 @@ pub(crate) mod option {
     pub(crate) const WITH_COORD: u16 = 128;
     /// Store the distances as scores.
     pub(crate) const STORE_DIST: u16 = 256;
-    /// `FROMMEMBER` was repeated, so the member is a list: each name after its length as u32. From
-    /// feature level 6 on.
+    /// `FROMMEMBER` was repeated, so the member is a list: each name after its length as u32.
     pub(crate) const MEMBER_LIST: u16 = 512;
 }
 

@@ -1,9 +1,8 @@
-//! The commands of redelivery, and the layout of holds (`docs/internals/failover.md`). From feature
-//! level 6 on.
+//! The commands of redelivery, and the layout of holds (`docs/internals/failover.md`).
 //!
 //! The holds of a queue are an ordinary hash in its slot. Each has two fields: its id with the
-//! element, and a [`Counter`]. So no renewal copies an element. From feature level 7 on, an element
-//! that is back in its queue leaves a field with the number of its failed deliveries.
+//! element, and a [`Counter`]. So no renewal copies an element. An element that is back in its
+//! queue leaves a field with the number of its failed deliveries.
 
 use std::sync::Arc;
 
@@ -28,9 +27,9 @@ const PAGE_FIELDS: i64 = 1024;
 const PATTERN_FUEL: u32 = 1_000_000;
 
 /// Flag of [`Op::PopAndHold`] and [`Op::Requeue`]: the count of failed deliveries follows the
-/// element. From feature level 7 on.
+/// element. Log entries of earlier releases lack the flag.
 pub(crate) const COUNTS_FAILURES: u8 = 32;
-/// Flag of [`Op::RenewHolds`]: see [`Counter::excused`]. From feature level 7 on.
+/// Flag of [`Op::RenewHolds`]: see [`Counter::excused`].
 pub(crate) const EXCUSES: u8 = 1;
 
 /// The name of the queue whose holds or dead jobs a key has; for any other key its own name.

@@ -1,8 +1,7 @@
 //! What the core of a spanning read asks of its readers (`docs/internals/reads.md`).
 //!
 //! A request is a control message: its kind, and the id of the read as a little-endian u64. Then
-//! come commands, each behind its length as a u32, or only a count of that size. Other nodes get
-//! them from feature level 7 on.
+//! come commands, each behind its length as a u32, or only a count of that size.
 
 use coracle_raft::Payload;
 

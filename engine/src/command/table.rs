@@ -52,7 +52,7 @@ entries {
     Writes = 30 [Write Batch Metadata] (command: Commands);
     /// Forwarded reads on one bucket.
     Reads = 31 [Read Batch Metadata] (command: Commands);
-    /// The receipts of forwarded writes, see `forward_tag`. From feature level 4 on.
+    /// The receipts of forwarded writes, see `forward_tag`.
     Resolve = 49 [Write Internal Metadata]
         (sender: Integer, start: Integer, end: Integer, acknowledged: Integer);
     /// A script with its keys and arguments.
@@ -73,17 +73,15 @@ entries {
     Flush = 22 [Write Keyspace Metadata] ();
     /// The matching keys of all groups. The receiving core turns it into scans.
     Keys = 23 [Read Keyspace Metadata] (pattern: Bytes);
-    /// A step of a guard, see `guard`. From feature level 7 on.
+    /// A step of a guard, see `guard`.
     Guard = 183 [Read Keyspace Metadata] (numbers: Bytes, own: Bytes, passing: Bytes, filter: Rest);
     /// `WAIT`. The receiving core turns it into [`Op::Holders`].
     Wait = 61 [Read Keyspace Metadata] (replicas: Integer, timeout: Integer);
     /// A log index (-1: the commit index), and the voting followers that have the log up to it.
-    /// From feature level 2 on.
     Holders = 62 [Read Keyspace Metadata] (index: Integer);
-    /// Waits until keys of a shard have elements, see `poll`. From feature level 4 on.
+    /// Waits until keys of a shard have elements, see `poll`.
     Poll = 179 [Read Keyspace Metadata] (want: List);
-    /// Waits for key events of a shard, see `events`. This and the next two are from feature level
-    /// 6 on.
+    /// Waits for key events of a shard, see `events`.
     Events = 180 [Read Keyspace Metadata] (cursor: Integer, filter: Integer);
     /// How far the key events of a shard reach.
     JournalEnd = 181 [Read Keyspace Metadata] ();
@@ -94,9 +92,9 @@ entries {
     /// Versions and expiries of keys of one shard. The expiry of the header says for how many of
     /// them the values are wanted too.
     Fetch = 34 [Read Internal Metadata] (holder: TransactionIdOrEmpty, key: Keys);
-    /// Executes commands on a clone of one version of a collection. From feature level 4 on.
+    /// Executes commands on a clone of one version of a collection.
     Probe = 250 [Read Internal Metadata] (key: Key, version: Integer, seed: Integer, command: List);
-    /// The change of a collection in an [`Op::Apply`] or [`Op::Prepare`]. From feature level 3 on.
+    /// The change of a collection in an [`Op::Apply`] or [`Op::Prepare`].
     Splice = 63 [Write Shard Metadata] (key: Key, edits: Bytes);
     /// A whole transaction on one shard. It releases the locks of the holder.
     Apply = 35 [Write TwoPhase Ignored] (holder: TransactionIdOrEmpty, command: Commands);
@@ -109,7 +107,7 @@ entries {
     /// Drops decisions that no participant needs any more.
     Forget = 39 [Write TwoPhase Ignored] (id: TransactionIds);
     /// A piece of a large transaction. Like a prepare it locks its keys, but it adds to the earlier
-    /// pieces. This and the next three are from feature level 6 on.
+    /// pieces.
     Stage = 246 [Write TwoPhase Ignored] (id: TransactionId, piece: Integer, command: Commands);
     /// Applies or drops the first piece that each bucket has left, unless its number is higher.
     FinishPiece = 247 [Write TwoPhase Metadata] (id: TransactionId, piece: Integer);
@@ -118,14 +116,13 @@ entries {
     /// A page of the rows of one version of a collection.
     Rows = 249 [Read Internal Metadata] (key: Key, version: Integer, rank: Integer);
     /// Commands for the leader of their shard to coordinate, see `delegation`. It is never logged.
-    /// This and the next one are from feature level 6 on.
     Delegate = 244 [Write Internal Metadata] (users: Integer, count: Integer, command: List);
     /// The answer to an [`Op::Delegate`], as a part of the [`Op::Apply`] with its changes.
     Receipt = 245 [Read Shard Metadata] (answer: Bytes);
     /// The reply that the session table of the key's bucket has for a command, in a list; null if
-    /// it has none. From feature level 2 on.
+    /// it has none.
     Recall = 60 [Read Internal Metadata] (key: Key, tag: Tag);
-    /// A step of `KV.BACKUP`, see `backup`. From feature level 5 on.
+    /// A step of `KV.BACKUP`, see `backup`.
     Backup = 230 [Read Internal Metadata]
         (first: Integer, second: Integer, page: Integer, since: Integer, committed: Bytes);
 }

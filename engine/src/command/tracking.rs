@@ -44,7 +44,7 @@ impl Command {
     }
 
     /// Has its events carry this number, which is not 0. Only a coordinator logs that, so the
-    /// command takes longer. It needs feature level 6.
+    /// command takes longer.
     pub fn set_writer(&mut self, writer: u64) {
         if !self.is_keyspace_wide() && self.view().may_write() {
             self.writer = writer;

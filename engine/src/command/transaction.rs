@@ -13,7 +13,8 @@ pub struct Watched {
     /// The key.
     pub key: Vec<u8>,
     /// The version that `WATCH` returned. Every write changes it. That of a missing key is not
-    /// positive. Below feature level 6 it is 0, which holds even if the key existed in between.
+    /// positive. In log entries of earlier releases it is 0, which holds even if the key existed in
+    /// between.
     pub version: i64,
 }
 

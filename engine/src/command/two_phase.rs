@@ -3,11 +3,10 @@
 //! The parts of an [`Op::Apply`] or [`Op::Prepare`] have one key each. [`Op::Unchanged`] is a
 //! condition, which the leader checks before it appends the entry. [`Op::Exists`] only locks.
 //! [`Op::Set`], [`Op::Del`], [`Op::Expire`] and [`Op::Persist`] are final, whatever the key holds.
-//! [`Op::Splice`] edits the version of a collection that its condition names.
-//! The same holds for an [`Op::Stage`], but several pieces may edit one key. From feature level 6
-//! on, [`Op::RenameInSlot`] moves a collection within its bucket; such parts come first.
-//! An [`Op::Note`] has the events of a key, and no effect on a live one.
-//! From feature level 2 on an expiry may be negative: a moment of log time, top bit set.
+//! [`Op::Splice`] edits the version of a collection that its condition names. The same holds for an
+//! [`Op::Stage`], but several pieces may edit one key. [`Op::RenameInSlot`] moves a collection
+//! within its bucket; such parts come first. An [`Op::Note`] has the events of a key, and no effect
+//! on a live one. An expiry may be negative: a moment of log time, top bit set.
 
 use smallvec::SmallVec;
 
@@ -17,7 +16,7 @@ use crate::command::transaction_id::{TransactionId, encode_slots};
 use crate::command::{Command, SessionTag};
 use crate::{Reply, SlotId, WallMillis};
 
-/// Flag of [`Op::Fetch`]: the answer tells log time. From feature level 2 on.
+/// Flag of [`Op::Fetch`]: the answer tells log time.
 pub(crate) const WITH_LOG_TIME: u8 = 1;
 /// Flag of [`Op::Fetch`]: the rows of collections are wanted too.
 pub(crate) const WITH_ROWS: u8 = 2;
@@ -25,23 +24,21 @@ pub(crate) const WITH_ROWS: u8 = 2;
 /// large collections.
 pub(crate) const HAS_REPLICA: u8 = 4;
 /// Flag of [`Op::Fetch`] without [`WITH_ROWS`]: the answer need not say which keys are collections.
-/// Earlier versions ignore it.
 pub(crate) const VERIFIES: u8 = 4;
 /// Flag of [`Op::Fetch`]: it goes to the replica on the sender's node, as a follower read.
 pub(crate) const LOCAL: u8 = 8;
-/// Flag of [`Op::Fetch`]: a large collection stays behind, and is probed. From feature level 4 on.
+/// Flag of [`Op::Fetch`]: a large collection stays behind, and is probed.
 pub(crate) const MAY_PROBE: u8 = 16;
-/// Flag of [`Op::Fetch`]: it is for `WATCH`, see `Bucket::watch`. Earlier versions ignore it.
+/// Flag of [`Op::Fetch`]: it is for `WATCH`, see `Bucket::watch`.
 pub(crate) const WATCHES: u8 = 32;
 /// Flag of [`Op::Prepare`] and [`Op::Stage`]: it waits for locked keys, instead of being refused.
 pub(crate) const WAITS: u8 = 1;
 /// Flag of [`Op::Prepare`]: it replaces the commands of an earlier one that still has its locks.
 pub(crate) const AGAIN: u8 = 2;
-/// Flag of [`Op::Prepare`], with [`AGAIN`]: it may have buckets that the earlier one had not. From
-/// feature level 4 on.
+/// Flag of [`Op::Prepare`], with [`AGAIN`]: it may have buckets that the earlier one had not.
 pub(crate) const EXTENDS: u8 = 4;
 /// Flag of [`Op::Apply`], [`Op::Prepare`] and [`Op::Stage`]: a full node takes it although it adds
-/// memory. Applying ignores it. From feature level 6 on.
+/// memory. Applying ignores it.
 pub(crate) const ALLOWS_OOM: u8 = 8;
 /// Flag of [`Op::Apply`] and [`Op::Stage`]: some parts are renames.
 pub(crate) const RENAMES: u8 = 16;
@@ -54,7 +51,7 @@ pub(crate) const COMMIT: u8 = 1;
 /// Flag of [`Op::Forget`]: the coordinator may not know the decisions yet.
 pub(crate) const UNACKNOWLEDGED: u8 = 1;
 
-/// Stamp of an [`Op::Fetch`], which has no flag left. From feature level 7 on.
+/// Stamp of an [`Op::Fetch`], which has no flag left.
 const TAKES_PREVIEWS: u64 = 1;
 
 impl<'a> CommandView<'a> {
@@ -204,8 +201,8 @@ pub(crate) fn recall(key: &[u8], tag: SessionTag, fingerprint: u32) -> Command {
         .encode(&[key, &tag.encode(fingerprint)])
 }
 
-/// The part that asks for a version of a key: 0 for none, or that of an unbroken absence. From
-/// feature level 7 on its stamp is the `TIME` of its script in microseconds, if that has asked.
+/// The part that asks for a version of a key: 0 for none, or that of an unbroken absence. Its stamp
+/// is the `TIME` of its script in microseconds, if that has asked.
 pub(crate) fn condition(key: &[u8], version: i64, told_us: u64) -> Command {
     Header::new(Op::Unchanged, SlotId::of_key(key), WallMillis(told_us))
         .encode(&[key, &version.to_le_bytes()])

@@ -14,7 +14,7 @@ use crate::store::backlog::Backlog;
 pub(super) enum MemoryLevel {
     #[default]
     Ample = 0,
-    /// The reserve may soon apply, so all cores look out for moved jobs. From feature level 7 on.
+    /// The reserve may soon apply, so all cores look out for moved jobs.
     Near = 3,
     /// Only the reserve for workers: producers may not make long lists grow.
     Low = 1,

@@ -3,8 +3,8 @@
 //! The answer to [`Op::Fetch`](crate::command::encoding::Op::Fetch) is a list: numbers, and then
 //! the values that were asked for. The numbers are one string of 8 bytes each, little-endian: the
 //! wall clock, the kinds of other transactions' locks, and then version and expiry of each key.
-//! With the flag [`WITH_LOG_TIME`] two more follow: whether the shard has log time, and what it
-//! is. From feature level 7 on those two may be followed by [`Found::told_us`], and 0.
+//! With the flag [`WITH_LOG_TIME`] two more follow: whether the shard has log time, and what it is.
+//! Those two may be followed by [`Found::told_us`], and 0.
 //!
 //! After the values, each key that holds a collection has a list: the key's number, the kind, and
 //! the rows. They are encoded, or a handle if the answer stays on the node, or null if they are not

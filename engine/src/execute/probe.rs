@@ -27,9 +27,9 @@ use crate::{EventName, Reply};
 const EXISTS: u8 = 1;
 /// Its collection is larger than the fetched one.
 const GROWN: u8 = 2;
-/// The command has met a limit. Leaders below feature level 6 do not tell that.
+/// The command has met a limit.
 const LIMIT: u8 = 4;
-/// Its events come before the edits, with their length. From feature level 6 on.
+/// Its events come before the edits, with their length.
 const EVENTS: u8 = 8;
 /// Work after which a probe begins no further command, in elements that are looked at.
 const WORK_MAX: usize = 4_000_000;

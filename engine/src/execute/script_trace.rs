@@ -11,7 +11,7 @@ impl Workspace {
 
     /// Attaches bytes to the running script. If this run takes effect, they reach its client's core
     /// as the message of a publication with [`Self::TRACE_STEP`]. They count against no limit of
-    /// the script. The cluster must have feature level 6.
+    /// the script.
     pub fn trace(&mut self, bytes: Vec<u8>) {
         if !bytes.is_empty() && self.pass.publications.len() < TRACES_MAX {
             let trace =

@@ -107,7 +107,7 @@ impl Workspace {
         };
         let (allowance, mut ahead) = (self.setting.allowance, Vec::new());
         let keys: Vec<_> = keys.filter(lacks).collect();
-        // Below feature level 6, too much would refuse the script.
+        // Under the limits of a log entry, too much would refuse the script.
         if keys.len() <= PATTERNS_MAX && allowance != Allowance::Log {
             let (lists, is_used) = (&mut self.pass.read_ahead, |it: &[u8]| self.copies.covers(it));
             keys.iter().for_each(|key| lists.predict(key, is_used, &mut ahead));

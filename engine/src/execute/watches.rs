@@ -9,7 +9,7 @@ use crate::execute::version;
 use crate::execute::workspace::Workspace;
 
 impl Workspace {
-    /// The reply to `WATCH` from feature level 6 on. It runs alone, and its keys are fetched.
+    /// The reply to `WATCH`. It runs alone, and its keys are fetched.
     pub(super) fn watch(&mut self, view: &CommandView<'_>) -> Reply {
         let version = |key| {
             self.touch(key, Need::Metadata);

@@ -40,7 +40,7 @@ const CHANGE_WEIGHT: usize = 16;
 /// How much a command may do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Allowance {
-    /// The frozen limits of a log entry. Below feature level 6 they hold everywhere.
+    /// The frozen limits of a log entry.
     Log,
     /// One step. A command that needs more is executed again as a large one.
     Step,

@@ -22,7 +22,7 @@ use crate::execute::setting::Setting;
 use crate::execute::work_budget::{Allowance, WorkBudget};
 use crate::store::Kind;
 
-/// Keys of one command below feature level 6: a core goes through them in one turn.
+/// Keys of one command under [`Allowance::Log`]: a core goes through them in one turn.
 const KEYS_MAX: usize = 100_000;
 /// Bytes of keys, strings and edits of a command that is not large, and of the collections that it
 /// writes whole.
@@ -259,7 +259,7 @@ impl Workspace {
         Err(self.too_large(refusal))
     }
 
-    /// The error of a command that exceeds a limit on its size, given that below feature level 6.
+    /// The error of a command that exceeds a limit on its size, given the `refusal` that is final.
     pub(super) fn too_large(&self, refusal: Reply) -> Reply {
         match self.setting.allowance {
             Allowance::Step => self.budget.exceeds_step().into(),

@@ -4,7 +4,7 @@
 //! quorum and wakes no quiescent group. It is level-triggered, so nothing is missed between two.
 //!
 //! It is also answered when a push is proposed, so that the pop gets into the same batch. Such a
-//! *promise* has a negative count, for which earlier versions only poll again.
+//! *promise* has a negative count.
 
 use std::collections::{BTreeMap, BTreeSet};
 

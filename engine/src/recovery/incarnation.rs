@@ -1,9 +1,9 @@
 //! Keeps a replica from the checkpoints of earlier ones on its core. Those may have diverged, and
 //! their locations may lead to other records by now (`docs/internals/checkpoint-format.md`).
 //!
-//! The log names the first checkpoint that may hold the replica. Below feature level 6 it cannot,
-//! and the incarnation is 0. But until two checkpoints hold a replica, its log still has the
-//! entries or the snapshot that filled it, and these are then used in place of sections.
+//! The log names the first checkpoint that may hold the replica. That of a release before 0.4.0
+//! does not, and the incarnation is 0. But until two checkpoints hold a replica, its log still has
+//! the entries or the snapshot that filled it, and these are then used in place of sections.
 
 use coracle_raft::{HardState, Incarnation, LogIndex};
 

@@ -18,7 +18,7 @@ const LOCKED: &str = "TRYAGAIN server is overloaded: a long transaction has lock
 /// The beginning of the codes of all errors of sessions.
 const SESSION: &str = "SESSION";
 
-/// The first prefix that matches gives the kind. Nodes of earlier versions send these texts.
+/// The first prefix that matches gives the kind. Nodes of 0.5.0 send these texts.
 const PREFIXES: [(&str, Option<ErrorKind>); 15] = [
     (OVERLOADED, Some(ErrorKind::Transient)),
     (OUT_OF_ORDER, Some(ErrorKind::Transient)),

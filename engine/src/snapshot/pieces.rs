@@ -33,7 +33,7 @@ const STANDING: u8 = 5;
 /// A begin in a group with log time: by how much the wall clock is ahead of it comes last, i64.
 const BEGIN_WITH_LOG_TIME: u8 = 6;
 const TABLES: u8 = 7;
-/// From level 3 on, a begin comes after this kind and the sender's feature level, u16.
+/// A begin comes after this kind and the sender's feature level, u16.
 const WITH_LEVEL: u8 = 8;
 const SKIPPED: u8 = 9;
 
@@ -50,7 +50,7 @@ pub(crate) struct Begin {
     pub(crate) clock: LogClock,
     /// Items that follow.
     pub(crate) count: u64,
-    /// The feature level of its sender, from level 3 on: the bucket may hold anything of it.
+    /// The feature level of its sender: the bucket may hold anything of it.
     pub(crate) level: Option<FeatureLevel>,
 }
 

@@ -242,7 +242,7 @@ impl Store {
 
     /// Applies the flush of one database at `index` to one bucket, unless the bucket has its effect
     /// already. With no other database in use, the result must be that of [`Store::flush`], which
-    /// nodes below feature level 3 apply in its place.
+    /// log entries of earlier releases have in its place.
     pub(crate) fn flush_database(
         &mut self,
         bucket_index: usize,

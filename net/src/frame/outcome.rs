@@ -38,7 +38,7 @@ pub(super) fn from_reply(reply: Reply) -> Outcome {
 mod tests {
     use super::*;
 
-    /// Nodes of earlier versions read and write these texts.
+    /// Nodes of 0.5.0 read and write these texts.
     #[test]
     fn each_outcome_has_its_text() {
         let hint = |node| Outcome::NotExecuted { hint: Some(NodeId::new(node)) };

@@ -88,15 +88,15 @@ pub(crate) mod run {
     pub(crate) const ENTRIES_ANSWER: u32 = 10;
     /// One blob per message.
     pub(crate) const SHARDS_HELD: u32 = 11;
-    /// One blob per message. Since protocol version 2.
+    /// One blob per message.
     pub(crate) const TIMES: u32 = 12;
     /// As [`FORWARD`], with a row of `led` each: `term`. From version 2 on.
     pub(crate) const FORWARD_IN: u32 = 13;
     /// `count`: ticks. From version 2 on.
     pub(crate) const SCANS: u32 = 14;
-    /// One blob per message. Since protocol version 3.
+    /// One blob per message.
     pub(crate) const CONTROL: u32 = 15;
-    /// One blob per message. Since protocol version 3.
+    /// One blob per message.
     pub(crate) const SIGNALS: u32 = 16;
 }
 
@@ -154,8 +154,7 @@ pub(crate) mod raft_kind {
     pub(crate) const FORGOTTEN: u32 = 16;
     /// `Body::RecoveryResponse`. `flag`: whether the sender knows its term.
     pub(crate) const REMINDER: u32 = 17;
-    /// `number`: context. `flag`: whether the sender has lost its state. From version 3 of the
-    /// protocol on.
+    /// `number`: context. `flag`: whether the sender has lost its state.
     pub(crate) const MEMBERSHIP_QUERY: u32 = 18;
     /// `number`: context. `flag`: whether the receiver is a member. From version 3 on.
     pub(crate) const MEMBERSHIP_ANSWER: u32 = 19;

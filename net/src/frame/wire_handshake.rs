@@ -3,7 +3,7 @@
 
 use rkyv::{Archive, Serialize};
 
-/// The kind of refusal for a removed node. Older versions treat it as a generic refusal.
+/// The kind of refusal for a removed node.
 pub(crate) const REFUSAL_REMOVED: u32 = 2;
 
 /// Header of a `greeting` frame.

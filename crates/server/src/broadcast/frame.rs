@@ -1,7 +1,7 @@
 //! The frames of the broadcast protocol, and their bytes.
 //!
 //! A frame is [`MARK`], its kind, the epoch of the stream that it concerns, and its fields. Numbers
-//! are little-endian. It travels as a [`PeerMessage::Control`], from feature level 4 on.
+//! are little-endian. It travels as a [`PeerMessage::Control`].
 
 use coracle_engine::{CoreAddr, CoreId, PeerMessage};
 use coracle_raft::{NodeId, Payload};

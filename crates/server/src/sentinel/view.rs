@@ -22,7 +22,7 @@ pub(super) struct Node {
     pub(super) sentinel_port: Option<u16>,
     /// Clients may use it.
     pub(super) is_fit: bool,
-    /// Clients may use its Sentinel, which may be of another mode or an older version.
+    /// Clients may use its Sentinel, which may be of another mode.
     pub(super) is_well: bool,
 }
 

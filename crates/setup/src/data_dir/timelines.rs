@@ -1,6 +1,5 @@
 //! The files of rollback detection (`coracle_net::rollback`): `timelines-0.json`, … with the
 //! records of each core, and `old-copy.json` in a directory that a peer has proven to be one.
-//! Versions below feature level 7 ignore both.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

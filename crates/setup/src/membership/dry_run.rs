@@ -41,7 +41,7 @@ impl DryRun<'_> {
                 let fix = "correct that, and start this node again; the cluster is unchanged";
                 Err(Fatal::new(Exit::WrongIdentity, what, why, fix).into())
             }
-            // Versions below feature level 6 do not have the subcommand.
+            // Releases before 0.4.0 do not have the subcommand.
             Some(("ERR", _)) => Ok(()),
             _ => Err(Failure::Transient(text)),
         }

@@ -80,7 +80,7 @@ pub fn enter(config: &mut Config, outcome: Option<Outcome>) -> Result<Member, Fa
         Some(configuration) => check_level(configuration)?,
         None => founding::check(config, found.as_ref())?,
     }
-    fetched.as_ref().map_or(Ok(()), |it| check_not_outdated(it))?;
+    fetched.as_ref().map_or(Ok(()), check_not_outdated)?;
     let mut identity = config.identity();
     let outgrows_list = |saved: &Configuration| !config.join.is_empty() || !has_first_nodes(saved);
     identity.has_joined = fetched.is_some() || saved.as_ref().is_some_and(outgrows_list);

@@ -56,7 +56,7 @@ impl World {
         let (set, keys, versions, seen) = (watch.set, watch.keys, watch.versions?, watch.seen?);
         let mut request = self.workload(set).after_watch(&keys, &seen);
         request.watched = keys.iter().copied().zip(versions).collect();
-        // Below feature level 6 a missing key may come and go unnoticed, and be read meanwhile.
+        // With version 0 a missing key may come and go unnoticed, and be read meanwhile.
         let guard = |(&(key, version), seen): (&(Key, i64), _)| match version {
             0 => (Command::Exists(vec![key]), Answer::Integer(0)),
             _ => seen,

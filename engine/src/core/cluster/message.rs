@@ -40,7 +40,7 @@ pub(in crate::core) enum Control {
     },
     Poll(Poll),
     Fitness(Fitness),
-    /// A former leader asks where its term has ended. From feature level 4 on, like the answer.
+    /// A former leader asks where its term has ended.
     TermEndWanted {
         group: GroupId,
         term: Term,
@@ -49,7 +49,7 @@ pub(in crate::core) enum Control {
         group: GroupId,
         end: TermEnd,
     },
-    /// The controller's leader tells the Unix time of the last backup. From feature level 5 on.
+    /// The controller's leader tells the Unix time of the last backup.
     LastBackup {
         unix_ms: u64,
     },
@@ -61,7 +61,7 @@ pub(in crate::core) enum Control {
         cluster_id: u32,
         stored: StoredDocument,
     },
-    /// How much memory the sender has for more data. From feature level 6 on, like the next two.
+    /// How much memory the sender has for more data.
     Memory(MemoryLevel),
     /// With the sender's boot clock, and its opinion of the receiver.
     ConditionWanted {
@@ -72,7 +72,6 @@ pub(in crate::core) enum Control {
         sent_ms: u64,
         condition: Condition,
     },
-    /// Only to a node of feature level 7, like the next.
     Failover(Report),
     Consent(UpgradeConsent),
 }

@@ -1,5 +1,5 @@
-//! Cores ask each other how they are doing, and a slow one gives up its leaderships. From feature
-//! level 6 on. [`crate::core::delays`] has the measure.
+//! Cores ask each other how they are doing, and a slow one gives up its leaderships.
+//! [`crate::core::delays`] has the measure.
 
 use coracle_raft::{GroupId, NodeId};
 

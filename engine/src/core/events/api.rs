@@ -15,8 +15,7 @@ impl Core {
     }
 
     /// Starts, changes or ends the feed of a shard. It has all events that pass `filter` and are
-    /// committed after a later [`Core::event_barrier`] is passed, and perhaps others. Nothing
-    /// happens below feature level 6.
+    /// committed after a later [`Core::event_barrier`] is passed, and perhaps others.
     pub fn follow_events(&mut self, shard: GroupId, filter: Option<EventFilter>) {
         self.feeds.follow(shard, filter);
     }

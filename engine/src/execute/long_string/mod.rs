@@ -4,7 +4,7 @@
 //! A *long string* exceeds one value. Only a coordinator makes or changes one, on its copies.
 //!
 //! A *split string* would fit one value, but a coordinator has put it into rows to edit it. Log
-//! entries use it like any other string, and meet no further limit. From feature level 7 on.
+//! entries use it like any other string, and meet no further limit.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -115,7 +115,7 @@ pub(super) fn write<'a>(
     if has_rows {
         // The edits may hold the rows once more.
         budget.hold(patched_bytes)?;
-        // Either shows that the cluster has feature level 7.
+        // Only an edit that cannot split strings logs whole rows, and only of a long string.
         let logs_patches = way == StringEdits::Split || !is_long(old_len);
         keys.edit(key, Kind::String, |rows| {
             apply(rows, len, patches, logs_patches);

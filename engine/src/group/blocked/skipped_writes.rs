@@ -2,8 +2,8 @@
 //!
 //! To wait would block the bucket, and to go on without the bytes would destroy a value that the
 //! disk may give again. So the client is told that the outcome is unknown, and the write has no
-//! effect. It stays in the log; from feature level 6 on, a state record makes every replay skip it.
-//! That record follows the entry, so the log keeps it at least as long.
+//! effect. It stays in the log, and a state record makes every replay skip it. That record follows
+//! the entry, so the log keeps it at least as long.
 
 use crate::SlotId;
 use crate::command::Command;

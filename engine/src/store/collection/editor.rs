@@ -1,8 +1,8 @@
 //! Changes of a collection, and their record, by which a coordinator's changes reach the replicas.
 //!
 //! An *edit* is a rank, the number of rows that are removed there, the number that are inserted,
-//! and those rows. From feature level 7 on it may be a *patch*, which changes a part of one row: it
-//! has [`PATCH`] for the number removed, and one row with an offset and the bytes to write there.
+//! and those rows. It may be a *patch*, which changes a part of one row: it has [`PATCH`] for the
+//! number removed, and one row with an offset and the bytes to write there.
 
 use std::ops::{Deref, Range};
 

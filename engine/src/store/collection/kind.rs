@@ -9,7 +9,7 @@ pub(crate) enum Kind {
     Set = 3,
     SortedSet = 4,
     Stream = 5,
-    /// A string in rows. From feature level 6 on.
+    /// A string in rows.
     String = 6,
 }
 

@@ -10,7 +10,6 @@ const STATUS: u8 = 2;
 const ERROR: u8 = 3;
 const BULK: u8 = 4;
 const ARRAY: u8 = 5;
-// From feature level 3 on.
 const SET: u8 = 6;
 const MAP: u8 = 7;
 const DOUBLE: u8 = 8;

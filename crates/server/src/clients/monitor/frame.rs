@@ -1,4 +1,4 @@
-//! The two frames between a core with monitors and another core. From feature level 6 on.
+//! The two frames between a core with monitors and another core.
 //!
 //! A frame is [`DIRECT`], its kind, three little-endian numbers, and perhaps lines.
 

@@ -1,5 +1,5 @@
 //! Long messages travel in fragments, so that no frame holds up the heartbeats behind it and no
-//! turn copies a whole message. This needs feature level 6.
+//! turn copies a whole message.
 //!
 //! Each fragment is an item of the broadcast: `fragment`, the id of its message, and its bytes. The
 //! usual item follows them with an empty message, and then the id and the length.

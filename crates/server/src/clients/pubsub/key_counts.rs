@@ -1,5 +1,5 @@
 //! The section "Keyspace" of `INFO` on a node that lacks some shards: each core of the cluster
-//! counts the keys that it leads. From feature level 7 on.
+//! counts the keys that it leads.
 
 use coracle_engine::{Core, Reply, Via};
 use coracle_raft::GroupId;

@@ -1,4 +1,4 @@
-//! `CLIENT PAUSE` and `CLIENT UNPAUSE` for the whole cluster. From feature level 6 on.
+//! `CLIENT PAUSE` and `CLIENT UNPAUSE` for the whole cluster.
 //!
 //! A command changes its core's [`State`], and broadcasts it until no core has an earlier write in
 //! flight. States merge in any order, so they are also repeated for cores that were away.

@@ -39,7 +39,7 @@ const MATCH_STEPS_MAX: u32 = 10_000_000;
 /// The answer of a core that exceeds either. No list of strings is so short.
 const TOO_MUCH: &[u8] = &[0];
 
-/// Asks for the subscribers of a channel, with those of patterns. From feature level 6 on.
+/// Asks for the subscribers of a channel, with those of patterns.
 const RECEIVERS: &str = "pubsub|receivers";
 
 const HELP: &[&str] = &[

@@ -1,5 +1,5 @@
 //! What nodes share through the broadcast beside messages: cached scripts, and their Sentinel
-//! ports. From feature level 6 on. Core 0 answers for its node.
+//! ports. Core 0 answers for its node.
 //!
 //! `SCRIPT LOAD` and `SCRIPT FLUSH` go to all nodes, and a node that starts fetches the loaded
 //! scripts. A node that still lacks a script asks the others before it answers `NOSCRIPT`. That
