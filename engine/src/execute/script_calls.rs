@@ -78,7 +78,7 @@ impl Running {
 
 impl Workspace {
     /// The number that the running script was given by
-    /// [`Script::command_of`](crate::command::Script::command_of).
+    /// [`Script::command`](crate::command::Script::command).
     pub const fn caller(&self) -> u64 {
         self.script.caller
     }
