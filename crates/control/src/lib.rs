@@ -1,12 +1,13 @@
 //! An internal crate of the `coracle` binary: cluster configurations and shard placement.
 //!
 //! ```
-//! use coracle_control::{Change, Configuration, Node};
+//! use coracle_control::{Change, Configuration, FeatureLevel, Node};
 //!
 //! let ports = Node { plain_port: 6379, core_port: 7110, peer_port: 7210, ..Node::default() };
 //! let nodes = (1..=4).map(|id| (id, Node { host: format!("node{id}"), ..ports.clone() }));
 //! let (cores, buckets, shards) = (1, 1024, 8);
-//! let first = Configuration::first(nodes.collect(), cores, buckets, shards);
+//! let mut first = Configuration::first(nodes.collect(), cores, buckets, shards);
+//! first.level = FeatureLevel::NEWEST;
 //! assert_eq!(first.replicas(0), [1, 2, 3]);
 //!
 //! let next = first.changed(&Change::Move { shard: 0, set: 2 })?;
