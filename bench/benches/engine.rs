@@ -229,6 +229,7 @@ impl Cluster {
         if let Some(batch) = self.effects.batch.take() {
             self.inputs[at].push_back(Input::Persisted(batch));
         }
+        self.effects.proposed.clear();
         self.replies.extend(self.effects.replies.drain(..).map(|(_, reply)| reply));
     }
 

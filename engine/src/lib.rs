@@ -63,6 +63,7 @@ mod store;
 pub mod testing;
 mod values;
 
+pub use api::effects::{Effects, EventBatch};
 pub use api::failover::{
     FailoverInput, FailoverView, MASTERS_MAX, Master, REPLICA_CLIENTS_MAX, Readiness,
 };
@@ -76,7 +77,7 @@ pub use api::stats::{
     CoreStats, DatabaseStats, ExecutionCounts, GroupDigest, GroupStatus, RedeliveryCounts,
 };
 pub use api::{
-    CheckpointWork, ClientId, DiskCapacity, DiskRoom, DiskSpace, Divergence, Effects, Input, Load,
+    CheckpointWork, ClientId, DiskCapacity, DiskRoom, DiskSpace, Divergence, Input, Load,
     LogWriter, NewLeader, PipelineOrder, ReadMode, ReadValue, RepairNews, Request, ScanSegment,
     Token, Unblock, UpgradeConsent, Via,
 };
@@ -89,7 +90,7 @@ pub use coracle_control::FeatureLevel;
 pub use coracle_raft::Drain;
 pub use core::maintenance::defragmentation::Defragmentation;
 pub use core::maintenance::memory::MemoryBudget;
-pub use core::{Barrier, Core, EventBatch, ReplySize, SpaceGauge, Stall};
+pub use core::{Barrier, Core, ReplySize, SpaceGauge, Stall};
 pub use events::{EventClasses, EventFilter, EventName, EventReader, KeyEvent};
 pub use execute::lookups::KeyLookups;
 pub use execute::workspace::{ScriptRunner, Workspace};

@@ -16,6 +16,7 @@ mod convergence;
 mod corrupt_values;
 mod delivery;
 mod disk;
+mod effects;
 mod event;
 mod failover;
 mod faults;

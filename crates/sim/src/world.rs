@@ -11,15 +11,15 @@ use crate::client::Client;
 use crate::event::{Event, Step};
 use crate::failover::jobs::Jobs;
 use crate::history::Op;
-use crate::host::{Host, Node, SLEEPER, Service};
-use crate::invariants::{DIGESTS, Invariants};
+use crate::host::{Host, Node, Service};
+use crate::invariants::Invariants;
 use crate::key_events::listener::Listener;
 use crate::key_events::record::Record;
 use crate::keyspace_ops::KeyspaceOp;
 use crate::locks::{self, Locks};
 use crate::network::Network;
 use crate::network::relays::Relays;
-use crate::orders::{OPERATOR, Operators};
+use crate::orders::Operators;
 use crate::plan::{Fault, Plan, SECOND};
 use crate::queue::{Micros, Queue};
 use crate::quorum_uptime::QuorumUptime;
@@ -29,7 +29,6 @@ use crate::session::Sessions;
 use crate::trace::Trace;
 use crate::transactions::Transactions;
 use crate::transactions::pipelines::client::Pipelines;
-use crate::transactions::short_scripts::CoreInterpreter;
 use crate::waits::listers::Listers;
 use crate::waits::script_threads::ScriptThreads;
 
@@ -399,6 +398,9 @@ impl World {
                 self.tick_rollback(host)?;
                 self.dial_all(host);
                 self.keep_sleepers(host);
+                for request in std::mem::take(&mut self.hosts[host].effects.room_requests) {
+                    self.running_core(host).open_gate(request.client, None);
+                }
                 self.tick_pipelines(host)?;
                 self.tick_workers(host)?;
                 self.tick_listener(host);
@@ -463,87 +465,8 @@ impl World {
         }
     }
 
-    /// Executes the engine's effects, as the node's event loop does.
-    fn act(&mut self, host: usize) -> Step {
-        let state = &mut self.hosts[host];
-        let (Some(core), Some(storage)) = (&mut state.core, &mut state.storage) else {
-            return Ok(());
-        };
-        let mode = storage.begin_drain(core, self.now);
-        let mut effects = std::mem::take(&mut state.effects);
-        let mut scripts = CoreInterpreter::new(&self.plan, host, self.now, &mut self.rng);
-        core.set_notifications(self.plan.has_events);
-        core.drain_with(mode, storage, scripts.as_mut().map(|it| it as _), &mut effects);
-        // It may take long until anybody misses them.
-        if let (Some(from), Some(oldest)) = (effects.values_from, core.oldest_arriving()) {
-            assert!(oldest >= from, "{oldest} goes, below {from}");
-        }
-        self.record(host);
-        self.observe(host)?;
-        self.check_leases(host, &effects.sends)?;
-        self.note_incarnations(host, &effects.checkpoint)?;
-        if let Some(learned) = effects.configuration.take().filter(|_| !self.is_restoring) {
-            self.save_configuration(host, learned)?;
-        }
-        if let Some(storage) = &mut self.hosts[host].storage {
-            storage.execute(&mut effects);
-        }
-        let addr = self.hosts[host].addr;
-        effects.divergences.retain(|found| self.phantom_key != Some(found.group));
-        if let Some(found) = effects.divergences.first().filter(|_| !self.is_restoring) {
-            let violation = DIGESTS.broken(addr, found.group, format!("{found:?}"));
-            return Err(self.violation(&violation));
-        }
-        if !self.is_amnesiac(addr) {
-            let sent = self.invariants.sent(addr, &effects.sends);
-            sent.map_err(|violation| self.violation(&violation))?;
-        }
-        self.start_io(host);
-        self.send(host, effects.sends.drain(..));
-        self.pipeline_replies(host, &effects)?;
-        self.worker_replies(host, &effects);
-        self.listen(host, &effects)?;
-        // The reply tells a client as much as the end of its connection would, or more.
-        let disconnects = std::mem::take(&mut effects.disconnects);
-        for (token, reply) in effects.replies.drain(..) {
-            let Some((asker, bytes)) = self.hosts[host].answer(token, &reply) else { continue };
-            self.check_blocking(&asker, &reply, disconnects.contains(&token))?;
-            if asker.client == SLEEPER {
-                self.sleeper_answered(asker.serial, &self.parse(&bytes)?)?;
-                continue;
-            }
-            if asker.client == OPERATOR {
-                self.order_answered(host, asker.serial, &self.parse(&bytes)?)?;
-                continue;
-            }
-            self.check_confirmed(host, &asker, &reply)?;
-            self.check_certain(host, &asker, &reply)?;
-            self.check_late_refusal(host, &asker, &reply)?;
-            let way = self.client_way();
-            let (client, serial, step) = (asker.client, asker.serial, asker.step);
-            self.queue.push(self.now + way, Event::Reply { client, serial, step, bytes });
-        }
-        for job in effects.jobs.drain(..) {
-            self.start_job(host, job);
-        }
-        self.counters.loads += effects.loads.len() as u64;
-        self.counters.value_reads += effects.reads.len() as u64;
-        self.counters.scans += u64::from(effects.scan.is_some());
-        let state = &mut self.hosts[host];
-        if let (Some(core), Some(storage)) = (&mut state.core, &mut state.storage) {
-            storage.read(&mut effects, core);
-            if storage.upkeep(core) {
-                self.wake(host);
-            }
-        }
-        self.start_io(host);
-        self.hear(host)?;
-        self.hosts[host].effects = effects;
-        Ok(())
-    }
-
     /// Checks the invariants on what a turn has changed.
-    fn observe(&mut self, host: usize) -> Step {
+    pub(crate) fn observe(&mut self, host: usize) -> Step {
         let Host { addr, core: Some(core), storage: Some(storage), .. } = &self.hosts[host] else {
             return Ok(());
         };

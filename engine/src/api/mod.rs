@@ -1,5 +1,6 @@
-//! The interface between a core and its driver: [`Input`] events in, [`Effects`] out.
+//! The interface between a core and its driver: [`Input`] events in, [`Effects`](crate::Effects) out.
 
+pub(crate) mod effects;
 pub(crate) mod failover;
 pub(crate) mod job;
 pub(crate) mod node_query;
@@ -9,18 +10,18 @@ pub(crate) mod short_scripts;
 pub(crate) mod signal;
 pub(crate) mod stats;
 
-use coracle_control::{Configuration, FeatureLevel, Start};
+use coracle_control::{FeatureLevel, Start};
 use coracle_raft::{
     BatchSeq, Entry, GroupId, HardState, Incarnation, LogIndex, LogLocation, NodeId, Record, Term,
 };
 use std::sync::Arc;
 
-use crate::api::job::{Job, JobDone};
+use crate::api::job::JobDone;
 use crate::api::peer::PeerMessage;
 use crate::command::Command;
 use crate::snapshot::consistency_state::Standing;
 use crate::snapshot::section::SectionDraft;
-use crate::{BucketId, ClusterMap, CoreAddr, Publication, Reply, WallMillis};
+use crate::{BucketId, ClusterMap, CoreAddr, WallMillis};
 
 /// The driver's id for a client connection. Numbers should be small: the core keeps a list that is
 /// as long as the largest one. They may be used again after [`Input::ClientGone`].
@@ -348,75 +349,6 @@ pub trait LogWriter {
 
     /// A hint that records of these groups may follow.
     fn prefetch(&self, _groups: &[GroupId]) {}
-}
-
-/// The work that a core hands to its driver. All of it may be done at once and in any order.
-#[derive(Debug, Default)]
-pub struct Effects {
-    /// The batch of the records that were appended to the log, if there were any; once it is
-    /// durable, [`Input::Persisted`] follows.
-    pub batch: Option<BatchSeq>,
-    /// Messages by receiver. Order between messages to one receiver is kept.
-    pub sends: Vec<(CoreAddr, PeerMessage)>,
-    /// Answers to clients.
-    pub replies: Vec<(Token, Reply)>,
-    /// Blocking commands among those whose connection is to be closed in place of the answer, which
-    /// only tells whether the command may have been executed.
-    pub disconnects: Vec<Token>,
-    /// Messages for subscribers, in their order, each with the command whose script has published
-    /// it. They are to be sent before that command's reply, and also if its client is gone.
-    pub publications: Vec<(Token, Publication)>,
-    /// Commands to execute off the core's thread. Each must be answered.
-    pub jobs: Vec<Job>,
-    /// Log entries to read from the disk.
-    pub loads: Vec<Load>,
-    /// Leader changes, to be logged.
-    pub leaders: Vec<NewLeader>,
-    /// Divergences between replicas, to be logged.
-    pub divergences: Vec<Divergence>,
-    /// Values to read from the disk.
-    pub reads: Vec<ReadValue>,
-    /// A part of an old segment to read for garbage collection.
-    pub scan: Option<ScanSegment>,
-    /// Checkpoint work, in its order.
-    pub checkpoint: Vec<CheckpointWork>,
-    /// Segments before this one hold no value that is still needed.
-    pub values_from: Option<u64>,
-    /// Repair events, to be logged; they need no action.
-    pub repairs: Vec<RepairNews>,
-    /// State records of a group in batches before this one are superseded by durable later
-    /// ones: their space in the log may be used again. Only batches of this process count;
-    /// those of earlier ones come before all of them.
-    pub released: Vec<(GroupId, BatchSeq)>,
-    /// Replicas that were deleted. Their space comes back with the next two checkpoints.
-    pub deleted: Vec<GroupId>,
-    /// A newer configuration. It is to be saved, and then given to every core of the node as
-    /// [`Input::Layout`]; until then it comes again now and then. If it has removed this node, the
-    /// node is to stop instead.
-    pub configuration: Option<Arc<Configuration>>,
-}
-
-impl Effects {
-    /// Whether the driver has nothing to do.
-    pub fn is_empty(&self) -> bool {
-        self.batch.is_none()
-            && self.sends.is_empty()
-            && self.replies.is_empty()
-            && self.disconnects.is_empty()
-            && self.publications.is_empty()
-            && self.jobs.is_empty()
-            && self.loads.is_empty()
-            && self.leaders.is_empty()
-            && self.divergences.is_empty()
-            && self.reads.is_empty()
-            && self.scan.is_none()
-            && self.checkpoint.is_empty()
-            && self.values_from.is_none()
-            && self.repairs.is_empty()
-            && self.released.is_empty()
-            && self.deleted.is_empty()
-            && self.configuration.is_none()
-    }
 }
 
 /// Whether a node lets its cluster raise the feature level without an operator.

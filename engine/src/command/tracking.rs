@@ -54,7 +54,7 @@ impl Command {
         }
     }
 
-    /// Has [`Core::take_script_reads`](crate::Core::take_script_reads) tell which keys its scripts
+    /// Has [`script_reads`](crate::Effects::script_reads) tell which keys its scripts
     /// have read.
     pub const fn report_script_reads(&mut self) {
         self.reports_reads = true;

@@ -13,7 +13,7 @@ use crate::core::delays::Delays;
 use crate::core::eager::state::Eager;
 use crate::core::groups::{Groups, Memo};
 use crate::core::memory_reports::MemoryReports;
-use crate::core::outgoing::Outgoing;
+use crate::core::outgoing::{Outgoing, hand_over};
 use crate::core::peer_table::PeerTable;
 use crate::core::reads::leases::Promises;
 use crate::core::reads::read_rounds::ReadRounds;
@@ -269,6 +269,7 @@ impl Context {
         let now = self.lease_clock();
         self.read_rounds.send(now, &self.groups, self.outgoing.signals());
         self.outgoing.hand_out(effects);
+        hand_over(&mut self.out.room.requests, &mut effects.room_requests);
         let map = &self.config.map;
         // A membership may name nodes that are removed, or not known here yet.
         if !effects.sends.is_empty() {

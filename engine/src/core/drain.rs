@@ -83,7 +83,8 @@ impl Core {
             self.blocking.all_back_at = 0;
         }
         hand_over(&mut self.blocking.disconnects, &mut effects.disconnects);
-        self.pipelines.end_drain();
+        self.pipelines.hand_out(effects);
+        self.feeds.hand_out(effects);
         self.coordinator.hand_out(effects);
         hand_over(&mut self.checkpoints.work, &mut effects.checkpoint);
         effects.values_from = self.checkpoints.values_from.take().or(effects.values_from);
@@ -99,7 +100,7 @@ impl Core {
     pub fn has_pending(&self, mode: Drain) -> bool {
         self.pipelines.are_ready()
             || self.blocking.has_unsent()
-            || self.feeds.are_due()
+            || self.feeds.has_pending()
             || self.ctx.has_effects()
             || self.withheld.is_due(self.ctx.persisted_batch, self.ctx.ticks)
             || (mode == Drain::All && self.ctx.eager.has_unsealed)

@@ -32,7 +32,7 @@ mod status;
 mod tick;
 mod values;
 
-pub use self::events::{Barrier, EventBatch};
+pub use self::events::Barrier;
 pub use self::maintenance::disk_space::SpaceGauge;
 
 pub use self::requests::reply_size::ReplySize;

@@ -7,7 +7,9 @@ use coracle_raft::{BatchSeq, GroupId, Message};
 use crate::api::peer::PeerMessage;
 use crate::api::signal::Signal;
 use crate::group::signal_queue::SignalQueue;
-use crate::{ClusterMap, CoreAddr, Divergence, Effects, Load, RepairNews};
+use crate::{
+    ClusterMap, CoreAddr, Divergence, Document, Effects, Load, RepairNews, StoredDocument,
+};
 
 /// Messages, read requests and events that were produced since the last drain.
 pub(super) struct Outgoing {
@@ -17,6 +19,17 @@ pub(super) struct Outgoing {
     repairs: Vec<RepairNews>,
     divergences: Vec<Divergence>,
     released: Vec<(GroupId, BatchSeq)>,
+    /// One test in each drain covers all of these.
+    rare: Option<Box<Rare>>,
+}
+
+/// The fields of [`Effects`] that few drains have.
+#[derive(Default)]
+pub(super) struct Rare {
+    pub(super) rebuilt: usize,
+    pub(super) policy_decision: Option<String>,
+    pub(super) has_failover_news: bool,
+    pub(super) documents: Vec<(Document, StoredDocument)>,
 }
 
 impl Outgoing {
@@ -29,7 +42,12 @@ impl Outgoing {
             repairs: Vec::new(),
             divergences,
             released: Vec::new(),
+            rare: None,
         }
+    }
+
+    pub(super) fn rare(&mut self) -> &mut Rare {
+        self.rare.get_or_insert_default()
     }
 
     #[inline]
@@ -92,6 +110,7 @@ impl Outgoing {
     #[inline]
     pub(super) fn is_empty(&self) -> bool {
         self.sends.is_empty()
+            && self.rare.is_none()
             && !self.signals.has_any()
             && self.released.is_empty()
             && self.divergences.is_empty()
@@ -107,6 +126,12 @@ impl Outgoing {
         hand_over(&mut self.sends, &mut effects.sends);
         self.signals.flush(&mut effects.sends);
         hand_over(&mut self.divergences, &mut effects.divergences);
+        if let Some(mut rare) = self.rare.take() {
+            effects.rebuilt += rare.rebuilt;
+            effects.policy_decision = rare.policy_decision.or(effects.policy_decision.take());
+            effects.has_failover_news |= rare.has_failover_news;
+            effects.documents.append(&mut rare.documents);
+        }
     }
 }
 

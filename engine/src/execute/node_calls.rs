@@ -13,7 +13,7 @@ const CALLS_MAX: usize = 8192;
 impl Workspace {
     /// Lets the running script call `INFO` and `PUBSUB`. With `counts_receivers`, its `PUBLISH`
     /// returns their number instead of 0. The driver must then answer
-    /// [`Core::take_node_queries`](crate::Core::take_node_queries).
+    /// [`Effects::node_queries`](crate::Effects::node_queries).
     pub fn allow_node_queries(&mut self, counts_receivers: bool) {
         self.script.may_ask_node = true;
         self.script.counts_receivers = counts_receivers;

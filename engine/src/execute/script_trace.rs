@@ -6,7 +6,7 @@ use crate::{Publication, Workspace};
 const TRACES_MAX: usize = 1024;
 
 impl Workspace {
-    /// Marks a trace in [`Core::publication_steps`](crate::Core::publication_steps).
+    /// Marks a trace in [`Effects::publications`](crate::Effects::publications).
     pub const TRACE_STEP: usize = u32::MAX as usize;
 
     /// Attaches bytes to the running script. If this run takes effect, they reach its client's core

@@ -200,7 +200,7 @@ fn a_failed_write_stops_what_was_received_behind_it() {
         let failed = tokens.remove(0);
         let error = show(&cluster.wait(failed));
         assert!(["-UNCERTAIN", "-CLUSTERDOWN", "-TRYAGAIN"].contains(&code(&error)), "{error}");
-        assert_eq!(cluster.core_mut(addr(1, 0)).take_stopped_pipelines(), [failed]);
+        assert_eq!(cluster.unused_effects(addr(1, 0)).stopped, [failed]);
         assert!(tokens.iter().all(|&it| cluster.answer(it) == Some(&Reply::stopped())), "{first}");
         cluster.heal();
         cluster.run(DEADLINE);

@@ -88,7 +88,7 @@ fn a_stalled_disk_makes_writes_uncertain_and_closes_woken_waiters() {
     let codes: Vec<_> = all.iter().filter_map(|it| it.split(' ').next()).collect();
     assert_eq!(codes.join(" "), "-UNCERTAIN -TRYAGAIN -UNCERTAIN -UNCERTAIN -UNCERTAIN");
     assert!(cluster.is_disconnected(pop));
-    assert_eq!(cluster.core_mut(addr(1, 0)).take_stopped_pipelines()[0], tokens[0]);
+    assert_eq!(cluster.unused_effects(addr(1, 0)).stopped[0], tokens[0]);
     assert_eq!(cluster.core(addr(1, 0)).withheld_bytes(), 0);
 }
 
@@ -166,7 +166,7 @@ pub(super) fn a_feed_gets_no_event_of_an_unsynced_entry() {
     assert_eq!(events(&mut cluster, 1), ["gap"]);
     cluster.freeze_disk(1, true);
     early_reply(&mut cluster, "INCR b");
-    assert!(cluster.core_mut(addr(1, 0)).take_events().is_none(), "an unsynced event");
+    assert!(cluster.unused_effects(addr(1, 0)).events.is_empty(), "an unsynced event");
     cluster.freeze_disk(1, false);
     assert_eq!(events(&mut cluster, 1), ["IncrBy"]);
 }
@@ -177,10 +177,10 @@ fn the_message_of_a_script_waits_for_its_write() {
     cluster.freeze_disk(1, true);
     let script = send(&mut cluster, "EVAL INCR b;PUBLISH news done");
     cluster.run(A_WHILE);
-    assert_eq!(cluster.publications(addr(1, 0)), 0);
+    assert_eq!(cluster.unused_effects(addr(1, 0)).publications.len(), 0);
     cluster.freeze_disk(1, false);
     cluster.wait(script);
-    assert_eq!(cluster.publications(addr(1, 0)), 1);
+    assert_eq!(cluster.unused_effects(addr(1, 0)).publications.len(), 1);
 }
 
 #[test]

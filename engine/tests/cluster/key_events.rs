@@ -26,7 +26,8 @@ pub(super) fn events(cluster: &mut Cluster, node: u32) -> Vec<String> {
     let mut names = Vec::new();
     for _ in 0..100 {
         cluster.run(20);
-        let Some(batch) = cluster.core_mut(addr(node, 0)).take_events() else { continue };
+        let Some(batch) = cluster.unused_effects(addr(node, 0)).events.pop() else { continue };
+        assert!(cluster.core_mut(addr(node, 0)).accept_events(&batch));
         let Some(mut reader) = batch.events else {
             names.push("gap".to_owned());
             continue;
@@ -36,6 +37,20 @@ pub(super) fn events(cluster: &mut Cluster, node: u32) -> Vec<String> {
         }
     }
     names
+}
+
+#[test]
+fn a_batch_of_an_ended_feed_is_not_accepted() {
+    let mut cluster = cluster_of(3, 1);
+    let (at, shard) = (addr(1, 0), GroupId::new(shard_of(&cluster, A)));
+    for _ in 0..2 {
+        cluster.core_mut(at).follow_events(shard, None);
+        follow(&mut cluster, 1, EventFilter::All);
+        cluster.run(100);
+    }
+    let batches = std::mem::take(&mut cluster.unused_effects(at).events);
+    let accepted = batches.iter().map(|it| cluster.core_mut(at).accept_events(it));
+    assert_eq!(Vec::from_iter(accepted), [false, true]);
 }
 
 /// Writes twice. A feed asks for the second write only once the first is taken.

@@ -120,8 +120,7 @@ fn reads_go_on_until_the_next_write() {
             got[1..],
             [Reply::Integer(1), Reply::Integer(0), Reply::stopped(), Reply::stopped()]
         );
-        let core = cluster.core_mut(addr(node, 0));
-        assert_eq!(core.take_refused_commands(), [tokens[0]]);
-        assert_eq!(core.take_stopped_pipelines(), [tokens[3]]);
+        let effects = std::mem::take(cluster.unused_effects(addr(node, 0)));
+        assert_eq!((effects.refused, effects.stopped), (vec![tokens[0]], vec![tokens[3]]));
     }
 }

@@ -36,7 +36,7 @@ fn state(cluster: &Cluster, id: u32) -> NodeState {
 }
 
 fn decision(cluster: &mut Cluster) -> String {
-    cluster.core_mut(addr(1, 0)).take_policy_decision().unwrap_or_default()
+    cluster.unused_effects(addr(1, 0)).policy_decision.take().unwrap_or_default()
 }
 
 fn keep_spares(cluster: &mut Cluster, count: u32) {

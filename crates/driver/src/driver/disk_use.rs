@@ -48,9 +48,6 @@ impl<D: Disk> Driver<D> {
         core.set_disk_nearly_full(self.space.is_nearly_full(data_bytes));
         let log_bytes = reclaim::with_garbage(core.live_bytes());
         core.set_disk_capacity(self.space.capacity(log_bytes, self.checkpoints.is_failing()));
-        if let replicas @ 1.. = core.take_rebuilt() {
-            self.log.events.push(Event::Rebuilding { replicas });
-        }
     }
 
     /// Tells the core how much room it has, and its level if that has changed.

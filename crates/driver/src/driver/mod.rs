@@ -159,6 +159,9 @@ impl<D: Disk> Driver<D> {
             effects.deleted.clear();
             self.upkeep.replica_deleted();
         }
+        if let replicas @ 1.. = std::mem::take(&mut effects.rebuilt) {
+            self.log.events.push(Event::Rebuilding { replicas });
+        }
         effects.batch = None;
         self.count_appended();
         for &(group, batch) in &effects.released {

@@ -27,8 +27,8 @@ use std::time::Duration;
 
 use coracle_engine::testing::{addr, map_of};
 use coracle_engine::{
-    ClientId, ClusterMap, Core, CoreAddr, CoreConfig, DiskSpace, Divergence, FeatureLevel, Input,
-    Reply, Token, WallMillis,
+    ClientId, ClusterMap, Core, CoreAddr, CoreConfig, DiskSpace, Divergence, Effects, FeatureLevel,
+    Input, Reply, Token, WallMillis,
 };
 use coracle_raft::NodeId;
 use coracle_wal::SegmentId;
@@ -182,9 +182,10 @@ impl Cluster {
         self.machines[&at].syncs
     }
 
-    /// The number of messages that scripts have published on a core since its start.
-    pub fn publications(&self, at: CoreAddr) -> usize {
-        self.machines[&at].process.as_ref().map_or(0, |it| it.effects.publications.len())
+    /// What a core has handed out since its start for its clients' connections and for the log of
+    /// its node, which this cluster does not have.
+    pub fn unused_effects(&mut self, at: CoreAddr) -> &mut Effects {
+        &mut self.machine(at).process.as_mut().expect("the node is up").effects
     }
 
     /// The number of steps so far.
@@ -303,7 +304,7 @@ impl Cluster {
                 // Ticks that were slept through are not made up for.
                 if !self.machines[&addr].is_paused && !self.machines[&addr].gets_no_ticks {
                     self.arrive(addr, Arrival::Tick(Input::Tick { at }));
-                    self.save_users(addr);
+                    self.use_saved_users(addr);
                 }
             }
         }
@@ -371,7 +372,22 @@ impl Cluster {
     fn deliver(&mut self, at: CoreAddr) {
         let process = self.machine(at).process.as_mut().expect("it was just drained");
         let mut effects = std::mem::take(&mut process.effects);
-        for (to, message) in effects.sends.drain(..) {
+        #[rustfmt::skip]
+        let Effects {
+            sends, replies, disconnects, jobs, divergences, configuration, documents, proposed,
+            room_requests, node_queries,
+            // The driver has taken these.
+            batch: _, released: _, deleted: _, rebuilt: _, values_from: _, checkpoint: _,
+            loads: _, reads: _, scan: _, repairs: _,
+            // These stay for the tests.
+            stopped: _, refused: _, publications: _, script_reads: _, events: _, leaders: _,
+            policy_decision: _, has_failover_news: _,
+        } = &mut effects;
+        assert!(node_queries.is_empty(), "the scripts of tests ask no node");
+        proposed.clear();
+        room_requests.drain(..).for_each(|it| self.core_mut(at).open_gate(it.client, None));
+        documents.drain(..).for_each(|it| self.save_document(at, it));
+        for (to, message) in sends.drain(..) {
             let up = self.machines.get(&to).is_some_and(|machine| machine.process.is_some());
             if up && !self.cut.contains(&(at.node, to.node)) {
                 let link = self.link(at, to);
@@ -379,22 +395,22 @@ impl Cluster {
                 self.schedule((at, to), self.options.net_steps.clone(), event);
             }
         }
-        self.divergences.extend(effects.divergences.drain(..).map(|found| (at, found)));
-        self.disconnects.extend(effects.disconnects.drain(..));
-        for (token, reply) in effects.replies.drain(..) {
+        self.divergences.extend(divergences.drain(..).map(|found| (at, found)));
+        self.disconnects.extend(disconnects.drain(..));
+        for (token, reply) in replies.drain(..) {
             let slot = self.answers.get_mut(&token);
             let slot = slot.unwrap_or_else(|| panic!("{token:?} was not asked: {reply:?}"));
             assert!(slot.is_none(), "{token:?} is answered twice: {slot:?}, {reply:?}");
             *slot = Some(reply);
         }
-        for job in effects.jobs.drain(..) {
+        for job in jobs.drain(..) {
             let generation = self.machines[&at].generation;
             let done = (self.job_runner)(at, job);
             let event =
                 Event::Arrival { at, generation, arrival: Arrival::Input(Input::JobDone(done)) };
             self.schedule((at, at), self.options.disk_steps.clone(), event);
         }
-        let learned = effects.configuration.take();
+        let learned = configuration.take();
         self.machine(at).process.as_mut().expect("as before").effects = effects;
         if let Some(configuration) = learned {
             self.save_configuration(at.node.get(), configuration);

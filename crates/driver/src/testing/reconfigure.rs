@@ -106,19 +106,18 @@ impl Cluster {
         &self.machines[&self.map.replica_at(self.map.controller(), NodeId::new(node))].users
     }
 
-    /// Saves the users that a core has learned, and lets it use the saved ones.
-    pub(super) fn save_users(&mut self, at: CoreAddr) {
+    /// Saves a document that a core has learned, if it is the users.
+    pub(super) fn save_document(&mut self, at: CoreAddr, (kind, new): (Document, StoredDocument)) {
         let machine = self.machine(at);
-        let Some(process) = &mut machine.process else { return };
-        let learned = process
-            .core
-            .take_document_to_save(Document::Users)
-            .filter(|_| machine.saves_configurations);
-        if let Some(learned) = learned {
-            assert!(learned.version > machine.users.version, "{at} goes back to {learned:?}");
-            machine.users = learned;
+        if kind == Document::Users && machine.saves_configurations {
+            assert!(new.version >= machine.users.version, "{at} goes back to {new:?}");
+            machine.users = new;
         }
-        process.core.use_document(Document::Users, &machine.users);
+    }
+
+    pub(super) fn use_saved_users(&mut self, at: CoreAddr) {
+        let Machine { process: Some(process), users, .. } = self.machine(at) else { return };
+        process.core.use_document(Document::Users, users);
     }
 
     pub(super) fn cores_of(&self, node: u32) -> Range<u16> {

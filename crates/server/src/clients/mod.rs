@@ -39,9 +39,10 @@ use self::commands::waiting::Waiting;
 use self::commands::{client_ids, keyless};
 use self::connection::Connection;
 use self::input::parsing::take_waiting;
+pub(crate) use self::lifecycle::StopsAt;
 use self::lifecycle::draining::Draining;
 use self::lifecycle::timeouts::{self, Overdue};
-use self::lifecycle::{Closing, StopsAt, stopping};
+use self::lifecycle::{Closing, stopping};
 use self::memory::budget::ClientMemory;
 use self::memory::gates;
 use self::output::large_replies::small_bytes;
@@ -219,18 +220,10 @@ impl Clients {
         self.table.release(index);
     }
 
-    /// Stops the pipelines behind the failures that the engine is about to deliver.
-    pub(crate) fn stop_pipelines(&mut self, core: &mut Core) {
-        let (refused, failed) = (core.take_refused_commands(), core.take_stopped_pipelines());
-        if refused.is_empty() && failed.is_empty() {
-            return;
-        }
-        for (tokens, from) in [(refused, StopsAt::NextWrite), (failed, StopsAt::NextCommand)] {
-            for token in tokens {
-                if let Some(connection) = self.table.of_token(token) {
-                    stopping::stop(connection, Some(token), from);
-                }
-            }
+    /// Stops the pipeline behind a failure that the engine is about to deliver.
+    pub(crate) fn stop_pipeline(&mut self, token: Token, from: StopsAt) {
+        if let Some(connection) = self.table.of_token(token) {
+            stopping::stop(connection, Some(token), from);
         }
     }
 
@@ -383,7 +376,6 @@ impl Clients {
         if context.shared.core_queries().any() {
             self.answer_core_queries(ring, context);
         }
-        self.take_room_requests(context.core);
         self.has_work = false;
         if !self.table.touched().is_empty() {
             self.flush_touched(ring, context);

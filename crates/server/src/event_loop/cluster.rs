@@ -1,5 +1,4 @@
-//! A core's part in the decisions of its cluster: its consent to an upgrade, and the log of the
-//! auto policy.
+//! A core's consent to an upgrade of its cluster.
 
 use coracle_engine::{Core, FeatureLevel, UpgradeConsent};
 
@@ -17,8 +16,5 @@ pub(super) fn tick(core: &mut Core, shared: &Shared) {
             false if is_ready() => UpgradeConsent::Given,
             false => UpgradeConsent::Pending,
         });
-    }
-    if let Some(text) = core.take_policy_decision() {
-        tracing::warn!(target: "node", "the auto policy {text}");
     }
 }

@@ -8,6 +8,7 @@ mod arrivals;
 mod clock_warnings;
 mod cluster;
 mod documents;
+mod effects;
 mod failover;
 mod held_clients;
 mod mail;
@@ -21,7 +22,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use coracle_engine::{Core, CoreAddr, Drain, Effects, Input, NewLeader, WallMillis, Workspace};
+use coracle_engine::{Core, CoreAddr, Drain, Effects, Input, WallMillis};
 use coracle_ring::{Event, ListenerId, Ring, SocketId};
 use coracle_setup::fatal::{Exit, Fatal};
 
@@ -31,17 +32,16 @@ use self::memory::CoreMemory;
 use self::shutdown::Shutdown;
 use self::slowness::Slowness;
 use self::unknown_entries::UnknownEntries;
-use crate::admin;
 use crate::clients::tracking::table::Tracking;
 use crate::clients::{
-    self, Changes, Clients, Feeds, KeyStats, LibraryChecks, Meter, Monitors, PubSub, slot_of,
+    self, Changes, Clients, Feeds, KeyStats, LibraryChecks, Meter, Monitors, PubSub,
 };
 use crate::clock::Reading;
 use crate::peers::{self, Peers};
 use crate::ring_key::{Kind, split};
 use crate::scripts::on_core::CoreInterpreter;
 use crate::scripts::{Done, TaskQueue};
-use crate::shared::{News, Phase, Service, Shared};
+use crate::shared::{Phase, Service, Shared};
 use crate::storage::Storage;
 use crate::tls::Handshaker;
 use crate::write_trace::{Stage, WriteTrace};
@@ -186,7 +186,6 @@ impl EventLoop {
                 self.with_peers(Peers::tick_conflicts)?;
                 now = self.on_tick();
             }
-            self.shared.failover().publish(&mut self.core);
             self.act(now, &mut effects);
             if self.shared.stop().phase() == Phase::Stopping
                 && self.finish_clients()
@@ -323,102 +322,6 @@ impl EventLoop {
         });
     }
 
-    /// Drains the engine's effects and executes them.
-    fn act(&mut self, now: WallMillis, effects: &mut Effects) {
-        self.pass_on_relayed();
-        let drain = self.storage.begin_drain(&self.core);
-
-        failpoint!("apply_before_batch");
-        let (scripts, users) = (self.shared.scripts(), self.shared.users());
-        let scripts = &mut self.interpreter.for_drain(scripts, users, &mut self.script_tasks);
-        self.core.drain_with(drain, &mut self.storage, Some(scripts), effects);
-        failpoint!("apply_after_batch");
-        self.core.proposed_writes().iter().for_each(|&it| self.trace.proposed(it, slot_of(it)));
-        effects.batch.into_iter().for_each(|batch| self.trace.sealed(batch, Instant::now));
-        self.core.share_memory(self.shared.memory().data());
-        memory::limit_loads(effects, &self.core, &self.shared);
-        self.storage.execute(effects);
-        if let Some((bytes, is_urgent)) = self.peers.take_trailer() {
-            self.storage.set_trailer(bytes, is_urgent);
-        }
-        self.storage.submit(&mut self.ring);
-        #[cfg(feature = "failpoints")]
-        effects.sends.retain(|(_, message)| !crate::failpoints::is_lost(message));
-        each(&mut effects.sends, |(to, message)| {
-            #[cfg(feature = "failpoints")]
-            crate::failpoints::sending(&message);
-            if to.node == self.me.node {
-                self.mailboxes.push(to, message);
-            } else {
-                self.peers.push(to, message);
-            }
-        });
-        each(&mut effects.jobs, |job| self.script_tasks.push_job(job));
-        if let Some(configuration) = effects.configuration.take() {
-            self.shared.layouts().offer(News::Configuration(configuration));
-        }
-        each(&mut effects.leaders, |new| self.log_leader(&new));
-        each(&mut effects.divergences, |found| admin::log_divergence(self.me.core.0, &found));
-        self.clients.stop_pipelines(&mut self.core);
-        each(&mut effects.disconnects, |token| self.clients.disconnect(token));
-        if !effects.replies.is_empty()
-            || !effects.publications.is_empty()
-            || self.core.has_script_reads()
-        {
-            self.deliver(now, effects);
-        }
-        self.storage.read(effects, &mut self.ring, &mut self.core);
-        self.again |= self.storage.upkeep(&mut self.core);
-        self.run_pubsub(now);
-        self.peers.set_position(self.storage.position());
-        self.with_peers(Peers::flush);
-        self.with_clients(now, Clients::flush);
-        self.memory.publish(self.me.core, self.clients.held(), &self.shared);
-        self.again |= self.flush_mail() | self.pubsub.has_work() | self.clients.has_work();
-        self.again |= self.feeds.has_work();
-    }
-
-    /// Hands replies, and the messages of scripts, to their clients.
-    fn deliver(&mut self, now: WallMillis, effects: &mut Effects) {
-        for (message, &step) in effects.publications.drain(..).zip(self.core.publication_steps()) {
-            if step == Workspace::TRACE_STEP {
-                self.monitors.recorder.script(&message.1.message);
-                continue;
-            }
-            self.clients.script_published(message, step, &mut self.pubsub);
-        }
-        if !effects.replies.is_empty() {
-            // Once for all of them: what this turn has done so far is part of their time.
-            self.meter.set_time(Instant::now());
-        }
-        let sends_away =
-            self.service.lacks_leaders && self.shared.config().sentinel_port().is_some();
-        self.with_clients(now, |clients, ring, context| {
-            if sends_away {
-                effects.replies.iter().for_each(|it| clients.close_if_unserved(it, ring, context));
-            }
-            clients.take_script_reads(context);
-            for (token, reply) in effects.replies.drain(..) {
-                failpoint!("reply_before_send");
-                context.trace.answered(token, Instant::now);
-                clients.reply(token, reply, context);
-                context.pubsub.send_script_messages(|of, _| of == token);
-            }
-            context.pubsub.send_script_messages(|_, _| true);
-        });
-    }
-
-    fn log_leader(&self, new: &NewLeader) {
-        let (core, map) = (self.me.core.0, &self.core.config().map);
-        let (group, term, leader) = (new.group.get(), new.term.get(), new.leader.get());
-        if map.nodes().len() > 1 {
-            tracing::info!(target: "raft", core, group, term, leader, "new leader");
-        } else if group == 0 {
-            let shards = map.group_count();
-            tracing::info!(target: "raft", leader, shards, "new leader of all shards");
-        }
-    }
-
     /// Delivers the messages that have arrived, and queues the frames of the broadcast.
     fn run_pubsub(&mut self, now: WallMillis) {
         for (from, frame) in self.peers.take_broadcasts() {
@@ -509,7 +412,7 @@ impl EventLoop {
         let reading = self.read_clocks();
         let (now, at) = (reading.wall(), reading.wall_at_boot_ms());
         self.core.handle(Input::Tick { at });
-        self.shared.failover().publish_tick(&mut self.core);
+        self.shared.failover().publish_tick(&self.core);
         self.with_peers(Peers::tick);
         self.slowness.tick(&mut self.core);
         let is_slow = |it: CoreAddr| it.node != self.me.node && self.core.is_slow(it.node);
@@ -586,13 +489,5 @@ impl EventLoop {
     fn shorten_next_start(&mut self) -> bool {
         let is_overdue = self.shutdown.are_checkpoints_overdue();
         !self.storage.shortens_start() || is_overdue
-    }
-}
-
-/// Empties a list of effects that most turns do not have.
-#[inline]
-fn each<T>(effects: &mut Vec<T>, execute: impl FnMut(T)) {
-    if !effects.is_empty() {
-        effects.drain(..).for_each(execute);
     }
 }

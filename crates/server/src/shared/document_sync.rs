@@ -29,15 +29,17 @@ impl DocumentSync {
         let mut state = self.lock();
         if state.used.version <= ready_version {
             core.use_document(document, &state.used);
-            if let Some(learned) = core.take_document_to_save(document) {
-                state.unsaved = Some(learned);
-                self.has_unsaved.notify_one();
-            }
         }
         if state.used.version > 0 {
             state.versions = core.document_versions(document);
         }
         state.used.version
+    }
+
+    /// Has a version saved that the core has learned.
+    pub(crate) fn offer(&self, learned: StoredDocument) {
+        self.lock().unsaved = Some(learned);
+        self.has_unsaved.notify_one();
     }
 
     /// The version in use.

@@ -64,30 +64,26 @@ impl Failover {
         self.lock().replaced_at.is_some_and(|at| at.elapsed() < DEPARTURE)
     }
 
-    /// Publishes the view of a core, if it has changed.
-    pub(crate) fn publish(&self, core: &mut Core) {
-        if core.take_failover_news() {
-            let mut state = self.lock();
-            let (me, view) = (core.config().addr.node, core.failover_view());
-            if state
-                .view
-                .masters
-                .iter()
-                .zip(&view.masters)
-                .any(|(old, new)| old.node == me && new.node != me)
-            {
-                state.replaced_at = Some(Instant::now());
-            }
-            state.view.clone_from(view);
-            state.replica_clients = core.replica_clients().collect();
-            self.news.notify_one();
+    /// Publishes the view of a core, which may have changed.
+    pub(crate) fn publish(&self, core: &Core) {
+        let mut state = self.lock();
+        let (me, view) = (core.config().addr.node, core.failover_view());
+        let mut masters = state.view.masters.iter().zip(&view.masters);
+        if masters.any(|(old, new)| old.node == me && new.node != me) {
+            state.replaced_at = Some(Instant::now());
         }
+        state.view.clone_from(view);
+        state.replica_clients = core.replica_clients().collect();
+        self.news.notify_one();
     }
 
-    /// The same after a tick, which shows that the view is current.
-    pub(crate) fn publish_tick(&self, core: &mut Core) {
+    /// The same after a tick, which shows that the view is current. It cannot wait for the drain:
+    /// after a pause, the old view would count as current until then.
+    pub(crate) fn publish_tick(&self, core: &Core) {
         if core.config().is_controller_core() {
-            self.publish(core);
+            if self.lock().view != *core.failover_view() {
+                self.publish(core);
+            }
             self.lock().ticked_at = Some(Instant::now());
         }
     }

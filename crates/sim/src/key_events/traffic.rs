@@ -60,7 +60,7 @@ impl World {
     }
 
     /// Takes the events and the reply of a turn.
-    pub(crate) fn listen(&mut self, host: usize, effects: &Effects) -> Step {
+    pub(crate) fn listen(&mut self, host: usize, effects: &mut Effects) -> Step {
         let Host { core, generation, unsynced_events: made, .. } = &mut self.hosts[host];
         made.retain(|it| it.0 == *generation);
         made.extend(tap_events(self.plan.has_events).into_iter().map(|it| (*generation, it)));
@@ -77,7 +77,10 @@ impl World {
         let Some(core) = &mut state.core else { return Ok(()) };
         let listener = self.listeners.get_mut(&host).filter(|it| it.generation == state.generation);
         let Some(listener) = listener else { return Ok(()) };
-        while let Some(batch) = core.take_events() {
+        for batch in effects.events.drain(..) {
+            if !core.accept_events(&batch) {
+                continue;
+            }
             match listener.take(batch, core, &mut self.key_events) {
                 Some(count) => self.counters.events_delivered += count as u64,
                 None => self.counters.event_gaps += 1,

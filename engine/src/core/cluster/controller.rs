@@ -111,6 +111,7 @@ impl Controller {
     pub(in crate::core) fn answered(&mut self, ctx: &mut Context, outcome: &TaskOutcome) {
         self.is_waiting = false;
         self.policy.answered(
+            ctx,
             matches!(outcome, TaskOutcome::Done(Reply::Status(_))) || outcome.is_unknown(),
         );
         match outcome {
@@ -293,7 +294,7 @@ impl Controller {
     /// What the controller's leader stores by itself.
     fn next_configuration(
         &mut self,
-        ctx: &Context,
+        ctx: &mut Context,
         failover: &Failover,
         is_interval: bool,
     ) -> Option<Configuration> {
@@ -310,8 +311,8 @@ impl Controller {
         if !map.leaving().is_empty() && self.vacated.len() > map.group_count() as usize {
             return Some(now.without_leaving());
         }
-        is_interval
-            .then(|| self.policy.decide(ctx, failover).or_else(|| with_leaders_by_core(map)))?
+        let decided = is_interval.then(|| self.policy.decide(ctx, failover))?;
+        decided.or_else(|| with_leaders_by_core(&ctx.config.map))
     }
 
     /// Records the starts that this core knows better.

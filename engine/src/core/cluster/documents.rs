@@ -8,12 +8,6 @@ use crate::request::{Origin, Task, not_configured};
 use crate::{Document, Reply, StoredDocument, WallMillis};
 
 impl Core {
-    /// A newer version. It is to be saved, and then given to [`Core::use_document`]; until then it
-    /// comes again now and then.
-    pub fn take_document_to_save(&mut self, document: Document) -> Option<StoredDocument> {
-        self.gossip[document as usize].take_due()
-    }
-
     /// Says that the node has saved this version and uses it. Older ones are ignored.
     pub fn use_document(&mut self, document: Document, saved: &StoredDocument) {
         self.gossip[document as usize].on_saved(&mut self.ctx, saved);

@@ -22,8 +22,6 @@ pub(in crate::core) struct Gossip {
     used: StoredDocument,
     /// A newer version that is not in use yet.
     learned: Option<StoredDocument>,
-    /// The driver has not been given `learned` in this interval.
-    is_due: bool,
     /// A read of the controller is not answered yet.
     is_waiting: bool,
     /// The driver wants to know `first_read`.
@@ -37,8 +35,7 @@ pub(in crate::core) struct Gossip {
 impl Gossip {
     pub(in crate::core) fn new(document: Document) -> Self {
         let (used, learned, first_read, used_by) = Default::default();
-        let (is_due, is_waiting, is_asked) = (false, false, false);
-        Self { document, used, learned, is_due, is_waiting, is_asked, first_read, used_by }
+        Self { document, used, learned, is_waiting: false, is_asked: false, first_read, used_by }
     }
 
     /// Returns a read of the controller; its outcome goes to [`Self::answered`].
@@ -50,7 +47,7 @@ impl Gossip {
             self.used_by.retain(|&node, _| ctx.config.map.node(node).is_some());
             ctx.controller_cores().into_iter().for_each(|to| self.tell_version(ctx, to));
             // The driver may have failed to save it.
-            self.is_due = self.learned.is_some();
+            self.hand_out(ctx);
         }
         let is_unanswered = self.is_asked && self.first_read.is_none();
         let must_read = !self.is_waiting
@@ -61,16 +58,12 @@ impl Gossip {
     }
 
     /// Takes the answer to the read of [`Self::tick`]. A later tick retries a failure.
-    pub(in crate::core) fn answered(&mut self, outcome: TaskOutcome) {
+    pub(in crate::core) fn answered(&mut self, ctx: &mut Context, outcome: TaskOutcome) {
         self.is_waiting = false;
         if let Some(stored) = parse_document(&outcome.into_reply()) {
             self.first_read.get_or_insert(stored.version);
-            self.learn(stored);
+            self.learn(ctx, stored);
         }
-    }
-
-    pub(super) fn take_due(&mut self) -> Option<StoredDocument> {
-        std::mem::take(&mut self.is_due).then(|| self.learned.clone())?
     }
 
     pub(super) fn on_saved(&mut self, ctx: &mut Context, saved: &StoredDocument) {
@@ -118,15 +111,22 @@ impl Gossip {
     ) {
         let map = &ctx.config.map;
         if map.number() > 0 && map.configuration().cluster_id == cluster_id {
-            self.learn(stored);
+            self.learn(ctx, stored);
         } else {
             ctx.counters.ignored_messages += 1;
         }
     }
 
-    fn learn(&mut self, stored: StoredDocument) {
+    fn learn(&mut self, ctx: &mut Context, stored: StoredDocument) {
         if stored.version > self.newest() {
-            (self.learned, self.is_due) = (Some(stored), true);
+            self.learned = Some(stored);
+            self.hand_out(ctx);
+        }
+    }
+
+    fn hand_out(&self, ctx: &mut Context) {
+        if let Some(learned) = &self.learned {
+            ctx.outgoing.rare().documents.push((self.document, learned.clone()));
         }
     }
 

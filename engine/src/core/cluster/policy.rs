@@ -27,8 +27,6 @@ pub(super) struct PolicyState {
     last: Option<((u64, Silences), Option<Decision>)>,
     /// The text of the change that is being stored.
     proposed: Option<String>,
-    /// The text for the log.
-    text: Option<String>,
 }
 
 impl PolicyState {
@@ -39,7 +37,11 @@ impl PolicyState {
     }
 
     /// The next configuration that the policy wants.
-    pub(super) fn decide(&mut self, ctx: &Context, failover: &Failover) -> Option<Configuration> {
+    pub(super) fn decide(
+        &mut self,
+        ctx: &mut Context,
+        failover: &Failover,
+    ) -> Option<Configuration> {
         let map = &ctx.config.map;
         let silent_ms = self.measure(ctx, failover);
         let Policy::Auto { timeout_seconds } = map.configuration().policy else { return None };
@@ -60,7 +62,7 @@ impl PolicyState {
             let silence = |id| Duration::from_secs(inputs.1.get(&id).map_or(0, |&it| it.into()));
             let decision = map.configuration().decide(&silence);
             if self.last.as_ref().is_none_or(|last| last.1 != decision) {
-                self.text =
+                ctx.outgoing.rare().policy_decision =
                     decision.as_ref().filter(|it| it.next.is_none()).map(|it| it.text.clone());
             }
             self.last = Some((inputs, decision));
@@ -72,12 +74,10 @@ impl PolicyState {
 
     /// Takes the outcome of any command of the controller's leader. A change whose outcome is not
     /// known may have been stored.
-    pub(super) fn answered(&mut self, may_be_stored: bool) {
-        self.text = self.proposed.take().filter(|_| may_be_stored).or(self.text.take());
-    }
-
-    pub(super) const fn take_text(&mut self) -> Option<String> {
-        self.text.take()
+    pub(super) fn answered(&mut self, ctx: &mut Context, may_be_stored: bool) {
+        if let Some(text) = self.proposed.take().filter(|_| may_be_stored) {
+            ctx.outgoing.rare().policy_decision = Some(text);
+        }
     }
 
     /// For how long each node has been silent, of those that no node hears now.

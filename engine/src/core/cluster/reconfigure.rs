@@ -105,12 +105,6 @@ impl Core {
         group.and_then(|group| controller::last_backup(&group.store)).map_or(0, |it| it.1)
     }
 
-    /// A decision of the auto policy with its cause, for the log. A change comes once it is stored,
-    /// and a reason to wait whenever it is new.
-    pub const fn take_policy_decision(&mut self) -> Option<String> {
-        self.controller.policy.take_text()
-    }
-
     /// Whether shards are being copied to this core.
     pub fn is_filling_replicas(&self) -> bool {
         self.replica_admission.is_busy(self.ctx.ticks)
@@ -261,7 +255,7 @@ impl Core {
         let ctx = &mut self.ctx;
         self.checkpoints.forget(ctx, id);
         self.entry_repairs.forget(id);
-        self.rebuild.forget(id);
+        self.rebuild.forget(ctx, id);
         let mut waiters = self.value_repairs.forget(id);
         waiters.extend(ctx.reads.forget(id));
         self.value_lending.forget(&waiters);

@@ -62,11 +62,6 @@ impl Core {
         self.rebuild.capacity = capacity;
     }
 
-    /// The number of replicas that were deleted to be rebuilt, since the last call.
-    pub const fn take_rebuilt(&mut self) -> usize {
-        std::mem::replace(&mut self.rebuild.untold, 0)
-    }
-
     /// Says whether little more data would make the disk refuse writes. Such a core takes no
     /// replica from a move that [leaves room](coracle_control::Configuration::moves_leave_room).
     pub const fn set_disk_nearly_full(&mut self, is_nearly_full: bool) {

@@ -134,7 +134,6 @@ impl Coordinator {
     }
 
     pub(super) fn begin_drain(&mut self) {
-        self.shared.publication_steps.clear();
         self.shared.is_late = false;
     }
 
@@ -196,6 +195,8 @@ impl Coordinator {
             effects.jobs.push(Job { id: 0, work: JobWork::Free(Some(planner), Reply::Null) });
         }
         hand_over(&mut self.shared.jobs, &mut effects.jobs);
+        hand_over(&mut self.shared.node_queries, &mut effects.node_queries);
+        hand_over(&mut self.shared.script_reads, &mut effects.script_reads);
     }
 
     pub(super) const fn has_publications(&self) -> bool {
@@ -205,36 +206,9 @@ impl Coordinator {
     pub(super) fn take_publications(&mut self) -> Vec<(Token, (usize, Publication))> {
         mem::take(&mut self.shared.publications)
     }
-
-    pub(super) fn publish(
-        &mut self,
-        token: Token,
-        (step, publication): (usize, Publication),
-        effects: &mut Effects,
-    ) {
-        self.shared.publication_steps.push(step);
-        effects.publications.push((token, publication));
-    }
 }
 
 impl Core {
-    /// For each of the last drain's [`Effects::publications`], the position of its script among the
-    /// commands of its transaction; 0 outside of one.
-    pub fn publication_steps(&self) -> &[usize] {
-        &self.coordinator.shared.publication_steps
-    }
-
-    /// Takes the keys that scripts have read, no later than the replies to their commands. Only
-    /// for those that [ask for it](crate::command::Command::report_script_reads).
-    pub fn take_script_reads(&mut self) -> Vec<(Token, Vec<Box<[u8]>>)> {
-        mem::take(&mut self.coordinator.shared.script_reads)
-    }
-
-    /// Whether [`Core::take_script_reads`] would return any.
-    pub const fn has_script_reads(&self) -> bool {
-        !self.coordinator.shared.script_reads.is_empty()
-    }
-
     /// Where the commands that this core has coordinated were executed.
     pub const fn execution_counts(&self) -> ExecutionCounts {
         self.coordinator.shared.counts

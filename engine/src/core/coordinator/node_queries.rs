@@ -1,6 +1,5 @@
 //! The questions of a pass that the driver answers. The attempt keeps its locks and its keys.
 
-use std::mem;
 use std::sync::Arc;
 
 use crate::core::Core;
@@ -11,12 +10,6 @@ use crate::execute::questions::NodeCall;
 use crate::{NodeQuery, Reply};
 
 impl Core {
-    /// Takes the calls of scripts that wait for the driver. Each must get
-    /// [`Core::answer_node_query`] soon, because its script may hold locks.
-    pub fn take_node_queries(&mut self) -> Vec<NodeQuery> {
-        mem::take(&mut self.coordinator.shared.node_queries)
-    }
-
     /// Gives a script the reply to its call. `Err` is a limit, and refuses the whole script.
     pub fn answer_node_query(&mut self, query: NodeQuery, result: Result<Reply, Reply>) {
         self.advance_attempt(query.attempt, |attempt, work| {

@@ -44,10 +44,7 @@ pub(super) struct Shared {
     pub(super) jobs: Vec<Job>,
     pub(super) node_queries: Vec<NodeQuery>,
     pub(super) publications: Vec<(Token, (usize, Publication))>,
-    /// See [`crate::Core::take_script_reads`].
     pub(super) script_reads: Vec<(Token, Vec<Box<[u8]>>)>,
-    /// See [`Core::publication_steps`](crate::Core::publication_steps).
-    pub(super) publication_steps: Vec<usize>,
 }
 
 impl Shared {

@@ -125,7 +125,7 @@ impl Core {
         }
         for (token, message) in self.coordinator.take_publications() {
             match self.ctx.eager.newest() {
-                DURABLE => self.coordinator.publish(token, message, effects),
+                DURABLE => effects.publications.push((token, message)),
                 batch => self.withhold(batch, Output::Publication(token, message)),
             }
         }
@@ -146,7 +146,7 @@ impl Core {
                 }
                 Output::Reply(_, outcome) => self.coordinator.discard(outcome),
                 Output::Keyless(token, reply) => effects.replies.push((token, reply)),
-                Output::Publication(token, it) => self.coordinator.publish(token, it, effects),
+                Output::Publication(token, it) => effects.publications.push((token, it)),
                 Output::Write(task) => self.retry(*task, None),
             }
         }

@@ -15,7 +15,7 @@ pub(super) enum Output {
     Reply(ClientCommand, TaskOutcome),
     /// A reply that the driver has made.
     Keyless(Token, Reply),
-    /// With its [step](crate::Core::publication_steps).
+    /// With its position in its transaction.
     Publication(Token, (usize, Publication)),
     /// A write for another log.
     Write(Box<Task>),

@@ -2,10 +2,10 @@
 
 use coracle_raft::GroupId;
 
-use super::feed::{Barrier, EventBatch};
+use super::feed::Barrier;
 use crate::core::Core;
 use crate::request::{Origin, Task};
-use crate::{EventFilter, WallMillis};
+use crate::{EventBatch, EventFilter, WallMillis};
 
 impl Core {
     /// Says whether notifications are on. Only then do the commands that this core coordinates log
@@ -25,7 +25,7 @@ impl Core {
         self.feeds.barrier(shards)
     }
 
-    /// Whether all events of a shard before a barrier were taken, or a gap in their place.
+    /// Whether all events of a shard before a barrier were accepted, or a gap in their place.
     pub fn has_passed(&self, shard: GroupId, barrier: Barrier) -> bool {
         self.feeds.has_passed(shard, barrier)
     }
@@ -35,9 +35,10 @@ impl Core {
         self.feeds.current_at(shard).map(|tick| self.ctx.ticks - tick)
     }
 
-    /// Takes the next events of any feed. A feed fetches no more until then.
-    pub fn take_events(&mut self) -> Option<EventBatch> {
-        self.feeds.take()
+    /// Lets the feed of a batch go on. Returns false if that feed has ended: the batch is then to be
+    /// dropped.
+    pub fn accept_events(&mut self, batch: &EventBatch) -> bool {
+        self.feeds.accept(batch)
     }
 
     /// The memory of this core's journals.

@@ -11,10 +11,11 @@ use coracle_raft::{GroupId, LogIndex, Term};
 use crate::command::Command;
 use crate::command::events::{self, JournalEnd, Page};
 use crate::core::context::Context;
+use crate::core::outgoing::hand_over;
 use crate::group::journal::TERMS_MAX;
 use crate::planted::{Bug, planted};
 use crate::request::TaskOutcome;
-use crate::{EventFilter, EventReader, Reply, SlotId};
+use crate::{Effects, EventBatch, EventFilter, EventReader, Reply, SlotId};
 
 /// Polls in a tick that follow their last answer at once. Further ones wait for the next tick, so
 /// that under load a poll brings many events.
@@ -25,27 +26,14 @@ const PROMPT_POLLS_PER_TICK: u32 = 64;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Barrier(u64);
 
-/// The next events of one shard. Those of a key are in the order of their commits.
-#[derive(Debug)]
-pub struct EventBatch {
-    /// The shard.
-    pub shard: GroupId,
-    /// `None` for a *gap*: the events before this point are unknown. Each feed begins with one.
-    pub events: Option<EventReader>,
-    /// This core was the leader that appended their entries.
-    pub was_led_here: bool,
-    /// All events of the entries up to this one have come.
-    pub cursor: LogIndex,
-}
-
 #[derive(Debug)]
 struct Feed {
     filter: EventFilter,
     cursor: Option<LogIndex>,
     /// The id of the poll under way. Answers to others are ignored.
     poll: Option<u64>,
-    /// A batch waits for the driver.
-    has_batch: bool,
+    /// The id of the batch that the driver has not accepted yet.
+    batch: Option<u64>,
     /// The leader had more than fitted into the last answer.
     is_behind: bool,
     /// The tick of the last answer with all that the leader had.
@@ -65,8 +53,7 @@ pub(in crate::core) struct Feeds {
     feeds: BTreeMap<GroupId, Feed>,
     /// Those that may need a request.
     due: Vec<GroupId>,
-    /// One of each feed at most.
-    batches: VecDeque<EventBatch>,
+    batches: Vec<EventBatch>,
     /// The last terms in which this core has led each shard.
     led: BTreeMap<GroupId, VecDeque<Term>>,
     /// Numbers requests and barriers.
@@ -77,7 +64,6 @@ pub(in crate::core) struct Feeds {
 impl Feeds {
     pub(super) fn follow(&mut self, shard: GroupId, filter: Option<EventFilter>) {
         let Some(filter) = filter else {
-            self.batches.retain(|batch| batch.shard != shard);
             self.feeds.remove(&shard);
             return;
         };
@@ -109,11 +95,22 @@ impl Feeds {
         self.feeds.get(&shard)?.current_at
     }
 
-    pub(super) fn take(&mut self) -> Option<EventBatch> {
-        let batch = self.batches.pop_front()?;
-        self.feeds.get_mut(&batch.shard).expect("it ends with its batch").has_batch = false;
-        self.go_on(batch.shard);
-        Some(batch)
+    pub(super) fn accept(&mut self, batch: &EventBatch) -> bool {
+        let awaited = self.feeds.get_mut(&batch.shard).map(|feed| &mut feed.batch);
+        let is_current = awaited.and_then(|it| it.take_if(|id| *id == batch.id)).is_some();
+        if is_current {
+            self.go_on(batch.shard);
+        }
+        is_current
+    }
+
+    #[inline]
+    pub(in crate::core) fn hand_out(&mut self, effects: &mut Effects) {
+        hand_over(&mut self.batches, &mut effects.events);
+    }
+
+    pub(in crate::core) const fn has_pending(&self) -> bool {
+        self.are_due() || !self.batches.is_empty()
     }
 
     pub(in crate::core) const fn are_due(&self) -> bool {
@@ -161,14 +158,20 @@ impl Feeds {
             if feed.cursor.is_none() {
                 (feed.cursor, feed.current_at) = (Some(end.cursor), Some(tick));
                 let cursor = end.cursor;
-                batch = Some(EventBatch { shard, events: None, was_led_here: false, cursor });
+                batch = Some(EventBatch { shard, events: None, was_led_here: false, cursor, id });
             }
         } else if let Some(Page { cursor, term, has_more, events }) = poll.and(Page::parse(reply)) {
             (feed.cursor, feed.is_behind) = (Some(cursor), has_more);
             feed.current_at = if has_more { feed.current_at } else { Some(tick) };
             batch = (!events.is_empty()).then(|| {
                 let was_led_here = self.led.get(&shard).is_some_and(|led| led.contains(&term));
-                EventBatch { shard, events: Some(EventReader::new(events)), was_led_here, cursor }
+                EventBatch {
+                    shard,
+                    events: Some(EventReader::new(events)),
+                    was_led_here,
+                    cursor,
+                    id,
+                }
             });
         } else if poll.is_some() && *reply == Reply::Null {
             // A read under way may be older than the cursor.
@@ -176,7 +179,7 @@ impl Feeds {
         } else {
             return;
         }
-        feed.has_batch |= batch.is_some();
+        feed.batch = batch.as_ref().map(|_| id).or(feed.batch);
         self.batches.extend(batch);
         self.go_on(shard);
     }
@@ -195,7 +198,7 @@ impl Feeds {
 
     /// Passes a barrier that is reached, and has the next requests sent.
     fn go_on(&mut self, shard: GroupId) {
-        let Some(feed) = self.feeds.get_mut(&shard).filter(|it| !it.has_batch) else { return };
+        let Some(feed) = self.feeds.get_mut(&shard).filter(|it| it.batch.is_none()) else { return };
         if let Some((_, barrier)) = feed.target.take_if(|it| Some(it.0) <= feed.cursor) {
             feed.passed = barrier;
         }
@@ -213,7 +216,7 @@ impl Feed {
             filter,
             cursor: None,
             poll: None,
-            has_batch: false,
+            batch: None,
             is_behind: false,
             current_at: None,
             wanted: Barrier(0),
@@ -224,7 +227,7 @@ impl Feed {
     }
 
     const fn needs_poll(&self) -> bool {
-        self.cursor.is_some() && self.poll.is_none() && !self.has_batch
+        self.cursor.is_some() && self.poll.is_none() && self.batch.is_none()
     }
 
     fn needs_read(&self) -> bool {

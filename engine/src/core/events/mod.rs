@@ -7,6 +7,6 @@ mod api;
 mod feed;
 mod source;
 
+pub use self::feed::Barrier;
 pub(super) use self::feed::Feeds;
-pub use self::feed::{Barrier, EventBatch};
 pub(super) use self::source::Source;

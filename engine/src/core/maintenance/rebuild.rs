@@ -44,8 +44,6 @@ pub(in crate::core) struct Rebuild {
     emptied: SortedSet<GroupId>,
     /// The tick at which the last rebuild began, and the election timeouts until the next may.
     last: Option<(u64, u64)>,
-    /// Deleted replicas that the driver has not been told of.
-    pub(in crate::core) untold: usize,
 }
 
 /// A replica that had no room for what its leader sent, and has applied nothing since.
@@ -132,11 +130,11 @@ impl Rebuild {
     }
 
     /// A replica is about to be deleted, for a rebuild or because its shard has moved.
-    pub(in crate::core) fn forget(&mut self, id: GroupId) {
+    pub(in crate::core) fn forget(&mut self, ctx: &mut Context, id: GroupId) {
         self.refusing.remove(&id);
         if self.giving_up.remove(&id) {
             self.emptied.insert(id);
-            self.untold += 1;
+            ctx.outgoing.rare().rebuilt += 1;
         }
     }
 

@@ -15,7 +15,7 @@ use crate::core::requests::forwarded_batch;
 use crate::core::requests::keyspace::{KEYS_BYTES_MAX, scan_room_bytes};
 use crate::core::requests::reply_size::ReplySize;
 use crate::request::{Origin, Task, TaskOutcome};
-use crate::{ClientId, RoomRequest, SlotId, Token};
+use crate::{ClientId, SlotId, Token};
 
 impl Core {
     /// Estimates the reply to a command. Writes that are not applied here yet can make it longer. A
@@ -39,11 +39,6 @@ impl Core {
         let room = &mut self.ctx.out.room;
         (room.free_bytes, room.long_bytes) =
             (free_bytes.saturating_sub(self.withheld.bytes()), Some(long_bytes));
-    }
-
-    /// Takes the requests for room. Each needs a call of [`Core::open_gate`], sooner or later.
-    pub fn take_room_requests(&mut self) -> Vec<RoomRequest> {
-        std::mem::take(&mut self.ctx.out.room.requests)
     }
 
     /// Keeps the command with this token, and all later ones of its client, from beginning.

@@ -57,7 +57,9 @@ impl Core {
             Origin::Holds(number) => self.hold_request_answered(number, &outcome),
             Origin::Controller => self.controller.answered(&mut self.ctx, &outcome),
             Origin::Rebuild(group) => self.rebuild.answered(group, &outcome, self.ctx.ticks),
-            Origin::Gossip(document) => self.gossip[document as usize].answered(outcome),
+            Origin::Gossip(document) => {
+                self.gossip[document as usize].answered(&mut self.ctx, outcome)
+            }
             Origin::Part { id, group } => {
                 let step = self.keyspace.part_answered(&mut self.ctx, id, group, outcome);
                 self.advance_keyspace(step);

@@ -3,7 +3,7 @@
 //!
 //! Not here: what becomes of an event (`key_events`).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 
 use coracle_engine::{Barrier, Core, EventBatch, EventClasses, EventFilter};
@@ -34,6 +34,8 @@ pub(crate) struct Feeds {
     /// The shards that are followed for trackers, each from its barrier on.
     tracked: BTreeMap<GroupId, Barrier>,
     tracked_until_ms: u64,
+    /// The batches that are not accepted yet.
+    pub(crate) arrived: VecDeque<EventBatch>,
     /// The batch that is delivered in part.
     pub(crate) batch: Option<EventBatch>,
     /// The slots of the connections that wait for feeds, or have invalidations to send. They are
@@ -56,6 +58,7 @@ impl Feeds {
             subscribed_until_ms: None,
             tracked: BTreeMap::new(),
             tracked_until_ms: 0,
+            arrived: VecDeque::new(),
             batch: None,
             waiting: BTreeSet::new(),
             due: BTreeSet::new(),
@@ -63,6 +66,13 @@ impl Feeds {
             now_ms: 0,
             tick_ms: tick_ms.into(),
         }
+    }
+
+    /// Takes the batch to deliver next.
+    #[inline]
+    pub(super) fn next_batch(&mut self, core: &mut Core) -> Option<EventBatch> {
+        let mut arrived = std::iter::from_fn(|| self.arrived.pop_front());
+        self.batch.take().or_else(|| arrived.find(|it| core.accept_events(it)))
     }
 
     /// Whether the next turn has events to deliver.

@@ -19,9 +19,7 @@ impl Clients {
     /// The work of one turn, behind its replies.
     pub(crate) fn run_key_events(&mut self, ring: &mut Ring, context: &mut Context<'_>) {
         let mut steps = 0;
-        while let Some(mut batch) =
-            context.feeds.batch.take().or_else(|| context.core.take_events())
-        {
+        while let Some(mut batch) = context.feeds.next_batch(context.core) {
             if !self.deliver(&mut batch, &mut steps, ring, context) {
                 context.feeds.batch = Some(batch);
                 break;

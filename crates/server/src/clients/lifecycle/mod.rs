@@ -39,7 +39,7 @@ pub(super) enum Closing {
 
 /// The first command that is refused behind one that has failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum StopsAt {
+pub(crate) enum StopsAt {
     NextWrite,
     NextCommand,
 }

@@ -32,20 +32,17 @@ impl Clients {
         }
     }
 
-    /// Corrects the reservations that the engine has found to be wrong.
-    pub(in crate::clients) fn take_room_requests(&mut self, core: &mut Core) {
-        for RoomRequest { client, token, bytes, .. } in core.take_room_requests() {
-            let index = slot_of(token);
-            let Some(connection) = self.table.get_mut(index) else {
-                core.open_gate(client, None);
-                continue;
-            };
-            if let Some(position) = connection.replies.position(token) {
-                connection.replies.room_mut().correct(position, bytes);
-            }
-            connection.account.has_gate = true;
-            self.table.touch(index);
+    /// Corrects a reservation that the engine has found to be wrong.
+    pub(crate) fn correct_room(&mut self, request: RoomRequest, core: &mut Core) {
+        let index = slot_of(request.token);
+        let Some(connection) = self.table.get_mut(index) else {
+            return core.open_gate(request.client, None);
+        };
+        if let Some(position) = connection.replies.position(request.token) {
+            connection.replies.room_mut().correct(position, request.bytes);
         }
+        connection.account.has_gate = true;
+        self.table.touch(index);
     }
 
     /// Gives the room that has become free to the connections that wait for it.

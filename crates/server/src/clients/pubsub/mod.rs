@@ -111,7 +111,7 @@ pub(crate) struct PubSub {
     open_queries: usize,
     script_messages: VecDeque<ScriptMessage>,
     /// Those that wait for room. The engine's limit on scripts bounds them.
-    script_queries: VecDeque<NodeQuery>,
+    pub(crate) script_queries: VecDeque<NodeQuery>,
     /// The replies of transactions that wait for the answers to so many of their commands.
     transactions: BTreeMap<Token, (Vec<Reply>, usize)>,
     /// The slots of connections whose next command waits for room, or for the start.

@@ -25,13 +25,9 @@ impl PubSub {
     }
 }
 
-/// Takes the engine's queries, and begins the oldest.
+/// Begins the oldest queries.
 #[inline]
 pub(super) fn begin(context: &mut Context<'_>) {
-    let queries = context.core.take_node_queries();
-    if !queries.is_empty() {
-        context.pubsub.script_queries.extend(queries);
-    }
     for _ in 0..TURN_MAX {
         if !context.pubsub.has_script_query() {
             return;

@@ -1,6 +1,6 @@
 //! Turns events into invalidations, and sends those behind the replies that they must follow.
 
-use coracle_engine::{Database, EventName, KeyEvent, Reply};
+use coracle_engine::{Database, EventName, KeyEvent, Reply, Token};
 use coracle_raft::GroupId;
 use coracle_ring::Ring;
 
@@ -19,11 +19,13 @@ const NAMES_MAX: usize = 128;
 
 impl Clients {
     /// Takes the keys that scripts have read, ahead of their replies.
-    pub(crate) fn take_script_reads(&mut self, context: &mut Context<'_>) {
-        for (token, keys) in context.core.take_script_reads() {
-            if let Some(connection) = self.table.of_token(token) {
-                commands::take_script_reads(connection, (token, &keys), context);
-            }
+    pub(crate) fn take_script_reads(
+        &mut self,
+        (token, keys): (Token, Vec<Box<[u8]>>),
+        context: &mut Context<'_>,
+    ) {
+        if let Some(connection) = self.table.of_token(token) {
+            commands::take_script_reads(connection, (token, &keys), context);
         }
     }
 

@@ -17,8 +17,7 @@ const STOPS: &str = "a failed write stops its pipeline";
 impl World {
     /// Takes the replies of a drain that are for clients in connection order.
     pub(crate) fn pipeline_replies(&mut self, host: usize, effects: &Effects) -> Step {
-        let stopped = self.running_core(host).take_stopped_pipelines();
-        let refused = self.running_core(host).take_refused_commands();
+        let Effects { stopped, refused, .. } = effects;
         if effects.replies.is_empty() {
             return Ok(());
         }

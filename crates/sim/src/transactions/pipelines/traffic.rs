@@ -176,11 +176,7 @@ impl World {
         let Some(plan) = self.plan.pipelines else { return Ok(()) };
         if plan.has_back_pressure {
             let free = if self.faulty { *self.rng.pick(&[0, 500, usize::MAX]) } else { usize::MAX };
-            let core = self.running_core(host);
-            core.set_reply_room(free, LONG_REPLY_BYTES);
-            for request in core.take_room_requests() {
-                core.open_gate(request.client, None);
-            }
+            self.running_core(host).set_reply_room(free, LONG_REPLY_BYTES);
         }
         for (client, connection) in self.connections_of(host) {
             if std::mem::take(&mut self.connection(client).is_gated) {
@@ -225,7 +221,7 @@ impl World {
         self.pipelines.clients[client].connection.as_mut().expect("the client is connected")
     }
 
-    pub(super) fn running_core(&mut self, host: usize) -> &mut Core {
+    pub(crate) fn running_core(&mut self, host: usize) -> &mut Core {
         self.hosts[host].core.as_mut().expect("a crash ends the connections of its cores")
     }
 }

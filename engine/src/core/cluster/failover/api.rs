@@ -21,11 +21,6 @@ impl Core {
         self.failover.nodes.reports(&self.ctx).flat_map(|it| &it.1.replica_clients).copied()
     }
 
-    /// Whether either of these two may have changed since the last call.
-    pub const fn take_failover_news(&mut self) -> bool {
-        std::mem::replace(&mut self.failover.has_news, false)
-    }
-
     /// Appoints another master for the name at this position, if `epoch` is still that of its
     /// master and another node is fit.
     pub fn replace_master(&mut self, name: usize, epoch: u64) {

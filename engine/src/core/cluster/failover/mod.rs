@@ -41,7 +41,6 @@ pub(in crate::core) struct Failover {
     /// The boot clock at the last update.
     updated_ms: Option<u64>,
     view: FailoverView,
-    has_news: bool,
 }
 
 impl Failover {
@@ -51,7 +50,7 @@ impl Failover {
             self.nodes.learn(&report.masters);
             let peer = self.nodes.peers.entry(from).or_default();
             (peer.databases, peer.report) = (report.databases, Some(report));
-            self.has_news = true;
+            ctx.outgoing.rare().has_failover_news = true;
             self.update(ctx);
         }
     }
@@ -119,7 +118,7 @@ impl Failover {
         let is_informed = (!is_cut_off && ctx.ticks >= self.informed_from) || guesses;
         self.fill_vacancies(ctx, is_informed);
         if self.nodes.own != self.told {
-            self.has_news = true;
+            ctx.outgoing.rare().has_failover_news = true;
             self.tell_all(ctx);
         }
         let mut masters = self.view.masters.iter().zip(&self.nodes.own.masters);
@@ -128,7 +127,9 @@ impl Failover {
         }
         let view =
             self.view_now(ctx, lacks_leaders, is_informed && ctx.ticks >= self.handed_over_at);
-        self.has_news |= view != self.view;
+        if view != self.view {
+            ctx.outgoing.rare().has_failover_news = true;
+        }
         self.view = view;
     }
 

@@ -14,25 +14,9 @@ use crate::core::requests::pipeline::Retry;
 use crate::core::requests::route::Routed;
 use crate::reply::ErrorKind;
 use crate::request::{ClientCommand, Origin, Task, TaskOutcome, read_lost, stopped};
-use crate::{Effects, Reply, Request, Token, Via};
+use crate::{Effects, Reply, Request, Via};
 
 impl Core {
-    /// Takes the writes that have stopped their pipelines: in connection order, those
-    /// that end in `TRYAGAIN`, `CLUSTERDOWN` or `UNCERTAIN`. Each is listed by the drain that
-    /// answers it. The core refuses what it has behind such a write with [`Reply::stopped`], unless
-    /// that is in a log already, and the driver must do the same with what it has received.
-    pub fn take_stopped_pipelines(&mut self) -> Vec<Token> {
-        std::mem::take(&mut self.pipelines.stopped)
-    }
-
-    /// Takes the commands whose refusals stop their pipelines at the next write: in connection
-    /// order, reads that fail, commands that meet a limit, and writes that their sessions refuse.
-    /// If the core has that write, it is among the
-    /// [stopped pipelines](Self::take_stopped_pipelines). Otherwise the driver must refuse it.
-    pub fn take_refused_commands(&mut self) -> Vec<Token> {
-        std::mem::take(&mut self.pipelines.refused)
-    }
-
     /// Answers a client's command, and all that wait behind it if it stops its pipeline.
     #[inline]
     pub(in crate::core) fn answer_client(

@@ -22,7 +22,7 @@ use crate::core::requests::pipeline::stretches::{
 use crate::core::requests::route::Routed;
 use crate::planted::{Bug, planted};
 use crate::request::{ClientCommand, Origin, Task, not_served};
-use crate::{BucketId, ClientId, PipelineOrder, Request, SlotId, Token, Via};
+use crate::{BucketId, ClientId, PipelineOrder, Request, SlotId, Via};
 
 impl Core {
     /// A client's command: begins it, or lets it wait.
@@ -92,11 +92,6 @@ impl Core {
         let pipeline = self.pipelines.of(client);
         pipeline.is_ordered = order == PipelineOrder::Connection;
         (pipeline.is_stopped, pipeline.caution) = (false, Caution::default());
-    }
-
-    /// The writes of clients that were appended in the last drain or just before, for tracing.
-    pub fn proposed_writes(&self) -> &[Token] {
-        &self.pipelines.handed_out
     }
 
     /// Begins the commands that need not wait any more.

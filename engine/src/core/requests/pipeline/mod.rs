@@ -23,11 +23,12 @@ use hashbrown::hash_map::Entry;
 use self::caution::Caution;
 use self::conflicts::{Ahead, Claim, Fences};
 use self::lane::{Lane, Waiting};
+use crate::core::outgoing::hand_over;
 use crate::core::requests::keyspace::Written;
 use crate::ids::id_map::IdMap;
 use crate::request::room::Room;
 use crate::request::{ClientCommand, InSession, TaskOutcome};
-use crate::{BucketId, ClientId, ClusterMap, Request, Token, Unblock};
+use crate::{BucketId, ClientId, ClusterMap, Effects, Request, Token, Unblock};
 
 /// Bytes of refused commands that all clients may have waiting for the next tick. They count as
 /// their clients' memory, and a driver can stop only what has not arrived yet.
@@ -212,8 +213,6 @@ pub(in crate::core) struct Pipelines {
     refused: Vec<Token>,
     /// Writes of clients that were appended since the last drain.
     proposed: Vec<Token>,
-    /// The same, as that drain has handed them out.
-    handed_out: Vec<Token>,
 }
 
 impl Pipelines {
@@ -294,9 +293,11 @@ impl Pipelines {
         self.returned_bytes = 0;
     }
 
-    pub(in crate::core) fn end_drain(&mut self) {
-        self.handed_out.clear();
-        mem::swap(&mut self.proposed, &mut self.handed_out);
+    #[inline]
+    pub(in crate::core) fn hand_out(&mut self, effects: &mut Effects) {
+        hand_over(&mut self.proposed, &mut effects.proposed);
+        hand_over(&mut self.stopped, &mut effects.stopped);
+        hand_over(&mut self.refused, &mut effects.refused);
     }
 
     /// Whether the connection of a command is still open.
