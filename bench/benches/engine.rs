@@ -17,7 +17,7 @@ use coracle_engine::{
     Effects, FeatureLevel, Input, LogWriter, NodeInfo, PipelineOrder, ReadMode, Recovery, Reply,
     Request, ShortRun, ShortScripts, SlotId, Token, Via, WallMillis,
 };
-use coracle_raft::{BatchSeq, LogLocation, NodeId, Record};
+use coracle_raft::{BatchSeq, GroupId, HardState, Incarnation, LogLocation, NodeId, Record};
 use coracle_script::{Call, Host, Interpreter, Limits, LogLevel, Sha};
 use criterion::{BenchmarkId, Criterion, Throughput};
 
@@ -63,6 +63,18 @@ struct Log {
 impl LogWriter for Log {
     fn fits_in_one_write(&mut self, _: usize, _: usize) -> bool {
         true
+    }
+
+    fn begin_write(&mut self, _: usize, _: usize) {}
+
+    fn append_reset(
+        &mut self,
+        _: BatchSeq,
+        _: GroupId,
+        _: HardState,
+        _: Incarnation,
+    ) -> LogLocation {
+        unreachable!("no replica is rebuilt")
     }
 
     fn append(&mut self, _: BatchSeq, record: &Record) -> LogLocation {
@@ -157,7 +169,6 @@ impl Cluster {
             let mut config = CoreConfig::new(addr, map.clone());
             config.seed = u64::from(addr.node.get());
             let mut core = Core::new(config, Recovery::new(map.clone(), addr));
-            core.enable_eager_commits(usize::MAX);
             for to in map.cores().filter(|&to| to != addr && map.number() > 0) {
                 core.handle(Input::PeerLinked { to, level: FeatureLevel::NEWEST });
             }
@@ -209,12 +220,7 @@ impl Cluster {
         while let Some(input) = self.inputs[at].pop_front() {
             self.cores[at].handle(input);
         }
-        self.cores[at].drain_with(
-            Drain::All,
-            &mut self.log,
-            Some(&mut self.lua),
-            &mut self.effects,
-        );
+        self.cores[at].drain(Drain::All, &mut self.log, &mut self.lua, &mut self.effects);
         self.spent[at] += start.elapsed();
         let from = CoreAddr { node: NodeId::new(at as u32 + 1), core: CoreId(0) };
         for (to, message) in self.effects.sends.drain(..) {
@@ -282,7 +288,7 @@ impl Cluster {
             let start = Instant::now();
             self.cores[0].checkpoint_step(CHECKPOINT_STEP_BYTES);
             spent += start.elapsed();
-            self.cores[0].drain(Drain::All, &mut self.log, &mut self.effects);
+            self.cores[0].drain(Drain::All, &mut self.log, &mut self.lua, &mut self.effects);
             let mut finished = None;
             for work in self.effects.checkpoint.drain(..) {
                 match work {

@@ -63,6 +63,9 @@ pub struct CoreConfig {
     /// Length of a segment of the log: an old one of which little is in use is not read as a whole.
     /// Default: 64 MiB.
     pub segment_bytes: u64,
+    /// Bytes of payload that the log can put into [one write](crate::LogWriter::begin_write).
+    /// Default: 32 MiB.
+    pub write_bytes_max: usize,
     /// How a leader confirms linearizable reads. Default: by a quorum (ReadIndex).
     pub read: ReadPolicy,
     /// Leader leases, with [`ReadPolicy::Quorum`]: leaders serve reads without a round while a
@@ -135,6 +138,7 @@ impl CoreConfig {
             value_cache_bytes_max: 256 << 20,
             computed_bytes_max: 8 << 20,
             segment_bytes: 64 << 20,
+            write_bytes_max: 32 << 20,
             read: ReadPolicy::Quorum,
             has_leases: false,
             leads_interval_ticks: 20,

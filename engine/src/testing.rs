@@ -1,10 +1,18 @@
 //! Small builders for tests, of this crate and of those that use it.
 
-use coracle_raft::{GroupId, LogIndex, LogPosition, NodeId};
+use std::sync::Arc;
 
+use coracle_raft::{
+    BatchSeq, GroupId, HardState, Incarnation, LogIndex, LogLocation, LogPosition, NodeId, Record,
+};
+
+use crate::command::Script;
 use crate::snapshot::section::{About, SectionDraft};
 use crate::store::{Collection, Item, Kind, LogClock, Pair, Value};
-use crate::{BucketId, ClusterMap, CoreAddr, CoreId, NodeInfo, Reply};
+use crate::{
+    BucketId, ClusterMap, CoreAddr, CoreId, Declined, LogWriter, NodeInfo, Reply, ShortRun,
+    ShortScripts,
+};
 
 pub use crate::command::step::{StepLimits, set_step_limits};
 pub use crate::core::inspect::{Content, Levels, Stored, View};
@@ -17,6 +25,64 @@ pub const MISSING_MAX: usize = crate::group::blocked::missing_values::MISSING_MA
 pub const BLOCKED_BYTES_MAX: usize = crate::group::blocked::BLOCKED_BYTES_MAX;
 /// Bytes of old values that a transaction may need.
 pub const OLD_BYTES_MAX: usize = crate::execute::transaction::OLD_BYTES_MAX;
+
+/// A log that keeps nothing, and an interpreter that declines every script.
+pub struct Nowhere;
+
+impl LogWriter for Nowhere {
+    fn append(&mut self, _: BatchSeq, _: &Record) -> LogLocation {
+        LogLocation::NOWHERE
+    }
+
+    fn append_reset(
+        &mut self,
+        _: BatchSeq,
+        _: GroupId,
+        _: HardState,
+        _: Incarnation,
+    ) -> LogLocation {
+        LogLocation::NOWHERE
+    }
+
+    fn fits_in_one_write(&mut self, _: usize, _: usize) -> bool {
+        true
+    }
+
+    fn begin_write(&mut self, _: usize, _: usize) {}
+}
+
+impl ShortScripts for Nowhere {
+    fn run(&mut self, _: Script<'_>, _: &mut ShortRun<'_>) -> Result<Reply, Declined> {
+        Err(Declined::NeedsThread)
+    }
+
+    fn is_late(&mut self) -> bool {
+        false
+    }
+
+    fn users_version(&self) -> u64 {
+        0
+    }
+
+    fn text(&self, _: &[u8]) -> Option<Arc<[u8]>> {
+        None
+    }
+
+    fn learn(&mut self, _: &[u8]) {}
+}
+
+/// Gives the thread that calls the result the limits and the planted bug of this one.
+pub fn inherit_settings() -> impl FnOnce() + Send {
+    let (steps, trees) = (StepLimits::current(), TreeLimits::current());
+    #[cfg(feature = "planted")]
+    let bug = coracle_raft::planted_name();
+    move || {
+        set_step_limits(Some(steps));
+        set_tree_limits(Some(trees));
+        #[cfg(feature = "planted")]
+        coracle_raft::plant_named(bug);
+    }
+}
 
 /// A section of a checkpoint with one key and a value of so many bytes.
 pub fn section_of(bytes: usize) -> SectionDraft {

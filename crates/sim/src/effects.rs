@@ -20,7 +20,7 @@ impl World {
         let mut effects = std::mem::take(&mut state.effects);
         let mut scripts = CoreInterpreter::new(&self.plan, host, self.now, &mut self.rng);
         core.set_notifications(self.plan.has_events);
-        core.drain_with(mode, storage, scripts.as_mut().map(|it| it as _), &mut effects);
+        core.drain(mode, storage, &mut scripts, &mut effects);
         // It may take long until anybody misses them.
         if let (Some(from), Some(oldest)) = (effects.values_from, core.oldest_arriving()) {
             assert!(oldest >= from, "{oldest} goes, below {from}");

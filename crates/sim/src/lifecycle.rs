@@ -263,6 +263,7 @@ impl World {
             value_cache_bytes_max: self.plan.disk.value_cache_bytes,
             computed_bytes_max: self.plan.disk.computed_bytes,
             segment_bytes: self.plan.disk.segment_bytes,
+            write_bytes_max: storage.wal().options().payload_bytes_max(),
             // From one to a few seconds.
             check_interval_ticks: 20 + self.plan.seed % 64,
             // From a few seconds to longer than a run.
@@ -278,7 +279,6 @@ impl World {
         core.set_redelivery(self.plan.has_redelivery.then_some(jobs::PATTERN).as_slice());
         core.set_delivery_limit(jobs::DELIVERY_LIMIT);
         core.hasten_redelivery();
-        storage.enable_eager_commits(&mut core);
         let knows_nothing = |raft: &Raft| {
             HardState { term: raft.term(), vote: raft.vote() } == HardState::FORGOTTEN
         };

@@ -191,10 +191,6 @@ impl Storage {
         self.driver.begin_drain(core, || time(now))
     }
 
-    pub(crate) fn enable_eager_commits(&self, core: &mut Core) {
-        self.driver.enable_eager_commits(core);
-    }
-
     /// See [`Driver::wake_at`].
     pub(crate) fn wake_at(&self, core: &Core) -> Option<Micros> {
         self.driver.wake_at(core).map(|at| at.as_nanos().div_ceil(1000) as Micros)

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coracle_driver::testing::ScriptThreads;
 use coracle_engine::{ClusterMap, CoreAddr, CoreId, Drain, Input, Outcome, PeerMessage, testing};
 use coracle_raft::{GroupId, NodeId};
 
@@ -30,7 +31,6 @@ use crate::trace::Trace;
 use crate::transactions::Transactions;
 use crate::transactions::pipelines::client::Pipelines;
 use crate::waits::listers::Listers;
-use crate::waits::script_threads::ScriptThreads;
 
 /// Arrivals of one turn, as in the node.
 const TURN_ARRIVALS_MAX: usize = 16;

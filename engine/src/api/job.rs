@@ -55,9 +55,8 @@ pub struct WaitId(pub(crate) u64);
 pub type Exchange = dyn FnMut(WaitId, JobDone) -> Option<Job> + Send;
 
 /// What a job shares with the source of its pass.
-#[derive(Default)]
 struct Link {
-    exchange: Option<Box<Exchange>>,
+    exchange: Box<Exchange>,
     planner: Option<Box<Planner>>,
     /// The core has the fetched keys, and expects nothing more of this job.
     has_left: bool,
@@ -70,51 +69,23 @@ impl Job {
         !matches!(self.work, JobWork::Pass(..))
     }
 
-    /// Executes the commands; `run` gets each script in them.
-    pub fn run(self, run: &mut ScriptRunner<'_>) -> JobDone {
-        self.run_until(run, &mut || false)
-    }
-
-    /// As [`Job::run`], but asks `is_late` before each command after the first. Those that do not
-    /// begin come again in another job.
-    pub fn run_until(
-        self,
-        run: &mut ScriptRunner<'_>,
-        is_late: &mut dyn FnMut() -> bool,
-    ) -> JobDone {
-        self.run_with(run, is_late, None)
-    }
-
-    /// As [`Job::run_until`], but a script that lacks a key waits for it and goes on. Otherwise it
-    /// runs again for each such key, so the time for a chain grows with the square of its length.
-    pub fn run_waiting(
+    /// Executes the commands; `run` gets each script in them. `is_late` is asked before each command
+    /// after the first: those that do not begin come again in another job.
+    ///
+    /// A script that lacks a key waits for it in `exchange`, and goes on. If it ran again for each
+    /// such key, the time for a chain would grow with the square of its length.
+    pub fn run(
         self,
         run: &mut ScriptRunner<'_>,
         is_late: &mut dyn FnMut() -> bool,
         exchange: Box<Exchange>,
     ) -> JobDone {
-        self.run_with(run, is_late, Some(exchange))
-    }
-
-    /// Whether it has what that script waits for.
-    pub fn answers(&self, wait: WaitId) -> bool {
-        self.id == wait.0 || (self.id > wait.0 && planted(Bug::WaitOutlivesAttempt))
-    }
-
-    fn run_with(
-        self,
-        run: &mut ScriptRunner<'_>,
-        is_late: &mut dyn FnMut() -> bool,
-        exchange: Option<Box<Exchange>>,
-    ) -> JobDone {
-        let (id, can_wait) = (self.id, exchange.is_some());
-        let link = Arc::new(Mutex::new(Link { exchange, ..Link::default() }));
+        let id = self.id;
+        let link = Arc::new(Mutex::new(Link { exchange, planner: None, has_left: false }));
         let mut evaluate = |batch: &[Member], mut workspace: Workspace| {
-            if can_wait {
-                let (link, count) = (Arc::clone(&link), batch.len());
-                let source = move |wait, known| lock(&link).wait(id, count, wait, known);
-                workspace.source = Some(Box::new(source));
-            }
+            let (shared, count) = (Arc::clone(&link), batch.len());
+            let source = move |wait, known| lock(&shared).wait(id, count, wait, known);
+            workspace.source = Some(Box::new(source));
             Some(workspace.evaluate(batch, run, is_late)).filter(|_| !lock(&link).has_left)
         };
         let result = match self.work {
@@ -127,6 +98,11 @@ impl Job {
             }
         };
         JobDone { id, result: result.unwrap_or(JobResult::Nothing) }
+    }
+
+    /// Whether it has what that script waits for.
+    pub fn answers(&self, wait: WaitId) -> bool {
+        self.id == wait.0 || (self.id > wait.0 && planted(Bug::WaitOutlivesAttempt))
     }
 }
 
@@ -175,8 +151,7 @@ impl Link {
     }
 
     fn ask(&mut self, id: u64, result: JobResult) -> Option<JobWork> {
-        let exchange = self.exchange.as_mut().expect("only then has a pass a source");
-        let job = exchange(WaitId(id), JobDone { id, result });
+        let job = (self.exchange)(WaitId(id), JobDone { id, result });
         self.has_left = job.is_none();
         job.map(|job| job.work)
     }

@@ -316,32 +316,22 @@ pub trait LogWriter {
     fn append(&mut self, batch: BatchSeq, record: &Record) -> LogLocation;
 
     /// Adds a [`Record::Reset`] that begins an incarnation, which the next start gives to
-    /// [`Recovery::incarnation`](crate::Recovery::incarnation). By default it is not stored, and
-    /// recovery uses no checkpoint that could be of an earlier one.
+    /// [`Recovery::incarnation`](crate::Recovery::incarnation).
     fn append_reset(
         &mut self,
         batch: BatchSeq,
         group: GroupId,
         hard_state: HardState,
-        _incarnation: Incarnation,
-    ) -> LogLocation {
-        self.append(batch, &Record::Reset { group, hard_state })
-    }
+        incarnation: Incarnation,
+    ) -> LogLocation;
 
     /// Whether a crash keeps all or none of the next `records`, which are about to be appended and
     /// have so many bytes of payload. In any case it must keep a prefix of the log.
-    fn fits_in_one_write(&mut self, _records: usize, _payload_bytes: usize) -> bool {
-        false
-    }
+    fn fits_in_one_write(&mut self, records: usize, payload_bytes: usize) -> bool;
 
-    /// Makes the next `records` [fit into one write](Self::fits_in_one_write). Only called after
-    /// [`Core::enable_eager_commits`](crate::Core::enable_eager_commits), and within its limit.
-    fn begin_write(&mut self, records: usize, payload_bytes: usize) {
-        assert!(
-            self.fits_in_one_write(records, payload_bytes),
-            "the log divides {records} records"
-        );
-    }
+    /// Makes the next `records` [fit into one write](Self::fits_in_one_write). They are within
+    /// [`CoreConfig::write_bytes_max`](crate::CoreConfig::write_bytes_max).
+    fn begin_write(&mut self, records: usize, payload_bytes: usize);
 
     /// A hint that the entries of other leaders are about to arrive, and that the command which
     /// waits for the last record waits for those too.

@@ -8,7 +8,7 @@ use crate::execute::workspace::KeySource;
 use crate::{Reply, Workspace};
 
 /// The driver's interpreter on the thread of a core, for
-/// [`Core::drain_with`](crate::Core::drain_with).
+/// [`Core::drain`](crate::Core::drain).
 ///
 /// A script that it declines has had no effect. It comes again in a [`Job`](crate::Job), on the
 /// core of its client. So it is to decline whatever is unusual: a run of more than about a

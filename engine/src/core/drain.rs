@@ -29,17 +29,14 @@ const LAPS_BYTES_MAX: usize = 1 << 20;
 impl Core {
     /// Appends records to the log, and hands out what else is to be done. `effects` should be
     /// empty; it is appended to.
-    pub fn drain(&mut self, mode: Drain, log: &mut dyn LogWriter, effects: &mut Effects) {
-        self.drain_with(mode, log, None, effects);
-    }
-
-    /// As [`Core::drain`], and runs short scripts at once instead of handing them out as jobs. Only
-    /// a core that has `scripts` sends scripts to their leaders, or runs those of other cores.
-    pub fn drain_with(
+    ///
+    /// A [`Drain::Urgent`] appends records too if it commits eagerly. They need not be written
+    /// before the next full drain.
+    pub fn drain(
         &mut self,
         mode: Drain,
         log: &mut dyn LogWriter,
-        mut scripts: Option<&mut dyn ShortScripts>,
+        scripts: &mut dyn ShortScripts,
         effects: &mut Effects,
     ) {
         self.coordinator.begin_drain();
@@ -61,9 +58,9 @@ impl Core {
             self.absent.write(&mut batch, &mut effects.deleted);
         }
         if self.ctx.groups.are_eager {
-            self.run_laps(mode, &mut batch, &mut scripts, effects);
+            self.run_laps(mode, &mut batch, scripts, effects);
         } else {
-            self.run_lap(mode, &mut batch, &mut scripts, effects);
+            self.run_lap(mode, &mut batch, scripts, effects);
         }
         self.ctx.eager.has_unsealed &= mode == Drain::Urgent;
         if mode == Drain::All && !self.ctx.state.is_empty() {
@@ -132,7 +129,7 @@ impl Core {
         &mut self,
         mode: Drain,
         batch: &mut OpenBatch<'_>,
-        scripts: &mut Option<&mut dyn ShortScripts>,
+        scripts: &mut dyn ShortScripts,
         effects: &mut Effects,
     ) {
         let commands = |ctx: &Context| ctx.tally.applied + ctx.tally.reads_served;
@@ -164,7 +161,7 @@ impl Core {
         &mut self,
         mode: Drain,
         batch: &mut OpenBatch<'_>,
-        scripts: &mut Option<&mut dyn ShortScripts>,
+        scripts: &mut dyn ShortScripts,
         effects: &mut Effects,
     ) {
         if self.pipelines.are_ready() || self.ctx.out.has_returned() {

@@ -211,6 +211,7 @@ impl Core {
             groups,
             config,
         };
+        ctx.groups.are_eager = ctx.eager.review(&ctx.config.map, addr);
         ctx.update_signal_readers();
         Self {
             pipelines: Pipelines::default(),

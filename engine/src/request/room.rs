@@ -19,10 +19,10 @@ pub struct RoomRequest {
 }
 
 /// The gates of a core's clients, and the room that is left for long replies.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Room {
-    /// Replies with more bytes are long. `None`: the driver applies no back-pressure.
-    pub(crate) long_bytes: Option<usize>,
+    /// Replies with more bytes are long.
+    pub(crate) long_bytes: usize,
     /// Bytes of long replies that the driver still takes.
     pub(crate) free_bytes: usize,
     /// For each client that has one, the first command that may not begin.
@@ -34,9 +34,16 @@ pub(crate) struct Room {
     pub(crate) owed: BTreeMap<(CoreAddr, u64), (usize, u64)>,
 }
 
+impl Default for Room {
+    fn default() -> Self {
+        let (gates, recalled, requests, owed) = Default::default();
+        Self { long_bytes: 64 << 10, free_bytes: usize::MAX, gates, recalled, requests, owed }
+    }
+}
+
 impl Room {
-    pub(crate) fn is_long(&self, bytes: usize) -> bool {
-        self.long_bytes.is_some_and(|long| bytes > long)
+    pub(crate) const fn is_long(&self, bytes: usize) -> bool {
+        bytes > self.long_bytes
     }
 
     /// Whether a command may not begin. Tokens wrap, so they are compared as serial numbers.

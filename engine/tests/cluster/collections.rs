@@ -5,11 +5,10 @@ use std::rc::Rc;
 
 use coracle_driver::testing::{Cluster, ClusterOptions, Watch};
 use coracle_engine::command::{SessionLimits, SessionTag, transaction_once};
-use coracle_engine::testing::{TreeLimits, addr, set_tree_limits};
+use coracle_engine::testing::{Nowhere, TreeLimits, addr, set_tree_limits};
 use coracle_engine::{Core, CoreAddr, CoreConfig, Drain, Effects, ReadMode, Reply, Via};
 use coracle_raft::{GroupId, Record};
 
-use crate::Nowhere;
 use crate::cross_shard::{
     A, B, assert_nothing_is_left, call, cluster_of, command, multi, run, submit,
 };
@@ -118,7 +117,12 @@ pub(super) fn a_clone_counts_once_and_is_freed_in_steps() {
     // A step of the cluster would have as many turns as the freeing takes.
     for _ in 0..200 {
         let before = memory(&cluster);
-        cluster.core_mut(at).drain(Drain::Urgent, &mut Nowhere, &mut Effects::default());
+        cluster.core_mut(at).drain(
+            Drain::Urgent,
+            &mut Nowhere,
+            &mut Nowhere,
+            &mut Effects::default(),
+        );
         assert!(before < memory(&cluster) + part, "freed at once: {before} bytes");
     }
     assert!(memory(&cluster) < empty + part / 10, "{} bytes are left", memory(&cluster));

@@ -18,7 +18,6 @@ const SPLIT: u8 = 121;
 pub(super) fn cluster_with(options: ClusterOptions) -> Cluster {
     let options = ClusterOptions { groups: 3, buckets: 192, segment_bytes: 8 << 20, ..options };
     let mut cluster = Cluster::with_config(options, |config| config.balance_after_ticks = 0);
-    (1..=4).for_each(|node| cluster.run_scripts_on_cores(node, 0));
     cluster.configuration();
     cluster.run(300);
     cluster

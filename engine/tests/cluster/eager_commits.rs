@@ -19,7 +19,6 @@ const A_WHILE: u64 = 40;
 pub(super) fn sole(cores: u16) -> Cluster {
     let options = ClusterOptions { nodes: 1, cores, ..Default::default() };
     let mut cluster = Cluster::new(options);
-    cluster.run_scripts_on_cores(1, 0);
     cluster.configuration();
     cluster.run(300);
     call(&mut cluster, 1, "MSET a 0 b 0 c 0 {b}old 0");

@@ -1,11 +1,10 @@
 //! Reads that followers confirm in one exchange, and reads that span the shards of a core.
 
 use coracle_driver::testing::{Cluster, ClusterOptions};
-use coracle_engine::testing::{addr, show};
+use coracle_engine::testing::{Nowhere, addr, show};
 use coracle_engine::{ClientId, Drain, Effects, Input, PeerMessage, ReadMode, Request, Token, Via};
 use coracle_raft::{GroupId, Payload};
 
-use crate::Nowhere;
 use crate::cross_shard::{A, A2, B, call, cluster_of, command, total};
 
 const TICK: u64 = 10;
@@ -62,7 +61,7 @@ fn replace_the_leader(cluster: &mut Cluster) -> (u32, u32) {
 fn step(cluster: &mut Cluster, node: u32, input: Input) -> Effects {
     let (core, mut effects) = (cluster.core_mut(addr(node, 0)), Effects::default());
     core.handle(input);
-    core.drain(Drain::Urgent, &mut Nowhere, &mut effects);
+    core.drain(Drain::Urgent, &mut Nowhere, &mut Nowhere, &mut effects);
     effects
 }
 

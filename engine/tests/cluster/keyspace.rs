@@ -4,11 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::command::decode;
-use coracle_engine::testing::{addr, show};
+use coracle_engine::testing::{Nowhere, addr, show};
 use coracle_engine::{CoreAddr, Drain, Effects, ReadMode, Reply, SlotId, Via};
 use coracle_raft::{GroupId, LogIndex, NodeId};
 
-use crate::Nowhere;
 use crate::checkpoint::{base, full_checkpoint, write_some};
 
 fn cluster(seed: u64) -> Cluster {
@@ -574,7 +573,7 @@ fn flushed_memory_is_given_back_in_parts() {
     let (mut effects, mut drains, mut memory) = (Effects::default(), 0, before);
     assert!(!core.has_pending(Drain::All), "nothing is urgent about it");
     while core.is_dropping() {
-        core.drain(Drain::Urgent, &mut Nowhere, &mut effects);
+        core.drain(Drain::Urgent, &mut Nowhere, &mut Nowhere, &mut effects);
         drains += 1;
         let now = core.memory_bytes();
         assert!(memory - now < before / 10, "{} of {before} bytes at once", memory - now);

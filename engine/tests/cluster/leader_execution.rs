@@ -159,9 +159,9 @@ fn what_the_leader_returns_keeps_its_place_in_a_pipeline() {
 fn a_leader_with_older_users_runs_no_script_of_others() {
     let mut cluster = cluster();
     let (leader, node) = (leader(&cluster), follower(&cluster));
-    cluster.run_scripts_on_cores(node, 2);
+    cluster.set_users_version(node, 2);
     for (version, runs) in [(1, 0), (2, 1), (3, 2)] {
-        cluster.run_scripts_on_cores(leader, version);
+        cluster.set_users_version(leader, version);
         cluster.run(100);
         assert_eq!(run(&mut cluster, node, script(WHOLE, "INCR a")), format!("[:{version}]"));
         assert_eq!(counts(&cluster, leader).scripts_on_core, runs);

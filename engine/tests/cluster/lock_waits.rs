@@ -15,12 +15,6 @@ use crate::two_phase::leader_of;
 /// Steps of a second.
 const SECOND: u64 = 400;
 
-fn cluster() -> Cluster {
-    let mut cluster = large_commands::cluster(1);
-    (1..=SPARE).for_each(|node| cluster.run_scripts_on_cores(node, 0));
-    cluster
-}
-
 /// Keeps `B` locked for more than ten seconds. The leader of its shard is not the coordinator.
 fn lock_for_long(cluster: &mut Cluster) -> Token {
     push(cluster, A, 12_000);
@@ -56,7 +50,7 @@ fn assert_each_counts_once(cluster: &mut Cluster, node: u32, scripts: &[Token]) 
 #[test]
 fn delegations_come_back_before_their_senders_doubt_them() {
     for nodes in [SPARE..=SPARE, 1..=SPARE] {
-        let (mut cluster, mut scripts) = (cluster(), Vec::new());
+        let (mut cluster, mut scripts) = (large_commands::cluster(1), Vec::new());
         let rename = lock_for_long(&mut cluster);
         for _ in 0..6 {
             nodes.clone().for_each(|node| scripts.extend(begin_scripts(&mut cluster, node)));
@@ -72,7 +66,7 @@ fn delegations_come_back_before_their_senders_doubt_them() {
 /// Those that the next batch had no room for used to keep the deadline of their delegation.
 #[test]
 fn more_delegated_commands_than_a_batch_come_back_and_wait() {
-    let (mut cluster, mut scripts) = (cluster(), Vec::new());
+    let (mut cluster, mut scripts) = (large_commands::cluster(1), Vec::new());
     lock_for_long(&mut cluster);
     let script = eval(&cluster, &format!("LLEN {B};INCR {{{B}}}count"), &[B], false);
     for _ in 0..4 {
@@ -86,7 +80,8 @@ fn more_delegated_commands_than_a_batch_come_back_and_wait() {
 #[test]
 fn commands_that_have_waited_for_long_still_outlast_an_election() {
     for failure in [Failure::Killed, Failure::Paused, Failure::LinkBroken] {
-        let (mut cluster, mut scripts, mut others) = (cluster(), Vec::new(), Vec::new());
+        let (mut cluster, mut scripts, mut others) =
+            (large_commands::cluster(1), Vec::new(), Vec::new());
         lock_for_long(&mut cluster);
         let old = leader_of(&cluster, B);
         for node in (1..=SPARE).filter(|&node| node != old) {

@@ -79,7 +79,6 @@ mod restore;
 mod retries;
 mod routing;
 mod safety;
-mod script_threads;
 mod script_waits;
 mod scrub;
 mod sessions;
@@ -108,9 +107,6 @@ mod wait;
 mod wait_order;
 mod watches;
 
-use coracle_engine::LogWriter;
-use coracle_raft::{BatchSeq, LogLocation, Record};
-
 /// The first fresh seed, if `cargo xtask soak` runs the tests.
 fn soak_seed() -> Option<u64> {
     std::env::var("SOAK_SEED").ok().map(|seed| seed.parse().expect("SOAK_SEED is a number"))
@@ -119,13 +115,4 @@ fn soak_seed() -> Option<u64> {
 /// The seeds of a long loop: `1..=last`, and in a soak run `1..=last_in_soak`.
 fn seeds(last: u64, last_in_soak: u64) -> std::ops::RangeInclusive<u64> {
     1..=soak_seed().map_or(last, |_| last_in_soak)
-}
-
-/// A log that keeps nothing.
-struct Nowhere;
-
-impl LogWriter for Nowhere {
-    fn append(&mut self, _: BatchSeq, _: &Record) -> LogLocation {
-        LogLocation::NOWHERE
-    }
 }

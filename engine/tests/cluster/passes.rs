@@ -33,7 +33,6 @@ pub(super) fn scripts_use_keys_that_they_do_not_declare() {
     let mut cluster = cluster_of(3, 1);
     // On its core, a node without replicas has to guess.
     cluster.add_spare(1);
-    cluster.run_scripts_on_cores(4, 0);
     call(&mut cluster, 1, &format!("MSET {A} {B} {B} {C} {C} 5"));
     for (body, keys, want) in [
         (format!("GET {A};GET $;INCR $"), &[A][..], format!("[${B} ${C} :6]")),

@@ -4,7 +4,7 @@ use std::panic::{RefUnwindSafe, catch_unwind};
 
 use coracle_engine::command::decode;
 use coracle_engine::planted::Bug;
-use coracle_engine::testing::{addr, map_of, show};
+use coracle_engine::testing::{Nowhere, addr, map_of, show};
 use coracle_engine::{
     ClientId, Core, CoreConfig, Drain, Effects, Input, PeerMessage, ReadMode, Recovery, Reply,
     Request, Token, Via, WallMillis,
@@ -13,10 +13,10 @@ use coracle_raft::{Body, Bug as RaftBug, GroupId, LogIndex, Message, NodeId, Ter
 
 use crate::checkpoint::{base, cluster, full_checkpoint, write_some};
 use crate::{
-    Nowhere, backups, batches, checkpoint, collections, divergence, faults, follower_reads,
-    keyspace, large_collections, late_steps, leases, memory, moves, nemesis, outcomes, overdraft,
-    passes, pipeline, read_rounds, refetch, repair, sessions, soak_seed, two_phase, unreadable,
-    values, views,
+    backups, batches, checkpoint, collections, divergence, faults, follower_reads, keyspace,
+    large_collections, late_steps, leases, memory, moves, nemesis, outcomes, overdraft, passes,
+    pipeline, read_rounds, refetch, repair, sessions, soak_seed, two_phase, unreadable, values,
+    views,
 };
 
 /// What fails when this is run with the bug planted; `None` if nothing does.
@@ -729,7 +729,7 @@ fn a_late_read_index_confirms_no_other_read() {
     let mut give = |core: &mut Core, inputs: Vec<Input>| {
         for input in inputs {
             core.handle(input);
-            core.drain(Drain::All, &mut Nowhere, &mut effects);
+            core.drain(Drain::All, &mut Nowhere, &mut Nowhere, &mut effects);
             if let Some(batch) = effects.batch.take() {
                 core.handle(Input::Persisted(batch));
             }

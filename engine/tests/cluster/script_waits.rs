@@ -8,7 +8,6 @@ use coracle_engine::testing::{
 
 use crate::cross_shard::{A, A2, B, C, assert_nothing_is_left, call, cluster_of, shard_of, total};
 use crate::passes::{begin, script};
-use crate::script_threads::{let_scripts_wait, take_job_counts};
 
 const WALK: &str = "GET k0;GET $;UNTIL end";
 
@@ -17,7 +16,6 @@ fn cluster_with(limits: fn()) -> Cluster {
     limits();
     let mut cluster = cluster_of(3, 1);
     cluster.add_spare(1);
-    let_scripts_wait(&mut cluster, limits);
     cluster
 }
 
@@ -48,11 +46,10 @@ fn a_script_follows_a_long_chain_in_few_runs_through_any_node() {
         let mut cluster = cluster_with(limits);
         make_chain(&mut cluster, 400);
         for node in 1..=4 {
-            cluster.run_scripts_on_cores(node, 0);
-            take_job_counts();
+            cluster.take_job_counts();
             let reply = script(&mut cluster, node, &format!("{WALK};INCR {A}"), &[]);
             assert!(reply.ends_with(&format!(" $k400 $end :{node}]")), "{reply}");
-            let (begun, _) = take_job_counts();
+            let (begun, _) = cluster.take_job_counts();
             assert!(begun < 15, "{begun} runs through node {node}");
         }
         assert_nothing_is_left(&mut cluster);
@@ -77,10 +74,10 @@ fn listed_keys_are_read_ahead() {
         let mut cluster = cluster_with(limits);
         call(&mut cluster, 1, &format!("RPUSH ids {}", words(1500, |id| format!("{id}"))));
         call(&mut cluster, 1, &format!("MSET {}", words(1500, |id| format!("item:{id} {id}"))));
-        take_job_counts();
+        cluster.take_job_counts();
         let reply = script(&mut cluster, 4, "LRANGE ids 0 -1;EACH item:", &[]);
         assert!(reply.ends_with(&format!("] {}]", words(1500, |id| format!("${id}")))), "{reply}");
-        let (begun, continued) = take_job_counts();
+        let (begun, continued) = cluster.take_job_counts();
         assert!(begun + continued < 15, "{begun} runs and {continued} waits");
     }
 }
@@ -93,10 +90,10 @@ fn loops_on_remote_collections_end_after_few_rounds() {
         ("LPOP queue;UNTIL 999", "$998 $999]", 20),
         ("RPOPLPUSH queue queue;UNTIL 2000", "$2000]", 80),
     ] {
-        take_job_counts();
+        cluster.take_job_counts();
         let reply = script(&mut cluster, 4, body, &["queue"]);
         assert!(reply.ends_with(end), "{reply}");
-        let (begun, continued) = take_job_counts();
+        let (begun, continued) = cluster.take_job_counts();
         assert!(begun + continued < jobs_max, "{body}: {begun} runs and {continued} waits");
     }
     assert_eq!(script(&mut cluster, 1, "LLEN queue;LINDEX queue 0", &[]), "[:2000 $2000]");
@@ -158,7 +155,7 @@ fn a_script_that_is_long_by_itself_is_interrupted_once() {
     let mut cluster = cluster_with(usual);
     let body = format!("GET {A};INCRBYFLOAT {B} 1;UNTIL 60000");
     assert!(script(&mut cluster, 4, &body, &[A, B]).ends_with("$59999 $60000]"));
-    assert_eq!(take_job_counts(), (2, 0));
+    assert_eq!(cluster.take_job_counts(), (2, 0));
     assert_eq!(call(&mut cluster, 1, &format!("GET {B}")), "$60000");
 }
 
@@ -190,7 +187,6 @@ fn micros(time: &Reply) -> u64 {
 pub(super) fn scripts_on_one_key_are_told_rising_times() {
     for limits in [usual, small_steps] {
         let mut cluster = cluster_with(limits);
-        cluster.run_scripts_on_cores(1, 0);
         make_chain(&mut cluster, 60);
         let bodies = [format!("TIME;INCR {B}"), format!("TIME;{WALK};INCR {B}")];
         let mut tokens = Vec::new();

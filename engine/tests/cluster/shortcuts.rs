@@ -1,10 +1,9 @@
 //! Work that is skipped or done only once gives the results of the long way.
 
 use coracle_driver::testing::Cluster;
-use coracle_engine::testing::{StepLimits, addr, set_step_limits, show};
+use coracle_engine::testing::{Nowhere, StepLimits, addr, set_step_limits, show};
 use coracle_engine::{ClientId, Drain, Effects, Input, ReadMode, Request, Token, Via};
 
-use crate::Nowhere;
 use crate::checkpoint::full_checkpoint;
 use crate::connection_order::Connection;
 use crate::cross_shard::{assert_nothing_is_left, call, cluster_of, command, eval, run, submit};
@@ -71,7 +70,7 @@ pub(super) fn no_read_passes_a_set_that_was_answered() {
     let (mut effects, last) = (Effects::default(), format!("GET {{b}}{COUNT}"));
     for _ in 0..10 {
         let core = cluster.core_mut(addr(1, 0));
-        core.drain(Drain::All, &mut Nowhere, &mut effects);
+        core.drain(Drain::All, &mut Nowhere, &mut Nowhere, &mut effects);
         effects.batch.take().into_iter().for_each(|batch| core.handle(Input::Persisted(batch)));
         let read = at_once(&mut cluster, IDLE, &last);
         let is_answered = effects.replies.len() == COUNT as usize;

@@ -24,7 +24,6 @@ pub(super) fn cluster(nodes: u32, disk_steps: u64, net_steps: u64) -> Cluster {
     };
     let mut cluster = Cluster::with_config(options, |config| config.check_interval_ticks = 0);
     cluster.use_group_commit(Duration::from_micros(100));
-    (1..=nodes).for_each(|node| cluster.run_scripts_on_cores(node, 0));
     let is_ready = |it: &Cluster| {
         (0..4).all(|shard| it.leader(shard) == Some(addr(shard % nodes + 1, 0)))
             && (1..=nodes)

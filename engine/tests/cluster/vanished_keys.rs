@@ -7,7 +7,6 @@ use coracle_engine::testing::{StepLimits, addr, set_step_limits, show};
 
 use crate::cross_shard::{A, B, assert_nothing_is_left, call, cluster_of};
 use crate::passes::begin;
-use crate::script_threads::{let_scripts_wait, take_job_counts};
 
 const LIFE_MS: u64 = 20_000;
 
@@ -74,7 +73,6 @@ pub(super) fn a_script_that_begins_again_finds_each_key_that_it_lists() {
 #[test]
 pub(super) fn a_script_on_a_core_finds_each_key_that_it_lists() {
     let mut cluster = cluster();
-    [1, 4].into_iter().for_each(|node| cluster.run_scripts_on_cores(node, 0));
     assert_listed_keys_exist(&mut cluster);
 }
 
@@ -83,7 +81,6 @@ fn a_script_that_waits_finds_each_key_that_it_lists() {
     for (limits, is_large) in [(usual as fn(), false), (small_steps, true)] {
         limits();
         let mut cluster = cluster();
-        let_scripts_wait(&mut cluster, limits);
         assert_listed_keys_exist(&mut cluster);
         assert_eq!(cluster.core(addr(4, 0)).large_commands() > 0, is_large);
     }
@@ -93,7 +90,6 @@ fn a_script_that_waits_finds_each_key_that_it_lists() {
 #[test]
 fn a_script_runs_a_few_times_however_many_keys_vanish() {
     let mut cluster = cluster();
-    let_scripts_wait(&mut cluster, usual);
     let end = cluster.wall().0 + LIFE_MS;
     for number in 0..300 {
         let expiry = if number % 10 == 0 { String::new() } else { format!(" PXAT {end}") };
@@ -101,15 +97,15 @@ fn a_script_runs_a_few_times_however_many_keys_vanish() {
     }
     let token = begin(&mut cluster, 4, "KEYS *;EACH ", &[]);
     let mut runs = 0;
-    take_job_counts();
+    cluster.take_job_counts();
     // The first run asks for the listing.
     while runs < 2 {
         cluster.step();
-        runs += take_job_counts().0;
+        runs += cluster.take_job_counts().0;
     }
     cluster.advance_wall(LIFE_MS + 1);
     let reply = show(&cluster.wait(token));
     assert_eq!(reply.matches("$v").count(), 30, "{reply}");
-    let (runs, _) = take_job_counts();
+    let (runs, _) = cluster.take_job_counts();
     assert!((2..20).contains(&runs), "{runs} runs");
 }

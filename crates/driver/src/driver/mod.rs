@@ -100,11 +100,6 @@ impl<D: Disk> Driver<D> {
         self.log.wal.file(segment)
     }
 
-    /// Lets the core [commit eagerly](Core::enable_eager_commits) on this log.
-    pub fn enable_eager_commits(&self, core: &mut Core) {
-        core.enable_eager_commits(self.log.wal.options().payload_bytes_max());
-    }
-
     /// The mode of the drain that follows, chosen so that entries share writes. The host must drain
     /// again, and ask for a write, at [`Self::wake_at`]. The clock is read only if that matters.
     pub fn begin_drain(&mut self, core: &Core, clock: impl Fn() -> Duration) -> Drain {

@@ -207,8 +207,8 @@ impl Machine {
             ..Config::default()
         };
         let driver = Driver::open(wal, newest, driver_config, now).expect("the disk has space");
-        let mut core = Core::new(config, recovery);
-        driver.enable_eager_commits(&mut core);
+        let write_bytes_max = driver.wal().options().payload_bytes_max();
+        let core = Core::new(CoreConfig { write_bytes_max, ..config }, recovery);
         self.generation += 1;
         self.process = Some(Process {
             core,
@@ -269,18 +269,13 @@ impl Machine {
 
 impl Process {
     /// Drains the core, if it has anything to hand out. Returns whether it had.
-    pub(super) fn drain(&mut self, now: Duration, scripts: Option<&mut CoreInterpreter>) -> bool {
+    pub(super) fn drain(&mut self, now: Duration, scripts: &mut CoreInterpreter) -> bool {
         let Self { core, driver, effects, log, .. } = self;
         let mode = driver.begin_drain(core, || now);
         if !core.has_pending(mode) && !core.is_dropping() {
             return false;
         }
-        core.drain_with(
-            mode,
-            &mut Log { driver, appended: log },
-            scripts.map(|it| it as _),
-            effects,
-        );
+        core.drain(mode, &mut Log { driver, appended: log }, scripts, effects);
         true
     }
 

@@ -18,6 +18,7 @@ mod events;
 mod faults;
 mod machine;
 mod reconfigure;
+mod script_threads;
 mod scripts;
 mod watch;
 
@@ -33,7 +34,7 @@ use coracle_engine::{
 use coracle_raft::NodeId;
 use coracle_wal::SegmentId;
 
-pub use self::scripts::{JobRunner, run_script};
+pub use self::script_threads::ScriptThreads;
 pub use self::watch::Watch;
 use crate::testing::events::Event;
 use crate::testing::machine::{Arrival, Machine, Process};
@@ -119,7 +120,7 @@ pub struct Cluster {
     outbox: VecDeque<CoreAddr>,
     watch: Option<Box<dyn Watch>>,
     interpreters: BTreeMap<NodeId, scripts::CoreInterpreter>,
-    job_runner: JobRunner,
+    jobs: scripts::Jobs,
     divergences: Vec<(CoreAddr, Divergence)>,
 }
 
@@ -155,7 +156,7 @@ impl Cluster {
             outbox: VecDeque::new(),
             watch: None,
             interpreters: BTreeMap::new(),
-            job_runner: Box::new(|_, job| job.run(&mut run_script)),
+            jobs: scripts::Jobs::default(),
             divergences: Vec::new(),
             options,
         };
@@ -347,7 +348,7 @@ impl Cluster {
             let Some(process) = machine.process.as_mut().filter(|_| !machine.is_paused) else {
                 return;
             };
-            let has_drained = process.drain(now, self.interpreters.get_mut(&at.node));
+            let has_drained = process.drain(now, self.interpreters.entry(at.node).or_default());
             if has_drained {
                 if let Some(watch) = &mut self.watch {
                     watch.drained(at, &process.core, &process.effects);
@@ -405,7 +406,7 @@ impl Cluster {
         }
         for job in jobs.drain(..) {
             let generation = self.machines[&at].generation;
-            let done = (self.job_runner)(at, job);
+            let done = self.run_job(at, job);
             let event =
                 Event::Arrival { at, generation, arrival: Arrival::Input(Input::JobDone(done)) };
             self.schedule((at, at), self.options.disk_steps.clone(), event);

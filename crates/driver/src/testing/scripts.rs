@@ -11,33 +11,68 @@ use coracle_engine::command::Script;
 use coracle_engine::{CoreAddr, Declined, Job, JobDone, Reply, ShortRun, ShortScripts, Workspace};
 use coracle_raft::NodeId;
 
-use crate::testing::Cluster;
+use crate::testing::machine::Machine;
+use crate::testing::{Cluster, ScriptThreads};
 
 /// Replies after which a loop is too long for a core.
 const SHORT_MAX: usize = 1000;
 
-/// Executes the jobs of all cores.
-pub type JobRunner = Box<dyn FnMut(CoreAddr, Job) -> JobDone + Send>;
-
 /// The interpreter of a node's cores.
+#[derive(Default)]
 pub(super) struct CoreInterpreter {
     users_version: u64,
+    declines_all: bool,
+}
+
+/// The script threads of all nodes.
+#[derive(Default)]
+pub(super) struct Jobs {
+    threads: ScriptThreads,
+    are_busy: bool,
+    counts: (usize, usize),
 }
 
 impl Cluster {
-    /// Replaces the usual runner, whose scripts begin again whenever they lack a key.
-    pub fn run_jobs_with(&mut self, runner: JobRunner) {
-        self.job_runner = runner;
+    /// From now on the cores of all present nodes decline every script, as if it were long.
+    pub fn decline_scripts(&mut self) {
+        for at in self.machines.keys() {
+            self.interpreters.entry(at.node).or_default().declines_all = true;
+        }
     }
 
-    /// From now on a node runs short scripts on its cores, by this version of the users.
-    pub fn run_scripts_on_cores(&mut self, node: u32, users_version: u64) {
-        self.interpreters.insert(NodeId::new(node), CoreInterpreter { users_version });
+    /// From now on a script that waits for a key loses its thread, and begins again.
+    pub const fn evict_waiting_scripts(&mut self) {
+        self.jobs.are_busy = true;
+    }
+
+    /// Sets the version of the users by which the cores of a node run scripts.
+    pub fn set_users_version(&mut self, node: u32, version: u64) {
+        self.interpreters.entry(NodeId::new(node)).or_default().users_version = version;
+    }
+
+    /// How many jobs have begun since the last call, and how many have answered a waiting script.
+    pub fn take_job_counts(&mut self) -> (usize, usize) {
+        std::mem::take(&mut self.jobs.counts)
+    }
+
+    pub(super) fn run_job(&mut self, at: CoreAddr, job: Job) -> JobDone {
+        let Jobs { threads, are_busy, counts } = &mut self.jobs;
+        threads.evict(|(at, generation), wait| {
+            let machine = self.machines.get(&at).filter(|it| it.generation == generation);
+            *are_busy || machine.and_then(Machine::core).is_none_or(|it| !it.is_waiting(wait))
+        });
+        let process = (at, self.machines[&at].generation);
+        let (done, has_answered) = threads.run(process, job, run_script, u64::MAX);
+        *(if has_answered { &mut counts.1 } else { &mut counts.0 }) += 1;
+        done
     }
 }
 
 impl ShortScripts for CoreInterpreter {
     fn run(&mut self, script: Script<'_>, keys: &mut ShortRun<'_>) -> Result<Reply, Declined> {
+        if self.declines_all {
+            return Err(Declined::NeedsThread);
+        }
         interpret(script.body, true, |args| keys.call(args)).ok_or(Declined::NeedsThread)
     }
 
@@ -57,7 +92,7 @@ impl ShortScripts for CoreInterpreter {
 }
 
 /// Runs a script of this language in a job.
-pub fn run_script(script: Script<'_>, keys: &mut Workspace) -> Result<Reply, Reply> {
+fn run_script(script: Script<'_>, keys: &mut Workspace) -> Result<Reply, Reply> {
     interpret(script.body, false, |args| keys.call(args)).ok_or_else(|| Reply::error("ERR stopped"))
 }
 

@@ -19,7 +19,7 @@ impl EventLoop {
         failpoint!("apply_before_batch");
         let (scripts, users) = (self.shared.scripts(), self.shared.users());
         let scripts = &mut self.interpreter.for_drain(scripts, users, &mut self.script_tasks);
-        self.core.drain_with(drain, &mut self.storage, Some(scripts), effects);
+        self.core.drain(drain, &mut self.storage, scripts, effects);
         failpoint!("apply_after_batch");
         each(&mut effects.proposed, |it| self.trace.proposed(it, slot_of(it)));
         effects.batch.into_iter().for_each(|batch| self.trace.sealed(batch, Instant::now));

@@ -100,14 +100,13 @@ impl EventLoop {
     /// The loop of a core that has recovered and is ready to serve.
     pub(crate) fn new(
         ring: Ring,
-        mut core: Core,
+        core: Core,
         storage: Storage,
         peers: Peers,
         mailboxes: Mailboxes,
         listeners: Vec<ListenerId>,
         shared: Arc<Shared>,
     ) -> Self {
-        storage.enable_eager_commits(&mut core);
         let config = shared.config();
         let meter = Rc::new(Meter::new(Arc::clone(shared.timings()), core.config().addr.core));
         let offload = shared.offload().handle(ring.waker());

@@ -155,7 +155,7 @@ impl Worker<'_> {
             started.set(None);
             began.elapsed() >= BATCH_TIME
         };
-        let done = job.run_waiting(&mut run, &mut is_late, exchange);
+        let done = job.run(&mut run, &mut is_late, exchange);
         state.set_running(false);
         done
     }
@@ -388,25 +388,17 @@ fn log(level: LogLevel, line: &str) {
 mod tests {
     use coracle_control::{Configuration, Node};
     use coracle_engine::command::Selection;
-    use coracle_engine::testing::addr;
+    use coracle_engine::testing::{Nowhere, addr};
     use coracle_engine::{
-        ClientId, ClusterMap, Core, CoreConfig, Drain, Effects, Input, LogWriter, ReadMode,
-        Recovery, Request, Token, Via, WallMillis,
+        ClientId, ClusterMap, Core, CoreConfig, Drain, Effects, Input, ReadMode, Recovery, Request,
+        Token, Via, WallMillis,
     };
-    use coracle_raft::{BatchSeq, LogLocation, Record};
+
     use coracle_setup::config::test_config;
 
     use super::*;
     use crate::access::Caller;
     use crate::scripts::decode;
-
-    struct NoLog;
-
-    impl LogWriter for NoLog {
-        fn append(&mut self, _: BatchSeq, _: &Record) -> LogLocation {
-            LogLocation::NOWHERE
-        }
-    }
 
     /// Takes a script without keys through a core and a worker, and returns its reply.
     fn eval(user: UserId, body: &str) -> Reply {
@@ -428,10 +420,13 @@ mod tests {
         let (via, read_mode) = (Via::Plain, ReadMode::Leader);
         core.handle(Input::Request(Request { client, token, via, read_mode, at, command }));
         let mut effects = Effects::default();
-        core.drain(Drain::All, &mut NoLog, &mut effects);
+        core.drain(Drain::All, &mut Nowhere, &mut Nowhere, &mut effects);
+        effects.batch.take().into_iter().for_each(|it| core.handle(Input::Persisted(it)));
         let job = effects.jobs.pop().expect("a job");
         core.handle(Input::JobDone(worker.run(job, Box::new(|_, _| unreachable!("no keys")))));
-        core.drain(Drain::All, &mut NoLog, &mut effects);
+        core.drain(Drain::All, &mut Nowhere, &mut Nowhere, &mut effects);
+        effects.batch.take().into_iter().for_each(|it| core.handle(Input::Persisted(it)));
+        core.drain(Drain::All, &mut Nowhere, &mut Nowhere, &mut effects);
         effects.replies.pop().expect("a reply").1
     }
 

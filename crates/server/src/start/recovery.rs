@@ -86,7 +86,8 @@ pub(super) fn recover(
     let end = if recovery.distrust_short_log() { Timeline::OPEN } else { wal.found_end().get() };
     refuse_damage(map, me, &recovery, &report)?;
     let records = record_end(starts, end, timelines)?;
-    let core = Core::new(core_config(shared, map, me), recovery);
+    let write_bytes_max = wal.options().payload_bytes_max();
+    let core = Core::new(CoreConfig { write_bytes_max, ..core_config(shared, map, me) }, recovery);
     tracing::info!(
         target: "wal",
         core = me.core.0,

@@ -62,11 +62,6 @@ impl Storage {
         })
     }
 
-    /// See [`Driver::enable_eager_commits`].
-    pub(super) fn enable_eager_commits(&self, core: &mut Core) {
-        self.driver.enable_eager_commits(core);
-    }
-
     /// See [`Driver::begin_drain`].
     pub(super) fn begin_drain(&mut self, core: &Core) -> Drain {
         self.driver.begin_drain(core, || self.began.elapsed())

@@ -58,7 +58,7 @@ impl Plan {
             // With small steps most commands are large, and a core runs one of those at a time.
             wait_max: if self.has_small_steps { 8 } else { 2 } * SECOND,
             is_calm,
-            has_threads: rng.chance(0.7),
+            are_evicted: !rng.chance(0.7),
         });
         self
     }

@@ -6,7 +6,7 @@ use super::{Fault, MS, Plan, Profile};
 use crate::queue::Micros;
 use crate::rng::Rng;
 
-const DECLINED: &[Option<f64>] = &[None, Some(0.0), Some(0.0), Some(0.02), Some(0.02), Some(0.2)];
+const DECLINED: &[f64] = &[1.0, 0.0, 0.0, 0.02, 0.02, 0.2];
 
 /// Parameters of the clients with transactions, which come on top of the other clients.
 #[derive(Clone, Copy, Debug)]
@@ -21,8 +21,8 @@ pub struct TransactionPlan {
     pub think: Micros,
     /// Mean time that a script runs.
     pub script_time: Micros,
-    /// Share of the scripts that a core declines in each way; none if cores run no scripts.
-    pub declined: Option<f64>,
+    /// Share of the scripts that a core declines in each way. At 1, all need threads.
+    pub declined: f64,
     /// Share of attempts that their client may give up before the reply comes.
     pub impatience: f64,
     /// The fault that is aimed at the steps of transactions, whatever the other faults are.

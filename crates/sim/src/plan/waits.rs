@@ -23,15 +23,15 @@ pub struct WaitPlan {
     pub wait_max: Micros,
     /// There are no faults and no moves.
     pub is_calm: bool,
-    /// Scripts wait for their keys on threads, instead of beginning again.
-    pub has_threads: bool,
+    /// Each script that waits for a key loses its thread, and begins again.
+    pub are_evicted: bool,
 }
 
 impl fmt::Display for WaitPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (tokens, hashes) = (self.token_database.get(), self.hash_database.get());
         write!(f, "{} listers on databases {tokens} and {hashes}", self.clients)?;
-        f.write_str(if self.has_threads { ", script threads" } else { "" })?;
+        f.write_str(if self.are_evicted { ", busy script threads" } else { "" })?;
         f.write_str(if self.is_calm { ", calm" } else { "" })
     }
 }

@@ -21,16 +21,18 @@ pub(crate) struct CoreInterpreter<'a> {
 }
 
 impl<'a> CoreInterpreter<'a> {
-    /// That of a host for one drain; `None` if the cores of this run have none.
-    pub(crate) fn new(plan: &Plan, host: usize, now: Micros, rng: &'a mut Rng) -> Option<Self> {
+    /// That of a host for one drain.
+    pub(crate) fn new(plan: &Plan, host: usize, now: Micros, rng: &'a mut Rng) -> Self {
         let users_version = now.saturating_sub(host as u64 * USERS_LAG) / USERS_PERIOD;
-        Some(Self { rng, declined: plan.transactions?.declined?, users_version })
+        Self { rng, declined: plan.transactions.map_or(0.0, |it| it.declined), users_version }
     }
 }
 
 impl ShortScripts for CoreInterpreter<'_> {
     fn run(&mut self, script: Script<'_>, keys: &mut ShortRun<'_>) -> Result<Reply, Declined> {
-        if self.rng.chance(self.declined) {
+        if self.declined == 1.0 {
+            return Err(Declined::NeedsThread);
+        } else if self.rng.chance(self.declined) {
             return Err(Declined::NotCompiled);
         }
         // One that overruns its time is stopped between two calls, or after the last.
@@ -47,7 +49,7 @@ impl ShortScripts for CoreInterpreter<'_> {
     }
 
     fn is_late(&mut self) -> bool {
-        self.rng.chance(self.declined)
+        self.rng.chance(self.declined.min(0.2))
     }
 
     fn users_version(&self) -> u64 {

@@ -14,6 +14,9 @@ use crate::serializability::{Answer, Command, KEYS_MAX, Key, Pipeline};
 use crate::session::Attempt;
 use crate::world::World;
 
+/// Share of the jobs that take the threads of all waiting scripts of their core.
+const EVICTING: f64 = 0.03;
+
 impl World {
     pub(crate) const fn transaction_plan(&self) -> TransactionPlan {
         self.plan.transactions.expect("the run has transactions")
@@ -78,13 +81,21 @@ impl World {
 
     /// Runs a job whose time has come, and gives its core the result.
     pub(crate) fn run_job(&mut self, host: usize, job: Job) {
-        let done = if self.plan.waits.is_some_and(|plan| plan.has_threads) {
-            self.run_on_thread(host, job)
-        } else {
-            let is_late = &mut || self.plan.pipelines.is_some() && self.rng.chance(0.02);
-            job.run_until(&mut scripts::run_in_job, is_late)
-        };
-        self.hosts[host].core.as_mut().expect("it has a turn").handle(Input::JobDone(done));
+        let evicting =
+            if self.plan.waits.is_some_and(|it| it.are_evicted) { 1.0 } else { EVICTING };
+        let (hosts, evicts) = (&self.hosts, self.rng.chance(evicting));
+        let process = (hosts[host].addr, hosts[host].generation);
+        self.script_threads.evict(|owner, wait| {
+            let core = hosts.iter().find(|it| (it.addr, it.generation) == owner);
+            let is_waiting =
+                core.and_then(|it| it.core.as_ref()).is_some_and(|it| it.is_waiting(wait));
+            (evicts && owner == process) || !is_waiting
+        });
+        let commands_max = self.plan.pipelines.map_or(u64::MAX, |_| self.rng.between(1, 50));
+        let (done, has_answered) =
+            self.script_threads.run(process, job, scripts::run_in_job, commands_max);
+        self.counters.script_waits += u64::from(has_answered);
+        self.running_core(host).handle(Input::JobDone(done));
     }
 
     fn begin_something(&mut self, client: usize) {

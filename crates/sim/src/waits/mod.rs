@@ -9,6 +9,5 @@ mod hangs;
 pub(crate) mod keys;
 pub(crate) mod listers;
 mod request;
-pub(crate) mod script_threads;
 mod traffic;
 mod workload;

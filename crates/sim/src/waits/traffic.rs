@@ -1,7 +1,6 @@
 //! The traffic of the listers, and the jobs of their runs.
 
-use coracle_engine::{Job, JobDone, Reply, Via};
-use coracle_raft::{plant_named, planted_name};
+use coracle_engine::{Reply, Via};
 
 use super::answers::Checked;
 use super::listers::Sent;
@@ -10,9 +9,6 @@ use crate::event::Step;
 use crate::plan::WaitPlan;
 use crate::transactions::scripts::NO_KEY;
 use crate::world::World;
-
-/// Share of the jobs that take the threads of all waiting scripts of their core.
-const EVICTING: f64 = 0.03;
 
 impl World {
     pub(super) const fn wait_plan(&self) -> WaitPlan {
@@ -56,24 +52,6 @@ impl World {
             let (database, request) = (sent.database.get(), &sent.request);
             self.failure(kind, format!("{request:?} in database {database}: {text}"))
         })
-    }
-
-    /// Runs a job until it ends, or until its script waits.
-    pub(crate) fn run_on_thread(&mut self, host: usize, job: Job) -> JobDone {
-        let (hosts, evicts) = (&self.hosts, self.rng.chance(EVICTING));
-        self.script_threads.evict(|(at, generation), wait| {
-            let core = hosts[at].core.as_ref().filter(|_| hosts[at].generation == generation);
-            (evicts && at == host) || core.is_none_or(|core| !core.is_waiting(wait))
-        });
-        let (sizes, bug) = (self.sizes_of(self.node_of(host)), planted_name());
-        let prepare = move || {
-            sizes.choose();
-            plant_named(bug);
-        };
-        let (done, has_answered) =
-            self.script_threads.run((host, hosts[host].generation), job, prepare);
-        self.counters.script_waits += u64::from(has_answered);
-        done
     }
 
     fn check_error(&mut self, sent: &Sent, text: &str, reply: &Reply) -> Checked {

@@ -241,15 +241,15 @@ impl Core {
     }
 
     /// Begins the next batch of each queue that is due, and the next pieces to finish.
-    pub(super) fn begin_batches(&mut self, scripts: &mut Option<&mut dyn ShortScripts>) {
-        self.coordinator.shared.users_version = scripts.as_ref().map(|it| it.users_version());
+    pub(super) fn begin_batches(&mut self, scripts: &mut dyn ShortScripts) {
+        self.coordinator.shared.users_version = scripts.users_version();
         if self.coordinator.has_due() || self.coordinator.shared.delegations.has_texts() {
             self.begin_due(scripts);
         }
     }
 
     #[inline(never)]
-    fn begin_due(&mut self, scripts: &mut Option<&mut dyn ShortScripts>) {
+    fn begin_due(&mut self, scripts: &mut dyn ShortScripts) {
         for queue in self.coordinator.queues.take_due() {
             let Coordinator { queues, last_id, attempts, shared, .. } = &mut self.coordinator;
             let batch = queues.begin(queue, &mut self.ctx);
@@ -259,9 +259,7 @@ impl Core {
                 let attempt = Attempt::new(id, (queue, queues.is_shared(queue)), batch, shared);
                 attempts.insert(id, Box::new(attempt));
                 self.advance_attempt(id, |attempt, work| {
-                    if !attempt.delegate(scripts.as_deref(), work)
-                        && !attempt.await_delegations(work)
-                    {
+                    if !attempt.delegate(scripts, work) && !attempt.await_delegations(work) {
                         attempt.begin_guarded(work);
                     }
                 });

@@ -82,6 +82,6 @@ impl Attempt {
 fn has_room(entries: &[Task], ctx: &Context) -> bool {
     let bytes: usize = entries.iter().map(Task::size_bytes).sum();
     entries.iter().all(|it| it.command.fits_entry())
-        && Some(bytes) <= ctx.eager.write_bytes_max
+        && bytes <= ctx.config.write_bytes_max
         && ctx.inflight_bytes() + bytes <= ctx.config.inflight_bytes_max / 2
 }

@@ -33,8 +33,8 @@ pub(super) struct Shared {
     pub(super) local_until: SortedMap<GroupId, u64>,
     pub(super) decisions: DecisionDelivery,
     pub(super) delegations: Delegations,
-    /// That of the driver's [`ShortScripts`](crate::ShortScripts); `None` if it has none.
-    pub(super) users_version: Option<u64>,
+    /// That of the driver's [`ShortScripts`](crate::ShortScripts).
+    pub(super) users_version: u64,
     pub(super) notes: ScriptNotes,
     /// The attempts whose next pass is to run on the core.
     pub(super) short_passes: VecDeque<u64>,
@@ -64,7 +64,6 @@ impl Shared {
         let command = &queued.task.command;
         is_slow(command)
             && (queued.needs_thread
-                || self.users_version.is_none()
                 || command.view().steps().any(|step| step.op.is_slow() && step.op != Op::Script)
                 || self.notes.has(command, Note::NeedsThread, ctx))
     }

@@ -14,21 +14,18 @@ use crate::{Declined, Reply, ShortRun, ShortScripts, Workspace};
 
 impl Core {
     /// Runs the passes that wait for the core, until the driver says that it is late.
-    pub(super) fn run_short_passes(&mut self, scripts: &mut Option<&mut dyn ShortScripts>) {
+    pub(super) fn run_short_passes(&mut self, scripts: &mut dyn ShortScripts) {
         for text in self.coordinator.shared.delegations.take_texts() {
-            scripts.iter_mut().for_each(|scripts| scripts.learn(&text));
+            scripts.learn(&text);
         }
         while let Some(id) = self.coordinator.shared.short_passes.pop_front() {
-            let (before_us, mut slot) = (scripts.as_ref().map_or(0, |it| it.spent_us()), None);
-            self.advance_attempt(id, |attempt, work| match scripts {
-                _ if attempt.stage != Stage::Evaluating => {}
-                Some(scripts) => {
+            let (before_us, mut slot) = (scripts.spent_us(), None);
+            self.advance_attempt(id, |attempt, work| {
+                if attempt.stage == Stage::Evaluating {
                     slot = attempt.batch.first().map(|it| it.task.command.slot());
-                    attempt.run_short_pass(&mut **scripts, work);
+                    attempt.run_short_pass(scripts, work);
                 }
-                None => attempt.leave_core(Note::NeedsThread, work),
             });
-            let Some(scripts) = scripts else { continue };
             let is_late = scripts.is_late();
             if let Some(group) =
                 slot.and_then(|it| self.ctx.groups.get(self.ctx.config.map.group_of_slot(it)))

@@ -13,18 +13,6 @@ use crate::request::{DURABLE, Origin, Task, TaskOutcome, read_lost};
 use crate::{Effects, Reply, Token};
 
 impl Core {
-    /// Lets sole replicas apply their entries before those are durable. What shows them still
-    /// leaves only after [`Input::Persisted`](crate::Input::Persisted).
-    ///
-    /// A [`Drain::Urgent`](crate::Drain::Urgent) may then append records too, which need not be
-    /// written before the next full drain. The log must implement
-    /// [`begin_write`](crate::LogWriter::begin_write) for up to `write_bytes_max`.
-    pub fn enable_eager_commits(&mut self, write_bytes_max: usize) {
-        let ctx = &mut self.ctx;
-        ctx.eager.write_bytes_max = Some(write_bytes_max);
-        ctx.groups.are_eager = ctx.eager.review(&ctx.config.map, ctx.config.addr);
-    }
-
     /// Bytes of the replies and messages that wait for the disk.
     pub const fn withheld_bytes(&self) -> usize {
         self.withheld.bytes()

@@ -11,8 +11,6 @@ use crate::{ClusterMap, CoreAddr};
 
 #[derive(Debug, Default)]
 pub(in crate::core) struct Eager {
-    /// Given if the driver has opted in; see [`crate::Core::enable_eager_commits`].
-    pub(in crate::core) write_bytes_max: Option<usize>,
     /// Entries that are proposed now will be appended before any input, and any turn of a group.
     pub(in crate::core) is_collecting: bool,
     /// The log's buffer has entries that no [`Drain::All`](crate::Drain::All) has followed.
@@ -32,7 +30,7 @@ impl Eager {
         let mut shards = (0..map.group_count()).map(GroupId::new);
         let is_here = |shard| map.replicas(shard).map(|node| map.replica_at(shard, node)).eq([me]);
         self.has_all_shards = shards.clone().all(is_here);
-        self.write_bytes_max.is_some() && shards.any(|shard| map.replicas(shard).count() == 1)
+        shards.any(|shard| map.replicas(shard).count() == 1)
     }
 
     /// See [`LogOrder::commit`].

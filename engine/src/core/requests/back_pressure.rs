@@ -4,8 +4,7 @@
 //! client's *gate* is its first command without a reservation: neither that nor a later one begins.
 //! The core moves a gate back when it finds that a reply needs more room, and asks the driver.
 //!
-//! A driver that never calls [`Core::set_reply_room`] sees none of this. One that does must number
-//! the tokens of each client consecutively in their lower 32 bits.
+//! The driver must number the tokens of each client in rising order in their lower 32 bits.
 
 use crate::command::Command;
 use crate::command::encoding::Op;
@@ -34,11 +33,12 @@ impl Core {
     }
 
     /// Says how many bytes of replies longer than `long_bytes` the driver still takes. Beyond that
-    /// a read or a coordinated command drops such a reply, and makes a [`RoomRequest`].
+    /// a read or a coordinated command drops such a reply, and makes a
+    /// [`RoomRequest`](crate::RoomRequest). A new core takes any number of replies above 64 KiB.
     pub const fn set_reply_room(&mut self, free_bytes: usize, long_bytes: usize) {
         let room = &mut self.ctx.out.room;
         (room.free_bytes, room.long_bytes) =
-            (free_bytes.saturating_sub(self.withheld.bytes()), Some(long_bytes));
+            (free_bytes.saturating_sub(self.withheld.bytes()), long_bytes);
     }
 
     /// Keeps the command with this token, and all later ones of its client, from beginning.

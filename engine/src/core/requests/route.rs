@@ -391,16 +391,13 @@ impl Core {
     }
 
     fn forward(&mut self, group: GroupId, to: CoreAddr, task: Task) -> Routed {
-        // Without back-pressure, only this bounds the replies that the other core has in memory.
-        let is_reserved = self.ctx.out.room.long_bytes.is_some();
-        let reply_bytes = if is_reserved { 0 } else { self.ctx.reply_bytes(&task.command) };
-        let (limit, bytes) = (self.ctx.config.inflight_bytes_max, task.size_bytes() + reply_bytes);
+        let (limit, bytes) = (self.ctx.config.inflight_bytes_max, task.size_bytes());
         let open_bytes = self.forwards.bytes() + self.tagged.doubt_bytes;
         // A single command always fits, or it would be refused for ever. `Resolve` is exempt from
         // this limit.
         if open_bytes > 0 && open_bytes + bytes > limit && task.command.op() != Op::Resolve {
             self.ctx.counters.refused_overload += 1;
-            let what = "bytes of forwarded commands and their replies";
+            let what = "bytes of forwarded commands";
             return self.answer_now(&task, overloaded(what, limit));
         }
         self.send_on(group, to, task, bytes);

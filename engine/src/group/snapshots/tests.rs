@@ -2,8 +2,8 @@
 
 use ahash::RandomState;
 use coracle_raft::{
-    BatchSeq, Config, Drain, GroupId, LogIndex, LogLocation, LogPosition, Membership, NodeId,
-    Payload, Raft, Ready, Record, Recovered, SnapshotAck, SnapshotPiece,
+    BatchSeq, Config, Drain, GroupId, LogIndex, LogPosition, Membership, NodeId, Payload, Raft,
+    Ready, Recovered, SnapshotAck, SnapshotPiece,
 };
 
 use crate::group::blocked::BlockedBuckets;
@@ -17,20 +17,12 @@ use crate::snapshot::consistency_state::ConsistencyState;
 use crate::store::{Item, Pair, Store, Value};
 use crate::testing::map_of;
 use crate::values::cache::Cache;
-use crate::{ClusterMap, LogWriter, SlotId};
+use crate::{ClusterMap, SlotId};
 
 const GROUP: GroupId = GroupId::new(0);
 const LEADER: NodeId = NodeId::new(1);
 const FOLLOWER: NodeId = NodeId::new(2);
 const BUCKETS: u16 = 4;
-
-struct NoLog;
-
-impl LogWriter for NoLog {
-    fn append(&mut self, _: BatchSeq, record: &Record) -> LogLocation {
-        panic!("a transfer only queues records: {record:?}")
-    }
-}
 
 fn map() -> ClusterMap {
     map_of(2, 1, BUCKETS, 1)
@@ -68,7 +60,7 @@ fn with_transfer(test: impl FnOnce(&mut SnapshotSender, &mut Source<'_>, &mut Tu
         commits: &Default::default(),
         mode: Drain::All,
         log: &mut OpenBatch {
-            log: &mut NoLog,
+            log: &mut crate::testing::Nowhere,
             number: BatchSeq::default(),
             count: 0,
             newest_segment: 0,
@@ -95,6 +87,7 @@ fn with_transfer(test: impl FnOnce(&mut SnapshotSender, &mut Source<'_>, &mut Tu
     let mut sender = SnapshotSender::default();
     sender.begin(FOLLOWER, &mut source, &mut turn);
     test(&mut sender, &mut source, &mut turn);
+    assert_eq!(turn.log.count, 0, "a transfer only queues records");
 }
 
 fn window(sender: &SnapshotSender) -> Vec<SnapshotPiece> {

@@ -39,7 +39,7 @@ impl Core {
         delegations.last_id += 1;
         let id = delegations.last_id;
         // A right that the sender knows to be revoked must not be used here.
-        let knows_users = coordinator.shared.users_version.is_some_and(|own| own >= users_version);
+        let knows_users = coordinator.shared.users_version >= users_version;
         let is_ready = coordinator.has_room_for_guests(ctx);
         let queued = |mut command: Command| {
             command.measure();

@@ -32,13 +32,11 @@ impl Attempt {
     /// has.
     pub(in crate::core::coordinator) fn delegate(
         &mut self,
-        scripts: Option<&(dyn ShortScripts + '_)>,
+        scripts: &dyn ShortScripts,
         work: &mut Work<'_>,
     ) -> bool {
-        let room = &work.ctx.out.room;
         // Once a command is executed, its reply cannot wait for room.
-        let has_room = room.long_bytes.is_none() || room.free_bytes > 0;
-        let is_possible = !self.is_shared && has_room;
+        let is_possible = !self.is_shared && work.ctx.out.room.free_bytes > 0;
         let Some(Target { group, count, is_for_sibling }) =
             is_possible.then(|| self.target(work)).flatten()
         else {
@@ -50,7 +48,7 @@ impl Attempt {
         for command in &commands {
             if texts.len() < TEXTS_MAX && notes.take(command, Note::TextWanted, work.ctx) {
                 let bodies = command.view().script_bodies();
-                let (before, found) = (texts.len(), bodies.filter_map(|it| scripts?.text(it)));
+                let (before, found) = (texts.len(), bodies.filter_map(|it| scripts.text(it)));
                 for text in found {
                     if texts.len() < TEXTS_MAX && !texts.contains(&text) {
                         texts.push(text);
@@ -61,7 +59,7 @@ impl Attempt {
                 }
             }
         }
-        let users_version = work.shared.users_version.unwrap_or(0);
+        let users_version = work.shared.users_version;
         let texts = texts.iter().map(|text| &**text).collect();
         // All receipts of a sender are in one bucket, where each frees those before it.
         let slot = SlotId::new(work.ctx.config.map.slots_of(group).start).expect("it is a shard's");

@@ -1,19 +1,22 @@
 //! Scripts that wait for their keys, as on a node. Each has a thread for its stack, which runs only
-//! while the simulator waits for it, so the seed still decides everything.
+//! while its driver waits for it, so a run stays deterministic.
 
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::{self, JoinHandle};
 
-use coracle_engine::{Job, JobDone, WaitId};
+use coracle_engine::command::Script;
+use coracle_engine::testing::inherit_settings;
+use coracle_engine::{CoreAddr, Job, JobDone, Reply, WaitId, Workspace};
 
-use crate::transactions::scripts::run_in_job;
+/// A core and the number of its start.
+type Process = (CoreAddr, u64);
 
-/// A host and its generation.
-type Process = (usize, u64);
+/// Runs a script in a job.
+type Interpreter = fn(Script<'_>, &mut Workspace) -> Result<Reply, Reply>;
 
 /// The scripts that wait, on all cores.
 #[derive(Default)]
-pub(crate) struct ScriptThreads {
+pub struct ScriptThreads {
     waiting: Vec<(Process, WaitId, ScriptThread)>,
 }
 
@@ -25,17 +28,18 @@ struct ScriptThread {
 
 impl ScriptThreads {
     /// Runs a job until it ends or waits. Returns also whether it has answered a waiting script.
-    /// A new thread first calls `prepare`, which can set its limits.
-    pub(crate) fn run(
+    /// A new job is late after `commands_max` commands.
+    pub fn run(
         &mut self,
         core: Process,
         job: Job,
-        prepare: impl FnOnce() + Send + 'static,
+        interpreter: Interpreter,
+        commands_max: u64,
     ) -> (JobDone, bool) {
         let waiter = self.waiting.iter().position(|it| it.0 == core && job.answers(it.1));
         let thread = match waiter {
             Some(position) => self.waiting.remove(position).2,
-            None => ScriptThread::spawn(prepare),
+            None => ScriptThread::spawn(interpreter, commands_max),
         };
         thread.jobs.send(job).expect("the thread waits");
         let Ok((done, wait)) = thread.results.recv() else {
@@ -50,22 +54,25 @@ impl ScriptThreads {
     }
 
     /// Takes the threads away from some scripts, which begin again if they get another job.
-    pub(crate) fn evict(&mut self, mut leaves: impl FnMut(Process, WaitId) -> bool) {
+    pub fn evict(&mut self, mut leaves: impl FnMut(Process, WaitId) -> bool) {
         self.waiting.extract_if(.., |it| leaves(it.0, it.1)).for_each(|it| it.2.end());
     }
 }
 
 impl ScriptThread {
-    fn spawn(prepare: impl FnOnce() + Send + 'static) -> Self {
+    fn spawn(mut interpreter: Interpreter, commands_max: u64) -> Self {
         let ((jobs, inbox), (outbox, results)) = (channel::<Job>(), channel());
+        let (inherit, mut begun) = (inherit_settings(), 1..);
+        #[expect(clippy::disallowed_methods, reason = "it runs in lockstep with its driver")]
         let handle = thread::spawn(move || {
-            prepare();
+            inherit();
             let (first, interim) = (inbox.recv().ok()?, outbox.clone());
             let exchange = move |id, done| {
                 interim.send((done, Some(id))).ok()?;
                 inbox.recv().ok()
             };
-            let done = first.run_waiting(&mut run_in_job, &mut || false, Box::new(exchange));
+            let is_late = &mut || begun.next() >= Some(commands_max);
+            let done = first.run(&mut interpreter, is_late, Box::new(exchange));
             outbox.send((done, None)).ok()
         });
         Self { jobs, results, handle }
