@@ -89,7 +89,7 @@ pub use config::{ConfigError, CoreConfig, LEASE_DRIFT_PERCENT, PROMISE_MS};
 pub use coracle_control::FeatureLevel;
 pub use coracle_raft::Drain;
 pub use core::maintenance::defragmentation::Defragmentation;
-pub use core::maintenance::memory::MemoryBudget;
+pub use core::space::memory::MemoryBudget;
 pub use core::{Barrier, Core, ReplySize, SpaceGauge, Stall};
 pub use events::{EventClasses, EventFilter, EventName, EventReader, KeyEvent};
 pub use execute::lookups::KeyLookups;

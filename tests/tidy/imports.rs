@@ -33,6 +33,22 @@ const ENGINE: &[&str] = &[
     "execute", "snapshot", "backup", "api", "request", "group", "recovery", "core",
 ];
 
+/// The floors of `engine/src/core`, lowest first. A module imports only those on lower floors.
+const CORE: &[&[&str]] = &[
+    &["groups", "delays", "peer_table", "outgoing", "pending_reads", "removed_jobs"],
+    &["eager", "rounds", "reply_size", "lookahead", "memory_reports"],
+    &["context"],
+    &["control", "guards", "outages", "events"],
+    &["space", "upgrade", "stalls"],
+    &["leaders", "admission"],
+    &["values", "reads", "proposal", "blocking"],
+    &["repair"],
+    &["coordinator", "maintenance"],
+    &["requests"],
+    &["cluster"],
+    &["drain", "tick", "stats", "status", "inspect"],
+];
+
 /// What is in the folder of the engine at most: files and folders.
 const ENGINE_ENTRIES_MAX: usize = 20;
 
@@ -243,6 +259,21 @@ fn modules_of_the_engine_import_only_lower_ones() {
     check("a module of the engine imports only those before it in the list", &findings);
     let entries = std::fs::read_dir(&folder).expect("the engine has a folder").count();
     assert!(entries <= ENGINE_ENTRIES_MAX, "engine/src has {entries} entries: group them");
+}
+
+#[test]
+fn modules_of_a_core_import_only_lower_floors() {
+    let part = |module: &str| Some(module.strip_prefix("core::")?.split("::").next()?.to_owned());
+    let floor = |part: &str| CORE.iter().position(|floor| floor.contains(&part));
+    let mut findings = Vec::new();
+    for (from, to) in imports(&modules(&root().join("engine/src"))) {
+        let Some(own) = part(&from) else { continue };
+        findings.extend(floor(&own).is_none().then(|| format!("{from} is on no floor")));
+        let others = to.iter().filter_map(|to| part(to)).filter(|other| *other != own);
+        let above = others.filter(|other| floor(other) >= floor(&own));
+        findings.extend(above.map(|other| format!("{from} imports core::{other}")));
+    }
+    check("move what both need to a lower floor", &findings);
 }
 
 /// A field that the whole crate can change is a way around the borders. `Group` shows its id and

@@ -1,4 +1,4 @@
-//! The state of a core's backpressure for memory; `maintenance::memory` has the rules.
+//! The state of a core's backpressure for memory; `space::memory` has the rules.
 
 use std::cmp::Ordering;
 use std::sync::Arc;

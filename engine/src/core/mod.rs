@@ -1,41 +1,50 @@
 //! One core: handles events, gives groups their turns, and hands out effects.
 //!
 //! [`Context`] has the shared state. A part with state of its own keeps it private, and gets the
-//! context with each call. The folders are `requests` (the path of a command), `reads`, `values`,
-//! `coordinator` (transactions), `blocking`, `events`, `eager`, `cluster`, `maintenance` and
-//! `repair`.
+//! context with each call. Modules import only those on lower floors, which `ARCHITECTURE.md` lists.
+//! Only a method of [`Core`] joins parts, wherever it stands.
 
+mod admission;
 mod blocking;
 mod cluster;
 mod context;
+mod control;
 mod coordinator;
 mod delays;
 mod drain;
 mod eager;
 mod events;
 mod groups;
+mod guards;
 #[cfg(any(test, feature = "testing"))]
 pub(crate) mod inspect;
+mod leaders;
 mod lookahead;
 pub(crate) mod maintenance;
 mod memory_reports;
 mod outages;
 mod outgoing;
 mod peer_table;
+mod pending_reads;
+mod proposal;
 mod reads;
 mod removed_jobs;
 mod repair;
+mod reply_size;
 mod requests;
+mod rounds;
+pub(crate) mod space;
 mod stalls;
 mod stats;
 mod status;
 mod tick;
+mod upgrade;
 mod values;
 
 pub use self::events::Barrier;
-pub use self::maintenance::disk_space::SpaceGauge;
+pub use self::space::disk_space::SpaceGauge;
 
-pub use self::requests::reply_size::ReplySize;
+pub use self::reply_size::ReplySize;
 pub use self::stalls::Stall;
 
 use std::collections::VecDeque;
@@ -51,11 +60,9 @@ use crate::core::blocking::Blocking;
 use crate::core::cluster::controller::Controller;
 use crate::core::cluster::failover::Failover;
 use crate::core::cluster::gossip::Gossip;
-use crate::core::cluster::leadership::Leaderships;
 use crate::core::cluster::moves::Moves;
 use crate::core::cluster::replica_admission::ReplicaAdmission;
 use crate::core::cluster::replicas::Absent;
-use crate::core::cluster::time;
 use crate::core::context::{Context, Memos};
 use crate::core::coordinator::Coordinator;
 use crate::core::delays::Delays;
@@ -63,17 +70,17 @@ use crate::core::eager::state::Eager;
 use crate::core::eager::withheld::Withheld;
 use crate::core::events::{Feeds, Source};
 use crate::core::groups::Groups;
+use crate::core::leaders::leadership::Leaderships;
+use crate::core::leaders::time;
 use crate::core::lookahead::Lookahead;
 use crate::core::maintenance::checkpoint::Checkpoints;
-use crate::core::maintenance::disk_space;
 use crate::core::maintenance::gc::Gc;
 use crate::core::maintenance::replay::Replay;
 use crate::core::memory_reports::MemoryReports;
 use crate::core::outgoing::Outgoing;
 use crate::core::peer_table::PeerTable;
-use crate::core::reads::leases::Promises;
+use crate::core::pending_reads::PendingReads;
 use crate::core::reads::open_shares::OpenShares;
-use crate::core::reads::read_rounds::ReadRounds;
 use crate::core::reads::spanning_reads::SpanningReads;
 use crate::core::repair::entry_repair::EntryRepairs;
 use crate::core::repair::scrub::Scrub;
@@ -85,8 +92,10 @@ use crate::core::requests::forwarded_batch::ForwardedBatches;
 use crate::core::requests::keyspace::Keyspace;
 use crate::core::requests::pipeline::Pipelines;
 use crate::core::requests::tagged_writes::TaggedWrites;
+use crate::core::rounds::lease::Promises;
+use crate::core::rounds::read_rounds::ReadRounds;
+use crate::core::space::disk_space;
 use crate::core::stalls::Stalls;
-use crate::core::values::pending_reads::PendingReads;
 use crate::events::EventList;
 use crate::group::Group;
 use crate::group::polls::HeldPolls;
@@ -123,7 +132,7 @@ pub struct Core {
     failover: Failover,
     stalls: Stalls,
     moves: Moves,
-    commit_marks: cluster::voters::CommitMarks,
+    commit_marks: leaders::voters::CommitMarks,
     replica_admission: ReplicaAdmission,
     absent: Absent,
     checkpoints: Checkpoints,

@@ -8,7 +8,7 @@ use coracle_raft::GroupId;
 use crate::Database;
 use crate::api::stats::{CoreStats, DatabaseStats, GroupStatus};
 use crate::core::Core;
-use crate::core::maintenance::log_release;
+use crate::core::space::log_release;
 use crate::execute::lookups::KeyLookups;
 use crate::store::Totals;
 

@@ -2,11 +2,14 @@
 
 use coracle_raft::{Drain, GroupId};
 
-use crate::core::cluster::{quiescence, slowness, time, upgrade};
-use crate::core::maintenance::{backups, disk_space, memory};
+use crate::core::cluster::{quiescence, slowness};
+use crate::core::leaders::time;
+use crate::core::maintenance::backups;
 use crate::core::reads::leases;
 use crate::core::repair::{bucket_repair, consistency_check};
 use crate::core::requests::leader_change;
+use crate::core::space::{disk_space, memory};
+use crate::core::upgrade;
 use crate::core::{Core, outages};
 use crate::group::turn::Waiter;
 use crate::request::TaskOutcome;

@@ -7,7 +7,7 @@ use crate::command::step::Size;
 use crate::core::Core;
 use crate::core::blocking::waiter::{State, Try, Verdict, Waiter};
 use crate::core::blocking::{Blocking, leader};
-use crate::core::maintenance::memory;
+use crate::core::space::memory;
 use crate::planted::{Bug, planted};
 use crate::request::{
     self, ClientCommand, DURABLE, Origin, Task, TaskOutcome, cross_slot, refused,

@@ -16,10 +16,11 @@ use crate::command::{
     BACKUP_KEY, Command, OTHER_KEYS, VALUE_BYTES_MAX, read_configuration, store_configuration,
 };
 use crate::core::cluster::failover::Failover;
-use crate::core::cluster::message::{self, Control};
 use crate::core::cluster::policy::PolicyState;
-use crate::core::cluster::{moves, upgrade};
 use crate::core::context::Context;
+use crate::core::control::message::{self, Control};
+use crate::core::leaders::members;
+use crate::core::upgrade;
 use crate::planted::{Bug, planted};
 use crate::request::TaskOutcome;
 use crate::sorted::{SortedMap, SortedSet};
@@ -283,7 +284,7 @@ impl Controller {
         let map = &ctx.config.map;
         let Some(node) = ctx.current_leader(map.controller()) else { return };
         let to = ctx.controller_at(node);
-        let (number, groups) = (map.number(), moves::vacated(ctx));
+        let (number, groups) = (map.number(), members::vacated(ctx));
         if to == ctx.config.addr {
             self.on_vacated(ctx, number, &groups);
         } else if !groups.is_empty() {

@@ -7,8 +7,8 @@
 use coracle_raft::NodeId;
 
 use crate::command::{Command, document_keys, parse_document, parse_integer, read_document};
-use crate::core::cluster::message::{Control, send_control};
 use crate::core::context::Context;
+use crate::core::control::message::{Control, send_control};
 use crate::request::TaskOutcome;
 use crate::sorted::SortedMap;
 use crate::store::ValueRef;

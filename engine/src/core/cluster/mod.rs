@@ -1,5 +1,4 @@
-//! Cluster management: configurations, membership changes, leader balancing, quiescence, and the
-//! links and clocks of other cores.
+//! Cluster management: configurations, membership changes, quiescence, and the links to other cores.
 //!
 //! The controller stores configurations (`controller`), and nodes pass them on. A configuration
 //! only states what is desired. The leader of each group changes its members step by step (`moves`,
@@ -14,9 +13,7 @@ pub(super) mod controller;
 mod documents;
 pub(super) mod failover;
 pub(super) mod gossip;
-pub(super) mod leadership;
 mod level_gate;
-pub(super) mod message;
 pub(super) mod moves;
 mod peers;
 mod policy;
@@ -27,6 +24,3 @@ pub(super) mod replicas;
 mod safety;
 pub(super) mod slowness;
 mod steps;
-pub(super) mod time;
-pub(super) mod upgrade;
-pub(super) mod voters;

@@ -9,12 +9,12 @@ use coracle_control::{Obstacle, ShardReport};
 use coracle_raft::{GroupId, LogIndex, MembershipChange, NodeId, Raft, SendState, Term};
 
 use crate::Standing;
-use crate::core::cluster::message::{self, Control, Fitness, Poll};
 use crate::core::cluster::steps::{Step, Survey, next_step};
 use crate::core::context::Context;
-use crate::core::maintenance::disk_space;
+use crate::core::control::message::{self, Control, Fitness, Poll};
+use crate::core::leaders::members::{has_desired_members, must_change_members, must_confirm};
+use crate::core::space::disk_space;
 use crate::group::Group;
-use crate::planted::{Bug, planted};
 use crate::sorted::{SortedMap, SortedSet};
 
 /// Ticks between the polls of a move that has no learner yet. Most moves wait like that.
@@ -259,39 +259,4 @@ fn poll(ctx: &mut Context, id: GroupId, desired: &[NodeId]) {
             message::send_control(ctx, ctx.replica_at(id, node), &Control::Poll(poll));
         }
     }
-}
-
-/// Whether the leader of a group has to append a membership for the configuration of this core.
-pub(in crate::core) fn must_change_members(ctx: &Context, group: &Group) -> bool {
-    let number = ctx.config.map.number();
-    // An outdated configuration would reverse a newer move.
-    let is_current =
-        number >= group.raft.membership().configuration || planted(Bug::OldConfigurationFollowed);
-    number > 0 && is_current && (!has_desired_members(ctx, group) || must_confirm(ctx, group))
-}
-
-pub(in crate::core) fn has_desired_members(ctx: &Context, group: &Group) -> bool {
-    let (membership, map) = (group.raft.membership(), &ctx.config.map);
-    membership.learners.is_empty()
-        && !membership.is_joint()
-        && map.replicas(group.id).count() == membership.voters.len()
-        && map.replicas(group.id).all(|node| membership.voters.contains(&node))
-}
-
-/// Before a node is removed, every group logs the number of the configuration, also one whose
-/// members stay. Then no leader with an older one can make that node a member again.
-fn must_confirm(ctx: &Context, group: &Group) -> bool {
-    let map = &ctx.config.map;
-    !map.leaving().is_empty() && group.raft.membership().configuration < map.number()
-}
-
-/// The groups led here that will never need the leaving nodes again.
-pub(in crate::core) fn vacated(ctx: &Context) -> Vec<GroupId> {
-    let is_vacated = |group: &&Group| {
-        group.leads()
-            && group.raft.is_membership_settled()
-            && !must_confirm(ctx, group)
-            && !ctx.config.map.leaving().iter().any(|&node| group.has_member(node))
-    };
-    ctx.groups.iter().filter(is_vacated).map(|group| group.id).collect()
 }

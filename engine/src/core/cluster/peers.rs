@@ -5,12 +5,13 @@ use std::sync::Arc;
 use crate::api::peer::PeerMessage;
 use crate::command::share_request::ShareRequest;
 use crate::core::Core;
-use crate::core::cluster::{leadership, level_gate, time};
+use crate::core::cluster::level_gate;
 use crate::core::context::Context;
-use crate::core::maintenance::{disk_space, memory};
+use crate::core::leaders::{leadership, time};
 use crate::core::memory_reports::MemoryLevel;
 use crate::core::peer_table::Link;
 use crate::core::repair::consistency_check;
+use crate::core::space::{disk_space, memory};
 use crate::group::snapshots::held_buckets::Held;
 use crate::{ClusterMap, CoreAddr};
 

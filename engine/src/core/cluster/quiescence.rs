@@ -11,9 +11,9 @@ use coracle_raft::{GroupId, LogIndex, NodeId, Term};
 use crate::CoreAddr;
 use crate::api::signal::{AnySignal, Signal};
 use crate::core::Core;
-use crate::core::cluster::moves;
 use crate::core::context::Context;
 use crate::core::groups::Activity;
+use crate::core::leaders::members;
 use crate::core::lookahead::Lookahead;
 use crate::core::reads::{follower_reads, leases};
 use crate::group::Group;
@@ -99,8 +99,8 @@ fn may_quiesce(ctx: &Context, group: &Group) -> bool {
     let answering = || raft.progress().filter(|&(node, _)| answers(node));
     group.shared_time(&ctx.clocks).is_some()
         && group.is_idle()
-        && moves::has_desired_members(ctx, group)
-        && !moves::must_change_members(ctx, group)
+        && members::has_desired_members(ctx, group)
+        && !members::must_change_members(ctx, group)
         && 2 * (answering().count() + 1) > raft.membership().voters.len()
         && answering().all(|(_, progress)| progress.matched == raft.last_index())
 }

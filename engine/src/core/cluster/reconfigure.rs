@@ -5,11 +5,11 @@ use coracle_raft::{Body, Conflict, GroupId, LogIndex, Message, NodeId, Raft, Ter
 
 use crate::command::Command;
 use crate::core::Core;
-use crate::core::cluster::message::Control;
 use crate::core::cluster::{controller, slowness};
-use crate::core::maintenance::memory;
+use crate::core::control::message::Control;
 use crate::core::reads::leases;
 use crate::core::requests::deposed;
+use crate::core::space::memory;
 use crate::core::values::value_waiters;
 use crate::group::{Group, GroupState};
 use crate::planted::{Bug, planted};

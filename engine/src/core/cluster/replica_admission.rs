@@ -3,9 +3,9 @@
 use coracle_control::Obstacle;
 use coracle_raft::GroupId;
 
-use crate::core::cluster::message::{self, Control, Fitness, Poll};
 use crate::core::context::Context;
-use crate::core::maintenance::reserve;
+use crate::core::control::message::{self, Control, Fitness, Poll};
+use crate::core::space::reserve;
 use crate::planted::{Bug, planted};
 use crate::sorted::SortedMap;
 use crate::{CoreAddr, DiskSpace};

@@ -7,7 +7,7 @@ use coracle_raft::{GroupId, NodeId};
 
 use crate::core::Core;
 use crate::core::context::Context;
-use crate::core::maintenance::disk_space;
+use crate::core::space::disk_space;
 use crate::group::Group;
 use crate::{DiskCapacity, DiskRoom};
 

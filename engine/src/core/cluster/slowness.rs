@@ -5,9 +5,9 @@ use coracle_raft::{GroupId, NodeId};
 
 use crate::CoreAddr;
 use crate::core::Core;
-use crate::core::cluster::leadership;
-use crate::core::cluster::message::{Control, send_control};
 use crate::core::context::Context;
+use crate::core::control::message::{Control, send_control};
+use crate::core::leaders::leadership;
 use crate::planted::{Bug, planted};
 
 impl Core {

@@ -1,7 +1,7 @@
 //! What a command and its attempts keep for the guard of its listings.
 
 use crate::command::Command;
-use crate::core::requests::guards::GuardId;
+use crate::core::guards::GuardId;
 
 /// The guard of a script or transaction.
 #[derive(Debug)]

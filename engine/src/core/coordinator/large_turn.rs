@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use crate::core::context::Context;
-use crate::core::maintenance::large_turns::LargeTurns;
+use crate::core::space::large_turns::LargeTurns;
 
 /// A core's place among those that have large commands.
 #[derive(Debug, Default)]

@@ -7,7 +7,7 @@ use crate::command::Command;
 use crate::core::coordinator::attempt::{Attempt, Work};
 use crate::core::coordinator::guard_state::{Guarded, Sequel};
 use crate::core::coordinator::stages::{Ask, Stage};
-use crate::core::requests::guards::{self, Finding, Goal};
+use crate::core::guards::{self, Finding, Goal};
 use crate::execute::listings::guard_filter;
 use crate::request::{Origin, TaskOutcome};
 

@@ -11,7 +11,7 @@ use crate::command::{Command, two_phase};
 use crate::core::context::Context;
 use crate::core::coordinator::attempt::{Attempt, Work};
 use crate::core::coordinator::stages::{Ask, Stage};
-use crate::core::requests::proposal;
+use crate::core::proposal;
 use crate::planted::{Bug, planted};
 use crate::request::Task;
 use crate::sorted::SortedMap;

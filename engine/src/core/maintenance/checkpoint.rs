@@ -11,7 +11,7 @@ use coracle_raft::{BatchSeq, GroupId, LogIndex, LogPosition};
 
 use crate::core::context::Context;
 use crate::core::maintenance::empty_segments::{self, EmptySegments};
-use crate::core::maintenance::log_release;
+use crate::core::space::log_release;
 use crate::group::Group;
 use crate::planted::{Bug, planted};
 use crate::snapshot::section::{About, SectionDraft};

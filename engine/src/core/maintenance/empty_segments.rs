@@ -4,7 +4,7 @@
 //! begun after that and are complete, only a snapshot or a backup can still refer to it.
 
 use crate::core::context::Context;
-use crate::core::maintenance::log_release;
+use crate::core::space::log_release;
 use crate::group::Group;
 use crate::planted::{Bug, planted};
 use crate::store::LiveBytes;

@@ -12,9 +12,9 @@ use coracle_raft::{
 
 use crate::api::peer::{EntriesAnswer, EntriesWanted, PeerMessage};
 use crate::command::{Command, decode};
-use crate::core::cluster::voters;
 use crate::core::context::Context;
-use crate::core::maintenance::disk_space;
+use crate::core::leaders::voters;
+use crate::core::space::disk_space;
 use crate::planted::{Bug, planted};
 use crate::request::{Origin, Task, TaskOutcome};
 use crate::sorted::{SortedMap, SortedSet};

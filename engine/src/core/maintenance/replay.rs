@@ -23,14 +23,14 @@ pub(in crate::core) struct Replay {
     backlog: u64,
     changed_at: u64,
     /// Whether this core counts among those of its node that replay.
-    pub(super) is_published: bool,
+    pub(in crate::core) is_published: bool,
     /// The node is more than half full, and one of its cores replays.
-    pub(super) goes_first: bool,
+    pub(in crate::core) goes_first: bool,
 }
 
 impl Replay {
     /// Whether it has ended, and no longer holds anything up.
-    pub(super) const fn is_over(&self) -> bool {
+    pub(in crate::core) const fn is_over(&self) -> bool {
         self.ends.is_empty() && !self.is_published && !self.goes_first
     }
 
@@ -40,7 +40,7 @@ impl Replay {
     }
 
     /// Returns whether the replay is under way.
-    pub(super) fn update(&mut self, groups: &Groups, now: u64) -> bool {
+    pub(in crate::core) fn update(&mut self, groups: &Groups, now: u64) -> bool {
         let mut backlog = 0;
         self.ends.retain(|&(id, end)| {
             let Some(group) = groups.get(id) else { return false };

@@ -3,7 +3,7 @@
 
 use crate::command::{Access, Command};
 use crate::core::Core;
-use crate::core::requests::admission;
+use crate::core::admission;
 use crate::execute::work_budget::Allowance;
 use crate::group::turn::WORK_PER_TURN;
 use crate::{ClientId, ReadAtOnce, Reply, SlotId};

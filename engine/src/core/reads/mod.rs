@@ -1,13 +1,12 @@
-//! Linearizable reads (`docs/internals/reads.md`): one ReadIndex round for all leaders of a core,
-//! leases that make it unnecessary (thesis §6.4), one exchange for all followers, and reads that
-//! span shards.
+//! Linearizable reads (`docs/internals/reads.md`): leases that make a round unnecessary (thesis
+//! §6.4), reads on followers, and reads that span shards.
+//!
+//! Not here: the rounds themselves (`rounds`).
 
-mod asks;
 mod at_once;
 pub(super) mod follower_reads;
 pub(super) mod leases;
 pub(super) mod open_shares;
-pub(super) mod read_rounds;
 mod reader;
 mod share;
 pub(super) mod spanning_reads;

@@ -3,8 +3,8 @@
 
 use coracle_raft::{GroupId, LogIndex, SendState};
 
-use crate::core::cluster::leadership;
 use crate::core::context::Context;
+use crate::core::leaders::leadership;
 
 /// Ticks between a leader's attempts to become a follower. Followers ask at every tick, so one that
 /// needs another bucket is heard before the leadership returns to it.

@@ -3,8 +3,8 @@
 use coracle_raft::GroupId;
 
 use crate::api::stats::GroupDigest;
-use crate::core::cluster::leadership;
 use crate::core::context::Context;
+use crate::core::leaders::leadership;
 use crate::group::Group;
 use crate::group::checks::DigestReport;
 use crate::{CoreAddr, DiskSpace};

@@ -19,8 +19,8 @@ use coracle_raft::{
 };
 
 use crate::api::peer::{EntriesAnswer, EntriesWanted, PeerMessage};
-use crate::core::cluster::leadership;
 use crate::core::context::Context;
+use crate::core::leaders::leadership;
 use crate::core::repair::replica_query::{Query, ReplicaCursor};
 use crate::planted::{Bug, planted};
 use crate::sorted::SortedMap;

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use coracle_raft::{GroupId, LogLocation};
 
 use crate::core::context::Context;
-use crate::core::maintenance::log_release;
+use crate::core::space::log_release;
 use crate::group::Group;
 use crate::group::blocked::missing_values::MissingValue;
 use crate::store::Value;

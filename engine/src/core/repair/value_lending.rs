@@ -4,7 +4,7 @@ use coracle_raft::{GroupId, LogIndex, Payload};
 
 use crate::api::peer::{PeerMessage, ValueAnswer, ValueWanted};
 use crate::core::context::Context;
-use crate::core::values::pending_reads::Open;
+use crate::core::pending_reads::Open;
 use crate::core::values::value_waiters;
 use crate::group::turn::Waiter;
 use crate::store::ValueRef;

@@ -14,11 +14,11 @@
 use coracle_raft::{GroupId, LogIndex, LogLocation, Payload};
 
 use crate::api::peer::{PeerMessage, ValueAnswer, ValueWanted};
-use crate::core::cluster::leadership;
 use crate::core::context::Context;
+use crate::core::leaders::leadership;
+use crate::core::pending_reads::Open;
 use crate::core::repair::replica_query::{Query, ReplicaCursor};
 use crate::core::repair::unrecoverable::{self, Unrecoverable};
-use crate::core::values::pending_reads::Open;
 use crate::core::values::value_waiters;
 use crate::core::values::value_writer::Relocated;
 use crate::group::blocked::missing_values::{MISSING_MAX, MissingValue};

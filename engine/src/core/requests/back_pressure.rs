@@ -10,9 +10,9 @@ use crate::command::Command;
 use crate::command::encoding::Op;
 use crate::core::Core;
 use crate::core::context::Context;
+use crate::core::reply_size::ReplySize;
 use crate::core::requests::forwarded_batch;
 use crate::core::requests::keyspace::{KEYS_BYTES_MAX, scan_room_bytes};
-use crate::core::requests::reply_size::ReplySize;
 use crate::request::{Origin, Task, TaskOutcome};
 use crate::{ClientId, SlotId, Token};
 

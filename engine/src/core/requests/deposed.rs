@@ -9,8 +9,8 @@
 use coracle_raft::{Body, GroupId, Message, Term};
 
 use crate::CoreAddr;
-use crate::core::cluster::message::{Control, send_control};
 use crate::core::context::Context;
+use crate::core::control::message::{Control, send_control};
 use crate::group::Group;
 use crate::group::proposals::term_ends::{TermEnd, TermEnds};
 use crate::sorted::SortedMap;

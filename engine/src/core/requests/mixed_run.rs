@@ -12,7 +12,7 @@ use crate::command::properties::Growth::Appends;
 use crate::command::tiny_limits::effective;
 use crate::command::{Access, Command, VALUE_BYTES_MAX};
 use crate::core::context::Context;
-use crate::core::requests::reply_size::Growth;
+use crate::core::reply_size::Growth;
 use crate::execute;
 use crate::group::Group;
 use crate::reply::ErrorKind;

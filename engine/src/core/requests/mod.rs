@@ -3,12 +3,10 @@
 //!
 //! Not here: what a command does (`execute`), and transactions across buckets (`coordinator`).
 
-pub(super) mod admission;
 mod back_pressure;
 pub(super) mod deposed;
 pub(super) mod forward;
 pub(super) mod forwarded_batch;
-pub(super) mod guards;
 mod held_commands;
 pub(super) mod keyspace;
 pub(super) mod leader_change;
@@ -16,8 +14,6 @@ mod mixed_run;
 mod moved_jobs;
 mod outcomes;
 pub(super) mod pipeline;
-pub(super) mod proposal;
-pub(super) mod reply_size;
 mod resolution;
 mod route;
 mod scan_coverage;

@@ -7,8 +7,8 @@ use crate::command::Command;
 use crate::command::encoding::{CommandView, Op};
 use crate::command::step::StepLimits;
 use crate::core::Core;
-use crate::core::maintenance::memory;
 use crate::core::memory_reports::MemoryLevel;
+use crate::core::space::memory;
 use crate::request::{ClientCommand, TaskOutcome};
 use crate::{ClientId, Reply, SlotId};
 

@@ -6,12 +6,13 @@ use coracle_raft::{GroupId, LogIndex, NodeId, ProposeError, ReadPolicy};
 use crate::command::encoding::{CommandView, Op};
 use crate::command::{Access, Command, KEY_BYTES_MAX};
 use crate::core::Core;
+use crate::core::admission;
 use crate::core::blocking::leader;
 use crate::core::context::Context;
-use crate::core::maintenance::disk_space;
+use crate::core::proposal::{self, Obstacle};
 use crate::core::reads::follower_reads;
-use crate::core::requests::proposal::{self, Obstacle};
-use crate::core::requests::{admission, back_pressure, mixed_run};
+use crate::core::requests::{back_pressure, mixed_run};
+use crate::core::space::disk_space;
 use crate::group::Group;
 use crate::planted::{Bug, planted};
 use crate::request::{

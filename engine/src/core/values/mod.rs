@@ -3,7 +3,6 @@
 //!
 //! Not here: the record format and the value cache (`crate::values`).
 
-pub(super) mod pending_reads;
 mod value_reads;
 pub(super) mod value_waiters;
 pub(super) mod value_writer;

@@ -4,7 +4,7 @@ use coracle_raft::{EntryKind, Payload, Record};
 
 use crate::core::Core;
 use crate::core::context::Context;
-use crate::core::values::pending_reads::Open;
+use crate::core::pending_reads::Open;
 use crate::core::values::{value_waiters, value_writer};
 use crate::group::turn::Waiter;
 use crate::values::located::Wanted;

@@ -3,8 +3,8 @@
 
 use coracle_raft::GroupId;
 
-use crate::core::cluster::leadership;
 use crate::core::context::Context;
+use crate::core::leaders::leadership;
 use crate::group::turn::Waiter;
 use crate::request::{Origin, Task, TaskOutcome, unreadable};
 use crate::store::Item;

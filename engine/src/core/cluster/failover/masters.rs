@@ -8,9 +8,9 @@ use std::cmp::Reverse;
 use coracle_raft::NodeId;
 
 use super::nodes::{Nodes, period, silence};
-use super::report::{Appointment, Contact, Report};
-use crate::core::cluster::leadership::succession;
 use crate::core::context::Context;
+use crate::core::control::report::{Appointment, Contact, Report};
+use crate::core::leaders::leadership::succession;
 use crate::planted::{Bug, planted};
 use crate::{Database, Readiness};
 

@@ -7,14 +7,13 @@
 mod api;
 mod masters;
 mod nodes;
-pub(super) mod report;
 
 use coracle_raft::NodeId;
 
 use self::nodes::{Nodes, bit_of, patience, period, silence};
-use self::report::{Appointment, Contact, Report};
-use crate::core::cluster::message::{Control, send_control};
 use crate::core::context::Context;
+use crate::core::control::message::{Control, send_control};
+use crate::core::control::report::{Appointment, Contact, Report};
 use crate::planted::{Bug, planted};
 use crate::{CoreAddr, FailoverInput, FailoverView, Master};
 

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use coracle_raft::{GroupId, NodeId};
 
-use super::report::{Contact, Report};
 use crate::core::context::Context;
+use crate::core::control::report::{Contact, Report};
 use crate::planted::{Bug, planted};
 use crate::{Database, Readiness};
 

@@ -17,7 +17,7 @@ use super::{Keyspace, Next, Open, Step, Work, groups_of};
 use crate::command::Command;
 use crate::command::cursor::Cursor;
 use crate::core::context::Context;
-use crate::core::requests::guards::{self, Finding, Goal, GuardId};
+use crate::core::guards::{self, Finding, Goal, GuardId};
 use crate::planted::{Bug, planted};
 use crate::request::{Origin, TaskOutcome, contended};
 use crate::{Reply, Via};

@@ -19,8 +19,8 @@ use coracle_raft::Term;
 use crate::Request;
 use crate::command::step::Size;
 use crate::command::{Access, Command};
+use crate::core::reply_size::Growth;
 use crate::core::requests::pipeline::Retry;
-use crate::core::requests::reply_size::Growth;
 use crate::request::{ClientCommand, TaskOutcome};
 use crate::store::SHORT_BYTES;
 

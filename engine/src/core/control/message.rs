@@ -7,8 +7,8 @@ use coracle_control::Obstacle;
 use coracle_raft::{GroupId, LogIndex, LogPosition, Payload, Term};
 
 use crate::api::peer::PeerMessage;
-use crate::core::cluster::failover::report::Report;
 use crate::core::context::Context;
+use crate::core::control::report::Report;
 use crate::core::delays::Condition;
 use crate::core::memory_reports::MemoryLevel;
 use crate::group::proposals::term_ends::TermEnd;
@@ -81,21 +81,21 @@ pub(in crate::core) enum Control {
 pub(in crate::core) struct Poll {
     pub(in crate::core) group: GroupId,
     /// The log index of the leader's membership.
-    pub(super) membership: LogIndex,
+    pub(in crate::core) membership: LogIndex,
     /// Bytes of memory that a replica needs.
-    pub(super) memory_bytes: u64,
+    pub(in crate::core) memory_bytes: u64,
 }
 
 /// The answer to a [`Poll`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::core) struct Fitness {
-    pub(super) group: GroupId,
+    pub(in crate::core) group: GroupId,
     /// As in the poll.
-    pub(super) membership: LogIndex,
+    pub(in crate::core) membership: LogIndex,
     /// It follows the asker and would vote, also after a restart.
-    pub(super) can_vote: bool,
+    pub(in crate::core) can_vote: bool,
     /// The reason why it should not become a member.
-    pub(super) obstacle: Option<Obstacle>,
+    pub(in crate::core) obstacle: Option<Obstacle>,
 }
 
 impl Control {

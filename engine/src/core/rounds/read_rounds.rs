@@ -10,7 +10,7 @@
 //!
 //! One round is in flight at a time, so the reads that arrive meanwhile share the next.
 //!
-//! With [leases](super::leases) a round also asks for a promise, which stands in for later answers.
+//! With [leases](super::lease) a round also asks for a promise, which stands in for later answers.
 
 use std::sync::Arc;
 
@@ -18,8 +18,8 @@ use coracle_raft::{GroupId, NodeId, Term, quorum_value};
 
 use crate::api::signal::Signal;
 use crate::core::groups::Groups;
-use crate::core::reads::asks::Asks;
-use crate::core::reads::leases::Lease;
+use crate::core::rounds::asks::Asks;
+use crate::core::rounds::lease::Lease;
 use crate::group::Group;
 use crate::group::signal_queue::SignalQueue;
 use crate::planted::{Bug, planted};
@@ -69,7 +69,7 @@ pub(in crate::core) struct ReadRounds {
     /// By the number of the group: the newest round that it waits for, if it is in `waiting`.
     wanted: Vec<Option<u64>>,
     /// What followers here ask their leaders with each round.
-    pub(super) asks: Asks,
+    pub(in crate::core) asks: Asks,
 }
 
 impl ReadRounds {
@@ -129,24 +129,24 @@ impl ReadRounds {
     }
 
     /// The round that confirms the reads which arrive now.
-    pub(super) fn next_round(&self) -> u64 {
+    pub(in crate::core) fn next_round(&self) -> u64 {
         self.sent + u64::from(!planted(Bug::SharedRoundReused))
     }
 
     /// Whether this process has sent a round.
-    pub(super) const fn is_sent(&self, round: u64) -> bool {
+    pub(in crate::core) const fn is_sent(&self, round: u64) -> bool {
         self.first < round && round <= self.sent
     }
 
     /// Has the next round ask the leader of a group for its commit index, and returns its number.
-    pub(super) fn ask_leader(&mut self, id: GroupId) -> u64 {
+    pub(in crate::core) fn ask_leader(&mut self, id: GroupId) -> u64 {
         self.asks.add(id);
         self.is_due = true;
         self.next_round()
     }
 
     /// Whether a lease confirms a read of this leader. `now` is given if leases are on.
-    pub(super) fn use_lease(&mut self, group: &Group, now: Option<u64>) -> bool {
+    pub(in crate::core) fn use_lease(&mut self, group: &Group, now: Option<u64>) -> bool {
         let Some(now) = now else { return false };
         for at in other_voters(&self.map, group) {
             self.followers.get_or_default(at).lease.need(now);
@@ -168,7 +168,7 @@ impl ReadRounds {
     }
 
     /// Lets the next round go to the cores whose promises are to be renewed.
-    pub(super) fn renew_leases(&mut self, now: u64) {
+    pub(in crate::core) fn renew_leases(&mut self, now: u64) {
         for follower in self.followers.values_mut().filter(|it| it.lease.is_due(now)) {
             follower.is_needed = true;
             self.is_due = true;
@@ -176,13 +176,13 @@ impl ReadRounds {
     }
 
     /// Voids the leases of a node that has lost its state.
-    pub(super) fn void_leases(&mut self, node: NodeId) {
+    pub(in crate::core) fn void_leases(&mut self, node: NodeId) {
         for (_, follower) in self.followers.iter_mut().filter(|(at, _)| at.node == node) {
             follower.lease.void(self.sent);
         }
     }
 
-    pub(super) fn ask_voters(&mut self, group: &Group) {
+    pub(in crate::core) fn ask_voters(&mut self, group: &Group) {
         for at in other_voters(&self.map, group) {
             self.followers.get_or_default(at).is_needed = true;
         }
@@ -199,7 +199,7 @@ impl ReadRounds {
     }
 
     /// Some node has answered a round.
-    pub(super) const fn note_answer(&mut self, round: u64) {
+    pub(in crate::core) const fn note_answer(&mut self, round: u64) {
         self.is_in_flight &= round != self.sent;
     }
 
@@ -338,7 +338,7 @@ impl ReadRounds {
     }
 
     /// The newest round that a quorum of a leader has answered in its term.
-    pub(super) fn reached(&self, group: &Group) -> u64 {
+    pub(in crate::core) fn reached(&self, group: &Group) -> u64 {
         quorum_value(group.raft.membership(), |node| match self.follower(group, node) {
             _ if node == group.raft.node() => self.sent,
             Some(it) if it.follows(group) => it.round,

@@ -31,10 +31,10 @@ const DEADLINES: u64 = 24;
 
 /// Names a guard. Once it is dropped, the guard ends with the next tick.
 #[derive(Debug)]
-pub(in crate::core) struct GuardId(Arc<u64>);
+pub(super) struct GuardId(Arc<u64>);
 
 #[derive(Debug)]
-pub(in crate::core) enum Goal {
+pub(super) enum Goal {
     /// From now on, these shards note the changes of keys that match a filter.
     Open(Command, Vec<GroupId>),
     /// Only this transaction can change such keys, and the corrections are complete.
@@ -45,7 +45,7 @@ pub(in crate::core) enum Goal {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::core) enum Finding {
+pub(super) enum Finding {
     Reached,
     /// A check has failed. The next one counts from the corrections that it has brought.
     Changed,
@@ -54,14 +54,14 @@ pub(in crate::core) enum Finding {
 }
 
 #[derive(Debug, Default)]
-pub(in crate::core) struct Guards {
+pub(super) struct Guards {
     /// That of the newest guard.
     name: GuardName,
     all: BTreeMap<u64, Guard>,
     /// Memory of their corrections.
     bytes: usize,
     /// The requests that are to be routed.
-    pub(in crate::core) tasks: Vec<Task>,
+    pub(super) tasks: Vec<Task>,
 }
 
 #[derive(Debug, Default)]
@@ -104,7 +104,7 @@ struct Round {
 
 impl Finding {
     /// Fails with the error of a shard, after which the guard is lost too.
-    pub(in crate::core) fn of(outcome: TaskOutcome) -> Result<Self, TaskOutcome> {
+    pub(super) fn of(outcome: TaskOutcome) -> Result<Self, TaskOutcome> {
         let all = [Self::Reached, Self::Changed, Self::Lost];
         all.into_iter().find(|it| it.outcome() == outcome).ok_or(outcome)
     }
@@ -115,22 +115,22 @@ impl Finding {
 }
 
 /// The tick at which a guarded command that begins now is given up.
-pub(in crate::core) fn deadline(ctx: &Context) -> u64 {
+pub(super) fn deadline(ctx: &Context) -> u64 {
     ctx.ticks + DEADLINES * u64::from(ctx.config.forward_timeout_ticks)
 }
 
 impl Guards {
     /// `random` must differ between cores, and between their starts.
-    pub(in crate::core) fn new(random: u64) -> Self {
+    pub(super) fn new(random: u64) -> Self {
         Self { name: [random, 0], ..Self::default() }
     }
 
-    pub(in crate::core) const fn bytes(&self) -> usize {
+    pub(super) const fn bytes(&self) -> usize {
         self.bytes
     }
 
     /// A new guard, whose first goal must be [`Goal::Open`].
-    pub(in crate::core) fn begin(&mut self) -> GuardId {
+    pub(super) fn begin(&mut self) -> GuardId {
         self.name[1] += 1;
         let (name, id) = (self.name, Arc::new(self.name[1]));
         self.all.insert(*id, Guard { name, owner: Arc::downgrade(&id), ..Guard::default() });
@@ -138,13 +138,7 @@ impl Guards {
     }
 
     /// Gives a goal to a guard that has none.
-    pub(in crate::core) fn pursue(
-        &mut self,
-        id: &GuardId,
-        goal: Goal,
-        waiter: Origin,
-        ctx: &mut Context,
-    ) {
+    pub(super) fn pursue(&mut self, id: &GuardId, goal: Goal, waiter: Origin, ctx: &mut Context) {
         let Some(guard) = self.all.get_mut(&id.0) else {
             return ctx.out.reply(waiter, Finding::Lost.outcome());
         };
@@ -170,17 +164,13 @@ impl Guards {
     }
 
     /// `None` if the guard does not have this filter.
-    pub(in crate::core) fn corrections(
-        &self,
-        id: &GuardId,
-        filter: &Command,
-    ) -> Option<Arc<Corrections>> {
+    pub(super) fn corrections(&self, id: &GuardId, filter: &Command) -> Option<Arc<Corrections>> {
         let filters = &self.all.get(&id.0)?.filters;
         filters.iter().find(|it| it.0 == *filter).map(|it| Arc::clone(&it.1))
     }
 
     /// Ends a hold. A guard that has not reached its goal is lost.
-    pub(in crate::core) fn release(&mut self, id: &GuardId, ctx: &mut Context) {
+    pub(super) fn release(&mut self, id: &GuardId, ctx: &mut Context) {
         match self.all.get_mut(&id.0) {
             Some(guard) if guard.waiter.is_some() => self.end(id, ctx),
             Some(guard) if guard.is_holding() => guard.send(Step::Check, ctx, &mut self.tasks),
@@ -188,12 +178,12 @@ impl Guards {
         }
     }
 
-    pub(in crate::core) fn end(&mut self, id: &GuardId, ctx: &mut Context) {
+    pub(super) fn end(&mut self, id: &GuardId, ctx: &mut Context) {
         self.remove(*id.0, Finding::Lost.outcome(), ctx);
     }
 
     /// Ends the guards without a command, and keeps the others alive.
-    pub(in crate::core) fn tick(&mut self, ctx: &mut Context) {
+    pub(super) fn tick(&mut self, ctx: &mut Context) {
         let unowned = self.all.iter().filter(|(_, guard)| guard.owner.strong_count() == 0);
         for id in unowned.map(|(&id, _)| id).collect::<Vec<_>>() {
             self.remove(id, Finding::Lost.outcome(), ctx);
@@ -207,7 +197,7 @@ impl Guards {
     }
 
     /// Handles the answer of a shard.
-    pub(in crate::core) fn answered(
+    pub(super) fn answered(
         &mut self,
         (id, round, group): (u64, u64, GroupId),
         outcome: TaskOutcome,

@@ -35,16 +35,16 @@ impl ReplySize {
 
 /// The replicas of a core, and the layout by which keys find them.
 #[derive(Clone, Copy)]
-pub(in crate::core) struct Replicas<'a> {
-    pub(in crate::core) groups: &'a Groups,
-    pub(in crate::core) map: &'a ClusterMap,
+pub(super) struct Replicas<'a> {
+    pub(super) groups: &'a Groups,
+    pub(super) map: &'a ClusterMap,
 }
 
 /// What the index says about a reply.
 #[derive(Default)]
-pub(in crate::core) struct Estimate {
+pub(super) struct Estimate {
     /// Bytes of the strings that were looked up, and of the elements; at most those of a step.
-    pub(in crate::core) bytes: usize,
+    pub(super) bytes: usize,
     /// Keys whose data it holds, and scripts.
     keys: usize,
     /// Keys that were not looked up, because their buckets have only short strings.
@@ -54,7 +54,7 @@ pub(in crate::core) struct Estimate {
 
 impl Estimate {
     #[inline(always)]
-    pub(in crate::core) fn of(here: Replicas<'_>, command: &Command) -> Self {
+    pub(super) fn of(here: Replicas<'_>, command: &Command) -> Self {
         let (mut estimate, view) = (Self::default(), command.view());
         match view.op {
             _ if command.is_long() => (estimate.keys, estimate.is_unknown) = (1, true),

@@ -4,8 +4,8 @@
 //! finish the upgrade by hand. Nothing about that is stored, so the earlier version can come back.
 //! While the level is not the newest, each core tells its peer cores in every interval.
 
-use crate::core::cluster::message::{Control, send_control};
 use crate::core::context::Context;
+use crate::core::control::message::{Control, send_control};
 use crate::planted::{Bug, planted};
 use crate::request::{TaskOutcome, limit, not_upgraded};
 use crate::{CoreAddr, FeatureLevel, UpgradeConsent};
@@ -13,7 +13,7 @@ use crate::{CoreAddr, FeatureLevel, UpgradeConsent};
 /// A consent lapses when so many repetitions are missing.
 const REPORTS_MISSED_MAX: u64 = 2;
 
-pub(in crate::core) fn tick_consent(ctx: &mut Context) {
+pub(super) fn tick_consent(ctx: &mut Context) {
     let is_due = ctx.ticks.is_multiple_of(ctx.config.leads_interval_ticks.into());
     if is_due && ctx.config.map.level() < FeatureLevel::NEWEST && ctx.config.map.number() > 0 {
         for to in ctx.peer_cores() {
@@ -69,7 +69,7 @@ pub(super) fn obstacle(ctx: &Context, level: FeatureLevel) -> Option<String> {
 
 /// The refusal of a command that needs a higher level. While some node waits for its operator, a
 /// retry would not help.
-pub(in crate::core) fn lack_of_level(ctx: &Context, needed: FeatureLevel) -> TaskOutcome {
+pub(super) fn lack_of_level(ctx: &Context, needed: FeatureLevel) -> TaskOutcome {
     let holds = |&to: &CoreAddr| consent_of(ctx, to) == Some(UpgradeConsent::Withheld);
     let is_held = ctx.consent == UpgradeConsent::Withheld || ctx.peer_cores().iter().any(holds);
     if !is_held || ctx.config.map.number() == 0 {

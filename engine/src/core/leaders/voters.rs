@@ -29,7 +29,7 @@ impl CommitMarks {
         }
     }
 
-    pub(super) fn lagging(&self, group: &Group) -> Vec<u32> {
+    pub(in crate::core) fn lagging(&self, group: &Group) -> Vec<u32> {
         let mark = self.0.get(&group.id).map_or(LogIndex::ZERO, |marks| marks[0]);
         let lags = group.raft.progress().filter(|(_, progress)| match progress.state {
             _ if planted(Bug::LaggingVoterCounts) => false,

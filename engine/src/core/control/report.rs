@@ -11,7 +11,7 @@ const CONTACTS: [Contact; 4] = [Contact::Ended, Contact::Silent, Contact::Heard,
 
 /// What a node observes of another. Among several observers, the greatest counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Contact {
+pub(in crate::core) enum Contact {
     /// It has closed its link, as a process does when it ends, or has never had one.
     Ended,
     /// It has fallen silent, and may be serving beyond a partition.
@@ -24,37 +24,37 @@ pub(super) enum Contact {
 
 /// Of two for the same name, the greater one holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Appointment {
-    pub(super) epoch: u64,
-    pub(super) node: NodeId,
+pub(in crate::core) struct Appointment {
+    pub(in crate::core) epoch: u64,
+    pub(in crate::core) node: NodeId,
 }
 
 /// The whole state each time, so that the next report makes up for a lost one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::core) struct Report {
-    pub(super) readiness: Readiness,
-    pub(super) is_partitioned: bool,
+    pub(in crate::core) readiness: Readiness,
+    pub(in crate::core) is_partitioned: bool,
     /// The number of shards whose leaders it reaches.
-    pub(super) reach: u64,
-    pub(super) master_count: usize,
+    pub(in crate::core) reach: u64,
+    pub(in crate::core) master_count: usize,
     /// A bit for each colocated database in use.
-    pub(super) databases: u64,
-    pub(super) masters: Vec<Appointment>,
+    pub(in crate::core) databases: u64,
+    pub(in crate::core) masters: Vec<Appointment>,
     /// Only its own observations, so that no rumour outlives its source.
-    pub(super) contacts: Vec<(NodeId, Contact)>,
-    pub(super) replica_clients: Vec<u64>,
+    pub(in crate::core) contacts: Vec<(NodeId, Contact)>,
+    pub(in crate::core) replica_clients: Vec<u64>,
 }
 
 impl Report {
-    pub(super) fn can_be_master(&self) -> bool {
+    pub(in crate::core) fn can_be_master(&self) -> bool {
         self.readiness > Readiness::Unfit && !self.is_partitioned && self.master_count > 0
     }
 
-    pub(super) fn contact(&self, node: NodeId) -> Contact {
+    pub(in crate::core) fn contact(&self, node: NodeId) -> Contact {
         self.contacts.iter().find(|it| it.0 == node).map_or(Contact::Ended, |it| it.1)
     }
 
-    pub(in crate::core::cluster) fn encode(&self) -> Vec<u64> {
+    pub(in crate::core) fn encode(&self) -> Vec<u64> {
         let state = (self.readiness as u64) << 1 | u64::from(self.is_partitioned);
         let mut words = vec![state, self.reach, self.master_count as u64, self.databases];
         words.push(self.masters.len() as u64);
@@ -67,7 +67,7 @@ impl Report {
     }
 
     /// Decodes untrusted words; `None` if they are malformed.
-    pub(in crate::core::cluster) fn parse(words: &[u64]) -> Option<Self> {
+    pub(in crate::core) fn parse(words: &[u64]) -> Option<Self> {
         let (&[state, reach, master_count, databases], mut rest) = words.split_first_chunk()?;
         let size = |word| usize::try_from(word).ok();
         let id = |word| u32::try_from(word).ok().map(NodeId::new);

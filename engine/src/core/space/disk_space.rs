@@ -11,7 +11,7 @@ use coracle_raft::{GroupId, SendState, TransferError};
 use crate::api::peer::PeerMessage;
 use crate::command::additions::Adds;
 use crate::core::context::Context;
-use crate::core::maintenance::log_release;
+use crate::core::space::log_release;
 use crate::planted::{Bug, planted};
 use crate::{CoreAddr, DiskSpace};
 
@@ -163,7 +163,7 @@ const fn needed_room(ctx: &Context, more_bytes: usize) -> u64 {
 }
 
 /// Whether a follower can store `bytes` of commands or of a snapshot.
-pub(super) fn can_store(ctx: &Context, bytes: usize) -> bool {
+pub(in crate::core) fn can_store(ctx: &Context, bytes: usize) -> bool {
     // A little more, so that small entries are stored until the level tells their leader to stop.
     let room = ctx.room.for_writes.saturating_add(ctx.config.segment_bytes / 8);
     let fits = needed_room(ctx, bytes) <= room || planted(Bug::BurstTakesReserve);

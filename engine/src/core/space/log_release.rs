@@ -15,12 +15,12 @@ pub(in crate::core) fn oldest_value(ctx: &Context) -> Option<u64> {
 
 /// The oldest segment with a value that the index refers to, or will once it is applied. Never
 /// goes back.
-pub(super) fn oldest_needed(ctx: &Context) -> u64 {
+pub(in crate::core) fn oldest_needed(ctx: &Context) -> u64 {
     oldest_pending(ctx).into_iter().chain(oldest_value(ctx)).min().unwrap_or(ctx.newest_segment)
 }
 
 /// The oldest segment with a value that the index may come to refer to.
-pub(super) fn oldest_pending(ctx: &Context) -> Option<u64> {
+pub(in crate::core) fn oldest_pending(ctx: &Context) -> Option<u64> {
     let find = || ctx.groups.iter().filter_map(crate::group::Group::oldest_pending).min();
     ctx.memos.oldest_pending.get(&ctx.groups, find)
 }
@@ -32,7 +32,7 @@ pub(in crate::core) fn has_values_in(ctx: &Context, segment: u64) -> bool {
 }
 
 /// Releases the state records of a group that are superseded.
-pub(super) fn release_state(ctx: &mut Context, id: GroupId) {
+pub(in crate::core) fn release_state(ctx: &mut Context, id: GroupId) {
     if let Some(needed) = ctx.groups[id].release_state(&ctx.state, ctx.next_batch) {
         ctx.outgoing.release(id, needed);
     }
@@ -83,7 +83,7 @@ fn bucket_durable(ctx: &mut Context, id: GroupId, bucket: u16, index: LogIndex, 
 }
 
 /// Compacts a group's log up to what its buckets and its followers still need.
-pub(super) fn compact(ctx: &mut Context, id: GroupId) {
+pub(in crate::core) fn compact(ctx: &mut Context, id: GroupId) {
     // A follower that does not keep up can have a snapshot; space cannot wait for it.
     let config = (ctx.space == DiskSpace::Ample).then_some(&ctx.config);
     if ctx.groups[id].compact(config, &mut ctx.state) {

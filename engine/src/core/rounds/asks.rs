@@ -10,7 +10,7 @@ use crate::planted::{Bug, planted};
 
 /// The questions of one core to the leaders of its groups.
 #[derive(Debug)]
-pub(super) struct Asks {
+pub(in crate::core) struct Asks {
     /// The groups to ask about in the next round.
     due: Vec<GroupId>,
     /// By the number of the group.
@@ -26,18 +26,18 @@ struct Asked {
 }
 
 impl Asks {
-    pub(super) fn new(group_count: u32) -> Self {
+    pub(in crate::core) fn new(group_count: u32) -> Self {
         Self { due: Vec::new(), by_group: vec![Asked::default(); group_count as usize] }
     }
 
-    pub(super) fn add(&mut self, id: GroupId) {
+    pub(in crate::core) fn add(&mut self, id: GroupId) {
         if !std::mem::replace(&mut self.by_group[id.get() as usize].is_due, true) {
             self.due.push(id);
         }
     }
 
     /// Records the answer to `round`.
-    pub(super) fn note_index(&mut self, id: GroupId, round: u64, index: LogIndex) {
+    pub(in crate::core) fn note_index(&mut self, id: GroupId, round: u64, index: LogIndex) {
         let asked = &mut self.by_group[id.get() as usize];
         if round > asked.round {
             (asked.round, asked.index) = (round, index);
@@ -45,14 +45,14 @@ impl Asks {
     }
 
     /// The read index for reads that wait for `round`, if it has arrived.
-    pub(super) fn index(&self, id: GroupId, round: u64) -> Option<LogIndex> {
+    pub(in crate::core) fn index(&self, id: GroupId, round: u64) -> Option<LogIndex> {
         let asked = self.by_group[id.get() as usize];
         (asked.round >= round).then_some(asked.index)
     }
 
     /// Looks at each replica once more: it must be in the leader's term after its reads arrived.
     /// Returns whether a leader was asked.
-    pub(super) fn send(
+    pub(in crate::core) fn send(
         &mut self,
         round: u64,
         map: &ClusterMap,

@@ -128,7 +128,7 @@ pub(in crate::core) fn tell_times(ctx: &mut Context, only: Option<CoreAddr>) {
 }
 
 /// Handles the times of another core.
-pub(super) fn on_peer_times(ctx: &mut Context, from: CoreAddr, bytes: &[u8]) {
+pub(in crate::core) fn on_peer_times(ctx: &mut Context, from: CoreAddr, bytes: &[u8]) {
     let Some(times) = Times::parse(bytes).filter(|_| ctx.is_peer_core(from)) else {
         ctx.counters.ignored_messages += 1;
         return;

@@ -6,7 +6,7 @@ use coracle_raft::{GroupId, NodeId, Progress, Role, SendState, TransferError};
 
 use crate::CoreAddr;
 use crate::core::context::Context;
-use crate::core::maintenance::disk_space;
+use crate::core::space::disk_space;
 use crate::store::stable_hash;
 
 /// Ticks between two looks at a group led away from its preferred leader.
@@ -155,7 +155,7 @@ impl Leaderships {
 }
 
 /// Hastens the elections of the groups that a core leads, because a link to it has ended.
-pub(super) fn suspect(ctx: &mut Context, lost: CoreAddr) {
+pub(in crate::core) fn suspect(ctx: &mut Context, lost: CoreAddr) {
     let (me, leader) = (ctx.config.addr.node, lost.node);
     for id in ctx.groups.ids() {
         let raft = &ctx.groups[id].raft;
@@ -171,7 +171,7 @@ pub(super) fn suspect(ctx: &mut Context, lost: CoreAddr) {
 }
 
 /// Transfers a leadership of this slow core, if a follower is fit for it.
-pub(super) fn shed_to_faster(ctx: &mut Context, id: GroupId) {
+pub(in crate::core) fn shed_to_faster(ctx: &mut Context, id: GroupId) {
     let group = &ctx.groups[id];
     let fit = group.successors().filter(|&(node, progress)| {
         ctx.delays.is_well(ctx.replica_at(id, node), ctx.clocks.boot_ms())
@@ -193,7 +193,7 @@ fn is_hampered(ctx: &Context, at: CoreAddr) -> bool {
 }
 
 /// Sorts the successors of a leader alike on all nodes, and differently in each group.
-pub(super) fn succession(ctx: &Context, id: GroupId, node: NodeId) -> impl Ord + use<> {
+pub(in crate::core) fn succession(ctx: &Context, id: GroupId, node: NodeId) -> impl Ord + use<> {
     let lot = stable_hash(&node.get().to_le_bytes(), id.get().into());
     (is_hampered(ctx, ctx.replica_at(id, node)), node != ctx.config.map.preferred_leader(id), lot)
 }

@@ -15,12 +15,12 @@ use coracle_raft::{GroupId, NodeId};
 
 use crate::command::encoding::CommandView;
 use crate::core::Core;
-use crate::core::cluster::message::{Control, send_control};
 use crate::core::context::Context;
-use crate::core::maintenance::large_turns::LargeTurns;
-use crate::core::maintenance::reserve::reserve_bytes;
+use crate::core::control::message::{Control, send_control};
 use crate::core::memory_reports::MemoryLevel;
 use crate::core::removed_jobs::RemovedJobs;
+use crate::core::space::large_turns::LargeTurns;
+use crate::core::space::reserve::reserve_bytes;
 use crate::planted::{Bug, planted};
 use crate::store::backlog::{Backlog, is_long_list};
 use crate::{CoreAddr, SlotId};

@@ -21,11 +21,11 @@ const IN_FLIGHT_MAX: usize = 256;
 
 /// A value that is being read, or will be.
 #[derive(Debug)]
-pub(in crate::core) struct Open {
-    pub(in crate::core) wanted: Wanted,
+pub(super) struct Open {
+    pub(super) wanted: Wanted,
     /// The group that it belongs to.
-    pub(in crate::core) group: GroupId,
-    pub(in crate::core) waiters: Vec<Waiter>,
+    pub(super) group: GroupId,
+    pub(super) waiters: Vec<Waiter>,
 }
 
 /// A client's read that lacks values.
@@ -40,7 +40,7 @@ struct Reader {
 
 /// The pending disk reads of one core.
 #[derive(Debug)]
-pub(in crate::core) struct PendingReads {
+pub(super) struct PendingReads {
     next: u64,
     open: HashMap<u64, Open, RandomState>,
     by_location: HashMap<LogLocation, u64, RandomState>,
@@ -51,7 +51,7 @@ pub(in crate::core) struct PendingReads {
 }
 
 impl PendingReads {
-    pub(in crate::core) fn new(hasher: RandomState) -> Self {
+    pub(super) fn new(hasher: RandomState) -> Self {
         Self {
             next: 0,
             open: HashMap::with_hasher(hasher.clone()),
@@ -63,17 +63,17 @@ impl PendingReads {
     }
 
     /// Client reads that wait.
-    pub(in crate::core) fn readers(&self) -> usize {
+    pub(super) fn readers(&self) -> usize {
         self.readers.len()
     }
 
     /// Whether reads are to be handed out.
-    pub(in crate::core) fn has_next(&self) -> bool {
+    pub(super) fn has_next(&self) -> bool {
         !self.line.is_empty() && self.in_flight < IN_FLIGHT_MAX
     }
 
     /// Requests a value for `waiter`.
-    pub(in crate::core) fn want(&mut self, group: GroupId, wanted: Wanted, waiter: Waiter) {
+    pub(super) fn want(&mut self, group: GroupId, wanted: Wanted, waiter: Waiter) {
         let location = wanted.located.location;
         if let Some(open) = self.by_location.get(&location).and_then(|id| self.open.get_mut(id)) {
             // Two values of one command are two reads, or one of them would not be checked.
@@ -89,7 +89,7 @@ impl PendingReads {
     }
 
     /// As [`PendingReads::want`], unless the waiter waits for this value already.
-    pub(in crate::core) fn want_once(&mut self, group: GroupId, wanted: Wanted, waiter: Waiter) {
+    pub(super) fn want_once(&mut self, group: GroupId, wanted: Wanted, waiter: Waiter) {
         let id = self.by_location.get(&wanted.located.location);
         let open = id.and_then(|id| self.open.get(id)).filter(|open| open.group == group);
         if open.is_none_or(|open| !open.waiters.contains(&waiter)) {
@@ -98,7 +98,7 @@ impl PendingReads {
     }
 
     /// Requests the values that a group's turn has asked for.
-    pub(in crate::core) fn want_all(&mut self, group: GroupId, waits: &mut Vec<ValueWait>) {
+    pub(super) fn want_all(&mut self, group: GroupId, waits: &mut Vec<ValueWait>) {
         for wait in waits.drain(..) {
             match wait {
                 ValueWait::Task(task, partial, pipelined_reads) => {
@@ -110,7 +110,7 @@ impl PendingReads {
     }
 
     /// Requests the values that a client's read lacks.
-    pub(in crate::core) fn want_for(
+    pub(super) fn want_for(
         &mut self,
         group: GroupId,
         task: Task,
@@ -127,12 +127,12 @@ impl PendingReads {
     }
 
     /// Whether anybody of this kind waits.
-    pub(in crate::core) fn waits_for(&self, waiter: Waiter) -> bool {
+    pub(super) fn waits_for(&self, waiter: Waiter) -> bool {
         self.open.values().any(|open| open.waiters.contains(&waiter))
     }
 
     /// Hands out queued reads, up to the limit of reads in flight.
-    pub(in crate::core) fn issue(&mut self, effects: &mut Effects) {
+    pub(super) fn issue(&mut self, effects: &mut Effects) {
         while self.in_flight < IN_FLIGHT_MAX {
             let Some(id) = self.line.pop_front() else { return };
             let Some(open) = self.open.get(&id) else { continue };
@@ -144,7 +144,7 @@ impl PendingReads {
     }
 
     /// Removes a read that has completed.
-    pub(in crate::core) fn done(&mut self, id: u64) -> Option<Open> {
+    pub(super) fn done(&mut self, id: u64) -> Option<Open> {
         let open = self.open.remove(&id)?;
         self.in_flight -= 1;
         let location = open.wanted.located.location;
@@ -172,13 +172,13 @@ impl PendingReads {
 
     /// Removes a client's read that cannot get one of its values. Returns it with its
     /// [`Reader::pipelined_reads`].
-    pub(in crate::core) fn give_up(&mut self, reader: u64) -> Option<(Task, u64)> {
+    pub(super) fn give_up(&mut self, reader: u64) -> Option<(Task, u64)> {
         self.readers.remove(&reader).map(|reader| (reader.task, reader.pipelined_reads))
     }
 
     /// Drops the reads of a replica that is deleted; what the disk still brings is ignored. Returns
     /// who waited for them.
-    pub(in crate::core) fn forget(&mut self, group: GroupId) -> Vec<Waiter> {
+    pub(super) fn forget(&mut self, group: GroupId) -> Vec<Waiter> {
         let gone: Vec<_> = self.open.extract_if(|_, open| open.group == group).collect();
         let in_line = self.line.len();
         self.line.retain(|id| self.open.contains_key(id));
@@ -188,7 +188,7 @@ impl PendingReads {
     }
 
     /// Takes out client reads whose deadline has come.
-    pub(in crate::core) fn overdue(&mut self, now: u64) -> Vec<Task> {
+    pub(super) fn overdue(&mut self, now: u64) -> Vec<Task> {
         let over = self.readers.extract_if(|_, reader| reader.task.deadline <= now);
         let over: Vec<Task> = over.map(|(_, reader)| reader.task).collect();
         if !over.is_empty() {

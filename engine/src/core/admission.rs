@@ -4,8 +4,8 @@
 use crate::command::encoding::Op;
 use crate::command::error::CommandError;
 use crate::command::{Command, ENTRY_BYTES_MAX};
-use crate::core::cluster::upgrade::lack_of_level;
 use crate::core::context::Context;
+use crate::core::upgrade::lack_of_level;
 use crate::request::{Origin, Task, TaskOutcome, not_configured, overloaded};
 use crate::{FeatureLevel, Reply};
 
@@ -30,7 +30,7 @@ pub(super) fn oversized(task: &Task) -> TaskOutcome {
 
 /// The refusal of a command that must reach no log and no other node yet, if it is one.
 #[inline(always)]
-pub(in crate::core) fn version_refusal(ctx: &Context, command: &Command) -> Option<TaskOutcome> {
+pub(super) fn version_refusal(ctx: &Context, command: &Command) -> Option<TaskOutcome> {
     if ctx.config.map.level() >= FeatureLevel::NEWEST { None } else { level_refusal(ctx, command) }
 }
 

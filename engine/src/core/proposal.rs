@@ -4,10 +4,10 @@ use coracle_raft::{GroupId, NodeId, ProposeError};
 
 use crate::command::additions::Adds;
 use crate::command::encoding::Op;
-use crate::core::cluster::time;
 use crate::core::context::Context;
-use crate::core::maintenance::{disk_space, memory, overdraft};
+use crate::core::leaders::time;
 use crate::core::memory_reports::MemoryLevel;
+use crate::core::space::{disk_space, memory, overdraft};
 use crate::group::backlog::leaps::Survey;
 use crate::group::locks::Admission;
 use crate::group::sweeps::field_expiry::Clearance;
@@ -15,7 +15,7 @@ use crate::request::Task;
 use crate::{Reply, SlotId};
 
 /// Why a write is not appended now.
-pub(in crate::core) enum Obstacle {
+pub(super) enum Obstacle {
     /// See [`Admission::Waits`].
     Waits,
     /// A coordinator gets this vote.
@@ -34,11 +34,7 @@ pub(in crate::core) enum Obstacle {
 /// Checks a write for a group that this core leads. It counts and refuses nothing, but has the due
 /// fields of its keys removed.
 #[inline(always)]
-pub(in crate::core) fn check(
-    ctx: &mut Context,
-    id: GroupId,
-    task: &Task,
-) -> Result<Survey, Obstacle> {
+pub(super) fn check(ctx: &mut Context, id: GroupId, task: &Task) -> Result<Survey, Obstacle> {
     match ctx.groups[id].admit(task, &ctx.clocks) {
         Admission::Free => {}
         Admission::Waits => return Err(Obstacle::Waits),
@@ -89,7 +85,7 @@ pub(in crate::core) fn check(
 /// does not know the time yet.
 #[inline(always)]
 #[expect(clippy::result_large_err, reason = "it hands the task back")]
-pub(in crate::core) fn append(
+pub(super) fn append(
     ctx: &mut Context,
     id: GroupId,
     mut task: Task,

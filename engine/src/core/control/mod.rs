@@ -1,0 +1,4 @@
+//! The messages by which cores manage their cluster, and their encoding.
+
+pub(super) mod message;
+pub(super) mod report;
