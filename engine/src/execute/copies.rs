@@ -328,14 +328,14 @@ impl Copies {
         self.copy(key)?.expiry_source(&self.carried)
     }
 
-    /// The keys that have copies, and at most one change for each, with the renames first. Those
-    /// are made only if `bucket_count` is given. With `keeps_rows`, edits come with their result.
+    /// The keys that have copies, and at most one change for each, with the renames first. With
+    /// `keeps_rows`, edits come with their result.
     pub(super) fn into_changes(
         mut self,
-        bucket_count: Option<u16>,
+        bucket_count: u16,
         keeps_rows: bool,
     ) -> (Vec<Box<[u8]>>, Vec<Change>) {
-        let mut changes = bucket_count.map_or(Vec::new(), |count| self.take_renames(count));
+        let mut changes = self.take_renames(bucket_count);
         let mut keys = Vec::with_capacity(self.keys.len());
         changes.reserve(self.keys.len());
         for (key, copied) in std::mem::take(&mut self.keys) {

@@ -21,9 +21,8 @@ use crate::execute::notes::Notes;
 use crate::execute::questions::{NodeAnswers, NodeCall, Question, Wait};
 use crate::execute::read_ahead::ReadAhead;
 use crate::execute::script_calls::Running;
-use crate::execute::setting::Setting;
 use crate::execute::work_budget::{Allowance, WorkBudget};
-use crate::execute::workspace::{BYTES_MAX, Known, ScriptRunner, Workspace, keys_max};
+use crate::execute::workspace::{BYTES_MAX, Known, ScriptRunner, Workspace};
 use crate::planted::{Bug, planted};
 use crate::store::{Collection, stable_hash};
 use crate::{Publication, Reply};
@@ -244,8 +243,8 @@ impl Workspace {
                 Question::Probe(..) | Question::Listing(_) | Question::Node(_) => false,
             });
         // Real values may keep a script within the limits that its guesses have exceeded.
-        let has_many_keys = self.room_bytes().is_none()
-            && self.copies.key_count() > keys_max(self.setting.allowance);
+        let has_many_keys =
+            self.room_bytes().is_none() && self.copies.key_count() > StepLimits::current().keys;
         let is_excused = self.setting.waiting.is_some() && self.has_questions() && !has_many_keys;
         let gets_expiry = |key| self.copies.expiry_source(key).is_some();
         let needs_round = self.pass.needs_round
@@ -257,11 +256,8 @@ impl Workspace {
         let (touched, changes) = if has_failed || (self.has_questions() && !is_guess) {
             (copies.into_keys(), Ok(Vec::new()))
         } else {
-            let Setting { allowance, bucket_count, .. } = self.setting;
-            let (keys, mut changes) = copies.into_changes(
-                (allowance != Allowance::Log).then_some(bucket_count),
-                self.room_bytes().is_none(),
-            );
+            let (keys, mut changes) =
+                copies.into_changes(self.setting.bucket_count, self.room_bytes().is_none());
             if let Some(notes) = self.pass.notes.take() {
                 let was_missing = |key: &[u8]| self.known.get(key).is_none_or(|it| it.version <= 0);
                 notes.append_to(&mut changes, self.setting.is_blind, was_missing);
@@ -303,24 +299,16 @@ impl Workspace {
 
     /// Before anything is encoded: a renamed collection may have any size.
     fn check_changes(&self, changes: &[Change]) -> Result<(), Reply> {
+        if self.room_bytes().is_some() {
+            return Ok(());
+        }
         let whole = changes.iter().filter_map(Change::whole);
         let sizes = whole.clone().map(Collection::packed_bytes);
-        let has_many_rows = match self.setting.allowance {
-            Allowance::Large(_) => return Ok(()),
-            Allowance::Step => {
-                whole.map(Collection::len).sum::<usize>() > StepLimits::current().searched
-            }
-            Allowance::Log => false,
-        };
-        if has_many_rows
+        if whole.map(Collection::len).sum::<usize>() > StepLimits::current().searched
             || sizes.clone().any(|bytes| bytes > effective(COMMAND_BYTES_MAX))
             || sizes.sum::<usize>() > effective(BYTES_MAX)
         {
-            return Err(self.too_large(Reply::Error(format!(
-                "ERR not executed: a collection that is renamed, copied or stored as a result may \
-                 have {COMMAND_BYTES_MAX} bytes, and all of one transaction {BYTES_MAX}; build it \
-                 in parts"
-            ))));
+            return Err(self.budget.exceeds_step().into());
         }
         Ok(())
     }
@@ -348,7 +336,7 @@ impl Workspace {
         for (position, member) in batch.iter().enumerate() {
             let is_full = self.copies.bytes() + self.pass.bytes + reply_bytes >= FULL_BYTES;
             // A further command is to have most of the keys that a step allows.
-            let is_full = is_full || self.copies.key_count() > keys_max(self.setting.allowance) / 2;
+            let is_full = is_full || self.copies.key_count() > StepLimits::current().keys / 2;
             if position > 0 && (is_full || work >= FULL_WORK || is_late()) {
                 break;
             }
@@ -440,10 +428,7 @@ impl Workspace {
             }
             self.pass.reply_bytes += reply.bytes();
             if self.pass.reply_bytes > effective(REPLY_BYTES_MAX) && self.room_bytes().is_none() {
-                return Err(self.too_large(Reply::Error(format!(
-                    "ERR the transaction would answer with more than {REPLY_BYTES_MAX} bytes, and \
-                     was not executed; ask for fewer values at once"
-                ))));
+                return Err(self.budget.exceeds_step().into());
             }
             replies.push(reply);
         }

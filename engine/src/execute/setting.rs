@@ -24,6 +24,7 @@ pub(crate) struct Setting {
     pub(crate) has_notifications: bool,
     /// Edits may [split](super::long_string) strings.
     pub(crate) splits_strings: bool,
+    /// Never [`Allowance::Log`].
     pub(crate) allowance: Allowance,
     pub(crate) bucket_count: u16,
     /// `None` on a core and without scripts, where every answer is guessed.

@@ -8,12 +8,13 @@ use std::mem;
 use crate::Reply;
 use crate::command::encoding::{CommandView, Op};
 use crate::command::flags::list::FROM_TAIL;
+use crate::command::step::StepLimits;
 use crate::command::tiny_limits::effective;
 use crate::execute::fetch::Need;
 use crate::execute::questions::{Question, Wait};
 use crate::execute::version;
 use crate::execute::work_budget::Allowance;
-use crate::execute::workspace::{Workspace, keys_max};
+use crate::execute::workspace::Workspace;
 use crate::store::Kind;
 
 /// Questions of one guess: so many, or this multiple of what the pass had used before it.
@@ -105,10 +106,9 @@ impl Workspace {
             Some(found) if found.version <= 0 || found.need >= need.min(Need::Rows) => false,
             Some(_) => !self.copies.covers(key) || self.copies.original(key).is_some(),
         };
-        let (allowance, mut ahead) = (self.setting.allowance, Vec::new());
+        let mut ahead = Vec::new();
         let keys: Vec<_> = keys.filter(lacks).collect();
-        // Under the limits of a log entry, too much would refuse the script.
-        if keys.len() <= PATTERNS_MAX && allowance != Allowance::Log {
+        if keys.len() <= PATTERNS_MAX {
             let (lists, is_used) = (&mut self.pass.read_ahead, |it: &[u8]| self.copies.covers(it));
             keys.iter().for_each(|key| lists.predict(key, is_used, &mut ahead));
             ahead.retain(|key| !self.known.contains_key(key));
@@ -117,7 +117,7 @@ impl Workspace {
             return;
         }
         let count = self.copies.key_count() + keys.len() + ahead.len();
-        if count <= keys_max(allowance) || !self.exceed_step() {
+        if count <= StepLimits::current().keys || !self.exceed_step() {
             let questions = keys.into_iter().map(|key| Question::Key(key.into(), wanted));
             self.wait(questions.collect(), ahead.into_iter().map(|key| (key, wanted)).collect());
         }

@@ -22,8 +22,6 @@ use crate::execute::setting::Setting;
 use crate::execute::work_budget::{Allowance, WorkBudget};
 use crate::store::Kind;
 
-/// Keys of one command under [`Allowance::Log`]: a core goes through them in one turn.
-const KEYS_MAX: usize = 100_000;
 /// Bytes of keys, strings and edits of a command that is not large, and of the collections that it
 /// writes whole.
 pub(super) const BYTES_MAX: usize = 32 << 20;
@@ -97,7 +95,7 @@ impl Workspace {
     }
 
     /// Has the command run again as a large one, whatever the running script returns. Returns false
-    /// if it is large already, or the cluster's feature level has no large commands.
+    /// if it is large already.
     pub fn exceed_step(&mut self) -> bool {
         let is_step = self.setting.allowance == Allowance::Step;
         if is_step {
@@ -134,7 +132,6 @@ impl Workspace {
             self.touch(key, wanted);
             // One call of a script may have any number of keys.
             if position % GENEROUS_KEYS_MAX == GENEROUS_KEYS_MAX - 1
-                && self.setting.allowance != Allowance::Log
                 && let Err(refusal) = self.check_size()
             {
                 return self.refuse(refusal);
@@ -237,34 +234,16 @@ impl Workspace {
     }
 
     pub(super) fn check_size(&self) -> Result<(), Reply> {
-        let allowance = self.setting.allowance;
-        if let Allowance::Large(_) = allowance {
+        if self.room_bytes().is_some() {
             self.budget.set_held(self.held_bytes());
             return Ok(self.budget.check_reply(0)?);
         }
-        let refusal = if self.copies.key_count().max(self.pass.questions.len())
-            > keys_max(allowance)
-        {
-            too_many_keys()
-        } else if self.copies.bytes() + self.copies.key_bytes() + self.pass.bytes
-            > effective(BYTES_MAX)
-        {
-            Reply::Error(format!(
-                "ERR the values of the transaction grew beyond {BYTES_MAX} bytes, and it was not \
-                 executed; use fewer keys at once"
-            ))
-        } else {
-            return Ok(());
-        };
-        Err(self.too_large(refusal))
-    }
-
-    /// The error of a command that exceeds a limit on its size, given the `refusal` that is final.
-    pub(super) fn too_large(&self, refusal: Reply) -> Reply {
-        match self.setting.allowance {
-            Allowance::Step => self.budget.exceeds_step().into(),
-            Allowance::Log | Allowance::Large(_) => refusal,
+        let key_count = self.copies.key_count().max(self.pass.questions.len());
+        let bytes = self.copies.bytes() + self.copies.key_bytes() + self.pass.bytes;
+        if key_count > StepLimits::current().keys || bytes > effective(BYTES_MAX) {
+            return Err(self.budget.exceeds_step().into());
         }
+        Ok(())
     }
 }
 
@@ -275,16 +254,4 @@ fn needs_of(view: &CommandView<'_>) -> (Need, Need) {
     let is_generous = view.op != Op::Del && has_few_keys;
     let need = Need::of(view);
     (need, if is_generous { need.max(Need::Rows) } else { need })
-}
-
-/// Keys of a batch that is not large.
-pub(crate) fn keys_max(allowance: Allowance) -> usize {
-    if allowance == Allowance::Log { effective(KEYS_MAX) } else { StepLimits::current().keys }
-}
-
-pub(crate) fn too_many_keys() -> Reply {
-    Reply::Error(format!(
-        "ERR a script, or a command or transaction on several buckets, may have {KEYS_MAX} keys; \
-         split it"
-    ))
 }

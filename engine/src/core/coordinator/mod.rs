@@ -82,14 +82,12 @@ use self::queues::{Place, Queues};
 use self::shared_state::Shared;
 use self::stages::Stage;
 use crate::api::job::{JobResult, JobWork};
-use crate::command::step::Size;
+use crate::command::step::{Size, StepLimits};
 use crate::command::transaction_id::TransactionId;
 use crate::core::Core;
 use crate::core::admission;
 use crate::core::context::Context;
 use crate::core::outgoing::hand_over;
-use crate::execute::work_budget::Allowance;
-use crate::execute::workspace::keys_max;
 use crate::ids::id_map::IdMap;
 use crate::request::{Origin, Task, TaskOutcome, cross_slot, overloaded, refused};
 use crate::{
@@ -225,7 +223,7 @@ impl Core {
         let names = if is_large { Names::new() } else { names(&task.command, &self.ctx) };
         let mut command = Queued::new(task.clone(), names, &self.ctx);
         command.task.follows = task.follows.min(self.ctx.eager.newest());
-        let has_many_keys = command.key_count > keys_max(Allowance::Step);
+        let has_many_keys = command.key_count > StepLimits::current().keys;
         if let Some(refusal) = self.coordination_refusal(task) {
             self.ctx.answer(task, refusal.into_limit());
             return None;

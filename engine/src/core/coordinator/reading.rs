@@ -7,6 +7,7 @@ use std::sync::Arc;
 use coracle_raft::GroupId;
 
 use crate::api::job::JobWork;
+use crate::command::step::StepLimits;
 use crate::command::tiny_limits::effective;
 use crate::command::two_phase::{
     self, HAS_REPLICA, LOCAL, MAY_PROBE, WATCHES, WITH_LOG_TIME, WITH_ROWS,
@@ -33,7 +34,7 @@ use crate::execute::questions::{Effort, NodeAnswers, Question};
 use crate::execute::script_clock::ScriptClock;
 use crate::execute::setting::Setting;
 use crate::execute::work_budget::Allowance;
-use crate::execute::workspace::{Known, Workspace, keys_max};
+use crate::execute::workspace::{Known, Workspace};
 use crate::planted::{Bug, planted};
 use crate::reply::ErrorKind;
 use crate::request::{TaskOutcome, overloaded};
@@ -469,7 +470,7 @@ impl Attempt {
             plan.add(key, *need);
         }
         // A pass begins further commands of its batch until half of this is used.
-        if self.reading.known.len() + plan.len() > 2 * keys_max(Allowance::Step) {
+        if self.reading.known.len() + plan.len() > 2 * StepLimits::current().keys {
             return Err(TaskOutcome::Large);
         }
         for (_, question) in others {
