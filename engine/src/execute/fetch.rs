@@ -23,7 +23,6 @@ use crate::execute::carried_expiry::ShardTime;
 use crate::execute::partial_reply::PartialReply;
 use crate::execute::stop::{ReadBlocked, readable};
 use crate::execute::values::{FOREIGN_SLOT, Values};
-use crate::execute::work_budget::Allowance;
 use crate::execute::{REPLY_BYTES_MAX, version};
 use crate::planted::{Bug, planted};
 use crate::store::collection::{TreeLimits, decode_rows, encode_rows};
@@ -160,7 +159,7 @@ pub(super) fn fetch(
     values: &mut Values<'_>,
     view: &CommandView<'_>,
     now: LogClock,
-    (is_local, allowance): (bool, Allowance),
+    is_local: bool,
     mut previews: &[(usize, Option<Item>)],
 ) -> Result<Reply, ReadBlocked> {
     let (mut numbers, mut replies) = (vec![now.wall(), 0], vec![Reply::Null]);
@@ -219,7 +218,7 @@ pub(super) fn fetch(
             collections.push(Reply::Array(vec![Reply::count(number), kind, rows]));
         }
         if bytes > effective(REPLY_BYTES_MAX) {
-            return too_large(allowance, too_long_to_fetch());
+            return Err(ReadBlocked::Large);
         }
     }
     if view.flags & WITH_LOG_TIME != 0 {
@@ -247,11 +246,6 @@ pub(crate) fn fetched_expiry(item: &Item, now: LogClock) -> u64 {
         0 => item.expires_at,
         _ => LOG_TIME | now.left(item.expires_at),
     }
-}
-
-/// The answer to a request that is above the limits.
-pub(super) fn too_large(allowance: Allowance, refusal: Reply) -> Result<Reply, ReadBlocked> {
-    if allowance == Allowance::Step { Err(ReadBlocked::Large) } else { Ok(refusal) }
 }
 
 /// Answers an [`Op::Rows`](crate::command::encoding::Op::Rows): the next rows, the number of all,
@@ -284,14 +278,6 @@ fn encoded_rows(collection: &Collection, flags: u8) -> Reply {
     let mut rows = Vec::with_capacity(collection.packed_bytes());
     encode_rows(collection, 0, usize::MAX, &mut rows);
     Reply::Bulk(rows)
-}
-
-/// The values that a coordinator needs exceed [`REPLY_BYTES_MAX`], whatever its reply would be.
-pub(crate) fn too_long_to_fetch() -> Reply {
-    Reply::Error(format!(
-        "ERR the values of these keys are too long together: a command may read {REPLY_BYTES_MAX} \
-         bytes, counting {KEY_BYTES} more for each key, and was not executed; use fewer keys"
-    ))
 }
 
 impl ShardState {

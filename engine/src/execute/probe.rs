@@ -13,7 +13,7 @@ use crate::command::tiny_limits::effective;
 use crate::events::EventList;
 use crate::execute::copies::Copies;
 use crate::execute::executor::Executor;
-use crate::execute::fetch::{Found, Probed, too_large};
+use crate::execute::fetch::{Found, Probed};
 use crate::execute::stop::ReadBlocked;
 use crate::execute::values::Values;
 use crate::execute::work_budget::{Allowance, WorkBudget};
@@ -31,8 +31,6 @@ const GROWN: u8 = 2;
 const LIMIT: u8 = 4;
 /// Its events come before the edits, with their length.
 const EVENTS: u8 = 8;
-/// Work after which a probe begins no further command, in elements that are looked at.
-const WORK_MAX: usize = 4_000_000;
 
 /// Whether a leader can execute a command on the collection of this key.
 pub(super) fn accepts(view: &CommandView<'_>, key: &[u8]) -> bool {
@@ -48,7 +46,6 @@ pub(super) fn answer(
     bucket: &Bucket,
     values: &mut Values<'_>,
     probe: &CommandView<'_>,
-    allowance: Allowance,
 ) -> Result<Reply, ReadBlocked> {
     let (key, item) = (probe.key(), bucket.peek(probe.key()));
     let is_meant = version(item) == probe.number(1) || planted(Bug::ProbeIgnoresVersion);
@@ -60,19 +57,16 @@ pub(super) fn answer(
     let collection = Some(collection.clone());
     copies.add(key, &Found { version: version(item), collection, ..Found::default() });
     let (mut answers, mut bytes) = (Vec::new(), 0);
-    let is_step = allowance == Allowance::Step;
-    if is_step {
-        executor.events = EventList::recording();
-    }
-    let work_max = if is_step { 2 * StepLimits::current().searched } else { effective(WORK_MAX) };
+    executor.events = EventList::recording();
+    let work_max = 2 * StepLimits::current().searched;
     for (command, seed) in probe.args().skip(3).zip(0..) {
         let Some(view) = CommandView::parse(command).filter(|view| accepts(view, key)) else {
             return Ok(Reply::error("ERR malformed command"));
         };
         if values.work > work_max as u64 {
-            return too_large(allowance, too_much());
+            return Err(ReadBlocked::Large);
         }
-        let budget = WorkBudget::of(allowance, probe.number(2).cast_unsigned() ^ seed);
+        let budget = WorkBudget::of(Allowance::Step, probe.number(2).cast_unsigned() ^ seed);
         let reply = encode_reply(&executor.execute(&mut copies, &view, &budget));
         values.work += budget.work();
         let (exists, (edits, has_grown)) = (copies.get(key).is_some(), copies.take_edits(key));
@@ -88,7 +82,7 @@ pub(super) fn answer(
         let answer = [Reply::Bulk(reply), Reply::Bulk(change)];
         bytes += answer.iter().map(Reply::bytes).sum::<usize>();
         if bytes > effective(REPLY_BYTES_MAX) || budget.is_exceeded() {
-            return too_large(allowance, too_much());
+            return Err(ReadBlocked::Large);
         }
         answers.extend(answer);
         if !exists {
@@ -96,14 +90,6 @@ pub(super) fn answer(
         }
     }
     Ok(Reply::Array(answers))
-}
-
-/// The commands on one remote collection, or their results, exceed what a probe may have.
-pub(crate) fn too_much() -> Reply {
-    Reply::error(
-        "ERR not executed: the script or transaction reads or writes too much of one collection of \
-         which this node has no replica; split it, or send it to a node that has one",
-    )
 }
 
 impl Probed {

@@ -24,26 +24,25 @@ pub(crate) struct Occasion<'a> {
     pub(crate) seed: u64,
     /// The reply stays on this node.
     pub(crate) is_local: bool,
-    pub(crate) allowance: Allowance,
     /// For a fetch: what takes the place of keys, in their order.
     pub(crate) previews: &'a [(usize, Option<Item>)],
 }
 
-/// Answers a read.
+/// Answers a read that fits a step.
 pub(crate) fn read(
     store: &Store,
     values: &mut Values<'_>,
     view: &CommandView<'_>,
-    Occasion { now, seed, is_local, allowance, previews }: Occasion<'_>,
+    Occasion { now, seed, is_local, previews }: Occasion<'_>,
 ) -> Result<Reply, ReadBlocked> {
     if view.op == Op::Fetch {
-        return fetch::fetch(store, values, view, now, (is_local, allowance), previews);
+        return fetch::fetch(store, values, view, now, is_local, previews);
     }
     let Some(bucket) = store.bucket(view.slot) else {
         return Ok(Reply::error(FOREIGN_SLOT));
     };
     if view.op == Op::Probe {
-        return probe::answer(bucket, values, view, allowance);
+        return probe::answer(bucket, values, view);
     }
     if view.op == Op::Rows {
         return Ok(fetch::rows(bucket, values, view));
@@ -53,15 +52,11 @@ pub(crate) fn read(
         let saved = bucket.sessions().recall(tag, fingerprint);
         return Ok(saved.map_or(Reply::Null, |reply| Reply::Array(vec![reply])));
     }
-    let budget = WorkBudget::of(allowance, seed);
+    let budget = WorkBudget::of(Allowance::Step, seed);
     let reply = dispatch::read(Items::Shared(bucket), values, view, (store.clock(), now), &budget);
     values.work += budget.work();
     // Between cores an error is only its text, so the core of the client is to meet a limit itself.
-    if budget.is_exceeded() || (budget.has_met_limit() && allowance == Allowance::Step) {
-        Err(ReadBlocked::Large)
-    } else {
-        reply
-    }
+    if budget.is_exceeded() || budget.has_met_limit() { Err(ReadBlocked::Large) } else { reply }
 }
 
 impl PartialReply {

@@ -15,7 +15,6 @@ use crate::execute::read::ReadBlocked;
 use crate::execute::scan::Part;
 use crate::execute::two_phase::commit_ahead;
 use crate::execute::values::Values;
-use crate::execute::work_budget::Allowance;
 use crate::store::{DropQueue, LogClock, Store, Totals};
 use crate::testing::{map_of, show};
 use crate::values::cache::Cache;
@@ -295,7 +294,7 @@ impl Replica {
                     return partial.into_reply();
                 }
                 Err(ReadBlocked::ValueMissing) => unreachable!("every value can be read here"),
-                Err(ReadBlocked::Large) => unreachable!("the limits are those of the log"),
+                Err(ReadBlocked::Large) => unreachable!("every read fits a step"),
             }
         }
     }
@@ -450,5 +449,5 @@ fn a_backup_lets_no_key_expire_between_two_prepares() {
 }
 
 const fn occasion(now: LogClock) -> read::Occasion<'static> {
-    read::Occasion { previews: &[], now, seed: 0, is_local: true, allowance: Allowance::Log }
+    read::Occasion { previews: &[], now, seed: 0, is_local: true }
 }

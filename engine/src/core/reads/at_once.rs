@@ -4,7 +4,6 @@
 use crate::command::{Access, Command};
 use crate::core::Core;
 use crate::core::admission;
-use crate::execute::work_budget::Allowance;
 use crate::group::turn::WORK_PER_TURN;
 use crate::{ClientId, ReadAtOnce, Reply, SlotId};
 
@@ -46,8 +45,8 @@ impl Core {
             return None;
         }
         ctx.tally.peeks += 1;
-        let (group, occasion) = (&ctx.groups[id], (ctx.tally.peeks, Allowance::Step));
-        let peek = group.peek(&command.view(), occasion, &mut ctx.cache, &ctx.clocks)?;
+        let group = &ctx.groups[id];
+        let peek = group.peek(&command.view(), ctx.tally.peeks, &mut ctx.cache, &ctx.clocks)?;
         ctx.tally.work += peek.work;
         let reply = peek.reply.ok().filter(|reply| {
             !matches!(reply, Reply::Error(_)) && reply.bytes_up_to(bytes_max + 1) <= bytes_max

@@ -14,7 +14,6 @@ use crate::core::context::Context;
 use crate::core::reads::follower_reads;
 use crate::execute::lookups::KeyLookups;
 use crate::execute::read::PartialReply;
-use crate::execute::work_budget::Allowance;
 use crate::planted::{Bug, planted};
 use crate::request::Task;
 use crate::store::prefetch_keys;
@@ -252,8 +251,8 @@ impl Share {
             Reply::Array(strings)
         } else {
             ctx.tally.peeks += 1;
-            let occasion = (ctx.tally.peeks, Allowance::Step);
-            let peek = ctx.groups[group].peek(view, occasion, &mut ctx.cache, &ctx.clocks)?;
+            let peek =
+                ctx.groups[group].peek(view, ctx.tally.peeks, &mut ctx.cache, &ctx.clocks)?;
             (lookups, self.work) = (peek.lookups, self.work + peek.work);
             peek.reply.unwrap_or_else(|partial| {
                 cold_bytes = partial.missing_bytes();

@@ -8,9 +8,7 @@ use coracle_raft::{GroupId, LogIndex};
 use crate::command::encoding::Op;
 use crate::command::{Access, Command, decode, transaction};
 use crate::execute::log_command::LogCommand;
-use crate::execute::read::{self, Occasion};
 use crate::execute::values::Values;
-use crate::execute::work_budget::Allowance;
 use crate::reply::ErrorKinds;
 use crate::store::{Collection, Item, Store};
 use crate::testing::map_of;
@@ -94,14 +92,12 @@ impl Shard {
         let fetched = Fetched::new();
         let values = &mut Values::new(cache, None, &fetched);
         if command.access() == Access::Read {
-            let occasion = Occasion {
-                previews: &[],
-                now: clock,
-                seed: index.get(),
-                is_local: true,
-                allowance: Allowance::Log,
-            };
-            return read::read(&self.store, values, &view, occasion).expect("nothing is on disk");
+            // With the limits that it has as a part of a logged transaction.
+            let bucket = self.store.bucket(view.slot).expect("it has all slots");
+            let (items, budget) =
+                (execute::keys::Items::Shared(bucket), &execute::WorkBudget::new(index.get()));
+            let reply = execute::dispatch::read(items, values, &view, (clock, clock), budget);
+            return reply.expect("nothing is on disk");
         }
         let entry = LogCommand { view, payload, location: None, index, clock, needs_reply: true };
         if command.op().needs_coordinator() {

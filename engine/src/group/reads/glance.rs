@@ -7,7 +7,6 @@ use crate::command::encoding::{CommandView, Op};
 use crate::execute::lookups::KeyLookups;
 use crate::execute::read::{Occasion, PartialReply, ReadBlocked, read, readable};
 use crate::execute::values::Values;
-use crate::execute::work_budget::Allowance;
 use crate::group::Group;
 use crate::group::time::clocks::Clocks;
 use crate::planted::{Bug, planted};
@@ -38,7 +37,7 @@ impl Group {
     pub(crate) fn peek(
         &self,
         view: &CommandView<'_>,
-        (seed, allowance): (u64, Allowance),
+        seed: u64,
         cache: &mut Cache,
         clocks: &Clocks,
     ) -> Option<Peek> {
@@ -49,7 +48,7 @@ impl Group {
         }
         let mut values = Values::of_replica(cache, &self.raft, &fetched);
         let seed = !seed ^ now.log.rotate_left(32);
-        let occasion = Occasion { now, seed, is_local: true, allowance, previews: &[] };
+        let occasion = Occasion { now, seed, is_local: true, previews: &[] };
         let reply = match read(&self.store, &mut values, view, occasion) {
             Ok(reply) => Ok(reply),
             Err(ReadBlocked::Cold(partial)) => Err(Box::new(partial)),

@@ -8,7 +8,6 @@ use crate::command::encoding::Op;
 use crate::execute::preview::Previews;
 use crate::execute::read::{Occasion, ReadBlocked};
 use crate::execute::values::Values;
-use crate::execute::work_budget::Allowance;
 use crate::execute::{read, scan};
 use crate::group::Group;
 use crate::group::blocked::BlockedStep;
@@ -137,8 +136,7 @@ impl Group {
                     Origin::Forwarded { from, .. } => from.node == self.raft.node(),
                     _ => true,
                 };
-                let allowance = Allowance::Step;
-                let occasion = Occasion { now, seed, is_local, allowance, previews: &previews };
+                let occasion = Occasion { now, seed, is_local, previews: &previews };
                 read::read(&self.store, &mut values, &view, occasion)
             };
             // Otherwise the read is executed again. The controller's keys are no client's.
