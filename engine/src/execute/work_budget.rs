@@ -100,11 +100,6 @@ impl WorkBudget {
         self.allowance
     }
 
-    /// Whether a command on copies may make a string longer than one value.
-    pub(super) fn allows_long_strings(&self) -> bool {
-        self.allowance != Allowance::Log
-    }
-
     /// Whether the command has failed because it is more than a step, or than its memory.
     pub(super) const fn is_exceeded(&self) -> bool {
         self.is_exceeded.get()

@@ -139,11 +139,6 @@ pub(super) fn check_len(keys: &Keys<'_>, len: usize) -> Result<(), CommandError>
         Err(CommandError::ValueTooLong)
     } else if len > effective(STRING_BYTES_MAX) {
         Err(CommandError::StringTooLong)
-    } else if !keys.budget().allows_long_strings() {
-        Err(CommandError::limit(format!(
-            "string exceeds maximum allowed size (proto-max-bulk-len): it may have \
-             {VALUE_BYTES_MAX} bytes until all nodes are upgraded"
-        )))
     } else {
         Ok(())
     }

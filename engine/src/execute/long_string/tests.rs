@@ -179,7 +179,6 @@ fn each_limit_is_named() {
     assert_eq!(pass.call(&[b"HSET", b"d", b"f", half, b"g", half]), Reply::Integer(2));
     pass.allowance = Allowance::Large(1 << 20);
     pass.check(&[("GET k", "-OOM"), ("SETRANGE k 20000000 a", "-OOM")]);
-    Pass::new(Allowance::Log, None).check(&[("SETBIT k 100000000 1", "-until all nodes")]);
 }
 
 #[test]
