@@ -55,8 +55,6 @@ pub enum Unsupported {
     Functions,
     /// The value of a key is an array.
     Array,
-    /// Fields of a hash expire.
-    FieldExpiry,
     /// Pending entries of a stream that `XNACK` has released, so that they have no consumer.
     ReleasedEntries,
     /// The ids by which a stream recognizes a repeated `XADD IDMP`.
@@ -80,7 +78,6 @@ impl fmt::Display for Unsupported {
             Self::KeyMetadata => f.write_str("metadata that modules attach to keys"),
             Self::Functions => f.write_str("libraries of functions"),
             Self::Array => f.write_str("arrays"),
-            Self::FieldExpiry => f.write_str("expiry of hash fields"),
             Self::ReleasedEntries => f.write_str("pending entries that XNACK has released"),
             Self::IdempotentIds => f.write_str("the ids of XADD IDMP"),
             Self::SlotImport => f.write_str("dumps from the middle of a slot migration"),

@@ -5,7 +5,7 @@
 //! about rows is checked here, before the first change.
 
 use coracle_rdb::payload::{self, Part};
-use coracle_rdb::{Error, Unsupported, Value};
+use coracle_rdb::{Error, Value};
 
 use crate::command::encoding::{EncodedArgs, Header, Op};
 use crate::command::error::CommandError;
@@ -132,10 +132,6 @@ pub(in crate::execute) fn restore_large(
         Allowance::Large(_) => decode_large(keys, payload),
     };
     match elements::encode(value?) {
-        Ok((kind, _)) if kind & !flags & FIELD_TIMES != 0 => {
-            let what = Unsupported::FieldExpiry;
-            Err(CommandError::limit(format!("{what} needs feature level 7; finish the upgrade")))?
-        }
         Ok((kind, elements)) => {
             let header = Header::new(Op::Restore, SlotId::of_key(key), WallMillis(0));
             let command = elements::command(header, &[], &elements)?;
