@@ -87,7 +87,7 @@ pub fn parse_document(reply: &Reply) -> Option<StoredDocument> {
         [Reply::Null, Reply::Null] => Some(StoredDocument::default()),
         [version, content] => Some(StoredDocument {
             version: parse_document_version(version).filter(|&it| it > 0)?,
-            bytes: bytes(content)?.into(),
+            bytes: content.as_bytes()?.into(),
         }),
         _ => None,
     }
@@ -100,7 +100,7 @@ pub fn read_document_version(document: Document, at: WallMillis) -> Command {
 
 /// The answer to [`read_document_version`], 0 if nothing is stored; `None` for an error.
 pub fn parse_document_version(reply: &Reply) -> Option<u64> {
-    if *reply == Reply::Null { Some(0) } else { parse_integer(bytes(reply)?)?.try_into().ok() }
+    if *reply == Reply::Null { Some(0) } else { parse_integer(reply.as_bytes()?)?.try_into().ok() }
 }
 
 /// The command that stores a document. Its answer is OK, or null unless the stored version is
@@ -109,14 +109,6 @@ pub fn store_document(document: Document, next: &StoredDocument, at: WallMillis)
     let ([version_key, key], version) = (document_keys(document), next.version.to_string());
     let pairs = [version_key, version.as_bytes(), key, &next.bytes];
     Header::new(Op::MSetIfNewer, SlotId::CONTROLLER, at).encode(&pairs)
-}
-
-fn bytes(reply: &Reply) -> Option<&[u8]> {
-    match reply {
-        Reply::Bulk(bytes) => Some(bytes),
-        Reply::Value(slice) => Some(slice.bytes()),
-        _ => None,
-    }
 }
 
 fn key(number: u64) -> String {

@@ -116,13 +116,9 @@ impl Resolution {
             Reply::Array(replies) => replies.into_iter(),
             _ => return None,
         };
-        let executed = match replies.next()? {
-            Reply::Bulk(bytes) => bytes,
-            Reply::Value(slice) => slice.bytes().to_vec(),
-            _ => return None,
-        };
+        let executed = replies.next()?;
         let reply = |&byte: &u8| if byte == 0 { Some(None) } else { replies.next().map(Some) };
-        executed.iter().map(reply).collect::<Option<_>>().map(Self::Known)
+        executed.as_bytes()?.iter().map(reply).collect::<Option<_>>().map(Self::Known)
     }
 }
 

@@ -182,9 +182,5 @@ fn items_of(reply: &Reply) -> &[Reply] {
 }
 
 pub(crate) fn bytes_of(reply: &Reply) -> &[u8] {
-    match reply {
-        Reply::Bulk(bytes) => bytes,
-        Reply::Value(slice) => slice.bytes(),
-        _ => &[],
-    }
+    reply.as_bytes().unwrap_or_default()
 }

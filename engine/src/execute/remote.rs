@@ -4,8 +4,6 @@
 //! other command on, it collects them for the next probe. A leader sees one key, so a command that
 //! takes from one collection and gives to another is taken apart.
 
-use coracle_raft::Payload;
-
 use crate::command::Command;
 use crate::command::encoding::{CommandView, Header, Op};
 use crate::command::error::CommandError;
@@ -81,8 +79,7 @@ impl Workspace {
                 reply
             }
             None => {
-                let payload = Payload::new(view.bytes(), coracle_crc::crc32c(view.bytes()));
-                let command = Command::parse(payload).expect("it was checked");
+                let command = view.to_command();
                 if should_wait {
                     let mut commands = calls.commands.clone();
                     let is_cheap = view.may_write() && view.bytes().len() <= REPEATED_BYTES_MAX;
