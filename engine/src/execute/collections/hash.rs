@@ -7,11 +7,11 @@ use crate::command::decimal::{DECIMAL_BYTES_MAX, Decimal, is_number_in_redis, su
 use crate::command::encoding::EncodedArgs;
 use crate::command::error::CommandError;
 use crate::command::flags::hash::{FIELDS, NO_VALUES, NX, OK, VALUES};
-use crate::command::flags::random::{HAS_COUNT, WITH_VALUES};
+use crate::command::flags::random::WITH_VALUES;
 use crate::command::parse_integer;
 use crate::execute::collections::hash_rows;
 use crate::execute::collections::hidden_fields::Visible;
-use crate::execute::collections::shared::{FieldRows, Scan, random_ranks};
+use crate::execute::collections::shared::{FieldRows, Scan, picks_reply, random_ranks};
 use crate::execute::keys::Keys;
 use crate::execute::stop::{CommandResult, Stop};
 use crate::planted::{Bug, planted};
@@ -175,12 +175,8 @@ pub(in crate::execute) fn random(
         }
         (field, _) => budget.bulk(field),
     };
-    let mut picks: Vec<_> = ranks.into_iter().map(element).collect::<Result<_, _>>()?;
-    Ok(if flags & HAS_COUNT != 0 {
-        Reply::Array(picks)
-    } else {
-        picks.pop().unwrap_or(Reply::Null)
-    })
+    let picks = ranks.into_iter().map(element).collect::<Result<_, _>>()?;
+    Ok(picks_reply(picks, flags, Reply::Array))
 }
 
 pub(in crate::execute) fn scan(

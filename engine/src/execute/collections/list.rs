@@ -10,7 +10,7 @@ use crate::command::flags::TOUCHES;
 use crate::command::flags::list::{AFTER, FROM_TAIL, IF_EXISTS, TO_TAIL};
 use crate::command::flags::random::HAS_COUNT;
 use crate::command::parse_integer;
-use crate::execute::collections::shared::{flattened, ranks};
+use crate::execute::collections::shared::{flattened, picks_reply, ranks};
 use crate::execute::event_names;
 use crate::execute::keys::Keys;
 use crate::execute::operands::KeyList;
@@ -255,11 +255,7 @@ pub(in crate::execute) fn position(
             found.push(budget.element(Reply::count(index))?);
         }
     }
-    Ok(if flags & HAS_COUNT != 0 {
-        Reply::Array(found)
-    } else {
-        found.pop().unwrap_or(Reply::Null)
-    })
+    Ok(picks_reply(found, flags, Reply::Array))
 }
 
 /// The ranks of an element among the `len_max` rows at one end, beginning there.

@@ -3,9 +3,8 @@
 use crate::command::encoding::EncodedArgs;
 use crate::command::error::CommandError;
 use crate::command::flags::ORDERED;
-use crate::command::flags::random::HAS_COUNT;
 use crate::command::parse_integer;
-use crate::execute::collections::shared::{FieldRows, Scan, random_ranks, to_count};
+use crate::execute::collections::shared::{FieldRows, Scan, picks_reply, random_ranks, to_count};
 use crate::execute::keys::Keys;
 use crate::execute::stop::CommandResult;
 use crate::execute::work_budget::WorkBudget;
@@ -213,11 +212,6 @@ fn picks(
         return listed(set.range(0..set.len()), flags, budget);
     }
     ranks.iter().map(|&rank| budget.bulk(member_of(set.row(rank)))).collect()
-}
-
-/// A `list` of the picks if the client has given a count, or else the only one.
-fn picks_reply(mut picks: Vec<Reply>, flags: u8, list: fn(Vec<Reply>) -> Reply) -> Reply {
-    if flags & HAS_COUNT != 0 { list(picks) } else { picks.pop().unwrap_or(Reply::Null) }
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use smallvec::SmallVec;
 
 use crate::Reply;
 use crate::command::error::CommandError;
+use crate::command::flags::random::HAS_COUNT;
 use crate::command::glob;
 use crate::execute::work_budget::WorkBudget;
 use crate::store::collection::{put_number, take_row};
@@ -213,6 +214,15 @@ pub(super) fn random_ranks(
         if other == step { own } else { moved.insert(other, own).unwrap_or(other) }
     };
     Ok((0..wanted).map(pick).collect())
+}
+
+/// A `list` of the picks if the client has given a count, or else the only one.
+pub(super) fn picks_reply(
+    mut picks: Vec<Reply>,
+    flags: u8,
+    list: fn(Vec<Reply>) -> Reply,
+) -> Reply {
+    if flags & HAS_COUNT != 0 { list(picks) } else { picks.pop().unwrap_or(Reply::Null) }
 }
 
 /// The ranks from `start` to `stop` among `len`. Both are inclusive, and count from the end if they

@@ -12,12 +12,12 @@ pub(in crate::execute) use rows::{Entry, SortedSet, build, put_all};
 
 use crate::command::encoding::EncodedArgs;
 use crate::command::error::CommandError;
-use crate::command::flags::random::{HAS_COUNT, WITH_VALUES};
+use crate::command::flags::random::WITH_VALUES;
 use crate::command::flags::zadd::{CH, GT, INCR, LT, NX, XX};
 use crate::command::flags::zset::{REV, SINGLE, WITH_SCORES};
 use crate::command::format_double;
 use crate::command::span::{Score, Span};
-use crate::execute::collections::shared::{Scan, flattened, random_ranks, to_count};
+use crate::execute::collections::shared::{Scan, flattened, picks_reply, random_ranks, to_count};
 use crate::execute::keys::Keys;
 use crate::execute::stop::{CommandResult, Stop};
 use crate::execute::work_budget::WorkBudget;
@@ -257,11 +257,8 @@ pub(in crate::execute) fn random(
 ) -> CommandResult {
     let (set, budget) = (SortedSet::at(keys, key)?, keys.budget());
     let picks = random_ranks(set.len(), count, budget)?.into_iter().map(|rank| set.entry(rank));
-    let mut picks = show(picks, flags & WITH_VALUES != 0, budget)?;
-    if flags & HAS_COUNT == 0 {
-        return Ok(picks.pop().unwrap_or(Reply::Null));
-    }
-    Ok(Reply::Array(picks))
+    let picks = show(picks, flags & WITH_VALUES != 0, budget)?;
+    Ok(picks_reply(picks, flags, Reply::Array))
 }
 
 pub(in crate::execute) fn scan(
