@@ -13,41 +13,67 @@ use crate::command::tiny_limits::effective;
 pub(crate) const MISSING: &str = "is not supported by Coracle)";
 
 /// Why a command fails. It has changed nothing, and sending it again unchanged does not help.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum CommandError {
+    #[error("ERR syntax error")]
     Syntax,
     /// With the name of the command.
+    #[error("ERR wrong number of arguments for '{0}' command")]
     WrongArity(&'static str),
     /// With the name of the command.
+    #[error("ERR invalid expire time in '{0}' command")]
     InvalidExpiry(&'static str),
+    #[error("ERR value is not an integer or out of range")]
     NotAnInteger,
+    #[error("ERR value is not a valid float")]
     NotAFloat,
+    #[error("ERR increment would produce NaN or Infinity")]
     NotFinite,
+    #[error("ERR increment or decrement would overflow")]
     Overflow,
+    #[error("ERR offset is out of range")]
     OffsetOutOfRange,
+    #[error("ERR key is longer than {KEY_BYTES_MAX} bytes")]
     KeyTooLong,
     /// An entry would make or change a long string. The text is a part of the log format.
+    #[error("ERR string exceeds maximum allowed size (proto-max-bulk-len)")]
     ValueTooLong,
+    #[error("{}: a string may have {STRING_BYTES_MAX} bytes", Self::ValueTooLong)]
     StringTooLong,
+    #[error(
+        "ERR argument exceeds maximum allowed size: an element, a field with its value, or a \
+         stream entry may have {VALUE_BYTES_MAX} bytes"
+    )]
     ElementTooLong,
+    #[error("ERR string exceeds maximum allowed size (proto-max-bulk-len)")]
     ValueTooLongForRedis,
     /// With the bytes of the encoded command.
+    #[error("ERR command of {0} bytes is larger than {REQUEST_BYTES_MAX} bytes")]
     CommandTooLong(usize),
+    #[error("ERR no such key")]
     NoSuchKey,
+    #[error("BUSYKEY Target key name already exists.")]
     BusyKey,
     /// The payload of `RESTORE` has the right checksum, but holds no possible value.
+    #[error("ERR Bad data format")]
     BadPayload,
+    #[error("WRONGTYPE Operation against a key holding the wrong kind of value")]
     WrongType,
     /// An error with a code of its own, such as `NOGROUP`: its whole text.
+    #[error("{0}")]
     Coded(Cow<'static, str>),
     /// An error that only one command has, with its text after `ERR`.
+    #[error("ERR {0}")]
     Other(Cow<'static, str>),
     /// A limit that only one command has, or a feature that Coracle lacks: its whole text.
+    #[error("{0}")]
     Limit(String),
     /// A command or option that is newer than Redis 7.2: its whole text. It is a limit, but a
     /// script may catch it, because libraries find out that way what their server has.
+    #[error("{0}")]
     Missing(String),
     /// A `HELP` subcommand. It names no key, so its parser ends with these lines as the reply.
+    #[error("{}", .0.join(" "))]
     Help(&'static [&'static str]),
 }
 
@@ -100,48 +126,6 @@ impl CommandError {
         Self::other(format!(
             "unknown subcommand or wrong number of arguments for '{shown}'. Try {name} HELP."
         ))
-    }
-}
-
-impl fmt::Display for CommandError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Syntax => f.write_str("ERR syntax error"),
-            Self::WrongArity(name) => {
-                write!(f, "ERR wrong number of arguments for '{name}' command")
-            }
-            Self::InvalidExpiry(name) => write!(f, "ERR invalid expire time in '{name}' command"),
-            Self::NotAnInteger => f.write_str("ERR value is not an integer or out of range"),
-            Self::NotAFloat => f.write_str("ERR value is not a valid float"),
-            Self::NotFinite => f.write_str("ERR increment would produce NaN or Infinity"),
-            Self::Overflow => f.write_str("ERR increment or decrement would overflow"),
-            Self::OffsetOutOfRange => f.write_str("ERR offset is out of range"),
-            Self::KeyTooLong => write!(f, "ERR key is longer than {KEY_BYTES_MAX} bytes"),
-            Self::ValueTooLong | Self::ValueTooLongForRedis => {
-                f.write_str("ERR string exceeds maximum allowed size (proto-max-bulk-len)")
-            }
-            Self::StringTooLong => {
-                write!(f, "{}: a string may have {STRING_BYTES_MAX} bytes", Self::ValueTooLong)
-            }
-            Self::ElementTooLong => write!(
-                f,
-                "ERR argument exceeds maximum allowed size: an element, a field with its value, or \
-                 a stream entry may have {VALUE_BYTES_MAX} bytes"
-            ),
-            Self::CommandTooLong(bytes) => {
-                write!(f, "ERR command of {bytes} bytes is larger than {REQUEST_BYTES_MAX} bytes")
-            }
-            Self::NoSuchKey => f.write_str("ERR no such key"),
-            Self::BusyKey => f.write_str("BUSYKEY Target key name already exists."),
-            Self::BadPayload => f.write_str("ERR Bad data format"),
-            Self::WrongType => {
-                f.write_str("WRONGTYPE Operation against a key holding the wrong kind of value")
-            }
-            Self::Coded(text) => f.write_str(text),
-            Self::Limit(text) | Self::Missing(text) => f.write_str(text),
-            Self::Other(text) => write!(f, "ERR {text}"),
-            Self::Help(lines) => f.write_str(&lines.join(" ")),
-        }
     }
 }
 
