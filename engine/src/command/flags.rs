@@ -5,7 +5,7 @@
 
 /// Marks a command that depends on its timestamp. The leader replaces that with log time, if the
 /// group has any. The expiry of such a command is a time to live, the expiry minus the timestamp,
-/// and moves with the timestamp. Nodes that do not know the flag read it as a Unix time.
+/// and moves with the timestamp.
 pub(crate) const TIMED: u8 = 1 << 7;
 
 /// Marks a write that ends with a [`SessionTag`](super::SessionTag).
@@ -82,7 +82,7 @@ pub(crate) mod scan {
     /// No key matches, because the `TYPE` option names a type that does not exist.
     pub(crate) const NOTHING: u8 = 1;
     /// The bits with the type that keys must have: 0 for any, otherwise its position in [`TYPES`],
-    /// counted from 1. Nodes that ignore them have only strings.
+    /// counted from 1.
     pub(crate) const TYPE: u8 = 7 << TYPE_SHIFT;
     const TYPE_SHIFT: u32 = 1;
     const TYPES: [&str; 6] = ["string", "hash", "list", "set", "zset", "stream"];
@@ -99,8 +99,7 @@ pub(crate) mod scan {
     }
 }
 
-/// Flag of `Op::Flush`: only the database of the header. A node that ignores it has only database
-/// 0, and gets no flush of another.
+/// Flag of `Op::Flush`: only the database of the header.
 pub(crate) const ONE_DATABASE: u8 = 1;
 
 /// Flags of `Op::Splice`, beside [`set::KEEP_TTL`].
@@ -124,7 +123,7 @@ pub(crate) mod restore {
     pub(crate) const STREAM: u8 = 5;
     /// `Op::Restore`: also if the key exists.
     pub(crate) const REPLACE: u8 = 8;
-    /// The fields of a hash come with their times; for `Op::RestoreLarge`, they may.
+    /// The fields of a hash come with their times. `Op::RestoreLarge` always has the flag.
     pub(crate) const FIELD_TIMES: u8 = 16;
 }
 

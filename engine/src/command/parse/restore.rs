@@ -56,7 +56,7 @@ pub(super) fn restore(mut args: Arguments<'_>, mut header: Header) -> Parsed {
         Ok((kind, elements)) => {
             elements::command(header.with_flags(kind | replace), &[key], &elements)
         }
-        // As a `SET` it needs no new feature level, and a long value stays in the log.
+        // As a `SET`, a long value stays in the log.
         Err(string) => {
             let flags = if replaces { set::BUSY } else { set::NX | set::BUSY };
             Ok(Header { op: Op::Set, ..header.with_flags(flags) }.encode(&[key, &string]))

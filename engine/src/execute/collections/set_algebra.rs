@@ -24,7 +24,7 @@ pub(in crate::execute) fn combine(
     flags: u8,
 ) -> CommandResult {
     let rows = combined(sets(keys, sources)?, flags, keys.budget())?;
-    // Only a coordinator computes this reply, so its order needs no feature level.
+    // Only a coordinator computes this reply, so its order is no part of the log format.
     Ok(Reply::Set(listed(rows.iter().copied(), ORDERED, keys.budget())?))
 }
 
