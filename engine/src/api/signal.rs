@@ -35,69 +35,18 @@ pub enum Signal {
     /// The answer to a `Lease`, with its two fields and the sender's epoch: where it follows the
     /// receiver in that epoch, it elects nobody for [`PROMISE_MS`](crate::PROMISE_MS).
     Promise(u64, u64, u64),
-}
-
-/// A signal for the reads of followers. These are no variants of [`Signal`], because programs may
-/// match on all of those.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ReadSignal {
-    /// The sender follows the receiver in this group and term. Has the number of its read round.
+    /// Asks for a read index: the sender follows the receiver in this group and term. Has the
+    /// number of its read round.
     Ask(GroupId, Term, u64),
     /// The answer to an `Ask`, with its fields, the commit index, and log time (0 without one).
     /// An index of 0 is a refusal.
     Index(GroupId, Term, u64, LogIndex, u64),
 }
 
-/// A signal of either type.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum AnySignal {
-    Public(Signal),
-    Read(ReadSignal),
-}
-
-impl AnySignal {
-    /// The signals in `bytes`, up to the first that is malformed.
-    pub(crate) fn all(mut bytes: &[u8]) -> impl Iterator<Item = Self> {
-        std::iter::from_fn(move || match bytes.first()? {
-            13 | 14 => ReadSignal::read(&mut bytes).map(Self::Read),
-            _ => Signal::read(&mut bytes).map(Self::Public),
-        })
-    }
-
-    pub(crate) const fn public(self) -> Option<Signal> {
-        match self {
-            Self::Public(signal) => Some(signal),
-            Self::Read(_) => None,
-        }
-    }
-}
-
-impl ReadSignal {
-    pub(crate) fn write(self, out: &mut Vec<u8>) {
-        match self {
-            Self::Ask(group, term, round) => put_group(out, 13, group, &[term.get(), round]),
-            Self::Index(group, term, round, index, time) => {
-                put_group(out, 14, group, &[term.get(), round, index.get(), time]);
-            }
-        }
-    }
-
-    fn read(bytes: &mut &[u8]) -> Option<Self> {
-        let [kind] = take(bytes)?;
-        let group = GroupId::new(u32::from_le_bytes(take(bytes)?));
-        let (term, round) = (Term::new(word(bytes)?), word(bytes)?);
-        Some(match kind {
-            13 => Self::Ask(group, term, round),
-            _ => Self::Index(group, term, round, LogIndex::new(word(bytes)?), word(bytes)?),
-        })
-    }
-}
-
 impl Signal {
-    /// The signals in `bytes`, up to the first that is malformed. Those for the reads of followers
-    /// are left out.
-    pub fn all(bytes: &[u8]) -> impl Iterator<Item = Self> {
-        AnySignal::all(bytes).filter_map(AnySignal::public)
+    /// The signals in `bytes`, up to the first that is malformed.
+    pub fn all(mut bytes: &[u8]) -> impl Iterator<Item = Self> {
+        std::iter::from_fn(move || Self::read(&mut bytes))
     }
 
     /// The Raft message that the signal stands for, if any.
@@ -158,6 +107,10 @@ impl Signal {
             Self::Follows(group, term, epoch) => put(10, group, &[term.get(), epoch]),
             Self::Lease(round, at) => put_words(out, 11, &[round, at]),
             Self::Promise(round, at, epoch) => put_words(out, 12, &[round, at, epoch]),
+            Self::Ask(group, term, round) => put(13, group, &[term.get(), round]),
+            Self::Index(group, term, round, index, time) => {
+                put(14, group, &[term.get(), round, index.get(), time]);
+            }
         }
     }
 
@@ -180,6 +133,8 @@ impl Signal {
             4 => Self::Quiescent(group, Term::new(word()?)),
             5 => Self::Wake(group),
             10 => Self::Follows(group, Term::new(word()?), word()?),
+            13 => Self::Ask(group, Term::new(word()?), word()?),
+            14 => Self::Index(group, Term::new(word()?), word()?, LogIndex::new(word()?), word()?),
             _ => return None,
         })
     }
@@ -226,6 +181,8 @@ mod tests {
             Signal::Follows(group, term, 1),
             Signal::Lease(3, 500),
             Signal::Promise(3, 500, 1),
+            Signal::Ask(group, term, 3),
+            Signal::Index(group, term, 3, index, 2),
         ];
         let mut bytes = Vec::new();
         signals.iter().for_each(|signal| signal.write(&mut bytes));

@@ -3,7 +3,7 @@
 use coracle_raft::{GroupId, Message, Payload};
 
 use crate::api::peer::PeerMessage;
-use crate::api::signal::{ReadSignal, Signal};
+use crate::api::signal::Signal;
 use crate::sorted::SortedMap;
 use crate::{ClusterMap, CoreAddr};
 
@@ -46,17 +46,9 @@ impl SignalQueue {
 
     /// Returns false if the core does not read signals.
     pub(crate) fn push(&mut self, to: CoreAddr, signal: Signal) -> bool {
-        self.write(to, |bytes| signal.write(bytes))
-    }
-
-    pub(crate) fn push_read(&mut self, to: CoreAddr, signal: ReadSignal) {
-        self.write(to, |bytes| signal.write(bytes));
-    }
-
-    fn write(&mut self, to: CoreAddr, write: impl FnOnce(&mut Vec<u8>)) -> bool {
         let Some(bytes) = self.by_core.get_mut(&to) else { return false };
         if bytes.len() < BYTES_MAX {
-            write(bytes);
+            signal.write(bytes);
         }
         self.has_any = true;
         true

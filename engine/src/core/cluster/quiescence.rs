@@ -9,7 +9,7 @@
 use coracle_raft::{GroupId, LogIndex, NodeId, Term};
 
 use crate::CoreAddr;
-use crate::api::signal::{AnySignal, Signal};
+use crate::api::signal::Signal;
 use crate::core::Core;
 use crate::core::context::Context;
 use crate::core::groups::Activity;
@@ -26,18 +26,11 @@ impl Core {
             self.ctx.counters.ignored_messages += 1;
             return;
         }
-        let mut coming = AnySignal::all(bytes).map(|it| it.public()?.stepped_group());
+        let mut coming = Signal::all(bytes).map(Signal::stepped_group);
         let first = [coming.next().flatten(), coming.next().flatten()];
         let mut ahead = Lookahead::new(&self.ctx.groups, first);
-        for signal in AnySignal::all(bytes) {
+        for signal in Signal::all(bytes) {
             ahead.advance(&self.ctx.groups, coming.next().flatten());
-            let signal = match signal {
-                AnySignal::Public(signal) => signal,
-                AnySignal::Read(signal) => {
-                    follower_reads::take_signal(&mut self.ctx, from, signal);
-                    continue;
-                }
-            };
             if !take_signal(&mut self.ctx, from, signal)
                 && let Some((group, message)) = signal.to_message(from.node, me.node)
             {
@@ -139,6 +132,16 @@ fn take_signal(ctx: &mut Context, from: CoreAddr, signal: Signal) -> bool {
             if let Some(now) = ctx.lease_clock() {
                 ctx.read_rounds.on_promise(from, (round, at), epoch, now);
             }
+            None
+        }
+        Signal::Ask(id, term, round) => {
+            let found =
+                ctx.groups.get(id).and_then(|it| it.read_index_for(from.node, term, &ctx.clocks));
+            let (index, time) = found.unwrap_or_default();
+            Some(Signal::Index(id, term, round, index, time))
+        }
+        Signal::Index(id, term, round, index, time) => {
+            follower_reads::take_index(ctx, id, (from.node, term), (round, index, time));
             None
         }
         Signal::Ping => Some(Signal::Pong),

@@ -4,9 +4,8 @@
 //! for. The questions and answers are signals, so each core gets one message, and no group needs a
 //! turn for them.
 
-use coracle_raft::GroupId;
+use coracle_raft::{GroupId, LogIndex, NodeId, Term};
 
-use crate::api::signal::ReadSignal;
 use crate::command::encoding::Op;
 use crate::core::context::Context;
 use crate::request::{Origin, Task};
@@ -59,31 +58,27 @@ pub(super) fn patience_ticks(ctx: &Context) -> u8 {
     u8::try_from(ctx.config.heartbeat_ticks + 1).unwrap_or(u8::MAX)
 }
 
-pub(in crate::core) fn take_signal(ctx: &mut Context, from: CoreAddr, signal: ReadSignal) {
-    match signal {
-        ReadSignal::Ask(id, term, round) => {
-            let found =
-                ctx.groups.get(id).and_then(|it| it.read_index_for(from.node, term, &ctx.clocks));
-            let (index, time) = found.unwrap_or_default();
-            ctx.outgoing.signals().push_read(from, ReadSignal::Index(id, term, round, index, time));
+/// Takes a leader's answer, a [`Signal::Index`](crate::Signal::Index).
+pub(in crate::core) fn take_index(
+    ctx: &mut Context,
+    id: GroupId,
+    leader: (NodeId, Term),
+    (round, index, time): (u64, LogIndex, u64),
+) {
+    let Context { groups, read_rounds, clocks, out, ticks, .. } = ctx;
+    read_rounds.note_answer(round);
+    if !groups.contains(id) || !read_rounds.is_sent(round) {
+        return;
+    }
+    groups.change_reads(id, |group| {
+        if group.read_index_arrived(leader, (round, index, time), clocks) {
+            read_rounds.asks.note_index(id, round, index);
+        } else {
+            group.pause_follower_reads(*ticks);
+            group.give_up_follower_reads(out);
         }
-        ReadSignal::Index(id, term, round, index, time) => {
-            let Context { groups, read_rounds, clocks, out, ticks, .. } = ctx;
-            read_rounds.note_answer(round);
-            if !groups.contains(id) || !read_rounds.is_sent(round) {
-                return;
-            }
-            groups.change_reads(id, |group| {
-                if group.read_index_arrived((from.node, term), (round, index, time), clocks) {
-                    read_rounds.asks.note_index(id, round, index);
-                } else {
-                    group.pause_follower_reads(*ticks);
-                    group.give_up_follower_reads(out);
-                }
-            });
-            if groups[id].has_reads_for_turn() || groups[id].has_unapplied() {
-                groups.mark(id);
-            }
-        }
+    });
+    if groups[id].has_reads_for_turn() || groups[id].has_unapplied() {
+        groups.mark(id);
     }
 }

@@ -3,7 +3,7 @@
 use coracle_raft::{GroupId, LogIndex, Term};
 
 use crate::ClusterMap;
-use crate::api::signal::ReadSignal;
+use crate::api::signal::Signal;
 use crate::core::groups::Groups;
 use crate::group::signal_queue::SignalQueue;
 use crate::planted::{Bug, planted};
@@ -65,13 +65,13 @@ impl Asks {
             let Some(group) = groups.get(id) else { continue };
             let term = group.raft.term();
             if planted(Bug::FollowerAsksOldLeader) {
-                let ask = ReadSignal::Ask(id, Term::new(term.get().saturating_sub(1)), round);
+                let ask = Signal::Ask(id, Term::new(term.get().saturating_sub(1)), round);
                 group
                     .members()
                     .into_iter()
-                    .for_each(|node| signals.push_read(map.replica_at(id, node), ask));
+                    .for_each(|node| _ = signals.push(map.replica_at(id, node), ask));
             } else if let Some(leader) = group.leader_to_ask() {
-                signals.push_read(map.replica_at(id, leader), ReadSignal::Ask(id, term, round));
+                signals.push(map.replica_at(id, leader), Signal::Ask(id, term, round));
                 has_asked = true;
             }
         }
