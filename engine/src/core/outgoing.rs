@@ -64,16 +64,15 @@ impl Outgoing {
         self.sends.extend(cores.into_iter().map(|to| (to, message.clone())));
     }
 
-    /// Sends a Raft message, as a signal if it has that form and its receiver reads signals.
+    /// Sends a Raft message, as a signal if it has that form.
     #[inline]
     pub(super) fn send_raft(&mut self, map: &ClusterMap, group: GroupId, message: Message) {
         self.signals.send(map, group, message, &mut self.sends);
     }
 
-    /// Returns false if the core does not read signals.
     #[inline]
-    pub(super) fn signal(&mut self, to: CoreAddr, signal: Signal) -> bool {
-        self.signals.push(to, signal)
+    pub(super) fn signal(&mut self, to: CoreAddr, signal: Signal) {
+        self.signals.push(to, signal);
     }
 
     /// The queue of signals, for groups and read rounds.

@@ -13,7 +13,7 @@ const BYTES_MAX: usize = 4 << 20;
 /// Encoded signals by receiver.
 #[derive(Debug)]
 pub(crate) struct SignalQueue {
-    /// Has the cores that read signals.
+    /// Has an entry for each peer core.
     by_core: SortedMap<CoreAddr, Vec<u8>>,
     has_any: bool,
 }
@@ -32,8 +32,9 @@ impl SignalQueue {
         sends: &mut Vec<(CoreAddr, PeerMessage)>,
     ) {
         let to = map.replica_at(group, message.to);
-        if !Signal::of(group, &message).is_some_and(|signal| self.push(to, signal)) {
-            sends.push((to, PeerMessage::Raft { group, message }));
+        match Signal::of(group, &message) {
+            Some(signal) => self.push(to, signal),
+            None => sends.push((to, PeerMessage::Raft { group, message })),
         }
     }
 
@@ -44,14 +45,13 @@ impl SignalQueue {
         }
     }
 
-    /// Returns false if the core does not read signals.
-    pub(crate) fn push(&mut self, to: CoreAddr, signal: Signal) -> bool {
-        let Some(bytes) = self.by_core.get_mut(&to) else { return false };
+    /// Drops a signal for a node that the layout lacks: a membership may name one.
+    pub(crate) fn push(&mut self, to: CoreAddr, signal: Signal) {
+        let Some(bytes) = self.by_core.get_mut(&to) else { return };
         if bytes.len() < BYTES_MAX {
             signal.write(bytes);
         }
         self.has_any = true;
-        true
     }
 
     pub(crate) const fn has_any(&self) -> bool {

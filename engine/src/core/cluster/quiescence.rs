@@ -102,8 +102,10 @@ fn may_quiesce(ctx: &Context, group: &Group) -> bool {
 fn take_signal(ctx: &mut Context, from: CoreAddr, signal: Signal) -> bool {
     let answer = match signal {
         Signal::Heartbeat(id, term, commit, round) => {
-            let is_taken = take_heartbeat(ctx, id, from.node, term, commit, round);
-            return is_taken && ctx.outgoing.signal(from, Signal::Echo(id, term, round));
+            if !take_heartbeat(ctx, id, from.node, term, commit, round) {
+                return false;
+            }
+            Some(Signal::Echo(id, term, round))
         }
         Signal::Echo(..) | Signal::Accepted(..) => return false,
         Signal::Quiescent(id, term) => {

@@ -69,7 +69,7 @@ impl Asks {
                 group
                     .members()
                     .into_iter()
-                    .for_each(|node| _ = signals.push(map.replica_at(id, node), ask));
+                    .for_each(|node| signals.push(map.replica_at(id, node), ask));
             } else if let Some(leader) = group.leader_to_ask() {
                 signals.push(map.replica_at(id, leader), Signal::Ask(id, term, round));
                 has_asked = true;
