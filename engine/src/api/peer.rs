@@ -94,13 +94,11 @@ pub enum PeerMessage {
     },
     /// A forwarded command.
     Forward(Forward),
-    /// A forwarded write that the receiver may append only as leader of this term. Only releases
-    /// before 0.5.0 sent it to other nodes. Within a node, term 0 marks a read that a follower may
-    /// serve.
+    /// A read that the receiver may serve as a follower. Only cores of the same node send it.
     ForwardIn {
-        /// The term.
+        /// Always 0. Frames have this field, because releases before 0.5.0 sent writes with a term.
         term: Term,
-        /// The write.
+        /// The read.
         forward: Forward,
     },
     /// The answer to a [`Forward`].

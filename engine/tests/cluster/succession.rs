@@ -3,8 +3,8 @@
 use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::command::decode;
 use coracle_engine::testing::{addr, show};
-use coracle_engine::{CoreAddr, Forward, Input, PeerMessage, Reply, Token};
-use coracle_raft::{GroupId, Term};
+use coracle_engine::{CoreAddr, Reply, Token};
+use coracle_raft::GroupId;
 
 use crate::pipeline::together;
 
@@ -72,25 +72,6 @@ fn commands_to_a_leader_that_ends_go_to_the_next_one() {
     cluster.start(old.node.get());
     cluster.wait_for_leaders();
     cluster.assert_replicas_agree();
-}
-
-/// A write that was meant for a leader of an earlier term may have been executed since.
-#[test]
-fn a_leader_takes_no_write_that_was_meant_for_an_earlier_term() {
-    let (mut cluster, leader, from) = one_group();
-    let at = cluster.wall();
-    let status = cluster.core(leader).group_status(GroupId::new(0)).expect("it leads");
-    let now = status.term.get();
-    for (term, is_taken) in [(now - 1, false), (now, true), (now + 1, false)] {
-        let before = cluster.core(leader).stats().proposals;
-        let command = decode(&[b"INCR", b"n"], at).expect("a command");
-        let forward = Forward::new(term, at, &command);
-        let message = PeerMessage::ForwardIn { term: Term::new(term), forward };
-        cluster.core_mut(leader).handle(Input::Peer { from, message });
-        cluster.run(TICK);
-        let taken = cluster.core(leader).stats().proposals - before;
-        assert_eq!(taken, u64::from(is_taken), "term {term} of {now}");
-    }
 }
 
 /// A leadership that is handed over under load leaves nothing open: the old leader goes on and

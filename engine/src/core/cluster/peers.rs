@@ -41,10 +41,11 @@ impl Core {
                     self.step(group, message);
                 }
             }
-            PeerMessage::Forward(forward) => self.take_forward(from, link, forward, None),
-            PeerMessage::ForwardIn { term, forward } => {
-                self.take_forward(from, link, forward, Some(term));
+            PeerMessage::Forward(forward) => self.take_forward(from, link, forward, false),
+            PeerMessage::ForwardIn { forward, .. } if from.node == ctx.config.addr.node => {
+                self.take_forward(from, link, forward, true);
             }
+            PeerMessage::ForwardIn { .. } => ctx.counters.ignored_messages += 1,
             PeerMessage::ForwardReply { id, outcome } => self.forward_reply(from, id, outcome),
             PeerMessage::Leads(led) => self.leads(from, &led),
             PeerMessage::Digests(report) => {

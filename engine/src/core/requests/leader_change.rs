@@ -75,14 +75,13 @@ impl Core {
         ctx.outgoing.send(to, message);
     }
 
-    /// Handles a forwarded command. If `term` is given, only a leader of that term may take it: a
-    /// sender of an earlier version may have sent it to the next one since.
+    /// Handles a forwarded command. `is_for_follower`: see [`Task::is_for_follower`].
     pub(in crate::core) fn take_forward(
         &mut self,
         from: CoreAddr,
         link: u32,
         forward: Forward,
-        term: Option<Term>,
+        is_for_follower: bool,
     ) {
         self.ctx.counters.forwards_received += 1;
         let Forward { id, at, slot, access, payload } = forward;
@@ -105,16 +104,9 @@ impl Core {
             if task.command.is_local_fetch() {
                 task.read_mode = ReadMode::AnyReplica;
             }
-            task.is_for_follower = term == Some(ANY_REPLICA);
+            task.is_for_follower = is_for_follower;
         }
-        let leads_in = |term| {
-            let group = self.ctx.groups.get(group);
-            group.is_some_and(|group| group.leads() && group.raft.term() == term)
-        };
-        match task.is_for_follower || term.is_none_or(leads_in) {
-            true => self.route(task),
-            false => self.route_to_leader(group, None, task),
-        };
+        self.route(task);
     }
 
     /// Handles the list of groups that `from` leads.
