@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use coracle_raft::{GroupId, ReadPolicy};
+use coracle_raft::GroupId;
 
 use crate::{ClusterMap, CoreAddr};
 
@@ -66,12 +66,9 @@ pub struct CoreConfig {
     /// Bytes of payload that the log can put into [one write](crate::LogWriter::begin_write).
     /// Default: 32 MiB.
     pub write_bytes_max: usize,
-    /// How a leader confirms linearizable reads. Default: by a quorum (ReadIndex).
-    pub read: ReadPolicy,
-    /// Leader leases, with [`ReadPolicy::Quorum`]: leaders serve reads without a round while a
-    /// quorum has promised to elect nobody, and followers give such promises. They go by
-    /// [`crate::Input::Boot`]. After a process with this, one without it must not start for
-    /// [`PROMISE_MS`]. Default: false.
+    /// Leader leases: leaders serve reads without a round while a quorum has promised to elect
+    /// nobody, and followers give such promises. They go by [`crate::Input::Boot`]. After a process
+    /// with this, one without it must not start for [`PROMISE_MS`]. Default: false.
     pub has_leases: bool,
     /// Interval at which a core announces the groups that it leads. Default: 20.
     pub leads_interval_ticks: u32,
@@ -139,7 +136,6 @@ impl CoreConfig {
             computed_bytes_max: 8 << 20,
             segment_bytes: 64 << 20,
             write_bytes_max: 32 << 20,
-            read: ReadPolicy::Quorum,
             has_leases: false,
             leads_interval_ticks: 20,
             balance_after_ticks: 200,
@@ -188,7 +184,6 @@ impl CoreConfig {
         raft.cache_bytes_max = (self.cache_bytes_max / groups).max(256 << 10);
         raft.recent_bytes_max = (RECENT_BYTES / groups).max(16 << 10);
         raft.uncommitted_bytes_max = self.inflight_bytes_max;
-        raft.read = self.read;
         raft
     }
 }

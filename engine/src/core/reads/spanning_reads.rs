@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use coracle_raft::{GroupId, Payload, ReadPolicy};
+use coracle_raft::{GroupId, Payload};
 
 use crate::api::peer::PeerMessage;
 use crate::command::encoding::CommandView;
@@ -92,9 +92,7 @@ impl Core {
     }
 
     fn may_read_spanning(&self) -> bool {
-        let config = &self.ctx.config;
-        let is_on = config.read == ReadPolicy::Quorum;
-        is_on && self.shares.have_room() && self.spanning_reads.open.len() < OPEN_MAX
+        self.shares.have_room() && self.spanning_reads.open.len() < OPEN_MAX
     }
 
     fn open_spanning(&mut self, begun: Begun, reads: Reads) {

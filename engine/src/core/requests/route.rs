@@ -1,7 +1,7 @@
 //! Routing: a command is executed here, forwarded, redirected, or parked until its group has a
 //! leader.
 
-use coracle_raft::{GroupId, LogIndex, NodeId, ProposeError, ReadPolicy};
+use coracle_raft::{GroupId, LogIndex, NodeId, ProposeError};
 
 use crate::command::encoding::{CommandView, Op};
 use crate::command::{Access, Command, KEY_BYTES_MAX};
@@ -339,11 +339,9 @@ impl Core {
             ctx.groups.mark(id);
             return Routed::Held;
         }
-        let shares = ctx.config.read == ReadPolicy::Quorum;
         let now = ctx.lease_clock();
-        ctx.groups.change_reads(id, |group| match shares {
-            true => ctx.counters.lease_reads += u64::from(ctx.read_rounds.read(group, task, now)),
-            false => group.read(task),
+        ctx.groups.change_reads(id, |group| {
+            ctx.counters.lease_reads += u64::from(ctx.read_rounds.read(group, task, now));
         });
         if ctx.groups[id].has_reads_for_turn() {
             ctx.groups.mark(id);
