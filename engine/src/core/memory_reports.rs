@@ -1,6 +1,5 @@
 //! The state of a core's backpressure for memory; `space::memory` has the rules.
 
-use std::cmp::Ordering;
 use std::sync::Arc;
 
 use crate::CoreAddr;
@@ -8,40 +7,16 @@ use crate::core::removed_jobs::RemovedJobs;
 use crate::store::Totals;
 use crate::store::backlog::Backlog;
 
-/// How much of a node's memory for data is left. The levels are ordered as they are listed, and
-/// their numbers are their codes in messages.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+/// How much of a node's memory for data is left, from the most to the least.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum MemoryLevel {
     #[default]
-    Ample = 0,
+    Ample,
     /// The reserve may soon apply, so all cores look out for moved jobs.
-    Near = 3,
+    Near,
     /// Only the reserve for workers: producers may not make long lists grow.
-    Low = 1,
-    Full = 2,
-}
-
-impl MemoryLevel {
-    /// By their codes in messages.
-    pub(super) const ALL: [Self; 4] = [Self::Ample, Self::Low, Self::Full, Self::Near];
-}
-
-impl Ord for MemoryLevel {
-    fn cmp(&self, other: &Self) -> Ordering {
-        let rank = |level: &Self| match level {
-            Self::Ample => 0,
-            Self::Near => 1,
-            Self::Low => 2,
-            Self::Full => 3,
-        };
-        rank(self).cmp(&rank(other))
-    }
-}
-
-impl PartialOrd for MemoryLevel {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
+    Low,
+    Full,
 }
 
 /// What a core has told others about its memory, and has heard about theirs.

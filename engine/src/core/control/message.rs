@@ -21,6 +21,9 @@ const OBSTACLES: [Option<Obstacle>; 4] =
 /// The consents to an upgrade, indexed likewise.
 const CONSENTS: [UpgradeConsent; 3] =
     [UpgradeConsent::Given, UpgradeConsent::Pending, UpgradeConsent::Withheld];
+/// The levels of memory, indexed likewise. That is not their order.
+const MEMORY_LEVELS: [MemoryLevel; 4] =
+    [MemoryLevel::Ample, MemoryLevel::Low, MemoryLevel::Full, MemoryLevel::Near];
 
 /// A message between cores about configurations, shard moves, documents, and their state.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -120,7 +123,10 @@ impl Control {
                 (6, vec![id(group), last.term.get(), last.index.get(), next.get(), known_in.get()])
             }
             Self::LastBackup { unix_ms } => (7, vec![*unix_ms]),
-            Self::Memory(level) => (10, vec![*level as u64]),
+            Self::Memory(level) => {
+                let code = MEMORY_LEVELS.iter().position(|known| known == level);
+                (10, vec![code.expect("each level has a code") as u64])
+            }
             Self::ConditionWanted { sent_ms, finds_slow } => {
                 (11, vec![*sent_ms, u64::from(*finds_slow)])
             }
@@ -194,7 +200,7 @@ impl Control {
                     stored: StoredDocument { version, bytes: tail.into() },
                 }
             }
-            (10, &[code]) => Self::Memory(*MemoryLevel::ALL.get(usize::try_from(code).ok()?)?),
+            (10, &[code]) => Self::Memory(*MEMORY_LEVELS.get(usize::try_from(code).ok()?)?),
             (11, &[sent_ms, slow]) => Self::ConditionWanted { sent_ms, finds_slow: slow != 0 },
             (12, &[sent_ms, write_ms, replicas, busy, slow, replays]) => {
                 let [has_replicas, is_busy, is_slow, is_replaying] =
