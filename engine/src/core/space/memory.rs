@@ -7,9 +7,9 @@
 //! producers are stopped earlier: long lists do not grow into the last part of the budget.
 //! That helps only if their backlog is a large part of the data.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
-use std::sync::{Arc, OnceLock};
 
 use coracle_raft::{GroupId, NodeId};
 
@@ -47,21 +47,25 @@ pub struct MemoryBudget {
     reserved_bytes: AtomicU64,
     replaying_cores: AtomicU64,
     backlog: [AtomicUsize; 4],
-    removed: OnceLock<Arc<RemovedJobs>>,
-    large: OnceLock<Arc<LargeTurns>>,
+    removed: Arc<RemovedJobs>,
+    large: Arc<LargeTurns>,
 }
 
 impl MemoryBudget {
     /// An unused budget.
-    pub const fn new(capacity_bytes: u64) -> Self {
+    pub fn new(capacity_bytes: u64) -> Self {
         Self {
             capacity_bytes: AtomicU64::new(capacity_bytes),
             used_bytes: AtomicU64::new(0),
             reserved_bytes: AtomicU64::new(0),
             replaying_cores: AtomicU64::new(0),
             backlog: [const { AtomicUsize::new(0) }; 4],
-            removed: OnceLock::new(),
-            large: OnceLock::new(),
+            removed: Arc::default(),
+            large: Arc::new(LargeTurns {
+                room_bytes: [u64::MAX; 2].map(AtomicU64::new),
+                next_ticket: AtomicU64::new(0),
+                served_ticket: AtomicU64::new(0),
+            }),
         }
     }
 
@@ -92,22 +96,14 @@ impl MemoryBudget {
     /// Says how much memory a large command may take if it begins now, and how much it could if no
     /// client held any. One runs at a time. Default: unlimited.
     pub fn set_workspace_bytes(&self, free: u64, max: u64) {
-        let [now, at_most] = &self.large().room_bytes;
+        let [now, at_most] = &self.large.room_bytes;
         now.store(free, Relaxed);
         at_most.store(max, Relaxed);
     }
 
     /// Whether a core runs a large command, or is about to.
     pub fn is_large_running(&self) -> bool {
-        !self.large().serves(self.large().next_ticket.load(Relaxed))
-    }
-
-    fn large(&self) -> &Arc<LargeTurns> {
-        self.large.get_or_init(|| {
-            let (next_ticket, served_ticket) = Default::default();
-            let room_bytes = [u64::MAX; 2].map(AtomicU64::new);
-            Arc::new(LargeTurns { room_bytes, next_ticket, served_ticket })
-        })
+        !self.large.serves(self.large.next_ticket.load(Relaxed))
     }
 }
 
@@ -142,7 +138,7 @@ impl Core {
     fn share_changed(&mut self, budget: &MemoryBudget, (used, cached, reserved): (u64, u64, u64)) {
         let reports = &mut self.ctx.memory_reports;
         if reports.capacity_bytes.replace(budget.capacity_bytes()).is_none() {
-            reports.removed = Arc::clone(budget.removed.get_or_init(Arc::default));
+            reports.removed = Arc::clone(&budget.removed);
         }
         reports.reserved_elsewhere_bytes =
             publish(&budget.reserved_bytes, &mut reports.reserved_bytes, reserved);
@@ -156,7 +152,7 @@ impl Core {
         self.share_backlog(budget);
         report(&mut self.ctx, false);
         self.share_replay(budget);
-        self.coordinator.large_turn().turns.get_or_insert_with(|| Arc::clone(budget.large()));
+        self.coordinator.large_turn().turns.get_or_insert_with(|| Arc::clone(&budget.large));
     }
 
     /// Once in a tick, so that most turns write nothing that other CPUs read.
