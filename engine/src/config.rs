@@ -1,6 +1,5 @@
 //! Settings of one core.
 
-use std::fmt;
 use std::sync::Arc;
 
 use coracle_raft::GroupId;
@@ -84,14 +83,16 @@ pub struct CoreConfig {
 }
 
 /// The reason why a [`CoreConfig`] is invalid.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
     /// The node or core of `addr` is not in the layout.
+    #[error("core {addr} is not in the cluster's layout")]
     NotInMap {
         /// The address.
         addr: CoreAddr,
     },
     /// A number is too small.
+    #[error("{what} is {value}, but must be at least {min}")]
     TooSmall {
         /// The name of the setting.
         what: &'static str,
@@ -101,19 +102,6 @@ pub enum ConfigError {
         min: u64,
     },
 }
-
-impl fmt::Display for ConfigError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NotInMap { addr } => write!(f, "core {addr} is not in the cluster's layout"),
-            Self::TooSmall { what, value, min } => {
-                write!(f, "{what} is {value}, but must be at least {min}")
-            }
-        }
-    }
-}
-
-impl std::error::Error for ConfigError {}
 
 impl CoreConfig {
     /// Settings with their defaults.

@@ -1,6 +1,5 @@
 //! The cluster layout: slot → bucket → group → replicas.
 
-use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -50,9 +49,10 @@ pub struct ClusterMap {
 }
 
 /// The reason why a layout is invalid.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MapError {
     /// A count is outside its range.
+    #[error("{what} is {value}, but must be from {min} to {max}")]
     OutOfRange {
         /// The name of the count.
         what: &'static str,
@@ -64,32 +64,18 @@ pub enum MapError {
         max: u64,
     },
     /// Two nodes have the same id.
+    #[error("two nodes have the number {}", .0.get())]
     DuplicateNode(NodeId),
     /// A preferred leader is not a node of the cluster.
+    #[error("node {} is to lead, but is not one of the nodes", .0.get())]
     UnknownLeader(NodeId),
     /// All nodes have this role, so the other task has none.
+    #[error("all nodes have the role {}", match .0 {
+        Role::Kv => "kv, so none runs the controller",
+        _ => "ctrl, so none holds data",
+    })]
     OnlyRole(Role),
 }
-
-impl fmt::Display for MapError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::OutOfRange { what, value, min, max } => {
-                write!(f, "{what} is {value}, but must be from {min} to {max}")
-            }
-            Self::DuplicateNode(id) => write!(f, "two nodes have the number {}", id.get()),
-            Self::UnknownLeader(id) => {
-                write!(f, "node {} is to lead, but is not one of the nodes", id.get())
-            }
-            Self::OnlyRole(Role::Kv) => {
-                write!(f, "all nodes have the role kv, so none runs the controller")
-            }
-            Self::OnlyRole(_) => write!(f, "all nodes have the role ctrl, so none holds data"),
-        }
-    }
-}
-
-impl std::error::Error for MapError {}
 
 impl ClusterMap {
     /// Checks the counts and builds the layout. `nodes` may come in any order.
