@@ -384,12 +384,6 @@ impl Core {
         self.checkpoints.step(&mut self.ctx, bytes_budget)
     }
 
-    /// The number of the newest read context.
-    #[cfg(test)]
-    pub(crate) const fn read_context(&self) -> u64 {
-        self.scratch.read_context
-    }
-
     /// Drops what has not begun for this client.
     fn client_gone(&mut self, client: ClientId) {
         self.ctx.out.room.set_gate(client, None);
@@ -416,7 +410,7 @@ mod tests {
         let map = map_of(3, 1, 8, 1);
         let first_context = |seed| {
             let config = CoreConfig { seed, ..CoreConfig::new(addr(1, 0), map.clone()) };
-            Core::new(config, Recovery::new(map.clone(), addr(1, 0))).read_context()
+            Core::new(config, Recovery::new(map.clone(), addr(1, 0))).scratch.read_context
         };
         assert_ne!(first_context(11 << 32), first_context(12 << 32));
     }

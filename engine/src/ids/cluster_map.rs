@@ -210,10 +210,7 @@ impl ClusterMap {
     }
 
     pub(crate) fn first_membership(&self, group: GroupId) -> Membership {
-        match self.number() {
-            0 => Membership::of_voters(self.replicas(group)),
-            _ => Membership::of_voters(self.first_members(group)),
-        }
+        Membership::of_voters(self.first_members(group))
     }
 
     pub(crate) fn leaving(&self) -> &[NodeId] {

@@ -432,24 +432,16 @@ impl Core {
         let is_batch = matches!(sent.task.origin, Origin::Batch { .. });
         let outcome = TaskOutcome::from_wire(outcome, is_batch);
         if let Some(numbers) = &sent.numbers {
-            match &outcome {
+            let reply_bytes = match &outcome {
                 // The next leader may know more.
                 TaskOutcome::Unknown(why) => return self.resolve(sent, why),
                 _ if outcome.has_unknown() => {
                     return self.resolve(sent, "the leader does not know the result of the write");
                 }
-                TaskOutcome::NotExecuted { .. } => {
-                    self.tagged.close(&self.ctx, sent.task.command.slot(), numbers, 0);
-                }
-                _ => {
-                    self.tagged.close(
-                        &self.ctx,
-                        sent.task.command.slot(),
-                        numbers,
-                        outcome.bytes(),
-                    );
-                }
-            }
+                TaskOutcome::NotExecuted { .. } => 0,
+                _ => outcome.bytes(),
+            };
+            self.tagged.close(&self.ctx, sent.task.command.slot(), numbers, reply_bytes);
         }
         let task = sent.task;
         if outcome == TaskOutcome::Locked {

@@ -86,9 +86,7 @@ impl Nodes {
     /// The nodes with such a [`Self::contact`], by ascending id.
     pub(super) fn with(&self, ctx: &Context, is_wanted: fn(Contact) -> bool) -> Vec<NodeId> {
         let nodes = ctx.config.map.nodes().iter().map(|it| it.id);
-        let mut found: Vec<_> = nodes.filter(|&it| is_wanted(self.contact(ctx, it))).collect();
-        found.sort_unstable();
-        found
+        nodes.filter(|&it| is_wanted(self.contact(ctx, it))).collect()
     }
 
     /// The colocated databases that the clients of any node use.
