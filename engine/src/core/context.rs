@@ -23,12 +23,14 @@ use crate::group::polls::HeldPolls;
 use crate::group::time::clocks::Clocks;
 use crate::group::turn::Tally;
 use crate::planted::{Bug, planted};
-use crate::request::{Outbox, Task, TaskOutcome};
+use crate::request::{Origin, Outbox, Task, TaskOutcome};
 use crate::snapshot::state_queue::StateQueue;
 use crate::sorted::SortedSet;
 use crate::store::{DropQueue, stable_hash};
 use crate::values::cache::Cache;
-use crate::{CoreAddr, CoreConfig, DiskRoom, DiskSpace, Effects, SlotId, UpgradeConsent};
+use crate::{
+    CoreAddr, CoreConfig, DiskRoom, DiskSpace, Effects, SlotId, UpgradeConsent, WallMillis,
+};
 
 /// Flushed keys dropped by one turn: about a hundred microseconds of it.
 const DROPPED_PER_TURN: usize = 512;
@@ -106,6 +108,16 @@ impl Context {
     /// The tick by which a command that arrives now must be answered.
     pub(super) fn deadline(&self) -> u64 {
         self.ticks + u64::from(self.config.forward_timeout_ticks)
+    }
+
+    /// The wall clock of this node.
+    pub(super) fn own_wall(&self) -> WallMillis {
+        WallMillis(self.clocks.own())
+    }
+
+    /// A task for a command that this core makes itself, now.
+    pub(super) fn own_task(&self, origin: Origin, command: Command) -> Task {
+        Task::new(origin, command, self.own_wall(), self.deadline())
     }
 
     /// The batch that has to become durable for all eager commits up to `batch`, if any has to.

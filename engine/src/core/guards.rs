@@ -11,6 +11,7 @@ use std::sync::{Arc, Weak};
 
 use coracle_raft::GroupId;
 
+use crate::Reply;
 use crate::command::Command;
 use crate::command::encoding::Op;
 use crate::command::guard::{GuardName, KEEP_TICKS, Note, QUIET_TICKS, Request, Status, Step};
@@ -20,7 +21,6 @@ use crate::execute::corrections::Corrections;
 use crate::planted::{Bug, planted};
 use crate::request::{Origin, Task, TaskOutcome};
 use crate::sorted::SortedMap;
-use crate::{Reply, SlotId, WallMillis};
 
 /// Memory of the corrections of a core. A guard that adds to more is lost.
 const BYTES_MAX: usize = 256 << 20;
@@ -278,10 +278,9 @@ impl Guard {
             self.round.unanswered += 1;
             (request.step, request.instance, request.received) =
                 (self.step_in(group), shard.instance, shard.received);
-            let slot = SlotId::new(ctx.config.map.slots_of(group).start).expect("it has a slot");
+            let slot = ctx.config.map.first_slot(group);
             let origin = Origin::Guard { id: self.name[1], round, group };
-            let at = WallMillis(ctx.clocks.own());
-            tasks.push(Task::new(origin, request.encode(slot), at, ctx.deadline()));
+            tasks.push(ctx.own_task(origin, request.encode(slot)));
         }
     }
 

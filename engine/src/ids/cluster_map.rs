@@ -325,6 +325,11 @@ impl ClusterMap {
         start(buckets.start)..start(buckets.end)
     }
 
+    /// The slot by which a shard is addressed.
+    pub(crate) fn first_slot(&self, group: GroupId) -> SlotId {
+        SlotId::new(self.slots_of(group).start).expect("every shard has a slot")
+    }
+
     /// The group that owns a stored key. The name in a colocated database is hashed only if that is
     /// split.
     #[inline]

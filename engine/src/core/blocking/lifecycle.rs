@@ -12,7 +12,7 @@ use crate::planted::{Bug, planted};
 use crate::request::{
     self, ClientCommand, DURABLE, Origin, Task, TaskOutcome, cross_slot, refused,
 };
-use crate::{ClientId, Reply, Unblock, Via, WallMillis};
+use crate::{ClientId, Reply, Unblock, Via};
 
 /// Ticks for which a line waits for the try of a waiter that it has woken. That try may be stuck on
 /// another shard, and must not hold up the waiters behind it.
@@ -289,10 +289,10 @@ impl Core {
             return;
         }
         self.send_hold_requests();
-        let at = WallMillis(self.ctx.clocks.own());
+        let at = self.ctx.own_wall();
         for id in self.blocking.lines.open_polls(&self.ctx.config.map) {
             let command = poll(self.blocking.lines.wants_of(id), at);
-            self.route(Task::new(Origin::Poll(id), command, at, self.ctx.deadline()));
+            self.route(self.ctx.own_task(Origin::Poll(id), command));
         }
     }
 

@@ -8,8 +8,8 @@ use crate::core::Core;
 use crate::core::blocking::holds::Hold;
 use crate::core::blocking::waiter::{Protection, Waiter};
 use crate::planted::{Bug, planted};
-use crate::request::{ClientCommand, Origin, Task, TaskOutcome, limit};
-use crate::{ClientId, Database, RedeliveryCounts, Reply, Token, WallMillis};
+use crate::request::{ClientCommand, Origin, TaskOutcome, limit};
+use crate::{ClientId, Database, RedeliveryCounts, Reply, Token};
 
 /// Holds of one client. Each is renewed every two seconds.
 const HOLDS_MAX: usize = 16_384;
@@ -159,25 +159,24 @@ impl Core {
     }
 
     pub(super) fn tick_holds(&mut self) {
-        let (ctx, at) = (&self.ctx, self.hold_time());
+        let (ctx, at) = (&self.ctx, self.ctx.own_wall());
         self.blocking.holds.tick(ctx.clocks.boot_ms(), at, |key| ctx.is_missing_here(key));
     }
 
     pub(super) fn send_hold_requests(&mut self) {
         for (number, command) in self.blocking.holds.take_unsent() {
-            let (at, deadline) = (self.hold_time(), self.ctx.deadline());
-            self.route(Task::new(Origin::Holds(number), command, at, deadline));
+            self.route(self.ctx.own_task(Origin::Holds(number), command));
         }
     }
 
     pub(in crate::core) fn hold_request_answered(&mut self, number: u64, outcome: &TaskOutcome) {
         let reply = if let TaskOutcome::Done(reply) = outcome { Some(reply) } else { None };
-        self.blocking.holds.answered(number, reply, self.delivery_limit(), self.hold_time());
+        self.blocking.holds.answered(number, reply, self.delivery_limit(), self.ctx.own_wall());
     }
 
     pub(super) fn excuse_holds(&mut self) {
         if self.delivery_limit().is_some() {
-            self.blocking.holds.excuse(self.hold_time());
+            self.blocking.holds.excuse(self.ctx.own_wall());
         }
     }
 
@@ -188,10 +187,6 @@ impl Core {
     }
 
     fn delete_holds(&mut self, ended: impl IntoIterator<Item = Hold>) {
-        self.blocking.holds.delete(ended, self.hold_time());
-    }
-
-    fn hold_time(&self) -> WallMillis {
-        WallMillis(self.ctx.clocks.own())
+        self.blocking.holds.delete(ended, self.ctx.own_wall());
     }
 }

@@ -91,7 +91,7 @@ impl Controller {
             self.policy.pause();
         }
         let group = group.filter(|_| !self.is_waiting)?;
-        let (stored, at) = (newest_stored(&group.store), WallMillis(ctx.clocks.own()));
+        let (stored, at) = (newest_stored(&group.store), ctx.own_wall());
         let command = if stored > self.newest(ctx).number {
             read_configuration(stored, at)
         } else if group.raft.can_read() && stored == ctx.config.map.number() {

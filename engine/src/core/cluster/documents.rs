@@ -4,8 +4,8 @@
 use coracle_raft::NodeId;
 
 use crate::core::Core;
-use crate::request::{Origin, Task, not_configured};
-use crate::{Document, Reply, StoredDocument, WallMillis};
+use crate::request::{Origin, not_configured};
+use crate::{Document, Reply, StoredDocument};
 
 impl Core {
     /// Says that the node has saved this version and uses it. Older ones are ignored.
@@ -36,8 +36,7 @@ impl Core {
     pub(in crate::core) fn tick_documents(&mut self) {
         for document in Document::ALL {
             if let Some(command) = self.gossip[document as usize].tick(&mut self.ctx) {
-                let at = WallMillis(self.ctx.clocks.own());
-                self.route(Task::new(Origin::Gossip(document), command, at, self.ctx.deadline()));
+                self.route(self.ctx.own_task(Origin::Gossip(document), command));
             }
         }
     }

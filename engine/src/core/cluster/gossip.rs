@@ -12,7 +12,7 @@ use crate::core::control::message::{Control, send_control};
 use crate::request::TaskOutcome;
 use crate::sorted::SortedMap;
 use crate::store::ValueRef;
-use crate::{CoreAddr, Document, StoredDocument, WallMillis};
+use crate::{CoreAddr, Document, StoredDocument};
 
 /// The state of the gossip about one document on one core.
 #[derive(Debug)]
@@ -54,7 +54,7 @@ impl Gossip {
             && ctx.config.map.number() > 0
             && (is_unanswered || version_in_replica(ctx, self.document) > Some(self.newest()));
         self.is_waiting |= must_read;
-        must_read.then(|| read_document(self.document, WallMillis(ctx.clocks.own())))
+        must_read.then(|| read_document(self.document, ctx.own_wall()))
     }
 
     /// Takes the answer to the read of [`Self::tick`]. A later tick retries a failure.

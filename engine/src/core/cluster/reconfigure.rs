@@ -13,7 +13,7 @@ use crate::core::space::memory;
 use crate::core::values::value_waiters;
 use crate::group::{Group, GroupState};
 use crate::planted::{Bug, planted};
-use crate::request::{Origin, Task};
+use crate::request::Origin;
 use crate::{CoreAddr, Reply, UpgradeConsent, WallMillis};
 
 impl Core {
@@ -201,8 +201,7 @@ impl Core {
             }
         }
         if let Some(command) = self.controller.tick(&mut self.ctx, &self.failover) {
-            let at = WallMillis(self.ctx.clocks.own());
-            self.route(Task::new(Origin::Controller, command, at, self.ctx.deadline()));
+            self.route(self.ctx.own_task(Origin::Controller, command));
         }
     }
 

@@ -18,7 +18,7 @@ use crate::core::peer_table::Link;
 use crate::planted::{Bug, planted};
 use crate::request::{DURABLE, Origin, Task, TaskOutcome};
 use crate::sorted::{SortedMap, SortedSet};
-use crate::{Reply, SlotId, WallMillis};
+use crate::{Reply, SlotId};
 
 /// Interval at which a leader looks at prepared transactions, and asks about those that it saw last
 /// time. That is well within the time for which commands wait. Quiescent leaders get these ticks
@@ -180,10 +180,10 @@ impl DecisionDelivery {
         let is_overdue =
             |&(txn_id, index): &_| index <= prepared_by && !group.is_renewed(txn_id, ctx.ticks);
         let overdue = tables().flat_map(|table| table.open()).filter(is_overdue).map(|it| it.0);
-        let slot = SlotId::new(ctx.config.map.slots_of(id).start);
+        let slot = ctx.config.map.first_slot(id);
         for &txn_id in overdue.take(room).collect::<SortedSet<_>>().iter() {
             let is_committed = planted(Bug::ParticipantAbortsAlone).then_some(false);
-            self.begin(ctx, txn_id, is_committed, slot.into_iter().collect(), None);
+            self.begin(ctx, txn_id, is_committed, vec![slot], None);
         }
         let decided = tables().flat_map(|table| table.decided());
         for (&txn_id, it) in decided.filter(|(_, it)| Some(it.index) <= decided_by).take(room) {
@@ -214,12 +214,12 @@ impl DecisionDelivery {
             .map(|it| it.0)
             .filter(|it| silent.contains(&(it.coordinator & NODE_BITS)))
             .collect();
-        let slot = SlotId::new(config.map.slots_of(id).start);
-        for asked in self.open.values().filter(|it| it.shards.first() == slot.as_ref()) {
+        let slot = config.map.first_slot(id);
+        for asked in self.open.values().filter(|it| it.shards.first() == Some(&slot)) {
             orphans.remove(&asked.txn_id);
         }
         for txn_id in orphans.into_iter().take(RECOVERED_MAX.saturating_sub(self.open.len())) {
-            self.begin(ctx, txn_id, None, slot.into_iter().collect(), None);
+            self.begin(ctx, txn_id, None, vec![slot], None);
             ctx.counters.transactions_recovered += 1;
         }
     }
@@ -236,10 +236,6 @@ impl Delivery {
 }
 
 fn task(ctx: &Context, id: u64, shard: usize, command: Command) -> Task {
-    let at = WallMillis(ctx.clocks.own());
     // Verdicts that other logs are to get, and all answers, have waited for the disk.
-    Task {
-        follows: DURABLE,
-        ..Task::new(Origin::Delivery { id, shard }, command, at, ctx.deadline())
-    }
+    Task { follows: DURABLE, ..ctx.own_task(Origin::Delivery { id, shard }, command) }
 }

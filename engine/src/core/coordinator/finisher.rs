@@ -10,7 +10,6 @@ use crate::command::transaction_id::TransactionId;
 use crate::command::two_phase;
 use crate::core::context::Context;
 use crate::request::{Origin, Task};
-use crate::{SlotId, WallMillis};
 
 /// Pieces that all groups of a core have in their logs and not applied. Other commands wait behind
 /// them.
@@ -46,14 +45,8 @@ impl Finisher {
             let Some((txn_id, piece)) = group.and_then(|it| it.next_piece(count)) else { continue };
             self.due.push_back(id);
             self.under_way.push((id, txn_id));
-            let slot = SlotId::new(ctx.config.map.slots_of(id).start)?;
-            let (origin, at) = (Origin::Piece { group: id, txn_id }, WallMillis(ctx.clocks.own()));
-            return Some(Task::new(
-                origin,
-                two_phase::finish_piece(txn_id, slot, piece),
-                at,
-                ctx.deadline(),
-            ));
+            let command = two_phase::finish_piece(txn_id, ctx.config.map.first_slot(id), piece);
+            return Some(ctx.own_task(Origin::Piece { group: id, txn_id }, command));
         }
         None
     }

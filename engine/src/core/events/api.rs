@@ -4,8 +4,8 @@ use coracle_raft::GroupId;
 
 use super::feed::Barrier;
 use crate::core::Core;
-use crate::request::{Origin, Task};
-use crate::{EventBatch, EventFilter, WallMillis};
+use crate::request::Origin;
+use crate::{EventBatch, EventFilter};
 
 impl Core {
     /// Says whether notifications are on. Only then do the commands that this core coordinates log
@@ -54,9 +54,8 @@ impl Core {
     /// Sends the requests that feeds need.
     pub(in crate::core) fn send_for_feeds(&mut self) {
         for shard in self.feeds.take_due() {
-            let at = WallMillis(self.ctx.clocks.own());
             for (id, command) in self.feeds.requests(shard, &self.ctx).into_iter().flatten() {
-                self.route(Task::new(Origin::Feed { shard, id }, command, at, self.ctx.deadline()));
+                self.route(self.ctx.own_task(Origin::Feed { shard, id }, command));
             }
         }
     }

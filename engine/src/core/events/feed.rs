@@ -15,7 +15,7 @@ use crate::core::outgoing::hand_over;
 use crate::group::journal::TERMS_MAX;
 use crate::planted::{Bug, planted};
 use crate::request::TaskOutcome;
-use crate::{Effects, EventBatch, EventFilter, EventReader, Reply, SlotId};
+use crate::{Effects, EventBatch, EventFilter, EventReader, Reply};
 
 /// Polls in a tick that follow their last answer at once. Further ones wait for the next tick, so
 /// that under load a poll brings many events.
@@ -128,7 +128,7 @@ impl Feeds {
         ctx: &Context,
     ) -> [Option<(u64, Command)>; 2] {
         let Some(feed) = self.feeds.get_mut(&shard) else { return [None, None] };
-        let slot = SlotId::new(ctx.config.map.slots_of(shard).start).expect("a shard has a slot");
+        let slot = ctx.config.map.first_slot(shard);
         self.last_id += 1;
         let (poll_id, read_id) = (2 * self.last_id, 2 * self.last_id + 1);
         let poll = feed.cursor.filter(|_| feed.needs_poll()).map(|cursor| {

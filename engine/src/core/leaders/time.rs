@@ -122,7 +122,7 @@ pub(in crate::core) fn tell_times(ctx: &mut Context, only: Option<CoreAddr>) {
     let all: Vec<_> = ctx.groups.iter().filter_map(known).collect();
     for to in hearers {
         let shared = all.iter().filter(|&&(id, ..)| ctx.replica_at(id, to.node) == to);
-        let times = Times { wall: WallMillis(ctx.clocks.own()), groups: shared.copied().collect() };
+        let times = Times { wall: ctx.own_wall(), groups: shared.copied().collect() };
         ctx.outgoing.send(to, PeerMessage::Times(times.encode()));
     }
 }

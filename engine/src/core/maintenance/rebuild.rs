@@ -154,9 +154,8 @@ impl Rebuild {
         }
         let ask = |id| {
             ask_voters(ctx, id);
-            let at = WallMillis(ctx.clocks.own());
-            let command = size_of_shard(ctx.config.map.slots_of(id).start, at);
-            Task::new(Origin::Rebuild(id), command, at, ctx.deadline())
+            let command = size_of_shard(ctx.config.map.slots_of(id).start, ctx.own_wall());
+            ctx.own_task(Origin::Rebuild(id), command)
         };
         unknown.into_iter().map(ask).collect()
     }

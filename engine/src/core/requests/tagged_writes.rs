@@ -16,7 +16,7 @@ use crate::planted::{Bug, planted};
 use crate::request::{Origin, Task};
 use crate::sorted::SortedMap;
 use crate::store::{RECEIPT_BYTES, RECEIPT_LIFE_MS};
-use crate::{BucketId, CoreAddr, CoreConfig, SlotId, WallMillis};
+use crate::{BucketId, CoreAddr, CoreConfig, SlotId};
 
 /// Low bits of a number, which count the writes of one millisecond.
 const COUNT_BITS: u32 = 20;
@@ -181,7 +181,7 @@ impl TaggedWrites {
         let acknowledged = self.acknowledged(ctx.config.map.group_of_slot(slot));
         let origin = Origin::Resolution { number: numbers.start };
         let command = Resolve { sender: self.sender, numbers, acknowledged }.encode(slot);
-        Task::new(origin, command, WallMillis(ctx.clocks.own()), deadline)
+        Task::new(origin, command, ctx.own_wall(), deadline)
     }
 }
 

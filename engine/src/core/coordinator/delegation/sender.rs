@@ -13,7 +13,7 @@ use crate::core::coordinator::stages::{Ask, Stage};
 use crate::execute::passes::Evaluation;
 use crate::planted::{Bug, planted};
 use crate::request::TaskOutcome;
-use crate::{Reply, ShortScripts, SlotId, Via};
+use crate::{Reply, ShortScripts, Via};
 
 /// Bytes of the commands of one delegation.
 const BYTES_MAX: usize = 256 << 10;
@@ -62,7 +62,7 @@ impl Attempt {
         let users_version = work.shared.users_version;
         let texts = texts.iter().map(|text| &**text).collect();
         // All receipts of a sender are in one bucket, where each frees those before it.
-        let slot = SlotId::new(work.ctx.config.map.slots_of(group).start).expect("it is a shard's");
+        let slot = work.ctx.config.map.first_slot(group);
         self.stage = Stage::Delegating;
         let delegation = Delegation { users_version, is_for_sibling, commands, texts };
         self.ask(Ask::Delegation { is_for_sibling }, delegation.encode(slot), work);

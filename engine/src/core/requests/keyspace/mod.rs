@@ -22,7 +22,6 @@ pub(super) use self::gathering::scan_room_bytes;
 use self::gathering::{Gathering, KeysMemory};
 use self::moment::Moment;
 pub(in crate::core) use self::step::Step;
-use self::step::first_slot;
 use self::waits::Waits;
 pub(in crate::core) use self::waits::Written;
 use crate::command::Command;
@@ -233,7 +232,8 @@ impl Keyspace {
     fn begin(&mut self, ctx: &mut Context, open: &mut Open, from: Cursor) -> Next {
         let via = open.via;
         let ask = |op, via| {
-            let command = |group| (group, open.header(op, first_slot(ctx, group)).encode(&[]));
+            let command =
+                |group| (group, open.header(op, ctx.config.map.first_slot(group)).encode(&[]));
             Next::Ask(groups_of(ctx, open.database, via).map(command).collect())
         };
         match &open.work {
@@ -326,7 +326,8 @@ impl Keyspace {
                 let drawn = draw(sizes, dice(&mut self.random)).filter(|_| *draws <= DRAWS_MAX);
                 let Some(group) = drawn else { return self.search_any_key(ctx, (id, open)) };
                 let dice = dice(&mut self.random).to_le_bytes();
-                let command = open.header(Op::RandomKey, first_slot(ctx, group)).encode(&[&dice]);
+                let command =
+                    open.header(Op::RandomKey, ctx.config.map.first_slot(group)).encode(&[&dice]);
                 Next::Ask(vec![(group, command)])
             }
             Work::Flush { done, unknown, refused } => {
@@ -430,7 +431,8 @@ impl Keyspace {
             return self.take_part(ctx, open);
         }
         let later = groups_of(ctx, database, via).filter(|&later| later > group).take(width);
-        let later = later.map(|it| (it, Cursor { slot: first_slot(ctx, it), position: 0 }));
+        let later =
+            later.map(|it| (it, Cursor { slot: ctx.config.map.first_slot(it), position: 0 }));
         let new = [(group, cursor)].into_iter().chain(later).filter(|it| gathering.parts.ask(it.0));
         let parts = Vec::from_iter(new.map(|(group, Cursor { slot, position })| {
             let (mut header, position, count) =

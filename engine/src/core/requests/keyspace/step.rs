@@ -2,10 +2,9 @@
 
 use coracle_raft::GroupId;
 
+use crate::WallMillis;
 use crate::command::Command;
-use crate::core::context::Context;
 use crate::request::{Origin, TaskOutcome};
-use crate::{SlotId, WallMillis};
 
 /// The core's next action for a command on the whole keyspace.
 pub(in crate::core) enum Step {
@@ -18,9 +17,4 @@ pub(in crate::core) enum Step {
         parts: Vec<(GroupId, Command)>,
     },
     Done(Origin, TaskOutcome),
-}
-
-/// The slot by which a group is addressed.
-pub(super) fn first_slot(ctx: &Context, group: GroupId) -> SlotId {
-    SlotId::new(ctx.config.map.slots_of(group).start).expect("every group has a slot")
 }

@@ -12,7 +12,7 @@ use smallvec::SmallVec;
 use crate::command::encoding::{Header, Op};
 use crate::command::{self, Command};
 use crate::core::context::Context;
-use crate::core::requests::keyspace::step::{Step, first_slot};
+use crate::core::requests::keyspace::step::Step;
 use crate::request::{Origin, TaskOutcome};
 use crate::{ClientId, Reply, WallMillis};
 
@@ -178,7 +178,7 @@ impl Wait {
 
     fn ask(&mut self, ctx: &Context, id: u64, is_asked: impl Fn(&Shard) -> bool) -> Step {
         let question = |&Shard { group, index, .. }: &Shard| {
-            let header = Header::new(Op::Holders, first_slot(ctx, group), self.at);
+            let header = Header::new(Op::Holders, ctx.config.map.first_slot(group), self.at);
             (group, header.encode(&[&index.to_le_bytes()]))
         };
         let parts: Vec<_> = self.shards.iter().filter(|it| is_asked(it)).map(question).collect();
