@@ -62,7 +62,7 @@ pub use config::RingConfig;
 pub use error::SetupError;
 pub use event::{Chunk, Event, FileId, Key, ListenerId, SocketId};
 pub use host_name::HostName;
-pub use listen::{listener, local_addr, nodelay, peer_addr};
+pub use listen::{listener, local_addr, nodelay};
 pub use map::FileMap;
 pub use queue::Backend;
 pub use ring::Ring;

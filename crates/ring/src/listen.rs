@@ -1,10 +1,11 @@
 //! Listening sockets with multishot accept, and socket helpers that do not use the ring.
 
 use std::io;
-use std::mem::size_of_val;
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpListener};
 use std::os::fd::{AsFd, AsRawFd, FromRawFd, OwnedFd};
 use std::time::{Duration, Instant};
+
+use socket2::{Domain, SockRef, Socket, Type};
 
 use crate::event::{Event, Key, ListenerId};
 use crate::request::{Completion, Request};
@@ -147,24 +148,14 @@ pub(crate) fn accepted_fd(completion: Completion) -> io::Result<OwnedFd> {
 /// # Errors
 /// Those of `socket`, `bind` and `listen`.
 pub fn listener(addr: SocketAddr, reuseport: bool, backlog: u32) -> io::Result<OwnedFd> {
-    let fd = stream_socket(&addr)?;
-    set_option(&fd, libc::SOL_SOCKET, libc::SO_REUSEADDR, 1)?;
+    let socket = stream_socket(addr)?;
+    socket.set_reuse_address(true)?;
     if reuseport {
-        set_option(&fd, libc::SOL_SOCKET, libc::SO_REUSEPORT, 1)?;
+        socket.set_reuse_port(true)?;
     }
-    nodelay(&fd)?;
-    let addr = RawAddr::from(addr);
-    // SAFETY: pointer and length name a socket address that outlives the call.
-    let bound = unsafe { libc::bind(fd.as_raw_fd(), addr.as_ptr(), addr.len()) };
-    if bound < 0 {
-        return Err(io::Error::last_os_error());
-    }
-    let backlog = i32::try_from(backlog).unwrap_or(i32::MAX);
-    // SAFETY: no memory is involved.
-    if unsafe { libc::listen(fd.as_raw_fd(), backlog) } < 0 {
-        return Err(io::Error::last_os_error());
-    }
-    Ok(fd)
+    socket.bind(&addr.into())?;
+    socket.listen(i32::try_from(backlog).unwrap_or(i32::MAX))?;
+    Ok(socket.into())
 }
 
 /// Makes a TCP socket send small writes at once (TCP_NODELAY).
@@ -172,7 +163,7 @@ pub fn listener(addr: SocketAddr, reuseport: bool, backlog: u32) -> io::Result<O
 /// # Errors
 /// If it is not a TCP socket.
 pub fn nodelay(socket: impl AsFd) -> io::Result<()> {
-    set_option(socket, libc::IPPROTO_TCP, libc::TCP_NODELAY, 1)
+    SockRef::from(&socket).set_tcp_nodelay(true)
 }
 
 /// The address of this end of a TCP socket, listening or connected.
@@ -183,75 +174,9 @@ pub fn local_addr(socket: impl AsFd) -> io::Result<SocketAddr> {
     TcpListener::from(socket.as_fd().try_clone_to_owned()?).local_addr()
 }
 
-/// The address of the other end of a TCP connection.
-///
-/// # Errors
-/// Those of `getpeername`, or when no descriptor is left to duplicate the socket.
-pub fn peer_addr(socket: impl AsFd) -> io::Result<SocketAddr> {
-    TcpStream::from(socket.as_fd().try_clone_to_owned()?).peer_addr()
-}
-
-/// A new TCP socket of the address's family.
-pub(crate) fn stream_socket(addr: &SocketAddr) -> io::Result<OwnedFd> {
-    let domain = if addr.is_ipv4() { libc::AF_INET } else { libc::AF_INET6 };
-    // SAFETY: no memory is involved.
-    let raw = unsafe { libc::socket(domain, libc::SOCK_STREAM | libc::SOCK_CLOEXEC, 0) };
-    if raw < 0 {
-        return Err(io::Error::last_os_error());
-    }
-    // SAFETY: the descriptor was just made and nobody else knows it.
-    Ok(unsafe { OwnedFd::from_raw_fd(raw) })
-}
-
-fn set_option(socket: impl AsFd, level: i32, name: i32, value: libc::c_int) -> io::Result<()> {
-    let fd = socket.as_fd().as_raw_fd();
-    // SAFETY: pointer and length name `value`, which outlives the call.
-    let done = unsafe {
-        let length = size_of_val(&value) as libc::socklen_t;
-        libc::setsockopt(fd, level, name, (&raw const value).cast(), length)
-    };
-    if done < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
-}
-
-/// A socket address in the kernel's representation.
-pub(crate) enum RawAddr {
-    V4(libc::sockaddr_in),
-    V6(libc::sockaddr_in6),
-}
-
-impl RawAddr {
-    pub(crate) const fn as_ptr(&self) -> *const libc::sockaddr {
-        match self {
-            Self::V4(addr) => (&raw const *addr).cast(),
-            Self::V6(addr) => (&raw const *addr).cast(),
-        }
-    }
-
-    pub(crate) const fn len(&self) -> libc::socklen_t {
-        let len = match self {
-            Self::V4(addr) => size_of_val(addr),
-            Self::V6(addr) => size_of_val(addr),
-        };
-        len as libc::socklen_t
-    }
-}
-
-impl From<SocketAddr> for RawAddr {
-    fn from(addr: SocketAddr) -> Self {
-        match addr {
-            SocketAddr::V4(addr) => Self::V4(libc::sockaddr_in {
-                sin_family: libc::AF_INET as libc::sa_family_t,
-                sin_port: addr.port().to_be(),
-                sin_addr: libc::in_addr { s_addr: u32::from_ne_bytes(addr.ip().octets()) },
-                sin_zero: [0; 8],
-            }),
-            SocketAddr::V6(addr) => Self::V6(libc::sockaddr_in6 {
-                sin6_family: libc::AF_INET6 as libc::sa_family_t,
-                sin6_port: addr.port().to_be(),
-                sin6_flowinfo: addr.flowinfo(),
-                sin6_addr: libc::in6_addr { s6_addr: addr.ip().octets() },
-                sin6_scope_id: addr.scope_id(),
-            }),
-        }
-    }
+/// A new TCP socket of the address's family, with TCP_NODELAY.
+pub(crate) fn stream_socket(addr: SocketAddr) -> io::Result<Socket> {
+    let socket = Socket::new(Domain::for_address(addr), Type::STREAM, None)?;
+    socket.set_tcp_nodelay(true)?;
+    Ok(socket)
 }

@@ -4,6 +4,8 @@ use std::io;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use socket2::SockAddr;
+
 use crate::aligned::AlignedBuf;
 use crate::buffers::Pool;
 use crate::config::RingConfig;
@@ -11,7 +13,7 @@ use crate::epoll::Epoll;
 use crate::error::{SetupError, explain, in_step};
 use crate::event::{Event, Key};
 use crate::file_slot::FileSlot;
-use crate::listen::{Listener, RawAddr, accepted_fd};
+use crate::listen::{Listener, accepted_fd};
 use crate::queue::{Backend, Queue};
 use crate::request::{Completion, Direction, Request};
 use crate::slab::{Slab, SlotId};
@@ -68,7 +70,7 @@ pub(crate) enum Op {
     },
     Connect {
         socket: SlotId,
-        _addr: Box<RawAddr>,
+        _addr: Box<SockAddr>,
     },
     /// Only with io_uring: the threads of the other back end own what they work on.
     File {

@@ -5,8 +5,10 @@ use std::io;
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 
+use socket2::SockAddr;
+
 use crate::event::{Chunk, Event, Key, SocketId};
-use crate::listen::{RawAddr, nodelay, stream_socket};
+use crate::listen::stream_socket;
 use crate::request::{Completion, Request};
 use crate::ring::{Op, Ring};
 use crate::slab::SlotId;
@@ -201,8 +203,8 @@ impl Ring {
     /// Use the returned id to cancel: after [`Ring::close`] there is only [`Event::Closed`]. A send
     /// waits for the connection, and is dropped without an event if that fails.
     pub fn connect(&mut self, key: Key, addr: SocketAddr) -> SocketId {
-        let fd = match stream_socket(&addr).and_then(|fd| nodelay(&fd).map(|()| fd)) {
-            Ok(fd) => fd,
+        let fd = match stream_socket(addr) {
+            Ok(socket) => OwnedFd::from(socket),
             Err(error) => {
                 self.ready.push(Event::Connected { key, result: Err(error) });
                 return SocketId(self.sockets.retired());
@@ -210,8 +212,8 @@ impl Ring {
         };
         let raw_fd = fd.as_raw_fd();
         let socket = self.sockets.insert(Socket::new(key, fd));
-        let addr = Box::new(RawAddr::from(addr));
-        let request = Request::Connect { addr: addr.as_ptr(), len: addr.len() };
+        let addr = Box::new(SockAddr::from(addr));
+        let request = Request::Connect { addr: addr.as_ptr().cast(), len: addr.len() };
         let op = self.ops.insert(Op::Connect { socket, _addr: addr });
         self.sockets.get_mut(socket).expect("just inserted").connecting = Some(op);
         // SAFETY: the operation owns the address in its box, and the socket's slot keeps the

@@ -6,7 +6,8 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::thread;
 
-use coracle_ring::{Chunk, Event, RingConfig, listener, local_addr, nodelay, peer_addr};
+use coracle_ring::{Chunk, Event, RingConfig, listener, local_addr, nodelay};
+use socket2::SockRef;
 
 use super::common::{ANY_PORT, Loop, connection, listening, owned, pattern};
 
@@ -49,7 +50,7 @@ fn echo_through_two_rings() {
         "{event:?}"
     );
     let connected = client.ring.socket_fd(socket).expect("open");
-    assert_eq!(peer_addr(connected).expect("connected"), addr);
+    assert_eq!(SockRef::from(&connected).peer_addr().expect("connected").as_socket(), Some(addr));
     for round in 1..=ROUNDS {
         let bytes = pattern(round * 37);
         client.ring.send(socket, owned(&bytes));
@@ -428,7 +429,8 @@ fn addresses_of_both_families_work() {
                 Event::Connected { result, .. } => {
                     let socket = result.expect("listening");
                     let fd = both.ring.socket_fd(socket).expect("open");
-                    assert_eq!(peer_addr(fd).expect("connected"), addr);
+                    let peer = SockRef::from(&fd).peer_addr().expect("connected");
+                    assert_eq!(peer.as_socket(), Some(addr));
                     connected = true;
                 }
                 other => panic!("{other:?}"),
