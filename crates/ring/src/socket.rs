@@ -112,8 +112,8 @@ impl Ring {
         }
     }
 
-    /// Stops receiving, which applies backpressure to the peer. What the kernel has already taken
-    /// out of the socket is still delivered.
+    /// Stops receiving until the next [`Ring::receive`], which applies backpressure to the peer.
+    /// What the kernel has already taken out of the socket is still delivered.
     pub fn pause_receive(&mut self, socket: SocketId) {
         let Some(slot) = self.sockets.get_mut(socket.0) else { return };
         slot.receive.wanted = false;
@@ -123,11 +123,6 @@ impl Ring {
             slot.receive.cancelled = true;
             self.queue.cancel(op, slot.fd.as_raw_fd());
         }
-    }
-
-    /// The reverse of [`Ring::pause_receive`]; the same as [`Ring::receive`].
-    pub fn resume_receive(&mut self, socket: SocketId) {
-        self.receive(socket);
     }
 
     /// Whether a [`Ring::send`] on this socket is still in flight.

@@ -72,7 +72,7 @@ fn a_receive_resumes_without_new_bytes() {
     assert_eq!(received(&mut ring, 1), 64);
     ring.pause_receive(socket);
     assert_eq!(received(&mut ring, 4), 0);
-    ring.resume_receive(socket);
+    ring.receive(socket);
     assert_eq!(received(&mut ring, 4), 36);
 }
 

@@ -234,7 +234,7 @@ fn pause_and_resume_lose_nothing() {
         server.ring.pause_receive(socket);
         if pauses % 2 == 0 {
             // Resumed while the cancellation is on its way.
-            server.ring.resume_receive(socket);
+            server.ring.receive(socket);
         } else {
             // Resumed when it is over: what still came belongs to the stream.
             for event in server.settle() {
@@ -245,7 +245,7 @@ fn pause_and_resume_lose_nothing() {
             }
             assert_eq!(server.ring.in_flight(), 1, "no receive is left while paused");
             assert!(server.settle().is_empty(), "paused");
-            server.ring.resume_receive(socket);
+            server.ring.receive(socket);
         }
         pauses += 1;
     }
@@ -261,7 +261,7 @@ fn a_quick_resume_goes_on_receiving() {
     server.ring.receive(socket);
     assert!(server.settle().is_empty());
     server.ring.pause_receive(socket);
-    server.ring.resume_receive(socket);
+    server.ring.receive(socket);
     assert!(server.settle().is_empty());
     peer.write_all(b"after all").expect("connected");
     assert_eq!(server.receive_exactly(9), b"after all");

@@ -54,7 +54,7 @@ impl World {
                 end.closed_at.get_or_insert(self.waits);
             }
             1 | 2 => self.ring.pause_receive(socket),
-            3..=5 => self.ring.resume_receive(socket),
+            3..=5 => self.ring.receive(socket),
             6 => {
                 if let Some(&old) = self.stale.last() {
                     self.ring.close(old);

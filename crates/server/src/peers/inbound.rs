@@ -417,7 +417,7 @@ impl Peers {
                 if self.stale_nodes.remove(&node) {
                     tracing::info!(target: "net", %node, "the node is not refused any more");
                 }
-                context.ring.resume_receive(socket);
+                context.ring.receive(socket);
                 self.answer_admission(index, context);
             }
             Ok(Verdict::Unsaved) => {

@@ -30,7 +30,7 @@ impl Peers {
         for link in self.in_links.iter_mut().flatten().filter(|link| link.from().is_some()) {
             match (std::mem::replace(&mut link.is_paused, is_paused), is_paused) {
                 (false, true) => ring.pause_receive(link.socket),
-                (true, false) => ring.resume_receive(link.socket),
+                (true, false) => ring.receive(link.socket),
                 _ => {}
             }
         }
