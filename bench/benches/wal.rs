@@ -159,7 +159,7 @@ impl Driver {
             });
             self.ring.write_dsync(file, op.id, op.offset, op.buffer, op.len);
         }
-        for task in self.wal.wanted_segments() {
+        if let Some(task) = self.wal.wanted_segment() {
             self.preparing = true;
             self.tasks.send(task).expect("the preparer lives as long as its channel");
         }

@@ -180,7 +180,7 @@ fn make_files<D: Disk>(wal: &mut Wal<D>, bytes_min: u64) -> Result<Option<WalErr
     wal.keep_files(usize::MAX);
     let mut no_file = None;
     while !wal.can_seal() || wal.disk_bytes() < bytes_min {
-        let Some(task) = wal.wanted_segments().pop() else { break };
+        let Some(task) = wal.wanted_segment() else { break };
         let done = task.run(wal.disk());
         match wal.segment_ready(done) {
             Err(error) if error.is_passing() => {

@@ -47,7 +47,7 @@ impl Segments {
         if self.pause_ticks > 0 {
             return None;
         }
-        let task = wal.wanted_segments().pop()?.for_bulk(self.is_for_bulk);
+        let task = wal.wanted_segment()?.for_bulk(self.is_for_bulk);
         Some(SegmentJob { task, disk: wal.disk().clone(), pace: self.pace.clone() })
     }
 
@@ -157,7 +157,7 @@ mod tests {
         assert!(began && matches!(event, Some(Event::SegmentsAgain)), "{event:?}");
         assert!(!segments.full && wal.can_seal());
         assert!(step(&mut segments, &mut wal).0);
-        assert!(wal.wanted_segments().is_empty(), "all spares are there, without a pause");
+        assert!(wal.wanted_segment().is_none(), "all spares are there, without a pause");
     }
 
     #[test]

@@ -17,26 +17,26 @@ impl<D: Disk> Wal<D> {
     /// [`Wal::segment_ready`]. Call it in each turn of the driver's loop: only one task is handed
     /// out at a time, because the order of operations on the files matters.
     #[inline]
-    pub fn wanted_segments(&mut self) -> Vec<SegmentTask> {
+    pub fn wanted_segment(&mut self) -> Option<SegmentTask> {
         if self.latched || self.task_running {
-            return Vec::new();
+            return None;
         }
         if self.is_supplied {
             debug_assert!(self.wanted_job().is_none(), "a change has left `is_supplied` set");
-            return Vec::new();
+            return None;
         }
         self.begin_task()
     }
 
     #[inline(never)]
-    fn begin_task(&mut self) -> Vec<SegmentTask> {
+    fn begin_task(&mut self) -> Option<SegmentTask> {
         let job = self.wanted_job();
         self.is_supplied = job.is_none();
         self.task_running = job.is_some();
         if let Some(Job::Prepare { header, recycle: None }) = &job {
             self.taking_bytes = header.segment_bytes;
         }
-        job.map(|job| SegmentTask { job, is_for_bulk: false }).into_iter().collect()
+        job.map(|job| SegmentTask { job, is_for_bulk: false })
     }
 
     /// Segments that are ready and not yet in use.
@@ -276,7 +276,7 @@ impl<D: Disk> Wal<D> {
     /// # Errors
     /// As [`Wal::segment_ready`].
     pub fn prepare_segments(&mut self) -> Result<(), WalError> {
-        while let Some(task) = self.wanted_segments().pop() {
+        while let Some(task) = self.wanted_segment() {
             let done = task.run(&self.disk);
             self.segment_ready(done)?;
         }

@@ -47,7 +47,7 @@ use crate::{Disk, Identity, Options, RecoverError, Wal};
 /// Values before the log proper may still be needed. No segment is released before
 /// [`Wal::release_values_before`] says which values are not.
 ///
-/// The log continues in a new segment: run [`Wal::wanted_segments`] or [`Wal::prepare_segments`].
+/// The log continues in a new segment: run [`Wal::wanted_segment`] or [`Wal::prepare_segments`].
 ///
 /// # Errors
 /// See [`RecoverError`]. Damage is not an error: see [`RecoveryReport::is_damaged`].

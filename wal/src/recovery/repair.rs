@@ -157,7 +157,7 @@ fn write_watermark<D: Disk>(wal: &mut Wal<D>) -> Result<bool, WalError> {
         if let Some(op) = wal.next_write() {
             break op;
         }
-        let Some(task) = wal.wanted_segments().pop() else { return Ok(false) };
+        let Some(task) = wal.wanted_segment() else { return Ok(false) };
         let done = task.run(wal.disk());
         match wal.segment_ready(done) {
             Err(error) if error.is_passing() => return Ok(false),

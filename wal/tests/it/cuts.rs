@@ -80,7 +80,7 @@ fn a_file_that_is_retired_while_it_is_cut_is_not_recycled() {
     let mut store = Store::aged();
     store.rig.wal.keep_files(100);
     store.rig.wal.release_segment(2);
-    let task = store.rig.wal.wanted_segments().pop().expect("the cut");
+    let task = store.rig.wal.wanted_segment().expect("the cut");
     store.rig.wal.release_values_before(3);
     let done = task.run(&store.rig.disk);
     store.rig.wal.segment_ready(done).expect("it is cut");

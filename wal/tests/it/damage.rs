@@ -286,7 +286,7 @@ fn groups_that_were_proven_whole_stay_so() {
         rig.write(&op);
         rig.done(op);
         // Files are removed one at a time, and the process may end between two.
-        while let Some(task) = rig.wal.wanted_segments().pop() {
+        while let Some(task) = rig.wal.wanted_segment() {
             let done = task.run(&rig.disk);
             rig.wal.segment_ready(done).expect("the disk has room");
             check(&Rig::reopen(&rig.disk), &format!("purged {purged}, files go"));

@@ -344,7 +344,7 @@ fn log_start_and_values_survive_a_crash_at_each_step() {
         let newest = store.rig.live().last().copied().unwrap_or_default();
         store.rig.wal.release_values_before(newest.saturating_sub(4));
         loop {
-            while let Some(task) = store.rig.wal.wanted_segments().pop() {
+            while let Some(task) = store.rig.wal.wanted_segment() {
                 // Every other attempt ends halfway, and power fails there.
                 tasks += 1;
                 let step = steps[tasks / 2 % steps.len()];

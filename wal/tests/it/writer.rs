@@ -26,7 +26,7 @@ fn first_error_latches_and_nothing_is_acknowledged_after_it() {
     assert!(rig.wal.next_write().is_none());
     assert!(!rig.wal.can_seal());
     assert!(!rig.wal.idle_watermark());
-    assert!(rig.wal.wanted_segments().is_empty());
+    assert!(rig.wal.wanted_segment().is_none());
 }
 
 /// The second write fails while the first is under way: the first is not acknowledged either.
@@ -108,7 +108,7 @@ fn a_thrifty_log_takes_no_space_it_can_do_without() {
     }
     let before = rig.wal.reserved_bytes();
     rig.wal.prepare_segments().expect("prepared");
-    assert_eq!((rig.wal.spare_count(), rig.wal.wanted_segments().len()), (1, 0));
+    assert_eq!((rig.wal.spare_count(), rig.wal.wanted_segment().is_none()), (1, true));
     assert_eq!(rig.wal.reserved_bytes(), before + (60 << 10));
     rig.wal.save_space(false);
     rig.wal.prepare_segments().expect("prepared");
@@ -174,7 +174,7 @@ fn segments_can_be_made_before_a_load() {
     let before = rig.wal.disk_bytes();
     let mut records = Vec::new();
     while rig.wal.spare_count() > 1 {
-        assert!(rig.wal.wanted_segments().is_empty(), "{} are ready", rig.wal.spare_count());
+        assert!(rig.wal.wanted_segment().is_none(), "{} are ready", rig.wal.spare_count());
         records.push(entry(1, 1, records.len() as u64 + 1, 3000));
         rig.commit(&records[records.len() - 1..]);
     }
@@ -195,7 +195,7 @@ fn full_disk_while_preparing_goes_on_later() {
             rig.write(&op);
             rig.done(op);
         }
-        let Some(task) = rig.wal.wanted_segments().pop() else { continue };
+        let Some(task) = rig.wal.wanted_segment() else { continue };
         attempts += 1;
         if attempts % 2 == 0 {
             let steps = [DiskOp::Write, DiskOp::Rename, DiskOp::SyncDir, DiskOp::Open];
@@ -290,8 +290,8 @@ fn next_write_waits_for_a_segment() {
     assert!(!wal.can_seal());
     assert!(wal.next_write().is_none(), "no segment is prepared");
     assert!(wal.pending_bytes() > 0);
-    let task = wal.wanted_segments().pop().expect("one is wanted");
-    assert!(wal.wanted_segments().is_empty(), "one task at a time");
+    let task = wal.wanted_segment().expect("one is wanted");
+    assert!(wal.wanted_segment().is_none(), "one task at a time");
     let disk = wal.disk().clone();
     // The driver runs it on another thread.
     let done = std::thread::spawn(move || task.run(&disk)).join().expect("no panic");
