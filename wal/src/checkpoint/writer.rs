@@ -10,6 +10,7 @@ use super::error::{CheckpointError, io};
 use super::format::{BLOCK, ENTRY_BYTES, Header, SECTION_ALIGN, SECTIONS_MAX, Section, Trailer};
 use super::reader::read_frame;
 use super::{file_name, is_unfinished, number_of, unfinished_name};
+use crate::disk::write_all;
 use crate::format::{BLOCK_BYTES, aligned};
 use crate::planted::{Bug, planted};
 use crate::{Disk, Identity};
@@ -295,27 +296,11 @@ impl<D: Disk> CheckpointWriter<D> {
 
     /// Writes the buffer, which ends at a whole block.
     fn flush(&mut self) -> Result<(), CheckpointError> {
-        let mut done = 0;
-        while done < self.filled {
-            let at = self.offset + done as u64;
-            let result = self.disk.write_at(&self.file, at, &self.buffer[done..self.filled]);
-            // A disk that runs full accepts a part first, and reports the error with the next
-            // write.
-            let result = result.and_then(|written| match written {
-                1.. if written.is_multiple_of(BLOCK_BYTES) => Ok(written),
-                _ => {
-                    let text = format!("short write: {written} of {} bytes", self.filled - done);
-                    Err(io::Error::new(io::ErrorKind::WriteZero, text))
-                }
-            });
-            match result {
-                Ok(written) => done += written,
-                Err(error) => {
-                    self.failed = true;
-                    let name = unfinished_name(self.number);
-                    return Err(io(&self.disk, &name, "write")(error));
-                }
-            }
+        if let Err(error) =
+            write_all(&self.disk, &self.file, self.offset, &self.buffer[..self.filled])
+        {
+            self.failed = true;
+            return Err(io(&self.disk, &unfinished_name(self.number), "write")(error));
         }
         self.offset += self.filled as u64;
         self.filled = 0;
