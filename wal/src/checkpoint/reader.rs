@@ -137,40 +137,27 @@ pub fn read_checkpoints<D: Disk>(
     identity: Identity,
     visit: &mut dyn FnMut(SectionRead<'_>),
 ) -> Result<(Vec<CheckpointRead>, CheckpointReport), CheckpointError> {
-    let mut window = Window::default();
-    let mut damaged = Vec::new();
-    let (found, mut report) = newest(disk, &mut |number| {
-        let frame = match read_own_frame(disk, identity, number)? {
-            Ok(frame) => frame,
-            Err(damage) => return Ok(Err(damage)),
-        };
-        read_sections(disk, &frame, number, &mut window, &mut damaged, visit)
-    })?;
-    report.damaged_sections = damaged;
-    Ok((found, report))
-}
-
-/// Finds the newest checkpoints that `open` can open.
-fn newest<D: Disk, T>(
-    disk: &D,
-    open: &mut dyn FnMut(u64) -> Result<Result<T, FileDamage>, CheckpointError>,
-) -> Result<(Vec<T>, CheckpointReport), CheckpointError> {
     let names = disk.list().map_err(io(disk, "", "list"))?;
     let mut numbers: Vec<u64> = names.iter().filter_map(|name| number_of(name)).collect();
     numbers.sort_unstable_by(|a, b| b.cmp(a));
     let newest_number = numbers.first().copied().unwrap_or(0);
     let mut report = CheckpointReport { newest_number, ..CheckpointReport::default() };
-    let mut found = Vec::new();
+    let (mut found, mut window) = (Vec::new(), Window::default());
     for number in numbers {
         if found.len() == KEPT {
             break;
         }
-        match open(number)? {
-            Ok(checkpoint) => found.push(checkpoint),
-            Err(damage) => {
-                let file = disk.display(&file_name(number));
-                report.damaged_files.push(DamagedFile { file, damage });
+        let file = disk.display(&file_name(number));
+        match read_frame(disk, number)? {
+            Ok(frame) if frame.identity != identity => {
+                let (found, wanted) = (frame.identity, identity);
+                return Err(CheckpointError::Identity { file, found, wanted });
             }
+            Ok(frame) => {
+                let damaged = &mut report.damaged_sections;
+                found.push(read_sections(disk, &frame, number, &mut window, damaged, visit)?);
+            }
+            Err(damage) => report.damaged_files.push(DamagedFile { file, damage }),
         }
     }
     Ok((found, report))
@@ -190,21 +177,6 @@ pub(super) struct Frame<F> {
     identity: Identity,
     seed: u32,
     sections: Vec<Section>,
-}
-
-/// Like [`read_frame`]; the file must belong to this core.
-fn read_own_frame<D: Disk>(
-    disk: &D,
-    identity: Identity,
-    number: u64,
-) -> Result<Result<Frame<D::File>, FileDamage>, CheckpointError> {
-    match read_frame(disk, number)? {
-        Ok(frame) if frame.identity != identity => {
-            let (file, found) = (disk.display(&file_name(number)), frame.identity);
-            Err(CheckpointError::Identity { file, found, wanted: identity })
-        }
-        read => Ok(read),
-    }
 }
 
 /// Reads header, trailer and directory. The inner error is damage, which affects only this file.
@@ -252,7 +224,7 @@ fn read_sections<D: Disk>(
     window: &mut Window,
     damaged: &mut Vec<DamagedSection>,
     visit: &mut dyn FnMut(SectionRead<'_>),
-) -> Result<Result<CheckpointRead, FileDamage>, CheckpointError> {
+) -> Result<CheckpointRead, CheckpointError> {
     let name = file_name(number);
     let bulk = disk.open_for_bulk(&name).map_err(io(disk, &name, "open"))?;
     let file = disk.display(&name);
@@ -290,20 +262,15 @@ fn read_sections<D: Disk>(
         let (checkpoint, file) = (number, file.clone());
         damaged.push(DamagedSection { checkpoint, file, group, bucket, offset, len, damage });
     }
-    Ok(Ok(read))
+    Ok(read)
 }
 
 /// The part of a file that was read last.
+#[derive(Default)]
 struct Window {
     buffer: AlignedBuf,
     offset: u64,
     len: u64,
-}
-
-impl Default for Window {
-    fn default() -> Self {
-        Self { buffer: AlignedBuf::zeroed(0), offset: 0, len: 0 }
-    }
 }
 
 impl Window {
