@@ -45,8 +45,8 @@
 //! - log the events that [`Driver::take_events`] returns;
 //! - exit the process after an error: nothing is acknowledged any more.
 //!
-//! A host that asks [`Driver::begin_drain`] for the mode of each drain, and wakes up at
-//! [`Driver::wake_at`], needs fewer syncs in sequence.
+//! The host asks [`Driver::begin_drain`] for the mode of each drain, and wakes up at
+//! [`Driver::wake_at`], so that entries share syncs.
 //!
 //! Times are [`Duration`](std::time::Duration)s since an origin of the host's choice.
 //!

@@ -12,8 +12,6 @@ const GATHERING: (u32, Duration) = (4, Duration::from_millis(5));
 
 #[derive(Debug, Default)]
 pub(crate) struct Sharing {
-    /// The host wakes up for the ends of these delays.
-    pub(crate) is_used: bool,
     /// The last drain was not to seal a batch.
     pub(crate) is_urgent: bool,
     /// Such drains have appended records, which wait for one that is.

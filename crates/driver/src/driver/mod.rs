@@ -108,7 +108,7 @@ impl<D: Disk> Driver<D> {
         self.sharing.note_waiting(may_defer, is_writing, &clock, write_time);
         let is_ahead = |at| at > self.log.batching.last_end() && clock() < at;
         let is_urgent = self.seal_at(core).is_none_or(is_ahead);
-        (self.sharing.is_used, self.sharing.is_urgent) = (true, is_urgent);
+        self.sharing.is_urgent = is_urgent;
         self.sharing.has_unsealed &= is_urgent;
         if is_urgent { Drain::Urgent } else { Drain::All }
     }
@@ -506,7 +506,7 @@ impl<D: Disk> LogWriter for Driver<D> {
     }
 
     fn expect_records(&mut self) {
-        self.sharing.expects_records = self.sharing.is_used;
+        self.sharing.expects_records = true;
     }
 
     fn append(&mut self, batch: BatchSeq, record: &Record) -> LogLocation {
