@@ -22,41 +22,24 @@ const _: () = assert!(USED_BYTES + 2 == COVERED_BYTES, "the zeros are read as on
 const _: () = assert!(COVERED_BYTES + 4 == FIXED_BYTES, "the checksum is the last field");
 const _: () = assert!(FRAME_BYTES_MAX <= u32::MAX as usize, "lengths have 32 bits");
 
-/// The type of a frame.
+/// The type of a frame, with its code in the fixed header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    Hello,
-    Refusal,
-    Messages,
-    Challenge,
-    Proof,
-    Greeting,
-    Layout,
-    Admission,
-    Provenance,
-    Handover,
-    Evidence,
-    Timeline,
+    Hello = 1,
+    Refusal = 2,
+    Messages = 3,
+    Challenge = 4,
+    Proof = 5,
+    Greeting = 6,
+    Layout = 7,
+    Admission = 8,
+    Provenance = 9,
+    Handover = 10,
+    Evidence = 11,
+    Timeline = 12,
 }
 
 impl Kind {
-    const fn code(self) -> u16 {
-        match self {
-            Self::Hello => 1,
-            Self::Refusal => 2,
-            Self::Messages => 3,
-            Self::Challenge => 4,
-            Self::Proof => 5,
-            Self::Greeting => 6,
-            Self::Layout => 7,
-            Self::Admission => 8,
-            Self::Provenance => 9,
-            Self::Handover => 10,
-            Self::Evidence => 11,
-            Self::Timeline => 12,
-        }
-    }
-
     const fn from_code(code: u16) -> Option<Self> {
         match code {
             1 => Some(Self::Hello),
@@ -129,7 +112,7 @@ pub(crate) fn push_headers_at(
     // A fixed length needs no call of `memset`.
     out.extend_from_slice(&[0; HEADER_ALIGN]);
     out.truncate(start + FIXED_BYTES + padded(header_bytes));
-    let version_and_kind = u32::from(VERSION) | u32::from(kind.code()) << 16;
+    let version_and_kind = u32::from(VERSION) | (kind as u32) << 16;
     let (magic, low, high) = (u32::from_le_bytes(MAGIC), lsn as u32, (lsn >> 32) as u32);
     let to = sibling.map_or(0, |core| u32::from(core.0) + 1);
     let words = [magic, version_and_kind, header_bytes as u32, tail_bytes as u32, low, high, to];
