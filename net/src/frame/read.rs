@@ -43,11 +43,11 @@ pub(super) fn read_messages(
             run::FORWARD => reader.repeat(row.count, &mut messages, Reader::forward)?,
             run::FORWARD_IN => reader.repeat(row.count, &mut messages, Reader::forward_in)?,
             run::REPLY => reader.repeat(row.count, &mut messages, Reader::reply)?,
-            run::DIGESTS => reader.repeat(row.count, &mut messages, Reader::digests)?,
-            run::SHARDS_HELD => reader.repeat(row.count, &mut messages, Reader::shards_held)?,
-            run::TIMES => reader.repeat(row.count, &mut messages, Reader::times)?,
-            run::CONTROL => reader.repeat(row.count, &mut messages, Reader::control)?,
-            run::SIGNALS => reader.repeat(row.count, &mut messages, Reader::signals)?,
+            run::DIGESTS => reader.blobs(row.count, &mut messages, PeerMessage::Digests)?,
+            run::SHARDS_HELD => reader.blobs(row.count, &mut messages, PeerMessage::BucketsHeld)?,
+            run::TIMES => reader.blobs(row.count, &mut messages, PeerMessage::Times)?,
+            run::CONTROL => reader.blobs(row.count, &mut messages, PeerMessage::Control)?,
+            run::SIGNALS => reader.blobs(row.count, &mut messages, PeerMessage::Signals)?,
             run::VALUE_WANTED => reader.repeat(row.count, &mut messages, Reader::value_wanted)?,
             run::VALUE_ANSWER => reader.repeat(row.count, &mut messages, Reader::value_answer)?,
             run::ENTRIES_WANTED => {
@@ -217,24 +217,14 @@ impl<P: Iterator<Item = Payload>> Reader<'_, P> {
         }
     }
 
-    fn digests(&mut self) -> Result<PeerMessage, FrameError> {
-        self.payload().map(PeerMessage::Digests)
-    }
-
-    fn shards_held(&mut self) -> Result<PeerMessage, FrameError> {
-        self.payload().map(PeerMessage::BucketsHeld)
-    }
-
-    fn control(&mut self) -> Result<PeerMessage, FrameError> {
-        self.payload().map(PeerMessage::Control)
-    }
-
-    fn signals(&mut self) -> Result<PeerMessage, FrameError> {
-        self.payload().map(PeerMessage::Signals)
-    }
-
-    fn times(&mut self) -> Result<PeerMessage, FrameError> {
-        self.payload().map(PeerMessage::Times)
+    /// Reads `count` messages that are one payload each.
+    fn blobs(
+        &mut self,
+        count: u32,
+        messages: &mut Vec<PeerMessage>,
+        message: impl Fn(Payload) -> PeerMessage,
+    ) -> Result<(), FrameError> {
+        self.repeat(count, messages, |reader| reader.payload().map(&message))
     }
 
     fn raft(&mut self) -> Result<PeerMessage, FrameError> {
