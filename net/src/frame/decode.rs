@@ -10,8 +10,10 @@ use super::fixed::{FIXED_BYTES, Fixed, Kind, check_len, check_magic, read_fixed}
 use super::hello::{read_greeting, read_hello, read_layout, read_provenance, read_refusal_kind};
 use super::read::read_messages;
 use super::tail::{KEPT_BYTES_MAX, Tail, expect_checksum, take};
-use super::wire::{ArchivedHelloV1, ArchivedMessagesV1, ArchivedRefusalV1};
-use super::wire_handshake::{ArchivedGreetingV2, ArchivedLayoutV2, ArchivedProvenanceV4};
+use super::wire::{
+    ArchivedGreetingV2, ArchivedHelloV1, ArchivedLayoutV2, ArchivedMessagesV1,
+    ArchivedProvenanceV4, ArchivedRefusalV1,
+};
 use super::{Challenge, FrameError, Greeting, Hello, Proof, REFUSAL_BYTES_MAX, Refusal};
 use crate::layout::Layout;
 use crate::provenance::Provenance;

@@ -5,10 +5,9 @@ use coracle_raft::NodeId;
 
 use super::encode::to_rkyv;
 use super::fixed::{Kind, push_headers};
-use super::wire::{ArchivedHelloV1, BlobV1, HelloV1, RefusalV1, refusal_kind};
-use super::wire_handshake::{
-    ArchivedGreetingV2, ArchivedLayoutV2, ArchivedProvenanceV4, GreetingV2, LayoutV2, NodeV2,
-    ProvenanceV4, REFUSAL_REMOVED,
+use super::wire::{
+    ArchivedGreetingV2, ArchivedHelloV1, ArchivedLayoutV2, ArchivedProvenanceV4, BlobV1,
+    GreetingV2, HelloV1, LayoutV2, NodeV2, ProvenanceV4, RefusalV1, refusal_kind,
 };
 use super::{FrameBuf, FrameError, REFUSAL_BYTES_MAX};
 use crate::layout::Layout;
@@ -177,7 +176,7 @@ pub fn encode_refusal(kind: RefusalKind, text: &str, frame: &mut FrameBuf) {
         kind: match kind {
             RefusalKind::Other => refusal_kind::OTHER,
             RefusalKind::StaleDisk => refusal_kind::STALE_DISK,
-            RefusalKind::Removed => REFUSAL_REMOVED,
+            RefusalKind::Removed => refusal_kind::REMOVED,
         },
         text: BlobV1 {
             len_bytes: text.len() as u32,
@@ -274,7 +273,7 @@ pub(super) fn read_provenance(wire: &ArchivedProvenanceV4) -> Provenance {
 pub(super) const fn read_refusal_kind(kind: u32) -> RefusalKind {
     match kind {
         refusal_kind::STALE_DISK => RefusalKind::StaleDisk,
-        REFUSAL_REMOVED => RefusalKind::Removed,
+        refusal_kind::REMOVED => RefusalKind::Removed,
         _ => RefusalKind::Other,
     }
 }

@@ -60,7 +60,6 @@ mod outcome;
 mod read;
 mod tail;
 mod wire;
-mod wire_handshake;
 
 use coracle_control::FeatureLevel;
 

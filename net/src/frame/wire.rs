@@ -26,6 +26,60 @@ pub(crate) struct HelloV1 {
     pub(crate) reserved: u32,
 }
 
+/// Header of a `greeting` frame.
+#[derive(Archive, Serialize, Clone, Debug, Default)]
+#[repr(C)]
+pub(crate) struct GreetingV2 {
+    /// The sender's disk.
+    pub(crate) disk: u64,
+    /// Number of starts on that disk.
+    pub(crate) starts: u64,
+    /// The nonce of the last start.
+    pub(crate) nonce: u64,
+    pub(crate) node: u32,
+    pub(crate) core: u32,
+    /// Newest version of the protocol the sender reads.
+    pub(crate) version: u64,
+}
+
+/// Header of a `layout` frame.
+#[derive(Archive, Serialize, Clone, Debug, Default)]
+pub(crate) struct LayoutV2 {
+    pub(crate) nodes: Vec<NodeV2>,
+    /// The hosts of all nodes, one after the other.
+    pub(crate) hosts: Vec<u8>,
+    pub(crate) cores: u32,
+    pub(crate) shards: u32,
+    pub(crate) groups: u32,
+    pub(crate) replicas: u32,
+}
+
+/// A node of a layout.
+#[derive(Archive, Serialize, Clone, Copy, Debug, Default)]
+#[repr(C)]
+pub(crate) struct NodeV2 {
+    pub(crate) id: u32,
+    pub(crate) host_bytes: u16,
+    pub(crate) plain_port: u16,
+    pub(crate) core_port: u16,
+    pub(crate) peer_port: u16,
+}
+
+/// Header of a `provenance` frame.
+#[derive(Archive, Serialize, Clone, Debug, Default)]
+#[repr(C)]
+pub(crate) struct ProvenanceV4 {
+    /// The listed disk of the receiver.
+    pub(crate) disk: u64,
+    /// The count of its listed start; 0 if none is listed.
+    pub(crate) starts: u64,
+    /// The nonce of that start.
+    pub(crate) nonce: u64,
+    pub(crate) cluster_id: u32,
+    /// 1 if the sender has a configuration, and so a `cluster_id`; otherwise 0.
+    pub(crate) has_configuration: u32,
+}
+
 /// Header of a `refusal` frame; the text is the tail.
 #[derive(Archive, Serialize, Clone, Debug, Default)]
 #[repr(C)]
@@ -39,6 +93,7 @@ pub(crate) struct RefusalV1 {
 pub(crate) mod refusal_kind {
     pub(crate) const OTHER: u32 = 0;
     pub(crate) const STALE_DISK: u32 = 1;
+    pub(crate) const REMOVED: u32 = 2;
 }
 
 /// Header of a `messages` frame. `runs` gives the order; each other table is consumed in order.
@@ -92,7 +147,7 @@ pub(crate) mod run {
     pub(crate) const TIMES: u32 = 12;
     /// As [`FORWARD`], with a row of `led` each: `term`. From version 2 on.
     pub(crate) const FORWARD_IN: u32 = 13;
-    /// `count`: ticks. From version 2 on.
+    /// `count`: ticks.
     pub(crate) const SCANS: u32 = 14;
     /// One blob per message.
     pub(crate) const CONTROL: u32 = 15;
@@ -156,7 +211,7 @@ pub(crate) mod raft_kind {
     pub(crate) const REMINDER: u32 = 17;
     /// `number`: context. `flag`: whether the sender has lost its state.
     pub(crate) const MEMBERSHIP_QUERY: u32 = 18;
-    /// `number`: context. `flag`: whether the receiver is a member. From version 3 on.
+    /// `number`: context. `flag`: whether the receiver is a member.
     pub(crate) const MEMBERSHIP_ANSWER: u32 = 19;
 }
 
@@ -257,5 +312,6 @@ macro_rules! assert_size {
 assert_size! {
     ArchivedHelloV1 = 72, ArchivedRefusalV1 = 12, ArchivedMessagesV1 = 56, ArchivedRunV1 = 8,
     ArchivedRaftV1 = 64, ArchivedEntryV1 = 24, ArchivedForwardV1 = 24, ArchivedLedV1 = 16,
-    ArchivedBlobV1 = 8,
+    ArchivedBlobV1 = 8, ArchivedGreetingV2 = 40, ArchivedLayoutV2 = 32, ArchivedNodeV2 = 12,
+    ArchivedProvenanceV4 = 32,
 }
