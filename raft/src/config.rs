@@ -4,20 +4,6 @@ use std::fmt;
 
 use crate::NodeId;
 
-/// How a leader confirms its leadership before it serves a read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReadPolicy {
-    /// ReadIndex: a quorum acknowledges a round sent after the read arrived (thesis §6.4). Needs no
-    /// clock.
-    Quorum,
-    /// Leader lease: a quorum has acknowledged a round sent less than an election timeout ago
-    /// (thesis §6.4.1). Correct only while the clock drift between replicas stays within the bound.
-    Lease {
-        /// Ticks by which the lease is shortened to allow for clock drift.
-        drift_ticks: u32,
-    },
-}
-
 /// Timeouts and limits of one replica.
 #[derive(Clone, Debug)]
 pub struct Config {
@@ -44,8 +30,6 @@ pub struct Config {
     pub recent_bytes_max: usize,
     /// Pending ReadIndex requests; further ones are refused. Default: 65536.
     pub reads_max: usize,
-    /// How reads are confirmed. Default: by quorum.
-    pub read: ReadPolicy,
     /// Seeds the randomized election timeouts and the ids of the replica's requests. It must differ
     /// from the seeds of this node's earlier replicas of the group, or a late response to one of
     /// them would be accepted.
@@ -67,7 +51,6 @@ impl Config {
             cache_bytes_max: 8 << 20,
             recent_bytes_max: 128 << 10,
             reads_max: 1 << 16,
-            read: ReadPolicy::Quorum,
             seed,
         }
     }
@@ -86,9 +69,6 @@ impl Config {
         refuse("id", u64::from(self.id.get()), 1, most)?;
         refuse("election_timeout_ticks", election, 2, 100_000)?;
         refuse("heartbeat_ticks", u64::from(self.heartbeat_ticks), 1, election - 1)?;
-        if let ReadPolicy::Lease { drift_ticks } = self.read {
-            refuse("drift_ticks", u64::from(drift_ticks), 0, election - 1)?;
-        }
         let bounds = [
             ("append_bytes_max", self.append_bytes_max),
             ("append_entries_max", self.append_entries_max),

@@ -44,7 +44,7 @@ impl Raft {
 
     /// While set, the replica neither campaigns nor votes, in any term, except in an election
     /// started by a leadership transfer. For drivers that keep leader leases on their own clock
-    /// instead of using [`crate::ReadPolicy::Lease`].
+    /// (thesis §6.4.1).
     pub const fn withhold_vote(&mut self, withholds: bool) {
         self.withholds_vote = withholds;
     }
@@ -298,9 +298,7 @@ impl Raft {
             _ => {
                 let patience = u64::from(self.config.election_timeout_ticks);
                 let is_heard = self.suspicion.is_none() && self.now - self.heard_at < patience;
-                self.withholds_vote
-                    || self.now < self.sworn_until
-                    || (self.leader.is_some() && is_heard)
+                self.withholds_vote || (self.leader.is_some() && is_heard)
             }
         }
     }

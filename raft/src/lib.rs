@@ -65,7 +65,7 @@ mod snapshot;
 mod timing;
 mod types;
 
-pub use config::{Config, ConfigError, ReadPolicy};
+pub use config::{Config, ConfigError};
 pub use conflict::{Conflict, ConflictKind};
 pub use error::{MembershipError, ProposeError, TransferError};
 pub use membership::{InvalidMembership, Membership, MembershipChange};

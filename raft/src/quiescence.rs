@@ -1,10 +1,10 @@
 //! Quiescence: an idle replica needs no ticks, if its driver does the failure detection for it.
 //!
-//! Safety does not depend on this: without leases, a replica that gets no ticks is merely slow.
+//! Safety does not depend on this: a replica that gets no ticks is merely slow.
 
 use crate::raft::Raft;
 use crate::role::Role;
-use crate::{Drain, LogIndex, NodeId, ReadPolicy, Term};
+use crate::{Drain, LogIndex, NodeId, Term};
 
 impl Raft {
     /// Whether ticks would only send heartbeats or wait for them. A leader's followers may still be
@@ -16,7 +16,6 @@ impl Raft {
             && self.leader.is_some()
             && self.transfer.is_none()
             && self.reads.is_empty()
-            && self.config.read == ReadPolicy::Quorum
             && self.remembers()
             && self.is_hard_state_durable()
             && !self.needs_drain(Drain::All)

@@ -13,8 +13,7 @@ use crate::rng::Rng;
 use crate::role::Role;
 use crate::{
     BatchSeq, Body, Config, Conflict, Drain, Entry, EntryKind, HardState, LogIndex, LogPosition,
-    Membership, Message, NodeId, Payload, ProposeError, ReadPolicy, Ready, Recovered, Term,
-    queue_ends,
+    Membership, Message, NodeId, Payload, ProposeError, Ready, Recovered, Term, queue_ends,
 };
 
 /// Upper bound on terms and indexes. Counting never reaches it, so larger values are invalid.
@@ -85,8 +84,6 @@ pub struct Raft {
     pub(crate) transfer: Option<(NodeId, u64)>,
     /// Leader only: no lease, because the target of a transfer may campaign at any time.
     pub(crate) lease_void: bool,
-    /// With leases: no vote before this tick, since a lease granted before the restart may hold.
-    pub(crate) sworn_until: u64,
     /// See [`Self::withhold_vote`].
     pub(crate) withholds_vote: bool,
     pub(crate) reads: Reads,
@@ -165,13 +162,6 @@ impl Raft {
         let is_news = durable_state.is_lost() && recovered.hard_state != HardState::FORGOTTEN;
         let log = Log::new(&mut recovered, &config);
         let term = voted_in.max(log.last_position().term);
-        let alone = recovered.membership.members() == [config.id];
-        let sworn_until = match config.read {
-            ReadPolicy::Lease { .. } if term > Term::default() && !alone => {
-                u64::from(config.election_timeout_ticks)
-            }
-            _ => 0,
-        };
         Self {
             log,
             role: Role::Follower,
@@ -191,7 +181,6 @@ impl Raft {
             uncommitted_bytes: 0,
             transfer: None,
             lease_void: false,
-            sworn_until,
             withholds_vote: false,
             reads: Reads::new(config.reads_max),
             round: 0,

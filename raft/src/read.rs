@@ -10,7 +10,7 @@ use crate::catch_up::CatchUp;
 use crate::planted::{Bug, planted};
 use crate::raft::Raft;
 use crate::role::Role;
-use crate::{Body, LogIndex, NodeId, ReadPolicy, ReadState, Term};
+use crate::{Body, LogIndex, NodeId, ReadState, Term};
 
 /// The origin of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,8 +30,6 @@ pub(crate) struct Reads {
     unsent: Vec<(Asker, LogIndex)>,
     /// Leader: reads that wait for a quorum to echo their round; ascending.
     sent: VecDeque<(u64, Asker, LogIndex)>,
-    /// Leader, with leases: rounds and the ticks they were sent at; ascending.
-    rounds: VecDeque<(u64, u64)>,
     /// Follower: reads forwarded to the leader, as context and tick.
     forwarded: VecDeque<(u64, u64)>,
 }
@@ -43,7 +41,6 @@ impl Reads {
             early: Vec::new(),
             unsent: Vec::new(),
             sent: VecDeque::new(),
-            rounds: VecDeque::new(),
             forwarded: VecDeque::new(),
         }
     }
@@ -54,12 +51,9 @@ impl Reads {
     }
 
     /// Assigns the waiting reads to `round`, which is being sent now.
-    pub(crate) fn round_sent(&mut self, round: u64, now: u64, policy: ReadPolicy) {
+    pub(crate) fn round_sent(&mut self, round: u64) {
         if self.wants_round() {
             self.sent.extend(self.unsent.drain(..).map(|(asker, index)| (round, asker, index)));
-        }
-        if policy != ReadPolicy::Quorum && self.rounds.back().is_none_or(|&(_, at)| at < now) {
-            self.rounds.push_back((round, now));
         }
     }
 
@@ -170,7 +164,7 @@ impl Raft {
         } else if !self.can_read() && !planted(Bug::ReadBeforeOwnCommit) {
             // The commit index may be behind what earlier leaders acknowledged (§6.4, step 1).
             self.reads.early.push(asker);
-        } else if self.has_lease() || planted(Bug::ReadWithoutQuorum) {
+        } else if planted(Bug::ReadWithoutQuorum) {
             self.answer(asker, Some(self.log.commit()));
         } else if planted(Bug::ReadConfirmedByOldRound) {
             let round = self.quorum_round() + 1;
@@ -191,17 +185,13 @@ impl Raft {
 
     /// Answers the reads whose round a quorum has echoed.
     pub(crate) fn confirm_reads(&mut self) {
-        if self.reads.sent.is_empty() && self.reads.rounds.len() < 2 {
+        if self.reads.sent.is_empty() {
             return;
         }
         let reached = self.quorum_round();
         while self.reads.sent.front().is_some_and(|&(round, ..)| round <= reached) {
             let (_, asker, index) = self.reads.sent.pop_front().expect("just seen");
             self.answer(asker, Some(index));
-        }
-        // Keep the newest round that is reached: the lease counts from when it was sent.
-        while self.reads.rounds.get(1).is_some_and(|&(round, _)| round <= reached) {
-            self.reads.rounds.pop_front();
         }
     }
 
@@ -219,7 +209,7 @@ impl Raft {
 
     /// Refuses all pending reads after a change of leader or term: none can be confirmed any more.
     pub(crate) fn drop_reads(&mut self) {
-        let Reads { early, unsent, sent, forwarded, rounds, .. } = &mut self.reads;
+        let Reads { early, unsent, sent, forwarded, .. } = &mut self.reads;
         let askers = early
             .drain(..)
             .chain(unsent.drain(..).map(|(asker, _)| asker))
@@ -227,7 +217,6 @@ impl Raft {
             .chain(forwarded.drain(..).map(|(context, _)| Asker { node: None, context }))
             .filter(|asker| asker.node.is_none());
         let refused: Vec<_> = askers.map(|asker| asker.context).collect();
-        rounds.clear();
         refused.into_iter().for_each(|context| self.tell(context, None));
     }
 
@@ -244,21 +233,5 @@ impl Raft {
             Some(node) => self.send(node, Body::ReadIndexResponse { context, index }),
             None => self.tell(context, index),
         }
-    }
-
-    /// Whether the leader lease is valid (thesis §6.4.1). A leadership transfer lets its target
-    /// campaign, so it ends the lease.
-    fn has_lease(&self) -> bool {
-        let ReadPolicy::Lease { drift_ticks } = self.config.read else { return false };
-        // A follower's last tick before it heard the round may be nearly over: one tick less.
-        let length = u64::from(self.config.election_timeout_ticks - drift_ticks - 1);
-        let reached = self.quorum_round();
-        self.transfer.is_none()
-            && self.may_use_lease()
-            && self
-                .reads
-                .rounds
-                .front()
-                .is_some_and(|&(round, sent_at)| round <= reached && self.now < sent_at + length)
     }
 }

@@ -425,7 +425,7 @@ impl Raft {
             return;
         }
         self.round += 1;
-        self.reads.round_sent(self.round, self.now, self.config.read);
+        self.reads.round_sent(self.round);
         for at in 0..self.progress.len() {
             let node = self.progress.node_at(at);
             let sent = append && self.send_appends(node);

@@ -4,7 +4,6 @@
 //! disks are slow. Neither affects safety, and PreVote keeps a wrong suspicion from deposing a
 //! leader that a majority still hears.
 
-use crate::ReadPolicy;
 use crate::planted::{Bug, planted};
 use crate::raft::Raft;
 use crate::role::Role;
@@ -24,13 +23,9 @@ impl Raft {
     /// Reports evidence that the leader has failed, such as a connection that was reset. Unless it
     /// is heard again, this follower gives its vote at once, and campaigns within a few ticks.
     ///
-    /// Voters should have different ranks, from 0 on, so that they campaign in turn. Does nothing
-    /// with [`ReadPolicy::Lease`], where the leader relies on the whole election timeout.
+    /// Voters should have different ranks, from 0 on, so that they campaign in turn.
     pub fn suspect_leader(&mut self, rank: u32) {
-        if self.role == Role::Follower
-            && self.leader.is_some()
-            && self.config.read == ReadPolicy::Quorum
-        {
+        if self.role == Role::Follower && self.leader.is_some() {
             let wait_ticks = rank.saturating_mul(RANK_TICKS).saturating_add(FIRST_WAIT_TICKS);
             self.suspicion.get_or_insert((wait_ticks, CAMPAIGNS_MAX));
         }

@@ -5,8 +5,7 @@ use crate::common;
 use crate::common::{config, node, nodes};
 use coracle_raft::{
     AppendOutcome, BatchSeq, Body, Drain, Entry, EntryKind, HardState, LogIndex, LogPosition,
-    Membership, MembershipChange, Message, NodeId, Payload, Raft, ReadPolicy, Ready, Recovered,
-    Term,
+    Membership, MembershipChange, Message, NodeId, Payload, Raft, Ready, Recovered, Term,
 };
 use proptest::prelude::*;
 
@@ -176,13 +175,10 @@ struct Driven {
 }
 
 impl Driven {
-    fn new(lease: bool, voters: u32, cache_bytes_max: usize) -> Self {
+    fn new(voters: u32, cache_bytes_max: usize) -> Self {
         let mut config = config(1, 7);
         config.cache_bytes_max = cache_bytes_max;
         config.append_entries_max = 2;
-        if lease {
-            config.read = ReadPolicy::Lease { drift_ticks: 1 };
-        }
         let recovered = Recovered {
             hard_state: HardState { term: Term::new(2), vote: None },
             membership: common::voters(1..=voters),
@@ -257,11 +253,10 @@ proptest! {
     #[test]
     fn any_sequence_of_messages_is_survived(
         acts in prop::collection::vec(act(), 1..80),
-        lease in any::<bool>(),
         voters in 1..4_u32,
         cache_bytes_max in prop_oneof![Just(0), Just(1 << 20)],
     ) {
-        let mut driven = Driven::new(lease, voters, cache_bytes_max);
+        let mut driven = Driven::new(voters, cache_bytes_max);
         acts.into_iter().for_each(|act| driven.act(act));
     }
 }

@@ -6,8 +6,8 @@ use crate::common::{
     Cluster, HEARTBEAT, TIMEOUT, append, change, entry, node, payload, position, voters,
 };
 use coracle_raft::{
-    AppendOutcome, BatchSeq, Body, Config, Drain, LogIndex, Message, ProposeError, Raft,
-    ReadPolicy, Ready, Recovered, Role, SendState, Term,
+    AppendOutcome, BatchSeq, Body, Config, Drain, LogIndex, Message, ProposeError, Raft, Ready,
+    Recovered, Role, SendState, Term,
 };
 
 /// Proposals are refused beyond the limit, and accepted again once some are committed.
@@ -240,11 +240,10 @@ fn recovery_takes_the_term_of_the_log() {
 fn configurations_are_checked() {
     let good = || Config::new(node(1), 0);
     assert_eq!(good().validate(), Ok(()));
-    let bad: [(&str, Config); 6] = [
+    let bad: [(&str, Config); 5] = [
         ("id", Config::new(node(0), 0)),
         ("election_timeout_ticks", Config { election_timeout_ticks: 1, ..good() }),
         ("heartbeat_ticks", Config { heartbeat_ticks: 20, ..good() }),
-        ("drift_ticks", Config { read: ReadPolicy::Lease { drift_ticks: 20 }, ..good() }),
         ("append_entries_max", Config { append_entries_max: 0, ..good() }),
         ("reads_max", Config { reads_max: 0, ..good() }),
     ];

@@ -4,8 +4,7 @@
 
 use crate::common::{Cluster, TIMEOUT, append, change, entry, node, payload, position, voters};
 use coracle_raft::{
-    Body, Drain, Entry, EntryKind, LogIndex, LogPosition, Membership, MembershipError, ReadPolicy,
-    Role,
+    Body, Drain, Entry, EntryKind, LogIndex, LogPosition, Membership, MembershipError, Role,
 };
 
 /// RB1: no vote leaves before it is on disk, and one that was lost in a crash was never given.
@@ -123,75 +122,21 @@ fn rb5_follower_reads_time_out_once() {
     assert_eq!(cluster.node(2).reads.len(), 1);
 }
 
-fn with_leases() -> Cluster {
-    Cluster::with(1..=3, &voters(1..=3), |config| {
-        config.read = ReadPolicy::Lease { drift_ticks: 1 };
-    })
-}
-
-/// Whether a read is answered without asking anybody.
-fn reads_at_once(cluster: &mut Cluster, id: u32) -> bool {
-    let read = cluster.read(id);
-    let before = cluster.network.len();
-    cluster.drain(id, Drain::Urgent);
-    cluster.network.truncate(before);
-    cluster.answer(id, read).is_some_and(|index| index.is_some())
-}
-
-/// RB6: a lease ends before anybody else can have been elected, counted from the send.
-#[test]
-fn rb6_leases_end_before_the_next_election() {
-    let mut cluster = with_leases();
-    cluster.elect(1);
-    cluster.run(4);
-    assert!(reads_at_once(&mut cluster, 1));
-    // A round is sent, and heard much later: the lease counts from the send.
-    cluster.tick(1, 3);
-    cluster.drain(1, Drain::All);
-    let sent = std::mem::take(&mut cluster.network);
-    cluster.tick(1, TIMEOUT - 3);
-    sent.into_iter().for_each(|m| cluster.hand_over(m));
-    cluster.settle_alone(2);
-    cluster.take_messages(2, 1, "HeartbeatResponse").into_iter().for_each(|m| {
-        cluster.hand_over(m);
-    });
-    // Sent at tick 0, now it is 7, the lease is 10 - 1 for drift - 1 for the ticks' size = 8.
-    assert!(reads_at_once(&mut cluster, 1));
-    cluster.tick(1, 1);
-    assert!(!reads_at_once(&mut cluster, 1), "the lease is over");
-}
-
 /// RB6: a TimeoutNow under way frees its target from stickiness at any later time.
 #[test]
 fn rb6_no_lease_after_a_transfer_was_tried() {
-    let mut cluster = with_leases();
+    let mut cluster = Cluster::new(3);
     cluster.elect(1);
     cluster.run(4);
-    assert!(reads_at_once(&mut cluster, 1));
+    assert!(cluster.raft(1).may_use_lease());
     cluster.with_raft(1, |raft| raft.transfer_leadership(node(2))).expect("2 votes");
     cluster.drain(1, Drain::All);
     assert!(!cluster.take_messages(1, 2, "TimeoutNow").is_empty(), "delayed on the network");
-    assert!(!reads_at_once(&mut cluster, 1));
+    assert!(!cluster.raft(1).may_use_lease());
     cluster.run(TIMEOUT + 5);
     let refused = cluster.with_raft(1, |raft| raft.propose(payload("x")));
     assert!(refused.is_ok(), "the transfer has been given up");
-    assert!(!reads_at_once(&mut cluster, 1), "but its target may still campaign");
-}
-
-/// RB6: a replica that restarts remembers nothing, but keeps what it may have promised.
-#[test]
-fn rb6_restarts_keep_the_lease_of_the_leader() {
-    let mut cluster = with_leases();
-    cluster.elect(1);
-    cluster.run(4);
-    cluster.restart(2);
-    cluster.partition(&[1], &[2, 3]);
-    cluster.tick(3, 2 * TIMEOUT);
-    cluster.settle();
-    assert!(reads_at_once(&mut cluster, 1));
-    assert_ne!(cluster.raft(3).role(), Role::Leader);
-    cluster.run(3 * TIMEOUT);
-    assert!(cluster.leader().is_some_and(|id| id != 1));
+    assert!(!cluster.raft(1).may_use_lease(), "but its target may still campaign");
 }
 
 /// RB7 (Raft paper, figure 8): an entry of an old term on a majority is not committed by that.
