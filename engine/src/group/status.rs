@@ -64,7 +64,7 @@ impl Group {
         self.blocked.missing()
     }
 
-    /// See [`WaitingReads::pipelined_count`](super::waiting_reads::WaitingReads::pipelined_count).
+    /// See [`WaitingReads::pipelined_count`](super::reads::WaitingReads::pipelined_count).
     pub(crate) const fn pipelined_reads(&self) -> u64 {
         self.reads.pipelined_count()
     }
