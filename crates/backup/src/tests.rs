@@ -116,9 +116,9 @@ fn with_two() -> (tempfile::TempDir, Target) {
 }
 
 /// The stored files are those of format 1, which every later version must read. If what is written
-/// changes, they stay, and the format gets a new number.
+/// changes, they stay, and the format gets a new number. In format 3 only that number differs.
 #[test]
-fn format_1_is_read_and_written_as_it_is_stored() {
+fn format_1_is_read_and_written_as_format_3() {
     let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/format-1");
     let stored = Target::folder(&golden);
     assert_eq!(read(&stored, Some(TIME_MS + 999)).unwrap(), all_types());
@@ -129,12 +129,18 @@ fn format_1_is_read_and_written_as_it_is_stored() {
             |path: &PathBuf| (path.file_name().unwrap().to_owned(), fs::read(path).unwrap());
         files(dir).iter().map(content).collect::<Vec<_>>()
     };
-    assert_eq!(contents(dir.path()), contents(&golden));
+    let mut wanted = contents(&golden);
+    for (_, bytes) in &mut wanted {
+        if let Some(rest) = bytes.strip_prefix(br#"{"format":1,"#) {
+            *bytes = [&br#"{"format":3,"#[..], rest].concat();
+        }
+    }
+    assert_eq!(contents(dir.path()), wanted);
 }
 
-/// Earlier releases would restore a piece of a string as the whole.
+/// A reader of format 1 would restore a piece of a string as the whole.
 #[test]
-fn pieces_of_a_string_are_joined_and_need_format_2() {
+fn pieces_of_a_string_are_joined_and_have_format_3() {
     let piece = |value, is_first, is_last| Record { is_first, is_last, ..string("k", value) };
     let write = |records: &[Record]| {
         let dir = tempfile::tempdir().unwrap();
@@ -148,7 +154,7 @@ fn pieces_of_a_string_are_joined_and_need_format_2() {
             &Objects::new(),
         );
         let manifest = fs::read_to_string(&files(dir.path())[0]).unwrap();
-        assert!(manifest.starts_with(r#"{"format":2,"#), "{manifest}");
+        assert!(manifest.starts_with(r#"{"format":3,"#), "{manifest}");
         read(&target, None)
     };
     let (first, last) = (piece("ab", true, false), piece("e", false, true));

@@ -90,16 +90,6 @@ pub fn encode_body(value: &Value, out: &mut Vec<u8>) {
     }
 }
 
-/// Whether a body that [`encode_body`] has written has times.
-pub fn has_field_times(body: &[u8]) -> bool {
-    body.first() == Some(&timed_hash::kind_of(Dialect::Redis))
-}
-
-/// Whether a body that [`encode_body`] has written holds a string.
-pub fn is_string(body: &[u8]) -> bool {
-    body.first() == Some(&kind::STRING)
-}
-
 /// Whether a payload or a body holds a stream.
 pub fn is_stream(body: &[u8]) -> bool {
     use kind::{STREAM_1, STREAM_2, STREAM_3, STREAM_4, STREAM_5};
@@ -178,7 +168,7 @@ fn unseal(payload: &[u8]) -> Result<(Dialect, &[u8]), Error> {
     match Dialect::of(version) {
         Some(dialect) => Ok((dialect, body)),
         // Strings are the same in all versions.
-        None if is_string(body) => Ok((Dialect::Redis, body)),
+        None if body.first() == Some(&kind::STRING) => Ok((Dialect::Redis, body)),
         None => Err(Error::Version(version)),
     }
 }

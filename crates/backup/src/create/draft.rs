@@ -162,7 +162,7 @@ impl<'a> Draft<'a> {
         self.lock.check()?;
         // Also if storing it seems to fail.
         self.is_published = true;
-        self.target.put(&name.manifest(), &manifest.encode(parts))?;
+        self.target.put(&name.manifest(), &manifest.encode())?;
         // The lock may have lapsed while the manifest was on its way. If it has not, every later
         // writer sees this backup.
         let held = self.lock.check();

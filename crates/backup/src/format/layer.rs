@@ -37,15 +37,6 @@ pub(crate) struct Layer {
     /// For each string or piece a kind u8, the database u8, the expiry, and key and value, each
     /// after its length.
     pub(crate) records: Vec<Extent>,
-    /// Some of its records are pieces of a string.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) has_long_strings: bool,
-    /// Some are of a colocated database.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) has_colocated_keys: bool,
-    /// Some are of a hash whose fields expire.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) has_field_times: bool,
     /// Without it, only the records say which database a key is of.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) databases: Option<Databases>,
@@ -228,9 +219,6 @@ impl LayerWriter {
     ) -> Result<(), Fatal> {
         record.put(&mut self.records);
         self.key_bytes += record.bytes();
-        self.layer.has_long_strings |= record.is_piece() && payload::is_string(record.value);
-        self.layer.has_field_times |= record.is_piece() && payload::has_field_times(record.value);
-        self.layer.has_colocated_keys |= Database::COLOCATED.contains(&record.database);
         if record.is_last() {
             put_number(id.version, &mut self.ids);
             self.ids.extend(id.digest.to_le_bytes());

@@ -13,13 +13,10 @@ use crate::format::part::Part;
 use crate::format::watch::Watch;
 use crate::{SavedSettings, SavedUsers, Target};
 
-/// The newest version of the format. It adds backups of only some databases. A backup gets the
-/// lowest version that holds it, so that earlier releases can read it.
+/// The newest version of the format. It adds backups of only some databases.
 const FORMAT: u32 = 4;
-/// It adds the times of fields, and libraries.
-const THIRD_FORMAT: u32 = 3;
-/// It adds pieces of strings, and colocated databases.
-const SECOND_FORMAT: u32 = 2;
+/// That of a backup of all databases, so that release 0.5.0 can read it.
+const WHOLE_FORMAT: u32 = 3;
 const FIRST_FORMAT: u32 = 1;
 
 /// Room for the objects of a backup of 10 TiB.
@@ -113,17 +110,8 @@ struct Sealed<'a> {
 }
 
 impl Manifest {
-    /// `parts` are those of its index.
-    pub(crate) fn encode(&self, parts: &[Part]) -> Vec<u8> {
-        let layers = || parts.iter().flat_map(|part| &part.layers);
-        let format = match () {
-            () if !self.summary.only_databases.is_empty() => FORMAT,
-            () if !self.libraries.is_empty() || layers().any(|it| it.has_field_times) => {
-                THIRD_FORMAT
-            }
-            () if layers().any(|it| it.has_long_strings || it.has_colocated_keys) => SECOND_FORMAT,
-            () => FIRST_FORMAT,
-        };
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let format = if self.summary.only_databases.is_empty() { WHOLE_FORMAT } else { FORMAT };
         let backup = serde_json::value::to_raw_value(self).expect("all keys are strings");
         let sealed = Sealed { format, sha256: sha256(&backup), backup: &backup };
         let mut bytes = serde_json::to_vec(&sealed).expect("all keys are strings");
