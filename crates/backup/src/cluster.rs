@@ -147,7 +147,7 @@ impl Cluster {
             return Err(ClientError::Unreachable("no endpoint is named".to_owned()));
         }
         let client = Client::new(self.endpoints.clone(), self.dialer.clone());
-        // Any reply will do: older nodes have only this order, and a refusal costs only speed.
+        // Any reply will do: a refusal costs only speed.
         let mut client = (client.with_timeouts(TIMEOUTS).unattended().of_one_cluster())
             .on_connect(|connection| Ok(connection.call(&[b"KV.ORDER", b"BUCKET"]).map(drop)?));
         client.check_endpoints().map(|()| client)

@@ -15,7 +15,7 @@ pub(crate) fn of(cluster: &Cluster) -> Result<Vec<Vec<u8>>, Fatal> {
     let failed = |cause| Fatal::failed("cannot read the libraries of functions", cause, "");
     match cluster.call(&[b"FUNCTION", b"DUMP"])? {
         Reply::Bulk(payload) => decode(&payload).map_err(|error| failed(error.to_string())),
-        // The nodes are of an earlier release, or the user has rights that were chosen for one.
+        // The user may have rights that were chosen before there were functions.
         Reply::Error(_) if count(cluster)? == 0 => Ok(Vec::new()),
         Reply::Error(text) => Err(failed(text)),
         _ => Err(failed("the reply to FUNCTION DUMP is no payload".to_owned())),

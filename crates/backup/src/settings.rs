@@ -59,7 +59,7 @@ impl fmt::Display for SavedSettings {
 }
 
 /// Has the cluster answer as the source of its keys did. Only an operator stores `no`, so that
-/// stays. A node of an earlier version lacks the setting, and stores nothing.
+/// stays. A node of release 0.5.0 lacks the setting, and stores nothing.
 pub(crate) fn store_single_server(cluster: &Cluster, is_single: bool) -> Result<(), Fatal> {
     let (stored, name) = (SavedSettings::of(cluster)?, SINGLE_SERVER.as_bytes());
     let value = stored.as_ref().and_then(|it| it.0.get(SINGLE_SERVER)).map(String::as_str);

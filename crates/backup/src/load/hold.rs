@@ -165,13 +165,12 @@ impl<'a> Hold<'a> {
         Ok(Ok(confirmed))
     }
 
-    /// Changes what the cluster will tell its clients, if its feature level allows that.
+    /// Changes what the cluster will tell its clients.
     pub(super) fn set_standalone_databases(&self, wanted: bool) -> Result<(), Fatal> {
         store(self.cluster, |newest| {
             require_loader(newest, Some(self.loading.loader))?;
-            let next = newest.clone().with_standalone_databases(wanted);
-            let differs = next.has_standalone_databases() != newest.has_standalone_databases();
-            Ok(differs.then_some(next))
+            let differs = newest.has_standalone_databases() != wanted;
+            Ok(differs.then(|| newest.clone().with_standalone_databases(wanted)))
         })
     }
 

@@ -152,7 +152,6 @@ pub fn load(
     if let Some(is_single) = source.is_single_server() {
         store_single_server(cluster, is_single).map_err(stays_loading)?;
     }
-    run.warn_of_other_answers().map_err(stays_loading)?;
     match run.store_libraries(&hold) {
         Ok(()) => (run.fill(&hold, confirmed, true, &check))
             .and_then(|loaded| hold.end().map(|()| loaded))
@@ -246,7 +245,7 @@ pub fn the_databases() -> String {
 }
 
 impl Run<'_> {
-    /// A cluster that goes on serving keeps its answers, and so does one of an earlier version.
+    /// A cluster that goes on serving keeps its answers.
     fn warn_of_other_answers(&self) -> Result<(), Fatal> {
         let Some(wanted) = self.source.has_standalone_databases() else { return Ok(()) };
         if self.cluster.newest_configuration()?.has_standalone_databases() != wanted {

@@ -116,7 +116,7 @@ impl NodeRoom {
     pub(crate) fn of(node: u32, info: &Info) -> Self {
         let bytes = |name| info.get::<u64>(name).unwrap_or(0);
         let (maxmemory_bytes, used_memory_bytes) = (bytes("maxmemory"), bytes("used_memory"));
-        // A node that is not upgraded yet does not tell its room.
+        // A node of release 0.5.0 does not tell its room.
         let kept = used_memory_bytes.saturating_sub(bytes("coracle_value_cache_bytes"));
         let guess = (maxmemory_bytes / 8 * 7).cast_signed() - kept.cast_signed();
         let disk_room = info.get::<u64>("coracle_disk_room_bytes");
