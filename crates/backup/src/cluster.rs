@@ -106,10 +106,6 @@ impl Cluster {
         Ok(newest)
     }
 
-    pub(crate) const fn endpoint_count(&self) -> usize {
-        self.endpoints.len()
-    }
-
     /// A client of its own, which begins at the next endpoint.
     pub(crate) fn client(&self) -> Result<Client, Fatal> {
         self.with_client(|client| Ok(client.sibling()))
@@ -126,7 +122,7 @@ impl Cluster {
             (Ok((old, _)), Ok((new, _))) if new > old => b,
             _ => a,
         };
-        let reads = READS.min(self.endpoint_count());
+        let reads = READS.min(self.endpoints.len());
         let newest = (1..reads).fold(read(self), |newest, _| newer(newest, read(self)));
         newest.map(|(_, copy)| copy)
     }
