@@ -9,7 +9,7 @@ use std::sync::atomic::AtomicBool;
 
 use anyhow::Context;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
-use coracle_dial::{PASSWORD_VARIABLE, Password, without_passwords};
+use coracle_dial::without_passwords;
 use coracle_text::{has_unprintable_input, printable};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
@@ -125,9 +125,6 @@ fn parse(program: &str, args: impl IntoIterator<Item = OsString>) -> Result<Line
 fn load(line: Line, out: &mut dyn Write) -> anyhow::Result<(String, u8)> {
     let mut options = line.options;
     options.access.database = line.database.or(options.access.database);
-    if options.password.is_none() {
-        options.password = std::env::var_os(PASSWORD_VARIABLE).map(Password::new);
-    }
     if line.remove_keys && options.keys > REMOVED_KEYS_MAX {
         let limit =
             format!("--remove-keys names each key, so --keys may be {REMOVED_KEYS_MAX} at most");

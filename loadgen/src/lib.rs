@@ -57,7 +57,6 @@ mod words;
 
 pub use check::CheckReport;
 pub use client::Unreachable;
-pub use coracle_dial::{Access, Password};
 pub use host::Host;
 pub use keys::Distribution;
 pub use ledger::Totals;

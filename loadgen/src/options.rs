@@ -3,9 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::{fmt, mem};
 
-use clap::error::ErrorKind;
-use clap::{ArgMatches, Args, FromArgMatches};
-use coracle_dial::{Access, DEFAULT_ENDPOINT, Dialer, Password, Secret};
+use clap::Args;
+use coracle_dial::{Access, DEFAULT_ENDPOINT, Dialer, FileError, Secret};
 use serde::Serialize;
 
 use crate::keys::Distribution;
@@ -14,45 +13,14 @@ use crate::stamp::STAMP_BYTES;
 /// No application has such keys.
 const KEY_PREFIX: &str = "coracle-load:";
 
-/// Declares [`Options`], and `Flags` with those of its fields that have one flag each. clap cannot
-/// derive the others: one URL may give the endpoints, the password and TLS.
-macro_rules! options {
-    ($($(#[doc = $doc:tt])* #[arg $arg:tt] pub $name:ident: $kind:ty,)*) => {
-        /// Everything that can be chosen. `Options::default()` is what an empty command line means.
-        #[derive(Clone, Debug, PartialEq, Serialize)]
-        pub struct Options {
-            /// Where to connect; with `cluster`, where to ask for the layout.
-            pub endpoints: Vec<String>,
-            /// The password, of `--requirepass-file` or of a URL.
-            #[serde(skip)]
-            pub password: Option<Password>,
-            $($(#[doc = $doc])* pub $name: $kind,)*
-            /// TLS, the user and the database. A command line leaves its endpoints and password
-            /// empty; if a program sets them, they replace `endpoints` and `password`.
-            #[serde(rename = "database", serialize_with = "serialize_database")]
-            pub access: Access,
-        }
+/// Everything that can be chosen. `Options::default()` is what an empty command line means.
+#[derive(Clone, Debug, PartialEq, Serialize, Args)]
+pub struct Options {
+    /// Where to connect; with `cluster`, where to ask for the layout. A run replaces them with
+    /// those of `access`, if that has any.
+    #[arg(skip = vec![DEFAULT_ENDPOINT.to_owned()])]
+    pub endpoints: Vec<String>,
 
-        #[derive(Args)]
-        #[group(id = "Options")]
-        struct Flags {
-            $($(#[doc = $doc])* #[arg $arg] $name: $kind,)*
-        }
-
-        impl Options {
-            fn flags(&self) -> Flags {
-                let Self { $($name,)* .. } = self.clone();
-                Flags { $($name,)* }
-            }
-
-            fn set_flags(&mut self, flags: Flags) {
-                $(self.$name = flags.$name;)*
-            }
-        }
-    };
-}
-
-options! {
     /// Ask CLUSTER SLOTS and send each key straight to the endpoint that owns it.
     #[arg(long)]
     pub cluster: bool,
@@ -173,44 +141,11 @@ options! {
     /// Exit with 1 if any request failed or was dropped, also in preload and warm-up.
     #[arg(long)]
     pub fail_on_error: bool,
-}
 
-impl Args for Options {
-    fn group_id() -> Option<clap::Id> {
-        Flags::group_id()
-    }
-
-    fn augment_args(command: clap::Command) -> clap::Command {
-        Access::augment_args(Flags::augment_args(command))
-    }
-
-    fn augment_args_for_update(command: clap::Command) -> clap::Command {
-        Access::augment_args_for_update(Flags::augment_args_for_update(command))
-    }
-}
-
-impl FromArgMatches for Options {
-    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let mut options = Self::default();
-        options.update_from_arg_matches(matches)?;
-        Ok(options)
-    }
-
-    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        let mut flags = self.flags();
-        flags.update_from_arg_matches(matches)?;
-        self.set_flags(flags);
-        let mut given = Access::of_flags(matches)?;
-        if let Some(secret) = given.password.take() {
-            let unusable = |error| clap::Error::raw(ErrorKind::Io, format!("{error}\n"));
-            self.password = Some(secret.read().map_err(unusable)?);
-        }
-        self.access = given.or(mem::take(&mut self.access));
-        if !self.access.endpoints.is_empty() {
-            self.endpoints = mem::take(&mut self.access.endpoints);
-        }
-        Ok(())
-    }
+    /// The endpoints of the command line, TLS, the login and the database.
+    #[command(flatten)]
+    #[serde(rename = "database", serialize_with = "serialize_database")]
+    pub access: Access,
 }
 
 fn serialize_database<S: serde::Serializer>(access: &Access, to: S) -> Result<S::Ok, S::Error> {
@@ -271,7 +206,6 @@ impl Default for Options {
     fn default() -> Self {
         Self {
             endpoints: vec![DEFAULT_ENDPOINT.to_owned()],
-            password: None,
             cluster: false,
             rate: None,
             arrival: Arrival::Constant,
@@ -384,15 +318,15 @@ impl Options {
 
     /// Settles the endpoints, and reads the password and the certificates.
     pub(crate) fn dialer(&mut self) -> Result<Dialer, UsageError> {
-        let access = self.whole_access();
-        self.endpoints.clone_from(&access.endpoints);
-        Dialer::new(&access).map_err(|error| UsageError(error.to_string()))
-    }
-
-    fn whole_access(&self) -> Access {
-        let (endpoints, password) = (self.endpoints.clone(), self.password.clone());
-        let rest = Access { endpoints, password: password.map(Secret::Given), ..Access::default() };
-        self.access.clone().or(rest)
+        let unusable = |error: FileError| UsageError(error.to_string());
+        if !self.access.endpoints.is_empty() {
+            self.endpoints = mem::take(&mut self.access.endpoints);
+        }
+        // The file may be a pipe, which cannot be read again for the removal of the keys.
+        if let Some(secret) = &mut self.access.password {
+            *secret = Secret::Given(secret.read().map_err(unusable)?);
+        }
+        Dialer::new(&self.access).map_err(unusable)
     }
 
     /// The same load, but it reads and writes no file.
@@ -469,6 +403,7 @@ impl Options {
 #[cfg(test)]
 mod tests {
     use clap::Parser;
+    use coracle_dial::Password;
 
     use super::*;
 
@@ -495,7 +430,7 @@ mod tests {
             "--endpoints a:1,b:2 --cluster --rate 5e4 --arrival poisson --dist zipf:0.8 \
              --read-ratio 0.5 --command incr --hgrm x.hgrm",
         );
-        assert_eq!(options.endpoints, ["a:1", "b:2"]);
+        assert_eq!(options.access.endpoints, ["a:1", "b:2"]);
         assert_eq!(options.rate, Some(50_000.0));
         assert_eq!(options.dist, Distribution::Zipf { exponent: 0.8 });
         assert_eq!((options.arrival, options.command), (Arrival::Poisson, Command::Incr));
@@ -503,18 +438,19 @@ mod tests {
     }
 
     #[test]
-    fn a_program_may_read_and_replace_the_endpoints_and_the_password() {
+    fn the_endpoints_and_the_password_are_settled_once() {
         let file = tempfile::NamedTempFile::new().expect("a file");
         std::fs::write(&file, "secret\n").expect("write");
         let by_file = format!("--endpoints a:1 --requirepass-file {}", file.path().display());
         for line in [&by_file, "--url redis://:secret@a:1"] {
             let mut options = parse(line);
+            options.dialer().expect(line);
             assert_eq!(options.endpoints, ["a:1"], "{line}");
-            assert_eq!(options.password, Some(Password::new("secret".into())), "{line}");
+            let password = Secret::Given(Password::new("secret".into()));
+            assert_eq!(options.access.password, Some(password), "{line}");
             options.endpoints = vec!["b:2".to_owned()];
-            options.password = None;
-            let access = options.whole_access();
-            assert_eq!((access.endpoints, access.password), (options.endpoints, None), "{line}");
+            options.dialer().expect(line);
+            assert_eq!(options.endpoints, ["b:2"], "{line}");
         }
     }
 

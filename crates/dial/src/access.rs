@@ -52,15 +52,6 @@ impl Access {
         Self::from_source(matches, ValueSource::CommandLine)
     }
 
-    /// What the flags and their variables say: everything but [`PASSWORD_VARIABLE`].
-    ///
-    /// # Errors
-    /// If a URL is malformed.
-    pub fn of_flags(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let environment = Self::from_source(matches, ValueSource::EnvVariable)?;
-        Ok(Self::typed(matches)?.or(environment))
-    }
-
     /// Takes from `other` what is not given here.
     #[must_use]
     pub fn or(self, other: Self) -> Self {
@@ -142,7 +133,8 @@ impl From<Url> for Access {
 impl FromArgMatches for Access {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let password = std::env::var_os(PASSWORD_VARIABLE).map(Password::new).map(Secret::Given);
-        Ok(Self::of_flags(matches)?.or(Self { password, ..Self::default() }))
+        let environment = Self::from_source(matches, ValueSource::EnvVariable)?;
+        Ok(Self::typed(matches)?.or(environment).or(Self { password, ..Self::default() }))
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {

@@ -5,8 +5,9 @@ use std::net::TcpListener;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
 
+use coracle_dial::{Access, Password, Secret};
 use coracle_engine::Reply;
-use coracle_loadgen::{Command, Options, Password, run};
+use coracle_loadgen::{Command, Options, run};
 
 use crate::common::{Server, Store};
 
@@ -40,9 +41,10 @@ fn writes_are_numbered_and_outlive_their_sessions() {
             [b"GET", _] => store.answer(args),
             _ => Reply::error("ERR not in a session").into(),
         });
+        let password = password.map(|text| Secret::Given(Password::new(text.into())));
         let options = Options {
             endpoints: vec![server.addr.to_string()],
-            password: password.map(|text| Password::new(text.into())),
+            access: Access { password, ..Access::default() },
             sessions: true,
             command,
             value_size: 2000,
