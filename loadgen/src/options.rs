@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::{fmt, mem};
 
-use clap::Args;
+use clap::{Args, FromArgMatches as _};
 use coracle_dial::{Access, DEFAULT_ENDPOINT, Dialer, FileError, Secret};
 use serde::Serialize;
 
@@ -204,38 +204,11 @@ impl Command {
 
 impl Default for Options {
     fn default() -> Self {
-        Self {
-            endpoints: vec![DEFAULT_ENDPOINT.to_owned()],
-            cluster: false,
-            rate: None,
-            arrival: Arrival::Constant,
-            seconds: 10.0,
-            warmup: 1.0,
-            connections: 16,
-            pipeline: 16,
-            keys: 100_000,
-            elements: 10,
-            key_prefix: KEY_PREFIX.to_owned(),
-            value_size: 1024,
-            dist: Distribution::Uniform,
-            read_ratio: 0.0,
-            command: Command::Set,
-            sessions: false,
-            preload: false,
-            seed: 1,
-            timeout_ms: 10_000,
-            backlog: 1_000_000,
-            json: None,
-            hgrm: None,
-            html: None,
-            verify_acked: None,
-            history: None,
-            check_acked: None,
-            progress: false,
-            quiet: false,
-            fail_on_error: false,
-            access: Access::default(),
-        }
+        // No variable of the environment counts.
+        let flags = Self::augment_args(clap::Command::new("load"));
+        let matches = flags.mut_args(|flag| flag.env(None::<&str>)).get_matches_from(["load"]);
+        let options = Self::from_arg_matches(&matches).expect("no flag is required");
+        Self { access: Access::default(), ..options }
     }
 }
 
