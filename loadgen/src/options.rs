@@ -273,9 +273,6 @@ impl Options {
         range("read-ratio", self.read_ratio, 0.0, 1.0)?;
         range("timeout-ms", self.timeout_ms as f64, 1.0, 3_600_000.0)?;
         range("backlog", self.backlog as f64, 1.0, 1e8)?;
-        if self.check_acked.is_some() && self.html.is_some() {
-            return Err(UsageError("--check-acked and --html exclude each other".to_owned()));
-        }
         self.validate_history()?;
         self.validate_verify()
     }
@@ -319,9 +316,6 @@ impl Options {
         if self.history.is_none() {
             return Ok(());
         }
-        if self.check_acked.is_some() {
-            return Err(UsageError("--check-acked and --history exclude each other".to_owned()));
-        }
         if self.command.is_on_collections() {
             return Err(UsageError("--history needs a --command on strings".to_owned()));
         }
@@ -337,9 +331,6 @@ impl Options {
 
     fn validate_verify(&self) -> Result<(), UsageError> {
         let wrong = |text: String| Err(UsageError(text));
-        if self.check_acked.is_some() && self.verify_acked.is_some() {
-            return wrong("--check-acked and --verify-acked exclude each other".to_owned());
-        }
         if self.verify_acked.is_none() {
             return Ok(());
         }
