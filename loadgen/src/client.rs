@@ -1,7 +1,6 @@
 //! Blocking connections for requests outside the load: greeting, cluster layout, and the check for
 //! lost writes.
 
-use std::fmt;
 use std::io;
 use std::time::Duration;
 
@@ -17,16 +16,9 @@ const GREETING_TIMEOUT: Duration = Duration::from_secs(2);
 const REPLY_BYTES_MAX: usize = 1 << 30;
 
 /// Error: the endpoints do not answer. The text says which, and why.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("unreachable: {0}")]
 pub struct Unreachable(pub String);
-
-impl fmt::Display for Unreachable {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "unreachable: {}", self.0)
-    }
-}
-
-impl std::error::Error for Unreachable {}
 
 /// Greets every endpoint. Returns those that answer, and an error for each of the others. A wrong
 /// password, certificate or database is one error here, and not one for each request.

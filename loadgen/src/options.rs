@@ -1,7 +1,7 @@
 //! Options of a load: the command line, its defaults and its limits.
 
+use std::mem;
 use std::path::{Path, PathBuf};
-use std::{fmt, mem};
 
 use clap::{Args, FromArgMatches as _};
 use coracle_dial::{Access, DEFAULT_ENDPOINT, Dialer, FileError, Secret};
@@ -213,16 +213,9 @@ impl Default for Options {
 }
 
 /// Error for options that conflict or are out of range. The text names the option and the limit.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub struct UsageError(pub String);
-
-impl fmt::Display for UsageError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for UsageError {}
 
 impl Command {
     const fn is_on_collections(self) -> bool {

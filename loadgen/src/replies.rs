@@ -45,19 +45,12 @@ const REFUSALS: &[&str] = &[
 ];
 
 /// A connection's replies cannot be matched with its requests any more.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub(crate) enum Broken {
+    #[error("{0}")]
     Protocol(ProtocolError),
+    #[error("a reply without a request")]
     Unasked,
-}
-
-impl std::fmt::Display for Broken {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Protocol(error) => write!(f, "{error}"),
-            Self::Unasked => f.write_str("a reply without a request"),
-        }
-    }
 }
 
 impl Driver<'_> {
