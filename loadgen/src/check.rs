@@ -57,21 +57,28 @@ impl CheckReport {
         }
     }
 
-    /// Classifies and counts one key.
-    fn judge(&mut self, key: &str, number: u64, record: &KeyRecord, value: Value<'_>) {
+    /// Classifies and counts one key. `tail` is what must follow the stamp in its value.
+    fn judge(
+        &mut self,
+        key: &str,
+        number: u64,
+        record: &KeyRecord,
+        value: Option<&[u8]>,
+        tail: &[u8],
+    ) {
         self.keys += 1;
         let acked = record.acked;
         let sequence = match value {
-            Value::Missing if acked == 0 => {
+            None if acked == 0 => {
                 self.empty += 1;
                 return;
             }
-            Value::Missing => {
+            None => {
                 self.lost += 1;
                 self.example(format!("{key} is missing; write {acked} was acknowledged"));
                 return;
             }
-            Value::Here { bytes, tail } => match read_stamp(bytes) {
+            Some(bytes) => match read_stamp(bytes) {
                 Some((stamped, sequence))
                     if stamped == number && bytes.get(STAMP_BYTES..) == Some(tail) =>
                 {
@@ -99,16 +106,6 @@ impl CheckReport {
             self.example(format!("{key} has write {sequence}; write {acked} was acknowledged"));
         }
     }
-}
-
-#[derive(Clone, Copy)]
-enum Value<'a> {
-    Missing,
-    /// `tail` is what must follow the stamp.
-    Here {
-        bytes: &'a [u8],
-        tail: &'a [u8],
-    },
 }
 
 impl fmt::Display for CheckReport {
@@ -177,11 +174,11 @@ pub(crate) fn run(
         for (number, reply) in reader.run(batch)? {
             let key = String::from_utf8_lossy(reader.key(number)).into_owned();
             let value = match &reply {
-                Reply::Null => Value::Missing,
-                Reply::Bulk(bytes) => Value::Here { bytes, tail: &tail },
+                Reply::Null => None,
+                Reply::Bulk(bytes) => Some(&bytes[..]),
                 other => bail!("GET {key} was answered with {other:?}"),
             };
-            report.judge(&key, number, &records[&number], value);
+            report.judge(&key, number, &records[&number], value, &tail);
         }
         bar.inc(batch.len() as u64);
     }
@@ -218,11 +215,7 @@ mod tests {
         ];
         for (name, record, bytes, count) in cases {
             let mut report = CheckReport::default();
-            let value = match bytes {
-                Some(bytes) => Value::Here { bytes, tail: &tail },
-                None => Value::Missing,
-            };
-            report.judge("key:3", 3, record, value);
+            report.judge("key:3", 3, record, bytes.as_deref(), &tail);
             assert_eq!(report.is_clean(), report.examples.is_empty(), "{name}");
             report.examples.clear();
             let mut want = CheckReport { keys: 1, ..CheckReport::default() };

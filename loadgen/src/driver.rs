@@ -232,7 +232,7 @@ impl<'a> Driver<'a> {
             self.meter.connects_failed += 1;
             self.connect_error = Some(text.to_owned());
         }
-        for request in self.fleet.lose(index, &mut self.ring, now_ns).unknown {
+        for request in self.fleet.lose(index, &mut self.ring, now_ns) {
             self.fail(request, kind, text, false);
         }
         self.wish_refresh();
@@ -555,7 +555,7 @@ impl<'a> Driver<'a> {
     fn abandon_rest(&mut self, source: &mut Source) {
         let now_ns = self.now_ns();
         for index in 0..self.fleet.conns.len() {
-            for request in self.fleet.lose(index, &mut self.ring, now_ns).unknown {
+            for request in self.fleet.lose(index, &mut self.ring, now_ns) {
                 let kind = "unanswered at the end (outcome unknown)";
                 self.fail(request, kind, "the load ended", false);
             }

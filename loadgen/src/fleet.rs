@@ -77,13 +77,6 @@ pub(crate) struct Target {
     owned_slots: u32,
 }
 
-/// The requests that were lost with a connection.
-#[derive(Debug, Default)]
-pub(crate) struct Lost {
-    /// Given to the kernel and not answered: their outcome is unknown.
-    pub(crate) unknown: Vec<Request>,
-}
-
 /// All connections.
 #[derive(Debug)]
 pub(crate) struct Fleet {
@@ -273,8 +266,8 @@ impl Fleet {
     }
 
     /// Closes a connection. Unsent requests wait for another one; those sent and not answered are
-    /// returned.
-    pub(crate) fn lose(&mut self, index: usize, ring: &mut Ring, now_ns: u64) -> Lost {
+    /// returned, and their outcome is unknown.
+    pub(crate) fn lose(&mut self, index: usize, ring: &mut Ring, now_ns: u64) -> Vec<Request> {
         let conn = &mut self.conns[index];
         if let Some(socket) = conn.socket.take() {
             ring.close(socket);
@@ -298,7 +291,7 @@ impl Fleet {
             self.backlog += 1;
         }
         self.finish_move(index, now_ns);
-        Lost { unknown }
+        unknown
     }
 
     /// Removes and returns the waiting requests that were due before `before_ns`.
@@ -341,7 +334,7 @@ impl Fleet {
             let conn = &self.conns[index];
             if conn.moving_to.is_some() && conn.window.is_empty() {
                 let lost = self.lose(index, ring, now_ns);
-                debug_assert!(lost.unknown.is_empty(), "the window was empty");
+                debug_assert!(lost.is_empty(), "the window was empty");
             }
         }
     }

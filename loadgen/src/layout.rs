@@ -1,6 +1,6 @@
 //! The cluster layout: the owner of each slot, from `CLUSTER SLOTS` and `MOVED`.
 
-use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
 
 use coracle_dial::configuration::{Configurations as _, core_endpoints};
@@ -105,10 +105,7 @@ impl Refresher {
         if self.asked {
             return false;
         }
-        self.asked = match self.questions.try_send(endpoints()) {
-            Ok(()) => true,
-            Err(TrySendError::Full(_) | TrySendError::Disconnected(_)) => false,
-        };
+        self.asked = self.questions.try_send(endpoints()).is_ok();
         self.asked
     }
 

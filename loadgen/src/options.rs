@@ -7,6 +7,7 @@ use clap::{Args, FromArgMatches as _};
 use coracle_dial::{Access, DEFAULT_ENDPOINT, Dialer, FileError, Secret};
 use serde::Serialize;
 
+use crate::collections::Kind;
 use crate::keys::Distribution;
 use crate::stamp::STAMP_BYTES;
 
@@ -200,6 +201,10 @@ impl Command {
             Self::Zadd => ":z",
         }
     }
+
+    const fn is_on_collections(self) -> bool {
+        Kind::of(self).is_some()
+    }
 }
 
 impl Default for Options {
@@ -216,12 +221,6 @@ impl Default for Options {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct UsageError(pub String);
-
-impl Command {
-    const fn is_on_collections(self) -> bool {
-        matches!(self, Self::Hset | Self::Lpush | Self::Zadd)
-    }
-}
 
 impl Options {
     /// Maximum number of connections.
