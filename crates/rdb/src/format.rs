@@ -87,10 +87,9 @@ pub(crate) const FUNCTIONS_VERSION: u16 = 10;
 
 /// The two servers have different formats for what came after Redis 7.2, and neither reads that of
 /// the other.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Dialect {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Dialect {
     /// Fields expire from Redis 7.4 on.
-    #[default]
     Redis,
     /// Fields expire from Valkey 9.0 on.
     Valkey,

@@ -17,7 +17,7 @@ mod value;
 mod writer;
 
 pub use error::{Error, Unsupported};
-pub use format::{Dialect, DisputedForm};
+pub use format::DisputedForm;
 pub use reader::{Entry, Reader};
 pub use value::{
     Consumer, Group, Pending, Record, Stream, StreamEntry, StreamHead, StreamId, Value,
