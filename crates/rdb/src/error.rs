@@ -1,6 +1,6 @@
 //! Why bytes could not be decoded.
 
-use std::{fmt, io};
+use std::io;
 
 /// Why a payload or a file was refused. Only after [`Error::Io`] can another attempt succeed.
 #[derive(Debug, thiserror::Error)]
@@ -43,49 +43,40 @@ pub enum Error {
 }
 
 /// Something that Redis or Valkey can store, and a [`Value`](crate::Value) cannot hold.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum Unsupported {
     /// The value of a key has this type of a module, such as `ReJSON-RL`.
+    #[error("values of the module type {0}")]
     ModuleValue(String),
     /// What the module of this type keeps outside of keys, such as the definitions of indexes.
+    #[error("data of the module type {0} outside of keys")]
     ModuleData(String),
     /// What modules have attached to a key.
+    #[error("metadata that modules attach to keys")]
     KeyMetadata,
     /// A library of functions, which only an [`Entry`](crate::Entry) holds.
+    #[error("libraries of functions")]
     Functions,
     /// The value of a key is an array.
+    #[error("arrays")]
     Array,
     /// Pending entries of a stream that `XNACK` has released, so that they have no consumer.
+    #[error("pending entries that XNACK has released")]
     ReleasedEntries,
     /// The ids by which a stream recognizes a repeated `XADD IDMP`.
+    #[error("the ids of XADD IDMP")]
     IdempotentIds,
     /// The node was receiving slots, so the dump has only some of their keys.
+    #[error("dumps from the middle of a slot migration")]
     SlotImport,
     /// The times that `EXPIREMEMBER` of KeyDB has given to members of a set, a sorted set or a hash
     /// in several pieces.
+    #[error("KeyDB's times of members of sets, sorted sets and large hashes")]
     MemberExpiry,
     /// The file is only one of those of a snapshot of Dragonfly.
+    #[error("snapshots of Dragonfly in several files")]
     SnapshotPart,
     /// A type or opcode of a newer server, or of a fork.
+    #[error("the RDB type {0}")]
     Type(u8),
-}
-
-impl fmt::Display for Unsupported {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::ModuleValue(name) => write!(f, "values of the module type {name}"),
-            Self::ModuleData(name) => write!(f, "data of the module type {name} outside of keys"),
-            Self::KeyMetadata => f.write_str("metadata that modules attach to keys"),
-            Self::Functions => f.write_str("libraries of functions"),
-            Self::Array => f.write_str("arrays"),
-            Self::ReleasedEntries => f.write_str("pending entries that XNACK has released"),
-            Self::IdempotentIds => f.write_str("the ids of XADD IDMP"),
-            Self::SlotImport => f.write_str("dumps from the middle of a slot migration"),
-            Self::MemberExpiry => {
-                f.write_str("KeyDB's times of members of sets, sorted sets and large hashes")
-            }
-            Self::SnapshotPart => f.write_str("snapshots of Dragonfly in several files"),
-            Self::Type(number) => write!(f, "the RDB type {number}"),
-        }
-    }
 }
