@@ -162,9 +162,7 @@ impl Contacts {
         if contact.read_info()? {
             let name = contact.cluster(endpoint)?.to_owned();
             contact.check_joinable()?;
-            let starting = || Failure::Transient("it has no configuration yet".to_owned());
-            let followed = contact.followed()?.ok_or_else(starting)?;
-            return Ok(Probe::Member(name, Box::new(followed)));
+            return Ok(Probe::Member(name, Box::new(contact.configuration()?)));
         }
         match contact.connection.call(&[b"KV.INIT", b"STATE"])? {
             Reply::Bulk(json) => {
@@ -268,19 +266,12 @@ fn dialer(security: &Security) -> Dialer {
 impl Contact {
     /// The configuration that it follows, if it has one. Works without the controller.
     pub(super) fn followed(&mut self) -> Result<Option<Configuration>, Failure> {
-        // Earlier versions have neither the line nor the command.
-        if self.info.text("coracle_configuration").is_none_or(|number| number == "0") {
-            return Ok(None);
-        }
         Ok(self.connection.known_configuration()?)
     }
 
     /// Like [`Self::followed`], where there has to be one.
     pub(super) fn configuration(&mut self) -> Result<Configuration, Failure> {
-        self.followed()?.ok_or_else(|| {
-            let text = "it has no configuration until all its nodes have run this version";
-            Failure::Transient(text.to_owned())
-        })
+        self.followed()?.ok_or_else(|| Failure::Transient("it has no configuration yet".to_owned()))
     }
 
     /// A node that has just moved would give a joining node an address at which nobody answers.

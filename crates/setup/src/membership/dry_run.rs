@@ -41,8 +41,6 @@ impl DryRun<'_> {
                 let fix = "correct that, and start this node again; the cluster is unchanged";
                 Err(Fatal::new(Exit::WrongIdentity, what, why, fix).into())
             }
-            // Releases before 0.4.0 do not have the subcommand.
-            Some(("ERR", _)) => Ok(()),
             _ => Err(Failure::Transient(text)),
         }
     }
