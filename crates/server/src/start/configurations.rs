@@ -100,10 +100,10 @@ pub(super) fn announce(
         let map = shared.layouts().current();
         match announcer.step(shared.config(), &map, start_history, shared.has_peer())? {
             Progress::Done => return Ok(()),
-            Progress::Pending | Progress::Learned(_) => {}
-        }
-        if let Some(next) = announcer.take_learned() {
-            shared.layouts().offer(News::Configuration(next.into()));
+            Progress::Pending => {}
+            Progress::Learned(next) => {
+                shared.layouts().offer(News::Configuration(next.into()));
+            }
         }
     }
 }

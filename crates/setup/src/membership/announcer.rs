@@ -27,7 +27,6 @@ pub struct Announcer {
     /// Why the last step has failed.
     logged: String,
     refused_at: Option<Instant>,
-    learned: Option<Configuration>,
     is_alone: bool,
 }
 
@@ -44,12 +43,7 @@ pub enum Progress {
 
 impl Announcer {
     pub(super) const fn new(contacts: Contacts) -> Self {
-        Self { contacts, logged: String::new(), refused_at: None, learned: None, is_alone: false }
-    }
-
-    /// The configuration of the last [`Progress::Learned`], with the numbers of cores.
-    pub const fn take_learned(&mut self) -> Option<Configuration> {
-        self.learned.take()
+        Self { contacts, logged: String::new(), refused_at: None, is_alone: false }
     }
 
     /// Says whether no peer has answered the node's inquiry, so that its disk may be an old copy.
@@ -115,10 +109,7 @@ impl Announcer {
             Ok(stored)
         };
         let cause = match self.contacts.ask_any(&endpoints, ask) {
-            Ok(learned) => {
-                let configuration = Configuration::clone(self.learned.insert(learned));
-                return Ok(Progress::Learned(Box::new(configuration)));
-            }
+            Ok(learned) => return Ok(Progress::Learned(Box::new(learned))),
             // It was first started without `join`, and would serve its own data in silence.
             Err(Failure::Permanent(fatal)) if is_own_cluster(config, map) => return Err(fatal),
             Err(Failure::Permanent(fatal)) => {
