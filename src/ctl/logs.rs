@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use coracle_setup::data_dir::Offline;
+use coracle_setup::data_dir::{Offline, is_used};
 use coracle_setup::fatal::Fatal;
 use coracle_wal::{Examination, Identity, RealDisk};
 use indicatif::{ProgressBar, ProgressStyle};
@@ -70,14 +70,14 @@ fn logs(dir: &Path, core: Option<u16>) -> Result<Logs, Fatal> {
         }
         _ => Fatal::disk(&format!("cannot list {}", dir.display()), &error),
     })?;
-    if Offline::is_at(dir) {
+    if is_used(dir) {
         return in_data_dir(Offline::open(dir)?, core);
     }
     let canonical = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
     let name = canonical.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     let number = name.strip_prefix("core-").and_then(|number| number.parse().ok());
     if let (Some(number), Some(parent)) = (number, canonical.parent())
-        && Offline::is_at(parent)
+        && is_used(parent)
     {
         if let Some(core) = core.filter(|&core| core != number) {
             let what = format!("{} is not the directory of core {core}", dir.display());

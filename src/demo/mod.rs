@@ -24,7 +24,7 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use crate::cli::style::say;
 use crate::{cli, interrupt, text};
-use coracle_setup::config::CpuList;
+use coracle_setup::config::{CpuList, usable_cpus};
 use coracle_setup::fatal::Fatal;
 
 use cluster::{Cluster, Common};
@@ -124,7 +124,7 @@ struct Plan {
 
 impl Plan {
     fn of(args: &DemoArgs) -> Result<Self, Fatal> {
-        let usable = usable_cpus();
+        let usable = usable_cpus().unwrap_or_else(|_| vec![0]);
         let chosen = args.cores.as_ref().map(|list| list.0.clone());
         if let Some(missing) = chosen.iter().flatten().find(|cpu| !usable.contains(cpu)) {
             return Err(Fatal::usage(
@@ -154,11 +154,6 @@ impl Plan {
         };
         cpus.iter().copied().cycle().skip(skipped).take(cores.into()).collect()
     }
-}
-
-fn usable_cpus() -> Vec<u16> {
-    let Ok(set) = rustix::thread::sched_getaffinity(None) else { return vec![0] };
-    (0..1024).filter(|&cpu| set.is_set(usize::from(cpu))).collect()
 }
 
 /// What makes this cluster slower than one on machines of its own.

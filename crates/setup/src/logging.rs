@@ -28,11 +28,9 @@ use tracing_subscriber::util::SubscriberInitExt;
 use crate::fatal::{Fatal, contain_panic};
 use crate::spelling::closest;
 
-/// The components whose levels can be set, used as `target` of every log line but those of
-/// the audit.
-pub const COMPONENTS: [&str; 5] = ["raft", "engine", "wal", "net", "node"];
-/// The component that logs who has flushed keys, or changed users or settings.
-const AUDIT: &str = "audit";
+/// The components whose levels can be set, used as `target` of every log line. `audit` logs who has
+/// flushed keys, or changed users or settings.
+const COMPONENTS: [&str; 6] = ["raft", "engine", "wal", "net", "node", "audit"];
 
 /// The levels, the quietest first.
 const LEVELS: [&str; 5] = ["off", "error", "warn", "info", "debug"];
@@ -131,10 +129,9 @@ pub fn filter(levels: &str) -> Result<Targets, Fatal> {
             continue;
         };
         let component = component.trim();
-        let components = Vec::from_iter(COMPONENTS.into_iter().chain([AUDIT]));
-        if !components.contains(&component) {
-            let fix = closest(component, components.iter().copied()).map_or_else(
-                || format!("components are {}", components.join(", ")),
+        if !COMPONENTS.contains(&component) {
+            let fix = closest(component, COMPONENTS.into_iter()).map_or_else(
+                || format!("components are {}", COMPONENTS.join(", ")),
                 |name| format!("did you mean `{name}`?"),
             );
             return Err(wrong(format!("there is no component '{component}'"), fix));

@@ -7,7 +7,7 @@ use coracle_acl::Users;
 use coracle_driver::RecoveryVisitor;
 use coracle_engine::{ClusterMap, CoreAddr, CoreId, Recovery};
 use coracle_raft::Record;
-use coracle_setup::data_dir::Offline;
+use coracle_setup::data_dir::{Offline, is_used};
 use coracle_setup::fatal::{Exit, Fatal};
 use coracle_wal::{Examination, Found, Identity, RealDisk, RecoveryReport};
 
@@ -26,7 +26,7 @@ impl Directories {
         let mut all: Vec<Offline> = Vec::new();
         for path in paths {
             let next = Offline::open(path).map_err(|fatal| match fatal.exit {
-                Exit::WrongIdentity if Offline::is_at(path) => Fatal {
+                Exit::WrongIdentity if is_used(path) => Fatal {
                     fix: "stop that node, or leave out --from-data to back up a running cluster"
                         .to_owned(),
                     ..fatal

@@ -29,7 +29,7 @@ pub(super) fn cpus(count: Option<u16>) -> CpuList {
 }
 
 /// The CPUs that this process may use, in ascending order.
-pub(crate) fn usable_cpus() -> std::io::Result<Vec<u16>> {
+pub fn usable_cpus() -> std::io::Result<Vec<u16>> {
     let allowed = rustix::thread::sched_getaffinity(None)?;
     let cpus = (0..rustix::thread::CpuSet::MAX_CPU).filter(|&cpu| allowed.is_set(cpu));
     Ok(cpus.filter_map(|cpu| u16::try_from(cpu).ok()).collect())

@@ -47,7 +47,7 @@ use crate::password::{Login, Password};
 use crate::security::LiveSecurity;
 
 pub(crate) use addresses::leads_home;
-pub(crate) use defaults::usable_cpus;
+pub use defaults::usable_cpus;
 pub use environment::{ignore_service_links, is_service_link, misspelt};
 pub use file::refuse_file_argument;
 use listed::Listed;

@@ -98,11 +98,6 @@ impl Offline {
         })
     }
 
-    /// Whether `path` looks like a data directory.
-    pub fn is_at(path: &Path) -> bool {
-        path.join(IDENTITY).exists()
-    }
-
     /// Reads the files about the starts of the node and of its peers, its configuration, users,
     /// settings and libraries: for each file whether it exists, or what is wrong with it.
     pub fn starts_files(&self) -> Vec<(PathBuf, Result<bool, Fatal>)> {

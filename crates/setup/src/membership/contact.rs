@@ -13,7 +13,7 @@ use super::candidate::Candidate;
 use crate::config::Config;
 use crate::fatal::{Exit, Fatal};
 use crate::password::{Login, PeerSecrets};
-use crate::security::{LiveSecurity, PeerTls, Security};
+use crate::security::{LiveSecurity, PeerTls};
 
 const CONNECT_MAX: Duration = Duration::from_secs(1);
 /// A healthy node gives up a command sooner.
@@ -175,7 +175,8 @@ impl Contacts {
 
     fn open(&self, endpoint: &str) -> Result<Contact, Failure> {
         let security = self.security.current();
-        let stream = dialer(&security).open_without_login(endpoint, CONNECT_MAX, REPLY_MAX);
+        let dialer = Dialer::of(None, security.connector());
+        let stream = dialer.open_without_login(endpoint, CONNECT_MAX, REPLY_MAX);
         let stream = stream.map_err(|error| Failure::Transient(error.into_cause()))?;
         let mut connection = Connection::new(stream, REPLY_BYTES_MAX);
         self.log_in(&mut connection, endpoint, &security.peer_secrets)?;
@@ -254,13 +255,6 @@ fn foreign(endpoint: &str, cause: String) -> Fatal {
 
 fn has_no_cluster(error: &str) -> bool {
     ErrorKind::of(error) == ErrorKind::NoCluster
-}
-
-/// It uses TLS if this node expects that of all others.
-fn dialer(security: &Security) -> Dialer {
-    let as_peer =
-        security.dials_with().map(|it| it.connector()).map(|(tls, name)| (tls, Some(name)));
-    Dialer::of(None, as_peer.or_else(|| Some((security.as_client.clone()?, None))))
 }
 
 impl Contact {

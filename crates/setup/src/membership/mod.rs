@@ -29,9 +29,6 @@ use crate::data_dir::{ClusterFile, DataDir, Identity, is_used};
 use crate::fatal::{Exit, Fatal};
 use crate::preflight;
 
-/// How a node begins its errors while it waits for its cluster.
-pub const NO_CLUSTER: &str = coracle_dial::error_kind::NO_CLUSTER;
-
 /// A node that may start its cores.
 #[derive(Debug)]
 pub struct Member {

@@ -24,9 +24,6 @@ pub(crate) use self::settings::{SecuritySettings, Source};
 use crate::fatal::Fatal;
 use crate::password::{Password, PeerSecrets};
 
-/// How a node begins its reply to a client that lacks TLS.
-pub const TLS_REQUIRED: &str = coracle_dial::error_kind::TLS_REQUIRED;
-
 /// A secret with fewer bytes may be guessed from a recorded handshake.
 const SECRET_BYTES_ADVISED: usize = 16;
 /// The longest password that a client can send before it has logged in is not much longer.
@@ -58,7 +55,7 @@ pub struct Security {
     /// The secrets by which nodes admit each other.
     pub peer_secrets: Arc<PeerSecrets>,
     /// For this node as a client of others, if they require TLS of clients.
-    pub(crate) as_client: Option<Connector>,
+    as_client: Option<Connector>,
 }
 
 /// The version in use. Clones share it.
