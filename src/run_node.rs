@@ -11,7 +11,7 @@ use crate::{console, reserved_keys};
 /// Runs a node until it is told to stop. `warnings` are logged as soon as logging has started.
 pub(crate) fn run_node(mut config: Config, mut warnings: Vec<String>) -> Result<(), Fatal> {
     let exit_on_signal = ExitOnSignal::install()?;
-    let logging = logging::start(&config.log, config.log_format, config.id)?;
+    let logging = logging::start(&config.values().log, config.values().log_format, config.id)?;
     warnings.append(&mut config.warnings);
     warnings.extend(preflight::check(&mut config)?);
     for warning in warnings {

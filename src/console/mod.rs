@@ -47,7 +47,7 @@ struct WebConsole {
 
 /// Starts the console's threads. Without visitors they send nothing.
 pub(crate) fn start(node: LocalNode) -> io::Result<Option<Arc<dyn Console>>> {
-    if !node.config().has_console {
+    if !node.config().values().console {
         return Ok(None);
     }
     let logins = Arc::new(Logins::new(node.clone()));

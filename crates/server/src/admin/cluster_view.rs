@@ -57,7 +57,7 @@ fn runs(view: &NodeView<'_>) -> Vec<Run> {
         let owner = view.map.replica_at(group, node);
         let (first, last) = group_slots(view.map, group);
         let mut replicas = Vec::new();
-        if view.config.advertise_replicas {
+        if view.config.values().advertise_replicas {
             let voters = (view.voters)(group).into_iter().filter(is_known);
             replicas.extend(voters.map(|node| view.map.replica_at(group, node)));
             replicas.retain(|&addr| addr != owner && (view.is_reachable)(addr));
@@ -97,7 +97,7 @@ fn address(map: &ClusterMap, addr: CoreAddr) -> (&str, u16) {
 /// leader comes first, without replicas.
 fn leaders_first(view: &NodeView<'_>) -> Vec<Run> {
     let mut runs = runs(view);
-    if !view.config.advertise_replicas {
+    if !view.config.values().advertise_replicas {
         return runs;
     }
     even_out(&mut runs);

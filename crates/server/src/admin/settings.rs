@@ -46,15 +46,15 @@ static ROWS: [Row; 18] = [
         Kind::Events,
     ),
     setting(&["tracking-table-max-keys"], |_| 1_000_000, COUNT),
-    setting(&["timeout"], |it| it.timeout_seconds.into(), Kind::Integer(0, INT_MAX)),
+    setting(&["timeout"], |it| it.values().timeout.into(), Kind::Integer(0, INT_MAX)),
     setting(
         &["slowlog-log-slower-than"],
-        |it| it.slowlog_slower_than_us,
+        |it| it.values().slowlog_log_slower_than,
         Kind::Integer(-1, i64::MAX),
     ),
     setting(
         &["slowlog-max-len"],
-        |it| it.slowlog_max_len.into(),
+        |it| it.values().slowlog_max_len.into(),
         Kind::Integer(0, SLOWLOG_LEN_MAX as i64),
     ),
     // Whether the data came from a single server, see `cluster_mode`.

@@ -326,7 +326,7 @@ pub(crate) fn order_name(order: PipelineOrder) -> &'static str {
 
 /// The read mode of a new connection.
 pub(crate) const fn first_read_mode(config: &Config) -> ReadMode {
-    match config.follower_reads {
+    match config.values().follower_reads {
         FollowerReads::Readonly => ReadMode::Leader,
         FollowerReads::Always => ReadMode::AnyReplica,
     }

@@ -78,7 +78,7 @@ pub(super) fn warnings(config: &Config) -> Vec<String> {
     if !hears(&config.bind, host) {
         let bind: Vec<_> = config.bind.iter().map(IpAddr::to_string).collect();
         let address = if host.parse::<IpAddr>().is_ok() { host } else { "0.0.0.0" };
-        let password = if config.password.is_none() && !config.allow_insecure {
+        let password = if config.password.is_none() && !config.values.allow_insecure {
             ", and a password (requirepass_file), which that needs"
         } else {
             ""

@@ -42,7 +42,6 @@ use coracle_wal::Options;
 
 use crate::data_dir::Identity;
 use crate::fatal::Fatal;
-use crate::logging::LogFormat;
 use crate::password::{Login, Password};
 use crate::security::LiveSecurity;
 
@@ -173,26 +172,14 @@ pub struct Config {
     pub bind: Vec<IpAddr>,
     /// The port for `/metrics` and `/health`, on the addresses of `bind`.
     pub admin_port: Option<u16>,
-    /// The admin port serves the web console.
-    pub has_console: bool,
     /// The client password, if there is one.
     pub password: Option<Password>,
     /// TLS and the peer secrets, which can change while the node runs.
     pub security: LiveSecurity,
-    /// Whether other than loopback addresses may be used without a password. Default: false.
-    pub allow_insecure: bool,
-    /// Whether the node may found a new cluster on an empty directory. Default: true.
-    pub allow_founding: bool,
     /// Most client connections at once. Default: 10000. Range: 1..=1000000.
     pub maxclients: u32,
     /// `core_count` is `auto`.
     pub(crate) has_auto_cores: bool,
-    /// Seconds after which an idle client is closed, 0 for never. Default: 0. Range: 0..=31536000.
-    pub timeout_seconds: u32,
-    /// Threshold of the slow log in microseconds, -1 for off. Default: 10000.
-    pub slowlog_slower_than_us: i64,
-    /// Slow commands that are kept. Default: 128. Range: 0..=[`SLOWLOG_LEN_MAX`].
-    pub slowlog_max_len: u32,
     /// Lua scripts.
     pub scripts: ScriptConfig,
     /// Memory budget of the process at its start. Default: [`default_maxmemory_bytes`]. At least
@@ -209,10 +196,6 @@ pub struct Config {
     /// Disk budget of the node, split over its cores. Default: 0, the size of the file system. At
     /// least twelve segments per core.
     pub maxdisk_bytes: u64,
-    /// Log levels. Default: `info`.
-    pub log: String,
-    /// Form of log lines. Default: text.
-    pub log_format: LogFormat,
     /// The write-ahead log.
     pub wal: WalConfig,
     /// Checkpoints of the index.
@@ -229,11 +212,6 @@ pub struct Config {
     pub role: Role,
     /// The zone of this node. Default: none.
     pub zone: Option<String>,
-    /// Whether `CLUSTER SLOTS` and `CLUSTER SHARDS` list followers. Default: false.
-    pub advertise_replicas: bool,
-    /// Which connections may read from a follower. Default: all with `advertise_replicas`,
-    /// otherwise those that have sent `READONLY`.
-    pub follower_reads: FollowerReads,
     given: Given,
     values: Values,
     pub(crate) listed: Listed,

@@ -35,7 +35,7 @@ impl Config {
         self.validate_sentinel_names()?;
         self.validate_ports()?;
         self.validate_ranges()?;
-        logging::filter(&self.log)?;
+        logging::filter(&self.values.log)?;
         self.validate_exposure()
     }
 
@@ -162,12 +162,14 @@ impl Config {
         }
         let open = self.bind.iter().find(|ip| !ip.is_loopback());
         match open {
-            Some(ip) if self.password.is_none() && !self.allow_insecure => Err(Fatal::usage(
-                format!("refusing to listen on {ip} without a password"),
-                "anybody who reaches this address could read and change everything",
-                "set requirepass_file (or CORACLE_REQUIREPASS), or bind 127.0.0.1, or set \
+            Some(ip) if self.password.is_none() && !self.values.allow_insecure => {
+                Err(Fatal::usage(
+                    format!("refusing to listen on {ip} without a password"),
+                    "anybody who reaches this address could read and change everything",
+                    "set requirepass_file (or CORACLE_REQUIREPASS), or bind 127.0.0.1, or set \
                  allow_insecure = true (CORACLE_ALLOW_INSECURE=true, --allow-insecure)",
-            )),
+                ))
+            }
             _ => Ok(()),
         }
     }

@@ -101,7 +101,7 @@ settings! { |given|
     /// Unix socket at which `coracle node health` asks this node
     pub health_socket: PathBuf = PathBuf::new();
     /// Serve the web console on the admin port
-    pub(super) console: bool = true;
+    pub console: bool = true;
     /// Port for clients with the settings of Redis Sentinel, usually 26379; 0: off
     #[arg(value_name = "PORT")]
     pub(super) sentinel_port: u16 = 0;
@@ -136,10 +136,10 @@ settings! { |given|
     /// List followers in CLUSTER SLOTS and CLUSTER SHARDS, so that clients can read from them
     #[arg(value_name = "ADVERTISE_REPLICAS")]
     #[arg(num_args = 0..=1, default_missing_value = "true", require_equals = true)]
-    pub(super) advertise_replicas: bool = false;
+    pub advertise_replicas: bool = false;
     /// Which connections may read from a follower
     /// [default: always with --advertise-replicas, otherwise readonly]
-    pub(super) follower_reads: FollowerReads = defaults::follower_reads(advertise_replicas);
+    pub follower_reads: FollowerReads = defaults::follower_reads(advertise_replicas);
     /// Which commands of a connection to the plain port take effect in the order sent
     /// [default: connection]
     pub(super) pipeline_order: Order = Order::Connection;
@@ -170,21 +170,21 @@ settings! { |given|
     /// Listen on other than loopback addresses without a password (insecure)
     #[arg(value_name = "ALLOW_INSECURE")]
     #[arg(num_args = 0..=1, default_missing_value = "true", require_equals = true)]
-    pub(super) allow_insecure: bool = false;
+    pub allow_insecure: bool = false;
     /// With false, an empty directory never founds a new cluster
-    pub(super) allow_founding: bool = true;
+    pub allow_founding: bool = true;
     /// With manual, nodes can go back to their earlier version until `ctl upgrade finish`
     pub(super) upgrade: UpgradeMode = UpgradeMode::Auto;
     /// Most client connections at once
     pub(super) maxclients: u32 = 10_000, range 1..=1_000_000;
     /// Seconds after which an idle client is closed; 0: never
     #[arg(value_name = "SECONDS")]
-    pub(super) timeout: u32 = 0, range 0..=365 * DAY_SECONDS;
+    pub timeout: u32 = 0, range 0..=365 * DAY_SECONDS;
     /// Microseconds from which SLOWLOG and LATENCY record a command; -1: never
     #[arg(value_name = "MICROSECONDS", allow_negative_numbers = true)]
-    pub(super) slowlog_log_slower_than: i64 = 10_000, range -1..=i64::MAX;
+    pub slowlog_log_slower_than: i64 = 10_000, range -1..=i64::MAX;
     /// Commands that SLOWLOG keeps
-    pub(super) slowlog_max_len: u32 = 128, range 0..=SLOWLOG_LEN_MAX;
+    pub slowlog_max_len: u32 = 128, range 0..=SLOWLOG_LEN_MAX;
     /// Classes of keyspace notifications, with the letters of Redis, for example Ex; the same on
     /// every node
     pub(super) notify_keyspace_events: Events = Events::default();
@@ -218,9 +218,9 @@ settings! { |given|
     pub(super) replaces_disk: Vec<Hex> = Vec::new();
     /// Log level, also per component: info,raft=debug
     #[arg(value_name = "LEVELS")]
-    pub(super) log: String = "info".into();
+    pub log: String = "info".into();
     /// Form of log lines
-    pub(super) log_format: LogFormat = LogFormat::Text;
+    pub log_format: LogFormat = LogFormat::Text;
     /// Size of one log segment, from 10MiB to 1GiB
     pub(super) wal_segment_size: ByteSize = mib(64);
     /// Whether the log bypasses the page cache; auto does where it can

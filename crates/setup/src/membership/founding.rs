@@ -55,22 +55,22 @@ pub fn is_unfinished(configuration: &Configuration) -> bool {
 
 /// Checks the start of a node that has no configuration. `found` is the identity of its directory.
 pub(super) fn check(config: &Config, found: Option<&Identity>) -> Result<(), Fatal> {
-    let is_alone = config.map.nodes().len() == 1;
+    let (is_alone, may_found) = (config.map.nodes().len() == 1, config.values().allow_founding);
     // A replacement takes part in nothing until it has heard from the cluster.
-    if !config.replaces_disk.is_empty() || (config.allow_founding && !is_alone) {
+    if !config.replaces_disk.is_empty() || (may_found && !is_alone) {
         return Ok(());
     }
     if !found.map_or(Ok(true), |found| found.is_unused(&config.data_dir))? {
         return Ok(());
     }
-    let (cause, start) = if config.allow_founding {
+    let (cause, start) = if may_found {
         let Some((peer, start)) = listen(config)? else { return Ok(()) };
         (format!("node {} of a cluster of this name is dialling it", peer.get()), start)
     } else {
         ("`allow_founding` is false".to_owned(), None)
     };
     let disk = start.map_or("DISK".to_owned(), |start| format!("{:016x}", start.disk));
-    let anew = if config.allow_founding { "stop the old nodes" } else { "set `allow_founding`" };
+    let anew = if may_found { "stop the old nodes" } else { "set `allow_founding`" };
     Err(Fatal::new(
         Exit::WrongIdentity,
         format!("{} holds no data, and this node founds no new cluster", config.data_dir.display()),

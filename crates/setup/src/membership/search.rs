@@ -94,7 +94,7 @@ impl Search {
             shared: shared.map(|(key, value)| ((*key).to_owned(), value.clone())).collect(),
             replaces_disk: !config.replaces_disk.is_empty(),
         };
-        let obstacle = match (config.allow_founding, config.role) {
+        let obstacle = match (config.values().allow_founding, config.role) {
             (false, _) => Some("`allow_founding` is false on it"),
             (true, Role::All) => None,
             (true, _) => Some("it begins alone, so its `role` must be all"),

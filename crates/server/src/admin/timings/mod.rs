@@ -44,7 +44,10 @@ impl Timings {
         Self {
             counters: CommandCounters::new(config.core_count()),
             errors: ErrorCounters::new(config.core_count()),
-            slowlog: SlowLog::new(config.slowlog_slower_than_us, config.slowlog_max_len),
+            slowlog: SlowLog::new(
+                config.values().slowlog_log_slower_than,
+                config.values().slowlog_max_len,
+            ),
             spikes: Spikes::default(),
             history: History::default(),
             flushes: AtomicU64::new(0),

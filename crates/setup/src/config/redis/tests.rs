@@ -87,7 +87,8 @@ fn a_server_that_may_be_protected_stays_closed() {
         "protected-mode no\nsentinel monitor a h 1 2",
     ] {
         let config = pasted(conf);
-        assert!(!config.allow_insecure && config.bind.iter().all(|ip| ip.is_loopback()), "{conf}");
+        assert!(!config.values().allow_insecure, "{conf}");
+        assert!(config.bind.iter().all(|ip| ip.is_loopback()), "{conf}");
     }
 }
 

@@ -60,8 +60,8 @@ fn the_fields_of_the_configuration_have_the_values_of_their_rows() {
          --checkpoint-period 17 --raft-tick-ms 18 --raft-election-ticks 190 \
          --raft-heartbeat-ticks 20 --raft-check-interval 21 --slowlog-log-slower-than 22",
     );
-    let Config { scripts, wal, checkpoint, raft, .. } = config;
-    assert_eq!([config.maxclients, config.timeout_seconds, config.slowlog_max_len], [1, 2, 3]);
+    let Config { scripts, wal, checkpoint, raft, ref values, .. } = config;
+    assert_eq!([config.maxclients, values.timeout, values.slowlog_max_len], [1, 2, 3]);
     assert_eq!([scripts.time_ms, scripts.threads], [4, 5]);
     assert_eq!([scripts.memory_bytes, scripts.cache_bytes], [6 << 20, 7 << 20]);
     assert_eq!([config.maxmemory_bytes, config.value_cache_bytes], [800 << 20, 9]);
@@ -70,7 +70,7 @@ fn the_fields_of_the_configuration_have_the_values_of_their_rows() {
     assert_eq!((wal.scrub_seconds, checkpoint.bytes), (15, 16 << 20));
     assert_eq!((checkpoint.period.as_secs(), raft.tick_ms, raft.election_ticks), (17, 18, 190));
     assert_eq!([raft.heartbeat_ticks, raft.check_seconds], [20, 21]);
-    assert_eq!(config.slowlog_slower_than_us, 22);
+    assert_eq!(values.slowlog_log_slower_than, 22);
 }
 
 /// With a table of nodes, every setting has a default but four.
