@@ -84,7 +84,7 @@ impl Poll {
     }
 }
 
-/// What the console shows of a node beside its status. Older versions do not tell all of it.
+/// What the console shows of a node beside its status.
 #[derive(Default, Serialize)]
 struct Details {
     host: String,

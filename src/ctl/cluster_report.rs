@@ -25,23 +25,23 @@ pub(crate) struct ClusterReport {
     leaders: BTreeMap<u32, Leader>,
 }
 
-/// A node's health and connectivity, from `INFO cluster`, and its load.
+/// A node's health and connectivity, from `INFO cluster`, and its load. A node that is down has the
+/// default.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(super) struct Condition {
-    /// The state that its `/health` reports. Older versions do not tell it.
+    /// The state that its `/health` reports.
     pub(super) health: Option<String>,
-    /// `io_uring` or `epoll`. Older versions do not tell it.
+    /// `io_uring` or `epoll`.
     pub(super) io: Option<String>,
     /// The nodes that one of its cores does not reach.
     pub(super) unreachable: BTreeSet<u32>,
     /// The version of the users that it has; 0 without stored users.
     pub(super) users_version: Option<u64>,
-    /// The state of its `requirepass_file`. Older versions do not tell it.
+    /// The state of its `requirepass_file`.
     pub(super) password_file: Option<String>,
     /// `ok`, or how full its fullest core's disk is.
     pub(super) disk_space: Option<String>,
-    /// Its disk will soon refuse new data, or does. Older versions tell neither this nor the next
-    /// three.
+    /// Its disk will soon refuse new data, or does.
     pub(super) disk_nearly_full: bool,
     /// It refuses data or jobs for lack of memory.
     pub(super) memory_full: bool,
@@ -49,19 +49,19 @@ pub(super) struct Condition {
     pub(super) newest_feature_level: Option<u16>,
     /// Its setting `upgrade`.
     pub(super) upgrade: Option<String>,
-    /// By shard that it leads. Older versions do not tell it.
+    /// By shard that it leads.
     #[serde(skip)]
     pub(super) voters: BTreeMap<u32, VoterReport>,
     /// The Unix time of the cluster's last backup, if it knows of one.
     #[serde(skip)]
     pub(super) last_backup_ms: Option<u64>,
-    /// The settings that must be equal on all nodes. Older versions do not tell them.
+    /// The settings that must be equal on all nodes.
     #[serde(skip)]
     pub(super) uniform_settings: BTreeMap<String, String>,
-    /// The shards that it finds stuck. Older versions do not tell them.
+    /// The shards that it finds stuck.
     #[serde(skip)]
     pub(super) stuck_shards: BTreeSet<u32>,
-    /// By core. Older versions do not tell it.
+    /// By core.
     #[serde(skip)]
     pub(super) loads: BTreeMap<u16, CoreLoad>,
 }
@@ -73,7 +73,6 @@ impl Condition {
         struct Status {
             core: u16,
             load: CoreLoad,
-            #[serde(default)]
             voters: BTreeMap<u32, VoterReport>,
         }
         if let Ok(Status { core, load, voters }) = serde_json::from_slice(status) {
@@ -204,10 +203,9 @@ impl ClusterReport {
         cores.reduce(add).unwrap_or_default()
     }
 
-    /// A figure of a node, summed over its cores; `None` if it is down, or too old to report it.
-    pub(super) fn total(&self, id: u32, figure: fn(&CoreReport) -> Option<u64>) -> Option<u64> {
-        let add = |sum: Option<u64>, core: Option<u64>| Some(sum?.saturating_add(core?));
-        self.cores(id).iter().map(figure).reduce(add)?
+    /// A figure of a node, summed over its cores; `None` if it is down.
+    pub(super) fn total(&self, id: u32, figure: fn(&CoreReport) -> u64) -> Option<u64> {
+        self.cores(id).iter().map(figure).reduce(u64::saturating_add)
     }
 
     pub(crate) fn is_up(&self, id: u32) -> bool {

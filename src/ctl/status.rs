@@ -379,7 +379,7 @@ impl NodeStatus {
             zone: node.zone.clone(),
             config: cluster.followed_by(id),
             cores: cluster.configuration.cores_of(id),
-            version: cluster.cores(id).first().and_then(|core| core.version.clone()),
+            version: cluster.cores(id).first().map(|core| core.version.clone()),
             keys: cluster.total(id, |core| core.keys),
             bytes: cluster.total(id, |core| core.data_bytes),
             replicas: shards.clone().filter(|&shard| cluster.holds(id, shard)).count(),

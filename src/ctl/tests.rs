@@ -235,12 +235,13 @@ fn a_plan_warns_of_a_zone_that_gets_a_majority() {
     }
 }
 
-/// Node 1 has this version, and the others one that reports none of this.
+/// Node 2 is down, so it reports none of this.
 #[test]
 fn a_node_shows_the_figures_that_it_reports() {
     let edit: Edit = |it| {
-        (it[0].keys, it[0].data_bytes) = (Some(7), Some(900));
-        it[0].version = Some("1.2.3".to_owned());
+        (it[0].keys, it[0].data_bytes) = (7, 900);
+        it[0].version = "1.2.3".to_owned();
+        it[1].node = 0;
     };
     let status = Status::of(&cluster(before(), edit), &mut Rates::default());
     let figures = |id: &str| {
@@ -248,7 +249,7 @@ fn a_node_shows_the_figures_that_it_reports() {
     };
     assert_eq!([figures("1"), figures("2")], [json!(["1.2.3", 7, 900]), json!([null, null, null])]);
     let words = status.text().split_whitespace().collect::<Vec<_>>().join(" ");
-    assert!(words.contains("up active 1 1 7 900 B 1.2.3 2 :0 up active 1 0 - - -"), "{words}");
+    assert!(words.contains("up active 1 1 7 900 B 1.2.3 2 :0 down active - - - - -"), "{words}");
 }
 
 #[test]

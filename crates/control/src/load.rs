@@ -31,6 +31,5 @@ pub struct ShardLoad {
     /// Elements of collections that reads and writes have gone through.
     pub elements: u64,
     /// The time that its core has spent in scripts on its keys, in microseconds.
-    #[serde(default)]
     pub script_us: u64,
 }

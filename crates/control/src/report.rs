@@ -14,32 +14,26 @@ pub struct CoreReport {
     pub core: u16,
     /// The number of the configuration that the core follows.
     pub configuration: u64,
-    /// The cluster id in that configuration; `None` without one, and from earlier versions.
-    #[serde(default)]
+    /// The cluster id in that configuration; `None` without one.
     pub cluster_id: Option<u32>,
     /// Shards with a replica here, including replicas that are no longer members.
     pub replicas: Vec<u32>,
     /// Those of `replicas` that are still catching up and do not vote.
     pub filling: Vec<u32>,
     /// Those of `replicas` that have stopped at a log entry that this version does not understand.
-    #[serde(default)]
     pub stopped: Vec<u32>,
     /// The shards that this core leads.
     pub led: Vec<ShardReport>,
     /// The free memory of this core, and the free disk space of its whole node.
     pub resources: Resources,
     /// With its current settings, the node would not bootstrap a cluster on an empty directory.
-    #[serde(default)]
     pub forbids_founding: bool,
-    /// The version of the node's program. Earlier versions report neither it nor the next two.
-    #[serde(default)]
-    pub version: Option<String>,
+    /// The version of the node's program.
+    pub version: String,
     /// Number of keys in this core's replicas of shards.
-    #[serde(default)]
-    pub keys: Option<u64>,
+    pub keys: u64,
     /// Bytes of keys and values in them.
-    #[serde(default)]
-    pub data_bytes: Option<u64>,
+    pub data_bytes: u64,
 }
 
 /// A shard as its leader sees it.
@@ -58,7 +52,6 @@ pub struct ShardReport {
     /// Members whose data is known to differ from the majority's.
     pub diverged: Vec<u32>,
     /// The members' data differs, and no majority agrees. No move starts in this state.
-    #[serde(default)]
     pub is_undecided: bool,
     /// Bytes of memory that a replica needs.
     pub memory_bytes: u64,
@@ -70,7 +63,7 @@ pub struct ShardReport {
     pub obstacles: Vec<(u32, Obstacle)>,
 }
 
-/// What a leader knows of its voters beside its [`ShardReport`]. Earlier versions do not tell it.
+/// What a leader knows of its voters beside its [`ShardReport`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VoterReport {
     /// Voters that lack entries which were committed a second or two ago.

@@ -84,8 +84,7 @@ impl Frame {
                             &mut shards,
                         ));
                     }
-                    [_, Some(_)] => _ = frame.missing.insert(id, "has only just answered"),
-                    [_, None] => _ = frame.missing.insert(id, "runs a version without counters"),
+                    _ => _ = frame.missing.insert(id, "has only just answered"),
                 }
             }
         }

@@ -72,7 +72,7 @@ pub(super) fn status(view: &NodeView<'_>) -> Reply {
     let report = CoreReport {
         resources: (view.stats)().resources(view.me.core),
         forbids_founding: !view.config.values().allow_founding || !view.config.join.is_empty(),
-        version: Some(env!("CARGO_PKG_VERSION").to_owned()),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
         ..(view.report)()
     };
     let status = Status { report, load, voters: (view.voter_reports)() };

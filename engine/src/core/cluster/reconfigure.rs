@@ -48,10 +48,8 @@ impl Core {
         let filling = groups.clone().filter(|group| !group.raft.remembers());
         let led = groups.clone().filter(|group| group.leads());
         CoreReport {
-            keys: Some(ctx.groups.shards().map(|group| group.store.keys()).sum()),
-            data_bytes: Some(
-                ctx.groups.shards().map(|group| group.store.totals().data as u64).sum(),
-            ),
+            keys: ctx.groups.shards().map(|group| group.store.keys()).sum(),
+            data_bytes: ctx.groups.shards().map(|group| group.store.totals().data as u64).sum(),
             node: ctx.config.addr.node.get(),
             core: ctx.config.addr.core.0,
             configuration: ctx.config.map.number(),
