@@ -96,11 +96,11 @@ pub(crate) fn run(args: CliArgs) -> Result<ExitCode, Fatal> {
     if !args.command.is_empty() {
         let words: Vec<_> = args.command.into_iter().map(OsString::into_vec).collect();
         return match execute(&mut client, &words) {
-            Ok(Answer { text: Ok(text) }) => {
+            Ok(Ok(text)) => {
                 print(&text);
                 Ok(ExitCode::SUCCESS)
             }
-            Ok(Answer { text: Err(error) }) => {
+            Ok(Err(error)) => {
                 Failure::of_reply(error).explain(&words, &client.names());
                 Ok(Exit::Failed.into())
             }
@@ -167,14 +167,12 @@ pub(crate) fn send(client: &mut Client, words: &[Vec<u8>]) -> Result<(), Failure
         ClientError::Unreachable(_) => Failure::Unavailable(error.to_string()),
         _ => Failure::Refused(error.to_string()),
     })?;
-    print(&answer.text.map_err(Failure::of_reply)?);
+    print(&answer.map_err(Failure::of_reply)?);
     Ok(())
 }
 
 /// What a command prints: text for stdout, or an error for stderr.
-struct Answer {
-    text: Result<Vec<u8>, String>,
-}
+type Answer = Result<Vec<u8>, String>;
 
 fn execute(client: &mut Client, words: &[Vec<u8>]) -> Result<Answer, ClientError> {
     let args: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
@@ -182,11 +180,10 @@ fn execute(client: &mut Client, words: &[Vec<u8>]) -> Result<Answer, ClientError
     let wait = LazyCell::new(Wait::begin);
     let reply = client.call_while(&args, Resend::of_command(&args), &|| wait.goes_on())?;
     drop(wait);
-    let text = match further_replies(&args, &reply) {
+    Ok(match further_replies(&args, &reply) {
         0 => format(&args, reply),
         count => listen(client, &args, reply, count).map(|()| Vec::new()),
-    };
-    Ok(Answer { text })
+    })
 }
 
 fn format(args: &[&[u8]], reply: Reply) -> Result<Vec<u8>, String> {

@@ -32,17 +32,8 @@ pub(super) fn run(
     store(remote, Some(&change), &next, &flags, json)
 }
 
-/// Plans a change, stores it unless the flags say otherwise, and prints what happens.
-pub(super) fn apply(
-    remote: &mut Remote,
-    change: &Change,
-    flags: &ChangeFlags,
-    json: bool,
-) -> Result<ExitCode, Fatal> {
-    store(remote, Some(change), &|before| before.changed(change), flags, json)
-}
-
-/// The same for any next configuration, which `compute` makes of the newest one.
+/// Plans the configuration that `compute` makes of the newest one, stores it unless the flags say
+/// otherwise, and prints what happens.
 pub(super) fn store(
     remote: &mut Remote,
     change: Option<&Change>,

@@ -84,34 +84,32 @@ impl Condition {
     /// Merges the `INFO cluster persistence` of one core.
     pub(super) fn read(&mut self, info: &Info) {
         for (name, value) in info.fields() {
-            if name == "coracle_health" {
-                self.health = Some(value.to_owned());
-            } else if name == "coracle_io" {
-                self.io = Some(value.to_owned());
-            } else if name == "coracle_disk_space" {
-                self.disk_space = Some(value.to_owned());
-            } else if name == "coracle_disk_nearly_full" {
-                self.disk_nearly_full = value == "1";
-            } else if name == "coracle_memory_full" {
-                self.memory_full = value == "1";
-            } else if name == "coracle_newest_feature_level" {
-                self.newest_feature_level = value.parse().ok();
-            } else if name == "coracle_upgrade" {
-                self.upgrade = Some(value.to_owned());
-            } else if name == "coracle_users_version" {
-                self.users_version = value.parse().ok();
-            } else if name == "coracle_password_file" {
-                self.password_file = Some(value.to_owned());
-            } else if name == "coracle_last_backup_time_ms" {
-                self.last_backup_ms = value.parse().ok().filter(|&unix_ms| unix_ms > 0);
-            } else if name == "coracle_stuck_shards" {
-                self.stuck_shards = value.split(' ').filter_map(|it| it.parse().ok()).collect();
-            } else if let Some(key) = name.strip_prefix("coracle_uniform_") {
-                let value = value.replace("%3A", ":").replace("%3D", "=").replace("%25", "%");
-                self.uniform_settings.insert(key.to_owned(), value);
-            } else if value.split(',').any(|field| field == "reachable=0") {
-                let id = name.strip_prefix("coracle_node").and_then(|id| id.parse::<u32>().ok());
-                self.unreachable.extend(id);
+            match name {
+                "coracle_health" => self.health = Some(value.to_owned()),
+                "coracle_io" => self.io = Some(value.to_owned()),
+                "coracle_disk_space" => self.disk_space = Some(value.to_owned()),
+                "coracle_disk_nearly_full" => self.disk_nearly_full = value == "1",
+                "coracle_memory_full" => self.memory_full = value == "1",
+                "coracle_newest_feature_level" => self.newest_feature_level = value.parse().ok(),
+                "coracle_upgrade" => self.upgrade = Some(value.to_owned()),
+                "coracle_users_version" => self.users_version = value.parse().ok(),
+                "coracle_password_file" => self.password_file = Some(value.to_owned()),
+                "coracle_last_backup_time_ms" => {
+                    self.last_backup_ms = value.parse().ok().filter(|&unix_ms| unix_ms > 0);
+                }
+                "coracle_stuck_shards" => {
+                    self.stuck_shards = value.split(' ').filter_map(|it| it.parse().ok()).collect();
+                }
+                _ if let Some(key) = name.strip_prefix("coracle_uniform_") => {
+                    let value = value.replace("%3A", ":").replace("%3D", "=").replace("%25", "%");
+                    self.uniform_settings.insert(key.to_owned(), value);
+                }
+                _ if value.split(',').any(|field| field == "reachable=0") => {
+                    let id =
+                        name.strip_prefix("coracle_node").and_then(|id| id.parse::<u32>().ok());
+                    self.unreachable.extend(id);
+                }
+                _ => {}
             }
         }
     }

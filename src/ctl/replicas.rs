@@ -15,7 +15,7 @@ use crate::text::line;
 pub(super) fn run(remote: &mut Remote, args: &ReplicasArgs, json: bool) -> Result<ExitCode, Fatal> {
     if let Some(factor) = args.factor {
         let change = Change::Replicas { factor, recompute: args.computed };
-        return change::apply(remote, &change, &args.flags, json);
+        return change::store(remote, Some(&change), &|it| it.changed(&change), &args.flags, json);
     }
     let configuration = query::newest(remote)?;
     if configuration.number == 0 {

@@ -394,9 +394,7 @@ fn speed_words(speed: Speed) -> Option<[String; 2]> {
 }
 
 fn split_databases(configuration: &Configuration) -> Vec<u32> {
-    let map = (configuration.number > 0).then(|| ClusterMap::of(configuration.clone().into()));
-    let is_split = |&database: &Database| {
-        map.as_ref().is_some_and(|map| map.groups_of_database(database).count() > 1)
-    };
+    let map = ClusterMap::of(configuration.clone().into());
+    let is_split = |&database: &Database| map.groups_of_database(database).count() > 1;
     Database::colocated().filter(is_split).map(|database| database.get().into()).collect()
 }
