@@ -27,7 +27,8 @@ pub(super) fn run(
     let spares_kept = command.spares_kept();
     let (change, flags) = command.into_parts(remote)?;
     let next = |before: &Configuration| {
-        before.changed(&change)?.with_spares_kept(spares_kept.unwrap_or(before.spares_kept()))
+        let count = spares_kept.unwrap_or(before.spares_kept());
+        before.changed(&change).map(|next| next.with_spares_kept(count))
     };
     store(remote, Some(&change), &next, &flags, json)
 }

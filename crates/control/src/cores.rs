@@ -84,12 +84,10 @@ impl Configuration {
     /// Checks that a new node may have so many cores.
     pub fn check_new_cores(&self, cores: u16) -> Result<(), ChangeError> {
         let most = CORES_MAX.min(self.shards.len() as u16);
-        if cores == self.cores {
+        if cores == self.cores || (1..=most).contains(&cores) {
             Ok(())
-        } else if !(1..=most).contains(&cores) {
-            Err(ChangeError::CoresOutOfRange(cores, most))
         } else {
-            Ok(())
+            Err(ChangeError::CoresOutOfRange(cores, most))
         }
     }
 

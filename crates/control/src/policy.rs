@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::configuration::ALIVE_SECONDS;
-use crate::{Change, ChangeError, Configuration, NodeState, Policy, Role};
+use crate::{Change, Configuration, NodeState, Policy, Role};
 
 /// What the auto policy does about the state of a cluster, and why.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,12 +25,12 @@ impl Configuration {
     }
 
     /// Sets [`Self::spares_kept`].
-    pub fn with_spares_kept(mut self, count: u32) -> Result<Self, ChangeError> {
+    #[must_use]
+    pub fn with_spares_kept(mut self, count: u32) -> Self {
         if count != self.spares_kept() {
-            self.check_ready()?;
             self.spares_kept = Some(count);
         }
-        Ok(self)
+        self
     }
 
     /// The spares that the policy has drained, and whose place no node has taken.

@@ -40,8 +40,7 @@ fn decision(cluster: &mut Cluster) -> String {
 }
 
 fn keep_spares(cluster: &mut Cluster, count: u32) {
-    let next =
-        cluster.map().configuration().changed(&AUTO).unwrap().with_spares_kept(count).unwrap();
+    let next = cluster.map().configuration().changed(&AUTO).unwrap().with_spares_kept(count);
     assert_eq!(cluster.store(1, next), Reply::OK);
     cluster.run(500);
 }

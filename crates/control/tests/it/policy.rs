@@ -66,7 +66,7 @@ fn zones_are_repaired_once_all_nodes_are_alive() {
 
 #[test]
 fn the_reserve_waits_for_a_failure_and_not_beyond() {
-    let now = auto(&cluster(3, 2, 8)).with_spares_kept(1).unwrap();
+    let now = auto(&cluster(3, 2, 8)).with_spares_kept(1);
     let (text, now) = decide(&now, &[]);
     assert_eq!((&*text, &*decide(&now, &[]).0), ("adds node 5: not needed as a spare", ""));
     // The reserve is down too, so the others take over, perhaps without the room for it.
