@@ -61,16 +61,7 @@ fn examples(Found { count, examples }: &Found) -> String {
 }
 
 pub(super) fn result(loaded: &Loaded, json: &mut Json) -> String {
-    json["imported"] = json!({
-        "keys": loaded.keys,
-        "bytes": loaded.bytes,
-        "expired": loaded.expired,
-        "skipped": loaded.skipped,
-        "merged": loaded.merged,
-        "differing": loaded.differing,
-        "resumed": loaded.resumed,
-        "compared": loaded.compared,
-    });
+    json["imported"] = json!(loaded);
     let verb = if loaded.resumed { "resumed, and imported" } else { "imported" };
     let keys = counted(loaded.keys as usize, "key");
     let mut text = format!("{verb} {keys}, {}", size(loaded.bytes));

@@ -91,12 +91,9 @@ pub(crate) fn run(args: &RestoreArgs) -> Result<(), Fatal> {
         );
     }
     text.extend(partial_line(summary));
-    let Loaded { keys, bytes, expired, skipped, merged, differing, resumed, compared } = loaded;
-    let json = json!({
-        "keys": keys, "bytes": bytes, "expired": expired, "skipped": skipped, "merged": merged,
-        "differing": differing, "resumed": resumed, "compared": compared, "seconds": seconds,
-        "settings": settings, "partial": !summary.only_databases.is_empty(),
-    });
+    let mut json = json!(loaded);
+    (json["seconds"], json["settings"]) = (json!(seconds), json!(settings));
+    json["partial"] = json!(!summary.only_databases.is_empty());
     args.common.print(&text, &with_users(json, summary, users));
     stored.and(configured)?;
     if options.pattern.is_some() && loaded.keys + loaded.skipped + loaded.expired == 0 {

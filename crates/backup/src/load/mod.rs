@@ -18,6 +18,7 @@ use coracle_engine::{Database, Reply};
 use coracle_rdb::Record;
 use coracle_setup::fatal::Fatal;
 use crossbeam::channel::{self, RecvTimeoutError};
+use serde::Serialize;
 
 use self::digest::Digest;
 use self::hold::{HEARTBEAT, Hold, State};
@@ -96,7 +97,7 @@ pub struct LoadOptions {
 }
 
 /// What a load has done. The counts include earlier attempts.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Loaded {
     /// Keys that were written.
     pub keys: u64,
