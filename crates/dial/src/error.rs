@@ -1,11 +1,12 @@
 //! Why a tool has no connection, or no reply.
 
-use std::{fmt, io};
+use std::io;
 
 use crate::advice::{advice, tls_advice};
 
 /// Error for a password file, a certificate or a key that cannot be used.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{what}: {cause}; {fix}")]
 pub struct FileError {
     /// What the file is for.
     pub what: String,
@@ -15,14 +16,6 @@ pub struct FileError {
     pub fix: String,
 }
 
-impl fmt::Display for FileError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}; {}", self.what, self.cause, self.fix)
-    }
-}
-
-impl std::error::Error for FileError {}
-
 impl From<coracle_tls::FileError> for FileError {
     fn from(coracle_tls::FileError { path, cause, fix }: coracle_tls::FileError) -> Self {
         Self { what: format!("cannot use {}", path.display()), cause, fix }
@@ -30,11 +23,13 @@ impl From<coracle_tls::FileError> for FileError {
 }
 
 /// Why there is no connection. No command has been sent.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DialError {
     /// No server answers. Another attempt may succeed.
+    #[error("{0}")]
     Unreachable(String),
     /// A server is there, but one side does not accept the other.
+    #[error("{}", with_fix(.cause, .fix))]
     Refused {
         /// The server's error reply, or what is wrong with a certificate.
         cause: String,
@@ -89,17 +84,6 @@ impl From<io::Error> for DialError {
     }
 }
 
-impl fmt::Display for DialError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Refused { cause, fix } if !fix.is_empty() => write!(f, "{cause}; {fix}"),
-            Self::Refused { cause, .. } | Self::Unreachable(cause) => f.write_str(cause),
-        }
-    }
-}
-
-impl std::error::Error for DialError {}
-
 /// A node, and the cluster that it belongs to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
@@ -110,11 +94,13 @@ pub struct Member {
 }
 
 /// Why a command has no reply. The texts name the endpoints.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClientError {
     /// No endpoint could be connected to: the command was not sent.
+    #[error("cannot connect: {0}")]
     Unreachable(String),
     /// A node is there, but one side does not accept the other: the command was not sent.
+    #[error("cannot connect: {}", with_fix(.text, .fix))]
     Refused {
         /// The endpoints, and what has happened there.
         text: String,
@@ -122,8 +108,10 @@ pub enum ClientError {
         fix: String,
     },
     /// The connection ended or stayed silent after the command was sent: its outcome is unknown.
+    #[error("no reply from {0}; whether the command was applied is not known")]
     Lost(String),
     /// The second node is not of the cluster of the first. It was sent no command of the caller.
+    #[error("nodes of two clusters answer: {}", two_clusters(.0, .1))]
     OtherCluster(Member, Member),
 }
 
@@ -132,10 +120,7 @@ impl ClientError {
     pub fn into_cause(self) -> String {
         match self {
             Self::Unreachable(text) | Self::Refused { text, .. } | Self::Lost(text) => text,
-            Self::OtherCluster(ours, other) => format!(
-                "{} is in cluster {}, and {} in cluster {}",
-                ours.endpoint, ours.cluster_id, other.endpoint, other.cluster_id
-            ),
+            Self::OtherCluster(ours, other) => two_clusters(&ours, &other),
         }
     }
 
@@ -153,27 +138,6 @@ impl ClientError {
     }
 }
 
-impl fmt::Display for ClientError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Refused { text, fix } if !fix.is_empty() => {
-                write!(f, "cannot connect: {text}; {fix}")
-            }
-            Self::Unreachable(text) | Self::Refused { text, .. } => {
-                write!(f, "cannot connect: {text}")
-            }
-            Self::Lost(text) => {
-                write!(f, "no reply from {text}; whether the command was applied is not known")
-            }
-            Self::OtherCluster(..) => {
-                write!(f, "nodes of two clusters answer: {}", self.clone().into_cause())
-            }
-        }
-    }
-}
-
-impl std::error::Error for ClientError {}
-
 /// Explains the error of a socket to the user.
 pub fn explain(error: &io::Error) -> String {
     match error.kind() {
@@ -182,4 +146,15 @@ pub fn explain(error: &io::Error) -> String {
         io::ErrorKind::UnexpectedEof => "the connection was closed".to_owned(),
         _ => error.to_string(),
     }
+}
+
+fn with_fix(cause: &str, fix: &str) -> String {
+    if fix.is_empty() { cause.to_owned() } else { format!("{cause}; {fix}") }
+}
+
+fn two_clusters(ours: &Member, other: &Member) -> String {
+    format!(
+        "{} is in cluster {}, and {} in cluster {}",
+        ours.endpoint, ours.cluster_id, other.endpoint, other.cluster_id
+    )
 }

@@ -18,7 +18,6 @@
 mod escape;
 mod secret;
 
-use std::fmt;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
@@ -32,7 +31,8 @@ pub use secret::{read_secret, read_secrets};
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
 /// Error for a file that cannot be used, with a suggested fix.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{cause}; {fix}")]
 pub struct Unusable {
     /// What is wrong with the file.
     pub cause: String,
@@ -45,14 +45,6 @@ impl Unusable {
         Self { cause: cause.into(), fix: fix.into() }
     }
 }
-
-impl fmt::Display for Unusable {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}; {}", self.cause, self.fix)
-    }
-}
-
-impl std::error::Error for Unusable {}
 
 /// Strips the byte-order mark of `source`, and transcodes to UTF-8 if the mark says UTF-16. Without
 /// a mark the bytes pass through unchanged.

@@ -16,7 +16,8 @@ use crate::explain::date;
 use crate::provider::provider;
 
 /// A file that cannot be used for TLS.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("cannot use {}: {cause}; {fix}", .path.display())]
 pub struct FileError {
     /// The file.
     pub path: PathBuf,
@@ -47,14 +48,6 @@ impl FileError {
         Self { path: path.to_owned(), cause: cause.into(), fix: fix.into() }
     }
 }
-
-impl fmt::Display for FileError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "cannot use {}: {}; {}", self.path.display(), self.cause, self.fix)
-    }
-}
-
-impl std::error::Error for FileError {}
 
 impl Identity {
     /// Reads a chain of certificates in any order, and the key of one of them. Both may be in one
