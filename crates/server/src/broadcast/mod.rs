@@ -145,8 +145,6 @@ struct Receiver {
     cores: usize,
     /// It has acknowledged the items before this one, in this or an earlier start.
     acked: u64,
-    /// Its answers count from this item on.
-    first_counted: u64,
     /// It gets each new item, and is waited for. Otherwise it lags.
     is_current: bool,
     is_slow: bool,
@@ -155,16 +153,6 @@ struct Receiver {
     /// Counts the times that items were sent again. Many probes may wait at a paused core, and only
     /// one of their answers must have that effect.
     round: u64,
-}
-
-impl Receiver {
-    /// When a node changes its version, another of its cores may have answered the items before
-    /// `end` for the same cores.
-    const fn set_cores(&mut self, cores: usize, end: u64) {
-        if self.cores != cores {
-            (self.cores, self.first_counted) = (cores, end);
-        }
-    }
 }
 
 #[derive(Default)]
@@ -227,14 +215,14 @@ impl<W> Broadcast<W> {
 
     /// Sets the nodes of the cluster. New receivers lag until they answer a probe.
     pub(crate) fn follow(&mut self, map: &ClusterMap) {
-        let (me, end) = (self.me, self.end());
+        let me = self.me;
         self.peers.retain(|core, _| core.node == me.node || map.has_core(*core));
         map.cores_of(me.node).for_each(|sibling| _ = self.peers.entry(sibling).or_default());
         for core in map.cores().filter(|core| core.node != me.node) {
             let peer = self.peers.entry(core).or_default();
             peer.is_source = relay_for(map, core, me.node) == me;
             if relay_for(map, me, core.node) == core {
-                peer.receiver.set_cores(map.core_count_of(core.node).into(), end);
+                peer.receiver.cores = map.core_count_of(core.node).into();
             } else if peer.is_source {
                 peer.receiver = Receiver::default();
             } else {
@@ -343,7 +331,7 @@ impl<W> Broadcast<W> {
     }
 
     /// The waiter of the oldest finished item, and the answers that are not empty. Those of cores
-    /// that lagged, whose link broke, or whose node has changed its version, are missing.
+    /// that lagged, or whose link broke, are missing.
     pub(crate) fn take_finished(&mut self) -> Option<(W, Vec<Vec<u8>>)> {
         self.finished.pop_front()
     }
@@ -391,7 +379,7 @@ impl<W> Broadcast<W> {
     fn handle_ack(&mut self, from: CoreAddr, next: u64, answers: &[(u64, &[u8])]) {
         let end = self.end();
         let Some(Peer { receiver, .. }) = self.peers.get_mut(&from) else { return };
-        let counted = receiver.acked.max(receiver.first_counted).max(self.first_open)..end;
+        let counted = receiver.acked.max(self.first_open)..end;
         for &(position, answer) in answers {
             if counted.contains(&position) {
                 self.window[(position - self.first) as usize].answers.push(answer.to_vec());
