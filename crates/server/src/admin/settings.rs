@@ -105,7 +105,7 @@ impl Setting {
         ROWS[self.0].names
     }
 
-    /// Whether releases without stored settings can change it, on one node.
+    /// Whether a node that has no configuration yet can change it for itself.
     pub(super) const fn can_be_local(self) -> bool {
         !matches!(self, Self::EVENTS | Self::TRACKING_KEYS | Self::TIMEOUT | Self::SINGLE_SERVER)
     }

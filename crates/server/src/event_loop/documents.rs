@@ -9,7 +9,7 @@ use crate::clients::Clients;
 impl EventLoop {
     pub(super) fn tick_documents(&mut self, now: WallMillis) -> Result<(), Fatal> {
         let version = self.shared.document(Document::Settings).version();
-        self.feeds.set_classes(self.shared.notify_keyspace_events(), &mut self.core);
+        self.feeds.set_classes(self.shared.settings().notify_keyspace_events(), &mut self.core);
         self.shared.settings_sync().note_ready(self.me.core, version);
         if self.core.config().is_controller_core() {
             self.shared.user_sync().exchange(&mut self.core);

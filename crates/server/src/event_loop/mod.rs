@@ -159,7 +159,7 @@ impl EventLoop {
             self.wait(next_tick, &mut events)?;
             let mut now = self.read_clocks().wall();
             self.follow_layout()?;
-            self.feeds.set_classes(self.shared.notify_keyspace_events(), &mut self.core);
+            self.feeds.set_classes(self.shared.settings().notify_keyspace_events(), &mut self.core);
             self.with_clients(now, Clients::follow_users);
             let mut count = 0;
             for event in events.drain(..) {

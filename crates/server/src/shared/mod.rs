@@ -22,8 +22,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use coracle_engine::{
-    ClusterMap, Core, CoreId, CoreStats, Database, DatabaseStats, Document, EventClasses,
-    ExecutionCounts, KeyLookups, RedeliveryCounts, WallMillis,
+    ClusterMap, Core, CoreId, CoreStats, Database, DatabaseStats, Document, ExecutionCounts,
+    KeyLookups, RedeliveryCounts, WallMillis,
 };
 use coracle_raft::{GroupId, NodeId};
 use coracle_setup::config::Config;
@@ -446,16 +446,6 @@ impl Shared {
     /// The settings that `CONFIG SET` stores.
     pub(crate) const fn settings(&self) -> &Settings {
         &self.settings
-    }
-
-    /// The setting `notify-keyspace-events`, by one atomic load.
-    pub(crate) fn notify_keyspace_events(&self) -> EventClasses {
-        self.settings.notify_keyspace_events()
-    }
-
-    /// The setting `tracking-table-max-keys`, likewise; `usize::MAX` for no limit.
-    pub(crate) fn tracking_keys_max(&self) -> usize {
-        self.settings.tracking_keys_max()
     }
 
     /// The cache of scripts, and the threads that run them.

@@ -67,7 +67,7 @@ pub(super) trait NodeState {
     /// During a `CLIENT PAUSE`, whether that is of the kind `ALL`.
     fn pause(&self) -> Option<bool>;
     fn is_stopping(&self) -> bool;
-    /// Whether the node has just started, and may not know the feature level and the settings.
+    /// Whether the node has just started, and may not know the settings.
     fn lacks_settings(&self) -> bool;
     /// The restore or import that holds the cluster.
     fn loader(&self) -> Option<u64>;
