@@ -22,8 +22,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use coracle_engine::{
-    ClusterMap, Core, CoreId, CoreStats, Database, DatabaseStats, Document, ExecutionCounts,
-    KeyLookups, RedeliveryCounts, WallMillis,
+    ClusterMap, Core, CoreId, CoreStats, Database, DatabaseStats, Document, WallMillis,
 };
 use coracle_raft::{GroupId, NodeId};
 use coracle_setup::config::Config;
@@ -64,15 +63,11 @@ const LEADERLESS_TIMEOUTS_MAX: u32 = 10;
 /// The published statistics of one core.
 #[derive(Default)]
 struct Published {
-    stats: Mutex<(CoreStats, ClientUse, DiskUse)>,
-    lookups: Mutex<KeyLookups>,
-    large_commands: AtomicU64,
-    cpu: Mutex<Duration>,
-    executions: Mutex<ExecutionCounts>,
-    redelivery: Mutex<RedeliveryCounts>,
-    /// The groups that `stats` count.
+    /// As of the last tick, without what `clients` and `pulse` hold.
+    latest: Mutex<CoreSample>,
+    /// The groups that `latest` counts.
     hosted: Mutex<Vec<GroupId>>,
-    /// The keys that `stats` count, by database.
+    /// The keys that `latest` counts, by database.
     databases: Mutex<BTreeMap<Database, DatabaseStats>>,
     times: Mutex<Samples>,
     clients: AtomicUsize,
@@ -274,13 +269,19 @@ impl Shared {
     ) {
         let published = &self.cores[usize::from(id.0)];
         published.clients.store(open, Ordering::Relaxed);
-        *lock(&published.cpu) = thread_cpu();
-        *lock(&published.lookups) = core.key_lookups();
-        published.large_commands.store(core.large_commands(), Ordering::Relaxed);
-        *lock(&published.executions) = core.execution_counts();
-        *lock(&published.redelivery) = core.redelivery_counts();
         let stats = self.core_stats(core);
-        let (before, ..) = std::mem::replace(&mut *lock(&published.stats), (stats, clients, disk));
+        let latest = CoreSample {
+            stats,
+            lookups: core.key_lookups(),
+            large_commands: core.large_commands(),
+            executions: core.execution_counts(),
+            redelivery: core.redelivery_counts(),
+            clients,
+            disk,
+            cpu: thread_cpu(),
+            ..CoreSample::default()
+        };
+        let before = std::mem::replace(&mut *lock(&published.latest), latest).stats;
         // An idle core does no work per group.
         if stats != before {
             lock(&published.hosted).splice(.., core.groups_hosted());
@@ -324,7 +325,7 @@ impl Shared {
         let mut rate = lock(&self.rate);
         let elapsed = rate.since.elapsed();
         if elapsed >= Duration::from_secs(1) {
-            let commands = self.cores.iter().map(|core| lock(&core.stats).0.commands).sum();
+            let commands = self.cores.iter().map(|core| lock(&core.latest).stats.commands).sum();
             let per_second = (commands - rate.commands) as f64 / elapsed.as_secs_f64();
             *rate = Rate { since: Instant::now(), commands, per_second: per_second as u64 };
         }
@@ -375,7 +376,8 @@ impl Shared {
     /// Statistics of the node: the current ones of core `id`, and the last published ones of the
     /// others.
     pub(crate) fn stats(&self, id: CoreId, core: &Core) -> NodeStats {
-        let published = self.cores.iter().map(|core| *lock(&core.stats));
+        let latest = self.cores.iter().map(|core| *lock(&core.latest));
+        let published = latest.map(|it| (it.stats, it.clients, it.disk));
         let (mut cores, client_uses, disks): (Vec<_>, _, _) = published.collect();
         cores[usize::from(id.0)] = self.core_stats(core);
         let mut databases: Vec<_> =
@@ -386,9 +388,10 @@ impl Shared {
         let mut executions = core.execution_counts();
         for (_, other) in (0..).zip(&self.cores).filter(|(number, _)| *number != id.0) {
             hosted.extend(lock(&other.hosted).iter());
-            lookups += *lock(&other.lookups);
-            executions += *lock(&other.executions);
-            large_commands += other.large_commands.load(Ordering::Relaxed);
+            let latest = *lock(&other.latest);
+            lookups += latest.lookups;
+            executions += latest.executions;
+            large_commands += latest.large_commands;
         }
         let times = self.times();
         // Not below: the locks that are taken there are held until the value is complete.

@@ -224,23 +224,9 @@ impl Shared {
 impl Published {
     fn sample(&self) -> Option<CoreSample> {
         let Pulse { at, service, .. } = (*lock(&self.pulse))?;
-        let (stats, clients, disk) = *lock(&self.stats);
         let connections = self.clients.load(Ordering::Relaxed) as u64;
-        let (lookups, age) = (*lock(&self.lookups), at.elapsed());
-        let large_commands = self.large_commands.load(Ordering::Relaxed);
-        Some(CoreSample {
-            stats,
-            lookups,
-            large_commands,
-            executions: *lock(&self.executions),
-            redelivery: *lock(&self.redelivery),
-            clients,
-            connections,
-            disk,
-            service,
-            cpu: *lock(&self.cpu),
-            age,
-        })
+        let latest = *lock(&self.latest);
+        Some(CoreSample { connections, service, age: at.elapsed(), ..latest })
     }
 }
 
