@@ -138,11 +138,11 @@ async fn converse(stream: TcpStream, from: IpAddr, routes: Rc<Routes>) {
 }
 
 /// Answers one request.
-async fn serve<F: Future<Output = Response<String>>>(
+pub(crate) async fn serve<F: Future<Output = Response<String>>>(
     stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
     answer: impl Fn(Request<()>) -> F,
 ) {
-    let service = service_fn(|request: Request<Incoming>| {
+    let service = service_fn(move |request: Request<Incoming>| {
         let response = answer(request.map(drop));
         async { Ok::<_, Infallible>(response.await) }
     });
@@ -199,19 +199,19 @@ fn answer(method: &Method, path: &str, shared: &Shared) -> Response<String> {
     let (status, content_type, body) = match path {
         _ if !is_read(method) => (StatusCode::METHOD_NOT_ALLOWED, TEXT, USAGE.to_owned()),
         "/metrics" => (StatusCode::OK, prometheus_text::CONTENT_TYPE, metrics::render(shared)),
-        "/health" => match Health::of(&shared.sample()) {
-            health @ Health::Ok => (StatusCode::OK, TEXT, health.line().to_owned()),
-            health => (StatusCode::SERVICE_UNAVAILABLE, TEXT, health.line().to_owned()),
-        },
-        "/ready" => match Health::for_readiness(&shared.sample()) {
-            health @ Health::Ok => (StatusCode::OK, TEXT, health.line().to_owned()),
-            health => (StatusCode::SERVICE_UNAVAILABLE, TEXT, health.line().to_owned()),
-        },
+        "/health" => return report(Health::of(&shared.sample())),
+        "/ready" => return report(Health::for_readiness(&shared.sample())),
         // Whoever asks this restarts the process, which helps neither a long start nor a peer.
         "/live" => (StatusCode::OK, TEXT, "ok\n".to_owned()),
         _ => (StatusCode::NOT_FOUND, TEXT, USAGE.to_owned()),
     };
     respond(status, content_type, body)
+}
+
+fn report(health: Health) -> Response<String> {
+    let is_ok = health == Health::Ok;
+    let status = if is_ok { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    respond(status, TEXT, health.line().to_owned())
 }
 
 fn respond(status: StatusCode, content_type: &'static str, body: String) -> Response<String> {

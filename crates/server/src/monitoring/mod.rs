@@ -13,5 +13,5 @@ mod metrics;
 mod recorder;
 
 pub use self::console::{Console, LocalNode, Observation, Visit};
-pub(crate) use self::http::AdminPort;
+pub(crate) use self::http::{AdminPort, serve as serve_request};
 pub(crate) use self::recorder::record_history;

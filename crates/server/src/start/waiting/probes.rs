@@ -1,20 +1,15 @@
 //! The admin port of a node that waits for its cluster: it is alive, and nothing more.
 
-use std::convert::Infallible;
+use std::future::ready;
 use std::io;
 
 use coracle_setup::security::{Requirement, Security};
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper::{Response, StatusCode};
-use hyper_util::rt::TokioIo;
+use hyper::{Request, Response, StatusCode};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
+use crate::monitoring::serve_request;
 use crate::tls::accept_for_admin;
-
-/// Bytes of a request line with its headers.
-const REQUEST_BYTES_MAX: usize = 16 << 10;
 
 /// Answers one request.
 pub(super) async fn converse(stream: TcpStream, security: &Security) -> io::Result<()> {
@@ -29,7 +24,7 @@ async fn serve(
     stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
     is_allowed: bool,
 ) -> io::Result<()> {
-    let service = service_fn(move |request| {
+    let answer = move |request: Request<()>| {
         let (status, body) = match request.uri().path() {
             _ if !is_allowed => {
                 (StatusCode::BAD_REQUEST, "This node requires TLS (tls.clients): use https://.\n")
@@ -42,11 +37,8 @@ async fn serve(
         };
         let mut response = Response::new(body.to_owned());
         *response.status_mut() = status;
-        std::future::ready(Ok::<_, Infallible>(response))
-    });
-    let mut server = http1::Builder::new();
-    server.keep_alive(false).half_close(true).max_buf_size(REQUEST_BYTES_MAX);
-    let connection =
-        server.header_read_timeout(None).serve_connection(TokioIo::new(stream), service);
-    connection.await.map_err(io::Error::other)
+        ready(response)
+    };
+    serve_request(stream, answer).await;
+    Ok(())
 }
