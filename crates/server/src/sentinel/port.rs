@@ -2,15 +2,13 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::future::poll_fn;
 use std::io;
-use std::pin::pin;
 use std::rc::Rc;
 use std::sync::{Arc, mpsc};
-use std::task::Poll;
 use std::time::Duration;
 
 use coracle_net::resp::Limits;
+use futures_lite::future::or;
 use socket2::SockRef;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::{Builder, Runtime};
@@ -152,7 +150,9 @@ impl Port {
         let mut connection = timeout(STEP_TIME_MAX, handshake).await??;
         let mut conversation = Conversation::new(id);
         while !conversation.has_quit {
-            let bytes = match unless(notices.recv(), connection.command()).await {
+            // A notice goes first.
+            let notified = async { Err(notices.recv().await) };
+            let bytes = match or(notified, async { Ok(connection.command().await) }).await {
                 Ok(command) => match command? {
                     Ok(words) => {
                         let words: Vec<_> = words.iter().map(Vec::as_slice).collect();
@@ -178,17 +178,4 @@ impl Port {
         }
         Ok(())
     }
-}
-
-/// The result of `work`, unless `interruption` ends first.
-async fn unless<T, I>(
-    interruption: impl Future<Output = I>,
-    work: impl Future<Output = T>,
-) -> Result<T, I> {
-    let (mut interruption, mut work) = (pin!(interruption), pin!(work));
-    let poll = |context: &mut std::task::Context<'_>| match interruption.as_mut().poll(context) {
-        Poll::Ready(cause) => Poll::Ready(Err(cause)),
-        Poll::Pending => work.as_mut().poll(context).map(Ok),
-    };
-    poll_fn(poll).await
 }
