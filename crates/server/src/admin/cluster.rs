@@ -3,7 +3,7 @@
 //! Not here: the topology that the replies describe (`cluster_view`).
 
 use coracle_engine::command::CommandId;
-use coracle_engine::{Reply, SLOT_COUNT, SlotId, command};
+use coracle_engine::{Reply, SlotId, command};
 
 use super::cluster_mode::Visibility;
 use super::cluster_view;
@@ -104,10 +104,8 @@ fn keys_of_slot(slot: SlotId, count: &[u8], view: &NodeView<'_>) -> Reply {
 }
 
 fn parse_slot(text: &[u8]) -> Result<SlotId, Reply> {
-    let invalid = || Reply::error("ERR Invalid or out of range slot");
-    let raw = command::parse_integer(text).ok_or_else(invalid)?;
-    let raw = u16::try_from(raw).ok().filter(|&raw| raw < SLOT_COUNT).ok_or_else(invalid)?;
-    SlotId::new(raw).ok_or_else(invalid)
+    let raw = command::parse_integer(text).and_then(|raw| u16::try_from(raw).ok());
+    raw.and_then(SlotId::new).ok_or_else(|| Reply::error("ERR Invalid or out of range slot"))
 }
 
 /// The core query for `CLUSTER DIGESTS [NOW]`.

@@ -152,20 +152,16 @@ fn clients(w: &mut Writer<'_>) {
     w.line("blocked_clients", w.stats.sum(|core| core.blocked_clients) + paused);
     w.sum_pubsub("pubsub_clients", |core| core.subscribers);
     w.sum_clients("tracking_clients", |core| core.tracking.clients);
-    w.line(
-        "evicted_clients",
-        w.stats.client_uses.iter().map(|clients| clients.evicted).sum::<u64>(),
-    );
+    w.sum_clients("evicted_clients", |core| core.evicted);
 }
 
 fn security(w: &mut Writer<'_>) {
     let (live, counts) = (&w.view.config.security, w.stats.tls);
     let security = live.current();
-    let encrypted: u64 = w.stats.client_uses.iter().map(|clients| clients.encrypted).sum();
     w.line("tls_clients", security.clients.word());
     w.line("tls_peers", security.peers.word());
     w.line("tls_certificate_expiry", security.expiry.unwrap_or(0));
-    w.line("tls_connected_clients", encrypted);
+    w.sum_clients("tls_connected_clients", |core| core.encrypted);
     w.line("tls_handshakes", counts.handshakes);
     w.line("tls_handshakes_failed", counts.failed_handshakes);
     let is_separate = security.peer_secrets.is_separate();
@@ -190,8 +186,7 @@ fn memory(w: &mut Writer<'_>) {
     w.line("maxmemory", limit);
     w.line("maxmemory_human", mebibytes(limit));
     w.line("maxmemory_policy", "noeviction");
-    let clients: u64 = w.stats.client_uses.iter().map(|clients| clients.bytes).sum();
-    w.line("mem_clients_normal", clients);
+    w.sum_clients("mem_clients_normal", |core| core.bytes);
     w.line("number_of_cached_scripts", w.stats.cached_scripts);
     w.line("number_of_functions", w.stats.functions);
     w.line("number_of_libraries", w.stats.libraries);
@@ -238,13 +233,11 @@ fn persistence(w: &mut Writer<'_>) {
 }
 
 fn stats(w: &mut Writer<'_>) {
-    let clients = |number: fn(&ClientUse) -> u64| w.stats.client_uses.iter().map(number).sum();
-    let (received, sent): (u64, u64) = (clients(|c| c.received_bytes), clients(|c| c.sent_bytes));
     w.line("total_connections_received", w.stats.clients_received);
     w.sum("total_commands_processed", |core| core.commands);
     w.line("instantaneous_ops_per_sec", w.stats.commands_per_second);
-    w.line("total_net_input_bytes", received);
-    w.line("total_net_output_bytes", sent);
+    w.sum_clients("total_net_input_bytes", |core| core.received_bytes);
+    w.sum_clients("total_net_output_bytes", |core| core.sent_bytes);
     w.line("rejected_connections", w.stats.clients_rejected);
     w.sum("expired_keys", |core| core.keys_expired);
     w.line("evicted_keys", 0);

@@ -12,7 +12,7 @@ use super::function_calls::{self, is_function_call};
 use super::running::Kind;
 use super::{Scripts, lock};
 use crate::access::Caller;
-use crate::admin::misuse;
+use crate::admin::{help, misuse};
 use crate::call::Call;
 use crate::failure::Failure;
 
@@ -148,9 +148,7 @@ impl Scripts {
                 Reply::error("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
             }
             (CommandId::ScriptKill, []) => self.kill(Kind::Script),
-            (CommandId::ScriptHelp, []) => {
-                Reply::Array(HELP.iter().map(|line| Reply::Status(line)).collect())
-            }
+            (CommandId::ScriptHelp, []) => help(HELP),
             (CommandId::ScriptDebug, _) => {
                 Reply::error("ERR SCRIPT DEBUG is not supported by Coracle")
             }

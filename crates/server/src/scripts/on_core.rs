@@ -11,7 +11,6 @@ use coracle_engine::{Declined, Reply, ShortRun, ShortScripts};
 use coracle_script::{Bytecode, Call, Flags, Host, Interpreter, Library, Limits, LogLevel, Sha};
 use coracle_setup::data_dir::StoredLibrary;
 use coracle_setup::fatal::contain_panic;
-use rustix::time::{ClockId, clock_gettime};
 
 use super::function_calls::Named;
 use super::libraries::Libraries;
@@ -20,6 +19,7 @@ use super::task_queue::{Prepared, Task, TaskQueue};
 use super::worker::Code;
 use super::{Scripts, lock};
 use crate::access::{Identity, authorize};
+use crate::clock::thread_cpu;
 use crate::command_text::ScriptTrace;
 use crate::users::CurrentUsers;
 
@@ -58,7 +58,7 @@ pub(crate) struct CoreInterpreter {
 impl CoreInterpreter {
     pub(crate) fn new(scripts: &Scripts, users: &CurrentUsers) -> Self {
         let memory_bytes = LIMITS.memory_bytes.min(scripts.limits.memory_bytes);
-        let mut interpreter = Interpreter::short(LIMITS, cpu_time);
+        let mut interpreter = Interpreter::short(LIMITS, thread_cpu);
         interpreter.set_sizes(memory_bytes, LIMITS.memory_bytes);
         let (users_generation, users) = (users.generation(), users.current());
         let (bytecode, compiling, recent) = Default::default();
@@ -161,10 +161,6 @@ fn free(libraries: Vec<Library>, tasks: &mut TaskQueue) {
     if !libraries.is_empty() {
         tasks.push(Task::Free(libraries));
     }
-}
-
-fn cpu_time() -> Duration {
-    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }
 
 /// The scripts of one drain.
