@@ -18,7 +18,7 @@ use std::future::poll_fn;
 use std::io;
 use std::ops::ControlFlow;
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::{Poll, Waker as TaskWaker};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -31,6 +31,8 @@ use glommio::{
     CpuSet, Latency, LocalExecutor, LocalExecutorBuilder, Placement, PoolPlacement, Shares,
     executor,
 };
+
+use crate::mutex::lock;
 
 /// Shares of the executor's time, if both kinds of jobs have something to do.
 const SEGMENT_SHARES: usize = 1000;
@@ -212,7 +214,7 @@ fn job_queue<J, R>() -> (JobQueue<J, R>, Jobs<J, R>) {
 }
 
 fn wake_parked(slot: &Mutex<Option<TaskWaker>>) {
-    let slot = slot.lock().unwrap_or_else(PoisonError::into_inner);
+    let slot = lock(slot);
     if let Some(waker) = &*slot {
         waker.wake_by_ref();
     }
@@ -258,7 +260,7 @@ impl<J, R> Jobs<J, R> {
     async fn next(&self) -> Option<J> {
         poll_fn(|context| {
             let waker = Some(context.waker().clone());
-            *self.parked.lock().unwrap_or_else(PoisonError::into_inner) = waker;
+            *lock(&self.parked) = waker;
             match self.jobs.try_recv() {
                 Ok(job) => Poll::Ready(Some(job)),
                 Err(TryRecvError::Empty) => Poll::Pending,

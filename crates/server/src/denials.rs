@@ -2,9 +2,11 @@
 //! for `ACL LOG`.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
 use coracle_engine::WallMillis;
+
+use crate::mutex::lock;
 
 /// Entries of the log, as by default in Redis.
 const ENTRIES_MAX: usize = 128;
@@ -73,7 +75,7 @@ impl Denials {
     pub(crate) fn record(&self, denied: Denied<'_>, now: WallMillis) {
         let Denied { reason, place, object, user, client } = denied;
         let object = &object[..object.len().min(OBJECT_BYTES_MAX)];
-        let State { entries, next_id, counts } = &mut *self.lock();
+        let State { entries, next_id, counts } = &mut *lock(&self.0);
         counts[reason as usize] += 1;
         let equal = entries.iter().position(|it| {
             (it.reason, it.place, &*it.object, &*it.user) == (reason, place, object, user)
@@ -92,23 +94,19 @@ impl Denials {
     }
 
     pub(crate) fn count(&self, reason: Reason) -> u64 {
-        self.lock().counts[reason as usize]
+        lock(&self.0).counts[reason as usize]
     }
 
     pub(crate) fn reset_counts(&self) {
-        self.lock().counts = Default::default();
+        lock(&self.0).counts = Default::default();
     }
 
     pub(crate) fn newest(&self, count: usize) -> Vec<Entry> {
-        self.lock().entries.iter().take(count).cloned().collect()
+        lock(&self.0).entries.iter().take(count).cloned().collect()
     }
 
     pub(crate) fn clear_log(&self) {
-        self.lock().entries.clear();
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0).entries.clear();
     }
 }
 

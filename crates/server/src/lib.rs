@@ -6,7 +6,7 @@
 //! drives them. `admin` answers commands that concern the node rather than the data. A module
 //! imports only those before it in this order:
 //!
-//! `denials`, `memory`, `notices`, `users` →
+//! `mutex` → `denials`, `memory`, `notices`, `users` →
 //! `access`, `broadcast`, `clock`, `keepalive`, `ring_key`,
 //! `storage`, `tls`, `write_trace` → `scripts` → `clients::subscriptions`, `clients::transaction` →
 //! `clients::state` → `admin` → `shared` → `peers` → the rest of `clients` → `event_loop` →
@@ -48,6 +48,7 @@ mod history;
 mod keepalive;
 mod memory;
 mod monitoring;
+mod mutex;
 mod notices;
 mod offload;
 mod peers;

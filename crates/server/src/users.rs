@@ -4,12 +4,14 @@
 //! Not here: how users are stored and reach this node.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use coracle_acl::Users;
 use coracle_setup::password::Password;
 use coracle_setup::security::PasswordFile;
 use rustix::rand::{GetRandomFlags, getrandom};
+
+use crate::mutex::lock;
 
 /// The users that all cores follow.
 pub(crate) struct CurrentUsers {
@@ -25,7 +27,7 @@ impl CurrentUsers {
     }
 
     pub(crate) fn current(&self) -> Arc<Users> {
-        Arc::clone(&self.lock())
+        Arc::clone(&lock(&self.current))
     }
 
     /// Differs from an earlier result if [`Self::current`] does.
@@ -35,7 +37,7 @@ impl CurrentUsers {
 
     /// Makes all cores use these users from their next turn on.
     pub(crate) fn publish(&self, users: Users) {
-        *self.lock() = Arc::new(users);
+        *lock(&self.current) = Arc::new(users);
         self.generation.fetch_add(1, Ordering::Release);
     }
 
@@ -43,15 +45,11 @@ impl CurrentUsers {
     pub(crate) fn follow(&self, file: &PasswordFile) {
         let Some(password) = file.password() else { return };
         // One lock for the check and the change: stored users may be published at any moment.
-        let mut current = self.lock();
+        let mut current = lock(&self.current);
         if current.version() == 0 && current.default_user().passwords() != password.hashes() {
             *current = Arc::new(unstored(Some(&password)));
             self.generation.fetch_add(1, Ordering::Release);
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Arc<Users>> {
-        self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -4,13 +4,14 @@
 //! The core that takes the command opens a query. Every core answers it in its next turn, and the
 //! first core merges the answers. While no query is open, a core only reads one counter per turn.
 
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use coracle_engine::{CoreId, Reply, Token, Unblock};
 
 use crate::clients::state::ClientState;
+use crate::mutex::lock;
 
 /// Queries that may be open at once.
 const OPEN_MAX: usize = 32;
@@ -158,7 +159,7 @@ impl CoreQueries {
     /// Opens a query whose reply is for `token` of core `origin`. Returns `false` if too many are
     /// open.
     pub(crate) fn ask(&self, query: CoreQuery, origin: CoreId, token: Token) -> bool {
-        let mut state = self.lock();
+        let mut state = lock(&self.state);
         if state.open.len() >= OPEN_MAX {
             return false;
         }
@@ -173,14 +174,14 @@ impl CoreQueries {
 
     /// The queries that `core` has not answered yet.
     pub(crate) fn unanswered(&self, core: CoreId) -> Vec<(u64, CoreQuery)> {
-        let state = self.lock();
+        let state = lock(&self.state);
         let open = state.open.iter().filter(|open| open.answers[usize::from(core.0)].is_none());
         open.map(|open| (open.number, open.query.clone())).collect()
     }
 
     /// Records the answer of `core`.
     pub(crate) fn answer(&self, core: CoreId, number: u64, answer: CoreAnswer) {
-        let mut state = self.lock();
+        let mut state = lock(&self.state);
         if let Some(open) = state.open.iter_mut().find(|open| open.number == number) {
             open.answers[usize::from(core.0)] = Some(answer);
         }
@@ -189,7 +190,7 @@ impl CoreQueries {
     /// Closes the queries of `origin` that every core has answered or that have timed out, and
     /// returns their replies.
     pub(crate) fn take_finished(&self, origin: CoreId, now: Instant) -> Vec<(Token, Reply)> {
-        let mut state = self.lock();
+        let mut state = lock(&self.state);
         let finished = state.open.extract_if(.., |open| {
             let complete = open.answers.iter().all(Option::is_some);
             open.origin == origin && (complete || now >= open.opened_at + TIMEOUT)
@@ -197,10 +198,6 @@ impl CoreQueries {
         let finished = finished.map(|open| (open.token, open.reply())).collect();
         self.open.store(state.open.len(), Ordering::Release);
         finished
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -7,10 +7,12 @@
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasher, Hash, RandomState};
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use coracle_engine::WallMillis;
+
+use crate::mutex::lock;
 
 /// Failures without consequences, for typing errors.
 const FREE_FAILURES: usize = 5;
@@ -51,7 +53,7 @@ pub(crate) struct LoginDelays {
 impl LoginDelays {
     /// How long a login from this address must wait.
     pub(crate) fn delay(&self, from: IpAddr, now: WallMillis) -> Option<Duration> {
-        let count = self.lock().get(&network(from))?.count(now);
+        let count = lock(&self.failures).get(&network(from))?.count(now);
         Some(Duration::from_millis(DELAYS_MS[count.checked_sub(FREE_FAILURES + 1)?]))
     }
 
@@ -59,7 +61,7 @@ impl LoginDelays {
     /// old password delays nobody.
     pub(crate) fn failed(&self, from: IpAddr, guess: impl Hash, now: WallMillis) {
         let (from, guess) = (network(from), self.digests.hash_one(guess));
-        let mut all = self.lock();
+        let mut all = lock(&self.failures);
         if !all.contains_key(&from) && all.len() >= ADDRESSES_MAX {
             let oldest = all.iter().min_by_key(|(_, failures)| failures.until);
             if let Some(oldest) = oldest.map(|(&address, _)| address) {
@@ -74,10 +76,6 @@ impl LoginDelays {
         failures.guesses.push_front(guess);
         let count = (failures.count(now) + 1).min(FREE_FAILURES + DELAYS_MS.len());
         failures.until = WallMillis(now.0 + count as u64 * FORGIVE_MS);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<IpAddr, Failures>> {
-        self.failures.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -129,11 +127,11 @@ mod tests {
         let delays = LoginDelays::default();
         for n in 0..=ADDRESSES_MAX as u32 {
             delays.failed(address(n), 0, WallMillis(u64::from(n)));
-            assert!(delays.lock().len() <= ADDRESSES_MAX, "{n}");
+            assert!(lock(&delays.failures).len() <= ADDRESSES_MAX, "{n}");
         }
-        assert!(!delays.lock().contains_key(&address(0)), "the oldest goes");
+        assert!(!lock(&delays.failures).contains_key(&address(0)), "the oldest goes");
         (0..100).for_each(|guess| delays.failed(address(1), guess, NOW));
-        assert_eq!(delays.lock()[&address(1)].guesses.len(), GUESSES_MAX);
+        assert_eq!(lock(&delays.failures)[&address(1)].guesses.len(), GUESSES_MAX);
         let v6 = |text: &str| network(text.parse().expect(text));
         assert_eq!(v6("2001:db8::1"), v6("2001:db8::ffff:2"));
         assert_ne!(v6("2001:db8::1"), v6("2001:db8:0:1::1"));

@@ -3,7 +3,7 @@
 //! Not here: the command (`config`), and how a change reaches the nodes (`clients::changes`).
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use coracle_engine::EventClasses;
 use coracle_engine::command::parse_integer;
@@ -11,6 +11,7 @@ use coracle_setup::config::{Config, SLOWLOG_LEN_MAX};
 use coracle_setup::data_dir::StoredSettings;
 
 use super::timings::Timings;
+use crate::mutex::lock;
 
 struct Row {
     /// The name under which it is stored, and the one that it had before Redis 7.
@@ -215,7 +216,7 @@ impl Settings {
 
     /// The stored settings that are in use.
     pub(crate) fn stored(&self) -> StoredSettings {
-        self.stored.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.stored).clone()
     }
 
     /// Uses a newer version. A value that this release cannot read counts as not stored.
@@ -225,7 +226,7 @@ impl Settings {
             let value = text.and_then(|text| setting.parse(text.as_bytes()).ok());
             self.set(setting, value.unwrap_or_else(|| setting.default_in(config)));
         }
-        *self.stored.lock().unwrap_or_else(PoisonError::into_inner) = next;
+        *lock(&self.stored) = next;
     }
 
     pub(super) fn get(&self, setting: Setting) -> i64 {

@@ -8,7 +8,9 @@ mod file;
 mod point;
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
+
+use crate::mutex::lock;
 
 pub(crate) use self::file::HistoryFile;
 pub use self::point::{HistoryPoint, Resolution};
@@ -24,7 +26,7 @@ impl History {
     /// Adds a point, in place of those from its time on: the current minute comes again and again,
     /// and the clock may have been set back.
     pub(crate) fn put(&self, resolution: Resolution, point: &HistoryPoint) {
-        let (line, mut lines) = (point.line(), self.lines(resolution));
+        let (line, mut lines) = (point.line(), lock(&self.0[resolution as usize]));
         while lines.pop_back_if(|(time_ms, _)| *time_ms >= point.time_ms).is_some() {}
         // By number and not by age, so that a clock that jumps ahead erases nothing.
         if lines.len() as u64 > resolution.span_ms() / resolution.step_ms() {
@@ -35,13 +37,9 @@ impl History {
 
     /// The lines of the points from a time on.
     pub(crate) fn since(&self, resolution: Resolution, from_ms: u64) -> String {
-        let lines = self.lines(resolution);
+        let lines = lock(&self.0[resolution as usize]);
         let first = lines.partition_point(|&(time_ms, _)| time_ms < from_ms);
         lines.range(first..).map(|(_, line)| line.as_str()).collect()
-    }
-
-    fn lines(&self, resolution: Resolution) -> MutexGuard<'_, Lines> {
-        self.0[resolution as usize].lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

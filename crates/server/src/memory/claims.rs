@@ -5,10 +5,12 @@
 //! the oldest grows, and it keeps its turn until it is answered.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use coracle_engine::Reply;
+
+use crate::mutex::lock;
 
 /// While a command is decoded, it is in memory twice.
 const COPIES: usize = 2;
@@ -34,16 +36,12 @@ struct State {
 
 impl Claims {
     pub(super) fn set_room(&self, free_bytes: usize, max_bytes: usize) {
-        let mut state = self.state();
+        let mut state = lock(&self.0);
         (state.free_bytes, state.max_bytes) = (free_bytes, max_bytes);
     }
 
     pub(super) fn free_bytes(&self) -> usize {
-        self.state().free_bytes
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0).free_bytes
     }
 }
 
@@ -71,7 +69,7 @@ impl Claim {
     /// Asks for `bytes` in all, which is more than before. Returns whether they are granted;
     /// otherwise ask again later. The error is the reply to the client.
     pub(crate) fn grow(&mut self, bytes: usize, now: Instant) -> Result<bool, Reply> {
-        let state = &mut *self.claims.state();
+        let state = &mut *lock(&self.claims.0);
         let (needed, shared_max) = (COPIES * bytes, state.max_bytes / SHARED_PART);
         let (room, free) = (state.max_bytes - COPIES * shared_max, state.free_bytes + self.bytes);
         if needed > room {
@@ -101,14 +99,14 @@ impl Claim {
 
     /// Whether it has its turn, and others wait for theirs.
     pub(crate) fn holds_up_others(&self) -> bool {
-        let queue = &self.claims.state().queue;
+        let queue = &lock(&self.claims.0).queue;
         queue.len() > 1 && self.ticket == Some(queue[0])
     }
 }
 
 impl Drop for Claim {
     fn drop(&mut self) {
-        let mut state = self.claims.state();
+        let mut state = lock(&self.claims.0);
         state.shared_bytes -= self.shared_bytes;
         state.queue.retain(|&ticket| Some(ticket) != self.ticket);
     }

@@ -15,7 +15,7 @@ mod process;
 mod shares;
 mod temporary;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use coracle_engine::{CoreId, MemoryBudget};
@@ -28,6 +28,7 @@ use self::overhead::Overhead;
 pub(crate) use self::process::resident_bytes;
 use self::shares::{CLIENTS_BYTES_MIN, Usage};
 use self::temporary::Temporary;
+use crate::mutex::lock;
 
 pub(crate) use self::claims::Claim;
 pub use self::huge_pages::HugePagePause;
@@ -116,7 +117,7 @@ impl NodeMemory {
             claims: Arc::default(),
             state: Mutex::new(State { usage, cores: uses, held, ..State::default() }),
         };
-        memory.share_free_memory(&memory.state());
+        memory.share_free_memory(&lock(&memory.state));
         memory
     }
 
@@ -132,7 +133,7 @@ impl NodeMemory {
 
     /// The current `maxmemory`.
     pub(crate) fn limit_bytes(&self) -> u64 {
-        self.state().usage.limit_bytes
+        lock(&self.state).usage.limit_bytes
     }
 
     /// Changes `maxmemory` until the node restarts. For 0, which is no limit in Redis, it takes the
@@ -140,7 +141,7 @@ impl NodeMemory {
     pub(crate) fn set_limit_bytes(&self, bytes: u64) {
         let bytes = if bytes == 0 { self.automatic_bytes } else { bytes };
         tracing::info!(target: "node", bytes, "maxmemory is changed until the next start");
-        let state = &mut *self.state();
+        let state = &mut *lock(&self.state);
         state.usage.limit_bytes = bytes;
         self.data.set_capacity_bytes(state.usage.data_bytes_max());
         self.share_free_memory(state);
@@ -148,31 +149,31 @@ impl NodeMemory {
 
     /// Memory of the process beyond the data that the cores count.
     pub(crate) fn overhead_bytes(&self) -> u64 {
-        self.state().usage.overhead_bytes
+        lock(&self.state).usage.overhead_bytes
     }
 
     /// How much more data the node takes from clients; negative for an excess. A load is allowed
     /// more, which does not count here.
     pub(crate) fn room_bytes(&self, node_count: usize) -> i64 {
-        let usage = Usage { is_loading: false, ..self.state().usage };
+        let usage = Usage { is_loading: false, ..lock(&self.state).usage };
         self.data.room_bytes(usage.data_bytes_max(), node_count)
     }
 
     /// Records a value of `used_memory`, and returns the highest since the start.
     pub(crate) fn note_used(&self, bytes: u64) -> u64 {
-        let state = &mut *self.state();
+        let state = &mut *lock(&self.state);
         state.peak_bytes = state.peak_bytes.max(bytes);
         state.peak_bytes
     }
 
     /// The pool of all clients.
     pub(crate) fn client_bytes_max(&self) -> u64 {
-        self.state().usage.client_bytes_max()
+        lock(&self.state).usage.client_bytes_max()
     }
 
     /// Takes what the clients of a core hold now.
     pub(crate) fn set_held(&self, core: CoreId, held: HeldBytes) {
-        let state = &mut *self.state();
+        let state = &mut *lock(&self.state);
         state.held[usize::from(core.0)] = held;
         state.was_busy |= held.large > 0;
         self.share_free_memory(state);
@@ -180,7 +181,7 @@ impl NodeMemory {
 
     /// Takes a core's use, once per tick.
     pub(crate) fn exchange(&self, core: CoreId, used: CoreUse, config: &Config) -> Allowance {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         state.cores[usize::from(core.0)] = Some(used);
         state.was_busy |= self.data.is_large_running();
         self.tell_fullness(&mut state);
@@ -224,14 +225,14 @@ impl NodeMemory {
                 huge_pages::avoid();
             }
             // Otherwise any thread, and so a core, would return all that a large command has freed.
-            if usage.is_tight() || self.state().temporary.is_noticeable() {
+            if usage.is_tight() || lock(&self.state).temporary.is_noticeable() {
                 process::release_free_pages();
             }
         }
     }
 
     fn measure(&self, resident_bytes: u64) -> Usage {
-        let state = &mut *self.state();
+        let state = &mut *lock(&self.state);
         let mut usage = Usage {
             resident_bytes,
             data_bytes: self.data.used_bytes(),
@@ -280,10 +281,6 @@ impl NodeMemory {
         let running = if self.data.is_large_running() { usage.temporary_bytes } else { 0 };
         let [taken, max] = [held.max(running), max.max(CLIENTS_BYTES_MIN)].map(|it| it as usize);
         self.claims.set_room(max.saturating_sub(taken), max);
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -6,15 +6,16 @@ use coracle_engine::Reply;
 use coracle_engine::command::{self, Command, CommandId, Script, Selection, Spec};
 use coracle_script::{Flags, SCRIPT_BYTES_MAX, Sha};
 
+use super::Scripts;
 use super::arguments::{NO_CLUSTER, WRITE_FLAG, key_count};
 use super::cache::Origin;
 use super::function_calls::{self, is_function_call};
 use super::running::Kind;
-use super::{Scripts, lock};
 use crate::access::Caller;
 use crate::admin::{help, misuse};
 use crate::call::Call;
 use crate::failure::Failure;
+use crate::mutex::lock;
 
 const HELP: &[&str] = &[
     "SCRIPT <subcommand> [<arg> ...]. Subcommands are:",

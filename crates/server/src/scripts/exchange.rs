@@ -3,9 +3,10 @@
 use coracle_engine::command::CommandId;
 use coracle_script::Sha;
 
+use super::Scripts;
 use super::cache::Origin;
-use super::{Scripts, lock};
 use crate::call::Call;
+use crate::mutex::lock;
 
 /// Bytes of the scripts of one exchange, which must fit into a frame.
 const BYTES_MAX: usize = 12 << 20;

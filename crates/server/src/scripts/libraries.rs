@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use coracle_script::{Function, FunctionFlags, Sha};
 use coracle_setup::data_dir::{StoredLibraries, StoredLibrary};
 
-use super::mutex::lock;
+use crate::mutex::lock;
 
 /// The libraries that all cores and workers use.
 #[derive(Default)]

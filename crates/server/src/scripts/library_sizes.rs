@@ -11,7 +11,7 @@ use coracle_script::{LIBRARIES_MEMORY_BYTES_MAX, Sha};
 use coracle_setup::data_dir::StoredLibrary;
 
 use super::libraries::Libraries;
-use super::mutex::lock;
+use crate::mutex::lock;
 
 /// A check measures no further library after this time: it holds a worker, and nothing kills it.
 const MEASURING_TIME: Duration = Duration::from_secs(10);

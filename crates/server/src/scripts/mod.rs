@@ -13,7 +13,6 @@ mod libraries;
 mod library_changes;
 mod library_reports;
 mod library_sizes;
-mod mutex;
 pub(crate) mod on_core;
 mod references;
 mod running;
@@ -32,11 +31,11 @@ use crossbeam::channel::{Receiver, Sender, bounded};
 
 use self::cache::Cache;
 use self::library_sizes::LibrarySizes;
-use self::mutex::lock;
 use self::running::WorkerState;
 use self::task_queue::{Order, TASKS_AWAY_MAX};
 use self::waiters::{Kills, Waiters};
 use crate::command_text::ScriptTrace;
+use crate::mutex::lock;
 
 pub(crate) use self::commands::{Action, decode, decode_queued, unresolved};
 pub(crate) use self::function_calls::{FunctionCall, is_function_call};

@@ -12,15 +12,16 @@ use coracle_script::{Bytecode, Call, Flags, Host, Interpreter, Library, Limits, 
 use coracle_setup::data_dir::StoredLibrary;
 use coracle_setup::fatal::contain_panic;
 
+use super::Scripts;
 use super::function_calls::Named;
 use super::libraries::Libraries;
 use super::references::{REFERENCED_BYTES_MIN, referenced};
 use super::task_queue::{Prepared, Task, TaskQueue};
 use super::worker::Code;
-use super::{Scripts, lock};
 use crate::access::{Identity, authorize};
 use crate::clock::thread_cpu;
 use crate::command_text::ScriptTrace;
+use crate::mutex::lock;
 use crate::users::CurrentUsers;
 
 /// The limits of one command.

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use coracle_engine::command::Script;
 
-use super::mutex::lock;
+use crate::mutex::lock;
 
 /// `FUNCTION STATS` shows so many arguments of a call, and so many bytes of each.
 const SHOWN_COUNT: usize = 32;

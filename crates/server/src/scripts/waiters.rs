@@ -11,6 +11,7 @@ use coracle_engine::{Core, Job, WaitId};
 use coracle_script::Stopped;
 
 use super::running::Kind;
+use crate::mutex::lock;
 
 /// How often a waiting thread looks whether it is needed elsewhere.
 const POLL_TIME: Duration = Duration::from_millis(2);
@@ -50,7 +51,7 @@ impl Handoff {
 
     /// Waits for a job. `None` if none will come, or the thread `must_leave`.
     pub(super) fn take(&self, mut must_leave: impl FnMut() -> bool) -> Option<Box<Job>> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = lock(&self.state);
         loop {
             let (job, is_closed) = &mut *state;
             *is_closed = job.is_none() && (*is_closed || must_leave());
@@ -64,7 +65,7 @@ impl Handoff {
 
     /// Closes it with `None`. Returns the job if it is closed.
     pub(super) fn put(&self, job: Option<Box<Job>>) -> Option<Box<Job>> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = lock(&self.state);
         if state.1 {
             return job;
         }

@@ -14,6 +14,7 @@ use coracle_script::{
 use coracle_setup::data_dir::StoredLibrary;
 use coracle_setup::fatal::contain_panic;
 
+use super::Scripts;
 use super::cache::Origin;
 use super::commands::no_script;
 use super::function_calls::Named;
@@ -22,11 +23,11 @@ use super::references::referenced;
 use super::running::{RunningFunction, WorkerState};
 use super::task_queue::{Done, Home, Order, Prepared, Task};
 use super::waiters::Handoff;
-use super::{Scripts, lock};
 use crate::access::{Identity, authorize};
 use crate::clock::wall;
 use crate::command_text::ScriptTrace;
 use crate::denials::{Denials, Place};
+use crate::mutex::lock;
 use crate::users::CurrentUsers;
 use crate::worker_thread::prepare_thread;
 

@@ -1,10 +1,12 @@
 //! Keeps the node's copy of a document up to date: between the engine, which learns its versions,
 //! and the thread that saves them.
 
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Condvar, Mutex, PoisonError};
 
 use coracle_engine::{Core, Document, StoredDocument};
 use coracle_raft::NodeId;
+
+use crate::mutex::lock;
 
 /// The versions of one document on their way through this node.
 #[derive(Default)]
@@ -26,7 +28,7 @@ impl DocumentSync {
     /// Called at each tick of the core that would hold the controller. A version above
     /// `ready_version` is not announced yet. Returns the version in use.
     pub(super) fn exchange(&self, document: Document, core: &mut Core, ready_version: u64) -> u64 {
-        let mut state = self.lock();
+        let mut state = lock(&self.state);
         if state.used.version <= ready_version {
             core.use_document(document, &state.used);
         }
@@ -38,13 +40,13 @@ impl DocumentSync {
 
     /// Has a version saved that the core has learned.
     pub(crate) fn offer(&self, learned: StoredDocument) {
-        self.lock().unsaved = Some(learned);
+        lock(&self.state).unsaved = Some(learned);
         self.has_unsaved.notify_one();
     }
 
     /// The version in use.
     pub(crate) fn version(&self) -> u64 {
-        self.lock().used.version
+        lock(&self.state).used.version
     }
 
     /// Waits for a version that is newer than the one in use.
@@ -52,28 +54,24 @@ impl DocumentSync {
         let is_idle = |state: &mut State| {
             state.unsaved.as_ref().is_none_or(|unsaved| unsaved.version <= state.used.version)
         };
-        let waited = self.has_unsaved.wait_while(self.lock(), is_idle);
+        let waited = self.has_unsaved.wait_while(lock(&self.state), is_idle);
         waited.unwrap_or_else(PoisonError::into_inner).unsaved.take().expect("it was waited for")
     }
 
     /// Records that this version is saved, and that the cores see it.
     pub(crate) fn note_used(&self, stored: StoredDocument) {
-        self.lock().used = stored;
+        lock(&self.state).used = stored;
     }
 
     /// The nodes that could be reached at the last tick, with this one. 0 without a version.
     pub(super) fn reached_count(&self) -> usize {
-        self.lock().versions.len()
+        lock(&self.state).versions.len()
     }
 
     /// A node that can be reached, and does not use this version or a later one yet.
     pub(crate) fn behind(&self, version: u64, me: NodeId) -> Option<NodeId> {
-        let state = self.lock();
+        let state = lock(&self.state);
         let unknown = (state.versions.is_empty() && version > 0).then_some(me);
         state.versions.iter().find(|(_, used)| *used < version).map(|&(node, _)| node).or(unknown)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -3,13 +3,15 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use coracle_engine::{Core, Database, FailoverInput, FailoverView, REPLICA_CLIENTS_MAX};
 use coracle_raft::NodeId;
 use tokio::sync::Notify;
+
+use crate::mutex::lock;
 
 /// How long a database counts as used, and a host as a client of replicas.
 const REMEMBERED: Duration = Duration::from_secs(60);
@@ -49,24 +51,24 @@ impl Failover {
 
     /// The engine's view, and the time of its last tick.
     pub(crate) fn view(&self) -> (FailoverView, Option<Instant>) {
-        let state = self.lock();
+        let state = lock(&self.state);
         (state.view.clone(), state.ticked_at)
     }
 
     /// [`FailoverView::lacks_leaders`] and [`FailoverView::is_partitioned`].
     pub(super) fn partition(&self) -> (bool, bool) {
-        let view = &self.lock().view;
+        let view = &lock(&self.state).view;
         (view.lacks_leaders, view.is_partitioned)
     }
 
     /// Whether this node has just ceased to be a master.
     pub(crate) fn are_clients_leaving(&self) -> bool {
-        self.lock().replaced_at.is_some_and(|at| at.elapsed() < DEPARTURE)
+        lock(&self.state).replaced_at.is_some_and(|at| at.elapsed() < DEPARTURE)
     }
 
     /// Publishes the view of a core, which may have changed.
     pub(crate) fn publish(&self, core: &Core) {
-        let mut state = self.lock();
+        let mut state = lock(&self.state);
         let (me, view) = (core.config().addr.node, core.failover_view());
         let mut masters = state.view.masters.iter().zip(&view.masters);
         if masters.any(|(old, new)| old.node == me && new.node != me) {
@@ -81,10 +83,10 @@ impl Failover {
     /// after a pause, the old view would count as current until then.
     pub(crate) fn publish_tick(&self, core: &Core) {
         if core.config().is_controller_core() {
-            if self.lock().view != *core.failover_view() {
+            if lock(&self.state).view != *core.failover_view() {
                 self.publish(core);
             }
-            self.lock().ticked_at = Some(Instant::now());
+            lock(&self.state).ticked_at = Some(Instant::now());
         }
     }
 
@@ -97,7 +99,7 @@ impl Failover {
 
     /// Notes that a host has asked for the replicas. Returns whether that is news.
     pub(crate) fn note_replica_client(&self, host: IpAddr) -> bool {
-        let (state, host) = (&mut *self.lock(), hash_of(host));
+        let (state, host) = (&mut *lock(&self.state), hash_of(host));
         let clients = &mut state.own_replica_clients;
         clients.insert(host, Instant::now());
         if clients.len() > REPLICA_CLIENTS_MAX
@@ -112,7 +114,7 @@ impl Failover {
 
     /// The master of node `me`, if a Sentinel has given that to this host as a replica.
     pub(crate) fn master_for(&self, host: IpAddr, me: NodeId) -> Option<NodeId> {
-        let State { view, replica_clients, .. } = &*self.lock();
+        let State { view, replica_clients, .. } = &*lock(&self.state);
         let is_replica = view.fit.contains(&me)
             // A client may learn of this node's appointment before the node does.
             && view.masters.iter().all(|it| it.node != me && it.is_confirmed)
@@ -122,24 +124,24 @@ impl Failover {
 
     /// Asks for [`Core::replace_master`].
     pub(crate) fn replace_master(&self, name: usize, epoch: u64) {
-        self.lock().to_replace.insert(name, epoch);
+        lock(&self.state).to_replace.insert(name, epoch);
     }
 
     /// Makes the node unfit for good: it is about to close its connections.
     pub(crate) fn withdraw(&self) {
-        let mut state = self.lock();
+        let mut state = lock(&self.state);
         (state.is_withdrawn, state.is_urgent) = (true, true);
         self.news.notify_one();
     }
 
     pub(crate) fn is_withdrawn(&self) -> bool {
-        self.lock().is_withdrawn
+        lock(&self.state).is_withdrawn
     }
 
     /// Passes on the requests of the port. Returns the part of the next input that
     /// is kept here, if that `is_due` or urgent.
     pub(crate) fn exchange(&self, core: &mut Core, is_due: bool) -> Option<FailoverInput> {
-        let (mut state, now) = (self.lock(), Instant::now());
+        let (mut state, now) = (lock(&self.state), Instant::now());
         while let Some((name, epoch)) = state.to_replace.pop_first() {
             core.replace_master(name, epoch);
         }
@@ -154,10 +156,6 @@ impl Failover {
             replica_clients: recent(&mut state.own_replica_clients, now),
             ..FailoverInput::default()
         })
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

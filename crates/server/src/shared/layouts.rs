@@ -6,6 +6,8 @@ use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use coracle_control::Configuration;
 use coracle_engine::ClusterMap;
 
+use crate::mutex::lock;
+
 /// A membership change that the node must persist before it acts on it.
 pub(crate) enum News {
     /// A newer configuration.
@@ -36,7 +38,7 @@ impl Layouts {
 
     /// The layout of the newest saved configuration.
     pub(crate) fn current(&self) -> Arc<ClusterMap> {
-        Arc::clone(&self.current.lock().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&lock(&self.current))
     }
 
     /// The number of that configuration.
@@ -50,7 +52,7 @@ impl Layouts {
             News::Configuration(configuration) => configuration.number,
             News::Removed { .. } => u64::MAX,
         };
-        let mut waiting = self.news.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waiting = lock(&self.news);
         if rank(&news) > waiting.as_ref().map_or(self.number(), rank) {
             *waiting = Some(news);
             self.has_news.notify_one();
@@ -59,7 +61,7 @@ impl Layouts {
 
     /// Waits for an offer.
     pub(crate) fn take_news(&self) -> News {
-        let waiting = self.news.lock().unwrap_or_else(PoisonError::into_inner);
+        let waiting = lock(&self.news);
         let waited = self.has_news.wait_while(waiting, |news| news.is_none());
         waited.unwrap_or_else(PoisonError::into_inner).take().expect("it was waited for")
     }
@@ -67,7 +69,7 @@ impl Layouts {
     /// Publishes a layout whose configuration is durable.
     pub(crate) fn publish(&self, map: ClusterMap) {
         let number = map.number();
-        *self.current.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(map);
+        *lock(&self.current) = Arc::new(map);
         self.number.store(number, Ordering::Release);
     }
 }

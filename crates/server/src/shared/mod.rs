@@ -18,7 +18,7 @@ mod user_sync;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use coracle_engine::{
@@ -42,6 +42,7 @@ use crate::broadcast::Filter;
 use crate::clock::{thread_cpu, wall};
 use crate::denials::Denials;
 use crate::memory::NodeMemory;
+use crate::mutex::lock;
 use crate::offload::Pool;
 use crate::scripts::Scripts;
 use crate::storage::DiskUse;
@@ -489,8 +490,4 @@ impl Shared {
     pub(crate) const fn stop(&self) -> &Stop {
         &self.stop
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -16,8 +16,9 @@ use coracle_raft::{GroupId, NodeId};
 use coracle_ring::Backend;
 
 use super::service::{Pulse, Service};
-use super::{LEADERLESS_TIMEOUTS_MAX, Phase, Published, Shared, lock};
+use super::{LEADERLESS_TIMEOUTS_MAX, Phase, Published, Shared};
 use crate::admin::ClientUse;
+use crate::mutex::lock;
 use crate::storage::DiskUse;
 use crate::tls::TlsCounts;
 

@@ -1,9 +1,11 @@
 //! Whether the peers of a starting node know anything against its disk, over all its cores.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
 use coracle_engine::CoreId;
 use coracle_net::rollback::Standing;
+
+use crate::mutex::lock;
 
 /// The standing of each core. One log that was rolled back speaks against the whole disk.
 pub(crate) struct Standings(Mutex<Vec<Standing>>);
@@ -15,7 +17,7 @@ impl Standings {
 
     /// Sets the standing of a core, and returns that of the node. Once cleared, that stays so.
     pub(crate) fn publish(&self, core: CoreId, standing: Standing) -> Standing {
-        let mut cores = self.lock();
+        let mut cores = lock(&self.0);
         if least(&cores) != Standing::Cleared {
             cores[usize::from(core.0)] = standing;
         }
@@ -24,11 +26,7 @@ impl Standings {
 
     /// The standing of the node.
     pub(crate) fn of_node(&self) -> Standing {
-        least(&self.lock())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<Standing>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        least(&lock(&self.0))
     }
 }
 

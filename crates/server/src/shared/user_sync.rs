@@ -4,13 +4,14 @@
 //! with the controller, but only for [`WAIT_MAX`], because logging in needs no majority. If it
 //! catches up later, the clients that it has admitted meanwhile must log in again.
 
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use coracle_engine::{Core, Document};
 
 use super::document_sync::DocumentSync;
+use crate::mutex::lock;
 
 /// How long a starting node waits for the controller before it admits clients.
 const WAIT_MAX: Duration = Duration::from_secs(2);
@@ -38,13 +39,13 @@ struct Doubt {
 impl UserSync {
     /// Says that the cluster may have newer users than those in use. Called before the cores start.
     pub(crate) fn doubt(&self) {
-        *self.lock() = Some(Doubt { since: None, version: self.document.version() });
+        *lock(&self.doubt) = Some(Doubt { since: None, version: self.document.version() });
         self.holds_clients.store(true, Ordering::Release);
     }
 
     /// Called at each tick of the core that would hold the controller.
     pub(crate) fn exchange(&self, core: &mut Core) {
-        let mut state = self.lock();
+        let mut state = lock(&self.doubt);
         let version = self.document.exchange(Document::Users, core, u64::MAX);
         let Some(doubt) = &mut *state else { return };
         let needed = core.first_document_version(Document::Users);
@@ -71,9 +72,5 @@ impl UserSync {
     /// Rises when all connections must be closed.
     pub(crate) fn logouts(&self) -> u64 {
         self.logouts.load(Ordering::Acquire)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<Doubt>> {
-        self.doubt.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::io;
 use std::os::fd::OwnedFd;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use coracle_engine::Via;
@@ -25,6 +25,7 @@ use tokio::time::timeout;
 use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor, TlsConnector, server};
 
 use super::stats::TlsStats;
+use crate::mutex::lock;
 use crate::notices::Notices;
 
 /// Handshakes that one thread has under way. Another one ends the oldest: refusing the new one
@@ -97,7 +98,7 @@ impl Handshakes {
         let is_notable = error.kind() == io::ErrorKind::InvalidData;
         let who = if port == Port::Peers { "peer link" } else { "client" };
         let text = format!("{who} refused: {error}");
-        let mut notices = self.notices.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut notices = lock(&self.notices);
         if is_notable && notices.is_due(&text, Instant::now()) {
             tracing::warn!(target: "net", from, "{text}");
         } else {
@@ -117,7 +118,7 @@ impl Worker {
     /// Runs `task` as one of at most `room` at a time.
     fn spawn(&self, room: usize, task: impl Future<Output = ()> + Send + 'static) {
         let room = room.min(PENDING_MAX);
-        let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pending = lock(&self.pending);
         while pending.pop_front_if(|task| task.is_finished()).is_some() {}
         if pending.len() >= room {
             pending.retain(|task| !task.is_finished());

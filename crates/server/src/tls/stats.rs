@@ -1,9 +1,11 @@
 //! Statistics of TLS, for `INFO` and the admin port.
 
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 use coracle_engine::CoreId;
+
+use crate::mutex::lock;
 
 /// The counters of a node.
 pub(crate) struct TlsStats {
@@ -41,14 +43,14 @@ impl TlsStats {
     /// Publishes how many links of a core are older than this generation of the settings.
     pub(crate) fn publish_outdated(&self, core: CoreId, generation: u64, links: usize) {
         let slot = &self.outdated_links[usize::from(core.0)];
-        *slot.lock().unwrap_or_else(PoisonError::into_inner) = (generation, links as u64);
+        *lock(slot) = (generation, links as u64);
     }
 
     /// The values under this generation of the settings. A core that has not noticed it counts as
     /// an outdated link, so that 0 always means that the reload is complete.
     pub(crate) fn counts(&self, generation: u64) -> TlsCounts {
         let outdated = |slot: &Mutex<(u64, u64)>| {
-            let (known, links) = *slot.lock().unwrap_or_else(PoisonError::into_inner);
+            let (known, links) = *lock(slot);
             links.max(u64::from(known < generation))
         };
         TlsCounts {

@@ -1,8 +1,8 @@
 //! Call counts and latency histograms per command. Every core writes its own counters without a
 //! lock; they are summed on demand.
 
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use coracle_engine::command::{CommandId, SPECS, Spec};
 use coracle_engine::{CoreId, Reply};
@@ -10,6 +10,7 @@ use coracle_setup::error_kind::ErrorKind;
 
 use super::kind::Kind;
 use crate::histogram::{Histogram, power_of};
+use crate::mutex::lock;
 
 /// Positions in a row. From `TIMES` on, one count for each power of two of microseconds.
 const USEC: usize = 0;
@@ -140,7 +141,7 @@ impl CommandCounters {
 
     /// The commands that were used since the last reset.
     pub(crate) fn used(&self) -> Vec<(&'static Spec, Totals)> {
-        let forgotten = self.forgotten();
+        let forgotten = lock(&self.forgotten);
         let since = |(spec, forgotten): (&'static Spec, &Totals)| {
             let Totals(all) = self.total(spec);
             (spec, Totals(std::array::from_fn(|at| all[at] - forgotten.0[at])))
@@ -176,7 +177,7 @@ impl CommandCounters {
 
     /// Resets all counters (`CONFIG RESETSTAT`).
     pub(crate) fn reset(&self) {
-        let mut forgotten = self.forgotten();
+        let mut forgotten = lock(&self.forgotten);
         *forgotten = SPECS.iter().map(|spec| self.total(spec)).collect();
     }
 
@@ -193,10 +194,6 @@ impl CommandCounters {
             }
         }
         totals
-    }
-
-    fn forgotten(&self) -> MutexGuard<'_, Vec<Totals>> {
-        self.forgotten.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,9 +1,11 @@
 //! Counts of error replies by their code, for `INFO errorstats`.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
 use coracle_engine::CoreId;
+
+use crate::mutex::lock;
 
 /// Codes that a core tells apart. Scripts can invent any number; further ones count only in the
 /// total.
@@ -63,10 +65,6 @@ fn code_of(text: &str) -> &str {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte);
     let is_code = (1..=CODE_BYTES_MAX).contains(&word.len()) && word.bytes().all(is_plain);
     if is_code { word } else { "ERR" }
-}
-
-fn lock(counts: &Mutex<ErrorCounts>) -> MutexGuard<'_, ErrorCounts> {
-    counts.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! `LATENCY`: latency spikes of commands and of log writes, the longest of each second.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
 use coracle_engine::Reply;
 use coracle_engine::command::CommandId;
@@ -9,6 +9,7 @@ use coracle_engine::command::CommandId;
 use super::counters::CommandCounters;
 use crate::admin::replies::{bulk, help, misuse, number};
 use crate::call::Call;
+use crate::mutex::lock;
 
 /// Seconds that are kept of each event, as in Redis.
 const SAMPLES_MAX: usize = 160;
@@ -73,7 +74,7 @@ pub(crate) struct Spikes(Mutex<BTreeMap<Event, Series>>);
 
 impl Spikes {
     pub(crate) fn add(&self, event: Event, unix_seconds: u64, ms: u64) {
-        let mut events = self.events();
+        let mut events = lock(&self.0);
         let Series { samples, longest_ms } = events.entry(event).or_default();
         *longest_ms = ms.max(*longest_ms);
         match samples.back_mut() {
@@ -88,7 +89,7 @@ impl Spikes {
         match (call.id, call.rest()) {
             (CommandId::LatencyLatest, []) => self.latest(),
             (CommandId::LatencyHistory, [name]) => {
-                let events = self.events();
+                let events = lock(&self.0);
                 let meant = events.iter().filter(|(event, _)| event.is_named(name));
                 let samples = meant.flat_map(|(_, series)| &series.samples);
                 Reply::Array(samples.map(|it| Reply::Array(it.map(number).into())).collect())
@@ -97,7 +98,7 @@ impl Spikes {
                 let is_meant = |event: &Event, _: &mut Series| {
                     names.is_empty() || names.iter().any(|name| event.is_named(name))
                 };
-                number(self.events().extract_if(.., is_meant).count() as u64)
+                number(lock(&self.0).extract_if(.., is_meant).count() as u64)
             }
             (CommandId::LatencyHistogram, names) => histograms(names, counters),
             (CommandId::LatencyDoctor, []) => self.doctor(),
@@ -111,7 +112,7 @@ impl Spikes {
             let [time, ms] = series.samples.back()?.map(number);
             Some(Reply::Array(vec![bulk(event.name()), time, ms, number(series.longest_ms)]))
         };
-        Reply::Array(self.events().iter().filter_map(row).collect())
+        Reply::Array(lock(&self.0).iter().filter_map(row).collect())
     }
 
     fn doctor(&self) -> Reply {
@@ -122,13 +123,9 @@ impl Spikes {
                 "{name}: {count} spikes, mean {mean_ms} ms, longest {longest_ms} ms; {advice}.\n"
             )
         };
-        let text: String = self.events().iter().map(line).collect();
+        let text: String = lock(&self.0).iter().map(line).collect();
         let none = "No spikes: no command and no write of the log took slowlog-log-slower-than.\n";
         Reply::Verbatim(if text.is_empty() { none.to_owned() } else { text })
-    }
-
-    fn events(&self) -> MutexGuard<'_, BTreeMap<Event, Series>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,8 +1,8 @@
 //! `SLOWLOG`: the node's newest commands above a latency threshold.
 
 use std::collections::VecDeque;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use coracle_acl::User;
 use coracle_engine::Reply;
@@ -13,6 +13,7 @@ use crossbeam::utils::CachePadded;
 use super::slow_command::SlowCommand;
 use crate::admin::replies::{bulk, help, misuse, number};
 use crate::call::Call;
+use crate::mutex::lock;
 
 const HELP: &[&str] = &[
     "SLOWLOG <subcommand> [<arg>]. Subcommands are:",
@@ -61,14 +62,14 @@ impl SlowLog {
     }
 
     pub(crate) fn set_max_len(&self, max_len: u32) {
-        let mut entries = self.entries();
+        let mut entries = lock(&self.entries);
         entries.max_len = max_len;
         entries.list.truncate(max_len as usize);
     }
 
     /// Has `fill` set all of a new entry, which gets the memory of the one that it pushes out.
     pub(crate) fn push(&self, fill: impl FnOnce(&mut SlowCommand)) {
-        let Entries { list, next_id, max_len } = &mut *self.entries();
+        let Entries { list, next_id, max_len } = &mut *lock(&self.entries);
         *next_id += 1;
         if *max_len > 0 {
             let is_full = list.len() >= *max_len as usize;
@@ -88,9 +89,9 @@ impl SlowLog {
                 Some(count) => self.newest(usize::try_from(count).unwrap_or(usize::MAX), reader),
                 None => Reply::error("ERR count should be greater than or equal to -1"),
             },
-            (CommandId::SlowLogLen, []) => number(self.entries().list.len() as u64),
+            (CommandId::SlowLogLen, []) => number(lock(&self.entries).list.len() as u64),
             (CommandId::SlowLogReset, []) => {
-                self.entries().list.clear();
+                lock(&self.entries).list.clear();
                 Reply::OK
             }
             (CommandId::SlowLogHelp, []) => help(HELP),
@@ -99,7 +100,7 @@ impl SlowLog {
     }
 
     fn newest(&self, count: usize, reader: &User) -> Reply {
-        let entries = self.entries();
+        let entries = lock(&self.entries);
         let row = |(id, command): (u64, &SlowCommand)| {
             let args = Reply::Array(command.args(reader).into_iter().map(Reply::Bulk).collect());
             let [id, time, usec] = [id, command.unix_seconds, command.usec].map(number);
@@ -113,9 +114,5 @@ impl SlowLog {
                 .map(row)
                 .collect(),
         )
-    }
-
-    fn entries(&self) -> MutexGuard<'_, Entries> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

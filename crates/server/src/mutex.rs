@@ -1,0 +1,7 @@
+//! Locks that ignore poisoning: a panic ends the process, unless it is contained to one script.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
