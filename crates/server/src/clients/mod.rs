@@ -164,8 +164,8 @@ impl Clients {
             send_at_once(&fd, &tls.map_or(text.to_vec(), |mut tls| tls.encrypt(text)));
             return;
         }
-        let (id, users) = (shared.next_client_id(), shared.users().current());
-        let state = ClientState::new(id, via, &fd, context.now, shared.config(), &users);
+        let (id, users) = (shared.next_client_id(), shared.users.current());
+        let state = ClientState::new(id, via, &fd, context.now, &shared.config, &users);
         let (meter, offload) = (Rc::clone(&self.meter), Rc::clone(&self.offload));
         let (limits, is_encrypted) = (self.memory.limits, tls.is_some());
         let index = self.table.insert(|index, first| {
@@ -309,12 +309,12 @@ impl Clients {
     /// Closes connections that have timed out. Called at each tick; each connection is checked once
     /// per second.
     pub(crate) fn tick(&mut self, ring: &mut Ring, context: &mut Context<'_>) {
-        let config = context.shared.config();
+        let config = &context.shared.config;
         let ticks_per_second = (1000 / config.raft.tick_ms).max(1) as usize;
-        let idle_seconds = context.shared.settings().timeout_seconds();
+        let idle_seconds = context.shared.settings.timeout_seconds();
         self.ticks += 1;
         self.tick_key_events(ring, context);
-        self.memory.is_large_running = context.shared.memory().data().is_large_running();
+        self.memory.is_large_running = context.shared.memory.data().is_large_running();
         self.tick_pause(context);
         std::mem::take(&mut self.due_at_tick).into_iter().for_each(|index| self.table.touch(index));
         for (token, reply) in changes::take_finished(context) {
@@ -373,7 +373,7 @@ impl Clients {
     /// End of the turn: sends replies, resumes paused connections that have room again, and closes
     /// those that are done.
     pub(crate) fn flush(&mut self, ring: &mut Ring, context: &mut Context<'_>) {
-        if context.shared.core_queries().any() {
+        if context.shared.core_queries.any() {
             self.answer_core_queries(ring, context);
         }
         self.has_work = false;

@@ -32,7 +32,7 @@ impl EventLoop {
         else {
             return Ok(());
         };
-        let config = self.shared.config();
+        let config = &self.shared.config;
         let security = config.security.current();
         let port = match kind {
             Kind::PlainListener => Port::Clients(Via::Plain),
@@ -41,7 +41,7 @@ impl EventLoop {
         };
         let room = match port {
             Port::Clients(_) if security.has_tls() => {
-                self.shared.client_limit().get().saturating_sub(self.shared.clients())
+                self.shared.client_limit.get().saturating_sub(self.shared.clients())
                     + EXCESS_CLIENTS
             }
             Port::Peers if security.for_peers.is_some() => {
@@ -55,7 +55,7 @@ impl EventLoop {
 
     /// Reserves files for this core's log and links, and takes them from clients if it has to.
     pub(super) fn reserve_files(&mut self, now: WallMillis) {
-        let limit = self.shared.client_limit();
+        let limit = &self.shared.client_limit;
         limit.reserve(self.me.core, self.storage.file_count(), self.peers.link_count());
         if self.shared.clients().saturating_sub(SPARED_CLIENTS) > limit.room() {
             self.with_clients(now, Clients::close_newest);
@@ -89,7 +89,7 @@ impl EventLoop {
         now: WallMillis,
     ) -> Result<(), Fatal> {
         match port {
-            _ if self.shared.stop().phase() == Phase::Stopping => {}
+            _ if self.shared.stop.phase() == Phase::Stopping => {}
             Port::Clients(via) => self.with_clients(now, |clients, ring, context| {
                 clients.accepted(via, fd, session, ring, context);
             }),

@@ -8,10 +8,10 @@ use crate::shared::{Phase, Shared};
 pub(super) fn tick(core: &mut Core, shared: &Shared) {
     if core.config().map.level() < FeatureLevel::NEWEST {
         let is_ready = || {
-            shared.stop().phase() == Phase::Serving
+            shared.stop.phase() == Phase::Serving
                 && shared.services().all(|it| it.is_some_and(|it| it.has_caught_up))
         };
-        core.set_upgrade_consent(match shared.config().holds_upgrades() {
+        core.set_upgrade_consent(match shared.config.holds_upgrades() {
             true => UpgradeConsent::Withheld,
             false if is_ready() => UpgradeConsent::Given,
             false => UpgradeConsent::Pending,

@@ -17,13 +17,13 @@ impl EventLoop {
         let drain = self.storage.begin_drain(&self.core);
 
         failpoint!("apply_before_batch");
-        let (scripts, users) = (self.shared.scripts(), self.shared.users());
+        let (scripts, users) = (&self.shared.scripts, &self.shared.users);
         let scripts = &mut self.interpreter.for_drain(scripts, users, &mut self.script_tasks);
         self.core.drain(drain, &mut self.storage, scripts, effects);
         failpoint!("apply_after_batch");
         each(&mut effects.proposed, |it| self.trace.proposed(it, slot_of(it)));
         effects.batch.into_iter().for_each(|batch| self.trace.sealed(batch, Instant::now));
-        self.core.share_memory(self.shared.memory().data());
+        self.core.share_memory(self.shared.memory.data());
         memory::limit_loads(effects, &self.core, &self.shared);
         self.storage.execute(effects);
         if let Some((bytes, is_urgent)) = self.peers.take_trailer() {
@@ -75,11 +75,11 @@ impl EventLoop {
         });
         each(jobs, |job| self.script_tasks.push_job(job));
         if let Some(configuration) = configuration.take() {
-            self.shared.layouts().offer(News::Configuration(configuration));
+            self.shared.layouts.offer(News::Configuration(configuration));
         }
         each(documents, |(document, stored)| self.shared.document(document).offer(stored));
         if std::mem::take(has_failover_news) {
-            self.shared.failover().publish(&self.core);
+            self.shared.failover.publish(&self.core);
         }
         if let Some(text) = policy_decision.take() {
             tracing::warn!(target: "node", "the auto policy {text}");
@@ -106,8 +106,7 @@ impl EventLoop {
             // Once for all of them: what this turn has done so far is part of their time.
             self.meter.set_time(Instant::now());
         }
-        let sends_away =
-            self.service.lacks_leaders && self.shared.config().sentinel_port().is_some();
+        let sends_away = self.service.lacks_leaders && self.shared.config.sentinel_port().is_some();
         self.with_clients(now, |clients, ring, context| {
             if sends_away {
                 effects.replies.iter().for_each(|it| clients.close_if_unserved(it, ring, context));

@@ -30,10 +30,10 @@ impl HeldClients {
         shared: &Shared,
     ) -> Option<OwnedFd> {
         let is_client = matches!(kind, Kind::PlainListener | Kind::CoreListener);
-        if !is_client || (standing >= Standing::Alone && !shared.user_sync().holds_clients()) {
+        if !is_client || (standing >= Standing::Alone && !shared.user_sync.holds_clients()) {
             return Some(fd);
         }
-        let room = shared.client_limit().room().div_ceil(shared.config().cores.len());
+        let room = shared.client_limit.room().div_ceil(shared.config.cores.len());
         if self.held.len() < HELD_MAX.min(room) && standing != Standing::Refused {
             self.held.push((kind, fd));
         }
@@ -42,13 +42,13 @@ impl HeldClients {
 
     /// The connections that need not wait any longer.
     pub(super) fn release(&mut self, standing: Standing, shared: &Shared) -> Vec<(Kind, OwnedFd)> {
-        let waits = standing == Standing::Asking || shared.user_sync().holds_clients();
+        let waits = standing == Standing::Asking || shared.user_sync.holds_clients();
         if waits { Vec::new() } else { std::mem::take(&mut self.held) }
     }
 
     /// Whether all connections must be closed, because old users have admitted them.
     pub(super) fn take_logout(&mut self, shared: &Shared) -> bool {
-        let logouts = shared.user_sync().logouts();
+        let logouts = shared.user_sync.logouts();
         std::mem::replace(&mut self.logouts, logouts) < logouts
     }
 }

@@ -33,14 +33,14 @@ impl CoreMemory {
         let has_changed = held.all.abs_diff(self.held.all) >= HELD_STEP_BYTES;
         if has_changed || (held.large > 0) != (self.held.large > 0) {
             self.held = held;
-            shared.memory().set_held(core, held);
+            shared.memory.set_held(core, held);
         }
     }
 
     /// Reports the core's use, resizes its value cache, and defragments if the node asks for it.
     /// Returns the memory that its clients may use.
     pub(super) fn tick(&mut self, core: &mut Core, client_bytes: u64, shared: &Shared) -> usize {
-        let data = shared.memory().data();
+        let data = shared.memory.data();
         core.share_memory(data);
         // With less data even a copy of all of it fits.
         let may_matter = data.used_bytes() > data.capacity_bytes() / 2;
@@ -54,7 +54,7 @@ impl CoreMemory {
             is_loading: core.config().map.configuration().loading.is_some(),
             is_full: core.is_memory_full(),
         };
-        let allowance = shared.memory().exchange(core.config().addr.core, used, shared.config());
+        let allowance = shared.memory.exchange(core.config().addr.core, used, &shared.config);
         self.keys_bytes = core.share_keys_memory(allowance.free_bytes) as u64;
         core.resize_value_cache(allowance.cache_bytes_max);
         let end = Instant::now() + DEFRAGMENTATION_TIME;
@@ -73,7 +73,7 @@ pub(super) fn limit_loads(effects: &mut Effects, core: &Core, shared: &Shared) {
     for load in &mut effects.loads {
         let map = &core.config().map;
         let groups = map.group_count().div_ceil(core.config().core_count().into());
-        let share = shared.config().replay_per_core_bytes() / u64::from(groups);
+        let share = shared.config.replay_per_core_bytes() / u64::from(groups);
         load.bytes_max = load.bytes_max.min(share.max(LOAD_BYTES_MIN) as usize);
     }
 }

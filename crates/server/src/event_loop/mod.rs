@@ -107,14 +107,14 @@ impl EventLoop {
         listeners: Vec<ListenerId>,
         shared: Arc<Shared>,
     ) -> Self {
-        let config = shared.config();
-        let meter = Rc::new(Meter::new(Arc::clone(shared.timings()), core.config().addr.core));
-        let offload = shared.offload().handle(ring.waker());
+        let config = &shared.config;
+        let meter = Rc::new(Meter::new(Arc::clone(&shared.timings), core.config().addr.core));
+        let offload = shared.offload.handle(ring.waker());
         Self {
             me: core.config().addr,
-            handshaker: Handshaker::new(Arc::clone(shared.handshakes()), ring.waker()),
-            script_tasks: shared.scripts().task_queue(ring.waker()),
-            interpreter: CoreInterpreter::new(shared.scripts(), shared.users()),
+            handshaker: Handshaker::new(Arc::clone(&shared.handshakes), ring.waker()),
+            script_tasks: shared.scripts.task_queue(ring.waker()),
+            interpreter: CoreInterpreter::new(&shared.scripts, &shared.users),
             pubsub: PubSub::new(core.config().addr, &shared, &core.config().map),
             feeds: Feeds::new(config.raft.tick_ms),
             tracking: Tracking::new(config.client_memory_per_core_bytes() / 4),
@@ -159,7 +159,7 @@ impl EventLoop {
             self.wait(next_tick, &mut events)?;
             let mut now = self.read_clocks().wall();
             self.follow_layout()?;
-            self.feeds.set_classes(self.shared.settings().notify_keyspace_events(), &mut self.core);
+            self.feeds.set_classes(self.shared.settings.notify_keyspace_events(), &mut self.core);
             self.with_clients(now, Clients::follow_users);
             let mut count = 0;
             for event in events.drain(..) {
@@ -186,7 +186,7 @@ impl EventLoop {
                 now = self.on_tick();
             }
             self.act(now, &mut effects);
-            if self.shared.stop().phase() == Phase::Stopping
+            if self.shared.stop.phase() == Phase::Stopping
                 && self.finish_clients()
                 && self.shorten_next_start()
             {
@@ -207,10 +207,10 @@ impl EventLoop {
 
     #[inline]
     fn follow_layout(&mut self) -> Result<(), Fatal> {
-        if self.shared.layouts().number() <= self.core.config().map.number() {
+        if self.shared.layouts.number() <= self.core.config().map.number() {
             return Ok(());
         }
-        let map = self.shared.layouts().current();
+        let map = self.shared.layouts.current();
         self.core.handle(Input::Layout(Arc::clone(&map)));
         self.pubsub.follow(&map);
         if map.configuration().loading.is_some() {
@@ -225,7 +225,7 @@ impl EventLoop {
         let timeout = self.timeout(before, next_tick);
         self.ring.wait(Some(timeout), events).map_err(Fatal::ring)?;
         // Other cores may have taken or freed memory while this one slept.
-        self.core.share_memory(self.shared.memory().data());
+        self.core.share_memory(self.shared.memory.data());
         let now = Instant::now();
         self.trace.begin_turn(now);
         self.meter.set_time(now);
@@ -329,7 +329,7 @@ impl EventLoop {
             }
         }
         // Before a poll is answered, because `MONITOR` may return then.
-        self.interpreter.set_traced(self.monitors.recorder.is_on(), self.shared.scripts());
+        self.interpreter.set_traced(self.monitors.recorder.is_on(), &self.shared.scripts);
         self.with_clients(now, |clients, ring, context| {
             clients.run_pubsub(ring, context);
             clients.run_key_events(ring, context);
@@ -411,7 +411,7 @@ impl EventLoop {
         let reading = self.read_clocks();
         let (now, at) = (reading.wall(), reading.wall_at_boot_ms());
         self.core.handle(Input::Tick { at });
-        self.shared.failover().publish_tick(&self.core);
+        self.shared.failover.publish_tick(&self.core);
         self.with_peers(Peers::tick);
         self.slowness.tick(&mut self.core);
         let is_slow = |it: CoreAddr| it.node != self.me.node && self.core.is_slow(it.node);
@@ -419,16 +419,16 @@ impl EventLoop {
         self.pubsub.tick_sharing(self.me.core.0 == 0, &self.shared);
         self.storage.tick(
             &mut self.core,
-            self.shared.config(),
-            self.shared.settings().maxdisk_bytes(),
+            &self.shared.config,
+            self.shared.settings.maxdisk_bytes(),
         );
         self.reserve_files(now);
         self.with_clients(now, Clients::tick);
         self.script_tasks.check_waiters(&mut self.core);
         self.key_stats.tick();
-        self.meter.tick(self.shared.config().raft.tick_ms);
+        self.meter.tick(self.shared.config.raft.tick_ms);
         // This goes on while the node stops: other nodes may hand leaderships back meanwhile.
-        if self.shared.stop().phase() != Phase::Serving {
+        if self.shared.stop.phase() != Phase::Serving {
             self.prepare_stop();
         }
         if self.me.core.0 == 0 {
@@ -445,7 +445,7 @@ impl EventLoop {
             .shared
             .publish_service(&mut self.core, self.peers.forks(), |addr| self.peers.reaches(addr));
         let is_unfit = self.service.is_stranded || self.service.is_partitioned;
-        if is_unfit && self.shared.config().sentinel_port().is_some() {
+        if is_unfit && self.shared.config.sentinel_port().is_some() {
             self.with_clients(now, Clients::close_waiting);
         }
         self.shared.publish_times(self.me.core, &mut self.trace.samples);
@@ -462,10 +462,10 @@ impl EventLoop {
     /// Hands over leaderships, and ends pops.
     fn prepare_stop(&mut self) {
         if self.shutdown.has_resigned(self.core.resign()) {
-            self.shared.stop().resigned(self.me.core);
+            self.shared.stop.resigned(self.me.core);
         }
-        let have_ended = self.clients.end_pops(&mut self.core, self.shared.config().raft.tick_ms);
-        self.shared.stop().note_pops(self.me.core, have_ended);
+        let have_ended = self.clients.end_pops(&mut self.core, self.shared.config.raft.tick_ms);
+        self.shared.stop.note_pops(self.me.core, have_ended);
         if have_ended && is_planted!("each-core-stops-by-itself") {
             self.finish_clients();
         }

@@ -310,7 +310,7 @@ const STAGES: [(&str, Stage); 6] = [
 pub(super) fn histograms(shared: &Shared) -> Vec<Family<Histogram>> {
     let series =
         |label, name: &str, value| Series { labels: vec![(label, name.to_owned())], value };
-    let (kinds, times) = (shared.timings().counters.histograms(), shared.times());
+    let (kinds, times) = (shared.timings.counters.histograms(), shared.times());
     let stages = STAGES.map(|(name, stage)| series("stage", name, times.histogram(stage)));
     vec![
         Family {

@@ -54,29 +54,29 @@ pub struct Observation {
 impl LocalNode {
     /// Its settings.
     pub fn config(&self) -> &Config {
-        self.0.config()
+        &self.0.config
     }
 
     /// Whether a client needs a password.
     pub fn needs_login(&self) -> bool {
-        matches!(Identity::first(&self.0.users().current()), Identity::Anonymous)
+        matches!(Identity::first(&self.0.users.current()), Identity::Anonymous)
     }
 
     /// The user of this name, with the rights that it has now.
     pub fn user(&self, name: &[u8]) -> Option<Arc<User>> {
-        self.0.users().current().find(name).cloned()
+        self.0.users.current().find(name).cloned()
     }
 
     /// The configuration that it follows, with the numbers of cores.
     pub fn configuration(&self) -> Arc<Configuration> {
-        self.0.layouts().current().configuration().clone()
+        self.0.layouts.current().configuration().clone()
     }
 
     /// Reads what the cores have published.
     pub fn observe(&self) -> Observation {
         let sample = self.0.sample();
         Observation {
-            configuration: Arc::clone(self.0.layouts().current().configuration()),
+            configuration: Arc::clone(self.0.layouts.current().configuration()),
             health: Health::of(&sample).line().trim_end(),
             peers: sample.peers.iter().map(|&(id, is_reached)| (id.get(), is_reached)).collect(),
             elections_won: sample.cores.iter().flatten().map(|it| it.stats.elections_won).sum(),

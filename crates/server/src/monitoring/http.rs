@@ -117,7 +117,7 @@ fn make_room(connections: &mut VecDeque<JoinHandle<()>>) {
 }
 
 async fn converse(stream: TcpStream, from: IpAddr, routes: Rc<Routes>) {
-    let security = routes.shared.config().security.current();
+    let security = routes.shared.config.security.current();
     let (routes, visit) =
         (&routes, |is_encrypted| move |request| Visit { request, from, is_encrypted });
     let conversation = async {

@@ -20,12 +20,12 @@ use crate::shared::Shared;
 pub(super) fn render(shared: &Shared) -> String {
     let node = Node {
         sample: &shared.sample(),
-        config: shared.config(),
-        map: &shared.layouts().current(),
+        config: &shared.config,
+        map: &shared.layouts.current(),
         watched: &Vec::from_iter(shared.watched_groups()),
         safety: shared.safety(),
         process: ProcessUse::now(),
-        started: shared.started(),
+        started: shared.started,
     };
     encode(Scrape { numbers: catalog::families(&node), histograms: catalog::histograms(shared) })
 }

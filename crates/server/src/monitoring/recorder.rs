@@ -29,7 +29,7 @@ struct Reading {
 
 /// Records for ever, on the calling thread.
 pub(crate) fn record_history(shared: &Shared, data_dir: &Path) {
-    let (history, mut last) = (&shared.timings().history, Reading::of(shared));
+    let (history, mut last) = (&shared.timings.history, Reading::of(shared));
     let [mut recent, mut file] =
         [Resolution::Recent, Resolution::Day].map(|it| HistoryFile::new(data_dir, it));
     recent.read().iter().for_each(|point| history.put(Resolution::Recent, point));
@@ -67,7 +67,7 @@ pub(crate) fn record_history(shared: &Shared, data_dir: &Path) {
 
 /// `met` has the nodes that were ever reached: one that is still starting is not lost.
 fn lost_nodes(shared: &Shared, sample: &Sample, met: &mut BTreeSet<u32>) -> BTreeSet<u32> {
-    let map = shared.layouts().current();
+    let map = shared.layouts.current();
     let peers =
         |reached| sample.peers.iter().filter(move |it| it.1 == reached).map(|it| it.0.get());
     met.extend(peers(true));
@@ -81,12 +81,12 @@ impl Reading {
     fn of(shared: &Shared) -> Self {
         let ProcessUse { user_seconds, system_seconds, .. } = ProcessUse::now();
         // The other commands include the polls of the console.
-        let histograms = shared.timings().counters.histograms().filter(|it| it.0 != "other");
-        let errors = shared.timings().errors.sum();
+        let histograms = shared.timings.counters.histograms().filter(|it| it.0 != "other");
+        let errors = shared.timings.errors.sum();
         let expected = ["MOVED", "NOSCRIPT"].iter().filter_map(|code| errors.by_code.get(*code));
         Self {
             errors: errors.total - expected.sum::<u64>(),
-            flushes: shared.timings().flushes.load(Ordering::Relaxed),
+            flushes: shared.timings.flushes.load(Ordering::Relaxed),
             at: Instant::now(),
             sample: shared.sample(),
             histograms: histograms.collect(),

@@ -155,8 +155,7 @@ impl Peers {
                 }
             };
             let sibling = link.decoder.sibling();
-            if sibling
-                .is_some_and(|core| usize::from(core.0) >= context.shared.config().cores.len())
+            if sibling.is_some_and(|core| usize::from(core.0) >= context.shared.config.cores.len())
             {
                 self.refuse(index, "messages are for a core that this node does not have", context);
                 continue;
@@ -235,9 +234,9 @@ impl Peers {
     /// cluster.
     fn challenge(&mut self, index: usize, hello: Hello, context: &mut Context<'_>) {
         let (mut frame, level) = (FrameBuf::new(), frame::feature_level(hello.version));
-        if hello.cluster_id == context.shared.cluster_id() {
+        if hello.cluster_id == context.shared.cluster_id {
             // At once, because an earlier version would not understand the next frames.
-            let config = context.shared.config();
+            let config = &context.shared.config;
             if let Err(text) = check_level(hello.from.node, level, config, &self.map) {
                 return self.refuse(index, &text, context);
             }
@@ -310,12 +309,12 @@ impl Peers {
         let local = LocalCore {
             me: self.me,
             map: &self.map,
-            cluster_id: shared.cluster_id(),
-            cluster: &shared.config().cluster,
+            cluster_id: shared.cluster_id,
+            cluster: &shared.config.cluster,
         };
         local.check(hello, layout)?;
         let level = frame::feature_level(hello.version);
-        check_level(hello.from.node, level, shared.config(), &self.map)
+        check_level(hello.from.node, level, &shared.config, &self.map)
     }
 
     /// Logs nodes for which a peer has another address than this node.

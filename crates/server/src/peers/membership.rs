@@ -30,7 +30,7 @@ impl Peers {
         self.departing.extend(removed.map(|node| (node.id, Instant::now() + DEPARTURE)));
         self.known_starts.witness.forget(|node| map.configuration().removed.contains(&node.get()));
         self.map = map;
-        let listed = &context.shared.config().map;
+        let listed = &context.shared.config.map;
         for index in self.out_links.misaddressed(&self.map, listed) {
             self.retire(index, context);
         }
@@ -47,7 +47,7 @@ impl Peers {
                 }
                 // An empty node learns only now that its cluster is outdated.
                 &Stage::Admitted(from) => {
-                    let config = context.shared.config();
+                    let config = &context.shared.config;
                     if let Err(text) = check_level(from.node, link.level, config, &self.map) {
                         self.refuse(index, &text, context);
                     }

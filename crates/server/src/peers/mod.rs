@@ -105,16 +105,16 @@ impl Peers {
         // A first start has nothing to forget.
         let is_first = start_history.count() == 1;
         let standing = if is_first { Standing::Cleared } else { Standing::Asking };
-        shared.standings().publish(me.core, standing);
+        shared.standings.publish(me.core, standing);
         Self {
             me,
             start_history,
             known_starts,
 
-            inquiry: (!is_first).then(|| Inquiry::new(shared.config().raft.tick_ms)),
+            inquiry: (!is_first).then(|| Inquiry::new(shared.config.raft.tick_ms)),
             standing,
             conflicts: Conflicts::default(),
-            out_links: OutLinks::new(me, &map, &shared.config().map, shared.cluster_id()),
+            out_links: OutLinks::new(me, &map, &shared.config.map, shared.cluster_id),
             map,
             departing: Vec::new(),
             in_links: Vec::new(),

@@ -96,7 +96,7 @@ impl Peers {
 
     /// Begins the handshake of TLS on a new connection, or opens it for plain text.
     fn secure(&mut self, index: usize, socket: SocketId, context: &mut Context<'_>) {
-        let security = context.shared.config().security.current();
+        let security = context.shared.config.security.current();
         self.out_links.set_generation(index, security.generation);
         let Some(peers) = security.dials_with() else {
             self.out_links.open(index, None);
@@ -207,7 +207,7 @@ impl Peers {
                     self.retry_waiting(|from| from.node == to.node, context)?;
                 }
                 Ok(Some(Incoming::Challenge(challenge))) => {
-                    let (level, config) = (self.out_links.level(index), context.shared.config());
+                    let (level, config) = (self.out_links.level(index), &context.shared.config);
                     if let Err(text) = check_level(to.node, level, config, &self.map) {
                         self.refused(index, &text);
                         self.disconnect(index, &text, context);
@@ -281,7 +281,7 @@ impl Peers {
         let is_certain = 2 * agreeing > controllers.len();
         let is_leaving = self.map.configuration().leaving().any(|id| id == self.me.node.get());
         if is_certain || is_leaving || context.core.has_lost_controller() {
-            context.shared.layouts().offer(News::Removed { is_certain });
+            context.shared.layouts.offer(News::Removed { is_certain });
         } else {
             self.refused(index, text);
         }

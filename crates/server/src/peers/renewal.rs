@@ -28,7 +28,7 @@ pub(super) struct Renewal {
 impl Peers {
     /// Takes a step towards the security settings in use. Called at each tick.
     pub(super) fn tick_renewal(&mut self, context: &mut Context<'_>) {
-        let security = context.shared.config().security.current();
+        let security = context.shared.config.security.current();
         let generation = security.generation;
         if generation == 1 {
             return;
@@ -42,7 +42,7 @@ impl Peers {
             }
         };
         let outdated = self.out_links.outdated(generation).count();
-        context.shared.handshakes().stats().publish_outdated(self.me.core, generation, outdated);
+        context.shared.handshakes.stats().publish_outdated(self.me.core, generation, outdated);
         if outdated > 0 && !self.out_links.is_replacing() {
             self.replace_next(generation, context);
         }

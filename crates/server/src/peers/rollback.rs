@@ -47,7 +47,7 @@ impl Peers {
         match finding {
             Finding::RolledBack { heard, end } => {
                 // The other cores run on until the process has ended.
-                context.shared.standings().publish(self.me.core, Standing::Refused);
+                context.shared.standings.publish(self.me.core, Standing::Refused);
                 return Err(self.rolled_back(peer, heard, end));
             }
             Finding::NewFork(copied) => self.found_fork(peer.node, copied, context)?,
@@ -107,7 +107,7 @@ impl Peers {
         }
         let own =
             inquiry.standing(self.map.cores().filter(|&it| self.map.can_share_groups(self.me, it)));
-        self.standing = context.shared.standings().publish(self.me.core, own);
+        self.standing = context.shared.standings.publish(self.me.core, own);
         if self.standing != Standing::Cleared {
             return Ok(());
         }

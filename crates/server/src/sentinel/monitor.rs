@@ -52,7 +52,7 @@ impl Monitor {
 
     /// The time in which the nodes act on something.
     pub(super) fn two_ticks(&self) -> Duration {
-        2 * Duration::from_millis(self.shared.config().raft.tick_ms.into())
+        2 * Duration::from_millis(self.shared.config.raft.tick_ms.into())
     }
 
     /// Returns whether the view meets a condition soon.
@@ -67,7 +67,7 @@ impl Monitor {
 
     /// Returns when the node has withdrawn, and subscribers have been sent to another one.
     pub(super) async fn run(&self) {
-        let (failover, mode) = (self.shared.failover(), self.shared.config().sentinel_mode());
+        let (failover, mode) = (&self.shared.failover, self.shared.config.sentinel_mode());
         let (mut switches, mut announced) = (Switches::default(), None);
         loop {
             let (is_withdrawn, mut view) = (failover.is_withdrawn(), View::of(&self.shared));

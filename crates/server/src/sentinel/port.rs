@@ -97,7 +97,7 @@ impl SentinelPort {
 impl Withdrawal {
     /// Sends subscribers to another node, and closes all connections.
     pub(crate) fn finish(self, shared: &Shared) {
-        shared.failover().withdraw();
+        shared.failover.withdraw();
         _ = self.0.recv_timeout(WITHDRAWAL_MAX);
     }
 }
@@ -122,7 +122,7 @@ impl Port {
         let Some(notices) = self.monitor.subscribe() else { return };
         // To refuse the new one would let silent clients keep all others from failing over.
         let tasks = &mut self.tasks.borrow_mut();
-        if tasks.len() >= self.monitor.shared.client_limit().get() {
+        if tasks.len() >= self.monitor.shared.client_limit.get() {
             tasks.pop_first().inspect(|(_, task)| task.abort());
         }
         self.last_id.update(|id| id + 1);
@@ -144,7 +144,7 @@ impl Port {
     ) -> io::Result<()> {
         stream.set_nodelay(true)?;
         let client = stream.peer_addr()?;
-        let security = self.monitor.shared.config().security.current();
+        let security = self.monitor.shared.config.security.current();
         // The handshake needs much more memory than an idle connection.
         let handshake = Box::pin(SideConnection::accept(stream, &security, LIMITS));
         let mut connection = timeout(STEP_TIME_MAX, handshake).await??;

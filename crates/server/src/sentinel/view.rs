@@ -53,8 +53,8 @@ pub(super) struct View {
 
 impl View {
     pub(super) fn of(shared: &Shared) -> Self {
-        let (config, map, sample) = (shared.config(), shared.layouts().current(), shared.sample());
-        let (failover, ticked_at) = shared.failover().view();
+        let (config, map, sample) = (&shared.config, shared.layouts.current(), shared.sample());
+        let (failover, ticked_at) = shared.failover.view();
         let node = |it: &NodeInfo| Node {
             id: it.id,
             run_id: format!("{:040x}", config.node_uuid(it.id)),

@@ -31,9 +31,9 @@ pub(super) async fn answer(
     if let [command, sub, args @ ..] = words
         && command.eq_ignore_ascii_case(b"sentinel")
     {
-        let (sub, failover) = (sub.to_ascii_lowercase(), shared.failover());
+        let (sub, failover) = (sub.to_ascii_lowercase(), &shared.failover);
         match &sub[..] {
-            _ if shared.config().sentinel_mode() == SentinelMode::Local => {}
+            _ if shared.config.sentinel_mode() == SentinelMode::Local => {}
             // node-redis 5 asks this the moment its master has died, and tries the address that it
             // gets for ever. So the node gets time to notice too.
             b"master" => {
@@ -66,10 +66,10 @@ async fn check_right(
     login: Option<&[Vec<u8>; 2]>,
     client: SocketAddr,
 ) -> Result<(), Reply> {
-    if shared.user_sync().holds_clients() {
+    if shared.user_sync.holds_clients() {
         return Err(Reply::error("TRYAGAIN this node does not know the newest users yet"));
     }
-    let (users, delays, denials) = (shared.users(), shared.login_delays(), shared.denials());
+    let (users, delays, denials) = (&shared.users, &shared.login_delays, &shared.denials);
     let line = || format!("addr={client} cmd=sentinel|failover");
     let identity = match login {
         None => Identity::first(&users.current()),
@@ -85,7 +85,7 @@ async fn check_right(
 }
 
 async fn fail_over(monitor: &Monitor, name: &[u8], client: SocketAddr) -> Result<(), Reply> {
-    if monitor.shared.config().sentinel_mode() == SentinelMode::Local {
+    if monitor.shared.config.sentinel_mode() == SentinelMode::Local {
         return Err(Reply::error("ERR each node names itself, because sentinel_mode is local"));
     }
     let view = monitor.view().clone();
@@ -93,7 +93,7 @@ async fn fail_over(monitor: &Monitor, name: &[u8], client: SocketAddr) -> Result
         view.position(name).ok_or_else(|| Reply::error("ERR No such master with that name"))?;
     let old = &view.masters[at];
     tracing::info!(target: "net", %client, "SENTINEL FAILOVER {}", old.name);
-    monitor.shared.failover().replace_master(at, old.epoch);
+    monitor.shared.failover.replace_master(at, old.epoch);
     let is_replaced = |view: &View| view.masters.get(at).is_some_and(|it| it.epoch > old.epoch);
     monitor.wait_until(is_replaced).await.then_some(()).ok_or_else(|| {
         Reply::error("NOGOODSLAVE this node reaches no other fit node; see `coracle ctl status`")

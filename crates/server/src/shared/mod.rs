@@ -87,43 +87,57 @@ struct Rate {
     per_second: u64,
 }
 
-/// The state that all cores of a node share.
+/// The state that all cores of a node share. It is in an [`Arc`], so its parts change only by their
+/// own methods.
 pub(crate) struct Shared {
-    config: Config,
-    layouts: Layouts,
-    user_sync: UserSync,
-    settings_sync: SettingsSync,
-    library_sync: LibrarySync,
+    pub(crate) config: Config,
+    pub(crate) layouts: Layouts,
+    pub(crate) user_sync: UserSync,
+    pub(crate) settings_sync: SettingsSync,
+    pub(crate) library_sync: LibrarySync,
     has_peer: AtomicBool,
-    standings: Standings,
-    client_limit: ClientLimit,
-    subscriptions: Arc<Filter>,
+    pub(crate) standings: Standings,
+    pub(crate) client_limit: ClientLimit,
+    pub(crate) subscriptions: Arc<Filter>,
     was_damaged: AtomicBool,
     uses_epoll: AtomicBool,
-    cluster_id: u128,
+    pub(crate) cluster_id: u128,
     cores: Vec<Published>,
-    started: WallMillis,
+    /// When the process started.
+    pub(crate) started: WallMillis,
     log_drops: DroppedLines,
     client_ids: AtomicU64,
     rejected_clients: AtomicU64,
     rate: Mutex<Rate>,
-    memory: NodeMemory,
-    offload: Pool<Self>,
+    /// The memory budget.
+    pub(crate) memory: NodeMemory,
+    /// The threads for large commands and replies.
+    pub(crate) offload: Pool<Self>,
     neighbours: Mutex<Neighbours>,
     /// As the core that would hold the controller knows it, like `last_backup_ms`.
     configuration_of_all: AtomicU64,
     last_backup_ms: AtomicU64,
     held_backups: AtomicU64,
-    core_queries: CoreQueries,
-    timings: Arc<Timings>,
-    settings: Settings,
-    scripts: Scripts,
-    users: CurrentUsers,
-    denials: Denials,
-    login_delays: LoginDelays,
-    handshakes: Arc<Handshakes>,
-    failover: Failover,
-    stop: Stop,
+    /// The open queries to all cores.
+    pub(crate) core_queries: CoreQueries,
+    /// Command statistics, slow log and latency spikes.
+    pub(crate) timings: Arc<Timings>,
+    /// The settings that `CONFIG SET` stores.
+    pub(crate) settings: Settings,
+    /// The cache of scripts, and the threads that run them.
+    pub(crate) scripts: Scripts,
+    /// The node's copy of the users.
+    pub(crate) users: CurrentUsers,
+    /// The commands and logins that were denied.
+    pub(crate) denials: Denials,
+    /// The delays for addresses that guess passwords.
+    pub(crate) login_delays: LoginDelays,
+    /// The threads that make the handshakes of TLS.
+    pub(crate) handshakes: Arc<Handshakes>,
+    /// The nodes that clients should use.
+    pub(crate) failover: Failover,
+    /// The shutdown phase.
+    pub(crate) stop: Stop,
 }
 
 impl Shared {
@@ -173,40 +187,12 @@ impl Shared {
         }
     }
 
-    pub(crate) const fn config(&self) -> &Config {
-        &self.config
-    }
-
-    pub(crate) const fn layouts(&self) -> &Layouts {
-        &self.layouts
-    }
-
-    pub(crate) const fn user_sync(&self) -> &UserSync {
-        &self.user_sync
-    }
-
-    pub(crate) const fn settings_sync(&self) -> &SettingsSync {
-        &self.settings_sync
-    }
-
-    pub(crate) const fn library_sync(&self) -> &LibrarySync {
-        &self.library_sync
-    }
-
     pub(crate) const fn document(&self, document: Document) -> &DocumentSync {
         match document {
             Document::Users => &self.user_sync.document,
             Document::Libraries => &self.library_sync.document,
             _ => &self.settings_sync.document,
         }
-    }
-
-    pub(crate) const fn subscriptions(&self) -> &Arc<Filter> {
-        &self.subscriptions
-    }
-
-    pub(crate) const fn standings(&self) -> &Standings {
-        &self.standings
     }
 
     /// Whether another node has admitted this one since it started.
@@ -229,20 +215,12 @@ impl Shared {
         Arc::clone(&self.config.security.current().peer_secrets)
     }
 
-    pub(crate) const fn cluster_id(&self) -> u128 {
-        self.cluster_id
-    }
-
     /// An id for a new client. It begins with the id of the node, because `CLIENT LIST` shows those
     /// of all nodes, and the id of another node's client must name none here.
     pub(crate) fn next_client_id(&self) -> u64 {
         const PER_NODE: u64 = 1_000_000_000_000;
         let node = u64::from(self.node().get()) % (i64::MAX.unsigned_abs() / PER_NODE);
         node * PER_NODE + self.client_ids.fetch_add(1, Ordering::Relaxed)
-    }
-
-    pub(crate) const fn client_limit(&self) -> &ClientLimit {
-        &self.client_limit
     }
 
     /// Whether one more client is allowed, given the exact number of this core and the last
@@ -330,16 +308,6 @@ impl Shared {
             let per_second = (commands - rate.commands) as f64 / elapsed.as_secs_f64();
             *rate = Rate { since: Instant::now(), commands, per_second: per_second as u64 };
         }
-    }
-
-    /// The memory budget.
-    pub(crate) const fn memory(&self) -> &NodeMemory {
-        &self.memory
-    }
-
-    /// The threads for large commands and replies.
-    pub(crate) const fn offload(&self) -> &Pool<Self> {
-        &self.offload
     }
 
     /// Each core may use all free memory, but reports an equal part, so that sums are right.
@@ -432,62 +400,7 @@ impl Shared {
         }
     }
 
-    /// When the process started.
-    pub(crate) const fn started(&self) -> WallMillis {
-        self.started
-    }
-
-    /// The open queries to all cores.
-    pub(crate) const fn core_queries(&self) -> &CoreQueries {
-        &self.core_queries
-    }
-
-    /// Command statistics, slow log and latency spikes.
-    pub(crate) const fn timings(&self) -> &Arc<Timings> {
-        &self.timings
-    }
-
-    /// The settings that `CONFIG SET` stores.
-    pub(crate) const fn settings(&self) -> &Settings {
-        &self.settings
-    }
-
-    /// The cache of scripts, and the threads that run them.
-    pub(crate) const fn scripts(&self) -> &Scripts {
-        &self.scripts
-    }
-
-    /// The node's copy of the users.
-    pub(crate) const fn users(&self) -> &CurrentUsers {
-        &self.users
-    }
-
-    /// The commands and logins that were denied.
-    pub(crate) const fn denials(&self) -> &Denials {
-        &self.denials
-    }
-
-    /// The delays for addresses that guess passwords.
-    pub(crate) const fn login_delays(&self) -> &LoginDelays {
-        &self.login_delays
-    }
-
-    /// The threads that make the handshakes of TLS.
-    pub(crate) const fn handshakes(&self) -> &Arc<Handshakes> {
-        &self.handshakes
-    }
-
     fn tls_counts(&self) -> TlsCounts {
         self.handshakes.stats().counts(self.config.security.current().generation)
-    }
-
-    /// The nodes that clients should use.
-    pub(crate) const fn failover(&self) -> &Failover {
-        &self.failover
-    }
-
-    /// The shutdown phase.
-    pub(crate) const fn stop(&self) -> &Stop {
-        &self.stop
     }
 }

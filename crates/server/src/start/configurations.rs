@@ -16,7 +16,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// Saves each configuration that is offered, then lets the cores follow it. Returns when the node
 /// was removed, or its disk fails.
 pub(super) fn save(shared: &Shared, file: &ClusterFile, starts: &Starts) -> Fatal {
-    let (layouts, me) = (shared.layouts(), shared.node().get());
+    let (layouts, me) = (&shared.layouts, shared.node().get());
     let (mut was_full, mut has_ignored) = (false, false);
     let is_certain = loop {
         let next = match layouts.take_news() {
@@ -49,7 +49,7 @@ pub(super) fn save(shared: &Shared, file: &ClusterFile, starts: &Starts) -> Fata
                 let (before, level) = (own.configuration(), next.level);
                 let changes =
                     if before.number > 0 { next.changes_since(before) } else { Vec::new() };
-                layouts.publish(shared.config().map_of(next));
+                layouts.publish(shared.config.map_of(next));
                 let changes = Some(changes.join(", ")).filter(|it| !it.is_empty());
                 tracing::info!(target: "node", number, nodes, changes, "new configuration");
                 if before.number > 0 && level > before.level {
@@ -93,16 +93,16 @@ pub(super) fn announce(
         std::thread::sleep(PAUSE);
         // The cores may still be reading their logs.
         let Some(start_history) = starts.counted() else { continue };
-        match shared.standings().of_node() {
+        match shared.standings.of_node() {
             Standing::Refused | Standing::Asking => continue,
             standing => announcer.set_alone(standing == Standing::Alone),
         }
-        let map = shared.layouts().current();
-        match announcer.step(shared.config(), &map, start_history, shared.has_peer())? {
+        let map = shared.layouts.current();
+        match announcer.step(&shared.config, &map, start_history, shared.has_peer())? {
             Progress::Done => return Ok(()),
             Progress::Pending => {}
             Progress::Learned(next) => {
-                shared.layouts().offer(News::Configuration(next.into()));
+                shared.layouts.offer(News::Configuration(next.into()));
             }
         }
     }

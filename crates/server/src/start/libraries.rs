@@ -35,7 +35,7 @@ pub(super) fn save(shared: &Shared, file: &LibrariesFile) {
 
 fn put_in_force(shared: &Shared, stored: StoredDocument, libraries: StoredLibraries) {
     let (version, count) = (libraries.version, libraries.libraries.len());
-    shared.scripts().libraries().publish(libraries);
+    shared.scripts.libraries().publish(libraries);
     shared.document(Document::Libraries).note_used(stored);
     tracing::info!(target: "node", version, count, "libraries of functions");
 }

@@ -27,14 +27,14 @@ pub(super) fn listen(
 ) -> Result<Vec<ListenerId>, Fatal> {
     let mut listeners = Vec::new();
     let deadline = Instant::now() + PORTS_MAX;
-    let node = shared.config().me();
+    let node = shared.config.me();
     let ports = [
         (Kind::PlainListener, "clients (plain)", node.plain_port, true),
         (Kind::CoreListener, "clients of one core", node.core_port + me.core.0, false),
         (Kind::PeerListener, "peers", node.peer_port + me.core.0, false),
     ];
     for (kind, what, port, shared_port) in ports {
-        for &ip in &shared.config().bind {
+        for &ip in &shared.config.bind {
             let address = SocketAddr::new(ip, port);
             let listener = retry_in_use(deadline, || open_port(kind, address, shared_port))
                 .map_err(|error| explain_bind(&address.to_string(), what, &error))?;

@@ -96,7 +96,7 @@ pub fn run(
     settings::load(&shared, &data_dir.settings_file());
     libraries::load(&shared, &data_dir.libraries_file());
     let node = Arc::clone(&shared);
-    spawn("memory".to_owned(), move || node.memory().watch())?;
+    spawn("memory".to_owned(), move || node.memory.watch())?;
     start_monitoring(&shared, console)?;
     let (node, dir) = (Arc::clone(&shared), data_dir.path().to_owned());
     spawn("history".to_owned(), move || record_history(&node, &dir))?;
@@ -109,7 +109,7 @@ pub fn run(
         if let Err(fatal) = &result {
             tracing::error!(target: "node", core = core.0, "core ended: {fatal}");
         }
-        shared.stop().enter(Phase::Stopping);
+        shared.stop.enter(Phase::Stopping);
         // The other cores may wait for a disk that does not answer: do not wait for them.
         result
     };
@@ -126,11 +126,11 @@ pub fn run(
         // This cannot happen while the thread that handles signals runs.
         Err(_) => {}
     }
-    shared.stop().enter(Phase::Resigning);
+    shared.stop.enter(Phase::Resigning);
     let began = Instant::now();
     // A removed node leads nothing.
-    while (result.is_ok() && !shared.stop().all_resigned() && began.elapsed() < RESIGN_MAX)
-        || (!shared.stop().have_pops_ended() && began.elapsed() < POPS_MAX)
+    while (result.is_ok() && !shared.stop.all_resigned() && began.elapsed() < RESIGN_MAX)
+        || (!shared.stop.have_pops_ended() && began.elapsed() < POPS_MAX)
     {
         if let Ok(Ending::Core(core, result)) = endings.recv_timeout(RESIGN_PAUSE) {
             return core_ended(core, result);
@@ -138,9 +138,9 @@ pub fn run(
     }
     // Not earlier: some clients drop their connections at once, with pops under way.
     withdrawal.into_iter().for_each(|it| it.finish(&shared));
-    let (resigned, pops_ended) = (shared.stop().all_resigned(), shared.stop().have_pops_ended());
+    let (resigned, pops_ended) = (shared.stop.all_resigned(), shared.stop.have_pops_ended());
     tracing::info!(target: "node", resigned, pops_ended, "stopping: no new clients");
-    shared.stop().enter(Phase::Stopping);
+    shared.stop.enter(Phase::Stopping);
     for thread in threads {
         if thread.join().is_err() {
             return Err(Fatal::new(Exit::Bug, "a core ended without a result", "", ""));
@@ -158,14 +158,14 @@ pub fn run(
 /// Starts the monitoring threads. They start before the cores, so that a node in recovery can say
 /// so. Nobody joins them, so no client can delay a shutdown.
 fn start_monitoring(shared: &Arc<Shared>, console: StartConsole) -> Result<(), Fatal> {
-    let listeners = listen_for_admin(shared.config())?;
+    let listeners = listen_for_admin(&shared.config)?;
     if !listeners.is_empty() {
         let port = console(LocalNode(Arc::clone(shared)))
             .and_then(|console| AdminPort::new(listeners, Arc::clone(shared), console))
             .map_err(|error| Fatal::failed("cannot serve the admin port", error.to_string(), ""))?;
         spawn("admin-port".to_owned(), move || port.serve())?;
     }
-    let (node, path) = (Arc::clone(shared), shared.config().values().health_socket.clone());
+    let (node, path) = (Arc::clone(shared), shared.config.values().health_socket.clone());
     if !path.as_os_str().is_empty() {
         spawn("health-socket".to_owned(), move || health_socket::serve(&path, &node))?;
     }
@@ -175,8 +175,8 @@ fn start_monitoring(shared: &Arc<Shared>, console: StartConsole) -> Result<(), F
 
 /// Starts the thread of the Sentinel port, if the node has one.
 fn start_sentinel(shared: &Arc<Shared>) -> Result<Option<Withdrawal>, Fatal> {
-    let Some(port) = shared.config().sentinel_port() else { return Ok(None) };
-    let listeners = listen_on(shared.config(), port, "Sentinel clients")?;
+    let Some(port) = shared.config.sentinel_port() else { return Ok(None) };
+    let listeners = listen_on(&shared.config, port, "Sentinel clients")?;
     let (port, withdrawal) = SentinelPort::new(listeners, Arc::clone(shared))
         .map_err(|error| Fatal::failed("cannot serve the Sentinel port", error.to_string(), ""))?;
     spawn("sentinel-port".to_owned(), move || port.serve())?;
@@ -186,13 +186,13 @@ fn start_sentinel(shared: &Arc<Shared>) -> Result<Option<Withdrawal>, Fatal> {
 /// Starts the threads that work for the cores. They are not pinned, so they can use any idle CPU.
 fn start_workers(shared: &Arc<Shared>) -> Result<(), Fatal> {
     // One more than there are cores, so that one reply of millions holds up no other.
-    for number in 0..=shared.config().core_count() {
+    for number in 0..=shared.config.core_count() {
         let node = Arc::clone(shared);
-        spawn(format!("offload-{number}"), move || node.offload().work(&node))?;
+        spawn(format!("offload-{number}"), move || node.offload.work(&node))?;
     }
-    for number in 0..shared.scripts().worker_count() {
+    for number in 0..shared.scripts.worker_count() {
         let node = Arc::clone(shared);
-        let work = move || node.scripts().work(number, node.users(), node.denials());
+        let work = move || node.scripts.work(number, &node.users, &node.denials);
         spawn_for_scripts(format!("script-{number}"), work)?;
     }
     Ok(())
@@ -257,8 +257,8 @@ fn start_cores(
     data_dir: &DataDir,
     ending: &Sender<Ending>,
 ) -> Result<Vec<JoinHandle<()>>, Fatal> {
-    let map = shared.layouts().current();
-    let (count, pins) = (shared.config().core_count(), shared.config().pins_cores());
+    let map = shared.layouts.current();
+    let (count, pins) = (shared.config.core_count(), shared.config.pins_cores());
     let (mailbox, arriving) = sync_channel(usize::from(count));
     let mut threads = Vec::new();
     let mut waiting = Vec::new();
@@ -267,7 +267,7 @@ fn start_cores(
         waiting.push(sender);
         let start = CoreStart {
             me: CoreAddr { node: shared.node(), core: CoreId(core) },
-            cpu: pins.then(|| shared.config().cores[usize::from(core)].into()),
+            cpu: pins.then(|| shared.config.cores[usize::from(core)].into()),
             map: Arc::clone(&map),
             shared: Arc::clone(shared),
             wal_dir: data_dir.core_dir(core),
@@ -332,7 +332,7 @@ fn start_core(start: CoreStart) -> Result<EventLoop, Fatal> {
     drop(announce);
     let mailboxes = Mailboxes::new(me, mailboxes.recv().map_err(|_| gone())?);
 
-    let config = shared.config();
+    let config = &shared.config;
     prefault(config.prefault_bytes / u64::from(config.core_count()));
     let (mut core, wal, newest, records) =
         recover(&shared, &map, me, &wal_dir, &starts, &timelines_file)?;
@@ -366,7 +366,7 @@ fn start_core(start: CoreStart) -> Result<EventLoop, Fatal> {
 /// that it needs is shared with all processes of the user.
 fn open_ring(shared: &Shared) -> Result<Ring, Fatal> {
     let open = |backend| Ring::with_backend(RingConfig::default(), backend);
-    let refusal = match shared.config().required_backend() {
+    let refusal = match shared.config.required_backend() {
         Some(Backend::Epoll) => None,
         Some(backend) => return open(backend).map_err(|error| Fatal::setup(&error)),
         None if is_under_valgrind() => {

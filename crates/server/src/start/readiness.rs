@@ -14,7 +14,7 @@ const PAUSE: Duration = Duration::from_millis(25);
 
 /// Returns when the node is ready, or stops before that.
 pub(super) fn report(shared: &Shared) {
-    let (config, start) = (shared.config(), Instant::now());
+    let (config, start) = (&shared.config, Instant::now());
     if !wait_until(shared, |sample| sample.cores.iter().all(Option::is_some)) {
         return;
     }
@@ -57,7 +57,7 @@ fn tell_defaults(config: &Config) {
 
 /// Returns `false` if the node stops first.
 fn wait_until(shared: &Shared, condition: impl Fn(&Sample) -> bool) -> bool {
-    while shared.stop().phase() == Phase::Serving {
+    while shared.stop.phase() == Phase::Serving {
         if condition(&shared.sample()) {
             return true;
         }

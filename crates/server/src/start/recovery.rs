@@ -39,7 +39,7 @@ pub(super) fn recover(
     starts: &Starts,
     timelines: &TimelinesFile,
 ) -> Result<(Core, Wal<RealDisk>, Option<Newest>, Records), Fatal> {
-    let config = shared.config();
+    let config = &shared.config;
     let disk = match RealDisk::open(dir, config.wal.direct_io) {
         Err(OpenError::DirectRefused { filesystem, .. }) if !config.requires_direct_io() => {
             let core = me.core.0;
@@ -49,7 +49,7 @@ pub(super) fn recover(
         opened => opened?,
     };
     let identity =
-        Identity { cluster: shared.cluster_id(), node: me.node, core: u32::from(me.core.0) };
+        Identity { cluster: shared.cluster_id, node: me.node, core: u32::from(me.core.0) };
     let usual = config.wal.options(identity);
     // The controller comes on top, and every shard may move here.
     let groups_max = usual.groups_max.max(map.groups_for(me).count());
@@ -187,7 +187,7 @@ fn read_checkpoints(
 
 /// The settings of the engine of a core.
 fn core_config(shared: &Shared, map: &ClusterMap, me: CoreAddr) -> CoreConfig {
-    let (config, defaults) = (shared.config(), CoreConfig::new(me, map.clone()));
+    let (config, defaults) = (&shared.config, CoreConfig::new(me, map.clone()));
     CoreConfig {
         // A command must outlast two elections, each of which may take twice the timeout.
         forward_timeout_ticks: defaults.forward_timeout_ticks.max(5 * config.raft.election_ticks),

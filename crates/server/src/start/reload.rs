@@ -13,7 +13,7 @@ const PASSWORD_PERIOD: Duration = Duration::from_millis(500);
 
 /// Reloads at each request and after each period, as long as requests may come.
 pub(super) fn watch(shared: &Shared, requests: &Receiver<()>) {
-    let (security, mut reloaded_at) = (&shared.config().security, Instant::now());
+    let (security, mut reloaded_at) = (&shared.config.security, Instant::now());
     loop {
         let on_request = match requests.recv_timeout(PASSWORD_PERIOD) {
             Ok(()) => true,
@@ -24,9 +24,9 @@ pub(super) fn watch(shared: &Shared, requests: &Receiver<()>) {
             security.reload(on_request);
             reloaded_at = Instant::now();
         }
-        let users = shared.users().current();
+        let users = shared.users.current();
         let stored = (users.version() > 0).then(|| &**users.default_user());
         security.reload_password(on_request, stored);
-        shared.users().follow(security.password_file());
+        shared.users.follow(security.password_file());
     }
 }

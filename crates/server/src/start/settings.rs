@@ -37,6 +37,6 @@ pub(super) fn save(shared: &Shared, file: &SettingsFile) {
 fn put_in_force(shared: &Shared, settings: StoredSettings) {
     let (stored, values) = (settings.encode(), &settings.values);
     tracing::info!(target: "node", version = stored.version, ?values, "stored settings");
-    shared.settings().follow(settings, shared.config());
+    shared.settings.follow(settings, &shared.config);
     shared.document(Document::Settings).note_used(stored);
 }

@@ -10,7 +10,7 @@ use crate::shared::Shared;
 /// Puts the saved users in force. Called before any client is accepted.
 pub(super) fn load(shared: &Shared, file: &UsersFile) -> Result<(), Fatal> {
     // The password may have changed while the node has waited for its cluster.
-    shared.users().follow(shared.config().security.password_file());
+    shared.users.follow(shared.config.security.password_file());
     let (saved, is_separate) = (file.read()?, shared.peer_secrets().is_separate());
     let may_have_users = saved.is_some() || is_separate;
     if let Some(users) = saved {
@@ -24,7 +24,7 @@ pub(super) fn load(shared: &Shared, file: &UsersFile) -> Result<(), Fatal> {
         put_in_force(shared, users);
     }
     if may_have_users {
-        shared.user_sync().doubt();
+        shared.user_sync.doubt();
     }
     Ok(())
 }
@@ -65,14 +65,14 @@ pub(super) fn save(shared: &Shared, file: &UsersFile) -> Fatal {
 fn put_in_force(shared: &Shared, users: Users) {
     let (version, count) = (users.version(), users.iter().len());
     let stored = StoredDocument { version, bytes: users.encode().as_bytes().into() };
-    if shared.users().current().version() == 0 && shared.config().password.is_some() {
+    if shared.users.current().version() == 0 && shared.config.password.is_some() {
         tracing::info!(
             target: "node",
             "the cluster has stored users, so `requirepass_file` no longer decides the password of \
              `default`; change it with ACL SETUSER"
         );
     }
-    shared.users().publish(users);
+    shared.users.publish(users);
     shared.document(Document::Users).note_used(stored);
     tracing::info!(target: "node", version, count, "new users");
 }

@@ -56,12 +56,12 @@ pub(crate) fn answered(reply: &Reply, context: &mut Context<'_>) -> bool {
 /// The clients whose wait is over, each with whether the node has the newest libraries.
 pub(crate) fn take_finished(context: &mut Context<'_>) -> Vec<((usize, u64), bool)> {
     let (shared, mut finished) = (context.shared, Vec::new());
-    let own = shared.scripts().libraries().version();
+    let own = shared.scripts.libraries().version();
     context.library_checks.open.retain(|&slot, check| {
         let is_current = matches!(check.stage, Stage::Answered(needed) if needed <= own);
         let is_over = is_current || check.deadline <= Instant::now();
         if is_over {
-            shared.library_sync().checked(is_current);
+            shared.library_sync.checked(is_current);
             finished.push(((slot, check.client_id), is_current));
         }
         !is_over

@@ -175,7 +175,7 @@ pub(super) fn answered(answer: Reply, context: &mut Context<'_>) {
     match result {
         Ok((version, reply)) => {
             if let Change::Settings(change) = change {
-                change.finish(context.shared.memory(), context.shared.settings());
+                change.finish(&context.shared.memory, &context.shared.settings);
             }
             let deadline = Instant::now() + SPREAD_MAX;
             changes.spreading.push(Spreading { waiter, document, version, reply, deadline });
@@ -235,7 +235,7 @@ fn apply(change: &Change, answer: &Reply, context: &Context<'_>) -> Result<Appli
     let stored = command::parse_document(answer).ok_or_else(unreadable)?;
     match change {
         Change::Users(change, sender) => {
-            let mut newest = context.shared.users().current();
+            let mut newest = context.shared.users.current();
             if stored.version > newest.version() {
                 newest = Arc::new(Users::decode(&stored.bytes).map_err(|_| unreadable())?);
             }
@@ -248,7 +248,7 @@ fn apply(change: &Change, answer: &Reply, context: &Context<'_>) -> Result<Appli
             Ok(Applied { base_version: newest.version(), next, reply })
         }
         Change::Settings(change) => {
-            let mut newest = context.shared.settings().stored();
+            let mut newest = context.shared.settings.stored();
             if stored.version > newest.version {
                 newest = StoredSettings::decode(&stored).ok_or_else(unreadable)?;
             }
@@ -256,7 +256,7 @@ fn apply(change: &Change, answer: &Reply, context: &Context<'_>) -> Result<Appli
             Ok(Applied { base_version: newest.version, next, reply: Reply::OK })
         }
         Change::Libraries { change, may_be_repeated } => {
-            let mut newest = context.shared.scripts().libraries().current().stored().clone();
+            let mut newest = context.shared.scripts.libraries().current().stored().clone();
             if stored.version > newest.version {
                 newest = StoredLibraries::decode(&stored).ok_or_else(unreadable)?;
             }

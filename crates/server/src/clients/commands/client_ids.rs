@@ -27,7 +27,7 @@ pub(crate) fn answered(
 ) -> Reply {
     match (connection.state.asks_client_id.take_if(|asked| *asked == token), reply) {
         (Some(_), Reply::Integer(id)) => {
-            let users = context.shared.users().current();
+            let users = context.shared.users.current();
             let own = users.client_id(connection.state.user.id(), id.cast_unsigned());
             Reply::Integer(own.map_or(id, u64::cast_signed))
         }
@@ -48,7 +48,7 @@ pub(crate) fn check(
     if state.checked_client_id == Some((user, id)) || map.number() == 0 {
         return Ok(());
     }
-    let own = context.shared.users().current().client_id(user, id);
+    let own = context.shared.users.current().client_id(user, id);
     if own.map_or_else(|| is_client_id(map.configuration().cluster_id, id), |own| own == id) {
         state.checked_client_id = Some((user, id));
         return Ok(());
@@ -56,7 +56,7 @@ pub(crate) fn check(
     if own.is_some() {
         // The checksum is short, and an invented id would harm the sessions of others. So a guess
         // at it costs as much as one at a password.
-        let delays = context.shared.login_delays();
+        let delays = &context.shared.login_delays;
         delays.failed(state.ip, id, context.now);
         if delays.delay(state.ip, context.now).is_some() {
             connection.life.close(Closing::GuessedClientId);

@@ -18,7 +18,7 @@ impl Clients {
         ring: &mut Ring,
         context: &mut Context<'_>,
     ) {
-        let (queries, here) = (context.shared.core_queries(), context.me.core);
+        let (queries, here) = (&context.shared.core_queries, context.me.core);
         for (number, query) in queries.unanswered(here) {
             let answer = match query {
                 CoreQuery::List(filter) => {

@@ -200,11 +200,11 @@ impl NodeState for Context<'_> {
     }
 
     fn is_stopping(&self) -> bool {
-        self.shared.stop().phase() != Phase::Serving
+        self.shared.stop.phase() != Phase::Serving
     }
 
     fn lacks_settings(&self) -> bool {
-        self.shared.settings_sync().is_in_doubt()
+        self.shared.settings_sync.is_in_doubt()
     }
 
     #[inline]
@@ -213,7 +213,7 @@ impl NodeState for Context<'_> {
     }
 
     fn login_due(&self, from: IpAddr) -> Option<Instant> {
-        self.shared.login_delays().delay(from, self.now).map(|delay| Instant::now() + delay)
+        self.shared.login_delays.delay(from, self.now).map(|delay| Instant::now() + delay)
     }
 
     fn broadcast_takes(&self, reach: Reach, earlier: &ScriptMessages) -> bool {

@@ -42,7 +42,7 @@ pub(crate) fn manage(
 /// The reply to a `FUNCTION` that waits for nothing more, also in a transaction.
 pub(crate) fn answer(call: &Call<'_>, context: &Context<'_>) -> Reply {
     if !is_change(call) {
-        return context.shared.scripts().report(call);
+        return context.shared.scripts.report(call);
     }
     // This is `FLUSH`. Test suites send it before they begin, also where no library can be stored.
     match Request::parse(call) {
@@ -59,7 +59,7 @@ pub(crate) fn decode(
     progress: &Progress,
     context: &mut Context<'_>,
 ) -> Prepared<Command> {
-    let libraries = context.shared.scripts().libraries().current();
+    let libraries = context.shared.scripts.libraries().current();
     let function = FunctionCall::new(&libraries, call.spec, call.args);
     let prepared = prepare_call(connection, function.is_known(), progress, context)?;
     Ok(prepared.and_then(|()| function.decode(connection.state.caller())))
@@ -81,7 +81,7 @@ pub(crate) fn prepare(
     match call.id {
         CommandId::FCall | CommandId::FCallRo => {
             let is_known =
-                context.shared.scripts().libraries().current().find(call.args[1]).is_some();
+                context.shared.scripts.libraries().current().find(call.args[1]).is_some();
             prepare_call(connection, is_known, progress, context)
         }
         CommandId::FunctionList | CommandId::FunctionDump => {
@@ -103,7 +103,7 @@ fn prepare_call(
     if let Some(refusal) = context.core.document_refusal() {
         return Ok(Err(Failure::Limit(refusal)));
     }
-    if is_known && !context.shared.library_sync().is_in_doubt() {
+    if is_known && !context.shared.library_sync.is_in_doubt() {
         return Ok(Ok(()));
     }
     await_newest(connection, progress, context)

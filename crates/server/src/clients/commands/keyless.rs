@@ -96,7 +96,7 @@ pub(crate) fn run(connection: &mut Connection, call: &Call<'_>, context: &mut Co
         }
         Outcome::CoreQuery(query) => {
             let token = connection.expect_exclusive();
-            if !context.shared.core_queries().ask(query, context.me.core, token) {
+            if !context.shared.core_queries.ask(query, context.me.core, token) {
                 connection.reply(token, admin::CoreQueries::refusal());
             }
         }
@@ -132,7 +132,7 @@ pub(crate) fn execute(call: &Call<'_>, state: &mut ClientState, context: &Contex
         _ => {}
     }
     if call.id == CommandId::Select {
-        context.shared.failover().note_database(state.selection.database());
+        context.shared.failover.note_database(state.selection.database());
     }
     outcome
 }
@@ -141,19 +141,19 @@ pub(crate) fn execute(call: &Call<'_>, state: &mut ClientState, context: &Contex
 pub(crate) fn with_view<T>(context: &Context<'_>, look: impl FnOnce(&NodeView<'_>) -> T) -> T {
     let core = &*context.core;
     let view = NodeView {
-        maxclients: context.shared.client_limit().get(),
-        config: context.shared.config(),
+        maxclients: context.shared.client_limit.get(),
+        config: &context.shared.config,
         map: &core.config().map,
         me: context.me,
-        users: context.shared.users(),
+        users: &context.shared.users,
         is_peer_secret: &|text| context.shared.peer_secrets().admits(text),
-        login_delays: context.shared.login_delays(),
-        denials: context.shared.denials(),
-        timings: context.shared.timings(),
-        settings: context.shared.settings(),
-        memory: context.shared.memory(),
+        login_delays: &context.shared.login_delays,
+        denials: &context.shared.denials,
+        timings: &context.shared.timings,
+        settings: &context.shared.settings,
+        memory: &context.shared.memory,
         now: context.now,
-        started: context.shared.started(),
+        started: context.shared.started,
         leader_of: &|group| core.leader_of(group),
         voters: &|group| core.voters(group),
         report: &|| core.report(),
@@ -161,7 +161,7 @@ pub(crate) fn with_view<T>(context: &Context<'_>, look: impl FnOnce(&NodeView<'_
         load: &|| core.load(),
         store_configuration: &|next| core.store_configuration(next, context.now),
         dry_run: &|frames| context.peers.dry_run(frames, context.shared),
-        master_for: &|host| context.shared.failover().master_for(host, context.me.node),
+        master_for: &|host| context.shared.failover.master_for(host, context.me.node),
         wall_clocks: &|| core.wall_clocks(),
         backend: context.shared.backend(),
         is_reachable: &|addr| core.is_reachable(addr) && context.peers.reaches(addr),
@@ -296,7 +296,7 @@ fn answer_part(
     effects: &mut pubsub::Effects,
     context: &mut Context<'_>,
 ) -> Reply {
-    let delay = || context.shared.login_delays().delay(state.ip, context.now);
+    let delay = || context.shared.login_delays.delay(state.ip, context.now);
     if call.id == CommandId::Auth && delay().is_some() {
         return Reply::error(
             "ERR logins from this address have to wait; send AUTH outside of MULTI",
@@ -306,7 +306,7 @@ fn answer_part(
         return functions::answer(call, context);
     }
     if call.spec.scope == Scope::Script {
-        let scripts = context.shared.scripts();
+        let scripts = &context.shared.scripts;
         return match scripts.manage(call) {
             Action::Answer(reply) => reply,
             Action::FlushOthers => {
@@ -321,7 +321,7 @@ fn answer_part(
     }
     match execute(call, state, context) {
         Outcome::Reply(mut reply) if call.id == CommandId::ConfigGet => {
-            let config = context.shared.config();
+            let config = &context.shared.config;
             effects.changes.iter().for_each(|(_, change, _)| change.show_in(&mut reply, config));
             reply
         }

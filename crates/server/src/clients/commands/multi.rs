@@ -46,7 +46,7 @@ pub(crate) fn queue(
         scripts::look_up(connection, call, progress, context)?;
         // A queued `EVALSHA` looks for its script at once, so a queued load caches it at once.
         if call.id == CommandId::ScriptLoad
-            && let Action::Load(body) = context.shared.scripts().manage(call)
+            && let Action::Load(body) = context.shared.scripts.manage(call)
         {
             connection.state.transaction.push_ahead(call).map(|()| Step::Load(body))
         } else {
@@ -145,11 +145,8 @@ fn follow(
             return Err(large::commands::build(connection, exec, progress, context.now));
         }
         Ok(Step::Execute(exec)) => {
-            let built = exec.build(
-                &connection.state.user,
-                context.shared.scripts().libraries(),
-                context.now,
-            );
+            let built =
+                exec.build(&connection.state.user, context.shared.scripts.libraries(), context.now);
             submit_exec(connection, call, built, memory, context);
         }
     }

@@ -107,7 +107,7 @@ fn submit_decoded(
 #[cold]
 fn note_flush(connection: &Connection, call: &Call<'_>, context: &Context<'_>) {
     Entry::of(call, &connection.state).log("a flush of keys begins");
-    context.shared.timings().flushes.fetch_add(1, Ordering::Relaxed);
+    context.shared.timings.flushes.fetch_add(1, Ordering::Relaxed);
 }
 
 /// Leaves out a command of a client that is gone, if it is of no use without its reply. Returns

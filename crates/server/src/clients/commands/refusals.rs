@@ -90,7 +90,7 @@ pub(crate) fn explain(failure: Failure, state: &ClientState, context: &Context<'
         (Failure::Denied(_), None) => Refusal::NoLogin,
     };
     let place = if state.transaction.is_open() { Place::Transaction } else { Place::Connection };
-    refusal.report(context.shared.denials(), place, || state.line(context.now), context.now)
+    refusal.report(&context.shared.denials, place, || state.line(context.now), context.now)
 }
 
 /// Whether a line is an HTTP `Host:` header or begins a `POST`. This guards against cross-protocol

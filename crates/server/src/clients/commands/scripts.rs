@@ -17,7 +17,7 @@ pub(crate) fn manage(
     context: &mut Context<'_>,
 ) -> Begun {
     look_up(connection, call, progress, context)?;
-    let action = context.shared.scripts().manage(call);
+    let action = context.shared.scripts.manage(call);
     if matches!(action, Action::FlushOthers) {
         crate::audit::Entry::of(call, &connection.state).log("scripts are flushed");
     }
@@ -43,7 +43,7 @@ pub(crate) fn with_text<T>(
     context: &mut Context<'_>,
     then: impl FnOnce(&mut Connection, &Call<'_>) -> Result<T, Failure>,
 ) -> Result<Result<T, Failure>, Reason> {
-    let (sha, body) = match context.shared.scripts().resolve(call.spec, call.args) {
+    let (sha, body) = match context.shared.scripts.resolve(call.spec, call.args) {
         Ok(cached) => cached,
         Err(refusal) => {
             look_up(connection, call, progress, context)?;
@@ -72,7 +72,7 @@ pub(crate) fn look_up(
     if progress.preparation != Preparation::None || !context.pubsub.shares_scripts() {
         return Ok(());
     }
-    let missing = context.shared.scripts().missing(call);
+    let missing = context.shared.scripts.missing(call);
     if missing.is_empty() {
         return Ok(());
     }

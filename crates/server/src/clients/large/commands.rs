@@ -112,7 +112,7 @@ pub(crate) fn decode(
             Body::Queued(validated.map(|(with_text, cost)| (with_text.unwrap_or(packed), cost)))
         } else if is_function_call(spec) {
             let (libraries, args) =
-                (shared.scripts().libraries().current(), packed.first(usize::MAX));
+                (shared.scripts.libraries().current(), packed.first(usize::MAX));
             Body::Command(FunctionCall::new(&libraries, spec, &args).decode(caller))
         } else {
             let decode = |args: &[&[u8]]| exec::decode(caller, spec, args, now);
@@ -133,7 +133,7 @@ pub(crate) fn build(
     let user = connection.state.user.clone();
     (connection.large.bytes, progress.body) = (exec.bytes, Some(Box::new(Body::Gone)));
     run_elsewhere(connection, move |shared| Returned {
-        body: Body::Exec(exec.build(&user, shared.scripts().libraries(), now)),
+        body: Body::Exec(exec.build(&user, shared.scripts.libraries(), now)),
         authorized_at: None,
     });
     Reason::Decoding
@@ -177,7 +177,7 @@ fn with_text<T>(
 ) -> Result<T, Failure> {
     let (body, mut args) = (&mut None, packed.first(usize::MAX));
     if has_text(spec) {
-        match shared.scripts().resolve(spec, &args) {
+        match shared.scripts.resolve(spec, &args) {
             Ok((_, text)) => args[1] = body.insert(text),
             Err(_) if is_queued => args = scripts::unresolved(spec, &args),
             Err(refusal) => return Err(refusal),

@@ -108,7 +108,7 @@ fn resize_claim(connection: &mut Connection, context: &Context<'_>) {
     if bytes <= limits.large_bytes {
         large.claim = None;
     } else if bytes > large.claimed_bytes() && !is_taken {
-        let claims = context.shared.memory().claims();
+        let claims = context.shared.memory.claims();
         let claim = large.claim.get_or_insert_with(|| Claim::new(claims));
         match claim.grow(bytes.next_multiple_of(limits.claim_step), Instant::now()) {
             Ok(is_granted) => large.is_waiting = !is_granted,

@@ -14,11 +14,11 @@ impl Clients {
     /// those whose user is deleted, or that are blocked on or subscribed to what it has lost. A
     /// command that has not begun passes admission again.
     pub(crate) fn follow_users(&mut self, ring: &mut Ring, context: &mut Context<'_>) {
-        let generation = context.shared.users().generation();
+        let generation = context.shared.users.generation();
         if std::mem::replace(&mut self.users_generation, generation) == generation {
             return;
         }
-        let users = context.shared.users().current();
+        let users = context.shared.users.current();
         for index in 0..self.table.slot_count() {
             let Some(connection) = self.table.get_mut(index) else { continue };
             if !follow(connection, &users) {

@@ -22,8 +22,8 @@ const BUFFER_BYTES_MAX: usize = 1 << 20;
 impl Clients {
     /// Delivers the lines that have arrived, and polls for the next.
     pub(in crate::clients) fn tick_monitors(&mut self, ring: &mut Ring, context: &mut Context<'_>) {
-        let (config, map) = (context.shared.config(), &context.core.config().map);
-        let memory = context.shared.memory().limit_bytes() as usize
+        let (config, map) = (&context.shared.config, &context.core.config().map);
+        let memory = context.shared.memory.limit_bytes() as usize
             / usize::from(map.core_count_of(context.me.node));
         let monitors = &mut *context.monitors;
         let core_count = map.cores().count().max(1);

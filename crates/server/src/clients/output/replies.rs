@@ -182,7 +182,7 @@ impl Connection {
                 (reply, _) => reply,
             };
             if let Some(core) = counts_errors {
-                count_errors(shared.timings(), core, &reply);
+                count_errors(&shared.timings, core, &reply);
             }
             Finished::Encoded(token, Chunks::new(resp::encode_in_chunks(reply, &shape, protocol)))
         });

@@ -124,7 +124,7 @@ pub(crate) struct PubSub {
 
 impl PubSub {
     pub(crate) fn new(me: CoreAddr, shared: &Shared, map: &ClusterMap) -> Self {
-        let (config, filter) = (shared.config(), || Arc::clone(shared.subscriptions()));
+        let (config, filter) = (&shared.config, || Arc::clone(&shared.subscriptions));
         let (epoch, memory) =
             (RandomState::new().hash_one(me), config.client_memory_per_core_bytes());
         let limits = Limits::of_node(config.raft.tick_ms);

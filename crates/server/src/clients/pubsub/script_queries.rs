@@ -44,7 +44,7 @@ fn ask(query: NodeQuery, context: &mut Context<'_>) {
         Reach::Subscribers => Ok(queries::receivers(call)),
         _ => {
             // The script runs even if its client has left.
-            let (config, users) = (context.shared.config(), context.shared.users().current());
+            let (config, users) = (&context.shared.config, context.shared.users.current());
             let (via, nowhere) = (query.via(), Default::default());
             let state =
                 &mut ClientState::with_addresses(0, via, nowhere, context.now, config, &users);

@@ -58,12 +58,12 @@ impl PubSub {
         if std::mem::replace(&mut self.sharing.current_cores, current) >= current {
             return;
         }
-        if shared.config().sentinel_port().is_some() {
+        if shared.config.sentinel_port().is_some() {
             self.share(Kind::Query, body(SENTINEL, &[]), Waiter::SentinelPorts);
         }
         if !self.sharing.has_asked_all {
             self.sharing.has_asked_all = lagging == 0;
-            let known = texts(&shared.scripts().loaded());
+            let known = texts(&shared.scripts.loaded());
             self.share(Kind::Query, body(OTHERS, &known), Waiter::Scripts(None));
         }
     }
@@ -89,7 +89,7 @@ impl Clients {
         let sha = if let Reply::Bulk(digest) = &reply { Sha::parse(digest) } else { None };
         match sha.filter(|_| context.pubsub.shares_scripts()) {
             Some(sha) => {
-                let body = body(LOAD, &context.shared.scripts().export([sha]));
+                let body = body(LOAD, &context.shared.scripts.export([sha]));
                 context.pubsub.share(Kind::Query, body, Waiter::Reply(token, reply));
             }
             None => self.reply(token, reply, context),
@@ -105,7 +105,7 @@ impl Clients {
     ) {
         match waiter {
             Waiter::Scripts(client) => {
-                answers.iter().for_each(|it| context.shared.scripts().import(strings(it)));
+                answers.iter().for_each(|it| context.shared.scripts.import(strings(it)));
                 client.into_iter().for_each(|it| self.wake(it, Waiting::end_script_lookup));
             }
             Waiter::Script(query, merge) => script_queries::finish(query, merge, answers, context),
@@ -135,7 +135,7 @@ impl Clients {
 
 /// Executes an item whose name begins with [`PREFIX`], and returns this core's answer.
 pub(super) fn answer(item: &Item, context: &Context<'_>) -> Vec<u8> {
-    let (mut words, scripts) = (strings(item.body()), context.shared.scripts());
+    let (mut words, scripts) = (strings(item.body()), &context.shared.scripts);
     let name = words.next();
     if name == Some(key_counts::QUERY) {
         return key_counts::answer(context.core);
@@ -150,7 +150,7 @@ pub(super) fn answer(item: &Item, context: &Context<'_>) -> Vec<u8> {
             return answer_of(scripts.export(wanted).iter());
         }
         Some(SENTINEL) => {
-            let port = context.shared.config().sentinel_port().unwrap_or(0);
+            let port = context.shared.config.sentinel_port().unwrap_or(0);
             return [&context.me.node.get().to_le_bytes()[..], &port.to_le_bytes()].concat();
         }
         _ => {}

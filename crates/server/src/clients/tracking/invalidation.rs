@@ -79,7 +79,7 @@ impl Clients {
     /// Keeps the table within its limits.
     pub(in crate::clients) fn evict_tracked_keys(&mut self, context: &mut Context<'_>) {
         let core_count = usize::from(context.core.config().core_count());
-        let count_max = context.shared.settings().tracking_keys_max().div_ceil(core_count);
+        let count_max = context.shared.settings.tracking_keys_max().div_ceil(core_count);
         for _ in 0..EVICTIONS_MAX {
             let Some(key) = context.tracking.excess(count_max) else { return };
             self.invalidate_key(&key, None, context);
