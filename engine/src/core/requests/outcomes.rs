@@ -58,7 +58,7 @@ impl Core {
             Origin::Controller => self.controller.answered(&mut self.ctx, &outcome),
             Origin::Rebuild(group) => self.rebuild.answered(group, &outcome, self.ctx.ticks),
             Origin::Gossip(document) => {
-                self.gossip[document as usize].answered(&mut self.ctx, outcome)
+                self.gossip[document as usize].answered(&mut self.ctx, outcome);
             }
             Origin::Part { id, group } => {
                 let step = self.keyspace.part_answered(&mut self.ctx, id, group, outcome);
