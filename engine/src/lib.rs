@@ -73,9 +73,7 @@ pub use api::peer::{EntriesAnswer, EntriesWanted, Forward, PeerMessage, ValueAns
 pub use api::read_at_once::ReadAtOnce;
 pub use api::short_scripts::{Declined, ShortRun, ShortScripts};
 pub use api::signal::Signal;
-pub use api::stats::{
-    CoreStats, DatabaseStats, ExecutionCounts, GroupDigest, GroupStatus, RedeliveryCounts,
-};
+pub use api::stats::{CoreStats, DatabaseStats, GroupDigest, GroupStatus, RedeliveryCounts};
 pub use api::{
     CheckpointWork, ClientId, DiskCapacity, DiskRoom, DiskSpace, Divergence, Input, Load,
     LogWriter, NewLeader, PipelineOrder, ReadMode, ReadValue, RepairNews, Request, ScanSegment,

@@ -244,13 +244,13 @@ counters! {
 impl Counters {
     /// Adds the statistics of a core.
     pub(crate) fn add(&mut self, core: &Core) {
-        self.jobs_requeued += core.redelivery_counts().requeued;
-        self.jobs_dead += core.redelivery_counts().dead;
-        let (stats, counts) = (core.stats(), core.execution_counts());
-        self.scripts_on_core += counts.scripts_on_core;
-        self.scripts_declined += counts.scripts_declined;
-        self.commands_delegated += counts.commands_delegated;
-        self.delegations_returned += counts.delegations_returned;
+        self.jobs_requeued += core.stats().redelivery.requeued;
+        self.jobs_dead += core.stats().redelivery.dead;
+        let stats = core.stats();
+        self.scripts_on_core += stats.scripts_on_core;
+        self.scripts_declined += stats.scripts_declined;
+        self.commands_delegated += stats.commands_delegated;
+        self.delegations_returned += stats.delegations_returned;
         self.commits += stats.committed;
         self.lease_reads += stats.lease_reads;
         self.transaction_conflicts += stats.transaction_conflicts;

@@ -2,6 +2,7 @@
 
 use coracle_raft::{GroupId, LogIndex, NodeId, Role, Term};
 
+use crate::execute::lookups::KeyLookups;
 use crate::snapshot::consistency_state::Standing;
 
 /// Counters and gauges of one core. Counters start at zero with the process.
@@ -161,6 +162,20 @@ pub struct CoreStats {
     /// Buckets that snapshots left out because their followers held them from an earlier one
     /// (counter).
     pub snapshot_buckets_spared: u64,
+    /// Commands executed here as large ones: on a thread, and in pieces (counter).
+    pub large_commands: u64,
+    /// Runs of scripts that have ended on the core's own thread (counter).
+    pub scripts_on_core: u64,
+    /// Those that began there, and were left to a thread or to their sender (counter).
+    pub scripts_declined: u64,
+    /// Commands that the leader of their shard has executed for this core (counter).
+    pub commands_delegated: u64,
+    /// Delegations of which that leader has executed nothing (counter).
+    pub delegations_returned: u64,
+    /// The lookups of the reads that this core has executed for clients.
+    pub lookups: KeyLookups,
+    /// The holds of this core's clients.
+    pub redelivery: RedeliveryCounts,
 }
 
 /// The keys of one database on one core.
@@ -218,28 +233,6 @@ pub struct GroupDigest {
     pub digest: u64,
     /// This replica's result of the last consistency check.
     pub standing: Standing,
-}
-
-/// Where the commands that a core has coordinated were executed, since its start.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ExecutionCounts {
-    /// Runs of scripts that have ended on the core's own thread.
-    pub scripts_on_core: u64,
-    /// Those that began there, and were left to a thread or to their sender.
-    pub scripts_declined: u64,
-    /// Commands that the leader of their shard has executed for this core.
-    pub commands_delegated: u64,
-    /// Delegations of which that leader has executed nothing.
-    pub delegations_returned: u64,
-}
-
-impl std::ops::AddAssign for ExecutionCounts {
-    fn add_assign(&mut self, other: Self) {
-        self.scripts_on_core += other.scripts_on_core;
-        self.scripts_declined += other.scripts_declined;
-        self.commands_delegated += other.commands_delegated;
-        self.delegations_returned += other.delegations_returned;
-    }
 }
 
 /// The elements that a core holds for redelivery, see [`crate::Core::set_redelivery`].

@@ -15,16 +15,6 @@ use crate::store::Totals;
 use crate::snapshot::consistency_state::Standing;
 
 impl Core {
-    /// The lookups of the reads that this core has executed for clients.
-    pub const fn key_lookups(&self) -> KeyLookups {
-        self.ctx.tally.lookups
-    }
-
-    /// The commands that this core has executed as large ones: on a thread, and in pieces.
-    pub const fn large_commands(&self) -> u64 {
-        self.ctx.tally.large_commands
-    }
-
     /// The counters and gauges of this core.
     pub fn stats(&self) -> CoreStats {
         let ctx = &self.ctx;
@@ -69,6 +59,9 @@ impl Core {
             values_repaired: ctx.tally.values_repaired,
             repairs_open: self.value_repairs.len() as u64,
             fetches_open: self.entry_repairs.len() as u64,
+            large_commands: ctx.tally.large_commands,
+            lookups: ctx.tally.lookups,
+            redelivery: self.blocking.holds.counts(),
             ..ctx.counters
         }
     }

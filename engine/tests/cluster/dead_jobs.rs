@@ -44,7 +44,7 @@ fn a_job_that_keeps_failing_dies_and_begins_anew_when_it_is_moved_back() {
             let back = format!("RPOPLPUSH coracle:dead:bpbp:{B} {B}");
             assert!(call(&mut cluster, 1, &back) == format!("${job}"));
         }
-        assert_eq!(cluster.core(addr(node, 0)).redelivery_counts().dead, 2);
+        assert_eq!(cluster.core(addr(node, 0)).stats().redelivery.dead, 2);
         cluster.assert_replicas_agree();
     }
 }

@@ -23,7 +23,7 @@ fn count_both(one: &str, other: &str) -> Command {
 }
 
 fn delegated(cluster: &Cluster, at: CoreAddr) -> u64 {
-    cluster.core(at).execution_counts().commands_delegated
+    cluster.core(at).stats().commands_delegated
 }
 
 /// Lets each client repeat its command for so many steps. Returns how many were executed.
@@ -104,7 +104,7 @@ fn what_a_sibling_returns_keeps_its_place_in_a_pipeline() {
     call(&mut cluster, 1, &format!("RPUSH long {}", "x".repeat(300_000)));
     for reason in ["LONG", "DBSIZE", "LINDEX long 0"] {
         repeat(&mut cluster, &clients, 30 * TICK);
-        let returned = |it: &Cluster| it.core(addr(1, 0)).execution_counts().delegations_returned;
+        let returned = |it: &Cluster| it.core(addr(1, 0)).stats().delegations_returned;
         let (before, bodies) =
             (returned(&cluster), ["SET # 1", &format!("APPEND # 2;{reason}"), "APPEND # 3;GET #"]);
         let scripts = bodies.map(|it| script_on(0, &[&own, &hot], &it.replace('#', &own)));

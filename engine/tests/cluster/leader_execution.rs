@@ -3,7 +3,7 @@
 use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::command::Command;
 use coracle_engine::testing::{addr, show};
-use coracle_engine::{ExecutionCounts, Reply};
+use coracle_engine::{CoreStats, Reply};
 
 use crate::colocated::{WHOLE, cluster, cluster_with, multi, script, script_on};
 use crate::cross_shard::{assert_nothing_is_left, run, submit, total};
@@ -18,8 +18,8 @@ fn steady_cluster() -> Cluster {
     cluster_with(ClusterOptions { net_steps: HOP..=HOP, disk_steps: 1..=1, ..Default::default() })
 }
 
-fn counts(cluster: &Cluster, node: u32) -> ExecutionCounts {
-    cluster.core(addr(node, 0)).execution_counts()
+fn counts(cluster: &Cluster, node: u32) -> CoreStats {
+    cluster.core(addr(node, 0)).stats()
 }
 
 fn round_trips(cluster: &mut Cluster, node: u32, command: Command) -> u64 {

@@ -103,5 +103,5 @@ fn a_short_command_fetches_long_keys_in_pages() {
         call(&mut cluster, SPARE, &format!("SORT list BY {prefix}* DESC LIMIT 0 1")),
         "[$77]"
     );
-    assert_eq!(cluster.core(addr(SPARE, 0)).large_commands(), 1);
+    assert_eq!(cluster.core(addr(SPARE, 0)).stats().large_commands, 1);
 }

@@ -130,7 +130,7 @@ fn a_hold_lasts_as_long_as_its_node_and_then_goes_to_the_far_end() {
         cluster.kill(3);
         cluster.run(RETURN_STEPS);
         assert_eq!(second.call(&mut cluster, &format!("LRANGE {A} 0 -1")), "[$3 $1]", "{pop}");
-        let counts = cluster.core(addr(2, 0)).redelivery_counts();
+        let counts = cluster.core(addr(2, 0)).stats().redelivery;
         assert_eq!((counts.holds, counts.held, counts.requeued), (1, 1, 1));
     }
 }

@@ -82,7 +82,7 @@ fn a_script_that_waits_finds_each_key_that_it_lists() {
         limits();
         let mut cluster = cluster();
         assert_listed_keys_exist(&mut cluster);
-        assert_eq!(cluster.core(addr(4, 0)).large_commands() > 0, is_large);
+        assert_eq!(cluster.core(addr(4, 0)).stats().large_commands > 0, is_large);
     }
 }
 

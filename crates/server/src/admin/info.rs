@@ -241,8 +241,8 @@ fn stats(w: &mut Writer<'_>) {
     w.line("rejected_connections", w.stats.clients_rejected);
     w.sum("expired_keys", |core| core.keys_expired);
     w.line("evicted_keys", 0);
-    w.line("keyspace_hits", w.stats.lookups.hits);
-    w.line("keyspace_misses", w.stats.lookups.misses);
+    w.line("keyspace_hits", w.stats.sum(|core| core.lookups.hits));
+    w.line("keyspace_misses", w.stats.sum(|core| core.lookups.misses));
     w.sum_pubsub("pubsub_channels", |core| core.channels);
     w.sum_pubsub("pubsub_patterns", |core| core.patterns);
     w.sum_pubsub("pubsubshard_channels", |core| core.shard_channels);
@@ -271,11 +271,11 @@ fn stats(w: &mut Writer<'_>) {
     w.sum("coracle_transactions_recovered", |core| core.transactions_recovered);
     w.sum("coracle_transactions_prepared", |core| core.transactions_prepared);
     w.sum("coracle_transactions_decided", |core| core.transactions_decided);
-    w.line("coracle_large_commands", w.stats.large_commands);
-    w.line("coracle_scripts_on_core", w.stats.executions.scripts_on_core);
-    w.line("coracle_scripts_declined", w.stats.executions.scripts_declined);
-    w.line("coracle_commands_delegated", w.stats.executions.commands_delegated);
-    w.line("coracle_delegations_returned", w.stats.executions.delegations_returned);
+    w.line("coracle_large_commands", w.stats.sum(|core| core.large_commands));
+    w.line("coracle_scripts_on_core", w.stats.sum(|core| core.scripts_on_core));
+    w.line("coracle_scripts_declined", w.stats.sum(|core| core.scripts_declined));
+    w.line("coracle_commands_delegated", w.stats.sum(|core| core.commands_delegated));
+    w.line("coracle_delegations_returned", w.stats.sum(|core| core.delegations_returned));
     w.sum("coracle_forwarded", |core| core.forwarded);
     w.sum("coracle_forwards_received", |core| core.forwards_received);
     w.sum("coracle_forwards_refused", |core| core.forwards_refused);

@@ -3,9 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coracle_control::Resources;
-use coracle_engine::{
-    CoreId, CoreStats, Database, DatabaseStats, DiskSpace, ExecutionCounts, KeyLookups, Via,
-};
+use coracle_engine::{CoreId, CoreStats, Database, DatabaseStats, DiskSpace, KeyLookups, Via};
 use coracle_raft::GroupId;
 use procfs::process::Process;
 
@@ -30,12 +28,6 @@ pub(crate) struct NodeStats {
     pub(crate) is_disk_nearly_full: bool,
     /// Some core refuses data for lack of memory.
     pub(crate) is_memory_full: bool,
-    /// The hits and misses of the reads of all cores.
-    pub(crate) lookups: KeyLookups,
-    /// The large commands that all cores have executed.
-    pub(crate) large_commands: u64,
-    /// Where their scripts and batches were executed.
-    pub(crate) executions: ExecutionCounts,
     /// Memory and traffic of the clients, by core number.
     pub(crate) client_uses: Vec<ClientUse>,
     /// Disk usage of the write-ahead logs, by core number.

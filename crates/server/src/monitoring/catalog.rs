@@ -103,8 +103,10 @@ const OF_CORES: &[(&str, &str, Number)] = &[
         c.stats.proposals
     }),
     ("coracle_reads_total", "Reads answered here.", |c| c.stats.reads_served),
-    ("coracle_keyspace_hits_total", "Keys that reads here have found.", |c| c.lookups.hits),
-    ("coracle_keyspace_misses_total", "Keys that reads here have not found.", |c| c.lookups.misses),
+    ("coracle_keyspace_hits_total", "Keys that reads here have found.", |c| c.stats.lookups.hits),
+    ("coracle_keyspace_misses_total", "Keys that reads here have not found.", |c| {
+        c.stats.lookups.misses
+    }),
     ("coracle_commands_forwarded_total", "Commands sent on to another core or node.", |c| {
         c.stats.forwarded
     }),
@@ -136,37 +138,37 @@ const OF_CORES: &[(&str, &str, Number)] = &[
         |c| c.stats.transactions_prepared,
     ),
     ("coracle_large_commands_total", "Large commands that were executed here.", |c| {
-        c.large_commands
+        c.stats.large_commands
     }),
     ("coracle_scripts_on_core_total", "Runs of scripts on the thread of this core.", |c| {
-        c.executions.scripts_on_core
+        c.stats.scripts_on_core
     }),
     (
         "coracle_scripts_declined_total",
         "Scripts that this core has left to a script thread, or to the node of their client.",
-        |c| c.executions.scripts_declined,
+        |c| c.stats.scripts_declined,
     ),
     (
         "coracle_commands_delegated_total",
         "Scripts and other commands that the leader of their shard has executed for this core.",
-        |c| c.executions.commands_delegated,
+        |c| c.stats.commands_delegated,
     ),
     (
         "coracle_delegations_returned_total",
         "Times that such a leader has returned all commands, to be executed here.",
-        |c| c.executions.delegations_returned,
+        |c| c.stats.delegations_returned,
     ),
     ("coracle_holds", "Popped elements that clients have not acknowledged yet.", |c| {
-        c.redelivery.holds
+        c.stats.redelivery.holds
     }),
     ("coracle_elements_held_total", "Elements that were popped with redelivery.", |c| {
-        c.redelivery.held
+        c.stats.redelivery.held
     }),
     ("coracle_elements_requeued_total", "Held elements that went back to their queues.", |c| {
-        c.redelivery.requeued
+        c.stats.redelivery.requeued
     }),
     ("coracle_elements_dead_total", "Held elements that went to lists of dead jobs.", |c| {
-        c.redelivery.dead
+        c.stats.redelivery.dead
     }),
     ("coracle_clients", "Open client connections.", |c| c.connections),
     ("coracle_clients_tls", "Open client connections with TLS.", |c| c.clients.encrypted),

@@ -249,17 +249,8 @@ impl Shared {
         let published = &self.cores[usize::from(id.0)];
         published.clients.store(open, Ordering::Relaxed);
         let stats = self.core_stats(core);
-        let latest = CoreSample {
-            stats,
-            lookups: core.key_lookups(),
-            large_commands: core.large_commands(),
-            executions: core.execution_counts(),
-            redelivery: core.redelivery_counts(),
-            clients,
-            disk,
-            cpu: thread_cpu(),
-            ..CoreSample::default()
-        };
+        let latest =
+            CoreSample { stats, clients, disk, cpu: thread_cpu(), ..CoreSample::default() };
         let before = std::mem::replace(&mut *lock(&published.latest), latest).stats;
         // An idle core does no work per group.
         if stats != before {
@@ -353,14 +344,8 @@ impl Shared {
             self.cores.iter().map(|core| lock(&core.databases).clone()).collect();
         databases[usize::from(id.0)] = core.keys_by_database();
         let mut hosted: BTreeSet<_> = core.groups_hosted().collect();
-        let (mut lookups, mut large_commands) = (core.key_lookups(), core.large_commands());
-        let mut executions = core.execution_counts();
         for (_, other) in (0..).zip(&self.cores).filter(|(number, _)| *number != id.0) {
             hosted.extend(lock(&other.hosted).iter());
-            let latest = *lock(&other.latest);
-            lookups += latest.lookups;
-            executions += latest.executions;
-            large_commands += latest.large_commands;
         }
         let times = self.times();
         // Not below: the locks that are taken there are held until the value is complete.
@@ -369,9 +354,6 @@ impl Shared {
             cores,
             databases,
             hosted,
-            lookups,
-            large_commands,
-            executions,
             client_uses,
             disks,
             times,

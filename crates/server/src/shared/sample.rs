@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use coracle_control::Safety;
 use coracle_engine::{
-    ClusterMap, Core, CoreAddr, CoreStats, ExecutionCounts, KeyLookups, RedeliveryCounts,
-    WallClocks,
+    ClusterMap, Core, CoreAddr, CoreStats, KeyLookups, RedeliveryCounts, WallClocks,
 };
 use coracle_net::rollback::Standing;
 use coracle_raft::{GroupId, NodeId};
@@ -67,11 +66,6 @@ pub(crate) struct Sample {
 pub(crate) struct CoreSample {
     /// The counters of its engine.
     pub(crate) stats: CoreStats,
-    /// The hits and misses of its reads.
-    pub(crate) lookups: KeyLookups,
-    pub(crate) large_commands: u64,
-    pub(crate) executions: ExecutionCounts,
-    pub(crate) redelivery: RedeliveryCounts,
     /// Memory and traffic of its clients.
     pub(crate) clients: ClientUse,
     /// Its open client connections.

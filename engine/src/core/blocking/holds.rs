@@ -113,7 +113,7 @@ impl Requests {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Holds {
+pub(in crate::core) struct Holds {
     /// See [`crate::Core::set_delivery_limit`].
     pub(super) delivery_limit: u32,
     /// In place of [`PERIOD_MS`], for tests.
@@ -236,7 +236,7 @@ impl Holds {
             || self.requests.open.values().any(|it| matches!(it.1, Request::Excuse))
     }
 
-    pub(super) const fn counts(&self) -> RedeliveryCounts {
+    pub(in crate::core) const fn counts(&self) -> RedeliveryCounts {
         self.counts
     }
 

@@ -37,7 +37,7 @@ pub(super) struct Blocking {
     /// A client has one at most: its later commands wait.
     by_client: BTreeMap<ClientId, u64>,
     lines: Lines,
-    holds: Holds,
+    pub(super) holds: Holds,
     /// See [`crate::Core::pause_blocking`].
     is_paused: bool,
     /// The boot clock at each timeout, and the waiter.

@@ -72,11 +72,6 @@ impl Core {
         }
     }
 
-    /// The holds of this core's clients.
-    pub fn redelivery_counts(&self) -> RedeliveryCounts {
-        self.blocking.holds.counts()
-    }
-
     /// Notes the outcome of any command of a client.
     #[inline]
     pub(in crate::core) fn note_for_hold(&mut self, id: &ClientCommand, outcome: &TaskOutcome) {

@@ -91,8 +91,7 @@ use crate::core::outgoing::hand_over;
 use crate::ids::id_map::IdMap;
 use crate::request::{Origin, Task, TaskOutcome, cross_slot, overloaded, refused};
 use crate::{
-    CoreAddr, Effects, ExecutionCounts, Job, JobDone, Publication, ReadMode, Reply, ShortScripts,
-    Token, Via,
+    CoreAddr, Effects, Job, JobDone, Publication, ReadMode, Reply, ShortScripts, Token, Via,
 };
 
 /// Bytes of a reply that a core frees by itself.
@@ -207,11 +206,6 @@ impl Coordinator {
 }
 
 impl Core {
-    /// Where the commands that this core has coordinated were executed.
-    pub const fn execution_counts(&self) -> ExecutionCounts {
-        self.coordinator.shared.counts
-    }
-
     /// Takes a client's command that no bucket can execute alone.
     pub(super) fn coordinate(&mut self, task: &Task) {
         self.coordinate_in(task, Place::ByKeys);

@@ -14,7 +14,7 @@ use crate::core::coordinator::queued::Queued;
 use crate::core::coordinator::script_notes::{Note, ScriptNotes};
 use crate::sorted::SortedMap;
 use crate::store::stable_hash;
-use crate::{ExecutionCounts, Job, NodeQuery, Publication, Token};
+use crate::{Job, NodeQuery, Publication, Token};
 
 #[derive(Debug, Default)]
 pub(super) struct Shared {
@@ -40,7 +40,6 @@ pub(super) struct Shared {
     pub(super) short_passes: VecDeque<u64>,
     /// They have used up their time in this drain.
     pub(super) is_late: bool,
-    pub(super) counts: ExecutionCounts,
     pub(super) jobs: Vec<Job>,
     pub(super) node_queries: Vec<NodeQuery>,
     pub(super) publications: Vec<(Token, (usize, Publication))>,

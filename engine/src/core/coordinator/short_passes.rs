@@ -45,15 +45,14 @@ impl Attempt {
         let (batch, workspace) = self.begin_pass(work);
         let only = self.delegated_shard();
         let mut replicas = OwnReplicas::for_pass(&mut self.reading, only, work.ctx);
-        let (scripts, counts, mut declined) =
-            (RefCell::new(scripts), &mut work.shared.counts, None);
+        let (scripts, mut declined, mut ended, mut left) = (RefCell::new(scripts), None, 0, 0);
         let mut run = |script: Script<'_>, workspace: &mut Workspace| {
             let source = &mut |key: &[u8], need| replicas.read(key, need);
             let result = scripts.borrow_mut().run(script, &mut ShortRun { workspace, source });
             let result = if workspace.is_refused() { Err(Declined::NeedsThread) } else { result };
             declined = result.as_ref().err().copied();
-            counts.scripts_on_core += u64::from(declined.is_none());
-            counts.scripts_declined += u64::from(declined.is_some());
+            ended += u64::from(declined.is_none());
+            left += u64::from(declined.is_some());
             match result {
                 Err(_) if planted(Bug::OverrunKeepsCopies) => Ok(Reply::Null),
                 result => result.map_err(|_| Reply::Null),
@@ -62,6 +61,8 @@ impl Attempt {
         let (pass, known) =
             workspace.evaluate(&batch, &mut run, &mut || scripts.borrow_mut().is_late());
         drop(replicas);
+        work.ctx.counters.scripts_on_core += ended;
+        work.ctx.counters.scripts_declined += left;
         // Without questions, the pass has left out a later command that failed.
         match (declined.filter(|_| pass.has_failed), pass.results.len() - 1) {
             (None, _) => self.evaluated(pass, known, work),

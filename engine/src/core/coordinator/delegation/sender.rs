@@ -135,7 +135,7 @@ impl Attempt {
             return self.fail(&TaskOutcome::unknown("the answer of its leader is malformed"), work);
         };
         if results.is_empty() {
-            work.shared.counts.delegations_returned += 1;
+            work.ctx.counters.delegations_returned += 1;
             let first = &mut self.batch[0];
             first.is_returned = true;
             let note =
@@ -146,7 +146,7 @@ impl Attempt {
             self.made_progress(work);
             return self.give_back(false, work);
         }
-        work.shared.counts.commands_delegated += results.len() as u64;
+        work.ctx.counters.commands_delegated += results.len() as u64;
         for result in &results {
             work.ctx.out.room.takes(result.reply.bytes());
         }
