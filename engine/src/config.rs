@@ -66,7 +66,7 @@ pub struct CoreConfig {
     /// Default: 32 MiB.
     pub write_bytes_max: usize,
     /// Leader leases: leaders serve reads without a round while a quorum has promised to elect
-    /// nobody, and followers give such promises. They go by [`crate::Input::Boot`]. After a process
+    /// nobody, and followers give such promises. They go by the boot clock. After a process
     /// with this, one without it must not start for [`PROMISE_MS`]. Default: false.
     pub has_leases: bool,
     /// Interval at which a core announces the groups that it leads. Default: 20.

@@ -386,7 +386,7 @@ impl World {
         let (Some(core), Some(storage)) = (&mut state.core, &mut state.storage) else {
             return Ok(Ok(()));
         };
-        core.handle(Input::Boot(boot));
+        core.read_clocks(boot, wall);
         match arrival {
             Arrival::PeerSpeaks(input) => core.handle(input),
             Arrival::Tick => {

@@ -90,10 +90,6 @@ pub enum Unblock {
 /// One event for a core.
 #[derive(Debug)]
 pub enum Input {
-    /// A reading of the monotonic boot clock, in milliseconds. It must precede the events that
-    /// arrived before it was taken: leases are safe only if the clock was read after the requests
-    /// and messages that follow this input had arrived.
-    Boot(u64),
     /// A tick of the clock has passed; `at` is the wall time now.
     Tick {
         /// Wall time, for expiry only.

@@ -273,7 +273,6 @@ impl Core {
     /// Takes one event. Its effects come out of the next [`Core::drain`].
     pub fn handle(&mut self, input: Input) {
         match input {
-            Input::Boot(boot) => self.ctx.clocks.boot(boot),
             Input::Tick { at } => self.tick(at),
             Input::Request(request) => self.request(request),
             Input::ClientGone(client) => self.client_gone(client),

@@ -23,9 +23,11 @@ const EXPIRY_CHECK_TICKS: u64 = 4;
 const QUIESCENT_TICKS: u64 = 16;
 
 impl Core {
-    /// In place of [`Input::Boot`](crate::Input::Boot), with a reading of the wall clock from the
-    /// same moment. On a node that is the whole cluster, the Unix time of all shards is then
-    /// exactly that of the wall clock. A driver uses only one of the two.
+    /// Takes readings of the monotonic boot clock and of the wall clock from one moment. On a node
+    /// that is the whole cluster, the Unix time of all shards is then exactly that of the wall clock.
+    ///
+    /// It must precede the events that arrived before the clocks were read: leases are safe only if
+    /// that was after the requests and messages that follow this call had arrived.
     #[inline]
     pub fn read_clocks(&mut self, boot_ms: u64, wall: WallMillis) {
         if self.ctx.clocks.read_both(boot_ms, wall) {

@@ -40,11 +40,11 @@ impl Cluster {
         self.wall().0 - 1_000_000_000 * u64::from(node)
     }
 
-    /// Passes its node's boot clock time to a core.
+    /// Passes its node's clocks to a core.
     pub(super) fn tell_boot(&mut self, at: CoreAddr) {
-        let boot = self.boot_ms(at.node.get());
+        let (boot, wall) = (self.boot_ms(at.node.get()), self.wall_of(at.node.get()));
         if let Some(process) = &mut self.machine(at).process {
-            process.core.handle(Input::Boot(boot));
+            process.core.read_clocks(boot, wall);
         }
     }
 

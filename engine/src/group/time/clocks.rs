@@ -61,7 +61,7 @@ pub(crate) struct Clocks {
     confirmed_ticks: u32,
     /// This node is the whole cluster.
     is_alone: bool,
-    /// It is alone, and its driver gives it the wall clock with each reading of the boot clock.
+    /// It is alone, and has read both clocks since.
     pub(super) follows_wall: bool,
     /// The number of the newest known configuration.
     pub(super) configuration: u64,
