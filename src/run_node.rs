@@ -24,7 +24,7 @@ pub(crate) fn run_node(mut config: Config, mut warnings: Vec<String>) -> Result<
     if let Some(text) = config.unused_cpus() {
         tracing::info!(target: "node", "{text}");
     }
-    data_dir.settle_promises(config.raft.has_leases)?;
+    data_dir.settle_promises(config.values().raft_lease_reads)?;
     tracing::info!(
         target: "node",
         version = env!("CARGO_PKG_VERSION"),

@@ -9,7 +9,6 @@ use crate::Database;
 use crate::api::stats::{CoreStats, DatabaseStats, GroupStatus};
 use crate::core::Core;
 use crate::core::space::log_release;
-use crate::execute::lookups::KeyLookups;
 use crate::store::Totals;
 
 use crate::snapshot::consistency_state::Standing;

@@ -227,7 +227,7 @@ fn persistence(w: &mut Writer<'_>) {
     let space = w.stats.disks.iter().map(|disk| disk.space).max().unwrap_or_default();
     w.line("coracle_disk_space", space.name());
     w.line("coracle_log_bytes", w.stats.log_bytes());
-    w.line("coracle_log_segment_bytes", w.view.config.wal.segment_bytes);
+    w.line("coracle_log_segment_bytes", w.view.config.values().wal_segment_size.0);
     w.sum("coracle_log_live_bytes", |core| core.live_bytes);
     w.sum("coracle_log_moved_bytes", |core| core.moved_bytes);
 }

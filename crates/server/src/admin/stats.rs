@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coracle_control::Resources;
-use coracle_engine::{CoreId, CoreStats, Database, DatabaseStats, DiskSpace, KeyLookups, Via};
+use coracle_engine::{CoreId, CoreStats, Database, DatabaseStats, DiskSpace, Via};
 use coracle_raft::GroupId;
 use procfs::process::Process;
 

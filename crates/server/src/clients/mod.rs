@@ -310,7 +310,7 @@ impl Clients {
     /// per second.
     pub(crate) fn tick(&mut self, ring: &mut Ring, context: &mut Context<'_>) {
         let config = &context.shared.config;
-        let ticks_per_second = (1000 / config.raft.tick_ms).max(1) as usize;
+        let ticks_per_second = (1000 / config.values().raft_tick_ms).max(1) as usize;
         let idle_seconds = context.shared.settings.timeout_seconds();
         self.ticks += 1;
         self.tick_key_events(ring, context);

@@ -25,7 +25,7 @@ pub(super) fn tick(ticks: u64, core: &mut Core, clients: &Clients, shared: &Shar
     if !core.config().is_controller_core() {
         return;
     }
-    let is_due = ticks.is_multiple_of(config.raft.heartbeat_ticks.into());
+    let is_due = ticks.is_multiple_of(config.values().raft_heartbeat_ticks.into());
     let Some(mut input) = failover.exchange(core, is_due) else { return };
     let mut sample = shared.sample();
     // While it stops, workers may still need a connection to record their last jobs.

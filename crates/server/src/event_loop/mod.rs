@@ -116,7 +116,7 @@ impl EventLoop {
             script_tasks: shared.scripts.task_queue(ring.waker()),
             interpreter: CoreInterpreter::new(&shared.scripts, &shared.users),
             pubsub: PubSub::new(core.config().addr, &shared, &core.config().map),
-            feeds: Feeds::new(config.raft.tick_ms),
+            feeds: Feeds::new(config.values().raft_tick_ms),
             tracking: Tracking::new(config.client_memory_per_core_bytes() / 4),
             ring,
             core,
@@ -135,7 +135,7 @@ impl EventLoop {
             peers,
             mailboxes,
             listeners,
-            tick: Duration::from_millis(u64::from(config.raft.tick_ms)),
+            tick: Duration::from_millis(u64::from(config.values().raft_tick_ms)),
             ticks: 0,
             shared,
 
@@ -426,7 +426,7 @@ impl EventLoop {
         self.with_clients(now, Clients::tick);
         self.script_tasks.check_waiters(&mut self.core);
         self.key_stats.tick();
-        self.meter.tick(self.shared.config.raft.tick_ms);
+        self.meter.tick(self.shared.config.values().raft_tick_ms);
         // This goes on while the node stops: other nodes may hand leaderships back meanwhile.
         if self.shared.stop.phase() != Phase::Serving {
             self.prepare_stop();
@@ -464,7 +464,8 @@ impl EventLoop {
         if self.shutdown.has_resigned(self.core.resign()) {
             self.shared.stop.resigned(self.me.core);
         }
-        let have_ended = self.clients.end_pops(&mut self.core, self.shared.config.raft.tick_ms);
+        let have_ended =
+            self.clients.end_pops(&mut self.core, self.shared.config.values().raft_tick_ms);
         self.shared.stop.note_pops(self.me.core, have_ended);
         if have_ended && is_planted!("each-core-stops-by-itself") {
             self.finish_clients();

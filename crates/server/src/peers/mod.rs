@@ -111,7 +111,7 @@ impl Peers {
             start_history,
             known_starts,
 
-            inquiry: (!is_first).then(|| Inquiry::new(shared.config.raft.tick_ms)),
+            inquiry: (!is_first).then(|| Inquiry::new(shared.config.values().raft_tick_ms)),
             standing,
             conflicts: Conflicts::default(),
             out_links: OutLinks::new(me, &map, &shared.config.map, shared.cluster_id),

@@ -68,20 +68,20 @@ pub(crate) struct Scripts {
 impl Scripts {
     /// Creates the pool. Nothing runs until threads call [`Scripts::work`].
     pub(crate) fn new(node: &Config) -> Self {
-        let (config, cores) = (node.scripts, node.core_count());
-        let time = Duration::from_millis(u64::from(config.time_ms));
+        let (config, cores) = (node.values(), node.core_count());
+        let time = Duration::from_millis(u64::from(config.script_time_ms));
         Self {
-            limits: Limits { time, memory_bytes: config.memory_bytes as usize },
-            cache: Mutex::new(Cache::new(config.cache_bytes as usize)),
+            limits: Limits { time, memory_bytes: config.script_memory.0 as usize },
+            cache: Mutex::new(Cache::new(config.script_cache.0 as usize)),
             libraries: CurrentLibraries::default(),
             library_sizes: LibrarySizes::default(),
             queue: bounded(usize::from(cores) * TASKS_AWAY_MAX),
             large_queue: bounded(usize::from(cores) * TASKS_AWAY_MAX),
-            idle_workers: Arc::new(AtomicUsize::new(config.threads as usize)),
+            idle_workers: Arc::new(AtomicUsize::new(config.script_threads as usize)),
             kills: Arc::default(),
             tracing_cores: AtomicIsize::new(0),
             lends_memory: node.lends_memory_to_scripts(),
-            workers: (0..=config.threads).map(|_| Arc::default()).collect(),
+            workers: (0..=config.script_threads).map(|_| Arc::default()).collect(),
         }
     }
 

@@ -52,7 +52,7 @@ impl Monitor {
 
     /// The time in which the nodes act on something.
     pub(super) fn two_ticks(&self) -> Duration {
-        2 * Duration::from_millis(self.shared.config.raft.tick_ms.into())
+        2 * Duration::from_millis(self.shared.config.values().raft_tick_ms.into())
     }
 
     /// Returns whether the view meets a condition soon.

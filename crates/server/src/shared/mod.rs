@@ -312,7 +312,7 @@ impl Shared {
     /// Logs when a core has had groups without a leader for too long, and when all of them have one
     /// again.
     fn watch_leaders(&self, id: CoreId, core: &Core, leaderless: u64) {
-        let too_many = LEADERLESS_TIMEOUTS_MAX * self.config.raft.election_ticks;
+        let too_many = LEADERLESS_TIMEOUTS_MAX * self.config.values().raft_election_ticks;
         let ticks = &self.cores[usize::from(id.0)].leaderless_ticks;
         let before = ticks.load(Ordering::Relaxed);
         let now = if leaderless == 0 { 0 } else { too_many.min(before + 1) };

@@ -7,9 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use coracle_control::Safety;
-use coracle_engine::{
-    ClusterMap, Core, CoreAddr, CoreStats, KeyLookups, RedeliveryCounts, WallClocks,
-};
+use coracle_engine::{ClusterMap, Core, CoreAddr, CoreStats, WallClocks};
 use coracle_net::rollback::Standing;
 use coracle_raft::{GroupId, NodeId};
 use coracle_ring::Backend;
@@ -143,7 +141,7 @@ impl Shared {
         let Published { pulse: published, groups, .. } =
             &self.cores[usize::from(core.config().addr.core.0)];
         lock(groups).tick(core);
-        let failover_ticks = LEADERLESS_TIMEOUTS_MAX * self.config.raft.election_ticks;
+        let failover_ticks = LEADERLESS_TIMEOUTS_MAX * self.config.values().raft_election_ticks;
         let before = *lock(published);
         let mut pulse = Pulse::after(before, core, accepts, failover_ticks, &self.config);
         pulse.service.note_partition(self.failover.partition());

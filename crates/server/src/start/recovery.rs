@@ -40,7 +40,7 @@ pub(super) fn recover(
     timelines: &TimelinesFile,
 ) -> Result<(Core, Wal<RealDisk>, Option<Newest>, Records), Fatal> {
     let config = &shared.config;
-    let disk = match RealDisk::open(dir, config.wal.direct_io) {
+    let disk = match RealDisk::open(dir, config.tries_direct_io()) {
         Err(OpenError::DirectRefused { filesystem, .. }) if !config.requires_direct_io() => {
             let core = me.core.0;
             tracing::info!(target: "wal", core, filesystem, "no O_DIRECT: using the page cache");
@@ -50,7 +50,8 @@ pub(super) fn recover(
     };
     let identity =
         Identity { cluster: shared.cluster_id, node: me.node, core: u32::from(me.core.0) };
-    let usual = config.wal.options(identity);
+    let segment_bytes = config.values().wal_segment_size.0;
+    let usual = Options { identity, segment_bytes, ..Options::default() };
     // The controller comes on top, and every shard may move here.
     let groups_max = usual.groups_max.max(map.groups_for(me).count());
     let replay_bytes = config.replay_per_core_bytes();
@@ -73,7 +74,7 @@ pub(super) fn recover(
     let log_began = Instant::now();
     let visitor = &mut RecoveryVisitor(&mut recovery);
     let (mut wal, report) = coracle_wal::recover(disk, options, visitor)?;
-    if config.wal.bytes_min == 0 {
+    if config.values().wal_min_size.0 == 0 {
         wal.start_small(SHORT_SEGMENT_BYTES);
     }
     log_recovery(me, &report, seconds(log_began));
@@ -188,18 +189,20 @@ fn read_checkpoints(
 /// The settings of the engine of a core.
 fn core_config(shared: &Shared, map: &ClusterMap, me: CoreAddr) -> CoreConfig {
     let (config, defaults) = (&shared.config, CoreConfig::new(me, map.clone()));
+    let values = config.values();
+    let ticks = |seconds: u32| u64::from(seconds) * 1000 / u64::from(values.raft_tick_ms);
     CoreConfig {
         // A command must outlast two elections, each of which may take twice the timeout.
-        forward_timeout_ticks: defaults.forward_timeout_ticks.max(5 * config.raft.election_ticks),
-        election_timeout_ticks: config.raft.election_ticks,
-        heartbeat_ticks: config.raft.heartbeat_ticks,
-        has_leases: config.raft.has_leases,
-        check_interval_ticks: config.raft.ticks(config.raft.check_seconds),
-        scrub_interval_ticks: config.raft.ticks(config.wal.scrub_seconds),
+        forward_timeout_ticks: defaults.forward_timeout_ticks.max(5 * values.raft_election_ticks),
+        election_timeout_ticks: values.raft_election_ticks,
+        heartbeat_ticks: values.raft_heartbeat_ticks,
+        has_leases: values.raft_lease_reads,
+        check_interval_ticks: ticks(values.raft_check_interval),
+        scrub_interval_ticks: ticks(values.wal_scrub_interval),
         inflight_bytes_max: config.inflight_per_core_bytes(),
         value_cache_bytes_max: usize::try_from(config.value_cache_per_core_bytes())
             .unwrap_or(usize::MAX),
-        segment_bytes: config.wal.segment_bytes,
+        segment_bytes: values.wal_segment_size.0,
         seed: seed(),
         ..defaults
     }

@@ -294,13 +294,11 @@ impl LogWriter for Storage {
 
 /// The driver's settings, with one core's share of the node's disk limits.
 fn driver_config(config: &Config, maxdisk_bytes: u64) -> coracle_driver::Config {
-    let (log, checkpoint) =
-        (config.wal_per_core(maxdisk_bytes), config.checkpoint_per_core(maxdisk_bytes));
     coracle_driver::Config {
-        log_bytes_min: log.bytes_min,
-        log_bytes_max: log.bytes_max,
-        checkpoint_bytes: checkpoint.bytes,
-        checkpoint_period: checkpoint.period,
+        log_bytes_min: config.values().wal_min_size.0,
+        log_bytes_max: config.wal_per_core_bytes(maxdisk_bytes),
+        checkpoint_bytes: config.checkpoint_per_core_bytes(maxdisk_bytes),
+        checkpoint_period: Duration::from_secs(config.values().checkpoint_period.into()),
         cores: config.core_count(),
         disk_bytes_max: Some(maxdisk_bytes).filter(|&bytes| bytes > 0),
         ..coracle_driver::Config::default()

@@ -32,13 +32,11 @@ use std::ffi::OsString;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use coracle_control::{Configuration, FeatureLevel, Role};
 use coracle_engine::{ClusterMap, EventClasses, NodeInfo, PipelineOrder};
 use coracle_raft::NodeId;
 use coracle_text::{Unusable, read_secret};
-use coracle_wal::Options;
 
 use crate::data_dir::Identity;
 use crate::fatal::Fatal;
@@ -79,84 +77,6 @@ pub struct Flags {
     pub is_implied: bool,
 }
 
-/// Limits of Lua scripts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ScriptConfig {
-    /// Longest run of a script. Default: 30000. Range: 1..=60000.
-    pub time_ms: u32,
-    /// Memory of one run. Default: 64 MiB. Range: 1 MiB to 4 GiB.
-    pub memory_bytes: u64,
-    /// Memory for the text of cached scripts. Default: 16 MiB. Range: 2 MiB to 4 GiB.
-    pub cache_bytes: u64,
-    /// Threads that run scripts. Default: one per core, at least 2. Range: 1..=256.
-    pub threads: u32,
-}
-
-/// Settings of the write-ahead log of each core.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct WalConfig {
-    /// Size of one segment file. Default: 64 MiB. Range: 10 MiB..=1 GiB, a multiple of 4096: the
-    /// largest command must fit.
-    pub segment_bytes: u64,
-    /// Whether the page cache is bypassed (`O_DIRECT`) where that is possible. Default: true.
-    pub direct_io: bool,
-    /// Size up to which the files of each core's log are preallocated before the node serves. As
-    /// long as there are fewer than the log needs, new ones are filled with zeros beside the load,
-    /// which takes a part of the disk's speed. Default: 0, which makes one segment. At most half of
-    /// a core's part of `maxdisk`.
-    pub bytes_min: u64,
-    /// Target size of each core's log, all of its files included. Garbage collection of old
-    /// segments and checkpoints keep it, unless the live values take more than about half of it.
-    /// Default: sixteen segments. At least four.
-    pub bytes_max: u64,
-    /// Period of the scrub in seconds, which reads each value in the log again to find damage while
-    /// other replicas still have the value; 0: never. Default: 604800, a week. Range: 0..=31536000.
-    pub scrub_seconds: u32,
-}
-
-/// Settings of checkpoints, which write out a core's index so that recovery need not replay the
-/// whole log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CheckpointConfig {
-    /// Bytes appended to the log between two checkpoints, or ten times the length of the newest
-    /// checkpoint file if that is more; less if the log has no room for so much. A start reads up
-    /// to two and three quarters of it. Default: 128 MiB. At least 1 MiB.
-    pub bytes: u64,
-    /// Longest time between two checkpoints if anything is appended. Default: 300 s. Range:
-    /// 1..=86400 s.
-    pub period: Duration,
-}
-
-impl WalConfig {
-    /// The options of the write-ahead log that belongs to `identity`.
-    pub fn options(&self, identity: coracle_wal::Identity) -> Options {
-        Options { identity, segment_bytes: self.segment_bytes, ..Options::default() }
-    }
-}
-
-/// Settings of Raft: election timeouts, heartbeats, consistency checks and leader leases.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RaftConfig {
-    /// Length of a tick. Default: 25. Range: 5..=1000.
-    pub tick_ms: u32,
-    /// Shortest election timeout; the longest is twice that. Default: 20. Range: 4..=10000.
-    pub election_ticks: u32,
-    /// Ticks between heartbeats. Default: 4. Less than half of `election_ticks`.
-    pub heartbeat_ticks: u32,
-    /// Seconds between two consistency checks of a group's replicas; 0: never. Default: 60. Range:
-    /// 0..=86400.
-    pub check_seconds: u32,
-    /// Whether leaders serve reads under leader leases, and followers grant them. Default: false.
-    pub has_leases: bool,
-}
-
-impl RaftConfig {
-    /// Converts seconds to ticks.
-    pub fn ticks(self, seconds: u32) -> u64 {
-        u64::from(seconds) * 1000 / u64::from(self.tick_ms)
-    }
-}
-
 /// The validated settings of a node. Those without a field here are in [`Self::values`].
 #[derive(Clone, Debug)]
 pub struct Config {
@@ -180,8 +100,6 @@ pub struct Config {
     pub maxclients: u32,
     /// `core_count` is `auto`.
     pub(crate) has_auto_cores: bool,
-    /// Lua scripts.
-    pub scripts: ScriptConfig,
     /// Memory budget of the process at its start. Default: [`default_maxmemory_bytes`]. At least
     /// 64 MiB per core.
     pub maxmemory_bytes: u64,
@@ -196,12 +114,6 @@ pub struct Config {
     /// Disk budget of the node, split over its cores. Default: 0, the size of the file system. At
     /// least twelve segments per core.
     pub maxdisk_bytes: u64,
-    /// The write-ahead log.
-    pub wal: WalConfig,
-    /// Checkpoints of the index.
-    pub checkpoint: CheckpointConfig,
-    /// Timing of Raft, and leader leases.
-    pub raft: RaftConfig,
     /// The numbers of cores, buckets and shards, and the layout of a first start of the listed
     /// nodes. Once there is a configuration, [`Self::map_of`] says which nodes there are and what
     /// they hold.
@@ -367,28 +279,29 @@ impl Config {
         (self.memory_per_core_bytes() / 8).clamp(16 << 20, 64 << 20) as usize
     }
 
-    /// The checkpoint settings of one core. Only checkpoints free disk space, so a small disk
-    /// budget makes them more frequent. So does little memory, which a long replay would exceed.
-    pub fn checkpoint_per_core(&self, maxdisk_bytes: u64) -> CheckpointConfig {
-        let mut checkpoint = self.checkpoint;
+    /// The bytes of one core's log between two checkpoints. Only checkpoints free disk space, so a
+    /// small disk budget makes them more frequent. So does little memory, which a long replay would
+    /// exceed.
+    pub fn checkpoint_per_core_bytes(&self, maxdisk_bytes: u64) -> u64 {
+        let mut bytes = self.values.checkpoint_bytes.0;
         if !self.is_set("checkpoint.bytes") {
-            checkpoint.bytes = checkpoint.bytes.min(self.memory_per_core_bytes() / 4);
+            bytes = bytes.min(self.memory_per_core_bytes() / 4);
         }
         if maxdisk_bytes > 0 {
-            let share = maxdisk_bytes / u64::from(self.core_count()) / 8;
-            checkpoint.bytes = checkpoint.bytes.min(share);
+            bytes = bytes.min(maxdisk_bytes / u64::from(self.core_count()) / 8);
         }
-        checkpoint
+        bytes
     }
 
-    /// The log settings of one core. The log takes at most two thirds of a disk budget.
-    pub fn wal_per_core(&self, maxdisk_bytes: u64) -> WalConfig {
-        let mut wal = self.wal;
-        if maxdisk_bytes > 0 {
-            let share = maxdisk_bytes / u64::from(self.core_count());
-            wal.bytes_max = wal.bytes_max.min(share / 3 * 2);
-        }
-        wal
+    /// The target size of one core's log. It takes at most two thirds of a disk budget.
+    pub fn wal_per_core_bytes(&self, maxdisk_bytes: u64) -> u64 {
+        let (bytes, cores) = (self.values.wal_max_size.0, u64::from(self.core_count()));
+        if maxdisk_bytes > 0 { bytes.min(maxdisk_bytes / cores / 3 * 2) } else { bytes }
+    }
+
+    /// Whether the log bypasses the page cache where that is possible.
+    pub fn tries_direct_io(&self) -> bool {
+        self.values.wal_direct_io != types::Switch::Off
     }
 
     /// Whether the feature level rises only at an operator's command.

@@ -1,7 +1,6 @@
 //! Builds a [`Config`] from the values of the table.
 
 use std::ffi::OsString;
-use std::time::Duration;
 
 use coracle_control::FeatureLevel;
 use coracle_engine::NodeInfo;
@@ -11,11 +10,8 @@ use super::core_count::CoreCount;
 use super::listed::Listed;
 use super::sources::{Sources, missing};
 use super::table::{Given, Values};
-use super::types::{NodeEntry, PortText, SettingType, Switch};
-use super::{
-    CheckpointConfig, Config, Flags, RaftConfig, ScriptConfig, Setting, WalConfig, addresses,
-    defaults, security,
-};
+use super::types::{NodeEntry, PortText, SettingType};
+use super::{Config, Flags, Setting, addresses, defaults, security};
 use crate::fatal::Fatal;
 use crate::password::Password;
 use crate::security::{LiveSecurity, PasswordFile};
@@ -58,15 +54,11 @@ pub(super) fn resolve(
         zone: zone_name(&values.zone),
         maxclients: values.maxclients,
         has_auto_cores: sources.has_auto_cores,
-        scripts: values.scripts(),
         maxmemory_bytes: values.maxmemory.0,
         value_cache_bytes: values.value_cache.0,
         prefault_bytes: values.prefault.0,
         replaces_disk: values.replaces_disk.iter().map(|disk| disk.0).collect(),
         maxdisk_bytes: values.maxdisk.0,
-        wal: values.wal(),
-        checkpoint: values.checkpoint(),
-        raft: values.raft(),
         settings: in_effect(&sources, &values, password_line),
         warnings: sources.warnings,
         given: sources.given,
@@ -94,46 +86,9 @@ impl Config {
         self.map = self.listed.first_map(self.map.bucket_count(), self.map.group_count())?;
         self.values = Values::new(&self.given);
         self.cores = self.values.cores.0.clone();
-        self.scripts = self.values.scripts();
         self.maxmemory_bytes = self.values.maxmemory.0;
         self.value_cache_bytes = self.values.value_cache.0;
         self.validate()
-    }
-}
-
-impl Values {
-    const fn scripts(&self) -> ScriptConfig {
-        ScriptConfig {
-            time_ms: self.script_time_ms,
-            memory_bytes: self.script_memory.0,
-            cache_bytes: self.script_cache.0,
-            threads: self.script_threads,
-        }
-    }
-
-    const fn wal(&self) -> WalConfig {
-        WalConfig {
-            segment_bytes: self.wal_segment_size.0,
-            direct_io: !matches!(self.wal_direct_io, Switch::Off),
-            bytes_min: self.wal_min_size.0,
-            bytes_max: self.wal_max_size.0,
-            scrub_seconds: self.wal_scrub_interval,
-        }
-    }
-
-    fn checkpoint(&self) -> CheckpointConfig {
-        let period = Duration::from_secs(self.checkpoint_period.into());
-        CheckpointConfig { bytes: self.checkpoint_bytes.0, period }
-    }
-
-    const fn raft(&self) -> RaftConfig {
-        RaftConfig {
-            tick_ms: self.raft_tick_ms,
-            election_ticks: self.raft_election_ticks,
-            heartbeat_ticks: self.raft_heartbeat_ticks,
-            check_seconds: self.raft_check_interval,
-            has_leases: self.raft_lease_reads,
-        }
     }
 }
 

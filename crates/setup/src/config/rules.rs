@@ -9,7 +9,7 @@ use coracle_wal::Options;
 
 use super::core_count::CORE_SEGMENTS;
 use super::row::in_range;
-use super::{ByteSize, Config, WalConfig};
+use super::{ByteSize, Config};
 use crate::fatal::Fatal;
 use crate::{data_dir, logging};
 
@@ -62,7 +62,7 @@ impl Config {
 
     /// The valid values of `maxdisk` beside 0.
     pub fn maxdisk_range(&self) -> std::ops::RangeInclusive<u64> {
-        CORE_SEGMENTS * u64::from(self.core_count()) * self.wal.segment_bytes..=1 << 50
+        CORE_SEGMENTS * u64::from(self.core_count()) * self.values().wal_segment_size.0..=1 << 50
     }
 
     /// The ranges that depend on other settings. Constant ones are in the table.
@@ -78,8 +78,13 @@ impl Config {
             0,
             self.maxmemory_bytes,
         )?;
-        self.wal.validate_segment_size()?;
-        size_in_range("wal.max_size", self.wal.bytes_max, 4 * self.wal.segment_bytes, 1 << 50)?;
+        validate_segment_size(self.values().wal_segment_size.0)?;
+        size_in_range(
+            "wal.max_size",
+            self.values().wal_max_size.0,
+            4 * self.values().wal_segment_size.0,
+            1 << 50,
+        )?;
         if self.maxdisk_bytes > 0 {
             let (min, max) = self.maxdisk_range().into_inner();
             let maxdisk = "maxdisk (twelve segments per core, or 0)";
@@ -92,10 +97,10 @@ impl Config {
         in_range("the number of disks in replaces_disk (three nodes at least)", lost, 0..=most)?;
         let half = if self.maxdisk_bytes > 0 { self.maxdisk_bytes / cores / 2 } else { 1 << 50 };
         let min_size = "wal.min_size (at most half of a core's part of maxdisk)";
-        size_in_range(min_size, self.wal.bytes_min, 0, half)?;
-        let heartbeat_max = ((self.raft.election_ticks - 1) / 2).max(1);
+        size_in_range(min_size, self.values().wal_min_size.0, 0, half)?;
+        let heartbeat_max = ((self.values().raft_election_ticks - 1) / 2).max(1);
         let heartbeat = "raft.heartbeat_ticks (less than half of raft.election_ticks)";
-        in_range(heartbeat, self.raft.heartbeat_ticks, 1..=heartbeat_max)
+        in_range(heartbeat, self.values().raft_heartbeat_ticks, 1..=heartbeat_max)
     }
 
     /// Ports of one node must not run into each other or past 65535.
@@ -175,34 +180,31 @@ impl Config {
     }
 }
 
-impl WalConfig {
-    /// Largest segment file.
-    const SEGMENT_BYTES_MAX: u64 = 1 << 30;
+/// Largest segment file.
+const SEGMENT_BYTES_MAX: u64 = 1 << 30;
 
-    /// Whether segments of `segment_bytes` take the largest command.
-    fn takes_commands(segment_bytes: u64) -> bool {
-        let options = Options { segment_bytes, ..Options::default() };
-        options.validate().is_ok() && options.payload_bytes_max() >= ENTRY_BYTES_MAX
-    }
+/// Whether segments of `segment_bytes` take the largest command.
+fn takes_commands(segment_bytes: u64) -> bool {
+    let options = Options { segment_bytes, ..Options::default() };
+    options.validate().is_ok() && options.payload_bytes_max() >= ENTRY_BYTES_MAX
+}
 
-    fn validate_segment_size(&self) -> Result<(), Fatal> {
-        let size = self.segment_bytes;
-        if size > Self::SEGMENT_BYTES_MAX || !Self::takes_commands(size) {
-            let mut sizes = (1..).map(|mebibytes| mebibytes << 20);
-            let min = sizes.find(|&size| Self::takes_commands(size)).expect("large ones do");
-            let (min, max) = (ByteSize(min), ByteSize(Self::SEGMENT_BYTES_MAX));
-            let (size, largest) = (ByteSize(size), ByteSize(COMMAND_BYTES_MAX as u64));
-            return Err(Fatal::usage(
-                "wal.segment_size is impossible",
-                format!(
-                    "it is {size}, but must be a multiple of 4096 bytes from {min} to {max}: a \
-                     segment must take the largest command, which is {largest}"
-                ),
-                "set wal.segment_size (--wal-segment-size) to a size in this range",
-            ));
-        }
-        Ok(())
+fn validate_segment_size(size: u64) -> Result<(), Fatal> {
+    if size > SEGMENT_BYTES_MAX || !takes_commands(size) {
+        let mut sizes = (1..).map(|mebibytes| mebibytes << 20);
+        let min = sizes.find(|&size| takes_commands(size)).expect("large ones do");
+        let (min, max) = (ByteSize(min), ByteSize(SEGMENT_BYTES_MAX));
+        let (size, largest) = (ByteSize(size), ByteSize(COMMAND_BYTES_MAX as u64));
+        return Err(Fatal::usage(
+            "wal.segment_size is impossible",
+            format!(
+                "it is {size}, but must be a multiple of 4096 bytes from {min} to {max}: a \
+                 segment must take the largest command, which is {largest}"
+            ),
+            "set wal.segment_size (--wal-segment-size) to a size in this range",
+        ));
     }
+    Ok(())
 }
 
 fn size_in_range(what: &str, value: u64, min: u64, max: u64) -> Result<(), Fatal> {

@@ -7,7 +7,7 @@ use serde::de::{Deserialize, Deserializer, Error, Visitor};
 
 /// A number of bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct ByteSize(pub(crate) u64);
+pub struct ByteSize(pub u64);
 
 /// The units in which sizes are shown, from the largest.
 const UNITS: [(&str, u64); 5] =

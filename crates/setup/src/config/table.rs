@@ -190,13 +190,13 @@ settings! { |given|
     pub(super) notify_keyspace_events: Events = Events::default();
     /// Milliseconds after which a Lua script is stopped
     #[arg(value_name = "MS")]
-    pub(super) script_time_ms: u32 = 30_000, range 1..=60_000;
+    pub script_time_ms: u32 = 30_000, range 1..=60_000;
     /// Memory that one Lua script may use. If this is not set, one at a time may use more
-    pub(super) script_memory: ByteSize = mib(64), range mib(1)..=mib(4096);
+    pub script_memory: ByteSize = mib(64), range mib(1)..=mib(4096);
     /// Memory for the text of cached Lua scripts
-    pub(super) script_cache: ByteSize = mib(16), range mib(2)..=mib(4096);
+    pub script_cache: ByteSize = mib(16), range mib(2)..=mib(4096);
     /// Threads that run Lua scripts, beside one for large ones [default: one per core, at least 2]
-    pub(super) script_threads: u32 = core_count.get().clamp(2, 256).into(), range 1..=256;
+    pub script_threads: u32 = core_count.get().clamp(2, 256).into(), range 1..=256;
     /// Memory budget of the node, for example 4GiB or 4gb: writes that add data are refused at
     /// seven eighths of it; 0 for the default [default: half of the machine's memory or 1GiB per
     /// core, at most three quarters of it or of the cgroup's limit]
@@ -222,40 +222,40 @@ settings! { |given|
     /// Form of log lines
     pub log_format: LogFormat = LogFormat::Text;
     /// Size of one log segment, from 10MiB to 1GiB
-    pub(super) wal_segment_size: ByteSize = mib(64);
+    pub wal_segment_size: ByteSize = mib(64);
     /// Whether the log bypasses the page cache; auto does where it can
     pub(super) wal_direct_io: Switch = Switch::Auto;
     /// Size up to which the log files of each core are made before the node serves. The first
     /// writes of a new node are slower without them [default: 0, one segment]
-    pub(super) wal_min_size: ByteSize = ByteSize(0);
+    pub wal_min_size: ByteSize = ByteSize(0);
     /// Size that the files of each core's log keep, at least four segments; more if the values in
     /// use need it [default: sixteen segments]
     pub(super) wal_max_size: ByteSize = ByteSize(wal_segment_size.0.saturating_mul(16));
     /// Seconds in which each value in the log is read again, to find damage while other replicas
     /// still have the value; 0: never [default: 604800, a week]
     #[arg(value_name = "SECONDS")]
-    pub(super) wal_scrub_interval: u32 = 7 * DAY_SECONDS, range 0..=365 * DAY_SECONDS;
+    pub wal_scrub_interval: u32 = 7 * DAY_SECONDS, range 0..=365 * DAY_SECONDS;
     /// Bytes appended to the log of a core between two checkpoints; more if the index or the
     /// collections are large, less if the log has no room for so much [default: 128MiB]
     pub(super) checkpoint_bytes: ByteSize = mib(128), range mib(1)..=ByteSize(1 << 50);
     /// Longest time in seconds between two checkpoints if anything is written, plus one for each
     /// MiB of collections [default: 300]
     #[arg(value_name = "SECONDS")]
-    pub(super) checkpoint_period: u32 = 300, range 1..=DAY_SECONDS;
+    pub checkpoint_period: u32 = 300, range 1..=DAY_SECONDS;
     /// Length of a tick in milliseconds
     #[arg(value_name = "MS")]
-    pub(super) raft_tick_ms: u32 = 25, range 5..=1000;
+    pub raft_tick_ms: u32 = 25, range 5..=1000;
     /// Shortest election timeout in ticks; the longest is twice that
-    pub(super) raft_election_ticks: u32 = 20, range 4..=10_000;
+    pub raft_election_ticks: u32 = 20, range 4..=10_000;
     /// Ticks between heartbeats
-    pub(super) raft_heartbeat_ticks: u32 = 4;
+    pub raft_heartbeat_ticks: u32 = 4;
     /// Seconds between two comparisons of what the replicas of a group hold; 0: never
     /// [default: 60]
     #[arg(value_name = "SECONDS")]
-    pub(super) raft_check_interval: u32 = 60, range 0..=DAY_SECONDS;
+    pub raft_check_interval: u32 = 60, range 0..=DAY_SECONDS;
     /// Whether leaders serve reads without asking other nodes, by leases. Safe as long as no node's
     /// clock runs more than 10 % fast or slow [default: false]
-    pub(super) raft_lease_reads: bool = false;
+    pub raft_lease_reads: bool = false;
     /// Nodes that lead all groups as long as they can, for example those near the clients; the same
     /// on every node [default: all, each as many]
     #[arg(value_name = "NODE", value_delimiter = ',')]

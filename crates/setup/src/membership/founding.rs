@@ -97,7 +97,7 @@ fn listen(config: &Config) -> Result<Option<FormerPeer>, Fatal> {
     }
     let is_quick = leads_home(&config.me().host);
     let ticks = if is_quick { LOCAL_REDIAL_TICKS_MAX * 3 } else { REDIAL_TICKS_MAX * 3 / 2 };
-    let tick = Duration::from_millis(config.raft.tick_ms.into());
+    let tick = Duration::from_millis(config.values().raft_tick_ms.into());
     let end = Instant::now() + (tick * ticks).min(LISTEN_MAX);
     while Instant::now() < end {
         for (stream, _) in listeners.iter().filter_map(|listener| listener.accept().ok()) {

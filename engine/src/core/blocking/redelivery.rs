@@ -9,7 +9,7 @@ use crate::core::blocking::holds::Hold;
 use crate::core::blocking::waiter::{Protection, Waiter};
 use crate::planted::{Bug, planted};
 use crate::request::{ClientCommand, Origin, TaskOutcome, limit};
-use crate::{ClientId, Database, RedeliveryCounts, Reply, Token};
+use crate::{ClientId, Database, Reply, Token};
 
 /// Holds of one client. Each is renewed every two seconds.
 const HOLDS_MAX: usize = 16_384;

@@ -34,7 +34,8 @@ impl Clients {
             return;
         }
         let cores = map.cores().filter(|&core| context.peers.reaches(core));
-        let complete = monitors.poll(cores, (PATIENCE_MS / config.raft.tick_ms).max(2).into());
+        let complete =
+            monitors.poll(cores, (PATIENCE_MS / config.values().raft_tick_ms).max(2).into());
         let begun = monitors.open.values_mut().filter(|monitor| monitor.since <= complete);
         for token in begun.filter_map(|monitor| monitor.unanswered.take()).collect::<Vec<_>>() {
             self.reply(token, Reply::OK, context);

@@ -127,7 +127,7 @@ impl PubSub {
         let (config, filter) = (&shared.config, || Arc::clone(&shared.subscriptions));
         let (epoch, memory) =
             (RandomState::new().hash_one(me), config.client_memory_per_core_bytes());
-        let limits = Limits::of_node(config.raft.tick_ms);
+        let limits = Limits::of_node(config.values().raft_tick_ms);
         let mut pubsub = Self {
             broadcast: Broadcast::new(
                 me,

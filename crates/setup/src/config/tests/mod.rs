@@ -60,16 +60,17 @@ fn the_fields_of_the_configuration_have_the_values_of_their_rows() {
          --checkpoint-period 17 --raft-tick-ms 18 --raft-election-ticks 190 \
          --raft-heartbeat-ticks 20 --raft-check-interval 21 --slowlog-log-slower-than 22",
     );
-    let Config { scripts, wal, checkpoint, raft, ref values, .. } = config;
+    let values = config.values();
     assert_eq!([config.maxclients, values.timeout, values.slowlog_max_len], [1, 2, 3]);
-    assert_eq!([scripts.time_ms, scripts.threads], [4, 5]);
-    assert_eq!([scripts.memory_bytes, scripts.cache_bytes], [6 << 20, 7 << 20]);
+    assert_eq!([values.script_time_ms, values.script_threads], [4, 5]);
+    assert_eq!([values.script_memory.0, values.script_cache.0], [6 << 20, 7 << 20]);
     assert_eq!([config.maxmemory_bytes, config.value_cache_bytes], [800 << 20, 9]);
     assert_eq!([config.prefault_bytes, config.maxdisk_bytes], [10, 11 << 30]);
-    assert_eq!([wal.segment_bytes, wal.bytes_min, wal.bytes_max], [12 << 20, 13, 14 << 30]);
-    assert_eq!((wal.scrub_seconds, checkpoint.bytes), (15, 16 << 20));
-    assert_eq!((checkpoint.period.as_secs(), raft.tick_ms, raft.election_ticks), (17, 18, 190));
-    assert_eq!([raft.heartbeat_ticks, raft.check_seconds], [20, 21]);
+    assert_eq!([values.wal_segment_size.0, values.wal_min_size.0], [12 << 20, 13]);
+    assert_eq!([values.wal_max_size.0, values.checkpoint_bytes.0], [14 << 30, 16 << 20]);
+    assert_eq!([values.wal_scrub_interval, values.checkpoint_period], [15, 17]);
+    assert_eq!([values.raft_tick_ms, values.raft_election_ticks], [18, 190]);
+    assert_eq!([values.raft_heartbeat_ticks, values.raft_check_interval], [20, 21]);
     assert_eq!(values.slowlog_log_slower_than, 22);
 }
 
@@ -218,8 +219,7 @@ fn the_bound_of_the_log_follows_its_segments() {
         ("[wal]\nsegment_size = \"32MiB\"\nmax_size = \"1GiB\"", 1024),
     ] {
         let config = minimal(extra).expect(extra);
-        let log = config.wal_per_core(config.maxdisk_bytes);
-        assert_eq!(log.bytes_max, mebibytes << 20, "{extra}");
+        assert_eq!(config.wal_per_core_bytes(config.maxdisk_bytes), mebibytes << 20, "{extra}");
     }
 }
 
@@ -236,8 +236,9 @@ fn segments_take_the_largest_command() {
             assert!(text.contains("from 10MiB to 1GiB"), "{text}");
         }
     }
-    let smallest = minimal("[wal]\nsegment_size = \"10MiB\"").expect("valid").wal;
-    let options = smallest.options(coracle_wal::Identity::default());
+    let smallest = minimal("[wal]\nsegment_size = \"10MiB\"").expect("valid");
+    let segment_bytes = smallest.values().wal_segment_size.0;
+    let options = coracle_wal::Options { segment_bytes, ..Default::default() };
     assert!(options.payload_bytes_max() >= COMMAND_BYTES_MAX, "{options:?}");
 }
 

@@ -158,8 +158,9 @@ fn a_restart_takes_its_identity_from_the_directory() {
 
 #[test]
 fn defaults_follow_the_cores_of_the_cluster() {
-    let sized =
-        |it: &Config| (it.cores.clone(), it.maxmemory_bytes, it.value_cache_bytes, it.scripts);
+    let sized = |it: &Config| {
+        (it.cores.clone(), it.maxmemory_bytes, it.value_cache_bytes, it.values().script_threads)
+    };
     for extra in ["", "maxmemory = \"1GiB\"\nscript_threads = 1", "value_cache = \"1MiB\""] {
         let mut joined = bare(&format!("join = [\"db1\"]\n{extra}")).expect(extra);
         joined.adopt_cores(4).expect(extra);
