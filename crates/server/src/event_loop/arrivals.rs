@@ -56,7 +56,11 @@ impl EventLoop {
     /// Reserves files for this core's log and links, and takes them from clients if it has to.
     pub(super) fn reserve_files(&mut self, now: WallMillis) {
         let limit = &self.shared.client_limit;
-        limit.reserve(self.me.core, self.storage.file_count(), self.peers.link_count());
+        limit.reserve(
+            self.me.core,
+            self.storage.driver.wal().file_count(),
+            self.peers.link_count(),
+        );
         if self.shared.clients().saturating_sub(SPARED_CLIENTS) > limit.room() {
             self.with_clients(now, Clients::close_newest);
         }

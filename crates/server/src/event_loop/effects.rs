@@ -25,9 +25,9 @@ impl EventLoop {
         effects.batch.into_iter().for_each(|batch| self.trace.sealed(batch, Instant::now));
         self.core.share_memory(self.shared.memory.data());
         memory::limit_loads(effects, &self.core, &self.shared);
-        self.storage.execute(effects);
+        self.storage.driver.execute(effects);
         if let Some((bytes, is_urgent)) = self.peers.take_trailer() {
-            self.storage.set_trailer(bytes, is_urgent);
+            self.storage.driver.set_trailer(bytes, is_urgent);
         }
         self.storage.submit(&mut self.ring);
         self.pass_on(effects);
@@ -39,9 +39,9 @@ impl EventLoop {
         }
         each(&mut effects.room_requests, |it| self.clients.correct_room(it, &mut self.core));
         self.storage.read(effects, &mut self.ring, &mut self.core);
-        self.again |= self.storage.upkeep(&mut self.core);
+        self.again |= self.storage.driver.upkeep(&mut self.core);
         self.run_pubsub(now);
-        self.peers.set_position(self.storage.position());
+        self.peers.set_position(self.storage.driver.wal().records_end().get());
         self.with_peers(Peers::flush);
         self.with_clients(now, Clients::flush);
         self.memory.publish(self.me.core, self.clients.held(), &self.shared);

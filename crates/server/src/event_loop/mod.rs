@@ -192,7 +192,7 @@ impl EventLoop {
             {
                 return self.storage.stop(&mut self.ring, &mut self.core);
             }
-            if self.storage.is_latched() {
+            if self.storage.driver.wal().is_latched() {
                 return Err(Fatal::new(Exit::DiskError, "the log failed", "see the log lines", ""));
             }
         }
@@ -296,8 +296,8 @@ impl EventLoop {
             Event::Written { key, result, buf } => {
                 let (ring, core) = (&mut self.ring, &mut self.core);
                 let durable = self.storage.written(key, result, buf, ring, core)?;
-                self.trace.samples.add(Stage::LogWrite, self.storage.last_write_time());
-                self.meter.log_written(self.storage.last_write_time());
+                self.trace.samples.add(Stage::LogWrite, self.storage.driver.last_write_time());
+                self.meter.log_written(self.storage.driver.last_write_time());
                 durable.into_iter().for_each(|batch| self.trace.durable(batch));
             }
             Event::Read { key, result, buf } => {
@@ -436,7 +436,8 @@ impl EventLoop {
             self.clock_warnings.tick(&clocks, delay_ms, Instant::now());
         }
         self.unknown_entries.tick(&self.core);
-        let (mut clients, disk) = (self.clients.usage(&self.pubsub), self.storage.disk_use());
+        let (mut clients, disk) =
+            (self.clients.usage(&self.pubsub), self.storage.driver.disk_use());
         clients.bytes += self.monitors.bytes() + self.core.withheld_bytes() as u64;
         clients.tracking = self.tracking.usage();
         clients.journal_bytes = self.core.journal_bytes() as u64;
@@ -488,6 +489,6 @@ impl EventLoop {
     /// the next start is as short as it can be.
     fn shorten_next_start(&mut self) -> bool {
         let is_overdue = self.shutdown.are_checkpoints_overdue();
-        !self.storage.shortens_start() || is_overdue
+        !self.storage.driver.shortens_start() || is_overdue
     }
 }

@@ -28,7 +28,8 @@ const STOP_PATIENCE: Duration = Duration::from_secs(5);
 
 /// The write-ahead log of one core, and its I/O in flight.
 pub(super) struct Storage {
-    driver: Driver<RealDisk>,
+    /// Calls that need neither the ring nor the time go to it directly.
+    pub(super) driver: Driver<RealDisk>,
     /// The driver's time counts from here.
     began: Instant,
     /// The ring's handles on segments.
@@ -70,27 +71,6 @@ impl Storage {
     /// See [`Driver::wake_at`].
     pub(super) fn wake_at(&self, core: &Core) -> Option<Instant> {
         self.driver.wake_at(core).map(|at| self.began + at)
-    }
-
-    /// Latency of the write that completed last.
-    pub(super) const fn last_write_time(&self) -> Duration {
-        self.driver.last_write_time()
-    }
-
-    /// Executes the core's effects on the log, except loads and reads.
-    pub(super) fn execute(&mut self, effects: &mut Effects) {
-        self.driver.execute(effects);
-    }
-
-    /// Advances the core's checkpoint and the garbage collection of old segments, as far as is due.
-    /// Returns whether more is due already.
-    pub(super) fn upkeep(&mut self, core: &mut Core) -> bool {
-        self.driver.upkeep(core)
-    }
-
-    /// During shutdown: whether work remains that shortens recovery at the next start.
-    pub(super) fn shortens_start(&mut self) -> bool {
-        self.driver.shortens_start()
     }
 
     /// Submits the pending writes to the ring, and the pending jobs to the background executor.
@@ -160,31 +140,6 @@ impl Storage {
         }
         self.background.nudge();
         self.driver.tick(core, self.began.elapsed());
-    }
-
-    /// The end of the durable records.
-    pub(super) fn position(&self) -> u64 {
-        self.driver.wal().records_end().get()
-    }
-
-    /// See [`Driver::set_trailer`].
-    pub(super) fn set_trailer(&mut self, bytes: &[u8], is_urgent: bool) {
-        self.driver.set_trailer(bytes, is_urgent);
-    }
-
-    /// The segments that are open.
-    pub(super) fn file_count(&self) -> usize {
-        self.driver.wal().file_count()
-    }
-
-    /// Disk usage of the log.
-    pub(super) fn disk_use(&self) -> DiskUse {
-        self.driver.disk_use()
-    }
-
-    /// Whether the log has failed: nothing is acknowledged any more.
-    pub(super) const fn is_latched(&self) -> bool {
-        self.driver.wal().is_latched()
     }
 
     /// Submits the reads that the core asks for, and logs the driver's events.
