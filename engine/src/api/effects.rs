@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use coracle_control::Configuration;
-use coracle_raft::{BatchSeq, GroupId, LogIndex};
+use coracle_raft::{BatchSeq, GroupId, LoadRange, LogIndex};
 
 use crate::{
-    CheckpointWork, CoreAddr, Divergence, Document, EventReader, Job, Load, NewLeader, NodeQuery,
+    CheckpointWork, CoreAddr, Divergence, Document, EventReader, Job, NewLeader, NodeQuery,
     PeerMessage, Publication, ReadValue, RepairNews, Reply, RoomRequest, ScanSegment,
     StoredDocument, Token,
 };
@@ -56,8 +56,9 @@ pub struct Effects {
     pub events: Vec<EventBatch>,
     /// Commands to execute off the core's thread. Each must be answered.
     pub jobs: Vec<Job>,
-    /// Log entries to read from the disk.
-    pub loads: Vec<Load>,
+    /// Log entries to read from the disk. Each load is answered by
+    /// [`Input::EntriesLoaded`](crate::Input::EntriesLoaded) with the same group and first index.
+    pub loads: Vec<(GroupId, LoadRange)>,
     /// Leader changes, to be logged.
     pub leaders: Vec<NewLeader>,
     /// Divergences between replicas, to be logged.

@@ -156,7 +156,7 @@ pub enum Input {
     },
     /// Answer to a [`Job`].
     JobDone(JobDone),
-    /// Answer to a [`Load`].
+    /// Answer to one of [`Effects::loads`](crate::Effects::loads).
     EntriesLoaded {
         /// The group of the log.
         group: GroupId,
@@ -165,20 +165,6 @@ pub enum Input {
         /// Contiguous entries from `first` (at least one), or why they cannot be read.
         entries: Result<Vec<Entry>, String>,
     },
-}
-
-/// A request for log entries that are no longer in memory; answered by
-/// [`Input::EntriesLoaded`] with the same group and first index.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Load {
-    /// The group of the log.
-    pub group: GroupId,
-    /// First entry wanted.
-    pub first: LogIndex,
-    /// Last entry wanted (inclusive).
-    pub last: LogIndex,
-    /// Stop after the entry that reaches this many bytes; at least one entry is returned.
-    pub bytes_max: usize,
 }
 
 /// A request for one record of the core's own log; answered by [`Input::ValueRead`]. A record that

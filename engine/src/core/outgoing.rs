@@ -2,20 +2,18 @@
 //!
 //! Not here: the outcomes of commands, which the core routes first (`request::Outbox`).
 
-use coracle_raft::{BatchSeq, GroupId, Message};
+use coracle_raft::{BatchSeq, GroupId, LoadRange, Message};
 
 use crate::api::peer::PeerMessage;
 use crate::api::signal::Signal;
 use crate::group::signal_queue::SignalQueue;
-use crate::{
-    ClusterMap, CoreAddr, Divergence, Document, Effects, Load, RepairNews, StoredDocument,
-};
+use crate::{ClusterMap, CoreAddr, Divergence, Document, Effects, RepairNews, StoredDocument};
 
 /// Messages, read requests and events that were produced since the last drain.
 pub(super) struct Outgoing {
     sends: Vec<(CoreAddr, PeerMessage)>,
     signals: SignalQueue,
-    loads: Vec<Load>,
+    loads: Vec<(GroupId, LoadRange)>,
     repairs: Vec<RepairNews>,
     divergences: Vec<Divergence>,
     released: Vec<(GroupId, BatchSeq)>,
@@ -82,8 +80,8 @@ impl Outgoing {
     }
 
     /// Asks the driver to read log entries from the disk.
-    pub(super) fn load(&mut self, load: Load) {
-        self.loads.push(load);
+    pub(super) fn load(&mut self, group: GroupId, range: LoadRange) {
+        self.loads.push((group, range));
     }
 
     pub(super) fn report_repair(&mut self, news: RepairNews) {
@@ -102,7 +100,7 @@ impl Outgoing {
 
     /// Drops the loads and releases of a deleted replica, which must not reach its successor.
     pub(super) fn forget(&mut self, id: GroupId) {
-        self.loads.retain(|load| load.group != id);
+        self.loads.retain(|(group, _)| *group != id);
         self.released.retain(|&(group, _)| group != id);
     }
 

@@ -35,7 +35,6 @@ use coracle_raft::{
     Role, Term,
 };
 
-use crate::Load;
 use crate::command::Command;
 use crate::command::two_phase::is_one_of_several;
 use crate::group::backlog::entry_locations::EntryLocations;
@@ -348,11 +347,7 @@ impl Group {
     #[inline(never)]
     fn hand_out_rest(&mut self, turn: &mut Turn<'_, '_>) {
         let (group, ready) = (self.id, &mut *turn.ready);
-        for load in ready.loads.drain(..) {
-            let load =
-                Load { group, first: load.first, last: load.last, bytes_max: load.bytes_max };
-            turn.effects.loads.push(load);
-        }
+        turn.effects.loads.extend(ready.loads.drain(..).map(|range| (group, range)));
         for read in ready.reads.drain(..) {
             match read.index {
                 Some(index) => self.reads.confirmed(read.context, index, self.applied()),

@@ -5,8 +5,8 @@ mod disk_use;
 use std::io;
 use std::time::Duration;
 
-use coracle_engine::{Core, DiskSpace, Drain, Effects, Input, Load, LogWriter};
-use coracle_raft::{BatchSeq, GroupId, HardState, Incarnation, LoadRange, LogLocation, Record};
+use coracle_engine::{Core, DiskSpace, Drain, Effects, Input, LogWriter};
+use coracle_raft::{BatchSeq, GroupId, HardState, Incarnation, LogLocation, Record};
 use coracle_wal::{AlignedBuf, Disk, SegmentDone, SegmentId, Wal, WalError, WriteOp};
 
 pub use self::disk_use::DiskUse;
@@ -195,8 +195,8 @@ impl<D: Disk> Driver<D> {
 
     #[inline(never)]
     fn start_reads(&mut self, effects: &mut Effects, core: &mut Core) {
-        for Load { group, first, last, bytes_max } in effects.loads.drain(..) {
-            if let Some(loaded) = self.log.load(group, LoadRange { first, last, bytes_max }) {
+        for (group, range) in effects.loads.drain(..) {
+            if let Some(loaded) = self.log.load(group, range) {
                 core.handle(input_of(loaded));
             }
         }

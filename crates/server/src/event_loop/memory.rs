@@ -70,7 +70,7 @@ impl CoreMemory {
 
 /// Shortens loads of entries, because after a restart all groups of the core load at once.
 pub(super) fn limit_loads(effects: &mut Effects, core: &Core, shared: &Shared) {
-    for load in &mut effects.loads {
+    for (_, load) in &mut effects.loads {
         let map = &core.config().map;
         let groups = map.group_count().div_ceil(core.config().core_count().into());
         let share = shared.config.replay_per_core_bytes() / u64::from(groups);

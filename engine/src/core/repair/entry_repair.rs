@@ -15,7 +15,7 @@
 //! A replica that cannot read what it is asked for says so, and asks no other replica.
 
 use coracle_raft::{
-    Entry, EntryKind, GroupId, LogIndex, LogPosition, NodeId, Payload, Raft, Role, Term,
+    Entry, EntryKind, GroupId, LoadRange, LogIndex, LogPosition, NodeId, Payload, Raft, Role, Term,
 };
 
 use crate::api::peer::{EntriesAnswer, EntriesWanted, PeerMessage};
@@ -24,7 +24,7 @@ use crate::core::leaders::leadership;
 use crate::core::repair::replica_query::{Query, ReplicaCursor};
 use crate::planted::{Bug, planted};
 use crate::sorted::SortedMap;
-use crate::{CoreAddr, Load, RepairNews};
+use crate::{CoreAddr, RepairNews};
 
 /// Entries of one answer.
 const COUNT_MAX: usize = 1024;
@@ -357,7 +357,7 @@ impl EntryRepairs {
         }
         let last = last_of(raft, first, last.min(raft.last_on_disk_only()));
         self.lending.push(Lending { to: from, id, group, first, last });
-        ctx.outgoing.load(Load { group, first, last, bytes_max: BYTES_MAX });
+        ctx.outgoing.load(group, LoadRange { first, last, bytes_max: BYTES_MAX });
     }
 
     /// Answers the replicas that want these entries; without any, they cannot be read here.
