@@ -1,10 +1,11 @@
 //! Collects the signals of all groups of a core, for one message to each peer core.
 
-use coracle_raft::{GroupId, Message, Payload};
+use coracle_raft::{GroupId, Message};
 
 use crate::api::peer::PeerMessage;
 use crate::api::signal::Signal;
 use crate::sorted::SortedMap;
+use crate::values::bytes::checksummed;
 use crate::{ClusterMap, CoreAddr};
 
 /// Bytes for one core between two drains. More are dropped, as a network may drop them.
@@ -63,8 +64,7 @@ impl SignalQueue {
             return;
         }
         for (&core, bytes) in self.by_core.iter_mut().filter(|(_, bytes)| !bytes.is_empty()) {
-            let payload = Payload::new(bytes.as_slice(), coracle_crc::crc32c(bytes));
-            sends.push((core, PeerMessage::Signals(payload)));
+            sends.push((core, PeerMessage::Signals(checksummed(bytes))));
             bytes.clear();
         }
     }

@@ -18,6 +18,7 @@ use crate::store::{
     Bucket, DropQueue, Item, LiveBytes, LogClock, Part, SMALL_VALUE_BYTES, Staged, Tables, Value,
     ValueRef, ViewId, item_digest,
 };
+use crate::values::bytes::checksummed;
 use crate::values::cache::Cache;
 use crate::values::located::{Located, Wanted};
 use crate::{BucketId, FeatureLevel, Slice};
@@ -150,11 +151,6 @@ impl<'a> Piece<'a> {
     }
 }
 
-fn payload(bytes: Vec<u8>) -> Payload {
-    let checksum = coracle_crc::crc32c(&bytes);
-    Payload::new(bytes, checksum)
-}
-
 impl Begin {
     pub(crate) fn encode(&self) -> Payload {
         let (at, LogClock { log, ahead }) = (self.at, self.clock);
@@ -169,7 +165,7 @@ impl Begin {
             bytes.extend_from_slice(&word.to_le_bytes());
         }
         bytes.extend(ahead.iter().flat_map(|ahead| ahead.to_le_bytes()));
-        payload(bytes)
+        checksummed(&bytes)
     }
 }
 
@@ -180,7 +176,7 @@ pub(crate) fn encode_end(bucket: BucketId, index: LogIndex, digest: u64) -> Payl
     bytes.extend_from_slice(&bucket.0.to_le_bytes());
     bytes.extend_from_slice(&index.get().to_le_bytes());
     bytes.extend_from_slice(&digest.to_le_bytes());
-    payload(bytes)
+    checksummed(&bytes)
 }
 
 /// Encodes the membership as of a log's base.
@@ -190,19 +186,19 @@ pub(crate) fn encode_base(base: LogPosition, membership: &Payload) -> Payload {
     bytes.extend_from_slice(&base.term.get().to_le_bytes());
     bytes.extend_from_slice(&base.index.get().to_le_bytes());
     bytes.extend_from_slice(membership.bytes());
-    payload(bytes)
+    checksummed(&bytes)
 }
 
 /// Encodes the result of a consistency check.
 pub(crate) fn encode_standing(ConsistencyState { standing, index }: ConsistencyState) -> Payload {
     let mut bytes = vec![STANDING, standing.code()];
     bytes.extend_from_slice(&index.get().to_le_bytes());
-    payload(bytes)
+    checksummed(&bytes)
 }
 
 /// Encodes the index of a write that was skipped.
 pub(crate) fn encode_skipped(index: LogIndex) -> Payload {
-    payload([&[SKIPPED][..], &index.get().to_le_bytes()].concat())
+    checksummed(&[&[SKIPPED][..], &index.get().to_le_bytes()].concat())
 }
 
 /// Puts together a piece with items or tables.
@@ -236,7 +232,7 @@ pub(crate) fn without_long_values(
         }
         item.write(&mut writer.bytes);
     }
-    Ok(payload(writer.bytes))
+    Ok(checksummed(&writer.bytes))
 }
 
 /// Room for what an item has in a piece beside key and value, and for the head of the piece.
@@ -351,7 +347,7 @@ impl SnapshotReader {
             let len = self.tables.len().min(bytes_max.max(1));
             let mut writer = PieceWriter::new(TABLES, bucket, at.index, ITEM_BYTES + len);
             writer.bytes.extend(self.tables.drain(..len));
-            return Some((payload(writer.bytes), false));
+            return Some((checksummed(&writer.bytes), false));
         }
         if self.items.is_empty() {
             return Some((encode_end(bucket, at.index, self.digest), true));
@@ -390,7 +386,7 @@ impl SnapshotReader {
         self.digest = digest;
         self.items.drain(..count);
         self.fetched.clear();
-        Some((payload(writer.bytes), false))
+        Some((checksummed(&writer.bytes), false))
     }
 
     /// The items of the next piece.

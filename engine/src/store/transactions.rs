@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use coracle_raft::{LogIndex, Payload};
+use coracle_raft::LogIndex;
 
 use crate::SlotId;
 use crate::command::Command;
@@ -20,6 +20,7 @@ use crate::store::digest::item_digest;
 use crate::store::hash::stable_hash;
 use crate::store::item::Item;
 use crate::store::staged::{Piece, Staged};
+use crate::values::bytes::checksummed;
 
 /// What a record costs beside its content.
 const RECORD_BYTES: usize = 128;
@@ -213,7 +214,7 @@ impl Transactions {
         let (prepared, decided) = (long(bytes)?, long(bytes)?);
         for _ in 0..prepared {
             let (txn_id, index, content) = record(bytes)?;
-            let command = Command::parse(Payload::new(content, coracle_crc::crc32c(content)));
+            let command = Command::parse(checksummed(content));
             table.prepare(txn_id, index, command.filter(|it| it.op() == Op::Prepare)?);
         }
         for _ in 0..decided {

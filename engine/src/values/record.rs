@@ -6,6 +6,7 @@
 use coracle_raft::{LogIndex, Payload};
 
 use crate::BucketId;
+use crate::values::bytes::checksummed;
 
 /// Bytes before the key.
 pub(crate) const HEADER_BYTES: usize = 18;
@@ -44,8 +45,7 @@ impl<'a> ValueRecord<'a> {
         bytes.extend_from_slice(&self.bucket.0.to_le_bytes());
         bytes.extend_from_slice(self.key);
         bytes.extend_from_slice(self.value);
-        let checksum = coracle_crc::crc32c(&bytes);
-        Payload::new(bytes, checksum)
+        checksummed(&bytes)
     }
 }
 

@@ -12,6 +12,7 @@ use crate::core::control::report::Report;
 use crate::core::delays::Condition;
 use crate::core::memory_reports::MemoryLevel;
 use crate::group::proposals::term_ends::TermEnd;
+use crate::values::bytes::checksummed;
 use crate::{Document, StoredDocument, UpgradeConsent};
 
 /// The obstacles to a new replica, indexed by their codes in messages.
@@ -150,8 +151,7 @@ impl Control {
             Self::Document { stored, .. } => bytes.extend_from_slice(&stored.bytes),
             _ => {}
         }
-        let checksum = coracle_crc::crc32c(&bytes);
-        Payload::new(bytes, checksum)
+        checksummed(&bytes)
     }
 
     /// Decodes untrusted bytes; `None` if they are malformed.

@@ -7,6 +7,7 @@ use crate::core::context::Context;
 use crate::group::Group;
 use crate::planted::{Bug, planted};
 use crate::store::LOG_TIME;
+use crate::values::bytes::checksummed;
 use crate::{CoreAddr, DiskSpace, WallMillis};
 
 /// The content of [`PeerMessage::Times`].
@@ -29,8 +30,7 @@ impl Times {
             bytes.extend_from_slice(&term.get().to_le_bytes());
             bytes.extend_from_slice(&log.to_le_bytes());
         }
-        let checksum = coracle_crc::crc32c(&bytes);
-        Payload::new(bytes, checksum)
+        checksummed(&bytes)
     }
 
     fn parse(bytes: &[u8]) -> Option<Self> {

@@ -14,6 +14,7 @@ use coracle_raft::{GroupId, LogIndex, NodeId, Payload};
 
 use crate::snapshot::consistency_state::{ConsistencyState, Standing};
 use crate::sorted::{SortedMap, SortedSet};
+use crate::values::bytes::checksummed;
 use crate::{BucketId, Divergence};
 
 /// Checks whose reports a replica keeps.
@@ -49,8 +50,7 @@ impl DigestReport {
             bytes.push(u8::from(part.is_some()));
             bytes.extend_from_slice(&part.unwrap_or(0).to_le_bytes());
         }
-        let checksum = coracle_crc::crc32c(&bytes);
-        Payload::new(bytes, checksum)
+        checksummed(&bytes)
     }
 
     /// Decodes untrusted bytes in the format of [`DigestReport::encode`].

@@ -3,6 +3,7 @@
 use coracle_raft::{GroupId, LogIndex, LogPosition, Payload, Term};
 
 use crate::BucketId;
+use crate::values::bytes::checksummed;
 
 /// Bytes of a bucket's row: number u16, term u64, index u64.
 const ROW_BYTES: usize = 18;
@@ -23,8 +24,7 @@ impl Held {
             bytes.extend_from_slice(&at.term.get().to_le_bytes());
             bytes.extend_from_slice(&at.index.get().to_le_bytes());
         }
-        let checksum = coracle_crc::crc32c(&bytes);
-        Payload::new(bytes, checksum)
+        checksummed(&bytes)
     }
 
     /// Decodes untrusted bytes in the format of [`Held::encode`].

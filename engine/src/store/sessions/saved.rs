@@ -2,6 +2,7 @@
 
 use coracle_raft::Payload;
 
+use crate::values::bytes::checksummed;
 use crate::{Reply, Slice};
 
 const NULL: u8 = 0;
@@ -41,7 +42,7 @@ impl SavedReply {
             Reply::Status("OK") => Self::Ok,
             Reply::Null => Self::Null,
             Reply::Integer(number) => Self::Integer(*number),
-            _ => Self::Encoded(Box::new(payload(&encode_reply(reply)))),
+            _ => Self::Encoded(Box::new(checksummed(&encode_reply(reply)))),
         }
     }
 
@@ -98,10 +99,6 @@ pub(crate) fn append_reply(reply: &Reply, out: &mut Vec<u8>) {
 /// Takes one such reply from the front of untrusted bytes.
 pub(crate) fn take_reply(bytes: &mut &[u8]) -> Option<Reply> {
     read(bytes, SCRIPT_DEPTH_MAX, &|value, _| Reply::Bulk(value.to_vec()))
-}
-
-fn payload(bytes: &[u8]) -> Payload {
-    Payload::new(bytes, coracle_crc::crc32c(bytes))
 }
 
 fn write(reply: &Reply, out: &mut Vec<u8>) {
