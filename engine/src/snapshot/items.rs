@@ -6,6 +6,7 @@ use coracle_raft::LogIndex;
 
 use crate::store::collection::{TreeLimits, decode_rows, encode_rows};
 use crate::store::{Collection, Editor, Garbage, Item, Kind, Pair, Value};
+use crate::values::bytes::{take_u32, take_u64};
 
 /// Stands for the length of a value that is a record of its own.
 const APART: u32 = u32::MAX;
@@ -18,34 +19,6 @@ const MORE_ROWS: u32 = u32::MAX - 2;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Items<'a> {
     pub(super) rest: &'a [u8],
-}
-
-/// A cursor over bytes from a disk or another node: every step may fail.
-pub(super) struct Cursor<'a>(pub(super) &'a [u8]);
-
-impl<'a> Cursor<'a> {
-    fn take(&mut self, len: usize) -> Option<&'a [u8]> {
-        let (head, rest) = self.0.split_at_checked(len)?;
-        self.0 = rest;
-        Some(head)
-    }
-
-    pub(super) fn u16(&mut self) -> Option<u16> {
-        Some(u16::from_le_bytes(self.take(2)?.try_into().ok()?))
-    }
-
-    fn u32(&mut self) -> Option<u32> {
-        Some(u32::from_le_bytes(self.take(4)?.try_into().ok()?))
-    }
-
-    pub(super) fn u64(&mut self) -> Option<u64> {
-        Some(u64::from_le_bytes(self.take(8)?.try_into().ok()?))
-    }
-
-    fn bytes(&mut self) -> Option<&'a [u8]> {
-        let len = self.u32()?;
-        self.take(len as usize)
-    }
 }
 
 /// An item of a piece.
@@ -100,18 +73,18 @@ impl<'a> PieceItem<'a> {
         out.extend_from_slice(&self.checksum.to_le_bytes());
     }
 
-    fn read(cursor: &mut Cursor<'a>) -> Option<Self> {
-        let key = cursor.bytes()?;
-        let value = match cursor.u32()? {
-            APART => PieceValue::Apart(cursor.u32()?),
+    fn read(bytes: &mut &'a [u8]) -> Option<Self> {
+        let key = take_part(bytes)?;
+        let value = match take_u32(bytes)? {
+            APART => PieceValue::Apart(take_u32(bytes)?),
             mark @ (FIRST_ROWS | MORE_ROWS) => {
-                let kind = Kind::from_code(cursor.take(1)?[0])?;
-                PieceValue::Rows { kind, rows: cursor.bytes()?, are_first: mark == FIRST_ROWS }
+                let kind = Kind::from_code(*bytes.split_off_first()?)?;
+                PieceValue::Rows { kind, rows: take_part(bytes)?, are_first: mark == FIRST_ROWS }
             }
-            len => PieceValue::Here(cursor.take(len as usize)?),
+            len => PieceValue::Here(bytes.split_off(..len as usize)?),
         };
-        let (version, expires_at) = (LogIndex::new(cursor.u64()?), cursor.u64()?);
-        Some(Self { key, value, version, expires_at, checksum: cursor.u32()? })
+        let (version, expires_at) = (LogIndex::new(take_u64(bytes)?), take_u64(bytes)?);
+        Some(Self { key, value, version, expires_at, checksum: take_u32(bytes)? })
     }
 
     /// The item with its value from where it is.
@@ -137,16 +110,19 @@ impl<'a> PieceItem<'a> {
     }
 }
 
+/// Takes a length and as many bytes.
+fn take_part<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let len = take_u32(bytes)?;
+    bytes.split_off(..len as usize)
+}
+
 impl<'a> Items<'a> {
     /// The next item; `Err` if the bytes are no item.
     pub(crate) fn next(&mut self) -> Result<Option<PieceItem<'a>>, Malformed> {
         if self.rest.is_empty() {
             return Ok(None);
         }
-        let mut cursor = Cursor(self.rest);
-        let item = PieceItem::read(&mut cursor).ok_or(Malformed)?;
-        self.rest = cursor.0;
-        Ok(Some(item))
+        PieceItem::read(&mut self.rest).map(Some).ok_or(Malformed)
     }
 }
 

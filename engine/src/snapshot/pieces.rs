@@ -12,13 +12,13 @@ use hashbrown::HashMap;
 
 use crate::planted::{Bug, planted};
 use crate::snapshot::consistency_state::{ConsistencyState, Standing};
-use crate::snapshot::items::{Cursor, write_rows};
+use crate::snapshot::items::write_rows;
 pub(crate) use crate::snapshot::items::{Items, Malformed, PieceItem, PieceValue};
 use crate::store::{
     Bucket, DropQueue, Item, LiveBytes, LogClock, Part, SMALL_VALUE_BYTES, Staged, Tables, Value,
     ValueRef, ViewId, item_digest,
 };
-use crate::values::bytes::checksummed;
+use crate::values::bytes::{checksummed, take, take_u64};
 use crate::values::cache::Cache;
 use crate::values::located::{Located, Wanted};
 use crate::{BucketId, FeatureLevel, Slice};
@@ -99,20 +99,20 @@ impl<'a> Piece<'a> {
         Ok(Self::Begin(Begin { level, ..begin }))
     }
 
-    fn read(bytes: &'a [u8]) -> Option<Self> {
-        let (&kind, rest) = bytes.split_first()?;
-        let mut cursor = Cursor(rest);
-        let bucket = |cursor: &mut Cursor<'a>| cursor.u16().map(BucketId);
-        let position = |cursor: &mut Cursor<'a>| {
-            let (term, index) = (Term::new(cursor.u64()?), LogIndex::new(cursor.u64()?));
+    fn read(mut rest: &'a [u8]) -> Option<Self> {
+        let bytes = &mut rest;
+        let kind = *bytes.split_off_first()?;
+        let bucket = |bytes: &mut &[u8]| take(bytes).map(u16::from_le_bytes).map(BucketId);
+        let position = |bytes: &mut &[u8]| {
+            let (term, index) = (Term::new(take_u64(bytes)?), LogIndex::new(take_u64(bytes)?));
             Some(LogPosition { term, index })
         };
         let piece = match kind {
             BEGIN | BEGIN_WITH_LOG_TIME => {
-                let (bucket, at) = (bucket(&mut cursor)?, position(&mut cursor)?);
-                let (log, count) = (cursor.u64()?, cursor.u64()?);
+                let (bucket, at) = (bucket(bytes)?, position(bytes)?);
+                let (log, count) = (take_u64(bytes)?, take_u64(bytes)?);
                 let timed = kind == BEGIN_WITH_LOG_TIME;
-                let ahead = if timed { Some(cursor.u64()?.cast_signed()) } else { None };
+                let ahead = if timed { Some(take_u64(bytes)?.cast_signed()) } else { None };
                 Self::Begin(Begin {
                     bucket,
                     at,
@@ -122,32 +122,33 @@ impl<'a> Piece<'a> {
                 })
             }
             ITEMS => {
-                let (bucket, index) = (bucket(&mut cursor)?, LogIndex::new(cursor.u64()?));
-                return Some(Self::Items { bucket, index, items: Items { rest: cursor.0 } });
+                let (bucket, index) = (bucket(bytes)?, LogIndex::new(take_u64(bytes)?));
+                return Some(Self::Items { bucket, index, items: Items { rest } });
             }
             TABLES => {
-                let (bucket, index) = (bucket(&mut cursor)?, LogIndex::new(cursor.u64()?));
-                return Some(Self::Tables { bucket, index, bytes: cursor.0 });
+                let (bucket, index) = (bucket(bytes)?, LogIndex::new(take_u64(bytes)?));
+                return Some(Self::Tables { bucket, index, bytes: rest });
             }
             END => Self::End {
-                bucket: bucket(&mut cursor)?,
-                index: LogIndex::new(cursor.u64()?),
-                digest: cursor.u64()?,
+                bucket: bucket(bytes)?,
+                index: LogIndex::new(take_u64(bytes)?),
+                digest: take_u64(bytes)?,
             },
             BASE => {
-                let base = position(&mut cursor)?;
-                return Some(Self::Base { base, membership: cursor.0 });
+                let base = position(bytes)?;
+                return Some(Self::Base { base, membership: rest });
             }
-            SKIPPED => Self::Skipped(LogIndex::new(cursor.u64()?)),
+            SKIPPED => Self::Skipped(LogIndex::new(take_u64(bytes)?)),
             STANDING => {
-                let (&code, rest) = cursor.0.split_first()?;
-                cursor.0 = rest;
-                let standing = Standing::from_code(code)?;
-                Self::Standing(ConsistencyState { standing, index: LogIndex::new(cursor.u64()?) })
+                let standing = Standing::from_code(*bytes.split_off_first()?)?;
+                Self::Standing(ConsistencyState {
+                    standing,
+                    index: LogIndex::new(take_u64(bytes)?),
+                })
             }
             _ => return None,
         };
-        cursor.0.is_empty().then_some(piece)
+        rest.is_empty().then_some(piece)
     }
 }
 

@@ -20,7 +20,7 @@ use crate::store::digest::item_digest;
 use crate::store::hash::stable_hash;
 use crate::store::item::Item;
 use crate::store::staged::{Piece, Staged};
-use crate::values::bytes::checksummed;
+use crate::values::bytes::{checksummed, take_u64};
 
 /// What a record costs beside its content.
 const RECORD_BYTES: usize = 128;
@@ -210,8 +210,8 @@ impl Transactions {
 
     /// Decodes the format of [`Self::encode`] from the front of untrusted bytes.
     pub(super) fn decode(bytes: &mut &[u8]) -> Option<Self> {
-        let mut table = Self { floor: long(bytes)?, ..Self::default() };
-        let (prepared, decided) = (long(bytes)?, long(bytes)?);
+        let mut table = Self { floor: take_u64(bytes)?, ..Self::default() };
+        let (prepared, decided) = (take_u64(bytes)?, take_u64(bytes)?);
         for _ in 0..prepared {
             let (txn_id, index, content) = record(bytes)?;
             let command = Command::parse(checksummed(content));
@@ -319,10 +319,6 @@ fn lock_piece(locks: &mut BTreeMap<Box<[u8]>, Lock>, lock: Lock, piece: &Command
 
 fn record<'a>(bytes: &mut &'a [u8]) -> Option<(TransactionId, LogIndex, &'a [u8])> {
     let txn_id = TransactionId::decode(bytes.split_off(..TRANSACTION_ID_BYTES)?)?;
-    let (index, len) = (LogIndex::new(long(bytes)?), usize::try_from(long(bytes)?).ok()?);
+    let (index, len) = (LogIndex::new(take_u64(bytes)?), usize::try_from(take_u64(bytes)?).ok()?);
     Some((txn_id, index, bytes.split_off(..len)?))
-}
-
-fn long(bytes: &mut &[u8]) -> Option<u64> {
-    bytes.split_off(..8)?.try_into().ok().map(u64::from_le_bytes)
 }

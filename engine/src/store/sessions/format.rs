@@ -1,7 +1,8 @@
 //! A session table as bytes, for checkpoints and snapshots (`docs/internals/checkpoint-format.md`).
 
-use crate::store::sessions::saved::{SavedReply, take};
+use crate::store::sessions::saved::SavedReply;
 use crate::store::sessions::{Saved, Session, Sessions};
+use crate::values::bytes::{take_u32, take_u64};
 
 impl Sessions {
     /// No bytes for a bucket that never had a session.
@@ -27,11 +28,12 @@ impl Sessions {
     pub(crate) fn decode(mut bytes: &[u8]) -> Option<Self> {
         let (mut table, bytes) = (Self::default(), &mut bytes);
         if !bytes.is_empty() {
-            table.evicted = long(bytes)?;
+            table.evicted = take_u64(bytes)?;
         }
         while !bytes.is_empty() {
-            let (client, acknowledged, expires_at) = (long(bytes)?, long(bytes)?, long(bytes)?);
-            let replies = (0..long(bytes)?).map(|_| saved(bytes)).collect::<Option<_>>()?;
+            let (client, acknowledged, expires_at) =
+                (take_u64(bytes)?, take_u64(bytes)?, take_u64(bytes)?);
+            let replies = (0..take_u64(bytes)?).map(|_| saved(bytes)).collect::<Option<_>>()?;
             let session = Session { client, acknowledged, expires_at, replies };
             let is_sorted = session.replies.iter().is_sorted_by(|a, b| a.number < b.number);
             if !is_sorted || table.get(client).is_some() {
@@ -45,13 +47,9 @@ impl Sessions {
 
 fn saved(bytes: &mut &[u8]) -> Option<Saved> {
     Some(Saved {
-        number: long(bytes)?,
-        fingerprint: u32::from_le_bytes(take(bytes)?),
-        bytes: u32::from_le_bytes(take(bytes)?),
+        number: take_u64(bytes)?,
+        fingerprint: take_u32(bytes)?,
+        bytes: take_u32(bytes)?,
         reply: SavedReply::decode(bytes)?,
     })
-}
-
-fn long(bytes: &mut &[u8]) -> Option<u64> {
-    take(bytes).map(u64::from_le_bytes)
 }

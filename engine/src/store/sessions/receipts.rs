@@ -9,7 +9,8 @@ use std::collections::VecDeque;
 use crate::Reply;
 use crate::command::forward_tag::{ForwardTag, Resolution, Resolve};
 use crate::planted::{Bug, planted};
-use crate::store::sessions::saved::{SavedReply, take};
+use crate::store::sessions::saved::SavedReply;
+use crate::values::bytes::take_u64;
 
 /// Milliseconds of log time for which receipts outlive their sender's last write to the bucket.
 pub(crate) const RECEIPT_LIFE_MS: u64 = 60_000;
@@ -166,12 +167,11 @@ impl Receipts {
 
     /// Decodes the table at the front of untrusted bytes.
     pub(crate) fn decode(bytes: &mut &[u8]) -> Option<Self> {
-        let long = |bytes: &mut &[u8]| take(bytes).map(u64::from_le_bytes);
-        let mut table = Self { floor: long(bytes)?, ..Self::default() };
-        for _ in 0..long(bytes)? {
-            let (name, expires_at, count) = (long(bytes)?, long(bytes)?, long(bytes)?);
+        let mut table = Self { floor: take_u64(bytes)?, ..Self::default() };
+        for _ in 0..take_u64(bytes)? {
+            let (name, expires_at, count) = (take_u64(bytes)?, take_u64(bytes)?, take_u64(bytes)?);
             let receipt =
-                |_| Some(Receipt { number: long(bytes)?, reply: SavedReply::decode(bytes)? });
+                |_| Some(Receipt { number: take_u64(bytes)?, reply: SavedReply::decode(bytes)? });
             let receipts: VecDeque<_> = (0..count).map(receipt).collect::<Option<_>>()?;
             let is_sorted = receipts.iter().is_sorted_by_key(|it| it.number)
                 && table.senders.last().is_none_or(|last| last.name < name);

@@ -2,7 +2,7 @@
 
 use coracle_raft::Payload;
 
-use crate::values::bytes::checksummed;
+use crate::values::bytes::{checksummed, take, take_u32};
 use crate::{Reply, Slice};
 
 const NULL: u8 = 0;
@@ -134,7 +134,7 @@ fn write(reply: &Reply, out: &mut Vec<u8>) {
 
 /// `value` gets the bytes of a value, and how many come after them.
 fn read(bytes: &mut &[u8], depth: u8, value: &dyn Fn(&[u8], usize) -> Reply) -> Option<Reply> {
-    let count = |bytes: &mut &[u8]| Some(u32::from_le_bytes(take(bytes)?) as usize);
+    let count = |bytes: &mut &[u8]| Some(take_u32(bytes)? as usize);
     let text = |bytes: &mut &[u8]| {
         let len = count(bytes)?;
         Some(str::from_utf8(bytes.split_off(..len)?).ok()?.to_owned())
@@ -163,8 +163,4 @@ fn read(bytes: &mut &[u8], depth: u8, value: &dyn Fn(&[u8], usize) -> Reply) -> 
         [DOUBLE] => Reply::Double(f64::from_le_bytes(take(bytes)?)),
         _ => return None,
     })
-}
-
-pub(super) fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
-    bytes.split_off(..N)?.try_into().ok()
 }
