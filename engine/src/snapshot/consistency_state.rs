@@ -3,37 +3,22 @@
 
 use coracle_raft::LogIndex;
 
-/// A replica's result of the last consistency check.
+/// A replica's result of the last consistency check. Its discriminant is stored in the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Standing {
     /// No divergence is known, or this replica agrees with a majority.
     #[default]
-    Agreed,
+    Agreed = 0,
     /// Replicas differ, and no majority holds the same: the leader goes on serving, followers
     /// leave everything to it.
-    Undecided,
+    Undecided = 1,
     /// A majority has other data: this replica serves nothing.
-    Diverged,
+    Diverged = 2,
 }
 
 impl Standing {
-    /// These codes are stored in the log.
-    pub(crate) const fn code(self) -> u8 {
-        match self {
-            Self::Agreed => 0,
-            Self::Undecided => 1,
-            Self::Diverged => 2,
-        }
-    }
-
-    /// Reads a [`Standing::code`].
-    pub(crate) const fn from_code(code: u8) -> Option<Self> {
-        match code {
-            0 => Some(Self::Agreed),
-            1 => Some(Self::Undecided),
-            2 => Some(Self::Diverged),
-            _ => None,
-        }
+    pub(crate) fn from_code(code: u8) -> Option<Self> {
+        [Self::Agreed, Self::Undecided, Self::Diverged].into_iter().find(|&it| it as u8 == code)
     }
 }
 

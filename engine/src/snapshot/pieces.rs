@@ -172,10 +172,7 @@ impl Begin {
 
 /// Encodes the end of a bucket's snapshot.
 pub(crate) fn encode_end(bucket: BucketId, index: LogIndex, digest: u64) -> Payload {
-    let mut bytes = Vec::with_capacity(19);
-    bytes.push(END);
-    bytes.extend_from_slice(&bucket.0.to_le_bytes());
-    bytes.extend_from_slice(&index.get().to_le_bytes());
+    let mut bytes = piece_head(END, bucket, index, 19);
     bytes.extend_from_slice(&digest.to_le_bytes());
     checksummed(&bytes)
 }
@@ -192,7 +189,7 @@ pub(crate) fn encode_base(base: LogPosition, membership: &Payload) -> Payload {
 
 /// Encodes the result of a consistency check.
 pub(crate) fn encode_standing(ConsistencyState { standing, index }: ConsistencyState) -> Payload {
-    let mut bytes = vec![STANDING, standing.code()];
+    let mut bytes = vec![STANDING, standing as u8];
     bytes.extend_from_slice(&index.get().to_le_bytes());
     checksummed(&bytes)
 }
@@ -202,38 +199,31 @@ pub(crate) fn encode_skipped(index: LogIndex) -> Payload {
     checksummed(&[&[SKIPPED][..], &index.get().to_le_bytes()].concat())
 }
 
-/// Puts together a piece with items or tables.
-struct PieceWriter {
-    bytes: Vec<u8>,
-}
-
-impl PieceWriter {
-    fn new(kind: u8, bucket: BucketId, index: LogIndex, capacity: usize) -> Self {
-        let mut bytes = Vec::with_capacity(capacity);
-        bytes.push(kind);
-        bytes.extend_from_slice(&bucket.0.to_le_bytes());
-        bytes.extend_from_slice(&index.get().to_le_bytes());
-        Self { bytes }
-    }
+/// The head of a piece with items or tables, or of an end, with room for `capacity` bytes in all.
+fn piece_head(kind: u8, bucket: BucketId, index: LogIndex, capacity: usize) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(capacity);
+    bytes.push(kind);
+    bytes.extend_from_slice(&bucket.0.to_le_bytes());
+    bytes.extend_from_slice(&index.get().to_le_bytes());
+    bytes
 }
 
 /// Encodes a piece for its receiver's log, where long values are records of their own.
 pub(crate) fn without_long_values(
     bucket: BucketId,
     index: LogIndex,
-    items: Items<'_>,
+    mut items: Items<'_>,
 ) -> Result<Payload, Malformed> {
-    let mut writer = PieceWriter::new(ITEMS, bucket, index, items.rest.len().min(64 << 10));
-    let mut items = items;
+    let mut piece = piece_head(ITEMS, bucket, index, items.rest.len().min(64 << 10));
     while let Some(mut item) = items.next()? {
         if let PieceValue::Here(value) = item.value
             && value.len() > SMALL_VALUE_BYTES
         {
             item.value = PieceValue::Apart(u32::try_from(value.len()).map_err(|_| Malformed)?);
         }
-        item.write(&mut writer.bytes);
+        item.write(&mut piece);
     }
-    Ok(checksummed(&writer.bytes))
+    Ok(checksummed(&piece))
 }
 
 /// Room for what an item has in a piece beside key and value, and for the head of the piece.
@@ -346,21 +336,21 @@ impl SnapshotReader {
         let Begin { bucket, at, .. } = self.begin;
         if self.items.is_empty() && !self.tables.is_empty() {
             let len = self.tables.len().min(bytes_max.max(1));
-            let mut writer = PieceWriter::new(TABLES, bucket, at.index, ITEM_BYTES + len);
-            writer.bytes.extend(self.tables.drain(..len));
-            return Some((checksummed(&writer.bytes), false));
+            let mut piece = piece_head(TABLES, bucket, at.index, ITEM_BYTES + len);
+            piece.extend(self.tables.drain(..len));
+            return Some((checksummed(&piece), false));
         }
         if self.items.is_empty() {
             return Some((encode_end(bucket, at.index, self.digest), true));
         }
         let size = |it: &Item| it.key().len() + value_bytes(it).min(bytes_max) + ITEM_BYTES;
         let capacity = self.next_items(bytes_max).map(size).sum();
-        let mut writer = PieceWriter::new(ITEMS, bucket, at.index, capacity);
+        let mut piece = piece_head(ITEMS, bucket, at.index, capacity);
         let (mut digest, mut rows_sent, mut count) = (self.digest, self.rows_sent, 0);
         for item in self.next_items(bytes_max) {
             let lacks_expiries = planted(Bug::SnapshotLacksExpiries);
             let head = PieceItem::of(item, if lacks_expiries { 0 } else { item.expires_at });
-            let out = &mut writer.bytes;
+            let out = &mut piece;
             match item.value() {
                 ValueRef::Memory(bytes) => {
                     PieceItem { value: PieceValue::Here(bytes), ..head }.write(out);
@@ -387,7 +377,7 @@ impl SnapshotReader {
         self.digest = digest;
         self.items.drain(..count);
         self.fetched.clear();
-        Some((checksummed(&writer.bytes), false))
+        Some((checksummed(&piece), false))
     }
 
     /// The items of the next piece.
