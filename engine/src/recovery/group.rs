@@ -108,14 +108,9 @@ impl GroupRecovery {
         }
     }
 
-    pub(super) fn entry(
-        &mut self,
-        location: LogLocation,
-        entry: Entry,
-        tail_bytes_max: usize,
-    ) -> bool {
+    pub(super) fn entry(&mut self, location: LogLocation, entry: Entry, tail_bytes_max: usize) {
         if !self.put(location, entry.position()) {
-            return true;
+            return;
         }
         if entry.kind == EntryKind::Membership {
             self.memberships.push(entry.clone());
@@ -125,7 +120,6 @@ impl GroupRecovery {
         while self.tail_bytes > tail_bytes_max && self.tail.len() > 1 {
             self.pop_front();
         }
-        true
     }
 
     /// The reason why the records contradict each other, if they do. The log goes up to the segment
@@ -263,9 +257,9 @@ impl GroupRecovery {
     }
 
     /// Compacts the log up to `base`.
-    pub(super) fn purge(&mut self, base: LogPosition) -> bool {
+    pub(super) fn purge(&mut self, base: LogPosition) {
         if base.index <= self.base.index {
-            return true;
+            return;
         }
         let membership = self.memberships.iter().rev().find(|entry| entry.index <= base.index);
         if let Some((_, membership)) = self.next_base.take_if(|(at, _)| *at == base) {
@@ -293,7 +287,6 @@ impl GroupRecovery {
             self.last = base.index;
         }
         self.base = base;
-        true
     }
 
     /// Whether a snapshot in the log loses against what is known of its bucket.

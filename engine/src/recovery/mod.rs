@@ -323,25 +323,23 @@ impl Recovery {
         }
         let map = &self.map;
         let group = self.groups.get_or_insert_with(id, || GroupRecovery::new(id, map));
-        let understood = match record {
+        match record {
             Record::Entry { entry, .. } => group.entry(location, entry, self.tail_bytes_max),
             // The log hands out nothing that a reset has voided.
             Record::HardState { hard_state, .. } | Record::Reset { hard_state, .. } => {
                 group.set_hard_state(hard_state);
-                true
             }
             Record::State { payload, .. } => {
-                group.state(payload.bytes(), &self.map, id, &self.hasher)
+                let understood = group.state(payload.bytes(), &self.map, id, &self.hasher);
+                self.ignored += u64::from(!understood);
             }
             Record::Value { payload, .. } => {
                 if !group.builder.is_empty() {
                     group.apart.push(location, payload);
                 }
-                true
             }
             Record::Purge { base, .. } => group.purge(base),
-        };
-        self.ignored += u64::from(!understood);
+        }
     }
 
     /// Records that belong to no group of this core or contradict those before them.

@@ -357,16 +357,15 @@ impl Store {
     }
 
     /// Puts a bucket filled from a snapshot in place of the one with the same number.
-    /// Returns false if this store has no such bucket.
-    pub(crate) fn replace_bucket(&mut self, mut bucket: Bucket, drops: &mut DropQueue) -> bool {
-        let Some(bucket_index) = self.index_of(bucket.id) else { return false };
+    /// Does nothing if this store has no such bucket.
+    pub(crate) fn replace_bucket(&mut self, mut bucket: Bucket, drops: &mut DropQueue) {
+        let Some(bucket_index) = self.index_of(bucket.id) else { return };
         self.change(bucket_index, |old| {
             if planted(Bug::SnapshotKeepsOldKeys) {
                 bucket.keep_keys_of(old);
             }
             std::mem::replace(old, bucket).flush(drops);
         });
-        true
     }
 }
 
