@@ -13,7 +13,7 @@ use crate::snapshot::consistency_state::ConsistencyState;
 use crate::snapshot::pieces::{Apart, Piece, PieceValue, SnapshotBuilder};
 use crate::snapshot::state_queue::{BucketSnapshot, BucketSnapshots};
 use crate::sorted::{SortedMap, SortedSet};
-use crate::store::{Bucket, DropQueue, buckets_of};
+use crate::store::{Bucket, DropQueue};
 use crate::{BucketId, ClusterMap};
 
 /// The state of one group, as far as it is replayed.
@@ -141,9 +141,10 @@ impl GroupRecovery {
         if base == LogIndex::ZERO {
             return None;
         }
-        let missing = buckets_of(id, map)
-            .find(|bucket| self.buckets.get(bucket).is_none_or(|f| f.bucket.base.index < base))?;
-        Some(format!("bucket {} has no snapshot at or after {base}", missing.0))
+        let missing = map.buckets_of(id).find(|&bucket| {
+            self.buckets.get(&BucketId(bucket)).is_none_or(|it| it.bucket.base.index < base)
+        })?;
+        Some(format!("bucket {missing} has no snapshot at or after {base}"))
     }
 
     /// What shows that the log once went on beyond its end in the segment `last`, if anything.

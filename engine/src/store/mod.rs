@@ -87,7 +87,7 @@ pub(crate) struct Store {
 impl Store {
     /// An empty store of the buckets that `map` gives to `group`.
     pub(crate) fn new(group: GroupId, map: &ClusterMap, hasher: &RandomState) -> Self {
-        let ids: Vec<BucketId> = buckets_of(group, map).collect();
+        let ids: Vec<BucketId> = map.buckets_of(group).map(BucketId).collect();
         let first_bucket = ids.first().map_or(0, |id| id.0);
         let buckets = ids.into_iter().map(|id| Bucket::new(id, map, hasher.clone())).collect();
         let bucket_count = map.bucket_count();
@@ -367,11 +367,6 @@ impl Store {
             std::mem::replace(old, bucket).flush(drops);
         });
     }
-}
-
-/// The buckets that `map` gives to `group`: a contiguous range.
-pub(crate) fn buckets_of(group: GroupId, map: &ClusterMap) -> impl Iterator<Item = BucketId> {
-    map.buckets_of(group).map(BucketId)
 }
 
 #[cfg(test)]

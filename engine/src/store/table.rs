@@ -120,10 +120,7 @@ impl SlotTable {
 
     /// The table that a key is in, if it is there.
     pub(super) fn table(&self, key: &[u8]) -> &Table {
-        let rest = match &self.rest {
-            None => return &self.first,
-            Some(rest) => rest,
-        };
+        let Some(rest) = &self.rest else { return &self.first };
         let before = rest.range(..=position(key)).next_back();
         before.map_or(&self.first, |(_, table)| table)
     }
@@ -275,15 +272,8 @@ impl SlotTable {
         let table = self.starting_mut(start);
         let mut positions: Vec<u64> = table.iter().map(|i| position(i.key())).collect();
         positions.sort_unstable();
-        let median = positions[positions.len() / 2];
-        let cut = if median > positions[0] {
-            median
-        } else {
-            match positions.iter().find(|&&position| position > median) {
-                Some(&position) => position,
-                None => return,
-            }
-        };
+        let upper_half = &positions[positions.len() / 2..];
+        let Some(&cut) = upper_half.iter().find(|&&it| it > positions[0]) else { return };
         let mut upper = Table::with_capacity(TABLE_KEYS_MAX / 2);
         for item in table.extract_if(|item| position(item.key()) >= cut) {
             let hash = hasher.hash_one(item.key());

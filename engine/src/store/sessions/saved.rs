@@ -70,7 +70,7 @@ impl SavedReply {
     }
 
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
-        write(&self.to_reply(), out);
+        append_reply(&self.to_reply(), out);
     }
 
     /// Decodes one reply from the front of untrusted bytes.
@@ -82,7 +82,7 @@ impl SavedReply {
 /// The bytes of a reply that is to be saved.
 pub(crate) fn encode_reply(reply: &Reply) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(reply.bytes());
-    write(reply, &mut bytes);
+    append_reply(reply, &mut bytes);
     bytes
 }
 
@@ -91,17 +91,13 @@ pub(crate) fn decode_reply(mut bytes: &[u8]) -> Option<Reply> {
     read(&mut bytes, DEPTH_MAX, &|value, _| Reply::Bulk(value.to_vec()))
 }
 
-/// Appends a reply that may be a script's.
-pub(crate) fn append_reply(reply: &Reply, out: &mut Vec<u8>) {
-    write(reply, out);
-}
-
-/// Takes one such reply from the front of untrusted bytes.
+/// Takes one reply of [`append_reply`] from the front of untrusted bytes.
 pub(crate) fn take_reply(bytes: &mut &[u8]) -> Option<Reply> {
     read(bytes, SCRIPT_DEPTH_MAX, &|value, _| Reply::Bulk(value.to_vec()))
 }
 
-fn write(reply: &Reply, out: &mut Vec<u8>) {
+/// Appends a reply that may be a script's.
+pub(crate) fn append_reply(reply: &Reply, out: &mut Vec<u8>) {
     let mut put = |kind: u8, count: usize, bytes: &[u8]| {
         out.push(kind);
         out.extend(u32::try_from(count).expect("replies are bounded").to_le_bytes());
@@ -122,11 +118,14 @@ fn write(reply: &Reply, out: &mut Vec<u8>) {
         Reply::Value(slice) => put(BULK, slice.bytes().len(), slice.bytes()),
         Reply::Array(items) | Reply::Set(items) => {
             put(if matches!(reply, Reply::Set(_)) { SET } else { ARRAY }, items.len(), &[]);
-            items.iter().for_each(|item| write(item, out));
+            items.iter().for_each(|item| append_reply(item, out));
         }
         Reply::Map(pairs) => {
             put(MAP, pairs.len(), &[]);
-            pairs.iter().flat_map(|(key, value)| [key, value]).for_each(|item| write(item, out));
+            pairs
+                .iter()
+                .flat_map(|(key, value)| [key, value])
+                .for_each(|item| append_reply(item, out));
         }
         Reply::Double(number) => out.extend([DOUBLE].into_iter().chain(number.to_le_bytes())),
     }
