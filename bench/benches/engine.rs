@@ -17,7 +17,7 @@ use coracle_engine::{
     Effects, FeatureLevel, Input, LogWriter, NodeInfo, PipelineOrder, ReadMode, Recovery, Reply,
     Request, ShortRun, ShortScripts, SlotId, Token, Via, WallMillis,
 };
-use coracle_raft::{BatchSeq, GroupId, HardState, Incarnation, LogLocation, NodeId, Record};
+use coracle_raft::{BatchSeq, LogLocation, NodeId, Record};
 use coracle_script::{Call, Host, Interpreter, Limits, LogLevel, Sha};
 use criterion::{BenchmarkId, Criterion, Throughput};
 
@@ -66,16 +66,6 @@ impl LogWriter for Log {
     }
 
     fn begin_write(&mut self, _: usize, _: usize) {}
-
-    fn append_reset(
-        &mut self,
-        _: BatchSeq,
-        _: GroupId,
-        _: HardState,
-        _: Incarnation,
-    ) -> LogLocation {
-        unreachable!("no replica is rebuilt")
-    }
 
     fn append(&mut self, _: BatchSeq, record: &Record) -> LogLocation {
         self.records += 1;

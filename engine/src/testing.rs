@@ -2,9 +2,7 @@
 
 use std::sync::Arc;
 
-use coracle_raft::{
-    BatchSeq, GroupId, HardState, Incarnation, LogIndex, LogLocation, LogPosition, NodeId, Record,
-};
+use coracle_raft::{BatchSeq, GroupId, LogIndex, LogLocation, LogPosition, NodeId, Record};
 
 use crate::command::Script;
 use crate::snapshot::section::{About, SectionDraft};
@@ -31,16 +29,6 @@ pub struct Nowhere;
 
 impl LogWriter for Nowhere {
     fn append(&mut self, _: BatchSeq, _: &Record) -> LogLocation {
-        LogLocation::NOWHERE
-    }
-
-    fn append_reset(
-        &mut self,
-        _: BatchSeq,
-        _: GroupId,
-        _: HardState,
-        _: Incarnation,
-    ) -> LogLocation {
         LogLocation::NOWHERE
     }
 

@@ -115,6 +115,9 @@ pub enum Record {
         group: GroupId,
         /// Term and vote from here on.
         hard_state: HardState,
+        /// The incarnation that begins here. Recovery reports it until the next reset, also when
+        /// this record is gone.
+        incarnation: Incarnation,
     },
 }
 

@@ -310,7 +310,8 @@ mod tests {
             plain(purge(5, 10)),
         ];
         assert_eq!(fates(&log), [Committed, Unknown, Committed], "a snapshot came between");
-        let reset = Record::Reset { group: GroupId::new(0), hard_state: HardState::FORGOTTEN };
+        let (hard_state, incarnation) = (HardState::FORGOTTEN, coracle_raft::Incarnation::ZERO);
+        let reset = Record::Reset { group: GroupId::new(0), hard_state, incarnation };
         let log =
             [entry(1, 1), purge(1, 1), entry(1, 2), reset, entry(1, 1), entry(1, 2)].map(plain);
         assert_eq!(fates(&log), [Committed, Unknown, Committed, Unknown], "it was built anew");

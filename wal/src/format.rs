@@ -427,7 +427,9 @@ impl RecordHeader {
                 },
             },
             RecordKind::HardState(hard_state, _) => Record::HardState { group, hard_state },
-            RecordKind::Reset(hard_state, _) => Record::Reset { group, hard_state },
+            RecordKind::Reset(hard_state, incarnation) => {
+                Record::Reset { group, hard_state, incarnation }
+            }
             RecordKind::State => Record::State { group, payload: owned(payload) },
             RecordKind::Purge { base, .. } => Record::Purge { group, base },
             RecordKind::Value => Record::Value { group, payload: owned(payload) },

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::time::Duration;
 
-use coracle_raft::{BatchSeq, GroupId, HardState, Incarnation, LoadRange, LogLocation, Record};
+use coracle_raft::{BatchSeq, GroupId, LoadRange, LogLocation, Record};
 use coracle_wal::{AlignedBuf, Disk, SegmentDone, SegmentId, Wal, WalError, WriteOp};
 
 use crate::batching::Batching;
@@ -59,17 +59,6 @@ impl<D: Disk> LogDriver<D> {
     /// See [`Wal::append`].
     pub fn append(&mut self, batch: BatchSeq, record: &Record) -> LogLocation {
         self.wal.append(batch, record)
-    }
-
-    /// See [`Wal::append_reset`].
-    pub fn append_reset(
-        &mut self,
-        batch: BatchSeq,
-        group: GroupId,
-        hard_state: HardState,
-        incarnation: Incarnation,
-    ) -> LogLocation {
-        self.wal.append_reset(batch, group, hard_state, incarnation)
     }
 
     /// The next durable write that may start. Its completion goes to [`Self::written`].

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use coracle_driver::{BlockRead, CheckpointJob, Config, Driver, Event, Newest, SegmentJob};
 use coracle_engine::{Core, Drain, Effects, LogWriter};
-use coracle_raft::{BatchSeq, GroupId, HardState, Incarnation, LogLocation, Record};
+use coracle_raft::{BatchSeq, LogLocation, Record};
 use coracle_wal::{Disk, MemFile, Wal, WalError, WriteOp};
 
 use crate::disk::{SilentWriteError, SimDisk};
@@ -85,19 +85,10 @@ impl LogWriter for Storage {
 
     fn append(&mut self, batch: BatchSeq, record: &Record) -> LogLocation {
         self.appended.push(record.clone());
-        self.driver.append(batch, record)
-    }
-
-    fn append_reset(
-        &mut self,
-        batch: BatchSeq,
-        group: GroupId,
-        hard_state: HardState,
-        incarnation: Incarnation,
-    ) -> LogLocation {
-        self.appended.push(Record::Reset { group, hard_state });
-        let location = self.driver.append_reset(batch, group, hard_state, incarnation);
-        self.resets.push(Reset { group, location, incarnation });
+        let location = self.driver.append(batch, record);
+        if let Record::Reset { group, incarnation, .. } = *record {
+            self.resets.push(Reset { group, location, incarnation });
+        }
         location
     }
 }
@@ -407,7 +398,7 @@ impl Ledger {
 mod tests {
     use coracle_engine::testing::{addr, map_of};
     use coracle_engine::{CoreConfig, DiskSpace, Recovery};
-    use coracle_raft::Term;
+    use coracle_raft::{GroupId, HardState, Term};
     use coracle_wal::Options;
 
     use super::*;

@@ -11,9 +11,7 @@ pub(crate) mod signal;
 pub(crate) mod stats;
 
 use coracle_control::{FeatureLevel, Start};
-use coracle_raft::{
-    BatchSeq, Entry, GroupId, HardState, Incarnation, LogIndex, LogLocation, NodeId, Record, Term,
-};
+use coracle_raft::{BatchSeq, Entry, GroupId, LogIndex, LogLocation, NodeId, Record, Term};
 use std::sync::Arc;
 
 use crate::api::job::JobDone;
@@ -296,16 +294,6 @@ pub trait LogWriter {
     /// Adds a record to a batch; returns where it is from now on. All records that are added during
     /// one [`Core::drain`](crate::Core::drain) are one batch.
     fn append(&mut self, batch: BatchSeq, record: &Record) -> LogLocation;
-
-    /// Adds a [`Record::Reset`] that begins an incarnation, which the next start gives to
-    /// [`Recovery::incarnation`](crate::Recovery::incarnation).
-    fn append_reset(
-        &mut self,
-        batch: BatchSeq,
-        group: GroupId,
-        hard_state: HardState,
-        incarnation: Incarnation,
-    ) -> LogLocation;
 
     /// Whether a crash keeps all or none of the next `records`, which are about to be appended and
     /// have so many bytes of payload. In any case it must keep a prefix of the log.

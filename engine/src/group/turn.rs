@@ -142,21 +142,16 @@ impl OpenBatch<'_> {
     /// Adds a record; returns where it is in the log.
     pub(crate) fn append(&mut self, record: &Record) -> LogLocation {
         let location = self.log.append(self.number, record);
-        self.appended(location)
+        self.count += 1;
+        self.newest_segment = location.segment().max(self.newest_segment);
+        location
     }
 
     /// Adds the reset that begins the next incarnation of a group's replica.
     pub(crate) fn reset(&mut self, group: GroupId, hard_state: HardState) {
         let number = u32::try_from(self.next_checkpoint).ok();
         let incarnation = number.map_or(Incarnation::ZERO, Incarnation::new);
-        let location = self.log.append_reset(self.number, group, hard_state, incarnation);
-        self.appended(location);
-    }
-
-    fn appended(&mut self, location: LogLocation) -> LogLocation {
-        self.count += 1;
-        self.newest_segment = location.segment().max(self.newest_segment);
-        location
+        self.append(&Record::Reset { group, hard_state, incarnation });
     }
 }
 

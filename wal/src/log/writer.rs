@@ -3,7 +3,7 @@
 
 use std::io;
 
-use coracle_raft::{BatchSeq, GroupId, HardState, Incarnation, LogLocation, Payload, Record};
+use coracle_raft::{BatchSeq, GroupId, Incarnation, LogLocation, Payload, Record};
 use coracle_ring::AlignedBuf;
 
 use super::Wal;
@@ -51,29 +51,10 @@ impl<D: Disk> Wal<D> {
                 let restart = self.groups.get(group).is_some_and(|state| state.restarts_at(*base));
                 self.put(*group, RecordKind::Purge { base: *base, restart }, None)
             }
-            Record::Reset { group, hard_state } => {
-                self.append_reset(batch, *group, *hard_state, Incarnation::ZERO)
+            Record::Reset { group, hard_state, incarnation } => {
+                self.put(*group, RecordKind::Reset(*hard_state, *incarnation), None)
             }
         }
-    }
-
-    /// As [`Wal::append`], for a [`Record::Reset`] that begins an incarnation. Recovery reports it
-    /// until the next reset, also when this record is gone. Versions without incarnations take any
-    /// but [`Incarnation::ZERO`] for damage.
-    pub fn append_reset(
-        &mut self,
-        batch: BatchSeq,
-        group: GroupId,
-        hard_state: HardState,
-        incarnation: Incarnation,
-    ) -> LogLocation {
-        if self.latched {
-            return LogLocation::default();
-        }
-        if self.unpromised != Some(batch) {
-            self.start_batch_number(batch);
-        }
-        self.put(group, RecordKind::Reset(hard_state, incarnation), None)
     }
 
     /// Whether the next `records`, with so many bytes of payload, go into one write, of which a

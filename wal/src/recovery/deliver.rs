@@ -245,9 +245,9 @@ fn new_group(
     let (mut state, group) = (Group::default(), first.group);
     state.incarnation = proof.incarnation;
     visitor.incarnation(group, proof.incarnation);
-    if let RecordKind::Reset(hard_state, _) = first.kind {
+    if let RecordKind::Reset(hard_state, incarnation) = first.kind {
         state.hard_state = Some(hard_state);
-        visitor.record(extent.location(), Record::Reset { group, hard_state });
+        visitor.record(extent.location(), Record::Reset { group, hard_state, incarnation });
     }
     if let Some(base) = proof.base {
         state.purge(base);

@@ -458,10 +458,10 @@ proptest! {
                     same && entry.payload.bytes() == common::LOST
                 }
                 // Its term and vote are written again at the start of a segment.
-                (Record::HardState { group, hard_state }, Record::Reset { group: whose, .. }) => {
-                    let reset = Record::Reset { group: *group, hard_state: *hard_state };
-                    group == whose && *of == reset
-                }
+                (
+                    Record::HardState { group, hard_state },
+                    Record::Reset { group: whose, hard_state: meant, .. },
+                ) => (group, hard_state) == (whose, meant),
                 _ => false,
             };
             let written = run.records.contains(record) || run.records.iter().any(is_lost);

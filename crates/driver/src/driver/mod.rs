@@ -6,7 +6,7 @@ use std::io;
 use std::time::Duration;
 
 use coracle_engine::{Core, DiskSpace, Drain, Effects, Input, LogWriter};
-use coracle_raft::{BatchSeq, GroupId, HardState, Incarnation, LogLocation, Record};
+use coracle_raft::{BatchSeq, LogLocation, Record};
 use coracle_wal::{AlignedBuf, Disk, SegmentDone, SegmentId, Wal, WalError, WriteOp};
 
 pub use self::disk_use::DiskUse;
@@ -515,17 +515,6 @@ impl<D: Disk> LogWriter for Driver<D> {
             drain.moved_bytes += payload.len() as u64;
         }
         self.log.append(batch, record)
-    }
-
-    fn append_reset(
-        &mut self,
-        batch: BatchSeq,
-        group: GroupId,
-        hard_state: HardState,
-        incarnation: Incarnation,
-    ) -> LogLocation {
-        self.open_drain();
-        self.log.append_reset(batch, group, hard_state, incarnation)
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use coracle_engine::{
     ClusterMap, Core, CoreConfig, Effects, Input, LogWriter, Recovery, StoredDocument,
 };
-use coracle_raft::{BatchSeq, GroupId, HardState, Incarnation, LogLocation, Record};
+use coracle_raft::{BatchSeq, GroupId, LogLocation, Record};
 use coracle_wal::{Disk, Identity, MemDisk, MemFile, Options, WriteOp, recover};
 
 use crate::keys::{Read, split};
@@ -109,17 +109,6 @@ impl LogWriter for Log<'_> {
     fn append(&mut self, batch: BatchSeq, record: &Record) -> LogLocation {
         self.appended.push_back((batch, record.clone()));
         self.driver.append(batch, record)
-    }
-
-    fn append_reset(
-        &mut self,
-        batch: BatchSeq,
-        group: GroupId,
-        hard_state: HardState,
-        incarnation: Incarnation,
-    ) -> LogLocation {
-        self.appended.push_back((batch, Record::Reset { group, hard_state }));
-        self.driver.append_reset(batch, group, hard_state, incarnation)
     }
 }
 

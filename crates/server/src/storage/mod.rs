@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use coracle_driver::Driver;
 use coracle_engine::{Core, Drain, Effects, LogWriter};
-use coracle_raft::{BatchSeq, GroupId, HardState, Incarnation, LogLocation, Record};
+use coracle_raft::{BatchSeq, GroupId, LogLocation, Record};
 use coracle_ring::{AlignedBuf, Event, FileId, Ring};
 use coracle_setup::config::Config;
 use coracle_setup::fatal::{Exit, Fatal};
@@ -228,18 +228,6 @@ impl LogWriter for Storage {
         #[cfg(feature = "failpoints")]
         self.named.appending(batch, record);
         self.driver.append(batch, record)
-    }
-
-    fn append_reset(
-        &mut self,
-        batch: BatchSeq,
-        group: GroupId,
-        hard_state: HardState,
-        incarnation: Incarnation,
-    ) -> LogLocation {
-        #[cfg(feature = "failpoints")]
-        self.named.appending(batch, &Record::Reset { group, hard_state });
-        self.driver.append_reset(batch, group, hard_state, incarnation)
     }
 
     fn prefetch(&self, groups: &[GroupId]) {

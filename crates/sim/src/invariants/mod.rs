@@ -179,7 +179,7 @@ impl Invariants {
     /// Checks the records that core `at` has appended. The core must have been observed since.
     pub fn written(&mut self, at: CoreAddr, records: &[Record]) -> Result<(), Violation> {
         for record in records {
-            if let Record::Reset { group, hard_state } = record
+            if let Record::Reset { group, hard_state, .. } = record
                 && let Some((group, replica_index)) = replica(&mut self.groups, *group, at)
             {
                 group.reset(replica_index, hard_state.term)?;

@@ -6,8 +6,8 @@ pub mod store;
 use std::collections::BTreeMap;
 
 use coracle_raft::{
-    BatchSeq, Entry, EntryKind, GroupId, HardState, LogIndex, LogLocation, LogPosition, NodeId,
-    Payload, Record, Term,
+    BatchSeq, Entry, EntryKind, GroupId, HardState, Incarnation, LogIndex, LogLocation,
+    LogPosition, NodeId, Payload, Record, Term,
 };
 use coracle_wal::{
     AlignedBuf, Brief, Decoded, Disk, Identity, LoadError, MemDisk, Options, ReadAround,
@@ -73,7 +73,7 @@ pub fn vote(of: u32, term: u64, vote: u32) -> Record {
 
 pub fn reset(of: u32, term: u64, vote: u32) -> Record {
     let hard_state = HardState { term: Term::new(term), vote: Some(NodeId::new(vote)) };
-    Record::Reset { group: group(of), hard_state }
+    Record::Reset { group: group(of), hard_state, incarnation: Incarnation::ZERO }
 }
 
 /// Records of so many groups, from 11 on, that a batch does not repeat their headers together with
