@@ -376,9 +376,8 @@ impl RecordHeader {
         crc
     }
 
-    /// Reads the header of a record that must be at `offset` of a batch with this seed. Returns it
-    /// with its checksum.
-    pub(crate) fn decode(bytes: &[u8], seed: u32, offset: usize) -> Option<(Self, u32)> {
+    /// Reads the header of a record that must be at `offset` of a batch with this seed.
+    pub(crate) fn decode(bytes: &[u8], seed: u32, offset: usize) -> Option<Self> {
         let bytes = bytes.first_chunk::<RECORD_HEADER_BYTES>()?;
         let crc = u32_at(bytes, RECORD_HEADER_BYTES - 4);
         if u16_at(bytes, 0) != RECORD_MAGIC
@@ -389,15 +388,14 @@ impl RecordHeader {
         }
         let raw = (bytes[2], bytes[3], u64_at(bytes, 16), u64_at(bytes, 24));
         let kind = RecordKind::from_raw(raw)?;
-        let header = Self {
+        Some(Self {
             group: GroupId::new(u32_at(bytes, 4)),
             seq: u64_at(bytes, 8),
             kind,
             payload_len: u32_at(bytes, 32),
             payload_crc: u32_at(bytes, 36),
             offset: u32_at(bytes, 40),
-        };
-        Some((header, crc))
+        })
     }
 
     /// The offset in its batch that a record claims to have. [`RecordHeader::decode`] must confirm

@@ -32,17 +32,13 @@ impl<F> Segment<F> {
         Self::new(header, None, header.segment_bytes, true)
     }
 
-    /// A segment that recovery found on disk.
-    pub(crate) const fn found(
+    /// A segment that no group needs yet.
+    pub(crate) const fn new(
         header: SegmentHeader,
-        file: F,
+        file: Option<F>,
         file_bytes: u64,
         readable: bool,
     ) -> Self {
-        Self::new(header, Some(file), file_bytes, readable)
-    }
-
-    const fn new(header: SegmentHeader, file: Option<F>, file_bytes: u64, readable: bool) -> Self {
         Self { header, file, file_bytes, readable, groups: 0, used_bytes: None, cut_at: None }
     }
 

@@ -206,12 +206,8 @@ impl<D: Disk> Wal<D> {
         begun.map(|segment| segment.header.segment_bytes).sum()
     }
 
-    /// Whether a new file is being created, which gradually consumes disk space.
-    pub const fn is_taking_space(&self) -> bool {
-        self.taking_bytes > 0
-    }
-
-    /// The length of that file, or 0.
+    /// The length of the new file that is being created, which gradually consumes disk space; 0 if
+    /// there is none.
     pub const fn taking_bytes(&self) -> u64 {
         self.taking_bytes
     }

@@ -134,7 +134,7 @@ impl<D: Disk> Wal<D> {
             let in_buffer = (start_of_batch + u64::from(at) - op.offset) as usize;
             let damaged = || self.damaged(op, broken.unwrap_or(at));
             let record = buffer.get(in_buffer..).ok_or_else(damaged)?;
-            let Some((header, _)) = RecordHeader::decode(record, seed, at as usize) else {
+            let Some(header) = RecordHeader::decode(record, seed, at as usize) else {
                 // A record names its own offset, so the next one can be found without this one.
                 broken.get_or_insert(at);
                 at += 8;

@@ -57,7 +57,7 @@ pub(crate) fn pieces<'a>(bytes: &'a [u8], frame: &Frame, each: &mut dyn FnMut(Pi
 /// The record at `at`, if there is a valid header and the record ends within `end`.
 fn record_at(bytes: &[u8], seed: u32, at: usize, end: usize) -> Option<(RecordHeader, &[u8])> {
     let record = bytes.get(at..end.min(bytes.len()))?;
-    let (header, _) = RecordHeader::decode(record, seed, at)?;
+    let header = RecordHeader::decode(record, seed, at)?;
     let payload = record[RECORD_HEADER_BYTES..].get(..header.payload_len as usize)?;
     (header.record_bytes() <= end - at).then_some((header, payload))
 }
@@ -101,6 +101,6 @@ pub(crate) fn self_located(
         return None;
     }
     let seed = record_seed(segment.salt, segment.first_lsn.plus(batch));
-    let (header, _) = RecordHeader::decode(record, seed, claimed)?;
+    let header = RecordHeader::decode(record, seed, claimed)?;
     (claimed >= BATCH_HEADER_BYTES).then_some(header)
 }

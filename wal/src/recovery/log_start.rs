@@ -134,7 +134,7 @@ fn scan<'a, D: Disk>(
 fn named_log_start(segment: &SegmentFile, bytes: &[u8]) -> Option<u64> {
     let seed = record_seed(segment.header?.salt, segment.first_lsn.plus(BLOCK));
     let record = bytes.get(BLOCK_BYTES + BATCH_HEADER_BYTES..)?;
-    match RecordHeader::decode(record, seed, BATCH_HEADER_BYTES)?.0.kind {
+    match RecordHeader::decode(record, seed, BATCH_HEADER_BYTES)?.kind {
         RecordKind::LogStart { segment } => Some(segment),
         _ => None,
     }

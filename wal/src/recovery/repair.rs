@@ -228,5 +228,5 @@ fn open_segment<D: Disk>(
         first_lsn: found.first_lsn,
         segment_bytes: found.segment_bytes,
     });
-    Ok(Segment::found(header, file, found.file_bytes, found.header.is_some()))
+    Ok(Segment::new(header, Some(file), found.file_bytes, found.header.is_some()))
 }

@@ -419,7 +419,7 @@ pub(super) fn find_torn_write<D: Disk>(
 /// so that it is optimized also where its caller is not.
 fn has_record(bytes: &[u8], seed: u32, left: usize) -> bool {
     let is_record = |start: usize| {
-        let header = RecordHeader::decode(bytes.get(start..)?, seed, start)?.0;
+        let header = RecordHeader::decode(bytes.get(start..)?, seed, start)?;
         (header.record_bytes() <= left - start).then_some(())
     };
     let mut offsets = (BATCH_HEADER_BYTES..left.min(TORN_SEARCH_BYTES)).step_by(8);

@@ -344,7 +344,7 @@ impl<D: Disk> Driver<D> {
     pub fn next_segment_job(&mut self) -> Option<SegmentJob<D>> {
         let job = self.log.next_segment_job()?;
         // Whether there is space for one more is known at the next look.
-        if self.log.wal.is_taking_space() && self.space.is_pressed() {
+        if self.log.wal.taking_bytes() > 0 && self.space.is_pressed() {
             self.log.wal.allow_growth(0);
         }
         Some(job)
