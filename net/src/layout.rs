@@ -83,8 +83,8 @@ impl Layout {
             [
                 ("[[nodes]]", numbers(&layout.nodes)),
                 ("cores", layout.cores.to_string()),
-                ("shards", layout.shards.to_string()),
-                ("groups", layout.groups.to_string()),
+                ("bucket_count", layout.shards.to_string()),
+                ("shard_count", layout.groups.to_string()),
                 // No setting, but a constant that another version may have changed.
                 ("replicas", layout.replicas.to_string()),
             ]
@@ -132,8 +132,8 @@ mod tests {
         let cases = [
             (layout(&[1, 2, 4], 2, 64, 8), "[[nodes]]", "1, 2, 3", "1, 2, 4"),
             (layout(&[1, 2, 3], 1, 64, 8), "cores", "2", "1"),
-            (layout(&[1, 2, 3], 2, 32, 8), "shards", "64", "32"),
-            (layout(&[1, 2, 3], 2, 64, 4), "groups", "8", "4"),
+            (layout(&[1, 2, 3], 2, 32, 8), "bucket_count", "64", "32"),
+            (layout(&[1, 2, 3], 2, 64, 4), "shard_count", "8", "4"),
             (Layout { replicas: 5, ..here.clone() }, "replicas", "3", "5"),
         ];
         for (other, setting, here_is, there_is) in cases {

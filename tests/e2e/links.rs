@@ -25,7 +25,7 @@ fn nodes_with_another_layout_do_not_talk() {
     let mut cluster = Cluster::prepare(&Options::default());
     cluster.nodes[2].set("--groups", "8");
     cluster.nodes.iter_mut().for_each(Node::start);
-    let difference = "`groups` is 4 on node 1 and 8 on node 3";
+    let difference = "`shard_count` is 4 on node 1 and 8 on node 3";
     for node in [0, 2] {
         for side in ["peer link refused", "the peer refused our link"] {
             let is_told = |line: &str| line.contains(side) && line.contains(difference);

@@ -231,7 +231,7 @@ mod tests {
         let stranger = Hello { cluster_id: 8, ..good.clone() };
         let cases = [
             (&stranger, &different, "of the cluster \"orders\""),
-            (&good, &different, "`groups` is 8 on node 1 and 4 on node 2; all nodes"),
+            (&good, &different, "`shard_count` is 8 on node 1 and 4 on node 2; all nodes"),
             (&hello(addr(2, 0), addr(3, 0)), &same, "this is n1/c0, not n3/c0"),
             (&hello(addr(2, 2), addr(1, 0)), &same, "n2/c2 is not another core"),
             (&hello(addr(1, 1), addr(1, 0)), &same, "n1/c1 is not another core"),
@@ -279,7 +279,7 @@ mod tests {
             local.check(&hello(from, me), &Layout::of(&maps[there])).expect_err("they differ")
         });
         assert_eq!(texts[0], texts[1]);
-        let both = "`cores` is 1 on node 1 and 2 on node 2, `shards` is 64 on node 1 and 32";
+        let both = "`cores` is 1 on node 1 and 2 on node 2, `bucket_count` is 64 on node 1 and 32";
         assert!(texts[0].starts_with(both), "{}", texts[0]);
     }
 }
