@@ -63,7 +63,7 @@ mod store;
 pub mod testing;
 mod values;
 
-pub use api::effects::{Effects, EventBatch};
+pub use api::effects::{Effects, EventBatch, RoomRequest};
 pub use api::failover::{
     FailoverInput, FailoverView, MASTERS_MAX, Master, REPLICA_CLIENTS_MAX, Readiness,
 };
@@ -98,7 +98,6 @@ pub use ids::database::Database;
 pub use ids::{BucketId, CoreAddr, CoreId, SLOT_COUNT, SlotId, WallMillis};
 pub use recovery::{Recovery, ReservedKeys, inspect, salvage};
 pub use reply::{Outcome, Publication, Reply, Slice};
-pub use request::RoomRequest;
 pub use snapshot::consistency_state::Standing;
 pub use snapshot::section::SectionDraft;
 pub use store::backlog::Backlog;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use coracle_raft::{BatchSeq, GroupId, LogIndex, LogLocation, LogPosition, NodeId, Record};
 
 use crate::command::Script;
+use crate::command::tiny_limits::effective;
 use crate::snapshot::section::{About, SectionDraft};
 use crate::store::{Collection, Item, Kind, LogClock, Pair, Value};
 use crate::{
@@ -64,7 +65,9 @@ pub fn inherit_settings() -> impl FnOnce() + Send {
     let (steps, trees) = (StepLimits::current(), TreeLimits::current());
     #[cfg(feature = "planted")]
     let bug = coracle_raft::planted_name();
+    let is_tiny = effective(usize::MAX) < usize::MAX;
     move || {
+        crate::set_tiny_limits(is_tiny);
         set_step_limits(Some(steps));
         set_tree_limits(Some(trees));
         #[cfg(feature = "planted")]

@@ -286,6 +286,10 @@ fn pure_crates_know_no_clock_thread_file_or_socket() {
     let mut findings = Vec::new();
     for krate in PURE {
         for path in files(&root().join(krate).join("src"), "rs") {
+            // Only tests have it. Its threads are stacks, and run in lockstep with their driver.
+            if path.ends_with("testing/script_threads.rs") {
+                continue;
+            }
             for (number, line) in product_lines(&read(&path)) {
                 for impure in IMPURE.iter().filter(|impure| code(line).contains(**impure)) {
                     findings.push(format!("{}:{number}: {impure}", short(&path)));

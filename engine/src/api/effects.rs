@@ -6,9 +6,9 @@ use coracle_control::Configuration;
 use coracle_raft::{BatchSeq, GroupId, LoadRange, LogIndex};
 
 use crate::{
-    CheckpointWork, CoreAddr, Divergence, Document, EventReader, Job, NewLeader, NodeQuery,
-    PeerMessage, Publication, ReadValue, RepairNews, Reply, RoomRequest, ScanSegment,
-    StoredDocument, Token,
+    CheckpointWork, ClientId, CoreAddr, Divergence, Document, EventReader, Job, NewLeader,
+    NodeQuery, PeerMessage, Publication, ReadValue, RepairNews, Reply, ScanSegment, StoredDocument,
+    Token,
 };
 
 /// The work that a core hands to its driver. All of it may be done at once and in any order.
@@ -28,10 +28,10 @@ pub struct Effects {
     /// Blocking commands among those whose connection is to be closed in place of the answer, which
     /// only tells whether the command may have been executed.
     pub disconnects: Vec<Token>,
-    /// The writes among those that have stopped their pipelines: in connection order, those that end
-    /// in `TRYAGAIN`, `CLUSTERDOWN` or `UNCERTAIN`. The core refuses what it has behind such a write
-    /// with [`Reply::stopped`], unless that is in a log already, and the driver must do the same
-    /// with what it has received.
+    /// The writes among those that have stopped their pipelines: in connection order, those that
+    /// end in `TRYAGAIN`, `CLUSTERDOWN` or `UNCERTAIN`. The core refuses what it has behind such a
+    /// write with [`Reply::stopped`], unless that is in a log already, and the driver must do the
+    /// same with what it has received.
     pub stopped: Vec<Token>,
     /// The commands whose refusals stop their pipelines at the next write: in connection order,
     /// reads that fail, commands that meet a limit, and writes that their sessions refuse. If the
@@ -81,8 +81,8 @@ pub struct Effects {
     pub deleted: Vec<GroupId>,
     /// How many replicas were deleted to be rebuilt, to be logged.
     pub rebuilt: usize,
-    /// A decision of the auto policy with its cause, to be logged. A change comes once it is stored,
-    /// and a reason to wait whenever it is new.
+    /// A decision of the auto policy with its cause, to be logged. A change comes once it is
+    /// stored, and a reason to wait whenever it is new.
     pub policy_decision: Option<String>,
     /// [`Core::failover_view`](crate::Core::failover_view) or
     /// [`Core::replica_clients`](crate::Core::replica_clients) may have changed.
@@ -109,4 +109,15 @@ pub struct EventBatch {
     pub cursor: LogIndex,
     /// The request that has brought it.
     pub(crate) id: u64,
+}
+
+/// A command that waits until its driver has reserved room for its reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RoomRequest {
+    /// Its client, whose gate is now at this command or before it.
+    pub client: ClientId,
+    /// The command.
+    pub token: Token,
+    /// What to reserve in place of its earlier reservation.
+    pub bytes: usize,
 }

@@ -69,8 +69,8 @@ impl Job {
         !matches!(self.work, JobWork::Pass(..))
     }
 
-    /// Executes the commands; `run` gets each script in them. `is_late` is asked before each command
-    /// after the first: those that do not begin come again in another job.
+    /// Executes the commands; `run` gets each script in them. `is_late` is asked before each
+    /// command after the first: those that do not begin come again in another job.
     ///
     /// A script that lacks a key waits for it in `exchange`, and goes on. If it ran again for each
     /// such key, the time for a chain would grow with the square of its length.

@@ -1,4 +1,5 @@
-//! The interface between a core and its driver: [`Input`] events in, [`Effects`](crate::Effects) out.
+//! The interface between a core and its driver: [`Input`] events in, [`Effects`](crate::Effects)
+//! out.
 
 pub(crate) mod effects;
 pub(crate) mod failover;

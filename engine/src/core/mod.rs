@@ -1,8 +1,8 @@
 //! One core: handles events, gives groups their turns, and hands out effects.
 //!
 //! [`Context`] has the shared state. A part with state of its own keeps it private, and gets the
-//! context with each call. Modules import only those on lower floors, which `ARCHITECTURE.md` lists.
-//! Only a method of [`Core`] joins parts, wherever it stands.
+//! context with each call. Modules import only those on lower floors, which `ARCHITECTURE.md`
+//! lists. Only a method of [`Core`] joins parts, wherever it stands.
 
 mod admission;
 mod blocking;

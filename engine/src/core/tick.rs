@@ -24,7 +24,8 @@ const QUIESCENT_TICKS: u64 = 16;
 
 impl Core {
     /// Takes readings of the monotonic boot clock and of the wall clock from one moment. On a node
-    /// that is the whole cluster, the Unix time of all shards is then exactly that of the wall clock.
+    /// that is the whole cluster, the Unix time of all shards is then exactly that of the wall
+    /// clock.
     ///
     /// It must precede the events that arrived before the clocks were read: leases are safe only if
     /// that was after the requests and messages that follow this call had arrived.

@@ -8,7 +8,6 @@ pub(crate) use self::outcome::{
     TaskOutcome, contended, cross_slot, disk_full, limit, not_configured, not_served, not_upgraded,
     out_of_memory, overloaded, queue_too_long, read_lost, refused, skipped, stopped, unreadable,
 };
-pub use self::room::RoomRequest;
 
 use coracle_raft::{BatchSeq, GroupId, LogIndex, Term};
 

@@ -5,18 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::command::{Access, Command};
 use crate::planted::{Bug, planted};
 use crate::request::{ClientCommand, Origin, Task, TaskOutcome};
-use crate::{BucketId, ClientId, CoreAddr, SlotId, Token};
-
-/// A command that waits until its driver has reserved room for its reply.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RoomRequest {
-    /// Its client, whose gate is now at this command or before it.
-    pub client: ClientId,
-    /// The command.
-    pub token: Token,
-    /// What to reserve in place of its earlier reservation.
-    pub bytes: usize,
-}
+use crate::{BucketId, ClientId, CoreAddr, RoomRequest, SlotId, Token};
 
 /// The gates of a core's clients, and the room that is left for long replies.
 #[derive(Debug)]

@@ -100,6 +100,7 @@ fn a_refused_batch_is_tried_command_by_command() {
 #[test]
 pub(super) fn a_batch_writes_other_buckets_of_a_shard_that_it_has_locked() {
     let mut cluster = cluster_of(3, 3);
+    cluster.decline_scripts();
     let mut load = on_all_nodes(&format!("INCR {A}"), &[A]);
     load.run(&mut cluster, 60);
     let body = format!("GET {A};SET {A2} 1;SET {B} 1");
@@ -137,6 +138,7 @@ fn cross_lock_sets_and_flush(seed: u64) {
 #[test]
 pub(super) fn busy_queues_do_not_starve_a_read() {
     let mut cluster = cluster_of(3, 5);
+    cluster.decline_scripts();
     let mut load = on_all_nodes(&format!("INCR {A}"), &[A]);
     load.run(&mut cluster, 100);
     for _ in 0..4 {

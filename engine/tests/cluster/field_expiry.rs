@@ -156,6 +156,7 @@ fn a_leader_whose_clock_is_wrong_removes_no_field() {
 pub(super) fn a_script_conflicts_with_a_sweep_that_is_still_in_the_log() {
     for (seed, delay) in (1..=8).flat_map(|seed| (0..14).map(move |delay| (seed, delay))) {
         let mut cluster = cluster_of(3, seed);
+        cluster.decline_scripts();
         give_field(&mut cluster, 60_000);
         call(&mut cluster, 1, &format!("HSET {A} last 1"));
         let (node, other) = (leader(&cluster), leader(&cluster) % 3 + 1);

@@ -31,6 +31,7 @@ fn cluster_with_remote_collections() -> Cluster {
 #[test]
 pub(super) fn scripts_use_keys_that_they_do_not_declare() {
     let mut cluster = cluster_of(3, 1);
+    cluster.decline_scripts();
     // On its core, a node without replicas has to guess.
     cluster.add_spare(1);
     call(&mut cluster, 1, &format!("MSET {A} {B} {B} {C} {C} 5"));
@@ -125,6 +126,7 @@ fn a_blocked_read_of_remote_streams_gets_the_next_entry() {
 #[test]
 pub(super) fn a_write_between_two_passes_is_seen_whole_or_not_at_all() {
     let mut cluster = cluster_of(3, 1);
+    cluster.decline_scripts();
     cluster.add_spare(1);
     let (pair, other) = (format!("{{{A}}}pair"), format!("{{{A}}}other"));
     for delay in 0..12 {
@@ -186,6 +188,7 @@ fn commands_on_remote_collections_do_what_they_do_on_local_ones() {
 #[test]
 pub(super) fn a_probe_reads_the_version_that_was_fetched() {
     let mut cluster = cluster_with_remote_collections();
+    cluster.decline_scripts();
     let (list, length) = (format!("{{{A}}}list"), format!("{{{A}}}length"));
     let grow = format!("RPUSH {list} x;INCR {length}");
     script(&mut cluster, 1, &grow, &[&list, &length]);

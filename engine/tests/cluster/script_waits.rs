@@ -162,6 +162,7 @@ fn a_script_that_is_long_by_itself_is_interrupted_once() {
 #[test]
 pub(super) fn others_pass_a_script_that_waits_for_a_lost_shard() {
     let mut cluster = cluster_with(usual);
+    cluster.decline_scripts();
     let leader = |key| cluster.leader(shard_of(&cluster, key)).unwrap().node.get();
     let (healthy, doomed) = (leader(A), leader(B));
     assert_ne!(healthy, doomed);

@@ -67,13 +67,15 @@ fn cluster() -> Cluster {
 
 #[test]
 pub(super) fn a_script_that_begins_again_finds_each_key_that_it_lists() {
-    assert_listed_keys_exist(&mut cluster());
+    let mut cluster = cluster();
+    cluster.decline_scripts();
+    cluster.evict_waiting_scripts();
+    assert_listed_keys_exist(&mut cluster);
 }
 
 #[test]
 pub(super) fn a_script_on_a_core_finds_each_key_that_it_lists() {
-    let mut cluster = cluster();
-    assert_listed_keys_exist(&mut cluster);
+    assert_listed_keys_exist(&mut cluster());
 }
 
 #[test]
@@ -81,6 +83,7 @@ fn a_script_that_waits_finds_each_key_that_it_lists() {
     for (limits, is_large) in [(usual as fn(), false), (small_steps, true)] {
         limits();
         let mut cluster = cluster();
+        cluster.decline_scripts();
         assert_listed_keys_exist(&mut cluster);
         assert_eq!(cluster.core(addr(4, 0)).stats().large_commands > 0, is_large);
     }

@@ -1,4 +1,5 @@
-//! Cluster management: configurations, membership changes, quiescence, and the links to other cores.
+//! Cluster management: configurations, membership changes, quiescence, and the links to other
+//! cores.
 //!
 //! The controller stores configurations (`controller`), and nodes pass them on. A configuration
 //! only states what is desired. The leader of each group changes its members step by step (`moves`,

@@ -35,8 +35,8 @@ impl Core {
         self.feeds.current_at(shard).map(|tick| self.ctx.ticks - tick)
     }
 
-    /// Lets the feed of a batch go on. Returns false if that feed has ended: the batch is then to be
-    /// dropped.
+    /// Lets the feed of a batch go on. Returns false if that feed has ended: the batch is then to
+    /// be dropped.
     pub fn accept_events(&mut self, batch: &EventBatch) -> bool {
         self.feeds.accept(batch)
     }
