@@ -125,8 +125,14 @@ fn a_blocked_read_of_remote_streams_gets_the_next_entry() {
 /// The second pass fetches another key of the first one's shard.
 #[test]
 pub(super) fn a_write_between_two_passes_is_seen_whole_or_not_at_all() {
+    [false, true].into_iter().for_each(write_between_two_passes);
+}
+
+fn write_between_two_passes(leaders_decline: bool) {
     let mut cluster = cluster_of(3, 1);
-    cluster.decline_scripts();
+    if leaders_decline {
+        cluster.decline_scripts();
+    }
     cluster.add_spare(1);
     let (pair, other) = (format!("{{{A}}}pair"), format!("{{{A}}}other"));
     for delay in 0..12 {

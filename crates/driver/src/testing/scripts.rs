@@ -11,7 +11,6 @@ use coracle_engine::command::Script;
 use coracle_engine::{CoreAddr, Declined, Job, JobDone, Reply, ShortRun, ShortScripts, Workspace};
 use coracle_raft::NodeId;
 
-use crate::testing::machine::Machine;
 use crate::testing::{Cluster, ScriptThreads};
 
 /// Replies after which a loop is too long for a core.
@@ -57,9 +56,9 @@ impl Cluster {
 
     pub(super) fn run_job(&mut self, at: CoreAddr, job: Job) -> JobDone {
         let Jobs { threads, are_busy, counts } = &mut self.jobs;
-        threads.evict(|(at, generation), wait| {
-            let machine = self.machines.get(&at).filter(|it| it.generation == generation);
-            *are_busy || machine.and_then(Machine::core).is_none_or(|it| !it.is_waiting(wait))
+        // A node notices only later that an attempt has ended, so its thread may meet further jobs.
+        threads.evict(|(at, generation), _| {
+            *are_busy || self.machines.get(&at).is_none_or(|it| it.generation != generation)
         });
         let process = (at, self.machines[&at].generation);
         let (done, has_answered) = threads.run(process, job, run_script, u64::MAX);
