@@ -188,12 +188,16 @@ fn under_load(mut cluster: Cluster) {
         }
     };
     load(&mut cluster, 100);
+    let controller = cluster.map().controller();
+    let last = cluster.core(addr(victim, 0)).group_status(controller).expect("a replica").last;
     cluster.kill(victim);
     load(&mut cluster, 200);
+    let bases = (1..=3).filter(|&it| it != victim).map(|it| base(&cluster, addr(it, 0), 1));
+    let of_controller = u64::from(bases.max() > Some(last));
     cluster.start(victim);
     load(&mut cluster, 1000);
     let stats = cluster.core(addr(victim, 0)).stats();
-    assert_eq!(stats.snapshots_installed, 1, "under load");
+    assert_eq!(stats.snapshots_installed, 1 + of_controller, "under load");
     let id = GroupId::new(0);
     let applied = |node| cluster.core(addr(node, 0)).group_status(id).expect("a replica").applied;
     let behind = applied(leader.node.get()).since(applied(victim));

@@ -220,3 +220,16 @@ pub(super) fn fields_stay_hidden_after_a_restart() {
         }
     });
 }
+
+/// No command has asked for them, so only sweeps in the background have met them.
+#[test]
+pub(super) fn fields_stay_hidden_when_clocks_are_set_back() {
+    with_small_sweeps(|| {
+        let mut cluster = cluster(8);
+        expire_fields(&mut cluster, 1000);
+        cluster.run(100);
+        (1..=4).for_each(|node| cluster.set_clock(node, -30_000));
+        cluster.run(1500);
+        assert_eq!(call(&mut cluster, 1, &format!("HLEN {A}")), ":2", "it shows");
+    });
+}

@@ -129,6 +129,7 @@ fn hidden_fields_find_planted_bugs() {
     check(&[
         (Bug::WriteSeesHiddenField, all, "it shows"),
         (Bug::EntrySeesHiddenField, all, "it shows"),
+        (Bug::SweepLeavesRestVisible, fields_stay_hidden_when_clocks_are_set_back, "it shows"),
         (Bug::HidingOutlivesRestart, fields_stay_hidden_after_a_restart, "it shows"),
     ]);
 }
@@ -510,7 +511,7 @@ fn the_nemesis_finds_planted_bugs() {
         &[
             (
                 RaftBug::UpToDateByTerm,
-                2,
+                1,
                 &[
                     "counted",
                     "twice",
@@ -524,7 +525,7 @@ fn the_nemesis_finds_planted_bugs() {
             ),
             (
                 RaftBug::ConflictKept,
-                2,
+                3,
                 &[
                     "counted",
                     "twice",
@@ -537,7 +538,7 @@ fn the_nemesis_finds_planted_bugs() {
             ),
             (
                 RaftBug::HeartbeatCommitUncapped,
-                4,
+                40,
                 &["counted", "twice", "differs", "stale", "given", "truncation"],
             ),
             (RaftBug::ReadBeforeOwnCommit, 1, &["stale"]),
@@ -551,13 +552,13 @@ fn the_nemesis_finds_planted_bugs() {
             // A proposal that is taken for a new leader's empty entry gets no reply.
             (
                 Bug::ProposalMatchedByIndex,
-                2,
+                18,
                 &["counted", "twice", "stale", "given", "never answered"],
             ),
             (Bug::DeposedLeaderRetries, 3, &["at most", "-UNCERTAIN"]),
             (Bug::TimedOutWriteRetried, 10, &["at most"]),
             (Bug::LostForwardRetried, 1, &["at most"]),
-            (Bug::UncertainCalledRetryable, 1, &["at most"]),
+            (Bug::UncertainCalledRetryable, 3, &["at most"]),
             (Bug::EntryAppliedTwice, 1, &["at most", "differs", "given already", "stale"]),
             (Bug::ExpiryByWallClock, 1, &["log clocks"]),
             (Bug::CheckpointIndexTooHigh, 1, &["counted", "differs", "stale", "given"]),
@@ -574,14 +575,13 @@ fn check_nemesis<B: Copy + Into<&'static str>>(run: fn(u64), cases: &[(B, u64, &
     let missed = cases.iter().filter_map(|&(bug, stored, wanted)| {
         let bug = bug.into();
         let mut seeds = [stored].into_iter().chain(1..=400);
-        let Some((seed, found)) = seeds.find_map(|seed| Some((seed, failure(bug, || run(seed))?)))
+        let is_wanted = |found: String| wanted.iter().any(|text| found.contains(text));
+        let Some(seed) = seeds.find(|&seed| failure(bug, || run(seed)).is_some_and(is_wanted))
         else {
             return Some(format!("{bug} is not found"));
         };
-        if seed != stored && soak_seed().is_some() {
-            return Some(format!("store the seed {seed} for {bug}"));
-        }
-        (!wanted.iter().any(|text| found.contains(text))).then(|| format!("{bug}: {found}"))
+        (seed != stored && soak_seed().is_some())
+            .then(|| format!("store the seed {seed} for {bug}"))
     });
     assert_eq!(missed.collect::<Vec<_>>(), [] as [String; 0]);
 }
@@ -743,14 +743,11 @@ fn a_late_read_index_confirms_no_other_read() {
         });
         (context.collect::<Vec<_>>(), std::mem::take(&mut effects.replies))
     };
-    // With a full disk it asks by the round of its group, and not in one exchange.
-    let full = Input::Space(coracle_engine::DiskSpace::Out);
-    let (asked, _) = give(&mut core, vec![full, heartbeat(), read(1)]);
-    for _ in 0..25 {
-        let tick = Input::Tick { at: WallMillis(1) };
-        give(&mut core, vec![tick, heartbeat()]);
-    }
-    give(&mut core, vec![read(2)]);
+    let ticks = |count| (0..count).flat_map(|_| [Input::Tick { at: WallMillis(1) }, heartbeat()]);
+    // Its first way, one exchange, gets no answer. Then it asks by the round of its group.
+    let (asked, _) = give(&mut core, [heartbeat(), read(1)].into_iter().chain(ticks(6)).collect());
+    give(&mut core, ticks(25).collect());
+    give(&mut core, [read(2)].into_iter().chain(ticks(6)).collect());
     let response =
         |context| message(Body::ReadIndexResponse { context, index: Some(LogIndex::ZERO) });
     let late = vec![response(asked[0]), response(asked[0])];

@@ -318,7 +318,8 @@ fn a_lost_entry_that_nobody_has_is_waited_for() {
 /// had: such a log cannot lead, and the others must be able to.
 fn lose_what_is_spared(cluster: &mut Cluster, at: CoreAddr, seed: u64) {
     let others = [next(at), next(next(at))].map(|other| {
-        let applied = [0, 1].map(|group| {
+        // Two shards, and the controller.
+        let applied = [0, 1, 2].map(|group| {
             let core = cluster.is_up(other.node.get()).then(|| cluster.core(other));
             let status = core.and_then(|core| core.group_status(GroupId::new(group)));
             // What it had when it went down may be a snapshot by now.

@@ -286,6 +286,11 @@ pub(super) fn a_damaged_checkpoint_falls_back_to_the_one_before() {
         }
         // What the older of two checkpoints refers to is moved before the newer one.
         full_checkpoint(&mut cluster, 1 << 20, 1);
+        // Values move only out of complete segments.
+        let filler = "f".repeat(30_000);
+        for _ in 0..3 {
+            assert_eq!(cluster.call(addr(1, 0), &format!("SET filler {filler}")), Reply::OK);
+        }
         for _ in 0..100 {
             (1..=3).for_each(|node| cluster.move_values(addr(node, 0), 1 << 20));
             cluster.run(1);
@@ -293,7 +298,6 @@ pub(super) fn a_damaged_checkpoint_falls_back_to_the_one_before() {
         full_checkpoint(&mut cluster, 1 << 20, 1);
         // Files of segments that were let go are used again.
         for n in 0..24 {
-            let filler = "f".repeat(30_000);
             assert_eq!(cluster.call(addr(1, 0), &format!("SET filler{n} {filler}")), Reply::OK);
         }
         restart(&mut cluster, true);
