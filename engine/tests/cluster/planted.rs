@@ -564,7 +564,7 @@ fn the_nemesis_finds_planted_bugs() {
             (Bug::CheckpointIndexTooHigh, 1, &["counted", "differs", "stale", "given"]),
         ],
     );
-    check_nemesis(nemesis::run_forgetful, &[(RaftBug::ForgottenAsNew, 4, &[""])]);
+    check_nemesis(nemesis::run_forgetful, &[(RaftBug::ForgottenAsNew, 3, &[""])]);
 }
 
 /// Each bug fails the run of the nemesis with its stored seed, with one of these texts.
