@@ -10,7 +10,6 @@ use crate::history::{Bytes, Op, OpKind, Outcome, Reply as Answer};
 use crate::plan::LoadPlan;
 use crate::queue::Micros;
 use crate::rng::Rng;
-use crate::transactions::scripts::TOO_EARLY;
 
 /// The expected reply of a command, and how it is checked.
 #[derive(Clone, Debug)]
@@ -489,7 +488,6 @@ pub(crate) fn judge_error(text: &str) -> Verdict {
         }
         Some("TRYAGAIN" | "CLUSTERDOWN" | "OOM") => Verdict::Refused(None),
         Some("UNCERTAIN") => Verdict::Unknown,
-        _ if text.contains(TOO_EARLY) => Verdict::Refused(None),
         _ => Verdict::Wrong(format!("an unexpected error: {text}")),
     }
 }

@@ -24,10 +24,6 @@ const CALL_AND_DIE: &str = "call and die";
 /// The reply of [`CALL_AND_DIE`].
 pub(super) const KILLED: &str = "ERR the script was killed";
 
-/// Executes a command for a script.
-/// Part of the error for a command of Redis 7.4 in a script, below feature level 7.
-pub(crate) const TOO_EARLY: &str = "before the upgrade's end";
-
 type Call<'a> = dyn FnMut(&[&[u8]]) -> Reply + 'a;
 
 /// The arguments of an `EVAL`. Cores remember what a body has needed, so each set has its own.
@@ -110,13 +106,9 @@ pub(super) fn run(script: &Script<'_>, call: &mut Call<'_>) -> Result<Reply, Rep
                 let command;
                 (command, rest) = more.split_at(length(count));
                 match call(command) {
-                    // Collections and undeclared keys wait for the end of an upgrade.
+                    // A node would end the script with such a refusal.
                     Reply::Error(text) if text.starts_with("TRYAGAIN") => {
                         return Err(Reply::Error(text));
-                    }
-                    // So do the times of fields. A script could catch that error, but returns it.
-                    Reply::Error(text) if text.contains(TOO_EARLY) => {
-                        return Ok(Reply::Error(text));
                     }
                     reply => replies.push(reply),
                 }

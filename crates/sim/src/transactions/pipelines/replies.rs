@@ -64,7 +64,6 @@ impl World {
         let is_definite = text.contains("disk is full")
             || text.starts_with("SESSION")
             || text == scripts::KILLED
-            || text.contains(scripts::TOO_EARLY)
             || (Stop::of(reply) == Some(Stop::Refused) && !text.contains("was lost"));
         for sent in
             self.pipelines.clients[client].sent.iter_mut().filter(|_| is_definite || is_listed)
@@ -169,7 +168,7 @@ impl World {
             _ if error == scripts::KILLED => {
                 matches!(&sent.awaited, Awaited::Request(it) if it.shape == Shape::KilledScript)
             }
-            _ => error.contains(scripts::TOO_EARLY),
+            _ => false,
         }
     }
 
