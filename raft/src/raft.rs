@@ -454,11 +454,13 @@ impl Raft {
     }
 
     /// The membership in effect: that of the newest entry that sets one, committed or not.
+    #[inline]
     pub fn membership(&self) -> &Membership {
         &self.memberships.back().expect("the base's membership is never dropped").1
     }
 
     /// Whether the membership in effect is committed, and not joint.
+    #[inline]
     pub fn is_membership_settled(&self) -> bool {
         self.membership_index() <= self.log.commit() && !self.membership().is_joint()
     }

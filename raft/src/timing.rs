@@ -33,6 +33,7 @@ impl Raft {
 
     /// Says how long a write takes at present on the disks of a majority of the group. Timeouts
     /// that include a write grow with it, by up to ten election timeouts. Default: 0.
+    #[inline]
     pub fn set_write_ticks(&mut self, ticks: u64) {
         let most = ADDED_TIMEOUTS_MAX * u64::from(self.config.election_timeout_ticks);
         let most = if planted(Bug::DiskJudgedAlone) { 0 } else { most };

@@ -193,6 +193,7 @@ impl Core {
     }
 
     /// Bytes of the commands of a client that have not begun.
+    #[inline]
     pub fn waiting_bytes(&self, client: ClientId) -> usize {
         self.pipelines.waiting_bytes(client)
     }
@@ -271,6 +272,7 @@ impl Core {
 
     /// Whether flushed keys wait to be dropped: each [`Core::drain`] drops some, and the next one
     /// should come soon, though not at once. Memory is all that waits for it.
+    #[inline]
     pub fn is_dropping(&self) -> bool {
         self.ctx.drops.is_due()
     }

@@ -270,7 +270,7 @@ impl Core {
         self.task_of(id, request)
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn task_of(&self, id: ClientCommand, request: Request) -> Task {
         let Request { via, read_mode, at, command, .. } = request;
         let task = Task::new(Origin::Client(id), command, at, self.ctx.deadline());

@@ -404,6 +404,7 @@ impl Pipelines {
     }
 
     /// Bytes of the commands of a client that have not begun.
+    #[inline]
     pub(in crate::core) fn waiting_bytes(&self, client: ClientId) -> usize {
         self.list.get(client.0 as usize).map_or(0, |pipeline| pipeline.waiting_bytes)
     }
