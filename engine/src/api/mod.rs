@@ -82,7 +82,7 @@ pub enum Unblock {
     Timeout,
     /// With the error `UNBLOCKED`.
     Error,
-    /// With its connection, see [`Effects::disconnects`].
+    /// With its connection, see [`Effects::disconnects`](crate::Effects::disconnects).
     Disconnect,
 }
 
@@ -153,7 +153,7 @@ pub enum Input {
         /// The reason, if it has failed.
         result: Result<(), String>,
     },
-    /// Answer to a [`Job`].
+    /// Answer to a [`Job`](crate::Job).
     JobDone(JobDone),
     /// Answer to one of [`Effects::loads`](crate::Effects::loads).
     EntriesLoaded {

@@ -111,7 +111,7 @@ fn validation_names_the_value_and_the_limits() {
         ("[checkpoint]\nperiod = 0", &["it is 0", "1 to 86400"]),
         ("[raft]\nelection_ticks = 10\nheartbeat_ticks = 5", &["it is 5", "1 to 4"]),
         ("[wal]\nscrub_interval = 31536001", &["31536001", "0 to 31536000"]),
-        ("shard_count = 4\ngroups = 5", &["`shard_count` is 4, but `shard_count` is 5"]),
+        ("shard_count = 4\ngroups = 5", &["`shard_count` is 4, but `groups` is 5"]),
         ("join = [\"db1\"]", &["not HOST:PORT", "db1"]),
         ("join = [\"redis://db1:7001\"]", &["not HOST:PORT"]),
         ("join = [\"db1:0\"]", &["not HOST:PORT"]),
