@@ -3,7 +3,7 @@
 use std::io::{self, BufReader};
 
 use coracle_rdb::{
-    DisputedForm, Error, Entry, Outline, Reader, Record, Value, Version, Writer, payload,
+    DisputedForm, Entry, Error, Outline, Reader, Record, Value, Version, Writer, payload,
 };
 
 use crate::seeds::samples;

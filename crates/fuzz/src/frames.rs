@@ -104,7 +104,7 @@ fn encode(incoming: &Incoming) -> Vec<u8> {
         Incoming::Refusal(it) => frame::encode_refusal(it.kind, &it.text, out),
         // A frame without messages exists only to carry a position of the log.
         Incoming::Messages(it) => {
-            frame::encode_at(it.is_empty().into(), it, out).expect("a frame has held them");
+            frame::encode_for(None, it.is_empty().into(), it, out).expect("a frame has held them");
         }
     }
     out.parts().iter().map(|part| part.bytes()).collect::<Vec<_>>().concat()

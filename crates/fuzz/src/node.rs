@@ -10,7 +10,6 @@ use coracle_engine::{
     Core, CoreAddr, Effects, FeatureLevel, MemoryBudget, PeerMessage, ReadMode, Reply, Via,
     set_tiny_limits,
 };
-use coracle_net::frame::PROTOCOL;
 use coracle_raft::Record;
 
 use crate::{arguments, seeds};
@@ -39,7 +38,6 @@ fn start(nodes: u32) -> Cluster {
         buckets: 4,
         groups: 2,
         segment_bytes: 256 << 10,
-        version: PROTOCOL,
         disk_steps: 1..=1,
         ..ClusterOptions::default()
     });
