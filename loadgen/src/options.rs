@@ -376,7 +376,14 @@ mod tests {
 
     #[test]
     fn an_empty_command_line_means_the_defaults() {
-        assert_eq!(parse(""), Options::default());
+        let it = parse("");
+        assert_eq!(it, Options::default());
+        assert_eq!((it.rate, it.seconds, it.warmup, it.read_ratio), (None, 10.0, 1.0, 0.0));
+        assert_eq!((it.connections, it.pipeline, it.backlog), (16, 16, 1_000_000));
+        assert_eq!((it.keys, it.elements, it.value_size), (100_000, 10, 1024));
+        assert_eq!((it.seed, it.timeout_ms), (1, 10_000));
+        assert_eq!((it.arrival, it.command), (Arrival::Constant, Command::Set));
+        assert_eq!(it.dist, Distribution::Uniform);
         Options::default().validate().expect("defaults are valid");
     }
 
