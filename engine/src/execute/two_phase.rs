@@ -280,9 +280,9 @@ impl Entry<'_, '_> {
         // The nodes that a clone keeps are counted by the edits.
         let is_cloned = current.is_some_and(|(_, rows)| rows.is_large() && rows.is_shared());
         let base = current.map(|(version, rows)| (version, rows.checksum()));
-        let finished = if is_cloned { None } else { self.bucket.take_finished(part, base) };
-        self.bucket.edit_in((slot, key), (kind, version), |item, garbage| {
-            match finished {
+        let mut finished = if is_cloned { None } else { self.bucket.take_finished(part, base) };
+        self.bucket.edit_in((slot, key), (kind, version), &mut |item, garbage| {
+            match finished.take() {
                 Some(rows) => drop(item.replace_rows(rows)),
                 None => _ = item.edit(version, garbage, None, |rows| rows.replay(edits)),
             }

@@ -310,41 +310,40 @@ impl Bucket {
 
     /// Changes the item of a key, which holds a collection of this kind or is missing. The key
     /// exists afterwards if rows are left.
-    pub(crate) fn edit_in<R>(
+    pub(crate) fn edit_in(
         &mut self,
         (slot, key): (SlotId, &[u8]),
         (kind, version): (Kind, LogIndex),
-        edit: impl FnOnce(&mut Item, &mut Garbage) -> R,
-    ) -> R {
-        let mut edit = Some(edit);
-        let mut edit = |item: &mut Item, garbage: &mut Garbage| {
-            (edit.take().expect("there is one item")(item, garbage), item.is_emptied())
-        };
-        if let Some((result, is_emptied)) = self.update_in(slot, key, &mut edit) {
-            if is_emptied {
-                self.remove_in(slot, key);
+        edit: &mut dyn FnMut(&mut Item, &mut Garbage),
+    ) {
+        match self.update_in(slot, key, edit) {
+            Some(true) => drop(self.remove_in(slot, key)),
+            Some(false) => {}
+            None => {
+                let mut item = Item::of_collection(key, Collection::new(kind), version);
+                edit(&mut item, &mut self.garbage);
+                if !item.is_emptied() {
+                    self.insert_in(slot, item);
+                }
             }
-            return result;
         }
-        let mut item = Item::of_collection(key, Collection::new(kind), version);
-        let (result, is_emptied) = edit(&mut item, &mut self.garbage);
-        if !is_emptied {
-            self.insert_in(slot, item);
-        }
-        result
     }
 
     /// Changes an item in place; `None` if there is none.
     pub(crate) fn update<R>(&mut self, key: &[u8], f: impl FnOnce(&mut Item) -> R) -> Option<R> {
-        self.update_in(SlotId::of_key(key), key, |item, _| f(item))
+        let (mut f, mut result) = (Some(f), None);
+        self.update_in(SlotId::of_key(key), key, &mut |item, _| result = f.take().map(|f| f(item)));
+        result
     }
 
-    fn update_in<R>(
+    /// Returns whether the item [is emptied](Item::is_emptied). It is not generic, because it has
+    /// dozens of callers, and a copy for each would take seconds to compile.
+    fn update_in(
         &mut self,
         slot: SlotId,
         key: &[u8],
-        f: impl FnOnce(&mut Item, &mut Garbage) -> R,
-    ) -> Option<R> {
+        change: &mut dyn FnMut(&mut Item, &mut Garbage),
+    ) -> Option<bool> {
         let place = self.place(slot, key)?;
         let DatabaseKeys { slots, expiry, field_expiry, share, .. } =
             self.databases.get_mut(place.0)?;
@@ -362,7 +361,8 @@ impl Bucket {
         if let Some(share) = share {
             share.subtract(item, before);
         }
-        let result = f(item, &mut self.garbage);
+        change(item, &mut self.garbage);
+        let is_emptied = item.is_emptied();
         let (to, after) = (item.expires_at, of_key.with(item, item.expires_at));
         if let Some(share) = share {
             share.add(item, after);
@@ -386,7 +386,7 @@ impl Bucket {
                 self.save(place, &old);
             }
         }
-        Some(result)
+        Some(is_emptied)
     }
 
     /// An item whose value is to be written out, each in turn. It does not come again unless
