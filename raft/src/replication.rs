@@ -549,6 +549,7 @@ impl Raft {
     }
 
     /// Index of the entry that set the membership in effect.
+    #[inline]
     pub fn membership_index(&self) -> LogIndex {
         self.memberships.back().expect("the base's membership is never dropped").0
     }

@@ -95,7 +95,9 @@ pub(in crate::core) fn ready_time(ctx: &mut Context, id: GroupId) {
     if ctx.groups[id].may_start_time() {
         ctx.groups[id].start_time(&ctx.clocks);
     }
-    if ctx.groups[id].has_time_to_tell() {
+    // A single node has nobody to tell, so it would try with every write.
+    let has_peers = || ctx.config.map.nodes().iter().any(|it| it.id != ctx.config.addr.node);
+    if ctx.groups[id].has_time_to_tell() && has_peers() {
         tell_times(ctx, None);
     }
 }
