@@ -190,9 +190,7 @@ fn the_build_has_the_supported_compiler_and_nothing_but_the_crates() {
         assert!(context.path().join(needed).is_file(), "{needed}");
     }
     let mut cargo = Command::new(env!("CARGO"));
-    check(
-        cargo.args(["metadata", "--no-deps", "--offline"]).current_dir(&context),
-        0,
-        "coracle-ring",
-    );
+    // Unlike `metadata`, this fails as a build does if the file of a target is missing.
+    let tree = ["tree", "--offline", "--locked", "--package=coracle", "--edges=normal"];
+    check(cargo.args(tree).current_dir(&context), 0, "coracle-ring");
 }
