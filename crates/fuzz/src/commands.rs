@@ -13,7 +13,7 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
     let decode = |calls: Vec<_>| arguments::decode_all(&calls, false, WallMillis(1 << 40));
     let of_clients = seeds::episodes().flat_map(decode).map(|it| it.payload().clone());
     let of_nodes = node::messages().into_iter().flat_map(|message| match message {
-        PeerMessage::Forward(forward) | PeerMessage::ForwardIn { forward, .. } => {
+        PeerMessage::Forward(forward) | PeerMessage::FollowerRead(forward) => {
             vec![forward.payload]
         }
         PeerMessage::Raft {

@@ -44,8 +44,7 @@ impl World {
             // Forwarded commands were certainly not executed; the rest is repeated anyway.
             let (to, generation) = (self.hosts[target].addr, self.hosts[host].generation);
             for message in messages {
-                if let PeerMessage::Forward(forward) | PeerMessage::ForwardIn { forward, .. } =
-                    message
+                if let PeerMessage::Forward(forward) | PeerMessage::FollowerRead(forward) = message
                 {
                     let arrival = Arrival::NotSent { to, id: forward.id };
                     let event = Event::Arrive { host, generation, arrival };

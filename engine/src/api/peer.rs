@@ -95,12 +95,7 @@ pub enum PeerMessage {
     /// A forwarded command.
     Forward(Forward),
     /// A read that the receiver may serve as a follower. Only cores of the same node send it.
-    ForwardIn {
-        /// Always 0. Frames have this field, because releases before 0.5.0 sent writes with a term.
-        term: Term,
-        /// The read.
-        forward: Forward,
-    },
+    FollowerRead(Forward),
     /// The answer to a [`Forward`].
     ForwardReply {
         /// The id of the request.

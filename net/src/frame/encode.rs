@@ -163,9 +163,8 @@ impl Size {
                 };
                 size_of::<ArchivedRaftV1>() + parts
             }
-            PeerMessage::Forward(_) => size_of::<ArchivedForwardV1>() + blob,
-            PeerMessage::ForwardIn { .. } => {
-                size_of::<ArchivedForwardV1>() + size_of::<ArchivedLedV1>() + blob
+            PeerMessage::Forward(_) | PeerMessage::FollowerRead(_) => {
+                size_of::<ArchivedForwardV1>() + blob
             }
             PeerMessage::ForwardReply { .. } => size_of::<u64>() + blob,
             PeerMessage::Digests(_)

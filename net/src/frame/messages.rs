@@ -85,10 +85,9 @@ impl Tables {
                 wire.count_run(run::FORWARD);
                 wire.forwards.push(forward_row(forward));
             }
-            PeerMessage::ForwardIn { term, forward } => {
-                wire.count_run(run::FORWARD_IN);
+            PeerMessage::FollowerRead(forward) => {
+                wire.count_run(run::FOLLOWER_READ);
                 wire.forwards.push(forward_row(forward));
-                wire.led.push(LedV1 { term: term.get(), ..LedV1::default() });
             }
             PeerMessage::ForwardReply { id, .. } => {
                 wire.count_run(run::REPLY);
@@ -162,7 +161,7 @@ pub(super) fn each_payload(message: &PeerMessage, mut visit: impl FnMut(&Payload
             answer.entries.iter().for_each(|it| visit(&it.payload));
         }
         PeerMessage::Forward(Forward { payload, .. })
-        | PeerMessage::ForwardIn { forward: Forward { payload, .. }, .. }
+        | PeerMessage::FollowerRead(Forward { payload, .. })
         | PeerMessage::Digests(payload)
         | PeerMessage::BucketsHeld(payload)
         | PeerMessage::Times(payload)

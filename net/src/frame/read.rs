@@ -41,7 +41,7 @@ pub(super) fn read_messages(
             _ if row.count == 0 => return Err(FrameError::BadHeader("empty run of messages")),
             run::RAFT => reader.repeat(row.count, &mut messages, Reader::raft)?,
             run::FORWARD => reader.repeat(row.count, &mut messages, Reader::forward)?,
-            run::FORWARD_IN => reader.repeat(row.count, &mut messages, Reader::forward_in)?,
+            run::FOLLOWER_READ => reader.repeat(row.count, &mut messages, Reader::follower_read)?,
             run::REPLY => reader.repeat(row.count, &mut messages, Reader::reply)?,
             run::DIGESTS => reader.blobs(row.count, &mut messages, PeerMessage::Digests)?,
             run::SHARDS_HELD => reader.blobs(row.count, &mut messages, PeerMessage::BucketsHeld)?,
@@ -130,14 +130,8 @@ impl<P: Iterator<Item = Payload>> Reader<'_, P> {
         Ok(PeerMessage::Leads(led.collect()))
     }
 
-    fn forward_in(&mut self) -> Result<PeerMessage, FrameError> {
-        let (row, others) = self.led.split_first().ok_or(TOO_FEW)?;
-        self.led = others;
-        if row.group != 0 || row.reserved != 0 {
-            return Err(FrameError::BadHeader("a field is set that a forward lacks"));
-        }
-        let term = Term::new(row.term.to_native());
-        self.one_forward().map(|forward| PeerMessage::ForwardIn { term, forward })
+    fn follower_read(&mut self) -> Result<PeerMessage, FrameError> {
+        self.one_forward().map(PeerMessage::FollowerRead)
     }
 
     fn forward(&mut self) -> Result<PeerMessage, FrameError> {

@@ -145,8 +145,8 @@ pub(crate) mod run {
     pub(crate) const SHARDS_HELD: u32 = 11;
     /// One blob per message.
     pub(crate) const TIMES: u32 = 12;
-    /// As [`FORWARD`], with a row of `led` each: `term`. From version 2 on.
-    pub(crate) const FORWARD_IN: u32 = 13;
+    /// As [`FORWARD`].
+    pub(crate) const FOLLOWER_READ: u32 = 13;
     /// `count`: ticks.
     pub(crate) const SCANS: u32 = 14;
     /// One blob per message.

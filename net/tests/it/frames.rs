@@ -314,16 +314,15 @@ fn every_kind_of_message_arrives_in_one_frame() {
     }
 }
 
-/// Nodes of version 1 know nothing of these, so they are not among their golden bytes.
 #[test]
-fn messages_of_version_2_arrive() {
-    let bound = |term, message| match message {
-        PeerMessage::Forward(forward) => PeerMessage::ForwardIn { term: Term::new(term), forward },
+fn follower_reads_and_scans_arrive() {
+    let for_follower = |message| match message {
+        PeerMessage::Forward(forward) => PeerMessage::FollowerRead(forward),
         other => unreachable!("not a forward: {other:?}"),
     };
     let messages = [
-        bound(0, forward(1, Access::Write, b"one")),
-        bound(u64::MAX, forward(2, Access::Write, b"two")),
+        for_follower(forward(1, Access::Read, b"one")),
+        for_follower(forward(2, Access::Read, b"two")),
         PeerMessage::Leads(vec![(GroupId::new(3), Term::new(4))]),
         PeerMessage::Scans { ticks: 0 },
         PeerMessage::Scans { ticks: u32::MAX },
@@ -432,9 +431,8 @@ fn version_1_has_golden_bytes() {
     compare_with_golden(&frame, "frames_v1.hex");
 }
 
-/// The same for what version 2 has added.
 #[test]
-fn version_2_has_golden_bytes() {
+fn greeting_layout_and_admission_have_golden_bytes() {
     let mut frame = FrameBuf::new();
     encode_greeting(&greeting(), &mut frame);
     encode_layout(&layout(2, 3), &mut frame);

@@ -202,7 +202,7 @@ impl Peers {
             (Stage::Departing(from), Incoming::Messages(mut messages)) => {
                 link.stage = Stage::Departing(from);
                 messages.retain(|it| {
-                    matches!(it, PeerMessage::Forward(_) | PeerMessage::ForwardIn { .. })
+                    matches!(it, PeerMessage::Forward(_) | PeerMessage::FollowerRead(_))
                 });
                 self.deliver(from, sibling, messages, context);
             }

@@ -19,7 +19,7 @@ impl Core {
     /// Takes a message of another core.
     pub(in crate::core) fn peer(&mut self, from: CoreAddr, message: PeerMessage) {
         let ctx = &mut self.ctx;
-        let is_command = matches!(message, PeerMessage::Forward(_) | PeerMessage::ForwardIn { .. });
+        let is_command = matches!(message, PeerMessage::Forward(_) | PeerMessage::FollowerRead(_));
         let is_heard = is_command || ctx.config.map.node(from.node).is_some();
         let Some(link) = is_heard.then(|| ctx.peers.note_message(from, ctx.ticks)).flatten() else {
             return match message {
@@ -42,10 +42,10 @@ impl Core {
                 }
             }
             PeerMessage::Forward(forward) => self.take_forward(from, link, forward, false),
-            PeerMessage::ForwardIn { forward, .. } if from.node == ctx.config.addr.node => {
+            PeerMessage::FollowerRead(forward) if from.node == ctx.config.addr.node => {
                 self.take_forward(from, link, forward, true);
             }
-            PeerMessage::ForwardIn { .. } => ctx.counters.ignored_messages += 1,
+            PeerMessage::FollowerRead(_) => ctx.counters.ignored_messages += 1,
             PeerMessage::ForwardReply { id, outcome } => self.forward_reply(from, id, outcome),
             PeerMessage::Leads(led) => self.leads(from, &led),
             PeerMessage::Digests(report) => {

@@ -16,9 +16,6 @@ use crate::group::visits::Leadership;
 use crate::request::{DURABLE, Origin, Task, TaskOutcome};
 use crate::{CoreAddr, Effects, NewLeader, ReadMode, Reply};
 
-/// In place of a term, which a leader never has.
-const ANY_REPLICA: Term = Term::new(0);
-
 impl Core {
     /// Handles a change of the term or the leader that a replica here has seen.
     pub(in crate::core) fn leadership_changed(
@@ -69,7 +66,7 @@ impl Core {
         ctx.counters.forwarded += 1;
         let forward = Forward::new(id, at, &command);
         let message = match is_for_follower {
-            true => PeerMessage::ForwardIn { term: ANY_REPLICA, forward },
+            true => PeerMessage::FollowerRead(forward),
             false => PeerMessage::Forward(forward),
         };
         ctx.outgoing.send(to, message);

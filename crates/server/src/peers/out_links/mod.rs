@@ -546,7 +546,7 @@ fn refuse(link: &mut OutLink, refused: &mut Vec<(CoreAddr, PeerMessage)>) {
     let relayed =
         link.relayed.drain(..).flat_map(|(core, all)| all.into_iter().map(move |it| (core, it)));
     for (core, message) in own.chain(relayed) {
-        if let PeerMessage::Forward(forward) | PeerMessage::ForwardIn { forward, .. } = message {
+        if let PeerMessage::Forward(forward) | PeerMessage::FollowerRead(forward) = message {
             let outcome = Outcome::NotExecuted { hint: None };
             let from = CoreAddr { core, ..link.to };
             refused.push((from, PeerMessage::ForwardReply { id: forward.id, outcome }));
