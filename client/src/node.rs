@@ -89,7 +89,7 @@ impl Node {
             _ => {}
         }
         // Concurrent calls are independent, so one that is slow or fails must not hold up the rest.
-        // Any reply will do: older nodes have only this order, and a refusal costs only speed.
+        // Any reply will do: a refusal costs only speed.
         match redis::cmd("KV.ORDER").arg("BUCKET").exec_async(&mut socket).await {
             Err(error) if error.code().is_none() => Err(error),
             _ => Ok(Arc::new(socket)),

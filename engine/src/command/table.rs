@@ -33,7 +33,6 @@ use crate::command::treatment::{InMulti, PausedBy, Reach, Treatment};
 
 declare! {
 // Log entries and reads that are no command on keys: `Op = code [Access Role Old] (arguments)`.
-// The code that sends one checks the feature level.
 entries {
     /// Advances a group's log clock and removes expired keys. The expiry of the header is the most
     /// keys to remove from each bucket.

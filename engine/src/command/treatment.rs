@@ -12,7 +12,7 @@ pub struct Treatment {
     pub paused_by: PausedBy,
     /// It leaves an element only with its client, and does not block.
     pub is_pop: bool,
-    /// It waits until a starting node knows the feature level and the stored settings.
+    /// It waits until a starting node knows the stored settings.
     pub needs_settings: bool,
 }
 

@@ -27,9 +27,6 @@ pub(super) fn describe(dir: &Path) -> String {
         [of, theirs, host] if of == pid && theirs != namespace() => {
             format!("the node on the host or container {host}")
         }
-        [of, _, _] if of == pid => format!("process {pid}"),
-        // Earlier versions record no host.
-        _ if pid == "1" => "the node in a container".to_owned(),
         _ => format!("process {pid}"),
     }
 }

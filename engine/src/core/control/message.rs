@@ -57,7 +57,7 @@ pub(in crate::core) enum Control {
     LastBackup {
         unix_ms: u64,
     },
-    /// The sender uses this version. From the document's feature level on, like the next.
+    /// The sender uses this version.
     DocumentVersion(Document, u64),
     /// A version that the controller of this cluster has stored.
     Document {

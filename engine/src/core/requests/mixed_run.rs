@@ -161,7 +161,7 @@ pub(super) const fn must_split(outcome: &TaskOutcome) -> bool {
 /// The outcome of a command, given that of its run, or of its part of it.
 pub(super) fn outcome_of(command: &Command, outcome: TaskOutcome) -> TaskOutcome {
     match outcome.kind() {
-        // A leader of an earlier version has let values grow too long, or one cannot be read.
+        // A value cannot be read.
         Some(ErrorKind::ReplyTooLong) if command.view().replies_at_commit() => Reply::OK.into(),
         Some(ErrorKind::ReplyTooLong | ErrorKind::Uncertain)
             if command.access() == Access::Read =>
