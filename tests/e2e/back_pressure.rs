@@ -1,13 +1,13 @@
 //! Long replies wait for room: none is lost or refused, and memory stays bounded.
 
 use std::time::Duration;
-use std::{fs, io, thread};
+use std::{io, thread};
 
 use coracle_engine::Reply;
 use coracle_net::resp::encode_request;
 
 use crate::common::client::{Client, bulk, text};
-use crate::common::{Cluster, Node, Options, alone, wait_until};
+use crate::common::{Cluster, Options, alone, wait_until};
 
 const TINY_LIMITS: (&str, &str) = ("TINY_LIMITS", "1");
 /// An element that is long under tiny limits, and within all of them.
@@ -70,13 +70,6 @@ fn numbered(commands: &str, count: usize, bytes: usize) -> String {
     (0..count).map(copy).collect()
 }
 
-/// The most resident memory that a node has had (proc(5)).
-fn peak_bytes(node: &Node) -> usize {
-    let status = fs::read_to_string(format!("/proc/{}/status", node.pid())).expect("it runs");
-    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("a line");
-    line.trim_end_matches("kB").trim().parse::<usize>().expect("a number") << 10
-}
-
 #[test]
 fn every_kind_of_long_reply_reaches_its_command_through_every_node() {
     const COUNT: usize = 24;
@@ -136,7 +129,7 @@ fn replies_that_nobody_could_estimate_take_bounded_memory() {
     }
     for node in &cluster.nodes {
         assert_eq!(node.client().run("SET small v"), Reply::OK);
-        assert!(peak_bytes(node) < 450 * MIB, "node {}: {}", node.id, peak_bytes(node));
+        assert!(node.peak_bytes() < 450 * MIB, "node {}: {}", node.id, node.peak_bytes());
     }
 }
 

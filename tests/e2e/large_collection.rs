@@ -276,16 +276,13 @@ impl Run {
         println!("{what} after {:.1?}", self.began.elapsed());
         for node in &self.cluster.nodes {
             let Ok(mut client) = Client::connect(node.ports.plain) else { continue };
-            let status = fs::read_to_string(format!("/proc/{}/status", node.pid()));
-            let status = status.expect("it runs");
-            let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
             let names = ["data_memory", "log", "checkpoint"];
             let [data, log, checkpoint] =
                 names.map(|name| info(&mut client, &format!("coracle_{name}_bytes")) / MIB);
             println!(
-                "  node {}: data {data} MiB, peak {}, log {log} MiB, checkpoint {checkpoint} MiB",
+                "  node {}: data {data} MiB, peak {} MiB, log {log} MiB, checkpoint {checkpoint} MiB",
                 node.id,
-                peak.unwrap_or_default().trim(),
+                node.peak_bytes() >> 20,
             );
         }
     }

@@ -146,10 +146,7 @@ fn ten_large_commands_take_turns_within_maxmemory() {
         writers.into_iter().for_each(|writer| assert_eq!(writer.join().ok(), Some(Reply::OK)));
     });
     assert!(node.client().run("GET long") == Reply::Bulk(value));
-    let status = std::fs::read_to_string(format!("/proc/{}/status", node.pid())).expect("it runs");
-    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("Linux has it");
-    let peak_kib: u64 = peak.trim_end_matches("kB").trim().parse().expect("a number");
-    assert!(peak_kib <= 320 << 10, "{peak_kib} KiB");
+    assert!(node.peak_bytes() <= 320 << 20, "{} MiB", node.peak_bytes() >> 20);
 }
 
 #[test]

@@ -54,9 +54,7 @@ fn fill(client: &mut Client, bytes: usize, command: impl Fn(usize) -> String) ->
 }
 
 fn assert_fits_container(node: &Node) {
-    let status = fs::read_to_string(format!("/proc/{}/status", node.pid())).expect("it runs");
-    let peak = status.split_whitespace().skip_while(|&word| word != "VmHWM:").nth(1);
-    let bytes = peak.expect("a peak").parse::<usize>().expect("KiB") << 10;
+    let bytes = node.peak_bytes();
     assert!(bytes <= MAX_BYTES / 3 * 4, "a peak of {} MiB", bytes >> 20);
 }
 

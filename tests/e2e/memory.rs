@@ -1,7 +1,6 @@
 //! Clients that want more memory than there is (fault matrix, row 40): back-pressure, then clear
 //! refusals, and never a node that is killed for its memory.
 
-use std::fs;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -336,14 +335,6 @@ fn together(client: &mut Client, word: &str, numbers: Range<usize>, value: &str)
     numbers.map(|_| client.reply().expect("it is not closed")).collect()
 }
 
-/// The resident memory of a process (proc(5)).
-fn resident_bytes(pid: u32) -> u64 {
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).expect("it runs");
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-    let kibibytes = line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok());
-    kibibytes.expect("a number") << 10
-}
-
 fn is_out_of_memory(reply: &Reply) -> bool {
     matches!(reply, Reply::Error(text) if text.starts_with("OOM "))
 }
@@ -364,7 +355,7 @@ fn a_node_keeps_its_memory() {
     while !together(&mut client, "MSET", end..end + PIPELINE, &value).iter().any(is_out_of_memory) {
         end += PIPELINE;
     }
-    let resident = resident_bytes(cluster.nodes[0].pid());
+    let resident = cluster.nodes[0].in_procfs().statm().unwrap().resident * procfs::page_size();
     assert!(resident <= MAX_BYTES * 11 / 10, "{resident} bytes with {end} times 100 keys");
     assert!(resident >= MAX_BYTES * 8 / 10, "{resident} bytes with {end} times 100 keys");
 

@@ -10,8 +10,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use rustix::thread::{CpuSet, sched_getaffinity};
 
-use crate::context::{Context, read};
+use crate::context::Context;
 use crate::{process, secure};
 
 const FOUNDER_COUNT: usize = 3;
@@ -233,23 +234,8 @@ fn free_ports(count: usize, cores: usize) -> Result<Vec<Ports>> {
 
 /// The CPUs this process may run on.
 fn allowed_cpus() -> Result<Vec<u16>> {
-    let status = read(Path::new("/proc/self/status"))?;
-    let list = status
-        .lines()
-        .find_map(|line| line.strip_prefix("Cpus_allowed_list:"))
-        .context("the kernel does not say which CPUs are allowed")?;
-    parse_cpus(list.trim())
-}
-
-/// `0-2,5` as numbers.
-fn parse_cpus(list: &str) -> Result<Vec<u16>> {
-    let mut cpus = Vec::new();
-    for range in list.split(',') {
-        let (first, last) = range.split_once('-').unwrap_or((range, range));
-        let number = |text: &str| text.parse::<u16>().with_context(|| format!("CPU list {list:?}"));
-        cpus.extend(number(first)?..=number(last)?);
-    }
-    Ok(cpus)
+    let allowed = sched_getaffinity(None).context("cannot tell which CPUs are allowed")?;
+    Ok((0..CpuSet::MAX_CPU as u16).filter(|&cpu| allowed.is_set(cpu.into())).collect())
 }
 
 /// The configuration file of one node.
@@ -295,13 +281,6 @@ fn tail(path: &Path) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn cpu_lists_are_ranges_and_numbers() {
-        assert_eq!(parse_cpus("0-2,5").unwrap(), [0, 1, 2, 5]);
-        assert_eq!(parse_cpus("7").unwrap(), [7]);
-        assert!(parse_cpus("").is_err());
-    }
 
     /// No port is given out twice, runs included.
     #[test]

@@ -4,13 +4,14 @@
 //! directory, pinned by `tests/clients/requirements.txt` and `tests/clients/package-lock.json`.
 //! So do programs from conda-forge, if `micromamba` is there.
 
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use std::{env, fs};
 
 use anyhow::{Context as _, Result};
+use procfs::{CpuInfo, Current as _, Meminfo};
+use rustix::process::{Resource, geteuid, getrlimit};
 
 use crate::context::{Context, read};
 use crate::output::say;
@@ -105,29 +106,27 @@ pub(crate) fn prepare(context: &Context) -> Result<Outcome> {
 }
 
 fn describe(context: &Context) {
-    let file = |path: &str| fs::read_to_string(path).unwrap_or_default();
-    let field = |text: &str, name: &str| {
-        let line = text.lines().find_map(|line| line.strip_prefix(name));
-        line.map_or_else(|| "?".to_owned(), |rest| rest.trim_matches([' ', '\t', ':', '"']).into())
-    };
+    let system = fs::read_to_string("/etc/os-release").unwrap_or_default();
+    let system = system.lines().find_map(|line| line.strip_prefix("PRETTY_NAME="));
     let cpus = std::thread::available_parallelism().map_or(0, usize::from);
-    say(format_args!("system    {}", field(&file("/etc/os-release"), "PRETTY_NAME=")));
-    say(format_args!("kernel    {}", file("/proc/sys/kernel/osrelease").trim()));
-    say(format_args!("CPUs      {cpus}, {}", field(&file("/proc/cpuinfo"), "model name")));
-    say(format_args!("memory    {}", field(&file("/proc/meminfo"), "MemTotal")));
-    say(format_args!("memlock   {}", field(&file("/proc/self/limits"), "Max locked memory")));
+    let model = CpuInfo::current().ok().and_then(|it| it.model_name(0).map(str::to_owned));
+    let memlock = getrlimit(Resource::Memlock).current.map(|bytes| format!("{bytes} bytes"));
+    say(format_args!("system    {}", system.unwrap_or("?").trim_matches('"')));
+    say(format_args!("kernel    {}", rustix::system::uname().release().to_string_lossy()));
+    say(format_args!("CPUs      {cpus}, {}", model.as_deref().unwrap_or("?")));
+    say(format_args!("memory    {} MiB", Meminfo::current().map_or(0, |it| it.mem_total >> 20)));
+    say(format_args!("memlock   {}", memlock.as_deref().unwrap_or("unlimited")));
     say(format_args!("target    {}", context.target().display()));
-}
-
-fn is_root() -> bool {
-    fs::metadata("/proc/self").is_ok_and(|itself| itself.uid() == 0)
 }
 
 /// Installs Debian packages.
 fn install(context: &Context, packages: &[&str]) -> Result<()> {
     let names = packages.join(" ");
     anyhow::ensure!(process::exists("apt-get"), "missing, and this is not Debian: install {names}");
-    anyhow::ensure!(is_root(), "missing, and only root may run `apt-get install {names}`");
+    anyhow::ensure!(
+        geteuid().is_root(),
+        "missing, and only root may run `apt-get install {names}`"
+    );
     static IS_UPDATED: AtomicBool = AtomicBool::new(false);
     if !IS_UPDATED.load(Ordering::Relaxed) {
         process::run(context.command("apt-get").args(["update", "-qq"]), INSTALL_LIMIT)?;
@@ -188,7 +187,7 @@ fn browser(context: &Context) -> Result<()> {
 
 /// Installs a package that would start a service of its name, which is masked first.
 fn install_without_service(context: &Context, package: &str) -> Result<()> {
-    if is_root() && process::exists("apt-get") && process::exists("systemctl") {
+    if geteuid().is_root() && process::exists("apt-get") && process::exists("systemctl") {
         let mut mask = context.command("systemctl");
         process::run(mask.args(["mask", &format!("{package}.service")]), INSTALL_LIMIT)?;
     }

@@ -2,7 +2,6 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::fs;
 use std::io::{self, BufRead, BufReader};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::{Weak, mpsc};
@@ -10,6 +9,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
+use procfs::process::all_processes;
+use rustix::process::{Pid, Signal, kill_process};
 
 use crate::output::{self, say};
 use crate::report::{Outcome, Tally};
@@ -168,30 +169,20 @@ fn check(status: Option<ExitStatus>, shown: &str, limit: Duration) -> Result<()>
 
 /// Sends SIGKILL to a process and to everything it started that still descends from it.
 fn kill_tree(root: u32) {
-    let mut children: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
-    for entry in fs::read_dir("/proc").into_iter().flatten().flatten() {
-        let Some(pid) = entry.file_name().to_str().and_then(|name| name.parse().ok()) else {
-            continue;
-        };
-        if let Some(parent) = parent_of(pid) {
-            children.entry(parent).or_default().push(pid);
-        }
+    let mut children: BTreeMap<i32, Vec<i32>> = BTreeMap::new();
+    for stat in all_processes().into_iter().flatten().flatten().flat_map(|it| it.stat()) {
+        children.entry(stat.ppid).or_default().push(stat.pid);
     }
-    let mut doomed = vec![root];
+    let mut doomed = vec![root.cast_signed()];
     let mut next = 0;
     while let Some(pid) = doomed.get(next) {
         doomed.extend(children.remove(pid).unwrap_or_default());
         next += 1;
     }
-    let pids = doomed.iter().map(u32::to_string);
-    // One that has ended by itself makes `kill` complain; that is no news.
-    let _ = Command::new("kill").arg("-KILL").args(pids).stderr(Stdio::null()).status();
-}
-
-/// The parent's id: second field after the parenthesised name in `/proc/PID/stat`.
-fn parent_of(pid: u32) -> Option<u32> {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    stat.rsplit_once(") ")?.1.split(' ').nth(1)?.parse().ok()
+    for pid in doomed.into_iter().filter_map(Pid::from_raw) {
+        // It may have ended by itself.
+        let _ = kill_process(pid, Signal::KILL);
+    }
 }
 
 /// The command as one would type it.
@@ -240,16 +231,12 @@ mod tests {
         let mut child = shell("sleep 1000 & echo $!; wait").stdout(Stdio::piped()).spawn().unwrap();
         let mut line = String::new();
         BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
-        let grandchild: u32 = line.trim().parse().unwrap();
-        assert_eq!(parent_of(grandchild), Some(child.id()));
+        let grandchild = procfs::process::Process::new(line.trim().parse().unwrap()).unwrap();
+        assert_eq!(grandchild.stat().unwrap().ppid.cast_unsigned(), child.id());
         assert!(wait(&mut child, Duration::ZERO).unwrap().is_none());
         // The signal is delivered when the kernel gets to it; a zombie waits for its new parent.
         let deadline = Instant::now() + Duration::from_secs(30);
-        let alive = || {
-            fs::read_to_string(format!("/proc/{grandchild}/stat"))
-                .is_ok_and(|stat| !stat.contains(") Z "))
-        };
-        while alive() {
+        while grandchild.is_alive() {
             assert!(Instant::now() < deadline, "the grandchild outlives its deadline");
             thread::yield_now();
         }

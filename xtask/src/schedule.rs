@@ -2,7 +2,6 @@
 //!
 //! After a step has failed no other one begins. Those that are running finish.
 
-use std::fs;
 use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -116,9 +115,8 @@ fn run_step(context: &Context, step: &Step, yields_to: Option<&Weak<()>>) -> Res
 /// Gives this thread, and the processes that it starts, the policy `SCHED_IDLE` (sched(7)). Unlike
 /// a process with a high nice value, they give up the CPU as soon as a node wakes up.
 fn become_idle() -> bool {
-    let Ok(thread) = fs::read_link("/proc/thread-self") else { return false };
     let mut chrt = Command::new("chrt");
-    chrt.args(["--idle", "--pid", "0"]).args(thread.file_name());
+    chrt.args(["--idle", "--pid", "0", &rustix::thread::gettid().as_raw_pid().to_string()]);
     chrt.status().is_ok_and(|status| status.success())
 }
 

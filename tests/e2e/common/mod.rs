@@ -34,6 +34,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use coracle_engine::Reply;
+use procfs::process::Task;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::NamedTempFile;
 
@@ -186,15 +187,19 @@ impl Node {
     /// on a busy machine some go on for milliseconds, and execute what is sent to them.
     pub fn pause(&self) {
         self.signal(Signal::STOP);
-        let tasks = format!("/proc/{}/task", self.pid());
-        let stands = |task: fs::DirEntry| {
-            let stat = fs::read_to_string(task.path().join("stat")).unwrap_or_default();
-            // The state comes behind the name, which stands in parentheses (proc(5)).
-            stat.rsplit(") ").next().is_none_or(|rest| rest.is_empty() || rest.starts_with('T'))
-        };
+        let stands = |task: Task| task.stat().map_or(true, |it| it.state == 'T');
         wait_until("it stands still", || {
-            fs::read_dir(&tasks).expect("it runs").flatten().all(stands)
+            self.in_procfs().tasks().expect("it runs").flatten().all(stands)
         });
+    }
+
+    pub fn in_procfs(&self) -> procfs::process::Process {
+        procfs::process::Process::new(self.pid().cast_signed()).expect("it runs")
+    }
+
+    /// The most resident memory that it has had.
+    pub fn peak_bytes(&self) -> usize {
+        (self.in_procfs().status().expect("it runs").vmhwm.expect("a peak") << 10) as usize
     }
 
     /// Lets it go on (SIGCONT).

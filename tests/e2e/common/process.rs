@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 
+use procfs::process::Stat;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::common::wait_until;
@@ -31,12 +32,9 @@ impl Process {
 
     /// The id of its only child, such as the one that `unshare --fork` starts.
     pub fn child(&self) -> i32 {
-        let parent = format!("\nPPid:\t{}\n", self.child.id());
-        let is_child = |id: &i32| {
-            fs::read_to_string(format!("/proc/{id}/status")).is_ok_and(|it| it.contains(&parent))
-        };
-        let all = fs::read_dir("/proc").expect("list").flatten();
-        all.filter_map(|it| it.file_name().to_str()?.parse().ok()).find(is_child).expect("a child")
+        let all = procfs::process::all_processes().expect("list").flatten();
+        let is_child = |it: &Stat| it.ppid == self.child.id().cast_signed();
+        all.flat_map(|it| it.stat()).find(is_child).expect("a child").pid
     }
 
     pub fn terminate_child(&mut self) -> ExitStatus {

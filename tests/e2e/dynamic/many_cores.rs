@@ -14,10 +14,10 @@ use crate::ctl_cluster::Ctl;
 /// The connections that the peer ports of these nodes have accepted, by proc_net(5).
 pub(super) fn link_count(nodes: &[Node], cores: u16) -> usize {
     let ports = nodes.iter().flat_map(|it| it.ports.peer..it.ports.peer + cores);
-    let ports: Vec<_> = ports.map(|port| format!(":{port:04X}")).collect();
-    let table = std::fs::read_to_string("/proc/net/tcp").expect("Linux has it");
-    let rows = table.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
-    rows.filter(|row| row[3] == "01" && ports.iter().any(|port| row[1].ends_with(port))).count()
+    let ports: Vec<_> = ports.collect();
+    let links = procfs::net::tcp().expect("Linux has it").into_iter();
+    let open = links.filter(|it| it.state == procfs::net::TcpState::Established);
+    open.filter(|it| ports.contains(&it.local_address.port())).count()
 }
 
 /// Checks that a message of each core reaches a subscriber on each core once.
