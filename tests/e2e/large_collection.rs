@@ -280,7 +280,7 @@ impl Run {
             let [data, log, checkpoint] =
                 names.map(|name| info(&mut client, &format!("coracle_{name}_bytes")) / MIB);
             println!(
-                "  node {}: data {data} MiB, peak {} MiB, log {log} MiB, checkpoint {checkpoint} MiB",
+                "  node {}, in MiB: data {data}, peak {}, log {log}, checkpoint {checkpoint}",
                 node.id,
                 node.peak_bytes() >> 20,
             );
