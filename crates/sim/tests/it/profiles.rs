@@ -155,8 +155,9 @@ fn listers_check_moments_and_expiries_while_scripts_wait() {
 }
 
 #[test]
-fn a_fixed_cluster_gets_no_configuration() {
+fn a_fixed_cluster_keeps_its_first_configuration() {
     let outcome = run(0, &Options { fixed: true, ..MOVES }, None);
     assert!(outcome.failure.is_none(), "{:?}", outcome.failure);
-    assert_eq!(outcome.counters.configurations, 0);
+    let Counters { configurations, moves_completed, nodes_added, .. } = outcome.counters;
+    assert_eq!((configurations, moves_completed, nodes_added), (1, 0, 0));
 }
