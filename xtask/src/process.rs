@@ -13,7 +13,7 @@ use procfs::process::all_processes;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::output::{self, say};
-use crate::report::{Outcome, Tally};
+use crate::report::{Outcome, Tally, causes};
 
 /// Longest that one cargo command may take: a cold build on two slow CPUs, and then some.
 pub(crate) const CARGO_LIMIT: Duration = Duration::from_secs(60 * 60);
@@ -87,11 +87,12 @@ pub(crate) fn run_counted(command: &mut Command, limit: Duration) -> Result<Outc
     let shown = show(command);
     let (status, lines) = relay(command, limit)?;
     let mut outcome = Outcome::default();
-    for line in lines {
-        outcome.tally += Tally::of_line(&line);
-        outcome.skips.extend(skip_of(&line));
+    for line in &lines {
+        outcome.tally += Tally::of_line(line);
+        outcome.skips.extend(skip_of(line));
     }
-    outcome.failure = check(status, &shown, limit).err().map(|error| format!("{error:#}"));
+    let failure = check(status, &shown, limit).err();
+    outcome.failure = failure.map(|error| format!("{error:#}{}", causes(&lines)));
     if outcome.failure.is_none() && outcome.tally.failed > 0 {
         outcome.failure = Some(format!("`{shown}` reported failures but ended with success"));
     }
@@ -210,6 +211,7 @@ mod tests {
         let bad: &[(&str, &str)] = &[
             ("echo ok a; exit 3", "ended with exit status: 3"),
             ("echo FAIL a: b", "ended with success"),
+            ("echo FAIL a: b; exit 1", "exit status: 1\n    FAIL a: b"),
             ("true", "not a single test"),
         ];
         for &(script, want) in bad {

@@ -63,6 +63,25 @@ impl AddAssign for Tally {
     }
 }
 
+/// The lines of a test program's output that say which tests failed and where, each indented on a
+/// line of its own. The report repeats them, since a log of CI may keep only its end.
+pub(crate) fn causes(lines: &[String]) -> String {
+    const COUNT_MAX: usize = 8;
+    const CHARS_MAX: usize = 400;
+    // Behind its summary, nextest lists the tests that failed, also by a signal or a timeout.
+    let summary = lines.iter().position(|line| line.trim_start().starts_with("Summary ["));
+    let causes = lines.iter().enumerate().filter_map(|(at, line)| {
+        if line.contains(" panicked at ") {
+            return Some(format!("{} {}", line.trim(), lines.get(at + 1)?.trim()));
+        }
+        let is_listed = summary.is_some_and(|summary| at > summary) && line.contains("s] ");
+        (is_listed || line.starts_with("FAIL ")).then(|| line.trim().to_owned())
+    });
+    let causes: Vec<_> = causes.collect();
+    let last = &causes[causes.len().saturating_sub(COUNT_MAX)..];
+    last.iter().fold(String::new(), |all, cause| format!("{all}\n    {cause:.CHARS_MAX$}"))
+}
+
 /// What a step hands back, also when it fails.
 #[derive(Debug, Default)]
 pub(crate) struct Outcome {
@@ -198,6 +217,27 @@ impl Report {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn causes_are_the_failed_tests_and_their_panics() {
+        let output = "        PASS [   0.1s] (1/3) it good
+        FAIL [   0.2s] (2/3) it bad
+    thread 'bad' (7) panicked at it.rs:3:5:
+    no leader
+    note: run with `RUST_BACKTRACE=1`
+     TIMEOUT [ 600.0s] (3/3) it hung
+     Summary [ 600.1s] 3 tests run: 1 passed, 1 failed, 1 timed out
+        FAIL [   0.2s] (2/3) it bad
+     TIMEOUT [ 600.0s] (3/3) it hung
+error: test run failed";
+        let want = "
+    thread 'bad' (7) panicked at it.rs:3:5: no leader
+    FAIL [   0.2s] (2/3) it bad
+    TIMEOUT [ 600.0s] (3/3) it hung";
+        assert_eq!(causes(&output.lines().map(str::to_owned).collect::<Vec<_>>()), want);
+        let flood = causes(&vec![format!("FAIL {}", "é".repeat(1000)); 100]);
+        assert_eq!(flood.chars().count(), 8 * (5 + 400));
+    }
 
     /// The lines of libtest, criterion and the client scripts, and lines that report nothing.
     #[test]
