@@ -82,7 +82,7 @@ impl Change {
     }
 }
 
-/// Why a change is refused. Retrying helps only after [`Self::NotReady`].
+/// Why a change is refused. Retrying helps only after [`Self::NotReady`] and [`Self::Outdated`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
     /// Configuration 0 cannot be changed.

@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use coracle_control::{Change, Configuration};
+use coracle_control::{Change, ChangeError, Configuration};
 use coracle_dial::configuration::{self, Configurations as _, Stored};
 use coracle_dial::error_kind::ErrorKind;
 use coracle_dial::{Connection, Dialer, Info, Retry};
@@ -63,6 +63,17 @@ impl From<io::Error> for Failure {
 impl From<configuration::Error> for Failure {
     fn from(error: configuration::Error) -> Self {
         Self::Transient(error.into_cause())
+    }
+}
+
+impl From<ChangeError> for Failure {
+    fn from(error: ChangeError) -> Self {
+        let cause = error.to_string();
+        match error {
+            // The controller ends both by itself, as soon as it has a leader.
+            ChangeError::NotReady | ChangeError::Outdated(_) => Self::Transient(cause),
+            _ => Fatal::new(Exit::WrongIdentity, "the cluster refuses this node", cause, "").into(),
+        }
     }
 }
 
@@ -282,9 +293,7 @@ impl Contact {
         newest: &Configuration,
         change: &Change,
     ) -> Result<Configuration, Failure> {
-        let next = newest.changed(change).map_err(|error| {
-            Fatal::new(Exit::WrongIdentity, "the cluster refuses this node", error.to_string(), "")
-        })?;
+        let next = newest.changed(change)?;
         if self.connection.store_configuration(&next)? != Stored::Yes {
             return Err(overtaken());
         }
@@ -306,5 +315,21 @@ impl Contact {
     fn cluster(&self, endpoint: &str) -> Result<&str, Fatal> {
         let name = self.info.text("coracle_cluster");
         name.ok_or_else(|| foreign(endpoint, "it is no node of coracle".to_owned()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use coracle_control::FeatureLevel;
+
+    use super::*;
+
+    /// After a permanent failure, a node with a new address waits 30 s before it announces that.
+    #[test]
+    fn a_change_that_comes_too_early_may_be_repeated_at_once() {
+        let is_transient = |error: ChangeError| matches!(error.into(), Failure::Transient(_));
+        assert!(is_transient(ChangeError::NotReady));
+        assert!(is_transient(ChangeError::Outdated(FeatureLevel::new(6))));
+        assert!(!is_transient(ChangeError::Removed(1)));
     }
 }
