@@ -49,6 +49,11 @@ fn an_upgrade_is_finished_although_a_node_announces_its_address() {
     let cluster = held_upgrade();
     let port = cluster.nodes[0].ports.plain;
     wait_until("it has announced itself", || cluster.configuration().nodes[&1].plain_port == port);
+    // Until that thread has seen its success, it would correct the relay's address too.
+    wait_until("its announcer has ended", || {
+        let threads = cluster.nodes[0].in_procfs().tasks().expect("it runs").flatten();
+        threads.flat_map(|it| it.stat()).all(|it| it.comm != "announcer")
+    });
     let node = cluster.configuration().nodes[&1].clone();
     let relay = Relay::start(port, "\r\nSET\r\n");
     let plain_port = relay.endpoint.parse::<SocketAddr>().expect("an address").port();
